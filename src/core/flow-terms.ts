@@ -1,19 +1,14 @@
 // Defines the terms that select flow records, for `weft flows` and the dashboard's search field.
 
 import { NANOSECONDS_PER_MS } from './durations.ts';
+import type { FlowParty, PartyNames, RecordedFlow } from './flow-record.ts';
 import { nearestName } from './nearest-name.ts';
 import { AddressWords } from './net/address-words.ts';
 import { cidrAround, type IpCidr, parseIpCidr, widthOf } from './net/cidr.ts';
 import { parseIp } from './net/ip.ts';
 import { isInRanges, type PortRange } from './net/port-ranges.ts';
 import { SubnetMap } from './net/subnet-map.ts';
-import {
-  FLOW_ENDS,
-  type FlowParty,
-  isFailure,
-  type PartyNames,
-  type RecordedFlow,
-} from './recorded-flow.ts';
+import { FLOW_ENDS, isFailure } from './recorded-flow.ts';
 import { parseDurationNs } from './units.ts';
 
 /** Terms that take values. `with` selects either side of a flow. */

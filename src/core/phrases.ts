@@ -1,5 +1,7 @@
 // Phrases that the CLI, the agent and the dashboard's page share.
 
+import type { TaskEjection } from './ejection.ts';
+
 /** Formats a count with a regular noun: `1 node`, `3 nodes`. */
 export function countOf(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? '' : 's'}`;
@@ -16,4 +18,9 @@ export function missingSentence(node: {
 /** Formats a share between 0 and 1 without rounding errors: `7%`, `0.5%`. */
 export function percentOf(share: number): string {
   return `${Number((share * 100).toPrecision(12))}%`;
+}
+
+/** Describes the cause of an ejection, such as `frozen on port 80/tcp`. */
+export function describeFault({ Reason, Port }: Partial<TaskEjection>): string {
+  return `${Reason} on port ${Port}/tcp`;
 }

@@ -4,15 +4,14 @@ import { Scope, type ScopeDeps } from '../core/scope.ts';
 import type { Store } from '../core/store.ts';
 import { ManagerError } from '../protocol/http/manager-error.ts';
 import type { Recovery } from '../protocol/recovery.ts';
-import {
-  type CertificateRequest,
-  type CertificateResponse,
-  type JoinRequest,
-  type JoinResponse,
-  TASK_STATES,
+import { TASK_STATES } from '../protocol/reported-states.ts';
+import type {
+  CertificateRequest,
+  CertificateResponse,
+  JoinRequest,
+  JoinResponse,
 } from '../protocol/session-protocol.ts';
-import type { LocalNode } from './api/api-context.ts';
-import { type ApiContext, type HostFacilities } from './api/api-context.ts';
+import type { ApiContext, HostFacilities, LocalNode } from './api/api-context.ts';
 import { managerApi } from './api/manager-api.ts';
 import { ClusterHealth } from './cluster-health.ts';
 import { type ClusterEvent, clusterEvents } from './events/cluster-events.ts';

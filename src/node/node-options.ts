@@ -1,9 +1,6 @@
 import type { Clock, Log, Random } from '../core/capabilities.ts';
-import type {
-  AssignmentSet,
-  NodeDescription,
-  ReportedManagerState,
-} from '../protocol/session-protocol.ts';
+import type { ReportedManagerState } from '../protocol/reported-states.ts';
+import type { AssignmentSet, NodeDescription } from '../protocol/session-protocol.ts';
 import type { HostEngine } from './common/shared-deps.ts';
 import type { AssignmentFile } from './files/assignment-cache.ts';
 import type { Identity } from './files/identity.ts';

@@ -13,9 +13,14 @@
  * Every text may come from a user.
  */
 
-import type { TaskState } from '../core/docker-api.ts';
-import type { RecordedFlow } from '../core/recorded-flow.ts';
+import type { RecordedFlow } from '../core/flow-record.ts';
 import type { Finding } from './finding.ts';
+import type {
+  DashboardEvent,
+  NodeLoad,
+  ReportedDetails,
+  ReportedTask,
+} from './messages/dashboard-messages.ts';
 
 /** Everything that the first screen and the pages of services and nodes show. */
 export interface DashboardState {
@@ -95,52 +100,17 @@ export interface NodeRow {
   readonly lossRatio?: number;
 }
 
-/** Use of a host's processors and memory. */
-export interface NodeLoad {
-  readonly cpus: number;
-  /** Load average of the last minute. */
-  readonly average: number;
-  readonly memoryUsedBytes: number;
-  readonly memoryBytes: number;
-}
-
 /** Details that only the page of a node shows. */
-export interface NodeDetails {
+export interface NodeDetails extends ReportedDetails {
   readonly reportedAtMs: number;
-  /** Packet path in use, such as `fast path` or `userspace: turned off`. */
-  readonly packetPath: string;
-  readonly paths: readonly PathRow[];
-  /** Packets that the node has dropped since its agent started, by reason. */
-  readonly drops: Readonly<Record<string, number>>;
-}
-
-/** The underlay path from a node to a peer. */
-export interface PathRow {
-  /** Host name of the peer. */
-  readonly peer: string;
-  readonly state: string;
-  readonly mtuBytes?: number;
-  readonly rttMs?: number;
-  readonly lossRatio?: number;
 }
 
 /** A task or a container. Includes the tasks that failed in the last five minutes. */
-export interface TaskRow {
-  readonly id: string;
-  /** Name such as `web.1`. */
-  readonly name: string;
-  /** Name of the service. Absent for a container without a service. */
+export interface TaskRow extends Omit<ReportedTask, 'service' | 'changedAtMs'> {
+  /** Absent for a container without a service. */
   readonly service?: string;
-  /** Absent while no node suits the task. */
-  readonly nodeId?: string;
-  /** Last known state. The state is uncertain while the task's node is not `ready`. */
-  readonly state: TaskState;
-  readonly error?: string;
-  /** Time at which the task entered its state. Absent if only gossip knows the task. */
+  /** Absent if only gossip knows the task. */
   readonly changedAtMs?: number;
-  readonly addresses: readonly string[];
-  /** Ports that the task publishes in host mode, in the form of {@link ServiceRow.ports}. */
-  readonly hostPorts?: readonly string[];
 }
 
 /** A service. */
@@ -205,17 +175,6 @@ export interface RefusalExplanation {
   readonly explanation: readonly string[];
   /** Shell command that would allow the flow. */
   readonly command?: string;
-}
-
-/** A change in the cluster. */
-export interface DashboardEvent {
-  readonly atMs: number;
-  readonly severity: 'info' | 'warning' | 'fault';
-  /** One sentence, such as `Task web.1 failed on node-b: exit code 137`. */
-  readonly text: string;
-  /** Host name of the affected node. */
-  readonly node?: string;
-  readonly service?: string;
 }
 
 /** Flow records of the whole cluster that match a search, newest first. */

@@ -56,27 +56,10 @@ import type { BalancingAssignment } from './balancing-protocol.ts';
 import type { FloatingAssignment } from './floating-protocol.ts';
 import type { GossipKeysAssignment, GossipKeysReport, GossipSettings } from './gossip-protocol.ts';
 import type { Recovery } from './recovery.ts';
+import type { ReportedManagerState } from './reported-states.ts';
 
 /** Maximum timestamp in a message: the latest time that a Date can hold (ECMA-262, time values). */
 export const TIMESTAMP_MS_MAX = 8_640_000_000_000_000;
-
-/** Task states in Swarm's order (swarmkit `api/types.proto`): a task only ever moves forward. */
-export const TASK_STATES = [
-  'new',
-  'pending',
-  'assigned',
-  'accepted',
-  'preparing',
-  'ready',
-  'starting',
-  'running',
-  'complete',
-  'shutdown',
-  'failed',
-  'rejected',
-  'remove',
-  'orphaned',
-] as const;
 
 /** Hostname, platform, resources and capabilities that a node reports about itself. */
 export interface NodeDescription {
@@ -673,14 +656,6 @@ export interface TaskStatusReport {
   /** Time of the task status, in milliseconds since the Unix epoch. */
   readonly timestampMs: number;
 }
-
-/**
- * States of the manager role on a node. `none`: the node runs no manager. `unreachable`: the
- * manager cannot reach the cluster store.
- */
-export const MANAGER_STATES = ['none', 'starting', 'locked', 'reachable', 'unreachable'] as const;
-
-export type ReportedManagerState = (typeof MANAGER_STATES)[number];
 
 /** Confirmation of the traffic rules, port restrictions and network defaults. */
 export interface RulesReport {

@@ -1,6 +1,5 @@
 // Builds states of clusters for the page: a small shop, a large one, and their faults.
 import type {
-  DashboardEvent,
   DashboardState,
   Edge,
   NodeRow,
@@ -8,6 +7,7 @@ import type {
   Refusal,
   TaskRow,
 } from '../../src/protocol/dashboard-types.ts';
+import type { DashboardEvent } from '../../src/protocol/messages/dashboard-messages.ts';
 
 /** Callees of each party of the small cluster. */
 const SMALL = {

@@ -1,8 +1,8 @@
 // Serves the real page with the real routes on loopback, but from states that a test supplies.
 import { EventEmitter, on } from 'node:events';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import type { RecordedFlow } from '../../src/core/flow-record.ts';
 import { flowMatcher } from '../../src/core/flow-terms.ts';
-import type { RecordedFlow } from '../../src/core/recorded-flow.ts';
 import { type DashboardSource, dashboardApp } from '../../src/features/dashboard/dashboard-app.ts';
 import { loadDashboardPage } from '../../src/io/dashboard-page.ts';
 import { type HttpServer, serveHttp } from '../../src/io/http-server.ts';

@@ -9,12 +9,12 @@ import type { DryRunChange, DryRunRefusal } from '../../core/dry-run-types.ts';
 import type { AddressPoolRequest, AddressRequest } from '../../core/options/floating-addresses.ts';
 import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
 import type { ScalingStatus } from '../../core/scaling-status.ts';
-import type { Trace, TraceRequest } from '../../core/trace-types.ts';
 import type { UnconfirmedNode } from '../../core/unconfirmed-node.ts';
 import type { HttpRequestOptions } from '../../io/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http-client.ts';
 import type { HttpAddress } from '../../io/http-request.ts';
-import type { DoctorReport } from '../../protocol/doctor-report.ts';
+import type { DoctorReport } from '../../protocol/messages/doctor-messages.ts';
+import type { Trace, TraceRequest } from '../../protocol/messages/trace-messages.ts';
 import { SOCKET_DEFAULT } from './agent-paths.ts';
 import type {
   AgentStatus,

@@ -2,7 +2,7 @@ import { hostname } from 'node:os';
 import { CommanderError } from 'commander';
 import { countOf } from '../../core/phrases.ts';
 import { HttpError } from '../../io/http-client.ts';
-import type { DoctorFinding, DoctorReport } from '../../protocol/doctor-report.ts';
+import type { DoctorFinding, DoctorReport } from '../../protocol/messages/doctor-messages.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { flag, type Parsed } from '../common/flags.ts';

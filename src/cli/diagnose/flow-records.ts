@@ -10,7 +10,8 @@ import {
   type ValueTerm,
 } from '../../core/flow-terms.ts';
 import { readLines } from '../../core/json-lines.ts';
-import { FLOWS_LIMIT_MAX, type FlowQueryResult } from '../../core/recorded-flow.ts';
+import { FLOWS_LIMIT_MAX } from '../../core/recorded-flow.ts';
+import type { FlowQueryResult } from '../../protocol/messages/flow-messages.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { pastTime, toEpochMs } from '../common/past-time.ts';

@@ -1,7 +1,7 @@
 import { escapeControls } from '../../core/control-characters.ts';
 import { shortDuration } from '../../core/durations.ts';
-import { describeFault } from '../../core/ejection.ts';
-import type { FlowParty, RecordedFlow } from '../../core/recorded-flow.ts';
+import type { FlowParty, RecordedFlow } from '../../core/flow-record.ts';
+import { describeFault } from '../../core/phrases.ts';
 import { binarySize } from '../output/go-values.ts';
 
 const CELL_GAP = 2;

@@ -2,12 +2,8 @@ import { CommanderError, InvalidArgumentError } from 'commander';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { isIpAddress } from '../../core/net/ip.ts';
 import { missingSentence } from '../../core/phrases.ts';
-import {
-  REPLY_TIMEOUT_MS_MAX,
-  type Trace,
-  type TraceRequest,
-  type TraceStep,
-} from '../../core/trace-types.ts';
+import { REPLY_TIMEOUT_MS_MAX } from '../../core/trace-types.ts';
+import type { Trace, TraceRequest, TraceStep } from '../../protocol/messages/trace-messages.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { flag, type Parsed } from '../common/flags.ts';

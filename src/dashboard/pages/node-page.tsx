@@ -1,12 +1,8 @@
 import type { VNode } from 'preact';
 import { compareNames } from '../../core/natural-order.ts';
 import { countOf } from '../../core/phrases.ts';
-import type {
-  DashboardState,
-  NodeDetails,
-  NodeRow,
-  PathRow,
-} from '../../protocol/dashboard-types.ts';
+import type { DashboardState, NodeDetails, NodeRow } from '../../protocol/dashboard-types.ts';
+import type { PathRow } from '../../protocol/messages/dashboard-messages.ts';
 import { formatBytes, formatCount, formatMs } from '../data/figures.ts';
 import { useAnswer } from '../data/live-cluster.ts';
 import { hrefOf } from '../data/page-routes.ts';

@@ -1,6 +1,6 @@
 // Answers what has changed.
 import type { VNode } from 'preact';
-import type { DashboardEvent } from '../../protocol/dashboard-types.ts';
+import type { DashboardEvent } from '../../protocol/messages/dashboard-messages.ts';
 import { withKeys } from '../data/list-keys.ts';
 import { Ago, Empty, Panel, Scroller } from '../widgets/elements.tsx';
 import { Icon } from '../widgets/icons.tsx';

@@ -1,8 +1,9 @@
 // Lists the flow records that match terms.
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
+import type { FlowParty, RecordedFlow } from '../../core/flow-record.ts';
 import { countOf } from '../../core/phrases.ts';
-import { type FlowParty, isFailure, type RecordedFlow } from '../../core/recorded-flow.ts';
+import { isFailure } from '../../core/recorded-flow.ts';
 import type { FlowSearch } from '../../protocol/dashboard-types.ts';
 import { formatBytes, formatMs, formatTime } from '../data/figures.ts';
 import { useAnswer } from '../data/live-cluster.ts';

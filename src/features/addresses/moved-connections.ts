@@ -1,8 +1,6 @@
 import { setImmediate as endOfTurn } from 'node:timers/promises';
-import { Hono } from 'hono';
-import { z } from 'zod';
 import { AddressWords } from '../../core/net/address-words.ts';
-import { formatIp, type Ip, isIpAddress, isIpv6, parseIp } from '../../core/net/ip.ts';
+import { formatIp, type Ip, isIpv6, parseIp } from '../../core/net/ip.ts';
 import { ETHERNET_HEADER_BYTES, PROTO_TCP, TCP_ACK } from '../../core/net/packet.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
@@ -17,7 +15,13 @@ import { mapConcurrently } from '../../node/common/map-concurrently.ts';
 import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
 import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
 import { portsAt } from '../../node/host-network/floating-ports.ts';
-import type { NodeQueries, QueryRoutes } from '../../node/queries/node-queries.ts';
+import type { NodeQueries } from '../../node/queries/node-queries.ts';
+import {
+  CONNECTIONS_MAX,
+  type Connection,
+  FLOATING_QUERIES,
+  HOLDERS_MAX,
+} from '../../protocol/messages/floating-messages.ts';
 import { ACTION_FORWARD, ACTION_RETURN, type Flow } from '../../routing-mesh/flow-entry.ts';
 import { FlowKey, packOwner, packPorts } from '../../routing-mesh/flow-key.ts';
 import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
@@ -28,7 +32,6 @@ import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { localClientTest } from './local-clients.ts';
 import { type ProbeBudget, ProbePacer } from './probe-pacer.ts';
 
-const QUERY_PREFIX = '/addresses';
 /** Pauses before the rounds of probes. Linux answers one such probe per 500 ms and connection. */
 const PAUSES_MS = [0, 600, 1_200, 2_400];
 /** Maximum number of probes in all rounds of one takeover. */
@@ -37,20 +40,9 @@ const PROBES_MAX = 131_072;
 const FORGET_MS = 5_000;
 const QUERY_TIMEOUT_MS = 3_000;
 const QUERIES_MAX = 16;
-/** Maximum number of connections that one node reports. */
-const CONNECTIONS_MAX = 32_768;
-/** Maximum number of earlier holders in a query. */
-const HOLDERS_MAX = 256;
 /** Numbers of flow table slots to read, and of connections to end, before other work gets a turn. */
 const SLOTS_PER_TURN = 8_192;
 const CONNECTIONS_PER_TURN = 512;
-
-const ipText = z.string().max(45).refine(isIpAddress);
-const port = z.int().min(1).max(65_535);
-const requestSchema = z.object({ vteps: z.array(ipText).max(HOLDERS_MAX) });
-/** Connections as client address, client port, backend address and target port. */
-const connectionsSchema = z.array(z.tuple([ipText, port, ipText, port])).max(CONNECTIONS_MAX);
-type Connection = z.infer<typeof connectionsSchema>[number];
 
 export interface MovedConnectionsDeps {
   readonly scope: Scope;
@@ -92,13 +84,9 @@ export class MovedConnections {
   constructor(deps: MovedConnectionsDeps) {
     this.#deps = deps;
     this.#pacer = new ProbePacer(deps.scope, sendIpPackets);
-    const routes: QueryRoutes = new Hono();
-    routes.post('/connections', async (context) => {
-      const request = requestSchema.safeParse(await context.req.json().catch(() => undefined));
-      if (request.success) return context.json(await this.#returningTo(request.data.vteps));
-      return context.json({ message: 'Cannot use vteps: expected a list of addresses' }, 400);
+    deps.queries.serve(FLOATING_QUERIES, {
+      connections: ({ body }) => this.#returningTo(body.vteps),
     });
-    deps.queries.serve(QUERY_PREFIX, routes);
   }
 
   /**
@@ -182,7 +170,7 @@ export class MovedConnections {
     const options = { body: { vteps }, timeoutMs: QUERY_TIMEOUT_MS, signal: scope.signal };
     await mapConcurrently([...nodes], QUERIES_MAX, async (node) => {
       const connections = await queries
-        .json(node, `${QUERY_PREFIX}/connections`, connectionsSchema, options)
+        .json(node, FLOATING_QUERIES.connections, options)
         .catch(() => []); // The node may be the failed holder, or too old.
       await this.#pacer.send(probesOf(connections, fronts), budget);
     });

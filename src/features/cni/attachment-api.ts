@@ -2,10 +2,10 @@ import { type Context, Hono } from 'hono';
 import { z } from 'zod';
 import { ATTACHMENT_PATHS } from '../../cni/attachment-protocol.ts';
 import { LocalApiError, outsideCluster } from '../../node/common/local-api-error.ts';
-import { readQuery } from '../../node/common/read-query.ts';
 import { limitBody } from '../../protocol/http/http-errors.ts';
 import { requireJson } from '../../protocol/http/json-content.ts';
 import { parseBody } from '../../protocol/http/request-body.ts';
+import { readQuery } from '../../protocol/http/route-server.ts';
 import {
   attachSchema,
   identifierSchema,

@@ -12,6 +12,7 @@ import type {
   TaskRow,
   Viewer,
 } from '../../protocol/dashboard-types.ts';
+import { DASHBOARD_QUERIES } from '../../protocol/messages/dashboard-messages.ts';
 import { statusFindings } from '../../protocol/status-findings.ts';
 import { type DashboardAppDeps, dashboardApp } from './dashboard-app.ts';
 import type { DashboardHost, DashboardNode } from './dashboard-host.ts';
@@ -19,8 +20,6 @@ import { dashboardState } from './dashboard-state.ts';
 import { healthOf } from './health-findings.ts';
 import { explainRefusal } from './refusal-explanation.ts';
 import { ReportCollector } from './report-collector.ts';
-import { QUERY_PREFIX } from './report-routes.ts';
-import { detailsSchema } from './report-schemas.ts';
 import { followTaskLog, serviceLogs } from './service-log-feed.ts';
 import { type Collection, StateFeed } from './state-feed.ts';
 
@@ -131,7 +130,7 @@ async function askDetails(
 ): Promise<NodeDetails> {
   try {
     const options = { signal, timeoutMs: DETAILS_TIMEOUT_MS };
-    const details = await queries.json(nodeId, `${QUERY_PREFIX}/details`, detailsSchema, options);
+    const details = await queries.json(nodeId, DASHBOARD_QUERIES.details, options);
     return { ...details, reportedAtMs: clock.epochMs() };
   } catch (cause) {
     if (!(cause instanceof QueryError)) throw cause;

@@ -7,10 +7,13 @@ import { absenceCauseOf } from '../../manager/objects/node-absence.ts';
 import type { TaskRecord } from '../../manager/state/records.ts';
 import { isLive, slotKeyOf, wasDispatched } from '../../manager/state/task-states.ts';
 import type { QueriedNode } from '../../node/queries/node-queries.ts';
-import type { DashboardEvent } from '../../protocol/dashboard-types.ts';
+import type {
+  ClusterReport,
+  DashboardEvent,
+  ReportedTask,
+} from '../../protocol/messages/dashboard-messages.ts';
 import type { AddressAssignment, PortAssignment } from '../../protocol/session-protocol.ts';
 import { type Change, EVENTS_MAX, nodeChange, serviceChange } from './node-journal.ts';
-import type { ClusterReport, ReportedTask } from './report-schemas.ts';
 
 /** Sentences for the states of an update, each after "The update of service NAME". */
 const UPDATE_TEXTS: Readonly<Record<string, string>> = {

@@ -4,7 +4,6 @@ import type { Clock, Log } from '../../core/capabilities.ts';
 import { type FlowTerms, parseFlowTerms } from '../../core/flow-terms.ts';
 import type { PageFile } from '../../io/dashboard-page.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
-import { readQuery } from '../../node/common/read-query.ts';
 import type {
   DashboardState,
   FlowSearch,
@@ -13,6 +12,8 @@ import type {
   RefusalExplanation,
 } from '../../protocol/dashboard-types.ts';
 import { boundedMessage } from '../../protocol/http/http-errors.ts';
+import { ManagerError } from '../../protocol/http/manager-error.ts';
+import { readQuery } from '../../protocol/http/route-server.ts';
 
 /** Maximum number of open streams. A page needs one stream, and another for a service's logs. */
 export const STREAMS_MAX = 32;
@@ -93,6 +94,9 @@ export function dashboardApp(deps: DashboardAppDeps): Hono<Admitted> {
   app.onError((error, context) => {
     if (error instanceof LocalApiError) {
       return context.json({ message: boundedMessage(error.message) }, error.status);
+    }
+    if (error instanceof ManagerError && error.detail.code === 'MALFORMED') {
+      return context.json({ message: boundedMessage(error.message) }, 400);
     }
     if (!context.req.raw.signal.aborted) log.error({ err: error }, 'dashboard request failed');
     return context.json({ message: "Internal error: the agent's log has the details" }, 500);

@@ -2,7 +2,6 @@ import { compareNames } from '../../core/natural-order.ts';
 import type { ListedRule } from '../../core/rule-reports.ts';
 import { isFinished } from '../../manager/state/task-states.ts';
 import type {
-  DashboardEvent,
   DashboardState,
   NodeRow,
   ServiceRow,
@@ -10,12 +9,16 @@ import type {
   Viewer,
 } from '../../protocol/dashboard-types.ts';
 import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
+import type {
+  ClusterReport,
+  DashboardEvent,
+  ReportedTask,
+} from '../../protocol/messages/dashboard-messages.ts';
 import type { NetworkAssignment, ServiceAssignment } from '../../protocol/session-protocol.ts';
 import { addressesOf, portText } from './cluster-report.ts';
 import { clusterHealth, errorReason } from './health-findings.ts';
 import { EVENTS_MAX } from './node-journal.ts';
 import type { Observation } from './report-collector.ts';
-import type { ClusterReport, ReportedTask } from './report-schemas.ts';
 import { trafficOf } from './traffic-edges.ts';
 
 /** Time for which a failed task stays on the page. */

@@ -10,8 +10,8 @@ import type {
   TaskRow,
 } from '../../protocol/dashboard-types.ts';
 import type { Finding } from '../../protocol/finding.ts';
+import type { ClusterReport } from '../../protocol/messages/dashboard-messages.ts';
 import type { Observation } from './report-collector.ts';
-import type { ClusterReport } from './report-schemas.ts';
 
 /** Minimum loss ratio of a path that is reported. One lost probe of 32 stays below it. */
 const LOSS_RATIO_MIN = 0.1;

@@ -1,10 +1,11 @@
 import type { Clock } from '../../core/capabilities.ts';
-import { describeFault, type EjectedBackend } from '../../core/ejection.ts';
+import type { EjectedBackend } from '../../core/ejection.ts';
+import { describeFault } from '../../core/phrases.ts';
 import type { MemberChange } from '../../gossip/effects.ts';
 import type { MemberView } from '../../gossip/member.ts';
 import { decodeTags, isWeftMeta } from '../../gossip/member-tags.ts';
 import type { Named } from '../../node/common/find-named.ts';
-import type { DashboardEvent } from '../../protocol/dashboard-types.ts';
+import type { DashboardEvent } from '../../protocol/messages/dashboard-messages.ts';
 
 /** Maximum number of events that the dashboard shows, and that each of its sources keeps. */
 export const EVENTS_MAX = 20;

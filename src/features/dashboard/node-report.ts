@@ -1,12 +1,16 @@
 import { availableParallelism, freemem, loadavg, totalmem } from 'node:os';
-import type { PairStatistics } from '../../core/pair-statistics.ts';
 import { namedTask } from '../../node/common/find-named.ts';
 import type { NodeIdentity } from '../../pki/node-identity.ts';
-import type { NodeDetails } from '../../protocol/dashboard-types.ts';
+import {
+  type NodeReport,
+  PAIRS_MAX,
+  type ReportedDetails,
+  type ReportedTask,
+} from '../../protocol/messages/dashboard-messages.ts';
+import type { PairStatistics } from '../../protocol/pair-statistics.ts';
 import { statusFindings } from '../../protocol/status-findings.ts';
 import { addressesOf, clusterReport, portText } from './cluster-report.ts';
 import type { DashboardHost, DashboardNode } from './dashboard-host.ts';
-import { type NodeReport, PAIRS_MAX, type ReportedTask } from './report-schemas.ts';
 
 /** Maximum time without traffic after which a pair of services is still reported. */
 const PAIR_IDLE_MS_MAX = 60_000;
@@ -66,7 +70,7 @@ export async function nodeReport(
 }
 
 /** Builds the details for the page of this node. */
-export function nodeDetails(node: DashboardNode): Omit<NodeDetails, 'reportedAtMs'> {
+export function nodeDetails(node: DashboardNode): ReportedDetails {
   const names = new Map(node.queries.nodes().map(({ id, name }) => [id, name]));
   const { isActive, reason = 'the fast path is off' } = node.fastPath.report;
   const drops = Object.entries(node.dataPlane.counters.drops());

@@ -1,8 +1,7 @@
 import type { Clock } from '../../core/capabilities.ts';
 import { errorText } from '../../core/error-text.ts';
 import type { NodeQueries, QueriedNode } from '../../node/queries/node-queries.ts';
-import { QUERY_PREFIX } from './report-routes.ts';
-import { type NodeReport, reportSchema } from './report-schemas.ts';
+import { DASHBOARD_QUERIES, type NodeReport } from '../../protocol/messages/dashboard-messages.ts';
 
 /** Timeout after which a node with an open query counts as not answering. */
 export const SILENCE_MS = 1_200;
@@ -91,12 +90,7 @@ export class ReportCollector {
     const startMs = this.#clock.epochMs();
     try {
       const options = { timeoutMs: QUERY_TIMEOUT_MS, signal };
-      const report = await this.#queries.json(
-        nodeId,
-        `${QUERY_PREFIX}/report`,
-        reportSchema,
-        options,
-      );
+      const report = await this.#queries.json(nodeId, DASHBOARD_QUERIES.report, options);
       const atMs = this.#clock.epochMs();
       const agrees =
         report.nowMs > startMs - CLOCK_SLACK_MS && report.nowMs < atMs + CLOCK_SLACK_MS;

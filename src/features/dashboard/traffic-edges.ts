@@ -1,5 +1,5 @@
-import { mergePairs, type PairSide, type PairStatistics } from '../../core/pair-statistics.ts';
 import type { Edge, Party, Refusal } from '../../protocol/dashboard-types.ts';
+import { mergePairs, type PairSide, type PairStatistics } from '../../protocol/pair-statistics.ts';
 
 /** Maximum number of edges, and of refusals, in the dashboard's state. */
 const ROWS_MAX = 500;

@@ -1,14 +1,14 @@
 import { Hono } from 'hono';
 import { z } from 'zod';
 import { LocalApiError, outsideCluster } from '../../node/common/local-api-error.ts';
-import { readQuery } from '../../node/common/read-query.ts';
 import { limitBody } from '../../protocol/http/http-errors.ts';
 import { requireJson } from '../../protocol/http/json-content.ts';
 import { parseBody } from '../../protocol/http/request-body.ts';
+import { readQuery } from '../../protocol/http/route-server.ts';
+import { TRACE_ROUTES } from '../../protocol/messages/trace-messages.ts';
 import type { Diagnostics } from './diagnostics.ts';
 import { FLOWS_PER_PAGE } from './flow-report.ts';
 import { LOOKUP_TYPES } from './name-lookup.ts';
-import { traceRequestSchema } from './trace/tracer.ts';
 
 /**
  * Default number of bytes to capture of each frame. The default covers whole frames, as in tcpdump.
@@ -82,7 +82,7 @@ export function diagnosticsApi(diagnostics: () => Diagnostics | undefined): Hono
     return context.json(inCluster(diagnostics).flows(request));
   });
   app.post('/trace', limitBody(TRACE_BYTES_MAX), requireJson, async (context) => {
-    const request = parseBody(traceRequestSchema, await context.req.text());
+    const request = parseBody(TRACE_ROUTES.Trace.body, await context.req.text());
     return context.json(await inCluster(diagnostics).tracer.trace(request));
   });
   app.get('/endpoints', (context) => {

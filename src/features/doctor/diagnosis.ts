@@ -1,8 +1,9 @@
 // Derives the findings of `weft doctor` from facts, without I/O. One fault gives one finding.
 
-import type { DoctorReport } from '../../protocol/doctor-report.ts';
+import type { InspectedHost } from '../../protocol/messages/doctor-examination.ts';
+import type { DoctorReport } from '../../protocol/messages/doctor-messages.ts';
 import { clockFindings } from './clock-findings.ts';
-import type { InspectedHost, JoinFacts, Survey, SurveyedNode } from './doctor-facts.ts';
+import type { JoinFacts, Survey, SurveyedNode } from './doctor-facts.ts';
 import { type Draft, finish, type HostProblem, mergeProblems } from './finding-words.ts';
 import {
   hostProblems,

@@ -1,15 +1,9 @@
 import { Hono } from 'hono';
-import { z } from 'zod';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
-import { readQuery } from '../../node/common/read-query.ts';
+import { readQuery } from '../../protocol/http/route-server.ts';
+import { DOCTOR_ROUTES } from '../../protocol/messages/doctor-messages.ts';
 import type { Doctor } from './doctor.ts';
 import type { LoneHost } from './lone-host.ts';
-
-const doctorQuery = z.object({
-  node: z.string().min(1, 'expected a name or an id').optional(),
-  manager: z.string().min(1, 'expected HOST or HOST:PORT').optional(),
-  allPairs: z.enum(['true', 'false'], { error: 'expected true or false' }).optional(),
-});
 
 /** Agent operations behind `GET /weft/doctor`. */
 export interface DoctorHost {
@@ -20,7 +14,7 @@ export interface DoctorHost {
 /** Creates the route `GET /doctor`, which runs `weft doctor`. */
 export function doctorApi(host: DoctorHost): Hono {
   return new Hono().get('/doctor', async (context) => {
-    const { node, allPairs, manager } = readQuery(context.req.query(), doctorQuery);
+    const { node, allPairs, manager } = readQuery(context.req.query(), DOCTOR_ROUTES.Doctor.query);
     const doctor = host.doctor();
     if ('run' in doctor) {
       if (manager !== undefined) {

@@ -1,31 +1,18 @@
-import { Hono } from 'hono';
-import { z } from 'zod';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
-import { readQuery } from '../../node/common/read-query.ts';
 import type { NodeOptions } from '../../node/node-options.ts';
-import type { QueryRoutes } from '../../node/queries/node-queries.ts';
-import type { DoctorReport } from '../../protocol/doctor-report.ts';
-import { parseBody } from '../../protocol/http/request-body.ts';
+import type { Examination } from '../../protocol/messages/doctor-examination.ts';
+import {
+  DOCTOR_QUERIES,
+  type DoctorReport,
+  type Echo,
+} from '../../protocol/messages/doctor-messages.ts';
 import type { DoctorDeps } from './doctor-deps.ts';
-import type { Echo, Examination } from './doctor-facts.ts';
 import type { SurveyRequest } from './survey.ts';
 
 /** Maximum number of concurrent examinations of this node. */
 const EXAMINATIONS_MAX = 8;
 
-const echoQuery = z.object({ series: z.coerce.number().int().default(0) });
-const examineBody = z.object({ peers: z.array(z.string()) });
-const relayBody = examineBody.extend({ node: z.string() });
-
-/**
- * This node's part of `weft doctor`. Loads the tests on first use, and answers these queries:
- *
- * - `GET /doctor/echo` returns an {@link Echo}
- * - `POST /doctor/examine` examines this host and its paths to some nodes
- * - `POST /doctor/relay` has another node examined, which the caller cannot reach
- *
- * A caller names nodes only by ID, so it cannot direct probes outside the cluster.
- */
+/** This node's part of `weft doctor`. Loads the tests on first use. */
 export class Doctor {
   readonly #deps: DoctorDeps;
   readonly #options: NodeOptions;
@@ -34,26 +21,17 @@ export class Doctor {
   constructor(deps: DoctorDeps, options: NodeOptions) {
     this.#deps = deps;
     this.#options = options;
-    const routes: QueryRoutes = new Hono();
-    routes.get('/echo', async ({ req, env }) => {
-      const { series } = readQuery(req.query(), echoQuery);
-      return Response.json(await this.#echo(env.caller.nodeId, series));
-    });
-    routes.post('/examine', async ({ req }) => {
-      const { peers } = parseBody(examineBody, await req.text());
-      return Response.json(await this.#examine(new Set(peers), req.raw.signal));
-    });
-    routes.post('/relay', async ({ req }) => {
-      const { node, peers } = parseBody(relayBody, await req.text());
-      const { askForExamination } = await import('./survey.ts');
-      const examination = askForExamination(deps.node.queries, node, peers, req.raw.signal);
-      return Response.json(
-        await examination.catch((error: Error) => {
+    const { queries } = deps.node;
+    queries.serve(DOCTOR_QUERIES, {
+      echo: ({ query }, { env }) => this.#echo(env.caller.nodeId, query.series),
+      examine: ({ body, signal }) => this.#examine(new Set(body.peers), signal),
+      relay: async ({ body: { node, peers }, signal }) => {
+        const { askForExamination } = await import('./survey.ts');
+        return await askForExamination(queries, node, peers, signal).catch((error: Error) => {
           throw new LocalApiError(503, error.message);
-        }),
-      );
+        });
+      },
     });
-    deps.node.queries.serve('/doctor', routes);
   }
 
   /**

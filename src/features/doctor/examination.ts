@@ -11,8 +11,6 @@ import { findUplinks } from '../../node/host-network/uplinks.ts';
 import type { Node } from '../../node/node.ts';
 import type { NodeOptions } from '../../node/node-options.ts';
 import type { QueriedNode } from '../../node/queries/node-queries.ts';
-import { namesAddresses } from '../diagnostics/name-lookup.ts';
-import type { DoctorDeps } from './doctor-deps.ts';
 import {
   type Examination,
   type InspectedHost,
@@ -20,7 +18,9 @@ import {
   type MemberFacts,
   type PathFacts,
   PEERS_MAX,
-} from './doctor-facts.ts';
+} from '../../protocol/messages/doctor-examination.ts';
+import { namesAddresses } from '../diagnostics/name-lookup.ts';
+import type { DoctorDeps } from './doctor-deps.ts';
 import { type Exchange, lookupExchanges } from './firewall-drops.ts';
 import { claimantsOf, inspectHost } from './host-inspection.ts';
 import { lookupsOf, unansweredLookups } from './lookup-test.ts';

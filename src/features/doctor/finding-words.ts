@@ -1,6 +1,6 @@
 import { escapeControls } from '../../core/control-characters.ts';
 import { compareNames } from '../../core/natural-order.ts';
-import type { DoctorFinding } from '../../protocol/doctor-report.ts';
+import type { DoctorFinding } from '../../protocol/messages/doctor-messages.ts';
 
 /** Maximum number of items that a sentence lists. */
 const LISTED_MAX = 5;

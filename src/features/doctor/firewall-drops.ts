@@ -1,5 +1,5 @@
 import { DNS_PORT } from '../../dataplane/host-networks.ts';
-import type { FirewallDrop, Lookup } from './doctor-facts.ts';
+import type { FirewallDrop, Lookup } from '../../protocol/messages/doctor-examination.ts';
 import { type ModelPacket, type ModelTable, predictDrops } from './firewall-model.ts';
 
 /** Port of a client, from Linux's default range of ephemeral ports. */

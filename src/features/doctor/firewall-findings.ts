@@ -1,7 +1,11 @@
 import { shellCommand } from '../../core/shell-words.ts';
 import { DNS_PORT } from '../../dataplane/host-networks.ts';
 import { HOST_DEVICE } from '../../node/host-network/host-interface.ts';
-import type { DroppingRule, FirewallDrop, MemberFacts } from './doctor-facts.ts';
+import type {
+  DroppingRule,
+  FirewallDrop,
+  MemberFacts,
+} from '../../protocol/messages/doctor-examination.ts';
 import { groupsOf, type HostProblem, listWords } from './finding-words.ts';
 
 /** Words for the traffic of a role that needs no port numbers. */

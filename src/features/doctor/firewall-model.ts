@@ -2,7 +2,7 @@
 
 import { ipBits, lastBitsOf, parseIpCidr } from '../../core/net/cidr.ts';
 import { isIpAddress, parseIp } from '../../core/net/ip.ts';
-import type { DroppingRule } from './doctor-facts.ts';
+import type { DroppingRule } from '../../protocol/messages/doctor-examination.ts';
 
 /** Maximum depth of jumps (NFT_JUMP_STACK_SIZE of Linux). */
 const DEPTH_MAX = 16;

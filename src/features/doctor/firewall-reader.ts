@@ -1,5 +1,5 @@
 import { runCommand } from '../../io/process.ts';
-import { FIREWALL_PROGRAMS } from './doctor-facts.ts';
+import { FIREWALL_PROGRAMS } from '../../protocol/messages/doctor-examination.ts';
 import type { ModelTable } from './firewall-model.ts';
 import { iptablesModel } from './iptables-model.ts';
 import { nftablesModel } from './nftables-model.ts';

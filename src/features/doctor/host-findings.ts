@@ -3,8 +3,8 @@
 import { humanDuration } from '../../core/durations.ts';
 import { shellCommand } from '../../core/shell-words.ts';
 import { HOST_DEVICE } from '../../node/host-network/host-interface.ts';
+import type { InspectedHost, MemberFacts } from '../../protocol/messages/doctor-examination.ts';
 import { type StatusFacts, statusFindings } from '../../protocol/status-findings.ts';
-import type { InspectedHost, MemberFacts } from './doctor-facts.ts';
 import {
   type Draft,
   groupsOf,

@@ -11,7 +11,11 @@ import { IpCommand } from '../../io/routing/ip-command.ts';
 import { flowFileProblem } from '../../node/files/flow-file.ts';
 import { HOST_DEVICE } from '../../node/host-network/host-interface.ts';
 import type { HostReconciler } from '../../node/host-network/host-reconciler.ts';
-import { type FirewallDrop, type InspectedHost, ITEMS_MAX } from './doctor-facts.ts';
+import {
+  type FirewallDrop,
+  type InspectedHost,
+  ITEMS_MAX,
+} from '../../protocol/messages/doctor-examination.ts';
 import {
   type Exchange,
   exchangeDrops,

@@ -1,6 +1,6 @@
 // Converts the output of `iptables-save` to the firewall model. See iptables-extensions(8).
 
-import type { DroppingRule } from './doctor-facts.ts';
+import type { DroppingRule } from '../../protocol/messages/doctor-examination.ts';
 import {
   destinationTypeOf,
   isInSpans,

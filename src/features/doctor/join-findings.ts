@@ -2,7 +2,8 @@
 
 import { formatHostPort } from '../../core/net/ip.ts';
 import { shellCommand } from '../../core/shell-words.ts';
-import type { FirewallDrop, JoinFacts } from './doctor-facts.ts';
+import type { FirewallDrop } from '../../protocol/messages/doctor-examination.ts';
+import type { JoinFacts } from './doctor-facts.ts';
 import { type HostProblem, listWords } from './finding-words.ts';
 import { firewallProblems } from './firewall-findings.ts';
 

@@ -9,7 +9,7 @@ import { checkTcpPort } from '../../io/tcp-checks.ts';
 import { findNamed } from '../../node/common/find-named.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import type { HostReconciler } from '../../node/host-network/host-reconciler.ts';
-import type { DoctorReport } from '../../protocol/doctor-report.ts';
+import type { DoctorReport } from '../../protocol/messages/doctor-messages.ts';
 import { diagnoseLoneHost } from './diagnosis.ts';
 import type { JoinFacts } from './doctor-facts.ts';
 import { type Exchange, lookupExchanges } from './firewall-drops.ts';

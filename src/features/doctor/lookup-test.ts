@@ -19,10 +19,10 @@ import { TYPE, UDP_BYTES_DEFAULT } from '../../dns/protocol.ts';
 import { WEFT_DOMAIN } from '../../dns/zone.ts';
 import { queryServer } from '../../io/dns/dns-client.ts';
 import type { Node } from '../../node/node.ts';
+import { ITEMS_MAX, type Lookup } from '../../protocol/messages/doctor-examination.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { describeFrame, traceFrame, tracePort } from '../diagnostics/trace/trace-frame.ts';
 import type { DoctorDeps } from './doctor-deps.ts';
-import { ITEMS_MAX, type Lookup } from './doctor-facts.ts';
 
 /** Question that the DNS server answers on every network, without an upstream resolver. */
 const QUESTION = { name: WEFT_DOMAIN, type: TYPE.soa } as const;

@@ -1,7 +1,8 @@
 // Explains the failed tests between nodes. Each step takes the symptoms for which it has a cause.
 
 import { shellCommand } from '../../core/shell-words.ts';
-import type { FirewallDrop, SurveyedNode } from './doctor-facts.ts';
+import type { FirewallDrop } from '../../protocol/messages/doctor-examination.ts';
+import type { SurveyedNode } from './doctor-facts.ts';
 import {
   type Draft,
   groupsOf,

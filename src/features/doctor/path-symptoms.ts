@@ -1,8 +1,9 @@
 // Failed tests between nodes, and their grouping by the node that they have in common.
 
 import { LAN_TUNING } from '../../gossip/config.ts';
+import type { PathFacts } from '../../protocol/messages/doctor-examination.ts';
 import { outerHeaderBytes } from '../../vxlan/overhead.ts';
-import type { PathFacts, SurveyedNode } from './doctor-facts.ts';
+import type { SurveyedNode } from './doctor-facts.ts';
 import { groupsOf, listNames } from './finding-words.ts';
 
 /** Minimum share of lost probes that counts as packet loss. */

@@ -9,10 +9,11 @@ import { checkTcpPort, readUnverifiedDates } from '../../io/tcp-checks.ts';
 import { type QueriedNode, QueryError } from '../../node/queries/node-queries.ts';
 import type { Vtep } from '../../node/underlay/path-monitor.ts';
 import { seriesNonce } from '../../node/underlay/test-probes.ts';
+import type { PathFacts } from '../../protocol/messages/doctor-examination.ts';
+import type { Echo } from '../../protocol/messages/doctor-messages.ts';
 import { outerHeaderBytes } from '../../vxlan/overhead.ts';
 import { COUNTED_SEQUENCE, PROBE_BYTES_MAX, PROBE_HEADER_BYTES } from '../../vxlan/path-probe.ts';
 import type { DoctorDeps } from './doctor-deps.ts';
-import type { Echo, PathFacts } from './doctor-facts.ts';
 import { makeContact, measureLoss, measureSize, type Series } from './probe-series.ts';
 import { askForEcho, greet } from './survey.ts';
 

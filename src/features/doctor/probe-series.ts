@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
+import type { Echo } from '../../protocol/messages/doctor-messages.ts';
 import { nextProbeBytes } from '../../vxlan/path-mtu.ts';
-import type { Echo } from './doctor-facts.ts';
 
 /** Numbers of attempts before the first and the second barrier, and the interval between attempts. */
 const ATTEMPTS = [10, 5];

@@ -3,9 +3,10 @@ import { checkTcpPort } from '../../io/tcp-checks.ts';
 import { findNamed } from '../../node/common/find-named.ts';
 import { mapConcurrently } from '../../node/common/map-concurrently.ts';
 import { type NodeQueries, type QueriedNode, QueryError } from '../../node/queries/node-queries.ts';
+import type { Examination } from '../../protocol/messages/doctor-examination.ts';
+import { DOCTOR_QUERIES, type Echo } from '../../protocol/messages/doctor-messages.ts';
 import type { DoctorDeps } from './doctor-deps.ts';
-import type { Echo, Examination, Survey, SurveyedNode } from './doctor-facts.ts';
-import { echoSchema, examinationSchema } from './doctor-schemas.ts';
+import type { Survey, SurveyedNode } from './doctor-facts.ts';
 
 /** Maximum number of nodes that examine themselves at a time. */
 const NODES_AT_ONCE = 32;
@@ -62,7 +63,7 @@ export async function survey(
     const body = { node: one.id, peers: peersOf(one.id) };
     for (const { id } of relaysTo(one, direct)) {
       const options = { body, signal, timeoutMs: timeoutMsOf(body.peers) };
-      const relayed = queries.json(id, '/doctor/relay', examinationSchema, options);
+      const relayed = queries.json(id, DOCTOR_QUERIES.relay, options);
       const examination = await relayed.catch(() => undefined); // The direct failure is reported.
       if (examination !== undefined) return { ...one, examination };
     }
@@ -98,7 +99,7 @@ export function askForExamination(
   signal: AbortSignal,
 ): Promise<Examination> {
   const options = { body: { peers }, signal, timeoutMs: timeoutMsOf(peers) };
-  return queries.json(id, '/doctor/examine', examinationSchema, options);
+  return queries.json(id, DOCTOR_QUERIES.examine, options);
 }
 
 /**
@@ -117,7 +118,7 @@ export function greet(
     silent.abort(new QueryError({ code: 'unreachable' }, `its port ${port}/tcp does not answer`));
   });
   const options = { timeoutMs: ECHO_TIMEOUT_MS, signal: silent.signal };
-  return queries.json(id, '/doctor/echo', echoSchema, options);
+  return queries.json(id, DOCTOR_QUERIES.echo, options);
 }
 
 /**
@@ -131,7 +132,7 @@ export function askForEcho(
   series = 0,
 ): Promise<Echo | undefined> {
   const options = { query: { series }, timeoutMs: ECHO_TIMEOUT_MS };
-  return queries.json(id, '/doctor/echo', echoSchema, options).catch(() => undefined);
+  return queries.json(id, DOCTOR_QUERIES.echo, options).catch(() => undefined);
 }
 
 /** Returns the nodes. Waits a moment for the gossip of a node that has just joined. */

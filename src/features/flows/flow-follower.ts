@@ -1,8 +1,8 @@
 import { abortable } from '../../core/abortable.ts';
 import type { Clock } from '../../core/capabilities.ts';
+import type { RecordedFlow } from '../../core/flow-record.ts';
 import { type FlowTerms, formatFlowTerms } from '../../core/flow-terms.ts';
 import { missingSentence } from '../../core/phrases.ts';
-import type { FlowNotice, FlowQueryResult, RecordedFlow } from '../../core/recorded-flow.ts';
 import { pause } from '../../node/common/pause.ts';
 import {
   downError,
@@ -11,13 +11,13 @@ import {
   type QueriedNode,
 } from '../../node/queries/node-queries.ts';
 import {
-  BATCH_FLOWS_MAX,
-  batchSchema,
-  byTime,
   type Cursor,
+  FLOW_QUERIES,
   type FlowBatch,
-  QUERY_PREFIX,
-} from './history-protocol.ts';
+  type FlowNotice,
+  type FlowQueryResult,
+} from '../../protocol/messages/flow-messages.ts';
+import { BATCH_FLOWS_MAX, byTime } from './flow-history.ts';
 
 /** Time for which a record waits for older records of other nodes. */
 const HOLD_MS = 250;
@@ -153,10 +153,7 @@ export class FlowFollower {
         const since = [`${Math.ceil(clock.nowMs() - this.#startMs)}ms`];
         const terms = formatFlowTerms(state.cursor ? this.#terms : { ...this.#terms, since });
         const body = { terms, cursor: state.cursor };
-        const batch = await queries.json(node.id, `${QUERY_PREFIX}/after`, batchSchema, {
-          body,
-          signal,
-        });
+        const batch = await queries.json(node.id, FLOW_QUERIES.after, { body, signal });
         this.#hold(node, state, batch);
         if (batch.flows.length < BATCH_FLOWS_MAX) await pause(REQUEST_INTERVAL_MS, signal);
         while (this.#isFull(node.id) && !signal.aborted) await this.#wait(this.#taken.promise);

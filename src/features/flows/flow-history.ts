@@ -3,14 +3,23 @@ import { FLOW_REFUSALS, FlowEvent, type FlowSource } from '../../connections/flo
 import { NO_RULE } from '../../connections/flow-judge.ts';
 import { abortable } from '../../core/abortable.ts';
 import type { Clock, Random } from '../../core/capabilities.ts';
+import type { RecordedFlow } from '../../core/flow-record.ts';
 import { type FlowTerms, flowMatcher, maxAgeMs } from '../../core/flow-terms.ts';
-import { isFailure, type RecordedFlow } from '../../core/recorded-flow.ts';
+import { isFailure } from '../../core/recorded-flow.ts';
 import { pause } from '../../node/common/pause.ts';
+import type { Cursor, FlowBatch, NewestFlows } from '../../protocol/messages/flow-messages.ts';
 import { FlowRow, type RowNames, RowView } from './flow-row.ts';
-import { byTime, type Cursor, type FlowBatch, type NewestFlows } from './history-protocol.ts';
 import { type Pair, PairTable } from './pair-table.ts';
 import type { Party, PartyDirectory } from './party-directory.ts';
 import { RowRing } from './row-ring.ts';
+
+/** Maximum number of records per ring in one batch for a follower. */
+export const BATCH_FLOWS_MAX = 500;
+
+/** Orders records by time. */
+export function byTime(a: RecordedFlow, b: RecordedFlow): number {
+  return a.time < b.time ? -1 : Number(a.time > b.time);
+}
 
 /** Capacities of the rings. A flood of one kind cannot push out the records of another kind. */
 export const RING_ROWS = { refused: 4_096, troubled: 2_048, ordinary: 14_336 } as const;

@@ -1,25 +1,8 @@
 import { Hono } from 'hono';
-import { z } from 'zod';
-import { FLOWS_LIMIT_MAX, type FlowQueryResult } from '../../core/recorded-flow.ts';
 import { outsideCluster } from '../../node/common/local-api-error.ts';
-import { readQuery } from '../../node/common/read-query.ts';
+import { readQuery } from '../../protocol/http/route-server.ts';
+import { FLOW_ROUTES, type FlowQueryResult } from '../../protocol/messages/flow-messages.ts';
 import type { Flows } from './flows.ts';
-import { termsSchema } from './history-protocol.ts';
-
-/** Default number of past records in a response. */
-const LIMIT_DEFAULT = 100;
-
-const querySchema = z.object({
-  terms: termsSchema.default({}),
-  limit: z
-    .string()
-    .refine((text) => /^\d+$/.test(text) && Number(text) <= FLOWS_LIMIT_MAX, {
-      error: `expected a whole number from 0 to ${FLOWS_LIMIT_MAX}`,
-    })
-    .transform(Number)
-    .default(LIMIT_DEFAULT),
-  follow: z.stringbool({ error: 'expected true or false' }).default(false),
-});
 
 /**
  * Creates the route `GET /flows/records`, which returns the newest matching records of the cluster.
@@ -27,7 +10,7 @@ const querySchema = z.object({
  */
 export function flowRecordsApi(current: () => Pick<Flows, 'query' | 'follow'> | undefined): Hono {
   return new Hono().get('/flows/records', async (context) => {
-    const { terms, limit, follow } = readQuery(context.req.query(), querySchema);
+    const { terms, limit, follow } = readQuery(context.req.query(), FLOW_ROUTES.FlowRecords.query);
     const flows = current();
     if (flows === undefined) throw outsideCluster();
     if (!follow) return context.json(await flows.query(terms, { limit }));

@@ -5,11 +5,12 @@ import {
   type FlowEvent,
 } from '../../connections/flow-event.ts';
 import { NO_RULE } from '../../connections/flow-judge.ts';
+import type { FlowParty, PartyNames, RecordedFlow } from '../../core/flow-record.ts';
 import type { FlowFacts } from '../../core/flow-terms.ts';
 import { AddressWords } from '../../core/net/address-words.ts';
 import { formatIp } from '../../core/net/ip.ts';
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../../core/net/packet.ts';
-import type { FlowEnd, FlowParty, PartyNames, RecordedFlow } from '../../core/recorded-flow.ts';
+import type { FlowEnd } from '../../core/recorded-flow.ts';
 import { anonymous, type Party, type PartyDirectory } from './party-directory.ts';
 
 /** Names that operators see for the ends that the data plane reports. */

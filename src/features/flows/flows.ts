@@ -1,29 +1,20 @@
 import { setMaxListeners } from 'node:events';
-import { Hono } from 'hono';
 import type { EjectionLookup } from '../../core/ejection.ts';
+import type { RecordedFlow } from '../../core/flow-record.ts';
 import { type FlowTerms, formatFlowTerms } from '../../core/flow-terms.ts';
-import type { PairStatistics } from '../../core/pair-statistics.ts';
-import type { FlowNotice, FlowQueryResult, RecordedFlow } from '../../core/recorded-flow.ts';
 import type { RefusedClient } from '../../io/nftables/published-port-table.ts';
 import { mapConcurrently } from '../../node/common/map-concurrently.ts';
+import { type NodeQueries, requireLive } from '../../node/queries/node-queries.ts';
 import {
-  type NodeQueries,
-  type QueryRoutes,
-  requireLive,
-} from '../../node/queries/node-queries.ts';
-import { parseBody } from '../../protocol/http/request-body.ts';
-import { FlowFollower, missingNotice } from './flow-follower.ts';
-import { FlowHistory, type FlowHistoryDeps } from './flow-history.ts';
-import {
-  afterRequestSchema,
-  BATCH_FLOWS_MAX,
-  byTime,
   type Cursor,
+  FLOW_QUERIES,
   type FlowBatch,
-  newestRequestSchema,
-  newestSchema,
-  QUERY_PREFIX,
-} from './history-protocol.ts';
+  type FlowNotice,
+  type FlowQueryResult,
+} from '../../protocol/messages/flow-messages.ts';
+import type { PairStatistics } from '../../protocol/pair-statistics.ts';
+import { FlowFollower, missingNotice } from './flow-follower.ts';
+import { BATCH_FLOWS_MAX, byTime, FlowHistory, type FlowHistoryDeps } from './flow-history.ts';
 import { PartyDirectory, type PartyDirectoryDeps } from './party-directory.ts';
 import { portRefusalEvent } from './port-refusal-event.ts';
 import { requireKnownNames } from './term-names.ts';
@@ -58,7 +49,10 @@ export class Flows {
     this.#deps = deps;
     this.#directory = new PartyDirectory(deps);
     this.history = new FlowHistory({ ...deps, directory: this.#directory });
-    deps.queries.serve(QUERY_PREFIX, this.#routes());
+    deps.queries.serve(FLOW_QUERIES, {
+      newest: ({ body }) => this.history.newest(body.terms, body.limit, body.isFollower),
+      after: ({ body }) => this.#nextBatch(body.terms, body.cursor),
+    });
   }
 
   /** Records flows until the node stops. */
@@ -132,7 +126,7 @@ export class Flows {
     await mapConcurrently(nodes, Math.ceil(IN_FLIGHT_FLOWS_MAX / (limit + 1)), async (node) => {
       try {
         requireLive(node);
-        const own = await queries.json(node.id, `${QUERY_PREFIX}/newest`, newestSchema, options);
+        const own = await queries.json(node.id, FLOW_QUERIES.newest, options);
         const merged = [...flows, ...own.flows].sort(byTime);
         flows = merged.slice(Math.max(0, merged.length - limit));
         hasMore ||= own.hasMore || merged.length > limit;
@@ -147,19 +141,6 @@ export class Flows {
     requireKnownNames(terms, { parties: () => this.#directory.everyone(), networks, nodes, flows });
     notices.sort((a, b) => (a.node < b.node ? -1 : 1));
     return { result: { flows, hasMore, notices }, cursors };
-  }
-
-  #routes(): QueryRoutes {
-    const routes: QueryRoutes = new Hono();
-    routes.post('/newest', async (context) => {
-      const { terms, limit, isFollower } = parseBody(newestRequestSchema, await context.req.text());
-      return context.json(await this.history.newest(terms, limit, isFollower));
-    });
-    routes.post('/after', async (context) => {
-      const { terms, cursor } = parseBody(afterRequestSchema, await context.req.text());
-      return context.json(await this.#nextBatch(terms, cursor));
-    });
-    return routes;
   }
 
   /** Returns the records after a cursor. Waits for some seconds if there is nothing to report. */

@@ -1,6 +1,6 @@
 import { FLOW_REFUSALS } from '../../connections/flow-event.ts';
-import type { PairSide } from '../../core/pair-statistics.ts';
 import type { MetricSource, Metrics } from '../../io/metrics.ts';
+import type { PairSide } from '../../protocol/pair-statistics.ts';
 import type { FlowHistory } from './flow-history.ts';
 import type { Pair } from './pair-table.ts';
 

@@ -1,6 +1,7 @@
 import type { HistogramCounts } from '../../core/histogram.ts';
 import { PROTO_TCP } from '../../core/net/packet.ts';
-import type { PairProblem, PairSide, PairStatistics } from '../../core/pair-statistics.ts';
+import type { PairProblem } from '../../protocol/messages/dashboard-messages.ts';
+import type { PairSide, PairStatistics } from '../../protocol/pair-statistics.ts';
 import {
   type FlowRow,
   flowIdOf,

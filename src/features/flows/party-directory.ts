@@ -1,15 +1,15 @@
 import type { Clock } from '../../core/capabilities.ts';
+import type { PartyNames } from '../../core/flow-record.ts';
 import type { Ipv4 } from '../../core/net/address.ts';
 import { AddressMap } from '../../core/net/address-map.ts';
 import type { AddressWords } from '../../core/net/address-words.ts';
 import { parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
 import { SubnetMap } from '../../core/net/subnet-map.ts';
-import type { PairSide } from '../../core/pair-statistics.ts';
-import type { PartyNames } from '../../core/recorded-flow.ts';
 import { namedTask } from '../../node/common/find-named.ts';
 import type { Announced, EndpointIndex } from '../../node/gossip/endpoint-index.ts';
 import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
+import type { PairSide } from '../../protocol/pair-statistics.ts';
 import type {
   AssignmentSet,
   NetworkAssignment,

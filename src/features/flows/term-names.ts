@@ -1,6 +1,6 @@
+import type { PartyNames, RecordedFlow } from '../../core/flow-record.ts';
 import { type FlowTerms, partyNameMatcher, partyNamesOf } from '../../core/flow-terms.ts';
 import { nearestName } from '../../core/nearest-name.ts';
-import type { PartyNames, RecordedFlow } from '../../core/recorded-flow.ts';
 import type { Named } from '../../node/common/find-named.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 

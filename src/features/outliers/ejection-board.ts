@@ -1,10 +1,6 @@
 import type { Log } from '../../core/capabilities.ts';
-import {
-  describeFault,
-  type EjectedBackend,
-  type EjectionReason,
-  type TaskEjection,
-} from '../../core/ejection.ts';
+import type { EjectedBackend, EjectionReason, TaskEjection } from '../../core/ejection.ts';
+import { describeFault } from '../../core/phrases.ts';
 import { namedTask } from '../../node/common/find-named.ts';
 import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
 import { eligibleBackends } from '../../node/forwarding/eligible-backends.ts';

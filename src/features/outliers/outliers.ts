@@ -1,8 +1,6 @@
-import { Hono } from 'hono';
-import { z } from 'zod';
 import type { FlowEvent } from '../../connections/flow-event.ts';
 import type { BackendResults, ConnectionCounts } from '../../core/backend-results.ts';
-import { EJECTION_REASONS, type EjectionReason } from '../../core/ejection.ts';
+import type { EjectionReason } from '../../core/ejection.ts';
 import { AddressMap } from '../../core/net/address-map.ts';
 import { parseIp } from '../../core/net/ip.ts';
 import type { Loop, Scope } from '../../core/scope.ts';
@@ -11,8 +9,8 @@ import { type PortActivity, portActivityIn } from '../../io/linux/listeners.ts';
 import { pause } from '../../node/common/pause.ts';
 import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
 import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
-import type { NodeQueries, QueryRoutes } from '../../node/queries/node-queries.ts';
-import { parseBody } from '../../protocol/http/request-body.ts';
+import type { NodeQueries, QueryHandlers } from '../../node/queries/node-queries.ts';
+import { OUTLIER_QUERIES } from '../../protocol/messages/outlier-messages.ts';
 import type { ServiceAssignment } from '../../protocol/session-protocol.ts';
 import { CHECK_MS, checkBackend, supports, watchRecovery } from './backend-check.ts';
 import { EjectionBoard } from './ejection-board.ts';
@@ -32,17 +30,6 @@ const CHECK_TIMEOUT_MS = CHECK_MS + 3_000;
 const SILENT_AGENT_MS = 1_000;
 /** Time that gossip gets to deliver an ejection, before this node's doubt ends. */
 const GOSSIP_MS = 1_000;
-const QUERY_PREFIX = '/outliers';
-
-const checkRequestSchema = z.object({
-  serviceId: z.string(),
-  taskId: z.string(),
-  port: z.int().min(1).max(65_535),
-  reason: z.enum(EJECTION_REASONS),
-  isStarting: z.boolean(),
-});
-const lookResultSchema = z.object({ isSuspect: z.boolean() });
-const checkResultSchema = z.object({ fault: z.string().optional() });
 
 export interface OutliersDeps {
   readonly scope: Scope;
@@ -98,7 +85,7 @@ export class Outliers implements BackendResults {
       ejectionsTouched: (serviceId) => this.#touch(serviceId),
       hostsTouched: () => {},
     });
-    queries.serve(QUERY_PREFIX, this.#routes());
+    queries.serve(OUTLIER_QUERIES, this.#handlers());
     scope.own(this.#own);
   }
 
@@ -184,7 +171,7 @@ export class Outliers implements BackendResults {
     let wasSilent: boolean | undefined;
     return async () => {
       if (wasSilent === false) return false;
-      const look = this.#deps.queries.json(node, `${QUERY_PREFIX}/look`, lookResultSchema, options);
+      const look = this.#deps.queries.json(node, OUTLIER_QUERIES.look, options);
       const isSilent = (await look.catch(() => undefined)) === undefined;
       wasSilent ??= isSilent;
       return wasSilent && !isSilent;
@@ -209,10 +196,10 @@ export class Outliers implements BackendResults {
     let fault: string | undefined;
     try {
       if (node === undefined) return;
-      const look = await queries.json(node, `${QUERY_PREFIX}/look`, lookResultSchema, options);
+      const look = await queries.json(node, OUTLIER_QUERIES.look, options);
       if (!look.isSuspect) return;
       await this.#doubting(serviceId, suspect, async () => {
-        ({ fault } = await queries.json(node, `${QUERY_PREFIX}/check`, checkResultSchema, options));
+        ({ fault } = await queries.json(node, OUTLIER_QUERIES.check, options));
         if (fault !== undefined) await scope.pause(GOSSIP_MS);
       });
     } catch (error) {
@@ -240,28 +227,24 @@ export class Outliers implements BackendResults {
     }
   }
 
-  #routes(): QueryRoutes {
-    const routes: QueryRoutes = new Hono();
-    routes.post('/look', async (context) => {
-      const suspect = parseBody(checkRequestSchema, await context.req.text());
-      const activity = await this.#look(suspect);
-      return context.json({
-        isSuspect: activity !== undefined && supports(activity, suspect),
-      });
-    });
-    routes.post('/check', async (context) => {
-      const { serviceId, ...suspect } = parseBody(checkRequestSchema, await context.req.text());
-      const watch = this.#watches.get(serviceId);
-      const isLocal = () => watch?.homeOf(suspect.taskId)?.isSelf === true;
-      if (watch === undefined || !isLocal()) return context.json({});
-      const fault = this.#own.reasonOf(serviceId, suspect.taskId) ?? (await this.#check(suspect));
-      if (fault !== undefined && isLocal()) {
-        const hasEnded = watchRecovery(() => this.#look(suspect), fault);
-        this.#eject(watch, { ...suspect, reason: fault, isConfirmed: true, hasEnded });
-      }
-      return context.json({ fault });
-    });
-    return routes;
+  #handlers(): QueryHandlers<typeof OUTLIER_QUERIES> {
+    return {
+      look: async ({ body: suspect }) => {
+        const activity = await this.#look(suspect);
+        return { isSuspect: activity !== undefined && supports(activity, suspect) };
+      },
+      check: async ({ body: { serviceId, ...suspect } }) => {
+        const watch = this.#watches.get(serviceId);
+        const isLocal = () => watch?.homeOf(suspect.taskId)?.isSelf === true;
+        if (watch === undefined || !isLocal()) return {};
+        const fault = this.#own.reasonOf(serviceId, suspect.taskId) ?? (await this.#check(suspect));
+        if (fault !== undefined && isLocal()) {
+          const hasEnded = watchRecovery(() => this.#look(suspect), fault);
+          this.#eject(watch, { ...suspect, reason: fault, isConfirmed: true, hasEnded });
+        }
+        return { fault };
+      },
+    };
   }
 
   /** Checks a local backend. Nodes that ask at the same time share one check. */

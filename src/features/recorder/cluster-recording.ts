@@ -1,4 +1,3 @@
-import { z } from 'zod';
 import { findNamed } from '../../node/common/find-named.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import {
@@ -7,35 +6,22 @@ import {
   type NodeQueries,
   type QueriedNode,
 } from '../../node/queries/node-queries.ts';
-import { FAILED_TASKS_MAX, KEPT_MS } from './failed-tasks.ts';
+import {
+  type FailedTaskList,
+  RECORDER_QUERIES,
+  type RecordingRequest,
+} from '../../protocol/messages/recorder-messages.ts';
+import { KEPT_MS } from './failed-tasks.ts';
 import { mergedFile } from './merged-file.ts';
 import { NodeStream, type NodeStreamDeps } from './node-stream.ts';
 import { isNamed } from './packet-names.ts';
-import { type FailedTask, FILTER_NAMES, failedTaskSchema, type PacketFilter } from './recording.ts';
+import { FILTER_NAMES } from './recording.ts';
 
 export interface ClusterRecordingDeps extends NodeStreamDeps {
   readonly queries: Pick<NodeQueries, 'nodes' | 'ask' | 'json' | 'askAll'>;
   /** Name of the capturing application for the pcapng header, such as `weft 1.2.3`. */
   readonly application: string;
 }
-
-export interface RecordingRequest extends PacketFilter {
-  readonly sinceMs: number;
-  /** Name or ID of the only node to ask. */
-  readonly node?: string | undefined;
-}
-
-/** Failed tasks of all nodes whose packets are kept, newest first. */
-export interface FailedTaskList {
-  readonly tasks: readonly (FailedTask & {
-    readonly nodeId: string;
-    readonly node: string;
-    readonly expiresAtMs: number;
-  })[];
-  readonly missing: readonly MissingNode[];
-}
-
-const listSchema = z.array(failedTaskSchema).max(4 * FAILED_TASKS_MAX);
 
 /** Client of the recorders of all nodes. */
 export class ClusterRecording {
@@ -53,7 +39,9 @@ export class ClusterRecording {
   async capture({ node, ...query }: RecordingRequest): Promise<ReadableStream<Uint8Array>> {
     const all = this.#deps.queries.nodes();
     const nodes = node === undefined ? all : [findNamed('nodes', node, all)];
-    const { streams, missing } = await this.#open(nodes, '/recorder/packets', query);
+    const { streams, missing } = await this.#open(nodes, (nodeId, waitedMs) =>
+      this.#deps.queries.ask(nodeId, RECORDER_QUERIES.packets, { query: { ...query, waitedMs } }),
+    );
     const unknown = FILTER_NAMES.find((name) =>
       streams.every(({ head }) => head.unknown.includes(name)),
     );
@@ -70,7 +58,7 @@ export class ClusterRecording {
   }
 
   async failedTasks(): Promise<FailedTaskList> {
-    const { answers, missing } = await this.#deps.queries.askAll('/recorder/failed', listSchema);
+    const { answers, missing } = await this.#deps.queries.askAll(RECORDER_QUERIES.failed, {});
     const tasks = answers.flatMap(({ node: { id: nodeId, name: node }, value }) =>
       value.map((task) => ({ ...task, nodeId, node, expiresAtMs: task.failedAtMs + KEPT_MS })),
     );
@@ -96,7 +84,9 @@ export class ClusterRecording {
       );
     }
     const nodes = queries.nodes().filter(({ id }) => id === found.nodeId);
-    const { streams } = await this.#open(nodes, `/recorder/failed/${found.taskId}`, {});
+    const { streams } = await this.#open(nodes, (nodeId) =>
+      queries.ask(nodeId, RECORDER_QUERIES.failedPackets, { id: found.taskId }),
+    );
     const title = `Packet headers of the failed task ${found.task} (${found.taskId})`;
     return mergedFile(streams, { application, title, missing });
   }
@@ -104,8 +94,7 @@ export class ClusterRecording {
   /** @throws {LocalApiError} if no node answers */
   async #open(
     nodes: readonly QueriedNode[],
-    path: string,
-    query: Readonly<Record<string, string | number | undefined>>,
+    ask: (nodeId: string, waitedMs: number) => Promise<Response>,
   ): Promise<{ streams: NodeStream[]; missing: MissingNode[] }> {
     const deps = this.#deps;
     const missing: MissingNode[] = [];
@@ -129,9 +118,7 @@ export class ClusterRecording {
     const opened = await Promise.all(
       compared
         .flat()
-        .map((one) =>
-          orMissing(one.node, NodeStream.open(deps, one, path, { ...query, waitedMs })),
-        ),
+        .map((one) => orMissing(one.node, NodeStream.open(one, ask(one.node.id, waitedMs)))),
     );
     const streams = opened.flat();
     if (streams.length > 0) return { streams, missing };
@@ -142,6 +129,6 @@ export class ClusterRecording {
   }
 }
 
-function missingText(missing: readonly MissingNode[]): string {
+function missingText(missing: FailedTaskList['missing']): string {
   return missing.map(({ name, reason }) => `; node ${name} is missing: ${reason}`).join('');
 }

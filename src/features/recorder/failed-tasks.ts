@@ -6,8 +6,11 @@ import { removeFile } from '../../io/json-file.ts';
 import { type FileFormat, VersionedFile } from '../../io/versioned-file.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import {
+  FAILED_TASKS_MAX,
   type FailedTask,
   failedTaskSchema,
+} from '../../protocol/messages/recorder-messages.ts';
+import {
   headSchema,
   packetSchema,
   type RecordedPacket,
@@ -17,8 +20,6 @@ import {
 
 /** Time for which a node keeps the packets of a failed task. */
 export const KEPT_MS = 3_600_000;
-/** Maximum number of failed tasks whose packets a node keeps. */
-export const FAILED_TASKS_MAX = 32;
 /** Maximum number of packets per failed task, and maximum size of their JSON. */
 const PACKETS_MAX = 4_000;
 const PACKETS_BYTES_MAX = 1024 * 1024;

@@ -4,11 +4,12 @@ import type { RecordRings } from '../../fast-path/record-rings.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import type { EndpointRecord } from '../../node/gossip/announcements.ts';
 import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
+import { SINCE_MS_MAX } from '../../protocol/messages/recorder-messages.ts';
 import type { AssignmentSet, TaskAssignment } from '../../protocol/session-protocol.ts';
 import type { RuleNames } from '../diagnostics/capture-target.ts';
 import { PacketNames, type PastEndpoint } from './packet-names.ts';
 import type { PreciseClock } from './precise-clock.ts';
-import { type PacketFilter, type Recording, SINCE_MS_MAX } from './recording.ts';
+import type { PacketFilter, Recording } from './recording.ts';
 
 /** Maximum number of removed endpoints whose names the recorder remembers. */
 const PAST_ENDPOINTS_MAX = 1_024;

@@ -1,7 +1,7 @@
 import { escapeControls } from '../../core/control-characters.ts';
 import { missingSentence } from '../../core/phrases.ts';
 import { LAYOUT } from '../../fast-path/bytecode.ts';
-import type { MissingNode } from '../../node/queries/node-queries.ts';
+import type { FailedTaskList } from '../../protocol/messages/recorder-messages.ts';
 import { PcapngWriter } from '../diagnostics/pcapng.ts';
 import type { NodeStream } from './node-stream.ts';
 import type { RecordedPacket } from './recording.ts';
@@ -34,7 +34,7 @@ export interface MergedFileOptions {
   readonly application: string;
   /** First comment of the file, which says what the file holds. */
   readonly title: string;
-  readonly missing: readonly MissingNode[];
+  readonly missing: FailedTaskList['missing'];
 }
 
 /**

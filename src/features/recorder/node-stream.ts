@@ -1,9 +1,9 @@
 import { abortable } from '../../core/abortable.ts';
 import { errorText } from '../../core/error-text.ts';
-import type { NodeQueries, QueriedNode, QueryOptions } from '../../node/queries/node-queries.ts';
+import type { NodeQueries, QueriedNode } from '../../node/queries/node-queries.ts';
 import { requireLive } from '../../node/queries/node-queries.ts';
+import { RECORDER_QUERIES } from '../../protocol/messages/recorder-messages.ts';
 import {
-  clockSchema,
   headSchema,
   packetSchema,
   type RecordedPacket,
@@ -17,7 +17,7 @@ const CLOCK_QUERIES = 4;
 const CHUNK_TIMEOUT_MS = 20_000;
 
 export interface NodeStreamDeps {
-  readonly queries: Pick<NodeQueries, 'ask' | 'json'>;
+  readonly queries: Pick<NodeQueries, 'json'>;
   /** Returns the wall-clock time of this node. */
   readonly epochUs: () => number;
 }
@@ -71,7 +71,7 @@ export class NodeStream {
     let best = { aheadUs: 0, errorUs: Number.POSITIVE_INFINITY };
     for (let turn = 0; turn < CLOCK_QUERIES; turn++) {
       const sentUs = deps.epochUs();
-      const { epochUs } = await deps.queries.json(node.id, '/recorder/clock', clockSchema);
+      const { epochUs } = await deps.queries.json(node.id, RECORDER_QUERIES.clock, {});
       const errorUs = Math.abs(deps.epochUs() - sentUs) / 2;
       if (errorUs < best.errorUs) best = { aheadUs: epochUs - sentUs - errorUs, errorUs };
     }
@@ -79,17 +79,15 @@ export class NodeStream {
   }
 
   /**
-   * Requests a node's packets and reads their head.
+   * Reads the head of a node's packets.
    *
    * @throws {Error} if the node sends no valid head
    */
   static async open(
-    { queries }: NodeStreamDeps,
     { node, offset }: Pick<NodeStream, 'node' | 'offset'>,
-    path: string,
-    query: QueryOptions['query'] = {},
+    answer: Promise<Response>,
   ): Promise<NodeStream> {
-    const chunks = (await queries.ask(node.id, path, { query })).body?.getReader();
+    const chunks = (await answer).body?.getReader();
     const cancel = (): void => void chunks?.cancel().catch(() => {});
     const reader = new RecordingReader(async () => {
       const late = new AbortController();

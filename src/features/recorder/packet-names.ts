@@ -5,6 +5,7 @@ import { LAYOUT } from '../../fast-path/bytecode.ts';
 import type { PacketRecord } from '../../fast-path/record-rings.ts';
 import { type Named, namedTask } from '../../node/common/find-named.ts';
 import type { EndpointRecord } from '../../node/gossip/announcements.ts';
+import { TEXT_CHARS_MAX } from '../../protocol/messages/recorder-messages.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { type RuleNames, verdictText } from '../diagnostics/capture-target.ts';
@@ -13,7 +14,6 @@ import {
   type FilterName,
   type PacketFilter,
   type RecordedPacket,
-  TEXT_CHARS_MAX,
 } from './recording.ts';
 
 /** Minimum length of the prefix of an ID in a filter. No node can tell whether a prefix is unique. */

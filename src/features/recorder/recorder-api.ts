@@ -1,41 +1,12 @@
 import { Hono } from 'hono';
-import { z } from 'zod';
 import { outsideCluster } from '../../node/common/local-api-error.ts';
-import { readQuery } from '../../node/common/read-query.ts';
+import { readQuery } from '../../protocol/http/route-server.ts';
+import { RECORDER_ROUTES } from '../../protocol/messages/recorder-messages.ts';
 import type { ClusterRecording } from './cluster-recording.ts';
-import { SINCE_MS_MAX } from './recording.ts';
 
 export type RecordingService = Pick<ClusterRecording, 'capture' | 'failedTasks' | 'captureFailed'>;
 
 const PCAPNG = { 'content-type': 'application/x-pcapng' };
-/** Maximum length of a name in a request. */
-const NAME_CHARS_MAX = 256;
-
-/** Returns the schema of a time span in a query parameter. */
-export function milliseconds(min: number): z.ZodType<number, string> {
-  const error = `expected a whole number from ${min} to ${SINCE_MS_MAX}`;
-  return z
-    .string({ error })
-    .refine((text) => /^\d+$/.test(text) && Number(text) >= min && Number(text) <= SINCE_MS_MAX, {
-      error,
-    })
-    .transform(Number);
-}
-
-const error = 'expected a name or an id';
-const name: z.ZodString = z.string({ error }).min(1, error).max(NAME_CHARS_MAX, error);
-
-/** Query parameters that select recorded packets. */
-export const packetQuery: Record<'network' | 'service' | 'task', z.ZodOptional<z.ZodString>> & {
-  readonly sinceMs: z.ZodType<number, string>;
-} = {
-  sinceMs: milliseconds(1),
-  network: name.optional(),
-  service: name.optional(),
-  task: name.optional(),
-};
-const packetsSchema = z.object({ ...packetQuery, node: name.optional() });
-const failedSchema = z.object({ task: name });
 
 /**
  * Creates the agent's routes for the recorders of the cluster:
@@ -52,12 +23,12 @@ export function recorderApi(recording: () => RecordingService | undefined): Hono
   };
   const app = new Hono();
   app.get('/recorder/packets', async (context) => {
-    const request = readQuery(context.req.query(), packetsSchema);
+    const request = readQuery(context.req.query(), RECORDER_ROUTES.RecordedPackets.query);
     return context.body(await inCluster().capture(request), 200, PCAPNG);
   });
   app.get('/recorder/failed', async (context) => context.json(await inCluster().failedTasks()));
   app.get('/recorder/failed/packets', async (context) => {
-    const { task } = readQuery(context.req.query(), failedSchema);
+    const { task } = readQuery(context.req.query(), RECORDER_ROUTES.FailedTaskPackets.query);
     return context.body(await inCluster().captureFailed(task), 200, PCAPNG);
   });
   return app;

@@ -1,26 +1,21 @@
-import { Hono } from 'hono';
-import { z } from 'zod';
 import type { Scope } from '../../core/scope.ts';
 import { RECORDED_MS } from '../../fast-path/record-rings.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import { namedTask } from '../../node/common/find-named.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
-import { readQuery } from '../../node/common/read-query.ts';
-import type { NodeQueries, QueryRoutes } from '../../node/queries/node-queries.ts';
+import type { NodeQueries } from '../../node/queries/node-queries.ts';
+import { RECORDER_QUERIES, SINCE_MS_MAX } from '../../protocol/messages/recorder-messages.ts';
 import type { TaskStatusReport } from '../../protocol/session-protocol.ts';
 import { ClusterRecording } from './cluster-recording.ts';
 import { FailedTasks, failedTasksIn } from './failed-tasks.ts';
 import { LocalRecording, type LocalRecordingDeps } from './local-recording.ts';
 import { PreciseClock } from './precise-clock.ts';
-import { milliseconds, packetQuery } from './recorder-api.ts';
-import { encodeRecording, type Recording, SINCE_MS_MAX } from './recording.ts';
+import { encodeRecording, type Recording } from './recording.ts';
 
 /** Maximum number of recordings that a node sends at a time. Each holds a copy of its packets. */
 const STREAMS_MAX = 4;
 /** Timeout of the reader of a recording. */
 const STREAM_TIMEOUT_MS = 300_000;
-
-const packetsSchema = z.object({ ...packetQuery, waitedMs: milliseconds(0).default(0) });
 
 export interface RecorderDeps extends LocalRecordingDeps {
   readonly scope: Scope;
@@ -55,17 +50,13 @@ export class Recorder {
       epochUs,
       application: `weft ${packageVersion()}`,
     });
-    const routes: QueryRoutes = new Hono();
-    routes.get('/clock', (context) => context.json({ epochUs: epochUs() }));
-    routes.get('/packets', (context) => {
-      const { sinceMs, waitedMs, ...filter } = readQuery(context.req.query(), packetsSchema);
-      return this.#stream(() => this.#local.read(sinceMs + waitedMs, filter));
+    queries.serve(RECORDER_QUERIES, {
+      clock: () => ({ epochUs: epochUs() }),
+      packets: ({ query: { sinceMs, waitedMs, ...filter } }) =>
+        this.#stream(() => this.#local.read(sinceMs + waitedMs, filter)),
+      failed: () => this.failed.list(),
+      failedPackets: ({ id }) => this.#stream(() => this.failed.read(id)),
     });
-    routes.get('/failed', async (context) => context.json(await this.failed.list()));
-    routes.get('/failed/:id', (context) =>
-      this.#stream(() => this.failed.read(context.req.param('id'))),
-    );
-    queries.serve('/recorder', routes);
   }
 
   /** Saves the last minute of a task that has just failed. */
@@ -89,7 +80,7 @@ export class Recorder {
     });
   }
 
-  async #stream(read: () => Recording | Promise<Recording>): Promise<Response> {
+  async #stream(read: () => Recording | Promise<Recording>): Promise<ReadableStream<Uint8Array>> {
     if (this.#streams.size >= STREAMS_MAX) {
       throw new LocalApiError(409, `it already sends ${STREAMS_MAX} recordings`);
     }
@@ -114,6 +105,6 @@ export class Recorder {
       end();
       controller.close();
     };
-    return new Response(new ReadableStream({ pull, cancel: end }));
+    return new ReadableStream({ pull, cancel: end });
   }
 }

@@ -2,12 +2,10 @@
 // then the packets in the order of their times. Times are on the wall clock of the recording node.
 
 import { z } from 'zod';
+import { type Infer, lazyObject } from '../../core/schemas.ts';
 import { LAYOUT } from '../../fast-path/bytecode.ts';
+import { recordedText, timeUs } from '../../protocol/messages/recorder-messages.ts';
 
-/** Maximum age of the packets that a request can ask for. */
-export const SINCE_MS_MAX = 600_000;
-/** Maximum length of a name or a comment. */
-export const TEXT_CHARS_MAX = 1_024;
 /** Maximum size of one line. */
 const LINE_BYTES_MAX = 16 * 1024;
 
@@ -16,76 +14,32 @@ export type FilterName = (typeof FILTER_NAMES)[number];
 /** Names or IDs that a packet must all match. */
 export type PacketFilter = { readonly [Name in FilterName]?: string | undefined };
 
-export interface RecordingHead {
+export type RecordingHead = Infer<typeof headSchema>;
+export const headSchema = lazyObject(() => ({
   /** Time span that the request has asked for. */
-  readonly fromUs: number;
-  readonly toUs: number;
-  /** Rings that lack the packets before `untilUs`. The ring `all` stands for every packet. */
-  readonly gaps: readonly { readonly ring: string; readonly untilUs: number }[];
-  /** Filters whose names the node does not know. */
-  readonly unknown: readonly string[];
-}
-
-export interface RecordedPacket {
-  readonly timeUs: number;
-  readonly network: string;
-  /** Side of the switch: `tasks`, `host` or `peers`. */
-  readonly side: string;
-  /** True if the switch has sent the packet to that side, as an answer. */
-  readonly isAnswer: boolean;
-  readonly frameBytes: number;
-  /** Headers in base64. */
-  readonly headers: string;
-  readonly comment: string;
-  /** Number of the flow's packets that were left out directly before this packet. */
-  readonly omitted: number;
-}
-
-/** Description of the packets that a node keeps for a failed task. */
-export interface FailedTask {
-  readonly taskId: string;
-  /** Short name of the task, such as `web.1`. */
-  readonly task: string;
-  readonly service: string;
-  readonly failedAtMs: number;
-  readonly packets: number;
-}
-
-/** Latest time that a `Date` and a pcapng timestamp can both hold, rounded down. */
-const TIME_US_MAX = 8e15;
-const text = z.string().max(TEXT_CHARS_MAX);
-const timeUs = z.number().min(0).max(TIME_US_MAX);
-
-export const headSchema: z.ZodType<RecordingHead> = z.object({
   fromUs: timeUs,
   toUs: timeUs,
-  gaps: z.array(z.object({ ring: text, untilUs: timeUs })).max(16),
-  unknown: z.array(text).max(16),
-});
+  /** Rings that lack the packets before `untilUs`. The ring `all` stands for every packet. */
+  gaps: z.array(z.object({ ring: recordedText, untilUs: timeUs })).max(16),
+  /** Filters whose names the node does not know. */
+  unknown: z.array(recordedText).max(16),
+}));
 
-export const packetSchema: z.ZodType<RecordedPacket> = z.object({
+export type RecordedPacket = Infer<typeof packetSchema>;
+export const packetSchema = lazyObject(() => ({
   timeUs,
-  network: text,
-  side: text,
+  network: recordedText,
+  /** Side of the switch: `tasks`, `host` or `peers`. */
+  side: recordedText,
+  /** True if the switch has sent the packet to that side, as an answer. */
   isAnswer: z.boolean(),
   frameBytes: z.uint32(),
+  /** Headers in base64. */
   headers: z.string().max((LAYOUT.recordHeadersMax / 3) * 4),
-  comment: text,
+  comment: recordedText,
+  /** Number of the flow's packets that were left out directly before this packet. */
   omitted: z.uint32(),
-});
-
-export const failedTaskSchema: z.ZodType<FailedTask> = z.object({
-  taskId: z.string().regex(/^[\w-]{1,64}$/),
-  task: text,
-  service: text,
-  failedAtMs: z
-    .number()
-    .min(0)
-    .max(TIME_US_MAX / 1_000),
-  packets: z.uint32(),
-});
-
-export const clockSchema: z.ZodType<{ readonly epochUs: number }> = z.object({ epochUs: timeUs });
+}));
 
 /** Recorded packets of one node. An undefined packet is one that the filter has skipped. */
 export interface Recording {

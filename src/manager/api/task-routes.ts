@@ -12,7 +12,8 @@ import {
   requireValues,
   withKeywords,
 } from '../../protocol/http/query-filters.ts';
-import { type PortAssignment, TASK_STATES } from '../../protocol/session-protocol.ts';
+import { TASK_STATES } from '../../protocol/reported-states.ts';
+import type { PortAssignment } from '../../protocol/session-protocol.ts';
 import { isOutdated } from '../orchestration/slots.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findNode, findService, findTask, taskName } from '../state/lookup.ts';

@@ -15,13 +15,12 @@ import { GOSSIP_KEY_MODES } from '../../protocol/gossip-protocol.ts';
 import { answerErrors, limitBody } from '../../protocol/http/http-errors.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { parseBody } from '../../protocol/http/request-body.ts';
+import { MANAGER_STATES, TASK_STATES } from '../../protocol/reported-states.ts';
 import {
   type CertificateRequest,
   type JoinRequest,
-  MANAGER_STATES,
   type RestartNotice,
   type StatusReport,
-  TASK_STATES,
   TIMESTAMP_MS_MAX,
 } from '../../protocol/session-protocol.ts';
 import { inventoryOf } from '../objects/lost-changes.ts';

@@ -20,12 +20,12 @@ import type {
   GossipSettings,
 } from '../../protocol/gossip-protocol.ts';
 import type { Recovery } from '../../protocol/recovery.ts';
+import type { ReportedManagerState } from '../../protocol/reported-states.ts';
 import type {
   DiscoveredContainer,
   LabelRefusal,
   NodeDescription,
   PortAssignment,
-  ReportedManagerState,
 } from '../../protocol/session-protocol.ts';
 import type { RequestedSettings } from '../spec/cluster-spec.ts';
 import type { NetworkCreate } from '../spec/network-spec.ts';

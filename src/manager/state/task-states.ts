@@ -1,5 +1,5 @@
 import type { TaskState } from '../../core/docker-api.ts';
-import { TASK_STATES } from '../../protocol/session-protocol.ts';
+import { TASK_STATES } from '../../protocol/reported-states.ts';
 import type { TaskRecord, TaskStatus } from './records.ts';
 
 const ORDER: ReadonlyMap<TaskState, number> = new Map(

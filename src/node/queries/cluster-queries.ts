@@ -1,6 +1,5 @@
 import type { Socket } from 'node:net';
 import { Hono } from 'hono';
-import type { z } from 'zod';
 import { abortable } from '../../core/abortable.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { escapeControls } from '../../core/control-characters.ts';
@@ -14,6 +13,14 @@ import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import type { NodeIdentity, Peer } from '../../pki/node-identity.ts';
 import { boundedMessage, limitBody } from '../../protocol/http/http-errors.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
+import { serveRoutes } from '../../protocol/http/route-server.ts';
+import {
+  type AnySent,
+  type Output,
+  type Route,
+  type Routes,
+  splitRequest,
+} from '../../protocol/route.ts';
 import type { NodeAssignment } from '../../protocol/session-protocol.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import { mapConcurrently } from '../common/map-concurrently.ts';
@@ -23,9 +30,11 @@ import {
   missingNode,
   type NodeQueries,
   type QueriedNode,
+  type QueryEnv,
   QueryError,
+  type QueryHandlers,
+  type QueryLimits,
   type QueryOptions,
-  type QueryRoutes,
   requireLive,
 } from './node-queries.ts';
 
@@ -53,8 +62,8 @@ export interface ClusterQueriesDeps {
  */
 export class ClusterQueries implements NodeQueries {
   readonly #deps: ClusterQueriesDeps;
-  /** Routes by their prefix. The map is BOUNDED, because only the node's own parts add routes. */
-  readonly #routes = new Map<string, QueryRoutes>();
+  /** Routes by their first segment. The map is BOUNDED, because only the node's own parts add routes. */
+  readonly #routes = new Map<string, Hono<QueryEnv>>();
   readonly #pool = new ConnectionPool();
   readonly #closed = new AbortController();
   #server: { readonly acceptor: TlsAcceptor; identity: TlsIdentity } | undefined;
@@ -84,39 +93,40 @@ export class ClusterQueries implements NodeQueries {
       .sort((a, b) => Number(b.isSelf) - Number(a.isSelf) || (a.name < b.name ? -1 : 1));
   }
 
-  serve(prefix: string, routes: QueryRoutes): void {
-    const app: QueryRoutes = new Hono();
+  serve<Table extends Routes>(routes: Table, handlers: QueryHandlers<Table>): void {
+    const app = new Hono<QueryEnv>();
     app.onError((error, { req }) => this.#refusal(error, req.raw.signal));
-    this.#routes.set(prefix, app.use(limitBody(REQUEST_BYTES_MAX)).route(prefix, routes));
+    app.use(limitBody(REQUEST_BYTES_MAX));
+    serveRoutes(app, routes, handlers);
+    for (const { request } of Object.values(routes)) this.#routes.set(firstSegment(request), app);
   }
 
-  async ask(nodeId: string, path: string, options: QueryOptions = {}): Promise<Response> {
+  async ask<R extends Route>(
+    nodeId: string,
+    route: R,
+    options: QueryOptions<R>,
+  ): Promise<Response> {
     const node = this.#find(nodeId);
     const ended = new AbortController();
     const chunks = await this.#limited(options, ended, (signal) =>
-      this.#open(node, path, options, signal),
+      this.#open(node, route, options, signal),
     );
     return new Response(streamOf(chunks, ended));
   }
 
-  async json<Value>(
+  async json<R extends Route>(
     nodeId: string,
-    path: string,
-    schema: z.ZodType<Value>,
-    options: QueryOptions = {},
-  ): Promise<Value> {
-    return await this.#json(this.#find(nodeId), path, schema, options);
+    route: R,
+    options: QueryOptions<R>,
+  ): Promise<Output<R>> {
+    return await this.#json(this.#find(nodeId), route, options);
   }
 
-  async askAll<Value>(
-    path: string,
-    schema: z.ZodType<Value>,
-    options: QueryOptions = {},
-  ): Promise<Answers<Value>> {
+  async askAll<R extends Route>(route: R, options: QueryOptions<R>): Promise<Answers<Output<R>>> {
     const results = await mapConcurrently(this.nodes(), CONCURRENT_MAX, async (node) => {
       try {
         requireLive(node);
-        return { node, value: await this.#json(node, path, schema, options) };
+        return { node, value: await this.#json(node, route, options) };
       } catch (error) {
         options.signal?.throwIfAborted();
         return missingNode(node, error);
@@ -178,10 +188,8 @@ export class ClusterQueries implements NodeQueries {
   }
 
   async #answer(request: Request, caller: NodeIdentity): Promise<Response> {
-    const path = `${new URL(request.url).pathname}/`;
-    for (const [prefix, routes] of this.#routes) {
-      if (path.startsWith(`${prefix}/`)) return await routes.fetch(request, { caller });
-    }
+    const routes = this.#routes.get(firstSegment(new URL(request.url).pathname));
+    if (routes !== undefined) return await routes.fetch(request, { caller });
     return refuse(404, 'its version of weft does not know this query');
   }
 
@@ -193,23 +201,22 @@ export class ClusterQueries implements NodeQueries {
     return refuse(500, 'internal error: its log has the details');
   }
 
-  async #json<Value>(
+  async #json<R extends Route>(
     node: QueriedNode,
-    path: string,
-    schema: z.ZodType<Value>,
-    options: QueryOptions,
-  ): Promise<Value> {
+    route: R,
+    options: QueryOptions<R>,
+  ): Promise<Output<R>> {
     const answer = await this.#limited(options, new AbortController(), async (signal) =>
-      readJson(await this.#open(node, path, options, signal)),
+      readJson(await this.#open(node, route, options, signal)),
     );
-    const parsed = schema.safeParse(answer);
-    if (parsed.success) return parsed.data;
+    const parsed = route.output?.safeParse(answer);
+    if (parsed?.success !== false) return parsed?.data as Output<R>;
     throw badReply(`has an invalid field ${parsed.error.issues[0]?.path.join('.')}`);
   }
 
   /** Runs `work` with the query's timeout. The signal of `work` also follows `ended`. */
   async #limited<Result>(
-    { timeoutMs = TIMEOUT_MS_DEFAULT, signal }: QueryOptions,
+    { timeoutMs = TIMEOUT_MS_DEFAULT, signal }: QueryLimits,
     ended: AbortController,
     work: (signal: AbortSignal) => Promise<Result>,
   ): Promise<Result> {
@@ -231,10 +238,11 @@ export class ClusterQueries implements NodeQueries {
 
   async #open(
     node: QueriedNode,
-    path: string,
-    { body, query = {}, method = body === undefined ? 'GET' : 'POST', timeoutMs }: QueryOptions,
+    route: Route,
+    { id, body, query = {}, timeoutMs }: QueryLimits & AnySent,
     signal: AbortSignal,
   ): Promise<AsyncIterable<Uint8Array>> {
+    const [method, path] = splitRequest(route.request, id);
     if (node.isSelf) {
       const request = new Request(`https://localhost${path}${formatQuery(query)}`, {
         method,
@@ -258,6 +266,10 @@ export class ClusterQueries implements NodeQueries {
       handshakeTimeoutMs: TIMEOUT_MS_DEFAULT,
     });
   }
+}
+
+function firstSegment(path: string): string {
+  return path.split('/')[1] ?? '';
 }
 
 function nodeOfMember(

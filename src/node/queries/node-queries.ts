@@ -1,8 +1,8 @@
-import type { Hono } from 'hono';
-import type { z } from 'zod';
 import { errorText } from '../../core/error-text.ts';
 import type { MemberState } from '../../gossip/member.ts';
 import type { NodeIdentity } from '../../pki/node-identity.ts';
+import type { Handlers } from '../../protocol/http/route-server.ts';
+import type { Output, Route, Routes, Sent } from '../../protocol/route.ts';
 
 /** Node of the cluster, as a target of queries. */
 export interface QueriedNode {
@@ -21,16 +21,13 @@ export interface QueriedNode {
   readonly isTooOld: boolean;
 }
 
-/** Routes that other nodes query. A handler finds the verified caller in `context.env.caller`. */
-export type QueryRoutes = Hono<{ Bindings: { readonly caller: NodeIdentity } }>;
+/** A handler finds the verified caller in `context.env.caller`. */
+export type QueryEnv = { Bindings: { readonly caller: NodeIdentity } };
+export type QueryHandlers<Table extends Routes> = Handlers<Table, QueryEnv>;
 
-export interface QueryOptions {
-  /** HTTP method. Default: POST with a body, else GET. */
-  readonly method?: string;
-  /** Query parameters. Undefined values are omitted. */
-  readonly query?: Readonly<Record<string, string | number | undefined>>;
-  /** Request body, which is sent as JSON. */
-  readonly body?: unknown;
+export type QueryOptions<R> = Sent<R> & QueryLimits;
+
+export interface QueryLimits {
   /** Timeout of the whole JSON response, or of the headers of a stream. Default: 10 s. */
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
@@ -87,32 +84,23 @@ export interface Answers<Value> {
 export interface NodeQueries {
   /** Returns this node, then the other nodes by name. Omits the nodes that have left. */
   nodes(): readonly QueriedNode[];
-  /** Answers the queries below `prefix`. A thrown `LocalApiError` becomes a refusal. */
-  serve(prefix: string, routes: QueryRoutes): void;
+  /** Answers queries whose paths share their first segment. A thrown `LocalApiError` becomes a refusal. */
+  serve<Table extends Routes>(routes: Table, handlers: NoInfer<QueryHandlers<Table>>): void;
   /**
    * Queries one node, even a dead one, and streams the answer. Canceling the body ends the query.
    *
    * @throws {QueryError} if the node does not answer with success. The body fails with the same
    *   error if the connection breaks.
    */
-  ask(nodeId: string, path: string, options?: QueryOptions): Promise<Response>;
+  ask<R extends Route>(nodeId: string, route: R, options: QueryOptions<R>): Promise<Response>;
   /**
    * Queries one node, even a dead one, and validates its JSON answer.
    *
    * @throws {QueryError} if no valid answer arrives
    */
-  json<Value>(
-    nodeId: string,
-    path: string,
-    schema: z.ZodType<Value>,
-    options?: QueryOptions,
-  ): Promise<Value>;
+  json<R extends Route>(nodeId: string, route: R, options: QueryOptions<R>): Promise<Output<R>>;
   /** Queries all live nodes for JSON. Rejects only after an abort. */
-  askAll<Value>(
-    path: string,
-    schema: z.ZodType<Value>,
-    options?: QueryOptions,
-  ): Promise<Answers<Value>>;
+  askAll<R extends Route>(route: R, options: QueryOptions<R>): Promise<Answers<Output<R>>>;
 }
 
 /** Returns the error that stands for a query of a dead node. */

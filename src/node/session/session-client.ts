@@ -13,13 +13,13 @@ import {
   type RecoveredSide,
   type Recovery,
 } from '../../protocol/recovery.ts';
+import type { ReportedManagerState } from '../../protocol/reported-states.ts';
 import type {
   AdvertisedAddress,
   AssignmentSet,
   DiscoveredContainer,
   LabelRefusal,
   NodeDescription,
-  ReportedManagerState,
   RulesReport,
   SessionMessage,
   StatusReport,

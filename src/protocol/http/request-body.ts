@@ -1,4 +1,4 @@
-import type { z } from 'zod';
+import { z } from 'zod';
 import type { Log } from '../../core/capabilities.ts';
 import { errorText } from '../../core/error-text.ts';
 import { isLargeInteger, parseExactJson } from '../../core/int64.ts';
@@ -220,6 +220,7 @@ export function withSchemaCase(schema: z.core.$ZodType, value: unknown): unknown
     const element = 'element' in def ? (def.element as z.core.$ZodType) : undefined;
     if (element !== undefined) return value.map((item) => withSchemaCase(element, item));
   }
+  if (schema instanceof z.ZodLazy) return withSchemaCase(schema.unwrap(), value);
   if ('innerType' in def) return withSchemaCase(def.innerType as z.core.$ZodType, value);
   if ('in' in def) return withSchemaCase(def.in as z.core.$ZodType, value);
   if (!('shape' in def)) return value;

@@ -1,6 +1,6 @@
 import type { ServerResponse } from 'node:http';
 import { test } from 'tap';
-import type { RecordedFlow } from '../../../src/core/recorded-flow.ts';
+import type { RecordedFlow } from '../../../src/core/flow-record.ts';
 import { RECORDED_FLOW } from '../../support/samples/flow-samples.ts';
 import { lines, secondsAgo, startFakeAgent, weft } from '../fake-agent.ts';
 

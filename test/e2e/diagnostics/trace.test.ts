@@ -1,6 +1,6 @@
 // Tests `weft trace` on real agents. The tasks' kernels verify the checksums of the traced packets.
 import { test } from 'tap';
-import type { Trace, TraceRequest } from '../../../src/core/trace-types.ts';
+import type { Trace, TraceRequest } from '../../../src/protocol/messages/trace-messages.ts';
 import { eventually, startCluster } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import {

@@ -1,7 +1,7 @@
 // Tests restricted published ports with clients on two interfaces of a node.
 
 import { type Test, test } from 'tap';
-import type { FlowQueryResult } from '../../../src/core/recorded-flow.ts';
+import type { FlowQueryResult } from '../../../src/protocol/messages/flow-messages.ts';
 import {
   type Cluster,
   eventually,

@@ -4,10 +4,13 @@ import { dashboardState, type Knowledge } from '../../../src/features/dashboard/
 import { NodeJournal } from '../../../src/features/dashboard/node-journal.ts';
 import { publicError } from '../../../src/features/dashboard/node-report.ts';
 import type { Observation } from '../../../src/features/dashboard/report-collector.ts';
-import type { ClusterReport, NodeReport } from '../../../src/features/dashboard/report-schemas.ts';
 import { encodeTags } from '../../../src/gossip/member-tags.ts';
 import type { ClusterEvent } from '../../../src/manager/events/cluster-events.ts';
 import type { DashboardState } from '../../../src/protocol/dashboard-types.ts';
+import type {
+  ClusterReport,
+  NodeReport,
+} from '../../../src/protocol/messages/dashboard-messages.ts';
 import { statusFindings } from '../../../src/protocol/status-findings.ts';
 import { statusOfExit, statusOfUnhealthy } from '../../../src/runtime/task-steps.ts';
 import { NOW_MS, sampleNode, samplePair, sampleReport, sampleTask } from './sample-reports.ts';

@@ -7,8 +7,8 @@ import {
   ReportCollector,
   SILENCE_MS,
 } from '../../../src/features/dashboard/report-collector.ts';
-import { PAIRS_MAX, reportSchema } from '../../../src/features/dashboard/report-schemas.ts';
 import type { NodeQueries, QueriedNode } from '../../../src/node/queries/node-queries.ts';
+import { PAIRS_MAX, reportSchema } from '../../../src/protocol/messages/dashboard-messages.ts';
 import { NOW_MS, sampleNode, samplePair, sampleReport, sampleTask } from './sample-reports.ts';
 
 /** Starts a collector whose queries stay open until the test answers them. */

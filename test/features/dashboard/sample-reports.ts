@@ -1,7 +1,11 @@
 // Builds nodes and their reports for tests of the dashboard's data.
-import type { PairStatistics } from '../../../src/core/pair-statistics.ts';
-import type { NodeReport, ReportedTask } from '../../../src/features/dashboard/report-schemas.ts';
+
 import type { QueriedNode } from '../../../src/node/queries/node-queries.ts';
+import type {
+  NodeReport,
+  ReportedTask,
+} from '../../../src/protocol/messages/dashboard-messages.ts';
+import type { PairStatistics } from '../../../src/protocol/pair-statistics.ts';
 
 export const NOW_MS = 1_700_000_000_000;
 

@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { diagnose, diagnoseLoneHost } from '../../../src/features/doctor/diagnosis.ts';
-import type { FirewallDrop, PathFacts } from '../../../src/features/doctor/doctor-facts.ts';
 import { samplePeers } from '../../../src/features/doctor/survey.ts';
+import type { FirewallDrop, PathFacts } from '../../../src/protocol/messages/doctor-examination.ts';
 import {
   blockDataPath,
   DAY_MS,

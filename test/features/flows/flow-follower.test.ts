@@ -1,8 +1,8 @@
 import { type Test, test } from 'tap';
 import { parseFlowTerms } from '../../../src/core/flow-terms.ts';
-import type { FlowQueryResult } from '../../../src/core/recorded-flow.ts';
 import { RING_ROWS } from '../../../src/features/flows/flow-history.ts';
 import { flowRecordsApi } from '../../../src/features/flows/flow-records-api.ts';
+import type { FlowQueryResult } from '../../../src/protocol/messages/flow-messages.ts';
 import { eventually } from '../../support/lab/cluster.ts';
 import { FlowRig, type RigNode, START_MS } from './flow-rig.ts';
 

@@ -1,12 +1,12 @@
 import { test } from 'tap';
 import { FLOW_ENDS, FLOW_REFUSALS } from '../../../src/connections/flow-event.ts';
 import { PROTO_ICMPV6, PROTO_UDP } from '../../../src/core/net/packet.ts';
-import { mergePairs } from '../../../src/core/pair-statistics.ts';
 import { FLOW_ENDS as RECORDED_ENDS } from '../../../src/core/recorded-flow.ts';
 import { addPairMetrics } from '../../../src/features/flows/pair-metrics.ts';
 import { PAIRS_MAX } from '../../../src/features/flows/pair-table.ts';
 import { Metrics } from '../../../src/io/metrics.ts';
 import { VTEP_KEY } from '../../../src/node/gossip/announcements.ts';
+import { mergePairs } from '../../../src/protocol/pair-statistics.ts';
 import { DB, DB_VIP, FlowRig, INGRESS_VIP, RULE, START_MS, service, WEB } from './flow-rig.ts';
 
 const REFUSED = { kind: 'refused', refusal: 'rule', rule: RULE } as const;

@@ -3,14 +3,16 @@ import { Hono } from 'hono';
 import { FlowEvent, type FlowSource } from '../../../src/connections/flow-event.ts';
 import { abortable } from '../../../src/core/abortable.ts';
 import type { Clock } from '../../../src/core/capabilities.ts';
+import type { RecordedFlow } from '../../../src/core/flow-record.ts';
 import { parseFlowTerms } from '../../../src/core/flow-terms.ts';
 import { ipWords, parseIp } from '../../../src/core/net/ip.ts';
 import { PROTO_TCP } from '../../../src/core/net/packet.ts';
-import type { RecordedFlow } from '../../../src/core/recorded-flow.ts';
 import { Flows, type FlowsDeps } from '../../../src/features/flows/flows.ts';
 import { VTEP_KEY } from '../../../src/node/gossip/announcements.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
-import type { QueriedNode, QueryRoutes } from '../../../src/node/queries/node-queries.ts';
+import type { QueriedNode, QueryEnv } from '../../../src/node/queries/node-queries.ts';
+import { serveRoutes } from '../../../src/protocol/http/route-server.ts';
+import { splitRequest } from '../../../src/protocol/route.ts';
 import type { ServiceAssignment } from '../../../src/protocol/session-protocol.ts';
 
 export const START_MS: number = Date.UTC(2026, 0, 1);
@@ -143,7 +145,7 @@ export class RigNode {
   /** Number of queries that the node has received. */
   requests = 0;
   readonly #rig: FlowRig;
-  readonly #app: QueryRoutes = new Hono();
+  readonly #app = new Hono<QueryEnv>();
   readonly #stopped = new AbortController();
 
   constructor(rig: FlowRig, name: string, source: FlowSource | undefined) {
@@ -213,14 +215,16 @@ export class RigNode {
     });
     return {
       nodes: () => [...nodes.keys()].map(describe),
-      serve: (prefix, routes) => void this.#app.route(prefix, routes),
-      json: async (id, path, schema, { body, signal } = {}) => {
+      serve: (routes, handlers) => serveRoutes(this.#app, routes, handlers),
+      json: async (id, route, { body, signal }) => {
         const node = nodes.get(id.replace(/-id$/, ''))!;
         node.requests += 1;
         const ended = AbortSignal.any([node.#stopped.signal, signal ?? []].flat());
         ended.throwIfAborted();
-        const answer = node.#app.request(path, { method: 'POST', body: JSON.stringify(body) });
-        return schema.parse(await (await abortable(Promise.resolve(answer), ended)).json());
+        const [method, path] = splitRequest(route.request);
+        const answer = node.#app.request(path, { method, body: JSON.stringify(body) });
+        const response = await abortable(Promise.resolve(answer), ended);
+        return route.output!.parse(await response.json()) as never;
       },
     };
   }

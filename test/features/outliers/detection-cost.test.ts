@@ -3,6 +3,7 @@
 
 import { mock } from 'node:test';
 import { setImmediate as settle } from 'node:timers/promises';
+import { Hono } from 'hono';
 import { test } from 'tap';
 import { FlowEvent } from '../../../src/connections/flow-event.ts';
 import { parseIpv4 } from '../../../src/core/net/address.ts';
@@ -12,7 +13,9 @@ import type { Json } from '../../../src/core/store.ts';
 import { Outliers, type OutliersDeps } from '../../../src/features/outliers/outliers.ts';
 import type { PortActivity } from '../../../src/io/linux/listeners.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
-import type { QueryOptions, QueryRoutes } from '../../../src/node/queries/node-queries.ts';
+import type { QueryEnv } from '../../../src/node/queries/node-queries.ts';
+import { serveRoutes } from '../../../src/protocol/http/route-server.ts';
+import { type AnySent, type Route, splitRequest } from '../../../src/protocol/route.ts';
 import { BackendChoice, withTried } from '../../../src/routing-mesh/backend-choice.ts';
 import { rehash } from '../../../src/routing-mesh/flow-hash.ts';
 import { timerScope } from '../../support/scopes.ts';
@@ -84,7 +87,7 @@ class Simulation {
   readonly #views: readonly EndpointIndex[];
   readonly #scope = timerScope({ nowMs: () => this.nowMs, epochMs: () => this.nowMs });
   readonly #entries: readonly Entry[];
-  #routes: QueryRoutes | undefined;
+  #routes: Hono<QueryEnv> | undefined;
 
   constructor(workload: Workload, isOn: boolean) {
     this.#workload = workload;
@@ -128,16 +131,21 @@ class Simulation {
   #startNode(view: EndpointIndex, isOn: boolean): Outliers {
     const balancing = isOn ? {} : { outlierDetection: false };
     const service = { id: 's', name: 'web', vips: [{ address: VIP }], balancing };
-    const json = async (_: string, path: string, __: unknown, { body }: QueryOptions) => {
+    const json = async (_: string, route: Route, { body }: AnySent) => {
       if (this.#workload.isSilent?.(this.nowMs)) throw new Error('timeout');
-      const request = { method: 'POST', body: JSON.stringify(body) };
-      return await (await this.#routes!.request(path.replace('/outliers', ''), request)).json();
+      const [method, path] = splitRequest(route.request);
+      const request = { method, body: JSON.stringify(body) };
+      return await (await this.#routes!.request(path, request)).json();
+    };
+    const serve: OutliersDeps['queries']['serve'] = (routes, handlers) => {
+      this.#routes = new Hono();
+      serveRoutes(this.#routes, routes, handlers);
     };
     const outliers = new Outliers({
       scope: this.#scope.child(),
       view,
       known: { services: [service], service: () => service },
-      queries: { json, serve: (_: string, routes: QueryRoutes) => (this.#routes = routes) },
+      queries: { json, serve },
       connections: { peek: () => false },
       announce: (key: string, value: Json | undefined) => this.#gossip(view.self, key, value),
       inNetnsOf: async (taskId: string) => this.#sockets(Number(taskId.slice(1))),

@@ -27,11 +27,11 @@ function clusterOf(nodes: Readonly<Record<string, FakeNode>>): ClusterRecording 
     queries: {
       nodes: () => listed,
       askAll: async () => ({ answers: [], missing: [] }),
-      json: async (id, _path, schema) => {
+      json: async (id, route) => {
         const { recording, aheadUs = 0 } = nodes[id]!;
         if (!recording) throw new QueryError({ code: 'too-old' }, 'it runs an older weft');
         nowUs += 200;
-        return schema.parse({ epochUs: nowUs - 100 + aheadUs });
+        return route.output!.parse({ epochUs: nowUs - 100 + aheadUs }) as never;
       },
       ask: async (id) => {
         const { recording, tail = '' } = nodes[id]!;

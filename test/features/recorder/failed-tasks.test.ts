@@ -2,11 +2,8 @@ import { readdirSync, statSync, writeFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { Scope } from '../../../src/core/scope.ts';
-import {
-  FAILED_TASKS_MAX,
-  FailedTasks,
-  KEPT_MS,
-} from '../../../src/features/recorder/failed-tasks.ts';
+import { FailedTasks, KEPT_MS } from '../../../src/features/recorder/failed-tasks.ts';
+import { FAILED_TASKS_MAX } from '../../../src/protocol/messages/recorder-messages.ts';
 import { packetAt, recordingOf } from './recordings.ts';
 
 /** Directory of failed tasks, with a test clock. */

@@ -1,5 +1,4 @@
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import type { Trace } from '../../../src/core/trace-types.ts';
 import type { AttachmentService } from '../../../src/features/cni/attachment-api.ts';
 import { describeAttachment } from '../../../src/features/cni/attachment-record.ts';
 import { CNI } from '../../../src/features/cni/cni-feature.ts';
@@ -19,6 +18,7 @@ import { LocalApiError } from '../../../src/node/common/local-api-error.ts';
 import type { Feature } from '../../../src/node/feature.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { ManagerError } from '../../../src/protocol/http/manager-error.ts';
+import type { Trace } from '../../../src/protocol/messages/trace-messages.ts';
 import { SAMPLE_BOOK } from '../../rules/sample-cluster.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
 import { ManagerLab, settle } from '../../support/manager/manager-lab.ts';

@@ -25,7 +25,7 @@ import type { NodeRecord, ServiceRecord, TaskRecord } from '../../../src/manager
 import { Draft } from '../../../src/manager/state/state-writer.ts';
 import { ManagerError } from '../../../src/protocol/http/manager-error.ts';
 import { parseBody } from '../../../src/protocol/http/request-body.ts';
-import { TASK_STATES } from '../../../src/protocol/session-protocol.ts';
+import { TASK_STATES } from '../../../src/protocol/reported-states.ts';
 import { FAKE_CERTIFICATES } from '../../support/manager/fake-certificates.ts';
 import { FakeTime, seededRandom, serviceSpec, sha256 } from '../../support/manager/manager-lab.ts';
 

@@ -1,6 +1,5 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
-import { Hono } from 'hono';
 import t, { type Test } from 'tap';
 import { z } from 'zod';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
@@ -8,11 +7,25 @@ import type { MemberState, MemberView } from '../../../src/gossip/member.ts';
 import { encodeTags } from '../../../src/gossip/member-tags.ts';
 import { LocalApiError } from '../../../src/node/common/local-api-error.ts';
 import { ClusterQueries } from '../../../src/node/queries/cluster-queries.ts';
-import type { QueryRoutes } from '../../../src/node/queries/node-queries.ts';
+import type { QueryHandlers } from '../../../src/node/queries/node-queries.ts';
 import { identityFrom, MAKER, type NodeWish } from '../../support/manager/certificates.ts';
 
 const ROOT = await MAKER.newRoot(Date.now());
-const WHO = z.object({ node: z.string(), caller: z.string(), role: z.string() });
+const ROUTES = {
+  who: {
+    request: 'GET /test/who',
+    output: z.object({ node: z.string(), caller: z.string(), role: z.string() }),
+  },
+  echo: {
+    request: 'POST /test/echo',
+    query: z.object({ q: z.string() }),
+    body: z.unknown(),
+    output: z.unknown(),
+  },
+  refuse: { request: 'GET /test/refuse' },
+  silent: { request: 'GET /test/silent' },
+  endless: { request: 'GET /test/endless', stream: 'text/plain' },
+} as const;
 
 /** Nodes on loopback that share one list of members and one list of assigned nodes. */
 class Nodes {
@@ -40,7 +53,7 @@ class Nodes {
     const server = createServer((socket) => queries.accept(socket)).listen(0, '127.0.0.1');
     await once(server, 'listening');
     this.list(id, { port: (server.address() as AddressInfo).port });
-    queries.serve('/test', this.#routes(id));
+    queries.serve(ROUTES, this.#handlers(id));
     this.#t.teardown(async () => {
       server.close();
       await queries.close();
@@ -57,24 +70,22 @@ class Nodes {
     this.assigned.add(id);
   }
 
-  #routes(node: string): QueryRoutes {
+  #handlers(node: string): QueryHandlers<typeof ROUTES> {
     const canceled = Promise.withResolvers<void>();
     this.canceled.set(node, canceled);
-    const routes: QueryRoutes = new Hono();
-    routes.get('/who', ({ env: { caller }, json }) =>
-      json({ node, caller: caller.nodeId, role: caller.role }),
-    );
-    routes.post('/echo', async ({ req, json }) => json([req.query('q'), await req.json()]));
-    routes.get('/refuse', () => {
-      throw new LocalApiError(404, 'no such \u001b[2Jtask');
-    });
-    routes.get('/silent', () => new Promise<Response>(() => {}));
-    routes.get('/endless', () => {
-      const start = (controller: ReadableStreamDefaultController): void =>
-        controller.enqueue(new TextEncoder().encode('first'));
-      return new Response(new ReadableStream({ start, cancel: () => canceled.resolve() }));
-    });
-    return routes;
+    return {
+      who: (_, { env: { caller } }) => ({ node, caller: caller.nodeId, role: caller.role }),
+      echo: ({ query, body }) => [query.q, body],
+      refuse: () => {
+        throw new LocalApiError(404, 'no such \u001b[2Jtask');
+      },
+      silent: () => new Promise(() => {}),
+      endless: () => {
+        const start = (controller: ReadableStreamDefaultController): void =>
+          controller.enqueue(new TextEncoder().encode('first'));
+        return new ReadableStream({ start, cancel: () => canceled.resolve() });
+      },
+    };
   }
 }
 
@@ -83,25 +94,27 @@ t.test('this node and another node answer alike', async (t) => {
   const a = await nodes.add('a', { role: 'manager' });
   await nodes.add('b');
   for (const id of ['a', 'b']) {
-    t.same(await a.json(id, '/test/who', WHO), { node: id, caller: 'a', role: 'manager' });
-    const echo = await a.json(id, '/test/echo', z.unknown(), {
+    t.same(await a.json(id, ROUTES.who, {}), { node: id, caller: 'a', role: 'manager' });
+    const echo = await a.json(id, ROUTES.echo, {
       query: { q: 'x y' },
       body: { n: 1 },
     });
     t.same(echo, ['x y', { n: 1 }]);
-    await t.rejects(a.ask(id, '/test/refuse'), {
+    await t.rejects(a.ask(id, ROUTES.refuse, {}), {
       detail: { code: 'refused', status: 404 },
       message: 'no such \\u001b[2Jtask',
     });
-    await t.rejects(a.ask(id, '/tested'), { message: /does not know this query/ });
-    await t.rejects(a.json(id, '/test/who', z.object({ more: z.number() })), {
+    await t.rejects(a.ask(id, { request: 'GET /tested' }, {}), {
+      message: /does not know this query/,
+    });
+    await t.rejects(a.json(id, { ...ROUTES.who, output: z.object({ more: z.number() }) }, {}), {
       message: 'its answer has an invalid field more',
     });
-    await t.rejects(a.ask(id, '/test/silent', { timeoutMs: 20 }), {
+    await t.rejects(a.ask(id, ROUTES.silent, { timeoutMs: 20 }), {
       name: 'QueryError',
       detail: { code: 'timeout' },
     });
-    const reader = (await a.ask(id, '/test/endless')).body?.getReader();
+    const reader = (await a.ask(id, ROUTES.endless, {})).body?.getReader();
     t.equal(new TextDecoder().decode((await reader?.read())?.value), 'first');
     await reader?.cancel();
     await nodes.canceled.get(id)?.promise;
@@ -118,7 +131,7 @@ t.test('a query of all nodes names each missing node', async (t) => {
   nodes.list('removed', { state: 'dead' });
   nodes.assigned.delete('removed');
   nodes.list('stopped', {});
-  const { answers, missing } = await a.askAll('/test/who', WHO);
+  const { answers, missing } = await a.askAll(ROUTES.who, {});
   t.same(
     answers.map(({ value }) => value.node),
     ['a', 'b'],
@@ -140,11 +153,17 @@ t.test('both sides verify the other node', async (t) => {
   const a = await nodes.add('a');
   const removed = await nodes.add('removed');
   nodes.assigned.delete('removed');
-  await t.rejects(removed.ask('a', '/test/who'), { name: 'QueryError', detail: { status: 403 } });
+  await t.rejects(removed.ask('a', ROUTES.who, {}), {
+    name: 'QueryError',
+    detail: { status: 403 },
+  });
   const expired = await nodes.add('expired', { hours: [-2, -1] });
-  await t.rejects(expired.ask('a', '/test/who'), { detail: { status: 401 }, message: /expired/ });
+  await t.rejects(expired.ask('a', ROUTES.who, {}), {
+    detail: { status: 401 },
+    message: /expired/,
+  });
   await nodes.add('b', { nodeId: 'another' });
-  await t.rejects(a.ask('b', '/test/who'), {
+  await t.rejects(a.ask('b', ROUTES.who, {}), {
     name: 'QueryError',
     detail: { systemCode: 'ERR_TLS_CERT_ALTNAME_INVALID' },
   });
@@ -153,14 +172,11 @@ t.test('both sides verify the other node', async (t) => {
 t.test('a stopped node runs no handler, even for its own query', async (t) => {
   const a = await new Nodes(t).add('a');
   let calls = 0;
-  const routes: QueryRoutes = new Hono();
-  a.serve(
-    '/count',
-    routes.get('/', ({ json }) => json(++calls)),
-  );
-  t.equal(await a.json('a', '/count', z.number()), 1);
+  const count = { request: 'GET /count', output: z.number() } as const;
+  a.serve({ count }, { count: () => ++calls });
+  t.equal(await a.json('a', count, {}), 1);
   await a.close();
-  await t.rejects(a.ask('a', '/count'), { message: 'this agent is stopping' });
+  await t.rejects(a.ask('a', count, {}), { message: 'this agent is stopping' });
   await new Promise(setImmediate);
   t.equal(calls, 1);
 });
@@ -169,7 +185,7 @@ t.test('a stream fails when its node stops', async (t) => {
   const nodes = new Nodes(t);
   const a = await nodes.add('a');
   const b = await nodes.add('b');
-  const response = await a.ask('b', '/test/endless');
+  const response = await a.ask('b', ROUTES.endless, {});
   await b.close();
   await t.rejects(response.text(), { name: 'QueryError', detail: { code: 'unreachable' } });
 });

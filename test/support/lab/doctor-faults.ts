@@ -5,7 +5,10 @@ import { randomBytes } from 'node:crypto';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import type { Test } from 'tap';
 import { formatHostPort } from '../../../src/core/net/ip.ts';
-import type { DoctorFinding, DoctorReport } from '../../../src/protocol/doctor-report.ts';
+import type {
+  DoctorFinding,
+  DoctorReport,
+} from '../../../src/protocol/messages/doctor-messages.ts';
 import { allReady, eventually, LabAgent, WEFT } from './cluster.ts';
 import { giveOwnClock, setClock } from './faults.ts';
 import { Lab, type LabHost, type LabOptions } from './lab.ts';

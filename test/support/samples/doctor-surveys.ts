@@ -1,14 +1,13 @@
 // Builds the facts of imaginary clusters for the doctor's diagnosis. host1 manages and surveys.
 
+import type { Survey, SurveyedNode } from '../../../src/features/doctor/doctor-facts.ts';
+import { samplePeers } from '../../../src/features/doctor/survey.ts';
 import type {
   Examination,
   InspectedHost,
   MemberFacts,
   PathFacts,
-  Survey,
-  SurveyedNode,
-} from '../../../src/features/doctor/doctor-facts.ts';
-import { samplePeers } from '../../../src/features/doctor/survey.ts';
+} from '../../../src/protocol/messages/doctor-examination.ts';
 
 export const NOW_MS: number = Date.UTC(2026, 0, 1);
 export const DAY_MS = 86_400_000;

@@ -1,4 +1,5 @@
-import type { FlowQueryResult, RecordedFlow } from '../../../src/core/recorded-flow.ts';
+import type { RecordedFlow } from '../../../src/core/flow-record.ts';
+import type { FlowQueryResult } from '../../../src/protocol/messages/flow-messages.ts';
 
 /** Record of a closed connection from web.1 on node a to db.1 on node b. */
 export const RECORDED_FLOW: RecordedFlow = {

@@ -28,7 +28,8 @@ import {
   UDP_HEADER_BYTES,
   writeMacWords,
 } from '../../../core/net/packet.ts';
-import type { TraceProtocol, TraceStep } from '../../../core/trace-types.ts';
+import type { TraceProtocol } from '../../../core/trace-types.ts';
+import type { TraceStep } from '../../../protocol/messages/trace-messages.ts';
 import { isIcmpError } from '../../../routing-mesh/icmp-error.ts';
 
 /** Range of the source ports. The ports lie above Linux's ephemeral ports, which tasks use. */

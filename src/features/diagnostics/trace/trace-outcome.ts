@@ -1,5 +1,5 @@
 // Orders the reports of the nodes, and explains what happened to a traced packet.
-import type { Trace, TraceStep } from '../../../core/trace-types.ts';
+import type { Trace, TraceStep } from '../../../protocol/messages/trace-messages.ts';
 import { CLOSED_PACKETS } from './trace-frame.ts';
 
 type Step = Omit<TraceStep, 'node'>;

@@ -3,10 +3,10 @@
 import { compareNames } from '../../../core/natural-order.ts';
 import { formatIpv4 } from '../../../core/net/address.ts';
 import { formatIp, isIpAddress, parseIp } from '../../../core/net/ip.ts';
-import type { TraceRequest } from '../../../core/trace-types.ts';
 import { findNamed, type Named, namedTask } from '../../../node/common/find-named.ts';
 import { LocalApiError } from '../../../node/common/local-api-error.ts';
 import type { Announced } from '../../../node/gossip/endpoint-index.ts';
+import type { TraceRequest } from '../../../protocol/messages/trace-messages.ts';
 import type {
   AssignmentSet,
   NetworkAssignment,

@@ -1,16 +1,19 @@
-import { REPLY_TIMEOUT_MS_MAX, type TraceStep } from '../../../core/trace-types.ts';
+import { REPLY_TIMEOUT_MS_MAX } from '../../../core/trace-types.ts';
 import { directionOf, isPeerCrossing } from '../../../dataplane/capture/capture-hooks.ts';
 import type { CaptureRecords } from '../../../dataplane/capture/capture-ring.ts';
 import { DROP_REASONS } from '../../../dataplane/counters.ts';
 import type { DataPlane, RunningCapture } from '../../../dataplane/data-plane.ts';
 import { LocalApiError } from '../../../node/common/local-api-error.ts';
 import { pause } from '../../../node/common/pause.ts';
+import {
+  STEPS_MAX,
+  type TraceStep,
+  type WatchedFlow,
+} from '../../../protocol/messages/trace-messages.ts';
 import { type CaptureNames, tooManyCaptures } from '../capture-target.ts';
 import { describeFrame } from './trace-frame.ts';
 import { isComplete } from './trace-outcome.ts';
 
-/** Maximum number of steps that one node reports. A trace normally has at most six. */
-export const STEPS_MAX = 32;
 /** Timeout of a watch whose caller has gone. Exceeds the longest trace with its queries. */
 const WATCH_TIMEOUT_MS = 2 * REPLY_TIMEOUT_MS_MAX;
 /** Interval between two reads of the ring while a trace waits. Packet threads never signal. */
@@ -25,12 +28,6 @@ export interface TraceWatchesDeps {
   readonly names: () => CaptureNames;
   /** Returns the name of the rule with a number of this node's data plane. */
   readonly ruleName: (rule: number) => string;
-}
-
-/** Flow of a trace. The client's port identifies the flow, because NAT changes its addresses. */
-export interface WatchedFlow {
-  readonly vni: number;
-  readonly clientPort: number;
 }
 
 /** Step that a node reports. The tracing node adds the node's name. */

@@ -1,18 +1,7 @@
-import { Hono } from 'hono';
-import { z } from 'zod';
 import type { Random } from '../../../core/capabilities.ts';
-import { escapeControls } from '../../../core/control-characters.ts';
 import { GATEWAY_MAC } from '../../../core/net/address.ts';
-import { isIpAddress, isIpv6, parseIp } from '../../../core/net/ip.ts';
-import {
-  REPLY_TIMEOUT_MS_MAX,
-  TRACE_ACTIONS,
-  TRACE_PROTOCOLS,
-  TRACE_SIDES,
-  type Trace,
-  type TraceRequest,
-  type TraceStep,
-} from '../../../core/trace-types.ts';
+import { isIpv6, parseIp } from '../../../core/net/ip.ts';
+import { REPLY_TIMEOUT_MS_DEFAULT } from '../../../core/trace-types.ts';
 import type { DataPlane } from '../../../dataplane/data-plane.ts';
 import { LocalApiError } from '../../../node/common/local-api-error.ts';
 import type { EndpointIndex } from '../../../node/gossip/endpoint-index.ts';
@@ -22,73 +11,25 @@ import {
   type NodeQueries,
   type QueriedNode,
   type QueryOptions,
-  type QueryRoutes,
   requireLive,
 } from '../../../node/queries/node-queries.ts';
-import { parseBody } from '../../../protocol/http/request-body.ts';
+import {
+  TRACE_QUERIES,
+  type Trace,
+  type TracedPacket,
+  type TraceRequest,
+  type TraceStep,
+  type WatchedFlow,
+} from '../../../protocol/messages/trace-messages.ts';
+import type { Output, Route } from '../../../protocol/route.ts';
 import type { AssignmentSet } from '../../../protocol/session-protocol.ts';
 import { traceFrame, tracePort } from './trace-frame.ts';
 import { orderSteps, outcomeOf } from './trace-outcome.ts';
 import { planTrace } from './trace-plan.ts';
-import {
-  STEPS_MAX,
-  TraceWatches,
-  type TraceWatchesDeps,
-  type WatchedFlow,
-} from './trace-watches.ts';
+import { TraceWatches, type TraceWatchesDeps } from './trace-watches.ts';
 
-/** Timeout of the reply, unless the request sets one. */
-const REPLY_TIMEOUT_MS_DEFAULT = 2_000;
 /** Timeout of the query that sends the packet, on top of the timeout of the reply. */
 const QUERY_MARGIN_MS = 10_000;
-const PORT_MAX = 65_535;
-
-const name = z.string().min(1).max(512);
-const port = z.int().min(1).max(PORT_MAX);
-const timeoutMs = z.int().min(1).max(REPLY_TIMEOUT_MS_MAX);
-const text = z.string().max(512).transform(escapeControls);
-
-/** Schema of the body of `POST /weft/trace`. */
-export const traceRequestSchema: z.ZodType<TraceRequest> = z
-  .strictObject({
-    source: name,
-    destination: name,
-    protocol: z.enum(TRACE_PROTOCOLS),
-    port: port.optional(),
-    network: name.optional(),
-    ipv6: z.boolean().optional(),
-    timeoutMs: timeoutMs.optional(),
-  })
-  .refine((request) => (request.protocol === 'ping') === (request.port === undefined), {
-    path: ['port'],
-    error: 'expected a port for TCP and UDP, and none for a ping',
-  });
-const watchSchema = z.object({ vni: z.int().min(1).max(0xff_ffff), clientPort: port });
-const sendSchema = z.object({
-  networkId: name,
-  taskId: name,
-  address: z.string().refine(isIpAddress),
-  protocol: z.enum(TRACE_PROTOCOLS),
-  clientPort: port,
-  port: port.optional(),
-  timeoutMs,
-});
-type TracedPacket = z.infer<typeof sendSchema>;
-const stepsSchema = z
-  .array(
-    z.object({
-      elapsedUs: z.int(),
-      action: z.enum(TRACE_ACTIONS),
-      side: z.enum(TRACE_SIDES),
-      name: text,
-      packet: text,
-      from: text,
-      to: text,
-      reason: text.optional(),
-      rule: text.optional(),
-    }),
-  )
-  .max(STEPS_MAX);
 
 export interface TracerDeps extends TraceWatchesDeps {
   readonly dataPlane: Pick<DataPlane, 'capture' | 'apply'>;
@@ -109,7 +50,15 @@ export class Tracer {
   constructor(deps: TracerDeps) {
     this.#deps = deps;
     this.#watches = new TraceWatches(deps);
-    deps.queries.serve('/trace', this.#routes());
+    deps.queries.serve(TRACE_QUERIES, {
+      watch: ({ id, body }) => this.#watches.start(id, body),
+      send: async ({ id, body, signal }) => {
+        await this.#send(body);
+        const ended = AbortSignal.any([AbortSignal.timeout(body.timeoutMs), signal]);
+        await this.#watches.complete(id, ended);
+      },
+      end: ({ id }) => this.#watches.end(id),
+    });
   }
 
   /**
@@ -151,25 +100,6 @@ export class Tracer {
     };
   }
 
-  #routes(): QueryRoutes {
-    const routes: QueryRoutes = new Hono();
-    routes.post('/:id/watch', async ({ req, body }) => {
-      await this.#watches.start(req.param('id'), parseBody(watchSchema, await req.text()));
-      return body(null, 204);
-    });
-    routes.post('/:id/send', async ({ req, body }) => {
-      const packet = parseBody(sendSchema, await req.text());
-      await this.#send(packet);
-      const ended = AbortSignal.any([AbortSignal.timeout(packet.timeoutMs), req.raw.signal]);
-      await this.#watches.complete(req.param('id'), ended);
-      return body(null, 204);
-    });
-    routes.post('/:id/end', async ({ req, json }) =>
-      json(await this.#watches.end(req.param('id'))),
-    );
-    return routes;
-  }
-
   /** Builds the packet on this node, so that no caller can choose its source or add a payload. */
   async #send(packet: TracedPacket): Promise<void> {
     const { dataPlane, names, random, view } = this.#deps;
@@ -209,31 +139,31 @@ class TraceCalls {
 
   /** Starts the watches, and returns the nodes that have one. */
   async watch(nodes: readonly QueriedNode[], flow: WatchedFlow): Promise<QueriedNode[]> {
-    await Promise.all(nodes.map((node) => this.#ask(node, 'watch', z.unknown(), { body: flow })));
+    const options = { id: this.#id, body: flow };
+    await Promise.all(nodes.map((node) => this.#ask(node, TRACE_QUERIES.watch, options)));
     return nodes.filter(({ id }) => !this.missing.has(id));
   }
 
   /** Sends the packet from a node, and waits for the reply or its timeout. */
   async send(node: QueriedNode, body: TracedPacket): Promise<void> {
     const timeoutMs = body.timeoutMs + QUERY_MARGIN_MS;
-    await this.#ask(node, 'send', z.unknown(), { body, timeoutMs });
+    await this.#ask(node, TRACE_QUERIES.send, { id: this.#id, body, timeoutMs });
   }
 
   /** Ends a node's watch, and returns the node's steps. */
   async end(node: QueriedNode): Promise<TraceStep[]> {
-    const steps = (await this.#ask(node, 'end', stepsSchema, { method: 'POST' })) ?? [];
+    const steps = (await this.#ask(node, TRACE_QUERIES.end, { id: this.#id })) ?? [];
     return steps.map((step) => ({ node: node.name, ...step }));
   }
 
-  async #ask<Value>(
+  async #ask<R extends Route>(
     node: QueriedNode,
-    step: string,
-    schema: z.ZodType<Value>,
-    options: QueryOptions,
-  ): Promise<Value | undefined> {
+    route: R,
+    options: QueryOptions<R>,
+  ): Promise<Output<R> | undefined> {
     try {
       requireLive(node);
-      return await this.#queries.json(node.id, `/trace/${this.#id}/${step}`, schema, options);
+      return await this.#queries.json(node.id, route, options);
     } catch (error) {
       if (!this.missing.has(node.id)) this.missing.set(node.id, missingNode(node, error));
       return undefined;

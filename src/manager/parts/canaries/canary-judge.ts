@@ -1,9 +1,9 @@
 import type { Hono } from 'hono';
 import type { ConnectionCounts } from '../../../core/backend-results.ts';
 import { shortDuration } from '../../../core/durations.ts';
-import { describeFault, type TaskEjection } from '../../../core/ejection.ts';
+import type { TaskEjection } from '../../../core/ejection.ts';
 import { POLICIES, readPolicies } from '../../../core/options/service-policies.ts';
-import { countOf, percentOf } from '../../../core/phrases.ts';
+import { countOf, describeFault, percentOf } from '../../../core/phrases.ts';
 import { ManagerError } from '../../../protocol/http/manager-error.ts';
 import { LOAD_INTERVAL_MS } from '../../../protocol/load-protocol.ts';
 import type { ApiContext } from '../../api/api-context.ts';
