@@ -1,4 +1,4 @@
-import { type Loop, type LoopStep, type Scope } from '../../core/scope.ts';
+import type { Loop, LoopStep, Scope } from '../../core/scope.ts';
 import {
   type ManagerStatus,
   managerAddress,

@@ -15,7 +15,7 @@ import { orphanTasks, reapTasks } from './reaper.ts';
 import { type Planning, ReconcilePass } from './reconcile-pass.ts';
 import { scheduleTasks } from './scheduler.ts';
 import { rejectFailedTemplates } from './template-checks.ts';
-import { type PartWork, type TermContext } from './term.ts';
+import type { PartWork, TermContext } from './term.ts';
 import { type ServiceInputs, UnchangedServices } from './unchanged-services.ts';
 
 /** Delay for batching state changes into one reconciliation pass (swarmkit scheduler: 50 ms). */

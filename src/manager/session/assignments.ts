@@ -23,7 +23,7 @@ import type {
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 import { restrictionsOf, rulesOf } from '../objects/access-limits.ts';
-import { type PartWork, type SharedAssignments } from '../orchestration/term.ts';
+import type { PartWork, SharedAssignments } from '../orchestration/term.ts';
 import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
 import { isEncrypted, isFastPathOff, isReachedByHosts } from '../spec/network-spec.ts';
 import { filesOf } from '../spec/task-files.ts';

@@ -6,7 +6,7 @@ import type { RulesReport, StatusReport } from '../../../protocol/session-protoc
 import type { ApiContext } from '../../api/api-context.ts';
 import { limitsAccess } from '../../objects/access-limits.ts';
 import { hasFeature } from '../../objects/node-features.ts';
-import { type PartWork, type SharedAssignments } from '../../orchestration/term.ts';
+import type { PartWork, SharedAssignments } from '../../orchestration/term.ts';
 import type { ClusterState } from '../../state/cluster-state.ts';
 import type { NodeRecord } from '../../state/records.ts';
 

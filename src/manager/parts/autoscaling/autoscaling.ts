@@ -8,7 +8,7 @@ import { timestamp } from '../../../protocol/http/docker-json.ts';
 import { LOAD_INTERVAL_MS } from '../../../protocol/load-protocol.ts';
 import type { ApiContext } from '../../api/api-context.ts';
 import { saveReplicas } from '../../objects/scaled-replicas.ts';
-import { type PartWork, type TermContext } from '../../orchestration/term.ts';
+import type { PartWork, TermContext } from '../../orchestration/term.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import type { ServiceRecord } from '../../state/records.ts';
 import { Autoscaler, type ScalingDecision, type ScalingPolicy } from './autoscaler.ts';

@@ -11,7 +11,7 @@ import type {
 import type { NodeAssignment } from '../../../protocol/session-protocol.ts';
 import { canaryAssignmentOf } from '../../objects/canary-updates.ts';
 import { slotAssignmentsOf } from '../../objects/slot-ids.ts';
-import { type PartWork, type SharedAssignments } from '../../orchestration/term.ts';
+import type { PartWork, SharedAssignments } from '../../orchestration/term.ts';
 import type { ClusterState } from '../../state/cluster-state.ts';
 import type { NodeRecord, ServiceRecord } from '../../state/records.ts';
 import { isFinished } from '../../state/task-states.ts';

@@ -4,7 +4,7 @@ import { meetsPlacement } from '../../../protocol/constraints.ts';
 import type { FloatingAssignment } from '../../../protocol/floating-protocol.ts';
 import { constraintsOf, deviceOf, floatingAddressesOf } from '../../objects/floating-index.ts';
 import { hasFeature } from '../../objects/node-features.ts';
-import { type PartWork, type SharedAssignments } from '../../orchestration/term.ts';
+import type { PartWork, SharedAssignments } from '../../orchestration/term.ts';
 import type { ClusterState, StateView } from '../../state/cluster-state.ts';
 import type { FloatingEntry } from '../../state/floating-records.ts';
 import type { NodeRecord, ServiceRecord } from '../../state/records.ts';
