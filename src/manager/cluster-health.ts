@@ -8,7 +8,6 @@ import { tableOfKey } from './state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from './state/records.ts';
 import { isLive } from './state/task-states.ts';
 
-/** Task counts of one service, for metrics. */
 export interface ServiceHealth {
   readonly name: string;
   /** Running tasks, as in `weft service ls`. Undefined for a job, whose tasks are meant to end. */
@@ -24,10 +23,7 @@ export interface ServiceHealth {
 /** Leader's view of the health of the cluster's services and nodes, for metrics. */
 export class ClusterHealth {
   readonly #state: ClusterState;
-  /**
-   * Number of failed tasks by service ID. The task history is too short to count them later. The
-   * map is BOUNDED by the cluster's services.
-   */
+  /** Failures by service ID, which the short task history loses. BOUNDED by the services. */
   readonly #failures = new Map<string, number>();
 
   constructor({ state, scope }: ManagerContext) {

@@ -74,16 +74,9 @@ export interface ManagerSnapshot {
   }[];
 }
 
-/**
- * A cluster manager. Every manager serves reads of the cluster state. The leader also changes the
- * state and holds the nodes' sessions. The class opens no sockets: the Docker API and the session
- * API are plain request handlers.
- */
+/** A manager serves reads. The leader also writes and holds the sessions. Opens no sockets. */
 export class Manager {
-  /**
-   * Docker Engine API, served on this host's unix socket. Only the leader may handle requests that
-   * change state.
-   */
+  /** Docker Engine API. Only the leader may handle requests that change state. */
   readonly api: Hono;
   /** Read-only, in-memory copy of the cluster state. */
   readonly state: ClusterState;
@@ -110,11 +103,7 @@ export class Manager {
     );
   }
 
-  /**
-   * Loads the cluster state and starts watching the store. Call once, before serving the API.
-   *
-   * @throws {ManagerError} UNAVAILABLE if the store holds no cluster
-   */
+  /** Loads and watches the store. Call once, first. Throws UNAVAILABLE without a cluster. */
   async start(): Promise<void> {
     const { state, events, clock, scope } = this.#context;
     await state.start();
@@ -159,16 +148,11 @@ export class Manager {
     return this.#context.scope.problems;
   }
 
-  /**
-   * HTTP routes that nodes call on the managers' TCP port.
-   *
-   * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
-   */
+  /** Routes that nodes call on the TCP port. Throws UNAVAILABLE on a follower. */
   get sessionApi(): Hono<{ Bindings: SessionBindings }> {
     return this.#requireTerm().sessionApi;
   }
 
-  /** Returns the cluster's join tokens. */
   joinTokens(): JoinTokens {
     return joinTokensOf(clusterOf(this.state), authorityOf(this.state));
   }
@@ -178,19 +162,12 @@ export class Manager {
     return await this.#requireTerm().dispatcher.join(request, { kind: 'none' }, nodeId);
   }
 
-  /**
-   * Renews a node's certificate.
-   *
-   * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
-   */
+  /** Renews a node's certificate. Throws UNAVAILABLE on a follower. */
   async renew(node: NodeRecord, request: CertificateRequest): Promise<CertificateResponse> {
     return await this.#requireTerm().dispatcher.admission.renew(node, request);
   }
 
-  /**
-   * Makes this manager the cluster's only manager, as in `--force-new-cluster`. See
-   * {@link recoverCluster}.
-   */
+  /** Makes this manager the only one. See {@link recoverCluster}. */
   async recover(request: RecoveryRequest): Promise<Recovery> {
     const { clock, random } = this.#context;
     return await this.#writer.write((draft) =>
@@ -203,10 +180,7 @@ export class Manager {
     this.#term?.dispatcher.nodeSuspected(nodeId);
   }
 
-  /**
-   * Counts the cluster's tasks, nodes, services and allocated addresses. Includes task and node
-   * states whose count is zero.
-   */
+  /** Includes the task and node states whose count is zero. */
   snapshot(): ManagerSnapshot {
     const state = this.state;
     const tasksByState = new Map<TaskState, number>(TASK_STATES.map((name) => [name, 0]));

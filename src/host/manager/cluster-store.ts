@@ -25,10 +25,7 @@ import {
 } from './manager-files.ts';
 import { etcdState, fileState, type ManagerState } from './store-connection.ts';
 
-/**
- * Schema of an invitation: the store settings and encryption key that the leader sends to a new
- * manager. An invitation must stay secret.
- */
+/** Store settings and encryption key that the leader sends to a new manager. Secret. */
 const invitationSchema = z.object({
   settings: stateSettingsSchema,
   /** Key that encrypts the cluster state, in base64. */
@@ -42,7 +39,6 @@ const QUORUM_ADVICE =
   'More than half of the managers must run: start or unlock the others. ' +
   'If they are permanently lost, run "weft init --force-new-cluster" on a remaining manager';
 
-/** Maximum number of automatic backups that a manager keeps. */
 const BACKUPS_KEPT = 24;
 const BACKUP_INTERVAL_MS = 3_600_000;
 const FIRST_BACKUP_INTERVAL_MS = 10_000;
@@ -55,22 +51,15 @@ export interface ClusterStoreOptions extends ManagedEtcdOptions {
   readonly invitation: () => Promise<unknown>;
 }
 
-/**
- * Cluster store of this host's manager: SQLite, managed etcd or external etcd. Opens, migrates and
- * backs up the store, and admits other managers.
- */
+/** Store of this host's manager: SQLite, managed etcd or external etcd. */
 export class ClusterStore {
   readonly #files: ManagerFiles;
   readonly #options: ClusterStoreOptions;
-  /** ID of this host's node. */
   readonly #nodeId: string;
   readonly #backups: RotatingBackups;
   #stateKey: Uint8Array | undefined;
   #members: ManagedEtcd | undefined;
-  /**
-   * Promise of the managed etcd instance while it opens. Concurrent callers share the promise,
-   * because two instances would use the same file and sockets.
-   */
+  /** Shared by concurrent callers: two instances would use the same file and sockets. */
   #opening: Promise<ManagedEtcd> | undefined;
   #isLost = false;
 
@@ -85,12 +74,7 @@ export class ClusterStore {
     });
   }
 
-  /**
-   * Creates an empty cluster store and a new key to encrypt the cluster state.
-   *
-   * @param baseRevision - Revision from which the new store continues counting.
-   * @throws {StoreError} if the store cannot be created or is not empty
-   */
+  /** Creates an empty store and a new key. Its revisions continue from `baseRevision`. */
   async create(settings: StateSettings, baseRevision = 0): Promise<ManagerState> {
     this.#stateKey ??= await this.#files.stateKey.create();
     await this.#files.setSettings(settings);
@@ -104,11 +88,6 @@ export class ClusterStore {
     }
   }
 
-  /**
-   * Creates a cluster store and fills it from a backup.
-   *
-   * @throws {StoreError} if the store cannot be created
-   */
   async restore(settings: StateSettings, backup: Backup): Promise<ManagerState> {
     this.#stateKey = backup.stateKey;
     await this.#files.setSettings(settings);
@@ -122,12 +101,7 @@ export class ClusterStore {
     }
   }
 
-  /**
-   * Migrates the cluster state to another store. The caller must stop all writes first. After a
-   * failure, the old store remains in use.
-   *
-   * @throws {StoreError} if the target store cannot be created or already holds a cluster
-   */
+  /** Migrates to an empty store. Stop all writes first. A failure keeps the old store. */
   async move(settings: StateSettings): Promise<void> {
     const { kind } = await this.#files.settings();
     const before = await this.open();
@@ -149,10 +123,7 @@ export class ClusterStore {
     } else await this.#files.removeStateFile();
   }
 
-  /**
-   * Restarts this host's etcd member as a single-member cluster after a loss of quorum. Writes that
-   * only the other members had are lost.
-   */
+  /** Restarts the etcd member alone. Writes that only the other members had are lost. */
   async forceNew(): Promise<void> {
     const { kind } = await this.#files.settings();
     if (kind !== 'members') return;
@@ -163,12 +134,7 @@ export class ClusterStore {
     this.#isLost = false;
   }
 
-  /**
-   * Backs up a cluster state that a recovery on another host has made obsolete. Backup rotation
-   * never deletes this file.
-   *
-   * @returns the path of the backup
-   */
+  /** Backs up a state that a recovery made obsolete. Rotation spares the returned file. */
   async backUpOutdated(state: ManagerState, about: BackupFacts): Promise<string> {
     const time = new Date(SYSTEM_CLOCK.epochMs()).toISOString().replace(/[-:]|\.\d+/g, '');
     const path = `${this.#files.backupDirectory}/${about.clusterId}-outdated-${time}.weft-backup`;
@@ -183,15 +149,11 @@ export class ClusterStore {
     if (kind === 'members') await this.#stopMember();
   }
 
-  /** Writes a backup of the cluster state to `path`. */
   async backUp(path: string, state: ManagerState, about: BackupFacts): Promise<void> {
     await writeBackup(path, await this.#backupSource(state, about));
   }
 
-  /**
-   * Writes an automatic backup of the cluster state if one is due. The host keeps several backups
-   * from the first hour, then hourly backups for a day.
-   */
+  /** Writes a backup if one is due: several in the first hour, then hourly for a day. */
   async backUpRegularly(state: ManagerState, revision: number, about: BackupFacts): Promise<void> {
     await this.#backups.run(revision, await this.#backupSource(state, about));
   }
@@ -201,12 +163,7 @@ export class ClusterStore {
     return { store: state.sealed, stateKey: await this.#openKey(), nowMs, ...about };
   }
 
-  /**
-   * Opens the existing cluster store.
-   *
-   * @throws {StoreError} if the store is unreachable
-   * @throws {StoreError} STORE_LOCKED if the manager needs its unlock key
-   */
+  /** @throws {StoreError} if the store is unreachable, STORE_LOCKED without the unlock key */
   async open(): Promise<ManagerState> {
     if (this.#isLost) await this.#joinAgain();
     const state = await this.#connect(await this.#files.settings(), { kind: 'resume' });
@@ -219,28 +176,18 @@ export class ClusterStore {
     }
   }
 
-  /**
-   * Opens the tunnels that carry etcd peer traffic to the other managers, before the cluster store
-   * is opened. Does nothing unless weft runs etcd.
-   */
+  /** Opens the peer tunnels of managed etcd, before the store is opened. */
   async prepare(): Promise<void> {
     const { kind } = await this.#files.settings();
     if (kind === 'members') await this.#openMembers();
   }
 
-  /**
-   * Unlocks an autolocked manager by decrypting the key that encrypts the cluster state.
-   *
-   * @throws {StoreError} if `unlockKey` is wrong
-   */
+  /** @throws {StoreError} if `unlockKey` is wrong */
   async unlock(unlockKey: string): Promise<void> {
     this.#stateKey = await this.#files.stateKey.unlock(unlockKey);
   }
 
-  /**
-   * Admits a node as a manager. Returns the store settings, encryption key and etcd members that
-   * the new manager needs.
-   */
+  /** Admits a node as a manager, and returns its invitation. */
   async invite(nodeId: string, managers: readonly NodeRecord[]): Promise<Json> {
     const settings = await this.#files.settings();
     const members = await this.#members?.invite(nodeId, managers);
@@ -252,10 +199,7 @@ export class ClusterStore {
     };
   }
 
-  /**
-   * Erases this host's cluster state and joins the cluster store of the existing managers. Uses the
-   * settings and key from {@link ClusterStore.invite}.
-   */
+  /** Erases this host's state, and joins the store that {@link invite} has described. */
   async accept(invitation: unknown): Promise<void> {
     const { settings, stateKey, members, managers } = invitationSchema.parse(invitation);
     await this.erase();
@@ -274,15 +218,11 @@ export class ClusterStore {
     else this.#members.accept(socket, peer);
   }
 
-  /** Updates the list of managers that this host's etcd member connects to. */
   async setPeers(peers: readonly ManagerPeer[]): Promise<void> {
     await this.#members?.setPeers(peers);
   }
 
-  /**
-   * Runs the periodic maintenance of managed etcd. The leader also promotes learners and removes
-   * obsolete members.
-   */
+  /** Maintains managed etcd. The leader also promotes learners and removes old members. */
   async maintain(isLeading: boolean): Promise<void> {
     await this.#members?.reclaimSpace();
     if (isLeading) await this.#members?.maintain();
@@ -294,12 +234,7 @@ export class ClusterStore {
     await this.#members?.depart();
   }
 
-  /**
-   * Prepares this host for a new cluster state. Deletes an incomplete state and moves a complete
-   * state aside.
-   *
-   * @returns the directory that now holds the previous state; undefined if there was none
-   */
+  /** Deletes an incomplete state, or moves a complete one to the returned directory. */
   async prepareNewState(): Promise<string | undefined> {
     if (!(await this.#files.hasState())) {
       await this.erase();
@@ -320,9 +255,7 @@ export class ClusterStore {
     return aside;
   }
 
-  /**
-   * Stops this host's etcd member and deletes the local files of the cluster state. Backups remain.
-   */
+  /** Stops the etcd member and deletes the local files of the state. Backups remain. */
   async erase(): Promise<void> {
     const { kind } = await this.#files.settings().catch(() => ({ kind: 'file' }));
     if (kind === 'members') await (await this.#openMembers()).erase();
@@ -351,8 +284,7 @@ export class ClusterStore {
     if (this.#stateKey === undefined) {
       const known = await this.#files.stateKey.read();
       if (known?.kind === 'locked') throw new StoreError({ code: 'STORE_LOCKED' });
-      // A missing encryption key is an error, because a new key could not decrypt the existing
-      // cluster state.
+      // A new key could not decrypt the existing state.
       if (known === undefined) throw this.#files.stateKey.missing();
       this.#stateKey = known.key;
     }

@@ -27,10 +27,7 @@ export interface LeaderElectionDeps {
   readonly onChange: () => void;
 }
 
-/**
- * Leader election as one manager sees it. Starts this host's orchestrator after a win, and tracks
- * the current leader otherwise.
- */
+/** Leader election as one manager sees it. Leads after a win, and otherwise watches. */
 export class LeaderElection {
   readonly #deps: LeaderElectionDeps;
   readonly #own: Leader;
@@ -38,21 +35,13 @@ export class LeaderElection {
   readonly #scope: Scope;
   readonly #candidacy: Candidacy;
   #state: LeadershipState = { kind: 'none' };
-  /**
-   * True if etcd still lists a leading manager that is unreachable. Without a quorum, etcd cannot
-   * expire that manager's lease.
-   */
+  /** True if etcd lists an unreachable leader, whose lease cannot expire without a quorum. */
   #isLeaderLost = false;
-  /** Promise that resolves at the next change of leader. */
   #change = Promise.withResolvers<void>();
   /** Lasts until the next change of leadership: the own term, or the watch on another leader. */
   #term: Scope;
 
-  /**
-   * Enters this manager into the leader election.
-   *
-   * @param own - Node ID and address to publish to the other managers after winning.
-   */
+  /** Enters the election, and publishes `own` to the other managers after winning. */
   constructor(deps: LeaderElectionDeps, own: Leader) {
     this.#deps = deps;
     this.#own = own;
@@ -61,7 +50,6 @@ export class LeaderElection {
     this.#candidacy = deps.state.stand(own, (change) => this.#changed(change));
   }
 
-  /** Current leader. Undefined if no leader is known. */
   get leader(): Leader | undefined {
     if (this.#isLeaderLost) return undefined;
     if (this.#state.kind === 'following') return this.#state.leader as unknown as Leader;
@@ -73,12 +61,7 @@ export class LeaderElection {
     return pulses(this.#term);
   }
 
-  /**
-   * Waits until a leader is known and returns the leader.
-   *
-   * @throws {StoreError} STORE_NO_QUORUM if `timeoutMs` passes first, or if the cluster store has
-   *   no quorum
-   */
+  /** @throws {StoreError} STORE_NO_QUORUM after `timeoutMs`, or if the store has no quorum */
   async waitForLeader(timeoutMs: number): Promise<Leader> {
     if (this.leader !== undefined) return this.leader;
     const deadlineMs = performance.now() + timeoutMs;
@@ -92,10 +75,7 @@ export class LeaderElection {
     }
   }
 
-  /**
-   * Returns a promise that rejects with a {@link StoreError} if the cluster store is unavailable.
-   * The promise never resolves.
-   */
+  /** Rejects with a {@link StoreError} if the store is unavailable. Never resolves. */
   outage(): Promise<never> {
     const { promise, reject } = Promise.withResolvers<never>();
     promise.catch(() => {}); // Avoid an unhandled rejection if the caller has stopped waiting.
@@ -198,10 +178,8 @@ export class LeaderElection {
 }
 
 /**
- * Announces a cluster recovery to former managers, which may still be running the old cluster.
- * Stops when all nodes have rejoined, or after one certificate lifetime.
- *
- * Gossip may not reach those hosts, because the gossip keys may have been rotated.
+ * Announces a recovery to former managers, which may still run the old cluster and lack the current
+ * gossip keys. Stops when all nodes have rejoined, or after one certificate lifetime.
  */
 async function announceRecovery(
   { state }: Manager,

@@ -16,27 +16,18 @@ import { FENCED_HEADER } from '../../protocol/http/http-errors.ts';
 import type { LeaderElection } from './leader-election.ts';
 import type { ManagerState } from './store-connection.ts';
 
-/**
- * Maximum time that an API request waits for an elected leader. Exceeds the time needed to detect
- * and replace a dead leader.
- */
+/** Timeout for an election. Exceeds the time to detect and replace a dead leader. */
 const LEADER_TIMEOUT_MS = 15_000;
 const CONNECT_TIMEOUT_MS = 2_000;
 /** Delay before retrying a leader that did not respond. A change of leader ends the delay early. */
 const RETRY_MS = 200;
-/**
- * Timeout for reading the cluster store's latest revision. After the timeout, this manager treats
- * its cached cluster state as possibly stale.
- */
+/** Timeout for reading the store's latest revision. The cache then counts as stale. */
 const HEAD_TIMEOUT_MS = 2_000;
 /** Timeout for this manager's cached cluster state to catch up with the latest revision in etcd. */
 const NEWEST_TIMEOUT_MS = 2_000;
 /** Response header by which a manager rejects a forwarded request because it is not the leader. */
 const NOT_LEADING_HEADER = 'weft-not-leading';
-/**
- * API paths for logs and for the load of services. Only the leader can serve them, because all
- * nodes are connected to the leader.
- */
+/** API paths that only the leader can serve, because it holds the nodes' sessions. */
 const FOR_LEADER = /^\/(?:(?:services|tasks)\/[^/]+\/logs|weft\/(?:scaling|rules\/unconfirmed))$/;
 /** Path on which a node uploads a task's log. The body has no size limit. */
 const LOG = /^\/weft\/v1\/logs\/[^/]+$/;
@@ -51,9 +42,7 @@ export interface LeaderProxyDeps {
   readonly trust: () => ManagerTrust;
 }
 
-/**
- * Request handler of a manager. Serves reads locally and forwards all other requests to the leader.
- */
+/** Request handler of a manager. Serves reads, and forwards the rest to the leader. */
 export class LeaderProxy {
   readonly #deps: LeaderProxyDeps;
   readonly #pool = new ConnectionPool();
@@ -103,12 +92,7 @@ export class LeaderProxy {
     return await this.#answer(request, bindings);
   };
 
-  /**
-   * Serves a node's request as the leader.
-   *
-   * A 401 response (unknown node) makes the node stop its tasks. Before sending a 401, this manager
-   * therefore checks that its list of nodes is current.
-   */
+  /** Serves a node. A 401 makes it stop its tasks, so the list of nodes must be current. */
   async #answer(request: Request, bindings: SessionBindings): Promise<Response> {
     const { manager, state } = this.#deps;
     const knownAt = manager.state.changedAt('nodes');
@@ -122,11 +106,8 @@ export class LeaderProxy {
   }
 
   /**
-   * Forwards an HTTP request to the leader. Retries only if the request certainly did not reach a
-   * leader.
-   *
-   * @returns the leader's response. If this manager has become the leader meanwhile, returns the
-   *   request for local handling.
+   * Retries only if the request certainly did not reach a leader. Returns the request if this
+   * manager has become the leader meanwhile.
    */
   async #forwardToLeader(
     request: Request,
@@ -137,8 +118,7 @@ export class LeaderProxy {
     const deadlineMs = performance.now() + LEADER_TIMEOUT_MS;
     const body = LOG.test(path) ? request.body : await readBody(request);
     if (body === 'too large') return refusal('the request body is too large', 413);
-    // The leader's failure may also have cost etcd its quorum. Retries therefore stop early if the
-    // cluster store is unavailable.
+    // Retries stop early if the leader's failure has also cost etcd its quorum.
     for (let outage: Promise<never> | undefined; ; outage ??= election.outage()) {
       try {
         if (outage !== undefined) await Promise.race([election.nextChange(RETRY_MS), outage]);
@@ -173,11 +153,7 @@ export class LeaderProxy {
     }
   }
 
-  /**
-   * Waits until this manager's cached cluster state includes the latest write to the cluster store.
-   *
-   * @returns false if the store is unavailable or catching up times out
-   */
+  /** Waits until the cache has the store's latest write. False on an outage or timeout. */
   async isCurrent(): Promise<boolean> {
     const { manager, state } = this.#deps;
     const revision = await within(
@@ -189,11 +165,7 @@ export class LeaderProxy {
     return (await within(NEWEST_TIMEOUT_MS, reached)) ?? false;
   }
 
-  /**
-   * Forwards a read-only API request to the leader.
-   *
-   * @returns undefined if no other manager leads, or the leader cannot serve the request
-   */
+  /** Forwards a read. Returns undefined if no other manager leads or can serve it. */
   async #queryLeader(request: Request, path: string): Promise<Response | undefined> {
     const { manager, election, trust } = this.#deps;
     if (manager.isLeading || election.leader === undefined) return undefined;
@@ -210,16 +182,12 @@ export class LeaderProxy {
   }
 }
 
-/**
- * Rebuilds an HTTP request whose body stream was already read, using the given copy of the body.
- */
 function withBody(
   { url, method, headers, signal }: Request,
   body: Uint8Array | ReadableStream | null,
 ): Request {
   const init = { method, headers, signal, duplex: 'half' } as const;
-  // The cast of `body` is safe, because `Request` does not depend on the type of the backing
-  // buffer.
+  // The cast is safe: `Request` does not depend on the type of the backing buffer.
   return new Request(url, {
     ...init,
     body: body as Uint8Array<ArrayBuffer> | ReadableStream | null,
@@ -234,10 +202,7 @@ function refusal(message: string, status = 503): Response {
   return Response.json({ message }, { status });
 }
 
-/**
- * Buffers a request body, so that the request can be retried. The leader enforces the same size
- * limit, and stricter limits on some routes.
- */
+/** Buffers a body for retries. The leader has the same size limit, or a stricter one. */
 export async function readBody({ body }: Request): Promise<Uint8Array | null | 'too large'> {
   if (body === null) return null;
   const chunks: Uint8Array[] = []; // The buffered request body is BOUNDED by BODY_BYTES_MAX.

@@ -6,17 +6,10 @@ import { MANAGER_PORT, type ManagerTrust, splitHostPort } from '../../io/manager
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import type { Leader } from './store-connection.ts';
 
-/**
- * Path of the leader's heartbeat stream. The leader sends one heartbeat byte every {@link PULSE_MS}
- * until its term ends.
- */
+/** Path of the leader's heartbeat stream, which carries one byte per heartbeat. */
 export const PULSE_PATH = '/weft/v1/pulse';
-/** Interval between two heartbeats of the leader. */
 const PULSE_MS = 500;
-/**
- * Timeout after which a silent leader counts as dead or partitioned. Equals three missed
- * heartbeats.
- */
+/** Timeout of three missed heartbeats, after which a leader counts as dead or cut off. */
 const SILENCE_MS = 1_500;
 /** Timeout for reconnecting to the leader after the heartbeat connection broke. */
 const RECONNECT_TIMEOUT_MS = 1_000;

@@ -18,37 +18,25 @@ import { type ManagerFiles, type ManagerPeer, ManagerPeers } from './manager-fil
 /** Protocol name in the HTTP upgrade that tunnels etcd peer traffic through the manager port. */
 const PROTOCOL = 'weft-etcd';
 const PATH = '/weft/v1/etcd';
-/**
- * Timeout for adding a new manager's etcd member while another manager may be joining. The new
- * manager retries after a timeout.
- */
+/** Timeout for adding a member while another may be joining. The new manager then retries. */
 const INVITATION_TIMEOUT_MS = 5_000;
 const INVITATION_RETRY_MS = 500;
 /** Timeout for a leaving manager to remove its etcd member. */
 const DEPARTURE_TIMEOUT_MS = 10_000;
-/**
- * Minimum interval between defragmentations of a full etcd database. Each one blocks the member
- * until its file is rewritten.
- */
+/** Minimum interval between defragmentations, each of which blocks the member. */
 const RECLAIM_INTERVAL_MS = 60_000;
 
 export interface ManagedEtcdOptions {
   readonly runDirectory: string;
   readonly log: Log;
   readonly trust: () => ManagerTrust;
-  /**
-   * Returns the address that gossip reports for a live node. A manager's address may have changed
-   * since the cluster last had a leader.
-   */
+  /** Returns a live node's address from gossip, which may be newer than the stored one. */
   readonly addressOf: (nodeId: string) => string | undefined;
   /** Called when this host's etcd member was removed or has lost its data. */
   readonly onLost: (error: unknown) => void;
 }
 
-/**
- * Local part of the etcd cluster that weft runs: this host's member, and the tunnels that carry its
- * peer traffic.
- */
+/** This host's member of the etcd that weft runs, and the tunnels for its peer traffic. */
 export class ManagedEtcd {
   readonly #files: ManagerFiles;
   readonly #options: ManagedEtcdOptions;
@@ -57,9 +45,6 @@ export class ManagedEtcd {
   readonly #tunnels: PeerTunnels;
   /** Local etcd member. The first caller starts the member, and later callers share the promise. */
   #member: Promise<EtcdMember> | undefined;
-  /**
-   * Controller that aborts when {@link ManagedEtcd.release} detaches from the local etcd member.
-   */
   readonly #release = new AbortController();
   #client: EtcdClient | undefined;
   #reclaimedAtMs = Number.NEGATIVE_INFINITY;
@@ -82,12 +67,7 @@ export class ManagedEtcd {
     });
   }
 
-  /**
-   * Loads the saved list of managers and opens the etcd peer tunnels to them. Does not start the
-   * local etcd member.
-   *
-   * @param name - ID of this host's node, which is also the etcd member's name.
-   */
+  /** Opens the tunnels to the saved managers, but starts no member. `name` is the node ID. */
   static async open(
     files: ManagerFiles,
     options: ManagedEtcdOptions,
@@ -101,11 +81,10 @@ export class ManagedEtcd {
   }
 
   /**
-   * Starts this host's etcd member, or adopts the member if it already runs.
+   * Starts this host's member or adopts a running one, and returns its client endpoint.
    *
-   * @returns the member's client endpoint
    * @throws {MemberError} if the member cannot be started
-   * @throws {StoreError} STORE_CLOSED if {@link ManagedEtcd.release} was already called
+   * @throws {StoreError} STORE_CLOSED after {@link release}
    */
   async start(start: MemberStart): Promise<string> {
     if (this.#release.signal.aborted) throw new StoreError({ code: 'STORE_CLOSED' });
@@ -125,23 +104,14 @@ export class ManagedEtcd {
     return await EtcdMember.start({ ...this.#place, start, log, onLost, signal });
   }
 
-  /**
-   * Updates the etcd peer tunnels to match the list of managers, then saves the list.
-   *
-   * @throws {FileError} DISK_REFUSES if the list cannot be written; {@link ManagedEtcd.savePeers}
-   *   retries the write
-   */
+  /** Updates the tunnels, then saves the list. {@link savePeers} retries a failed write. */
   async setPeers(peers: readonly ManagerPeer[]): Promise<void> {
     this.#peers.set(peers);
     await this.#tunnels.setPeers(peers.map(({ nodeId }) => nodeId));
     await this.#peers.save();
   }
 
-  /**
-   * Saves the list of managers if an earlier write failed.
-   *
-   * @throws {FileError} DISK_REFUSES if the write fails again
-   */
+  /** Saves the list of managers if an earlier write failed. */
   async savePeers(): Promise<void> {
     await this.#peers.save();
   }
@@ -178,10 +148,7 @@ export class ManagedEtcd {
     }
   }
 
-  /**
-   * Builds the error for a node that cannot be added as an etcd member. Names the locked or
-   * unreachable manager that is the cause, if any.
-   */
+  /** Builds the error for a refused member. Names a locked or unreachable manager, if any. */
   #refusal(reason: string, others: readonly NodeRecord[]): Error {
     const live = others.filter(({ state }) => state !== 'down');
     const locked = live.find(({ managerState }) => managerState === 'locked')?.description.hostname;
@@ -199,20 +166,14 @@ export class ManagedEtcd {
     return new StoreError({ code: 'STORE_NO_QUORUM', reason: reason + advice });
   }
 
-  /**
-   * Promotes etcd learners that have caught up, and removes the etcd members of nodes that are no
-   * longer managers.
-   */
+  /** Promotes learners that have caught up, and removes the members of former managers. */
   async maintain(): Promise<void> {
     const memberList = await this.#memberList();
     await memberList.promote();
     await memberList.retain(new Set([this.#name, ...this.#peers.all.map(({ nodeId }) => nodeId)]));
   }
 
-  /**
-   * Makes this host's etcd member writable again after its database was full. See
-   * {@link clearSpaceAlarm}.
-   */
+  /** Makes the member writable again after its database was full. */
   async reclaimSpace(): Promise<void> {
     if (performance.now() - this.#reclaimedAtMs < RECLAIM_INTERVAL_MS) return;
     const { clearSpaceAlarm } = await import('../../io/etcd/nospace-alarm.ts');
@@ -225,10 +186,7 @@ export class ManagedEtcd {
     this.#options.log.warn({}, 'the database of etcd was full: its history was compacted');
   }
 
-  /**
-   * Accepts a tunnel connection for the local etcd member. Responds with 403 unless the peer is a
-   * known manager.
-   */
+  /** Accepts a tunnel to the local member. Responds with 403 unless the peer is a manager. */
   accept(socket: Duplex, peer: Peer): void {
     const nodeId =
       peer.kind === 'node' && peer.identity.role === 'manager' ? peer.identity.nodeId : '';
@@ -240,10 +198,7 @@ export class ManagedEtcd {
     this.#tunnels.accept(socket);
   }
 
-  /**
-   * Stops supervising the local etcd member and closes the peer tunnels. The etcd process keeps
-   * running. This instance cannot start a member again.
-   */
+  /** Closes the tunnels and ends the supervision for good. The etcd process keeps running. */
   async release(): Promise<void> {
     this.#release.abort();
     this.#client?.close();
@@ -252,10 +207,7 @@ export class ManagedEtcd {
     await this.#tunnels.close();
   }
 
-  /**
-   * Removes this host's member from etcd, so that the quorum no longer counts it. Does nothing for
-   * the last member.
-   */
+  /** Removes this host's member from the quorum, unless it is the last member. */
   async depart(): Promise<void> {
     const memberList = await this.#memberList();
     const others = (await memberList.list()).filter(({ name }) => name !== this.#name);
@@ -268,7 +220,6 @@ export class ManagedEtcd {
     }
   }
 
-  /** Stops this host's etcd member and deletes its data. */
   async erase(): Promise<void> {
     await this.release();
     const { eraseMember } = await import('../../io/etcd/etcd-member.ts');

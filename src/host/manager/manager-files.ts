@@ -11,19 +11,12 @@ import { type RecoveredSide, recoveredSideSchema } from '../../protocol/recovery
 
 /** Files and directories that hold the cluster state. Backups are not included. */
 const STATE_FILES = ['state.key', 'state.db', 'state.db-wal', 'state.db-shm', 'etcd'] as const;
-/**
- * Files that record the location of the cluster store, its managers and the progress of a recovery.
- */
+/** Files with the store's location, its managers and the progress of a recovery. */
 const SETTINGS_FILES = ['managers.json', 'state.json', 'superseded.json', 'forcing'] as const;
-/**
- * Name of the marker file that exists while the cluster state is being created or deleted. While
- * this file exists, the state is safe to delete.
- */
+/** Marker file while the state is being created or deleted, and is thus safe to delete. */
 const INCOMPLETE = 'incomplete';
 
-/**
- * Schema of `managers.json`, format version 1. The file is a bare list, so it has no version field.
- */
+/** Schema of `managers.json`, format 1. It is a bare list, so it has no version field. */
 const peersSchema = z.array(z.object({ nodeId: z.string(), address: z.string() }));
 
 /** Codes of store errors that only restoring a backup can fix. */
@@ -54,10 +47,8 @@ export const stateSettingsSchema: z.ZodType<StateSettings> = z.discriminatedUnio
   }),
 ]);
 
-/** Endpoints and credentials of an external etcd. */
 export interface EtcdSettings {
   readonly endpoints: readonly string[];
-  /** Prefix of the cluster's keys in etcd. */
   readonly prefix: string;
   readonly tls?: EtcdTls | undefined;
   readonly credentials?: { readonly user: string; readonly password: string } | undefined;
@@ -72,25 +63,18 @@ export type StateSettings =
   /** Cluster store in an external etcd that the operator runs. */
   | ({ readonly kind: 'etcd' } & EtcdSettings);
 
-/** Node ID and address of a manager. */
 export interface ManagerPeer {
   readonly nodeId: string;
   /** Address of the manager port, as `host:port`. */
   readonly address: string;
 }
 
-/**
- * Files of a manager in the state directory: store settings, encryption key, backups and any local
- * copy of the cluster state.
- */
+/** Files of a manager in the state directory. */
 export class ManagerFiles {
   readonly directory: string;
   /** File of the key that encrypts the cluster state. */
   readonly stateKey: StateKeyFile;
-  /**
-   * File that records a cluster recovery on another host, which made this manager's cluster state
-   * obsolete.
-   */
+  /** Record of a recovery on another host, which made this manager's state obsolete. */
   readonly superseded: VersionedFile<RecoveredSide>;
   /** Marker file of a `--force-new-cluster` that has started but not finished. */
   readonly forcing: VersionedFile<object>;
@@ -109,12 +93,10 @@ export class ManagerFiles {
     this.#incomplete = new VersionedFile(`${this.directory}/${INCOMPLETE}`, mark);
   }
 
-  /** Path of the SQLite store, which a cluster with a single manager uses. */
   get stateFile(): string {
     return `${this.directory}/state.db`;
   }
 
-  /** Data directory of this manager's etcd member. */
   get memberDirectory(): string {
     return `${this.directory}/etcd`;
   }
@@ -127,11 +109,7 @@ export class ManagerFiles {
     return `${this.directory}/managers.json`;
   }
 
-  /**
-   * Reads the settings of the cluster store. The default is SQLite.
-   *
-   * @throws {FileError} if the file is damaged
-   */
+  /** @throws {FileError} if the file is damaged */
   async settings(): Promise<StateSettings> {
     return (await this.#settings.read()) ?? { kind: 'file' };
   }
@@ -140,9 +118,7 @@ export class ManagerFiles {
     await this.#settings.write(settings);
   }
 
-  /**
-   * Checks whether this host holds a complete cluster state, which must not be deleted by accident.
-   */
+  /** Checks whether this host holds a complete state, which no accident may delete. */
   async hasState(): Promise<boolean> {
     const names = await this.#names();
     if (names.includes(INCOMPLETE)) return false;
@@ -154,15 +130,11 @@ export class ManagerFiles {
     await this.#incomplete.write({});
   }
 
-  /**
-   * Deletes the file that marks the cluster state as incomplete. Call this once a node has joined
-   * the new cluster.
-   */
+  /** Call this once a node has joined the new cluster. */
   async setComplete(): Promise<void> {
     await this.#incomplete.remove();
   }
 
-  /** Returns the newest backup on this host, or undefined if there is none. */
   async newestBackup(): Promise<{ readonly path: string; readonly atMs: number } | undefined> {
     const names = await readdir(this.backupDirectory).catch(() => []);
     const [newest] = names
@@ -174,11 +146,7 @@ export class ManagerFiles {
     return newest;
   }
 
-  /**
-   * Moves the files of the cluster state to a new subdirectory, to make room for another state.
-   *
-   * @returns the path of the subdirectory
-   */
+  /** Moves the files of the state to a new subdirectory, and returns its path. */
   async setAside(nowMs: number): Promise<string> {
     const time = new Date(nowMs).toISOString().replace(/[-:]|\.\d+/g, '');
     const aside = `${this.directory}/replaced-${time}`;
@@ -194,14 +162,10 @@ export class ManagerFiles {
     await rm(aside, { recursive: true });
   }
 
-  /**
-   * Deletes the manager's files except the backups, so that an operator can restore a cluster
-   * deleted by mistake.
-   */
+  /** Deletes all files but the backups, which can restore a cluster deleted by mistake. */
   async erase(): Promise<void> {
     if (await this.hasState()) {
-      // Ignore a failure to mark the cluster state as incomplete, because a full disk must not
-      // prevent the deletion.
+      // A full disk must not prevent the deletion.
       await this.setIncomplete().catch(() => {});
     }
     await this.stateKey.remove();
@@ -232,25 +196,17 @@ export class ManagerFiles {
   }
 }
 
-/**
- * Saved list of the cluster's managers. After all managers restart, they need the list to connect
- * before the cluster store is available.
- */
+/** Saved list of the managers. After a restart, they need it before the store is available. */
 export class ManagerPeers {
   readonly #file: SavedValue<readonly ManagerPeer[]>;
   #peers: readonly ManagerPeer[] = [];
-  /** True if the list of managers in memory has changed since it was last saved. */
   #isUnsaved = false;
 
   private constructor(path: string) {
     this.#file = new SavedValue(path, () => this.#peers);
   }
 
-  /**
-   * Loads the list of managers.
-   *
-   * @throws {FileError} if the file is damaged or a newer weft wrote it
-   */
+  /** @throws {FileError} if the file is damaged or a newer weft wrote it */
   static async read(path: string): Promise<ManagerPeers> {
     const managers = new ManagerPeers(path);
     const { data } = peersSchema.safeParse((await managers.#file.read()) ?? []);
@@ -266,7 +222,6 @@ export class ManagerPeers {
     return this.#peers;
   }
 
-  /** Returns the `host:port` of a manager, or undefined if the node is not a manager. */
   addressOf(nodeId: string): string | undefined {
     return this.#peers.find((peer) => peer.nodeId === nodeId)?.address;
   }
@@ -278,11 +233,7 @@ export class ManagerPeers {
     this.#isUnsaved = true;
   }
 
-  /**
-   * Writes the list of managers if the file is out of date.
-   *
-   * @throws {FileError} DISK_REFUSES if the write fails; the next call retries the write
-   */
+  /** @throws {FileError} DISK_REFUSES if the write fails; the next call retries it */
   async save(): Promise<void> {
     if (!this.#isUnsaved) return;
     this.#isUnsaved = false;
@@ -295,19 +246,12 @@ export class ManagerPeers {
   }
 }
 
-/**
- * Checks whether `error` means that the cluster state is missing or damaged. Other errors may be
- * temporary.
- */
+/** Checks whether `error` means a missing or damaged state. Others may be temporary. */
 export function isDamage(error: unknown): boolean {
   if (error instanceof StoreError) return DAMAGES.has(error.detail.code);
   return error instanceof FileError && error.detail.code === 'FILE_DAMAGED';
 }
 
-/**
- * Returns advice for the operator that names this host's newest backup and the command that
- * restores it.
- */
 export async function restoreAdvice(files: ManagerFiles): Promise<string> {
   const { kind } = await files.settings().catch(() => ({ kind: 'file' }) as const);
   const flag = kind === 'members' ? ' --ha' : '';

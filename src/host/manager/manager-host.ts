@@ -50,28 +50,20 @@ const ENTRY_TIMEOUT_MS = 60_000;
 /** Timeout for a manager of a new or recovered cluster to become the leader. */
 const LEAD_TIMEOUT_MS = 30_000;
 
-/** Type, location and optional source backup of the store for a new cluster's state. */
 export interface StoreChoice {
   readonly settings: StateSettings;
   /** Backup file from which to restore the cluster state, and the secret that decrypts it. */
   readonly restored?: { readonly path: string; readonly secret?: string | undefined } | undefined;
 }
 
-/**
- * Options for creating a cluster, without the clock, random source and crypto functions that the
- * host supplies.
- */
 export type ClusterInitOptions = Omit<
   InitClusterOptions,
   'clock' | 'random' | 'sha256' | 'certificates'
 >;
 
 /**
- * Manager role of this host. Serves the manager port for nodes, and the Docker Engine API on the
- * agent's Unix socket.
- *
- * The instance exists before the cluster store is open, because opening may need other managers or
- * an unlock key.
+ * Manager role of this host. Serves the manager port and the Docker Engine API. It exists before
+ * the store is open, because opening may need other managers or an unlock key.
  */
 export class ManagerHost {
   readonly recovery: ManagerRecovery;
@@ -90,7 +82,6 @@ export class ManagerHost {
   #isEntering = false;
   /** Addresses (`host:port`) of the managers that a restored backup lists. */
   #formerManagers: readonly string[] = [];
-  /** Promise that resolves when this manager first enters the leader election. */
   readonly #ready = Promise.withResolvers<void>();
 
   private constructor(options: ManagerHostOptions, nodeId: string) {
@@ -171,8 +162,7 @@ export class ManagerHost {
   }
 
   /**
-   * Resumes managing this host's cluster after a restart. If the cluster state is damaged,
-   * {@link condition} reports the damage and the node runs without a manager.
+   * Resumes after a restart. With a damaged state, the node runs without a manager.
    *
    * @throws {Error} if the TCP address is in use
    */
@@ -196,16 +186,13 @@ export class ManagerHost {
     }
   }
 
-  /** Checks whether this host has files of a cluster state. */
   static async hasState({ stateDirectory }: ManagerHostOptions): Promise<boolean> {
     return await new ManagerFiles(stateDirectory).hasState();
   }
 
   /**
-   * Joins this host to the existing managers of its cluster, using the store settings and key that
-   * the leader sends.
+   * Joins this host to the existing managers, with the leader's invitation.
    *
-   * @param ending - Signal that cancels the wait for the other managers.
    * @throws {Error} if the managers refuse this host, or `ending` aborts first
    */
   static async enter(
@@ -219,8 +206,7 @@ export class ManagerHost {
       await host.serve(options.trust());
       await host.#clusterStore.accept(await options.invitation(ending));
       await host.#open();
-      // Wait until the cluster store is open. The new manager adds no fault tolerance before its
-      // etcd member can vote.
+      // The new manager adds no fault tolerance before its etcd member can vote.
       const late = delay(ENTRY_TIMEOUT_MS, undefined, { ref: false, signal: ending });
       await Promise.race([host.#ready.promise, late]);
       return host;
@@ -239,12 +225,7 @@ export class ManagerHost {
     manager.lead();
   }
 
-  /**
-   * Checks that the backed-up cluster is no longer running: none of its managers may still reach a
-   * leader.
-   *
-   * @throws {LocalApiError} if the former cluster is still managed
-   */
+  /** @throws {LocalApiError} if a manager of the backed-up cluster still reaches a leader */
   async requireNoLeader(trust: ManagerTrust): Promise<void> {
     await requireNoLeader(this.#formerManagers, trust);
   }
@@ -256,11 +237,7 @@ export class ManagerHost {
     return await manager.join({ ...request, token }, this.#nodeId);
   }
 
-  /**
-   * Starts the TLS server on the manager port, to which nodes connect.
-   *
-   * @throws {Error} if the TCP address is in use
-   */
+  /** Starts the TLS server on the manager port. Throws if the address is in use. */
   async serve(identity: TlsIdentity): Promise<void> {
     await this.#files.setComplete();
     this.#server = await serveTls(
@@ -278,10 +255,8 @@ export class ManagerHost {
   }
 
   /**
-   * Issues this node's next certificate locally. An expired certificate, as after a long power
-   * outage, cannot authenticate a renewal over TLS.
-   *
-   * @returns undefined unless this manager leads
+   * Issues this node's next certificate locally, if this manager leads. An expired certificate, as
+   * after a long power outage, cannot authenticate a renewal over TLS.
    */
   async renewCertificate(request: CertificateRequest): Promise<CertificateResponse | undefined> {
     const manager = this.#lifecycle.running?.manager;
@@ -310,11 +285,7 @@ export class ManagerHost {
     return this.#lifecycle.running?.proxy !== undefined;
   }
 
-  /**
-   * Unlocks the manager and opens the cluster store.
-   *
-   * @throws {StoreError} if `unlockKey` is wrong
-   */
+  /** @throws {StoreError} if `unlockKey` is wrong */
   async unlock(unlockKey: string): Promise<void> {
     await this.#clusterStore.unlock(unlockKey);
     this.#isLocked = false;
@@ -322,11 +293,9 @@ export class ManagerHost {
   }
 
   /**
-   * Migrates the cluster state to another store while the cluster runs. Requests to this manager
-   * wait during the migration.
+   * Migrates the running cluster to another store. Requests wait meanwhile.
    *
    * @throws {ManagerError} PRECONDITION if the cluster has other managers
-   * @throws {StoreError} if the migration fails
    */
   async moveState(settings: StateSettings): Promise<void> {
     this.#requireUnlocked();
@@ -336,11 +305,7 @@ export class ManagerHost {
     await this.#lifecycle.pause(() => this.#clusterStore.move(settings));
   }
 
-  /**
-   * Runs `--force-new-cluster`: recovers the cluster with this host as its only manager. Lost
-   * managers become workers if they return. This recovery overrides any earlier recovery by another
-   * host.
-   */
+  /** Makes this host the only manager. Lost managers become workers if they return. */
   async forceNewCluster(): Promise<void> {
     this.#requireUnlocked();
     const side = await this.recovery.force(this.#nodeId).finally(() => this.#stand());
@@ -348,21 +313,12 @@ export class ManagerHost {
     await this.waitForLeader();
   }
 
-  /**
-   * Waits until the cluster has a leader.
-   *
-   * @throws {StoreError} STORE_NO_QUORUM if the cluster store is unavailable, or no leader is
-   *   elected in time
-   */
+  /** @throws {StoreError} STORE_NO_QUORUM if the store is unavailable, or after a timeout */
   async waitForLeader(): Promise<void> {
     await this.#lifecycle.required().election?.waitForLeader(LEAD_TIMEOUT_MS);
   }
 
-  /**
-   * Writes a backup of the cluster state to a file on this host.
-   *
-   * @param secret - Secret needed to restore the backup.
-   */
+  /** Writes a backup to a file on this host. Restoring it needs `secret`. */
   async backUp(path: string, secret?: string): Promise<void> {
     this.#requireUnlocked();
     const { manager, state } = this.#lifecycle.required();
@@ -375,15 +331,11 @@ export class ManagerHost {
     return proxy === undefined ? this.#refusal() : await proxy.api(request);
   };
 
-  /**
-   * Reports that gossip declared a node dead. The leader can then replace the node's tasks before
-   * its heartbeat times out.
-   */
+  /** Reports that gossip declared a node dead, so that its tasks are replaced sooner. */
   nodeSuspected(nodeId: string): void {
     this.#lifecycle.running?.manager.nodeSuspected(nodeId);
   }
 
-  /** Current status of this manager, such as leading, following or locked. */
   get condition(): ManagerCondition {
     if (this.#isLocked) return { state: 'locked' };
     if (this.#lifecycle.isStarting) return { state: 'starting' };
@@ -396,7 +348,6 @@ export class ManagerHost {
       : { state: 'waiting', reason: noLeader(this.#lifecycle.running.state) };
   }
 
-  /** Returns the type and location of the cluster store, and the list of managers. */
   async store(): Promise<StoreReport> {
     return storeReport(await this.#files.settings(), this.condition, this.#lifecycle.running);
   }
@@ -432,9 +383,7 @@ export class ManagerHost {
     return state === undefined ? 0 : managersOf(state).length;
   }
 
-  /**
-   * Returns the counts of the cluster's objects, or undefined while the cluster store is not open.
-   */
+  /** Undefined while the cluster store is not open. */
   snapshot(): ManagerSnapshot | undefined {
     return this.#lifecycle.running?.manager.snapshot();
   }
@@ -470,11 +419,7 @@ export class ManagerHost {
     return this.#lifecycle.isDamaged;
   }
 
-  /**
-   * Removes this host from the cluster's managers and deletes the local files of the cluster state.
-   *
-   * @param keepsState - True to keep the files.
-   */
+  /** Removes this host from the managers. Deletes the local state unless `keepsState`. */
   async leave(keepsState = false): Promise<void> {
     const { rival } = this.recovery;
     this.#lifecycle.retire();
@@ -490,10 +435,7 @@ export class ManagerHost {
     if (!keepsState) await this.#clusterStore.erase();
   }
 
-  /**
-   * Backs up and then deletes a cluster state that another host's recovery made obsolete. Moves the
-   * files aside if the backup fails.
-   */
+  /** Backs up and deletes an obsolete state. Moves the files aside if the backup fails. */
   async #leaveOutdated(side: RecoveredSide): Promise<void> {
     const isSaved = await this.recovery.supersede(side);
     await this.close();
@@ -501,10 +443,7 @@ export class ManagerHost {
     else await this.#clusterStore.setAside();
   }
 
-  /**
-   * Disconnects all nodes and closes the cluster store. Another manager, if any, takes over
-   * immediately.
-   */
+  /** Disconnects all nodes and closes the store. Another manager takes over at once. */
   async close(): Promise<void> {
     await this.#lifecycle.close();
     await this.#server?.close();
@@ -513,10 +452,7 @@ export class ManagerHost {
     await this.#lifecycle.settled();
   }
 
-  /**
-   * Opens the cluster store. Waits only for a SQLite store, because etcd may depend on hosts that
-   * start later.
-   */
+  /** Waits only for a SQLite store, because etcd may depend on hosts that start later. */
   async #open(): Promise<void> {
     if (await this.recovery.loadSaved()) return;
     const { kind } = await this.#files.settings().catch(() => ({ kind: 'file' }));
@@ -543,8 +479,7 @@ export class ManagerHost {
 
   async #setPeers(peers: readonly ManagerPeer[]): Promise<void> {
     if (this.#lifecycle.retirement.aborted) return;
-    // During `--force-new-cluster`, keep only this host in the list of managers. The cluster state
-    // still lists the lost managers until the command finishes.
+    // The state lists the lost managers until `--force-new-cluster` has finished.
     const kept = peers.filter(({ nodeId }) => !this.recovery.isForcing || nodeId === this.#nodeId);
     await this.#clusterStore.setPeers(kept).catch((error: unknown) => {
       this.#options.log.error({ error: String(error) }, 'cannot save the list of managers');
@@ -584,10 +519,7 @@ export class ManagerHost {
     );
   }
 
-  /**
-   * Locks or unlocks the file that holds the cluster state's encryption key, to match the autolock
-   * setting.
-   */
+  /** Locks or unlocks the file of the state's key, to match the autolock setting. */
   async #lock(unlockKey: string | undefined): Promise<void> {
     const { stateKey } = this.#files;
     try {
@@ -601,8 +533,7 @@ export class ManagerHost {
   async #session(request: Request, bindings: SessionBindings): Promise<Response> {
     const answer = answerManager(request, bindings.peer, this.#options, this.#lifecycle.running);
     if (answer !== undefined) return await answer;
-    // A manager that is locked or still joining refuses requests immediately, so that nodes try
-    // another manager instead of waiting.
+    // Refuse at once, so that nodes try another manager instead of waiting.
     if (this.#isLocked || this.#isEntering) return this.#refusal();
     const proxy = (await this.#lifecycle.waitUntilReady())?.proxy;
     return proxy === undefined ? this.#refusal() : await proxy.session(request, bindings);

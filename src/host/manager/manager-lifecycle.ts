@@ -8,9 +8,7 @@ import type { ManagerState } from './store-connection.ts';
 
 /** Interval between attempts to open a cluster store that is temporarily unavailable. */
 const RETRY_MS = 1_000;
-/**
- * Interval between attempts to open a damaged cluster store, which an operator may have repaired.
- */
+/** Interval between attempts to open a damaged store, which an operator may have repaired. */
 const REPAIR_RETRY_MS = 10_000;
 /** Timeout for a request that waits while the manager opens the cluster store. */
 const START_TIMEOUT_MS = 10_000;
@@ -20,46 +18,27 @@ export interface ManagerLifecycleOptions {
   readonly clusterStore: ClusterStore;
   /** Closed when the manager retires. */
   readonly scope: Scope;
-  /**
-   * Starts a manager on an open cluster store.
-   *
-   * @throws {ManagerError} if the store holds no cluster
-   */
+  /** @throws {ManagerError} if the store holds no cluster */
   readonly start: (state: ManagerState) => Promise<RunningManager>;
-  /**
-   * Called when the manager has started. API requests keep waiting until
-   * {@link ManagerLifecycle.markReady} is called.
-   */
+  /** API requests keep waiting until {@link ManagerLifecycle.markReady} is called. */
   readonly onStarted: () => void;
-  /**
-   * Returns advice for the operator if `error` means that the cluster store is damaged. Returns
-   * undefined if the error may be temporary.
-   */
+  /** Returns advice if `error` means a damaged store, and undefined if it may be temporary. */
   readonly adviceFor: (error: unknown) => Promise<string | undefined>;
 }
 
-/**
- * Runs this host's manager while the cluster store is reachable. Reopens the store after a
- * migration or a failure. At most one manager runs at a time.
- */
+/** Runs at most one manager, and reopens the store after a migration or a failure. */
 export class ManagerLifecycle {
   readonly #options: ManagerLifecycleOptions;
   #running: RunningManager | undefined;
-  /** Message for the user that explains why the cluster store is not open. */
   #unavailableReason = STARTING;
-  /**
-   * Last logged reason why the cluster store did not open, kept so that retries do not log it
-   * again. Cleared when the store opens.
-   */
+  /** Last logged reason why the store did not open, which retries do not log again. */
   #reported = '';
   #isDamaged = false;
   #isHalted = false;
   readonly #retirement = new AbortController();
   /** Scope of the latest series of attempts to open the cluster store. */
   #turn: Scope | undefined;
-  /**
-   * Promise that resolves when the current attempt to open the cluster store ends. Never rejects.
-   */
+  /** Resolves when the current attempt to open the store ends. Never rejects. */
   #opening: Promise<void> = Promise.resolve();
   /** Promise on which API requests wait until the manager is ready or has failed to start. */
   #readiness = Promise.withResolvers<void>();
@@ -88,55 +67,34 @@ export class ManagerLifecycle {
     return this.#isDamaged;
   }
 
-  /**
-   * Returns this host's running manager.
-   *
-   * @throws {StoreError} STORE_NO_QUORUM if the cluster store is not open
-   */
+  /** @throws {StoreError} STORE_NO_QUORUM if the cluster store is not open */
   required(): RunningManager {
     if (this.#running !== undefined) return this.#running;
     throw new StoreError({ code: 'STORE_NO_QUORUM', reason: this.#unavailableReason });
   }
 
-  /**
-   * Waits until the manager can serve API requests. Returns undefined if the cluster store is still
-   * closed after a timeout or failure.
-   */
+  /** Returns undefined if the store is still closed after a timeout or a failure. */
   async waitUntilReady(): Promise<RunningManager | undefined> {
     if (this.#running?.proxy === undefined) await within(START_TIMEOUT_MS, this.#readiness.promise);
     return this.#running;
   }
 
-  /** Unblocks the API requests that wait for the manager to start. */
   markReady(): void {
     this.#readiness.resolve();
   }
 
-  /**
-   * Starts the manager on a cluster store that this host has just created.
-   *
-   * @throws {ManagerError} if the store holds no cluster
-   */
+  /** Starts the manager on a store that this host has just created and filled. */
   async take(state: ManagerState): Promise<RunningManager> {
     return await this.#start(state, this.#nextTurn());
   }
 
-  /**
-   * Opens the cluster store, and retries in the background until that succeeds. This host's node
-   * keeps running meanwhile.
-   *
-   * @param isOwn - True if only this host uses the store. The call then waits for the first
-   *   attempt.
-   */
+  /** Opens the store, and retries in the background. Awaits the first attempt if `isOwn`. */
   async open(isOwn: boolean): Promise<void> {
     const trying = this.#keepTrying(this.#nextTurn());
     if (isOwn) await trying;
   }
 
-  /**
-   * Stops the manager, runs an operation such as a store migration, and then reopens the cluster
-   * store.
-   */
+  /** Stops the manager, runs a change such as a migration, and then reopens the store. */
   async pause(change: () => Promise<void>): Promise<void> {
     this.#isHalted = false;
     const turn = this.#nextTurn();
@@ -148,11 +106,7 @@ export class ManagerLifecycle {
     }
   }
 
-  /**
-   * Stops the manager until {@link ManagerLifecycle.pause} reopens the cluster store.
-   *
-   * @param reason - Message for the user.
-   */
+  /** Stops the manager until {@link pause} reopens the store. Users see `reason`. */
   async halt(reason: string): Promise<void> {
     this.#nextTurn();
     this.#unavailableReason = reason;
@@ -173,10 +127,7 @@ export class ManagerLifecycle {
     if (!turn.isClosed) await this.#keepTrying(turn);
   }
 
-  /**
-   * Signal that aborts when this host's manager shuts down permanently. The cluster store is never
-   * reopened afterward.
-   */
+  /** Aborts when this host's manager shuts down for good. */
   get retirement(): AbortSignal {
     return this.#retirement.signal;
   }

@@ -23,16 +23,10 @@ import { backupFacts } from './store-maintenance.ts';
 const INTERRUPTED =
   'this manager has stopped: "weft init --force-new-cluster" did not finish on this host. Run the command again';
 
-/**
- * Timeout for the managers listed in a backup to respond before the backup is restored. Lost
- * managers never respond.
- */
+/** Timeout for the managers that a backup lists. Lost managers never respond. */
 const ANSWER_TIMEOUT_MS = 3_000;
 
-/**
- * HTTP status with which an older weft leader answers `/weft/v1/recovery`, a route that it does not
- * know.
- */
+/** Status of `/weft/v1/recovery` on an older leader, which does not know the route. */
 const UNKNOWN_PATH = 404;
 
 export interface ManagerRecoveryDeps {
@@ -42,44 +36,29 @@ export interface ManagerRecoveryDeps {
   readonly lifecycle: ManagerLifecycle;
 }
 
-/**
- * Disaster recovery logic of a manager. Runs `--force-new-cluster`, and stops this manager when
- * another host has recovered the cluster.
- */
+/** Runs `--force-new-cluster`, and stops this manager after a recovery on another host. */
 export class ManagerRecovery {
   readonly #deps: ManagerRecoveryDeps;
   #isForcing = false;
   #isSuperseded = false;
-  /**
-   * Promise of the backup that this manager writes after another host's recovery made its cluster
-   * state obsolete. Resolves to true on success.
-   */
+  /** Backup of a state that another host's recovery made obsolete. True on success. */
   #saved: Promise<boolean> | undefined;
 
   constructor(deps: ManagerRecoveryDeps) {
     this.#deps = deps;
   }
 
-  /**
-   * True while `--force-new-cluster` runs. The manager must not lead before the cluster state
-   * records the recovery.
-   */
+  /** True during `--force-new-cluster`. The manager must not lead before it is recorded. */
   get isForcing(): boolean {
     return this.#isForcing;
   }
 
-  /**
-   * True if this manager has stopped because another host recovered the cluster, which made this
-   * manager's state obsolete.
-   */
+  /** True if this manager has stopped because another host recovered the cluster. */
   get isSuperseded(): boolean {
     return this.#isSuperseded;
   }
 
-  /**
-   * Last cluster recovery that this host knows of, if it is newer than this manager's own cluster
-   * state.
-   */
+  /** Last recovery that this host knows of, if it is newer than this manager's state. */
   get rival(): RecoveredSide | undefined {
     const { options, lifecycle } = this.#deps;
     const side = options.recovery()?.watch.followed;
@@ -87,12 +66,7 @@ export class ManagerRecovery {
     return isBefore(own, side?.recovery) ? side : undefined;
   }
 
-  /**
-   * Halts the manager at startup if marker files show an obsolete cluster state or an interrupted
-   * `--force-new-cluster`.
-   *
-   * @returns true if the manager was halted
-   */
+  /** Halts and returns true if marker files show an obsolete state or an unfinished recovery. */
   async loadSaved(): Promise<boolean> {
     const { files, lifecycle } = this.#deps;
     const side = await files.superseded.read().catch(() => undefined);
@@ -103,12 +77,7 @@ export class ManagerRecovery {
     return true;
   }
 
-  /**
-   * Runs `--force-new-cluster`: makes this host the only manager and records the recovery in the
-   * cluster state. This recovery overrides all earlier ones.
-   *
-   * @returns the recovery and the addresses of the managers
-   */
+  /** Makes this host the only manager, and records a recovery that overrides earlier ones. */
   async force(nodeId: string): Promise<RecoveredSide> {
     const { options, files, clusterStore, lifecycle } = this.#deps;
     const hasMember = (await files.settings()).kind === 'members';
@@ -140,15 +109,11 @@ export class ManagerRecovery {
     }
   }
 
-  /**
-   * Stops this manager if another host has recovered the cluster from a different copy of the
-   * cluster state. Never rejects.
-   */
+  /** Stops this manager if another host has recovered from another copy. Never rejects. */
   async check(): Promise<void> {
     const { options, files, lifecycle } = this.#deps;
     if (this.rival === undefined || this.#isForcing) return;
-    // This host may itself be a manager of the recovered cluster, so wait until it has opened the
-    // cluster store.
+    // This host may itself be a manager of the recovered cluster.
     const address = formatHostPort(options.advertiseAddress, options.listen.port);
     if (lifecycle.running === undefined && this.rival.managers.includes(address))
       await lifecycle.waitUntilReady();
@@ -220,10 +185,7 @@ export class ManagerRecovery {
     }
   }
 
-  /**
-   * Fetches the list of objects in the recovered cluster, to find the changes that the recovery
-   * lost. If the request fails, lost deletions are not reported.
-   */
+  /** Fetches the recovered cluster's objects. After a failure, lost deletions go unreported. */
   async #inventory({ recovery, managers }: RecoveredSide): Promise<Inventory> {
     const { trust, log } = this.#deps.options;
     try {
@@ -239,10 +201,6 @@ export class ManagerRecovery {
   }
 }
 
-/**
- * Returns a message that explains that a cluster recovery stopped this manager, and how to promote
- * the host again.
- */
 function supersededBy({ recovery, managers }: RecoveredSide): string {
   return (
     `this manager has stopped: the cluster was ${describeRecovery(recovery)}, ` +

@@ -24,21 +24,15 @@ import { LeaderProxy } from './leader-proxy.ts';
 import type { ManagerPeer } from './manager-files.ts';
 import { type Leader, type ManagerState, noLeader } from './store-connection.ts';
 
-/**
- * Interface through which a manager learns of cluster recoveries, and records the changes that a
- * recovery discarded.
- */
 export interface HostRecovery {
   readonly watch: RecoveryWatch;
   /** Records tasks and changes that a cluster recovery discarded, for `weft status`. */
   recordLosses(losses: RecoveryLosses): Promise<void>;
 }
 
-/** Settings and callbacks that a host provides to its manager. */
 export interface ManagerHostOptions {
   readonly log: Log;
   readonly hostname: string;
-  /** Returns the facts about this host for `docker info` and `docker version`. */
   readonly hostFacts: () => HostFacts;
   /** State directory of the agent. The manager uses a subdirectory. */
   readonly stateDirectory: string;
@@ -55,42 +49,25 @@ export interface ManagerHostOptions {
   readonly trust: () => TlsIdentity;
   /** Returns the address that gossip reports for a live node. */
   readonly addressOf: (nodeId: string) => string | undefined;
-  /**
-   * Asks the leader to admit this host as a manager. Retries until `signal` aborts or a timeout
-   * expires.
-   */
+  /** Asks the leader to admit this host as a manager. Retries until `signal` or a timeout. */
   readonly invitation: (signal: AbortSignal) => Promise<unknown>;
-  /**
-   * Returns this host's tracker of cluster recoveries, or undefined until the host has joined a
-   * cluster.
-   */
+  /** Returns undefined until the host has joined a cluster. */
   readonly recovery: () => HostRecovery | undefined;
-  /**
-   * Called when the manager's status (leading, following, …) may have changed, for example after an
-   * election.
-   */
+  /** Called when the manager's status may have changed, as after an election. */
   readonly onConditionChanged: () => void;
   readonly taskLogs: TaskLogs;
   readonly ejectionOf?: EjectionLookup;
-  /** Returns the holders of the floating addresses. */
   readonly addressHolders?: () => readonly AddressHolder[];
   /** Returns the names of the processes that listen on given ports of this host. */
   readonly portHolders: PortHolders;
 }
 
-/**
- * Callbacks through which a running manager reports changes of the manager list, the unlock key and
- * the cluster store.
- */
 export interface RunningManagerEvents {
   /** Called with the IDs and addresses of all managers, at startup and after each change. */
   readonly managers: (peers: readonly ManagerPeer[]) => void;
   /** Called with the cluster's unlock key, or with undefined if autolock is off. */
   readonly unlockKey: (key: string | undefined) => void;
-  /**
-   * Called when the watch on the cluster store has failed permanently. The store must then be
-   * reopened.
-   */
+  /** Called when the watch on the store has failed for good. The store must be reopened. */
   readonly lost: (error: unknown) => void;
   readonly invite: Invite;
 }
@@ -152,11 +129,7 @@ export class RunningManager {
     );
   }
 
-  /**
-   * Loads the cluster state and starts watching it for changes.
-   *
-   * @throws {ManagerError} UNAVAILABLE if the store holds no cluster
-   */
+  /** @throws {ManagerError} UNAVAILABLE if the store holds no cluster */
   static async start(
     options: RunningManagerOptions,
     state: ManagerState,
@@ -179,10 +152,7 @@ export class RunningManager {
     this.#proxy = new LeaderProxy({ manager, state, election, trust });
   }
 
-  /**
-   * Warnings about live nodes that belonged to the cluster before its recovery but are missing from
-   * the recovered cluster state.
-   */
+  /** Warnings about live nodes of the earlier cluster that the recovered state lacks. */
   get unknownNodeWarnings(): readonly string[] {
     const { recovery, addressOf } = this.#options;
     return (recovery()?.watch.announcers ?? [])
@@ -199,18 +169,12 @@ export class RunningManager {
     return this.#election;
   }
 
-  /**
-   * Handler that serves API requests or forwards them to the leader. Undefined until this manager
-   * has entered the leader election.
-   */
+  /** Undefined until this manager has entered the leader election. */
   get proxy(): LeaderProxy | undefined {
     return this.#proxy;
   }
 
-  /**
-   * Stops the manager and closes the cluster store. Another manager, if any, takes over
-   * immediately.
-   */
+  /** Stops the manager and closes the store. Another manager takes over at once. */
   async close(): Promise<void> {
     this.manager.stop();
     this.#proxy?.close();

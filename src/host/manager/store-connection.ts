@@ -6,10 +6,7 @@ import { SqliteStore } from '../../io/store/sqlite.ts';
 import { RecordFormats } from '../../manager/state/record-formats.ts';
 import type { EtcdSettings } from './manager-files.ts';
 
-/**
- * Handle on one manager's participation in the leader election. A manager with a SQLite store is
- * always the leader.
- */
+/** One manager's place in the election. With a SQLite store, it always leads. */
 export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'resign' | 'close'>;
 
 /** Open connection of one manager to the cluster store. */
@@ -22,42 +19,24 @@ export interface ManagerState {
   readonly store: Store;
   /** Raw cluster store, whose values are encrypted. */
   readonly sealed: Store;
-  /**
-   * Returns a revision of the cluster store that includes every write committed so far.
-   *
-   * @throws {StoreError} STORE_NO_QUORUM if etcd is unreachable or has no quorum
-   */
+  /** Returns a revision with all committed writes. Throws STORE_NO_QUORUM in an outage. */
   head(): Promise<number>;
-  /**
-   * Enters the leader election. The cluster store accepts this manager's writes only while this
-   * manager is the leader.
-   *
-   * @param value - Node ID and address to publish to the other managers after winning.
-   */
+  /** Enters the election with `value`. The store accepts writes only from the leader. */
   stand(value: Leader, onChange: (state: LeadershipState) => void): Candidacy;
   close(): Promise<void>;
 }
 
-/** Node ID and address of the leader. */
 export interface Leader {
   readonly nodeId: string;
   /** Address of the leader's manager port, as `host:port`. */
   readonly address: string;
 }
 
-/**
- * Returns the error text for a cluster without a leader, with advice for the operator if there is
- * any.
- */
 export function noLeader({ quorumAdvice }: ManagerState): string {
   return quorumAdvice === undefined ? 'no manager leads' : `no manager leads. ${quorumAdvice}`;
 }
 
-/**
- * Opens a cluster store in a local SQLite file.
- *
- * @param isNew - True to create the file. Otherwise the file must exist.
- */
+/** Opens a store in a local SQLite file, which must exist unless `isNew`. */
 export function fileState(
   path: string,
   stateKey: Uint8Array,
@@ -79,9 +58,7 @@ export function fileState(
   };
 }
 
-/**
- * Opens a cluster store in etcd. Loads the etcd client on demand, because most hosts never need it.
- */
+/** Loads the etcd client on demand, because most hosts never need it. */
 export async function etcdState(
   settings: EtcdSettings,
   stateKey: Uint8Array,

@@ -13,12 +13,8 @@ import type { BackupFacts, ClusterStore } from './cluster-store.ts';
 import type { StateSettings } from './manager-files.ts';
 import type { RunningManager } from './running-manager.ts';
 
-/**
- * Interval between maintenance runs on the etcd that weft manages, such as promoting learners and
- * clearing space alarms.
- */
+/** Interval of the work on managed etcd, such as promoting learners and clearing alarms. */
 const MAINTENANCE_INTERVAL_MS = 2_000;
-/** Interval between checks whether an automatic backup is due. */
 const BACKUP_CHECK_INTERVAL_MS = 10_000;
 
 /** Status of a host's manager, as `weft status` shows it. */
@@ -26,10 +22,7 @@ export type ManagerCondition =
   | { readonly state: 'leading' | 'following' }
   /** The manager waits for its unlock key. */
   | { readonly state: 'locked' }
-  /**
-   * The manager is opening the cluster store, or waits for the leader to admit it. `reason` is the
-   * leader's last refusal.
-   */
+  /** The store is opening, or the leader has not admitted the manager for `reason`. */
   | { readonly state: 'starting'; readonly reason?: string }
   /** The cluster store is unavailable, or the cluster has no leader. */
   | { readonly state: 'waiting'; readonly reason: string };
@@ -37,10 +30,8 @@ export type ManagerCondition =
 /** Response of `GET /weft/store`: the location of the cluster store and the list of managers. */
 export interface StoreReport {
   readonly kind: StateSettings['kind'];
-  /** Endpoints of an external etcd. */
   readonly endpoints?: readonly string[];
   readonly prefix?: string;
-  /** Status of this host's manager, such as leading, following or locked. */
   readonly manager: ManagerCondition;
   /** Managers of the cluster, as this host's manager knows them. */
   readonly managers: readonly ManagerReport[];
@@ -57,10 +48,7 @@ export interface ManagerReport {
   readonly state: ManagerStatus;
 }
 
-/**
- * Periodic work of a manager while the cluster store is open: etcd maintenance and automatic
- * backups.
- */
+/** Periodic work while the cluster store is open: etcd maintenance and automatic backups. */
 export class StoreMaintenance {
   readonly #clusterStore: ClusterStore;
   readonly #running: () => RunningManager | undefined;
@@ -115,12 +103,7 @@ export class StoreMaintenance {
   }
 }
 
-/**
- * Returns the cluster ID and the secret for a backup.
- *
- * @param secret - Secret needed to restore the backup. Defaults to the unlock key if autolock is
- *   on.
- */
+/** @param secret - Needed to restore the backup. Defaults to the unlock key of autolock. */
 export function backupFacts(
   state: ClusterState,
   secret: string | undefined = state.get(UNLOCK_KEY),
@@ -129,11 +112,6 @@ export function backupFacts(
   return { clusterId, ...(secret === undefined ? {} : { secret }) };
 }
 
-/**
- * Builds the response of `GET /weft/store`.
- *
- * @param running - This host's manager; undefined while the cluster store is not open.
- */
 export function storeReport(
   settings: StateSettings,
   manager: ManagerCondition,

@@ -11,10 +11,7 @@ import type { ServiceRecord } from '../state/records.ts';
 import type { JoinTokens } from '../trust/join-tokens.ts';
 import type { HostFacts } from './system-objects.ts';
 
-/**
- * Lookup of the processes that listen on the given ports of this host, such as `nginx (pid 123)`.
- * The result omits free ports and weft's own ports.
- */
+/** Names the listeners on this host's ports, such as `nginx (pid 123)`. Omits weft's own. */
 export type PortHolders = (ports: readonly PortName[]) => Promise<ReadonlyMap<PortName, string>>;
 
 /** Facilities of the manager's host. A check that needs an absent one is skipped. */
@@ -42,7 +39,6 @@ export interface ApiContext extends ManagerContext, HostFacilities {
   ) => string[];
 }
 
-/** Information about the host on which this manager runs. */
 export interface LocalNode {
   /** Version of weft on this host. */
   readonly version: string;
@@ -53,10 +49,7 @@ export interface LocalNode {
   readonly leaderId: () => string | undefined;
   /** Checks whether managers on other hosts can reach the cluster store. */
   readonly isStateShared: () => boolean;
-  /**
-   * Lists cluster problems that only this host can detect. Each warning names the command that
-   * fixes the problem.
-   */
+  /** Lists the problems that only this host can detect, each with its remedy. */
   readonly warnings?: () => readonly string[];
   /** Returns a task's current ejection, which this host knows from gossip. */
   readonly ejectionOf?: EjectionLookup | undefined;

@@ -20,10 +20,7 @@ import { checkVersion } from './request-query.ts';
 
 const FILTERS = ['id', 'label', 'name', 'names'];
 
-/**
- * Registers the Docker API routes under `/secrets` or `/configs`. No response or error message
- * contains a secret's data.
- */
+/** Registers `/secrets` or `/configs`. No response or error contains a secret's data. */
 export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind): void {
   const { state, writer, clock, random } = context;
   const table = CONTENT_TABLES[kind];
@@ -72,10 +69,7 @@ export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind)
   });
 }
 
-/**
- * Filters and sorts secrets or configs. Unlike other objects, a secret or config need only match
- * the name filter or the ID filter (swarmkit `controlapi/secret.go`).
- */
+/** Either the name filter or the ID filter must match (swarmkit `controlapi/secret.go`). */
 function selectContents(contents: Iterable<ContentRecord>, filters: Filters): ContentRecord[] {
   return [...contents]
     .filter(

@@ -35,10 +35,7 @@ import type {
   TaskRecord,
 } from '../state/records.ts';
 
-/**
- * Builds the ID, version and timestamps that all swarm objects share. The version is the object's
- * revision in the cluster store.
- */
+/** Builds the fields that all swarm objects share. The version is the store revision. */
 export function objectHeader(
   state: ClusterState,
   table: TableName,
@@ -52,7 +49,6 @@ export function objectHeader(
   };
 }
 
-/** Builds Docker's `Node` object from a node record. */
 export function nodeObject(
   state: ClusterState,
   node: NodeRecord,
@@ -91,8 +87,7 @@ export function nodeObject(
       TLSInfo: tlsInfo(description),
     },
     Status: {
-      // Only the leader receives heartbeats, so a node's liveness is unknown while the cluster has
-      // no leader.
+      // Only a leader receives heartbeats, so liveness is unknown without one.
       State: leaderId === undefined && node.state === 'ready' ? 'unknown' : node.state,
       ...(messageOf(node) === '' ? {} : { Message: messageOf(node) }),
       Addr: node.advertiseAddress,
@@ -123,10 +118,7 @@ function tlsInfo({ tls }: NodeDescription): Partial<TlsInfo> {
   };
 }
 
-/**
- * Lists the plugins of a node's Docker Engine. For a node without an engine, lists weft's built-in
- * drivers.
- */
+/** Lists the plugins of a node's engine, or weft's built-in drivers without an engine. */
 function enginePlugins({ engine }: NodeDescription): readonly EnginePlugin[] {
   if (engine !== undefined)
     return engine.plugins.map(({ type, name }) => ({ Type: type, Name: name }));
@@ -187,7 +179,6 @@ function ipamConfig(
   };
 }
 
-/** Builds the entry of a network for `GET /networks`. */
 export function networkSummary(network: NetworkRecord): NetworkSummary {
   return {
     Name: network.name,
@@ -208,12 +199,7 @@ export function networkSummary(network: NetworkRecord): NetworkSummary {
   };
 }
 
-/**
- * Builds Docker's `NetworkInspect` object. `Containers` lists the network's endpoints on all nodes,
- * and `Peers` lists the nodes that have endpoints.
- *
- * @param verbose - True to include the network's services.
- */
+/** `Containers` and `Peers` cover the endpoints on all nodes. `verbose` adds the services. */
 export function networkObject(
   state: ClusterState,
   network: NetworkRecord,
@@ -242,10 +228,7 @@ export function networkObject(
   };
 }
 
-/**
- * Returns an endpoint's addresses in CIDR notation, IPv4 first. Omits the prefix lengths if the
- * network no longer exists.
- */
+/** Returns addresses in CIDR notation, IPv4 first. No prefix lengths if the network is gone. */
 export function withPrefixes(
   network: NetworkRecord | undefined,
   { address, address6 }: NetworkAddress,
@@ -257,9 +240,7 @@ export function withPrefixes(
   return isListed ? [ipv4, withPrefix(address6, network?.subnet6)] : [ipv4];
 }
 
-/**
- * Returns the driver options of an overlay: the options given at creation, plus the allocated VNI.
- */
+/** Returns the driver options that were given at creation, plus the allocated VNI. */
 export function driverOptions({ spec, vni }: NetworkRecord): DriverOptions {
   return { ...spec.Options, [VNI_OPTION]: String(vni) };
 }
@@ -272,7 +253,6 @@ interface NetworkEndpoint {
   readonly addresses: NetworkAddress;
 }
 
-/** Yields the endpoints of `network` on all nodes. */
 function* endpointsOn(view: StateView, network: NetworkRecord): Iterable<NetworkEndpoint> {
   for (const task of view.all('tasks')) {
     const addresses = task.attachments.find(({ networkId }) => networkId === network.id);
@@ -287,10 +267,7 @@ function* endpointsOn(view: StateView, network: NetworkRecord): Iterable<Network
   }
 }
 
-/**
- * Builds the `Services` field of a verbose network inspection: the services by name, each with its
- * tasks.
- */
+/** Builds the `Services` field of a verbose inspection. */
 function networkServices(view: StateView, network: NetworkRecord): Record<string, NetworkService> {
   const services: Record<string, NetworkService> = {};
   for (const service of view.all('services')) {
@@ -339,8 +316,7 @@ function networkStatus(view: StateView, network: NetworkRecord): NetworkStatus {
   if (usage === undefined) return { IPAM: { Subnets: {} } };
   const IPsInUse = usage.used;
   const status = { IPsInUse, DynamicIPsAvailable: Math.max(0, usage.capacity - usage.used) };
-  // An endpoint has the same offset in the IPv4 and IPv6 subnets, so both subnets report the same
-  // usage.
+  // An endpoint has the same offset in both subnets, so both report the same usage.
   const subnets = ipamOf(network).Config.flatMap(({ Subnet }) => Subnet ?? []);
   return { IPAM: { Subnets: Object.fromEntries(subnets.map((subnet) => [subnet, status])) } };
 }

@@ -46,7 +46,6 @@ const requestSchema = closedObject({
     .default([]),
 });
 
-/** Registers `POST /weft/dry-run`. */
 export function dryRunRoutes(app: Hono, context: ApiContext): void {
   const { clock, scope } = context;
   app.post('/weft/dry-run', async (c) => {
@@ -74,10 +73,7 @@ function refusalOf(Change: number, { detail, message }: ManagerError): DryRunRef
 class DryRun {
   readonly #state: ApiContext['state'];
   readonly #routes = new Hono();
-  /**
-   * IDs of new objects, by the text that the client chose. A refused object has no ID. The map is
-   * BOUNDED by DRY_RUN_CHANGES_MAX.
-   */
+  /** New IDs by the client's text; none if refused. BOUNDED by DRY_RUN_CHANGES_MAX. */
   readonly #ids = new Map<string, string | undefined>();
 
   constructor(context: ApiContext) {
@@ -99,10 +95,7 @@ class DryRun {
     });
   }
 
-  /**
-   * Tries a change and returns the manager's refusal, if any. Skips a change that refers to a
-   * refused object, because that refusal is already reported.
-   */
+  /** Returns the refusal, if any. Skips a change that refers to an already refused object. */
   async attempt(change: DryRunChange): Promise<ManagerError | undefined> {
     const body = this.#bodyOf(change);
     if (change.Action === 'create') this.#ids.set(change.ID, undefined);

@@ -9,10 +9,7 @@ const TYPES = {
   lines: 'application/jsonl',
   newlines: 'application/x-ndjson',
   sequence: 'application/json-seq',
-  /**
-   * Content type that older Docker clients expect for events, although the event stream is not a
-   * single JSON document.
-   */
+  /** Older Docker clients expect this type, although the stream is no single document. */
   json: 'application/json',
 } as const;
 /** Minimum minor version of the Docker API in which `GET /events` defaults to JSON Lines. */
@@ -20,10 +17,6 @@ const LINES_SINCE_MINOR = 52;
 /** Character that precedes each object in a JSON text sequence (RFC 7464). */
 const RECORD_SEPARATOR = '\x1e';
 
-/**
- * Registers `GET /events`, which streams cluster events until the client disconnects or the time
- * `until` passes.
- */
 export function eventRoutes(app: Hono, context: ApiContext): void {
   app.get('/events', (c) => {
     const query = readEventQuery({

@@ -23,16 +23,12 @@ const installSchema = z.strictObject(
   'expected a JSON object',
 );
 
-/** Gossip key in the response of `GET /weft/gossip/keys`. */
 interface KeyObject {
   readonly id: string;
   readonly state: 'primary' | 'installed' | 'installing';
   /** Creation time in RFC 3339 format. */
   readonly createdAt: string;
-  /**
-   * Number of nodes that are not down. `confirmed` counts the nodes among them that hold this
-   * gossip key.
-   */
+  /** Number of nodes that are not down. `confirmed` counts those that hold this key. */
   readonly nodes: number;
   readonly confirmed: number;
   /** Gossip encryption key in base64. Present only if the request has `?secret=1`. */
@@ -40,14 +36,8 @@ interface KeyObject {
 }
 
 /**
- * Registers weft's own routes under `/weft/gossip/keys`. Responses contain key material only with
- * `?secret=1`.
- *
- * - `GET` lists the keys, and the nodes that have not confirmed a change.
- * - `POST` with `{"Key": …}` installs a key. `POST …/rotate` starts a rotation.
- * - `POST …/<id>/use` makes a key the primary key. `DELETE …/<id>` removes a key.
- *
- * Each change returns the key's ID immediately. `GET` shows when the change has taken effect.
+ * Each change returns the key's ID at once, and `GET` shows when the nodes have confirmed it.
+ * Responses contain key material only with `?secret=1`.
  */
 export function gossipRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, clock, random, sha256 } = context;

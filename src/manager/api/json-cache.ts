@@ -1,10 +1,7 @@
 import type { ObjectHeader } from '../../core/docker-api.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 
-/**
- * Cached Docker API JSON of one service or task. Valid while no network has changed since revision
- * `networksAt`.
- */
+/** JSON of one service or task. Valid while no network has changed since `networksAt`. */
 interface ObjectText {
   readonly networksAt: number;
   readonly variant: string | undefined;
@@ -22,10 +19,7 @@ export class JsonCache<R extends object> {
   readonly #variantOf: (state: ClusterState, record: R) => string | undefined;
   readonly #texts = new WeakMap<R, ObjectText>();
 
-  /**
-   * @param objectOf - Builds the Docker API object for a stored service or task.
-   * @param variantOf - Returns the part of that object that comes from other records.
-   */
+  /** @param variantOf - Returns the part of the object that comes from other records. */
   constructor(
     state: ClusterState,
     objectOf: (state: ClusterState, record: R) => ObjectHeader,
@@ -36,7 +30,6 @@ export class JsonCache<R extends object> {
     this.#objectOf = objectOf;
   }
 
-  /** Serializes stored services or tasks as a JSON array of Docker API objects. */
   list(records: readonly R[]): string {
     const networksAt = this.#state.changedAt('networks');
     return `[${records.map((record) => this.#text(record, networksAt)).join()}]`;

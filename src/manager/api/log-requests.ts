@@ -11,18 +11,13 @@ import { isFlagSet, parseCount } from './request-query.ts';
 /** Content type of Docker's multiplexed log stream, in which each frame has a header. */
 const CONTENT_TYPE = 'application/vnd.docker.multiplexed-stream';
 
-/**
- * Maximum number of failure reasons in the error for unreadable task logs. Each node can fail for a
- * different reason.
- */
+/** Maximum number of reasons in one error. Each node can fail for a different one. */
 const REASONS_MAX = 3;
 
 /**
- * Streams the logs of `tasks`. Reads local logs from their files, and fetches other logs from their
- * nodes. The response starts as soon as one log is open.
+ * Streams the logs of `tasks`, from local files or their nodes, as soon as one is open.
  *
- * @throws {ManagerError} LOG_UNAVAILABLE if no log can be read, INVALID or MALFORMED for a bad
- *   query
+ * @throws {ManagerError} LOG_UNAVAILABLE if none can be read, INVALID or MALFORMED for a bad query
  */
 export async function logsResponse(
   c: Context,

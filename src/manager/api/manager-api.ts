@@ -17,9 +17,7 @@ import { engineApi, VERSION_SEGMENT } from './version-routing.ts';
 /** Maximum size of a request body, far above the size of any spec. */
 const BODY_BYTES_MAX = 1024 * 1024;
 
-/**
- * Maximum body size for secrets and configs. A config of 1,000 KiB fits in base64, with its labels.
- */
+/** Maximum body of a secret or config. 1,000 KiB fit in base64, with the labels. */
 const CONTENT_BODY_BYTES_MAX = 2 * 1024 * 1024;
 const CONTENT_PATH = /^(?:\/v1\.[0-9]+)?\/(?:secrets|configs)\//;
 
@@ -27,10 +25,7 @@ const CONTENT_PATH = /^(?:\/v1\.[0-9]+)?\/(?:secrets|configs)\//;
 const DRY_RUN_BODY_BYTES_MAX = 8 * 1024 * 1024;
 const DRY_RUN_PATH = /^(?:\/v1\.[0-9]+)?\/weft\/dry-run$/;
 
-/**
- * Creates the swarm endpoints of the Docker Engine API, for the agent's Unix socket. Every path
- * works with and without a version prefix: `/nodes` and `/v1.54/nodes`.
- */
+/** Creates the swarm part of the Docker Engine API. A path may have a prefix like `/v1.54`. */
 export function managerApi(context: ApiContext, partRoutes: (routes: Hono) => void): Hono {
   const routes = new Hono();
   systemRoutes(routes, context);

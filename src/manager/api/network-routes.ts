@@ -34,7 +34,6 @@ const TYPES = ['custom', 'builtin'];
 const FILTERS = ['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type'];
 const PRUNE_FILTERS = ['label', 'label!', 'until'];
 
-/** Registers the Docker API routes under `/networks`. */
 export function networkRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, clock, random } = context;
 
@@ -114,11 +113,9 @@ function selectNetworks(state: ClusterState, query: string | undefined): Network
 }
 
 /**
- * Parses the `filters` of a request to prune networks (moby `daemon/prune.go`).
+ * Parses the filters of a prune (moby `daemon/prune.go`). A relative `until` counts back from the
+ * Unix time `nowMs`.
  *
- * @param nowMs - Current Unix time in milliseconds. A relative `until`, such as `24h`, counts back
- *   from this time.
- * @returns a predicate that selects the networks to prune
  * @throws {ManagerError} MALFORMED if a filter is unknown or invalid
  */
 function readPruneFilters(

@@ -34,12 +34,10 @@ const AVAILABILITIES = ['active', 'pause', 'drain'] as const;
 const MEMBERSHIPS = ['accepted', 'pending'];
 const FILTERS = ['engine.label', 'id', 'label', 'membership', 'name', 'node.label', 'role'];
 
-/** Registers the Docker API routes under `/nodes`. */
 export function nodeRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, clock, local } = context;
   const find = (view: StateView, reference: string) => {
-    // `self` means this node, as in `docker node inspect self`. A node named "self" must be
-    // addressed by ID.
+    // As in Docker, `self` means this node. A node named "self" must be addressed by ID.
     const own = reference === 'self' ? view.find('nodes', local.nodeId() ?? '') : undefined;
     return own ?? findNode(view, reference);
   };
@@ -82,12 +80,7 @@ export function nodeRoutes(app: Hono, context: ApiContext): void {
   });
 }
 
-/**
- * Returns the node role or availability that `value` names, ignoring case (moby
- * `daemon/cluster/convert/node.go`).
- *
- * @throws {ManagerError} MALFORMED if `value` is not in the list `all`
- */
+/** Finds `value`, ignoring case (moby `daemon/cluster/convert/node.go`), or throws MALFORMED. */
 function oneOf<T extends string>(all: readonly T[], value: string, field: string): T {
   const known = all.find((one) => one === value.toLowerCase());
   if (known === undefined) throw malformed(`invalid ${field}: ${JSON.stringify(value)}`, field);

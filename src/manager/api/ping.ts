@@ -1,9 +1,6 @@
 import type { Context } from 'hono';
 
-/**
- * Cluster role of a host, which the docker CLI reads from the `Swarm` header of the `/_ping`
- * response (moby `SwarmStatus`).
- */
+/** Role of a host in the `Swarm` header of `/_ping` (moby `SwarmStatus`). */
 export type SwarmState = 'inactive' | 'active/worker' | 'active/manager';
 
 /** Responds to `/_ping` as the Docker Engine does. */

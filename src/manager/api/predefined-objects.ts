@@ -10,10 +10,8 @@ import type { StateView } from '../state/cluster-state.ts';
 const Labels = { 'com.docker.swarm.predefined': 'true' };
 
 /**
- * Builds the response to an inspection of the cluster's network `host` or `bridge`. Their names
- * refer to the engine's own networks, unless the client asks for the scope `swarm`.
- *
- * @returns undefined if the request is for another network
+ * Describes the cluster's network `host` or `bridge`, and no other. Their names refer to the
+ * engine's own networks, unless the client asks for the scope `swarm`.
  */
 export function predefinedObject(
   view: StateView,

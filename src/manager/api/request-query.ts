@@ -1,9 +1,6 @@
 import { ManagerError, malformed } from '../../protocol/http/manager-error.ts';
 
-/**
- * Reads a boolean query parameter leniently, as Docker does. Only an empty value, `0`, `false`,
- * `no` and `none` mean false.
- */
+/** Reads a flag leniently, as Docker does: false are empty, `0`, `false`, `no` and `none`. */
 export function isFlagSet(text: string | undefined): boolean {
   return !['', '0', 'false', 'no', 'none'].includes((text ?? '').trim().toLowerCase());
 }
@@ -14,12 +11,7 @@ const BOOLEANS: ReadonlyMap<string, boolean> = new Map([
   ...['0', 'f', 'F', 'FALSE', 'false', 'False'].map((text) => [text, false] as const),
 ]);
 
-/**
- * Parses a boolean query parameter strictly. An absent parameter is false.
- *
- * @param name - Name of the parameter, for the error message.
- * @throws {ManagerError} MALFORMED if the value is not a boolean
- */
+/** Parses a flag strictly, or throws MALFORMED. An absent parameter is false. */
 export function parseFlag(text: string | undefined, name: string): boolean {
   if (text === undefined || text === '') return false;
   const value = BOOLEANS.get(text);
@@ -28,15 +20,11 @@ export function parseFlag(text: string | undefined, name: string): boolean {
 }
 
 /**
- * Checks that a Docker API update request is based on the current version of the object that it
- * updates.
+ * Checks that the `Version.Index` that a client last read is the object's `current` revision.
  *
- * @param text - Value of the `version` parameter: the `Version.Index` that the client last read.
- * @param current - Current revision of the object.
- * @param first - Oldest revision that counts as current. A restored or moved cluster store has new
- *   revisions, so `first` may exceed `current`.
- * @throws {ManagerError} MALFORMED if `text` is not a number, OUT_OF_SEQUENCE if the versions
- *   differ
+ * @param first - Oldest revision that counts as current. It may exceed `current`, because a
+ *   restored or moved store has new revisions.
+ * @throws {ManagerError} MALFORMED if `text` is not a number, OUT_OF_SEQUENCE if it is outdated
  */
 export function checkVersion(
   text: string | undefined,
@@ -55,13 +43,7 @@ export function checkVersion(
   }
 }
 
-/**
- * Parses a query parameter as a non-negative integer.
- *
- * @param name - Name of the parameter, for the error message.
- * @returns undefined if the parameter is absent
- * @throws {ManagerError} MALFORMED if the value is not a non-negative integer
- */
+/** Parses a non-negative integer, or throws MALFORMED. An absent parameter is undefined. */
 export function parseCount(text: string | undefined, name: string): number | undefined {
   if (text === undefined || text === '') return undefined;
   if (/^\d{1,15}$/.test(text)) return Number(text);

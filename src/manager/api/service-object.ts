@@ -22,18 +22,13 @@ import { objectHeader, withPrefixes } from './docker-objects.ts';
 
 const NANOSECONDS_PER_S = 1e9;
 
-/** Options that select the optional fields of Docker's `Service` object. */
 export interface ServiceView {
-  /**
-   * Number of containers that joined each service through a `weft.service` label. If this option is
-   * set, Docker's `Service` object includes `ServiceStatus`.
-   */
+  /** Counts of the discovered containers. If set, the object includes `ServiceStatus`. */
   readonly withStatus?: ReadonlyMap<string, DiscoveredCount>;
   /** True to fill the absent fields of the service spec with their defaults. */
   readonly withDefaults?: boolean;
 }
 
-/** Builds Docker's `Service` object from a service record. */
 export function serviceObject(
   state: ClusterState,
   service: ServiceRecord,
@@ -62,10 +57,7 @@ export function serviceObject(
   };
 }
 
-/**
- * Builds a service's `Endpoint` field, which is empty without ports and VIPs (swarmkit
- * `allocator/network.go`).
- */
+/** The field is empty without ports and VIPs (swarmkit `allocator/network.go`). */
 function endpoint(state: ClusterState, service: ServiceRecord): ServiceEndpoint {
   const { spec, ports, vips, networkIds } = service;
   const floating = service.addresses && {
@@ -104,13 +96,7 @@ function canaryStatus(service: ServiceRecord): Pick<UpdateStatus, 'Canary'> {
   };
 }
 
-/**
- * Counts a service's running, desired and completed tasks. For a job, only the current execution
- * counts.
- *
- * @param discovered - Counts of the containers that joined the service by label, which count like
- *   tasks.
- */
+/** Counts tasks and `discovered` containers alike. Of a job, only the current execution. */
 export function serviceStatus(
   state: ClusterState,
   service: ServiceRecord,
@@ -131,20 +117,13 @@ export function serviceStatus(
   };
 }
 
-/**
- * Returns the desired number of tasks of a service.
- *
- * @param live - Number of tasks that should run and have not completed.
- */
+/** @param live - Number of tasks that should run and have not completed. */
 function desiredTasks(spec: ServiceSpec, live: number): number {
   if (isGlobal(spec)) return live;
   return isJob(spec) ? (spec.Mode?.ReplicatedJob?.MaxConcurrent ?? 1) : replicasOf(spec);
 }
 
-/**
- * Fills in the defaults that only `insertDefaults` shows (swarmkit `api/defaults/service.go`). The
- * docker CLI requests this form to display a service.
- */
+/** Fills in the defaults that only `insertDefaults` shows (swarmkit `api/defaults/service.go`). */
 function withSpecDefaults(spec: ServiceSpec): ServiceSpec {
   const { TaskTemplate: task } = spec;
   return {

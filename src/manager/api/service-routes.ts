@@ -45,22 +45,13 @@ const CONTAINER_RUNTIME = 'container';
 const AUTH_HEADER = 'X-Registry-Auth';
 /** Maximum length of the `X-Registry-Auth` header, far above the size of any registry token. */
 const AUTH_LENGTH_MAX = 32_768;
-/**
- * Pattern of standard or URL-safe base64 (RFC 4648 section 5). The docker CLI sends the URL-safe
- * form.
- */
+/** Standard or URL-safe base64 (RFC 4648 section 5). The docker CLI sends the latter. */
 const BASE64 = /^[A-Za-z0-9_+/-]+={0,2}$/;
 
 /** Ports that a service cannot publish because a process on this host uses them. */
 interface HeldPorts {
-  /**
-   * Published ports that the service spec requests by number, but that a process on this host
-   * already uses.
-   */
   readonly requested: readonly { readonly port: number; readonly holder: string }[];
-  /**
-   * Ports that processes on this host use, which automatic allocation of published ports must skip.
-   */
+  /** Ports that the automatic allocation must skip. */
   readonly automatic: ReadonlySet<PortName>;
 }
 
@@ -153,7 +144,6 @@ function readRollback(text = ''): boolean {
   );
 }
 
-/** Returns the warnings for the response to an accepted service create or update. */
 function warningsOf(
   { state, partWarnings }: ApiContext,
   service: ServiceRecord,
@@ -183,10 +173,7 @@ function runtimeWarnings(view: StateView, service: ServiceRecord): string[] {
   ];
 }
 
-/**
- * Gathers the inputs for creating or updating a service. Checks for occupied host ports beforehand,
- * because a cluster store transaction cannot await that check.
- */
+/** Checks for occupied host ports beforehand, because a transaction cannot await that. */
 async function contextFor(
   context: ApiContext,
   spec: ServiceSpec,
@@ -216,10 +203,8 @@ function selectServices(
 }
 
 /**
- * Finds the ports that a service needs for publishing but that processes on this host already use.
- * Ignores host-mode ports, because the tasks may run on other nodes.
- *
- * @param previous - The service before the update. Ports that it already publishes are skipped.
+ * Finds the ports that processes on this host use. Skips those that `previous` publishes, and
+ * host-mode ports, because the tasks may run on other nodes.
  */
 async function heldPorts(
   context: Pick<ApiContext, 'portHolders' | 'state'>,
@@ -232,8 +217,7 @@ async function heldPorts(
   const isNew = ingress.some((port) => port.PublishedPort === 0 || !mine.has(portName(port)));
   if (portHolders === undefined || !isNew || wantsOwnAddresses(spec, previous))
     return { requested: [], automatic: new Set() };
-  // Skip ports that other services already publish. Port allocation reports those conflicts later,
-  // with the other service's name.
+  // Port allocation reports the conflicts with other services later, with their names.
   const published = new Set([...state.all('services')].flatMap(nodePorts).map(portName));
   const requested = ingress
     .filter((port) => port.PublishedPort !== 0)
@@ -250,10 +234,6 @@ async function heldPorts(
   };
 }
 
-/**
- * Lists all ports that could be assigned automatically to a service's published ports that have no
- * number.
- */
 function automaticPorts(ports: readonly PortConfig[]): readonly PortName[] {
   const protocols = new Set(ports.filter((p) => p.PublishedPort === 0).map((p) => p.Protocol));
   const count = AUTOMATIC_PORT_MAX - AUTOMATIC_PORT_MIN + 1;
@@ -267,12 +247,10 @@ function numberOf(name: PortName): number {
 }
 
 /**
- * Reads the registry credentials of a request. Error messages never contain the credentials.
+ * Reads `X-Registry-Auth`, which is JSON in base64. Without it, `source` selects stored
+ * credentials.
  *
- * @param header - Value of `X-Registry-Auth`: JSON in base64.
- * @param source - Value of `registryAuthFrom`, which selects stored credentials if the header is
- *   absent.
- * @throws {ManagerError} MALFORMED if either value is invalid
+ * @throws {ManagerError} MALFORMED, which never quotes the credentials
  */
 function readRegistryAuth(header = '', source = ''): RegistryAuthChange {
   if (!['', 'spec', 'previous-spec'].includes(source)) {

@@ -12,10 +12,7 @@ import type { ApiContext } from './api-context.ts';
 import { checkVersion, parseFlag } from './request-query.ts';
 import { clusterObject } from './system-objects.ts';
 
-/**
- * Registers the Docker API routes under `/swarm`, except init, join, leave and unlock, which the
- * agent handles.
- */
+/** Registers `/swarm`, except init, join, leave and unlock, which the agent handles. */
 export function swarmRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, random, clock, certificates } = context;
 
@@ -32,8 +29,7 @@ export function swarmRoutes(app: Hono, context: ApiContext): void {
     const rotatedTokens: NodeRole[] = [];
     if (isRequested('rotateWorkerToken')) rotatedTokens.push('worker');
     if (isRequested('rotateManagerToken')) rotatedTokens.push('manager');
-    // As in Docker, `rotateManagerUnlockKey` has no effect without autolock, because no unlock key
-    // exists.
+    // As in Docker, this has no effect without autolock, because no unlock key exists.
     const rotatesUnlockKey = isRequested('rotateManagerUnlockKey');
     checkVersion(c.req.query('version'), state.revisionOf(CLUSTER_KEY));
     const caRequest = {

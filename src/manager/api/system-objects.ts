@@ -26,13 +26,11 @@ export interface HostFacts {
   readonly kernelVersion: string;
   /** Display name of the Linux distribution. */
   readonly operatingSystem: string;
-  /** Path of the agent's state directory. */
   readonly stateDirectory: string;
   /** Host labels that `engine.labels.*` constraints match. */
   readonly labels?: Readonly<Record<string, string>>;
 }
 
-/** Version of weft, and the range of Docker API versions that weft serves. */
 export interface ServedVersions {
   readonly weft: string;
   readonly api: string;
@@ -76,10 +74,7 @@ export function versionObject(host: HostFacts, versions: ServedVersions): System
   };
 }
 
-/**
- * Builds the response of `GET /info` for a host without a Docker Engine. Tasks count as containers.
- * The fields about images, registries and storage are empty.
- */
+/** Builds `GET /info` for a host without a Docker Engine. Tasks count as containers. */
 export function infoObject(host: HostFacts, state: InfoState): SystemInfo {
   const { tasks } = state;
   return {
@@ -135,10 +130,7 @@ export function infoObject(host: HostFacts, state: InfoState): SystemInfo {
   };
 }
 
-/**
- * Fields of `GET /info` that show which resource limits tasks support. Docker clients older than
- * API 1.42 warn about each unsupported limit.
- */
+/** Supported resource limits. Clients older than API 1.42 warn about each missing one. */
 const LIMITS = {
   MemoryLimit: true,
   SwapLimit: false,
@@ -148,8 +140,7 @@ const LIMITS = {
   CPUSet: false,
   PidsLimit: true,
   OomKillDisable: false,
-  // weft uses no Linux bridge. `GET /info` reports bridge netfilter as enabled only to suppress
-  // Docker clients' warnings.
+  // weft uses no Linux bridge. These values only suppress the warnings of Docker clients.
   BridgeNfIptables: true,
   BridgeNfIp6tables: true,
 } as const;
@@ -164,16 +155,12 @@ export const INACTIVE_SWARM: SwarmInfo = {
   RemoteManagers: null,
 };
 
-/**
- * Returns the platform with Go's architecture names, such as `amd64`. `/version` uses these names,
- * but `/info` does not.
- */
+/** Returns Go's architecture names, such as `amd64`, which `/version` uses and `/info` not. */
 function enginePlatform({ platform }: HostFacts): HostFacts['platform'] {
   const names: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' };
   return { os: platform.os, architecture: names[platform.architecture] ?? platform.architecture };
 }
 
-/** Builds Docker's `ClusterInfo` object from the cluster state. */
 export function clusterObject(state: ClusterState): ClusterInfo {
   const cluster = clusterOf(state);
   const authority = authorityOf(state);

@@ -36,7 +36,6 @@ function infoOf(context: ApiContext): SystemInfo {
   });
 }
 
-/** Builds the `Swarm` field of `GET /info` for a manager. */
 function swarmInfo({ state, local }: ApiContext): SwarmInfo {
   const nodes = [...state.all('nodes')];
   const managers = managersOf(state);

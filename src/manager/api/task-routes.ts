@@ -25,10 +25,7 @@ import { JsonCache } from './json-cache.ts';
 import { logsResponse } from './log-requests.ts';
 import { predefinedAttachments } from './predefined-objects.ts';
 
-/**
- * Filters of `GET /tasks`. `_up-to-date` selects tasks with the service's current spec, for the
- * docker CLI's progress display.
- */
+/** `_up-to-date` selects the tasks with the current spec, for the docker CLI's progress. */
 const FILTERS = [
   '_up-to-date',
   'desired-state',
@@ -44,7 +41,6 @@ const CONTAINER_RUNTIMES = ['container', ''];
 /** States of a task on which no node has reported yet. Such a task has no `ContainerStatus`. */
 const UNREPORTED_STATES: readonly TaskState[] = ['new', 'pending', 'assigned'];
 
-/** Registers the Docker API routes under `/tasks`. */
 export function taskRoutes(app: Hono, context: ApiContext): void {
   const { state } = context;
   const ejectionOf = ({ serviceId, id }: TaskRecord) => context.local.ejectionOf?.(serviceId, id);
@@ -68,12 +64,7 @@ export function taskRoutes(app: Hono, context: ApiContext): void {
   app.get('/tasks/:id/logs', (c) => logsResponse(c, context, [findTask(state, c.req.param('id'))]));
 }
 
-/**
- * Returns the tasks that match the `filters` parameter, sorted by slot and then newest first.
- *
- * @throws {ManagerError} NOT_FOUND or AMBIGUOUS if a filter names an unknown or ambiguous service
- *   or node, as in moby
- */
+/** Sorts by slot, then newest first. As in moby, an unknown or ambiguous filter value throws. */
 function selectTasks(state: ClusterState, query: string | undefined): TaskRecord[] {
   const filters = withKeywords(parseFilters(query, FILTERS), 'desired-state');
   requireValues(filters, 'desired-state', TASK_STATES);
@@ -108,7 +99,6 @@ function upToDate(state: ClusterState): (task: TaskRecord) => boolean {
   };
 }
 
-/** Builds Docker's `Task` object from a task record. */
 function taskObject(
   state: ClusterState,
   task: TaskRecord,
@@ -134,8 +124,7 @@ function taskObject(
     Status: { ...taskStatus(task), ...(ejection && { Ejection: ejection }) },
     DesiredState: task.desiredState,
     ...(networks.length === 0 ? {} : { NetworksAttachments: networks }),
-    // The Docker API documents `AssignedGenericResources`, but engines and clients use
-    // `GenericResources`, so send both fields.
+    // The API documents `AssignedGenericResources`, but clients use `GenericResources`.
     ...(resources === undefined
       ? {}
       : { AssignedGenericResources: resources, GenericResources: resources }),

@@ -1,31 +1,21 @@
 import type { MiddlewareHandler } from 'hono';
 
-/**
- * Maximum version of the Docker Engine API that weft serves. All responses use this version's
- * format.
- */
+/** Newest version of the Docker Engine API that weft serves. All responses use its format. */
 export const API_VERSION = '1.54';
 /** Minimum version of the Docker Engine API that a client may request. */
 export const API_VERSION_MIN = '1.40';
 
-/**
- * Hono route pattern for the version prefix in paths such as `/v1.54/nodes` (moby
- * `daemon/server/server.go`).
- */
+/** Route pattern of a prefix such as `/v1.54` (moby `daemon/server/server.go`). */
 export const VERSION_SEGMENT = ':version{v[0-9.]+}';
 const VERSION_PREFIX = /^\/v([0-9.]+)(?=\/)/;
 
-/** Removes the API version prefix from `path`, if present. */
 export function withoutVersion(path: string): string {
   return path.replace(VERSION_PREFIX, '');
 }
 
 /**
- * Returns middleware that adds the Docker Engine's response headers and refuses unsupported API
- * versions (moby `daemon/server/middleware/version.go`). A path without a version selects the
- * newest version.
- *
- * @param serverVersion - Version of weft, for the `Server` header.
+ * Adds the Docker Engine's headers, and refuses unsupported API versions (moby
+ * `daemon/server/middleware/version.go`). A path without a version selects the newest.
  */
 export function engineApi(serverVersion: string): MiddlewareHandler {
   return async (c, next) => {
@@ -39,10 +29,7 @@ export function engineApi(serverVersion: string): MiddlewareHandler {
   };
 }
 
-/**
- * Returns the Docker Engine's error message if `path` has an unsupported API version, otherwise
- * undefined.
- */
+/** Returns the Docker Engine's message if `path` has an unsupported API version. */
 function versionRefusal(path: string): string | undefined {
   const requested = VERSION_PREFIX.exec(path)?.[1];
   if (requested === undefined) return undefined;
@@ -56,10 +43,7 @@ function versionRefusal(path: string): string | undefined {
   return `client version ${requested} is too new. Maximum supported API version is ${API_VERSION}`;
 }
 
-/**
- * Compares two dotted versions component by component. A missing or empty component is 0 (moby
- * `api/types/versions`).
- */
+/** Compares dotted versions. A missing or empty component is 0 (moby `api/types/versions`). */
 function compareVersions(a: string, b: string): number {
   const [left, right] = [a.split('.'), b.split('.')];
   for (let at = 0; at < Math.max(left.length, right.length); at += 1) {

@@ -10,10 +10,7 @@ import type {
   TaskRecord,
 } from '../state/records.ts';
 
-/**
- * Kinds of objects that produce Docker events. As in Docker, tasks produce no events, because they
- * change too often.
- */
+/** As in Docker, tasks produce no events, because they change too often. */
 export type EventKind =
   | 'node'
   | 'service'
@@ -29,10 +26,7 @@ export interface ClusterEvent {
   readonly Action: 'create' | 'update' | 'remove';
   readonly Actor: {
     readonly ID: string;
-    /**
-     * Attributes of a Docker event: the changed object's name, plus old and new values for an
-     * update, such as `state.old`.
-     */
+    /** The object's name, and for an update its old and new values, such as `state.old`. */
     readonly Attributes: Readonly<Record<string, string>>;
   };
   readonly scope: 'swarm';
@@ -44,20 +38,14 @@ export interface ClusterEvent {
 /** Name of an event attribute, with its values before and after an update. */
 type Change = readonly [name: string, before: string | undefined, after: string | undefined];
 
-/**
- * Converts the changes of a cluster store transaction into Docker events (moby `daemon/events.go`).
- * Changes to a node's internal fields produce no event.
- *
- * @param nowMs - Timestamp for the events, in milliseconds since the Unix epoch.
- */
+/** Converts a transaction into Docker events (moby `daemon/events.go`) at Unix time `nowMs`. */
 export function clusterEvents(changes: readonly StoreEvent[], nowMs: number): ClusterEvent[] {
   return changes.flatMap((change) => {
     const key = change.kind === 'put' ? change.entry.key : change.key;
     const table = tableOfKey(key);
     const mapper = table === undefined ? undefined : EVENT_MAPPERS[table];
     if (mapper === undefined) return [];
-    // In the cluster store, a key's prefix determines the type of its value, so no validation is
-    // needed.
+    // A key's prefix determines the type of its value, so no validation is needed.
     const before = unlessRemoved(change.previous?.value);
     const after = change.kind === 'put' ? unlessRemoved(change.entry.value) : undefined;
     if (before === undefined && after === undefined) return [];
@@ -93,17 +81,13 @@ function addressEvents(
   return [...onlyIn('remove', before, after), ...onlyIn('create', after, before)];
 }
 
-/**
- * Returns a stored object, or undefined if the object is marked as removed. The cluster store keeps
- * a removed object while it is still in use.
- */
+/** Hides a removed object, which the store keeps while it is still in use. */
 function unlessRemoved(record: unknown): unknown {
   const isRemoved =
     typeof record === 'object' && record !== null && 'isRemoved' in record && record.isRemoved;
   return isRemoved === true ? undefined : record;
 }
 
-/** ID and attributes of the object that an event is about. */
 interface EventActor {
   readonly id: string;
   readonly attributes: Readonly<Record<string, string>>;
@@ -111,10 +95,7 @@ interface EventActor {
 
 interface EventMapper {
   readonly kind: EventKind;
-  /**
-   * Returns the Docker event's `Actor` data for a changed cluster object, or undefined if no
-   * user-visible field changed.
-   */
+  /** Returns undefined if no field changed that users see. */
   readonly describe: (before: unknown, after: unknown) => EventActor | undefined;
 }
 
@@ -156,10 +137,7 @@ const EVENT_MAPPERS: Readonly<Partial<Record<TableName, EventMapper>>> = {
   'address-pools': eventMapper('address-pool', ({ id }) => id, noChanges),
 };
 
-/**
- * Lists the old and new values for a node's Docker update event. Returns undefined if only internal
- * fields changed, such as reported gossip keys.
- */
+/** Returns undefined if only internal fields changed, such as reported gossip keys. */
 function nodeChanges(before: NodeRecord, after: NodeRecord): readonly Change[] | undefined {
   const seen = ({ role, availability, labels, description, state, message }: NodeRecord) =>
     JSON.stringify([role, availability, labels, description, state, message]);

@@ -8,21 +8,14 @@ import {
 } from '../../protocol/http/query-filters.ts';
 import type { ClusterEvent, EventKind } from './cluster-events.ts';
 
-/** Time range and filters of a `GET /events` request. */
 export interface EventQuery {
-  /**
-   * Bounds of the time range of `GET /events`, in Unix nanoseconds. Setting either bound also
-   * requests past events.
-   */
+  /** Bounds in Unix nanoseconds. Setting either also requests past events. */
   readonly sinceNano: number | undefined;
   readonly untilNano: number | undefined;
   readonly filters: Filters;
 }
 
-/**
- * Event filters that select objects by name or ID. weft produces no events for daemons, containers,
- * plugins and volumes.
- */
+/** Filters by name or ID. weft has no events of daemons, containers, plugins and volumes. */
 const OBJECT_FILTERS: readonly (EventKind | 'daemon' | 'container' | 'plugin' | 'volume')[] = [
   'node',
   'service',
@@ -42,11 +35,7 @@ const UNIX_TIME = /^(\d{1,11})(?:\.(\d{1,9}))?$/;
 /** Pattern of a timestamp (RFC 3339 section 5.6). */
 const RFC3339 = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:Z|[+-]\d\d:\d\d)$/i;
 
-/**
- * Reads the parameters of `GET /events`.
- *
- * @throws {ManagerError} MALFORMED if a parameter is invalid
- */
+/** @throws {ManagerError} MALFORMED if a parameter of `GET /events` is invalid */
 export function readEventQuery(query: {
   readonly since: string | undefined;
   readonly until: string | undefined;
@@ -63,12 +52,7 @@ export function readEventQuery(query: {
   return { sinceNano, untilNano, filters: parseFilters(query.filters, FILTERS) };
 }
 
-/**
- * Parses a time parameter, given as Unix seconds or in RFC 3339 format.
- *
- * @returns nanoseconds since the Unix epoch, or undefined if the parameter is absent
- * @throws {ManagerError} MALFORMED if the value has neither format
- */
+/** Converts Unix seconds or RFC 3339 to Unix nanoseconds, or throws MALFORMED. */
 export function parseTime(text: string | undefined, name: string): number | undefined {
   if (text === undefined || text === '') return undefined;
   const [, seconds, fraction = ''] = UNIX_TIME.exec(text) ?? [];
@@ -83,10 +67,7 @@ export function parseTime(text: string | undefined, name: string): number | unde
   );
 }
 
-/**
- * Checks whether a Docker event passes the request's filters. One value of each filter must match,
- * and all labels must match.
- */
+/** One value of each filter must match, and all labels must match. */
 export function matchesFilters(event: ClusterEvent, filters: Filters): boolean {
   const { ID, Attributes } = event.Actor;
   const name = Attributes.name ?? '';
@@ -94,8 +75,7 @@ export function matchesFilters(event: ClusterEvent, filters: Filters): boolean {
     passes(filters, 'type', (type) => type === event.Type) &&
     passes(filters, 'event', (action) => action === event.Action) &&
     passes(filters, 'scope', (scope) => scope === event.scope) &&
-    // As in Docker, event filters such as `service=` match an ID or name prefix of any kind of
-    // object.
+    // As in Docker, `service=` and the like match an ID or name prefix of any kind of object.
     OBJECT_FILTERS.every((kind) =>
       passes(filters, kind, (wanted) => ID.startsWith(wanted) || name.startsWith(wanted)),
     ) &&

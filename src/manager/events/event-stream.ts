@@ -3,10 +3,7 @@ import type { Scope } from '../../core/scope.ts';
 import type { ClusterEvent } from './cluster-events.ts';
 import { type EventQuery, matchesFilters } from './event-query.ts';
 
-/**
- * Maximum number of Docker events queued for a slow client (moby `daemon/events/events.go`). A full
- * queue aborts the client's stream.
- */
+/** Maximum number of events queued for a slow client (moby `daemon/events/events.go`). */
 const WAITING_EVENTS_MAX = 1_024;
 /** Maximum number of past Docker events that a manager keeps (moby `daemon/events/events.go`). */
 const EVENTS_MAX = 256;
@@ -60,18 +57,12 @@ export function eventStream(
   return new ReadableStream(source, { highWaterMark: WAITING_EVENTS_MAX });
 }
 
-/** Subscriber to the Docker events of an {@link EventLog}. */
 export interface EventListener {
-  /** Receives each new Docker event. */
   readonly add: (event: ClusterEvent) => void;
-  /** Signals that the event log has closed. */
   readonly end: () => void;
 }
 
-/**
- * Log of the cluster's recent Docker events, which also forwards new events to listeners. The log
- * is BOUNDED by 256 events, and by one listener per open request.
- */
+/** Recent events and their listeners. BOUNDED by 256 events, and a listener per request. */
 export class EventLog {
   readonly #events: ClusterEvent[] = [];
   readonly #listeners = new Set<EventListener>();
@@ -94,11 +85,6 @@ export class EventLog {
     return this.#listeners.size;
   }
 
-  /**
-   * Subscribes `listener` to all future events.
-   *
-   * @returns a function that unsubscribes the listener
-   */
   follow(listener: EventListener): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);

@@ -18,7 +18,6 @@ import type { NetworkRecord, ServiceRecord, TaskRecord } from '../state/records.
 /** Service spec with the mark that puts its access labels into effect. */
 export type AccessGrant = Pick<ServiceRecord, 'spec' | 'hasAccessLabels'>;
 
-/** Returns the traffic rules of a service, or undefined if the service has none. */
 export function rulesOf({ spec, hasAccessLabels }: AccessGrant): ServiceRules | undefined {
   return hasAccessLabels === true ? serviceRulesOf(spec.Labels) : undefined;
 }
@@ -58,10 +57,7 @@ export function findAccessLimit(view: StateView): string | undefined {
   return network && `network ${network.name}`;
 }
 
-/**
- * Describes the values of `on` that match no interface. Returns nothing while a node's interfaces
- * are unknown.
- */
+/** Describes the values of `on` that match no interface, if all nodes report theirs. */
 export function unknownInterfaces(
   view: StateView,
   services: Iterable<ServiceRecord> = view.all('services'),

@@ -26,7 +26,6 @@ import { ADDRESS_SPACE_KEY, poolKey } from '../state/record-keys.ts';
 import type { ClusterRecord, NetworkAddress, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 
-/** Subnets, gateways and VNI allocated to a new network. */
 export interface NetworkRange {
   readonly subnet: string;
   readonly gateway: string;
@@ -41,13 +40,9 @@ export interface ClusterPools {
   readonly ipv6: readonly AddressPool[];
 }
 
-/** Subnets and VNI that a new network requests. */
 export interface NetworkClaim {
   readonly ipv4: IpamConfig;
-  /**
-   * Requested IPv6 configuration of a dual-stack network. If the configuration is empty, IPAM
-   * chooses the subnet.
-   */
+  /** IPv6 side of a dual-stack network. If it is empty, IPAM chooses the subnet. */
   readonly ipv6: IpamConfig | undefined;
   /** Specific VNI to allocate, in decimal. */
   readonly vni: string | undefined;
@@ -55,7 +50,6 @@ export interface NetworkClaim {
   readonly hostRoutes: readonly HostRoute[];
 }
 
-/** Returns the cluster's default address pools. */
 export function addressPoolsOf(
   cluster: Pick<ClusterRecord, 'addressPools' | 'addressPools6' | 'subnetPrefix' | 'poolStart'>,
 ): ClusterPools {
@@ -70,11 +64,7 @@ export function addressPoolsOf(
   };
 }
 
-/**
- * Allocates a network's subnets, gateways and VNI, and creates its address pool.
- *
- * @throws {IpamError} if the request cannot be met
- */
+/** Allocates a network's subnets, gateways, VNI and pool, or throws an `IpamError`. */
 export function claimNetwork(draft: Draft, networkId: string, claim: NetworkClaim): NetworkRange {
   const before = draft.get(ADDRESS_SPACE_KEY) ?? EMPTY_ADDRESS_SPACE;
   const { hostRoutes, pools } = claim;
@@ -111,10 +101,7 @@ function requestedSubnet({ Subnet }: IpamConfig): { readonly subnet?: string } {
   return Subnet ? { subnet: Subnet } : {};
 }
 
-/**
- * Converts the gateway, IP range and auxiliary addresses of a Docker IPAM config to the IPAM
- * module's format.
- */
+/** Converts a Docker IPAM config to the format of the IPAM module. */
 function rangeOf(config: IpamConfig = {}): {
   readonly gateway?: string;
   readonly ipRange?: string;
@@ -136,12 +123,7 @@ export function releaseNetwork(draft: Draft, networkId: string): void {
   draft.delete(poolKey(networkId));
 }
 
-/**
- * Allocates an address on a network to the object named in `request`. A dual-stack network
- * allocates one address per family.
- *
- * @throws {IpamError} if the network is full, or the requested address cannot be allocated
- */
+/** Allocates one address per family of the network, or throws an `IpamError`. */
 export function claimAddress(
   draft: Draft,
   networkId: string,
@@ -152,10 +134,7 @@ export function claimAddress(
   return addresses;
 }
 
-/**
- * Releases all addresses on a network that belong to the service, task, node or lease with the ID
- * `holder`.
- */
+/** Releases the addresses of `holder`, which is the ID of a service, task, node or lease. */
 export function releaseAddresses(draft: Draft, networkId: string, holder: string): void {
   const pool = draft.get(poolKey(networkId));
   if (pool === undefined) return;
@@ -163,11 +142,7 @@ export function releaseAddresses(draft: Draft, networkId: string, holder: string
   if (released !== pool) draft.put(poolKey(networkId), released);
 }
 
-/**
- * Allocates an address on each of a task's networks, atomically.
- *
- * @throws {IpamError} POOL_EXHAUSTED if one of the networks is full. No address is allocated then.
- */
+/** Allocates an address on each of a task's networks, or none and throws POOL_EXHAUSTED. */
 export function claimTaskAddresses(draft: Draft, task: TaskRecord): NetworkAddress[] {
   const claims = task.networkIds.map((networkId) => {
     const request = { holder: task.id, kind: 'task' } as const;
@@ -177,7 +152,6 @@ export function claimTaskAddresses(draft: Draft, task: TaskRecord): NetworkAddre
   return claims.map(({ pool: _, ...addresses }) => addresses);
 }
 
-/** Releases a task's addresses, if it holds any. */
 export function releaseTaskAddresses(draft: Draft, task: TaskRecord): void {
   if (!task.holdsAddresses) return;
   for (const { networkId } of task.attachments) releaseAddresses(draft, networkId, task.id);

@@ -15,7 +15,6 @@ import { retireTask } from './task-lifecycle.ts';
 /** Tolerance for rounding errors, which would turn 7% of 100 replicas into 8 tasks. */
 const ROUNDING_ERROR = 1e-9;
 
-/** Service whose update is in the canary phase. */
 export interface CanaryService extends ServiceRecord {
   readonly previous: NonNullable<ServiceRecord['previous']>;
   readonly update: UpdateRecord & { readonly canary: CanaryRecord };
@@ -39,7 +38,6 @@ export function canaryShareOf(service: ServiceRecord): number {
   return hasCanary(service) ? (readPolicies(service.spec.Labels).canaryShare ?? 0) : 0;
 }
 
-/** Returns the number of canary tasks that a service should have. */
 export function canaryCountOf(service: CanaryService): number {
   const exact = canaryShareOf(service) * replicasOf(service.spec);
   return Math.max(0, Math.ceil(exact - ROUNDING_ERROR));

@@ -21,12 +21,7 @@ export interface ContentContext {
   readonly nowMs: number;
 }
 
-/**
- * Creates a secret or config.
- *
- * @throws {ManagerError} INVALID if the name or data is invalid, NAME_CONFLICT if the name is taken,
- *   PRECONDITION if a manager cannot render the template
- */
+/** @throws {ManagerError} INVALID, NAME_CONFLICT, or PRECONDITION if a manager cannot render it */
 export function createContent(
   draft: Draft,
   kind: ContentKind,
@@ -47,11 +42,9 @@ export function createContent(
 }
 
 /**
- * Updates the labels of a secret or config. Name and data are immutable, because tasks may already
- * use them. As in Docker, the request's template driver has no effect.
+ * Updates the labels. As in Docker, the request's template driver has no effect.
  *
- * @param content - Current record in `draft`.
- * @throws {ManagerError} INVALID if the request changes the name or the data
+ * @throws {ManagerError} INVALID for another name or other data, which tasks may already use
  */
 export function updateContent(
   draft: Draft,
@@ -71,11 +64,7 @@ export function updateContent(
   draft.save(CONTENT_TABLES[kind], { ...content, spec, updatedAtMs: change.nowMs });
 }
 
-/**
- * Deletes a secret or config.
- *
- * @throws {ManagerError} INVALID while services use it
- */
+/** @throws {ManagerError} INVALID while services use the secret or config */
 export function deleteContent(draft: Draft, kind: ContentKind, content: ContentRecord): void {
   const users = [...draft.all('services')]
     .filter((service) => usesContent(service, kind, content.id))

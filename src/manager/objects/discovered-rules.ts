@@ -9,21 +9,15 @@ import type { DiscoveredContainer } from '../../protocol/session-protocol.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';
 
-/**
- * Checks whether a service created from container labels keeps that status after an update to
- * `requested`. Setting an image or the process runtime turns it into an ordinary service.
- */
+/** An image or the process runtime turns a discovered service into an ordinary one. */
 export function staysDiscovered({ labelled }: ServiceRecord, requested: ServiceSpec): boolean {
   const { Image = '' } = requested.TaskTemplate.ContainerSpec;
   return labelled !== undefined && Image === '' && runtimeOf(requested.Labels) === 'docker';
 }
 
 /**
- * Validates an update of a service that weft created from container labels. The containers and
- * their labels determine the service's replicas, ports and networks.
- *
- * @param requested - New spec, with network IDs instead of names.
- * @throws {ManagerError} INVALID if the update changes one of those settings
+ * Refuses a change of the replicas, ports, networks or rules, which the containers determine.
+ * `requested` has network IDs instead of names.
  */
 export function checkDiscoveredUpdate(
   view: StateView,
@@ -73,24 +67,15 @@ function networksOf({ TaskTemplate: { Networks = [] } }: ServiceSpec): string {
     .join(' ');
 }
 
-/**
- * Numbers of discovered containers in one service: containers that joined the service by their
- * `weft.*` labels.
- */
+/** Numbers of the containers that joined one service by their `weft.service` label. */
 export interface DiscoveredCount {
-  /** Number of containers that nodes have reported with this service's `weft.service` label. */
+  /** Containers that nodes have reported. */
   readonly all: number;
-  /**
-   * Number of the service's labeled containers that are on ready nodes and may receive new
-   * connections.
-   */
+  /** Those that are on ready nodes and may receive new connections. */
   readonly serving: number;
 }
 
-/**
- * Counts the containers that joined each service by their `weft.service` label, keyed by service
- * name.
- */
+/** Returns the counts by service name. */
 export function discoveredCounts(view: StateView): ReadonlyMap<string, DiscoveredCount> {
   const counts = new Map<string, DiscoveredCount>();
   for (const { id, containers } of view.all('labelled')) {
@@ -103,12 +88,7 @@ export function discoveredCounts(view: StateView): ReadonlyMap<string, Discovere
   return counts;
 }
 
-/**
- * Guards against removing a service that weft created from container labels. The next
- * reconciliation would recreate the service with different addresses.
- *
- * @throws {ManagerError} PRECONDITION if containers with the service's label still exist
- */
+/** Refuses a removal while containers exist. A pass would recreate it with new addresses. */
 export function refuseIfDiscovered(view: StateView, { labelled, spec }: ServiceRecord): void {
   const name = spec.Name ?? '';
   const count = labelled === undefined ? 0 : (discoveredCounts(view).get(name)?.all ?? 0);

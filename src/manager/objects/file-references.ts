@@ -6,15 +6,10 @@ import { fieldOf } from '../spec/task-files.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { recordKey } from '../state/record-keys.ts';
 
-/**
- * Validates the secrets and configs that a service spec refers to.
- *
- * @throws {ManagerError} INVALID if a secret or config does not exist under the given ID and name
- */
+/** @throws {ManagerError} INVALID if a secret or config does not exist by that ID and name */
 export function checkContents(view: StateView, spec: ServiceSpec): void {
   const { Secrets = [], Configs = [] } = spec.TaskTemplate.ContainerSpec;
-  // Read each secret and config by its store key, so that a concurrent deletion makes this
-  // transaction fail.
+  // Read by store key, so that a concurrent deletion makes this transaction fail.
   const isSecret = ({ SecretID, SecretName }: SecretReference): boolean =>
     view.get(recordKey('secrets', SecretID))?.spec.Name === SecretName;
   const isConfig = ({ ConfigID, ConfigName }: ConfigReference): boolean =>

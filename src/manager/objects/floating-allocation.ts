@@ -30,7 +30,6 @@ import {
 } from './floating-index.ts';
 import { requireManagerFeature } from './node-features.ts';
 
-/** Maximum number of floating addresses in a cluster. */
 export const FLOATING_ADDRESSES_MAX = 256;
 
 /** Field of a service spec that requests addresses. */

@@ -70,7 +70,6 @@ export function rangesOf(pool: FloatingPoolRecord): readonly AddressRange[] {
   return ranges;
 }
 
-/** Finds the pool that contains an address. */
 export function poolAround(view: StateView, address: string): FloatingPoolRecord | undefined {
   const wanted = parseRange(address);
   return [...view.all('address-pools')].find((pool) =>
@@ -88,14 +87,12 @@ export function deviceOf(view: StateView, entry: FloatingEntry): string | undefi
   return entry.device ?? poolAround(view, entry.address)?.device;
 }
 
-/** Lists the ranges of all pools. */
 export function poolRanges(view: StateView): OccupiedRange[] {
   return [...view.all('address-pools')].flatMap((pool) =>
     rangesOf(pool).map((range) => ({ range, holder: `address pool ${pool.id}` })),
   );
 }
 
-/** Lists all floating addresses and the ranges of all pools. */
 export function floatingRanges(view: StateView): OccupiedRange[] {
   const addresses = floatingAddressesOf(view).map(({ address }) => ({
     range: parseRange(address),
@@ -111,11 +108,7 @@ export function floatingRoutes(view: StateView): HostRoute[] {
   );
 }
 
-/**
- * Checks the advertised address of a joining node.
- *
- * @throws {ManagerError} PRECONDITION if the address is a floating address, or belongs to a pool
- */
+/** @throws {ManagerError} PRECONDITION if a joining node's address floats, or is in a pool */
 export function requireNotFloating(view: StateView, address: string): void {
   const own = parseRange(address);
   const taken = floatingRanges(view).find(({ range }) => rangesOverlap(range, own));

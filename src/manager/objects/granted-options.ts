@@ -6,16 +6,10 @@ import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 
 type GrantedSpec = Pick<TaskRecord, 'spec' | 'hasHostOptions'>;
 
-/**
- * Cache of the host options in each task spec's labels. Specs are immutable, and the scheduler
- * reads the options once per node. The cache is BOUNDED by the specs in the cluster state.
- */
+/** Cache for the scheduler, which reads once per node. BOUNDED by the immutable specs. */
 const PARSED = new WeakMap<TaskSpec, HostConfig>();
 
-/**
- * Returns the host options of a task's container. The networks `host` and `bridge` count as a
- * network mode.
- */
+/** Returns a task's host options. The networks `host` and `bridge` count as a network mode. */
 export function hostConfigOf({ spec, hasHostOptions }: GrantedSpec): HostConfig {
   const labeled = hasHostOptions === true ? parsed(spec) : {};
   const [network] = predefinedNetworksOf(spec);

@@ -18,23 +18,14 @@ export function nodeNetworkOf(view: StateView): NetworkRecord {
   throw preconditionFailed('the cluster has no ingress network: it has not been initialised');
 }
 
-/**
- * Returns the ingress network for a service that needs one.
- *
- * @throws {ManagerError} PRECONDITION if a user has removed the ingress network
- */
+/** @throws {ManagerError} PRECONDITION if a user has removed the ingress network */
 export function ingressNetworkOf(view: StateView): NetworkRecord {
   const network = nodeNetworkOf(view);
   if (network.isRemoved !== true) return network;
   throw preconditionFailed('service needs ingress network, but no ingress network is present');
 }
 
-/**
- * Refuses to remove the ingress network while a service has a VIP or tasks on the network (swarmkit
- * `controlapi/network.go`).
- *
- * @throws {ManagerError} PRECONDITION if a service uses the network
- */
+/** Refuses while a service has a VIP or tasks on it (swarmkit `controlapi/network.go`). */
 export function requireUnusedIngress(view: StateView, { id }: NetworkRecord): void {
   for (const service of view.all('services')) {
     const hasVip = service.vips.some(({ networkId }) => networkId === id);
@@ -46,22 +37,12 @@ export function requireUnusedIngress(view: StateView, { id }: NetworkRecord): vo
   }
 }
 
-/**
- * Refuses to change the ingress network while a node would keep its old address on that network.
- * The node's published ports would stop working.
- *
- * @throws {ManagerError} PRECONDITION if a node runs an older agent
- */
+/** Refuses while an older node would keep its address, and lose its published ports. */
 export function requireFollowingNodes(view: StateView): void {
   requireFeature(view.all('nodes'), 'ingress-replacement', 'change the ingress network');
 }
 
-/**
- * Allocates a node's own addresses on the ingress network.
- *
- * @param action - Refused action for the error message, such as `join`.
- * @throws {ManagerError} INVALID if the network is full
- */
+/** Allocates a node's ingress addresses. If they are used up, refuses `action`, as `join`. */
 export function claimNodeAddresses(
   draft: Draft,
   nodeId: string,
@@ -81,11 +62,7 @@ export function claimNodeAddresses(
   }
 }
 
-/**
- * Gives every node its addresses on a new ingress network.
- *
- * @throws {ManagerError} INVALID if the network is too small for the nodes
- */
+/** Gives every node its addresses on a new ingress network, or throws INVALID. */
 export function moveNodes(draft: Draft, nowMs: number): void {
   for (const { ingressAddress6: _old, ...node } of [...draft.all('nodes')]) {
     const action = `give node ${node.description.hostname} an address`;

@@ -41,34 +41,20 @@ const DATA_PATH_PORT = 4_789;
 const SUBNET_PREFIX = 24;
 const INGRESS_NAME = 'ingress';
 
-/**
- * Maximum length of the memberlist label that prefixes gossip packets, in UTF-8 bytes (memberlist
- * `label.go`).
- */
+/** Maximum length of the label of gossip packets, in UTF-8 bytes (memberlist `label.go`). */
 const LABEL_BYTES_MAX = 255;
 
-/** Settings of a new cluster. Omitted settings default to Docker Swarm's values. */
 export interface InitClusterOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly sha256: Sha256;
   readonly certificates: CertificateMaker;
-  /** Cluster spec, with settings such as labels, task history limit and heartbeat interval. */
   readonly spec?: ClusterSpecRequest;
-  /**
-   * Gossip settings. The defaults are a random encryption key, memberlist's LAN timings,
-   * compression and no memberlist label.
-   */
+  /** The defaults are a random key, memberlist's LAN timings, compression and no label. */
   readonly gossip?: InitGossipOptions;
-  /**
-   * Default IPv4 and IPv6 address pools. The IPv4 default is 10.0.0.0/8. The IPv6 default is a
-   * random /48 of unique local addresses (RFC 4193).
-   */
+  /** The defaults are 10.0.0.0/8 and a random /48 of unique local addresses (RFC 4193). */
   readonly addressPools?: readonly string[];
-  /**
-   * Prefix length of the subnets allocated from IPv4 pools, 24 by default. IPv6 subnets are always
-   * /64.
-   */
+  /** Prefix length of the IPv4 subnets, 24 by default. IPv6 subnets are always /64. */
   readonly subnetPrefix?: number;
   /** UDP port of VXLAN on every node; 4789 by default. */
   readonly dataPathPort?: number;
@@ -76,7 +62,6 @@ export interface InitClusterOptions {
   readonly hostRoutes?: readonly HostRoute[];
 }
 
-/** Gossip settings of a new cluster. */
 export interface InitGossipOptions extends Partial<GossipSettings> {
   /** Initial gossip key, such as the key of existing serf agents: 16, 24 or 32 bytes in base64. */
   readonly key?: string;
@@ -85,11 +70,9 @@ export interface InitGossipOptions extends Partial<GossipSettings> {
 }
 
 /**
- * Initializes an empty cluster store with a new cluster's settings, CA, join tokens and ingress
- * network.
+ * Fills an empty store with a new cluster's settings, CA, join tokens and ingress network.
  *
- * @throws {ManagerError} PRECONDITION if the store holds a cluster, INVALID if an address pool
- *   cannot be used
+ * @throws {ManagerError} PRECONDITION if it holds a cluster, INVALID for an unusable pool
  */
 export async function initCluster(
   store: Store,

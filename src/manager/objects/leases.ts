@@ -13,25 +13,17 @@ import type { LeaseRecord, NetworkRecord, NodeRecord } from '../state/records.ts
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, poolUsage, releaseAddresses } from './addresses.ts';
 
-/**
- * Maximum number of address leases per node. The limit exceeds the number of containers that fit on
- * a host.
- */
+/** Maximum number of leases per node. Exceeds the number of containers that fit on a host. */
 export const LEASES_PER_NODE_MAX = 4_096;
-/**
- * Fraction of a network's addresses that nodes cannot lease in advance, so that a starting
- * container still finds an address.
- */
+/** Share of a network that nodes cannot lease in advance, kept for starting containers. */
 const RESERVED_SHARE = 1 / 4;
 
 /** Result of one request for an address lease: the leased addresses, or the reason for refusal. */
 type ClaimOutcome = AddressResponse['claims'][number];
 
 /**
- * Releases and grants the address leases in a node's request. A refused lease gets an error message
- * and does not affect the other leases.
+ * Releases and grants leases at Unix time `nowMs`. A refusal does not affect the others.
  *
- * @param nowMs - Milliseconds since the Unix epoch.
  * @throws {ManagerError} UNAUTHENTICATED if the node no longer belongs to the cluster
  */
 export function applyAddressRequest(
@@ -63,10 +55,7 @@ export function applyAddressRequest(
   return { claims };
 }
 
-/**
- * Releases all address leases of a node, except those for which `kept` returns true. Also works for
- * a removed node.
- */
+/** Releases a node's leases except the `kept` ones. Also works for a removed node. */
 export function releaseLeases(
   draft: Draft,
   nodeId: string,
@@ -77,10 +66,7 @@ export function releaseLeases(
   }
 }
 
-/**
- * Describes a container that has an address lease on a network, such as `container db on node
- * beta`. Ignores leases that no container uses yet.
- */
+/** Describes a container that uses a lease on a network, as `container db on node beta`. */
 export function containerOn(view: StateView, networkId: string): string | undefined {
   for (const lease of view.all('leases')) {
     if (lease.networkId === networkId && lease.container !== undefined) {
@@ -105,10 +91,7 @@ function release(draft: Draft, lease: LeaseRecord): void {
   draft.drop('leases', lease.id);
 }
 
-/**
- * Handles a repeated request for an address lease by returning the same addresses. Updates the
- * lease's container name if one is given, but never clears the name.
- */
+/** Returns the same addresses again. Updates the container's name, but never clears it. */
 function repeat(
   draft: Draft,
   lease: LeaseRecord,
@@ -183,10 +166,7 @@ function grant(draft: Draft, node: NodeRecord, claim: LeaseClaim, nowMs: number)
   }
 }
 
-/**
- * Checks whether a service uses a network. Containers that join the service by label may then
- * attach to that network, too.
- */
+/** Checks whether a service uses a network, to which its containers may then attach. */
 function isNetworkOf(
   draft: Draft,
   service: string | undefined,
@@ -202,10 +182,7 @@ function refuse({ leaseId }: LeaseClaim, message: string): ClaimOutcome {
   return { leaseId, message };
 }
 
-/**
- * Returns the reason that containers not started by weft may not attach to a network. Returns
- * undefined if they may.
- */
+/** Returns the reason why containers that weft did not start may not attach, if any. */
 export function attachRefusal({ name, ingress, spec }: NetworkRecord): string | undefined {
   if (ingress)
     return `Cannot attach to network ${name}: the routing mesh is on it, and nothing else`;
@@ -237,11 +214,7 @@ function describeRefusal(view: StateView, network: NetworkRecord, error: IpamErr
   }
 }
 
-/**
- * Describes the task, service or container that holds an IP address, for an error message.
- *
- * @param holder - Kind and ID, as in an {@link IpamError}.
- */
+/** Describes a `holder`, which is the kind and ID in an {@link IpamError}, for a message. */
 function describeHolder(view: StateView, holder: string): string {
   const [, kind, id = ''] = /^(vip|task|node|lease) (\w+)$/.exec(holder) ?? [];
   const task = kind === 'task' ? view.find('tasks', id) : undefined;

@@ -8,17 +8,10 @@ import { recoveriesOf } from './recover-cluster.ts';
 /** Cluster store tables of the objects that users create, update and remove. */
 const TABLES = ['services', 'networks', 'secrets', 'configs'] as const;
 
-/**
- * Summary of a cluster that was recovered with `--force-new-cluster` or `--restore`: its recoveries
- * and its objects. A manager of the original cluster uses the summary to find which of its own
- * changes were lost.
- */
+/** Summary of a recovered cluster, by which a manager of the original finds its losses. */
 export interface Inventory {
   readonly recoveries: readonly Recovery[];
-  /**
-   * Services, networks, secrets and configs that were created before the cluster's last
-   * `--force-new-cluster` or `--restore`.
-   */
+  /** Services, networks, secrets and configs that were created before the last recovery. */
   readonly objects: readonly {
     readonly table: NamedTable;
     readonly id: string;
@@ -34,10 +27,7 @@ export const inventorySchema: z.ZodType<Inventory> = z.object({
   ),
 });
 
-/**
- * Lists the cluster's recoveries (`--force-new-cluster` or `--restore`) and the objects that
- * predate the last recovery.
- */
+/** Lists the cluster's recoveries, and the objects that predate the last one. */
 export function inventoryOf(view: StateView): Inventory {
   const cluster = clusterOf(view);
   const objects = TABLES.flatMap((table) =>
@@ -53,15 +43,11 @@ export function inventoryOf(view: StateView): Inventory {
   return { recoveries: recoveriesOf(cluster), objects };
 }
 
-/**
- * Lists the changes in this manager's cluster state that are missing from a cluster recovered on
- * another host. Examples are `services: web, db` and `removal of secrets: key`.
- */
+/** Lists the changes that a recovered cluster lacks, such as `removal of secrets: key`. */
 export function lostChanges(state: ClusterState, recovered: Inventory): readonly string[] {
   const own = recoveriesOf(clusterOf(state));
   const theirs = without(recovered.recoveries, own);
-  // The original and the recovered cluster diverged at the earliest `--force-new-cluster` or
-  // `--restore` that they do not share.
+  // The two clusters diverged at the earliest recovery that they do not share.
   const forks = [...theirs, ...without(own, recovered.recoveries)];
   const commonRevision = Math.min(...forks.map(({ revision }) => revision));
   const forkedAtMs = Math.min(...forks.map(({ atMs }) => atMs));

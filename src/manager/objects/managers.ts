@@ -15,10 +15,7 @@ export function managersOf(view: StateView): readonly NodeRecord[] {
     .sort((a, b) => (a.id < b.id ? -1 : 1));
 }
 
-/**
- * Returns the `host:port` of every manager. The leader comes first, and managers without an agent come
- * last.
- */
+/** Returns each manager's `host:port`: the leader first, those without an agent last. */
 export function managerAddresses(view: StateView, leaderId: string | undefined): readonly string[] {
   const rank = (node: NodeRecord): number =>
     node.id === leaderId ? 0 : 1 + Number(lacksAgent(node));
@@ -31,10 +28,7 @@ function lacksAgent(node: NodeRecord): boolean {
   return node.state === 'down' || absenceOf(node) !== undefined;
 }
 
-/**
- * Status of a manager as shown to users. `unknown` means that the cluster has no leader, so the
- * stored status may be stale.
- */
+/** `unknown` means that the cluster has no leader, so the stored status may be stale. */
 export type ManagerStatus =
   | 'leading'
   | 'reachable'
@@ -43,10 +37,7 @@ export type ManagerStatus =
   | 'unreachable'
   | 'unknown';
 
-/**
- * Derives a manager's status, such as `reachable` or `locked`, from the last status report of its
- * node.
- */
+/** Derives a manager's status from the last report of its node. */
 export function managerStatusOf(node: NodeRecord, leaderId: string | undefined): ManagerStatus {
   const { id, state, managerState } = node;
   if (leaderId === undefined) return 'unknown';
@@ -56,10 +47,7 @@ export function managerStatusOf(node: NodeRecord, leaderId: string | undefined):
   return managerState ?? 'reachable';
 }
 
-/**
- * Maps a manager's status to Docker's `Reachability`. A locked or starting manager cannot become
- * leader, so it counts as unreachable.
- */
+/** A locked or starting manager cannot become the leader, so it counts as unreachable. */
 export function reachabilityOf(status: ManagerStatus): 'reachable' | 'unreachable' | 'unknown' {
   if (status === 'unknown') return status;
   return status === 'leading' || status === 'reachable' ? 'reachable' : 'unreachable';

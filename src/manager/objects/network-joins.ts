@@ -21,14 +21,10 @@ import { attachRefusal } from './leases.ts';
 import { createNetwork, type NetworkContext, refuseKinds } from './networks.ts';
 
 /**
- * Returns the named network for a node that wants to attach its own containers. Creates the network
- * if it does not exist.
+ * Returns the named network for a node's own containers, or creates it with {@link createNetwork}.
+ * Without `spec`, the network must exist and may have any settings.
  *
- * @param spec - Required settings. If undefined, the network must exist and may have any settings.
- * @throws {ManagerError} NOT_FOUND if a required network is missing, FORBIDDEN if the network is
- *   not attachable
- * @throws {ManagerError} MISMATCH if the network differs from `spec`
- * @throws any error of {@link createNetwork} if creating the network fails
+ * @throws {ManagerError} NOT_FOUND, FORBIDDEN if it is not attachable, MISMATCH if it differs
  */
 export function joinNetwork(
   draft: Draft,
@@ -49,10 +45,7 @@ export function joinNetwork(
   return network;
 }
 
-/**
- * One network setting to compare: the value that a node requests, and the existing network's value.
- * An undefined requested value matches anything.
- */
+/** One setting to compare. An undefined requested value matches anything. */
 type Aspect = readonly [name: string, requested: string | undefined, is: string | undefined];
 
 function requireFit(draft: Draft, network: NetworkRecord, spec: NetworkCreate): void {
@@ -113,10 +106,7 @@ function address(text: string | undefined): string | undefined {
   return readAs((given) => formatIp(parseIp(given)), text);
 }
 
-/**
- * Normalizes an IP address or CIDR block with the function `read`. Returns undefined for empty
- * text.
- */
+/** Normalizes an address or a CIDR block with `read`. Returns undefined for empty text. */
 function readAs(read: (text: string) => string, text: string | undefined): string | undefined {
   if (!text) return undefined;
   try {

@@ -107,12 +107,7 @@ export function createNetwork(
   return record;
 }
 
-/**
- * Sets whether a network refuses the flows that no rule allows.
- *
- * @param value - Value of the option `weft.deny-by-default`.
- * @throws {ManagerError} PRECONDITION if a node is too old to refuse such flows
- */
+/** Sets `weft.deny-by-default`. Throws PRECONDITION if a node is too old to refuse flows. */
 export function setDenyByDefault(
   draft: Draft,
   network: NetworkRecord,
@@ -148,12 +143,7 @@ function retireIngress(draft: Draft): void {
   else dropNetwork(draft, old);
 }
 
-/**
- * Refuses requests for networks that weft does not support.
- *
- * @throws {ManagerError} INVALID, INGRESS_EXISTS, FORBIDDEN or NOT_AVAILABLE if the request is for
- *   an attachable or second ingress network, or for a network of one host
- */
+/** Refuses an attachable or second ingress network, and a network of one host. */
 export function refuseKinds(view: StateView, spec: NetworkCreate): void {
   if (spec.Ingress === true) {
     if (spec.Attachable === true) {
@@ -257,10 +247,7 @@ export function deleteNetwork(draft: Draft, network: NetworkRecord): void {
   else dropNetwork(draft, network);
 }
 
-/**
- * Deletes the networks marked as removed that no longer have tasks or address leases. Releases
- * their subnets and VNIs.
- */
+/** Deletes the removed networks that no longer have tasks or leases. */
 export function dropRemovedNetworks(draft: Draft): void {
   for (const network of [...draft.all('networks')]) {
     if (network.isRemoved === true && !isNeeded(draft, network)) dropNetwork(draft, network);
@@ -276,10 +263,7 @@ function dropNetwork(draft: Draft, { id }: NetworkRecord): void {
   draft.drop('networks', id);
 }
 
-/**
- * Checks whether a network has an address lease or an unfinished task, including tasks that are
- * stopping.
- */
+/** Checks whether a network has a lease or an unfinished task, even a stopping one. */
 function isAttached(view: StateView, { id }: NetworkRecord): boolean {
   for (const { status, networkIds } of view.all('tasks')) {
     if (!isFinished(status.state) && networkIds.includes(id)) return true;
@@ -292,11 +276,7 @@ export function visibleNetworks(view: StateView): NetworkRecord[] {
   return [...view.all('networks')].filter(({ isRemoved }) => isRemoved !== true);
 }
 
-/**
- * Describes an object that blocks a network's removal, such as `service web` or `container db on
- * node beta`. Returns undefined if there is none. Stopping tasks do not block removal (swarmkit
- * `controlapi/network.go`).
- */
+/** Names what blocks a removal. Stopping tasks do not (swarmkit `controlapi/network.go`). */
 export function userOf(view: StateView, network: NetworkRecord): string | undefined {
   if (network.ingress) return 'the routing mesh';
   for (const service of view.all('services')) {

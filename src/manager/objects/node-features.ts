@@ -23,17 +23,11 @@ import { managersOf } from './managers.ts';
  */
 const RECORDED: readonly NodeFeature[] = ['floating-addresses', 'host-options', 'traffic-rules'];
 
-/** Checks whether a node's version of weft has a feature. */
 export function hasFeature({ features }: NodeDescription, feature: NodeFeature): boolean {
   return features?.includes(feature) === true;
 }
 
-/**
- * Checks that all `nodes` have a feature. Ignores the nodes that have left the cluster.
- *
- * @param action - Refused action for the error message, such as `use this template`.
- * @throws {ManagerError} PRECONDITION if a node lacks the feature
- */
+/** Refuses `action` with PRECONDITION if a node lacks the feature, unless it has left. */
 export function requireFeature(
   nodes: Iterable<Pick<NodeRecord, 'description' | 'hasLeft'>>,
   feature: NodeFeature,
@@ -47,22 +41,14 @@ export function requireFeature(
   }
 }
 
-/**
- * Checks that every manager has a feature, because every manager can become the leader.
- *
- * @throws {ManagerError} PRECONDITION if a manager lacks the feature
- */
+/** Requires a feature of every manager, because each can become the leader. */
 export function requireManagerFeature(view: StateView, feature: NodeFeature, action: string): void {
   const managers = managersOf(view);
   // A single manager runs this code, even if its node has not reported since the upgrade.
   if (managers.length > 1) requireFeature(managers, feature, action);
 }
 
-/**
- * Checks that a node could lead the cluster with its current services, secrets and configs.
- *
- * @throws {ManagerError} PRECONDITION if the node lacks a feature that one of these objects uses
- */
+/** @throws {ManagerError} PRECONDITION if the node lacks a feature that an object uses */
 export function requireAbleToLead(view: StateView, description: NodeDescription): void {
   const check = (feature: NodeFeature, user: string): void =>
     requireFeature([{ description }], feature, `add a manager to a cluster with ${user}`);
@@ -101,11 +87,7 @@ export function requireAbleToLead(view: StateView, description: NodeDescription)
   }
 }
 
-/**
- * Checks that a new node would enforce the cluster's traffic rules and port restrictions.
- *
- * @throws {ManagerError} PRECONDITION if the cluster has any, and the node is too old
- */
+/** @throws {ManagerError} PRECONDITION if the node is too old for the cluster's access limits */
 export function requireAbleToEnforce(view: StateView, description: NodeDescription): void {
   const limit = findAccessLimit(view);
   if (limit === undefined) return;

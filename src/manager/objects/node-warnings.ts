@@ -10,9 +10,7 @@ import { absenceCauseOf } from './node-absence.ts';
 import { hasFeature } from './node-features.ts';
 import { possibleRivals } from './recover-cluster.ts';
 
-/**
- * Returns warnings about the nodes that need an operator's attention. Each warning names a fix or a cause.
- */
+/** Lists the nodes that need an operator's attention, each with a fix or a cause. */
 export function nodeWarnings(view: StateView): readonly string[] {
   const { recovery } = clusterOf(view);
   // After a cluster recovery, warn only about missing nodes that can still rejoin. A node cannot

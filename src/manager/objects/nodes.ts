@@ -24,7 +24,6 @@ import { orphanTask } from './task-lifecycle.ts';
 
 /** Swarm's status message for a node that missed its heartbeats. */
 export const HEARTBEAT_FAILURE = 'heartbeat failure';
-/** Status message for a node that left the cluster. */
 const NODE_LEFT = 'node left the cluster';
 
 export interface JoinContext {
@@ -79,10 +78,7 @@ export function admitNode(draft: Draft, request: JoinRequest, context: JoinConte
   return node;
 }
 
-/**
- * Refuses a joining node whose public key another node already uses, so that a captured join
- * request cannot be replayed.
- */
+/** Refuses a key that another node uses, so that a captured join cannot be replayed. */
 function requireOwnKey(draft: Draft, key: string): void {
   for (const { certifiedKey, description } of draft.all('nodes')) {
     if (certifiedKey !== key) continue;
@@ -93,10 +89,7 @@ function requireOwnKey(draft: Draft, key: string): void {
   }
 }
 
-/**
- * Refuses a second node if that node or a manager advertises a loopback address, which other hosts
- * cannot reach.
- */
+/** Refuses a second node if it or a manager advertises an unreachable loopback address. */
 function requireReachable(draft: Draft, address: Ip): void {
   for (const { advertiseAddress, description } of managersOf(draft)) {
     if (isLoopback(address)) {
@@ -112,10 +105,7 @@ function requireReachable(draft: Draft, address: Ip): void {
   }
 }
 
-/**
- * Refuses a joining node whose advertised address is of another family than the other nodes'
- * addresses. Gossip and VXLAN cannot mix IPv4 and IPv6 hosts.
- */
+/** Refuses another address family, because gossip and VXLAN cannot mix IPv4 and IPv6 hosts. */
 function requireFamily(draft: Draft, address: Ip): void {
   for (const { advertiseAddress, description } of draft.all('nodes')) {
     if (isSameFamily(parseIp(advertiseAddress), address)) continue;
@@ -137,10 +127,7 @@ function parseAdvertiseAddress(text: string): Ip {
   }
 }
 
-/**
- * Sets a node's state, such as `ready` or `down`, and its status message. Writes nothing if both
- * are unchanged.
- */
+/** Writes nothing if the state and the message are unchanged. */
 export function setNodeState(
   draft: Draft,
   node: NodeRecord,
@@ -171,11 +158,9 @@ export function releaseNode(draft: Draft, node: NodeRecord, nowMs: number): void
 }
 
 /**
- * Removes a node, releases its addresses and orphans its tasks. The node's certificate is no longer
- * accepted.
+ * Removes a node, releases its addresses and orphans its tasks. Its certificate is then refused.
+ * `force` also removes a worker that is not down.
  *
- * @param options - `force` removes a worker that is not down; `localNodeId` is the manager's own
- *   node.
  * @throws {ManagerError} PRECONDITION if the node must not be removed
  */
 export function removeNode(
@@ -241,11 +226,7 @@ export function updateNode(
   draft.save('nodes', { ...node, name, availability, labels, role, updatedAtMs: nowMs });
 }
 
-/**
- * Refuses a second manager unless other hosts can reach the cluster store.
- *
- * @throws {ManagerError} NOT_AVAILABLE while the store is a local file of one manager
- */
+/** Refuses a second manager with NOT_AVAILABLE while the store is one manager's file. */
 export function requireSharedState(isShared: boolean): void {
   if (isShared) return;
   throw notAvailable(

@@ -1,4 +1,3 @@
-// Validation of the labels that hold a service's policies.
 
 import { gatedOptions } from '../../core/options/option-tables.ts';
 import {

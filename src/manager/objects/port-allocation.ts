@@ -11,15 +11,10 @@ import type { ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isNodePort } from './floating-index.ts';
 
-/**
- * Minimum port number for a published port that is assigned automatically (swarmkit
- * `portallocator.go`).
- */
+/** Range of the published ports that are assigned automatically (swarmkit `portallocator.go`). */
 export const AUTOMATIC_PORT_MIN = 30_000;
-/** Maximum port number for a published port that is assigned automatically. */
 export const AUTOMATIC_PORT_MAX = 32_767;
 
-/** A service that publishes a port, with the service's configuration of that port. */
 interface PortOwner {
   readonly service: ServiceRecord;
   readonly other: PortConfig;
@@ -78,10 +73,7 @@ export function resolvePorts(
   });
 }
 
-/**
- * Reserves the ingress ports of a new or updated service. Releases the ports that only its previous
- * version used.
- */
+/** Reserves a service's ingress ports, and releases those that only `previous` used. */
 export function claimPorts(
   draft: Draft,
   next: ServiceRecord,
@@ -98,7 +90,6 @@ export function claimPorts(
   }
 }
 
-/** Releases a service's ingress ports. */
 export function releasePorts(draft: Draft, service: ServiceRecord): void {
   for (const port of reservedPorts(service)) {
     draft.delete(publishedPortKey(port.Protocol, port.PublishedPort));
@@ -114,10 +105,7 @@ function isSameTarget(a: PortConfig, b: PortConfig): boolean {
   return a.Protocol === b.Protocol && a.TargetPort === b.TargetPort;
 }
 
-/**
- * Refuses a published port that conflicts with another service's port. Two services may share a
- * host-mode port, because the scheduler places their tasks on different nodes.
- */
+/** Two services may share a host-mode port, because the scheduler separates their tasks. */
 function refuseIfTaken(port: PortConfig, owners: readonly PortOwner[]): void {
   const owner = owners.find((one) => isConflict(port, one));
   if (owner === undefined) return;
@@ -143,17 +131,12 @@ export function portOwner(
   return undefined;
 }
 
-/**
- * Checks whether two services' uses of the same published port conflict on the nodes' own addresses.
- * Only two host-mode ports can coexist there.
- */
+/** Only two host-mode ports can coexist on the nodes' own addresses. */
 function isConflict(port: PortConfig, { service, other }: PortOwner): boolean {
   return isNodePort(service, other) && (isIngressPort(port) || isIngressPort(other));
 }
 
-/**
- * Indexes the published ports of all services except `ownId`, so that one scan serves many lookups.
- */
+/** Indexes the ports of all services except `ownId`, so that one scan serves many lookups. */
 function takenPorts(
   view: StateView,
   ownId: string | undefined,

@@ -8,33 +8,18 @@ import type { ClusterRecord, FormerNode, NodeRecord } from '../state/records.ts'
 import type { Draft } from '../state/state-writer.ts';
 import { managerAddress, managersOf } from './managers.ts';
 
-/**
- * Timeout for a worker to reconnect after the cluster is restored from a backup. An operator may
- * have to run `weft join` on the worker.
- */
+/** Timeout for a worker to return after a restore, which may need `weft join` on it. */
 export const RETURN_TIMEOUT_MS = 600_000;
-/**
- * Maximum number of removed nodes that the cluster remembers from earlier recoveries
- * (`--force-new-cluster` or `--restore`).
- */
+/** Maximum number of removed nodes that the cluster remembers from earlier recoveries. */
 const REMOVED_NODES_MAX = 1_000;
-/**
- * Maximum number of earlier recoveries (`--force-new-cluster` or `--restore`) that the cluster
- * remembers.
- */
+/** Maximum number of earlier recoveries that the cluster remembers. */
 const RECOVERIES_MAX = 64;
 
-/**
- * Details of a `--force-new-cluster` or `--restore`, supplied by the host that becomes the only
- * manager.
- */
+/** A `--force-new-cluster` or `--restore`, from the host that becomes the only manager. */
 export interface RecoveryRequest extends Pick<Recovery, 'kind' | 'hostname' | 'revision'> {
   /** Node ID of the host that recovers the cluster. Absent if the host is not a node yet. */
   readonly nodeId?: string;
-  /**
-   * Latest `--force-new-cluster` or `--restore` of this cluster that the host knows of, even if
-   * another host performed it.
-   */
+  /** Latest recovery of this cluster that the host knows of, even one by another host. */
   readonly known?: Recovery | undefined;
 }
 
@@ -75,10 +60,7 @@ export function recoverCluster(
   return recovery;
 }
 
-/**
- * Lists the recoveries (`--force-new-cluster` or `--restore`) that a cluster has undergone, oldest
- * first.
- */
+/** Lists the recoveries that a cluster has undergone, oldest first. */
 export function recoveriesOf({
   earlierRecoveries = [],
   recovery,
@@ -86,10 +68,7 @@ export function recoveriesOf({
   return recovery === undefined ? [] : [...earlierRecoveries, recovery];
 }
 
-/**
- * Returns this cluster's managers and last recovery (`--force-new-cluster` or `--restore`) for a
- * requesting node. The node need not belong to the cluster.
- */
+/** Returns the managers and the last recovery for a node, which need not be a member. */
 export function sideFor(view: StateView, nodeId: string, managers: readonly string[]): ClusterSide {
   const { recovery } = clusterOf(view);
   if (recovery === undefined) return { managers };
@@ -98,11 +77,8 @@ export function sideFor(view: StateView, nodeId: string, managers: readonly stri
 }
 
 /**
- * Lists the addresses at which the original cluster's managers may still listen after a
- * `--force-new-cluster` or `--restore`. Includes former workers, because the original cluster may
- * have promoted them.
- *
- * @returns `host:port`, former managers first
+ * Lists each `host:port` at which the original cluster may still be managed after a recovery: its
+ * managers, then its workers, which it may have promoted.
  */
 export function possibleRivals(view: StateView): readonly string[] {
   const removed = removedNodes(view).flatMap((node) => node.managerAddress ?? []);
@@ -128,10 +104,7 @@ function formerRole({ awaited, role }: NodeRecord): NodeRecord['role'] {
   return awaited?.role ?? role;
 }
 
-/**
- * Returns the record of `node` after a cluster recovery: a worker that gets no new tasks until it
- * reconnects.
- */
+/** Returns a node after a recovery: a worker that gets no new tasks until it reconnects. */
 function awaitedNode(node: NodeRecord, kind: Recovery['kind'], nowMs: number): NodeRecord {
   const role = formerRole(node);
   if (node.state === 'down') return { ...node, role: 'worker', awaited: { role } };

@@ -14,12 +14,9 @@ export type RegistryAuthChange =
   | { readonly kind: 'kept'; readonly from: 'current' | 'previous' };
 
 /**
- * Chooses the registry credentials of a new or updated service. Unchanged credentials keep their
- * ID.
+ * Chooses the credentials of a new or updated service. Unchanged ones keep their ID.
  *
- * @param service - Current service, or undefined for a new service.
- * @throws {ManagerError} PRECONDITION if the previous spec's credentials are requested but there is
- *   no previous spec
+ * @throws {ManagerError} PRECONDITION if those of a missing previous spec are requested
  */
 export function chooseRegistryAuth(
   service: ServiceRecord | undefined,

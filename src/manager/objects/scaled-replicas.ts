@@ -1,5 +1,4 @@
-// The number of replicas of an autoscaled service. The spec stores the number, but only the leader
-// changes it.
+// The spec of an autoscaled service stores its replicas, but only the leader changes them.
 
 import { readPolicies } from '../../core/options/service-policies.ts';
 import { replicasOf, type ServiceSpec } from '../../core/service-spec.ts';
@@ -7,10 +6,7 @@ import { recordKey } from '../state/record-keys.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 
-/**
- * Returns a requested spec with a number of replicas inside its range. An existing service keeps
- * its current number if the range allows. A spec without a range stays as it is.
- */
+/** Clamps the replicas to the spec's range, if any. A service keeps its current number. */
 export function withScaledReplicas(spec: ServiceSpec, current: ServiceSpec = spec): ServiceSpec {
   const range = readPolicies(spec.Labels).replicas;
   if (range === undefined || spec.Mode?.Replicated === undefined) return spec;

@@ -39,10 +39,7 @@ const WEAVES = [
   'velvet',
 ] as const;
 
-/**
- * Generates a free name for an unnamed service, such as `quiet_linen`. Appends a number if the name
- * is taken.
- */
+/** Generates a name such as `quiet_linen`. Appends a number if the name is taken. */
 export function randomServiceName(view: StateView, random: Random): string {
   const pick = (words: readonly string[]): string =>
     words[Math.floor(random.next() * words.length)] ?? '';

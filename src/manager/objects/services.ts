@@ -58,10 +58,7 @@ export interface ServiceContext {
   readonly nowMs: number;
   /** Ports on this node that something other than a service uses. */
   readonly heldPorts: ReadonlySet<PortName>;
-  /**
-   * Registry credentials for the image. If absent, the service keeps its credentials. A rollback
-   * ignores this field.
-   */
+  /** If absent, the service keeps its credentials. A rollback ignores this field. */
   readonly registryAuth?: RegistryAuthChange;
 }
 
@@ -87,13 +84,7 @@ export function createService(
   return addService(draft, withClosedAllowList(requested), context);
 }
 
-/**
- * Creates a service that has no tasks. Its backends are the containers whose `weft.service` label
- * names it. Writes nothing on failure.
- *
- * @throws {ManagerError} NAME_CONFLICT if the name is taken, NOT_FOUND if a network is missing,
- *   INVALID if the spec is invalid
- */
+/** Creates a service whose backends are labeled containers. Writes nothing on failure. */
 export function createDiscoveredService(
   draft: Draft,
   spec: ServiceSpec,
@@ -167,8 +158,7 @@ export function updateService(
   const changed = { ...kept, ...mark, ...access, ...claimParts(draft, service, spec, context) };
   const lastTaskVersion = service.lastTaskVersion ?? service.taskVersion;
   const isAsNow = !needsNewTasks(service, changed);
-  // If an update returns to the service's previous task definition, reuse that definition's version
-  // number. Tasks that still have that version then keep running.
+  // A return to the previous definition reuses its version, so that its tasks keep running.
   const isAsBefore =
     !isAsNow && previous !== undefined && !needsNewTasks({ ...service, ...previous }, changed);
   const newVersion = isAsBefore ? previous.taskVersion : lastTaskVersion + 1;
@@ -258,11 +248,8 @@ function saveChange(
 }
 
 /**
- * Changes the networks, ports and rules of a service that was created from container labels and has no
- * tasks. Writes nothing on failure.
- *
- * @param service - Current record in `draft`, except that `labelled` may differ.
- * @throws {ManagerError} INVALID if the spec is invalid, NOT_FOUND if a network is missing
+ * Changes the networks, ports and rules of a discovered service, or throws and writes nothing.
+ * `service` is the record in `draft`, except that `labelled` may differ.
  */
 export function reshapeService(
   draft: Draft,
@@ -277,9 +264,7 @@ export function reshapeService(
   draft.save('services', record);
 }
 
-/**
- * Deletes a service. Releases its name, ports and VIPs at once, and marks its tasks for removal.
- */
+/** Releases a service's name, ports and VIPs at once, and marks its tasks for removal. */
 export function deleteService(draft: Draft, service: ServiceRecord, nowMs: number): void {
   for (const task of [...draft.tasksOfService(service.id)]) {
     retireTask(draft, task, 'remove', nowMs);
@@ -290,10 +275,7 @@ export function deleteService(draft: Draft, service: ServiceRecord, nowMs: numbe
   draft.drop('services', service.id);
 }
 
-/**
- * Resolves the networks, published ports and VIPs that a service spec needs, and releases unneeded
- * VIPs. If the spec is refused, nothing stays allocated.
- */
+/** Resolves a spec's networks, ports and VIPs. After a refusal, nothing stays allocated. */
 function claimParts(
   draft: Draft,
   service: Pick<ServiceRecord, 'id' | 'vips'> & Partial<ServiceRecord>,
@@ -319,9 +301,7 @@ function claimParts(
   return { spec, ports, vips, networkIds, ...grant, ...floating };
 }
 
-/**
- * Returns `spec` with network names replaced by IDs, because another network may take a name later.
- */
+/** Replaces network names by IDs, because another network may take a name later. */
 function withNetworkIds(draft: Draft, spec: ServiceSpec): ServiceSpec {
   const networks = spec.TaskTemplate.Networks;
   if (networks === undefined) return spec;
@@ -335,8 +315,7 @@ function withNetworkIds(draft: Draft, spec: ServiceSpec): ServiceSpec {
         'TaskTemplate.Networks',
       );
     }
-    // Read the network by its store key, so that a concurrent deletion of the network makes this
-    // transaction fail.
+    // Read by store key, so that a concurrent deletion makes this transaction fail.
     draft.get(recordKey('networks', network.id));
     return { ...attachment, Target: network.id };
   });
@@ -368,9 +347,7 @@ function networkIdsOf(draft: Draft, spec: ServiceSpec): readonly string[] {
   return ids.toSorted((a, b) => Number(isForeign(a)) - Number(isForeign(b)));
 }
 
-/**
- * Allocates and releases VIPs so that the service has exactly one on each network that needs one.
- */
+/** Gives the service exactly one VIP on each network that needs one. */
 function claimVips(
   draft: Draft,
   serviceId: string,

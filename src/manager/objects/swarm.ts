@@ -18,17 +18,11 @@ import { requireManagerFeature } from './node-features.ts';
 const UNLOCK_KEY_PREFIX = 'SWMKEY-1-';
 const UNLOCK_KEY_BYTES = 32;
 
-/** An update of the cluster's settings, join tokens and keys. */
 export interface ClusterChange {
   readonly spec: ClusterSpec;
-  /** Roles whose join tokens are rotated. */
   readonly rotatedTokens: readonly NodeRole[];
-  /** True to replace the unlock key with a new key. */
   readonly rotatesUnlockKey: boolean;
-  /**
-   * New state of the cluster's CA, which starts or cancels a root rotation. Undefined leaves the CA
-   * unchanged.
-   */
+  /** New state of the CA, which starts or cancels a root rotation. Undefined keeps it. */
   readonly authority?: AuthorityRecord | undefined;
   readonly random: Random;
   /** Current time, in milliseconds since the Unix epoch. */
@@ -36,11 +30,9 @@ export interface ClusterChange {
 }
 
 /**
- * Updates the cluster's settings, join tokens and keys. Nodes learn the new settings with their
- * next heartbeat.
+ * Updates the settings, join tokens and keys. Nodes learn them with their next heartbeat.
  *
- * @throws {ManagerError} PRECONDITION if the trusted root changed after `change.authority` was
- *   computed
+ * @throws {ManagerError} PRECONDITION if the root changed after `change.authority` was computed
  */
 export function updateCluster(draft: Draft, change: ClusterChange): void {
   const cluster = clusterOf(draft);

@@ -10,10 +10,7 @@ import { inheritedSlotId } from './slot-ids.ts';
 
 /** Service slot of a new task, and the task's relation to the task that it replaces. */
 export interface TaskPlace {
-  /**
-   * Slot number of the task within its service. 0 for a global service or global job, whose tasks
-   * have a `nodeId` instead.
-   */
+  /** 0 for a global service or global job, whose tasks have a `nodeId` instead. */
   readonly slot: number;
   readonly nodeId?: string;
   readonly startAtMs?: number;
@@ -31,18 +28,14 @@ export function placeOf(task: TaskRecord): Pick<TaskPlace, 'slot' | 'nodeId'> {
 }
 
 /**
- * Returns the ID of the task that must stop before the replacement of `task` starts. That is `task`
- * itself if it may still run. If `task` is still waiting to start, returns the ID of the task that
- * it waits for.
- *
- * @returns undefined if the replacement need not wait
+ * Returns the task that must stop before a replacement starts, if any: `task` if it may still run,
+ * or the one for which `task` is still waiting.
  */
 export function predecessorFor(task: TaskRecord): string | undefined {
   if (task.desiredState === 'ready') return task.replaces;
   return isFinished(task.status.state) ? undefined : task.id;
 }
 
-/** Creates a task from the service's current spec. */
 export function createTask(
   draft: Draft,
   service: ServiceRecord,

@@ -43,9 +43,8 @@ export function templatedContents(
 }
 
 /**
- * Renders all templates of a task.
+ * Renders all templates of a task, and returns its secrets and configs in base64, by ID.
  *
- * @returns the data of the templated secrets and configs in base64, by their IDs
  * @throws {TemplateError} with Docker's message if a template fails
  */
 export function renderTask(

@@ -14,10 +14,7 @@ import { nodeOf, type Planning } from './reconcile-pass.ts';
 import { holdsSlot, isMisplaced } from './slots.ts';
 import { reasonToReplace, replaceTask } from './task-replacement.ts';
 
-/**
- * Keeps the right number of canary tasks, each in the slot of an old task. Counts their failures.
- * Call this after planning the old tasks.
- */
+/** Keeps the canaries in the slots of old tasks, and counts failures. Plan the old first. */
 export function planCanaries(plan: Planning, service: CanaryService): void {
   const { draft, pass } = plan;
   const freeSlots = new Set<number>();
@@ -72,10 +69,7 @@ function isRunning({ status }: TaskRecord): boolean {
   return status.state === 'running';
 }
 
-/**
- * Updates {@link ServiceRecord.canaryTaskIds} in the transaction that creates the tasks. The nodes
- * thus know a canary before its first connection.
- */
+/** Lists the canaries as they are created, so nodes know them before any connection. */
 export function listCanaries({ draft, pass }: Planning, serviceId: string): void {
   const service = draft.find('services', serviceId);
   if (service === undefined || (!hasCanary(service) && service.canaryTaskIds === undefined)) return;

@@ -30,7 +30,6 @@ export const loadReportSchema: z.ZodType<LoadReport> = z.object({
   deaf: z.array(id).exactOptional(),
 });
 
-/** Load of a service on all nodes. */
 export interface ServiceUsage {
   readonly connections: number;
   /** Time of the last report with any connection or waiting client, on the monotonic clock. */

@@ -30,10 +30,7 @@ export function describeDevices(task: TaskRecord): string {
 export class DeviceNodes {
   readonly #nodes: ReadonlyMap<string, NodeRecord>;
   readonly #devices: readonly string[];
-  /**
-   * True if no node that could run the service has the devices. Each node then gets a pending task,
-   * whose error tells the user what is missing.
-   */
+  /** True if no suitable node has the devices. Each then gets a pending task that says so. */
   readonly #isMissingEverywhere: boolean;
 
   constructor(service: ServiceRecord, nodes: ReadonlyMap<string, NodeRecord>) {

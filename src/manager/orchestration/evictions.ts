@@ -8,12 +8,9 @@ import { genericPool, takeAssigned } from './generic-resources.ts';
 import { isMisplaced } from './slots.ts';
 
 /**
- * Finds the tasks whose nodes no longer meet their constraints or reservations (swarmkit
- * `orchestrator/constraintenforcer`). Skips paused nodes, which keep their tasks. Also skips
- * draining and down nodes, which lose all tasks anyway. On an overcommitted node, the oldest tasks
- * stay.
- *
- * @returns the IDs of the tasks to evict
+ * Returns the IDs of the tasks whose nodes no longer meet their constraints or reservations
+ * (swarmkit `orchestrator/constraintenforcer`). Skips paused nodes, which keep their tasks, and
+ * draining and down nodes, which lose all. On an overcommitted node, the oldest tasks stay.
  */
 export function evictedTasks(
   draft: Draft,

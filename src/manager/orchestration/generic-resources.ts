@@ -1,19 +1,13 @@
 import type { GenericResourceSpec } from '../../core/service-spec.ts';
 import type { GenericResource } from '../../protocol/session-protocol.ts';
 
-/**
- * Free generic resources of one kind, such as GPUs: a count, or a list of names (swarmkit
- * `api/genericresource`).
- */
+/** Free resources of one kind, such as GPUs (swarmkit `api/genericresource`). */
 export type FreeOfKind = { readonly count: number } | { readonly names: readonly string[] };
 
 /** Free generic resources of a node, by kind. Immutable. */
 export type GenericPool = ReadonlyMap<string, FreeOfKind>;
 
-/**
- * Groups the generic resources that a node reports, such as GPUs, by kind. If a kind has both names
- * and counts, the counts are ignored.
- */
+/** Groups a node's resources by kind. If a kind has names, its counts are ignored. */
 export function genericPool(resources: readonly GenericResource[]): GenericPool {
   const pool = new Map<string, FreeOfKind>();
   for (const resource of resources) {
@@ -35,11 +29,8 @@ export interface GenericClaim {
 }
 
 /**
- * Takes the generic resources that a task reserves from a node's free resources. A reservation
- * requests a count or a specific name. If the node names its resources, a count is satisfied with
- * that many names.
- *
- * @returns undefined if the node lacks the resources
+ * Takes a task's reservations from a node's free resources, or returns undefined. If the node names
+ * its resources, a count is satisfied with that many names.
  */
 export function claimGeneric(
   pool: GenericPool,
@@ -68,11 +59,7 @@ export function claimGeneric(
   return { assigned, left };
 }
 
-/**
- * Subtracts the generic resources already assigned to a task from a node's free resources.
- *
- * @returns the remaining resources, or undefined if a resource is missing or taken
- */
+/** Subtracts a task's assigned resources. Returns undefined if one is missing or taken. */
 export function takeAssigned(
   pool: GenericPool,
   assigned: readonly GenericResourceSpec[],

@@ -25,8 +25,7 @@ export function planJob(plan: Planning, service: ServiceRecord): void {
     const reason = holder === undefined ? undefined : reasonToReplace(plan, holder);
     if (holder === undefined || reason === undefined) continue;
     const leavesNode = reason !== 'finished' && isGlobal(service.spec);
-    // A global job's task cannot move to another node. A new task is created when its node is
-    // eligible again.
+    // A global job's task cannot move. An eligible node gets a new task later.
     if (leavesNode) retireTask(draft, holder, 'shutdown', pass.nowMs);
     else replaceTask(plan, service, holder, reason);
   }
@@ -45,8 +44,7 @@ function fillNumbers(
   const isDone = ({ holder }: Slot): boolean =>
     holder?.isFinal === true || holder?.status.state === 'complete';
   let room = MaxConcurrent - held.filter((slot) => !isDone(slot)).length;
-  // The slot numbers of a job's tasks start at 0, while those of other services start at 1. The
-  // docker CLI relies on this.
+  // A job's slots start at 0, other slots at 1. The docker CLI relies on this.
   for (let slot = 0; slot < TotalCompletions && room > 0; slot += 1) {
     if (slots.get(String(slot))?.holder !== undefined) continue;
     if (!plan.pass.takeCreation()) return;

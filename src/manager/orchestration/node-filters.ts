@@ -17,10 +17,7 @@ interface NodeFilter {
   /** Selects the tasks that have this requirement. Without the function, all tasks have it. */
   readonly appliesTo?: (task: TaskRecord, view: StateView) => boolean;
   readonly fits: (candidate: Candidate, task: TaskRecord) => boolean;
-  /**
-   * Explains why this scheduling filter rejected nodes, in swarmkit's wording. `nodes` is text such
-   * as `2 nodes`.
-   */
+  /** Explains the rejection in swarmkit's wording. `nodes` is text such as `2 nodes`. */
   readonly explain: (nodes: string, task: TaskRecord) => string;
 }
 
@@ -68,8 +65,7 @@ function hasResources(candidate: Candidate, { spec }: TaskRecord): boolean {
   const reservations = spec.Resources?.Reservations;
   if (reservations === undefined) return true;
   const { NanoCPUs = 0, MemoryBytes = 0, GenericResources = [] } = reservations;
-  // Check only the resources that the task reserves, because an overcommitted node has negative
-  // free resources.
+  // Check only what the task reserves: an overcommitted node has negative free resources.
   if (NanoCPUs > 0 && NanoCPUs > candidate.nanoCpus) return false;
   if (MemoryBytes > 0 && MemoryBytes > candidate.memoryBytes) return false;
   return claimGeneric(candidate.generic, GenericResources) !== undefined;
@@ -111,10 +107,7 @@ export class Refusals {
     this.#counts = this.#filters.map(() => 0);
   }
 
-  /**
-   * Checks whether the task can run on a node. If not, counts the node under the first scheduling
-   * filter that rejects it.
-   */
+  /** Checks a node, and counts a rejection under the first filter that fails. */
   accepts(candidate: Candidate): boolean {
     const at = this.#filters.findIndex((filter) => !filter.fits(candidate, this.#task));
     if (at < 0) return true;
@@ -122,9 +115,7 @@ export class Refusals {
     return false;
   }
 
-  /**
-   * Returns the task's error message, `no suitable node (…)`, with the most common reason first.
-   */
+  /** Returns `no suitable node (…)`, with the most common reason first. */
   explain(): string {
     const reasons = this.#filters
       .map((filter, at) => ({ filter, nodes: this.#counts[at] ?? 0 }))

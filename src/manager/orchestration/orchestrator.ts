@@ -20,11 +20,7 @@ import { awaitsSuccessor, reasonToReplace, replaceTask } from './task-replacemen
 import { checkUpdateFailures } from './update-failures.ts';
 import { updatePolicyOf } from './update-policy.ts';
 
-/**
- * Reconciles a service's tasks with its spec. Removes surplus replicas and creates missing tasks.
- * Applies the restart policy to tasks that finished or lost their node, and the update policy to
- * outdated tasks. The scheduler assigns nodes later.
- */
+/** Reconciles a service's tasks with its spec and policies. The scheduler assigns nodes later. */
 export function planService(plan: Planning, recorded: ServiceRecord): void {
   if (isJob(recorded.spec)) {
     planJob(plan, recorded);
@@ -45,10 +41,7 @@ export function planService(plan: Planning, recorded: ServiceRecord): void {
   listCanaries(plan, recorded.id);
 }
 
-/**
- * Gives each slot one task. Replaces outdated tasks only if `rolls` is true. Scaling down removes
- * the `spared` slots last.
- */
+/** Gives each slot one task, a current one if `rolls`. Removes the `spared` slots last. */
 function planSlots(
   plan: Planning,
   service: ServiceRecord,
@@ -75,10 +68,7 @@ function planSlots(
   else fillReplicas(plan, service);
 }
 
-/**
- * Checks whether a rollback in progress will replace a finished task. The restart policy then does
- * not apply to that task.
- */
+/** Checks whether a rollback will replace a finished task, instead of the restart policy. */
 function isRolledBack(
   plan: Planning,
   service: ServiceRecord,
@@ -111,10 +101,7 @@ function stopExtraTasks(plan: Planning, service: ServiceRecord, slot: Slot): voi
   }
 }
 
-/**
- * Removes the tasks of the slots that exceed a service's replica count, and returns the remaining
- * slots.
- */
+/** Removes the tasks of the surplus slots, and returns the remaining slots. */
 function keepReplicas(
   plan: Planning,
   service: ServiceRecord,
@@ -171,10 +158,7 @@ function pickSurplus(
   return picked;
 }
 
-/**
- * Shuts down a global service's tasks on nodes that may no longer run them. Returns the service's
- * slots on the other nodes.
- */
+/** Shuts down a global service's tasks on ineligible nodes, and returns the other slots. */
 function keepEligibleNodes(
   plan: Planning,
   service: ServiceRecord,
@@ -184,8 +168,7 @@ function keepEligibleNodes(
   return [...slots.values()].filter(({ holder, others }) => {
     if (holder === undefined) return false;
     if (mayStay(plan, service, holder) && !deviceNodes.evicts(holder)) return true;
-    // A global service's task cannot move to another node. A new task is created when its node is
-    // eligible again.
+    // A global service's task cannot move. An eligible node gets a new task later.
     for (const task of [holder, ...others]) {
       retireTask(plan.draft, { ...task, isFinal: false }, 'shutdown', plan.pass.nowMs);
     }
@@ -193,10 +176,7 @@ function keepEligibleNodes(
   });
 }
 
-/**
- * Checks whether a global service's task may stay assigned to its node. Paused nodes keep their
- * tasks. A task that must not be restarted stays assigned even to a down or draining node.
- */
+/** Paused nodes keep their global tasks. Even a down or draining node keeps a final task. */
 function mayStay(plan: Planning, service: ServiceRecord, holder: TaskRecord): boolean {
   const node = nodeOf(plan, holder);
   const { Placement } = service.spec.TaskTemplate;
@@ -206,10 +186,7 @@ function mayStay(plan: Planning, service: ServiceRecord, holder: TaskRecord): bo
   return holder.status.state !== 'orphaned' && !plan.evicted.has(holder.id);
 }
 
-/**
- * Copies a changed placement or restart policy into an existing task, without replacing the task.
- * Skips outdated tasks, which the update replaces.
- */
+/** Copies a changed placement or restart policy into a task, unless it is outdated anyway. */
 function adoptPolicies(plan: Planning, service: ServiceRecord, task: TaskRecord): void {
   const { TaskTemplate } = service.spec;
   if (policiesOf(task.spec) === policiesOf(TaskTemplate)) return;
@@ -219,10 +196,7 @@ function adoptPolicies(plan: Planning, service: ServiceRecord, task: TaskRecord)
 
 type TaskSpec = TaskRecord['spec'];
 
-/**
- * Cache of each task spec's serialized placement and restart policy. Specs are immutable, and every
- * reconciliation pass compares them.
- */
+/** Cache of each immutable spec's placement and restart policy, which every pass compares. */
 const POLICIES = new WeakMap<TaskSpec, string>();
 
 function policiesOf(spec: TaskSpec): string {
@@ -234,10 +208,7 @@ function policiesOf(spec: TaskSpec): string {
   return text;
 }
 
-/**
- * Frees the service slots in which the restart policy had given up, so that a rollback can refill
- * them. Each slot's last task becomes ordinary task history.
- */
+/** Frees the slots where the restart policy gave up, so that a rollback can refill them. */
 function endRevived(plan: Planning, service: ServiceRecord): void {
   for (const task of [...plan.draft.tasksOfService(service.id)]) {
     if (!task.isFinal || task.desiredState === 'remove' || holdsSlot(task, service)) continue;

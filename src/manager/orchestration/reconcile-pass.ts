@@ -14,22 +14,15 @@ const TEMPLATE_STEPS_PER_PASS = 250_000;
 /** Inputs that all services share during one reconciliation pass. */
 export interface Planning {
   readonly draft: Draft;
-  /** All nodes, by ID. */
   readonly nodes: ReadonlyMap<string, NodeRecord>;
-  /**
-   * IDs of the tasks whose nodes no longer meet their constraints or reservations. See
-   * evictions.ts.
-   */
+  /** IDs of the tasks whose nodes no longer meet their constraints or reservations. */
   readonly evicted: ReadonlySet<string>;
   readonly pass: ReconcilePass;
 }
 
 /** State shared by the stages of one reconciliation pass. */
 export class ReconcilePass {
-  /**
-   * Start time of the reconciliation pass, in milliseconds since the Unix epoch. All stages of the
-   * pass use this same time.
-   */
+  /** Start of the pass in Unix time, which all stages share. */
   readonly nowMs: number;
   readonly random: Random;
   /** Maximum number of finished tasks kept per service slot (Docker `--task-history-limit`). */
@@ -59,10 +52,7 @@ export class ReconcilePass {
     this.#nextAtMs = Math.min(this.#nextAtMs, atMs);
   }
 
-  /**
-   * Runs `work` and returns the earliest time for which `work` requested another reconciliation
-   * pass. Returns infinity if it requested none.
-   */
+  /** Runs `work`, and returns the earliest time for which it asked for a pass, or infinity. */
   wakesOf(work: () => void): number {
     const othersAtMs = this.#nextAtMs;
     this.#nextAtMs = Number.POSITIVE_INFINITY;
@@ -72,18 +62,12 @@ export class ReconcilePass {
     return ownAtMs;
   }
 
-  /**
-   * Time at which the next reconciliation pass is due even if the cluster state does not change.
-   * Undefined if no deadline is pending.
-   */
+  /** Time at which the next pass is due even without a change of the state, if any. */
   get nextAtMs(): number | undefined {
     return Number.isFinite(this.#nextAtMs) ? this.#nextAtMs : undefined;
   }
 
-  /**
-   * Counts one new task against the limit of tasks created per reconciliation pass. At the limit,
-   * returns false and schedules another pass immediately.
-   */
+  /** Counts one new task. At the limit, returns false and asks for another pass at once. */
   takeCreation(): boolean {
     if (this.#creationsLeft > 0) {
       this.#creationsLeft -= 1;
@@ -100,7 +84,6 @@ export class ReconcilePass {
     return false;
   }
 
-  /** Counts the steps that the templates of one task have taken. */
   countRendering(steps: number): void {
     this.#templateSteps += steps;
   }

@@ -20,20 +20,13 @@ import { type ServiceInputs, UnchangedServices } from './unchanged-services.ts';
 
 /** Delay for batching state changes into one reconciliation pass (swarmkit scheduler: 50 ms). */
 const DEBOUNCE_MS = 20;
-/** Delay before retrying a failed reconciliation pass. */
 const RETRY_MS = 1_000;
 /** Maximum pause after a reconciliation pass. The pause gives other work time on the event loop. */
 const REST_MS_MAX = 500;
-/**
- * Histogram buckets for the duration of a reconciliation pass, in seconds. They range from an idle
- * pass to a pass that blocks the event loop.
- */
+/** Histogram buckets, from an idle pass to one that blocks the event loop. */
 const PASS_SECONDS = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5];
 
-/**
- * Timeout for an old task to stop before its replacement starts anyway (swarmkit `restart.go`: old
- * task timeout).
- */
+/** Timeout for an old task to stop before its replacement starts (swarmkit `restart.go`). */
 const PREDECESSOR_WAIT_MS = 60_000;
 
 const ROOT_CHANGED: Notice = {
@@ -98,12 +91,8 @@ export class Reconciler {
 }
 
 /**
- * Moves the cluster's tasks one step toward the desired state. Level-triggered: reads the whole
- * cluster state and needs no history, so it can run at any time. Writes nothing if the cluster has
- * converged.
- *
- * @param unchanged - Cache of the services that needed no work earlier. The cache never affects the
- *   result.
+ * Moves the tasks one step toward the desired state. Level-triggered: it needs no history, can run
+ * at any time, and writes nothing after convergence. `unchanged` never affects the result.
  */
 export function reconcile(draft: Draft, pass: ReconcilePass, unchanged: UnchangedServices): void {
   const nodes: ReadonlyMap<string, NodeRecord> = new Map(
@@ -125,10 +114,7 @@ export function reconcile(draft: Draft, pass: ReconcilePass, unchanged: Unchange
   rejectFailedTemplates(draft, pass);
 }
 
-/**
- * Deletes obsolete tasks and reconciles the remaining tasks of every service. Skips services that
- * are known to need no work.
- */
+/** Deletes obsolete tasks and plans the rest. Skips services that are known to need no work. */
 function planServices(
   plan: Planning,
   services: ReadonlyMap<string, ServiceRecord>,
@@ -165,10 +151,7 @@ function planServices(
   unchanged.end((serviceId) => services.has(serviceId) || tasksByService.has(serviceId));
 }
 
-/**
- * Starts each task whose desired state is `ready` once its start delay has passed. Also waits, with
- * a timeout, for the task that it replaces to stop.
- */
+/** Starts each `ready` task after its delay, and after its predecessor's stop or timeout. */
 function openStartGates(
   draft: Draft,
   nodes: ReadonlyMap<string, NodeRecord>,
@@ -202,13 +185,11 @@ function gateOpensAtMs(
 }
 
 /**
- * Allocates addresses to new tasks and moves the tasks to `pending`. If a network is full, the task
- * stays `new` with an error and holds no addresses. Every reconciliation pass retries, and
- * releasing an address triggers a pass.
+ * Gives new tasks addresses and makes them `pending`. On a full network, a task stays `new` with an
+ * error and no addresses. Every pass retries, and releasing an address triggers a pass.
  */
 function allocateTasks(draft: Draft, pass: ReconcilePass): void {
-  // Remember each failed address allocation. A full network stays full until this reconciliation
-  // pass ends.
+  // A full network stays full until this pass ends.
   const refusals = new Map<string, string>();
   for (const task of [...draft.all('tasks')]) {
     if (task.status.state !== 'new' || !isLive(task)) continue;
@@ -235,8 +216,7 @@ function allocateTasks(draft: Draft, pass: ReconcilePass): void {
 }
 
 function refuse(draft: Draft, task: TaskRecord, err: string, pass: ReconcilePass): void {
-  // Do not save an unchanged task error: every write triggers another reconciliation pass, which
-  // would loop forever.
+  // Every write triggers another pass, so saving the same error would loop forever.
   if (task.status.err === err) return;
   const status = { state: 'new', message: 'pending task allocation', err } as const;
   draft.save('tasks', withStatus(task, status, pass.nowMs));

@@ -11,32 +11,23 @@ export type ReplacementReason =
   | 'finished'
   /** The task's node is down or removed. */
   | 'node-lost'
-  /**
-   * The task's node is draining, no longer meets the constraints, or lacks the reserved resources.
-   */
+  /** The node is draining, or no longer meets the constraints or reservations. */
   | 'evicted';
 
-/** Decision of the restart policy about a task that must be replaced. */
 export type RestartDecision =
   | { readonly kind: 'give-up' }
   | {
       readonly kind: 'restart';
       /** Earliest start time of the new task. */
       readonly startAtMs: number;
-      /**
-       * Times of the slot's recent restarts, which count toward the restart policy's `MaxAttempts`.
-       * The new task stores them.
-       */
+      /** Recent restarts of the slot, which count toward `MaxAttempts`. For the new task. */
       readonly restartsAtMs: readonly number[];
     };
 
 /**
- * Applies a task's restart policy (swarmkit `manager/orchestrator/restart`). The restart delay only
- * slows crash loops, so it does not apply after a node loss or an eviction. A job's completed task
- * is never restarted, regardless of the policy.
- *
- * @param policy - The service's current restart policy.
- * @param nowMs - Milliseconds since the Unix epoch.
+ * Applies the service's current restart policy at Unix time `nowMs` (swarmkit
+ * `manager/orchestrator/restart`). The delay only slows crash loops, so it does not apply after a
+ * node loss or an eviction. A job's completed task is never restarted.
  */
 export function decideRestart(
   task: TaskRecord,

@@ -54,9 +54,7 @@ function isInProgress(update: UpdateRecord | undefined): update is UpdateRecord 
   return update?.state === 'updating' || update?.state === 'rollback_started';
 }
 
-/**
- * Returns, for each service slot, the newest task that the current update or rollback has created.
- */
+/** Returns each slot's newest task of the current update or rollback. */
 function newestOfRound(
   tasks: readonly TaskRecord[],
   { round }: ServiceRecord,
@@ -80,8 +78,7 @@ function isDue(
   const { holder } = slot;
   if (holder === undefined || touched.has(slot.nodeId ?? String(slot.number))) return false;
   const node = nodeOf(plan, holder);
-  // A paused node keeps its task of a global service, because the node would not accept a
-  // replacement.
+  // A paused node keeps its global task, because it would not accept a replacement.
   if (isGlobal(service.spec) && node?.availability !== 'active') return false;
   return isOutdated(holder, node, service);
 }
@@ -100,10 +97,7 @@ function begin(plan: Planning, service: ServiceRecord, slots: number): void {
   }
 }
 
-/**
- * Returns the tasks that an earlier service update created and that are still up to date, but have
- * not started yet.
- */
+/** Returns the tasks of an earlier update that are up to date, but have not started. */
 function leftBehind(tasks: readonly TaskRecord[], service: ServiceRecord): TaskRecord[] {
   return tasks.filter(
     ({ round, upAtMs, taskVersion }) =>
@@ -137,10 +131,7 @@ function countBusy(
   return busy;
 }
 
-/**
- * Creates the new task of a service slot during a rolling update. Shuts down the old task now,
- * unless the order is `start-first` and the old task runs.
- */
+/** Creates a slot's new task. Shuts down the old one, unless it runs under `start-first`. */
 function renew(plan: Planning, service: ServiceRecord, slot: Slot, policy: UpdatePolicy): void {
   const { draft, pass } = plan;
   const { holder, others } = slot;
@@ -169,10 +160,7 @@ function isRunning({ holder }: Slot): boolean {
   return holder?.status.state === 'running';
 }
 
-/**
- * Marks a rolling update as completed once the monitor period after the last task replacement has
- * passed.
- */
+/** Completes an update once the monitor period after the last replacement has passed. */
 function watch(
   plan: Planning,
   service: ServiceRecord,

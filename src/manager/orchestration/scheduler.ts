@@ -9,15 +9,9 @@ import { Refusals } from './node-filters.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 import { withCheckedTemplates } from './template-checks.ts';
 
-/**
- * Minimum number of a service's recent task failures on a node that makes the scheduler avoid the
- * node (swarmkit `scheduler.go`: maxFailures).
- */
+/** Recent failures that make a service avoid a node (swarmkit `scheduler.go`: maxFailures). */
 const FAILURES_MAX = 5;
-/**
- * Pattern of the spread descriptors that the scheduler follows. The scheduler ignores all others,
- * such as `node.id` (swarmkit `scheduler/nodeset.go`).
- */
+/** Spread descriptors that count. `node.id` does not (swarmkit `scheduler/nodeset.go`). */
 const SPREAD_LABEL = /^(?:node|engine)\.labels\../i;
 
 /**
@@ -63,10 +57,7 @@ function spread(
   else assign(draft, task, best, 'scheduler assigned task to node', pass);
 }
 
-/**
- * Assigns a task to its preassigned node if that node exists and passes the scheduling filters.
- * Otherwise the task stays pending.
- */
+/** Assigns a task to its preassigned node if that passes the filters, or leaves it pending. */
 function confirm(
   draft: Draft,
   task: TaskRecord,
@@ -104,19 +95,15 @@ function assign(
 
 function postpone(draft: Draft, task: TaskRecord, refusals: Refusals, pass: ReconcilePass): void {
   const err = refusals.explain();
-  // Do not save an unchanged task error: every write triggers another reconciliation pass, which
-  // would loop forever.
+  // Every write triggers another pass, so saving the same error would loop forever.
   if (task.status.err === err) return;
   const status = { state: 'pending', message: 'pending task scheduling', err } as const;
   draft.save('tasks', withStatus(task, status, pass.nowMs));
 }
 
 /**
- * Chooses a node for a task. Each placement preference, in order, spreads the service's tasks
- * evenly over the values of a label. The best of the remaining nodes wins.
- *
- * @param fitting - Nodes that can run the task.
- * @param all - All nodes. Tasks on ineligible nodes also count toward the load of a label value.
+ * Each placement preference, in order, spreads the tasks evenly over a label's values. The best
+ * remaining node of `fitting` wins. Tasks on `all` nodes count toward the load of a value.
  */
 function chooseNode(
   task: TaskRecord,
@@ -127,8 +114,7 @@ function chooseNode(
   let eligible = fitting;
   let counted = labels.length === 0 ? [] : [...all];
   for (const label of labels) {
-    // Nodes that lack the placement preference's label form a group of their own, as in swarmkit's
-    // decision tree.
+    // Nodes without the label form a group of their own, as in swarmkit's decision tree.
     const labelOf = ({ node }: Candidate): string => attributeOf(node, label) ?? '';
     const value = leastLoaded(task.serviceId, eligible, counted, labelOf);
     eligible = eligible.filter((candidate) => labelOf(candidate) === value);
@@ -147,10 +133,7 @@ export function spreadLabelsOf({ spec }: TaskRecord): string[] {
     .filter((label) => SPREAD_LABEL.test(label));
 }
 
-/**
- * Returns the value of a placement preference's label whose nodes have the fewest tasks of the
- * service. Considers only values that an eligible node has.
- */
+/** Returns the label's value with the fewest tasks of the service, among eligible nodes. */
 function leastLoaded(
   serviceId: string,
   eligible: readonly Candidate[],
@@ -167,10 +150,7 @@ function leastLoaded(
   return least?.[0];
 }
 
-/**
- * Checks whether node `a` is a better choice for a task than node `b`. The order is total, so
- * scheduling is deterministic.
- */
+/** Compares two nodes for a task. The order is total, so scheduling is deterministic. */
 function isBetter(a: Candidate, b: Candidate, task: TaskRecord): boolean {
   const key = failureKey(task);
   const failuresOf = ({ failures }: Candidate): number => {

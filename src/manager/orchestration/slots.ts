@@ -3,23 +3,15 @@ import { meetsPlacement } from '../../protocol/constraints.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import { isLive, newestFirst, slotKeyOf } from '../state/task-states.ts';
 
-/**
- * One replica position of a service: a number for replicated services, a node for global services.
- */
+/** Position of one replica: a number, or a node for a global service. */
 export interface Slot {
   /** Number of the replica slot within its service. 0 for global services. */
   readonly number: number;
   /** ID of the node that this service slot stands for. Present only for global services. */
   readonly nodeId?: string;
-  /**
-   * Current task of the service slot: the task that should run, or the last task if the restart
-   * policy gave up.
-   */
+  /** The task that should run, or the last task if the restart policy gave up. */
   readonly holder: TaskRecord | undefined;
-  /**
-   * Other tasks of the service slot that should still run, such as the old task during a
-   * `start-first` update.
-   */
+  /** Other tasks that should still run, such as the old one during a `start-first` update. */
   readonly others: readonly TaskRecord[];
   /** Earlier tasks of the service slot, which are shut down or shutting down. Unordered. */
   readonly history: readonly TaskRecord[];
@@ -60,10 +52,7 @@ export function slotsOf(
   return slots;
 }
 
-/**
- * Checks whether `task` occupies its service slot: the task should run, or the restart policy
- * forbids replacing it.
- */
+/** A task holds its slot if it should run, or if the restart policy forbids replacing it. */
 export function holdsSlot(task: TaskRecord, service: ServiceRecord): boolean {
   if (task.desiredState === 'remove') return false;
   return isLive(task) || (task.isFinal && !isRevived(task, service));
@@ -83,11 +72,8 @@ function isRevived(task: TaskRecord, { update, taskVersion }: ServiceRecord): bo
 }
 
 /**
- * Checks whether an update must replace `task` (swarmkit `orchestrator/task.go`: IsTaskDirty). A
- * task is outdated if its version differs from the service's, or its node violates the service's
- * new constraints.
- *
- * @param node - The task's node. Undefined if the task is unassigned or its node was removed.
+ * Checks whether a task has another version than its service, or its node violates new constraints
+ * (swarmkit `orchestrator/task.go`: IsTaskDirty). `node` is undefined if unassigned or removed.
  */
 export function isOutdated(
   task: TaskRecord,

@@ -19,10 +19,7 @@ export function isUpdating({ update }: ServiceRecord): boolean {
   return update !== undefined && !update.state.endsWith('completed');
 }
 
-/**
- * Ends the moves of a service that cannot go on. The restart policy and updates therefore only see
- * one task of the slot.
- */
+/** Ends the moves that cannot go on, so that restarts and updates see one task per slot. */
 export function checkMoves(plan: Planning, service: ServiceRecord): void {
   const { draft, pass } = plan;
   for (const task of [...draft.tasksOfService(service.id)].filter(isArriving)) {

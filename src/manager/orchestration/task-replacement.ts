@@ -8,10 +8,7 @@ import { updatePolicyOf } from './update-policy.ts';
 /** Timeout for a successor to run, while its predecessor stays on a drained node. */
 const SUCCESSOR_WAIT_MS = 120_000;
 
-/**
- * Returns the reason to replace a service's task, or undefined if there is none. Ignores rolling
- * updates.
- */
+/** Returns the reason to replace a task, if any. Ignores rolling updates. */
 export function reasonToReplace(plan: Planning, holder: TaskRecord): ReplacementReason | undefined {
   if (holder.isFinal) return undefined;
   const { state } = holder.status;
@@ -67,13 +64,11 @@ export function replaceTask(
     createTask(draft, service, { ...placeOf(holder), restartsAtMs: decision.restartsAtMs }, pass);
     return;
   }
-  // If a task created by a rolling update is replaced before it starts, the update waits for the
-  // replacement instead.
+  // If an update's task is replaced before it starts, the update waits for the replacement.
   const passesOnRound = holder.round !== undefined && holder.upAtMs === undefined;
   const { round, ...rest } = holder;
   retireTask(draft, passesOnRound ? rest : holder, 'shutdown', pass.nowMs);
-  // If the replaced task was still waiting to start, the new task takes over the wait. The new task
-  // starts no sooner, and waits for the same earlier task to stop.
+  // The new task takes over a wait: it starts no sooner, and awaits the same predecessor.
   const { desiredState, startAtMs = pass.nowMs } = holder;
   const waits = desiredState === 'ready';
   const replaces = waits || reason === 'evicted' ? predecessorFor(holder) : undefined;

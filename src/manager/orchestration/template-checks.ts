@@ -24,12 +24,7 @@ const NODE_BYTES_MAX = 32 * 1024 * 1024;
  */
 const NODE_STEPS_MAX = 2_500_000;
 
-/**
- * Tries the templates of a task that the scheduler is about to assign to `node`.
- *
- * @returns the task with the outcome in `templates`; undefined if the task must wait for the next
- *   reconciliation pass
- */
+/** Tries a task's templates on `node`. Returns undefined if it must wait for the next pass. */
 export function withCheckedTemplates(
   draft: Draft,
   task: TaskRecord,

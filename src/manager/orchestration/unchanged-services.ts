@@ -1,12 +1,10 @@
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 
-/** A service and its tasks: the per-service inputs of reconciliation. */
 export interface ServiceInputs {
   /** ID of the service, which may be deleted while its tasks remain. */
   readonly serviceId: string;
   /** Service record. Undefined if the service was deleted. */
   readonly service: ServiceRecord | undefined;
-  /** All tasks of the service. */
   readonly tasks: readonly TaskRecord[];
 }
 
@@ -15,9 +13,8 @@ interface CacheEntry extends ServiceInputs {
 }
 
 /**
- * Cache of the services that needed no work in an earlier reconciliation pass, so that later passes
- * can skip them. An empty cache gives the same result, only slower. The cache is BOUNDED by the
- * number of services, including deleted services that still have tasks.
+ * Cache of the services that needed no work, which later passes skip. An empty cache gives the same
+ * result. BOUNDED by the services, including deleted ones that still have tasks.
  */
 export class UnchangedServices {
   readonly #entries = new Map<string, CacheEntry>();
@@ -25,10 +22,7 @@ export class UnchangedServices {
   #historyLimit = 0;
   #nowMs = 0;
 
-  /**
-   * Prepares the cache of unchanged services for a reconciliation pass. Clears the cache if a node
-   * or the task history limit changed, or if the clock was set back.
-   */
+  /** Clears the cache if a node or the history limit changed, or the clock was set back. */
   begin(
     nodes: ReadonlyMap<string, NodeRecord>,
     { historyLimit, nowMs }: { readonly historyLimit: number; readonly nowMs: number },
@@ -40,10 +34,7 @@ export class UnchangedServices {
     this.#historyLimit = historyLimit;
   }
 
-  /**
-   * Returns the time until which a service needs no work, or undefined if the service must be
-   * reconciled now.
-   */
+  /** Returns the time until which a service needs no work, or undefined if it needs some now. */
   untilMs({ serviceId, service, tasks }: ServiceInputs, nowMs: number): number | undefined {
     const known = this.#entries.get(serviceId);
     if (known === undefined) return undefined;
@@ -56,18 +47,12 @@ export class UnchangedServices {
     return undefined;
   }
 
-  /**
-   * Records that a service needs no reconciliation until `untilMs`, as long as the service and its
-   * tasks stay unchanged.
-   */
+  /** Records that a service needs no work until `untilMs`, unless it or its tasks change. */
   remember(inputs: ServiceInputs, untilMs: number): void {
     this.#entries.set(inputs.serviceId, { ...inputs, untilMs });
   }
 
-  /**
-   * Drops the cache entries of deleted services that have no tasks left, at the end of a
-   * reconciliation pass.
-   */
+  /** Drops the entries of deleted services that have no tasks left. */
   end(isLeft: (serviceId: string) => boolean): void {
     for (const serviceId of this.#entries.keys()) {
       if (!isLeft(serviceId)) this.#entries.delete(serviceId);

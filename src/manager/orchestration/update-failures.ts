@@ -31,10 +31,7 @@ export function checkUpdateFailures(plan: Planning, service: ServiceRecord): Ser
   return culprit === undefined ? save(plan, judged) : act(plan, judged, culprit, policy);
 }
 
-/**
- * Checks whether a task is a failure of the current rolling update that has not been counted yet.
- * Tasks that the orchestrator stopped never count, whatever their exit status.
- */
+/** Checks for an uncounted failure of this update. Tasks that were told to stop never count. */
 function hasFailedUpdate(
   task: TaskRecord,
   service: ServiceRecord,
@@ -92,7 +89,6 @@ function save(plan: Planning, service: ServiceRecord): ServiceRecord {
   return service;
 }
 
-/** Creates the status record of a rolling update that starts at `nowMs`. */
 export function newUpdate(state: UpdateState, message: string, nowMs: number): UpdateRecord {
   return { state, message, startedAtMs: nowMs, roundAtMs: nowMs, failures: 0 };
 }

@@ -9,11 +9,7 @@ export const UPDATE_DEFAULTS = {
   failureAction: 'pause',
   order: 'stop-first',
 } as const;
-/**
- * Extra time that a rolling update monitors its tasks before completing (swarmkit `updater.go`). If
- * the update's `Delay` is at least its `Monitor`, the final monitoring lasts `Delay` plus this
- * time.
- */
+/** Added to a `Delay` that is at least `Monitor`, for the last watch (swarmkit `updater.go`). */
 const WATCH_AFTER_DELAY_MS = 1_000;
 
 /** A service's update or rollback configuration, with defaults filled in. */
@@ -24,26 +20,19 @@ export interface UpdatePolicy {
   readonly delayMs: number;
   /** Period after a task's start within which an exit counts as an update failure. */
   readonly monitorMs: number;
-  /**
-   * Period for monitoring tasks after a rolling update has replaced the last task, before the
-   * update completes.
-   */
+  /** Period between the last replacement and the completion of the update. */
   readonly watchMs: number;
   readonly failureAction: 'pause' | 'continue' | 'rollback';
   readonly maxFailureRatio: number;
   readonly startsFirst: boolean;
 }
 
-/**
- * Returns the service's rollback policy during or after a rollback, and its update policy
- * otherwise.
- */
+/** Returns the rollback policy during or after a rollback, and otherwise the update policy. */
 export function updatePolicyOf(service: ServiceRecord): UpdatePolicy {
   const config = isRollback(service) ? service.spec.RollbackConfig : service.spec.UpdateConfig;
   return resolve(config ?? {});
 }
 
-/** Checks whether the service's latest update is a rollback. */
 export function isRollback({ update }: ServiceRecord): boolean {
   return update?.state.startsWith('rollback_') ?? false;
 }

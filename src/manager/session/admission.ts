@@ -20,10 +20,6 @@ import { authorityOf, certify } from '../trust/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../trust/gossip-keys.ts';
 import { roleOfToken } from '../trust/join-tokens.ts';
 
-/**
- * Admits nodes to the cluster by join token, issues their certificates and authenticates their
- * requests.
- */
 export class Admission {
   readonly #context: ManagerContext;
   readonly #isStateShared: () => boolean;
@@ -69,11 +65,7 @@ export class Admission {
     };
   }
 
-  /**
-   * Issues a new certificate that states the node's current role.
-   *
-   * @throws {ManagerError} INVALID if the certificate request cannot be parsed
-   */
+  /** Issues a certificate with the node's current role. A bad request throws INVALID. */
   async renew(node: NodeRecord, request: CertificateRequest): Promise<CertificateResponse> {
     const { state, writer, clock, log } = this.#context;
     const { id: clusterId } = clusterOf(state);
@@ -125,13 +117,7 @@ export class Admission {
     throw new ManagerError({ code: 'UNAUTHENTICATED' }, `not a node of this cluster: ${refusal}`);
   }
 
-  /**
-   * Checks that the requesting host has a manager's certificate, or was a manager before a
-   * `--force-new-cluster` or `--restore`.
-   *
-   * @throws {ManagerError} UNAUTHENTICATED if the certificate is missing or invalid, FORBIDDEN if
-   *   the host is a worker
-   */
+  /** Admits a manager's certificate, or a manager from before a recovery. A worker is FORBIDDEN. */
   authenticateFormerManager(peer: Peer): void {
     const { nodeId, role } = this.authenticateHolder(peer);
     const former = clusterOf(this.#context.state).formerNodes?.find(({ id }) => id === nodeId);
@@ -139,12 +125,7 @@ export class Admission {
     throw new ManagerError({ code: 'FORBIDDEN' }, `node ${nodeId} is not a manager`);
   }
 
-  /**
-   * Returns the manager node that sent a request.
-   *
-   * @throws {ManagerError} UNAUTHENTICATED if the sender is not a node of this cluster, FORBIDDEN
-   *   if the sender is a worker
-   */
+  /** Like {@link authenticate}, but throws FORBIDDEN for a worker. */
   authenticateManager(peer: Peer): NodeRecord {
     const node = this.authenticate(peer);
     const isManager = peer.kind === 'node' && peer.identity.role === 'manager';
@@ -152,10 +133,7 @@ export class Admission {
     throw new ManagerError({ code: 'FORBIDDEN' }, `node ${node.id} is not a manager`);
   }
 
-  /**
-   * Returns the cluster node whose certificate the client presented, even if the certificate has
-   * expired.
-   */
+  /** Returns the node whose certificate the client presented, even an expired one. */
   #memberBehind(peer: Peer): NodeRecord | undefined {
     if (peer.kind === 'none' || peer.identity === undefined) return undefined;
     const { state } = this.#context;
@@ -164,10 +142,7 @@ export class Admission {
     return isMember ? node : undefined;
   }
 
-  /**
-   * Returns the node ID in the client's certificate if the cluster lost that node in a
-   * `--force-new-cluster` or `--restore`.
-   */
+  /** Returns the certificate's node ID if the cluster lost that node in a recovery. */
   #forgottenId(peer: Peer): string | undefined {
     const { state } = this.#context;
     const { id, recovery, formerNodes = [] } = clusterOf(state);
@@ -222,10 +197,7 @@ export class Admission {
   }
 }
 
-/**
- * Returns the reason that a connection has no valid certificate of this cluster, or undefined if it
- * has one.
- */
+/** Returns the reason why a peer has no valid certificate of this cluster, if any. */
 function refusalOf(peer: Peer, clusterId: string): string | undefined {
   if (peer.kind === 'none') return 'it has shown no certificate';
   if (peer.kind === 'refused') return peer.reason;

@@ -50,10 +50,7 @@ import { expandedAssignment, type LazyContent, renderedContents } from './templa
 const GOSSIP_SEEDS_MAX = 8;
 const NO_ADDRESSES: SharedAssignments['addresses'] = [];
 
-/**
- * Tasks, networks, services and secrets that the leader sends to a node. Indexed by ID, so that two
- * versions can be compared.
- */
+/** Everything that the leader sends to a node, indexed by ID for comparisons. */
 export interface Assignments extends SharedAssignments {
   readonly networks: ReadonlyMap<string, NetworkAssignment>;
   readonly tasks: ReadonlyMap<string, TaskAssignment>;
@@ -67,32 +64,20 @@ export interface Assignments extends SharedAssignments {
   readonly liveness: LivenessAssignment;
 }
 
-/**
- * Builder of the tasks, networks, services and secrets that the leader sends to each node. Converts
- * each stored record only once, so that all nodes share the result and comparisons can use object
- * identity.
- */
+/** Converts each record only once, so that all nodes share it and can compare by identity. */
 export class AssignmentBuilder {
   readonly #view: ClusterState;
-  /**
-   * Cached networks, services and nodes in the form that every node receives. Each kind is rebuilt
-   * when its table in the cluster store changes.
-   */
+  /** Assignments that every node receives, cached until their table changes. */
   readonly #shared = new Map<TableName, SharedTable>();
   readonly #managers: () => readonly string[];
   readonly #parts: readonly PartWork[];
   #networks = new WeakMap<NetworkRecord, NetworkAssignment>();
-  /**
-   * Value of the cluster setting that lets hosts reach overlay networks. The cached networks were
-   * built with this value.
-   */
+  /** Value of the cluster setting with which the cached networks were built. */
   #hostReach: boolean | undefined;
   readonly #services = new WeakMap<ServiceRecord, ServiceAssignment>();
   readonly #tasks = new WeakMap<TaskRecord, TaskAssignment>();
   readonly #nodes = new WeakMap<NodeRecord, NodeAssignment>();
-  /**
-   * Cached gossip seeds, with the store revision of the node list from which they were computed.
-   */
+  /** Cached gossip seeds, with the revision of the nodes. */
   #seeds: { readonly changedAt: number; readonly nodes: readonly NodeRecord[] } | undefined;
   /** Cached verdict on the nodes, with the records from which it was computed. */
   #liveness:
@@ -110,7 +95,6 @@ export class AssignmentBuilder {
     this.#parts = parts;
   }
 
-  /** Returns the tasks, networks, services and secrets that `node` should currently have. */
   build(node: NodeRecord): Assignments {
     const cluster = this.#view.get(CLUSTER_KEY);
     this.#noteHostReach(hostReachOf(cluster));
@@ -182,10 +166,6 @@ export class AssignmentBuilder {
       .map((other) => formatHostPort(other.advertiseAddress, other.gossipPort));
   }
 
-  /**
-   * Clears the cached networks after a change of the cluster setting that lets hosts reach overlay
-   * networks.
-   */
   #noteHostReach(hostReach: boolean): void {
     if (hostReach === this.#hostReach) return;
     this.#hostReach = hostReach;
@@ -220,18 +200,14 @@ export class AssignmentBuilder {
     return registryAuths.find(({ id }) => id === registryAuthId);
   }
 
-  /**
-   * Returns all networks, services or nodes in the form that nodes receive. Caches the result until
-   * that table of the cluster store changes.
-   */
+  /** Converts a table, and caches the result until the table changes. */
   #table<N extends TableName, A>(
     table: N,
     make: (records: Iterable<Tables[N]>) => ReadonlyMap<string, A>,
   ): ReadonlyMap<string, A> {
     const changedAt = this.#view.changedAt(table);
     const known = this.#shared.get(table);
-    // The cast is safe: the cached value for a given store table always comes from the same
-    // function.
+    // The cast is safe: a table's cached value always comes from the same function.
     if (known?.changedAt === changedAt) return known.assignments as ReadonlyMap<string, A>;
     const assignments = make(this.#view.all(table));
     this.#shared.set(table, { changedAt, assignments });
@@ -239,10 +215,6 @@ export class AssignmentBuilder {
   }
 }
 
-/**
- * Cached networks, services or nodes in the form that nodes receive, with the store revision of
- * their last change.
- */
 interface SharedTable {
   readonly changedAt: number;
   readonly assignments: ReadonlyMap<string, unknown>;
@@ -264,7 +236,6 @@ function memoise<R extends object, A>(known: WeakMap<R, A>, record: R, make: (re
   return assignment;
 }
 
-/** Converts a stored network to the form that the leader sends to nodes. */
 export function networkAssignment(
   network: NetworkRecord,
   cluster: ClusterRecord | undefined,
@@ -364,10 +335,7 @@ function aliasesOf({ spec }: ServiceRecord, networkId: string): readonly string[
   return Networks.find(({ Target }) => Target === networkId)?.Aliases ?? [];
 }
 
-/**
- * Returns a node's current role. The node may have been promoted or demoted since its session
- * opened.
- */
+/** The node may have been promoted or demoted since its session opened. */
 function currentRole(view: StateView, node: NodeRecord): NodeRole {
   return view.find('nodes', node.id)?.role ?? node.role;
 }
@@ -386,10 +354,7 @@ function gossipSeeds(view: StateView): readonly NodeRecord[] {
     .slice(0, GOSSIP_SEEDS_MAX + 1);
 }
 
-/**
- * Builds the first message of a node's session, which carries all of the node's tasks, networks,
- * services and secrets.
- */
+/** Builds the first message of a session, which carries all of the node's assignments. */
 export function completeSet(
   assignments: Assignments,
   node: NodeRecord,
@@ -417,7 +382,6 @@ export function completeSet(
   };
 }
 
-/** Returns the gossip settings and keys for a message to a node, omitting undefined values. */
 function gossipPart(
   gossip: GossipSettings | undefined,
   gossipKeys: GossipKeysAssignment | undefined,
@@ -428,10 +392,7 @@ function gossipPart(
   };
 }
 
-/**
- * Computes the changes between two versions of the tasks, networks, services and secrets sent to a
- * node. Returns undefined if nothing changed.
- */
+/** Returns undefined if nothing changed. */
 export function changeBetween(
   before: Assignments,
   after: Assignments,
@@ -499,10 +460,7 @@ function removed(
   return before === after ? [] : [...before.keys()].filter((id) => !after.has(id));
 }
 
-/**
- * Compares two values by their JSON. The same code builds both values, so their field order
- * matches.
- */
+/** Compares by JSON. The same code builds both values, so their field order matches. */
 function isEqual(a: unknown, b: unknown): boolean {
   return a === b || JSON.stringify(a) === JSON.stringify(b);
 }

@@ -24,14 +24,9 @@ import { NodeMonitor } from './node-monitor.ts';
 import { Session } from './session-stream.ts';
 import { applyReport, applyRestart, hasChanges } from './status-reports.ts';
 
-/**
- * Delay for batching cluster state changes into one assignment update to each node (swarmkit: 100
- * ms).
- */
+/** Delay for batching changes into one update to each node (swarmkit: 100 ms). */
 const ASSIGNMENT_BATCH_MS = 50;
-/**
- * Maximum jitter subtracted from the heartbeat interval, so that nodes do not report in lockstep.
- */
+/** Maximum jitter of the heartbeat interval, so that nodes do not report in lockstep. */
 const HEARTBEAT_EPSILON_MS = 500;
 
 interface DispatcherContext extends ManagerContext {
@@ -47,14 +42,9 @@ interface QueuedReport {
   readonly report: StatusReport;
 }
 
-/**
- * Leader's side of the node sessions, like swarmkit's dispatcher. Sends assignments, stores status
- * reports and monitors the nodes. session-protocol.ts defines the messages.
- */
+/** Leader's side of the sessions in session-protocol.ts, like swarmkit's dispatcher. */
 export class Dispatcher {
-  /** Admission and authentication of nodes. */
   readonly admission: Admission;
-  /** Handler of the nodes' requests for address leases. */
   readonly leases: LeaseRequests;
   readonly logRelay: LogRelay;
   readonly #context: DispatcherContext;
@@ -99,10 +89,7 @@ export class Dispatcher {
     this.#planPing();
   }
 
-  /**
-   * Adds a node to the cluster (see {@link Admission.join}) and starts the timeout for its first
-   * session.
-   */
+  /** Admits a node, and starts the timeout for its first session. */
   async join(request: JoinRequest, peer?: Peer, nodeId?: string): Promise<JoinResponse> {
     const joined = await this.admission.join(request, peer, nodeId);
     this.#monitor.liveness.expect(joined.nodeId, this.#context.clock.nowMs(), { isUnknown: true });
@@ -110,13 +97,10 @@ export class Dispatcher {
     return joined;
   }
 
-  /**
-   * Opens a node's session and marks the node as ready. Closes the node's previous session, if any.
-   */
+  /** Marks the node as ready, and closes its previous session, if any. */
   async openSession(nodeId: string, request?: AbortSignal): Promise<ReadableStream<Uint8Array>> {
     const { scope, state, writer, clock } = this.#context;
-    // Count the session request as a heartbeat now, so that the node cannot time out during a slow
-    // store write.
+    // This counts as a heartbeat now, so that the node cannot time out during a slow write.
     this.#monitor.liveness.recordSession(nodeId, clock.nowMs());
     this.#monitor.check();
     const node = await writer.write((draft) => {
@@ -147,12 +131,7 @@ export class Dispatcher {
     return session.stream;
   }
 
-  /**
-   * Stores a node's status report and resolves once the report is durable. Reports that arrive
-   * during a write share the next write.
-   *
-   * @throws {ManagerError} NO_SESSION if the node has no open session
-   */
+  /** Resolves once the report is durable. Throws NO_SESSION if the node has no session. */
   async report(node: NodeRecord, report: StatusReport): Promise<StatusResponse> {
     if (!this.#sessions.has(node.id)) {
       throw new ManagerError(
@@ -173,10 +152,7 @@ export class Dispatcher {
     };
   }
 
-  /**
-   * Records that a node's agent exits and will return. Resolves once the record is durable, so that
-   * the next leader knows of the restart, too.
-   */
+  /** Records that an agent will return. The record is durable, for the next leader. */
   async restart(nodeId: string, notice: RestartNotice): Promise<void> {
     const { writer, clock, log } = this.#context;
     this.#monitor.liveness.recordRestart(nodeId, clock.nowMs());
@@ -198,10 +174,7 @@ export class Dispatcher {
     log.info({ nodeId }, 'node left');
   }
 
-  /**
-   * Shortens the timeout of a node that gossip reports as failed, from three missed heartbeats to
-   * one.
-   */
+  /** Shortens the timeout of a node that gossip reports as failed to one missed heartbeat. */
   nodeSuspected(nodeId: string): void {
     this.#monitor.liveness.suspect(nodeId);
     this.#monitor.check();

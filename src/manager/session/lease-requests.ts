@@ -7,9 +7,7 @@ import type { ManagerContext } from '../state/manager-context.ts';
 const CLAIMS_MAX = 256;
 const RELEASES_MAX = LEASES_PER_NODE_MAX;
 
-/**
- * Schema of an address lease's ID. The format cannot collide with the IDs of other cluster objects.
- */
+/** Schema of a lease's ID, which cannot collide with the IDs of other objects. */
 export const leaseIdSchema: z.ZodString = z
   .string('expected a string')
   .regex(/^[0-9a-f]{32}$/, 'expected 32 hexadecimal digits');
@@ -27,8 +25,7 @@ export const addressRequestSchema: z.ZodType<AddressRequest> = z.object({
         networkId: z.string('expected the id of a network').max(64, 'expected the id of a network'),
         address: addressSchema,
         address6: addressSchema,
-        // Truncate a long container name instead of rejecting it, because the name is only for
-        // display.
+        // The name is only for display, so a long one is truncated and not refused.
         container: z
           .string('expected a string')
           .transform((name) => name.slice(0, 256))
@@ -49,43 +46,28 @@ const NONE: ReadonlySet<string> = new Set();
  */
 export class LeaseRequests {
   readonly #context: ManagerContext;
-  /**
-   * IDs of the address leases that each node has requested during its current session. Each set is
-   * BOUNDED by the lease limit per node.
-   */
+  /** Leases requested in each node's session. BOUNDED by the lease limit per node. */
   readonly #claimed = new Map<string, Set<string>>();
 
   constructor(context: ManagerContext) {
     this.#context = context;
   }
 
-  /**
-   * Starts tracking the address leases that a node requests. The node's first status report may
-   * omit leases that were requested after the report was built.
-   */
+  /** The node's first report may omit the leases requested after it was built. */
   sessionOpened(nodeId: string): void {
     this.#claimed.set(nodeId, new Set());
   }
 
-  /** Stops tracking the address lease requests of a node whose session has ended. */
   sessionEnded(nodeId: string): void {
     this.#claimed.delete(nodeId);
   }
 
-  /**
-   * Returns the address leases that a node has requested during its current session and has not
-   * released.
-   */
+  /** Returns the leases that a node has requested in its session and not released. */
   claimedBy(nodeId: string): ReadonlySet<string> {
     return this.#claimed.get(nodeId) ?? NONE;
   }
 
-  /**
-   * Releases and grants the address leases in a node's request.
-   *
-   * @returns the response, once the changes are durable
-   * @throws {ManagerError} UNAUTHENTICATED if the node no longer belongs to the cluster
-   */
+  /** Resolves once the changes are durable. Throws UNAUTHENTICATED for a former node. */
   async answer(nodeId: string, request: AddressRequest): Promise<AddressResponse> {
     const { state, writer, clock } = this.#context;
     const claimed = this.#claimed.get(nodeId);

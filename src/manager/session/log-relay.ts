@@ -16,15 +16,9 @@ import type { TaskLogOptions } from './log-stream.ts';
 
 /** Timeout for a node to start responding to a request for a task's log. */
 const ANSWER_TIMEOUT_MS = 10_000;
-/**
- * Maximum number of task logs that the leader relays from nodes at once. Each log uses a connection
- * and up to two chunks of 64 KiB.
- */
+/** Maximum number of relayed logs. Each uses a connection and up to two chunks of 64 KiB. */
 const LOGS_MAX = 500;
-/**
- * Maximum length of one JSON-encoded line of a task's log. Agents send up to 16 KiB of text, which
- * escaping can grow sixfold.
- */
+/** Maximum length of a line in JSON. Agents send 16 KiB, which escaping can grow sixfold. */
 const LINE_CHARS_MAX = 128 * 1024;
 
 const recordSchema: z.ZodType<LogRecord> = z.object({
@@ -33,10 +27,7 @@ const recordSchema: z.ZodType<LogRecord> = z.object({
   line: z.string(),
 });
 
-/**
- * Schema of a node's refusal to send a task's log. The refusal can also be the last line of a log
- * upload.
- */
+/** Schema of a node's refusal to send a log, which can also end an upload. */
 export const logRefusalSchema: z.ZodType<LogRefusal> = z.object({
   message: z.string('expected a string').max(1_024, 'expected 1024 characters at most'),
 });
@@ -55,10 +46,7 @@ export class LogRelay {
   readonly #scope: Scope;
   readonly #random: Random;
   readonly #send: SendLogMessage;
-  /**
-   * Task logs that are being relayed, by request ID. The ID is unguessable, so only the addressed
-   * node can respond.
-   */
+  /** Logs by request ID. The ID is unguessable, so only the addressed node can respond. */
   readonly #logs = new Map<string, RelayedLog>();
 
   constructor(scope: Scope, random: Random, send: SendLogMessage) {
@@ -68,12 +56,9 @@ export class LogRelay {
   }
 
   /**
-   * Requests the log of a task from its node.
+   * Requests a task's log from its node. Aborting `signal` ends an open log without an error.
    *
-   * @param options - Aborting `signal` ends the log, without an error if the log is already open.
-   * @returns the records, once the node responds. Iteration throws LOG_UNAVAILABLE if the upload
-   *   breaks off.
-   * @throws {ManagerError} LOG_UNAVAILABLE with a reason that begins with the node's name
+   * @throws {ManagerError} LOG_UNAVAILABLE with the node's name, also if the upload breaks off
    */
   async open(
     node: NodeRecord,
@@ -110,22 +95,15 @@ export class LogRelay {
   }
 
   /**
-   * Accepts a node's upload of a task log that the leader requested.
+   * Reads an upload of {@link LogRecord} lines until it ends or the reader closes the log.
    *
-   * @param body - Newline-delimited {@link LogRecord}.
-   * @returns once the upload has been read, or the reader has closed the log
    * @throws {ManagerError} NOT_FOUND if no such request to this node is pending
    */
   async accept(nodeId: string, requestId: string, body: ReadableStream<Uint8Array>): Promise<void> {
     await this.#waiting(nodeId, requestId).accept(body);
   }
 
-  /**
-   * Fails a request for a task's log that the node has refused.
-   *
-   * @param reason - The node's explanation, such as `it does not have the log of this task`.
-   * @throws {ManagerError} NOT_FOUND if no such request to this node is pending
-   */
+  /** Fails a request with the node's reason. Throws NOT_FOUND unless it is pending. */
   refuse(nodeId: string, requestId: string, reason: string): void {
     this.#waiting(nodeId, requestId).refuse(reason);
   }
@@ -146,17 +124,10 @@ export class LogRelay {
 
 interface RelayedLogHooks {
   readonly cancelTimeout: CancelSchedule;
-  /**
-   * @param isEnded - True if the node has already stopped uploading the task's log, so that no
-   *   cancellation is needed.
-   */
+  /** @param isEnded - True if the node has stopped uploading, and needs no cancellation. */
   readonly onClose: (isEnded: boolean) => void;
 }
 
-/**
- * One task log that the leader relays from a node to a client. The log is first requested, then
- * open, then closed.
- */
 class RelayedLog {
   readonly nodeId: string;
   readonly #name: string;
@@ -174,10 +145,7 @@ class RelayedLog {
     this.#hooks = hooks;
   }
 
-  /**
-   * Promise that resolves when the node starts uploading the task's log, and rejects if the request
-   * fails first.
-   */
+  /** Resolves when the upload starts, and rejects if the request fails first. */
   get answered(): Promise<void> {
     return this.#answered.promise;
   }
@@ -199,17 +167,12 @@ class RelayedLog {
     this.close(logUnavailable(`${this.#name} says: ${reason}`));
   }
 
-  /** Fails the relayed task log because the node's session has ended. */
   lost(): void {
     this.#isEnded = true;
     this.close(logUnavailable(`${this.#name} has lost its connection`));
   }
 
-  /**
-   * Closes the relayed task log. Safe to call more than once.
-   *
-   * @param failure - Error to throw to the reader, unless the reader itself aborted.
-   */
+  /** Safe to call again. The reader gets `failure`, unless it has aborted itself. */
   close(failure?: ManagerError): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
@@ -217,17 +180,12 @@ class RelayedLog {
     this.#hooks.cancelTimeout();
     this.#hooks.onClose(this.#isEnded);
     if (failure !== undefined) this.#answered.reject(failure);
-    // Canceling the log upload's stream also ends a pending read. Ignore the error of an upload
-    // that has already failed.
+    // Canceling also ends a pending read. It rejects if the upload has already failed.
     this.#reader?.cancel().catch(() => {});
     this.#closed.resolve();
   }
 
-  /**
-   * Yields the lines of the task's log as they arrive from the node.
-   *
-   * @param signal - Aborted if the reader canceled the log, which suppresses the error.
-   */
+  /** Yields the lines as they arrive. An aborted `signal` suppresses the error. */
   async *records(signal: AbortSignal): AsyncGenerator<LogRecord, void> {
     const reader = this.#reader;
     if (reader === undefined) return;
@@ -237,8 +195,7 @@ class RelayedLog {
         if ('message' in line) this.refuse(line.message);
         else yield line;
       }
-      // The read loop also ends when this relay closes the log. In that case the node may still be
-      // uploading.
+      // The loop also ends when this relay closes the log, while the node may be uploading.
       this.#isEnded ||= !this.#isClosed;
     } catch (error) {
       this.close(logUnavailable(`${this.#name} broke off its answer: ${errorText(error)}`));

@@ -5,7 +5,6 @@ import type { LogRecord } from '../../protocol/session-protocol.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
 
-/** Options that select which lines to read from a task's log. */
 export interface TaskLogOptions {
   /** True to keep streaming new output until the task exits or `signal` aborts. */
   readonly follow: boolean;
@@ -14,17 +13,12 @@ export interface TaskLogOptions {
   readonly signal: AbortSignal;
 }
 
-/**
- * Reads a task's log from this host. Logs are files on the node that ran the task.
- *
- * @returns undefined if this host does not have that task's log
- */
+/** Reads a task's log from this host's files. Returns undefined if the host lacks it. */
 export type TaskLogs = (
   taskId: string,
   options: TaskLogOptions,
 ) => AsyncIterable<LogRecord> | undefined;
 
-/** Parameters of a Docker API request for logs. */
 export interface LogRequest {
   readonly follow: boolean;
   readonly tail?: number;
@@ -33,17 +27,11 @@ export interface LogRequest {
   readonly timestamps: boolean;
   /** True to prefix each log line with the IDs of its node, service and task. */
   readonly details: boolean;
-  /**
-   * Earliest timestamp of the log lines to include, in milliseconds since the Unix epoch. 0
-   * includes all lines.
-   */
+  /** Earliest Unix time of the lines to include. 0 includes all. */
   readonly sinceMs: number;
 }
 
-/**
- * A task's log, which may still be opening. Opening or reading throws LOG_UNAVAILABLE if the log
- * cannot be read.
- */
+/** A task's log, which may still be opening. Opening or reading throws LOG_UNAVAILABLE. */
 export interface TaskLog {
   readonly task: TaskRecord;
   readonly records: AsyncIterable<LogRecord> | Promise<AsyncIterable<LogRecord>>;
@@ -115,10 +103,7 @@ function detailsOf(task: TaskRecord): string {
     .join(',');
 }
 
-/**
- * Encodes one frame of Docker's multiplexed log stream: `[stream type, 0, 0, 0, 32-bit big-endian
- * length]`, then the text.
- */
+/** Encodes Docker's `[stream type, 0, 0, 0, 32-bit big-endian length]`, then the text. */
 function encodeFrame(stream: 'stdout' | 'stderr', text: string): Uint8Array {
   const payload = new TextEncoder().encode(text);
   const frame = new Uint8Array(8 + payload.length);
@@ -138,10 +123,7 @@ type Arrival<T> =
  * which would leak a callback on an idle iterator for every value of the other iterators.
  */
 async function* merge<T>(sources: readonly AsyncIterator<T>[]): AsyncGenerator<T, void> {
-  /**
-   * Values that the merged iterators have produced but that are not yet yielded. The queue is
-   * BOUNDED by one value per iterator.
-   */
+  /** Values that are not yielded yet. BOUNDED by one value per iterator. */
   const arrived: Arrival<T>[] = [];
   let wake = (): void => {};
   const readNext = (source: AsyncIterator<T>): void => {

@@ -11,26 +11,17 @@ import { CLUSTER_KEY, nameKey } from '../state/record-keys.ts';
 import { networkAssignment } from './assignments.ts';
 
 const text = z.string('expected a string').max(256, 'expected 256 characters at most');
-/**
- * Schema of a network's driver options or labels. Their contents are validated later, with the
- * rules of `POST /networks/create`.
- */
+/** Driver options or labels. The rules of `POST /networks/create` check them later. */
 const texts = z.record(z.string(), z.string('expected a string'));
 
-/**
- * Maximum number of addresses per subnet that a node's request for a new network may exclude from
- * allocation.
- */
+/** Maximum number of addresses per subnet that a request may exclude from allocation. */
 const EXCLUDED_ADDRESSES_MAX = 256;
 const apart = z
   .array(text)
   .max(EXCLUDED_ADDRESSES_MAX, `expected ${EXCLUDED_ADDRESSES_MAX} addresses at most`)
   .exactOptional();
 
-/**
- * Schema of a node's request to find or create a network. Checks only the structure, not the
- * addresses or options.
- */
+/** Checks only the structure, not the addresses or options. */
 export const networkRequestSchema: z.ZodType<NetworkRequest> = z.object({
   name: text.min(1, 'expected the name of a network'),
   create: z
@@ -62,12 +53,10 @@ const optionNamesSchema = z.object({
 });
 
 /**
- * Finds or creates the network that a node requests, with the same rules as the Docker API.
- * Concurrent requests for one name get the same network.
+ * Finds or creates a node's network, with the rules of the Docker API. Concurrent requests for one
+ * name get the same network. A new subnet must not overlap the routes of `readRoutes`.
  *
- * @param readRoutes - Returns this host's routes, which a new subnet must not overlap.
- * @throws {ManagerError} if the network is missing, is not attachable, differs from the request or
- *   cannot be created
+ * @throws {ManagerError} if it is missing, not attachable, different or cannot be created
  */
 export async function answerNetworkRequest(
   { writer, clock, random }: ManagerContext,
@@ -97,12 +86,7 @@ function withoutEmptyUnknownOptions({ name, create }: NetworkRequest): NetworkRe
   return { name, create: { ...create, options: Object.fromEntries(kept) } };
 }
 
-/**
- * Converts a node's request to a Docker network create request. Returns undefined if the request
- * creates no network.
- *
- * @throws {ManagerError} MALFORMED if a network setting is invalid
- */
+/** Converts a node's request to Docker's, if it creates a network. May throw MALFORMED. */
 function createRequestOf({ name, create }: NetworkRequest): NetworkCreate | undefined {
   if (create === undefined) return undefined;
   const { subnet, gateway, ipRange, ipv6, subnet6, gateway6, internal, options, labels } = create;

@@ -3,15 +3,9 @@ import type { AbsenceCause } from '../objects/node-absence.ts';
 
 /** Maximum number of missed heartbeats. At this count, a node is silent. */
 const HEARTBEATS_MISSED_MAX = 3;
-/**
- * Margin added to one heartbeat interval to get the timeout of a node that gossip reports as
- * failed.
- */
+/** Margin after one heartbeat interval, for a node that gossip reports as failed. */
 const SUSPECT_EPSILON_MS = 500;
-/**
- * Multiplier of the heartbeat timeout for nodes that have not connected since they joined or since
- * this leader started.
- */
+/** Multiplier of the timeout until a node first connects to this leader. */
 const FIRST_CONTACT_FACTOR = 2;
 /** Multiplier of the nodes' heartbeat timeout while the leader itself is overloaded. */
 const OVERLOAD_FACTOR = 4;
@@ -19,9 +13,7 @@ const OVERLOAD_FACTOR = 4;
 const PROBE_INTERVAL_MS = 2_000;
 /** Minimum number of overdue nodes in an outage. One dead host of two is no outage. */
 const OUTAGE_NODES_MIN = 2;
-/**
- * Interval between two nodes that go down in a lasting outage (Kubernetes: `--node-eviction-rate`).
- */
+/** Interval between evictions in a lasting outage (Kubernetes: `--node-eviction-rate`). */
 const OUTAGE_PACE_MS = 10_000;
 
 /** Leader's opinion of a node. A node keeps its tasks unless it is `down`. */
@@ -40,7 +32,6 @@ export interface ExpectedNode {
   readonly isUnknown?: boolean;
 }
 
-/** Effects of {@link NodeLiveness.check}. */
 export interface LivenessEffects {
   /** IDs of the nodes whose verdict has changed. */
   readonly changed: readonly string[];
@@ -63,7 +54,6 @@ interface Watched {
   hostFromMs: number;
   /** True if the last probe of the host got no answer. */
   isHostSilent: boolean;
-  /** Start of the last probe. */
   probedMs: number;
   isProbing: boolean;
   /** True if gossip reports the node as failed. */
@@ -88,12 +78,10 @@ export class NodeLiveness {
   #lastDownMs = Number.NEGATIVE_INFINITY;
   #stallEndMs = Number.NEGATIVE_INFINITY;
 
-  /** @param times - Returns the current settings. */
   constructor(times: () => LivenessTimes) {
     this.#times = times;
   }
 
-  /** IDs of the tracked nodes. */
   get nodeIds(): Iterable<string> {
     return this.#nodes.keys();
   }
@@ -165,16 +153,12 @@ export class NodeLiveness {
     if (this.#outageMs !== undefined) this.#outageMs = shifted(this.#outageMs);
   }
 
-  /**
-   * Shortens the heartbeat timeout of a node that gossip reports as failed. The next heartbeat
-   * restores the usual timeout.
-   */
+  /** Shortens the timeout of a node that gossip reports as failed, until its next heartbeat. */
   suspect(nodeId: string): void {
     const node = this.#nodes.get(nodeId);
     if (node !== undefined) node.isSuspected = true;
   }
 
-  /** Stops tracking a node. */
   forget(nodeId: string): void {
     this.#nodes.delete(nodeId);
   }

@@ -11,16 +11,10 @@ import type { Draft } from '../state/state-writer.ts';
 import { type LivenessTimes, NodeLiveness } from './node-liveness.ts';
 
 const RETRY: Backoff = [1_000, 1_000];
-/**
- * Maximum time by which a timer may fire late. A longer delay indicates that this manager is
- * overloaded.
- */
+/** Maximum lateness of a timer. More indicates that this manager is overloaded. */
 const TIMER_DELAY_MS_MAX = 250;
 
-/**
- * Checks whether a host's kernel accepts or refuses a TCP connection. Ends within about a second,
- * and never rejects.
- */
+/** Checks within about a second whether a kernel answers a TCP connection. Never rejects. */
 export type ProbeHost = (address: string, port: number) => Promise<boolean>;
 
 interface MonitorContext extends ManagerContext {
@@ -102,10 +96,7 @@ export class NodeMonitor {
     if (changed.length > 0) this.#storing.wake();
   }
 
-  /**
-   * Writes the current verdict into a node's record. The verdict may have changed while the write
-   * was waiting.
-   */
+  /** Writes the current verdict, which may have changed while the write was waiting. */
   applyVerdict(draft: Draft, nodeId: string): void {
     const node = draft.find('nodes', nodeId);
     if (node === undefined || node.hasLeft === true) return;

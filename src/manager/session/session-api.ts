@@ -39,22 +39,13 @@ const TASKS_MAX = 10_000;
 const PORT_CONFLICTS_MAX = 1_000;
 /** Maximum number of ports in a task's status. Equals the port limit of a service. */
 const TASK_PORTS_MAX = 1_000;
-/**
- * Maximum number of gossip keys in a node's status report. The key ring never has this many, even
- * during a rotation.
- */
+/** Maximum number of gossip keys in a report. Even a rotation never has this many. */
 const GOSSIP_KEYS_MAX = 16;
-/**
- * Maximum number of containers with `weft.*` labels that the leader accepts from one node. Further
- * containers are ignored.
- */
+/** Maximum number of labeled containers per node. Further ones are ignored. */
 const DISCOVERED_CONTAINERS_MAX = 4_096;
 /** Maximum number of ports in the `weft.port` label of one container. Agents use the same limit. */
 const DISCOVERED_PORTS_MAX = 64;
-/**
- * Maximum number of address lease IDs in a node's status report. Exceeds the number of leases that
- * a node may hold.
- */
+/** Maximum number of lease IDs in a report. Exceeds the number that a node may hold. */
 const LEASES_MAX = 10_000;
 
 /** Task states that an agent may report. Only the leader sets the other states. */
@@ -65,10 +56,7 @@ const REPORTED_STATES = TASK_STATES.filter(
 
 const text = (lengthMax: number) =>
   z.string('expected a string').max(lengthMax, `expected ${lengthMax} characters at most`);
-/**
- * Returns a schema for text in a node's status report that truncates long values instead of
- * rejecting them. A node whose reports were rejected would appear to be down.
- */
+/** Truncates long text, because a node whose reports were rejected would appear to be down. */
 const cutText = (lengthMax: number) =>
   z.string('expected a string').transform((value) => value.slice(0, lengthMax));
 const count = z.number('expected a number').min(0, 'expected 0 or more');
@@ -221,10 +209,7 @@ const reportSchema: z.ZodType<StatusReport> = z.object({
     .exactOptional(),
 });
 
-/**
- * Prepares a node to become a manager. Returns the secret data that the node needs to reach the
- * cluster store.
- */
+/** Prepares a node to become a manager, and returns its secret access to the store. */
 export type Invite = (nodeId: string) => Promise<Json>;
 
 export interface SessionApiDeps extends TermContext {
@@ -242,10 +227,7 @@ export interface SessionBindings {
   readonly peer: Peer;
 }
 
-/**
- * HTTP header in which a follower names the original client when it forwards a request to the
- * leader. Holds a {@link Peer} in JSON.
- */
+/** Header in which a follower names the original client, as a {@link Peer} in JSON. */
 export const PEER_HEADER = 'weft-peer';
 /** Path prefix of the Docker API requests that a follower forwards to the leader. */
 export const API_PREFIX = '/weft/v1/api';
@@ -268,8 +250,7 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
   };
   const nodeOf = (context: Context<{ Bindings: SessionBindings }>): NodeRecord =>
     admission.authenticate(peerOf(context));
-  // Register the log upload route before the body size limit, which would buffer the whole upload.
-  // A task's log has no size limit and is streamed.
+  // A log is streamed, so its route precedes the size limit, which would buffer it.
   app.post('/weft/v1/logs/:requestId', async (context) => {
     const node = nodeOf(context);
     const body = context.req.raw.body ?? new Blob([]).stream();
@@ -355,10 +336,8 @@ function addSessionRoutes(
 }
 
 /**
- * Chooses the error for a node's request that reached the leader through a host that is no longer a
- * manager. The error is UNAVAILABLE, because an authentication error would make the node conclude
- * that it was removed. A worker or unauthenticated client that forwards a request gets the original
- * error.
+ * Makes the error UNAVAILABLE if a former manager has relayed a request, because an authentication
+ * error would tell the node that it was removed. Workers and strangers get the original error.
  */
 function refusalOfRelay(peer: Peer, cause: unknown): unknown {
   const identity = peer.kind === 'none' ? undefined : peer.identity;

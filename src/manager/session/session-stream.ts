@@ -2,42 +2,25 @@ import type { LogSessionMessage, SessionMessage } from '../../protocol/session-p
 import type { NodeRecord } from '../state/records.ts';
 import { type Assignments, changeBetween, completeSet } from './assignments.ts';
 
-/**
- * Maximum number of messages that the leader queues for a slow node. Further updates are merged
- * into one message until the node catches up.
- */
+/** Maximum number of messages queued for a slow node. Further updates are merged. */
 const QUEUED_MESSAGES_MAX = 4;
 
-/**
- * Maximum number of extra messages that the leader queues for a slow node to request or cancel task
- * logs. Allows one message per concurrent log request.
- */
+/** Maximum number of extra messages about logs: one per concurrent log request. */
 const LOG_MESSAGES_MAX = 500;
 
-/** A session message without its sequence number. */
 type Unnumbered<M> = M extends unknown ? Omit<M, 'sequence'> : never;
 
 export interface SessionOptions {
-  /** Returns the node's current record. */
   readonly node: () => NodeRecord;
   readonly clusterId: string;
-  /**
-   * Returns the tasks, networks, services and secrets that the node should have. Called for every
-   * update to the node.
-   */
   readonly assignments: () => Assignments;
-  /**
-   * Reports the end of the node's session. Called once, when the node disconnects or the leader
-   * closes the session.
-   */
+  /** Called once, when the node disconnects or the leader closes the session. */
   readonly onEnd: () => void;
 }
 
 /**
- * Stream from the leader to one node, as newline-delimited {@link SessionMessage}. The first
- * message carries all of the node's tasks, networks, services and secrets. Later messages carry
- * changes. Memory is BOUNDED, because the changes for a slow node are merged into one later
- * message.
+ * Stream of {@link SessionMessage} lines to one node: all assignments, then their changes. Memory
+ * is BOUNDED, because the changes for a slow node are merged into one later message.
  */
 export class Session {
   readonly stream: ReadableStream<Uint8Array>;
@@ -63,8 +46,7 @@ export class Session {
         if (this.#isBehind) this.update();
       },
       cancel: () => {
-        // The session may have ended already: a node can disconnect before reading the last
-        // messages.
+        // A node can disconnect after the end, before it has read the last messages.
         if (this.#controller === undefined) return;
         this.#controller = undefined;
         options.onEnd();
@@ -73,10 +55,7 @@ export class Session {
     this.stream = new ReadableStream(source, { highWaterMark: QUEUED_MESSAGES_MAX });
   }
 
-  /**
-   * Sends the node the changes to its tasks, networks, services and secrets. For a slow node,
-   * defers the changes until the node has caught up.
-   */
+  /** Sends the changes, or defers them until a slow node has caught up. */
   update(): void {
     if (this.#controller === undefined) return;
     this.#isBehind = (this.#controller.desiredSize ?? 0) <= 0;
@@ -98,30 +77,19 @@ export class Session {
     this.#send({ kind: 'complete', assignments });
   }
 
-  /**
-   * Sends the node a keepalive ping, unless the session's send queue is full. Queued messages
-   * already show that the connection is alive.
-   */
+  /** Sends a keepalive, unless queued messages already show that the connection is alive. */
   ping(): void {
     if ((this.#controller?.desiredSize ?? 0) > 0) this.#send({ kind: 'ping' });
   }
 
-  /**
-   * Queues a message that asks the node to start or stop uploading a task's log.
-   *
-   * @returns false if the session has ended or its queue is full
-   */
+  /** Returns false if the session has ended or its queue is full. */
   sendLogMessage(message: LogSessionMessage): boolean {
     if ((this.#controller?.desiredSize ?? -Infinity) <= -LOG_MESSAGES_MAX) return false;
     this.#send(message);
     return true;
   }
 
-  /**
-   * Closes the session stream.
-   *
-   * @param reason - Final message for the node. Omit it if the node should simply reconnect.
-   */
+  /** Closes the stream. Without a `reason`, the node simply reconnects. */
   end(reason?: 'superseded' | 'removed'): void {
     if (this.#controller === undefined) return;
     if (reason !== undefined) this.#send({ kind: reason });

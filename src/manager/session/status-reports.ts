@@ -62,10 +62,7 @@ export function applyRestart(
     draft.save('nodes', { ...node, advertiseAddress, updatedAtMs: nowMs });
 }
 
-/**
- * Checks whether a node's status report may change the cluster state. Most heartbeats change
- * nothing and need no write.
- */
+/** Checks whether a report may change the state. Most heartbeats need no write. */
 export function hasChanges(view: StateView, node: NodeRecord, report: StatusReport): boolean {
   return (
     report.leases !== undefined || // Address leases that the report omits may need releasing.
@@ -82,10 +79,7 @@ function hasOtherContainers(view: StateView, nodeId: string, { labelled }: Statu
   return JSON.stringify(known) !== JSON.stringify(labelled);
 }
 
-/**
- * Reads a node's advertised address from its status report. Ignores a change between IPv4 and IPv6,
- * because all nodes must use one address family.
- */
+/** Ignores a change between IPv4 and IPv6, because all nodes must use one family. */
 function addressFields(
   { advertiseAddress, isAddressMissing }: NodeRecord,
   { advertised }: Pick<StatusReport, 'advertised'>,

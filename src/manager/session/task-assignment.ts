@@ -32,10 +32,7 @@ const HEALTH_DEFAULTS = {
 /** Shell that runs `CMD-SHELL` health checks, as in Docker. */
 const SHELL = ['/bin/sh', '-c'] as const;
 
-/**
- * Builds the description of `task` that the leader sends to the task's node. The caller has
- * expanded the Go templates of the task's spec.
- */
+/** Describes a task for its node. The caller has expanded the Go templates of the spec. */
 export function taskAssignment(task: TaskRecord): TaskAssignment {
   const container = task.spec.ContainerSpec;
   const files = filesOf(container);
@@ -81,7 +78,6 @@ function assignedState({ desiredState }: TaskRecord): TaskAssignment['desiredSta
   return desiredState === 'shutdown' || desiredState === 'remove' ? desiredState : 'running';
 }
 
-/** Converts a port of a service spec to the format that the leader sends to nodes. */
 export function portAssignment({
   Protocol,
   TargetPort,
@@ -96,7 +92,6 @@ export function portAssignment({
   };
 }
 
-/** Builds the container settings that the leader sends to a task's node. */
 function containerAssignment(task: TaskRecord): ContainerAssignment {
   const { spec, registryAuthId } = task;
   const container = spec.ContainerSpec;
@@ -147,10 +142,6 @@ function unlessEmpty<T>(items: readonly T[] | undefined): readonly T[] | undefin
   return items === undefined || items.length === 0 ? undefined : items;
 }
 
-/**
- * Returns the health check, resource limits and ulimits of a task. Omits those that the spec does
- * not set.
- */
 function settingsOf(spec: TaskSpec): Pick<TaskAssignment, 'healthCheck' | 'limits' | 'ulimits'> {
   const healthCheck = healthCheckOf(spec.ContainerSpec.Healthcheck ?? {});
   const limits = limitsOf(spec);
@@ -177,11 +168,7 @@ function resolverOf({ DNSConfig }: ContainerSpec): ResolverAssignment | undefine
   return { nameservers, search, options };
 }
 
-/**
- * Converts Docker's `HealthConfig` for a task that runs as a host process, and fills in defaults.
- * Returns undefined if the check is disabled or inherited from the image, because a process has no
- * image.
- */
+/** Adds defaults. Undefined if disabled or inherited, because a process has no image. */
 function healthCheckOf(config: HealthConfig): HealthCheckAssignment | undefined {
   const [kind, ...command] = config.Test ?? [];
   if (kind !== 'CMD' && kind !== 'CMD-SHELL') return undefined;

@@ -17,16 +17,10 @@ import { invalid, malformed, notAvailable } from '../../protocol/http/manager-er
 export const TASK_HISTORY_LIMIT = 5;
 /** Maximum number of finished tasks kept per slot if a negative limit asks for all of them. */
 const UNLIMITED_HISTORY_MAX = 1_000;
-/**
- * Minimum and maximum heartbeat interval. Shorter intervals make busy hosts look dead, and longer
- * intervals hide dead hosts.
- */
+/** Bounds of the interval. Shorter ones make busy hosts look dead, longer ones hide dead hosts. */
 const HEARTBEAT_MS_MIN = 1_000;
 const HEARTBEAT_MS_MAX = 60 * 60 * 1_000;
-/**
- * Interval between a node's heartbeats, unless the cluster configures another (swarmkit
- * `dispatcher.go`).
- */
+/** Default interval between a node's heartbeats (swarmkit `dispatcher.go`). */
 export const HEARTBEAT_MS = 5_000;
 
 /** Name of every cluster. swarmkit allows no other name (`manager/state/store/clusters.go`). */
@@ -50,7 +44,6 @@ export type RequestedSettings = Pick<
   'Raft' | 'TaskDefaults' | 'Dispatcher' | 'Orchestration'
 >;
 
-/** Configurable settings of a cluster. */
 export interface ClusterSpec {
   readonly labels: Readonly<Record<string, string>>;
   /** Maximum number of finished tasks kept per service slot (Docker `--task-history-limit`). */
@@ -71,7 +64,6 @@ export type ClusterSpecRequest = SwarmSpec;
 const count = uint64Schema.exactOptional();
 const text = z.string('expected a string').exactOptional();
 
-/** Schema of the `SwarmSpec` in a request that creates or updates the cluster. */
 export const clusterSpecSchema: z.ZodType<ClusterSpecRequest> = z.strictObject(
   {
     Name: text,
@@ -114,11 +106,7 @@ export const clusterSpecSchema: z.ZodType<ClusterSpecRequest> = z.strictObject(
   'expected a JSON object',
 );
 
-/**
- * Validates a requested `SwarmSpec` and returns the cluster's settings, with defaults applied.
- *
- * @throws {ManagerError} MALFORMED or INVALID for an invalid value, NOT_AVAILABLE for external CAs
- */
+/** Applies defaults. Throws MALFORMED or INVALID, and NOT_AVAILABLE for external CAs. */
 export function readClusterSpec(request: ClusterSpecRequest): ClusterSpec {
   if (request.Name !== undefined && request.Name !== '' && request.Name !== CLUSTER_NAME) {
     throw malformed('swarm spec must be named "default"', 'Name');

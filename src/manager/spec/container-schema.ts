@@ -159,10 +159,7 @@ const ulimitSchema = z.strictObject({
   Hard: int64Schema(-1).default(0),
 });
 
-/**
- * Schema of a {@link ContainerSpec}. The schema checks each field separately, but no rules between
- * fields.
- */
+/** Checks each field separately, but no rules between fields. */
 export const containerSpecSchema: z.ZodType<ContainerSpec> = z.strictObject({
   Image: optionalString,
   Labels: labelsSchema.exactOptional(),

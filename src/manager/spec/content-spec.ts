@@ -5,7 +5,6 @@ import { labelsSchema } from '../../protocol/common-spec.ts';
 import { unsupportedField } from '../../protocol/http/closed-object.ts';
 import { invalid, malformed } from '../../protocol/http/manager-error.ts';
 
-/** Names of the cluster store tables that hold secrets and configs. */
 export const CONTENT_TABLES = { secret: 'secrets', config: 'configs' } as const;
 
 /**
@@ -57,19 +56,12 @@ export const CONTENT_SCHEMAS: Readonly<Record<ContentKind, z.ZodType<ContentRequ
   config: z.strictObject(contentFields, 'expected a JSON object'),
 };
 
-/**
- * Checks whether a secret or config names a template driver. As in Docker, an unknown driver fails
- * only when a task needs the data.
- */
+/** As in Docker, an unknown template driver fails only when a task needs the data. */
 export function isTemplate({ Templating }: Pick<ContentSpec, 'Templating'>): boolean {
   return Boolean(Templating?.Name);
 }
 
-/**
- * Validates a new secret or config and returns its spec (swarmkit `manager/controlapi/common.go`).
- *
- * @throws {ManagerError} INVALID if the name or the data is invalid
- */
+/** Validates a new secret or config (swarmkit `manager/controlapi/common.go`), or throws. */
 export function readContentSpec(kind: ContentKind, request: ContentRequest): ContentSpec {
   const { Name = '', Labels = {} } = request;
   if (Name === '') throw invalid('name must be provided', 'Name');
@@ -96,11 +88,8 @@ export function readContentSpec(kind: ContentKind, request: ContentRequest): Con
 }
 
 /**
- * Converts the data of a secret or config to canonical base64. Like Go's JSON decoder, accepts
- * line breaks, stray padding bits and a list of bytes.
- *
- * @returns undefined if the data is absent or empty
- * @throws {ManagerError} MALFORMED if the data is not base64. The message does not quote the data.
+ * Returns canonical base64, or undefined for no data. Like Go's JSON decoder, accepts line breaks,
+ * stray padding bits and a list of bytes. A MALFORMED error does not quote the data.
  */
 export function readData(data: unknown): string | undefined {
   if (data === undefined) return undefined;

@@ -10,10 +10,7 @@ const WINDOWS = 'only Windows containers support it, and nodes are Linux hosts';
 const REFUSED: readonly {
   readonly field: string;
   readonly reason: string;
-  /**
-   * Checks whether a container spec uses this unsupported setting. Zero values do not count,
-   * because Go clients send them for unset fields.
-   */
+  /** Zero values do not count, because Go clients send them for unset fields. */
   readonly isUsed: (container: ContainerSpec) => boolean;
 }[] = [
   {
@@ -43,12 +40,7 @@ const REFUSED: readonly {
   },
 ];
 
-/**
- * Checks that a service's tasks can run as Docker containers with the given spec. Each node later
- * checks the parts that depend on its Docker Engine, such as plugins.
- *
- * @throws {ManagerError} INVALID if a field is invalid or unsupported
- */
+/** Refuses a spec that no container can run. Nodes check what depends on their engine. */
 export function checkDockerSpec({ TaskTemplate }: ServiceSpec): void {
   const container = TaskTemplate.ContainerSpec;
   const { Image = '', Mounts = [] } = container;

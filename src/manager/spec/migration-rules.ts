@@ -8,11 +8,7 @@ import {
 import type { ServiceSpec } from '../../core/service-spec.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 
-/**
- * Validates the migration label of a service.
- *
- * @throws {ManagerError} INVALID if the label names no phase
- */
+/** @throws {ManagerError} INVALID if the label names no phase */
 export function checkMigrationLabel(labels: Labels): void {
   const value = labels[MIGRATION_LABEL];
   if (value === undefined || migrationOf({ Labels: labels }) !== undefined) return;
@@ -22,12 +18,7 @@ export function checkMigrationLabel(labels: Labels): void {
   );
 }
 
-/**
- * Refuses the published ports on which processes of this host listen. A service that migrates from
- * Docker Swarm may publish the ports of the Docker Engine.
- *
- * @throws {ManagerError} INVALID for the first such port
- */
+/** Refuses ports in use on this host, but not the engine's during a migration from Swarm. */
 export function refuseHeldPorts(
   spec: ServiceSpec,
   held: readonly { readonly port: number; readonly holder: string }[],

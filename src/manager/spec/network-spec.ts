@@ -32,8 +32,7 @@ export interface NetworkCreate extends NetworkCreateRequest {
 }
 
 /**
- * Returns a network's IPAM configurations by address family. A configuration without a subnet
- * counts as IPv4.
+ * Returns the IPAM configurations by family. One without a subnet counts as IPv4.
  *
  * @throws {RangeError} if a configuration is a duplicate or unusable
  */
@@ -99,10 +98,7 @@ export const networkUpdateSchema: z.ZodType<{ readonly DenyByDefault: string }> 
   DenyByDefault: denyByDefaultSchema,
 });
 
-/**
- * Schema of a network's driver options. As in Swarm, a network also stores unknown options.
- * Only a mistyped option of weft is refused.
- */
+/** As in Swarm, a network stores unknown options. Only a mistyped one of weft is refused. */
 const optionsSchema = z
   .object(
     {
@@ -134,7 +130,6 @@ const optionsSchema = z
     }
   });
 
-/** Schema of a {@link NetworkCreate} request. */
 export const networkCreateSchema: z.ZodType<NetworkCreate> = z.strictObject(
   {
     Name: nameSchema,
@@ -228,11 +223,7 @@ export function isFastPathOff({ Options }: Pick<NetworkCreate, 'Options'>): bool
   return Options?.[FAST_PATH_OPTION] === 'off';
 }
 
-/**
- * Checks whether hosts can reach the network's endpoints.
- *
- * @param clusterDefault - Cluster-wide setting, which applies if the network lacks the option.
- */
+/** Checks whether hosts can reach the endpoints. Without the option, the default applies. */
 export function isReachedByHosts(
   { Options }: Pick<NetworkCreate, 'Options'>,
   clusterDefault: boolean,

@@ -4,10 +4,7 @@ import { argvOf, type ServiceSpec, type TaskSpec } from '../../core/service-spec
 import { isZeroValue } from '../../protocol/common-spec.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 
-/**
- * Fields of `TaskTemplate.ContainerSpec` that are refused for tasks that run as host processes,
- * each with the reason.
- */
+/** Fields of `ContainerSpec` that are refused for processes, each with the reason. */
 const CONTAINER_FIELDS = {
   Mounts: 'a process sees the file system of its host',
   ReadOnly: 'a process sees the file system of its host',
@@ -22,25 +19,16 @@ const CONTAINER_FIELDS = {
   Hosts: 'a process has the /etc/hosts of its host',
   OomScoreAdj: 'a process has the default OOM score',
 } as const;
-/**
- * Log drivers accepted for tasks that run as host processes. With either value, the agent stores
- * the logs itself.
- */
+/** Log drivers for processes. With either value, the agent stores the logs itself. */
 const LOG_DRIVERS: readonly string[] = ['', 'json-file'];
 
 /** Maximum number of name servers that glibc and musl query (MAXNS in resolv.h). */
 const NAMESERVERS_MAX = 3;
-/**
- * Maximum length of a DNS search list that every C library reads fully (resolv.conf(5) of glibc
- * before 2.26, and musl).
- */
+/** Maximum search list that musl and glibc before 2.26 read fully (resolv.conf(5)). */
 const SEARCH_CHARS_MAX = 256;
 const OPTIONS_MAX = 16;
 
-/**
- * Pattern of a search domain, which must be a single word in resolv.conf. A lone dot means no
- * domain.
- */
+/** A search domain is a single word in resolv.conf. A lone dot means no domain. */
 const DOMAIN = /^(?:\.|[A-Za-z0-9_-]+(?:\.[A-Za-z0-9_-]+)*\.?)$/;
 const OPTION = /^[a-z0-9-]{1,32}(?::\d{1,5})?$/;
 
@@ -51,12 +39,7 @@ export interface ResolverFault {
   readonly reason: string;
 }
 
-/**
- * Checks that a service's tasks can run as host processes with the given spec. Ignores fields with
- * zero values, which Go clients send for unset fields.
- *
- * @throws {ManagerError} INVALID if a field is invalid or unsupported
- */
+/** Refuses a spec that no process can run. Ignores the zero values that Go clients send. */
 export function checkProcessSpec(spec: ServiceSpec): void {
   const { TaskTemplate } = spec;
   const { ContainerSpec } = TaskTemplate;
@@ -112,10 +95,7 @@ function refusal(field: string, reason: string): Error {
   return invalid(`Invalid ${path}: ${reason}`, path);
 }
 
-/**
- * Returns the first setting in a service's `DNSConfig` that cannot be written to resolv.conf, or
- * undefined if all are valid.
- */
+/** Returns the first setting that cannot be written to resolv.conf, if any. */
 export function resolverFault(config: ContainerSpec['DNSConfig'] = {}): ResolverFault | undefined {
   const { Nameservers = [], Search = [], Options = [] } = config;
   if (Nameservers.length > NAMESERVERS_MAX) {

@@ -13,7 +13,6 @@ import { isContainerWeight } from '../../core/options/service-policies.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 import { checkMigrationLabel } from './migration-rules.ts';
 
-/** Kind of an object that has labels. */
 type Kind = 'cluster' | 'config' | 'container' | 'network' | 'node' | 'secret' | 'service';
 
 /** Protective settings besides the rules and the restricted ports. */
@@ -33,11 +32,8 @@ const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
 const ALL_NAMES = [...Object.values(KNOWN_LABELS).flat(), ...NETWORK_OPTIONS];
 
 /**
- * Refuses a label that has no effect, but resembles a protective setting. Users may give their own
- * labels any other name, also in the `weft.` namespace.
- *
- * @param stored - Existing labels of the object, which stay valid.
- * @throws {ManagerError} INVALID if a new label is a misspelled or misplaced protective setting
+ * Refuses a new label that has no effect, but resembles a protective setting. Users may choose any
+ * other name, also in the `weft.` namespace. The `stored` labels stay valid.
  */
 export function checkReservedLabels(kind: Kind, requested: Labels = {}, stored: Labels = {}): void {
   if (kind === 'service') checkMigrationLabel(requested);

@@ -14,19 +14,11 @@ import { checkProcessSpec } from './process-rules.ts';
 import { checkFileTargets } from './task-files.ts';
 import { checkContainerTemplates } from './template-rules.ts';
 
-/**
- * Minimum nonzero CPU and memory limits and reservations (swarmkit `controlapi/service.go`:
- * validateResources).
- */
+/** Minimum nonzero resources (swarmkit `controlapi/service.go`: validateResources). */
 const NANO_CPUS_MIN = 1e6;
 const MEMORY_BYTES_MIN = 4 * 2 ** 20;
 
-/**
- * Checks the rules for a service spec that its JSON schema cannot express, such as conflicting
- * fields (swarmkit `controlapi/service.go`).
- *
- * @throws {ManagerError} INVALID if the spec breaks a rule
- */
+/** Enforces the rules that the schema cannot express (swarmkit `controlapi/service.go`). */
 export function checkServiceSpec(spec: ServiceSpec): void {
   checkResources(spec.TaskTemplate.Resources ?? {});
   checkFileTargets(spec);
@@ -80,11 +72,6 @@ function checkRuntime(spec: ServiceSpec): void {
   else checkDockerSpec(spec);
 }
 
-/**
- * Validates an update of a service's spec.
- *
- * @throws {ManagerError} NOT_SUPPORTED if the update changes the service's name or mode
- */
 export function checkServiceUpdate(
   service: { readonly spec: ServiceSpec },
   requested: ServiceSpec,
@@ -109,9 +96,7 @@ export function usesIngress(spec: ServiceSpec): boolean {
   return runtimeOf(Labels) === 'process' || (EndpointSpec?.Ports ?? []).length > 0;
 }
 
-/**
- * Checks whether changing the spec from `before` to `after` requires replacing the service's tasks.
- */
+/** Checks whether a change of the spec requires replacing the service's tasks. */
 export function needsNewTasks(
   before: { readonly spec: ServiceSpec },
   after: { readonly spec: ServiceSpec },
@@ -119,10 +104,7 @@ export function needsNewTasks(
   return tasksOf(before.spec) !== tasksOf(after.spec);
 }
 
-/**
- * Serializes the parts of a service spec that define its tasks, for comparison. Equivalent specs
- * give equal strings.
- */
+/** Serializes the parts of a spec that define its tasks. Equivalent specs give equal text. */
 function tasksOf(spec: ServiceSpec): string {
   const { TaskTemplate, EndpointSpec, Labels } = engineSpec(spec);
   const { ContainerSpec, ...rest } = TaskTemplate;
@@ -140,10 +122,7 @@ function tasksOf(spec: ServiceSpec): string {
   );
 }
 
-/**
- * Sorts the keys of all objects in `value`, and drops fields with zero values. Go clients send
- * specs back with zero values in place of absent fields.
- */
+/** Sorts all keys, and drops the zero values that Go clients send for absent fields. */
 function normalise(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(normalise);
   if (typeof value !== 'object' || value === null) return value;

@@ -17,19 +17,11 @@ import { unsupportedField } from '../../protocol/http/closed-object.ts';
 import { oneOf, refusedAs } from '../../protocol/http/engine-messages.ts';
 import { containerSpecSchema } from './container-schema.ts';
 
-/**
- * Maximum number of replicas. A larger number is probably a typo and would not fit into any subnet.
- */
+/** Maximum number of replicas. More are probably a typo, and would fit into no subnet. */
 const REPLICAS_MAX = 65_536;
-/**
- * Maximum `MaxAttempts` of a restart policy. The limit bounds the restart history that each task
- * stores.
- */
+/** Maximum `MaxAttempts`, which bounds the restart history that each task stores. */
 const ATTEMPTS_MAX = 1_000;
-/**
- * Maximum number of published ports per service. A node's status report has the same limit per
- * task.
- */
+/** Maximum number of ports per service. A status report has the same limit per task. */
 const PORTS_MAX = 1_000;
 
 const portSchema = z
@@ -222,9 +214,7 @@ const modeSchema = z
     'expected one of Replicated, Global, ReplicatedJob and GlobalJob',
   );
 
-/**
- * Schema of a {@link ServiceSpec}. service-rules.ts checks the rules that involve several fields.
- */
+/** service-rules.ts checks the rules that involve several fields. */
 export const serviceSpecSchema: z.ZodType<ServiceSpec> = z.strictObject(
   {
     Name: nameSchema.or(z.literal('')).exactOptional(),

@@ -33,11 +33,7 @@ const SIGNAL_NAMES = [
   'SYS',
 ] as const;
 
-/**
- * Parses a signal in any form that Docker accepts: `SIGTERM`, `TERM`, `term` or `15`.
- *
- * @returns the full name, such as SIGTERM, or undefined for an unknown signal
- */
+/** Returns the full name of `SIGTERM`, `TERM`, `term` or `15`, or undefined if unknown. */
 export function parseSignal(text: string): string | undefined {
   const name = /^\d{1,2}$/.test(text)
     ? SIGNAL_NAMES[Number(text) - 1]

@@ -1,9 +1,6 @@
 import { modeOf, replicasOf, type ServiceMode, type ServiceSpec } from '../../core/service-spec.ts';
 
-/**
- * Normalizes a service spec for storage. Sets its name and mode, and moves the deprecated
- * `Networks` into `TaskTemplate`.
- */
+/** Sets the name and mode, and moves the deprecated `Networks` into `TaskTemplate`. */
 export function storedSpec({ Networks, ...spec }: ServiceSpec, Name: string): ServiceSpec {
   const own = spec.TaskTemplate.Networks ?? [];
   const TaskTemplate =

@@ -50,10 +50,8 @@ function placeOf(
 }
 
 /**
- * Validates the target paths of a service's secrets and configs (swarmkit `controlapi/service.go`:
+ * Refuses a target path that is invalid or used twice (swarmkit `controlapi/service.go`:
  * validateSecretRefsSpec, validateConfigRefsSpec).
- *
- * @throws {ManagerError} INVALID if a path is invalid or used twice
  */
 export function checkFileTargets(spec: ServiceSpec): void {
   const { Secrets = [], Configs = [] } = spec.TaskTemplate.ContainerSpec;

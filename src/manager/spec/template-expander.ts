@@ -64,10 +64,8 @@ export class TemplateExpander {
   }
 
   /**
-   * Renders a field of a container spec. A missing service label is empty. Docker refuses every
-   * `.Service.Labels.NAME` here, because Docker validates a spec without its labels.
-   *
-   * @throws {TemplateError} if the template fails
+   * Renders a field of a container spec, or throws a `TemplateError`. A missing service label is
+   * empty. Docker refuses `.Service.Labels.NAME` here, as it validates a spec without its labels.
    */
   field(text: string): string {
     if (!text.includes('{{')) return text;
@@ -77,11 +75,7 @@ export class TemplateExpander {
     });
   }
 
-  /**
-   * Renders the data of a secret or config. A missing service label is an error.
-   *
-   * @throws {TemplateError} if the template fails
-   */
+  /** Renders a secret or config. A missing service label is a `TemplateError`, too. */
   content(text: string, functions: TemplateFunctions): string {
     return this.#render(text, '*template.PayloadContext', { functions: { join, ...functions } });
   }

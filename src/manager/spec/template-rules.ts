@@ -14,12 +14,7 @@ const TRIAL: TemplateContext = {
   task: { id: '', name: 'taskname', slot: '1' },
 };
 
-/**
- * Tries the Go templates of a container spec, such as `{{.Task.Slot}}`. A template that passes can
- * still fail with the values of a real task.
- *
- * @throws {ManagerError} INVALID if a template fails
- */
+/** Tries the templates, or throws INVALID. One that passes can still fail for a real task. */
 export function checkContainerTemplates(container: ContainerSpec): void {
   const expander = new TemplateExpander(TRIAL);
   for (const field of TEMPLATE_FIELDS) {

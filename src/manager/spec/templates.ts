@@ -19,11 +19,7 @@ const PLAIN_ACTION =
 
 type Expand = (text: string) => string;
 
-/**
- * Expands the Go templates of a container spec (swarmkit `template/expand.go`).
- *
- * @throws {TemplateError} with Docker's message if a template fails
- */
+/** Expands Go templates (swarmkit `template/expand.go`), or throws Docker's message. */
 export function expandContainer(
   container: ContainerSpec,
   expander: TemplateExpander,
@@ -31,11 +27,6 @@ export function expandContainer(
   return TEMPLATE_FIELDS.reduce((spec, field) => expandField(spec, field, expander), container);
 }
 
-/**
- * Expands the Go templates in one field of a container spec.
- *
- * @throws {TemplateError} with Docker's message if a template fails
- */
 export function expandField(
   container: ContainerSpec,
   field: TemplateField,

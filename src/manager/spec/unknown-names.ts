@@ -17,13 +17,7 @@ const CAPABILITIES: ReadonlySet<string> = new Set(
  */
 const NETWORK_OPTION = /^(?:weft\.|encrypted$)/i;
 
-/**
- * Validates the names of a service's `weft.*` labels, Linux capabilities and network attachment
- * options.
- *
- * @param stored - Current spec of the service. The names in that spec stay valid.
- * @throws {ManagerError} INVALID if a new name is unknown
- */
+/** Refuses unknown `weft.*` labels, capabilities and attachment options, unless `stored`. */
 export function refuseUnknownNames(requested: ServiceSpec, stored?: ServiceSpec): void {
   const container = requested.TaskTemplate.ContainerSpec;
   const storedContainer = stored?.TaskTemplate.ContainerSpec;
@@ -51,10 +45,7 @@ export function serviceLabelWarnings(spec: ServiceSpec, stored?: ServiceSpec): s
   ];
 }
 
-/**
- * Lists the driver options of network attachments that the requested service spec adds to the
- * stored spec.
- */
+/** Lists the driver options of network attachments that a request adds to the stored spec. */
 export function newDriverOptions(
   requested: ServiceSpec,
   stored: ServiceSpec | undefined,

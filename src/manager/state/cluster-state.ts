@@ -2,18 +2,11 @@ import type { Store, StoreEntry, StoreEvent } from '../../core/store.ts';
 import { type Key, type TableName, type Tables, tableOfKey } from './record-keys.ts';
 import type { TaskRecord } from './records.ts';
 
-/**
- * Read access to the cluster's objects, through the manager's in-memory copy of the cluster store
- * or through an uncommitted transaction.
- */
+/** Read access to the cluster's objects, in the cache or in an uncommitted transaction. */
 export interface StateView {
-  /** Returns the value that the cluster store holds under `key`. */
   get<T>(key: Key<T>): T | undefined;
-  /** Returns the cluster object with the given ID from a table such as `nodes` or `services`. */
   find<N extends TableName>(table: N, id: string): Tables[N] | undefined;
-  /**
-   * Lists every cluster object in a table such as `nodes` or `services`, in no particular order.
-   */
+  /** Lists a table in no particular order. */
   all<N extends TableName>(table: N): Iterable<Tables[N]>;
   /** Lists the tasks of a service, in no particular order. Also works for a deleted service. */
   tasksOfService(serviceId: string): Iterable<TaskRecord>;
@@ -25,9 +18,8 @@ export interface StateView {
 type TaskIndex = Map<string, Map<string, TaskRecord>>;
 
 /**
- * In-memory cache of the whole cluster store. Reads are synchronous. Writes go to the store and
- * reach the cache through a watch. Records are immutable, so callers may compare them by identity.
- * The cache is BOUNDED by the size of the store.
+ * Cache of the whole cluster store, BOUNDED by its size. Writes reach it through a watch. Records
+ * are immutable, so callers may compare them by identity.
  */
 export class ClusterState implements StateView {
   readonly #store: Store;
@@ -45,34 +37,23 @@ export class ClusterState implements StateView {
     addresses: new Map(),
     'address-pools': new Map(),
   };
-  /**
-   * Store revision of the last transaction that changed each table, such as `nodes` or `services`.
-   */
   readonly #changedAt = new Map<TableName, number>();
   readonly #tasksByService: TaskIndex = new Map();
   readonly #tasksByNode: TaskIndex = new Map();
   readonly #subscribers = new Set<(changes: readonly StoreEvent[]) => void>();
-  /**
-   * Callers that wait for their write to appear in this cache of the cluster store. The list is
-   * BOUNDED by the writes in flight.
-   */
+  /** Callers that wait for their write to appear. BOUNDED by the writes in flight. */
   #waiting: { readonly revision: number; readonly resolve: () => void }[] = [];
   #revision = 0;
   #endWatch: (() => void) | undefined;
   #isStopped = false;
 
-  /**
-   * @param onLost - Called when the watch on the cluster store fails permanently. This cache of the
-   *   store is then unusable.
-   */
+  /** @param onLost - Called when the watch fails for good. The cache is then unusable. */
   constructor(store: Store, onLost: (error: unknown) => void = () => {}) {
     this.#store = store;
     this.#onLost = onLost;
   }
 
-  /**
-   * Loads the cluster store into memory and starts watching it. Call once, before any other method.
-   */
+  /** Loads the store and starts watching it. Call once, before any other method. */
   async start(): Promise<void> {
     await this.#follow((entries, revision) => {
       for (const entry of entries) this.#put(entry);
@@ -80,14 +61,8 @@ export class ClusterState implements StateView {
     });
   }
 
-  /**
-   * Starts a watch on the cluster store and then reads all of its keys.
-   *
-   * @param take - Applies the keys and values that were read to the cache.
-   */
   async #follow(take: (entries: readonly StoreEntry[], revision: number) => void): Promise<void> {
-    // Start watching the cluster store before listing its keys, so that no transaction is missed in
-    // between.
+    // Watch before listing, so that no transaction is missed in between.
     const early: (readonly StoreEvent[])[] = [];
     let listed = false;
     const onEvents = (events: readonly StoreEvent[]): void => {
@@ -101,10 +76,7 @@ export class ClusterState implements StateView {
     for (const events of early) this.#applyTransaction(events);
   }
 
-  /**
-   * Reloads the cluster store after the watch has missed events. Applies all differences to the
-   * cache as one transaction.
-   */
+  /** Reloads the store after the watch has missed events, and applies one transaction. */
   async #catchUp(): Promise<void> {
     try {
       await this.#follow((entries, revision) => {
@@ -130,10 +102,7 @@ export class ClusterState implements StateView {
     ];
   }
 
-  /**
-   * Stops watching the cluster store. Unblocks callers that wait for their writes to reach the
-   * cache, because no further revision will arrive.
-   */
+  /** Also unblocks the callers that wait for a revision, because none will arrive. */
   stop(): void {
     this.#isStopped = true;
     this.#endWatch?.();
@@ -146,10 +115,7 @@ export class ClusterState implements StateView {
     return this.#revision;
   }
 
-  /**
-   * Returns the store revision of the last change to a table such as `nodes`. If the revision is
-   * unchanged, so are the table's objects.
-   */
+  /** Returns the revision of a table's last change. While it stays, so do the objects. */
   changedAt(table: TableName): number {
     return this.#changedAt.get(table) ?? 0;
   }
@@ -167,10 +133,7 @@ export class ClusterState implements StateView {
     signal?.addEventListener('abort', () => this.#subscribers.delete(onChange));
   }
 
-  /**
-   * Returns the revision at which `key` was last written in the cluster store, or 0 if the key does
-   * not exist.
-   */
+  /** Returns the revision of a key's last write, or 0 if the key does not exist. */
   revisionOf(key: string): number {
     return this.#entries.get(key)?.revision ?? 0;
   }
@@ -222,8 +185,7 @@ export class ClusterState implements StateView {
     this.#entries.set(entry.key, entry);
     const table = tableOfKey(entry.key);
     if (table === undefined) return;
-    // The cast is safe: the keys of a store table, such as `nodes/…`, only ever hold objects of
-    // that table's type.
+    // The cast is safe: the keys of a table only ever hold objects of its type.
     const record = entry.value as unknown as Tables[TableName];
     this.#markChanged(table, entry.revision);
     (this.#tables[table] as Map<string, Tables[TableName]>).set(record.id, record);
@@ -242,10 +204,7 @@ export class ClusterState implements StateView {
     if (table === 'tasks') this.#unindex(record as TaskRecord);
   }
 
-  /**
-   * Records the highest store revision at which a table changed. Takes the maximum, because keys
-   * are initially loaded in name order, not in revision order.
-   */
+  /** Takes the maximum, because keys are first loaded by name, not by revision. */
   #markChanged(table: TableName, revision: number): void {
     this.#changedAt.set(table, Math.max(revision, this.changedAt(table)));
   }

@@ -9,11 +9,7 @@ import type { ClusterRecord, NodeRecord } from './records.ts';
 /** Task runtimes assumed for agents of older weft versions, which do not report their runtimes. */
 const DEFAULT_RUNTIMES: readonly RuntimeKind[] = ['process'];
 
-/**
- * Returns the cluster-wide settings from the cluster store.
- *
- * @throws {ManagerError} UNAVAILABLE if the cluster is not initialized
- */
+/** @throws {ManagerError} UNAVAILABLE if the cluster is not initialized */
 export function clusterOf(view: StateView): ClusterRecord {
   const cluster = view.get(CLUSTER_KEY);
   if (cluster === undefined) {
@@ -25,20 +21,15 @@ export function clusterOf(view: StateView): ClusterRecord {
   return cluster;
 }
 
-/** Returns the interval between the heartbeats of the cluster's nodes. */
 export function heartbeatMsOf(cluster: Pick<ClusterRecord, 'heartbeatMs'> | undefined): number {
   return cluster?.heartbeatMs ?? HEARTBEAT_MS;
 }
 
-/**
- * Checks whether hosts can reach the endpoints on the cluster's networks by default. A network can
- * override the default.
- */
+/** Checks whether hosts reach endpoints by default. A network can override that. */
 export function hostReachOf(cluster: Pick<ClusterRecord, 'labels'> | undefined): boolean {
   return cluster?.labels?.[HOST_REACH_LABEL] !== 'off';
 }
 
-/** Checks whether `node` can run tasks of the given runtime. */
 export function hasRuntime({ description }: NodeRecord, runtime: RuntimeKind): boolean {
   return (description.runtimes ?? DEFAULT_RUNTIMES).includes(runtime);
 }

@@ -18,7 +18,6 @@ export interface SharedAddressRecord extends FloatingEntry {
   readonly id: string;
 }
 
-/** A pool of floating addresses. */
 export interface FloatingPoolRecord {
   /** Name of the pool. */
   readonly id: string;

@@ -1,9 +1,6 @@
 import type { Random } from '../../core/capabilities.ts';
 
-/**
- * Length of a cluster object's ID: 128 bits fit into 25 base36 digits (swarmkit
- * `identity/randomid.go`).
- */
+/** Length of an ID: 128 bits fit into 25 base36 digits (swarmkit `identity/randomid.go`). */
 const ID_LENGTH = 25;
 const ID_BYTES = 16;
 
@@ -14,11 +11,7 @@ function numberOf(bytes: Uint8Array): bigint {
   return value;
 }
 
-/**
- * Formats `bytes` as one big-endian base36 number, left-padded with zeros.
- *
- * @param length - Number of digits. The caller must ensure that the number fits.
- */
+/** Formats one big-endian number, padded with zeros. It must fit into `length` digits. */
 function toBase36(bytes: Uint8Array, length: number): string {
   return numberOf(bytes).toString(36).padStart(length, '0');
 }
@@ -33,10 +26,7 @@ export function newSecret(random: Random): string {
   return toBase36(random.bytes(ID_BYTES), ID_LENGTH);
 }
 
-/**
- * Compares two strings in a time that depends only on their lengths. This prevents timing attacks
- * on secrets.
- */
+/** Compares in a time that depends only on the lengths, against timing attacks. */
 export function equalInConstantTime(a: string, b: string): boolean {
   if (a.length !== b.length) return false;
   let difference = 0;
@@ -44,7 +34,6 @@ export function equalInConstantTime(a: string, b: string): boolean {
   return difference === 0;
 }
 
-/** Formats `bytes` as lowercase hexadecimal. */
 export function toHex(bytes: Uint8Array): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
 }

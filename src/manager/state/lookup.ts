@@ -12,9 +12,7 @@ import type {
 } from './records.ts';
 import { slotKeyOf } from './task-states.ts';
 
-/**
- * Maximum number of IDs listed in the error for a name or ID prefix that matches several objects.
- */
+/** Maximum number of IDs in the error for an ambiguous name or prefix. */
 const LISTED_IDS_MAX = 10;
 
 /** Finds a node by ID, hostname or unique ID prefix. */
@@ -28,10 +26,7 @@ export function findNode(view: StateView, reference: string): NodeRecord {
   });
 }
 
-/**
- * Finds the node with this hostname that is down, if there is exactly one. A replaced host leaves
- * two nodes with the same hostname.
- */
+/** Finds the only down node of a hostname, which a replaced host shares with its successor. */
 export function findDownNode(view: StateView, hostname: string): NodeRecord | undefined {
   if (view.find('nodes', hostname) !== undefined) return undefined; // IDs outrank hostnames.
   const down = [...view.all('nodes')].filter(
@@ -76,10 +71,7 @@ export function findTask(view: StateView, reference: string): TaskRecord {
   return resolve(view, { table: 'tasks', kind: 'task', reference, nameOf: taskName });
 }
 
-/**
- * Returns a task's name, `<service>.<slot>.<id>`. Tasks of global services and jobs use the node ID
- * as the slot.
- */
+/** Returns `<service>.<slot>.<id>`. Global tasks have the node ID as their slot. */
 export function taskName(task: TaskRecord): string {
   return `${task.serviceName}.${slotKeyOf(task)}.${task.id}`;
 }
@@ -89,21 +81,13 @@ interface Lookup<N extends TableName> {
   readonly kind: ObjectKind;
   readonly reference: string;
   readonly nameOf: (record: Tables[N]) => string;
-  /**
-   * Describes one candidate in the error for an ambiguous name or ID prefix. The default
-   * description is the object's ID.
-   */
+  /** Describes a candidate in the error for an ambiguous name. The default is its ID. */
   readonly describe?: (record: Tables[N]) => string;
   /** Returns true for objects that a lookup by name or ID must ignore, such as removed networks. */
   readonly isHidden?: (record: Tables[N]) => boolean;
 }
 
-/**
- * Finds the object that a user's name or ID refers to, in Docker's order: full ID, full name, ID
- * prefix.
- *
- * @throws {ManagerError} NOT_FOUND if no object matches, AMBIGUOUS if several match equally well
- */
+/** Looks in Docker's order: full ID, full name, ID prefix. Throws NOT_FOUND or AMBIGUOUS. */
 function resolve<N extends TableName>(view: StateView, lookup: Lookup<N>): Tables[N] {
   const { table, kind, reference, nameOf, isHidden = () => false } = lookup;
   const exact = view.find(table, reference);

@@ -3,10 +3,7 @@ import type { Json } from '../../core/store.ts';
 import { fromStored, toStored } from './f6d55af-records.ts';
 import { type TableName, tableOfKey } from './record-keys.ts';
 
-/**
- * JSON property that holds the format version of a record in the cluster store. Version 1 has no
- * such property.
- */
+/** Property with a record's format version. Version 1 has none. */
 const VERSION_FIELD = 'formatVersion';
 
 /**
@@ -19,10 +16,7 @@ export type RecordMigrations = Readonly<Partial<Record<TableName, readonly Migra
 
 const MIGRATIONS: RecordMigrations = {};
 
-/**
- * Converter for the format versions of cluster store records. Reads any version up to the latest,
- * and writes the latest.
- */
+/** Reads records of any format version up to the latest, and writes the latest. */
 export class RecordFormats {
   readonly #migrations: RecordMigrations;
 
@@ -30,11 +24,7 @@ export class RecordFormats {
     this.#migrations = migrations;
   }
 
-  /**
-   * Migrates a record from the cluster store to the latest format version.
-   *
-   * @throws {NewerFormatError} if the record has a newer format than this weft version supports
-   */
+  /** @throws {NewerFormatError} if the record has a newer format than this weft supports */
   read(key: string, value: Json): Json {
     const steps = this.#stepsOf(key);
     const { value: migrated, found } = migrate(value, VERSION_FIELD, steps);
@@ -43,10 +33,7 @@ export class RecordFormats {
     return fromStored(tableOfKey(key), record);
   }
 
-  /**
-   * Prepares a record for writing to the cluster store by adding its format version, unless that
-   * version is 1.
-   */
+  /** Adds the format version, unless it is 1. */
   write(key: string, value: Json): Json {
     const version = latestVersion(this.#stepsOf(key));
     const record = toStored(tableOfKey(key), value);

@@ -67,34 +67,20 @@ export interface ClusterRecord extends ObjectRecord {
   readonly certificateLifeMs: number;
   /** Counter that users increment to force a rotation of the root certificate. */
   readonly forceRotate?: number;
-  /**
-   * True if autolock is on, so that a restarted manager needs the unlock key. See
-   * {@link UNLOCK_KEY}.
-   */
+  /** True if a restarted manager needs the unlock key. See {@link UNLOCK_KEY}. */
   readonly autolock?: boolean;
-  /**
-   * Last recovery of the cluster by `--force-new-cluster` or `--restore`. Absent if there was none.
-   */
+  /** Last recovery by `--force-new-cluster` or `--restore`, if any. */
   readonly recovery?: Recovery;
-  /**
-   * Recoveries of the cluster (`--force-new-cluster` or `--restore`) before the last one, oldest
-   * first.
-   */
+  /** Recoveries before the last one, oldest first. */
   readonly earlierRecoveries?: readonly Recovery[];
-  /**
-   * Nodes that belonged to the cluster at any `--force-new-cluster` or `--restore`. A node stays
-   * listed after it is removed.
-   */
+  /** Nodes that belonged to the cluster at any recovery, even if they were removed since. */
   readonly formerNodes?: readonly FormerNode[];
 }
 
 /** A node that belonged to the cluster at the time of a `--force-new-cluster` or `--restore`. */
 export interface FormerNode {
   readonly id: string;
-  /**
-   * Manager address (`host:port`) that the node had before the cluster was recovered. Absent if the
-   * node was a worker.
-   */
+  /** The node's `host:port` before the recovery. Absent if it was a worker. */
   readonly managerAddress?: string;
 }
 
@@ -105,30 +91,23 @@ export interface ClusterGossip extends Omit<GossipSettings, 'encryption'> {
 }
 
 /**
- * Gossip keys of the cluster, with the progress of the current key change. Times are milliseconds
- * since the Unix epoch. The key ring is BOUNDED by {@link GOSSIP_KEYS_MAX} keys, plus one during a
- * rotation.
+ * Gossip keys, and the progress of the current key change in Unix times. BOUNDED by {@link
+ * GOSSIP_KEYS_MAX} keys, plus one during a rotation.
  */
 export interface GossipKeyRing {
   /** Gossip encryption keys, oldest first. */
   readonly keys: readonly GossipKey[];
-  /**
-   * ID of the primary gossip key, which nodes encrypt with. Absent while gossip is not encrypted.
-   */
+  /** ID of the key that nodes encrypt with. Absent while gossip is not encrypted. */
   readonly primaryId?: string;
   /** Time at which nodes were instructed to encrypt with the current primary gossip key. */
   readonly primarySinceMs?: number;
   /** ID of the gossip key that becomes primary as soon as every node holds it. */
   readonly nextId?: string;
   readonly mode: GossipKeyMode;
-  /**
-   * Start time of the current step of a gossip key change, which nodes must confirm. Absent when no
-   * key change is in progress.
-   */
+  /** Start of the step that nodes must confirm. Absent while no key change is in progress. */
   readonly stepSinceMs?: number;
 }
 
-/** A stored key of the gossip key ring. */
 export interface GossipKey {
   /** ID of the gossip key: the first 10 hexadecimal digits of its SHA-256. */
   readonly id: string;
@@ -137,10 +116,7 @@ export interface GossipKey {
   readonly createdAtMs: number;
 }
 
-/**
- * The cluster's CA, including its private key. A manager shares this record only with other
- * managers.
- */
+/** The cluster's CA, including its private key. Only managers get this record. */
 export interface AuthorityRecord {
   /** Root CA that all nodes trust. */
   readonly root: Signer;
@@ -148,16 +124,11 @@ export interface AuthorityRecord {
   readonly rotation?: Rotation;
 }
 
-/**
- * A root certificate and key that sign node certificates, with the fields that identify the root.
- */
+/** A root certificate and key that sign node certificates, with the root's identity. */
 export interface Signer extends RootAuthority {
   /** SHA-256 of the root certificate, in lowercase hexadecimal. Join tokens contain this digest. */
   readonly digest: string;
-  /**
-   * Subject and public key of the root certificate, each as DER in base64. Docker clients compare
-   * issuers by these values.
-   */
+  /** Subject and public key as DER in base64, by which Docker clients compare issuers. */
   readonly subject: string;
   readonly publicKey: string;
 }
@@ -173,7 +144,6 @@ export interface Rotation {
   readonly bridge: string;
 }
 
-/** A host that has joined the cluster. */
 export interface NodeRecord extends ObjectRecord {
   /** `Name` of the node's spec, which has no effect. */
   readonly name?: string;
@@ -196,48 +166,26 @@ export interface NodeRecord extends ObjectRecord {
   /** Reason for the node's current `state`. May be empty. */
   readonly message: string;
   readonly stateSinceMs: number;
-  /**
-   * Public key of the node's certificate, as SubjectPublicKeyInfo in base64. No other node may join
-   * with this key.
-   */
+  /** The certificate's SubjectPublicKeyInfo in base64. No other node may join with it. */
   readonly certifiedKey: string;
   /** True if the node left the cluster. Its certificate is then no longer accepted. */
   readonly hasLeft?: true;
-  /**
-   * Published ports that the node cannot serve. The list is BOUNDED by the limits of a status
-   * report.
-   */
+  /** Published ports that the node cannot serve. BOUNDED by the limits of a report. */
   readonly portConflicts: readonly PortConflict[];
-  /**
-   * Gossip keys that the node has reported holding. Absent before the first report, and for agents
-   * that do not support gossip keys.
-   */
+  /** Keys that the node has reported. Absent before that, and for agents without keys. */
   readonly gossipKeys?: GossipKeysReport;
-  /**
-   * State of the manager role on the node, such as `locked`, from the node's last status report.
-   * Absent if the agent reports none.
-   */
+  /** State of the node's manager, such as `locked`, if its last report had one. */
   readonly managerState?: ReportedManagerState;
-  /**
-   * Offset of the node's clock from the leader's clock, in milliseconds. Positive if the node is
-   * ahead, and absent while the clocks agree.
-   */
+  /** Lead of the node's clock over the leader's. Absent while the clocks agree. */
   readonly clockOffsetMs?: number;
-  /**
-   * Marker of a node that has not sent a status report since the last `--force-new-cluster` or
-   * `--restore`. The node's first report removes the marker.
-   */
+  /** Present from a recovery until the node's first status report. */
   readonly awaited?: AwaitedNode;
 }
 
-/** A node that has not sent a status report since the last `--force-new-cluster` or `--restore`. */
 export interface AwaitedNode {
   /** Role of the node before the `--force-new-cluster` or `--restore`. */
   readonly role: NodeRole;
-  /**
-   * Deadline until which a node that is missing after `--restore` keeps its tasks, in milliseconds
-   * since the Unix epoch. If absent, the usual heartbeat timeout applies.
-   */
+  /** Unix time until which it keeps its tasks after `--restore`. If absent, the usual timeout. */
   readonly untilMs?: number;
 }
 
@@ -245,15 +193,9 @@ export interface AwaitedNode {
 export interface DiscoveredRecord {
   /** ID of the node that runs these containers. */
   readonly id: string;
-  /**
-   * Containers with `weft.*` labels that the node last reported. The list is BOUNDED by the limits
-   * of a status report.
-   */
+  /** Labeled containers that the node last reported. BOUNDED by the limits of a report. */
   readonly containers: readonly DiscoveredContainer[];
-  /**
-   * Reasons why the leader could not apply `weft.*` labels of the node's containers. The list is
-   * BOUNDED by the number of containers and their ports.
-   */
+  /** Reasons why labels were not applied. BOUNDED by the containers and their ports. */
   readonly refusals: readonly LabelRefusal[];
 }
 
@@ -264,7 +206,6 @@ export interface PortConflict {
   readonly holder: string;
 }
 
-/** An overlay network. */
 export interface NetworkRecord extends ObjectRecord {
   readonly name: string;
   /** Request that created the network. */
@@ -290,16 +231,11 @@ export interface NetworkRecord extends ObjectRecord {
  */
 export interface LeaseRecord extends ObjectRecord, NetworkAddress {
   readonly nodeId: string;
-  /**
-   * Name of the container that uses the leased addresses. Absent if the node leased them in
-   * advance.
-   */
+  /** Name of the container. Absent if the node has leased the addresses in advance. */
   readonly container?: string;
 }
 
-/**
- * A secret or config, which tasks receive as a file. Names are unique within each of the two kinds.
- */
+/** A secret or config, which tasks receive as a file. Names are unique within a kind. */
 export interface ContentRecord extends ObjectRecord {
   readonly spec: ContentSpec;
 }
@@ -316,10 +252,7 @@ export interface NetworkAddress {
   readonly address6?: string;
 }
 
-/**
- * Credentials for an image registry. They are confidential: the leader sends them only to nodes
- * whose tasks need them.
- */
+/** Credentials for an image registry. Only the nodes whose tasks need them get them. */
 export interface RegistryAuth {
   /** ID of these registry credentials. Changed credentials get a new ID. */
   readonly id: string;
@@ -331,14 +264,9 @@ export interface RegistryAuth {
 export interface ServiceRecord extends ObjectRecord {
   /** Service spec as received through the Docker API, with network names replaced by IDs. */
   readonly spec: ServiceSpec;
-  /**
-   * Version of the service's task definition, which changes whenever an update requires new tasks.
-   * Each task records the version that it was created from.
-   */
+  /** Version of the task definition, which tasks record. Changes when new tasks are needed. */
   readonly taskVersion: number;
-  /**
-   * Published ports of the service, including the automatically assigned numbers of ingress ports.
-   */
+  /** Published ports, including the automatically assigned numbers of ingress ports. */
   readonly ports: readonly PortConfig[];
   readonly vips: readonly NetworkAddress[];
   /** Floating addresses, at which alone the ingress ports then answer. Never an empty list. */
@@ -348,94 +276,53 @@ export interface ServiceRecord extends ObjectRecord {
    * versions stored such labels without checking the cluster setting.
    */
   readonly hasHostOptions?: boolean;
-  /**
-   * True if the labels for traffic rules and port restrictions take effect. Older versions stored
-   * such labels as plain text.
-   */
+  /** True if the access labels take effect. Older versions stored them as plain text. */
   readonly hasAccessLabels?: boolean;
   /** Networks that the service's tasks attach to. The first network is on `eth0`. */
   readonly networkIds: readonly string[];
-  /**
-   * Service spec, task version and registry credentials before the last update, which a rollback
-   * restores. Absent if there is nothing to roll back to.
-   */
+  /** State before the last update, which a rollback restores. Absent if there is none. */
   readonly previous?: Pick<
     ServiceRecord,
     'spec' | 'taskVersion' | 'registryAuthId' | 'hasAccessLabels'
   >;
-  /**
-   * Highest version that the service's task definition has had. If absent, the current
-   * `taskVersion` is the highest.
-   */
+  /** Highest `taskVersion` so far. If absent, the current one is the highest. */
   readonly lastTaskVersion?: number;
-  /**
-   * Counter of the service's updates and rollbacks. Each task that an update creates stores the
-   * counter's value. Absent means 0.
-   */
+  /** Counter of updates and rollbacks, which their tasks record. Absent means 0. */
   readonly round?: number;
   /** Status of the service's last rolling update. Absent if that update had no task to replace. */
   readonly update?: UpdateRecord;
-  /**
-   * IDs of the unfinished canary tasks, including those that are shutting down. Absent if there are
-   * none. The list is BOUNDED by the service's tasks.
-   */
+  /** Unfinished canary tasks, even stopping ones. Never empty. BOUNDED by the tasks. */
   readonly canaryTaskIds?: readonly string[];
   /** Last change of the number of replicas by autoscaling. */
   readonly scaled?: ScalingRecord;
   /** Current execution of the job. Present only if the service is a replicated or global job. */
   readonly job?: JobRecord;
-  /**
-   * Marker of a service that weft created from the `weft.service` labels of containers. See
-   * {@link DiscoveredMark}.
-   */
   readonly labelled?: DiscoveredMark;
-  /**
-   * Registry credentials that the service and its tasks refer to. They are confidential and appear
-   * in no API response, event or log.
-   */
+  /** Credentials of the service and its tasks. No response, event or log shows them. */
   readonly registryAuths?: readonly RegistryAuth[];
   /** ID of the registry credentials for new tasks. Absent if the service has none. */
   readonly registryAuthId?: string;
 }
 
-/**
- * Marker of a discovered service, which has no tasks and exists only for containers whose labels
- * name it.
- */
+/** Marks a service that has no tasks, and exists for containers whose labels name it. */
 export interface DiscoveredMark {
-  /**
-   * Time at which the last container with this service's `weft.service` label disappeared. Absent
-   * while the service has containers.
-   */
+  /** Time at which the last labeled container disappeared. Absent while there are some. */
   readonly emptySinceMs?: number;
 }
 
-/**
- * Progress of a service's rolling update or rollback, with everything that a new leader needs to
- * resume it.
- */
+/** Progress of an update or rollback, with all that a new leader needs to resume it. */
 export interface UpdateRecord {
   readonly state: UpdateState;
   readonly message: string;
   readonly startedAtMs: number;
   readonly completedAtMs?: number;
-  /**
-   * Start time of the service's current update or rollback. Later than `startedAtMs` if the update
-   * turned into a rollback.
-   */
+  /** Start of this round. Later than `startedAtMs` if the update turned into a rollback. */
   readonly roundAtMs: number;
-  /**
-   * Number of tasks that the rolling update must replace, which is the denominator of its failure
-   * ratio. Absent until the tasks are counted.
-   */
+  /** Number of tasks to replace, the denominator of the failure ratio, once it is counted. */
   readonly slots?: number;
-  /**
-   * Number of tasks that this update or rollback created and that failed within the monitor period.
-   */
+  /** Number of this round's tasks that failed within the monitor period. */
   readonly failures: number;
-  /**
-   * Time at which the rolling update finished replacing tasks and its final monitor period began.
-   */
+  /** Time at which the last task was replaced, and the final monitor period began. */
   readonly watchedFromMs?: number;
   /** Present while the update runs only its canary tasks. */
   readonly canary?: CanaryRecord;
@@ -446,7 +333,6 @@ export interface UpdateRecord {
 /** Parts of a service before its canary update, which an old task needs besides `previous`. */
 export type CanaryRecord = Pick<ServiceRecord, 'networkIds' | 'ports' | 'hasHostOptions'>;
 
-/** Change of a service's number of replicas by autoscaling. */
 export interface ScalingRecord {
   readonly atMs: number;
   readonly from: number;
@@ -464,17 +350,13 @@ export interface JobRecord {
   readonly startedAtMs: number;
 }
 
-/** Observed state of a task. */
 export interface TaskStatus {
   readonly state: TaskState;
   readonly message: string;
   /** Reason that the task is blocked, failed or was rejected. */
   readonly err?: string;
   readonly timestampMs: number;
-  /**
-   * Time at which the leader stored the task's status, by the leader's clock. Absent in records
-   * from older weft versions.
-   */
+  /** Time of storing, by the leader's clock. Absent in the records of older versions. */
   readonly appliedAtMs?: number;
   readonly pid?: number;
   readonly exitCode?: number;
@@ -483,10 +365,7 @@ export interface TaskStatus {
   readonly ports?: readonly PortAssignment[];
 }
 
-/**
- * Desired state of a task. A `ready` task waits for its start time, or for the task that it
- * replaces to stop. `complete` is for job tasks, which run to completion.
- */
+/** A `ready` task waits for its start time or its predecessor. `complete` is for jobs. */
 export type DesiredState = 'ready' | 'running' | 'complete' | 'shutdown' | 'remove';
 
 /** Port that a task publishes in host mode. */
@@ -501,10 +380,7 @@ export interface TaskRecord extends ObjectRecord {
   /** Name and labels of the service, copied here because a task can outlive its service. */
   readonly serviceName: string;
   readonly serviceLabels: Readonly<Record<string, string>>;
-  /**
-   * Slot number of the task: from 1 in replicated services, from 0 in replicated jobs. Always 0 in
-   * global services and global jobs.
-   */
+  /** From 1 in replicated services, from 0 in replicated jobs. Always 0 in global ones. */
   readonly slot: number;
   /** ID of the slot's first task. Only a later task of a service with the policy `client` has it. */
   readonly slotId?: string;
@@ -517,41 +393,25 @@ export interface TaskRecord extends ObjectRecord {
   /** ID of the service's {@link RegistryAuth} for pulling the image. Absent without credentials. */
   readonly registryAuthId?: string;
   readonly taskVersion: number;
-  /** Ports that the task publishes in host mode. */
   readonly hostPorts: readonly TaskPortRecord[];
   /** Copy of {@link ServiceRecord.hasHostOptions}. */
   readonly hasHostOptions?: boolean;
   readonly networkIds: readonly string[];
-  /**
-   * Addresses of the task, in the order of `networkIds`. Empty until allocation, and kept as
-   * history after release.
-   */
+  /** Addresses in the order of `networkIds`. Empty at first, and history after release. */
   readonly attachments: readonly NetworkAddress[];
-  /**
-   * True while the addresses in `attachments` are allocated to the task. False before allocation
-   * and after the task finishes.
-   */
+  /** True from the allocation of `attachments` until the task finishes. */
   readonly holdsAddresses: boolean;
   /** Earliest time at which a task with the desired state `ready` may start. */
   readonly startAtMs?: number;
-  /**
-   * ID of the older task that this task replaces. Before starting, this task waits a limited time
-   * for the older task to finish.
-   */
+  /** ID of the older task, for whose end this task waits a limited time before it starts. */
   readonly replaces?: string;
   /** ID of the task that this task is to replace by rebalancing. A successful move removes it. */
   readonly movesFrom?: string;
   /** ID of the node whose task has replaced this task by rebalancing. */
   readonly movedTo?: string;
-  /**
-   * True if the restart policy forbids replacing this task. The task then occupies its service slot
-   * until the service changes.
-   */
+  /** True if the restart policy gave up. The task keeps its slot until the service changes. */
   readonly isFinal: boolean;
-  /**
-   * Times of earlier task restarts in the same service slot, newest last. The list is BOUNDED by
-   * the restart policy's `MaxAttempts`.
-   */
+  /** Earlier restarts in the slot, newest last. BOUNDED by the policy's `MaxAttempts`. */
   readonly restartsAtMs: readonly number[];
   /** Generic resources assigned to the task. Absent if the task reserves none. */
   readonly genericResources?: readonly GenericResourceSpec[];
@@ -561,10 +421,7 @@ export interface TaskRecord extends ObjectRecord {
   readonly round?: number;
   /** Time at which the leader first saw the task running or finished. Absent until then. */
   readonly upAtMs?: number;
-  /**
-   * True if the task's failure has already been counted toward the failure ratio of the update that
-   * created it.
-   */
+  /** True if its failure already counts toward the failure ratio of its update. */
   readonly isCountedFailure?: true;
   /** Outcome of the task's Go templates. Absent before scheduling, and if the task has none. */
   readonly templates?: TaskTemplates;

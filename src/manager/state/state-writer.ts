@@ -11,39 +11,25 @@ import {
 } from './record-keys.ts';
 import type { TaskRecord } from './records.ts';
 
-/**
- * Maximum number of attempts to commit a cluster store transaction that conflicts with other
- * writers.
- */
+/** Maximum number of attempts at a transaction that conflicts with other writers. */
 const ATTEMPTS_MAX = 10;
 /** Maximum number of queued writes that share one cluster store transaction. */
 const BATCH_MAX = 100;
-/**
- * Cluster store tables whose objects clients never update with a `Version.Index` check. Several
- * writes to such an object may share a revision.
- */
+/** Tables without checks of `Version.Index`, where several writes may share a revision. */
 const UNVERSIONED: ReadonlySet<TableName> = new Set(['tasks', 'leases']);
 
-/**
- * State that an uncommitted transaction builds on: the cached cluster state, or another uncommitted
- * transaction.
- */
+/** Base of a transaction: the cached state, or another uncommitted transaction. */
 export interface DraftBase extends StateView {
-  /**
-   * Returns the revision at which `key` was last written in the store, or 0 if the store lacks the
-   * key.
-   */
+  /** Returns the revision of a key's last write in the store, or 0 if the store lacks it. */
   revisionOf(key: string): number;
   /** Checks whether `key` exists in the cluster store, taking uncommitted writes into account. */
   has(key: string): boolean;
 }
 
 /**
- * An uncommitted transaction on the cluster store. Reads see the underlying state with the
- * transaction's own writes applied. The commit succeeds only if every key that was read
- * individually or written is unchanged in the store. Scans (`all`, `tasksOf…`) are not checked for
- * conflicts. They are safe because a manager serializes its writes, and each write sees the
- * previous one.
+ * An uncommitted transaction, whose reads see its own writes. It commits only if every key that it
+ * read singly or wrote is unchanged. Scans (`all`, `tasksOf…`) are not checked. They are safe
+ * because a manager serializes its writes, and each sees the previous one.
  */
 export class Draft implements DraftBase {
   readonly #base: DraftBase;
@@ -90,14 +76,11 @@ export class Draft implements DraftBase {
     return this.#over('tasks', tasks, (task) => task.nodeId === nodeId);
   }
 
-  /** Sets a cluster store key in this transaction, whether or not the key exists. */
   put<T>(key: Key<T>, value: T): void {
-    // The cast is safe: stored records are plain JSON data, but TypeScript does not accept an
-    // interface as the type `Json`.
+    // The cast is safe: records are plain JSON, but no interface fits the type `Json`.
     this.#set(key, value as unknown as Json);
   }
 
-  /** Creates or replaces a cluster object, such as a node or task, in this transaction. */
   save<N extends TableName>(table: N, record: Tables[N]): void {
     this.put(recordKey(table, record.id) as Key<Tables[N]>, record);
   }
@@ -107,7 +90,6 @@ export class Draft implements DraftBase {
     this.#set(key, undefined);
   }
 
-  /** Deletes a cluster object, such as a node or task, by ID in this transaction. */
   drop(table: TableName, id: string): void {
     this.delete(recordKey(table, id));
   }
@@ -117,10 +99,7 @@ export class Draft implements DraftBase {
     return this.#writes.size;
   }
 
-  /**
-   * Counter of all writes and deletions in this uncommitted transaction. If the counter is
-   * unchanged, so is the transaction.
-   */
+  /** Counter of all writes and deletions. If it is unchanged, so is the transaction. */
   get changes(): number {
     return this.#changes;
   }
@@ -144,10 +123,6 @@ export class Draft implements DraftBase {
     for (const [key, value] of draft.#writes) this.#set(key, value);
   }
 
-  /**
-   * Returns this transaction's expected key revisions and its writes, in the form that the cluster
-   * store commits.
-   */
   transaction(): { readonly conditions: StoreCondition[]; readonly ops: StoreOp[] } {
     const conditions = Array.from(this.#conditions, ([key, revision]) => ({ key, revision }));
     const ops = Array.from(
@@ -174,26 +149,17 @@ export class Draft implements DraftBase {
     written.set(id, value as unknown as Tables[TableName] | undefined);
   }
 
-  /**
-   * Applies this transaction's uncommitted writes and deletions to a list of objects from the
-   * underlying cluster state.
-   */
   #over<N extends TableName>(
     table: N,
     base: Iterable<Tables[N]>,
     fits: (record: Tables[N]) => boolean,
   ): Iterable<Tables[N]> {
-    // The cast is safe: the map of pending writes for a store table holds only objects of that
-    // table's type.
+    // The cast is safe: the map of a table holds only objects of its type.
     const written = this.#written.get(table) as Map<string, Tables[N] | undefined> | undefined;
     return written === undefined ? base : overlay(base, written, fits);
   }
 }
 
-/**
- * Checks whether clients update the object under the store key `key` with a `Version.Index` check.
- * Clients never update tasks or address leases.
- */
 function isVersioned(key: string): boolean {
   const table = tableOfKey(key);
   return key === CLUSTER_KEY || (table !== undefined && !UNVERSIONED.has(table));
@@ -208,21 +174,14 @@ function* overlay<R extends { readonly id: string }>(
   for (const record of written.values()) if (record !== undefined && fits(record)) yield record;
 }
 
-/** A change of the cluster state that waits in the manager's write queue. */
 interface QueuedWrite {
-  /**
-   * Computes the queued write's changes against the cluster state `base`. Returns the changes, and
-   * a callback that settles the caller's promise after the commit.
-   */
+  /** Returns the changes to `base`, and a callback that settles the caller after the commit. */
   readonly build: (base: DraftBase) => BuiltWrite;
   readonly reject: (reason: unknown) => void;
 }
 
 interface BuiltWrite {
-  /**
-   * Uncommitted changes of one queued write to the cluster store. Undefined if computing the
-   * changes threw an error.
-   */
+  /** Undefined if computing the changes threw an error. */
   readonly draft: Draft | undefined;
   readonly settle: () => void;
 }
@@ -252,12 +211,9 @@ export class StateWriter {
   }
 
   /**
-   * Runs the callback `build` and commits its changes to the cluster store atomically. `build` must
-   * have no side effects, because it may run again on a newer state. That happens when another
-   * manager changed a key that `build` read. It also happens when an earlier write in the same
-   * batch changed the same object.
+   * Commits the changes of `build` atomically. `build` must have no side effects: it runs again if
+   * another manager changed a key that it read, or an earlier write of the batch the same object.
    *
-   * @returns the result of `build` in the committed attempt
    * @throws {ManagerError} UNAVAILABLE if other writers kept changing the same keys
    * @throws any error of `build`; nothing is written then
    */
@@ -277,14 +233,10 @@ export class StateWriter {
     return promise;
   }
 
-  /**
-   * Commits queued writes to the cluster store until the queue is empty. Never throws: errors go to
-   * the callers of the failed writes.
-   */
+  /** Never throws: errors go to the callers of the failed writes. */
   async #drain(): Promise<void> {
     this.#isWriting = true;
-    // Wait one microtask, so that the caller's transaction callback never runs synchronously inside
-    // write().
+    // The caller's callback must never run synchronously inside write().
     await Promise.resolve();
     while (this.#queue.length > 0) await this.#commit();
     this.#isWriting = false;
@@ -314,10 +266,7 @@ export class StateWriter {
     }
   }
 
-  /**
-   * Merges the oldest queued writes into one cluster store transaction. Stops before the first
-   * write that needs a separate transaction.
-   */
+  /** Merges the oldest writes, up to the first that needs a transaction of its own. */
   #build(): { readonly draft: Draft; readonly built: readonly BuiltWrite[] } {
     const draft = new Draft(this.#state);
     const built: BuiltWrite[] = [];

@@ -6,10 +6,7 @@ const ORDER: ReadonlyMap<TaskState, number> = new Map(
   TASK_STATES.map((state, index) => [state, index]),
 );
 
-/**
- * Returns the position of `state` in Swarm's order of task states. A task never moves to a lower
- * position.
- */
+/** Returns the position in Swarm's order of states. A task never moves to a lower one. */
 export function stateOrder(state: TaskState): number {
   return ORDER.get(state) ?? 0;
 }
@@ -24,33 +21,22 @@ export function isLive({ desiredState }: TaskRecord): boolean {
   return desiredState === 'running' || desiredState === 'ready' || desiredState === 'complete';
 }
 
-/**
- * Checks whether `task` belongs to a global service or global job, whose tasks are identified by
- * node instead of slot number.
- */
+/** Checks whether a task is global, and thus identified by its node instead of a number. */
 export function isNodeBound(task: TaskRecord): boolean {
   return task.slot === 0 && task.isNumbered !== true;
 }
 
-/**
- * Returns the identifier of a task's service slot: the node ID for global services and global jobs,
- * otherwise the slot number.
- */
+/** Returns the node ID of a global task, and otherwise the slot number. */
 export function slotKeyOf(task: TaskRecord): string {
   return isNodeBound(task) ? (task.nodeId ?? '') : String(task.slot);
 }
 
-/**
- * Checks whether `task` occupies resources on a node, because its process runs or may still run.
- */
+/** Checks whether a task's process runs, or may still run, on a node. */
 export function occupiesNode(task: TaskRecord): boolean {
   return task.nodeId !== undefined && !isFinished(task.status.state);
 }
 
-/**
- * Checks whether the leader may have sent `task` to a node. The leader does not send tasks that are
- * unscheduled, must not start yet, or have a failing template.
- */
+/** The leader sends no task that is unscheduled, must wait, or has a failing template. */
 export function wasDispatched(task: TaskRecord): boolean {
   return (
     task.nodeId !== undefined &&

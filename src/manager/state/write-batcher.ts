@@ -19,11 +19,7 @@ export class WriteBatcher<T> {
     this.#write = write;
   }
 
-  /**
-   * Adds `item` to the next group commit, and resolves once the item has been written.
-   *
-   * @throws any error of the write
-   */
+  /** Resolves once `item` is written, and rejects with any error of the write. */
   add(item: T): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     this.#queue.push({ item, resolve, reject });
@@ -31,10 +27,7 @@ export class WriteBatcher<T> {
     return promise;
   }
 
-  /**
-   * Runs group commits until no item is queued. Never throws: errors go to the callers that added
-   * the items.
-   */
+  /** Never throws: errors go to the callers that added the items. */
   async #drain(): Promise<void> {
     this.#isWriting = true;
     while (this.#queue.length > 0) {

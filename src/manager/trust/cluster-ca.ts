@@ -21,11 +21,7 @@ export interface Grant {
   readonly notAfterMs: number;
 }
 
-/**
- * Returns the cluster's CA.
- *
- * @throws {ManagerError} UNAVAILABLE if the cluster is not initialized
- */
+/** @throws {ManagerError} UNAVAILABLE if the cluster is not initialized */
 export function authorityOf(view: StateView): AuthorityRecord {
   const authority = view.get(AUTHORITY_KEY);
   if (authority === undefined) {
@@ -41,19 +37,12 @@ export function signerOf(root: RootAuthority, certificates: CertificateMaker): S
   return { ...root, digest: hex, subject, publicKey };
 }
 
-/**
- * Returns the root CA that issues node certificates. During a root rotation, that is the new root.
- */
+/** Returns the root that issues node certificates: during a rotation, the new one. */
 export function issuerOf({ root, rotation }: AuthorityRecord): Signer {
   return rotation?.root ?? root;
 }
 
-/**
- * Issues a node certificate. During a root rotation, the chain verifies against both the old and
- * the new root.
- *
- * @throws {Error} if the certificate request cannot be parsed
- */
+/** Issues a node certificate, whose chain fits both roots of a rotation. A bad request throws. */
 export async function certify(
   authority: AuthorityRecord,
   certificates: CertificateMaker,
@@ -73,10 +62,7 @@ export function certificateAssignment(
   return { role, issuerPublicKey: publicKey, trust: authority.root.certificate };
 }
 
-/**
- * Prepares the rotation to the new root CA `next`. The root that all nodes trust cross-signs
- * `next`, even if another rotation is in progress.
- */
+/** The root that all nodes trust cross-signs `next`, even during another rotation. */
 export async function rotationTo(
   next: RootAuthority,
   { root }: AuthorityRecord,
@@ -89,11 +75,8 @@ export async function rotationTo(
 }
 
 /**
- * Completes a root CA rotation once every node has a certificate from the new root. As in Swarm,
- * nodes that are down delay the rotation, because completing it would invalidate their
- * certificates. Nodes that left or were removed do not count.
- *
- * @returns true if this call completed the rotation
+ * Completes a root rotation and returns true once every node has a new certificate. As in Swarm, a
+ * down node delays that, because it would lose its certificate. Former nodes do not count.
  */
 export function driveRotation(draft: Draft): boolean {
   const authority = draft.get(AUTHORITY_KEY);

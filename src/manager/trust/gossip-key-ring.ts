@@ -1,10 +1,7 @@
 import type { GossipKeysAssignment, GossipKeysReport } from '../../protocol/gossip-protocol.ts';
 import type { GossipKey, GossipKeyRing } from '../state/records.ts';
 
-/**
- * Maximum number of gossip keys between rotations: the primary key, plus older keys that late
- * packets may still use.
- */
+/** Maximum number of keys between rotations: the primary, and older ones for late packets. */
 export const GOSSIP_KEYS_MAX = 3;
 /** Timeout for connected nodes to confirm one step of a gossip key change. */
 export const STEP_MS_MAX = 60_000;
@@ -24,45 +21,27 @@ const SEALS_PER_SECOND = 128;
 /** A node that should hold the cluster's gossip keys. */
 export interface KeyHolder {
   readonly nodeId: string;
-  /**
-   * Gossip keys that the node has reported holding. Absent before the first report, and for agents
-   * that do not support gossip keys.
-   */
+  /** Keys that the node has reported. Absent before that, and for agents without keys. */
   readonly report?: GossipKeysReport | undefined;
 }
 
-/** Result of advancing a gossip key change by one step. */
 export interface RingStep {
-  /**
-   * Gossip key ring after one step of a key change. If the step changes nothing, this is the same
-   * object as before.
-   */
+  /** The same object as before if the step changes nothing. */
   readonly ring: GossipKeyRing;
-  /**
-   * Time at which to check the gossip key change again, even if no node confirms it. Absent if no
-   * timeout is pending.
-   */
+  /** Time of the next check even without a confirmation. Absent if no timeout is pending. */
   readonly wakeAtMs?: number;
-  /**
-   * IDs of the nodes that did not confirm this step of the gossip key change before the timeout.
-   */
+  /** IDs of the nodes that did not confirm this step before the timeout. */
   readonly skipped: readonly string[];
 }
 
-/**
- * Converts the gossip key ring to the form that the leader sends to nodes, with the primary key
- * first.
- */
+/** Returns the ring as nodes receive it, with the primary key first. */
 export function ringAssignment(ring: GossipKeyRing): GossipKeysAssignment {
   const keys = ring.keys.map(({ id, key }) => ({ id, key }));
   keys.sort((a, b) => Number(b.id === ring.primaryId) - Number(a.id === ring.primaryId));
   return { mode: ring.mode, keys };
 }
 
-/**
- * Checks whether the gossip keys that a node reports match the cluster's key ring, including their
- * order and the encryption mode.
- */
+/** Checks whether a node reports the ring's keys, in their order, and its mode. */
 export function conforms(ring: GossipKeyRing, report: GossipKeysReport | undefined): boolean {
   if (report === undefined || report.mode !== ring.mode) return false;
   const assigned = ringAssignment(ring).keys;
@@ -123,12 +102,7 @@ function nextStep(ring: GossipKeyRing, nowMs: number): GossipKeyRing {
   return rest;
 }
 
-/**
- * Returns the time at which the primary gossip key must be rotated.
- *
- * @param rotationMs - Rotation interval. 0 disables rotation.
- * @returns a time that may be in the past, or undefined if no rotation is scheduled
- */
+/** Returns the time of the next rotation, possibly past, if any. A `rotationMs` of 0 has none. */
 export function rotationDueMs(
   ring: GossipKeyRing,
   rotationMs: number,
@@ -136,20 +110,15 @@ export function rotationDueMs(
 ): number | undefined {
   const { primarySinceMs, mode, stepSinceMs } = ring;
   if (rotationMs === 0 || primarySinceMs === undefined) return undefined;
-  // Schedule a gossip key rotation only while encryption is enforced and no other key change is in
-  // progress.
+  // Rotate only while encryption is enforced, and no other key change is in progress.
   if (mode !== 'strict' || stepSinceMs !== undefined) return undefined;
-  // A primary gossip key dated far in the future means that the clock was set back. The key's age
-  // is unknown, so rotate now.
+  // The clock was set back if the key is dated far ahead. Its age is unknown, so rotate now.
   return primarySinceMs - nowMs > rotationMs ? nowMs : primarySinceMs + rotationMs;
 }
 
 /**
- * Shortens the gossip key rotation interval if the nodes could otherwise exceed the safe number of
- * random nonces. An interval of 12 h shrinks above 776 nodes, and reaches 2.3 h at 4,096 nodes.
- *
- * @param rotationMs - Configured interval. 0 stays 0 at any cluster size, and the operator rotates
- *   keys manually.
+ * Shortens the interval before the nodes exceed the safe number of random nonces: 12 h shrink above
+ * 776 nodes, to 2.3 h at 4,096. 0 stays 0, and the operator rotates keys manually.
  */
 export function scaledRotationMs(rotationMs: number, nodes: number): number {
   const lifeMs = (SEALS_MAX / SEALS_PER_SECOND / Math.max(1, nodes)) * 1000;
@@ -177,10 +146,7 @@ export function withNext(ring: GossipKeyRing, id: string, nowMs: number): Gossip
   return { ...ring, nextId: id, stepSinceMs: nowMs };
 }
 
-/**
- * Removes a key from the gossip key ring. The key must be neither the primary key nor the next
- * primary key.
- */
+/** The key must be neither the primary key nor the next one. */
 export function withoutKey(ring: GossipKeyRing, id: string, nowMs: number): GossipKeyRing {
   return { ...ring, keys: ring.keys.filter((key) => key.id !== id), stepSinceMs: nowMs };
 }

@@ -26,15 +26,9 @@ import {
 } from './gossip-key-ring.ts';
 import type { Sha256 } from './join-tokens.ts';
 
-/**
- * Interval between gossip key rotations, unless the cluster configures another (swarmkit
- * `manager/keymanager/keymanager.go`).
- */
+/** Default interval between rotations (swarmkit `manager/keymanager/keymanager.go`). */
 export const KEY_ROTATION_MS_DEFAULT: number = 12 * 3_600_000;
-/**
- * Minimum interval between gossip key rotations. A rotation takes three steps, so a shorter
- * interval could elapse before a slow rotation ends.
- */
+/** Minimum interval, since a slow rotation of three steps could outlast a shorter one. */
 export const KEY_ROTATION_MS_MIN = 60_000;
 /** Key sizes of AES-128, AES-192 and AES-256. */
 const KEY_BYTES: readonly number[] = [16, 24, 32];
@@ -48,7 +42,6 @@ export interface KeyContext {
   readonly nowMs: number;
 }
 
-/** Returns the gossip settings that nodes receive. */
 export function gossipSettingsOf(view: StateView, cluster: ClusterRecord): GossipSettings {
   const { keyRotationMs: _, ...settings } = cluster.gossip ?? {
     ...LEGACY_GOSSIP_SETTINGS,
@@ -63,18 +56,11 @@ export function gossipKeysOf(view: StateView): GossipKeysAssignment | undefined 
   return ring && ringAssignment(ring);
 }
 
-/** Generates a random gossip key of 32 bytes. */
 export function newGossipKey({ random, sha256, nowMs }: KeyContext): GossipKey {
   return keyOf(random.bytes(NEW_KEY_BYTES), sha256, nowMs);
 }
 
-/**
- * Parses a gossip key that a user supplied. Error messages never include the key.
- *
- * @param text - Key in base64.
- * @param field - Name of the request field, for error messages.
- * @throws {ManagerError} INVALID if `text` is not a valid key
- */
+/** Parses a user's key in base64. An INVALID error names `field`, but never the key. */
 export function readGossipKey(text: string, field: string, context: KeyContext): GossipKey {
   const bytes = parseBase64(text);
   if (bytes !== undefined && KEY_BYTES.includes(bytes.length)) {
@@ -93,21 +79,14 @@ function keyOf(bytes: Uint8Array, sha256: Sha256, nowMs: number): GossipKey {
   return { id, key: toBase64(bytes), createdAtMs: nowMs };
 }
 
-/**
- * Lists the nodes that must confirm a gossip key change. Omits nodes that are down, which receive
- * all keys when they return.
- */
+/** Lists the nodes that must confirm a change. Down nodes get all keys when they return. */
 function keyHolders(nodes: Iterable<NodeRecord>): KeyHolder[] {
   return [...nodes]
     .filter(({ state }) => state !== 'down')
     .map(({ id, gossipKeys }) => ({ nodeId: id, report: gossipKeys }));
 }
 
-/**
- * Advances the current gossip key change by one step, or starts a rotation that is due.
- *
- * @returns log messages, and the time of the next check
- */
+/** Advances the current key change by one step, or starts a rotation that is due. */
 export function driveGossipKeys(
   draft: Draft,
   context: KeyContext,
@@ -173,10 +152,8 @@ export function installGossipKey(draft: Draft, key: GossipKey, nowMs: number): v
 }
 
 /**
- * Starts replacing the primary gossip key with a new random key. Turns encryption on if gossip was
- * plaintext.
+ * Starts a change to a new random key, and returns its ID. Turns encryption on if it was off.
  *
- * @returns the ID of the new key
  * @throws {ManagerError} PRECONDITION while another key change is in progress
  */
 export function rotateGossipKey(draft: Draft, context: KeyContext): string {
@@ -190,11 +167,9 @@ export function rotateGossipKey(draft: Draft, context: KeyContext): string {
 }
 
 /**
- * Starts making an installed gossip key the primary key. Does nothing if the key is already
- * primary.
+ * Starts making an installed key the primary key, unless it already is.
  *
- * @throws {ManagerError} NOT_FOUND if the key is unknown, PRECONDITION if another key is about to
- *   become primary
+ * @throws {ManagerError} NOT_FOUND, or PRECONDITION if another key is about to become primary
  */
 export function useGossipKey(draft: Draft, reference: string, nowMs: number): string {
   const { ring, key } = findKey(draft, reference);
@@ -210,12 +185,7 @@ export function useGossipKey(draft: Draft, reference: string, nowMs: number): st
   return key.id;
 }
 
-/**
- * Removes a key from the gossip key ring.
- *
- * @throws {ManagerError} NOT_FOUND if the key is unknown, PRECONDITION if the key is primary or a
- *   key change is in progress
- */
+/** @throws {ManagerError} NOT_FOUND, or PRECONDITION for the primary key or during a change */
 export function removeGossipKey(draft: Draft, reference: string, nowMs: number): string {
   const { ring, key } = findKey(draft, reference);
   if (key.id === ring.primaryId) {
@@ -253,10 +223,7 @@ function requireNoKeyChange(ring: GossipKeyRing | undefined, what: string): void
   );
 }
 
-/**
- * Refuses to enable gossip encryption while any node's agent does not support gossip keys.
- * Encryption would cut that node off.
- */
+/** Refuses encryption while it would cut off an agent that does not support gossip keys. */
 function requireKeyAgents(draft: Draft, ring: GossipKeyRing | undefined): void {
   if (ring !== undefined && ring.mode !== 'accept') return;
   for (const { state, gossipKeys, description } of draft.all('nodes')) {
@@ -267,7 +234,6 @@ function requireKeyAgents(draft: Draft, ring: GossipKeyRing | undefined): void {
   }
 }
 
-/** Checks whether a node has reported that it holds the gossip key `key`. */
 export function holdsKey(node: NodeRecord, key: GossipKey): boolean {
   return node.gossipKeys?.ids.includes(key.id) === true;
 }

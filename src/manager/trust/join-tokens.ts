@@ -4,26 +4,19 @@ import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { equalInConstantTime, newSecret } from '../state/ids.ts';
 import type { AuthorityRecord, ClusterRecord } from '../state/records.ts';
 
-/** Computes the 32-byte SHA-256 digest of `data`. */
 export type Sha256 = (data: Uint8Array) => Uint8Array;
 
-/**
- * Prefix of a join token, whose format is `SWMTKN-1-<digest>-<secret>` (swarmkit `ca/config.go`).
- */
+/** A join token is `SWMTKN-1-<digest>-<secret>` (swarmkit `ca/config.go`). */
 const TOKEN_PREFIX = 'SWMTKN-1';
 const TOKEN_PATTERN = /^SWMTKN-1-([0-9a-z]{50})-([0-9a-z]{25})$/;
 const DIGEST_BYTES = 32;
 /** Length of the root certificate digest in a join token: 256 bits in base36. */
 const DIGEST_LENGTH = 50;
 
-/**
- * Docker's error messages for a malformed join token, and for a token that was rotated or belongs
- * to another cluster.
- */
+/** Docker's messages for a malformed token, and for a rotated or foreign one. */
 const MALFORMED_TOKEN = 'invalid join token';
 const WRONG_TOKEN = 'A valid join token is necessary to join this cluster';
 
-/** Join tokens of a cluster, one per role. */
 export interface JoinTokens {
   readonly worker: string;
   readonly manager: string;
@@ -35,27 +28,17 @@ export interface TokenSecrets {
   readonly manager: string;
 }
 
-/**
- * Generates new secrets for the worker and manager join tokens. Storing the secrets invalidates the
- * old tokens.
- */
+/** Storing the new secrets invalidates the old tokens. */
 export function newTokenSecrets(random: Random): TokenSecrets {
   return { worker: newSecret(random), manager: newSecret(random) };
 }
 
-/**
- * Returns the digest part of a join token. A joining host verifies the cluster's root certificate
- * against this digest.
- */
+/** Returns the part of a token by which a joining host verifies the root certificate. */
 function rootDigest({ root }: AuthorityRecord): string {
   return BigInt(`0x${root.digest}`).toString(36).padStart(DIGEST_LENGTH, '0');
 }
 
-/**
- * Extracts the SHA-256 of the root certificate from a join token.
- *
- * @returns 32 bytes, or undefined if the token is malformed
- */
+/** Returns the 32 bytes of the root certificate's SHA-256, or undefined if malformed. */
 export function digestOfToken(token: string): Uint8Array | undefined {
   const [, digest] = TOKEN_PATTERN.exec(token) ?? [];
   if (digest === undefined) return undefined;
@@ -68,7 +51,6 @@ export function digestOfToken(token: string): Uint8Array | undefined {
   );
 }
 
-/** Returns the join tokens of `cluster`. */
 export function joinTokensOf(cluster: ClusterRecord, authority: AuthorityRecord): JoinTokens {
   const digest = rootDigest(authority);
   return {
@@ -77,11 +59,7 @@ export function joinTokensOf(cluster: ClusterRecord, authority: AuthorityRecord)
   };
 }
 
-/**
- * Verifies a join token and returns the role that it grants.
- *
- * @throws {ManagerError} UNAUTHENTICATED if the token is malformed, rotated or from another cluster
- */
+/** @throws {ManagerError} UNAUTHENTICATED if the token is malformed, rotated or foreign */
 export function roleOfToken(
   token: string,
   cluster: ClusterRecord,
@@ -94,8 +72,7 @@ export function roleOfToken(
   if (!equalInConstantTime(digest, rootDigest(authority))) {
     throw refused(WRONG_TOKEN);
   }
-  // Always compare with both the worker and the manager token secret, so that timing does not
-  // reveal which one matched.
+  // Always compare with both secrets, so that timing does not reveal which one matched.
   const isWorker = equalInConstantTime(secret, cluster.tokenSecrets.worker);
   const isManager = equalInConstantTime(secret, cluster.tokenSecrets.manager);
   if (isManager) return 'manager';

@@ -6,7 +6,6 @@ import type { ClusterSpecRequest } from '../spec/cluster-spec.ts';
 import type { AuthorityRecord, Signer } from '../state/records.ts';
 import { rotationTo, signerOf } from './cluster-ca.ts';
 
-/** Root CA settings in a request to update the cluster. */
 export interface RootCaRequest {
   readonly config: NonNullable<ClusterSpecRequest['CAConfig']>;
   /** True if the request's `ForceRotate` counter differs from the cluster's counter. */
@@ -78,10 +77,7 @@ async function changeTo(
   }
 }
 
-/**
- * Creates the INVALID error for an unusable root CA. The message has swarmkit's wording and does
- * not name the request field.
- */
+/** Creates an INVALID error in swarmkit's wording, which does not name the field. */
 function refused(reason: string, cause?: unknown): Error {
   return invalid(reason, 'CAConfig.SigningCACert', cause);
 }

@@ -25,11 +25,6 @@ import type { StateView } from '../../state/cluster-state.ts';
 import { nameKey } from '../../state/record-keys.ts';
 import type { ServiceRecord } from '../../state/records.ts';
 
-/**
- * Returns the warnings for an accepted change of a service.
- *
- * @param before - Service before an update or a rollback.
- */
 export function accessWarnings(
   view: StateView,
   service: ServiceRecord,
@@ -94,10 +89,7 @@ function lostRules(service: ServiceRecord, before: ServiceRecord): string[] {
     );
 }
 
-/**
- * Describes the names in rules that match nothing. Skips the new services of a stack, because a
- * deployment creates them one by one.
- */
+/** Describes names that match nothing. Skips a stack's new services, which come one by one. */
 function unknownNames(view: StateView, service: ServiceRecord): string[] {
   const { stack, ...lists } = rulesOf(service) ?? {};
   if (stack !== undefined && service.previous === undefined) return [];

@@ -25,10 +25,7 @@ interface ScaledService {
   isWriting: boolean;
 }
 
-/**
- * Control loop that feeds the autoscalers with the nodes' reports, and stores their decisions. Runs
- * a timer only while a service has a range of replicas.
- */
+/** Feeds the autoscalers and stores their decisions. Ticks only while a service scales. */
 export class Autoscaling implements PartWork {
   readonly #term: TermContext;
   readonly #loop: Loop;

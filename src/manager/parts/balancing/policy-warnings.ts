@@ -14,11 +14,7 @@ import {
 import type { StateView } from '../../state/cluster-state.ts';
 import type { NodeRecord, ServiceRecord } from '../../state/records.ts';
 
-/**
- * Returns the warnings for the policies that a change of a service has set.
- *
- * @param before - Service before an update or a rollback.
- */
+/** Returns the warnings for the policies that a change of a service has set. */
 export function policyWarnings(
   view: StateView,
   { spec }: ServiceRecord,

@@ -24,25 +24,16 @@ import type { Draft } from '../../state/state-writer.ts';
  * container is gone. A container that is recreated within the delay finds the same VIPs and ports.
  */
 export const DISCOVERED_SERVICE_KEPT_MS: number = 5 * 60 * 1_000;
-/**
- * Maximum number of ports that container labels can publish for one service. A service spec has the
- * same limit.
- */
+/** Maximum number of ports that labels can publish for one service, as in a spec. */
 const PORTS_MAX = 1_000;
 
-/**
- * A container with `weft.*` labels, and its node. The labels request a service, a network and
- * ports.
- */
+/** A container whose `weft.*` labels request a service, a network and ports. */
 interface LabelRequest {
   readonly nodeId: string;
   readonly container: DiscoveredContainer;
 }
 
-/**
- * A service and the containers whose `weft.service` label names it. `service` is undefined until
- * the service is created.
- */
+/** A service, if it exists yet, and the containers whose `weft.service` label names it. */
 interface NamedByLabels {
   readonly name: string;
   readonly service: ServiceRecord | undefined;
@@ -61,8 +52,7 @@ export function reconcileDiscoveredServices(draft: Draft, pass: ReconcilePass): 
     if (service.labelled === undefined || byService.has(service.spec.Name ?? '')) continue;
     keepEmpty(draft, service, service.labelled.emptySinceMs, pass);
   }
-  // If two services request the same free published port, the alphabetically first service gets the
-  // port.
+  // Of two services that request the same free port, the alphabetically first gets it.
   for (const [name, requests] of [...byService].sort(([a], [b]) => (a < b ? -1 : 1))) {
     const service = serviceNamed(draft, name);
     if (service !== undefined && service.labelled === undefined) {
@@ -80,10 +70,7 @@ export function reconcileDiscoveredServices(draft: Draft, pass: ReconcilePass): 
   for (const notice of refusals.save(draft)) pass.notices.push(notice);
 }
 
-/**
- * Groups containers by their `weft.service` label. The order is the same in every reconciliation
- * pass.
- */
+/** Groups containers by their `weft.service` label, in the same order in every pass. */
 function requestsByService(view: StateView): ReadonlyMap<string, readonly LabelRequest[]> {
   const nodes = [...view.all('labelled')].sort((a, b) => (a.id < b.id ? -1 : 1));
   const requests = nodes.flatMap(({ id: nodeId, containers }) =>
@@ -121,10 +108,7 @@ function keepEmpty(
   }
 }
 
-/**
- * Refuses the ports that container labels try to add to a service that a user created. Only the
- * spec of such a service can publish ports.
- */
+/** Only the spec can publish the ports of a service that a user created. */
 function refuseOtherPorts(
   service: ServiceRecord,
   requests: readonly LabelRequest[],
@@ -189,10 +173,7 @@ function shapeService(
   }
 }
 
-/**
- * Chooses the networks of a label-created service from its containers' `weft.network` labels.
- * Networks that the service already uses come first and keep their order.
- */
+/** Follows the `weft.network` labels. Networks in use come first and keep their order. */
 function chooseNetworks(
   draft: Draft,
   service: ServiceRecord | undefined,
@@ -219,10 +200,7 @@ function chooseNetworks(
   return { networkIds: [...ordered], placed };
 }
 
-/**
- * Chooses the published ports of a label-created service from its containers' `weft.port` labels.
- * An existing port mapping wins conflicts while any container still requests it.
- */
+/** Follows the `weft.port` labels. An existing mapping wins while a container requests it. */
 function choosePorts(
   draft: Draft,
   { name, service, requests }: NamedByLabels,
@@ -251,10 +229,7 @@ function portProblem(
     readonly name: string;
     readonly service: ServiceRecord | undefined;
     readonly port: PortConfig;
-    /**
-     * The service's existing port mapping for the published port that a container label requests,
-     * if any.
-     */
+    /** The service's existing mapping of the requested published port, if any. */
     readonly known: PortConfig | undefined;
     /** Number of ports that the service already publishes. */
     readonly count: number;
@@ -290,12 +265,7 @@ function portText({ Protocol, TargetPort, PublishedPort }: PortConfig): string {
   return `${PublishedPort}:${TargetPort}/${Protocol}`;
 }
 
-/**
- * Builds the spec of a service that is created from container labels.
- *
- * @param before - Current spec, if any. All fields except networks and ports are kept, because
- *   users may have changed them.
- */
+/** Keeps all of `before` except networks and ports, because users may have changed it. */
 function specFor(
   name: string,
   networkIds: readonly string[],
@@ -317,12 +287,8 @@ function specFor(
   };
 }
 
-/**
- * Collector of the reasons why one reconciliation pass could not apply containers' `weft.*` labels.
- * Its size is BOUNDED by the containers and their ports.
- */
+/** Reasons why a pass refused labels, by node ID. BOUNDED by the containers and their ports. */
 class LabelRefusals {
-  /** Reasons why container labels were refused, by the ID of the container's node. */
   readonly #refusals = new Map<string, LabelRefusal[]>();
 
   add({ nodeId, container }: LabelRequest, message: string): void {
@@ -336,12 +302,7 @@ class LabelRefusals {
     for (const request of requests) this.add(request, message);
   }
 
-  /**
-   * Saves the reasons for refused container labels in the cluster store, with each node's list of
-   * labeled containers.
-   *
-   * @returns log messages for the refusals that are new
-   */
+  /** Saves the reasons with each node's containers. Returns log messages for the new ones. */
   save(draft: Draft): Notice[] {
     return [...draft.all('labelled')].flatMap((record) => {
       const refusals = this.#refusals.get(record.id) ?? [];

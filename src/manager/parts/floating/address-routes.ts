@@ -65,7 +65,6 @@ const poolSchema = closedObject({
   Constraints: constraintsSchema.exactOptional(),
 });
 
-/** Registers weft's own routes under `/weft/addresses` and `/weft/address-pools`. */
 export function addressRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, clock } = context;
   const objectsOf = (addresses: readonly OwnedAddress[]): FloatingAddress[] => {

@@ -12,17 +12,13 @@ import type { NodeRecord, ServiceRecord } from '../../state/records.ts';
 /** Tables from which the assignments of floating addresses follow. */
 const SOURCES = ['addresses', 'address-pools', 'services', 'nodes'] as const;
 
-/** Nodes that may hold an address. */
 export interface Candidates {
   readonly nodes: readonly NodeRecord[];
   /** Reason why `nodes` is empty. */
   readonly reason?: string;
 }
 
-/**
- * Lists the nodes that may hold an address. Includes nodes that are down, because the nodes detect
- * failures without a manager.
- */
+/** Includes the nodes that are down, because nodes detect failures without a manager. */
 export function candidatesOf(view: StateView, entry: FloatingEntry): Candidates {
   let nodes = [...view.all('nodes')].filter(({ hasLeft }) => hasLeft !== true);
   // A node can change its advertised address after it has joined.

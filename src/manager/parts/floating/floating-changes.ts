@@ -36,14 +36,9 @@ import { findService } from '../../state/lookup.ts';
 import type { ServiceRecord } from '../../state/records.ts';
 import type { Draft } from '../../state/state-writer.ts';
 
-/** Maximum number of pools in a cluster. */
 const POOLS_MAX = 64;
 
-/**
- * Finds a floating address in any spelling.
- *
- * @throws {ManagerError} NOT_FOUND if the cluster has no such address
- */
+/** Finds a floating address in any spelling, or throws NOT_FOUND. */
 export function findAddress(view: StateView, text: string): OwnedAddress {
   const wanted = isIpAddress(text) ? formatIp(parseIp(text)) : text;
   const found = floatingAddressesOf(view).find(({ address }) => address === wanted);
@@ -59,12 +54,10 @@ export function findPool(view: StateView, name: string): FloatingPoolRecord {
 }
 
 /**
- * Adds a floating address. A service's first address takes the service's ingress ports off the
- * nodes' own addresses.
+ * Adds an address and returns it. A service's first one takes its ingress ports off the nodes.
  *
- * @returns the address
- * @throws {ManagerError} INVALID if the address cannot be used, NOT_FOUND if the service is missing
- * @throws {ManagerError} NAME_CONFLICT if the cluster already has the address
+ * @throws {ManagerError} INVALID if unusable, NAME_CONFLICT if in use, NOT_FOUND without the
+ *   service
  */
 export function addAddress(draft: Draft, request: AddressRequest, nowMs: number): string {
   const { Service, Constraints: constraints = [] } = request;
@@ -99,11 +92,9 @@ function namedDevice(
 }
 
 /**
- * Removes a floating address. Without its last address, a service's ingress ports return to the
- * nodes' own addresses.
+ * Removes an address. Without its last one, a service's ingress ports return to the nodes.
  *
- * @throws {ManagerError} PRECONDITION if the service's label requests the address, or if another
- *   service has one of those ports
+ * @throws {ManagerError} PRECONDITION if the label requests it, or another service has such a port
  */
 export function removeAddress(draft: Draft, owned: OwnedAddress, nowMs: number): void {
   const { address, service, pool } = owned;
@@ -143,11 +134,7 @@ function saveAddresses(
   draft.save('services', record);
 }
 
-/**
- * Creates a pool. The pool may contain floating addresses that already exist.
- *
- * @throws {ManagerError} NAME_CONFLICT if the name is taken, INVALID if a range cannot be used
- */
+/** Creates a pool, which may contain existing addresses. Throws NAME_CONFLICT or INVALID. */
 export function createPool(draft: Draft, request: AddressPoolRequest): FloatingPoolRecord {
   const { Name: name, Constraints: constraints = [] } = request;
   const action = `create address pool ${name}`;
@@ -180,11 +167,7 @@ export function createPool(draft: Draft, request: AddressPoolRequest): FloatingP
   return pool;
 }
 
-/**
- * Removes a pool.
- *
- * @throws {ManagerError} PRECONDITION while an address that the pool chose is in use
- */
+/** @throws {ManagerError} PRECONDITION while an address that the pool chose is in use */
 export function removePool(draft: Draft, { id }: FloatingPoolRecord): void {
   const used = floatingAddressesOf(draft).find(({ pool }) => pool === id);
   if (used !== undefined) {

@@ -12,7 +12,6 @@ const WAIT_MS_MAX = 30 * 60_000;
 /** Time without a failure after which the earlier failures no longer count. */
 const FORGET_MS = 2 * WAIT_MS_MAX;
 
-/** Series of recent failures. */
 interface Failures {
   readonly count: number;
   readonly lastAtMs: number;
@@ -27,15 +26,11 @@ interface Target {
   readonly failures: Map<string, Failures>;
 }
 
-/**
- * Memory of the nodes that rebalancing can trust. A new leader has no such memory, and treats every
- * node as new. Times are on the monotonic clock.
- */
+/** Nodes that rebalancing can trust, by the monotonic clock. To a new leader, all are new. */
 export class MoveTargets {
   /** Entries by node ID. BOUNDED by the number of nodes. */
   #targets: ReadonlyMap<string, Target> = new Map();
 
-  /** Follows the states of all nodes. */
   observe(nodes: Iterable<NodeRecord>, nowMs: number): void {
     const targets = new Map<string, Target>();
     for (const node of nodes) {

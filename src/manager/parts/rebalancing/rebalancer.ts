@@ -20,10 +20,7 @@ const REST_FACTOR = 20;
 /** Timeout for the new task of a move to serve, which includes the pull of its image. */
 const START_TIMEOUT_MS = 5 * 60_000;
 
-/**
- * Control loop that moves tasks to emptier nodes, one task at a time in the whole cluster. Runs
- * after changes of the cluster state, and only while a service uses rebalancing.
- */
+/** Moves tasks to emptier nodes, one at a time in the cluster. Rests while it is unused. */
 export class Rebalancer {
   /** Numbers of the moves that have ended in this leadership term. */
   readonly moves: Record<'completed' | 'failed', number> = { completed: 0, failed: 0 };
