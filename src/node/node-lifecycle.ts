@@ -69,7 +69,9 @@ export class NodeLifecycle {
     const fdStore = await FdStore.open(log, runDir);
     let started: NodeLifecycle | undefined;
     const failed = (error: unknown, what: string): void => scope.failed(what, error);
-    const onPortGone = (portId: number): void => started && started.#portGone(portId);
+    const onPortGone = (portId: number): void => {
+      if (started !== undefined) started.#portGone(portId);
+    };
     const transport = await UnderlayTransport.open(
       { clock, random, log, fdStore, failed, onFailure, onPortGone },
       { ...options, flowFile: flowFileIn(runDir) },

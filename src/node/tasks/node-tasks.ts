@@ -107,7 +107,8 @@ export class NodeTasks {
   async removeAll(): Promise<void> {
     const removed = this.executor.removeAll().then(() => 'removed');
     const lost = this.#whenDockerLost?.();
-    if ((await Promise.race(lost ? [removed, lost] : [removed])) === 'removed') return;
+    if ((await Promise.race(lost === undefined ? [removed] : [removed, lost])) === 'removed')
+      return;
     this.#deps.log.warn({}, 'task containers may keep running: the engine does not respond');
   }
 

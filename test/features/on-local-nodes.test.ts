@@ -1,0 +1,87 @@
+import { test } from 'tap';
+import { parseIpv4 } from '../../src/core/net/address.ts';
+import { PROTO_TCP, PROTO_UDP, TCP_SYN } from '../../src/core/net/packet.ts';
+import { DASHBOARD } from '../../src/features/dashboard/dashboard-feature.ts';
+import { OUTLIERS } from '../../src/features/outliers/outliers-feature.ts';
+import { ejectionKey } from '../../src/node/gossip/ejection-index.ts';
+import { ethernetFrame } from '../dataplane/frames.ts';
+import { JOIN, report } from '../multicast/reports.ts';
+import { eventually } from '../support/lab/cluster.ts';
+import { type LocalHost, localNodes, NETWORK } from '../support/sim/local-nodes.ts';
+
+const SERVICES = [
+  { id: 'web', name: 'web', vips: [{ networkId: NETWORK.id, address: '240.0.1.2' }], ports: [] },
+  { id: 'db', name: 'db', vips: [], ports: [], rules: { allowFrom: 'web' } },
+  { id: 'app', name: 'app', vips: [], ports: [] },
+];
+const PAYLOAD = Buffer.from('a payload of the test');
+
+async function json(host: LocalHost, path: string) {
+  return JSON.parse(await (await host.request(path)).text());
+}
+
+test('features work together on two nodes', async (t) => {
+  const networks = [{ ...NETWORK, multicast: { copiesPerSecond: 1_000 } }];
+  const hosts = await localNodes(t, 2, { services: SERVICES, networks });
+  const [one, two] = hosts as [LocalHost, LocalHost];
+  const app = await one.addTask('app.1', '240.0.1.10');
+  const web = await two.addTask('web.1', '240.0.1.11');
+  await two.addTask('db.1', '240.0.1.12');
+  const from = '240.0.1.10:4000';
+
+  await t.test('diagnostics show the gossip and the traffic of the peer', async (t) => {
+    app.send(ethernetFrame({ protocol: PROTO_UDP, from, to: '240.0.1.2:53', payload: PAYLOAD }));
+    const frame = await web.receive();
+    t.equal(frame.readUInt32BE(30), parseIpv4('240.0.1.11'), 'the VIP leads to the backend');
+    t.match(await json(one, '/weft/gossip/members'), {
+      members: [{ id: 'node1' }, { id: 'node2' }],
+    });
+    t.match(await json(one, '/weft/endpoints?service=web'), { endpoints: [{ nodeId: 'node2' }] });
+    t.match((await one.metrics()).join('\n'), /^weft_peer_tx_datagrams_total.*"node2".* [1-9]/m);
+  });
+
+  await t.test("the recorder returns the other node's packets", async (t) => {
+    const response = await one.request('/weft/recorder/packets?sinceMs=60000&node=node2');
+    const file = Buffer.from(await response.arrayBuffer());
+    t.ok(file.includes(Buffer.from([240, 0, 1, 10, 240, 0, 1, 11])), 'with their addresses');
+    t.notOk(file.includes(PAYLOAD), 'without their payload');
+  });
+
+  await t.test('a refusal by a rule appears in the records of every node', async (t) => {
+    app.send(ethernetFrame({ protocol: PROTO_TCP, from, to: '240.0.1.12:80', tcpFlags: TCP_SYN }));
+    for (const host of hosts) {
+      const refused = await eventually('the refusal is recorded', async () => {
+        const { flows } = await json(host, '/weft/flows/records');
+        return flows.find(({ verdict }: { verdict: string }) => verdict === 'refused');
+      });
+      t.match(refused, { source: { service: 'app' }, destination: { service: 'db' } });
+    }
+  });
+
+  await t.test('an ejection reaches the status, the metrics and the dashboard', async (t) => {
+    await one.addTask('web.2', '240.0.1.13');
+    const ejection = { reason: 'frozen', port: 80, sinceMs: 1, durationMs: 30_000, count: 1 };
+    two.node.peers.announce(ejectionKey('web', 'web.1'), ejection);
+    await two.node.settled([]);
+    t.match(one.node.features.use(OUTLIERS).board.list(), [{ task: 'web.1' }]);
+    t.match(two.node.problems, [/^Task web.1 is ejected/]);
+    t.match((await one.metrics()).join('\n'), /^weft_backend_ejected.*"web.1".* 1$/m);
+    t.match(one.node.features.use(DASHBOARD).journal.events, [{ text: /web.1 was ejected/ }]);
+  });
+
+  await t.test('multicast reaches a member on the other node, also after a restart', async (t) => {
+    web.send(report([JOIN, '239.1.1.1']));
+    const knowsGroup = () => [...one.node.view.others()].some(({ key }) => key === 'groups/n');
+    await eventually('the group is gossiped', async () => knowsGroup() || undefined);
+    await one.node.settled([]);
+    const to = { to: '239.1.1.1:5000', toMac: 0x0100_5e01_0101 };
+    app.send(ethernetFrame({ protocol: PROTO_UDP, from, ...to, payload: PAYLOAD }));
+    t.ok((await web.receive()).includes(PAYLOAD));
+    await two.lifecycle.close();
+    await one.lifecycle.close();
+    await one.start();
+    t.ok(knowsGroup(), 'the cache has kept the group of the silent node');
+  });
+
+  t.strictSame([...one.errors, ...two.errors], []);
+});

@@ -1,0 +1,83 @@
+import { existsSync } from 'node:fs';
+import { test } from 'tap';
+import type { Feature } from '../../src/node/feature.ts';
+import { eventually } from '../support/lab/cluster.ts';
+import { localNodes } from '../support/sim/local-nodes.ts';
+
+const PHASES = [
+  ...['loadSaved', 'restore', 'forwarding', 'start', 'define', 'defined', 'published'],
+  ...['handOver', 'leave'],
+];
+
+function spy(name: string, calls: string[]): Feature {
+  return {
+    name,
+    create(_node, scope) {
+      scope.defer(() => calls.push(`${name} close`));
+      const hooks = PHASES.map((phase) => [phase, async () => void calls.push(`${name} ${phase}`)]);
+      return { api: undefined, ...Object.fromEntries(hooks) };
+    },
+  };
+}
+
+const both = (...phases: string[]) => phases.flatMap((phase) => [`a ${phase}`, `b ${phase}`]);
+
+test('features follow the start, assignments, a restart and the leave in order', async (t) => {
+  const calls: string[] = [];
+  const [host] = await localNodes(t, 1, {}, [spy('a', calls), spy('b', calls)]);
+  t.strictSame(
+    calls.splice(0),
+    both('loadSaved', 'restore', 'forwarding', 'start', 'define', 'defined', 'published'),
+  );
+  await host!.lifecycle.close();
+  t.strictSame(calls.splice(0), [...both('handOver'), 'b close', 'a close']);
+  await host!.start();
+  t.strictSame(
+    calls.splice(0),
+    both('define', 'defined', 'loadSaved', 'restore', 'forwarding', 'published', 'start'),
+  );
+  await host!.lifecycle.leave();
+  t.strictSame(calls.splice(0), [...both('handOver'), 'b leave', 'a leave', 'b close', 'a close']);
+  t.notOk(existsSync(`${host!.directory}/state/assignments.json`));
+  t.strictSame(host!.errors, []);
+});
+
+test('a feature that cannot stop does not keep the node from freeing its ports', async (t) => {
+  let isStuck = true;
+  const fail = async () => {
+    if (isStuck) throw new Error('stuck');
+  };
+  const stuck: Feature = {
+    name: 'stuck',
+    create(_node, scope) {
+      scope.defer(fail);
+      return { api: undefined, handOver: fail };
+    },
+  };
+  const [host] = await localNodes(t, 1, {}, [stuck]);
+  await t.rejects(host!.lifecycle.close(), /stuck/);
+  isStuck = false;
+  await t.resolves(host!.start());
+});
+
+test("a feature's findings and failing loops are problems of the node", async (t) => {
+  let isBroken = true;
+  const broken: Feature = {
+    name: 'broken',
+    create(_node, scope) {
+      const loop = scope.loop('polling', () => {
+        if (isBroken) throw new Error('no socket');
+      });
+      return { api: undefined, start: () => loop.wake(), problems: () => ['Replace the cable'] };
+    },
+  };
+  const [host] = await localNodes(t, 1, {}, [broken]);
+  const problems = (count: number) =>
+    eventually(`the node has ${count} problems`, async () => {
+      const all = host!.node.problems;
+      return all.length === count ? all : undefined;
+    });
+  t.strictSame(await problems(2), ['Replace the cable', 'The job "polling" fails: no socket']);
+  isBroken = false;
+  t.strictSame(await problems(1), ['Replace the cable']);
+});
