@@ -3,8 +3,10 @@
 // Each node opens a real session to the manager. Its tasks run no program and only report their
 // states after a delay. The script prints `ready` when all nodes have joined, and exits when
 // standard input closes.
+
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { newCertificateRequest } from '../../src/io/pki/node-key.ts';
+import { systemScope } from '../../src/io/system.ts';
 import { digestOfToken } from '../../src/manager/trust/join-tokens.ts';
 import { requestJoin } from '../../src/node/session/join-client.ts';
 import { SessionClient } from '../../src/node/session/session-client.ts';
@@ -41,7 +43,7 @@ async function join(index: number): Promise<void> {
     {
       trust: () => ({ ...joined, key }),
       description: () => description,
-      log: SILENT_LOG,
+      scope: systemScope(SILENT_LOG),
       events: {
         assigned: (assignments) => {
           keys = (assignments.gossipKeys?.keys ?? []).map(({ id }) => id);

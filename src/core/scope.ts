@@ -44,6 +44,7 @@ export class Scope implements ScopeDeps {
   readonly #failures: Map<Loop, string>;
   #closed: Promise<void> | undefined;
 
+  /** Given a scope, the new one shares its {@link problems}, but does not close with it. */
   constructor(deps: ScopeDeps) {
     this.clock = deps.clock;
     this.schedule = deps.schedule;
@@ -98,8 +99,13 @@ export class Scope implements ScopeDeps {
 
   /** Runs `task` once after `delayMs`, unless the scope closes first. */
   after(delayMs: number, task: () => void): CancelSchedule {
+    return this.at(this.clock.nowMs() + delayMs, task);
+  }
+
+  /** Runs `task` once at a time of the monotonic clock, unless the scope closes first. */
+  at(atMs: number, task: () => void): CancelSchedule {
     if (this.isClosed) return () => {};
-    const cancelTimer = this.schedule(this.clock.nowMs() + delayMs, () => {
+    const cancelTimer = this.schedule(atMs, () => {
       this.#stops.delete(cancel);
       task();
     });
@@ -145,7 +151,7 @@ export class Scope implements ScopeDeps {
     const plan = (atMs: number): void => {
       if (atMs >= (planned?.atMs ?? Number.POSITIVE_INFINITY)) return;
       planned?.cancel();
-      const cancel = this.after(atMs - this.clock.nowMs(), () => {
+      const cancel = this.at(atMs, () => {
         planned = undefined;
         wantedAtMs = Number.POSITIVE_INFINITY;
         const done = Promise.withResolvers<void>();

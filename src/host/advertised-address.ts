@@ -1,6 +1,7 @@
 import type { Log } from '../core/capabilities.ts';
 import { isSameFamily } from '../core/net/cidr.ts';
 import { formatHostPort, isIpAddress, isLoopback, parseIp } from '../core/net/ip.ts';
+import type { Scope } from '../core/scope.ts';
 import {
   findUnderlay,
   hostAddresses,
@@ -54,7 +55,7 @@ export interface ChosenUnderlay extends Pick<AddressChoice, 'wanted' | 'flag'> {
 }
 
 export interface AddressWatchDeps {
-  readonly log: Log;
+  readonly scope: Scope;
   /** Underlay interface and IP address that the node uses when address monitoring starts. */
   readonly underlay: Underlay;
   /**
@@ -212,40 +213,33 @@ function requireReachable(address: string, before: string): void {
 export class AddressWatch {
   readonly #deps: AddressWatchDeps;
   readonly #events: AddressEvents | undefined;
-  readonly #timer: NodeJS.Timeout;
+  readonly #scope: Scope;
   #missingSinceMs: number | undefined;
   /**
    * Earliest time of the next periodic search for the advertised address. Undefined before the
    * first search.
    */
   #searchAtMs: number | undefined;
-  #isClosed = false;
 
   constructor(deps: AddressWatchDeps) {
     this.#deps = deps;
-    this.#events = openEvents(deps.log);
+    this.#scope = deps.scope.child();
+    this.#events = openEvents(deps.scope.log);
+    this.#scope.defer(() => this.#events?.close());
     if (deps.underlay.isMissing === true) this.#missingSinceMs = SYSTEM_CLOCK.nowMs();
-    this.#timer = setTimeout(
-      () => void this.#check().then(() => this.#schedule()),
-      CHECK_DELAY_MS,
-    ).unref();
+    const checks = this.#scope.loop('advertised address', async () => {
+      await this.#check();
+      if (this.#scope.isClosed) return;
+      const again = (): void => checks.wake(CHECK_DELAY_MS);
+      // While the host has the address, only a notification of the kernel causes a check.
+      if (this.#events === undefined || this.#missingSinceMs !== undefined) again();
+      else this.#events.wait(again);
+    });
+    checks.wake(CHECK_DELAY_MS);
   }
 
   close(): void {
-    if (this.#isClosed) return;
-    this.#isClosed = true;
-    clearTimeout(this.#timer);
-    this.#events?.close();
-  }
-
-  /**
-   * Schedules the next check of the advertised address. While the host has that address, only a
-   * kernel notification triggers a check.
-   */
-  #schedule(): void {
-    if (this.#isClosed) return;
-    if (this.#events === undefined || this.#missingSinceMs !== undefined) this.#timer.refresh();
-    else this.#events.wait(() => this.#timer.refresh());
+    void this.#scope.close();
   }
 
   /**
@@ -262,14 +256,15 @@ export class AddressWatch {
     try {
       const missingMs = this.#missingSinceMs === undefined ? 0 : nowMs - this.#missingSinceMs;
       const found = await this.#deps.locate(missingMs);
-      if (!this.#isClosed) this.#handle(found);
+      if (!this.#scope.isClosed) this.#handle(found);
     } catch (error) {
-      this.#deps.log.warn({ error: String(error) }, 'cannot read the addresses of this host');
+      this.#scope.log.warn({ error: String(error) }, 'cannot read the addresses of this host');
     }
   }
 
   #handle(found: Underlay): void {
-    const { underlay, log, onMissing, onMoved } = this.#deps;
+    const { underlay, onMissing, onMoved } = this.#deps;
+    const { log } = this.#scope;
     const { address } = underlay;
     const wasMissing = this.#missingSinceMs !== undefined;
     if (found.isMissing === true) {

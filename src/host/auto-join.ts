@@ -1,10 +1,9 @@
 import { existsSync } from 'node:fs';
-import { setTimeout as delay } from 'node:timers/promises';
 import { z } from 'zod';
 import { type Backoff, backoffMs } from '../core/backoff.ts';
-import type { Log } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
 import { formatIp, isIpAddress, parseIp } from '../core/net/ip.ts';
+import type { Scope } from '../core/scope.ts';
 import { readBoundedFile } from '../io/bounded-file.ts';
 import { findUnderlay } from '../io/host-facts.ts';
 import { IpCommand } from '../io/routing/ip-command.ts';
@@ -42,17 +41,16 @@ export interface AutoJoinSettings
  */
 export class AutoJoin {
   readonly #membership: Membership;
-  readonly #log: Log;
+  readonly #scope: Scope;
   readonly #settings: AutoJoinSettings;
   /** File whose existence records that this host has been in a cluster. */
   readonly #marker: VersionedFile<object>;
-  readonly #closing = new AbortController();
   #isDone: boolean;
   #reason = 'the first attempt is running';
 
-  constructor(membership: Membership, log: Log, settings: AutoJoinSettings) {
+  constructor(membership: Membership, scope: Scope, settings: AutoJoinSettings) {
     this.#membership = membership;
-    this.#log = log;
+    this.#scope = scope;
     this.#settings = settings;
     const path = `${settings.stateDirectory}/auto-join.json`;
     this.#marker = new VersionedFile(path, { schema: z.object({}), migrations: [] });
@@ -69,31 +67,31 @@ export class AutoJoin {
     );
   }
 
-  /** Repeats the attempt until this host is in a cluster, or until {@link close}. Never rejects. */
+  /** Repeats the attempt until this host is in a cluster, or the scope closes. Never rejects. */
   async run(): Promise<void> {
-    const { signal } = this.#closing;
     await this.noteMembership();
     if (this.#isDone && this.problem !== undefined) {
-      this.#log.warn({ problem: this.problem }, 'settings for init and join are ignored');
+      this.#scope.log.warn({ problem: this.problem }, 'settings for init and join are ignored');
     }
     let failures = 0;
     try {
-      while (!this.#isDone && !signal.aborted) {
+      while (!this.#isDone && !this.#scope.isClosed) {
         const reason = await this.#attempt();
         if (reason !== undefined) {
-          if (reason !== this.#reason) this.#log.warn({ reason }, 'waiting to enter a cluster');
+          if (reason !== this.#reason)
+            this.#scope.log.warn({ reason }, 'waiting to enter a cluster');
           this.#reason = reason;
           failures += 1;
           // The jitter spreads the requests of hosts that started together.
           const waitMs = (backoffMs(RETRY, failures) * (1 + SYSTEM_RANDOM.next())) / 2;
-          await delay(waitMs, undefined, { signal }).catch(() => {});
+          await this.#scope.pause(waitMs);
         }
         await this.noteMembership();
       }
     } catch (error) {
       // The node cannot start on this host. Each further join would add a dead node to the cluster.
       this.#reason = `${errorText(error)}. Restart the agent to try again`;
-      this.#log.error({ error: String(error) }, 'cannot enter a cluster');
+      this.#scope.log.error({ error: String(error) }, 'cannot enter a cluster');
     }
   }
 
@@ -104,13 +102,11 @@ export class AutoJoin {
     this.#isDone = true;
     if (existsSync(this.#marker.path)) return;
     await this.#marker.write({}).catch((error: unknown) => {
-      this.#log.warn({ error: String(error) }, 'cannot record that this host is in a cluster');
+      this.#scope.log.warn(
+        { error: String(error) },
+        'cannot record that this host is in a cluster',
+      );
     });
-  }
-
-  /** Starts no further attempt. */
-  close(): void {
-    this.#closing.abort();
   }
 
   /**
@@ -165,11 +161,11 @@ export class AutoJoin {
    * @returns the reason of a refusal
    */
   async #enter(success: string, change: () => Promise<unknown>): Promise<string | undefined> {
-    const isOver = this.#isDone || this.#closing.signal.aborted;
+    const isOver = this.#isDone || this.#scope.isClosed;
     if (isOver || this.#membership.identity !== undefined) return undefined;
     try {
       await change();
-      this.#log.info({}, success);
+      this.#scope.log.info({}, success);
       return undefined;
     } catch (error) {
       if (error instanceof LocalApiError || error instanceof ManagerError) return error.message;

@@ -51,7 +51,7 @@ import { RequestGate } from './request-gate.ts';
 import { seekManagers, untilReady } from './seek-managers.ts';
 
 export interface ClusterLifecycleDeps
-  extends Pick<ClusterMemberDeps, 'log' | 'engine' | 'reconciler' | 'onFailure'> {
+  extends Pick<ClusterMemberDeps, 'scope' | 'engine' | 'reconciler' | 'onFailure'> {
   /** Called with each node that this host has started. */
   readonly onNode?: (node: Node) => void;
 }
@@ -105,7 +105,7 @@ export class ClusterLifecycle {
   constructor(deps: ClusterLifecycleDeps, options: HostOptions) {
     this.#deps = deps;
     this.#options = options;
-    this.#files = new NodeFiles(options.stateDirectory, deps.log);
+    this.#files = new NodeFiles(options.stateDirectory, deps.scope.log);
   }
 
   /** Identity of this host's node. Undefined while the host is not in a cluster. */
@@ -147,9 +147,13 @@ export class ClusterLifecycle {
     const room = flowFileProblem(this.#options.runDirectory);
     const { warnings = [], problems = [] } = this.manager ?? {};
     const others = [...(this.node?.problems ?? []), ...warnings, ...problems];
-    return [this.#obstacle, this.#files.problem, room, ...others].filter(
-      (problem) => problem !== undefined,
-    );
+    return [
+      this.#obstacle,
+      this.#files.problem,
+      room,
+      ...others,
+      ...this.#deps.scope.problems,
+    ].filter((problem) => problem !== undefined);
   }
 
   /**
@@ -185,7 +189,7 @@ export class ClusterLifecycle {
     const { advertiseAddress: flag } = this.#options;
     return {
       ...known,
-      ...(await findMemberUnderlay(this.#ip, known.identity, flag, this.#deps.log)),
+      ...(await findMemberUnderlay(this.#ip, known.identity, flag, this.#deps.scope.log)),
     };
   }
 
@@ -228,7 +232,7 @@ export class ClusterLifecycle {
     if (recalled === undefined) return await this.#cleanUpWithoutNode();
     // Keep the records of the tasks. The next agent then reports that the tasks have ended, and
     // does not run them a second time.
-    const tasks = new TaskStore(this.#deps, `${this.#options.stateDirectory}/assigned-tasks`);
+    const tasks = new TaskStore(this.#deps.scope, `${this.#options.stateDirectory}/assigned-tasks`);
     const records = await tasks.list();
     await (await this.#enterAgain(recalled)).removeNode();
     for (const record of records) await tasks.save(record);
@@ -247,7 +251,7 @@ export class ClusterLifecycle {
         `Cannot clean up: a node has run in ${runDirectory}, but ${stateDirectory} has no node, expected the --state-dir of its agent`,
       );
     }
-    await (await FdStore.open(this.#deps.log, runDirectory)).end();
+    await (await FdStore.open(this.#deps.scope.log, runDirectory)).end();
   }
 
   async #resume(recalled: RecalledMember): Promise<void> {
@@ -266,7 +270,7 @@ export class ClusterLifecycle {
     const { underlay } = chosen;
     if (underlay.isMissing === true) {
       const { address } = underlay;
-      this.#deps.log.error(
+      this.#deps.scope.log.error(
         { address },
         'no interface has the address of this node: nodes cannot reach it',
       );
@@ -280,7 +284,7 @@ export class ClusterLifecycle {
     const finder = new UnderlayFinder(this.#ip, identity);
     this.#addressWatch = new AddressWatch({
       underlay,
-      log: this.#deps.log,
+      scope: this.#deps.scope,
       locate: (missingMs) => finder.locate(missingMs),
       onMissing: (isMissing) => member.node?.leader.addressMissing(isMissing),
       onMoved: (found) => {
@@ -345,7 +349,7 @@ export class ClusterLifecycle {
       ],
       ...requested,
     };
-    const { log } = this.#deps;
+    const { log } = this.#deps.scope;
     const options = managerOptions(this.#options, log, addresses, () => this.#member);
     const { ManagerHost } = await loadManager();
     const manager = await ManagerHost.create(options, cluster, {
@@ -483,7 +487,6 @@ export class ClusterLifecycle {
    * kept for the next agent process.
    */
   async close(): Promise<void> {
-    this.#addressWatch?.close();
     this.#member?.stopWaiting();
     await this.#changes.idle;
     await this.#member?.close();
@@ -520,7 +523,7 @@ export class ClusterLifecycle {
 
   async #orphan(): Promise<OrphanedState> {
     const { OrphanedState: Orphan } = await import('./orphaned-state.ts');
-    return new Orphan(this.#files, this.#options, this.#deps.log);
+    return new Orphan(this.#files, this.#options, this.#deps.scope.log);
   }
 
   /**
@@ -666,7 +669,7 @@ export class ClusterLifecycle {
   async #reportLeave(managers: readonly string[], tls: TlsIdentity): Promise<void> {
     const requests = new ManagerRequests({ trust: () => tls, managers: () => managers });
     await requests.leave().catch((error: unknown) => {
-      this.#deps.log.warn({ error: String(error) }, 'cannot report the leave to a manager');
+      this.#deps.scope.log.warn({ error: String(error) }, 'cannot report the leave to a manager');
     });
   }
 

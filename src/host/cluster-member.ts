@@ -1,10 +1,10 @@
-import type { CancelSchedule, Log } from '../core/capabilities.ts';
+import type { CancelSchedule } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
-import type { Scope } from '../core/scope.ts';
+import { Scope } from '../core/scope.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import type { Underlay } from '../io/host-facts.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
-import { SYSTEM_CLOCK, SYSTEM_RANDOM, systemScope } from '../io/system.ts';
+import { SYSTEM_RANDOM } from '../io/system.ts';
 import type { HostEngine } from '../node/common/shared-deps.ts';
 import type { Identity } from '../node/files/identity.ts';
 import { NodeCertificate } from '../node/files/node-certificate.ts';
@@ -39,7 +39,8 @@ const REPORTED_STATES: Readonly<Record<ManagerCondition['state'], ReportedManage
 };
 
 export interface ClusterMemberDeps {
-  readonly log: Log;
+  /** Scope of the agent. The member shares its problems, but ends only by `close` or `leave`. */
+  readonly scope: Scope;
   /** Docker Engine of this host. Undefined if the agent uses no engine. */
   readonly engine: HostEngine | undefined;
   readonly reconciler: HostReconciler;
@@ -90,18 +91,23 @@ export class ClusterMember {
     options: HostOptions,
     { identity, tls, underlay, manager }: MemberFacts,
   ) {
-    const { log, files } = deps;
+    const scope = new Scope(deps.scope);
+    this.#scope = scope;
     this.#deps = deps;
     this.#options = options;
     this.#identity = identity;
     this.#manager = manager;
     this.underlay = underlay;
+    scope.defer(() => this.#manager?.close());
+    scope.defer(async () => {
+      await this.#running?.close();
+      this.#running = undefined;
+    });
     this.certificate = new NodeCertificate(
       {
-        clock: SYSTEM_CLOCK,
+        scope,
         random: SYSTEM_RANDOM,
-        log,
-        file: files.certificate,
+        file: deps.files.certificate,
         renew: async (request) =>
           (await this.#manager?.renewCertificate(request)) ??
           (await this.requests.renewCertificate(request)),
@@ -110,7 +116,7 @@ export class ClusterMember {
       tls,
     );
     this.recovery = new NodeRecovery({
-      log,
+      scope,
       trust: () => this.certificate.identity,
       identity: () => this.#identity,
       remember: (change) => this.#remember(change),
@@ -120,14 +126,6 @@ export class ClusterMember {
         if (this.#isPromotedAgain(this.node?.session.assignments)) void this.#keepFollowingRole();
       },
     });
-    this.#scope = systemScope(log);
-    this.#scope.defer(() => this.#manager?.close());
-    this.#scope.defer(async () => {
-      await this.#running?.close();
-      this.#running = undefined;
-    });
-    this.#scope.own(this.certificate);
-    this.#scope.own(this.recovery.watch);
   }
 
   /**
@@ -147,7 +145,8 @@ export class ClusterMember {
       await member.#startNode(threads);
       return member;
     } catch (error) {
-      await member.certificate.close();
+      member.#manager = undefined; // The caller, which has created it, deletes it.
+      await member.#scope.close();
       throw error;
     }
   }
@@ -247,7 +246,7 @@ export class ClusterMember {
       this.#promotionFailure = errorText(error);
       throw error;
     }
-    this.node?.session.managerChanged();
+    this.node?.session.stateChanged();
   }
 
   /**
@@ -276,9 +275,8 @@ export class ClusterMember {
     await this.#manager?.leave(keepsState);
     this.#manager = undefined;
     await files.identity.remove();
-    await this.certificate.close();
+    await this.#scope.close(); // A renewal in progress must not write the key again.
     await files.removeKeys();
-    await this.#scope.close();
   }
 
   /**
@@ -299,20 +297,18 @@ export class ClusterMember {
       const notice = address === undefined ? {} : { advertised: { address, isMissing: false } };
       await this.requests.announceRestart(notice);
     } catch (error) {
-      this.#deps.log.info({ error: String(error) }, 'no leader knows that this agent restarts');
+      this.#scope.log.info({ error: String(error) }, 'no leader knows that this agent restarts');
     }
   }
 
   async #startNode(threads: readonly PacketThread[] | undefined): Promise<void> {
-    const { log, engine, reconciler, files, onFailure, onRemoved } = this.#deps;
-    const { stateDirectory, runDirectory, netnsPrefix, packetThreads, dns } = this.#options;
-    const { udpSegmentation, fastPath, fastPathPort, recorderBytes } = this.#options;
+    const { engine, reconciler, files, onFailure, onRemoved } = this.#deps;
     const encryptionKey = await files.encryptionKey.load();
     this.#running = await NodeLifecycle.start(
       {
-        clock: SYSTEM_CLOCK,
+        // No child, because a node that stops needs its timers to hand over.
+        scope: new Scope(this.#scope),
         random: SYSTEM_RANDOM,
-        log,
         engine,
         onFailure,
         onRemoved,
@@ -328,23 +324,16 @@ export class ClusterMember {
         onPeerFailed: (nodeId) => this.#manager?.nodeSuspected(nodeId),
       },
       {
+        ...this.#options,
         identity: this.#identity,
         encryptionKey,
-        packetThreads,
-        netnsPrefix,
-        udpSegmentation,
-        forwardGuard: this.#options.forwardGuard ?? 'auto',
-        fastPath,
-        recorderBytes,
-        ...(fastPathPort === undefined ? {} : { fastPathPort }),
         description: describeHost(this.#options, encryptionKey),
         gossipKeyFile: files.gossipKeys,
         assignmentFile: files.assignments,
-        stateDir: stateDirectory,
-        runDir: runDirectory,
+        stateDir: this.#options.stateDirectory,
+        runDir: this.#options.runDirectory,
         underlayMtuBytes: this.underlay.mtuBytes,
         isAddressMissing: this.underlay.isMissing === true,
-        ...(dns === undefined ? {} : { names: dns }),
       },
       FEATURES,
       threads,
@@ -378,7 +367,7 @@ export class ClusterMember {
 
   #managerOptions(): ManagerHostOptions {
     const addresses = { underlay: this.underlay, listenAddress: this.#identity.listenAddress };
-    return managerOptions(this.#options, this.#deps.log, addresses, () => this);
+    return managerOptions(this.#options, this.#scope.log, addresses, () => this);
   }
 
   #certificateChanged(): void {
@@ -392,12 +381,14 @@ export class ClusterMember {
    * failure, and never rejects.
    */
   async #keepFollowingRole(): Promise<void> {
-    const { log, exclusively } = this.#deps;
     try {
-      await exclusively(() => this.followRole());
+      await this.#deps.exclusively(() => this.followRole());
     } catch (error) {
       if (this.node === undefined || this.#ending.signal.aborted) return;
-      log.warn({ error: String(error) }, 'cannot switch to the new role of this node yet');
+      this.#scope.log.warn(
+        { error: String(error) },
+        'cannot switch to the new role of this node yet',
+      );
       this.retryRole();
     }
   }

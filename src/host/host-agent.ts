@@ -67,22 +67,26 @@ export class HostAgent {
   constructor(options: HostAgentOptions, log: Log, onFailure: (error: Error) => void) {
     this.#options = options;
     this.#log = log;
+    const scope = systemScope(log);
+    this.#scope = scope;
+    scope.defer(() => this.#changes?.close());
     this.#engine = new Engine(options.engineSocketPath, options.socketPath);
     const client = new EngineClient(this.#engine);
-    this.#watcher = new EngineWatcher({ client, clock: SYSTEM_CLOCK, log });
+    this.#watcher = scope.own(new EngineWatcher({ client, clock: SYSTEM_CLOCK, log }));
     const engine =
       options.engineSocketPath === undefined
         ? undefined
         : { client, watcher: this.#watcher, allowsImageLabels: options.allowsImageLabels === true };
     const takeChanges = () => this.#changes?.take() ?? [];
-    const reconciler = new HostReconciler({ clock: SYSTEM_CLOCK, log, takeChanges });
+    const reconciler = new HostReconciler({ scope, takeChanges });
     this.#reconciler = reconciler;
     const onNode = (node: Node): void => serveReports(host, node.features.use(DASHBOARD));
     const membership = new ClusterLifecycle(
-      { log, engine, reconciler, onFailure, onNode },
+      { scope, engine, reconciler, onFailure, onNode },
       options,
     );
-    this.#membership = membership;
+    this.#membership = scope.own(membership);
+    this.#servers = scope.child();
     const host: DashboardHost = {
       clock: SYSTEM_CLOCK,
       log,
@@ -104,18 +108,9 @@ export class HostAgent {
         failedRepairs: reconciler.failures,
       }),
     };
-    this.#dashboard = new DashboardListener(host, options);
+    this.#dashboard = new DashboardListener(scope, host, options);
     const { autoJoin } = options;
-    this.#autoJoin = autoJoin && new AutoJoin(this.#membership, log, { ...options, ...autoJoin });
-    const scope = systemScope(log);
-    this.#scope = scope;
-    scope.defer(() => this.#changes?.close());
-    scope.own(this.#watcher);
-    scope.own(membership);
-    this.#servers = scope.child();
-    scope.own(this.#dashboard);
-    scope.own(reconciler);
-    scope.defer(() => this.#autoJoin?.close());
+    this.#autoJoin = autoJoin && new AutoJoin(membership, scope, { ...options, ...autoJoin });
   }
 
   /**

@@ -8,7 +8,7 @@ import { readHostSubnets } from '../io/routing/host-subnets.ts';
 import type { HostFacts } from '../manager/api/system-objects.ts';
 import type { ChosenAddresses } from '../node/common/swarm-addresses.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
-import type { NamesOptions } from '../node/names/names.ts';
+import type { NodeSettings } from '../node/node-options.ts';
 import type {
   GenericResource,
   JoinRequest,
@@ -16,7 +16,7 @@ import type {
 } from '../protocol/session-protocol.ts';
 
 /** Settings of this host that do not depend on a cluster. */
-export interface HostOptions {
+export interface HostOptions extends NodeSettings {
   readonly stateDirectory: string;
   readonly runDirectory: string;
   readonly hostname: string;
@@ -32,23 +32,9 @@ export interface HostOptions {
    * UDP port of VXLAN for a cluster that this host creates. A joining host uses the cluster's port.
    */
   readonly dataPathPort: number;
-  readonly packetThreads: number;
-  /** False to disable the kernel's UDP segmentation and receive offloads (GSO and GRO). */
-  readonly udpSegmentation: boolean;
-  /** Dropping of forwarded packets for which no program has asked. Defaults to `auto`. */
-  readonly forwardGuard?: 'auto' | 'on' | 'off';
-  /** Use of the fast path. With `auto`, the node uses the fast path if the kernel supports it. */
-  readonly fastPath: 'auto' | 'off';
-  /** UDP port on which the fast path receives. Defaults to the data path port plus one. */
-  readonly fastPathPort?: number;
-  /** Size of the recorder of packet headers. 0 turns the recorder off. */
-  readonly recorderBytes: number;
-  readonly netnsPrefix: string;
   /** Labels that the node reports to the managers. */
   readonly labels: Readonly<Record<string, string>>;
   readonly genericResources: readonly GenericResource[];
-  /** DNS options. Absent if the node serves no DNS. */
-  readonly dns?: NamesOptions;
 }
 
 /**

@@ -79,7 +79,7 @@ export function managerOptions(
     trust: () => required().certificate.identity,
     addressOf: (nodeId) => member()?.node?.peers.addressOf(nodeId),
     invitation: (signal) => untilInvited(required().requests, log, signal),
-    onConditionChanged: () => member()?.node?.session.managerChanged(),
+    onConditionChanged: () => member()?.node?.session.stateChanged(),
     recovery: () => member()?.recovery,
     addressHolders: () => member()?.node?.features.use(ADDRESSES).holders() ?? [],
     taskLogs: (taskId, options) => member()?.node?.tasks.logs(taskId, options),

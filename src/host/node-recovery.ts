@@ -1,4 +1,4 @@
-import type { Log } from '../core/capabilities.ts';
+import type { Scope } from '../core/scope.ts';
 import type { ManagerTrust } from '../io/manager-client.ts';
 import type { Identity, RecoveryLosses } from '../node/files/identity.ts';
 import type { Node } from '../node/node.ts';
@@ -13,7 +13,7 @@ import type { AssignmentSet } from '../protocol/session-protocol.ts';
 const LIST_CHARS_MAX = 400;
 
 export interface NodeRecoveryDeps {
-  readonly log: Log;
+  readonly scope: Scope;
   readonly trust: () => ManagerTrust;
   readonly identity: () => Identity;
   /** Saves a change to the node's identity file. */
@@ -47,10 +47,10 @@ export class NodeRecovery {
   #announced = '';
 
   constructor(deps: NodeRecoveryDeps) {
-    const { log, trust } = deps;
+    const { scope, trust } = deps;
     this.#deps = deps;
     this.watch = new RecoveryWatch(
-      { log, ask: (manager) => readSide(manager, trust), onFollow: (side) => this.#follow(side) },
+      { scope, ask: (manager) => readSide(manager, trust), onFollow: (side) => this.#follow(side) },
       deps.identity().recovered,
     );
   }
@@ -90,7 +90,7 @@ export class NodeRecovery {
     const ended = before.tasks.filter((task) => isWanted(task) && !kept.has(task.id));
     if (ended.length === 0) return;
     const names = ended.map(({ name }) => name);
-    this.#deps.log.warn(
+    this.#deps.scope.log.warn(
       { tasks: names, recovery: describeRecovery(recovery) },
       'stopping tasks that the recovered cluster lacks or has replaced',
     );
@@ -120,9 +120,12 @@ export class NodeRecovery {
   }
 
   async #follow(side: RecoveredSide): Promise<void> {
-    const { log, remember, checkManager, node } = this.#deps;
+    const { scope, remember, checkManager, node } = this.#deps;
     const { managers, recovery } = side;
-    log.warn({ managers }, `the cluster was ${describeRecovery(recovery)}: this host follows it`);
+    scope.log.warn(
+      { managers },
+      `the cluster was ${describeRecovery(recovery)}: this host follows it`,
+    );
     this.#announce(side);
     void checkManager();
     await remember({ recovered: side, losses: {} });

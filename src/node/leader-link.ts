@@ -1,7 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { HostSubnet } from '../core/net/host-subnet.ts';
 import { formatHostPort, isIpAddress } from '../core/net/ip.ts';
-import type { Scope } from '../core/scope.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import { readHostSubnets } from '../io/routing/host-subnets.ts';
 import type {
@@ -21,7 +20,6 @@ import { NetworkLookups } from './session/network-lookups.ts';
 import { SessionClient, type SessionClientDeps } from './session/session-client.ts';
 
 export interface LeaderLinkDeps extends NodeDeps {
-  readonly scope: Scope;
   readonly known: AssignmentCache;
   readonly peers: ClusterGossip;
   readonly features: FeatureSet;
@@ -46,7 +44,7 @@ export class LeaderLink {
   #hostSubnets: readonly HostSubnet[] | undefined;
 
   constructor(deps: LeaderLinkDeps, options: NodeOptions) {
-    const { scope, log, random, known, certificate, features } = deps;
+    const { scope, random, known, certificate, features } = deps;
     this.#deps = deps;
     this.#options = options;
     this.#isAddressMissing = options.isAddressMissing;
@@ -55,7 +53,7 @@ export class LeaderLink {
       managers: () => this.likelyManagers,
     });
     this.leases = new AddressLeases({
-      log,
+      log: scope.log,
       random,
       file: `${options.stateDir}/address-leases.json`,
       request: (request) => requests.addresses(request),
@@ -109,12 +107,12 @@ export class LeaderLink {
   }
 
   #makeSession(): SessionClient {
-    const { log, certificate, recoveries, known, peers, features, reports } = this.#deps;
+    const { scope, certificate, recoveries, known, peers, features, reports } = this.#deps;
     const { advertiseAddress: address, managers } = this.#options.identity;
     return new SessionClient(
       {
         ...reports,
-        log,
+        scope,
         trust: () => certificate.identity,
         description: () => this.#description(),
         events: {
@@ -159,12 +157,12 @@ export class LeaderLink {
   }
 
   #connected(manager: string | undefined): void {
-    const { features, peers, log } = this.#deps;
+    const { features, peers, scope } = this.#deps;
     this.#manager = manager;
     for (const one of features.all) one.sessionChanged?.(manager !== undefined);
     if (manager === undefined) peers.judge(undefined);
     else {
-      log.info({ manager }, 'connected to a manager');
+      scope.log.info({ manager }, 'connected to a manager');
       void this.leases.tend();
     }
   }

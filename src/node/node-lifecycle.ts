@@ -2,7 +2,6 @@ import type { Scope } from '../core/scope.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { FdStore } from '../io/linux/fd-store.ts';
 import { canHaveIpv6 } from '../io/linux/netns.ts';
-import { systemScope } from '../io/system.ts';
 import { LEGACY_GOSSIP_SETTINGS } from '../protocol/gossip-protocol.ts';
 import type { AssignmentSet } from '../protocol/session-protocol.ts';
 import { NewestOnly } from './common/newest-only.ts';
@@ -31,7 +30,7 @@ export class NodeLifecycle {
     resources: Omit<NodeResources, 'assigned'>,
     features: readonly Feature[],
   ) {
-    const { scope } = resources;
+    const { scope } = deps;
     const assigned = (assignments: AssignmentSet) => this.assign(assignments);
     const node = new Node(deps, options, { ...resources, assigned });
     this.node = node;
@@ -64,16 +63,14 @@ export class NodeLifecycle {
     threads?: readonly PacketThread[],
   ): Promise<NodeLifecycle> {
     const { identity, runDir } = options;
-    const { clock, random, log, onFailure } = deps;
-    const scope = systemScope(log);
-    const fdStore = await FdStore.open(log, runDir);
+    const { scope, random, onFailure } = deps;
+    const fdStore = await FdStore.open(scope.log, runDir);
     let started: NodeLifecycle | undefined;
-    const failed = (error: unknown, what: string): void => scope.failed(what, error);
     const onPortGone = (portId: number): void => {
       if (started !== undefined) started.#portGone(portId);
     };
     const transport = await UnderlayTransport.open(
-      { clock, random, log, fdStore, failed, onFailure, onPortGone },
+      { scope, random, fdStore, onFailure, onPortGone },
       { ...options, flowFile: flowFileIn(runDir) },
       threads,
     );
@@ -81,7 +78,7 @@ export class NodeLifecycle {
     const cached = await known.read().catch(() => undefined);
     // The settings that the leader sent last are newer than those of the join.
     const settings = cached?.gossip ?? identity.gossip ?? LEGACY_GOSSIP_SETTINGS;
-    const resources = { scope, fdStore, known, transport, settings };
+    const resources = { fdStore, known, transport, settings };
     started = new NodeLifecycle(deps, options, resources, features);
     try {
       await started.#restore();
@@ -201,7 +198,7 @@ export class NodeLifecycle {
     node.peers.join(assignments.gossipSeeds);
     await node.tasks.assign(assignments.tasks, contents);
     await publishedPorts.publish(assignments);
-    if (rulesInForce.applied(assignments)) node.session.rulesChanged();
+    if (rulesInForce.applied(assignments)) node.session.stateChanged();
     for (const one of node.features.all) one.published?.(assignments);
   }
 

@@ -1,4 +1,5 @@
-import type { Clock, Log, Random } from '../core/capabilities.ts';
+import type { Random } from '../core/capabilities.ts';
+import type { Scope } from '../core/scope.ts';
 import type { ReportedManagerState } from '../protocol/reported-states.ts';
 import type { AssignmentSet, NodeDescription } from '../protocol/session-protocol.ts';
 import type { HostEngine } from './common/shared-deps.ts';
@@ -12,9 +13,9 @@ import type { RecoveryWatch } from './session/recovery-watch.ts';
 
 /** Dependencies and callbacks of a node. */
 export interface NodeDeps {
-  readonly clock: Clock;
+  /** Scope of this node alone, which the node closes. */
+  readonly scope: Scope;
   readonly random: Random;
-  readonly log: Log;
   /** Certificate with which this node authenticates. */
   readonly certificate: NodeCertificate;
   /** Called when the cluster has removed this node. */
@@ -46,8 +47,26 @@ export interface NodeDeps {
   readonly reconciler: HostReconciler;
 }
 
-/** Settings of a node. */
-export interface NodeOptions {
+/** Settings of the agent that apply to each node that it runs. */
+export interface NodeSettings {
+  readonly packetThreads: number;
+  /** False to disable the kernel's UDP segmentation and receive offloads (GSO and GRO). */
+  readonly udpSegmentation: boolean;
+  /** Dropping of forwarded packets for which no program has asked. Defaults to `auto`. */
+  readonly forwardGuard?: 'auto' | 'on' | 'off';
+  /** Use of the fast path. With `auto`, the node uses the fast path if the kernel supports it. */
+  readonly fastPath: 'auto' | 'off';
+  /** UDP port on which the fast path receives. Defaults to the data path port plus one. */
+  readonly fastPathPort?: number;
+  /** Size of the recorder of packet headers. 0 turns the recorder off. */
+  readonly recorderBytes: number;
+  /** Name prefix of the tasks' network namespaces. */
+  readonly netnsPrefix: string;
+  /** DNS options. Absent if the node serves no DNS. */
+  readonly dns?: NamesOptions;
+}
+
+export interface NodeOptions extends NodeSettings {
   readonly identity: Identity;
   readonly description: NodeDescription;
   /** Private key for the node's encrypted sessions with peers. */
@@ -66,19 +85,4 @@ export interface NodeOptions {
   readonly underlayMtuBytes: number;
   /** True if no interface has the advertised address. The node then does not gossip. */
   readonly isAddressMissing: boolean;
-  readonly packetThreads: number;
-  /** False to disable the kernel's UDP segmentation and receive offloads (GSO and GRO). */
-  readonly udpSegmentation: boolean;
-  /** Dropping of forwarded packets for which no program has asked. Defaults to `auto`. */
-  readonly forwardGuard?: 'auto' | 'on' | 'off';
-  /** Use of the fast path. With `auto`, the node uses the fast path if the kernel supports it. */
-  readonly fastPath: 'auto' | 'off';
-  /** UDP port on which the fast path receives. Defaults to the data path port plus one. */
-  readonly fastPathPort?: number;
-  /** Size of the recorder of packet headers. 0 turns the recorder off. */
-  readonly recorderBytes: number;
-  /** Name prefix of the tasks' network namespaces. */
-  readonly netnsPrefix: string;
-  /** DNS options. Absent if the node serves no DNS. */
-  readonly names?: NamesOptions;
 }

@@ -6,7 +6,6 @@ import type { DataPlane } from '../dataplane/data-plane.ts';
 import { type FdStore, openSpare } from '../io/linux/fd-store.ts';
 import { portHolders, possiblyHeld } from '../io/linux/listeners.ts';
 import { TapOpener } from '../io/linux/tap-opener.ts';
-import { systemSchedule } from '../io/system.ts';
 import type { GossipSettings } from '../protocol/gossip-protocol.ts';
 import { ingressPortsOf } from '../protocol/ingress-ports.ts';
 import type { AssignmentSet } from '../protocol/session-protocol.ts';
@@ -35,7 +34,6 @@ import type { UnderlayTransport } from './underlay/underlay.ts';
 
 /** Resources that are opened before a node is constructed. The node closes them. */
 export interface NodeResources {
-  readonly scope: Scope;
   readonly fdStore: FdStore;
   readonly known: AssignmentCache;
   readonly transport: UnderlayTransport;
@@ -72,8 +70,9 @@ export class Node {
   #nextPortId = 1;
 
   constructor(deps: NodeDeps, options: NodeOptions, resources: NodeResources) {
-    const { scope, fdStore, known, transport, settings } = resources;
-    const { log, certificate } = deps;
+    const { fdStore, known, transport, settings } = resources;
+    const { scope, certificate } = deps;
+    const { log } = scope;
     this.deps = deps;
     this.options = options;
     this.scope = scope;
@@ -97,7 +96,6 @@ export class Node {
     scope.defer(() => this.ports.detach());
     this.publishedPorts = scope.own(this.#makePublishedPorts(opener));
     this.names = this.#makeNames();
-    scope.defer(() => this.names?.close());
     // The packet threads stop before the descriptors above close.
     scope.own(transport);
     scope.own(peers);
@@ -149,7 +147,6 @@ export class Node {
       ...(hasPorts ? closedInterfaceProblems() : []),
       this.ipv6Problem,
       ...this.features.all.flatMap((one) => one.problems?.() ?? []),
-      ...this.scope.problems,
     ].filter((problem) => problem !== undefined);
   }
 
@@ -206,12 +203,11 @@ export class Node {
   }
 
   #makeGossip(settings: GossipSettings, spareFd: number): NodeGossip {
-    const { clock, random, log, onPeerFailed, recoveries } = this.deps;
+    const { scope, random, onPeerFailed, recoveries } = this.deps;
     return new NodeGossip(
       {
-        clock,
+        scope,
         random,
-        log,
         onFailed: onPeerFailed,
         graceTimes: () => this.assignments?.liveness,
         onMember: (change, member) => {
@@ -222,28 +218,27 @@ export class Node {
         onChanged: () => this.viewChanged(),
         onMoved: () => this.session.managersMoved(),
         applied: () => this.#applied(),
-        keysChanged: () => this.session.gossipKeysChanged(),
-        failed: (error, what) => this.scope.failed(what, error),
+        keysChanged: () => this.session.stateChanged(),
       },
       { ...this.options, settings, spareFd },
     );
   }
 
   #makeNames(): Names | undefined {
-    const { clock, log } = this.deps;
-    const { names } = this.options;
+    const { dns } = this.options;
     const announce = (key: string, value: true | undefined): void => {
       this.peers.announce(key, value);
       // A request for confirmation reaches a draining task's node sooner than gossip does.
       if (value) void this.peers.settled([]);
     };
-    const { view } = this;
-    return names && new Names({ clock, log, view, schedule: systemSchedule, announce }, names);
+    const { scope, view } = this;
+    return dns && new Names({ scope, view, announce }, dns);
   }
 
   #makePorts(opener: TapOpener): EndpointPorts {
-    const { dataPlane, fastPath, deps } = this;
+    const { dataPlane, fastPath, scope } = this;
     const slowStart = new SlowStart({
+      scope,
       announce: (key, value) => this.peers.announce(key, value),
       durationMsOf: (id) => this.known.service(id)?.balancing?.slowStartMs,
       isRestoring: () => !this.tables.isBalancing,
@@ -252,12 +247,12 @@ export class Node {
       dataPlane,
       fastPath,
       opener,
-      log: deps.log,
+      log: scope.log,
       announce: (key, value) => slowStart.announce(key, value),
       nextPortId: () => this.#nextPortId++,
       onGone: ({ id, name }) => {
         if (this.features.all.some((one) => one.interfaceGone?.(id))) return;
-        deps.log.warn({ task: name }, 'interface of a task is gone');
+        scope.log.warn({ task: name }, 'interface of a task is gone');
         this.tasks.executor.cutOff(id);
       },
     });
@@ -265,7 +260,7 @@ export class Node {
 
   #makePublishedPorts(opener: TapOpener): PortPublisher {
     const { dataPlane, fastPath, known, tables, transport, scope } = this;
-    const { identity, names, runDir, stateDir, forwardGuard = 'auto' } = this.options;
+    const { identity, dns, runDir, stateDir, forwardGuard = 'auto' } = this.options;
     return new PortPublisher(
       {
         dataPlane,
@@ -273,8 +268,7 @@ export class Node {
         opener,
         known,
         tables,
-        log: scope.log,
-        signal: scope.signal,
+        scope,
         reconciler: this.deps.reconciler,
         hostChanged: () => this.leader.describeSubnets(),
         nextPortId: () => this.#nextPortId++,
@@ -283,13 +277,12 @@ export class Node {
           for (const one of this.features.all) one.clientRefused?.(client);
         },
         inTurn: (what, step) => this.inTurn(what, step),
-        failed: (error, what) => scope.failed(what, error),
       },
       {
         mtuBytes: transport.innerMtuBytes,
         encryptedMtuBytes: transport.mtuBytesOn({ encrypted: true }),
         tunnelPort: identity.dataPathPort,
-        ...(names?.stub && { stub: names.stub }),
+        ...(dns?.stub && { stub: dns.stub }),
         rulesetFile: `${runDir}/published-ports.nft`,
         forwardGuard,
         forwardingFile: `${stateDir}/forwarding.json`,
@@ -301,13 +294,11 @@ export class Node {
     const { known, transport, ports, view, scope } = this;
     return new NodeTasks(
       {
-        clock: scope.clock,
-        log: scope.log,
+        scope,
         known,
         transport,
         ports,
         view,
-        signal: scope.signal,
         hostPorts: this.publishedPorts,
         isLookedUp: (serviceId) => isLookedUp(this.peers.visible(), serviceId),
         servesNames: this.names !== undefined,
@@ -316,14 +307,13 @@ export class Node {
           this.session.taskChanged(status);
           for (const one of this.features.all) one.taskChanged?.(status);
         },
-        failed: (error, what) => scope.failed(what, error),
       },
       this.options,
     );
   }
 
   #makeLeaderLink(assigned: NodeResources['assigned']): LeaderLink {
-    const { scope, known, peers, features, tasks } = this;
+    const { known, peers, features, tasks } = this;
     const reports = {
       allStatuses: () => tasks.executor.statuses(),
       portConflicts: () => this.publishedPorts.conflicts,
@@ -331,7 +321,7 @@ export class Node {
       rules: () => this.rulesInForce.report(),
       taskLog: tasks.logs.bind(tasks),
     };
-    const deps = { ...this.deps, scope, known, peers, features, reports, assigned };
+    const deps = { ...this.deps, known, peers, features, reports, assigned };
     return new LeaderLink(deps, this.options);
   }
 }

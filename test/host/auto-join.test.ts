@@ -1,8 +1,9 @@
 // Tests the decisions of init and join by settings. test/e2e/cluster/auto-join.test.ts uses real agents.
+
 import { rmSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { AutoJoin, type AutoJoinSettings } from '../../src/host/auto-join.ts';
-import { systemLog } from '../../src/io/system.ts';
+import { systemLog, systemScope } from '../../src/io/system.ts';
 import type { Identity } from '../../src/node/files/identity.ts';
 import { eventually } from '../support/lab/cluster.ts';
 
@@ -25,8 +26,9 @@ function host(t: Test, token: string, settings: Partial<AutoJoinSettings> = {}) 
     membership.identity = { nodeId: 'id' } as Identity;
     return 'id';
   };
+  const scope = systemScope(systemLog('silent'));
   const start = (): AutoJoin =>
-    new AutoJoin(membership, systemLog('silent'), {
+    new AutoJoin(membership, scope, {
       stateDirectory,
       hostname: 'one.example',
       init: false,
@@ -36,7 +38,7 @@ function host(t: Test, token: string, settings: Partial<AutoJoinSettings> = {}) 
       tokenPath: `${stateDirectory}/token`,
       ...settings,
     });
-  return { stateDirectory, calls, membership, start };
+  return { stateDirectory, calls, membership, scope, start };
 }
 
 test('the named host initializes once, and again after the removal of the marker', async (t) => {
@@ -70,11 +72,11 @@ test('a malformed or unreadable token prevents init, and is not shown', async (t
     [{}, /token: expected the output of "weft join-token/],
     [{ tokenPath: '/' }, /Cannot read \/: it is a directory/],
   ] as const) {
-    const { calls, start } = host(t, 'secret', settings);
+    const { calls, scope, start } = host(t, 'secret', settings);
     const autoJoin = start();
     const running = autoJoin.run();
     await eventually('a reason', async () => expected.test(autoJoin.problem ?? '') || undefined);
-    autoJoin.close();
+    await scope.close();
     await running;
     t.same(calls, []);
     t.notMatch(autoJoin.problem, 'secret');

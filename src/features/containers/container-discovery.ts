@@ -1,7 +1,7 @@
-import type { Clock, Log } from '../../core/capabilities.ts';
 import { parseIpv4 } from '../../core/net/address.ts';
 import { parseIp, parseIpv6 } from '../../core/net/ip.ts';
 import { portRanges } from '../../core/net/port-ranges.ts';
+import type { Scope } from '../../core/scope.ts';
 import { DiscoveredContainers } from '../../docker/discovered-containers.ts';
 import type { SeenContainer } from '../../docker/label-placement.ts';
 import { standbyNames } from '../../docker/swarm-tasks.ts';
@@ -15,7 +15,6 @@ import {
 } from '../../io/nftables/container-rules.ts';
 import { deleteLink } from '../../io/routing/links.ts';
 import { setUpMulticast } from '../../io/routing/multicast-interface.ts';
-import { systemSchedule } from '../../io/system.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
 import type { HostEngine } from '../../node/common/shared-deps.ts';
 import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
@@ -46,8 +45,7 @@ import {
 } from './discovered-interfaces.ts';
 
 export interface ContainerDiscoveryDeps {
-  readonly clock: Clock;
-  readonly log: Log;
+  readonly scope: Scope;
   readonly engine: HostEngine;
   readonly ports: EndpointPorts;
   readonly view: Pick<EndpointIndex, 'ofService'>;
@@ -64,7 +62,6 @@ export interface ContainerDiscoveryDeps {
   readonly mtuBytes: (network: NetworkAssignment) => number;
   /** Called when the manager needs a new report of the containers that join services by label. */
   readonly reported: () => void;
-  readonly signal: AbortSignal;
 }
 
 /**
@@ -84,7 +81,8 @@ export class ContainerDiscovery {
    *   after a reboot.
    */
   constructor(deps: ContainerDiscoveryDeps, runDir: string) {
-    const { clock, log, engine, ports } = deps;
+    const { scope, engine, ports } = deps;
+    const { clock, log, schedule } = scope;
     this.#deps = deps;
     this.#file = new SavedValue(`${runDir}/labelled-containers.json`, () => this.#records);
     this.#containers = new DiscoveredContainers({
@@ -96,13 +94,13 @@ export class ContainerDiscovery {
       },
       clock,
       log,
-      schedule: systemSchedule,
+      schedule,
       changed: () => this.changed(),
     });
     const network = (id: string) => deps.assigned().networks.find((one) => one.id === id);
     const { networks, mtuBytes } = deps;
     this.#endpoints = new DiscoveredEndpoints({
-      log,
+      scope,
       ports,
       containers: () => this.#containers.all,
       surroundings: () => ({
@@ -186,7 +184,6 @@ export class ContainerDiscovery {
    * restarted agent.
    */
   async close(): Promise<void> {
-    this.#endpoints.close();
     this.#containers.close();
     await this.#unwatch();
     await this.#file.save().catch(() => undefined); // Wait for any file write in progress.
@@ -226,7 +223,8 @@ export class ContainerDiscovery {
     serviceId: string,
     targets: readonly number[],
   ): Promise<void> {
-    const { networks, log, signal, ports, view } = this.#deps;
+    const { networks, ports, view } = this.#deps;
+    const { log, signal } = this.#deps.scope;
     const { id } = container;
     const { promise: ready, resolve } = Promise.withResolvers<void>();
     const follow = async () =>
@@ -252,7 +250,7 @@ export class ContainerDiscovery {
     try {
       await this.#file.save();
     } catch (error) {
-      this.#deps.log.error({ error: String(error) }, 'cannot save the discovered containers');
+      this.#deps.scope.log.error({ error: String(error) }, 'cannot save the discovered containers');
     }
   }
 }

@@ -1,5 +1,5 @@
-import type { Log } from '../../core/capabilities.ts';
 import { errorText } from '../../core/error-text.ts';
+import type { Scope } from '../../core/scope.ts';
 import {
   type LabelPlacement,
   type LabelSurroundings,
@@ -64,7 +64,7 @@ export interface DiscoveredStatus {
 }
 
 export interface DiscoveredEndpointsDeps {
-  readonly log: Log;
+  readonly scope: Scope;
   /**
    * Returns the containers whose labels name a service, or undefined until the engine has listed
    * them.
@@ -101,7 +101,7 @@ interface DiscoveredEntry {
   isWorking: boolean;
   /** Error message of the last failed attempt to create or remove the container's interface. */
   failure: string | undefined;
-  retry: NodeJS.Timeout | undefined;
+  cancelRetry: (() => void) | undefined;
   /** PID of the container process for which the readiness check was started. */
   awaitedPid: number | undefined;
   listeningPid: number | undefined;
@@ -122,6 +122,7 @@ type MemberPlacement = Extract<LabelPlacement, { readonly kind: 'member' }>;
  */
 export class DiscoveredEndpoints {
   readonly #deps: DiscoveredEndpointsDeps;
+  readonly #scope: Scope;
   /**
    * State of each discovered container, keyed by container id. The map is BOUNDED by the watched
    * containers plus those still being cleaned up.
@@ -134,10 +135,10 @@ export class DiscoveredEndpoints {
   #refusals: readonly LabelRefusal[] = [];
   #reported = '[]';
   #saved = '[]';
-  #isClosed = false;
 
   constructor(deps: DiscoveredEndpointsDeps) {
     this.#deps = deps;
+    this.#scope = deps.scope.child();
   }
 
   /**
@@ -161,7 +162,7 @@ export class DiscoveredEndpoints {
       await this.#deps.interfaces.reopen(made);
     } catch (error) {
       const fields = { container: made.name, error: String(error) };
-      this.#deps.log.info(fields, 'interface of a discovered container is gone');
+      this.#scope.log.info(fields, 'interface of a discovered container is gone');
       await this.#removeInterface(entry, made);
     }
   }
@@ -177,7 +178,7 @@ export class DiscoveredEndpoints {
    */
   changed(): void {
     const containers = this.#deps.containers();
-    if (containers === undefined || this.#isClosed) return;
+    if (containers === undefined || this.#scope.isClosed) return;
     const surroundings = this.#deps.surroundings();
     const gone = new Set(this.#entries.keys());
     for (const seen of containers) {
@@ -262,22 +263,13 @@ export class DiscoveredEndpoints {
    * cluster.
    */
   async removeAll(): Promise<void> {
-    this.close();
+    await this.#scope.close();
     for (const [id, { made }] of this.#entries) {
       this.#deps.ports.join(id, undefined);
       for (const one of made) await this.#deps.interfaces.remove(one);
     }
     this.#entries.clear();
     await this.#deps.save([]);
-  }
-
-  /**
-   * Stops reconciling the containers. Leaves their overlay interfaces in place for a restarted
-   * agent.
-   */
-  close(): void {
-    this.#isClosed = true;
-    for (const { retry } of this.#entries.values()) clearTimeout(retry);
   }
 
   /**
@@ -300,8 +292,8 @@ export class DiscoveredEndpoints {
    */
   async #reconcileInterface(id: string, entry: DiscoveredEntry): Promise<void> {
     entry.isWorking = true;
-    clearTimeout(entry.retry);
-    while (!this.#isClosed) {
+    entry.cancelRetry?.();
+    while (!this.#scope.isClosed) {
       const wanted = desiredInterfacesOf(entry);
       const surplus = firstNotIn(entry.made, wanted);
       const missing = firstNotIn(wanted, entry.made);
@@ -319,7 +311,7 @@ export class DiscoveredEndpoints {
         entry.failure = errorText(error);
         this.#logProblems(id, entry);
         if (wanted.map(placeOf).join() === desiredInterfacesOf(entry).map(placeOf).join()) {
-          entry.retry = setTimeout(() => this.#reconcile(id, entry), RETRY_DELAY_MS);
+          entry.cancelRetry = this.#scope.after(RETRY_DELAY_MS, () => this.#reconcile(id, entry));
           break;
         }
       }
@@ -330,7 +322,7 @@ export class DiscoveredEndpoints {
   }
 
   #forget(id: string, entry: DiscoveredEntry): void {
-    clearTimeout(entry.retry);
+    entry.cancelRetry?.();
     if (this.#entries.get(id) === entry) this.#entries.delete(id);
   }
 
@@ -351,7 +343,7 @@ export class DiscoveredEndpoints {
     }
     const targets = ports.map(({ targetPort }) => targetPort);
     void this.#deps.listening(seen, placement.serviceId, targets).then(() => {
-      if (this.#isClosed || entry.awaitedPid !== pid) return;
+      if (this.#scope.isClosed || entry.awaitedPid !== pid) return;
       entry.listeningPid = pid;
       this.#reconcile(id, entry);
       this.#reportAndSave();
@@ -394,7 +386,7 @@ export class DiscoveredEndpoints {
     entry.loggedProblems = text;
     if (text === '') return;
     const { name } = seen.container;
-    const { log } = this.#deps;
+    const { log } = this.#scope;
     // A container usually waits only briefly for its service or network, so log no warning.
     if (entry.placement?.kind === 'waiting')
       log.info({ container: name, id, problems }, 'discovered container is waiting');
@@ -406,7 +398,7 @@ export class DiscoveredEndpoints {
    * step if its data is unchanged.
    */
   #reportAndSave(): void {
-    if (this.#isClosed) return;
+    if (this.#scope.isClosed) return;
     const reported = JSON.stringify(this.reports ?? []);
     if (reported !== this.#reported) {
       this.#reported = reported;
@@ -448,7 +440,7 @@ function newEntry(): DiscoveredEntry {
     made: [],
     isWorking: false,
     failure: undefined,
-    retry: undefined,
+    cancelRetry: undefined,
     awaitedPid: undefined,
     listeningPid: undefined,
     loggedProblems: undefined,

@@ -59,12 +59,13 @@ export class DockerIntegration {
   /** @throws {Error} if a file of the network driver is damaged */
   async loadSaved(): Promise<void> {
     const { deps, options, known, transport, leader, tasks, names, ports, view } = this.#node;
-    const { clock, log, signal } = this.#scope;
+    const scope = this.#scope;
     const mtuBytes = (network: NetworkAssignment) => transport.mtuBytesOn(network);
-    const shared = { log, engine: this.#engine, ports, mtuBytes };
+    const shared = { engine: this.#engine, ports, mtuBytes };
     const networks = await ContainerNetworks.loadSaved(
       {
         ...shared,
+        log: scope.log,
         random: deps.random,
         names,
         networks: () => known.networks,
@@ -75,11 +76,11 @@ export class DockerIntegration {
       },
       options.stateDir,
     );
-    this.#networks = this.#scope.own(networks);
+    this.#networks = scope.own(networks);
     const assigned = () => ({ networks: known.networks, services: known.services });
     const reported = (): void => leader.session.labelsChanged();
-    const discovery = { ...shared, clock, networks, view, signal, assigned, reported };
-    this.#discovery = this.#scope.own(new ContainerDiscovery(discovery, options.runDir));
+    const discovery = { ...shared, scope, networks, view, assigned, reported };
+    this.#discovery = scope.own(new ContainerDiscovery(discovery, options.runDir));
   }
 
   /** Reopens container endpoints after an agent restart, without waiting for the Docker Engine. */

@@ -2,7 +2,8 @@ import { randomBytes, timingSafeEqual } from 'node:crypto';
 import { z } from 'zod';
 import { errorText } from '../../core/error-text.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
-import { Serial } from '../../core/serial.ts';
+import type { Scope } from '../../core/scope.ts';
+import type { Serial } from '../../core/serial.ts';
 import { isForThisHost, isLoopbackHost } from '../../io/host-header.ts';
 import { type FetchHandler, type HttpServer, serveHttp } from '../../io/http-server.ts';
 import { sha256 } from '../../io/system.ts';
@@ -54,13 +55,21 @@ export class DashboardListener {
   /** Controller that ends the streams of the current token. */
   #revoked = new AbortController();
   /** Two first requests must not create two tokens. */
-  readonly #serial = new Serial();
-  #isClosed = false;
+  readonly #serial: Serial;
+  readonly #scope: Scope;
 
-  constructor(host: DashboardHost, { dashboardAddress, stateDirectory }: DashboardOptions) {
+  constructor(
+    scope: Scope,
+    host: DashboardHost,
+    { dashboardAddress, stateDirectory }: DashboardOptions,
+  ) {
     this.#host = host;
     this.#address = dashboardAddress;
     this.#file = new VersionedFile(`${stateDirectory}/dashboard.json`, TOKEN_FORMAT);
+    this.#scope = scope;
+    scope.defer(() => this.#server?.close());
+    this.#serial = scope.serial();
+    scope.defer(() => this.#revoked.abort());
   }
 
   /** Undefined if the dashboard is off. */
@@ -105,15 +114,6 @@ export class DashboardListener {
     });
   }
 
-  async close(): Promise<void> {
-    this.#isClosed = true;
-    this.#revoked.abort();
-    await this.#serial.run(async () => {
-      await this.#server?.close();
-      this.#server = undefined;
-    });
-  }
-
   async #replaceToken(): Promise<string> {
     const token = randomBytes(TOKEN_BYTES).toString('base64url');
     await this.#file.write({ token });
@@ -124,7 +124,7 @@ export class DashboardListener {
 
   async #listen(): Promise<void> {
     const address = this.#address;
-    if (address === undefined || this.#server !== undefined || this.#isClosed) return;
+    if (address === undefined || this.#server !== undefined || this.#scope.isClosed) return;
     const service = this.#publisherOf(address.port);
     if (service !== undefined) {
       this.#problem = `Cannot listen on ${this.status?.address}: the service ${service} publishes the port`;

@@ -68,7 +68,7 @@ export class Diagnostics {
       ruleName: (rule) => tables.rules.nameOf(rule) ?? 'a removed rule',
     });
     this.captures = new Captures({
-      clock: deps.clock,
+      clock: node.scope.clock,
       capture: (filter) => dataPlane.capture(filter),
       names,
       ruleName: (rule) => tables.rules.nameOf(rule),
@@ -123,7 +123,7 @@ export class Diagnostics {
       entries: (nowMs) => this.#node.dataPlane.fastPathEntries?.list(nowMs) ?? [],
     };
     const names = this.#flowNames();
-    const page = flowPage(source, names, request, this.#node.deps.clock.epochMs());
+    const page = flowPage(source, names, request, this.#node.scope.clock.epochMs());
     return withEjected(page, this.#ejected(), names, request);
   }
 

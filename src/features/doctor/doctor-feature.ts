@@ -6,9 +6,9 @@ import { doctorApi } from './doctor-api.ts';
 
 export const DOCTOR: Feature<Doctor> = {
   name: 'doctor',
-  create(node) {
+  create(node, { clock }) {
     const diagnostics = node.features.use(DIAGNOSTICS);
-    return { api: new Doctor({ ...node.deps, node, diagnostics }, node.options) };
+    return { api: new Doctor({ ...node.deps, clock, node, diagnostics }, node.options) };
   },
   routes: (doctor, { reconciler, options, whyOutside }) =>
     new Hono().route(

@@ -8,9 +8,3 @@ export interface HostEngine {
   /** True if the labels of an image may make a container join a service. */
   readonly allowsImageLabels?: boolean;
 }
-
-/**
- * Callback that logs a non-fatal failure of one of the node's operations. Does nothing once the
- * node is closed.
- */
-export type StepFailed = (error: unknown, what: string) => void;

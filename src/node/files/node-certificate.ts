@@ -1,9 +1,9 @@
-import type { Clock, Log, Random, Schedule } from '../../core/capabilities.ts';
-import { Serial } from '../../core/serial.ts';
+import type { Random } from '../../core/capabilities.ts';
+import type { Scope } from '../../core/scope.ts';
+import type { Serial } from '../../core/serial.ts';
 import { issuerOf, newCertificateRequest } from '../../io/pki/node-key.ts';
 import { readCertificates } from '../../io/pki/pem.ts';
 import type { TlsIdentity, TlsIdentityFile } from '../../io/pki/tls-identity.ts';
-import { systemSchedule } from '../../io/system.ts';
 import { renewalAtMs, renewalRetryMs, type Validity } from '../../pki/certificate-life.ts';
 import { identityOf, type NodeIdentity } from '../../pki/node-identity.ts';
 import type {
@@ -14,16 +14,13 @@ import type {
 } from '../../protocol/session-protocol.ts';
 
 export interface NodeCertificateDeps {
-  readonly clock: Clock;
+  readonly scope: Scope;
   readonly random: Random;
-  readonly log: Log;
   readonly file: TlsIdentityFile;
   /** Requests a new certificate from a manager. */
   readonly renew: (request: CertificateRequest) => Promise<CertificateResponse>;
   /** Called when the certificate or the trusted root CAs change. */
   readonly changed: () => void;
-  /** Timer for certificate renewals. Defaults to the system timer. */
-  readonly schedule?: Schedule;
 }
 
 /**
@@ -43,12 +40,12 @@ export class NodeCertificate {
   #cancel = (): void => {};
   #requestedAtMs = -Infinity;
   #failures = 0;
-  #isClosed = false;
-  readonly #changes = new Serial();
+  readonly #changes: Serial;
 
   constructor(deps: NodeCertificateDeps, identity: TlsIdentity) {
     this.#deps = deps;
     this.#identity = identity;
+    this.#changes = deps.scope.serial();
     this.#planRenewal();
   }
 
@@ -111,20 +108,13 @@ export class NodeCertificate {
     });
   }
 
-  /** Cancels the scheduled certificate renewal and waits for any certificate change in progress. */
-  async close(): Promise<void> {
-    this.#isClosed = true;
-    this.#cancel();
-    await this.#changes.idle;
-  }
-
   async #renew(): Promise<void> {
-    if (this.#isClosed) return;
-    const { log, clock, renew } = this.#deps;
+    const { log, clock, isClosed } = this.#deps.scope;
+    if (isClosed) return;
     this.#requestedAtMs = clock.epochMs();
     try {
       const { key, request } = await newCertificateRequest();
-      const { certificate, trust } = await renew({ certificateRequest: request });
+      const { certificate, trust } = await this.#deps.renew({ certificateRequest: request });
       await this.#keep({ certificate, key, trust });
       this.#failures = 0;
       log.info({ notAfter: new Date(this.validity.notAfterMs) }, 'certificate renewed');
@@ -143,20 +133,19 @@ export class NodeCertificate {
 
   #planRenewal(): void {
     this.#cancel();
-    if (this.#isClosed) return;
-    const { clock, random, schedule = systemSchedule } = this.#deps;
-    const nowMs = clock.epochMs();
+    const { scope, random } = this.#deps;
+    const nowMs = scope.clock.epochMs();
     const atMs =
       this.#failures === 0
         ? renewalAtMs(this.validity, random, this.#requestedAtMs)
         : nowMs + renewalRetryMs(this.#failures, this.validity, random);
     const waitMs = Math.max(0, atMs - nowMs);
-    this.#cancel = schedule(clock.nowMs() + waitMs, () => this.#enqueue(() => this.#renew()));
+    this.#cancel = scope.after(waitMs, () => this.#enqueue(() => this.#renew()));
   }
 
   #enqueue(step: () => Promise<void>): void {
     this.#changes.run(step).catch((error: unknown) => {
-      this.#deps.log.error({ error: String(error) }, 'cannot update the certificate');
+      this.#deps.scope.log.error({ error: String(error) }, 'cannot update the certificate');
     });
   }
 }

@@ -1,8 +1,9 @@
 import type { Socket } from 'node:net';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
-import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import type { Random } from '../../core/capabilities.ts';
 import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
 import { parseIp } from '../../core/net/ip.ts';
+import { Scope } from '../../core/scope.ts';
 import type { Json } from '../../core/store.ts';
 import type { EndpointChange, GossipEvent, MemberChange } from '../../gossip/effects.ts';
 import type { SyncStats } from '../../gossip/endpoints/endpoint-sync.ts';
@@ -34,10 +35,8 @@ import { EndpointIndex, type VisibleEntry } from './endpoint-index.ts';
 /** Takes a peer's untrusted entry, or undefined if the entry is gone. */
 type EntryListener = (nodeId: string, announced: Json | undefined) => void;
 
-export interface ClusterGossipDeps extends Pick<EndpointCacheDeps, 'graceTimes'> {
-  readonly clock: Clock;
+export interface ClusterGossipDeps extends Pick<EndpointCacheDeps, 'scope' | 'graceTimes'> {
   readonly random: Random;
-  readonly log: Log;
   /** Called when the gossiped endpoints, VTEPs or member states change. */
   readonly onChanged: () => void;
   /**
@@ -134,15 +133,18 @@ export class ClusterGossip {
    * this event loop turn.
    */
   readonly #confirmations = new Map<string, Promise<readonly string[]>>();
-  #closed = false;
+  /** No child of the node's scope, because gossip goes on while the tasks and features stop. */
+  readonly #scope: Scope;
 
   constructor(deps: ClusterGossipDeps, options: ClusterGossipOptions) {
-    const { clock, random, log, onQuery } = deps;
+    const { random, onQuery } = deps;
+    const { clock, log } = deps.scope;
     const { identity, settings, description, memoryFile } = options;
     const { hostname, agentVersion } = description;
     const { label, compression, profile } = settings;
     const { movedAtMs } = identity.addressChoice ?? {};
     this.#deps = deps;
+    this.#scope = new Scope(deps.scope);
     this.watch(SIDE_KEY, deps.onSide);
     this.#identity = identity;
     this.#memoryFile = memoryFile;
@@ -173,7 +175,8 @@ export class ClusterGossip {
     this.view = new EndpointIndex(nodeId);
     this.applyTimes = new ApplyTimes(() => clock.nowMs());
     const file = { path: memoryFile, spareFd: options.spareFd };
-    this.#cache = new EndpointCache({ ...deps, view: this.view }, file);
+    this.#cache = new EndpointCache({ ...deps, scope: this.#scope, view: this.view }, file);
+    this.#scope.own(this.#transport);
     // Do not call `onChanged` here: the caller of this constructor is not ready for callbacks yet.
     this.#vtep = {
       address: parseIp(advertiseAddress),
@@ -199,7 +202,7 @@ export class ClusterGossip {
 
   /** See {@link EndpointCache.judge}. */
   judge(verdicts: Verdicts | undefined): void {
-    if (!this.#closed) this.#cache.judge(verdicts);
+    if (!this.#scope.isClosed) this.#cache.judge(verdicts);
   }
 
   /**
@@ -221,7 +224,7 @@ export class ClusterGossip {
    * @throws {Error} if the gossip port is in use
    */
   async start(): Promise<void> {
-    if (this.isStarted || this.#closed) return;
+    if (this.isStarted || this.#scope.isClosed) return;
     await this.#transport.start();
     const seeds = this.#pendingSeeds ?? [];
     this.#pendingSeeds = undefined;
@@ -269,7 +272,7 @@ export class ClusterGossip {
    * undefined.
    */
   announce(key: string, value: Json | undefined): void {
-    if (this.#closed) return;
+    if (this.#scope.isClosed) return;
     this.#set(key, value);
     this.#scheduleBroadcast();
     this.#deps.onChanged();
@@ -305,7 +308,7 @@ export class ClusterGossip {
   async #requestConfirmation(key: string, nodes: readonly string[]): Promise<readonly string[]> {
     await endOfTurn();
     this.#confirmations.delete(key);
-    if (!this.isStarted || this.#closed) return [];
+    if (!this.isStarted || this.#scope.isClosed) return [];
     return await this.#transport.requestConfirmation(nodes);
   }
 
@@ -340,7 +343,7 @@ export class ClusterGossip {
 
   /** Sends a small payload to a peer's agent, authenticated like all gossip. */
   sendDirect(to: PeerAddress, payload: Uint8Array): void {
-    if (this.isStarted && !this.#closed) this.#transport.sendDirect(to, payload);
+    if (this.isStarted && !this.#scope.isClosed) this.#transport.sendDirect(to, payload);
   }
 
   /** Returns the gossip address of a node, even if gossip has declared the node dead. */
@@ -383,10 +386,7 @@ export class ClusterGossip {
    * declares the node down.
    */
   async close(): Promise<void> {
-    if (this.#closed) return;
-    this.#closed = true;
-    await this.#transport.close();
-    await this.#cache.close();
+    await this.#scope.close();
   }
 
   /** Schedules one broadcast for all announcements made in this event loop turn. */
@@ -395,12 +395,13 @@ export class ClusterGossip {
     this.#isBroadcastScheduled = true;
     setImmediate(() => {
       this.#isBroadcastScheduled = false;
-      if (!this.#closed) this.#transport.announce();
+      if (!this.#scope.isClosed) this.#transport.announce();
     });
   }
 
   #handleEvent(event: GossipEvent): void {
-    const { log, onChanged, onFailed, onMoved, onSide } = this.#deps;
+    const { onChanged, onFailed, onMoved, onSide } = this.#deps;
+    const { log } = this.#scope;
     switch (event.kind) {
       case 'member': {
         const { name, address, state } = event.member;
@@ -444,9 +445,9 @@ export class ClusterGossip {
   async #confirm(request: { readonly to: PeerAddress; readonly id: number }): Promise<void> {
     try {
       await this.#deps.applied();
-      if (!this.#closed) this.#transport.confirm(request);
+      if (!this.#scope.isClosed) this.#transport.confirm(request);
     } catch (error) {
-      this.#deps.log.warn({ error: String(error) }, 'cannot confirm a change');
+      this.#scope.log.warn({ error: String(error) }, 'cannot confirm a change');
     }
   }
 

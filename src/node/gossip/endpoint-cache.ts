@@ -1,6 +1,7 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { z } from 'zod';
 import { type GraceTimes, graceTimesOf } from '../../core/options/cluster-labels.ts';
+import type { Loop, Scope } from '../../core/scope.ts';
 import { Serial } from '../../core/serial.ts';
 import type { Json } from '../../core/store.ts';
 import type { EndpointChange } from '../../gossip/effects.ts';
@@ -61,6 +62,7 @@ interface Kept {
 }
 
 export interface EndpointCacheDeps {
+  readonly scope: Scope;
   readonly view: EndpointIndex;
   /** Returns the cluster's grace times, if a leader has ever sent them. */
   readonly graceTimes: () => GraceTimes | undefined;
@@ -83,12 +85,13 @@ export class EndpointCache {
   /** Kept entries by node. The map is BOUNDED by the nodes that gossip has shown. */
   readonly #kept = new Map<string, Kept>();
   #verdicts: Verdicts | undefined;
-  #timer: NodeJS.Timeout | undefined;
+  readonly #ticks: Loop;
 
   constructor(deps: EndpointCacheDeps, file: CacheFile) {
     this.#deps = deps;
     this.#view = deps.view;
-    this.#log = new EndpointLog(file, () => deps.view.others());
+    this.#log = new EndpointLog(deps.scope, file, () => deps.view.others());
+    this.#ticks = deps.scope.loop('endpoint cache', () => this.#tick());
   }
 
   /**
@@ -154,10 +157,9 @@ export class EndpointCache {
     if (this.#kept.size < size) this.#deps.onChanged();
   }
 
-  /** Flushes pending changes to the cache file. */
-  async close(): Promise<void> {
-    clearTimeout(this.#timer);
-    await this.#log.close();
+  /** Writes the pending changes to the file now, as closing the scope does. */
+  flush(): Promise<void> {
+    return this.#log.flush();
   }
 
   #apply(change: EndpointChange): void {
@@ -169,7 +171,7 @@ export class EndpointCache {
     const kept = this.#kept.get(node) ?? { keys: new Set(), waitedMs: 0, isSilent: false };
     this.#kept.set(node, kept);
     for (const key of keys) kept.keys.add(key);
-    this.#timer ??= setTimeout(() => this.#tick(), TICK_MS);
+    this.#ticks.wake(TICK_MS);
     return kept;
   }
 
@@ -204,7 +206,7 @@ export class EndpointCache {
       else this.#silence(node, kept);
       isChanged = true;
     }
-    this.#timer = this.#kept.size === 0 ? undefined : setTimeout(() => this.#tick(), TICK_MS);
+    if (this.#kept.size > 0) this.#ticks.wake(TICK_MS);
     if (isChanged) this.#deps.onChanged();
   }
 
@@ -231,7 +233,7 @@ class EndpointLog {
   readonly #sparePath: string | undefined;
   readonly #snapshot: () => Iterable<VisibleEntry>;
   #pending: Line[] = [];
-  #timer: NodeJS.Timeout | undefined;
+  readonly #flushes: Loop;
   readonly #writes = new Serial();
   /**
    * Size of the snapshot at the start of the cache file, in characters. Undefined if the next write
@@ -244,10 +246,12 @@ class EndpointLog {
    * @param snapshot - Returns all current endpoint table entries of the peers. The entries may
    *   change during iteration, provided that {@link append} receives each change.
    */
-  constructor({ path, spareFd }: CacheFile, snapshot: () => Iterable<VisibleEntry>) {
+  constructor(scope: Scope, { path, spareFd }: CacheFile, snapshot: () => Iterable<VisibleEntry>) {
     this.#path = path;
     this.#sparePath = spareFd === undefined ? undefined : `/proc/self/fd/${spareFd}`;
     this.#snapshot = snapshot;
+    scope.defer(() => this.flush());
+    this.#flushes = scope.loop('endpoint cache file', () => this.flush());
   }
 
   /**
@@ -279,21 +283,13 @@ class EndpointLog {
     for (const key of removed) this.#add({ node, key, isGone: true });
   }
 
-  /** Flushes pending changes to the cache file. */
-  async close(): Promise<void> {
-    this.#flush();
-    await this.#writes.idle;
+  flush(): Promise<void> {
+    return this.#writes.run(() => this.#write());
   }
 
   #add(line: Line): void {
     this.#pending.push(line);
-    this.#timer ??= setTimeout(() => this.#flush(), WRITE_DELAY_MS);
-  }
-
-  #flush(): void {
-    clearTimeout(this.#timer);
-    this.#timer = undefined;
-    void this.#writes.run(() => this.#write());
+    this.#flushes.wake(WRITE_DELAY_MS);
   }
 
   async #write(): Promise<void> {

@@ -6,16 +6,13 @@ import type {
   GossipSettings,
 } from '../../protocol/gossip-protocol.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
-import type { StepFailed } from '../common/shared-deps.ts';
 import type { Identity } from '../files/identity.ts';
 import type { GossipKeyFile } from '../files/node-files.ts';
 import { ClusterGossip, type ClusterGossipDeps } from './cluster-gossip.ts';
 
 export interface NodeGossipDeps extends ClusterGossipDeps {
-  readonly log: Log;
   /** Called when this node's gossip keys change, so that the node reports them to the manager. */
   readonly keysChanged: () => void;
-  readonly failed: StepFailed;
 }
 
 export interface NodeGossipOptions {
@@ -66,7 +63,7 @@ export class NodeGossip {
     this.peers = new ClusterGossip(deps, { identity, settings, description, memoryFile, spareFd });
     this.keys = new GossipKeys({
       file,
-      log: deps.log,
+      log: deps.scope.log,
       apply: (keys, modes) => this.peers.setKeys(keys, modes),
     });
   }
@@ -90,7 +87,7 @@ export class NodeGossip {
   async start(): Promise<void> {
     if (this.#isAddressMissing) return;
     if (this.#settings.encryption && this.keys.count === 0) {
-      this.#deps.log.warn({}, 'no gossip keys are known: gossip waits for a manager');
+      this.#deps.scope.log.warn({}, 'no gossip keys are known: gossip waits for a manager');
     } else {
       await this.peers.start();
     }
@@ -106,7 +103,7 @@ export class NodeGossip {
       if (await this.keys.take(assigned)) this.#deps.keysChanged();
       if (this.keys.count > 0 && !this.#isAddressMissing) await this.peers.start();
     } catch (error) {
-      this.#deps.failed(error, 'gossip keys');
+      this.#deps.scope.failed('gossip keys', error);
     }
   }
 
@@ -117,7 +114,7 @@ export class NodeGossip {
     if (this.#hasWarned || JSON.stringify(wanted) === JSON.stringify(used)) return;
     this.#hasWarned = true;
     const fields = { told: wanted, used };
-    this.#deps.log.warn(fields, 'gossip settings differ: restart the agent to use them');
+    this.#deps.scope.log.warn(fields, 'gossip settings differ: restart the agent to use them');
   }
 }
 

@@ -1,3 +1,4 @@
+import type { Scope } from '../../core/scope.ts';
 import type { Json } from '../../core/store.ts';
 import { type EndpointRecord, readEndpointRecord, writeEndpointRecord } from './announcements.ts';
 
@@ -6,6 +7,7 @@ const STEP_PERCENT = 10;
 const STEPS: number = 100 / STEP_PERCENT - 1;
 
 export interface SlowStartDeps {
+  readonly scope: Scope;
   /** Sets or deletes one of this node's entries in the endpoint table. */
   readonly announce: (key: string, value: Json | undefined) => void;
   /** Returns the duration of a service's slow start, or undefined if the service has none. */
@@ -19,7 +21,7 @@ interface Backend {
   record: EndpointRecord;
   /** Percentage of its weight that the endpoint has reached. */
   ramp: number;
-  timer?: NodeJS.Timeout;
+  cancelStep?: () => void;
 }
 
 /**
@@ -45,7 +47,7 @@ export class SlowStart {
       this.#publish(key, known);
       return;
     }
-    clearTimeout(known?.timer);
+    known?.cancelStep?.();
     if (record?.state === 'active') {
       this.#start(key, record);
       return;
@@ -55,17 +57,17 @@ export class SlowStart {
   }
 
   #start(key: string, record: EndpointRecord): void {
-    const { durationMsOf, isRestoring } = this.#deps;
+    const { scope, durationMsOf, isRestoring } = this.#deps;
     const durationMs = isRestoring() ? undefined : durationMsOf(record.serviceId);
     const backend: Backend = { record, ramp: durationMs === undefined ? 100 : STEP_PERCENT };
     this.#backends.set(key, backend);
     const step = (): void => {
       this.#publish(key, backend);
       if (durationMs === undefined || backend.ramp === 100) return;
-      backend.timer = setTimeout(() => {
+      backend.cancelStep = scope.after(durationMs / STEPS, () => {
         backend.ramp += STEP_PERCENT;
         step();
-      }, durationMs / STEPS).unref();
+      });
     };
     step();
   }

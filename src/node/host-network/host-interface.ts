@@ -1,7 +1,7 @@
-import type { Log } from '../../core/capabilities.ts';
 import { macOfIpv4, parseCidr, parseIpv4 } from '../../core/net/address.ts';
 import { parseIpv6Cidr } from '../../core/net/cidr.ts';
 import { formatIp, parseIp, parseIpv6 } from '../../core/net/ip.ts';
+import type { Scope } from '../../core/scope.ts';
 import { Serial } from '../../core/serial.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { canHaveIpv6, configureInterface } from '../../io/linux/netns.ts';
@@ -47,7 +47,7 @@ export interface HostInterfaceDeps {
   readonly dataPlane: DataPlane;
   readonly fastPath: Pick<FastPath, 'attachHost' | 'yieldTo' | 'reclaim' | 'vtep' | 'onChange'>;
   readonly opener: TapOpener;
-  readonly log: Log;
+  readonly scope: Scope;
   readonly nextPortId: () => number;
   /** Finds the processes that listen on ports of this host. */
   readonly portHolders: PortHolders;
@@ -125,25 +125,22 @@ export class HostInterface {
     };
     const targets6 = host.ipv6 === undefined ? [] : [host.ipv6.subnet];
     const targets = [host.subnet, parseCidr(TASK_PORT_SUBNET), ...targets6];
-    this.#table = new PublishedPortTable({ log: deps.log }, { uplink, targets, file });
-    this.#forwarding = new IpForwarding(
-      { log: deps.log },
-      {
-        device: HOST_DEVICE,
-        hasIpv6: options.ipv6 !== undefined,
-        guard: options.forwardGuard,
-        rulesetFile: `${file}.guard`,
-        recordFile: options.forwardingFile,
-      },
-    );
+    this.#table = new PublishedPortTable(deps.scope, { uplink, targets, file });
+    this.#forwarding = new IpForwarding(deps.scope, {
+      device: HOST_DEVICE,
+      hasIpv6: options.ipv6 !== undefined,
+      guard: options.forwardGuard,
+      rulesetFile: `${file}.guard`,
+      recordFile: options.forwardingFile,
+    });
     this.#dockerRules = new DockerForwardRules(HOST_DEVICE, `${file}.docker`);
-    this.#rules = new PortRules({ ...deps, table: this.#table });
+    this.#rules = new PortRules({ ...deps, log: deps.scope.log, table: this.#table });
     this.#refusedClients = new RefusedClients({
       read: () => this.#table.refusedClients(),
       refused: deps.refused,
-      failed: (error) => deps.log.debug({ error: String(error) }, 'cannot read refused clients'),
+      scope: deps.scope,
     });
-    this.#routes = new HostRoutes(deps, host);
+    this.#routes = new HostRoutes(deps.scope, host);
     this.#marks = { ...host, targets, taskSubnets: [] };
   }
 
@@ -159,7 +156,7 @@ export class HostInterface {
     const ipv6 = (await canHaveIpv6(options.mtuBytes)) ? options.ipv6 : undefined;
     if (ipv6 !== options.ipv6) {
       const fields = { device: HOST_DEVICE, mtuBytes: options.mtuBytes };
-      deps.log.warn(fields, 'this host has no IPv6, or too small an MTU: using IPv4 only');
+      deps.scope.log.warn(fields, 'this host has no IPv6, or too small an MTU: using IPv4 only');
     }
     const { ipv6: _refused, ...rest } = options;
     const possible = { ...rest, ...(ipv6 && { ipv6 }) };
@@ -383,7 +380,6 @@ export class HostInterface {
    * and rules survive an agent restart.
    */
   close(): void {
-    this.#refusedClients.watch(false);
     closeTap(this.#attachment.fds);
   }
 }
@@ -415,7 +411,11 @@ function taskSubnetsOf(
 async function attach(deps: HostInterfaceDeps, options: HostInterfaceOptions): Promise<Attachment> {
   const address = parseIpv4(options.address);
   const own6 = options.ipv6 && { address6: parseIpv6(options.ipv6.address) };
-  const { fds, offloads } = await openPortTap(deps, OWN_NETNS, HOST_DEVICE);
+  const { fds, offloads } = await openPortTap(
+    { ...deps, log: deps.scope.log },
+    OWN_NETNS,
+    HOST_DEVICE,
+  );
   const id = deps.nextPortId();
   try {
     const port = { id, fds, offloads, address, ...own6, mac: macOfIpv4(address) };

@@ -1,5 +1,5 @@
 import { backoffMs } from '../../core/backoff.ts';
-import type { Clock, Log } from '../../core/capabilities.ts';
+import type { Scope } from '../../core/scope.ts';
 import type { KernelSubsystem } from '../../io/routing/kernel-changes.ts';
 
 /**
@@ -63,8 +63,7 @@ export interface FailedRepair {
 }
 
 export interface HostReconcilerDeps {
-  readonly clock: Clock;
-  readonly log: Log;
+  readonly scope: Scope;
   /** Returns the kernel subsystems that have changed since the last call. */
   readonly takeChanges: () => Iterable<KernelSubsystem>;
 }
@@ -121,7 +120,6 @@ export class HostReconciler {
    * BOUNDED by {@link DIFFERENCES_MAX}.
    */
   readonly #seen = new Map<string, HostDifference & { times: number; lastMs: number }>();
-  #timer: NodeJS.Timeout | undefined;
   #checking: Promise<void> | undefined;
 
   constructor(deps: HostReconcilerDeps) {
@@ -148,7 +146,7 @@ export class HostReconciler {
     );
     // A check that fails also fails in the next round, and then appears in `failures`.
     const current = await Promise.all(parts.map((part) => part.differences().catch(() => [])));
-    const nowMs = this.#deps.clock.nowMs();
+    const nowMs = this.#deps.scope.clock.nowMs();
     return [...current.flat().map((one) => ({ ...one, lastMs: nowMs })), ...this.#seen.values()]
       .map(({ what, detail, lastMs }) => ({ what, detail, agoMs: Math.round(nowMs - lastMs) }))
       .filter(({ agoMs }) => agoMs <= FORGET_MS);
@@ -160,7 +158,7 @@ export class HostReconciler {
    * @returns a function that stops watching the part and waits for any check in progress
    */
   add(part: HostPart): () => Promise<void> {
-    const dueMs = this.#deps.clock.nowMs() + part.intervalMs;
+    const dueMs = this.#deps.scope.clock.nowMs() + part.intervalMs;
     this.#watched.set(part, { part, dueMs, pausedUntilMs: 0, failure: undefined });
     return async () => {
       this.#watched.delete(part);
@@ -184,19 +182,13 @@ export class HostReconciler {
     });
   }
 
-  /**
-   * Starts periodic checks of the host's network state, which run until
-   * {@link HostReconciler.close}.
-   */
+  /** Starts the periodic checks. The scope ends them before anything that it owns so far. */
   start(): void {
-    this.#timer = setInterval(() => void this.check(), POLL_INTERVAL_MS);
-  }
-
-  /** Stops checking the host's network state, and waits for any check in progress. */
-  async close(): Promise<void> {
-    clearInterval(this.#timer);
-    this.#watched.clear();
-    await this.#checking;
+    const checks = this.#deps.scope.loop('host network', async () => {
+      checks.wake(POLL_INTERVAL_MS);
+      await this.check();
+    });
+    checks.wake(POLL_INTERVAL_MS);
   }
 
   /**
@@ -212,19 +204,19 @@ export class HostReconciler {
   }
 
   async #checkAll(): Promise<void> {
-    const { clock, takeChanges } = this.#deps;
+    const { scope, takeChanges } = this.#deps;
     const changed = new Set(takeChanges());
     for (const watched of [...this.#watched.values()]) {
       const { subsystem } = watched.part;
       if (subsystem !== undefined && changed.has(subsystem)) watched.dueMs = 0;
-      const nowMs = clock.nowMs();
+      const nowMs = scope.clock.nowMs();
       if (nowMs < watched.dueMs || nowMs < watched.pausedUntilMs) continue;
       await this.#compare(watched);
     }
   }
 
   async #compare(watched: Watched): Promise<void> {
-    const { clock } = this.#deps;
+    const { clock } = this.#deps.scope;
     const { part } = watched;
     const startMs = clock.nowMs();
     try {
@@ -247,7 +239,7 @@ export class HostReconciler {
   }
 
   #failed(watched: Watched, error: unknown): void {
-    const { clock, log } = this.#deps;
+    const { clock, log } = this.#deps.scope;
     const { part, failure } = watched;
     const attempts = (failure?.attempts ?? 0) + 1;
     const pauseMs = backoffMs([POLL_INTERVAL_MS, RETRY_DELAY_MS_MAX], attempts);
@@ -280,9 +272,9 @@ export class HostReconciler {
       return isPowerOfTwo ? [{ what, detail, ...(times > 1 ? { times } : {}) }] : [];
     });
     const message = 'network state of this host was changed: restoring it';
-    for (const fields of news.slice(0, LINES_MAX)) this.#deps.log.warn(fields, message);
+    for (const fields of news.slice(0, LINES_MAX)) this.#deps.scope.log.warn(fields, message);
     const more = news.length - LINES_MAX;
-    if (more > 0) this.#deps.log.warn({ more }, 'further changes are restored as well');
+    if (more > 0) this.#deps.scope.log.warn({ more }, 'further changes are restored as well');
   }
 }
 

@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { Loop } from '../../core/scope.ts';
 import { hostResolverAddresses } from '../../io/dns/host-resolvers.ts';
 import { dynamicPortRange, listeningPorts } from '../../io/linux/listeners.ts';
 import type { PortRefusals } from '../../io/nftables/published-port-table.ts';
@@ -9,7 +10,6 @@ import type {
   PortAssignment,
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
-import type { StepFailed } from '../common/shared-deps.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { NodeTables } from '../forwarding/node-tables.ts';
 import {
@@ -42,9 +42,6 @@ export interface PortPublisherDeps extends HostInterfaceDeps {
    * operation's failure.
    */
   readonly inTurn: (what: string, step: () => Promise<void>) => void;
-  readonly failed: StepFailed;
-  /** Signal that aborts when the node shuts down. Published ports do not change after that. */
-  readonly signal: AbortSignal;
 }
 
 /** Addresses of this node on the ingress network, with that network's subnets. */
@@ -85,7 +82,7 @@ export class PortPublisher implements HostPorts {
   #place: IngressPlace | undefined;
   /** Last attempt to open the host interface. Never rejects. */
   #opened: Promise<void> = Promise.resolve();
-  readonly #retrying: NodeJS.Timeout;
+  readonly #retries: Loop;
   /** True if the last update of the published ports failed and must be retried. */
   #hasFailed = false;
   /**
@@ -94,7 +91,7 @@ export class PortPublisher implements HostPorts {
   #watches: readonly (() => Promise<void>)[] = [];
 
   constructor(deps: PortPublisherDeps, options: PortPublisherOptions) {
-    const { known, portHolders, signal } = deps;
+    const { known, portHolders, scope } = deps;
     this.#deps = deps;
     this.#options = options;
     this.#taskPorts = new TaskPorts({
@@ -105,11 +102,10 @@ export class PortPublisher implements HostPorts {
       isMigrating: (serviceId) =>
         known.services.some(({ id, migration }) => id === serviceId && migration !== undefined),
     });
-    this.#retrying = setInterval(() => this.#retry(), RETRY_INTERVAL_MS);
-    signal.addEventListener('abort', () => clearInterval(this.#retrying), { once: true });
+    this.#retries = scope.loop(STEP_NAME, () => this.#retry());
     // The firewall rules name the fast path port.
     deps.fastPath.onChange(() => {
-      if (!signal.aborted) deps.inTurn(STEP_NAME, () => this.#tryBringUp(known));
+      if (!scope.isClosed) deps.inTurn(STEP_NAME, () => this.#tryBringUp(known));
     });
   }
 
@@ -158,8 +154,7 @@ export class PortPublisher implements HostPorts {
       await this.#setUp(assignments.networks);
       await this.#hostInterface?.reach(assignments.networks, this.#needed());
     } catch (error) {
-      this.#hasFailed = true;
-      this.#deps.failed(error, STEP_NAME);
+      this.#failed(error);
     }
   }
 
@@ -182,22 +177,22 @@ export class PortPublisher implements HostPorts {
     try {
       await this.#bringUp(assignments);
     } catch (error) {
-      this.#hasFailed = true;
-      this.#deps.failed(error, STEP_NAME);
+      this.#failed(error);
     }
   }
 
   async #bringUp(assignments: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
     await this.#setUp(assignments.networks);
-    await this.#routeAndPublish(assignments);
+    await this.#hostInterface?.reach(assignments.networks, this.#needed());
+    await this.#publish(assignments);
     this.#hasFailed = false;
   }
 
   /** Sets up the host interface, and makes the reconciler watch its addresses, routes and rules. */
   async #setUp(networks: AssignmentSet['networks']): Promise<void> {
-    const { reconciler, signal } = this.#deps;
+    const { reconciler, scope } = this.#deps;
     const isFirst = await this.#hostInterface?.setUp(networks, this.#needed());
-    if (isFirst !== true || signal.aborted) return;
+    if (isFirst !== true || scope.isClosed) return;
     this.#watches = [
       ...(this.#hostInterface?.parts().map((part) => reconciler.add(part)) ?? []),
       reconciler.observe('routes of the host', () => this.#followHost()),
@@ -206,9 +201,9 @@ export class PortPublisher implements HostPorts {
 
   /** Adapts weft's routes to the host's own addresses, routes, rules and resolvers. */
   async #followHost(): Promise<void> {
-    const { known, inTurn, signal, hostChanged } = this.#deps;
+    const { known, inTurn, scope, hostChanged } = this.#deps;
     const isOutdated = await this.#hostInterface?.isOutdated(known.networks, this.#needed());
-    if (isOutdated === true && !signal.aborted) inTurn(STEP_NAME, () => this.#tryBringUp(known));
+    if (isOutdated === true && !scope.isClosed) inTurn(STEP_NAME, () => this.#tryBringUp(known));
     await hostChanged();
   }
 
@@ -248,7 +243,7 @@ export class PortPublisher implements HostPorts {
       this.#hostInterface = await HostInterface.open(this.#deps, { ...this.#options, ...place });
       this.#place = place;
     } catch (error) {
-      this.#deps.failed(error, STEP_NAME);
+      this.#deps.scope.failed(STEP_NAME, error);
     }
   }
 
@@ -260,7 +255,7 @@ export class PortPublisher implements HostPorts {
     task: TaskAssignment,
     kept: readonly PortAssignment[],
   ): Promise<readonly PortAssignment[]> {
-    const ports = await this.#taskPorts.claim(task, kept);
+    const ports = await this.#taskPorts.claim(task, kept).finally(() => this.#planRetry());
     if (ports.length > 0 && this.#deps.tables.isBalancing) await this.#publishTaskPorts();
     return ports;
   }
@@ -279,9 +274,9 @@ export class PortPublisher implements HostPorts {
 
   /** Releases a task's host-mode ports and stops publishing them. */
   async release(taskId: string): Promise<void> {
-    const { signal, failed } = this.#deps;
-    if (!this.#taskPorts.release(taskId) || signal.aborted) return;
-    await this.#publishTaskPorts().catch((error: unknown) => failed(error, STEP_NAME));
+    const { scope } = this.#deps;
+    if (!this.#taskPorts.release(taskId) || scope.isClosed) return;
+    await this.#publishTaskPorts().catch((error: unknown) => scope.failed(STEP_NAME, error));
   }
 
   /**
@@ -291,7 +286,7 @@ export class PortPublisher implements HostPorts {
   async passEngine(): Promise<void> {
     await this.#hostInterface
       ?.passEngine()
-      .catch((error: unknown) => this.#deps.failed(error, 'firewall of the engine'));
+      .catch((error: unknown) => this.#deps.scope.failed('firewall of the engine', error));
   }
 
   /**
@@ -311,29 +306,37 @@ export class PortPublisher implements HostPorts {
     this.#hostInterface?.close();
   }
 
+  #failed(error: unknown): void {
+    this.#hasFailed = true;
+    this.#deps.scope.failed(STEP_NAME, error);
+    this.#planRetry();
+  }
+
+  get #needsRetry(): boolean {
+    return this.#hasFailed || this.conflicts.length > 0;
+  }
+
+  #planRetry(): void {
+    if (this.#needsRetry) this.#retries.wake(RETRY_INTERVAL_MS);
+  }
+
   #retry(): void {
-    if (this.conflicts.length === 0 && !this.#hasFailed) return;
+    if (!this.#needsRetry) return;
     this.#deps.inTurn(STEP_NAME, async () => {
       await this.#taskPorts.recheckRefused();
       await this.#bringUp(this.#deps.known);
     });
+    this.#planRetry();
   }
 
-  async #routeAndPublish(assignments: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
-    await this.#hostInterface?.reach(assignments.networks, this.#needed());
-    await this.#hostInterface?.publish(
-      assignments,
-      this.#servedTaskPorts(),
-      this.#assignedAddresses,
-    );
-  }
-
-  get #assignedAddresses(): AssignmentSet['addresses'] {
-    return this.#deps.known.current?.addresses;
-  }
-
-  #servedTaskPorts(): readonly TaskPort[] {
-    return withAssignedRestrictions(this.#taskPorts.all, (id) => this.#deps.known.task(id));
+  async #publish(assignments: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
+    const { known } = this.#deps;
+    const ofTasks = withAssignedRestrictions(this.#taskPorts.all, (id) => known.task(id));
+    try {
+      await this.#hostInterface?.publish(assignments, ofTasks, known.current?.addresses);
+    } finally {
+      this.#planRetry();
+    }
   }
 
   /**
@@ -347,11 +350,7 @@ export class PortPublisher implements HostPorts {
     if (this.#hostInterface === undefined) {
       throw new Error(`Cannot publish ports: this host has no ${HOST_DEVICE}`);
     }
-    await this.#hostInterface.publish(
-      this.#deps.known,
-      this.#servedTaskPorts(),
-      this.#assignedAddresses,
-    );
+    await this.#publish(this.#deps.known);
   }
 }
 

@@ -1,3 +1,4 @@
+import type { Loop, Scope } from '../../core/scope.ts';
 import type { RefusedClient } from '../../io/nftables/published-port-table.ts';
 
 /** Interval between reads of the refused clients. nftables keeps each client for three intervals. */
@@ -7,7 +8,7 @@ export interface RefusedClientsDeps {
   /** Lists the clients that restricted ports have refused in the last seconds. */
   readonly read: () => Promise<readonly RefusedClient[]>;
   readonly refused: (client: RefusedClient) => void;
-  readonly failed: (error: unknown) => void;
+  readonly scope: Scope;
 }
 
 /** Reporter of the clients that restricted ports refuse. Packet threads never see those clients. */
@@ -15,18 +16,24 @@ export class RefusedClients {
   readonly #deps: RefusedClientsDeps;
   /** Clients of the last read. The set is BOUNDED by the sizes of the nftables sets. */
   #known: ReadonlySet<string> = new Set();
-  #timer: NodeJS.Timeout | undefined;
+  readonly #reads: Loop;
+  #isWanted = false;
 
   constructor(deps: RefusedClientsDeps) {
     this.#deps = deps;
+    this.#reads = deps.scope.loop('refused clients', async () => {
+      if (!this.#isWanted) return;
+      this.#reads.wake(READ_INTERVAL_MS);
+      await this.#read().catch((error: unknown) => {
+        deps.scope.log.debug({ error: String(error) }, 'cannot read refused clients');
+      });
+    });
   }
 
   /** Starts or stops the periodic reads. */
   watch(isWanted: boolean): void {
-    if (isWanted === (this.#timer !== undefined)) return;
-    clearInterval(this.#timer);
-    const read = (): void => void this.#read().catch(this.#deps.failed);
-    this.#timer = isWanted ? setInterval(read, READ_INTERVAL_MS).unref() : undefined;
+    this.#isWanted = isWanted;
+    if (isWanted) this.#reads.wake(READ_INTERVAL_MS);
   }
 
   async #read(): Promise<void> {

@@ -1,5 +1,5 @@
-import type { Clock, Log } from '../../core/capabilities.ts';
 import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
+import type { Scope } from '../../core/scope.ts';
 import { DnsServer } from '../../io/dns/dns-server.ts';
 import type { EngineResolver } from '../../io/dns/engine-resolvers.ts';
 import type { DnsListen, DnsListenState } from '../../io/dns/listen-set.ts';
@@ -18,16 +18,9 @@ const DNS_PORT = 53;
 const UPDATE_INTERVAL_MS = 50;
 
 export interface NamesDeps extends Pick<TaskLookupsDeps, 'announce'> {
-  readonly clock: Clock;
-  readonly log: Log;
+  readonly scope: Scope;
   /** Index of the endpoints and VTEPs that the nodes announce. */
   readonly view: EndpointIndex;
-  /**
-   * Schedules a task for a time on the monotonic clock.
-   *
-   * @returns a function that cancels the task
-   */
-  readonly schedule: (atMs: number, task: () => void) => () => void;
 }
 
 /** Stub address and upstream resolvers of a node's DNS server. */
@@ -80,21 +73,22 @@ export class Names {
   #listens = '';
   #updatedMs = Number.NEGATIVE_INFINITY;
   #cancelUpdate: (() => void) | undefined;
-  #isClosed = false;
 
   constructor(deps: NamesDeps, options: NamesOptions) {
     this.#deps = deps;
     this.#options = options;
     const upstreams = options.upstreams.map(({ host: address, port }) => ({ address, port }));
     const forward = upstreams.length === 0 ? {} : { upstreams };
-    this.#server = DnsServer.start({ log: deps.log, forward, beforeStart: () => this.zones() });
-    this.#lookups = new TaskLookups({
-      announce: deps.announce,
-      after: (ms, task) => deps.schedule(deps.clock.nowMs() + ms, task),
+    this.#server = DnsServer.start({
+      log: deps.scope.log,
+      forward,
+      beforeStart: () => this.zones(),
     });
+    deps.scope.own(this.#server);
+    this.#lookups = new TaskLookups(deps);
     this.#server.onTasks = (name) => {
       const service = this.#sources.services.find((one) => one.name === name);
-      if (service !== undefined && !this.#isClosed) this.#lookups.add(service.id);
+      if (service !== undefined && !deps.scope.isClosed) this.#lookups.add(service.id);
     };
   }
 
@@ -115,7 +109,7 @@ export class Names {
    * @throws {RangeError} if a gateway is not a valid address
    */
   define(sources: NamesSources, hasIpv6: boolean): void {
-    if (this.#isClosed) return;
+    if (this.#deps.scope.isClosed) return;
     this.#sources = sources;
     this.#lookups.keep(sources.services);
     if (this.#zones !== undefined) this.#defineZones(this.#zones);
@@ -125,9 +119,9 @@ export class Names {
 
   /** Schedules a DNS zone update after the gossiped endpoints change. */
   viewChanged(): void {
-    if (this.#isClosed || this.#cancelUpdate !== undefined) return;
+    if (this.#cancelUpdate !== undefined) return;
     if (this.#zones === undefined && !this.#hasEndpoint()) return;
-    this.#cancelUpdate = this.#deps.schedule(this.#updatedMs + UPDATE_INTERVAL_MS, () => {
+    this.#cancelUpdate = this.#deps.scope.at(this.#updatedMs + UPDATE_INTERVAL_MS, () => {
       this.#updateServer(this.zones());
       this.#prepareForTasks();
     });
@@ -172,19 +166,11 @@ export class Names {
     return this.#server.counters();
   }
 
-  /** Stops the DNS server. */
-  async close(): Promise<void> {
-    this.#isClosed = true;
-    this.#cancelUpdate?.();
-    this.#lookups.close();
-    await this.#server.close();
-  }
-
   #defineZones(zones: ZoneBuilder): void {
     try {
       zones.define(this.#sources);
     } catch (error) {
-      this.#deps.log.error({ error: String(error) }, 'cannot update the DNS zones');
+      this.#deps.scope.log.error({ error: String(error) }, 'cannot update the DNS zones');
     }
     this.#updateServer(zones);
   }
@@ -192,7 +178,7 @@ export class Names {
   #updateServer(zones: ZoneBuilder): void {
     this.#cancelUpdate?.();
     this.#cancelUpdate = undefined;
-    this.#updatedMs = this.#deps.clock.nowMs();
+    this.#updatedMs = this.#deps.scope.clock.nowMs();
     const { networks, removed, nodes } = zones.changes();
     for (const network of networks) this.#server.setNetwork(network);
     for (const id of removed) this.#server.removeNetwork(id);

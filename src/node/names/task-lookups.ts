@@ -1,3 +1,4 @@
+import type { Scope } from '../../core/scope.ts';
 import type { VisibleEntry } from '../gossip/endpoint-index.ts';
 
 /**
@@ -9,8 +10,7 @@ const ANNOUNCE_MS = 60_000;
 export interface TaskLookupsDeps {
   /** Sets or deletes an entry of this node in the endpoint table. */
   readonly announce: (key: string, value: true | undefined) => void;
-  /** Runs a task after a delay, and returns a function that cancels the task. */
-  readonly after: (ms: number, task: () => void) => () => void;
+  readonly scope: Pick<Scope, 'after'>;
 }
 
 /**
@@ -33,7 +33,7 @@ export class TaskLookups {
     else cancel();
     this.#expiries.set(
       serviceId,
-      this.#deps.after(ANNOUNCE_MS, () => this.#withdraw(serviceId)),
+      this.#deps.scope.after(ANNOUNCE_MS, () => this.#withdraw(serviceId)),
     );
   }
 
@@ -42,11 +42,6 @@ export class TaskLookups {
     for (const serviceId of this.#expiries.keys()) {
       if (!services.some(({ id }) => id === serviceId)) this.#withdraw(serviceId);
     }
-  }
-
-  /** Stops the timers, and leaves the announcements in place. */
-  close(): void {
-    for (const cancel of this.#expiries.values()) cancel();
   }
 
   #withdraw(serviceId: string): void {

@@ -1,4 +1,4 @@
-import type { Log } from '../../core/capabilities.ts';
+import type { Scope } from '../../core/scope.ts';
 import type { Json } from '../../core/store.ts';
 import { ManagerClient, type ManagerTrust } from '../../io/manager-client.ts';
 import {
@@ -8,7 +8,6 @@ import {
   type RecoveredSide,
   recoveredSideSchema,
 } from '../../protocol/recovery.ts';
-import { pause } from '../common/pause.ts';
 
 /**
  * Name of the gossiped entry in which a node announces the last cluster recovery that it has
@@ -33,7 +32,7 @@ export async function readSide(manager: string, trust: () => ManagerTrust): Prom
 }
 
 export interface RecoveryWatchDeps {
-  readonly log: Log;
+  readonly scope: Scope;
   /**
    * Asks a manager for the cluster's last recovery and its current managers. See {@link readSide}.
    */
@@ -63,7 +62,7 @@ export class RecoveryWatch {
    * gossip members and the managers.
    */
   readonly #announced = new Map<string, RecoveredSide>();
-  readonly #stop = new AbortController();
+  readonly #scope: Scope;
   #isAsking = false;
 
   /**
@@ -71,6 +70,7 @@ export class RecoveryWatch {
    */
   constructor(deps: RecoveryWatchDeps, followed: RecoveredSide | undefined) {
     this.#deps = deps;
+    this.#scope = deps.scope.child();
     this.#followed = followed;
   }
 
@@ -95,7 +95,7 @@ export class RecoveryWatch {
     if (!isBefore(this.#followed?.recovery, side.recovery)) return;
     this.#followed = side;
     await this.#deps.onFollow(side).catch((error: unknown) => {
-      this.#deps.log.error({ error: String(error) }, 'cannot switch to the recovered cluster');
+      this.#scope.log.error({ error: String(error) }, 'cannot switch to the recovered cluster');
     });
   }
 
@@ -113,7 +113,7 @@ export class RecoveryWatch {
   }
 
   close(): void {
-    this.#stop.abort();
+    void this.#scope.close();
   }
 
   /**
@@ -133,26 +133,25 @@ export class RecoveryWatch {
    * rejects.
    */
   async #confirm(): Promise<void> {
-    const { log, retryMs = RETRY_MS } = this.#deps;
-    const { signal } = this.#stop;
+    const { retryMs = RETRY_MS } = this.#deps;
     this.#isAsking = true;
     let reported = '';
     for (let side = this.#unconfirmed; side !== undefined; side = this.#unconfirmed) {
       const confirmed = await this.#askAll(side.managers);
-      if (signal.aborted) return;
+      if (this.#scope.isClosed) return;
       if (confirmed !== undefined) {
         await this.follow(confirmed);
         continue;
       }
       const { managers, recovery } = side;
       if (reported !== recovery.id) {
-        log.warn(
+        this.#scope.log.warn(
           { managers },
           'nodes follow a recovered cluster, but no manager of it confirms that',
         );
       }
       reported = recovery.id;
-      await pause(retryMs, signal);
+      await this.#scope.pause(retryMs);
     }
     this.#isAsking = false;
   }
@@ -163,7 +162,7 @@ export class RecoveryWatch {
       const { recovery, managers: current = [] } = side ?? {};
       const isLater = isBefore(this.#followed?.recovery, recovery);
       if (recovery !== undefined && isLater) return { recovery, managers: current };
-      if (this.#stop.signal.aborted) break;
+      if (this.#scope.isClosed) break;
     }
     return undefined;
   }

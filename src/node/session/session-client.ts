@@ -1,6 +1,6 @@
 import { backoffMs } from '../../core/backoff.ts';
-import type { Log } from '../../core/capabilities.ts';
 import { errorText } from '../../core/error-text.ts';
+import type { Scope } from '../../core/scope.ts';
 import { HttpError, UNAUTHORIZED } from '../../io/http-client.ts';
 import { ManagerClient, type ManagerTrust } from '../../io/manager-client.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
@@ -76,7 +76,7 @@ export interface SessionClientDeps {
   readonly trust: () => ManagerTrust;
   /** Returns the node's description for the leader. */
   readonly description: () => NodeDescription;
-  readonly log: Log;
+  readonly scope: Scope;
   readonly events: SessionEvents;
   /**
    * Returns the IP address that the node advertises. Without this callback, the leader keeps the
@@ -133,7 +133,7 @@ export interface SessionClientDeps {
 export class SessionClient {
   readonly clock: ClockOffset;
   readonly #deps: SessionClientDeps;
-  readonly #stop = new AbortController();
+  readonly #scope: Scope;
   /** Controller that cuts short the backoff between two attempts to connect to a manager. */
   #wake = new AbortController();
   #managers: readonly string[];
@@ -151,7 +151,7 @@ export class SessionClient {
   #attempt: { readonly manager: string; readonly end: AbortController } | undefined;
   #current: AssignmentSet | undefined;
   #heartbeatMs = HEARTBEAT_MS_DEFAULT;
-  #timer: NodeJS.Timeout | undefined;
+  #cancelReport = (): void => {};
   /**
    * Latest status of each task that changed since the last report to the leader. The map is BOUNDED
    * by the number of tasks on this node.
@@ -172,7 +172,6 @@ export class SessionClient {
   #refusal: string | undefined;
   /** Manager addresses that {@link SessionClient.seek} added and the node has not tried yet. */
   #sought: string[] = [];
-  #loop: Promise<void> = Promise.resolve();
 
   /**
    * @param managers - Manager addresses (`host:port`) through which the node joined the cluster.
@@ -180,7 +179,8 @@ export class SessionClient {
    */
   constructor(deps: SessionClientDeps, managers: readonly string[]) {
     this.#deps = deps;
-    this.clock = new ClockOffset(deps.log);
+    this.#scope = deps.scope.child();
+    this.clock = new ClockOffset(deps.scope.log);
     this.#managers = managers;
     this.#joinedBy = [...(deps.followed?.()?.managers ?? []), ...managers];
   }
@@ -226,14 +226,13 @@ export class SessionClient {
    */
   start(managers: readonly string[] = this.#managers): void {
     this.#managers = managers;
-    this.#loop = this.#run();
+    const running = this.#run();
+    this.#scope.defer(() => running);
   }
 
   /** Disconnects from the leader. Task statuses that were not reported yet are lost. */
   async close(): Promise<void> {
-    this.#stop.abort();
-    clearTimeout(this.#timer);
-    await this.#loop;
+    await this.#scope.close();
   }
 
   /**
@@ -274,20 +273,8 @@ export class SessionClient {
     if (located[0] !== manager) end.abort();
   }
 
-  /** Schedules a report to the leader of the gossip encryption keys that this node uses. */
-  gossipKeysChanged(): void {
-    this.#hasPendingChanges = true;
-    this.#reportIn(REPORT_DELAY_MS);
-  }
-
-  /** Schedules a report to the leader of the traffic rules that are in force. */
-  rulesChanged(): void {
-    this.#hasPendingChanges = true;
-    this.#reportIn(REPORT_DELAY_MS);
-  }
-
-  /** Schedules a report to the leader of the status of this host's manager. */
-  managerChanged(): void {
+  /** Reports soon, because the gossip keys, the rules in force or the manager's state changed. */
+  stateChanged(): void {
     this.#hasPendingChanges = true;
     this.#reportIn(REPORT_DELAY_MS);
   }
@@ -295,21 +282,19 @@ export class SessionClient {
   /** Schedules a report to the leader of the node's changed description. */
   descriptionChanged(): void {
     this.#hasNewDescription = true;
-    this.#hasPendingChanges = true;
-    this.#reportIn(REPORT_DELAY_MS);
+    this.stateChanged();
   }
 
   /** Schedules a report to the leader of the containers that join a service by `weft.*` labels. */
   labelsChanged(): void {
     this.#hasOtherLabels = true;
-    this.#hasPendingChanges = true;
-    this.#reportIn(REPORT_DELAY_MS);
+    this.stateChanged();
   }
 
   async #run(): Promise<void> {
     let pauses = 0;
     let failures = 0;
-    for (let turn = 0; !this.#stop.signal.aborted; turn += 1) {
+    for (let turn = 0; !this.#scope.isClosed; turn += 1) {
       const managers = this.#candidates(failures);
       const manager = this.#sought.shift() ?? managers[turn % managers.length] ?? '';
       const startedAt = performance.now();
@@ -317,7 +302,7 @@ export class SessionClient {
         await this.#serve(manager);
       } catch (error) {
         if (await this.#isRemoved(error, manager)) return;
-        if (this.#stop.signal.aborted) return;
+        if (this.#scope.isClosed) return;
         await this.#failed(error, manager);
       } finally {
         failures = this.#connected === undefined ? failures + 1 : 0;
@@ -334,14 +319,14 @@ export class SessionClient {
   async #failed(error: unknown, manager: string): Promise<void> {
     const clock = await clockFault(error, manager);
     this.#failure = clock ?? errorText(error);
-    this.#deps.log.warn({ manager, error: clock ?? String(error) }, 'session ended');
+    this.#scope.log.warn({ manager, error: clock ?? String(error) }, 'session ended');
   }
 
   /** Waits before the next connection attempt, unless there are new managers to try. */
   async #backOff(backoffMs: number): Promise<void> {
     if (this.#sought.length > 0) return;
     this.#wake = new AbortController();
-    const signal = AbortSignal.any([this.#stop.signal, this.#wake.signal]);
+    const signal = AbortSignal.any([this.#scope.signal, this.#wake.signal]);
     await pause(backoffMs * (0.5 + Math.random() / 2), signal);
   }
 
@@ -355,12 +340,12 @@ export class SessionClient {
   }
 
   async #serve(manager: string): Promise<void> {
-    const { trust, log, taskLog } = this.#deps;
+    const { trust, taskLog } = this.#deps;
     const client = new ManagerClient(manager, trust);
-    const logAnswers = new LogAnswers({ client, log, taskLog });
+    const logAnswers = new LogAnswers({ client, log: this.#scope.log, taskLog });
     const silence = new AbortController();
     this.#attempt = { manager, end: silence };
-    const signal = AbortSignal.any([this.#stop.signal, silence.signal]);
+    const signal = AbortSignal.any([this.#scope.signal, silence.signal]);
     let watchdog: NodeJS.Timeout | undefined;
     const listen = (): void => {
       clearTimeout(watchdog);
@@ -403,11 +388,11 @@ export class SessionClient {
         this.#current = applyChange(this.#current, message.change);
         break;
       case 'removed':
-        this.#stop.abort();
+        void this.close();
         this.#deps.events.removed();
         return 'removed';
       case 'superseded':
-        this.#deps.log.error({}, 'another agent has taken over this node: is it started twice?');
+        this.#scope.log.error({}, 'another agent has taken over this node: is it started twice?');
         return undefined;
       default:
         return undefined;
@@ -442,10 +427,10 @@ export class SessionClient {
    */
   async #isRemoved(error: unknown, manager: string): Promise<boolean> {
     if (!(error instanceof HttpError) || error.detail.code !== 'STATUS') return false;
-    if (error.detail.status !== UNAUTHORIZED || this.#stop.signal.aborted) return false;
+    if (error.detail.status !== UNAUTHORIZED || this.#scope.isClosed) return false;
     if (!(await this.#confirmsRemoval(manager))) return false;
-    this.#stop.abort();
-    this.#deps.log.error({ error: error.message }, 'the cluster does not know this node any more');
+    void this.close();
+    this.#scope.log.error({ error: error.message }, 'the cluster does not know this node any more');
     this.#deps.events.removed();
     return true;
   }
@@ -455,7 +440,7 @@ export class SessionClient {
    * after a cluster recovery or for an unknown cause.
    */
   async #confirmsRemoval(manager: string): Promise<boolean> {
-    const { trust, followed, assignedRecovery, events, log } = this.#deps;
+    const { trust, followed, assignedRecovery, events } = this.#deps;
     let side: ClusterSide;
     try {
       side = await readSide(manager, trust);
@@ -473,14 +458,13 @@ export class SessionClient {
     const refusal =
       `The cluster was ${describeRecovery(recovery)}, from a state without this node. ` +
       `To return, run: weft join --token TOKEN ${manager}`;
-    if (!this.isUnknown) log.error({}, refusal);
+    if (!this.isUnknown) this.#scope.log.error({}, refusal);
     this.#refusal = refusal;
     return false;
   }
 
   #disconnected(): void {
-    clearTimeout(this.#timer);
-    this.#timer = undefined;
+    this.#cancelReport();
     if (this.#connected === undefined) return;
     this.#connected = undefined;
     this.#deps.events.connected(undefined);
@@ -488,8 +472,8 @@ export class SessionClient {
 
   #reportIn(delayMs: number): void {
     if (this.#connected === undefined) return;
-    clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => void this.#report(), delayMs);
+    this.#cancelReport();
+    this.#cancelReport = this.#scope.after(delayMs, () => void this.#report());
   }
 
   #described(): Pick<StatusReport, 'description' | 'advertised'> {
@@ -560,7 +544,7 @@ export class SessionClient {
     } catch (error) {
       if (await this.#isRemoved(error, client.manager)) return;
       this.#full = true; // After a failed status report, the next report includes every task, so that no change is lost.
-      this.#deps.log.warn({ error: String(error) }, 'status report failed');
+      this.#scope.log.warn({ error: String(error) }, 'status report failed');
     }
     if (this.#changed.size > 0 || this.#hasPendingChanges) this.#reportIn(REPORT_DELAY_MS);
     else this.#reportIn(this.#heartbeatMs);

@@ -1,5 +1,5 @@
-import type { Clock, Log } from '../../core/capabilities.ts';
 import { parseIpv4 } from '../../core/net/address.ts';
+import type { Scope } from '../../core/scope.ts';
 import type { ExpectedEndpoint } from '../../docker/driver-deps.ts';
 import { runCommand } from '../../io/process.ts';
 import type {
@@ -13,7 +13,6 @@ import { SecretStore } from '../../runtime/secret-store.ts';
 import { TaskExecutor } from '../../runtime/task-executor.ts';
 import type { LogOptions, LogRecord } from '../../runtime/task-runtime.ts';
 import { TaskStore } from '../../runtime/task-store.ts';
-import type { StepFailed } from '../common/shared-deps.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { HostPorts } from '../host-network/port-publisher.ts';
 import { readHostResolvConf } from '../names/host-resolver.ts';
@@ -25,8 +24,7 @@ import { TaskFlows, type TaskFlowsDeps } from './task-flows.ts';
 import { resolverText } from './task-resolver.ts';
 
 export interface NodeTasksDeps extends Pick<TaskFlowsDeps, 'view' | 'settled' | 'isLookedUp'> {
-  readonly clock: Clock;
-  readonly log: Log;
+  readonly scope: Scope;
   readonly known: AssignmentCache;
   readonly transport: UnderlayTransport;
   readonly ports: EndpointPorts;
@@ -34,9 +32,6 @@ export interface NodeTasksDeps extends Pick<TaskFlowsDeps, 'view' | 'settled' | 
   /** True if this node serves DNS. */
   readonly servesNames: boolean;
   readonly reported: (status: TaskStatusReport) => void;
-  readonly failed: StepFailed;
-  /** Signal that aborts when the node shuts down. */
-  readonly signal: AbortSignal;
 }
 
 export interface NodeTasksOptions {
@@ -60,7 +55,7 @@ export class NodeTasks {
   #whenDockerLost: (() => Promise<unknown>) | undefined;
 
   constructor(deps: NodeTasksDeps, { stateDir, runDir, netnsPrefix }: NodeTasksOptions) {
-    const { clock, log } = deps;
+    const { clock, log } = deps.scope;
     this.#deps = deps;
     this.#contents = new SecretStore({ log, run: runCommand }, `${runDir}/contents`);
     this.#attachments = this.#makeAttachments();
@@ -109,7 +104,7 @@ export class NodeTasks {
     const lost = this.#whenDockerLost?.();
     if ((await Promise.race(lost === undefined ? [removed] : [removed, lost])) === 'removed')
       return;
-    this.#deps.log.warn({}, 'task containers may keep running: the engine does not respond');
+    this.#deps.scope.log.warn({}, 'task containers may keep running: the engine does not respond');
   }
 
   isRunning(taskId: string): boolean {
@@ -182,7 +177,7 @@ export class NodeTasks {
   }
 
   #makeAttachments(): Attachments {
-    const { ports, hostPorts, known, transport, failed } = this.#deps;
+    const { ports, hostPorts, known, transport, scope } = this.#deps;
     return new Attachments({
       ports,
       hostPorts,
@@ -192,19 +187,19 @@ export class NodeTasks {
       onDetach: (taskId) => this.#flows.forget(taskId),
       drain: (task) => this.#flows.end(task),
       isRunning: (taskId) => this.isRunning(taskId),
-      onConfigFailed: (device, error) => failed(error, `settings of ${device}`),
+      onConfigFailed: (device, error) => scope.failed(`settings of ${device}`, error),
     });
   }
 
   #makeFlows(): TaskFlows {
-    const { log, known, transport, view, settled, signal, ports } = this.#deps;
+    const { scope, known, transport, view, settled, ports } = this.#deps;
     return new TaskFlows({
-      log,
+      log: scope.log,
       known,
       dataPlane: transport.dataPlane,
       view,
       settled,
-      signal,
+      signal: scope.signal,
       announceState: (...state) => this.#attachments.announceState(...state),
       closePorts: (...closed) => ports.closePorts(...closed),
       setListens: (...listens) => ports.setListens(...listens),
@@ -224,7 +219,7 @@ export class NodeTasks {
 
   #changed(status: TaskStatusReport): void {
     const { taskId, state, error } = status;
-    this.#deps.log.info({ taskId, state, ...(error === undefined ? {} : { error }) }, 'task');
+    this.#deps.scope.log.info({ taskId, state, ...(error === undefined ? {} : { error }) }, 'task');
     if (state === 'running') this.#flows.begin(taskId);
     this.#deps.reported(status);
   }

@@ -1,6 +1,7 @@
-import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import type { Random } from '../../core/capabilities.ts';
 import { invariant } from '../../core/invariant.ts';
 import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
+import type { Scope } from '../../core/scope.ts';
 import type { DataPlaneCommand, SecureEvent } from '../../dataplane/commands.ts';
 import { NODE_NOISE_CRYPTO } from '../../io/noise-crypto.ts';
 import { labelBytes } from '../../noise/crypto.ts';
@@ -15,13 +16,8 @@ import {
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
 
 export interface EncryptionDeps {
-  readonly clock: Clock;
+  readonly scope: Scope;
   readonly random: Random;
-  readonly log: Log;
-  /**
-   * Runs `task` once at `atMs` on the monotonic clock. Returns a function that cancels the task.
-   */
-  readonly schedule: (atMs: number, task: () => void) => () => void;
   /** Sends commands to the data plane, in order. */
   readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
 }
@@ -79,10 +75,9 @@ export class Encryption {
   readonly #nodeIds = new Map<Ip, string>();
   readonly #drops = new Map<HandshakeDrop, number>(HANDSHAKE_DROPS.map((reason) => [reason, 0]));
   #cancelTick: () => void = () => {};
-  #closed = false;
 
   constructor(deps: EncryptionDeps, options: EncryptionOptions) {
-    const { clock, random } = deps;
+    const { scope, random } = deps;
     this.#deps = deps;
     this.#channels = new SecureChannels({
       identity: {
@@ -90,7 +85,7 @@ export class Encryption {
         staticKeys: NODE_NOISE_CRYPTO.keyPair(options.privateKey),
         prologue: labelBytes(`weft v1 ${options.clusterId}`),
       },
-      clock,
+      clock: scope.clock,
       random,
       timestampFloorMs: options.generation,
     });
@@ -154,31 +149,20 @@ export class Encryption {
     return Object.fromEntries(this.#drops) as Record<HandshakeDrop, number>;
   }
 
-  /**
-   * Stops the encryption handshakes and their timers. Existing encrypted sessions last until the
-   * data plane closes.
-   */
-  close(): void {
-    this.#closed = true;
-    this.#cancelTick();
-  }
-
   #perform(effects: readonly SecureEffect[]): void {
-    if (this.#closed) return;
+    if (this.#deps.scope.isClosed) return;
     const commands = effects.flatMap((effect) => this.#commandsOf(effect));
     if (commands.length > 0) this.#apply(commands);
     this.#cancelTick();
     const { deadlineMs } = this.#channels;
     this.#cancelTick = Number.isFinite(deadlineMs)
-      ? this.#deps.schedule(deadlineMs, () => this.#perform(this.#channels.tick()))
+      ? this.#deps.scope.at(deadlineMs, () => this.#perform(this.#channels.tick()))
       : () => {};
   }
 
   #apply(commands: readonly DataPlaneCommand[]): void {
-    if (this.#closed) return;
-    this.#deps.apply(commands).catch((error: unknown) => {
-      if (!this.#closed) this.#deps.log.error({ error: String(error) }, 'encryption failed');
-    });
+    const { scope, apply } = this.#deps;
+    if (!scope.isClosed) scope.detach('encryption', apply(commands));
   }
 
   #commandsOf(effect: SecureEffect): DataPlaneCommand[] {
@@ -202,14 +186,14 @@ export class Encryption {
         return [{ kind: 'sendKeepalive', vtep: this.#vtepOf(effect.peerId) }];
       case 'move': {
         const vtep = this.#vtepOf(effect.peerId);
-        this.#deps.log.info(
+        this.#deps.scope.log.info(
           { node: effect.peerId, vtep: formatIp(vtep), address: formatIp(effect.to.address) },
           'a node sends from a new address',
         );
         return [{ kind: 'movePeer', vtep, address: effect.to.address, port: effect.to.port }];
       }
       case 'giveUp':
-        this.#deps.log.warn({ node: effect.peerId }, 'a node does not answer handshakes');
+        this.#deps.scope.log.warn({ node: effect.peerId }, 'a node does not answer handshakes');
         return [];
       case 'drop':
         this.#drops.set(effect.reason, (this.#drops.get(effect.reason) ?? 0) + 1);

@@ -1,5 +1,6 @@
-import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import type { Random } from '../../core/capabilities.ts';
 import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
+import type { Scope } from '../../core/scope.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { type BlockedAt, PortProber, type PortState } from '../../fast-path/port-prober.ts';
 import { outerHeaderBytes } from '../../vxlan/overhead.ts';
@@ -21,13 +22,8 @@ const IDLE_INTERVAL_MS = 3_000;
 
 /** Dependencies of the path monitor and of the fast path monitor. */
 export interface MonitorDeps {
-  readonly clock: Clock;
+  readonly scope: Scope;
   readonly random: Random;
-  readonly log: Log;
-  /**
-   * Runs a task once at `atMs` on the monotonic clock. Returns a function that cancels the task.
-   */
-  readonly schedule: (atMs: number, task: () => void) => () => void;
   /** Sends commands to the packet threads. */
   readonly apply: (commands: readonly DataPlaneCommand[]) => void;
   /** Returns the number of datagrams sent to a VTEP, excluding probes. */
@@ -106,11 +102,11 @@ export class FastPathMonitor {
     if (peer === undefined) return false;
     const { prober } = peer;
     const before = prober.state;
-    if (!prober.answered(nonce, this.#deps.clock.nowMs())) return false;
+    if (!prober.answered(nonce, this.#deps.scope.clock.nowMs())) return false;
     if (prober.state !== before) {
       this.#apply([portCommand(peer)]);
       if (before === 'blocked')
-        this.#deps.log.info(logFields(peer), 'fast path port is open again');
+        this.#deps.scope.log.info(logFields(peer), 'fast path port is open again');
     }
     if (prober.isUrgent) this.#wakeBy(prober.dueMs);
     return true;
@@ -124,17 +120,11 @@ export class FastPathMonitor {
     return { state, port: peer.port, ...(blockedAt === undefined ? {} : { blockedAt }) };
   }
 
-  /** Stops probing. The ports stay in use, so that the kernel forwards while no agent runs. */
-  close(): void {
-    this.#peers = new Map();
-    this.#cancel?.();
-  }
-
   #newPeer(announced: AnnouncedPort): Peer {
-    const { clock, random, sentDatagrams } = this.#deps;
+    const { scope, random, sentDatagrams } = this.#deps;
     return {
       ...announced,
-      prober: new PortProber(random, clock.nowMs()),
+      prober: new PortProber(random, scope.clock.nowMs()),
       sentDatagrams: sentDatagrams(announced.address),
       busyUntilMs: Number.NEGATIVE_INFINITY,
     };
@@ -142,7 +132,7 @@ export class FastPathMonitor {
 
   /** Probes the peers that are due: first those that have begun to fail, then the most overdue. */
   #turn(): void {
-    const nowMs = this.#deps.clock.nowMs();
+    const nowMs = this.#deps.scope.clock.nowMs();
     this.#lastTurnMs = nowMs;
     if (nowMs >= this.#nextTrafficMs) this.#readTraffic(nowMs);
     const due = [...this.#peers.values()]
@@ -188,7 +178,7 @@ export class FastPathMonitor {
     });
     if (prober.state === 'blocked' && before !== 'blocked') {
       const fields = { ...logFields(peer), blockedAt: prober.blockedAt };
-      this.#deps.log.warn(fields, 'fast path port is blocked: using the userspace path');
+      this.#deps.scope.log.warn(fields, 'fast path port is blocked: using the userspace path');
     }
     // Resend an open port with every round. The packet threads forget the port of a VTEP that is
     // removed and immediately added again.
@@ -206,18 +196,18 @@ export class FastPathMonitor {
     this.#cancel?.();
     this.#nextTurnMs = Number.POSITIVE_INFINITY;
     if (this.#peers.size === 0) return;
-    const nowMs = this.#deps.clock.nowMs();
+    const nowMs = this.#deps.scope.clock.nowMs();
     let firstMs = this.#nextTrafficMs;
     for (const peer of this.#peers.values()) firstMs = Math.min(firstMs, this.#dueMs(peer, nowMs));
     this.#wakeBy(firstMs);
   }
 
   #wakeBy(dueMs: number): void {
-    const atMs = Math.max(dueMs, this.#lastTurnMs + TURN_MS, this.#deps.clock.nowMs());
+    const atMs = Math.max(dueMs, this.#lastTurnMs + TURN_MS, this.#deps.scope.clock.nowMs());
     if (atMs >= this.#nextTurnMs) return;
     this.#cancel?.();
     this.#nextTurnMs = atMs;
-    this.#cancel = this.#deps.schedule(atMs, () => this.#turn());
+    this.#cancel = this.#deps.scope.at(atMs, () => this.#turn());
   }
 
   #apply(commands: readonly DataPlaneCommand[]): void {

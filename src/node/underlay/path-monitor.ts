@@ -76,7 +76,6 @@ export class PathMonitor {
   #cancel: (() => void) | undefined;
   #lastTurnMs = Number.NEGATIVE_INFINITY;
   #nextIdleMs = Number.NEGATIVE_INFINITY;
-  #isClosed = false;
 
   constructor(deps: MonitorDeps, options: PathMtuOptions) {
     this.#deps = deps;
@@ -86,7 +85,7 @@ export class PathMonitor {
 
   /** Replaces the set of VTEPs to probe. The packet threads must already know these VTEPs. */
   follow(vteps: readonly Vtep[]): void {
-    if (this.#isClosed) return;
+    if (this.#deps.scope.isClosed) return;
     const paths = vteps.map((vtep): [string, Path] => {
       const key = formatIp(vtep.address);
       const known = this.#paths.get(key);
@@ -105,21 +104,21 @@ export class PathMonitor {
 
   /** Sets whether this node may send to the peers' fast path ports. At first, the node may not. */
   useFastPath(isUsable: boolean): void {
-    if (this.#isClosed) return;
+    if (this.#deps.scope.isClosed) return;
     this.#usesFastPath = isUsable;
     this.#followFastPathPorts();
   }
 
   /** Handles a probe reply or a packet-too-big event from a packet thread. */
   handleEvent(event: PathEvent): void {
-    if (this.#isClosed) return;
+    if (this.#deps.scope.isClosed) return;
     if (event.kind === 'probeArrived') {
       this.tests.count(event.from, event.nonce);
       return;
     }
     if (event.kind === 'probeReply' && this.tests.answered(event.nonce)) return;
     if (event.kind === 'probeReply' && this.#fastPaths.answered(event.from, event.nonce)) return;
-    const nowMs = this.#deps.clock.nowMs();
+    const nowMs = this.#deps.scope.clock.nowMs();
     const path = this.#paths.get(formatIp(event.kind === 'probeReply' ? event.from : event.to));
     if (path === undefined) return;
     if (event.kind === 'pathTooBig') path.prober.tooBig(event.limitBytes, nowMs);
@@ -154,12 +153,6 @@ export class PathMonitor {
     }));
   }
 
-  close(): void {
-    this.#isClosed = true;
-    this.#cancel?.();
-    this.#fastPaths.close();
-  }
-
   #followFastPathPorts(): void {
     const paths = this.#usesFastPath ? [...this.#paths.values()] : [];
     this.#fastPaths.follow(
@@ -170,8 +163,8 @@ export class PathMonitor {
   }
 
   #newPath(vtep: Vtep): Path {
-    const { clock, random } = this.#deps;
-    const prober = new PathMtu(random, this.#options, clock.nowMs());
+    const { scope, random } = this.#deps;
+    const prober = new PathMtu(random, this.#options, scope.clock.nowMs());
     return { vtep, prober, appliedMtuBytes: 0, sentDatagrams: 0 };
   }
 
@@ -190,7 +183,7 @@ export class PathMonitor {
 
   /** Runs one round of path MTU probes, starting with the paths that are most overdue. */
   #turn(): void {
-    const nowMs = this.#deps.clock.nowMs();
+    const nowMs = this.#deps.scope.clock.nowMs();
     this.#lastTurnMs = nowMs;
     this.#nextTurnMs = Number.POSITIVE_INFINITY;
     const due = [...this.#paths.values()]
@@ -239,6 +232,6 @@ export class PathMonitor {
     if (atMs >= this.#nextTurnMs) return;
     this.#cancel?.();
     this.#nextTurnMs = atMs;
-    this.#cancel = this.#deps.schedule(atMs, () => this.#turn());
+    this.#cancel = this.#deps.scope.at(atMs, () => this.#turn());
   }
 }

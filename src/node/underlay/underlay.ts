@@ -1,15 +1,14 @@
-import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import type { Random } from '../../core/capabilities.ts';
 import { formatIpPort, type Ip, isIpv6, parseIp, parseIpv6 } from '../../core/net/ip.ts';
+import { Scope } from '../../core/scope.ts';
 import { RecorderMemory } from '../../dataplane/capture/capture-memory.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { DataPlane } from '../../dataplane/data-plane.ts';
 import type { PacketThread } from '../../dataplane/packet-thread.ts';
 import type { FdStore } from '../../io/linux/fd-store.ts';
 import { openSharedPort } from '../../io/linux/shared-port.ts';
-import { systemSchedule } from '../../io/system.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { innerMtuBytes } from '../../vxlan/overhead.ts';
-import type { StepFailed } from '../common/shared-deps.ts';
 import type { Identity } from '../files/identity.ts';
 import { Encryption } from './encryption.ts';
 import { FastPath, type FastPathOptions } from './fast-path.ts';
@@ -17,12 +16,10 @@ import { PathMonitor } from './path-monitor.ts';
 import { PeerSlots } from './peer-slots.ts';
 
 export interface UnderlayTransportDeps {
-  readonly clock: Clock;
+  readonly scope: Scope;
   readonly random: Random;
-  readonly log: Log;
   /** File descriptor store that keeps the VXLAN sockets open across agent restarts. */
   readonly fdStore: FdStore;
-  readonly failed: StepFailed;
   /** Called when a packet thread dies. */
   readonly onFailure: (error: Error) => void;
   /** Called with the id of a switch port whose interface was deleted. */
@@ -56,6 +53,8 @@ export class UnderlayTransport {
   readonly paths: PathMonitor;
   /** Encrypted channels to the peers. */
   readonly encryption: Encryption;
+  /** No child of the node's scope, because handshakes go on until the packet threads stop. */
+  readonly #scope: Scope;
   readonly #underlayMtuBytes: number;
   readonly #ipv6: boolean;
 
@@ -68,27 +67,26 @@ export class UnderlayTransport {
       recorder,
     }: Pick<UnderlayTransport, 'dataPlane' | 'fastPath' | 'recorder'>,
   ) {
-    const { clock, random, log, failed } = deps;
+    const { random } = deps;
+    const scope = new Scope(deps.scope);
     const { identity, encryptionKey: privateKey, underlayMtuBytes } = options;
     const { clusterId, generation, advertiseAddress } = identity;
-    this.dataPlane = dataPlane;
-    this.fastPath = fastPath;
-    this.recorder = recorder;
+    this.#scope = scope;
+    this.fastPath = scope.own(fastPath);
+    this.recorder = recorder && scope.own(recorder);
+    this.dataPlane = scope.own(dataPlane);
     this.#underlayMtuBytes = underlayMtuBytes;
     this.#ipv6 = isIpv6(parseIp(advertiseAddress));
     const apply = (commands: readonly DataPlaneCommand[]) => dataPlane.apply(commands);
-    const applyPaths = (commands: readonly DataPlaneCommand[]): void => {
-      apply(commands).catch((error: unknown) => failed(error, 'paths'));
-    };
     this.slots = new PeerSlots(dataPlane.peerCounters);
     const sentDatagrams = (address: Ip): number =>
       dataPlane.peerCounters.total(this.slots.slotOf(address), 'datagrams-out');
     this.paths = new PathMonitor(
-      { clock, random, log, schedule: systemSchedule, apply: applyPaths, sentDatagrams },
+      { scope, random, apply: (commands) => scope.detach('paths', apply(commands)), sentDatagrams },
       { linkMtuBytes: underlayMtuBytes, ipv6: this.#ipv6 },
     );
     this.encryption = new Encryption(
-      { clock, random, log, schedule: systemSchedule, apply },
+      { scope, random, apply },
       { privateKey, clusterId, generation },
     );
   }
@@ -106,7 +104,7 @@ export class UnderlayTransport {
     options: UnderlayTransportOptions,
     threads?: readonly PacketThread[],
   ): Promise<UnderlayTransport> {
-    const fastPath = await FastPath.open(deps, options);
+    const fastPath = await FastPath.open({ ...deps, log: deps.scope.log }, options);
     const { recorderBytes = 0 } = options;
     let recorder: RecorderMemory | undefined;
     try {
@@ -151,7 +149,7 @@ export class UnderlayTransport {
         onPortGone,
         sockets: underlaySockets(fdStore, vtepAddress, identity.dataPathPort, packetThreads),
         onNoticeRefused: (error) =>
-          deps.log.error({ error }, 'the data plane refused table entries'),
+          deps.scope.log.error({ error }, 'the data plane refused table entries'),
         onPath: (event) => transport?.paths.handleEvent(event),
         onSecureEvent: (event) => transport?.encryption.receive(event),
       },
@@ -177,11 +175,7 @@ export class UnderlayTransport {
 
   /** Stops the packet threads. Later packets queue in the kernel until the agent restarts. */
   async close(): Promise<void> {
-    this.paths.close();
-    this.encryption.close();
-    await this.dataPlane.close();
-    this.recorder?.close();
-    await this.fastPath.close();
+    await this.#scope.close();
   }
 }
 

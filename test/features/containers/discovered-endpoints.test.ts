@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import type { Scope } from '../../../src/core/scope.ts';
 import type { LabelSurroundings, SeenContainer } from '../../../src/docker/label-placement.ts';
 import {
   DiscoveredEndpoints,
@@ -12,6 +13,7 @@ import type {
   WantedInterface,
 } from '../../../src/features/containers/discovered-interfaces.ts';
 import type { EngineContainer } from '../../../src/io/docker/engine-objects.ts';
+import { systemScope } from '../../../src/io/system.ts';
 import type { EndpointOwner, Membership } from '../../../src/node/tasks/endpoint-ports.ts';
 import type {
   NetworkAssignment,
@@ -36,6 +38,8 @@ function service(name: string, ...networks: string[]): ServiceAssignment {
 
 /** Fake node that records every call that {@link DiscoveredEndpoints} makes. */
 class World {
+  /** Scope of the latest agent. */
+  scope: Scope = systemScope(SILENT_LOG);
   containers: Map<string, SeenContainer> | undefined = new Map();
   services: ServiceAssignment[] = [service('web', 'a', 'b')];
   readonly memberships = new Map<string, Membership>();
@@ -61,8 +65,9 @@ class World {
       ...SILENT_LOG,
       warn: ({ problems }: { readonly problems?: unknown }) => this.warnings.push(problems),
     };
+    this.scope = systemScope(log);
     return new DiscoveredEndpoints({
-      log,
+      scope: this.scope,
       containers: () => this.containers && [...this.containers.values()],
       surroundings: (): LabelSurroundings => ({
         services: this.services,
@@ -150,7 +155,7 @@ class World {
 
 function startWorld(t: Test): World {
   const world = new World();
-  t.teardown(() => world.endpoints.close());
+  t.teardown(() => world.scope.close());
   return world;
 }
 
@@ -295,7 +300,7 @@ test('a restarted agent restores the surviving overlay interfaces of containers 
   await settle();
   for (const listens of world.listening) listens();
   await settle();
-  world.endpoints.close();
+  await world.scope.close();
   const { containers } = world;
   world.interfaces.delete('c2 a'); // Container c2 exited in the meantime.
   world.containers = undefined;
@@ -422,7 +427,7 @@ test('containers’ interfaces and service memberships converge to the desired s
           .sort(),
       );
       t.same(world.saved.map(({ id }) => id).sort(), members.map(({ id }) => id).sort());
-      world.endpoints.close();
+      await world.scope.close();
     }),
     { numRuns: 200 },
   );
@@ -440,7 +445,7 @@ test('a task of Docker Swarm has an interface on each network, also after an age
   t.same(world.made, ['c1 a ns', 'c1 b ns']);
   t.same(world.endpoints.reports, [], 'the leader creates no discovered service for the task');
   t.match(world.memberships.get('c1'), { networkId: 'a', otherNetworkIds: ['b'], state: 'active' });
-  world.endpoints.close();
+  await world.scope.close();
   world.endpoints = world.newAgent();
   await world.endpoints.restore(world.saved);
   t.ok(world.endpoints.isUsed('b', '10.0.1.3'));

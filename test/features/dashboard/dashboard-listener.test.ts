@@ -10,7 +10,7 @@ import {
   type DashboardAccess,
   DashboardListener,
 } from '../../../src/features/dashboard/dashboard-listener.ts';
-import { SYSTEM_CLOCK } from '../../../src/io/system.ts';
+import { SYSTEM_CLOCK, systemScope } from '../../../src/io/system.ts';
 import { readAll } from './sample-reports.ts';
 
 function hostWith(node?: DashboardNode): DashboardHost {
@@ -19,10 +19,16 @@ function hostWith(node?: DashboardNode): DashboardHost {
   return { clock: SYSTEM_CLOCK, log: SILENT_LOG, ...names, membership, status: () => ({}) };
 }
 
-async function listen(t: Test, stateDirectory: string, port = 0, host = hostWith()) {
+async function listen(
+  t: Test,
+  stateDirectory: string,
+  port = 0,
+  host = hostWith(),
+  scope = systemScope(SILENT_LOG),
+) {
   const dashboardAddress = { host: '127.0.0.1', port };
-  const listener = new DashboardListener(host, { dashboardAddress, stateDirectory });
-  t.teardown(() => listener.close());
+  const listener = new DashboardListener(scope, host, { dashboardAddress, stateDirectory });
+  t.teardown(() => scope.close());
   await listener.start();
   return listener;
 }
@@ -59,15 +65,18 @@ test('the token is private, stable and replaceable', async (t) => {
 
 test('gives out no token unless the agent holds the port', async (t) => {
   const folder = t.testdir();
-  const off = new DashboardListener(hostWith(), { stateDirectory: folder });
+  const off = new DashboardListener(systemScope(SILENT_LOG), hostWith(), {
+    stateDirectory: folder,
+  });
   await t.rejects(off.access(false), /--dashboard-addr none/);
 
-  const first = await listen(t, folder);
+  const scope = systemScope(SILENT_LOG);
+  const first = await listen(t, folder, 0, hostWith(), scope);
   const { port } = await first.access(false);
   const second = await listen(t, folder, port);
   t.match(second.status, { problem: /another process uses it/ });
   await t.rejects(second.access(false), /another process uses it\. Free the port/);
-  await first.close();
+  await scope.close();
   t.match(await second.access(false), { port });
   t.same(second.status, { address: `127.0.0.1:${port}` });
 });

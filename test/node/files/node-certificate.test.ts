@@ -2,6 +2,7 @@ import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { type Log, SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { Scope } from '../../../src/core/scope.ts';
 import { certificateMaker } from '../../../src/io/pki/certificate-maker.ts';
 import { type TlsIdentity, TlsIdentityFile } from '../../../src/io/pki/tls-identity.ts';
 import { NodeCertificate } from '../../../src/node/files/node-certificate.ts';
@@ -41,17 +42,19 @@ class Lab {
   readonly path: string;
   readonly certificate: NodeCertificate;
 
+  readonly scope: Scope;
+
   private constructor(path: string, identity: TlsIdentity) {
     this.path = path;
     const { notBeforeMs } = certificateMaker().read(identity.certificate);
     this.time.setClock(notBeforeMs + HOUR_MS - this.time.epochMs());
     const tell = (_: object, message: string): void => this.told.add(message);
     const log: Log = { ...SILENT_LOG, info: tell, warn: tell, error: tell };
+    this.scope = new Scope({ clock: this.time, schedule: this.time.schedule, log });
     this.certificate = new NodeCertificate(
       {
-        clock: this.time,
+        scope: this.scope,
         random: { next: () => 0, bytes: (length) => new Uint8Array(length) },
-        log,
         file: new TlsIdentityFile(path),
         renew: async ({ certificateRequest }) => {
           this.told.add('asked');
@@ -63,7 +66,6 @@ class Lab {
           };
         },
         changed: () => this.told.add('changed'),
-        schedule: this.time.schedule,
       },
       identity,
     );
@@ -72,7 +74,7 @@ class Lab {
   static async start(t: Test): Promise<Lab> {
     const path = join(t.testdir(), 'certificate.json');
     const lab = new Lab(path, await present.identify(WORKER));
-    t.teardown(() => lab.certificate.close());
+    t.teardown(() => lab.scope.close());
     return lab;
   }
 
@@ -125,7 +127,7 @@ test('a node certificate is renewed immediately when the leader assigns another 
   t.same(await lab.until('certificate renewed'), RENEWED);
   t.equal(lab.certificate.description.issuerPublicKey, next.publicKey);
   lab.certificate.expect(assignment(next, 'manager'));
-  await lab.certificate.close();
+  await lab.scope.close();
   t.same(lab.told.all.slice(-3), RENEWED, 'a matching assignment causes no further renewal');
 });
 
@@ -177,9 +179,9 @@ test('a node’s certificate and key are saved in a file that only the owner may
 
 test('a node requests no more certificate renewals after close()', async (t) => {
   const lab = await Lab.start(t);
-  await lab.certificate.close();
+  await lab.scope.close();
   lab.certificate.expect(assignment(present, 'manager'));
   await lab.time.advance(HOUR_MS);
-  await lab.certificate.close();
+  await lab.scope.close();
   t.same(lab.told.all, []);
 });

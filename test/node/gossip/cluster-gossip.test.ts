@@ -4,7 +4,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { parseIpv4 } from '../../../src/core/net/address.ts';
 import { GossipTransport } from '../../../src/io/gossip-transport.ts';
-import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../../../src/io/system.ts';
+import { SYSTEM_RANDOM, systemScope } from '../../../src/io/system.ts';
 import type { Identity } from '../../../src/node/files/identity.ts';
 import { ClusterGossip } from '../../../src/node/gossip/cluster-gossip.ts';
 import { TASK } from '../../support/samples/endpoint-value.ts';
@@ -26,9 +26,8 @@ function makePeers(memoryFile: string, name: string, address: string) {
   };
   const peers = new ClusterGossip(
     {
-      clock: SYSTEM_CLOCK,
+      scope: systemScope(SILENT_LOG),
       random: SYSTEM_RANDOM,
-      log: SILENT_LOG,
       applied: async () => {},
       onChanged: () => onChange(),
       onMoved: () => {},

@@ -7,6 +7,7 @@ import { EndpointCache } from '../../../src/node/gossip/endpoint-cache.ts';
 import { EndpointIndex, type VisibleEntry } from '../../../src/node/gossip/endpoint-index.ts';
 import { fill, tmpfsDirectory } from '../../support/lab/full-directory.ts';
 import { TASK } from '../../support/samples/endpoint-value.ts';
+import { STOPPED_CLOCK, timerScope } from '../../support/scopes.ts';
 
 const KEY = 'endpoint/blue/10.0.1.5';
 const GRACE = { restartGraceMs: 40_000, silenceGraceMs: 20_000, outageGraceMs: 100_000 };
@@ -28,8 +29,12 @@ function makeCache(t: Test, path: string, spareFd?: number) {
   const onChanged = (): void => {
     expired += 1;
   };
-  const cache = new EndpointCache({ view, graceTimes: () => GRACE, onChanged }, { path, spareFd });
-  t.teardown(() => cache.close());
+  const scope = timerScope(STOPPED_CLOCK);
+  const cache = new EndpointCache(
+    { scope, view, graceTimes: () => GRACE, onChanged },
+    { path, spareFd },
+  );
+  t.teardown(() => scope.close());
   const report = (...entries: readonly VisibleEntry[]): void => {
     for (const { node, key, value } of entries) {
       cache.change({ node, added: [{ key, value }], changed: [], removed: [] });
@@ -43,7 +48,7 @@ function makeCache(t: Test, path: string, spareFd?: number) {
     cache.change({ node, added: [], changed: [], removed, isSilent: true });
   };
   const shown = () => [...view.others()];
-  return { cache, view, report, forget, silence, shown, expired: () => expired };
+  return { scope, cache, view, report, forget, silence, shown, expired: () => expired };
 }
 
 /** Replaces `setTimeout` with a mock that only the test advances. */
@@ -143,7 +148,7 @@ test('a cached endpoint stays until the complete record of its node lacks the en
   t.same(shown(), [entry('b'), kept, gone]);
   cache.change({ node: 'b', added: [kept], changed: [], removed: [] });
   t.same(shown(), [entry('b'), kept]);
-  await cache.close();
+  await cache.flush();
   t.same(await nextShows(t, path), [entry('b'), kept]);
 });
 
@@ -279,9 +284,9 @@ test('an endpoint loaded from the disk cache does not expire if gossip confirms 
 
 test('a closed endpoint cache never expires its entries', async (t) => {
   stopClock(t);
-  const { cache, expired } = makeCache(t, await fileWith(t, [entry('b')]));
+  const { scope, cache, expired } = makeCache(t, await fileWith(t, [entry('b')]));
   await cache.load();
-  await cache.close();
+  await scope.close();
   pass(60);
   t.equal(expired(), 0);
 });
@@ -336,7 +341,7 @@ test('endpoint cache writes are batched, and a restarted agent reads the latest 
   forget('b', 'vtep');
   const moved = entry('c', 'vtep', { address: '192.0.2.3', port: 4790 });
   report(moved, entry('self'));
-  await cache.close();
+  await cache.flush();
   t.same(await nextShows(t, path), [moved]);
 });
 
@@ -346,7 +351,7 @@ test('each change appends only the changed entries to the endpoint cache file', 
   const { cache, report, forget } = makeCache(t, path);
   const lines = async (): Promise<unknown[]> => {
     mock.timers.tick(250);
-    await cache.close();
+    await cache.flush();
     return (await readFile(path, 'utf8'))
       .trim()
       .split('\n')
@@ -371,11 +376,11 @@ test('an endpoint cache file that has grown too large is compacted', async (t) =
   const long = (taskId: string): VisibleEntry =>
     entry('b', KEY, { ...TASK, taskId: taskId.repeat(300_000) });
   report(entry('b'));
-  await cache.close();
+  await cache.flush();
   let largest = 0;
   for (const letter of ['p', 'q', 'r', 's', 't', 'u', 'v', 'w']) {
     report(long(letter));
-    await cache.close();
+    await cache.flush();
     largest = Math.max(largest, (await readFile(path)).length);
   }
   t.ok(largest > 1_000_000 && largest < 2_000_000, `${largest} bytes`);
@@ -389,7 +394,7 @@ test("the first write replaces the previous agent's endpoint cache file, includi
   const { cache, report } = makeCache(t, path);
   await cache.load();
   report(entry('c'), entry('e'));
-  await cache.close();
+  await cache.flush();
   t.same(await nextShows(t, path), [entry('b'), entry('c'), entry('e')]);
 });
 
@@ -398,18 +403,18 @@ test('a failed endpoint cache write is harmless, and a later change rewrites the
   const blocked = join(directory, 'file', 'endpoints.jsonl');
   const { cache, report } = makeCache(t, blocked);
   report(entry('b'));
-  await cache.close();
+  await cache.flush();
   await t.rejects(readFile(blocked), { code: 'ENOTDIR' });
   const path = join(directory, 'endpoints.jsonl');
   const other = makeCache(t, path);
   other.report(entry('b'));
-  await other.cache.close();
+  await other.cache.flush();
   await rm(path);
   other.report(entry('c'));
-  await other.cache.close();
+  await other.cache.flush();
   await t.rejects(readFile(path), { code: 'ENOENT' }, 'an append does not recreate the file');
   other.report(entry('d'));
-  await other.cache.close();
+  await other.cache.flush();
   t.same(await nextShows(t, path), [entry('b'), entry('c'), entry('d')]);
 });
 
@@ -420,10 +425,10 @@ test('the next agent gets the changes that a full file system refused', {
   const spareFd = openSpare(undefined, 'endpoints');
   const entries = [entry('a', 'vtep'), entry('b', 'vtep')];
   for (const added of entries) {
-    const { cache, report } = makeCache(t, join(directory, 'endpoints.jsonl'), spareFd);
+    const { scope, cache, report } = makeCache(t, join(directory, 'endpoints.jsonl'), spareFd);
     await cache.load();
     report(added);
-    await cache.close();
+    await scope.close();
     fill(directory);
   }
   const { cache, shown } = makeCache(t, join(directory, 'endpoints.jsonl'), spareFd);

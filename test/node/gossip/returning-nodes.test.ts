@@ -1,5 +1,6 @@
 // Simulation of nodes that die and return, from gossip packets through to the forwarding tables.
 // Compares the tables with a full rebuild from the endpoint table.
+
 import { join } from 'node:path';
 import { setImmediate as turn } from 'node:timers/promises';
 import { test } from 'tap';
@@ -12,6 +13,7 @@ import { TableSync } from '../../../src/node/forwarding/node-tables.ts';
 import { EndpointCache } from '../../../src/node/gossip/endpoint-cache.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { TASK } from '../../support/samples/endpoint-value.ts';
+import { timerScope } from '../../support/scopes.ts';
 import { GossipSim } from '../../support/sim/gossip-sim.ts';
 import { placedEndpoints, vtepRecords } from '../oracles/gossip-view.ts';
 import { desiredTables } from '../oracles/tables.ts';
@@ -116,13 +118,14 @@ test('the forwarding tables match the endpoint table while nodes die and return'
   const desired = new DesiredTables(view, (vteps) => vteps.map((vtep) => ({ ...vtep, slot: 0 })));
   const sync = new TableSync(plane, SILENT_LOG, () => desired.changes());
   const file = join(t.testdir(), 'endpoints.jsonl');
+  const scope = timerScope();
   const cache = new EndpointCache(
-    { view, graceTimes: () => undefined, onChanged: () => {} },
+    { scope, view, graceTimes: () => undefined, onChanged: () => {} },
     { path: file },
   );
   // The leader gives every node up, so the tables show exactly the live members.
   cache.judge({ nodes: [] });
-  t.teardown(() => cache.close());
+  t.teardown(() => scope.close());
   const returned: string[] = [];
   const handle = (event: GossipEvent): void => {
     if (event.kind === 'member') cache.setMember(event.member.name, event.member.state);

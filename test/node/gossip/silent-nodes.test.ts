@@ -1,5 +1,6 @@
 // Simulation of nodes that fall silent, from gossip packets through to the flows of the routing
 // mesh. Checks after every gossip event that all connections still reach their backends.
+
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
@@ -14,6 +15,7 @@ import { Mesh } from '../../../src/routing-mesh/mesh.ts';
 import { Verdict, VtepOrigin } from '../../../src/routing-mesh/verdict.ts';
 import { frame, parsed } from '../../routing-mesh/packets.ts';
 import { TASK } from '../../support/samples/endpoint-value.ts';
+import { timerScope } from '../../support/scopes.ts';
 import { GossipSim } from '../../support/sim/gossip-sim.ts';
 
 const SEED = Number(process.env.GOSSIP_SEED ?? 1);
@@ -47,9 +49,10 @@ class Observer {
 
   constructor(t: Test) {
     const view = new EndpointIndex(SELF);
-    const deps = { view, graceTimes: () => undefined, onChanged: () => this.#apply() };
+    const scope = timerScope();
+    const deps = { scope, view, graceTimes: () => undefined, onChanged: () => this.#apply() };
     this.cache = new EndpointCache(deps, { path: join(t.testdir(), 'endpoints.jsonl') });
-    t.teardown(() => this.cache.close());
+    t.teardown(() => scope.close());
     this.#desired = new DesiredTables(view, (vteps) => vteps.map((one) => ({ ...one, slot: 0 })));
     const networks = [{ ...NETWORK, ingress: false }];
     this.#desired.define({ networks, services: [SERVICE], taskPorts: [] });

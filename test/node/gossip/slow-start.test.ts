@@ -7,6 +7,7 @@ import {
   writeEndpointRecord,
 } from '../../../src/node/gossip/announcements.ts';
 import { SlowStart } from '../../../src/node/gossip/slow-start.ts';
+import { STOPPED_CLOCK, timerScope } from '../../support/scopes.ts';
 
 const RECORD: EndpointRecord = {
   ...{ networkId: 'blue', address: 0x0a00_0105, mac: macOfIpv4(0x0a00_0105) },
@@ -18,6 +19,7 @@ function start(t: Test) {
   const state = { isRestoring: false };
   const announced: string[] = [];
   const slowStart = new SlowStart({
+    scope: timerScope(STOPPED_CLOCK),
     announce: (_, value) => {
       const record = value === undefined ? undefined : readEndpointRecord(value);
       announced.push(record === undefined ? 'gone' : `${record.ramp ?? record.state}`);

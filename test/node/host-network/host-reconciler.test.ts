@@ -1,6 +1,8 @@
 import { test } from 'tap';
 import { type LogFields, SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { Scope } from '../../../src/core/scope.ts';
 import type { KernelSubsystem } from '../../../src/io/routing/kernel-changes.ts';
+import { systemSchedule } from '../../../src/io/system.ts';
 import {
   type HostDifference,
   HostReconciler,
@@ -24,12 +26,15 @@ function world() {
     errors: [] as LogFields[],
   };
   const reconciler = new HostReconciler({
-    clock: { nowMs: () => host.nowMs, epochMs: () => 0 },
-    log: {
-      ...SILENT_LOG,
-      warn: (fields) => void host.warnings.push(fields),
-      error: (fields) => void host.errors.push(fields),
-    },
+    scope: new Scope({
+      schedule: systemSchedule,
+      clock: { nowMs: () => host.nowMs, epochMs: () => 0 },
+      log: {
+        ...SILENT_LOG,
+        warn: (fields) => void host.warnings.push(fields),
+        error: (fields) => void host.errors.push(fields),
+      },
+    }),
     takeChanges: () => (host.isChanged ? [host.subsystem] : []),
   });
   const end = reconciler.add({

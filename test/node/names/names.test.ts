@@ -1,9 +1,10 @@
 // Tests of the lazy computation of a node's zones, with a real DNS server on loopback addresses.
+
 import { Resolver } from 'node:dns/promises';
 import { once } from 'node:events';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import { SYSTEM_CLOCK, systemSchedule } from '../../../src/io/system.ts';
+import { systemScope } from '../../../src/io/system.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { Names, type NamesDeps } from '../../../src/node/names/names.ts';
 import { ZoneBuilder } from '../../../src/node/names/zone-builder.ts';
@@ -31,12 +32,12 @@ const QUERY_TIMEOUT_MS = 30_000;
 /** Creates the DNS service of the node `self`, and announces a task on `node`. */
 function namesWithTaskOn(t: Test, node: string, announce: NamesDeps['announce'] = () => {}): Names {
   const view = new EndpointIndex('self');
-  const deps = { clock: SYSTEM_CLOCK, log: SILENT_LOG, view, schedule: systemSchedule, announce };
+  const deps = { scope: systemScope(SILENT_LOG), view, announce };
   const names = new Names(deps, {
     stub: { host: GATEWAY, port: 0 },
     upstreams: [{ host: GATEWAY, port: 9 }],
   });
-  t.teardown(() => names.close());
+  t.teardown(() => deps.scope.close());
   names.define({ networks: [NETWORK], services: [] }, false);
   names.define({ networks: [NETWORK], services: [SERVICE] }, false);
   const added = [

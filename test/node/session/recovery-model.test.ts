@@ -1,11 +1,13 @@
 // Model check of three managers under every order of partition, forced recovery, restore, restart
 // and reconnection. The cluster state, IPAM and the choice of cluster use the real code. etcd's
 // quorum, gossip and the network are modeled.
+
 import { setImmediate } from 'node:timers/promises';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { StoreEntry } from '../../../src/core/store.ts';
 import { MemoryStore } from '../../../src/io/store/memory.ts';
+import { systemScope } from '../../../src/io/system.ts';
 import { claimAddress, claimNetwork } from '../../../src/manager/objects/addresses.ts';
 import { managersOf } from '../../../src/manager/objects/managers.ts';
 import {
@@ -210,7 +212,7 @@ class Model {
   #watch(hostOf: () => Host, followed?: RecoveryWatch['followed']): RecoveryWatch {
     return new RecoveryWatch(
       {
-        log: SILENT_LOG,
+        scope: systemScope(SILENT_LOG),
         retryMs: 1,
         ask: async (manager) => this.#ask(hostOf(), this.#host(manager)),
         onFollow: async ({ recovery }) => {

@@ -1,10 +1,12 @@
 // Tests for reading the logs of tasks on other nodes, over real sessions and real sockets.
+
 import { setImmediate } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { serveTls, type TlsServer } from '../../../src/io/http-server.ts';
 import { ManagerClient, type ManagerTrust } from '../../../src/io/manager-client.ts';
 import { newCertificateRequest } from '../../../src/io/pki/node-key.ts';
+import { systemScope } from '../../../src/io/system.ts';
 import { authorityOf } from '../../../src/manager/trust/cluster-ca.ts';
 import { ownRecords, type ReadTaskLog } from '../../../src/node/session/log-answers.ts';
 import { SessionClient } from '../../../src/node/session/session-client.ts';
@@ -174,7 +176,7 @@ class Cluster {
       {
         trust: () => identity,
         description: () => description(hostname),
-        log: SILENT_LOG,
+        scope: systemScope(SILENT_LOG),
         events: { assigned: assigned.resolve, connected: () => {}, removed: removed.resolve },
         allStatuses: () => [],
         portConflicts: () => [],

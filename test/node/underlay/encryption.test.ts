@@ -1,6 +1,7 @@
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { Ip } from '../../../src/core/net/ip.ts';
+import { Scope } from '../../../src/core/scope.ts';
 import type { DataPlaneCommand, SecureCommand } from '../../../src/dataplane/commands.ts';
 import { NODE_NOISE_CRYPTO as crypto } from '../../../src/io/noise-crypto.ts';
 import { SYSTEM_RANDOM } from '../../../src/io/system.ts';
@@ -20,18 +21,22 @@ type Command<Kind extends SecureCommand['kind']> = Extract<SecureCommand, { kind
 /** Node whose fake data plane only records its commands. */
 class TestNode {
   readonly peer: EncryptedPeer;
+  readonly scope: Scope;
   readonly encryption: Encryption;
   commands: DataPlaneCommand[] = [];
 
   constructor(nodeId: string, vtep: Ip, time: TestTime, clusterId = 'c') {
     const { privateKey, publicKey } = crypto.generateKeyPair();
     this.peer = { nodeId, publicKey, vtep, port: PORT };
+    this.scope = new Scope({
+      clock: { nowMs: () => time.nowMs, epochMs: () => 1_790_000_000_000 + time.nowMs },
+      log: SILENT_LOG,
+      schedule: (atMs, task) => time.schedule(atMs, task),
+    });
     this.encryption = new Encryption(
       {
-        clock: { nowMs: () => time.nowMs, epochMs: () => 1_790_000_000_000 + time.nowMs },
+        scope: this.scope,
         random: SYSTEM_RANDOM,
-        log: SILENT_LOG,
-        schedule: (atMs, task) => time.schedule(atMs, task),
         apply: async (commands) => {
           this.commands.push(...commands);
         },
@@ -92,7 +97,7 @@ function makePair(t: Test, clusterIds: readonly [string, string] = ['c', 'c']) {
   const b = new TestNode('b', 0x0a00_0002, time, clusterIds[1]);
   a.encryption.setPeers([b.peer]);
   b.encryption.setPeers([a.peer]);
-  t.teardown(() => [a, b].map(({ encryption }) => encryption.close()));
+  t.teardown(() => [a, b].map(({ scope }) => scope.close()));
   return { time, a, b };
 }
 
@@ -132,7 +137,7 @@ test('an unanswered encryption handshake is retried on schedule, and an idle nod
   t.same(a.take('sendDatagram'), []);
   time.advance(400);
   t.equal(a.take('sendDatagram').length, 1);
-  a.encryption.close();
+  void a.scope.close();
   t.equal(time.pending, 0);
   t.end();
 });

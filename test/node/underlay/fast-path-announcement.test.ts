@@ -4,6 +4,7 @@ import { parseIpv4 } from '../../../src/core/net/address.ts';
 import { readVtepRecord, VTEP_KEY } from '../../../src/node/gossip/announcements.ts';
 import { EndpointCache } from '../../../src/node/gossip/endpoint-cache.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
+import { timerScope } from '../../support/scopes.ts';
 
 const VALUE = { address: '192.0.2.1', port: 4789 };
 const RECORD = { address: parseIpv4('192.0.2.1'), port: 4789 };
@@ -17,14 +18,15 @@ test('a VTEP with an invalid fast path port counts as a VTEP without one', (t) =
 
 test("a restarted agent remembers its peers' fast path ports", async (t) => {
   const path = join(t.testdir(), 'endpoints.jsonl');
-  const deps = { graceTimes: () => undefined, onChanged: () => {} };
+  const scope = timerScope();
+  const deps = { scope, graceTimes: () => undefined, onChanged: () => {} };
   const first = new EndpointCache({ ...deps, view: new EndpointIndex('a') }, { path });
   const added = [{ key: VTEP_KEY, value: { ...VALUE, fastPathPort: 4790 } }];
   first.change({ node: 'b', added, changed: [], removed: [] });
-  await first.close();
+  await first.flush();
   const view = new EndpointIndex('a');
   const second = new EndpointCache({ ...deps, view }, { path });
   await second.load();
-  await second.close();
+  await scope.close();
   t.strictSame([...view.vteps()], [{ node: 'b', ...RECORD, fastPathPort: 4790 }]);
 });

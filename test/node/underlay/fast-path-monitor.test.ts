@@ -2,6 +2,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { parseIpv4 } from '../../../src/core/net/address.ts';
 import type { Ip } from '../../../src/core/net/ip.ts';
+import { Scope } from '../../../src/core/scope.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
 import { PathMonitor, type Vtep } from '../../../src/node/underlay/path-monitor.ts';
 import { seededRandom } from '../../support/sim/gossip-sim.ts';
@@ -26,6 +27,7 @@ const PEER = vtep(0);
 
 /** Path monitor in virtual time, with an underlay whose faults apply to all peers. */
 class World {
+  readonly scope: Scope;
   readonly monitor: PathMonitor;
   nowMs = 1_000;
   /** Routes on which all probes are lost. */
@@ -46,12 +48,15 @@ class World {
 
   constructor(vteps: readonly Vtep[] = [PEER]) {
     const write = (fields: unknown, message: string) => void this.logged.push([message, fields]);
+    this.scope = new Scope({
+      clock: { nowMs: () => this.nowMs, epochMs: () => this.nowMs },
+      log: { ...SILENT_LOG, info: write, warn: write },
+      schedule: (atMs, run) => this.#schedule(atMs, run),
+    });
     this.monitor = new PathMonitor(
       {
-        clock: { nowMs: () => this.nowMs, epochMs: () => this.nowMs },
+        scope: this.scope,
         random: this.#random,
-        log: { ...SILENT_LOG, info: write, warn: write },
-        schedule: (atMs, run) => this.#schedule(atMs, run),
         // The fast path's counts arrive once per second.
         sentDatagrams: (address) => (this.busy.has(address) ? Math.floor(this.nowMs / 1000) : 0),
         apply: (commands) => {
@@ -314,7 +319,7 @@ for (const cut of [
 
 test('a closed monitor keeps no timers, and leaves the ports in use', (t) => {
   const world = busyWorld();
-  world.monitor.close();
+  void world.scope.close();
   world.monitor.useFastPath(false);
   t.same([world.run(10_000), world.timers, world.ports.size], [0, 0, 1]);
   t.end();

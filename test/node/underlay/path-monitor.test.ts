@@ -2,6 +2,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { parseIpv4 } from '../../../src/core/net/address.ts';
 import { formatIp, type Ip, parseIpv6 } from '../../../src/core/net/ip.ts';
+import { Scope } from '../../../src/core/scope.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
 import { PathMonitor, type Vtep } from '../../../src/node/underlay/path-monitor.ts';
 
@@ -19,6 +20,7 @@ interface Task {
  * `carries`.
  */
 class World {
+  readonly scope: Scope;
   readonly monitor: PathMonitor;
   nowMs = 1_000;
   /** Actual path MTU of each VTEP. A VTEP without an entry never replies. */
@@ -34,9 +36,14 @@ class World {
 
   constructor() {
     let serial = 0;
+    this.scope = new Scope({
+      clock: { nowMs: () => this.nowMs, epochMs: () => this.nowMs },
+      log: SILENT_LOG,
+      schedule: (atMs, run) => this.#schedule(atMs, run),
+    });
     this.monitor = new PathMonitor(
       {
-        clock: { nowMs: () => this.nowMs, epochMs: () => this.nowMs },
+        scope: this.scope,
         random: {
           next: () => 0.5,
           bytes: (length) => {
@@ -44,8 +51,6 @@ class World {
             return Uint8Array.from({ length }, (_, at) => (serial >>> (8 * (at % 4))) & 0xff);
           },
         },
-        log: SILENT_LOG,
-        schedule: (atMs, run) => this.#schedule(atMs, run),
         sentDatagrams: (address) => (this.busy.has(address) ? this.nowMs : 0),
         apply: (commands) => {
           for (const command of commands) this.#apply(command);
@@ -183,7 +188,7 @@ test("PathMonitor's probes to a thousand peers are rate-limited", (t) => {
 test('a closed PathMonitor sends no probes and keeps no timers', (t) => {
   const world = new World();
   world.monitor.follow([vtep(1)]);
-  world.monitor.close();
+  void world.scope.close();
   world.probes.length = 0;
   world.run(60_000);
   world.monitor.follow([vtep(2)]);

@@ -1,6 +1,7 @@
 // Standalone data plane for a lab host, without agent, gossip or manager. Takes its forwarding
 // tables as JSON in argv[2]. Prints "ready", then prints its counters for each line on stdin. Exits
 // when stdin closes.
+
 import { createInterface } from 'node:readline';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { macOfIpv4, parseCidr, parseIpv4, parseMac } from '../../../src/core/net/address.ts';
@@ -10,7 +11,7 @@ import { SLOT_OF_OTHERS } from '../../../src/dataplane/peer-counters.ts';
 import { configureInterface } from '../../../src/io/linux/netns.ts';
 import { openSharedPort } from '../../../src/io/linux/shared-port.ts';
 import { TapOpener } from '../../../src/io/linux/tap-opener.ts';
-import { SYSTEM_CLOCK, SYSTEM_RANDOM, systemSchedule } from '../../../src/io/system.ts';
+import { SYSTEM_RANDOM, systemScope } from '../../../src/io/system.ts';
 import { Encryption } from '../../../src/node/underlay/encryption.ts';
 import { PathMonitor } from '../../../src/node/underlay/path-monitor.ts';
 import { VXLAN_PORT } from '../../../src/vxlan/header.ts';
@@ -57,12 +58,11 @@ const dataPlane = await DataPlane.start(SYSTEM_RANDOM, {
     throw error;
   },
 });
+const scope = systemScope(SILENT_LOG);
 const paths = new PathMonitor(
   {
-    clock: SYSTEM_CLOCK,
+    scope,
     random: SYSTEM_RANDOM,
-    log: SILENT_LOG,
-    schedule: systemSchedule,
     apply: (commands) => void dataPlane.apply(commands),
     sentDatagrams: () => dataPlane.peerCounters.total(SLOT_OF_OTHERS, 'datagrams-out'),
   },
@@ -117,8 +117,7 @@ for await (const _line of createInterface({ input: process.stdin })) {
   const counted = { traffic: counters.traffic(), drops: counters.drops(), framesByThread };
   console.log(JSON.stringify({ ...counted, rss, cpuSeconds: (user + system) / 1e6 }));
 }
-paths.close();
-encryption?.close();
+await scope.close();
 await opener.close();
 await dataPlane.close();
 
@@ -127,10 +126,8 @@ function makeEncryption(): Encryption | undefined {
   const { privateKey, publicKeys } = tables.encryption;
   const made = new Encryption(
     {
-      clock: SYSTEM_CLOCK,
+      scope,
       random: SYSTEM_RANDOM,
-      log: SILENT_LOG,
-      schedule: systemSchedule,
       apply: (commands) => dataPlane.apply(commands),
     },
     { privateKey: Buffer.from(privateKey, 'base64'), clusterId: 'lab', generation: Date.now() },
