@@ -1,5 +1,5 @@
 import { hostname } from 'node:os';
-import { CommanderError, Option } from 'commander';
+import { CommanderError } from 'commander';
 import { packageVersion } from '../io/package-version.ts';
 import { describeFailure, isExpected } from './common/cli-error.ts';
 import { type Cli, fullName, WeftCommand } from './common/command.ts';
@@ -93,11 +93,9 @@ function createProgram(
   const program = new WeftCommand('weft');
   program
     .description('Overlay networks, services and a routing mesh for plain hosts')
-    .addOption(
-      new Option(
-        '-H, --host <url>',
-        'Agent socket to connect to (default: $WEFT_HOST, or unix:///run/weft/weft.sock)',
-      ),
+    .option(
+      '-H, --host <url>',
+      'Agent socket to connect to (default: $WEFT_HOST, or unix:///run/weft/weft.sock)',
     )
     .version(packageVersion(), '-v, --version', 'Print version information and quit')
     .helpOption('-h, --help', 'Show this help')

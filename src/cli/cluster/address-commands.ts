@@ -125,7 +125,7 @@ function addCommonCommands<T>(command: WeftCommand, cli: Cli, listing: Listing<T
     .alias('list')
     .description(`List ${plural}`)
     .option('-q, --quiet', `Only display ${kind === 'pool' ? 'names' : 'addresses'}`)
-    .addOption(listFormat())
+    .addFlags(listFormat())
     .action(async (options: ListOptions) => {
       const objects = await cli.client().floatingObjects<T>(kind);
       printList(cli.terminal, columns, objects.map(toRow), options);

@@ -1,4 +1,3 @@
-import { Option } from 'commander';
 import { toBase64 } from '../../core/base64.ts';
 import type { ContentKind } from '../../core/docker-api.ts';
 import { compareNames } from '../../core/natural-order.ts';
@@ -6,9 +5,9 @@ import { refused } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import type { Content } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
-import { repeatable, unsupported } from '../common/flags.ts';
+import { choice, type Parsed, repeatable, unsupported } from '../common/flags.ts';
 import { readInputFile } from '../common/input-file.ts';
-import { label, nonEmpty, type Pair } from '../common/values.ts';
+import { label, nonEmpty } from '../common/values.ts';
 import {
   age,
   type Column,
@@ -48,11 +47,6 @@ const COLUMNS: Readonly<Record<ContentKind, readonly Column[]>> = {
     ['UPDATED', 'UpdatedAt'],
   ],
 };
-
-interface CreateOptions {
-  readonly label: readonly Pair[];
-  readonly templateDriver?: string;
-}
 
 /** Defines `weft secret` and its subcommands. */
 export function fillSecret(command: WeftCommand, cli: Cli): void {
@@ -97,19 +91,22 @@ function fill(kind: ContentKind, command: WeftCommand, cli: Cli): void {
 }
 
 function addCreateCommand(kind: ContentKind, command: WeftCommand, cli: Cli): void {
-  const create = command
+  const flags = [
+    repeatable('-l, --label <name=value>', `Set a label on the ${kind}`, label),
+    choice('--template-driver <driver>', `Expand the ${kind} as a template for each task`, [
+      'golang',
+    ]),
+    ...(kind === 'secret'
+      ? [unsupported('-d, --driver <driver>', 'weft has no secret drivers')]
+      : []),
+  ];
+  command
     .command('create')
     .description(`Create a ${kind} from a file or standard input`)
     .argument('<name>', `Name of the ${kind}`, nonEmpty)
     .argument('<file>', 'File with the content, or "-" for standard input', nonEmpty)
-    .addOption(repeatable('-l, --label <name=value>', `Set a label on the ${kind}`, label))
-    .addOption(
-      new Option(
-        '--template-driver <driver>',
-        `Expand the ${kind} as a template for each task`,
-      ).choices(['golang']),
-    )
-    .action(async (name: string, file: string, options: CreateOptions) => {
+    .addFlags(flags)
+    .action(async (name: string, file: string, options: Parsed<typeof flags>) => {
       const data = await readContent(cli, file);
       const { ID: id } = await cli.client().createContent(kind, {
         Name: name,
@@ -120,9 +117,6 @@ function addCreateCommand(kind: ContentKind, command: WeftCommand, cli: Cli): vo
       warnAboutLabels(cli.terminal, kind, options.label);
       cli.terminal.write(`${id ?? ''}\n`);
     });
-  if (kind === 'secret') {
-    create.addOption(unsupported('-d, --driver <driver>', 'weft has no secret drivers'));
-  }
 }
 
 async function readContent({ terminal }: Cli, file: string): Promise<Uint8Array> {

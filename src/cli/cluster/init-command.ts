@@ -2,6 +2,7 @@ import type { Command } from 'commander';
 import type { InitRequest } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { definedFields } from '../common/defined-fields.ts';
 import { choice, commaList, flag, type Parsed } from '../common/flags.ts';
 import { absolutePath, secretOf } from '../common/input-file.ts';
 import {
@@ -142,49 +143,41 @@ async function initRequest({ terminal }: Cli, options: InitOptions): Promise<Ini
   const secret =
     unlockKey === undefined ? undefined : await secretOf(terminal, unlockKey, 'unlock key');
   return {
-    ...(options.listenAddr === undefined ? {} : { ListenAddr: options.listenAddr }),
-    ...(options.advertiseAddr === undefined ? {} : { AdvertiseAddr: options.advertiseAddr }),
-    ...(options.availability === undefined ? {} : { Availability: options.availability }),
-    ...(options.dataPathAddr === undefined ? {} : { DataPathAddr: options.dataPathAddr }),
-    ...(options.dataPathPort === undefined ? {} : { DataPathPort: options.dataPathPort }),
+    ...definedFields({
+      ListenAddr: options.listenAddr,
+      AdvertiseAddr: options.advertiseAddr,
+      Availability: options.availability,
+      DataPathAddr: options.dataPathAddr,
+      DataPathPort: options.dataPathPort,
+      SubnetSize: options.defaultAddrPoolMaskLength,
+    }),
     ...(options.defaultAddrPool.length === 0 ? {} : { DefaultAddrPool: options.defaultAddrPool }),
-    ...(options.defaultAddrPoolMaskLength === undefined
-      ? {}
-      : { SubnetSize: options.defaultAddrPoolMaskLength }),
     ...(options.forceNewCluster === true ? { ForceNewCluster: true } : {}),
     ...(Object.keys(spec).length === 0 ? {} : { Spec: spec }),
-    ...(state === undefined ? {} : { State: state }),
-    ...(restore === undefined
-      ? {}
-      : {
-          Restore: {
-            Path: absolutePath(terminal, restore),
-            ...(secret === undefined ? {} : { Secret: secret }),
-          },
-        }),
-    ...gossip,
+    ...definedFields({
+      State: state,
+      Restore:
+        restore === undefined
+          ? undefined
+          : { Path: absolutePath(terminal, restore), ...definedFields({ Secret: secret }) },
+      Gossip: gossip,
+    }),
   };
 }
 
-/**
- * Builds the `Gossip` field of the `POST /swarm/init` request. Omits the field if no gossip flag is
- * set.
- */
-function gossipRequest(options: InitOptions): Pick<InitRequest, 'Gossip'> {
-  const { gossipEncryption, gossipProfile, gossipCompression, gossipLabel: label } = options;
-  const { gossipKeyRotation: rotation } = options;
+function gossipRequest(options: InitOptions): InitRequest['Gossip'] {
+  const { gossipEncryption, gossipCompression } = options;
   const key =
     options.gossipKey === undefined ? undefined : gossipKey(options.gossipKey, '--gossip-key');
   if (key !== undefined && gossipEncryption === 'off') {
     throw usageError('Cannot use --gossip-key with --gossip-encryption off: expected one of them');
   }
-  const gossip = {
-    ...(gossipEncryption === undefined ? {} : { Encryption: gossipEncryption === 'on' }),
-    ...(gossipProfile === undefined ? {} : { Profile: gossipProfile }),
-    ...(gossipCompression === undefined ? {} : { Compression: gossipCompression === 'on' }),
-    ...(label === undefined ? {} : { Label: label }),
-    ...(key === undefined ? {} : { Key: key }),
-    ...(rotation === undefined ? {} : { KeyRotation: rotation }),
-  };
-  return Object.keys(gossip).length === 0 ? {} : { Gossip: gossip };
+  return definedFields({
+    Encryption: gossipEncryption && gossipEncryption === 'on',
+    Profile: options.gossipProfile,
+    Compression: gossipCompression && gossipCompression === 'on',
+    Label: options.gossipLabel,
+    Key: key,
+    KeyRotation: options.gossipKeyRotation,
+  });
 }

@@ -1,7 +1,7 @@
-import { Option } from 'commander';
 import type { StoreStatus } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { choice } from '../common/flags.ts';
 import { absolutePath, secretOf } from '../common/input-file.ts';
 import { nonEmpty } from '../common/values.ts';
 import { capitalize, printObjects } from '../output/output.ts';
@@ -20,7 +20,7 @@ export function fillStore(store: WeftCommand, cli: Cli): void {
   store
     .command('status')
     .description('Show where the cluster state is stored, and list the managers')
-    .addOption(new Option('--format <format>', 'Output format').choices(['json']))
+    .addFlags(choice('--format <format>', 'Output format', ['json']))
     .action(async ({ format }: { readonly format?: 'json' }) => {
       const status = await cli.client().store();
       if (format === 'json') await printObjects(cli.terminal, [status], 'json');

@@ -61,8 +61,11 @@ export class WeftCommand extends Command {
     return super.passThroughOptions(isOn);
   }
 
+  /** Adds copies, because commands share their lists, and may hide or group a flag. */
   addFlags(...flags: readonly (Option | readonly Option[])[]): this {
-    for (const option of flags.flat()) this.addOption(option);
+    for (const option of flags.flat()) {
+      this.addOption(Object.assign(Object.create(Object.getPrototypeOf(option)), option));
+    }
     return this;
   }
 

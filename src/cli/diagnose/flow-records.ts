@@ -1,5 +1,5 @@
 // Implements the mode of `weft flows` that queries the flow records of the whole cluster.
-import { InvalidArgumentError, Option } from 'commander';
+import { InvalidArgumentError } from 'commander';
 import {
   type FlowTerms,
   formatFlowTerms,
@@ -71,7 +71,7 @@ export function addRecordFlags(command: WeftCommand): void {
     const [value, help] = TERM_FLAGS[term];
     const parse = (text: string, earlier: readonly string[] | undefined) =>
       termValues(term, text, earlier, (expected) => new InvalidArgumentError(expected));
-    command.addOption(new Option(`--${term} <${value}>`, help).argParser(parse));
+    command.option(`--${term} <${value}>`, help, parse);
   }
   for (const outcome of OUTCOME_TERMS) command.option(`--${outcome}`, OUTCOME_FLAGS[outcome]);
 }

@@ -23,7 +23,7 @@ export function fillRules(command: WeftCommand, cli: Cli): void {
     .alias('list')
     .description("List the traffic rules; a service's first matching rule decides")
     .argument('[service]', 'Show only the rules that protect this service')
-    .addOption(listFormat())
+    .addFlags(listFormat())
     .action(async (service: string | undefined, { format }: Flags) => {
       const { rules = [] } = await cli.client().rules(service);
       await printRecords(cli.terminal, rules, format, formatRuleList);
@@ -33,7 +33,7 @@ export function fillRules(command: WeftCommand, cli: Cli): void {
     .description('Explain whether a client may reach a service')
     .argument('<from>', 'Service, task, container, address, outside or hosts')
     .argument('<to>', 'Service, with optional ports: db, db:5432, db:53/udp or db:ping')
-    .addOption(listFormat())
+    .addFlags(listFormat())
     .addHelpText(
       'after',
       '\nExit code: 0 allowed, 2 refused or no shared network, 3 partly allowed, 1 error',

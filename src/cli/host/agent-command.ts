@@ -1,10 +1,9 @@
-import { Option } from 'commander';
 import type { AgentOptions } from '../../agent-options.ts';
 import { CONFIG_PATH_DEFAULT, RUN_DIRECTORY_DEFAULT } from '../common/agent-paths.ts';
 import { refused } from '../common/cli-error.ts';
 import { type Cli, WeftCommand } from '../common/command.ts';
 import { SuggestingOption } from '../common/flag-words.ts';
-import { commaList, repeatable } from '../common/flags.ts';
+import { commaList, flag, repeatable } from '../common/flags.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { managerAddress, nonEmpty, pair, subnet } from '../common/values.ts';
 
@@ -46,160 +45,133 @@ export async function configuredAgentOptions(
   return (await applySettings(command, terminal)).options;
 }
 
+const HOST_FLAGS = [
+  flag(
+    '--config <path>',
+    `YAML file with settings that are named like these flags; "none" reads no file (default: $WEFT_CONFIG, or ${CONFIG_PATH_DEFAULT})`,
+    nonEmpty,
+  ),
+  flag('--check', 'Validate and print the effective settings without starting the agent'),
+  flag('--state-dir <path>', 'Directory for persistent state').default('/var/lib/weft'),
+  flag('--run-dir <path>', 'Directory for runtime state').default(RUN_DIRECTORY_DEFAULT),
+  flag('--socket <path>', 'Unix socket of the API (default: weft.sock in --run-dir)'),
+  flag(
+    '--engine-socket <path>',
+    'Socket of the Docker Engine; "auto" uses /var/run/docker.sock, and "none" disables Docker support',
+  ).default('auto'),
+  flag(
+    '--docker-plugin-socket <path>',
+    'Socket of the network plugin for Docker; "none" disables the plugin',
+  ).default('/run/docker/plugins/weft.sock'),
+  flag(
+    '--allow-image-labels',
+    'Let the weft.* labels of an image make its containers join a service',
+  ),
+  flag('--standby', 'Wait until the running agent exits, then take over'),
+  flag('--ready-file <path>', 'File that exists while the agent is ready or stands by'),
+];
+
+const NETWORK_FLAGS = [
+  flag(
+    '--advertise-addr <ip|interface>',
+    'Address advertised to other nodes (default: source address of the default route)',
+  ),
+  flag('--listen-addr <host:port>', 'Address on which a manager listens for nodes').default(
+    '0.0.0.0:2377',
+  ),
+  flag('--gossip-port <port>', 'UDP and TCP port for gossip').default('7946'),
+  flag(
+    '--data-path-port <port>',
+    'UDP port for VXLAN traffic, if this node initializes the cluster',
+  ).default('4789'),
+  flag(
+    '--packet-threads <number>',
+    'Number of packet threads (default: depends on the number of CPU cores)',
+  ),
+  flag(
+    '--forward-guard <auto|on|off>',
+    'Drop forwarded packets that no program has asked for; "off" lets this host be a router',
+  ).default('auto'),
+  flag(
+    '--udp-segmentation <auto|off>',
+    'UDP segmentation offload; "off" sends one datagram at a time',
+  ).default('auto'),
+  new SuggestingOption(
+    '--fast-path <auto|off>',
+    'Forward established flows in the kernel; "off" sends every packet through the agent',
+    ['auto', 'off'],
+  ).default('auto'),
+  flag(
+    '--fast-path-port <port>',
+    "UDP port for VXLAN traffic of the fast path (default: the cluster's data path port plus one)",
+  ),
+  flag('--recorder <size|off>', 'Memory for the packet headers of the last minute').default('4MiB'),
+  flag(
+    '--metrics-addr <host:port>',
+    'Address of the Prometheus metrics endpoint; "none" disables it',
+  ).default('127.0.0.1:9477'),
+  flag('--dashboard-addr <host:port>', 'Address of the dashboard; "none" disables it').default(
+    '127.0.0.1:9478',
+  ),
+  flag('--dns <on|off>', 'Enable or disable the embedded DNS server').default('on'),
+  flag(
+    '--dns-stub <ip[:port]>',
+    'Address of the DNS server for programs on this host; "none" disables it',
+  ).default('127.0.0.89'),
+  repeatable(
+    '--dns-upstream <ip[:port]>',
+    "Upstream resolver for names outside the cluster (default: the host's resolvers)",
+    String,
+  ),
+];
+
+const LOG_FLAGS = [
+  flag(
+    '--log-level <level>',
+    'Logging level: trace, debug, info, warn, error, fatal or silent',
+  ).default('info'),
+  flag('--log-level-numbers', 'Write the level of a log line as a number, such as 30 for info'),
+];
+
+const NODE_FLAGS = [
+  repeatable('--label <name=value>', 'Set a label that engine.labels constraints can match', pair),
+  repeatable(
+    '--generic-resource <kind=value>',
+    'Advertise a resource that tasks can reserve, such as gpu=2 or gpu=UUID1',
+    pair,
+  ),
+  flag('--netns-prefix <prefix>', "Name prefix of the tasks' network namespaces").default('weft-'),
+];
+
+const JOIN_FLAGS = [
+  flag('--init', 'Initialize a cluster if this host has never been in one'),
+  flag(
+    '--init-node <name|ip>',
+    'Hostname or advertised address of the one node that initializes the cluster; the other nodes join',
+  ),
+  commaList(
+    '--init-addr-pool <cidr>',
+    'Address pool of the cluster that --init or --init-node creates (default: as for "weft init")',
+    subnet,
+  ),
+  repeatable(
+    '--join <host[:port]>',
+    'Manager to join if this host has never been in a cluster (default: --init-node)',
+    managerAddress,
+  ),
+  flag(
+    '--join-token-file <path>',
+    'File with the join token; the agent waits for the file, and initializes no cluster while the file has a token',
+  ),
+];
+
 /** Defines the flags of `weft agent`. Each flag after `--check` is also a setting of the file. */
 export function addAgentFlags(command: WeftCommand, hostname: string): void {
-  command
-    .option(
-      '--config <path>',
-      `YAML file with settings that are named like these flags; "none" reads no file (default: $WEFT_CONFIG, or ${CONFIG_PATH_DEFAULT})`,
-      nonEmpty,
-    )
-    .option('--check', 'Validate and print the effective settings without starting the agent')
-    .option('--state-dir <path>', 'Directory for persistent state', '/var/lib/weft')
-    .option('--run-dir <path>', 'Directory for runtime state', RUN_DIRECTORY_DEFAULT)
-    .option('--socket <path>', 'Unix socket of the API (default: weft.sock in --run-dir)')
-    .option(
-      '--engine-socket <path>',
-      'Socket of the Docker Engine; "auto" uses /var/run/docker.sock, and "none" disables Docker support',
-      'auto',
-    )
-    .option(
-      '--docker-plugin-socket <path>',
-      'Socket of the network plugin for Docker; "none" disables the plugin',
-      '/run/docker/plugins/weft.sock',
-    );
-  command
-    .option(
-      '--allow-image-labels',
-      'Let the weft.* labels of an image make its containers join a service',
-    )
-    .option('--standby', 'Wait until the running agent exits, then take over')
-    .option('--ready-file <path>', 'File that exists while the agent is ready or stands by');
-  addNetworkFlags(command);
-  command
-    .option(
-      '--log-level <level>',
-      'Logging level: trace, debug, info, warn, error, fatal or silent',
-      'info',
-    )
-    .option('--log-level-numbers', 'Write the level of a log line as a number, such as 30 for info')
-    .addOption(
-      new Option('--hostname <name>', 'Hostname of this node in the cluster').default(
-        hostname,
-        "the host's name",
-      ),
-    )
-    .addOption(
-      repeatable(
-        '--label <name=value>',
-        'Set a label that engine.labels constraints can match',
-        pair,
-      ),
-    )
-    .addOption(
-      repeatable(
-        '--generic-resource <kind=value>',
-        'Advertise a resource that tasks can reserve, such as gpu=2 or gpu=UUID1',
-        pair,
-      ),
-    )
-    .option('--netns-prefix <prefix>', "Name prefix of the tasks' network namespaces", 'weft-');
-  addJoinFlags(command);
-}
-
-function addJoinFlags(command: WeftCommand): void {
-  command
-    .option('--init', 'Initialize a cluster if this host has never been in one')
-    .option(
-      '--init-node <name|ip>',
-      'Hostname or advertised address of the one node that initializes the cluster; the other nodes join',
-    )
-    .addOption(
-      commaList(
-        '--init-addr-pool <cidr>',
-        'Address pool of the cluster that --init or --init-node creates (default: as for "weft init")',
-        subnet,
-      ),
-    )
-    .addOption(
-      repeatable(
-        '--join <host[:port]>',
-        'Manager to join if this host has never been in a cluster (default: --init-node)',
-        managerAddress,
-      ),
-    )
-    .option(
-      '--join-token-file <path>',
-      'File with the join token; the agent waits for the file, and initializes no cluster while the file has a token',
-    );
-}
-
-function addNetworkFlags(command: WeftCommand): void {
-  command
-    .option(
-      '--advertise-addr <ip|interface>',
-      'Address advertised to other nodes (default: source address of the default route)',
-    )
-    .option(
-      '--listen-addr <host:port>',
-      'Address on which a manager listens for nodes',
-      '0.0.0.0:2377',
-    )
-    .option('--gossip-port <port>', 'UDP and TCP port for gossip', '7946')
-    .option(
-      '--data-path-port <port>',
-      'UDP port for VXLAN traffic, if this node initializes the cluster',
-      '4789',
-    )
-    .option(
-      '--packet-threads <number>',
-      'Number of packet threads (default: depends on the number of CPU cores)',
-    )
-    .option(
-      '--forward-guard <auto|on|off>',
-      'Drop forwarded packets that no program has asked for; "off" lets this host be a router',
-      'auto',
-    )
-    .option(
-      '--udp-segmentation <auto|off>',
-      'UDP segmentation offload; "off" sends one datagram at a time',
-      'auto',
-    )
-    .addOption(
-      new SuggestingOption(
-        '--fast-path <auto|off>',
-        'Forward established flows in the kernel; "off" sends every packet through the agent',
-        ['auto', 'off'],
-      ).default('auto'),
-    )
-    .option(
-      '--fast-path-port <port>',
-      "UDP port for VXLAN traffic of the fast path (default: the cluster's data path port plus one)",
-    )
-    .option('--recorder <size|off>', 'Memory for the packet headers of the last minute', '4MiB')
-    .option(
-      '--metrics-addr <host:port>',
-      'Address of the Prometheus metrics endpoint; "none" disables it',
-      '127.0.0.1:9477',
-    )
-    .option(
-      '--dashboard-addr <host:port>',
-      'Address of the dashboard; "none" disables it',
-      '127.0.0.1:9478',
-    )
-    .option('--dns <on|off>', 'Enable or disable the embedded DNS server', 'on')
-    .option(
-      '--dns-stub <ip[:port]>',
-      'Address of the DNS server for programs on this host; "none" disables it',
-      '127.0.0.89',
-    )
-    .addOption(
-      repeatable(
-        '--dns-upstream <ip[:port]>',
-        "Upstream resolver for names outside the cluster (default: the host's resolvers)",
-        String,
-      ),
-    );
+  const name = flag('--hostname <name>', 'Hostname of this node in the cluster').default(
+    hostname,
+    "the host's name",
+  );
+  command.addFlags(HOST_FLAGS, NETWORK_FLAGS, LOG_FLAGS, name, NODE_FLAGS, JOIN_FLAGS);
 }
 
 /**

@@ -18,7 +18,7 @@ interface FormatOptions {
 /** Defines `weft status`. */
 export function fillStatus(command: WeftCommand, cli: Cli): void {
   command
-    .addOption(formatOption(['json'], 'json', SHORT_FORMAT))
+    .addFlags(formatOption(['json'], 'json', SHORT_FORMAT))
     .action(async (options: FormatOptions) => {
       const status = await cli.client().status();
       if (options.format !== undefined) await printObjects(cli.terminal, [status], options.format);
@@ -29,7 +29,7 @@ export function fillStatus(command: WeftCommand, cli: Cli): void {
 /** Defines `weft version`. */
 export function fillVersion(command: WeftCommand, cli: Cli): void {
   command
-    .addOption(formatOption(['json'], 'json', SHORT_FORMAT))
+    .addFlags(formatOption(['json'], 'json', SHORT_FORMAT))
     .action((options: FormatOptions) => showVersion(cli, options.format));
 }
 

@@ -16,9 +16,9 @@ import { integer } from '../common/values.ts';
 
 /** Parsed flags for policies, as far as code names them. */
 export interface PolicyFlags {
+  readonly canary?: string;
   /** Number of tasks, or a range such as `0..10`. */
   readonly replicas?: number | string;
-  readonly canary?: string;
 }
 
 /** Returns the flags for policies, except `--replicas`. */

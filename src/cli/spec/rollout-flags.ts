@@ -1,4 +1,4 @@
-import { Option } from 'commander';
+import type { Option } from 'commander';
 import type { RestartPolicy, UpdateConfig } from '../../core/service-spec.ts';
 import { definedFields, type Undefinable } from '../common/defined-fields.ts';
 import type { ServiceSpec, TaskSpec } from '../common/docker-types.ts';

@@ -32,7 +32,7 @@ export function addStackLists(stack: WeftCommand, cli: Cli, stackName: Parse<str
     .command('ls')
     .alias('list')
     .description('List stacks')
-    .addOption(listFormat())
+    .addFlags(listFormat())
     .action((options: ListOptions) => listStacks(cli, options));
   stack
     .command('ps')
