@@ -11,6 +11,7 @@ import type { Network } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
 import { commaList, flag, type Parsed, repeatable } from '../common/flags.ts';
 import { ipAddress, label, nonEmpty, type Pair, pair, subnet } from '../common/values.ts';
+import { RULE_WAIT_FLAGS, type WaitFlags } from '../common/wait-flags.ts';
 import {
   type Column,
   INSPECT_FORMAT,
@@ -24,7 +25,6 @@ import {
   shortId,
 } from '../output/output.ts';
 import { waitForServices } from '../service/service-progress.ts';
-import { RULE_WAIT_FLAGS, type WaitFlags } from '../service/wait-flags.ts';
 
 const NETWORK_COLUMNS: readonly Column[] = [
   ['NETWORK ID', 'ID'],

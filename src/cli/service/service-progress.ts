@@ -4,13 +4,13 @@ import { refused } from '../common/cli-error.ts';
 import { forEachTarget } from '../common/command.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import type { Terminal } from '../common/terminal.ts';
+import type { WaitFlags } from '../common/wait-flags.ts';
 import { assessCanary, canaryNextSteps, refuseFailedCanary } from './canary-progress.ts';
 import { assessConvergence, type Convergence, latestFailure } from './convergence.ts';
 import { waitForPorts } from './port-progress.ts';
 import { ProgressDisplay } from './progress-display.ts';
 import { waitForRules } from './rule-progress.ts';
 import { STALL_TIMEOUT_MS, StallDetector } from './stall-detector.ts';
-import type { WaitFlags } from './wait-flags.ts';
 
 /** Interval between polls of a service's tasks. */
 const POLL_MS = 250;

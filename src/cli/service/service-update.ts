@@ -6,6 +6,7 @@ import type { ServiceSpec } from '../common/docker-types.ts';
 import { flag, type Parsed, repeatable } from '../common/flags.ts';
 import { integer, nonEmpty } from '../common/values.ts';
 import { changeSpec } from '../common/version-conflicts.ts';
+import { WAIT_FLAGS, type WaitFlags } from '../common/wait-flags.ts';
 import { fileFlag, withFiles } from '../spec/file-flags.ts';
 import { HOST_CHANGE_FLAGS, withHostOptions } from '../spec/host-flags.ts';
 import { IMAGE_FLAGS, ImageResolver, toImageOptions } from '../spec/image-resolver.ts';
@@ -16,7 +17,6 @@ import { withReplicas } from '../spec/service-mode.ts';
 import { refuseRunningCanary } from './canary-progress.ts';
 import { refuseAutoscaled } from './scaling-display.ts';
 import { type WaitTarget, waitForService, waitForServices } from './service-progress.ts';
-import { WAIT_FLAGS, type WaitFlags } from './wait-flags.ts';
 
 const UPDATE_FLAGS = [
   repeatable('--network-add <network>', 'Attach the service to a network', networkFlag),

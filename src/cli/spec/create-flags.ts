@@ -1,7 +1,7 @@
 import { RUNTIME_OPTION, RUNTIMES } from '../../core/options/runtimes.ts';
 import { choice, flag, helpOf, type Parsed, repeatable } from '../common/flags.ts';
 import { constraint, integer, label, nonEmpty, spread } from '../common/values.ts';
-import { WAIT_FLAGS } from '../service/wait-flags.ts';
+import { WAIT_FLAGS } from '../common/wait-flags.ts';
 import { ADDRESS_FLAG } from './address-flags.ts';
 import { CONTAINER_FLAGS } from './container-flags.ts';
 import { CONTAINER_LIST_FLAGS, type ContainerListFlags } from './container-lists.ts';

@@ -1,5 +1,5 @@
-import { flag, type Parsed } from '../common/flags.ts';
-import { duration } from '../common/values.ts';
+import { flag, type Parsed } from './flags.ts';
+import { duration } from './values.ts';
 
 export const WAIT_FLAGS = [
   flag('-d, --detach', 'Exit immediately instead of waiting for the service to converge'),
