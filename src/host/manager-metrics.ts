@@ -1,7 +1,6 @@
 import { NODE_ABSENCES } from '../core/docker-api.ts';
 import type { Metrics, Sample } from '../io/metrics.ts';
-import type { ServiceHealth } from '../manager/cluster-health.ts';
-import type { ManagerSnapshot } from '../manager/manager.ts';
+import type { ManagerSnapshot, ServiceHealth } from '../manager/cluster-health.ts';
 import { managerStatusOf, reachabilityOf } from '../manager/objects/managers.ts';
 import { absenceOf } from '../manager/objects/node-absence.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';

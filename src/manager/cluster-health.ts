@@ -1,10 +1,14 @@
+import type { NodeState, TaskState } from '../core/docker-api.ts';
 import { isJob } from '../core/service-spec.ts';
 import type { StoreEvent } from '../core/store.ts';
+import { TASK_STATES } from '../protocol/reported-states.ts';
 import { serviceStatus } from './api/service-object.ts';
+import { poolUsage } from './objects/addresses.ts';
 import { discoveredCounts } from './objects/discovered-rules.ts';
+import { membersOf } from './state/cluster.ts';
 import type { ClusterState } from './state/cluster-state.ts';
 import type { ManagerContext } from './state/manager-context.ts';
-import { tableOfKey } from './state/record-keys.ts';
+import { GOSSIP_KEYS_KEY, tableOfKey } from './state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from './state/records.ts';
 import { isLive } from './state/task-states.ts';
 
@@ -52,7 +56,7 @@ export class ClusterHealth {
 
   /** Returns the cluster's nodes, without the nodes that ran `weft leave`. */
   nodes(): readonly NodeRecord[] {
-    return [...this.#state.all('nodes')].filter(({ hasLeft }) => hasLeft !== true);
+    return membersOf(this.#state);
   }
 
   #updatedTasks({ id, update, taskVersion }: ServiceRecord): number | undefined {
@@ -73,7 +77,7 @@ export class ClusterHealth {
     const before = change.previous?.value as unknown as TaskRecord | undefined;
     if (!hasFailed(task) || (before !== undefined && hasFailed(before))) return;
     if (this.#state.find('services', task.serviceId) === undefined) return;
-    this.#failures.set(task.serviceId, (this.#failures.get(task.serviceId) ?? 0) + 1);
+    increment(this.#failures, task.serviceId);
   }
 
   #forgetRemovedServices(): void {
@@ -85,4 +89,44 @@ export class ClusterHealth {
 
 function hasFailed({ status }: TaskRecord): boolean {
   return status.state === 'failed' || status.state === 'rejected';
+}
+
+/** Numbers of tasks, nodes, services and allocated addresses in the cluster, for metrics. */
+export interface ManagerSnapshot {
+  readonly tasksByState: ReadonlyMap<TaskState, number>;
+  readonly nodesByState: ReadonlyMap<NodeState, number>;
+  readonly services: number;
+  /** Age of the primary gossip key. Absent while gossip is not encrypted. */
+  readonly gossipKeyAgeMs?: number;
+  readonly pools: readonly {
+    readonly networkId: string;
+    readonly networkName: string;
+    readonly capacity: number;
+    readonly used: number;
+  }[];
+}
+
+/** Includes the task and node states whose count is zero. */
+export function snapshotOf(state: ClusterState, nowMs: number): ManagerSnapshot {
+  const tasksByState = new Map<TaskState, number>(TASK_STATES.map((name) => [name, 0]));
+  for (const { status } of state.all('tasks')) increment(tasksByState, status.state);
+  const nodesByState = new Map<NodeState, number>([
+    ['unknown', 0],
+    ['ready', 0],
+    ['down', 0],
+  ]);
+  for (const node of state.all('nodes')) increment(nodesByState, node.state);
+  const pools = [...state.all('networks')].flatMap(({ id, name }) => {
+    const usage = poolUsage(state, id);
+    return usage === undefined ? [] : [{ networkId: id, networkName: name, ...usage }];
+  });
+  const services = [...state.all('services')].length;
+  const ring = state.get(GOSSIP_KEYS_KEY);
+  const primary = ring?.keys.find(({ id }) => id === ring.primaryId);
+  const age = primary && { gossipKeyAgeMs: Math.max(0, nowMs - primary.createdAtMs) };
+  return { tasksByState, nodesByState, services, pools, ...age };
+}
+
+function increment<K>(counts: Map<K, number>, key: K): void {
+  counts.set(key, (counts.get(key) ?? 0) + 1);
 }

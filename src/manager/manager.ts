@@ -1,10 +1,8 @@
 import type { Hono } from 'hono';
-import type { NodeState, TaskState } from '../core/docker-api.ts';
 import { Scope, type ScopeDeps } from '../core/scope.ts';
 import type { Store } from '../core/store.ts';
 import { ManagerError } from '../protocol/http/manager-error.ts';
 import type { Recovery } from '../protocol/recovery.ts';
-import { TASK_STATES } from '../protocol/reported-states.ts';
 import type {
   CertificateRequest,
   CertificateResponse,
@@ -13,10 +11,9 @@ import type {
 } from '../protocol/session-protocol.ts';
 import type { ApiContext, HostFacilities, LocalNode } from './api/api-context.ts';
 import { managerApi } from './api/manager-api.ts';
-import { ClusterHealth } from './cluster-health.ts';
+import { ClusterHealth, type ManagerSnapshot, snapshotOf } from './cluster-health.ts';
 import { type ClusterEvent, clusterEvents } from './events/cluster-events.ts';
 import { EventLog } from './events/event-stream.ts';
-import { poolUsage } from './objects/addresses.ts';
 import { managerAddresses } from './objects/managers.ts';
 import { type RecoveryRequest, recoverCluster } from './objects/recover-cluster.ts';
 import { ClusterLoad } from './orchestration/cluster-load.ts';
@@ -30,7 +27,6 @@ import { clusterOf } from './state/cluster.ts';
 import { ClusterState } from './state/cluster-state.ts';
 import { newId } from './state/ids.ts';
 import type { ManagerContext } from './state/manager-context.ts';
-import { GOSSIP_KEYS_KEY } from './state/record-keys.ts';
 import type { NodeRecord } from './state/records.ts';
 import { StateWriter } from './state/state-writer.ts';
 import { authorityOf } from './trust/cluster-ca.ts';
@@ -57,21 +53,6 @@ export interface LeaderTerm {
   readonly health: ClusterHealth;
   readonly parts: LeadingParts;
   readonly sessionApi: Hono<{ Bindings: SessionBindings }>;
-}
-
-/** Numbers of tasks, nodes, services and allocated addresses in the cluster, for metrics. */
-export interface ManagerSnapshot {
-  readonly tasksByState: ReadonlyMap<TaskState, number>;
-  readonly nodesByState: ReadonlyMap<NodeState, number>;
-  readonly services: number;
-  /** Age of the primary gossip key. Absent while gossip is not encrypted. */
-  readonly gossipKeyAgeMs?: number;
-  readonly pools: readonly {
-    readonly networkId: string;
-    readonly networkName: string;
-    readonly capacity: number;
-    readonly used: number;
-  }[];
 }
 
 /** A manager serves reads. The leader also writes and holds the sessions. Opens no sockets. */
@@ -180,23 +161,8 @@ export class Manager {
     this.#term?.dispatcher.nodeSuspected(nodeId);
   }
 
-  /** Includes the task and node states whose count is zero. */
   snapshot(): ManagerSnapshot {
-    const state = this.state;
-    const tasksByState = new Map<TaskState, number>(TASK_STATES.map((name) => [name, 0]));
-    for (const { status } of state.all('tasks')) increment(tasksByState, status.state);
-    const nodesByState = new Map<NodeState, number>([
-      ['unknown', 0],
-      ['ready', 0],
-      ['down', 0],
-    ]);
-    for (const node of state.all('nodes')) increment(nodesByState, node.state);
-    const pools = [...state.all('networks')].flatMap(({ id, name }) => {
-      const usage = poolUsage(state, id);
-      return usage === undefined ? [] : [{ networkId: id, networkName: name, ...usage }];
-    });
-    const services = [...state.all('services')].length;
-    return { tasksByState, nodesByState, services, pools, ...this.#gossipKeyAge() };
+    return snapshotOf(this.state, this.#context.clock.epochMs());
   }
 
   /** Health of the cluster's services and nodes. Undefined on a follower. */
@@ -245,19 +211,8 @@ export class Manager {
     if (this.#term !== undefined) return this.#term;
     throw new ManagerError({ code: 'UNAVAILABLE' }, 'this manager does not lead the cluster');
   }
-
-  #gossipKeyAge(): Pick<ManagerSnapshot, 'gossipKeyAgeMs'> {
-    const ring = this.state.get(GOSSIP_KEYS_KEY);
-    const primary = ring?.keys.find(({ id }) => id === ring.primaryId);
-    if (primary === undefined) return {};
-    return { gossipKeyAgeMs: Math.max(0, this.#context.clock.epochMs() - primary.createdAtMs) };
-  }
 }
 
 function refuseInvitation(): never {
   throw new ManagerError({ code: 'UNAVAILABLE' }, 'this manager does not share its state');
-}
-
-function increment<K>(counts: Map<K, number>, key: K): void {
-  counts.set(key, (counts.get(key) ?? 0) + 1);
 }

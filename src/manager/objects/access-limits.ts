@@ -12,6 +12,7 @@ import {
   type ServiceRules,
   serviceRulesOf,
 } from '../../core/options/traffic-rules.ts';
+import { membersOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NetworkRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 
@@ -62,9 +63,7 @@ export function unknownInterfaces(
   view: StateView,
   services: Iterable<ServiceRecord> = view.all('services'),
 ): string[] {
-  const reports = [...view.all('nodes')]
-    .filter(({ hasLeft }) => hasLeft !== true)
-    .map(({ description }) => description.interfaces);
+  const reports = membersOf(view).map(({ description }) => description.interfaces);
   if (reports.includes(undefined)) return [];
   const known = new Set(reports.flat());
   return [...services].flatMap(({ spec, hasAccessLabels }) => {

@@ -17,6 +17,7 @@ import {
   rangesOverlap,
 } from '../../ipam/address-range.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
+import { membersOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { FloatingEntry } from '../state/floating-records.ts';
 import type { ServiceRecord } from '../state/records.ts';
@@ -65,12 +66,10 @@ export function unusableRanges(view: StateView): OccupiedRange[] {
       holder: `subnet ${block} of network ${name}`,
     })),
   );
-  const nodes = [...view.all('nodes')]
-    .filter(({ hasLeft }) => hasLeft !== true)
-    .map(({ advertiseAddress, description }) => ({
-      range: parseRange(advertiseAddress),
-      holder: `address ${advertiseAddress} of node ${description.hostname}`,
-    }));
+  const nodes = membersOf(view).map(({ advertiseAddress, description }) => ({
+    range: parseRange(advertiseAddress),
+    holder: `address ${advertiseAddress} of node ${description.hostname}`,
+  }));
   return [...SPECIAL_RANGES, ...subnets, ...nodes];
 }
 

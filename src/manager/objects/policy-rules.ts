@@ -1,4 +1,3 @@
-
 import { gatedOptions } from '../../core/options/option-tables.ts';
 import {
   isContainerWeight,

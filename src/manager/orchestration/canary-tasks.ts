@@ -8,7 +8,7 @@ import {
 } from '../objects/canary-updates.ts';
 import { restrictTaskPorts } from '../objects/service-access.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
-import type { ServiceRecord, TaskRecord } from '../state/records.ts';
+import type { TaskRecord } from '../state/records.ts';
 import { isFinished, isLive } from '../state/task-states.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
 import { holdsSlot, isMisplaced } from './slots.ts';

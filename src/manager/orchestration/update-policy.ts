@@ -3,7 +3,7 @@ import { millisecondsOf } from '../../protocol/common-spec.ts';
 import type { ServiceRecord } from '../state/records.ts';
 
 /** Default settings of a rolling update (swarmkit `api/defaults/service.go`). */
-export const UPDATE_DEFAULTS = {
+const UPDATE_DEFAULTS = {
   parallelism: 1,
   monitorMs: 5_000,
   failureAction: 'pause',

@@ -14,7 +14,7 @@ import {
 import { invalid, malformed, notAvailable } from '../../protocol/http/manager-error.ts';
 
 /** Default number of finished tasks kept per service slot (swarmkit `manager/manager.go`). */
-export const TASK_HISTORY_LIMIT = 5;
+const TASK_HISTORY_LIMIT = 5;
 /** Maximum number of finished tasks kept per slot if a negative limit asks for all of them. */
 const UNLIMITED_HISTORY_MAX = 1_000;
 /** Bounds of the interval. Shorter ones make busy hosts look dead, longer ones hide dead hosts. */

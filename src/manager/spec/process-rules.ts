@@ -96,7 +96,7 @@ function refusal(field: string, reason: string): Error {
 }
 
 /** Returns the first setting that cannot be written to resolv.conf, if any. */
-export function resolverFault(config: ContainerSpec['DNSConfig'] = {}): ResolverFault | undefined {
+function resolverFault(config: ContainerSpec['DNSConfig'] = {}): ResolverFault | undefined {
   const { Nameservers = [], Search = [], Options = [] } = config;
   if (Nameservers.length > NAMESERVERS_MAX) {
     const reason = `resolvers query ${NAMESERVERS_MAX} servers at most, ${Nameservers.length} were given`;

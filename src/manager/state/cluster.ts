@@ -21,6 +21,11 @@ export function clusterOf(view: StateView): ClusterRecord {
   return cluster;
 }
 
+/** Lists the nodes without those that have left, which stay listed until they are removed. */
+export function membersOf(view: StateView): NodeRecord[] {
+  return [...view.all('nodes')].filter(({ hasLeft }) => hasLeft !== true);
+}
+
 export function heartbeatMsOf(cluster: Pick<ClusterRecord, 'heartbeatMs'> | undefined): number {
   return cluster?.heartbeatMs ?? HEARTBEAT_MS;
 }

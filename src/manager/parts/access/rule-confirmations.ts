@@ -7,6 +7,7 @@ import type { ApiContext } from '../../api/api-context.ts';
 import { limitsAccess } from '../../objects/access-limits.ts';
 import { hasFeature } from '../../objects/node-features.ts';
 import type { PartWork, SharedAssignments } from '../../orchestration/term.ts';
+import { membersOf } from '../../state/cluster.ts';
 import type { ClusterState } from '../../state/cluster-state.ts';
 import type { NodeRecord } from '../../state/records.ts';
 
@@ -53,7 +54,7 @@ export class RuleConfirmations implements PartWork {
   /** Lists the nodes that have not confirmed the current limits of a service or network. */
   unconfirmed(): UnconfirmedNode[] {
     this.#read();
-    const nodes = [...this.#state.all('nodes')].filter(({ hasLeft }) => hasLeft !== true);
+    const nodes = membersOf(this.#state);
     return nodes.flatMap((node) => {
       const { revision = 0, fault } = this.#reports.get(node.id) ?? {};
       if (revision >= this.#revision) return [];

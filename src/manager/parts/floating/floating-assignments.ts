@@ -5,6 +5,7 @@ import type { FloatingAssignment } from '../../../protocol/floating-protocol.ts'
 import { constraintsOf, deviceOf, floatingAddressesOf } from '../../objects/floating-index.ts';
 import { hasFeature } from '../../objects/node-features.ts';
 import type { PartWork, SharedAssignments } from '../../orchestration/term.ts';
+import { membersOf } from '../../state/cluster.ts';
 import type { ClusterState, StateView } from '../../state/cluster-state.ts';
 import type { FloatingEntry } from '../../state/floating-records.ts';
 import type { NodeRecord, ServiceRecord } from '../../state/records.ts';
@@ -20,7 +21,7 @@ export interface Candidates {
 
 /** Includes the nodes that are down, because nodes detect failures without a manager. */
 export function candidatesOf(view: StateView, entry: FloatingEntry): Candidates {
-  let nodes = [...view.all('nodes')].filter(({ hasLeft }) => hasLeft !== true);
+  let nodes = membersOf(view);
   // A node can change its advertised address after it has joined.
   const user = nodes.find(({ advertiseAddress }) => advertiseAddress === entry.address);
   if (user !== undefined) {
