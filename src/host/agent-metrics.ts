@@ -35,98 +35,68 @@ export function agentMetrics(membership: Membership, reconciler: Reconciler, hos
   addNodeMetrics(metrics, node);
   for (const one of FEATURES) one.metrics?.(metrics, () => node()?.features.use(one));
   addManagerMetrics(metrics, membership);
-  addRepairMetrics(metrics, reconciler);
-  addCertificateMetrics(metrics, membership);
-  addDirectoryMetrics(metrics, host);
+  addHealthMetrics(metrics, membership, reconciler, host);
   return metrics;
 }
 
 function addIdentityMetrics(metrics: Metrics, membership: Membership, { hostname }: Host): void {
-  const build = { version: packageVersion() };
+  const version = packageVersion();
   metrics.add({
-    name: 'weft_build_info',
-    kind: 'gauge',
-    help: 'Version of the agent. The value is always 1.',
-    labels: ['version'],
-    read: () => [{ labels: build, value: 1 }],
-  });
-  metrics.add({
-    name: 'weft_node_info',
-    kind: 'gauge',
-    help: 'ID, name and role of this node. The value is always 1.',
-    labels: ['node', 'hostname', 'role'],
-    read: () => {
-      const { identity } = membership;
-      if (identity === undefined) return [];
-      return [{ labels: { node: identity.nodeId, hostname, role: identity.role }, value: 1 }];
+    'weft_build_info{version}': {
+      help: 'Version of the agent. The value is always 1.',
+      read: () => [[version, 1]],
+    },
+    'weft_node_info{node,hostname,role}': {
+      help: 'ID, name and role of this node. The value is always 1.',
+      read: () => {
+        const { identity } = membership;
+        return identity && [[identity.nodeId, hostname, identity.role, 1]];
+      },
+    },
+    weft_session_connected: {
+      help: '1 if this host has a session with the leader, otherwise 0, also outside a cluster.',
+      read: () => membership.node?.leader.manager !== undefined,
     },
   });
-  metrics.addValue({
-    name: 'weft_session_connected',
-    kind: 'gauge',
-    help: '1 if this host has a session with the leader, otherwise 0, also outside a cluster.',
-    read: () => membership.node?.leader.manager !== undefined,
-  });
 }
 
-function addRepairMetrics(metrics: Metrics, reconciler: Reconciler): void {
+function addHealthMetrics(
+  metrics: Metrics,
+  membership: Membership,
+  reconciler: Reconciler,
+  host: Host,
+): void {
+  const perDirectory = (field: keyof Space) => async (): Promise<Sample[]> => [
+    ['state', (await spaceOf(host.stateDirectory))?.[field]],
+    ['run', (await spaceOf(host.runDirectory))?.[field]],
+  ];
   metrics.add({
-    name: 'weft_host_repairs_total',
-    kind: 'counter',
-    help: 'Repairs of the host network configuration after it differed from the desired state.',
-    labels: ['what'],
     // Every kind starts at 0, because Prometheus sees no increase in the first sample of a series.
-    read: () =>
-      HOST_DIFFERENCE_KINDS.map((what) => ({
-        labels: { what },
-        value: reconciler.repairs.get(what) ?? 0,
-      })),
-  });
-  metrics.addValue({
-    name: 'weft_host_repairs_failing',
-    kind: 'gauge',
-    help: 'Parts of the host network configuration that the agent cannot repair (see weft status).',
-    read: () => reconciler.failures.length,
-  });
-}
-
-function addCertificateMetrics(metrics: Metrics, membership: Membership): void {
-  metrics.addValue({
-    name: 'weft_certificate_expiry_seconds',
-    kind: 'gauge',
-    help: 'Expiry time of the certificate of this node, in seconds since the Unix epoch.',
-    read: () => membership.certificate && membership.certificate.validity.notAfterMs / 1000,
-  });
-  metrics.addValue({
-    name: 'weft_certificate_renewal_deadline_seconds',
-    kind: 'gauge',
-    help: 'Time by which a healthy node has renewed its certificate, in seconds since the Unix epoch.',
-    read: () => membership.certificate && latestRenewalAtMs(membership.certificate.validity) / 1000,
-  });
-}
-
-function addDirectoryMetrics(metrics: Metrics, { stateDirectory, runDirectory }: Host): void {
-  const perDirectory = (field: keyof Space) => async (): Promise<Sample[]> => {
-    const samples: Sample[] = [];
-    for (const [directory, path] of Object.entries({ state: stateDirectory, run: runDirectory })) {
-      const space = await spaceOf(path);
-      if (space !== undefined) samples.push({ labels: { directory }, value: space[field] });
-    }
-    return samples;
-  };
-  metrics.add({
-    name: 'weft_directory_size_bytes',
-    kind: 'gauge',
-    help: 'Size of the file systems of the state directory and the run directory.',
-    labels: ['directory'],
-    read: perDirectory('sizeBytes'),
-  });
-  metrics.add({
-    name: 'weft_directory_available_bytes',
-    kind: 'gauge',
-    help: 'Free space for the state directory and the run directory; 0 on a read-only file system.',
-    labels: ['directory'],
-    read: perDirectory('availableBytes'),
+    'weft_host_repairs_total{what}': {
+      help: 'Repairs of the host network configuration after it differed from the desired state.',
+      read: () => HOST_DIFFERENCE_KINDS.map((what) => [what, reconciler.repairs.get(what) ?? 0]),
+    },
+    weft_host_repairs_failing: {
+      help: 'Parts of the host network configuration that the agent cannot repair (see weft status).',
+      read: () => reconciler.failures.length,
+    },
+    weft_certificate_expiry_seconds: {
+      help: 'Expiry time of the certificate of this node, in seconds since the Unix epoch.',
+      read: () => membership.certificate && membership.certificate.validity.notAfterMs / 1000,
+    },
+    weft_certificate_renewal_deadline_seconds: {
+      help: 'Time by which a healthy node has renewed its certificate, in seconds since the Unix epoch.',
+      read: () =>
+        membership.certificate && latestRenewalAtMs(membership.certificate.validity) / 1000,
+    },
+    'weft_directory_size_bytes{directory}': {
+      help: 'Size of the file systems of the state directory and the run directory.',
+      read: perDirectory('sizeBytes'),
+    },
+    'weft_directory_available_bytes{directory}': {
+      help: 'Free space for the state directory and the run directory; 0 on a read-only file system.',
+      read: perDirectory('availableBytes'),
+    },
   });
 }
 

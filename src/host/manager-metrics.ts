@@ -1,6 +1,6 @@
 import { NODE_ABSENCES } from '../core/docker-api.ts';
 import type { Metrics, Sample } from '../io/metrics.ts';
-import type { ManagerSnapshot, ServiceHealth } from '../manager/cluster-health.ts';
+import type { ServiceHealth } from '../manager/cluster-health.ts';
 import { managerStatusOf, reachabilityOf } from '../manager/objects/managers.ts';
 import { absenceOf } from '../manager/objects/node-absence.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
@@ -16,35 +16,27 @@ const MANAGER_STATES: readonly ManagerCondition['state'][] = [
   'locked',
 ];
 
-/** Adds the manager's metrics to `metrics`. The metrics have no samples on a worker. */
+/** Adds the manager's metrics. Only the leader reports those of a `term`, as a follower may lag. */
 export function addManagerMetrics(metrics: Metrics, membership: Membership): void {
-  addRoleMetrics(metrics, membership);
-  addStoreMetrics(metrics, membership);
-  addObjectMetrics(metrics, membership);
-  addServiceHealthMetrics(metrics, membership);
-  addNodeHealthMetrics(metrics, membership);
-  addScalingMetrics(metrics, membership);
-}
-
-function addRoleMetrics(metrics: Metrics, membership: Membership): void {
-  metrics.addValue({
-    name: 'weft_manager_leading',
-    kind: 'gauge',
-    help: 'Whether this manager leads the cluster: 1 or 0.',
-    read: () => membership.manager && membership.manager.condition.state === 'leading',
-  });
   metrics.add({
-    name: 'weft_manager_state',
-    kind: 'gauge',
-    help: 'State of this manager: 1 for the current state, 0 for the others.',
-    labels: ['state'],
-    read: () => {
-      const current = membership.condition?.state;
-      if (current === undefined) return [];
-      return MANAGER_STATES.map((state) => ({
-        labels: { state },
-        value: Number(state === current),
-      }));
+    weft_manager_leading: {
+      help: 'Whether this manager leads the cluster: 1 or 0.',
+      read: () => membership.manager && membership.manager.condition.state === 'leading',
+    },
+    'weft_manager_state{state}': {
+      help: 'State of this manager: 1 for the current state, 0 for the others.',
+      read: () => {
+        const current = membership.condition?.state;
+        return current && MANAGER_STATES.map((state) => [state, state === current]);
+      },
+    },
+    weft_store_write_failures_total: {
+      help: 'Transactions that this manager could not commit to the cluster store.',
+      read: () => membership.manager?.failedCommits,
+    },
+    weft_store_backup_overdue: {
+      help: '1 if an automatic backup is due and this manager could not write it, otherwise 0.',
+      read: () => membership.manager?.isBackupOverdue,
     },
   });
   metrics.addHistogram({
@@ -52,201 +44,141 @@ function addRoleMetrics(metrics: Metrics, membership: Membership): void {
     help: 'Duration of reconciliation passes over services, nodes and tasks, including the store write.',
     read: () => membership.manager?.term?.reconciler.seconds,
   });
-}
-
-function addStoreMetrics(metrics: Metrics, membership: Membership): void {
-  metrics.addValue({
-    name: 'weft_store_write_failures_total',
-    kind: 'counter',
-    help: 'Transactions that this manager could not commit to the cluster store.',
-    read: () => membership.manager?.failedCommits,
-  });
-  metrics.addValue({
-    name: 'weft_store_backup_overdue',
-    kind: 'gauge',
-    help: '1 if an automatic backup is due and this manager could not write it, otherwise 0.',
-    read: () => membership.manager?.isBackupOverdue,
-  });
+  addObjectMetrics(metrics, membership);
+  addNodeHealthMetrics(metrics, membership);
+  addScalingMetrics(metrics, membership);
 }
 
 function addObjectMetrics(metrics: Metrics, membership: Membership): void {
-  const add = (
-    name: string,
-    help: string,
-    labels: readonly string[],
-    read: (snapshot: ManagerSnapshot) => readonly Sample[],
-  ): void => {
-    metrics.add({
-      name,
-      kind: 'gauge',
-      help,
-      labels,
+  const snapshot = () => membership.manager?.snapshot();
+  const perService = (field: Exclude<keyof ServiceHealth, 'name'>) => () =>
+    membership.manager?.term?.health.services().map((one): Sample => [one.name, one[field]]);
+  metrics.add({
+    'weft_cluster_tasks{state}': {
+      help: 'Tasks of the cluster, by state.',
+      read: () => snapshot()?.tasksByState,
+    },
+    'weft_cluster_nodes{state}': {
+      help: 'Nodes of the cluster, by state.',
+      read: () => snapshot()?.nodesByState,
+    },
+    weft_cluster_services: {
+      help: 'Services of the cluster.',
+      read: () => snapshot()?.services,
+    },
+    'weft_pool_addresses{network}': {
+      help: 'Allocatable addresses of each network.',
+      read: () => snapshot()?.pools.map((pool) => [pool.networkName, pool.capacity]),
+    },
+    'weft_pool_addresses_used{network}': {
+      help: 'Allocated addresses of each network.',
+      read: () => snapshot()?.pools.map((pool) => [pool.networkName, pool.used]),
+    },
+    weft_gossip_key_age_seconds: {
+      help: 'Age of the key that encrypts gossip; absent if gossip is not encrypted.',
       read: () => {
-        const snapshot = membership.manager?.snapshot();
-        return snapshot === undefined ? [] : read(snapshot);
+        const ageMs = snapshot()?.gossipKeyAgeMs;
+        return ageMs && ageMs / 1000;
       },
-    });
-  };
-  const byState = (counts: ReadonlyMap<string, number>): Sample[] =>
-    [...counts].map(([state, value]) => ({ labels: { state }, value }));
-  add('weft_cluster_tasks', 'Tasks of the cluster, by state.', ['state'], ({ tasksByState }) =>
-    byState(tasksByState),
-  );
-  add('weft_cluster_nodes', 'Nodes of the cluster, by state.', ['state'], ({ nodesByState }) =>
-    byState(nodesByState),
-  );
-  add('weft_cluster_services', 'Services of the cluster.', [], ({ services }) => [
-    { labels: {}, value: services },
-  ]);
-  const perPool = (field: 'capacity' | 'used') => (snapshot: ManagerSnapshot) =>
-    snapshot.pools.map((pool) => ({ labels: { network: pool.networkName }, value: pool[field] }));
-  add(
-    'weft_pool_addresses',
-    'Allocatable addresses of each network.',
-    ['network'],
-    perPool('capacity'),
-  );
-  add(
-    'weft_pool_addresses_used',
-    'Allocated addresses of each network.',
-    ['network'],
-    perPool('used'),
-  );
-  add(
-    'weft_gossip_key_age_seconds',
-    'Age of the key that encrypts gossip; absent if gossip is not encrypted.',
-    [],
-    ({ gossipKeyAgeMs }) =>
-      gossipKeyAgeMs === undefined ? [] : [{ labels: {}, value: gossipKeyAgeMs / 1000 }],
-  );
-}
-
-/** Adds the task counts of each service. Only the leader reports them, because a follower may lag. */
-function addServiceHealthMetrics(metrics: Metrics, membership: Membership): void {
-  const perService = (field: Exclude<keyof ServiceHealth, 'name'>) => (): Sample[] =>
-    (membership.manager?.term?.health.services() ?? []).flatMap(({ name, [field]: value }) =>
-      value === undefined ? [] : [{ labels: { service: name }, value }],
-    );
-  const labels = ['service'];
-  for (const [field, help] of [
-    ['desired', 'Desired tasks of each service, except jobs.'],
-    ['running', 'Running tasks of each service, except jobs.'],
-    [
-      'updated',
-      'Running tasks with the current spec, during an update or rollback of the service.',
-    ],
-  ] as const) {
-    const name = `weft_service_tasks_${field}`;
-    metrics.add({ name, kind: 'gauge', help, labels, read: perService(field) });
-  }
-  metrics.add({
-    name: 'weft_service_task_failures_total',
-    kind: 'counter',
-    help: 'Tasks of each service that failed or were rejected since this manager became the leader.',
-    labels,
-    read: perService('failures'),
+    },
+    'weft_service_tasks_desired{service}': {
+      help: 'Desired tasks of each service, except jobs.',
+      read: perService('desired'),
+    },
+    'weft_service_tasks_running{service}': {
+      help: 'Running tasks of each service, except jobs.',
+      read: perService('running'),
+    },
+    'weft_service_tasks_updated{service}': {
+      help: 'Running tasks with the current spec, during an update or rollback of the service.',
+      read: perService('updated'),
+    },
+    'weft_service_task_failures_total{service}': {
+      help: 'Tasks of each service that failed or were rejected since this manager became the leader.',
+      read: perService('failures'),
+    },
   });
 }
 
-/** Adds the metrics of autoscaling and rebalancing. Only the leader reports them. */
-function addScalingMetrics(metrics: Metrics, membership: Membership): void {
-  for (const [name, field, help] of [
-    ['connections', 'Connections', 'Average number of open connections'],
-    ['target_connections', 'TargetConnections', 'Target of open connections per task'],
-    ['replicas_min', 'MinReplicas', 'Minimum number of replicas'],
-    ['replicas_max', 'MaxReplicas', 'Maximum number of replicas'],
-  ] as const) {
-    metrics.add({
-      name: `weft_autoscaler_${name}`,
-      kind: 'gauge',
-      help: `${help} of each autoscaled service.`,
-      labels: ['service'],
-      read: () =>
-        (membership.manager?.term?.parts.autoscaling.statuses() ?? []).map((status) => ({
-          labels: { service: status.Name },
-          value: status[field],
-        })),
-    });
-  }
-  metrics.add({
-    name: 'weft_autoscaler_changes_total',
-    kind: 'counter',
-    help: 'Changes of the number of replicas since this manager became the leader.',
-    labels: ['service', 'direction'],
-    read: () =>
-      (membership.manager?.term?.parts.autoscaling.changes() ?? []).flatMap(
-        ({ name, up, down }) => [
-          { labels: { service: name, direction: 'up' }, value: up },
-          { labels: { service: name, direction: 'down' }, value: down },
-        ],
-      ),
-  });
-  metrics.add({
-    name: 'weft_rebalancer_moves_total',
-    kind: 'counter',
-    help: 'Moves of tasks that completed or failed since this manager became the leader.',
-    labels: ['result'],
-    read: () =>
-      Object.entries(membership.manager?.term?.parts.rebalancing.moves ?? {}).map(
-        ([result, value]) => ({ labels: { result }, value }),
-      ),
-  });
-}
-
-/** Adds the states of the nodes and managers. Only the leader reports them. */
 function addNodeHealthMetrics(metrics: Metrics, membership: Membership): void {
-  const managers = () =>
-    membership.manager?.term?.health.nodes().filter(({ role }) => role === 'manager');
+  const nodes = () => membership.manager?.term?.health.nodes();
+  const managers = () => nodes()?.filter(({ role }) => role === 'manager');
   metrics.add({
-    name: 'weft_cluster_node_down',
-    kind: 'gauge',
-    help: '1 if the leader considers a node down, otherwise 0.',
-    labels: ['node', 'hostname', 'availability'],
-    read: () =>
-      (membership.manager?.term?.health.nodes() ?? []).map(
-        ({ id, description, availability, state }) => ({
-          labels: { node: id, hostname: description.hostname, availability },
-          value: Number(state === 'down'),
+    'weft_cluster_node_down{node,hostname,availability}': {
+      help: '1 if the leader considers a node down, otherwise 0.',
+      read: () =>
+        nodes()?.map((one) => [
+          one.id,
+          one.description.hostname,
+          one.availability,
+          one.state === 'down',
+        ]),
+    },
+    'weft_cluster_node_absent{node,hostname,availability,reason}': {
+      help: '1 if a node sends no heartbeats but keeps its tasks, otherwise 0.',
+      read: () =>
+        nodes()?.flatMap((node) => {
+          const labels = [node.id, node.description.hostname, node.availability];
+          return NODE_ABSENCES.map(
+            (reason): Sample => [...labels, reason, absenceOf(node) === reason],
+          );
         }),
-      ),
+    },
+    weft_cluster_managers: {
+      help: 'Managers of the cluster.',
+      read: () => managers()?.length,
+    },
+    weft_cluster_managers_reachable: {
+      help: 'Managers that lead or can take over.',
+      read: () =>
+        managers()?.filter(
+          (node) =>
+            reachabilityOf(managerStatusOf(node, membership.identity?.nodeId)) === 'reachable',
+        ).length,
+    },
+    weft_cluster_managers_required: {
+      help: 'Managers that the cluster needs for changes: a majority with managed etcd, otherwise 1.',
+      read: () => {
+        const count = managers()?.length;
+        return count && (membership.manager?.needsQuorum === true ? Math.floor(count / 2) + 1 : 1);
+      },
+    },
   });
+}
+
+function addScalingMetrics(metrics: Metrics, membership: Membership): void {
+  const parts = () => membership.manager?.term?.parts;
+  const scaled = () => parts()?.autoscaling.statuses();
   metrics.add({
-    name: 'weft_cluster_node_absent',
-    kind: 'gauge',
-    help: '1 if a node sends no heartbeats but keeps its tasks, otherwise 0.',
-    labels: ['node', 'hostname', 'availability', 'reason'],
-    read: () =>
-      (membership.manager?.term?.health.nodes() ?? []).flatMap((node) => {
-        const { id, description, availability } = node;
-        return NODE_ABSENCES.map((reason) => ({
-          labels: { node: id, hostname: description.hostname, availability, reason },
-          value: Number(absenceOf(node) === reason),
-        }));
-      }),
-  });
-  metrics.addValue({
-    name: 'weft_cluster_managers',
-    kind: 'gauge',
-    help: 'Managers of the cluster.',
-    read: () => managers()?.length,
-  });
-  metrics.addValue({
-    name: 'weft_cluster_managers_reachable',
-    kind: 'gauge',
-    help: 'Managers that lead or can take over.',
-    read: () =>
-      managers()?.filter(
-        (node) =>
-          reachabilityOf(managerStatusOf(node, membership.identity?.nodeId)) === 'reachable',
-      ).length,
-  });
-  metrics.addValue({
-    name: 'weft_cluster_managers_required',
-    kind: 'gauge',
-    help: 'Managers that the cluster needs for changes: a majority with managed etcd, otherwise 1.',
-    read: () => {
-      const count = managers()?.length;
-      return count && (membership.manager?.needsQuorum === true ? Math.floor(count / 2) + 1 : 1);
+    'weft_autoscaler_connections{service}': {
+      help: 'Average number of open connections of each autoscaled service.',
+      read: () => scaled()?.map((one) => [one.Name, one.Connections]),
+    },
+    'weft_autoscaler_target_connections{service}': {
+      help: 'Target of open connections per task of each autoscaled service.',
+      read: () => scaled()?.map((one) => [one.Name, one.TargetConnections]),
+    },
+    'weft_autoscaler_replicas_min{service}': {
+      help: 'Minimum number of replicas of each autoscaled service.',
+      read: () => scaled()?.map((one) => [one.Name, one.MinReplicas]),
+    },
+    'weft_autoscaler_replicas_max{service}': {
+      help: 'Maximum number of replicas of each autoscaled service.',
+      read: () => scaled()?.map((one) => [one.Name, one.MaxReplicas]),
+    },
+    'weft_autoscaler_changes_total{service,direction}': {
+      help: 'Changes of the number of replicas since this manager became the leader.',
+      read: () =>
+        parts()
+          ?.autoscaling.changes()
+          .flatMap(({ name, up, down }) => [
+            [name, 'up', up],
+            [name, 'down', down],
+          ]),
+    },
+    'weft_rebalancer_moves_total{result}': {
+      help: 'Moves of tasks that completed or failed since this manager became the leader.',
+      read: () => Object.entries(parts()?.rebalancing.moves ?? {}),
     },
   });
 }

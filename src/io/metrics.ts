@@ -2,27 +2,16 @@ import { createHistogram } from 'node:perf_hooks';
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client';
 import type { HistogramCounts } from '../core/histogram.ts';
 
-/** Counter or gauge whose samples are read at each scrape. */
-export interface MetricSource {
-  /**
-   * Prometheus metric name. Names begin with `weft_` and use base units, and counter names end in
-   * `_total`.
-   */
-  readonly name: string;
-  readonly kind: 'counter' | 'gauge';
-  readonly help: string;
-  readonly labels: readonly string[];
-  /**
-   * Returns the metric's current samples. Label values must not name individual connections or
-   * containers, to keep the number of Prometheus series low.
-   */
-  readonly read: () => Promise<readonly Sample[]> | readonly Sample[];
-}
+/** Value of a series. True is 1, false is 0, and undefined omits the series. */
+type Value = number | boolean | undefined;
 
-/** Counter or gauge without labels. */
-export interface ValueSource extends Pick<MetricSource, 'name' | 'kind' | 'help'> {
-  /** Returns the current value, or undefined if there is none. True is 1, and false is 0. */
-  readonly read: () => number | boolean | undefined;
+/** One series: the values of its labels, which must not name connections or containers. */
+export type Sample = readonly [...labels: string[], value: Value];
+
+/** Counter or gauge that is read at each scrape. Only a metric without labels has a bare value. */
+export interface MetricSource {
+  readonly help: string;
+  readonly read: () => Value | Iterable<Sample> | Promise<Iterable<Sample> | undefined>;
 }
 
 /** Histogram without labels whose counts are read at each scrape. */
@@ -38,19 +27,15 @@ export interface HistogramSource {
 }
 
 /** Histograms with labels whose counts are read at each scrape. */
-export interface HistogramsSource extends Pick<MetricSource, 'name' | 'help' | 'labels'> {
+export interface HistogramsSource extends Pick<HistogramSource, 'name' | 'help'> {
+  readonly labels: readonly string[];
   readonly read: () => Promise<readonly LabeledCounts[]> | readonly LabeledCounts[];
 }
 
 /** Counts of one histogram, and its labels. */
-export interface LabeledCounts extends Pick<Sample, 'labels'> {
-  readonly counts: HistogramCounts;
-}
-
-/** One value of a metric and its labels. */
-export interface Sample {
+export interface LabeledCounts {
   readonly labels: Readonly<Record<string, string>>;
-  readonly value: number;
+  readonly counts: HistogramCounts;
 }
 
 /** Statistics of the event loop's delays, in seconds. */
@@ -85,7 +70,7 @@ const DELAY_US_MAX = 3_600_000_000;
  */
 export class Metrics {
   /** All added metrics, in order. The reference's table derives from them. */
-  readonly declared: (Pick<MetricSource, 'name' | 'help' | 'labels'> & { kind: string })[] = [];
+  readonly declared: (Omit<HistogramsSource, 'read'> & { kind: string })[] = [];
   readonly #registry = new Registry();
   readonly #histograms: HistogramsSource[] = [];
   readonly #lag = new EventLoopLag();
@@ -105,44 +90,15 @@ export class Metrics {
     return this.#registry.contentType;
   }
 
-  /** Registers a counter or a gauge. */
-  add(source: MetricSource): void {
-    this.declared.push(source);
-    const configuration = {
-      name: source.name,
-      help: source.help,
-      labelNames: [...source.labels],
-      registers: [this.#registry],
-    };
-    if (source.kind === 'gauge') {
-      new Gauge({
-        ...configuration,
-        async collect() {
-          this.reset();
-          // Remove the default sample. Otherwise prom-client would report 0 for an unlabeled gauge
-          // that has no value.
-          if (source.labels.length === 0) this.remove();
-          for (const { labels, value } of await source.read()) this.set(labels, value);
-        },
-      });
-      return;
+  /**
+   * Registers metrics by `name` or `name{label,label}`. A name begins with `weft_` and uses base
+   * units. A name that ends in `_total` is a counter, and any other is a gauge.
+   */
+  add(sources: Readonly<Record<string, MetricSource>>): void {
+    for (const [key, source] of Object.entries(sources)) {
+      const [name = key, ...labels] = key.match(/\w+/g) ?? [];
+      this.#add(name, labels, source);
     }
-    new Counter({
-      ...configuration,
-      async collect() {
-        this.reset(); // Reset the counter, because each sample is a running total.
-        for (const { labels, value } of await source.read()) this.inc(labels, value);
-      },
-    });
-  }
-
-  /** Registers a counter or a gauge without labels. */
-  addValue({ read, ...source }: ValueSource): void {
-    const samples = (): Sample[] => {
-      const value = read();
-      return value === undefined ? [] : [{ labels: {}, value: Number(value) }];
-    };
-    this.add({ ...source, labels: [], read: samples });
   }
 
   /** Registers a histogram. */
@@ -167,17 +123,34 @@ export class Metrics {
     return (await Promise.all(parts)).join('\n');
   }
 
+  #add(name: string, labels: readonly string[], { help, read }: MetricSource): void {
+    const kind = name.endsWith('_total') ? 'counter' : 'gauge';
+    this.declared.push({ name, kind, help, labels });
+    const metric = new (kind === 'counter' ? Counter : Gauge)({
+      name,
+      help,
+      labelNames: labels,
+      registers: [this.#registry],
+      collect: async (): Promise<void> => {
+        const result = await read();
+        metric.reset(); // Each sample is a running total.
+        // prom-client would report 0 for a gauge that has neither labels nor a value.
+        if (kind === 'gauge' && labels.length === 0) metric.remove();
+        for (const sample of typeof result === 'object' ? result : [[result]]) {
+          const value = sample.at(-1);
+          const named = Object.fromEntries(labels.map((label, at) => [label, `${sample[at]}`]));
+          if (value !== undefined) metric.inc(named, Number(value));
+        }
+      },
+    });
+  }
+
   #replaceLagGauges(): void {
     for (const statistic of Object.keys(this.#lagSummary) as (keyof LagSummary)[]) {
       const name = `nodejs_eventloop_lag_${statistic}_seconds`;
       this.#registry.removeSingleMetric(name);
-      this.add({
-        name,
-        kind: 'gauge',
-        help: `Delay of the event loop since the last scrape: ${statistic} of the samples.`,
-        labels: [],
-        read: () => [{ labels: {}, value: this.#lagSummary[statistic] }],
-      });
+      const help = `Delay of the event loop since the last scrape: ${statistic} of the samples.`;
+      this.#add(name, [], { help, read: () => this.#lagSummary[statistic] });
     }
   }
 }

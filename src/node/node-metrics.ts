@@ -1,271 +1,165 @@
 import { formatIp } from '../core/net/ip.ts';
 import type { TrafficCounter } from '../dataplane/counters.ts';
 import type { Metrics, Sample } from '../io/metrics.ts';
+import { pickCounters } from './common/pick-counters.ts';
 import { addNamesMetrics } from './names/names-metrics.ts';
 import type { Node } from './node.ts';
 import type { PathReport } from './underlay/path-monitor.ts';
 
-/** Adds the node's metrics to `metrics`. Most have no samples outside a cluster. */
-export function addNodeMetrics(metrics: Metrics, node: () => Node | undefined): void {
+type CurrentNode = () => Node | undefined;
+
+/** Adds the node's metrics. Most have no samples outside a cluster. */
+export function addNodeMetrics(metrics: Metrics, node: CurrentNode): void {
   addTrafficMetrics(metrics, node);
-  addThreadMetrics(metrics, node);
-  addDropMetrics(metrics, node);
-  addOffloadMetrics(metrics, node);
-  addTableMetrics(metrics, node);
+  addForwardingMetrics(metrics, node);
   addGossipMetrics(metrics, node);
-  addGossipKeyMetrics(metrics, node);
-  addConvergenceMetrics(metrics, node);
-  addApplyMetrics(metrics, node);
-  addEncryptionMetrics(metrics, node);
-  addPathMetrics(metrics, node);
+  addPeerMetrics(metrics, node);
   addNamesMetrics(metrics, () => node()?.names);
   metrics.add({
-    name: 'weft_tasks',
-    kind: 'gauge',
-    help: 'Tasks on this node, by their state.',
-    labels: ['state'],
-    read: () => countBy(node()?.tasks.executor.statuses() ?? [], ({ state }) => ({ state })),
-  });
-  metrics.add({
-    name: 'weft_published_port_conflicts',
-    kind: 'gauge',
-    help: 'Published ports that this host cannot serve because a local process listens on them.',
-    labels: [],
-    read: () => [{ labels: {}, value: node()?.publishedPorts.conflicts.length ?? 0 }],
-  });
-  metrics.add({
-    name: 'weft_published_port_refusals_total',
-    kind: 'counter',
-    help: 'Connection attempts that a restricted published port refused, and packets of the connections that it ended.',
-    labels: ['service', 'ports'],
-    read: async () =>
-      ((await node()?.publishedPorts.refusals()) ?? []).map(({ count, ...labels }) => ({
-        labels,
-        value: count,
-      })),
-  });
-}
-
-function addTrafficMetrics(metrics: Metrics, node: () => Node | undefined): void {
-  const directions = (unit: 'frames' | 'bytes' | 'datagrams', side: 'port' | 'underlay') => () => {
-    const traffic = node()?.dataPlane.counters.traffic();
-    if (traffic === undefined) return [];
-    const value = (direction: 'in' | 'out'): number =>
-      (traffic as Readonly<Record<string, number>>)[`${side}-${unit}-${direction}`] ?? 0;
-    return (['in', 'out'] as const).map(
-      (direction): Sample => ({ labels: { direction }, value: value(direction) }),
-    );
-  };
-  const labels = ['direction'];
-  const help = {
-    frames: 'Frames from (in) and to (out) tasks and the host; a superframe counts once.',
-    portBytes: 'Bytes of frames from (in) and to (out) tasks and the host.',
-    datagrams: 'VXLAN datagrams from (in) and to (out) other nodes.',
-    underlayBytes: 'Bytes of VXLAN datagrams from (in) and to (out) other nodes.',
-  };
-  const kind = 'counter';
-  const add = (name: string, text: string, read: () => Sample[]): void =>
-    metrics.add({ name, kind, help: text, labels, read });
-  add('weft_port_frames_total', help.frames, directions('frames', 'port'));
-  add('weft_port_bytes_total', help.portBytes, directions('bytes', 'port'));
-  add('weft_underlay_datagrams_total', help.datagrams, directions('datagrams', 'underlay'));
-  add('weft_underlay_bytes_total', help.underlayBytes, directions('bytes', 'underlay'));
-}
-
-function addThreadMetrics(metrics: Metrics, node: () => Node | undefined): void {
-  const byThread = (counter: TrafficCounter) => (): Sample[] =>
-    (node()?.dataPlane.counters.byThread(counter) ?? []).map(
-      (value, thread): Sample => ({ labels: { thread: String(thread) }, value }),
-    );
-  metrics.add({
-    name: 'weft_packet_thread_frames_total',
-    kind: 'counter',
-    help: 'Frames that each packet thread read from tasks and the host; a superframe counts once.',
-    labels: ['thread'],
-    read: byThread('port-frames-in'),
-  });
-  metrics.add({
-    name: 'weft_packet_thread_datagrams_total',
-    kind: 'counter',
-    help: 'VXLAN datagrams that each packet thread received from other nodes.',
-    labels: ['thread'],
-    read: byThread('underlay-datagrams-in'),
-  });
-}
-
-function addDropMetrics(metrics: Metrics, node: () => Node | undefined): void {
-  metrics.add({
-    name: 'weft_drops_total',
-    kind: 'counter',
-    help: 'Frames and datagrams that the data plane dropped, by reason.',
-    labels: ['reason'],
-    read: () => byName(node()?.dataPlane.counters.drops() ?? {}, 'reason'),
-  });
-  metrics.add({
-    name: 'weft_rule_refusals_total',
-    kind: 'counter',
-    help: 'Flows that a traffic rule refused or ended (enforced), or would refuse (trial).',
-    labels: ['rule', 'mode'],
-    read: () =>
-      (node()?.tables.rules.refusals() ?? []).map(({ count, ...labels }) => ({
-        labels,
-        value: count,
-      })),
-  });
-  metrics.addValue({
-    name: 'weft_untracked_packets_total',
-    kind: 'counter',
-    help: 'Packets of flows that found the connection table full, and therefore have no record.',
-    read: () => node()?.dataPlane.counters.traffic()['untracked-packets'],
-  });
-  metrics.add({
-    name: 'weft_answers_total',
-    kind: 'counter',
-    help: 'Frames that the agent answered itself: ARP, pings of a VIP or gateway, TCP resets, packets too big, unreachable ports, SYNs and datagrams to and from other nodes whose source port is taken.',
-    labels: ['kind'],
-    read: () => {
-      const traffic = node()?.dataPlane.counters.traffic();
-      if (traffic === undefined) return [];
-      return byName(
-        {
-          arp: traffic['arp-replies'],
-          echo: traffic['echo-replies'],
-          reset: traffic['tcp-resets'],
-          'too-big': traffic['too-big-answers'],
-          unreachable: traffic['unreachable-answers'],
-          'port-taken': traffic['taken-ports'],
-        },
-        'kind',
-      );
+    'weft_tasks{state}': {
+      help: 'Tasks on this node, by their state.',
+      read: () => countByState(node()?.tasks.executor.statuses()),
+    },
+    weft_published_port_conflicts: {
+      help: 'Published ports that this host cannot serve because a local process listens on them.',
+      read: () => node()?.publishedPorts.conflicts.length ?? 0,
+    },
+    'weft_published_port_refusals_total{service,ports}': {
+      help: 'Connection attempts that a restricted published port refused, and packets of the connections that it ended.',
+      read: async () =>
+        (await node()?.publishedPorts.refusals())?.map((one) => [
+          one.service,
+          one.ports,
+          one.count,
+        ]),
     },
   });
 }
 
-function addOffloadMetrics(metrics: Metrics, node: () => Node | undefined): void {
+function addTrafficMetrics(metrics: Metrics, node: CurrentNode): void {
+  const traffic = () => node()?.dataPlane.counters.traffic();
+  const directions =
+    (name: 'port-frames' | 'port-bytes' | 'underlay-datagrams' | 'underlay-bytes') => () =>
+      pickCounters(traffic(), { in: `${name}-in`, out: `${name}-out` });
+  const byThread = (counter: TrafficCounter) => () =>
+    node()
+      ?.dataPlane.counters.byThread(counter)
+      .map((value, thread): Sample => [`${thread}`, value]);
   metrics.add({
-    name: 'weft_offload_enabled',
-    kind: 'gauge',
-    help: 'Offloads of the kernel: 1 if in use, 0 if refused or switched off somewhere (see weft status).',
-    labels: ['offload', 'device'],
-    read: async () => {
-      const offloads = (await node()?.dataPlane.status())?.offloads ?? [];
-      return offloads.map(
-        ({ offload, device, enabled }): Sample => ({
-          labels: { offload, device },
-          value: enabled ? 1 : 0,
+    'weft_port_frames_total{direction}': {
+      help: 'Frames from (in) and to (out) tasks and the host; a superframe counts once.',
+      read: directions('port-frames'),
+    },
+    'weft_port_bytes_total{direction}': {
+      help: 'Bytes of frames from (in) and to (out) tasks and the host.',
+      read: directions('port-bytes'),
+    },
+    'weft_underlay_datagrams_total{direction}': {
+      help: 'VXLAN datagrams from (in) and to (out) other nodes.',
+      read: directions('underlay-datagrams'),
+    },
+    'weft_underlay_bytes_total{direction}': {
+      help: 'Bytes of VXLAN datagrams from (in) and to (out) other nodes.',
+      read: directions('underlay-bytes'),
+    },
+    'weft_packet_thread_frames_total{thread}': {
+      help: 'Frames that each packet thread read from tasks and the host; a superframe counts once.',
+      read: byThread('port-frames-in'),
+    },
+    'weft_packet_thread_datagrams_total{thread}': {
+      help: 'VXLAN datagrams that each packet thread received from other nodes.',
+      read: byThread('underlay-datagrams-in'),
+    },
+    'weft_drops_total{reason}': {
+      help: 'Frames and datagrams that the data plane dropped, by reason.',
+      read: () => Object.entries(node()?.dataPlane.counters.drops() ?? {}),
+    },
+    'weft_rule_refusals_total{rule,mode}': {
+      help: 'Flows that a traffic rule refused or ended (enforced), or would refuse (trial).',
+      read: () =>
+        node()
+          ?.tables.rules.refusals()
+          .map(({ rule, mode, count }) => [rule, mode, count]),
+    },
+    weft_untracked_packets_total: {
+      help: 'Packets of flows that found the connection table full, and therefore have no record.',
+      read: () => traffic()?.['untracked-packets'],
+    },
+    'weft_answers_total{kind}': {
+      help: 'Frames that the agent answered itself: ARP, pings of a VIP or gateway, TCP resets, packets too big, unreachable ports, SYNs and datagrams to and from other nodes whose source port is taken.',
+      read: () =>
+        pickCounters(traffic(), {
+          arp: 'arp-replies',
+          echo: 'echo-replies',
+          reset: 'tcp-resets',
+          'too-big': 'too-big-answers',
+          unreachable: 'unreachable-answers',
+          'port-taken': 'taken-ports',
         }),
-      );
     },
   });
 }
 
-function addTableMetrics(metrics: Metrics, node: () => Node | undefined): void {
+function addForwardingMetrics(metrics: Metrics, node: CurrentNode): void {
+  const status = () => node()?.dataPlane.status();
   metrics.add({
-    name: 'weft_flows',
-    kind: 'gauge',
-    help: 'Flows that the routing mesh tracks, by protocol.',
-    labels: ['protocol'],
-    read: async () => byName((await node()?.dataPlane.status())?.flows ?? {}, 'protocol'),
-  });
-  metrics.add({
-    name: 'weft_flow_evictions_total',
-    kind: 'counter',
-    help: 'Flows that were evicted before their timeout to make room for new flows.',
-    labels: [],
-    read: () => {
-      const value = node()?.dataPlane.counters.traffic()['flows-evicted'];
-      return value === undefined ? [] : [{ labels: {}, value }];
+    'weft_offload_enabled{offload,device}': {
+      help: 'Offloads of the kernel: 1 if in use, 0 if refused or switched off somewhere (see weft status).',
+      read: async () =>
+        (await status())?.offloads.map((one) => [one.offload, one.device, one.enabled]),
     },
-  });
-  metrics.add({
-    name: 'weft_service_backends',
-    kind: 'gauge',
-    help: 'Backends of each service as this node sees them, by state.',
-    labels: ['service', 'state'],
-    read: () => {
-      const current = node();
-      const names = new Map(current?.assignments?.services.map(({ id, name }) => [id, name]) ?? []);
-      return Array.from(current?.peers.view.counts() ?? [], ({ serviceId, state, count }) => ({
-        labels: { service: names.get(serviceId) ?? serviceId, state },
-        value: count,
-      }));
+    'weft_flows{protocol}': {
+      help: 'Flows that the routing mesh tracks, by protocol.',
+      read: async () => Object.entries((await status())?.flows ?? {}),
+    },
+    weft_flow_evictions_total: {
+      help: 'Flows that were evicted before their timeout to make room for new flows.',
+      read: () => node()?.dataPlane.counters.traffic()['flows-evicted'],
+    },
+    'weft_service_backends{service,state}': {
+      help: 'Backends of each service as this node sees them, by state.',
+      read: () =>
+        Array.from(node()?.view.counts() ?? [], ({ serviceId, state, count }) => [
+          node()?.known.service(serviceId)?.name ?? serviceId,
+          state,
+          count,
+        ]),
     },
   });
 }
 
-function addGossipMetrics(metrics: Metrics, node: () => Node | undefined): void {
-  metrics.add({
-    name: 'weft_members',
-    kind: 'gauge',
-    help: 'Members of the cluster as this node sees them, by state.',
-    labels: ['state'],
-    read: () => countBy(node()?.peers.members() ?? [], ({ state }) => ({ state })),
-  });
-  metrics.add({
-    name: 'weft_gossip_faults_total',
-    kind: 'counter',
-    help: 'Gossip messages that were dropped and streams that failed, by reason.',
-    labels: ['reason'],
-    read: () => byName(node()?.peers.faults() ?? {}, 'reason'),
-  });
-  metrics.add({
-    name: 'weft_gossip_health_score',
-    kind: 'gauge',
-    help: 'Lifeguard awareness score of this node: 0 is healthy, higher values mean that it lags.',
-    labels: [],
-    read: () => {
-      const current = node();
-      return current === undefined ? [] : [{ labels: {}, value: current.peers.healthScore }];
-    },
-  });
-}
-
-/**
- * Adds metrics that show how far this node's gossiped copy of the cluster's endpoints lags behind
- * its peers.
- */
-function addConvergenceMetrics(metrics: Metrics, node: () => Node | undefined): void {
+function addGossipMetrics(metrics: Metrics, node: CurrentNode): void {
   const stats = () => node()?.peers.syncStats();
   metrics.add({
-    name: 'weft_gossip_update_age_seconds',
-    kind: 'gauge',
-    help: "Delay until each node's latest endpoint change arrived here, including clock skew.",
-    labels: ['node'],
-    read: () =>
-      Array.from(stats()?.lagMs ?? [], ([name, lagMs]) => {
-        return { labels: { node: name }, value: lagMs / 1000 };
-      }),
-  });
-  metrics.add({
-    name: 'weft_gossip_digest_mismatches_total',
-    kind: 'counter',
-    help: 'Endpoint table digests from peers that differed from the local digest, including changes in flight.',
-    labels: [],
-    read: () => [{ labels: {}, value: stats()?.mismatches ?? 0 }],
-  });
-  metrics.add({
-    name: 'weft_gossip_repairs_total',
-    kind: 'counter',
-    help: 'Changes that anti-entropy delivered because their broadcast was missed.',
-    labels: [],
-    read: () => [{ labels: {}, value: stats()?.repairs ?? 0 }],
-  });
-}
-
-function addGossipKeyMetrics(metrics: Metrics, node: () => Node | undefined): void {
-  metrics.add({
-    name: 'weft_gossip_keys',
-    kind: 'gauge',
-    help: 'Keys with which this node decrypts gossip; 0 if gossip is not encrypted.',
-    labels: [],
-    read: () => {
-      const current = node();
-      return current === undefined ? [] : [{ labels: {}, value: current.gossip.keys.count }];
+    'weft_members{state}': {
+      help: 'Members of the cluster as this node sees them, by state.',
+      read: () => countByState(node()?.peers.members()),
+    },
+    'weft_gossip_faults_total{reason}': {
+      help: 'Gossip messages that were dropped and streams that failed, by reason.',
+      read: () => Object.entries(node()?.peers.faults() ?? {}),
+    },
+    weft_gossip_health_score: {
+      help: 'Lifeguard awareness score of this node: 0 is healthy, higher values mean that it lags.',
+      read: () => node()?.peers.healthScore,
+    },
+    weft_gossip_keys: {
+      help: 'Keys with which this node decrypts gossip; 0 if gossip is not encrypted.',
+      read: () => node()?.gossip.keys.count,
+    },
+    'weft_gossip_update_age_seconds{node}': {
+      help: "Delay until each node's latest endpoint change arrived here, including clock skew.",
+      read: () => Array.from(stats()?.lagMs ?? [], ([name, lagMs]) => [name, lagMs / 1000]),
+    },
+    weft_gossip_digest_mismatches_total: {
+      help: 'Endpoint table digests from peers that differed from the local digest, including changes in flight.',
+      read: () => stats()?.mismatches ?? 0,
+    },
+    weft_gossip_repairs_total: {
+      help: 'Changes that anti-entropy delivered because their broadcast was missed.',
+      read: () => stats()?.repairs ?? 0,
     },
   });
-}
-
-function addApplyMetrics(metrics: Metrics, node: () => Node | undefined): void {
   metrics.addHistogram({
     name: 'weft_endpoint_apply_seconds',
     help: 'Time from receiving an endpoint change of a peer by gossip until the data plane has applied it.',
@@ -273,90 +167,51 @@ function addApplyMetrics(metrics: Metrics, node: () => Node | undefined): void {
   });
 }
 
-function addPathMetrics(metrics: Metrics, node: () => Node | undefined): void {
-  const samples = (read: (report: PathReport) => number | undefined) => (): Sample[] => {
-    const current = node();
-    if (current === undefined) return [];
-    return current.paths.reports().flatMap((report) => {
-      const value = read(report);
-      if (value === undefined) return [];
-      const vtep = formatIp(report.address);
-      return [{ labels: { node: report.node, vtep }, value }];
-    });
-  };
-  const labels = ['node', 'vtep'];
-  const kind = 'gauge';
-  const add = (name: string, help: string, read: () => Sample[]): void =>
-    metrics.add({ name, kind, help, labels, read });
-  add(
-    'weft_peer_rtt_seconds',
-    'Smoothed round-trip time to another node, from path probes.',
-    samples(({ roundTrips }) => roundTrips && roundTrips.smoothedUs / 1e6),
-  );
-  add(
-    'weft_peer_probe_loss_ratio',
-    'Share of the last 32 small path probes to another node that were lost.',
-    samples(({ lossRatio }) => lossRatio),
-  );
-  add(
-    'weft_peer_path_mtu_bytes',
-    'Largest outer packet that is sent to another node.',
-    samples(({ mtuBytes }) => mtuBytes),
-  );
-  metrics.addValue({
-    name: 'weft_overlay_mtu_bytes',
-    kind,
-    help: 'MTU of the tasks of this node on unencrypted networks.',
-    read: () => node()?.transport.innerMtuBytes,
-  });
+function addPeerMetrics(metrics: Metrics, node: CurrentNode): void {
+  const paths = () => node()?.paths.reports();
+  const perPath = (read: (path: PathReport) => number | undefined) => () =>
+    paths()?.map((path): Sample => [path.node, formatIp(path.address), read(path)]);
+  const encryption = () => node()?.transport.encryption;
   metrics.add({
-    name: 'weft_peer_fast_path_state',
-    kind,
-    help: "State of another node's fast path port: off, unsupported, probing, open or blocked.",
-    labels: [...labels, 'state'],
-    read: () =>
-      (node()?.paths.reports() ?? []).map(({ node: id, address, fastPath }) => ({
-        labels: { node: id, vtep: formatIp(address), state: fastPath.state },
-        value: 1,
-      })),
-  });
-}
-
-function addEncryptionMetrics(metrics: Metrics, node: () => Node | undefined): void {
-  metrics.add({
-    name: 'weft_peer_session_age_seconds',
-    kind: 'gauge',
-    help: 'Age of the encrypted session with another node.',
-    labels: ['node', 'vtep'],
-    read: () => {
-      const channels = node()?.transport.encryption.status() ?? [];
-      return channels.flatMap(({ peerId, endpoint, sessionAgeMs }) => {
-        if (sessionAgeMs === undefined) return [];
-        const labels = { node: peerId, vtep: formatIp(endpoint.address) };
-        return [{ labels, value: sessionAgeMs / 1000 }];
-      });
+    'weft_peer_session_age_seconds{node,vtep}': {
+      help: 'Age of the encrypted session with another node.',
+      read: () =>
+        encryption()
+          ?.status()
+          .map(({ peerId, endpoint, sessionAgeMs: ageMs }) => [
+            peerId,
+            formatIp(endpoint.address),
+            ageMs && ageMs / 1000,
+          ]),
+    },
+    'weft_handshake_drops_total{reason}': {
+      help: 'Handshake messages of encrypted networks that were dropped, by reason.',
+      read: () => Object.entries(encryption()?.drops() ?? {}),
+    },
+    'weft_peer_rtt_seconds{node,vtep}': {
+      help: 'Smoothed round-trip time to another node, from path probes.',
+      read: perPath(({ roundTrips }) => roundTrips && roundTrips.smoothedUs / 1e6),
+    },
+    'weft_peer_probe_loss_ratio{node,vtep}': {
+      help: 'Share of the last 32 small path probes to another node that were lost.',
+      read: perPath(({ lossRatio }) => lossRatio),
+    },
+    'weft_peer_path_mtu_bytes{node,vtep}': {
+      help: 'Largest outer packet that is sent to another node.',
+      read: perPath(({ mtuBytes }) => mtuBytes),
+    },
+    weft_overlay_mtu_bytes: {
+      help: 'MTU of the tasks of this node on unencrypted networks.',
+      read: () => node()?.transport.innerMtuBytes,
+    },
+    'weft_peer_fast_path_state{node,vtep,state}': {
+      help: "State of another node's fast path port: off, unsupported, probing, open or blocked.",
+      read: () => paths()?.map((one) => [one.node, formatIp(one.address), one.fastPath.state, 1]),
     },
   });
-  metrics.add({
-    name: 'weft_handshake_drops_total',
-    kind: 'counter',
-    help: 'Handshake messages of encrypted networks that were dropped, by reason.',
-    labels: ['reason'],
-    read: () => byName(node()?.transport.encryption.drops() ?? {}, 'reason'),
-  });
 }
 
-function byName(values: Readonly<Record<string, number>>, label: string): Sample[] {
-  return Object.entries(values).map(([name, value]) => ({ labels: { [label]: name }, value }));
-}
-
-function countBy<Item>(
-  items: readonly Item[],
-  labelsOf: (item: Item) => Readonly<Record<string, string>>,
-): Sample[] {
-  const groups = Map.groupBy(items, (item) => JSON.stringify(labelsOf(item)));
-  return [...groups.values()].map((group) => ({
-    labels: labelsOf(group[0] as Item),
-    value: group.length,
-  }));
+function countByState(items: readonly { readonly state: string }[] = []): Sample[] {
+  const groups = Map.groupBy(items, ({ state }) => state);
+  return Array.from(groups, ([state, { length }]) => [state, length]);
 }

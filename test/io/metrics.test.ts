@@ -34,13 +34,7 @@ test('the Prometheus exporter renders a histogram with cumulative buckets', asyn
 test('the Prometheus exporter omits a gauge without a value instead of reporting 0', async (t) => {
   const metrics = new Metrics();
   let value: number | undefined;
-  metrics.add({
-    name: 'weft_test_seconds',
-    kind: 'gauge',
-    help: 'Of a test.',
-    labels: [],
-    read: () => (value === undefined ? [] : [{ labels: {}, value }]),
-  });
+  metrics.add({ weft_test_seconds: { help: 'Of a test.', read: () => value } });
   const head = ['# HELP weft_test_seconds Of a test.', '# TYPE weft_test_seconds gauge'];
   for (const [now, line] of [[undefined], [7, '7'], [0, '0'], [undefined]] as const) {
     value = now;

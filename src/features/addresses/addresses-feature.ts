@@ -1,5 +1,4 @@
 import type { Feature } from '../../node/feature.ts';
-import { addAddressMetrics } from './address-metrics.ts';
 import { NodeAddresses } from './node-addresses.ts';
 
 export const ADDRESSES: Feature<NodeAddresses> = {
@@ -27,5 +26,19 @@ export const ADDRESSES: Feature<NodeAddresses> = {
       problems: () => addresses.warnings,
     };
   },
-  metrics: addAddressMetrics,
+  metrics(metrics, addresses) {
+    metrics.add({
+      'weft_floating_address_held{address}': {
+        help: '1 if this node holds the floating address, otherwise 0.',
+        read: () =>
+          addresses()
+            ?.status()
+            .map(({ address, isHeld }) => [address, isHeld]),
+      },
+      weft_floating_address_takeovers_total: {
+        help: 'Times that this node has taken a floating address.',
+        read: () => addresses()?.takeovers,
+      },
+    });
+  },
 };

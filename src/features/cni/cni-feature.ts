@@ -36,10 +36,10 @@ export const CNI: Feature<CniAttachments> = {
   },
   routes: (attachments, { isInCluster }) => attachmentApi({ attachments, isInCluster }),
   metrics: (metrics, attachments) =>
-    metrics.addValue({
-      name: 'weft_cni_attachments',
-      kind: 'gauge',
-      help: 'Interfaces that the CNI plugin has added to containers on this node.',
-      read: () => attachments()?.list().length ?? 0,
+    metrics.add({
+      weft_cni_attachments: {
+        help: 'Interfaces that the CNI plugin has added to containers on this node.',
+        read: () => attachments()?.list().length ?? 0,
+      },
     }),
 };

@@ -23,49 +23,34 @@ export function addFastPathMetrics(
   metrics: Metrics,
   node: () => FastPathSources | undefined,
 ): void {
-  const add = (
-    kind: 'gauge' | 'counter',
-    name: string,
-    help: string,
-    read: () => number | undefined,
-  ) => metrics.addValue({ name, kind, help, read });
-  const gauge = (name: string, field: 'isActive' | 'entries' | 'capacity', help: string) =>
-    add('gauge', name, help, () => {
-      const status = node()?.fastPath();
-      return status && Number(status[field]);
-    });
-  const counter = (name: string, field: TrafficCounter, help: string) =>
-    add('counter', name, help, () => node()?.traffic()[field]);
-
-  gauge(
-    'weft_fast_path_active',
-    'isActive',
-    '1 if this node uses the fast path, otherwise 0 (see weft status).',
-  );
-  gauge(
-    'weft_fast_path_entries',
-    'entries',
-    'Fast path entries in use; a flow takes one entry per direction.',
-  );
-  gauge('weft_fast_path_entries_max', 'capacity', 'Maximum number of fast path entries.');
-  counter(
-    'weft_fast_path_packets_total',
-    'fast-path-packets',
-    'Packets that the fast path forwarded; each segment of a superframe counts.',
-  );
-  counter(
-    'weft_fast_path_bytes_total',
-    'fast-path-bytes',
-    'Bytes of the frames that the fast path forwarded.',
-  );
-  counter(
-    'weft_fast_path_misses_total',
-    'fast-path-misses',
-    'Frames that arrived on the fast path port without an entry, and took the userspace path.',
-  );
-  counter(
-    'weft_fast_path_full_total',
-    'fast-path-full',
-    'Times that a flow found no free fast path entry, and stayed on the userspace path.',
-  );
+  metrics.add({
+    weft_fast_path_active: {
+      help: '1 if this node uses the fast path, otherwise 0 (see weft status).',
+      read: () => node()?.fastPath().isActive,
+    },
+    weft_fast_path_entries: {
+      help: 'Fast path entries in use; a flow takes one entry per direction.',
+      read: () => node()?.fastPath().entries,
+    },
+    weft_fast_path_entries_max: {
+      help: 'Maximum number of fast path entries.',
+      read: () => node()?.fastPath().capacity,
+    },
+    weft_fast_path_packets_total: {
+      help: 'Packets that the fast path forwarded; each segment of a superframe counts.',
+      read: () => node()?.traffic()['fast-path-packets'],
+    },
+    weft_fast_path_bytes_total: {
+      help: 'Bytes of the frames that the fast path forwarded.',
+      read: () => node()?.traffic()['fast-path-bytes'],
+    },
+    weft_fast_path_misses_total: {
+      help: 'Frames that arrived on the fast path port without an entry, and took the userspace path.',
+      read: () => node()?.traffic()['fast-path-misses'],
+    },
+    weft_fast_path_full_total: {
+      help: 'Times that a flow found no free fast path entry, and stayed on the userspace path.',
+      read: () => node()?.traffic()['fast-path-full'],
+    },
+  });
 }

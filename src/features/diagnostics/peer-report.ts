@@ -2,7 +2,7 @@ import { formatHostPort, formatIp, type Ip } from '../../core/net/ip.ts';
 import { type PeerCounters, SLOT_OF_OTHERS } from '../../dataplane/peer-counters.ts';
 import type { MemberView } from '../../gossip/member.ts';
 import { decodeTags, isWeftMeta } from '../../gossip/member-tags.ts';
-import type { Metrics } from '../../io/metrics.ts';
+import type { Metrics, Sample } from '../../io/metrics.ts';
 import type { Named } from '../../node/common/find-named.ts';
 
 /** Peer with a known VTEP, and its index in the data plane's per-peer traffic counters. */
@@ -121,27 +121,32 @@ function printable(text: string): string {
 }
 
 export function addPeerMetrics(metrics: Metrics, peers: () => readonly PeerReport[]): void {
-  const add = (name: string, help: string, value: (peer: PeerReport) => number): void =>
-    metrics.add({
-      name,
-      kind: 'counter',
-      help,
-      labels: ['node', 'vtep'],
-      read: () =>
-        peers().map((peer) => ({
-          labels: { node: peer.id, vtep: peer.address },
-          value: value(peer),
-        })),
-    });
-  const dropped = 'that were dropped.';
-  add('weft_peer_rx_datagrams_total', 'Datagrams from another node.', (peer) => peer.datagrams.in);
-  add('weft_peer_rx_bytes_total', 'Bytes of datagrams from another node.', (peer) => peer.bytes.in);
-  add(
-    'weft_peer_rx_drops_total',
-    `Datagrams from another node ${dropped}`,
-    (peer) => peer.drops.in,
-  );
-  add('weft_peer_tx_datagrams_total', 'Datagrams to another node.', (peer) => peer.datagrams.out);
-  add('weft_peer_tx_bytes_total', 'Bytes of datagrams to another node.', (peer) => peer.bytes.out);
-  add('weft_peer_tx_drops_total', `Frames for another node ${dropped}`, (peer) => peer.drops.out);
+  const perPeer = (read: (peer: PeerReport) => number) => () =>
+    peers().map((peer): Sample => [peer.id, peer.address, read(peer)]);
+  metrics.add({
+    'weft_peer_rx_datagrams_total{node,vtep}': {
+      help: 'Datagrams from another node.',
+      read: perPeer(({ datagrams }) => datagrams.in),
+    },
+    'weft_peer_rx_bytes_total{node,vtep}': {
+      help: 'Bytes of datagrams from another node.',
+      read: perPeer(({ bytes }) => bytes.in),
+    },
+    'weft_peer_rx_drops_total{node,vtep}': {
+      help: 'Datagrams from another node that were dropped.',
+      read: perPeer(({ drops }) => drops.in),
+    },
+    'weft_peer_tx_datagrams_total{node,vtep}': {
+      help: 'Datagrams to another node.',
+      read: perPeer(({ datagrams }) => datagrams.out),
+    },
+    'weft_peer_tx_bytes_total{node,vtep}': {
+      help: 'Bytes of datagrams to another node.',
+      read: perPeer(({ bytes }) => bytes.out),
+    },
+    'weft_peer_tx_drops_total{node,vtep}': {
+      help: 'Frames for another node that were dropped.',
+      read: perPeer(({ drops }) => drops.out),
+    },
+  });
 }

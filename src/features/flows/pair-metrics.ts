@@ -1,62 +1,50 @@
 import { FLOW_REFUSALS } from '../../connections/flow-event.ts';
-import type { MetricSource, Metrics } from '../../io/metrics.ts';
+import type { Metrics, Sample } from '../../io/metrics.ts';
 import type { PairSide } from '../../protocol/pair-statistics.ts';
 import type { FlowHistory } from './flow-history.ts';
 import type { Pair } from './pair-table.ts';
 
 type History = Pick<FlowHistory, 'pairs' | 'refusals' | 'lost'>;
-/** Metric with one sample per pair, or with one sample per pair and value of a further label. */
-type PairMetric = Pick<MetricSource, 'name' | 'kind' | 'help'> & {
-  readonly label?: string;
-  readonly values: (pair: Pair) => Readonly<Record<string, number>>;
-};
-
-const PAIR_METRICS: readonly PairMetric[] = [
-  {
-    name: 'weft_pair_flows_total',
-    kind: 'counter',
-    help: 'Flows from one service to another, by verdict.',
-    label: 'verdict',
-    values: ({ accepted, refused }) => ({ accepted, refused }),
-  },
-  {
-    name: 'weft_pair_failures_total',
-    kind: 'counter',
-    help: 'Accepted flows that the server rejected or did not answer.',
-    values: ({ failed }) => ({ failed }),
-  },
-  {
-    name: 'weft_pair_bytes_total',
-    kind: 'counter',
-    help: 'Bytes that the source sent and received in ended and open flows, with headers.',
-    label: 'direction',
-    values: (pair) => ({ sent: pair.sentBytes, received: pair.receivedBytes }),
-  },
-  {
-    name: 'weft_pair_open_flows',
-    kind: 'gauge',
-    help: 'Flows from one service to another that have not ended, without incomplete handshakes.',
-    values: ({ openFlows }) => ({ openFlows }),
-  },
-];
 
 /** Adds the metrics of flow records. They have no samples outside a cluster. */
 export function addPairMetrics(metrics: Metrics, history: () => History | undefined): void {
   // The metrics of one scrape are read at the same time, and share one sample.
   const pairs = async () => (await history()?.pairs()) ?? [];
-  for (const { label, values, ...metric } of PAIR_METRICS) {
-    metrics.add({
-      ...metric,
-      labels: ['source', 'destination', ...(label === undefined ? [] : [label])],
-      read: async () =>
-        (await pairs()).flatMap((pair) =>
-          Object.entries(values(pair)).map(([key, value]) => ({
-            labels: { ...labelsOf(pair), ...(label !== undefined && { [label]: key }) },
-            value,
-          })),
-        ),
-    });
-  }
+  const perPair = (read: (pair: Pair) => Sample[]) => async () =>
+    (await pairs()).flatMap((pair) =>
+      read(pair).map((one): Sample => [labelOf(pair.source), labelOf(pair.destination), ...one]),
+    );
+  metrics.add({
+    'weft_pair_flows_total{source,destination,verdict}': {
+      help: 'Flows from one service to another, by verdict.',
+      read: perPair(({ accepted, refused }) => Object.entries({ accepted, refused })),
+    },
+    'weft_pair_failures_total{source,destination}': {
+      help: 'Accepted flows that the server rejected or did not answer.',
+      read: perPair(({ failed }) => [[failed]]),
+    },
+    'weft_pair_bytes_total{source,destination,direction}': {
+      help: 'Bytes that the source sent and received in ended and open flows, with headers.',
+      read: perPair((pair) =>
+        Object.entries({ sent: pair.sentBytes, received: pair.receivedBytes }),
+      ),
+    },
+    'weft_pair_open_flows{source,destination}': {
+      help: 'Flows from one service to another that have not ended, without incomplete handshakes.',
+      read: perPair(({ openFlows }) => [[openFlows]]),
+    },
+    'weft_flow_refusals_total{reason}': {
+      help: 'Flows that this node refused, by reason.',
+      read: () =>
+        history()
+          ?.refusals.map((count, code): Sample => [FLOW_REFUSALS[code] ?? '', count])
+          .filter(([reason]) => reason !== 'none'),
+    },
+    weft_flow_events_lost_total: {
+      help: 'Starts and ends of flows that are missing from the records, because the agent was busy.',
+      read: () => history()?.lost,
+    },
+  });
   metrics.addHistograms({
     name: 'weft_pair_connect_seconds',
     help: 'Time from the SYN of a TCP connection to the answer of its server.',
@@ -65,22 +53,6 @@ export function addPairMetrics(metrics: Metrics, history: () => History | undefi
       (await pairs())
         .map((pair) => ({ labels: labelsOf(pair), counts: pair.connectSeconds }))
         .filter(({ counts }) => counts.count > 0),
-  });
-  metrics.add({
-    name: 'weft_flow_refusals_total',
-    kind: 'counter',
-    help: 'Flows that this node refused, by reason.',
-    labels: ['reason'],
-    read: () =>
-      (history()?.refusals ?? [])
-        .map((value, code) => ({ labels: { reason: FLOW_REFUSALS[code] ?? '' }, value }))
-        .filter(({ labels }) => labels.reason !== 'none'),
-  });
-  metrics.addValue({
-    name: 'weft_flow_events_lost_total',
-    kind: 'counter',
-    help: 'Starts and ends of flows that are missing from the records, because the agent was busy.',
-    read: () => history()?.lost,
   });
 }
 

@@ -1,7 +1,6 @@
 import type { Feature } from '../../node/feature.ts';
 import type { Node } from '../../node/node.ts';
 import { OUTLIERS } from '../outliers/outliers-feature.ts';
-import { addHoldMetrics } from './hold-metrics.ts';
 import { LoadReporter } from './load-reporter.ts';
 
 /** Load reports for autoscaling, rebalancing and canaries, and the metrics of held connections. */
@@ -20,5 +19,31 @@ export const LOAD: Feature<Node> = {
     });
     return { api: node, defined: () => reporter.assignmentsChanged() };
   },
-  metrics: addHoldMetrics,
+  metrics(metrics, node) {
+    const syns = () => node()?.dataPlane.waiting.syns;
+    const nameOf = (id: string): string => node()?.known.service(id)?.name ?? id;
+    metrics.add({
+      weft_connection_retries_total: {
+        help: 'Resets with which a backend refused a SYN, and after which the SYN was retried or held.',
+        read: () => node()?.dataPlane.counters.traffic()['retried-syns'],
+      },
+      weft_connection_probes_total: {
+        help: 'Probes that searched for the backend of a connection without a flow.',
+        read: () => node()?.dataPlane.counters.traffic()['connection-probes'],
+      },
+      'weft_held_connections{service}': {
+        help: 'SYNs that wait on this node for a backend, by service.',
+        read: () => Array.from(syns()?.counts() ?? [], ([id, count]) => [nameOf(id), count]),
+      },
+      'weft_holds_total{outcome}': {
+        help: 'SYNs that were held, by outcome: accepted, expired or evicted.',
+        read: () => Object.entries(syns()?.outcomes ?? {}),
+      },
+    });
+    metrics.addHistogram({
+      name: 'weft_hold_seconds',
+      help: 'Time for which a SYN was held until a backend accepted it.',
+      read: () => syns()?.waitSeconds,
+    });
+  },
 };

@@ -1,5 +1,4 @@
 import type { Feature } from '../../node/feature.ts';
-import { addOutlierMetrics } from './outlier-metrics.ts';
 import { Outliers } from './outliers.ts';
 
 export const OUTLIERS: Feature<Outliers> = {
@@ -22,5 +21,24 @@ export const OUTLIERS: Feature<Outliers> = {
       problems: () => outliers.board.problems,
     };
   },
-  metrics: (metrics, outliers) => addOutlierMetrics(metrics, () => outliers()?.board),
+  metrics(metrics, outliers) {
+    // Every node reports the ejections of the whole cluster.
+    const board = () => outliers()?.board;
+    metrics.add({
+      'weft_backend_ejected{service,task,reason}': {
+        help: 'Backends that outlier detection ejects now.',
+        read: () =>
+          board()
+            ?.list()
+            .map((one) => [one.service, one.task, one.ejection.Reason, 1]),
+      },
+      'weft_backend_ejections_total{service,reason}': {
+        help: 'Ejections of backends that this agent has seen.',
+        read: () =>
+          board()
+            ?.totals()
+            .map((one) => [one.service, one.reason, one.count]),
+      },
+    });
+  },
 };

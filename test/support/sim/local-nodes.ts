@@ -11,12 +11,13 @@ import type { Test } from 'tap';
 import { type Log, SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { formatIpv4, parseIpv4 } from '../../../src/core/net/address.ts';
 import { ETHERTYPE_IPV4, PROTO_UDP } from '../../../src/core/net/packet.ts';
+import { Scope } from '../../../src/core/scope.ts';
 import { FEATURES } from '../../../src/host/features.ts';
 import { describeHost, type HostOptions } from '../../../src/host/host-options.ts';
 import { socketPair } from '../../../src/io/linux/fd-queue.ts';
 import { VNET_HEADER_BYTES } from '../../../src/io/linux/tap.ts';
 import { Metrics } from '../../../src/io/metrics.ts';
-import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../../../src/io/system.ts';
+import { SYSTEM_RANDOM, systemScope } from '../../../src/io/system.ts';
 import type { Feature, FeatureHost } from '../../../src/node/feature.ts';
 import { NodeCertificate } from '../../../src/node/files/node-certificate.ts';
 import { NodeFiles } from '../../../src/node/files/node-files.ts';
@@ -73,6 +74,7 @@ export class LocalHost {
   dataPathPort = 0;
   lifecycle!: NodeLifecycle;
   #files: NodeFiles | undefined;
+  #scope: Scope | undefined;
   #certificate: NodeCertificate | undefined;
 
   constructor(number: number, features: readonly Feature[]) {
@@ -93,7 +95,9 @@ export class LocalHost {
       ...SILENT_LOG,
       error: (fields, message) => this.errors.push(`${message} ${JSON.stringify(fields)}`),
     };
-    const base = { clock: SYSTEM_CLOCK, random: SYSTEM_RANDOM, log };
+    this.#scope ??= systemScope(log);
+    const scope = this.#scope;
+    const base = { scope, random: SYSTEM_RANDOM };
     const never = () => Promise.reject(new Error('there is no manager'));
     this.gossipPort ||= await freePort();
     this.dataPathPort ||= await freePort();
@@ -107,9 +111,10 @@ export class LocalHost {
     this.lifecycle = await NodeLifecycle.start(
       {
         ...base,
+        scope: new Scope(scope),
         certificate: this.#certificate,
-        recoveries: new RecoveryWatch({ log, ask: never, onFollow: never }, undefined),
-        reconciler: new HostReconciler({ ...base, takeChanges: () => [] }),
+        recoveries: new RecoveryWatch({ scope, ask: never, onFollow: never }, undefined),
+        reconciler: new HostReconciler({ scope, takeChanges: () => [] }),
         engine: undefined,
         managerState: () => 'none',
         unknownInterfaces: () => [],
@@ -198,7 +203,7 @@ export class LocalHost {
   async remove(): Promise<void> {
     if (this.node.scope.isClosed) await this.start();
     await this.lifecycle.leave();
-    await this.#certificate?.close();
+    await this.#scope?.close();
     this.#files?.close();
     for (const fd of this.#fds) closeSync(fd);
     rmSync(this.directory, { recursive: true });
