@@ -11,23 +11,17 @@ import type { HostReconciler } from './host-network/host-reconciler.ts';
 import type { NamesOptions } from './names/names.ts';
 import type { RecoveryWatch } from './session/recovery-watch.ts';
 
-/** Dependencies and callbacks of a node. */
 export interface NodeDeps {
   /** Scope of this node alone, which the node closes. */
   readonly scope: Scope;
   readonly random: Random;
-  /** Certificate with which this node authenticates. */
   readonly certificate: NodeCertificate;
-  /** Called when the cluster has removed this node. */
   readonly onRemoved: () => void;
   /** Called after a fatal failure of one of the node's components. */
   readonly onFailure: (error: Error) => void;
   /** Called when gossip declares another node dead. */
   readonly onPeerFailed: (nodeId: string) => void;
-  /**
-   * Returns the status of this host's manager, such as reachable or locked, for reports to the
-   * leader.
-   */
+  /** Returns the state of this host's manager, for reports to the leader. */
   readonly managerState: () => ReportedManagerState;
   /** Returns the warnings of this host's manager about interfaces that no node has. */
   readonly unknownInterfaces: () => readonly string[];
@@ -36,14 +30,10 @@ export interface NodeDeps {
     assignments: AssignmentSet,
     before: AssignmentSet | undefined,
   ) => Promise<void>;
-  /**
-   * Tracker of the cluster's latest recovery, by which the node recognizes managers with an
-   * obsolete cluster state.
-   */
+  /** Recognizes managers whose state predates the cluster's latest recovery. */
   readonly recoveries: RecoveryWatch;
   /** Docker Engine of this host, which may be down. Undefined if the agent uses no engine. */
   readonly engine: HostEngine | undefined;
-  /** Reconciler that repairs this host's network configuration. */
   readonly reconciler: HostReconciler;
 }
 
@@ -60,7 +50,6 @@ export interface NodeSettings {
   readonly fastPathPort?: number;
   /** Size of the recorder of packet headers. 0 turns the recorder off. */
   readonly recorderBytes: number;
-  /** Name prefix of the tasks' network namespaces. */
   readonly netnsPrefix: string;
   /** DNS options. Absent if the node serves no DNS. */
   readonly dns?: NamesOptions;
@@ -71,10 +60,7 @@ export interface NodeOptions extends NodeSettings {
   readonly description: NodeDescription;
   /** Private key for the node's encrypted sessions with peers. */
   readonly encryptionKey: Uint8Array;
-  /**
-   * File that stores the gossip encryption keys. The keys received when joining the cluster are
-   * already written.
-   */
+  /** Already holds the keys of the join. */
   readonly gossipKeyFile: GossipKeyFile;
   readonly assignmentFile: AssignmentFile;
   /** Directory for files that must survive a reboot. */

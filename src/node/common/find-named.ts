@@ -1,18 +1,12 @@
 import { LocalApiError } from './local-api-error.ts';
 
-/** Object that an operator can refer to by name or ID. */
 export interface Named {
   readonly id: string;
   readonly name: string;
-  /** Alternative names of the object. */
   readonly aliases?: readonly string[];
 }
 
-/**
- * Returns a task under its short name (`web.1`), with the full name as an alias.
- *
- * @param task - Task with a full name such as `web.1.<id>`.
- */
+/** Names a task `web.1`, with its full name (`web.1.<id>`) as an alias. */
 export function namedTask({ id, name }: Named): Named {
   return {
     id,
@@ -21,7 +15,6 @@ export function namedTask({ id, name }: Named): Named {
   };
 }
 
-/** Maximum number of names that an error message lists. */
 const NAMES_MAX = 10;
 
 /**

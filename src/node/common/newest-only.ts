@@ -3,15 +3,11 @@ export class NewestOnly<Value> {
   readonly #plan: (newest: () => Value) => void;
   #waiting: { value: Value } | undefined;
 
-  /**
-   * @param plan - Schedules the queue's consumer when a value enters the empty queue. The consumer
-   *   must call `newest` exactly once to take the value.
-   */
+  /** @param plan - Schedules the consumer, which must call `newest` exactly once. */
   constructor(plan: (newest: () => Value) => void) {
     this.#plan = plan;
   }
 
-  /** Queues a value, and replaces any value that is still waiting. */
   offer(value: Value): void {
     if (this.#waiting !== undefined) {
       this.#waiting.value = value;

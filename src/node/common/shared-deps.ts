@@ -1,7 +1,6 @@
 import type { EngineClient } from '../../io/docker/engine-client.ts';
 import type { EngineWatcher } from '../../io/docker/engine-watcher.ts';
 
-/** API client and event watcher for this host's Docker Engine. */
 export interface HostEngine {
   readonly client: EngineClient;
   readonly watcher: EngineWatcher;

@@ -7,24 +7,17 @@ import { malformed, notAvailable } from '../../protocol/http/manager-error.ts';
 import { LocalApiError } from './local-api-error.ts';
 import type { InitRequest } from './swarm-requests.ts';
 
-/**
- * Address fields of an init or join request. Each is `HOST[:PORT]`, where HOST may be an interface.
- */
+/** Addresses of an init or join request, as `HOST[:PORT]`. HOST may be an interface. */
 type RequestedAddresses = Pick<InitRequest, 'ListenAddr' | 'AdvertiseAddr' | 'DataPathAddr'>;
 
 /** Default listen and advertise addresses, from the agent's command-line flags. */
 export interface AddressDefaults {
-  /** Address or interface to advertise. */
   readonly advertiseAddress?: string;
   readonly listenAddress: { readonly host: string; readonly port: number };
 }
 
-/** Listen address and advertised address of a host in a cluster. */
 export interface ChosenAddresses {
-  /**
-   * Address (`ADDRESS:PORT`) on which the host accepts connections from nodes while it is a
-   * manager.
-   */
+  /** `ADDRESS:PORT` on which the host accepts nodes while it is a manager. */
   readonly listenAddress: string;
   /** Interface and address at which other nodes reach the host. */
   readonly underlay: Underlay;
@@ -33,13 +26,11 @@ export interface ChosenAddresses {
 }
 
 /**
- * Chooses the listen and advertised addresses of a host that creates or joins a cluster. Follows
- * Docker's rules (moby `daemon/cluster/listen_addr.go`).
+ * Chooses a host's addresses by Docker's rules (moby `daemon/cluster/listen_addr.go`).
  *
  * @throws {LocalApiError} if this host lacks the requested address or interface
- * @throws {ManagerError} MALFORMED if an address has invalid syntax
- * @throws {ManagerError} NOT_AVAILABLE if the request asks for a separate data path address or a
- *   separate advertised port
+ * @throws {ManagerError} MALFORMED for invalid syntax; NOT_AVAILABLE for a separate data path
+ *   address or advertised port
  */
 export async function chooseAddresses(
   ip: IpCommand,

@@ -4,14 +4,9 @@ import { flagSchema } from '../../protocol/common-spec.ts';
 import { GOSSIP_PROFILES, type GossipProfile } from '../../protocol/gossip-protocol.ts';
 import { closedObject } from '../../protocol/http/closed-object.ts';
 
-/**
- * Body of `POST /swarm/init` (Docker Engine API). An empty string, 0 or false selects the default.
- */
+/** Body of Docker's `POST /swarm/init`. An empty string, 0 or false selects the default. */
 export interface InitRequest {
-  /**
-   * Listen address as `HOST[:PORT]`, where HOST is an IP address or an interface. `AdvertiseAddr`
-   * and `DataPathAddr` have the same format.
-   */
+  /** `HOST[:PORT]`, like the other addresses. HOST is an IP address or an interface. */
   readonly ListenAddr?: string | undefined;
   readonly AdvertiseAddr?: string | undefined;
   readonly DataPathAddr?: string | undefined;
@@ -22,10 +17,7 @@ export interface InitRequest {
   readonly AutoLockManagers?: boolean | undefined;
   readonly Availability?: Availability | undefined;
   readonly Spec?: ClusterSpecRequest | undefined;
-  /**
-   * Gossip settings of the new cluster. `Gossip`, `State` and `Restore` are weft's extensions to
-   * the Docker API.
-   */
+  /** `Gossip`, `State` and `Restore` are weft's extensions to the Docker API. */
   readonly Gossip?: InitGossip | undefined;
   readonly State?: InitState | undefined;
   /** Backup file on this host from which to restore the cluster. */
@@ -36,7 +28,6 @@ export interface InitRequest {
 export interface InitState {
   /** True to use managed etcd, which weft runs on all managers. */
   readonly HighlyAvailable?: boolean | undefined;
-  /** Settings of an external etcd. */
   readonly Etcd?:
     | {
         /** Client URLs, each `https://HOST:PORT` or `http://HOST:PORT`. */
@@ -62,10 +53,7 @@ export interface InitGossip {
   readonly Label?: string | undefined;
   /** Initial gossip encryption key: 16, 24 or 32 bytes in base64. */
   readonly Key?: string | undefined;
-  /**
-   * Interval between rotations of the gossip encryption key, in nanoseconds. Zero disables
-   * rotation.
-   */
+  /** Interval between rotations of the key, in nanoseconds. Zero disables rotation. */
   readonly KeyRotation?: number | undefined;
 }
 
@@ -82,10 +70,7 @@ export interface JoinClusterRequest {
 /** Scheduling availability of a new node. An empty string means `active`. */
 type Availability = 'active' | 'pause' | 'drain' | '';
 
-/**
- * Minimum and maximum VXLAN port, and maximum subnet prefix length (moby
- * `daemon/cluster/listen_addr.go`).
- */
+/** Limits of the VXLAN port and the prefix length (moby `daemon/cluster/listen_addr.go`). */
 const DATA_PATH_PORT_MIN = 1_024;
 const DATA_PATH_PORT_MAX = 49_151;
 const SUBNET_SIZE_MAX = 29;
@@ -114,7 +99,6 @@ export const stateSchema: z.ZodType<InitState> = closedObject({
   }).optional(),
 });
 
-/** Body of `POST /weft/store/backup`. */
 export interface BackupRequest {
   /** Path of the backup file to create on this host. */
   readonly Path: string;
@@ -127,7 +111,6 @@ export const backupSchema: z.ZodType<BackupRequest> = closedObject({
   Secret: text,
 });
 
-/** Schema of the body of `POST /swarm/unlock`. */
 export const unlockSchema: z.ZodType<{ readonly UnlockKey: string }> = z.strictObject(
   { UnlockKey: z.string('expected an unlock key') },
   'expected a JSON object',
@@ -184,5 +167,4 @@ export const joinSchema: z.ZodType<JoinClusterRequest> = z.strictObject(
   'expected a JSON object',
 );
 
-/** Default prefix of a cluster's keys in etcd. */
 export const ETCD_PREFIX = 'weft/';

@@ -8,10 +8,7 @@ import type {
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 
-/**
- * Schema of the saved task and network assignments. Checks only the top-level lists, because a
- * newer leader may add unknown fields.
- */
+/** Checks only the top-level lists, because a newer leader may add unknown fields. */
 const assignmentsSchema = z.custom<AssignmentSet>(
   (value) =>
     typeof value === 'object' &&
@@ -22,10 +19,7 @@ const assignmentsSchema = z.custom<AssignmentSet>(
   { error: 'expected networks, services, tasks and nodes' },
 );
 
-/**
- * File that caches the tasks, networks and services that the leader last assigned to this node.
- * Holds no secrets.
- */
+/** Saved copy of the leader's last assignments. Holds no secrets. */
 export class AssignmentFile extends VersionedFile<AssignmentSet> {
   constructor(path: string, pending?: PendingWrites) {
     const advice = `remove it (rm ${path}) and start the agent: a manager sends the assignments again`;
@@ -33,15 +27,9 @@ export class AssignmentFile extends VersionedFile<AssignmentSet> {
   }
 }
 
-/**
- * Tasks, networks and services that the leader last assigned to this node, in memory and on disk.
- * The disk copy lets an agent restart while no manager is reachable.
- */
+/** The leader's last assignments. The copy on disk lets an agent restart without a manager. */
 export class AssignmentCache {
-  /**
-   * Tasks, networks and services assigned to this node. Undefined until received from the leader or
-   * read from disk. The size is BOUNDED by the number of objects that the leader assigns.
-   */
+  /** Undefined until received or read. BOUNDED by the objects that the leader assigns. */
   current: AssignmentSet | undefined;
   readonly #file: AssignmentFile;
   #failure: string | undefined;
@@ -75,20 +63,12 @@ export class AssignmentCache {
     return this.current?.tasks.find((task) => task.id === id);
   }
 
-  /**
-   * Reads this node's cached task and network assignments from disk. Returns undefined if the file
-   * does not exist.
-   *
-   * @throws {FileError} if the file is damaged or a newer weft wrote it
-   */
+  /** Returns undefined without a file. Throws a `FileError` for a damaged or newer one. */
   async read(): Promise<AssignmentSet | undefined> {
     return await this.#file.read();
   }
 
-  /**
-   * Saves this node's task and network assignments to disk. Retries in the background if the disk
-   * refuses the write.
-   */
+  /** Retries in the background if the disk refuses the write. */
   async write(assignments: AssignmentSet): Promise<void> {
     try {
       await this.#file.keep(assignments);

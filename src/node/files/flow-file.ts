@@ -5,13 +5,11 @@ import { TABLE_FILES } from '../../dataplane/table-files.ts';
 import { removeFile } from '../../io/json-file.ts';
 import { replaceFile } from '../../io/replace-file.ts';
 
-/** Interval between checks of the run directory's free space. */
 const WATCH_INTERVAL_MS = 5_000;
 const MIB = 1024 * 1024;
 /** Unit of `blocks` in stat(2). */
 const BLOCK_BYTES = 512;
 
-/** Returns the path of the memory-mapped file that holds a node's connection tracking table. */
 export function flowFileIn(runDirectory: string): string {
   return `${runDirectory}/flows`;
 }
@@ -21,11 +19,7 @@ export async function removeFlowFiles(runDirectory: string): Promise<void> {
   for (const { path } of tablesIn(runDirectory)) await removeFile(path);
 }
 
-/**
- * Checks that the file system has room for the tables at their full size.
- *
- * @returns a message with the problem and its remedy; undefined if there is room
- */
+/** Describes the problem and its remedy if the tables lack room for their full size. */
 export function flowFileProblem(runDirectory: string): string | undefined {
   const path = flowFileIn(runDirectory);
   if (!existsSync(path)) return undefined; // A host outside a cluster has no flow table.
@@ -73,12 +67,9 @@ function missingBytes({ path, bytes }: { path: string; bytes: number }): number 
 }
 
 /**
- * Returns a gossip generation (restart counter) above all earlier ones, so that peers do not
- * discard this agent's messages as stale. A timestamp alone would not do, because the clock can be
- * set back.
- *
- * Saves the new generation in the run directory, which stays writable when the disk is read-only or
- * full.
+ * Returns a gossip generation above all earlier ones, so that peers do not discard this agent's
+ * messages as stale. A timestamp would not do, because the clock can be set back. Saves it in the
+ * run directory, which stays writable when the disk is read-only or full.
  *
  * @param last - Generation in the node's identity file.
  */

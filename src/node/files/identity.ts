@@ -4,74 +4,45 @@ import { VersionedFile } from '../../io/versioned-file.ts';
 import { GOSSIP_PROFILES, type GossipSettings } from '../../protocol/gossip-protocol.ts';
 import { type RecoveredSide, recoveredSideSchema } from '../../protocol/recovery.ts';
 
-/**
- * Record of how a node's advertised IP address was chosen, and of the interface that has the
- * address.
- */
+/** Record of how the advertised address was chosen, and of its interface. */
 export interface AddressChoice {
-  /**
-   * Address or interface that the operator chose to advertise. Absent if the agent chose the
-   * address.
-   */
+  /** Address or interface that the operator chose. Absent if the agent chose. */
   readonly wanted?: string;
   /** Value of the agent's `--advertise-addr` flag when the advertised address was chosen. */
   readonly flag?: string;
   /** Name of the network interface that last had the advertised address. */
   readonly device: string;
   readonly mtuBytes: number;
-  /**
-   * Time at which the node last changed its advertised address, in milliseconds since the Unix
-   * epoch.
-   */
+  /** Time of the last change of the advertised address, since the Unix epoch. */
   readonly movedAtMs?: number;
 }
 
-/**
- * Identity and addresses of this node in its cluster. Saved in the state directory, next to the
- * certificate.
- */
+/** Identity and addresses of this node, saved in the state directory. */
 export interface Identity {
   readonly clusterId: string;
   readonly nodeId: string;
   readonly role: 'worker' | 'manager';
   /** IP address, without a port, at which other nodes reach this node. */
   readonly advertiseAddress: string;
-  /**
-   * Record of how the advertised address was chosen. Absent in identity files that older agents
-   * wrote.
-   */
+  /** Absent in the files of older agents. */
   readonly addressChoice?: AddressChoice;
   /** UDP port of VXLAN, the same on every node of the cluster. */
   readonly dataPathPort: number;
   readonly gossipPort: number;
-  /**
-   * Address (`host:port`) on which this node accepts connections from other nodes while it is a
-   * manager.
-   */
+  /** `host:port` on which this node accepts other nodes while it is a manager. */
   readonly listenAddress: string;
   /** Addresses (`host:port`) of the managers that were known when the node joined. */
   readonly managers: readonly string[];
-  /**
-   * Highest gossip generation (restart counter) that this node has used. The next agent start must
-   * use a higher number.
-   */
+  /** Highest gossip generation (restart counter) used. The next start needs a higher one. */
   readonly generation: number;
-  /**
-   * Gossip settings from the join response. Absent if the node joined under a weft version without
-   * such settings.
-   */
+  /** Settings of the join response. Absent if the node joined under an older weft. */
   readonly gossip?: GossipSettings | undefined;
-  /**
-   * Last cluster recovery that this node accepted, with the recovered cluster's managers. Absent if
-   * the node knows of none.
-   */
+  /** Last recovery that this node accepted, with the recovered cluster's managers. */
   readonly recovered?: RecoveredSide;
   readonly losses?: RecoveryLosses;
 }
 
-/**
- * Tasks and cluster state changes that a host lost when it rejoined its cluster after a recovery.
- */
+/** Work that a host lost when it rejoined its cluster after a recovery. */
 export interface RecoveryLosses {
   /** Names of the tasks that this host stopped when it rejoined the recovered cluster. */
   readonly tasks?: readonly string[];
@@ -116,10 +87,7 @@ const identitySchema: z.ZodType<Identity> = z.object({
     .exactOptional(),
 });
 
-/**
- * File in the state directory that holds the node's identity. A host without this file is not in a
- * cluster.
- */
+/** A host without this file is in no cluster. */
 export class IdentityFile extends VersionedFile<Identity> {
   constructor(path: string, pending?: PendingWrites) {
     super(path, { schema: identitySchema, migrations: [] }, pending);

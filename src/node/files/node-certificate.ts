@@ -17,25 +17,18 @@ export interface NodeCertificateDeps {
   readonly scope: Scope;
   readonly random: Random;
   readonly file: TlsIdentityFile;
-  /** Requests a new certificate from a manager. */
   readonly renew: (request: CertificateRequest) => Promise<CertificateResponse>;
   /** Called when the certificate or the trusted root CAs change. */
   readonly changed: () => void;
 }
 
-/**
- * TLS certificate of this node. Saved on disk, and renewed before it expires or when the leader
- * requires a change.
- */
+/** Saved TLS certificate of this node, renewed before it expires or as the leader requires. */
 export class NodeCertificate {
   readonly #deps: NodeCertificateDeps;
   #identity: TlsIdentity;
   /** Role, issuer and trusted CAs that the leader last required for this node's certificate. */
   #assignment: CertificateAssignment | undefined;
-  /**
-   * Last certificate found to have the role and issuer that the leader requires. Cached because
-   * parsing a certificate takes milliseconds.
-   */
+  /** Last certificate that met the requirement. Parsing one takes milliseconds. */
   #matching: TlsIdentity | undefined;
   #cancel = (): void => {};
   #requestedAtMs = -Infinity;
@@ -49,12 +42,10 @@ export class NodeCertificate {
     this.#planRenewal();
   }
 
-  /** Current certificate, key and trusted CAs for new connections. */
   get identity(): TlsIdentity {
     return this.#identity;
   }
 
-  /** Node ID, cluster ID and role that the certificate names. */
   get owner(): NodeIdentity {
     const [certificate] = readCertificates(this.#identity.certificate);
     const owner = identityOf(certificate?.toLegacyObject().subject ?? {});
@@ -62,16 +53,12 @@ export class NodeCertificate {
     throw new Error('Cannot use the certificate of this node: it names no node');
   }
 
-  /**
-   * Issuer of the node's certificate and the trusted root CAs, in the form reported to the
-   * managers.
-   */
+  /** Issuer and trusted root CAs, as reported to the managers. */
   get description(): NodeTls {
     const { subject, publicKey } = issuerOf(this.#identity);
     return { trustRoot: this.#identity.trust, issuerSubject: subject, issuerPublicKey: publicKey };
   }
 
-  /** Validity period of the certificate. */
   get validity(): Validity {
     const [certificate] = readCertificates(this.#identity.certificate);
     return {

@@ -14,7 +14,6 @@ import { GOSSIP_KEY_MODES, type GossipKeysAssignment } from '../../protocol/goss
 import { AssignmentFile } from './assignment-cache.ts';
 import { type Identity, IdentityFile } from './identity.ts';
 
-/** File mode that lets only the owner read and write. */
 const PRIVATE_MODE = 0o600;
 
 /** Key lengths of AES-128, AES-192 and AES-256. */
@@ -30,20 +29,13 @@ const keysSchema: z.ZodType<GossipKeysAssignment> = z.object({
   keys: z.array(z.object({ id: z.string().min(1), key: keySchema })),
 });
 
-/**
- * Files of a node in the state directory: identity, certificate, private keys and cached task
- * assignments.
- */
+/** Files of a node in the state directory. */
 export class NodeFiles {
   readonly #pending: PendingWrites;
   readonly identity: IdentityFile;
   readonly certificate: TlsIdentityFile;
-  /** File of the private key for encrypted sessions with peers. */
   readonly encryptionKey: EncryptionKeyFile;
   readonly gossipKeys: GossipKeyFile;
-  /**
-   * File that caches the tasks, networks and services that the leader last assigned to this node.
-   */
   readonly assignments: AssignmentFile;
 
   constructor(stateDirectory: string, log: Log) {
@@ -56,10 +48,7 @@ export class NodeFiles {
     this.assignments = new AssignmentFile(`${stateDirectory}/assignments.json`, pending);
   }
 
-  /**
-   * Reason why some of the node's files could not be written to disk yet. Undefined if all files
-   * are written.
-   */
+  /** Reason why some file has not reached the disk yet. */
   get problem(): string | undefined {
     return this.#pending.problem;
   }
@@ -69,12 +58,7 @@ export class NodeFiles {
     this.#pending.close();
   }
 
-  /**
-   * Reads the identity and certificate that the previous agent saved.
-   *
-   * @returns undefined if the host was not in a cluster
-   * @throws {FileError} if a file is damaged or from a newer weft, or the certificate is missing
-   */
+  /** Returns undefined outside a cluster. Throws a `FileError` for an unusable or missing file. */
   async loadSaved(): Promise<{ identity: Identity; tls: TlsIdentity } | undefined> {
     const identity = await this.identity.read();
     if (identity === undefined) return undefined;
@@ -84,7 +68,6 @@ export class NodeFiles {
     throw new FileError({ code: 'FILE_DAMAGED', path, reason: 'the file is missing' });
   }
 
-  /** Deletes the node's certificate, encryption key and gossip keys. */
   async removeKeys(): Promise<void> {
     await this.certificate.remove();
     await this.encryptionKey.remove();
@@ -92,10 +75,7 @@ export class NodeFiles {
   }
 }
 
-/**
- * File in the state directory that holds this node's private key for encrypted sessions with peers.
- * Format version 1 is plain base64. Later versions are JSON.
- */
+/** Private key for sessions with peers. Format 1 is plain base64, and later ones are JSON. */
 export class EncryptionKeyFile {
   readonly #path: string;
 
@@ -104,13 +84,9 @@ export class EncryptionKeyFile {
   }
 
   /**
-   * Reads the node's private encryption key. Generates and saves a key if the key file does not
-   * exist.
+   * Returns the 32-byte key. Generates and saves one if there is no file.
    *
-   * @returns the 32-byte key
-   * @throws {FileError} FILE_DAMAGED if the key file is damaged
-   * @throws {FileError} FILE_NEWER if a newer weft wrote the key file
-   * @throws {FileError} DISK_REFUSES if a new key cannot be saved
+   * @throws {FileError} FILE_DAMAGED, FILE_NEWER, or DISK_REFUSES if a new key cannot be saved
    */
   async load(): Promise<Uint8Array> {
     const text = await readFile(this.#path, 'utf8').catch((error: NodeJS.ErrnoException) => {
@@ -135,9 +111,7 @@ export class EncryptionKeyFile {
     await removeFile(this.#path);
   }
 
-  /**
-   * Sets the mode of the private key file to 0600. Leaves the mode unchanged on a read-only disk.
-   */
+  /** Leaves the mode unchanged on a read-only disk. */
   async #makePrivate(): Promise<void> {
     const { mode } = await stat(this.#path);
     if ((mode & 0o777) === PRIVATE_MODE) return;
@@ -153,10 +127,7 @@ export class EncryptionKeyFile {
   }
 }
 
-/**
- * File in the state directory that holds the gossip keys, so that a node can gossip while no
- * manager is reachable. Only the owner may read the file.
- */
+/** Keys that let a node gossip while no manager is reachable. Only the owner may read them. */
 export class GossipKeyFile extends VersionedFile<GossipKeysAssignment> {
   constructor(path: string, pending?: PendingWrites) {
     const advice = `remove it (rm ${path}) and start the agent: a manager sends the keys again`;

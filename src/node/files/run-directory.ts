@@ -24,10 +24,7 @@ const OWN_FILES: readonly string[] = [
 /** Directories with the secrets and configs of tasks. */
 const OWN_DIRECTORIES: readonly string[] = ['contents', 'task-files'];
 
-/**
- * Deletes the run directory of a node that was cleaned up. Keeps the directory if it has other
- * files, because `--run-dir` may name a shared directory.
- */
+/** Keeps a directory that has other files, because `--run-dir` may name a shared one. */
 export async function removeRunDirectory(directory: string, log: Log): Promise<void> {
   try {
     for (const name of await readdir(directory)) {

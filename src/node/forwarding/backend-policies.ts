@@ -19,7 +19,6 @@ interface Placed {
 
 /** Host names and labels of the nodes, as far as the policies of any service use them. */
 export interface NodeTraits {
-  /** ID of this node. */
   readonly self: string;
   readonly own: Traits | undefined;
   /** Traits by node ID. The map is BOUNDED by the nodes of the cluster. */
@@ -28,11 +27,7 @@ export interface NodeTraits {
 
 export const NO_TRAITS: NodeTraits = { self: '', own: undefined, byId: new Map() };
 
-/**
- * Collects the traits of the assigned nodes. Returns `known` if no trait has changed.
- *
- * @param self - ID of this node.
- */
+/** Returns `known` if no trait has changed. `self` is the ID of this node. */
 export function readNodeTraits(
   self: string,
   nodes: readonly NodeAssignment[],

@@ -31,11 +31,8 @@ export type PlaceVteps = (
 ) => readonly (PlacedVtep & { readonly slot: number })[];
 
 /**
- * Desired state of the forwarding tables, excluding switch ports. The state derives from the
- * assigned networks and services, and from the gossiped endpoints. This class produces the data
- * plane commands that reach the state, and recomputes only the changed parts.
- *
- * Memory use is BOUNDED by the number of networks, services, VTEPs and endpoints.
+ * Desired forwarding tables, without switch ports, from the assignments and the gossiped endpoints.
+ * Recomputes only what changed. BOUNDED by the networks, services, VTEPs and endpoints.
  */
 export class DesiredTables {
   readonly #view: EndpointIndex;
@@ -45,22 +42,15 @@ export class DesiredTables {
   #nodes: NodeTraits = NO_TRAITS;
   /** Lookup keys of each service's VIPs (see {@link VipDefinition.key}), by service id. */
   #vipsOf: ReadonlyMap<string, readonly string[]> = new Map();
-  /** True if the assigned networks changed since the forwarding tables were last updated. */
   #networksChanged = false;
   readonly #changedVnis = new Set<number>();
   readonly #changedVips = new Set<string>();
-  /**
-   * Copy of the data plane's table of networks, including all updates produced so far. `#vteps`,
-   * `#endpoints` and `#services` are copies of the other forwarding tables.
-   */
+  /** Like `#vteps`, `#endpoints` and `#services`, a copy of a table with all updates so far. */
   #networks: ReadonlyMap<number, SetNetwork> = new Map();
   #vteps: ReadonlyMap<Ip, SetVtep> = new Map();
   /** Remote endpoints in the forwarding tables, keyed by VNI and then by address. */
   readonly #endpoints = new Map<number, Map<Ipv4, SetEndpoint>>();
-  /**
-   * Load-balanced VIPs in the forwarding tables, with their backends, keyed by
-   * {@link VipDefinition.key}.
-   */
+  /** VIPs with their backends, by {@link VipDefinition.key}. */
   readonly #services = new Map<string, MeshService>();
 
   constructor(view: EndpointIndex, place: PlaceVteps) {
@@ -68,12 +58,7 @@ export class DesiredTables {
     this.#place = place;
   }
 
-  /**
-   * Updates the desired forwarding tables from newly assigned networks, services and host-mode
-   * ports.
-   *
-   * @throws {RangeError} if an address or VNI is invalid. The desired state then stays unchanged.
-   */
+  /** Throws a `RangeError` for an invalid address or VNI, and then changes nothing. */
   define(sources: TableSources): void {
     const before = this.#definitions;
     const after = this.#reader.read(sources);
@@ -90,10 +75,7 @@ export class DesiredTables {
     }
   }
 
-  /**
-   * Returns the data plane commands for all forwarding table changes since the last call. A network
-   * is added before its endpoints and VIPs, and removed after them.
-   */
+  /** Returns the commands since the last call. A network is added first and removed last. */
   changes(): DataPlaneCommand[] {
     const touched = this.#view.takeTouched();
     const changes = new Changes();
@@ -137,16 +119,12 @@ export class DesiredTables {
     }
   }
 
-  /**
-   * Recomputes all VTEP entries at once. VTEPs rarely change, and each VTEP's traffic counter index
-   * depends on the whole set.
-   */
+  /** Recomputes all VTEPs. They rarely change, and each counter slot depends on the whole set. */
   #changeVteps(changes: Changes): void {
     const before = this.#vteps;
     const after = new Map<Ip, SetVtep>();
     const placed = [...this.#place([...this.#view.vteps()])];
-    // Sort by node id, so that every node picks the same UDP port if two nodes claim one VTEP
-    // address.
+    // If two nodes claim one VTEP address, every node must pick the same UDP port.
     placed.sort((a, b) => (a.node < b.node ? -1 : 1));
     for (const { address, port, slot, changesUdpPorts } of placed) {
       const abilities = changesUdpPorts && { changesUdpPorts };
@@ -248,10 +226,7 @@ export class DesiredTables {
   }
 }
 
-/**
- * Data plane commands of one forwarding table update, in dependency order: networks, then VTEPs and
- * endpoints, then services.
- */
+/** Commands of one update, in order: networks, then VTEPs and endpoints, then services. */
 class Changes {
   readonly #removals: DataPlaneCommand[] = [];
   readonly #additions: DataPlaneCommand[] = [];
@@ -296,12 +271,7 @@ interface Candidate {
   readonly address: Ip;
 }
 
-/**
- * Computes the backends of a VIP.
- *
- * @param announced - Endpoints of the VIP's service.
- * @param networks - Networks on which backends may be, keyed by id.
- */
+/** Computes a VIP's backends among the `announced` endpoints that are on `networks`. */
 export function meshService(
   { scope, vip, gateway, networkId, taskId, serviceId, balancing }: VipDefinition,
   announced: Iterable<Announced>,
@@ -314,8 +284,7 @@ export function meshService(
     const isBehind = networkId === undefined ? record.primary : record.networkId === networkId;
     const address = addressLike(vip, record);
     if (!isBehind || address === undefined || !isReachable(one.by)) continue;
-    // A host-mode port forwards only to its local task. Ignore peers that announce the same task
-    // id.
+    // A host-mode port serves only its local task, even if a peer announces the same task id.
     if (taskId !== undefined && !(record.taskId === taskId && one.by.isSelf)) continue;
     candidates.push({ announced: one, address });
   }
@@ -343,7 +312,6 @@ export function meshService(
   return { scope, vip, gateway, backends, ...slots, ...policies.settingsOf(serviceId) };
 }
 
-/** Checks whether two load-balancer entries for the same VIP are equal. */
 function isSameService(a: MeshService, b: MeshService): boolean {
   return (
     a.gateway === b.gateway &&
@@ -393,9 +361,6 @@ function inOrder(a: Candidate, b: Candidate): number {
   return isAfter(a.announced, b.announced) ? 1 : -1;
 }
 
-/**
- * Returns an endpoint's address in the same family as `ip`, or undefined if the endpoint has none.
- */
 function addressLike(ip: Ip, { address, address6 }: EndpointRecord): Ip | undefined {
   return isIpv6(ip) ? address6 : address;
 }

@@ -10,13 +10,9 @@ const CHOICES: readonly ((candidate: Announced) => boolean)[] = [
 ];
 
 /**
- * Returns a predicate that selects the endpoints of a service that may get new flows. Load
- * balancing and DNS both use this predicate.
- *
- * The first choice is active endpoints on nodes that gossip does not suspect. Active endpoints on
- * suspect nodes follow, then draining endpoints with the `reserve` flag. Endpoints of silent nodes
- * are the last resort. Endpoints with weight 0 do not influence the choice, and the caller must
- * exclude them separately.
+ * Selects the endpoints that may get new flows, for load balancing and DNS. In order of choice:
+ * active on an unsuspected node, active on a suspect node, draining as a `reserve`, on a silent
+ * node. Weight 0 does not influence the choice; the caller must exclude such endpoints.
  *
  * @param candidates - All reachable endpoints of the service.
  */

@@ -17,7 +17,6 @@ export interface RuleRefusals {
   readonly count: number;
 }
 
-/** Traffic rules of this node, from its assignments. */
 export class NodeRules {
   readonly #known: Pick<AssignmentCache, 'networks' | 'services'>;
   readonly #view: Pick<EndpointIndex, 'ofService'>;

@@ -14,38 +14,22 @@ export interface NodeTablesDeps {
   readonly transport: Pick<UnderlayTransport, 'dataPlane' | 'paths' | 'slots'>;
   readonly peers: Pick<ClusterGossip, 'view' | 'applyTimes'>;
   readonly known: Pick<AssignmentCache, 'networks' | 'services' | 'current'>;
-  /** Returns the ports that this host publishes in host mode. */
   readonly taskPorts: () => readonly TaskPort[];
 }
 
-/**
- * Empty lists of services and ports to load-balance, used until the node knows which tasks run
- * locally.
- */
+/** Services and ports to balance until the node knows which tasks run locally. */
 const NOTHING = { services: [], taskPorts: [] };
 
-/**
- * Maximum cost of one batch of forwarding table changes, where one endpoint change costs 1. A
- * packet thread forwards nothing while it applies a batch.
- */
+/** Maximum cost of a batch, in endpoint changes. A thread forwards nothing meanwhile. */
 const BATCH_COST_MAX = 1_000;
 
-/**
- * Estimated cost of updating one service in the data plane, where one endpoint change costs 1.
- * Covers a scan of the flow table and a rebuild of the Maglev table. The service's backends add to
- * this cost.
- */
+/** Cost of a service without its backends: a scan of the flows and a new Maglev table. */
 const SERVICE_COST = 200;
 
-/** Subset of the data plane that accepts forwarding table changes. */
 type SyncedPlane = Pick<DataPlane, 'apply' | 'notify' | 'isServing'>;
 
-/**
- * Forwarding tables of a node. Keeps the packet threads in sync with the assigned networks and
- * services, and with the gossiped endpoints. Also passes the peers' VTEPs to the path MTU monitor.
- */
+/** Keeps the packet threads and the path monitor in sync with assignments and gossip. */
 export class NodeTables {
-  /** Index of each peer in the data plane's traffic counters. */
   readonly slots: PeerSlots;
   readonly rules: NodeRules;
   readonly #deps: NodeTablesDeps;
@@ -69,7 +53,6 @@ export class NodeTables {
     ]);
   }
 
-  /** True once load balancing of services has started. */
   get isBalancing(): boolean {
     return this.#isBalancing;
   }
@@ -84,12 +67,7 @@ export class NodeTables {
     await this.define();
   }
 
-  /**
-   * Updates the forwarding tables from this node's current networks, services and host-mode
-   * published ports. Resolves once the packet threads have applied the update.
-   *
-   * @throws {RangeError} if an assigned address or VNI is invalid
-   */
+  /** Resolves once the threads have the assignments. Rejects for an invalid address or VNI. */
   async define(): Promise<void> {
     const { networks, services, current } = this.#deps.known;
     const balanced = this.#isBalancing ? { services, taskPorts: this.#deps.taskPorts() } : NOTHING;
@@ -97,20 +75,14 @@ export class NodeTables {
     await this.apply();
   }
 
-  /**
-   * Sends the latest gossiped endpoint changes to the data plane. May resolve before the changes
-   * take effect.
-   */
+  /** Sends the gossiped changes to the data plane. May resolve before they take effect. */
   follow(): Promise<void> {
     const { view, applyTimes } = this.#deps.peers;
     if (this.#followedVteps !== view.vtepsVersion) return this.apply();
     return applyTimes.during(() => this.#sync.send());
   }
 
-  /**
-   * Updates the forwarding tables from the current announcements, and waits until the packet
-   * threads have applied them. Then starts probing the paths to new VTEPs.
-   */
+  /** Waits until the threads have the current announcements. Then probes new VTEPs. */
   async apply(): Promise<void> {
     const { transport, peers } = this.#deps;
     const { view, applyTimes } = peers;
@@ -122,9 +94,8 @@ export class NodeTables {
 }
 
 /**
- * Synchronizer that keeps the forwarding tables in the desired state. Coalesces changes that arrive
- * during an update into one further update. Splits a large update into batches, so that packet
- * forwarding continues between batches.
+ * Sender of table changes. Coalesces those that arrive during an update, and splits a large update
+ * into batches, between which forwarding continues.
  */
 export class TableSync {
   readonly #dataPlane: SyncedPlane;
@@ -132,43 +103,27 @@ export class TableSync {
   readonly #changes: () => readonly DataPlaneCommand[];
   /** Promise of the latest forwarding table update, which may already have finished. */
   #run: Promise<void> = Promise.resolve();
-  /**
-   * True while an update of the forwarding tables is in progress and will still check for further
-   * changes.
-   */
+  /** True while an update runs and will still check for further changes. */
   #isRunning = false;
   #isRerunNeeded = false;
-  /**
-   * Estimated processing cost of the forwarding table changes that the packet threads have not yet
-   * acknowledged.
-   */
+  /** Estimated cost of the changes that the packet threads have not acknowledged. */
   #unacknowledgedCost = 0;
 
-  /**
-   * @param changes - Returns the data plane commands for all forwarding table changes since its
-   *   last call, in execution order.
-   */
+  /** @param changes - Returns the commands since its last call, in execution order. */
   constructor(dataPlane: SyncedPlane, log: Log, changes: () => readonly DataPlaneCommand[]) {
     this.#dataPlane = dataPlane;
     this.#log = log;
     this.#changes = changes;
   }
 
-  /**
-   * Waits until the forwarding tables match the current desired state, or a newer state. Logs and
-   * skips commands that the data plane rejects, so one bad entry cannot block the others.
-   */
+  /** Waits until the tables are current. Logs and skips a rejected command, to block no other. */
   async sync(): Promise<void> {
     if (this.#isRunning) this.#isRerunNeeded = true;
     else this.#run = this.#applyUntilCurrent(this.#changes());
     await this.#run;
   }
 
-  /**
-   * Sends the forwarding table changes to the packet threads, and may resolve before they take
-   * effect. Waits for an acknowledgment only if the unacknowledged changes exceed
-   * {@link BATCH_COST_MAX}.
-   */
+  /** Waits only if the unacknowledged changes exceed {@link BATCH_COST_MAX}. */
   async send(): Promise<void> {
     if (this.#isRunning) return await this.sync();
     const changes = this.#changes();
@@ -191,9 +146,8 @@ export class TableSync {
         await this.#applyChanges(this.#changes());
       }
     } finally {
-      // Clear `#isRunning` in the same event loop tick as the last check for forwarding table
-      // changes. A later caller would otherwise wait for an update that has already finished, and
-      // its changes would not be applied.
+      // Clear in the same tick as the last check, or a later caller would wait for a finished
+      // update, and its changes would be lost.
       this.#isRunning = false;
     }
   }
@@ -203,8 +157,7 @@ export class TableSync {
     this.#unacknowledgedCost = 0;
     const isBatched = this.#dataPlane.isServing && changes.length > 0;
     for (const batch of isBatched ? batches(changes) : [changes]) {
-      // Data plane commands are idempotent, so a failed batch can safely be retried one command at
-      // a time.
+      // Commands are idempotent, so a failed batch can be retried one by one.
       await this.#dataPlane.apply(batch).catch(() => this.#applyEach(batch));
     }
     this.#log.debug({ changes: changes.length }, 'tables changed');
@@ -220,10 +173,7 @@ export class TableSync {
   }
 }
 
-/**
- * Splits forwarding table changes into batches that cost at most {@link BATCH_COST_MAX}. A single
- * change above the limit gets its own batch.
- */
+/** Splits at {@link BATCH_COST_MAX}. A single change above the limit gets its own batch. */
 export function* batches(
   changes: readonly DataPlaneCommand[],
 ): Generator<readonly DataPlaneCommand[]> {

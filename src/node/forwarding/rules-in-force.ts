@@ -25,11 +25,7 @@ export class RulesInForce {
     this.#applied = undefined;
   }
 
-  /**
-   * Notes that the node has tried every step for these assignments.
-   *
-   * @returns true if the leader awaits a report
-   */
+  /** Notes that every step was tried. Returns true if the leader awaits a report. */
   applied(assignments: Rules): boolean {
     const isNew = (assignments.rulesRevision ?? 0) !== this.#revision;
     this.#applied = assignments;

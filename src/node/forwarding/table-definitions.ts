@@ -13,21 +13,14 @@ import { toVni } from '../../vxlan/header.ts';
 import { taskPortAddress, taskPortAddress6 } from './task-port-address.ts';
 import type { MappedEndpoint, TaskPort } from './task-ports.ts';
 
-/**
- * Networks, services and host-mode published ports from which this node builds its forwarding
- * tables.
- */
 export interface TableSources {
   readonly networks: readonly NetworkAssignment[];
-  /** Services to load-balance. */
   readonly services: readonly ServiceAssignment[];
-  /** Ports that this host publishes in host mode. */
   readonly taskPorts: readonly TaskPort[];
   /** Nodes with the host names and labels that the services' weights and preferences use. */
   readonly nodes?: readonly NodeAssignment[];
 }
 
-/** Data plane command that creates or updates a network. */
 export type SetNetwork = Extract<DataPlaneCommand, { kind: 'setNetwork' }>;
 
 /**
@@ -35,33 +28,21 @@ export type SetNetwork = Extract<DataPlaneCommand, { kind: 'setNetwork' }>;
  * host-local VIP. A dual-stack service has two VIPs per network.
  */
 export interface VipDefinition {
-  /**
-   * Unique lookup key of the VIP, as `scope/address`. The scope is the network's VNI, or
-   * `HOST_SCOPE` for a published port.
-   */
+  /** `scope/address`. The scope is the VNI, or `HOST_SCOPE` for a published port. */
   readonly key: string;
   readonly serviceId: string;
   readonly scope: number;
   readonly vip: Ip;
   readonly gateway: Ip;
-  /**
-   * Network whose endpoints can be backends of the VIP. If absent, each task's endpoint on its
-   * first network is used.
-   */
+  /** Network of the backends. If absent, each task's first network. */
   readonly networkId?: string;
-  /**
-   * Id of the only task that can be the VIP's backend. If absent, all of the service's tasks can.
-   */
+  /** Only task that can be the backend. If absent, all tasks of the service can. */
   readonly taskId?: string;
   /** Only backend of a port mapping's VIP. The backend then needs no announcement. */
   readonly endpoint?: MappedEndpoint;
   readonly balancing?: BalancingAssignment;
 }
 
-/**
- * Networks and VIPs for the forwarding tables, parsed from the networks and services that the
- * leader sent.
- */
 export interface TableDefinitions {
   /** Networks, keyed by id, in creation order. */
   readonly networks: ReadonlyMap<string, SetNetwork>;
@@ -69,13 +50,9 @@ export interface TableDefinitions {
   readonly vips: ReadonlyMap<string, VipDefinition>;
 }
 
-/** Forwarding table definitions without any network or VIP. */
 export const NO_DEFINITIONS: TableDefinitions = { networks: new Map(), vips: new Map() };
 
-/**
- * Networks that the leader assigned to this node, with the data plane commands and VIPs derived
- * from them.
- */
+/** Assigned networks, with the commands and VIPs derived from them. */
 interface ReadNetworks {
   readonly assigned: readonly NetworkAssignment[];
   readonly byId: ReadonlyMap<string, NetworkAssignment>;
@@ -84,19 +61,11 @@ interface ReadNetworks {
   readonly vips: WeakMap<ServiceAssignment, readonly VipDefinition[]>;
 }
 
-/**
- * Parser that turns the assigned networks and services into entries for the forwarding tables.
- * Caches its results, so that unchanged input objects yield the same result objects.
- */
+/** Parser of assignments into table entries. Unchanged inputs yield the same objects. */
 export class DefinitionReader {
   #networks: ReadNetworks = readNetworks([]);
 
-  /**
-   * Parses the assigned networks, services and host-mode ports into network and VIP entries for the
-   * forwarding tables.
-   *
-   * @throws {RangeError} if an address or VNI is invalid
-   */
+  /** @throws {RangeError} if an address or VNI is invalid */
   read({ networks, services, taskPorts }: TableSources): TableDefinitions {
     if (networks !== this.#networks.assigned) this.#networks = readNetworks(networks);
     const vips = new Map<string, VipDefinition>();

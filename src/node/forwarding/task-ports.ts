@@ -8,7 +8,6 @@ export interface TaskPort extends PortAssignment {
   readonly taskId: string;
   readonly taskName: string;
   readonly serviceId: string;
-  /** True if the task is also reachable over IPv6. */
   readonly hasIpv6: boolean;
   /** Set if the port leads to a container that the CNI plugin attached. */
   readonly mapped?: MappedTarget;
@@ -28,7 +27,6 @@ export interface MappedTarget {
   readonly bindings: readonly { readonly hostIp?: string; readonly targetPort: number }[];
 }
 
-/** Error for a port of this host that is in use. */
 export class PortTakenError extends Error {
   override readonly name = 'PortTakenError';
 }
@@ -44,13 +42,9 @@ export interface PortConflict {
   readonly holder: string;
 }
 
-/**
- * Function that names the processes listening on the given ports of this host. The result omits
- * free ports.
- */
+/** Names the processes that listen on ports of this host. Omits free ports. */
 export type PortHolders = (ports: readonly PortName[]) => Promise<ReadonlyMap<PortName, string>>;
 
-/** Snapshot of this host's listening ports. */
 interface HostView {
   /** Processes that already listen on the fixed port numbers that a task wants to publish. */
   readonly holders: ReadonlyMap<PortName, string>;
@@ -60,11 +54,7 @@ interface HostView {
 }
 
 export interface TaskPortsDeps {
-  /**
-   * Names the processes that listen on the given ports of this host. The result omits free ports.
-   */
   readonly portHolders: PortHolders;
-  /** Returns the ports of this host that have a listener. */
   readonly listeningPorts: (protocol: 'tcp' | 'udp') => Promise<ReadonlySet<number>>;
   /** Returns the range from which to allocate a port when the service specifies no port number. */
   readonly portRange: () => Promise<{ readonly first: number; readonly last: number }>;
@@ -74,33 +64,20 @@ export interface TaskPortsDeps {
   readonly isMigrating?: (serviceId: string) => boolean;
 }
 
-/**
- * Allocator of this host's host-mode ports. Only records which task holds which port.
- * {@link HostInterface} and the forwarding tables deliver the packets.
- */
+/** Records which task holds which host-mode port. {@link HostInterface} delivers the packets. */
 export class TaskPorts {
   readonly #deps: TaskPortsDeps;
-  /**
-   * Allocated host-mode ports, keyed by a name such as `tcp/8080`. The map is BOUNDED by the number
-   * of ports that this node's tasks publish.
-   */
+  /** BOUNDED by the ports that this node's tasks publish. */
   readonly #ports = new Map<PortName, TaskPort>();
-  /**
-   * Host-mode ports that tasks could not get because another process uses them. The map is BOUNDED,
-   * because each port is rechecked and removed once it is free.
-   */
+  /** Ports that another process uses. BOUNDED, because each is removed once it is free. */
   readonly #refused = new Map<PortName, PortConflict>();
-  /**
-   * Offset at which the search for the next dynamic port starts, so recently used ports are reused
-   * last.
-   */
+  /** Start of the search for a dynamic port, so that recent ports are reused last. */
   #next = 0;
 
   constructor(deps: TaskPortsDeps) {
     this.#deps = deps;
   }
 
-  /** All allocated host-mode ports. */
   get all(): readonly TaskPort[] {
     return [...this.#ports.values()];
   }
@@ -111,11 +88,10 @@ export class TaskPorts {
   }
 
   /**
-   * Allocates the host-mode ports that a task requests. Idempotent.
+   * Allocates all host-mode ports of a task, or none. Idempotent.
    *
-   * @param kept - Ports that the task held before the agent restarted. The task keeps these ports.
-   * @throws {Error} if a port is in use, naming the port and its user. The task then gets none of
-   *   its ports.
+   * @param kept - Ports that the task held before the agent restarted, and keeps.
+   * @throws {Error} if a port is in use, naming the port and its user
    */
   async claim(
     task: TaskAssignment,
@@ -130,8 +106,7 @@ export class TaskPorts {
     });
     const wanted = requested.flatMap(({ port, before }) => (before === undefined ? [port] : []));
     const host = await this.#readListeners(wanted);
-    // The rest of this method must not await. A concurrent claim could otherwise take a port
-    // between the check and the allocation.
+    // No await from here on, or a concurrent claim could take a port that was checked.
     try {
       return requested.map(({ port, before }) =>
         before === undefined ? this.#find(task, port, host) : this.#take(task, before),
@@ -167,21 +142,14 @@ export class TaskPorts {
     if (known !== undefined && known.taskId !== taskId) throw refusal(port, holderOf(known));
   }
 
-  /**
-   * Releases a task's host-mode ports.
-   *
-   * @returns true if the task held any port
-   */
+  /** Returns true if the task held any port. */
   release(taskId: string): boolean {
     const before = this.#ports.size;
     for (const [name, port] of this.#ports) if (port.taskId === taskId) this.#ports.delete(name);
     return this.#ports.size < before;
   }
 
-  /**
-   * Rechecks the host-mode ports that other processes were using, and clears the conflicts of ports
-   * that are now free.
-   */
+  /** Clears the conflicts of the ports that are now free. */
   async recheckRefused(): Promise<void> {
     if (this.#refused.size === 0) return;
     const holders = await this.#deps.portHolders([...this.#refused.keys()]);
@@ -192,10 +160,7 @@ export class TaskPorts {
     }
   }
 
-  /**
-   * Reads this host's listening sockets once, to check all requested ports against the same
-   * snapshot.
-   */
+  /** Reads the sockets once, to check all ports against the same snapshot. */
   async #readListeners(ports: readonly PortAssignment[]): Promise<HostView> {
     const { portHolders, listeningPorts, portRange } = this.#deps;
     const holders = await portHolders(ports.filter((port) => !isDynamic(port)).map(nameOf));
@@ -251,10 +216,7 @@ export class TaskPorts {
   }
 }
 
-/**
- * Gives host-mode ports the current restrictions of their tasks. Omits the ports of a task that is
- * no longer assigned, because its restrictions are unknown.
- */
+/** Adds current restrictions. Omits an unassigned task's ports, as theirs are unknown. */
 export function withAssignedRestrictions(
   ports: readonly TaskPort[],
   taskOf: (id: string) => TaskAssignment | undefined,
@@ -294,7 +256,6 @@ function isDynamic({ publishedPort }: PortAssignment): boolean {
   return publishedPort === 0;
 }
 
-/** Returns the name of a port of this host, such as `tcp/8080`. */
 export function nameOf({ protocol, publishedPort }: TaskPortName): PortName {
   return `${protocol}/${publishedPort}`;
 }

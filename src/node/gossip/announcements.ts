@@ -30,10 +30,7 @@ export interface VtepRecord {
   readonly port: number;
   /** Host name of the node, for display. */
   readonly hostname?: string;
-  /**
-   * UDP port on which the node's kernel receives fast path packets. Absent if the node has no fast
-   * path. Older agents ignore this field.
-   */
+  /** UDP port of the fast path, if the node has one. Older agents ignore it. */
   readonly fastPathPort?: number;
   /**
    * True if the node keeps a restarted peer's endpoints until all parts of the new record have
@@ -44,17 +41,13 @@ export interface VtepRecord {
   readonly changesUdpPorts?: true;
 }
 
-/**
- * State of a backend. A `warm` backend is reachable but gets no flows yet. An `active` backend gets
- * new flows. A `draining` backend only keeps its open flows.
- */
+/** State of a backend. Only an `active` one gets new flows; a `draining` one keeps open flows. */
 export type EndpointState = 'warm' | 'active' | 'draining';
 
 /** Network attachment of a task, as the task's node announces it through gossip. */
 export interface EndpointRecord {
   readonly networkId: string;
   readonly address: Ipv4;
-  /** IPv6 address of the endpoint. Present only on a dual-stack network. */
   readonly address6?: Ipv6;
   readonly mac: Mac;
   readonly serviceId: string;
@@ -62,62 +55,40 @@ export interface EndpointRecord {
   readonly memberOf?: string;
   readonly taskId: string;
   readonly state: EndpointState;
-  /**
-   * True if this is the task's first network, which carries the traffic of the task's published
-   * ports.
-   */
+  /** True on the task's first network, which carries its published ports. */
   readonly primary: boolean;
   /** True if this draining endpoint still gets new flows while its service has no active task. */
   readonly reserve?: true;
-  /**
-   * DNS names of the endpoint besides the service name: a task's name, or a container's name and
-   * aliases. The list is BOUNDED by {@link ENDPOINT_NAMES_MAX}.
-   */
+  /** Names besides the service's, with aliases. BOUNDED by {@link ENDPOINT_NAMES_MAX}. */
   readonly names?: readonly string[];
-  /**
-   * Relative share of the service's new flows. Defaults to 1. An endpoint with weight 0 gets no new
-   * flows.
-   */
+  /** Relative share of the service's new flows. Defaults to 1; 0 gets none. */
   readonly weight?: number;
-  /**
-   * Percentage of its weight that the endpoint has reached in slow start, from 1 to 99. Absent
-   * afterwards. Older agents ignore this field.
-   */
+  /** Percentage of its weight during slow start, from 1 to 99. Older agents ignore it. */
   readonly ramp?: number;
   /**
-   * Published TCP ports of the service on which the endpoint does not listen. Absent if there are
-   * none. Older agents ignore this field and still send flows to these ports. The list is BOUNDED
-   * to {@link CLOSED_RANGES_MAX} ranges.
+   * Published TCP ports on which the endpoint does not listen, if any. Older agents still send
+   * flows to them. BOUNDED to {@link CLOSED_RANGES_MAX} ranges.
    */
   readonly closedPorts?: readonly PortRange[];
   /**
    * TCP ports on which the task listens for other endpoints, announced with its first network. A
-   * starting task of the service waits until it listens on them. Older agents ignore this field.
-   * The list is BOUNDED by {@link LISTENS_MAX}.
+   * starting task waits for them. Older agents ignore them. BOUNDED by {@link LISTENS_MAX}.
    */
   readonly listens?: readonly number[];
 }
 
 /** Maximum number of DNS names per endpoint. Further names are not announced. */
 export const ENDPOINT_NAMES_MAX = 16;
-/**
- * Maximum number of port ranges that an endpoint can announce as not listening. Further ports count
- * as open.
- */
+/** Maximum number of closed port ranges of an endpoint. Further ports count as open. */
 export const CLOSED_RANGES_MAX = 64;
-/** Maximum number of listening ports that an endpoint announces. */
 export const LISTENS_MAX = 16;
-/** Maximum load-balancing weight of an endpoint. */
 export const ENDPOINT_WEIGHT_MAX = 65_535;
 
 /** Maximum length of an IP address as text: an IPv6 address with an embedded IPv4 address. */
 const ADDRESS_CHARS_MAX = 45;
 const addressText = z.string().max(ADDRESS_CHARS_MAX);
 
-/**
- * Pattern of host names (RFC 1123). Other characters are rejected because the names are printed on
- * terminals.
- */
+/** Host name (RFC 1123). Other characters are rejected, because terminals print the names. */
 export const HOSTNAME: RegExp = /^[A-Za-z0-9._-]{1,253}$/;
 const portSchema = z.int().min(1).max(65_535);
 const vtepSchema = z.object({
@@ -152,27 +123,17 @@ const endpointSchema = z.object({
     .catch(undefined),
 });
 
-/**
- * Checks whether an endpoint's weight allows new flows. An endpoint with weight 0 gets none, even
- * as a last resort.
- */
+/** An endpoint with weight 0 gets no new flows, even as a last resort. */
 export function hasWeight({ weight }: EndpointRecord): boolean {
   return weight !== 0;
 }
 
-/**
- * Returns the key of an endpoint's entry in the endpoint table.
- *
- * @param address - IPv4 address of the endpoint.
- */
+/** Returns an endpoint's key in the endpoint table. `address` is its IPv4 address. */
 export function endpointKey(networkId: string, address: string): string {
   return `endpoint/${networkId}/${address}`;
 }
 
-/**
- * Parses a peer's VTEP announcement, which is untrusted input. Returns undefined if the value is
- * invalid.
- */
+/** Parses untrusted input. Returns undefined if it is invalid. */
 export function readVtepRecord(value: Json): VtepRecord | undefined {
   const parsed = vtepSchema.safeParse(value);
   if (!parsed.success) return undefined;
@@ -215,7 +176,6 @@ export function readEndpointRecord(value: Json): EndpointRecord | undefined {
   }));
 }
 
-/** Serializes a VTEP for announcement. The inverse of {@link readVtepRecord}. */
 export function writeVtepRecord(record: VtepRecord): Json {
   const { address, port, hostname, fastPathPort, awaitsParts, changesUdpPorts } = record;
   return {
@@ -228,7 +188,6 @@ export function writeVtepRecord(record: VtepRecord): Json {
   };
 }
 
-/** Serializes an endpoint for announcement. The inverse of {@link readEndpointRecord}. */
 export function writeEndpointRecord(record: EndpointRecord): Json {
   const { networkId, address, address6, mac, serviceId, taskId, state, primary, reserve } = record;
   const { names, weight, ramp, closedPorts = [], listens = [], memberOf } = record;
@@ -253,10 +212,7 @@ export function writeEndpointRecord(record: EndpointRecord): Json {
   };
 }
 
-/**
- * Drops an endpoint's invalid and excess DNS names, because one invalid name would make peers
- * discard the whole list.
- */
+/** Drops invalid and excess names, because one would make peers discard the whole list. */
 function usable(names: readonly string[]): string[] {
   return names.filter((name) => HOSTNAME.test(name)).slice(0, ENDPOINT_NAMES_MAX);
 }
@@ -266,10 +222,7 @@ export function endpointText(record: EndpointRecord): string {
   return JSON.stringify(writeEndpointRecord(record));
 }
 
-/**
- * Parses an endpoint's MAC and rejects addresses that no interface may have. An endpoint with the
- * gateway's MAC could impersonate all traffic that other nodes route.
- */
+/** Rejects MACs that no interface may have. The gateway's could impersonate routed traffic. */
 function interfaceMac(text: string): Mac {
   const mac = parseMac(text);
   if (!isInterfaceMac(mac)) throw new RangeError(`Cannot use ${text} as the MAC of an endpoint`);

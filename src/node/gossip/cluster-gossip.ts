@@ -39,28 +39,19 @@ export interface ClusterGossipDeps extends Pick<EndpointCacheDeps, 'scope' | 'gr
   readonly random: Random;
   /** Called when the gossiped endpoints, VTEPs or member states change. */
   readonly onChanged: () => void;
-  /**
-   * Waits until this node's forwarding tables reflect all endpoints and VTEPs that gossip has
-   * delivered.
-   */
+  /** Waits until the forwarding tables reflect all that gossip has delivered. */
   readonly applied: () => Promise<void>;
   /** Called when a peer's address may have changed. */
   readonly onMoved: () => void;
-  /** Called for each change of a member. */
   readonly onMember?: (change: MemberChange, member: MemberView) => void;
   /** Called when gossip declares a peer dead. */
   readonly onFailed: (nodeId: string) => void;
-  /**
-   * Called when a peer announces that it belongs to a recovered cluster, as after
-   * `--force-new-cluster` (see {@link SIDE_KEY}). `announced` is undefined once the peer withdraws
-   * the announcement.
-   */
+  /** Takes a peer's claim to belong to a recovered cluster. See {@link SIDE_KEY}. */
   readonly onSide: EntryListener;
   /** Takes over a TLS connection to the gossip port, which carries queries of another node. */
   readonly onQuery?: (socket: Socket) => void;
 }
 
-/** Identity and gossip settings of this node. */
 export interface ClusterGossipOptions {
   readonly identity: Identity;
   readonly settings: GossipSettings;
@@ -72,41 +63,24 @@ export interface ClusterGossipOptions {
   readonly spareFd?: number;
 }
 
-/** Endpoint that a node has announced through gossip. */
 export interface AnnouncedEndpoint {
   /** Id of the node that announces the endpoint. */
   readonly node: string;
   readonly key: string;
   readonly record: EndpointRecord;
-  /**
-   * Canonical JSON of the endpoint. Equal endpoints have equal text, regardless of node or
-   * announcement time.
-   */
+  /** Canonical JSON, equal for equal endpoints regardless of node or time. */
   readonly text: string;
-  /**
-   * True if the endpoint comes from the cache, because its node is dead or gossip has not reported
-   * the node since the agent restarted.
-   */
+  /** True if cached, because the node is dead or unreported since the agent restarted. */
   readonly isRemembered: boolean;
 }
 
-/**
- * Histogram buckets for the time to apply a gossiped change to the data plane, in seconds. The
- * largest buckets cover changes queued behind the initial load of the forwarding tables.
- */
+/** Buckets in seconds. The largest cover changes queued behind the tables' initial load. */
 const BOUNDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 
-/**
- * Gossip of one node: tracks the peers and their announcements, and publishes this node's
- * announcements.
- */
+/** Gossip of one node: the peers, their announcements and its own. */
 export class ClusterGossip {
   /** Index of the endpoints and VTEPs that all nodes announce, including silent nodes. */
   readonly view: EndpointIndex;
-  /**
-   * Latency from receiving a peer's change through gossip until the data plane has applied the
-   * change.
-   */
   readonly applyTimes: ApplyTimes;
   /** Receives the payloads of a peer's {@link sendDirect}. */
   onDirect: (payload: Uint8Array, from: PeerAddress) => void = () => {};
@@ -118,20 +92,14 @@ export class ClusterGossip {
   readonly #gossip: Gossip;
   readonly #transport: GossipTransport;
   readonly #cache: EndpointCache;
-  /** VTEP of this node, without its fast path port. */
   readonly #vtep: VtepRecord;
   #fastPathPort: number | undefined;
   /** Seed addresses to contact when gossip starts. Undefined once gossip has started. */
   #pendingSeeds: string[] | undefined = [];
   /** Last list of seed addresses passed to the gossip transport, joined by commas. */
   #seeds = '';
-  /** True if a broadcast of new announcements is scheduled for the end of this event loop turn. */
   #isBroadcastScheduled = false;
-  /**
-   * Pending requests for all peers to confirm that they have applied the endpoint announcements of
-   * certain nodes. The map is keyed by the list of those nodes. The requests are sent at the end of
-   * this event loop turn.
-   */
+  /** Requests for confirmation by list of nodes, sent at the end of this event loop turn. */
   readonly #confirmations = new Map<string, Promise<readonly string[]>>();
   /** No child of the node's scope, because gossip goes on while the tasks and features stop. */
   readonly #scope: Scope;
@@ -188,10 +156,7 @@ export class ClusterGossip {
     this.#set(VTEP_KEY, writeVtepRecord(this.#vtep));
   }
 
-  /**
-   * Loads the endpoints that the agent cached before its restart. Gossip sends nothing until
-   * {@link start}.
-   */
+  /** Loads the cached endpoints. Gossip sends nothing until {@link start}. */
   async loadSaved(): Promise<void> {
     await this.#cache.load();
     // The padding precedes all endpoints, so no packet can carry the start of the record.
@@ -205,11 +170,7 @@ export class ClusterGossip {
     if (!this.#scope.isClosed) this.#cache.judge(verdicts);
   }
 
-  /**
-   * Sets the gossip keys. The first key encrypts, and all keys decrypt.
-   *
-   * @param options - With `seal`, no plaintext is sent. With `strict`, no plaintext is accepted.
-   */
+  /** The first key encrypts. `seal` sends no plaintext, and `strict` accepts none. */
   setKeys(
     keys: readonly Uint8Array[],
     options: { readonly seal: boolean; readonly strict: boolean },
@@ -231,16 +192,11 @@ export class ClusterGossip {
     this.join(seeds);
   }
 
-  /** True once gossip has started. */
   get isStarted(): boolean {
     return this.#pendingSeeds === undefined;
   }
 
-  /**
-   * Joins the cluster through seed members. Defers the join until gossip has started.
-   *
-   * @param seeds - Members as `host:port`. The list may include this node's own address.
-   */
+  /** Joins through `host:port` seeds, which may include this node, once gossip has started. */
   join(seeds: readonly string[]): void {
     if (this.#pendingSeeds !== undefined) {
       this.#pendingSeeds = [...seeds]; // Only the latest list of gossip seeds matters.
@@ -251,10 +207,7 @@ export class ClusterGossip {
     this.#transport.join(this.#addressesOf(seeds));
   }
 
-  /**
-   * Tries to reach gossip peers at additional addresses, including addresses that did not respond
-   * before.
-   */
+  /** Tries further addresses, including those that did not respond before. */
   seek(seeds: readonly string[]): void {
     if (this.isStarted) this.#transport.seek(this.#addressesOf(seeds));
     else this.join(seeds);
@@ -267,10 +220,7 @@ export class ClusterGossip {
     });
   }
 
-  /**
-   * Sets one of this node's entries in the endpoint table, or deletes the entry if `value` is
-   * undefined.
-   */
+  /** Sets one of this node's entries in the endpoint table. Undefined deletes it. */
   announce(key: string, value: Json | undefined): void {
     if (this.#scope.isClosed) return;
     this.#set(key, value);
@@ -356,10 +306,7 @@ export class ClusterGossip {
     return this.members().find(({ name, state }) => name === nodeId && state === 'alive')?.address;
   }
 
-  /**
-   * Local health score of SWIM's Lifeguard extension. 0 means that this node keeps up with the
-   * gossip protocol.
-   */
+  /** Local health score of Lifeguard. 0 means that this node keeps up. */
   get healthScore(): number {
     return this.#gossip.localHealth;
   }
@@ -369,7 +316,6 @@ export class ClusterGossip {
     return this.#transport.counters();
   }
 
-  /** Returns the anti-entropy statistics of the endpoint table. */
   syncStats(): SyncStats {
     return this.#gossip.syncStats();
   }
@@ -381,15 +327,11 @@ export class ClusterGossip {
     await removeFile(this.#memoryFile);
   }
 
-  /**
-   * Stops gossip without announcing a leave. Peers keep this node's endpoints until the leader
-   * declares the node down.
-   */
+  /** Stops silently. Peers keep this node's endpoints until the leader declares it down. */
   async close(): Promise<void> {
     await this.#scope.close();
   }
 
-  /** Schedules one broadcast for all announcements made in this event loop turn. */
   #scheduleBroadcast(): void {
     if (this.#isBroadcastScheduled || !this.isStarted) return;
     this.#isBroadcastScheduled = true;
@@ -461,41 +403,26 @@ export class ClusterGossip {
   }
 }
 
-/**
- * Histogram of the time from receiving a change through gossip until the data plane has applied the
- * change.
- */
+/** Histogram of the time from a gossiped change until the data plane has applied it. */
 export class ApplyTimes {
   readonly #nowMs: () => number;
   readonly #seconds = new Histogram(BOUNDS);
-  /**
-   * Arrival times of the gossiped changes that the data plane has not yet applied. The list is
-   * BOUNDED, because applying the changes empties it.
-   */
+  /** Arrival times of unapplied changes. BOUNDED, because applying them empties the list. */
   #receivedMs: number[] = [];
 
-  /** @param nowMs - Monotonic clock, in milliseconds. */
   constructor(nowMs: () => number) {
     this.#nowMs = nowMs;
   }
 
-  /**
-   * Histogram of the seconds from receiving a gossiped change until the data plane has applied the
-   * change.
-   */
   get seconds(): HistogramCounts {
     return this.#seconds;
   }
 
-  /** Records the arrival time of a gossiped change, for the latency histogram. */
   received(): void {
     this.#receivedMs.push(this.#nowMs());
   }
 
-  /**
-   * Runs `apply`, which updates the data plane, and records the latency of each gossiped change
-   * received earlier. Records nothing if `apply` fails.
-   */
+  /** Runs `apply`, and records the latency of each earlier change unless it fails. */
   async during(apply: () => Promise<void>): Promise<void> {
     const receivedMs = this.#receivedMs;
     this.#receivedMs = [];

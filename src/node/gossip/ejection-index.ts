@@ -60,11 +60,7 @@ export class EjectionIndex {
     else this.#doubted.set(serviceId, tasks);
   }
 
-  /**
-   * Applies an untrusted entry of the endpoint table. Treats an invalid value as a removal.
-   *
-   * @returns the ID of the affected service, or undefined if `key` names no ejection
-   */
+  /** Applies an untrusted entry; an invalid one removes. Returns the ejection's service ID. */
   change(node: string, key: string, value: Json | undefined): string | undefined {
     const [, serviceId, taskId] = KEY.exec(key) ?? [];
     if (serviceId === undefined || taskId === undefined) return undefined;

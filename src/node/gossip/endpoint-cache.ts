@@ -20,16 +20,10 @@ const TICK_MS = 1_000;
 /** Delay for batching endpoint changes before they are written to the cache file. */
 const WRITE_DELAY_MS = 250;
 
-/**
- * Minimum size of the changes appended to the endpoint cache file, in characters, before the file
- * is compacted.
- */
+/** Minimum size of the appended changes before the file is compacted. */
 const CHANGES_CHARS_MIN = 1_048_576;
 
-/**
- * Schema of one line of the endpoint cache file: an announced entry, a deleted entry, or (without
- * `key`) a deleted node.
- */
+/** Line of the file: an announced entry, a deleted entry, or (without `key`) a deleted node. */
 const lineSchema = z.union([
   z.strictObject({
     node: z.string(),
@@ -94,10 +88,7 @@ export class EndpointCache {
     this.#ticks = deps.scope.loop('endpoint cache', () => this.#tick());
   }
 
-  /**
-   * Loads the cache file into the endpoint index. Call this method before gossip starts. An
-   * unreadable file counts as empty.
-   */
+  /** Loads the file into the index, before gossip starts. An unreadable file counts as empty. */
   async load(): Promise<void> {
     for (const [node, entries] of await this.#log.read()) {
       if (entries.size === 0 || node === this.#view.self) continue;
@@ -112,10 +103,7 @@ export class EndpointCache {
     return this.#kept.has(node);
   }
 
-  /**
-   * Applies a gossiped change of any node's endpoints, including this node's. A complete record
-   * replaces the kept entries of its node.
-   */
+  /** Applies a change of any node, also this one. A complete record replaces kept entries. */
   change(change: EndpointChange): void {
     const { node, added, changed, removed } = change;
     if (change.isSilent) {
@@ -221,12 +209,9 @@ export class EndpointCache {
 }
 
 /**
- * Append-only cache file of the peers' endpoint announcements: a snapshot of all entries, followed
- * by each later change. A write costs only the size of the change. A killed agent loses only the
- * most recent changes.
- *
- * The file is BOUNDED to about twice the size of a snapshot. At that size, a new snapshot replaces
- * the file.
+ * Append-only file of the peers' announcements: a snapshot, then each change. A write costs only
+ * the size of the change, and a killed agent loses only the latest changes. BOUNDED to about twice
+ * a snapshot, at which a new snapshot replaces the file.
  */
 class EndpointLog {
   readonly #path: string;
@@ -235,17 +220,11 @@ class EndpointLog {
   #pending: Line[] = [];
   readonly #flushes: Loop;
   readonly #writes = new Serial();
-  /**
-   * Size of the snapshot at the start of the cache file, in characters. Undefined if the next write
-   * must start a new snapshot.
-   */
+  /** Size of the file's snapshot. Undefined if the next write must start a new one. */
   #snapshotChars: number | undefined;
   #changesChars = 0;
 
-  /**
-   * @param snapshot - Returns all current endpoint table entries of the peers. The entries may
-   *   change during iteration, provided that {@link append} receives each change.
-   */
+  /** @param snapshot - May change during iteration, if {@link append} gets each change. */
   constructor(scope: Scope, { path, spareFd }: CacheFile, snapshot: () => Iterable<VisibleEntry>) {
     this.#path = path;
     this.#sparePath = spareFd === undefined ? undefined : `/proc/self/fd/${spareFd}`;
@@ -254,10 +233,7 @@ class EndpointLog {
     this.#flushes = scope.loop('endpoint cache file', () => this.flush());
   }
 
-  /**
-   * Reads the endpoint table entries from the cache file, grouped by node. An unreadable file
-   * counts as empty.
-   */
+  /** Returns the entries by node. An unreadable file counts as empty. */
   async read(): Promise<Map<string, Map<string, Json>>> {
     const nodes = new Map<string, Map<string, Json>>();
     try {
@@ -276,7 +252,6 @@ class EndpointLog {
     return nodes;
   }
 
-  /** Queues a change of a node's endpoints for writing to the cache file. */
   append({ node, added, changed, removed }: EndpointChange): void {
     for (const { key, value } of added) this.#add({ node, key, value });
     for (const { key, value } of changed) this.#add({ node, key, value });

@@ -19,23 +19,16 @@ export interface VisibleEntry {
   readonly value: Json;
 }
 
-/** VTEP, with the id of the node that owns it. */
 export type PlacedVtep = VtepRecord & { readonly node: string };
 
-/**
- * Endpoint, with the VTEP through which it is reached. This node's own endpoints have no `vtep`.
- */
+/** Endpoint with the VTEP that reaches it. This node's own have no `vtep`. */
 export interface PlacedEndpoint {
   readonly record: EndpointRecord;
   readonly vtep?: VtepRecord;
-  /**
-   * True if gossip suspects the endpoint's node. The node is not yet dead, but new flows should
-   * avoid it.
-   */
+  /** True if gossip suspects the endpoint's node, which new flows should avoid. */
   readonly suspect?: boolean;
 }
 
-/** Node that announces endpoints. */
 export interface Announcer {
   readonly node: string;
   readonly isSelf: boolean;
@@ -47,26 +40,19 @@ export interface Announcer {
   readonly isSilent: boolean;
 }
 
-/**
- * Gossiped endpoint, with the node that announces it (`by`). A change of the endpoint creates a new
- * `Announced` object. A change of the node updates `by` in place.
- */
+/** A change of the endpoint creates a new object. A change of its node updates `by` in place. */
 export interface Announced {
   readonly by: Announcer;
   readonly key: string;
   readonly record: EndpointRecord;
 }
 
-/**
- * Changes in the endpoint index since the last call to `takeTouched`: the changed addresses and
- * services, and whether any VTEP changed.
- */
+/** Changes of the index since the last `takeTouched`. */
 export interface Touched {
   /** Addresses whose endpoints changed, keyed by network id. */
   readonly addresses: ReadonlyMap<string, ReadonlySet<Ipv4>>;
   /** Ids of the services for which an endpoint or its reachability changed. */
   readonly services: ReadonlySet<string>;
-  /** True if a peer's VTEP changed. */
   readonly vteps: boolean;
 }
 
@@ -92,18 +78,13 @@ interface Owner extends Announcer {
   vtep: VtepRecord | undefined;
   isSuspect: boolean;
   isSilent: boolean;
-  /**
-   * Endpoints of the node, by their key in the gossiped endpoint table. The map is BOUNDED by
-   * gossip's limit on entries per node.
-   */
+  /** Endpoints by their key. BOUNDED by gossip's limit on entries per node. */
   readonly endpoints: Map<string, Announced>;
 }
 
 /**
- * Parsed copy of the gossiped endpoint table, indexed by node, network and service. The cost of an
- * update depends only on the size of the change, not of the table.
- *
- * Memory use is BOUNDED by the size of the endpoint table.
+ * Parsed, indexed copy of the gossiped endpoint table, and BOUNDED by its size. The cost of an
+ * update depends only on the size of the change.
  */
 export class EndpointIndex {
   readonly ejections: EjectionIndex = new EjectionIndex();
@@ -113,18 +94,12 @@ export class EndpointIndex {
   readonly #owners = new Map<string, Owner>();
   readonly #suspects = new Set<string>();
   readonly #silent = new Set<string>();
-  /**
-   * Endpoints, keyed by network id and then by address. The value is a list only if several
-   * endpoints claim the address.
-   */
+  /** Endpoints by network id and address. A list only if several claim the address. */
   readonly #byNetwork = new Map<string, Map<Ipv4, Announced | readonly Announced[]>>();
   readonly #byService = new Map<string, Set<Announced>>();
   /** Endpoints, keyed by network id and then by service id. */
   readonly #byPlace = new Map<string, Map<string, Set<Announced>>>();
-  /**
-   * Listeners for endpoint changes. The list is BOUNDED, because only the node's own components
-   * register listeners.
-   */
+  /** BOUNDED, because only the node's own parts register. */
   readonly #followers: EndpointFollower[] = [];
   /** Listeners for removed endpoints. The list is BOUNDED like that of the followers. */
   readonly #removalListeners: ((record: EndpointRecord) => void)[] = [];
@@ -138,7 +113,6 @@ export class EndpointIndex {
     this.#self = self;
   }
 
-  /** Id of this node. */
   get self(): string {
     return this.#self;
   }
@@ -148,9 +122,7 @@ export class EndpointIndex {
     return this.#vtepsVersion;
   }
 
-  /**
-   * Applies a gossiped change of one node's endpoints and VTEP. Treats an invalid entry as absent.
-   */
+  /** Treats an invalid entry as absent. */
   change({ node, added, changed, removed }: EndpointChange): void {
     const owner = this.#owners.get(node) ?? this.#newOwner(node);
     this.#owners.set(node, owner);
@@ -232,10 +204,7 @@ export class EndpointIndex {
     for (const { node, isSilent } of claims) if (isSilent) this.drop(node);
   }
 
-  /**
-   * Registers a listener for all future endpoint changes. Listeners do not affect the result of
-   * {@link takeTouched}.
-   */
+  /** Registers a listener, which does not affect {@link takeTouched}. */
   follow(follower: EndpointFollower): void {
     this.#followers.push(follower);
   }
@@ -250,10 +219,7 @@ export class EndpointIndex {
     this.#removalListeners.push(listener);
   }
 
-  /**
-   * Returns the addresses, services and VTEPs that changed since the last call, and resets the
-   * change tracking.
-   */
+  /** Returns what changed since the last call. */
   takeTouched(): Touched {
     const touched = {
       addresses: this.#addresses,
@@ -289,7 +255,6 @@ export class EndpointIndex {
     }
   }
 
-  /** Yields this node's own endpoints. */
   *own(): Generator<EndpointRecord> {
     for (const { record } of this.#owners.get(this.#self)?.endpoints.values() ?? []) yield record;
   }
@@ -312,19 +277,15 @@ export class EndpointIndex {
   }
 
   /**
-   * Returns the remote endpoint that has an IP address, or undefined if the address is local or
-   * unused. If several reachable endpoints claim the address, the last in {@link isAfter} order
-   * wins, so all nodes agree.
+   * Returns undefined for a local or unused address. Among reachable endpoints that claim it, the
+   * last in {@link isAfter} order wins, so all nodes agree.
    */
   remoteAt(networkId: string, address: Ipv4): Announced | undefined {
     const holder = this.holderOf(networkId, address);
     return holder?.by.isSelf === true ? undefined : holder;
   }
 
-  /**
-   * Returns the reachable endpoint that has an IP address. A local endpoint wins over remote
-   * endpoints that claim the same address.
-   */
+  /** Returns the reachable endpoint at an address. A local one wins over remote ones. */
   holderOf(networkId: string, address: Ipv4): Announced | undefined {
     let found: Announced | undefined;
     for (const announced of listOf(this.#byNetwork.get(networkId)?.get(address))) {
@@ -334,20 +295,15 @@ export class EndpointIndex {
     return found;
   }
 
-  /** Returns the addresses announced on a network. */
   addressesOf(networkId: string): Iterable<Ipv4> {
     return this.#byNetwork.get(networkId)?.keys() ?? [];
   }
 
-  /** Returns the ids of the services that have endpoints on a network. */
   servicesOn(networkId: string): Iterable<string> {
     return this.#byPlace.get(networkId)?.keys() ?? [];
   }
 
-  /**
-   * Returns a service's endpoints on a network, in no particular order. The service id '' selects
-   * endpoints without a service.
-   */
+  /** Returns a service's endpoints on a network, unordered. '' selects those of no service. */
   at(networkId: string, serviceId: string): Iterable<Announced> {
     return this.#byPlace.get(networkId)?.get(serviceId) ?? [];
   }
@@ -474,8 +430,7 @@ export class EndpointIndex {
     addresses.add(address);
     this.#services.add(serviceId);
     this.#notify(networkId, serviceId);
-    // A different endpoint may now win this IP address, so notify the services of all endpoints
-    // that claim the address.
+    // Another endpoint may now win the address, so notify the services of all claimants.
     for (const other of listOf(this.#byNetwork.get(networkId)?.get(address))) {
       if (other.record.serviceId !== serviceId) this.#notify(networkId, other.record.serviceId);
     }
@@ -496,10 +451,7 @@ export function isReachable({ isSelf, vtep }: Announcer): boolean {
   return isSelf || vtep !== undefined;
 }
 
-/**
- * Checks whether endpoint `a` sorts after endpoint `b`, by node id and then by endpoint table key.
- * All nodes agree on this order.
- */
+/** Orders by node id and then by key, on which all nodes agree. */
 export function isAfter(a: Announced, b: Announced): boolean {
   return a.by.node === b.by.node ? a.key > b.key : a.by.node > b.by.node;
 }

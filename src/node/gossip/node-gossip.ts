@@ -11,17 +11,13 @@ import type { GossipKeyFile } from '../files/node-files.ts';
 import { ClusterGossip, type ClusterGossipDeps } from './cluster-gossip.ts';
 
 export interface NodeGossipDeps extends ClusterGossipDeps {
-  /** Called when this node's gossip keys change, so that the node reports them to the manager. */
   readonly keysChanged: () => void;
 }
 
 export interface NodeGossipOptions {
   readonly identity: Identity;
   readonly description: NodeDescription;
-  /**
-   * File that stores the gossip encryption keys. The file already holds the keys received when the
-   * node joined the cluster.
-   */
+  /** Already holds the keys of the join. */
   readonly gossipKeyFile: GossipKeyFile;
   /** Directory on a tmpfs for state that survives an agent restart but not a reboot. */
   readonly runDir: string;
@@ -43,15 +39,12 @@ export interface GossipKeysDeps {
   ) => void;
 }
 
-/** Gossip of a node, together with its settings and encryption keys. */
 export class NodeGossip {
   readonly peers: ClusterGossip;
-  /** Keys with which this node encrypts and decrypts gossip. */
   readonly keys: GossipKeys;
   readonly #deps: NodeGossipDeps;
   readonly #settings: GossipSettings;
   readonly #isAddressMissing: boolean;
-  /** True once the agent has warned that its gossip settings differ from the manager's. */
   #hasWarned = false;
 
   constructor(deps: NodeGossipDeps, options: NodeGossipOptions) {
@@ -68,21 +61,15 @@ export class NodeGossip {
     });
   }
 
-  /**
-   * Loads the endpoints and gossip keys that the agent saved before its restart. Gossip sends
-   * nothing until {@link start}.
-   */
+  /** Loads the saved endpoints and keys. Gossip sends nothing until {@link start}. */
   async loadSaved(): Promise<void> {
     await this.peers.loadSaved();
     await this.keys.loadSaved();
   }
 
   /**
-   * Starts gossip. In a cluster with gossip encryption, a node without keys first waits for the
-   * manager's keys. A node whose advertised address is on no interface does not gossip, and
-   * restarts once it has an address.
-   *
-   * @throws {Error} if the gossip port is in use
+   * Starts gossip, unless it waits for a manager's keys. A node without its advertised address does
+   * not gossip, and restarts once it has one. Throws if the gossip port is in use.
    */
   async start(): Promise<void> {
     if (this.#isAddressMissing) return;
@@ -93,10 +80,7 @@ export class NodeGossip {
     }
   }
 
-  /**
-   * Applies the gossip keys from a manager. Never rejects, because tasks and networks do not depend
-   * on the keys.
-   */
+  /** Never rejects, because tasks and networks do not depend on the keys. */
   async takeKeys(assigned: GossipKeysAssignment | undefined): Promise<void> {
     if (assigned === undefined) return;
     try {
@@ -118,10 +102,7 @@ export class NodeGossip {
   }
 }
 
-/**
- * Gossip keyring of this node. Loads the encryption keys from a file at startup, and later installs
- * the keys that the manager sends.
- */
+/** Gossip keyring of this node: first from its file, later from the manager. */
 export class GossipKeys {
   readonly #deps: GossipKeysDeps;
   #held: GossipKeysAssignment | undefined;
@@ -131,7 +112,6 @@ export class GossipKeys {
     this.#deps = deps;
   }
 
-  /** Number of gossip keys. */
   get count(): number {
     return this.#held?.keys.length ?? 0;
   }
@@ -146,11 +126,7 @@ export class GossipKeys {
     return this.#report;
   }
 
-  /**
-   * Loads and installs the gossip keys that the agent saved before its restart.
-   *
-   * @throws {Error} if the key file is damaged
-   */
+  /** @throws {Error} if the key file is damaged */
   async loadSaved(): Promise<void> {
     const kept = await this.#deps.file.read();
     if (kept === undefined) return;
@@ -159,11 +135,8 @@ export class GossipKeys {
   }
 
   /**
-   * Installs the gossip keys that the manager assigned, if they changed. Saves the keys before
-   * confirming them to the manager, so that confirmed keys survive a restart. If saving fails, the
-   * keys are still used and confirmed.
-   *
-   * @returns true if the assigned keys changed
+   * Installs the keys, and returns true if they changed. Saves before confirming, so that confirmed
+   * keys survive a restart. If saving fails, the keys are still used and confirmed.
    */
   async take(assigned: GossipKeysAssignment): Promise<boolean> {
     if (JSON.stringify(assigned) === JSON.stringify(this.#held)) return false;

@@ -8,18 +8,14 @@ const STEPS: number = 100 / STEP_PERCENT - 1;
 
 export interface SlowStartDeps {
   readonly scope: Scope;
-  /** Sets or deletes one of this node's entries in the endpoint table. */
   readonly announce: (key: string, value: Json | undefined) => void;
-  /** Returns the duration of a service's slow start, or undefined if the service has none. */
   readonly durationMsOf: (serviceId: string) => number | undefined;
   /** Checks whether the agent is still restoring the endpoints from before its start. */
   readonly isRestoring: () => boolean;
 }
 
-/** Active endpoint of this node. */
 interface Backend {
   record: EndpointRecord;
-  /** Percentage of its weight that the endpoint has reached. */
   ramp: number;
   cancelStep?: () => void;
 }

@@ -49,7 +49,6 @@ export interface HostInterfaceDeps {
   readonly opener: TapOpener;
   readonly scope: Scope;
   readonly nextPortId: () => number;
-  /** Finds the processes that listen on ports of this host. */
   readonly portHolders: PortHolders;
   /** Receives each client that a restricted port refuses. */
   readonly refused: (client: RefusedClient) => void;
@@ -65,22 +64,17 @@ export interface HostInterfaceOptions {
   readonly mtuBytes: number;
   /** MTU of interfaces on encrypted networks. */
   readonly encryptedMtuBytes: number;
-  /** UDP port of VXLAN. */
   readonly tunnelPort: number;
   /** Address of the DNS stub for this host's programs. Absent if there is no stub. */
   readonly stub?: { readonly host: string; readonly port: number };
-  /** Path of the file to which the nftables ruleset is written. */
   readonly rulesetFile: string;
   readonly forwardGuard: ForwardGuard;
   /** Path of the file that records weft's changes of IP forwarding. */
   readonly forwardingFile: string;
 }
 
-/** Attachment of the host interface to the data plane. */
 interface Attachment {
-  /** Id of the data plane's switch port for the host interface `weft0`. */
   readonly id: number;
-  /** File descriptors of the host interface's TAP queues. */
   readonly fds: readonly number[];
 }
 
@@ -95,9 +89,7 @@ export class HostInterface {
   readonly #dockerRules: DockerForwardRules;
   readonly #routes: HostRoutes;
   #marks: Omit<RouteMarks, 'uplinks' | 'reached'>;
-  /**
-   * Current switch port and TAP descriptors of `weft0`. Replaced when the interface is recreated.
-   */
+  /** Replaced when the interface is recreated. */
   #attachment: Attachment;
   #isSetUp = false;
   #floating: readonly string[] = [];
@@ -144,11 +136,7 @@ export class HostInterface {
     this.#marks = { ...host, targets, taskSubnets: [] };
   }
 
-  /**
-   * Opens `weft0` and attaches it to the data plane.
-   *
-   * @throws {Error} if the device cannot be opened
-   */
+  /** Opens `weft0` and attaches it to the data plane. Throws if it cannot be opened. */
   static async open(
     deps: HostInterfaceDeps,
     options: HostInterfaceOptions,
@@ -163,15 +151,11 @@ export class HostInterface {
     return new HostInterface(deps, possible, await attach(deps, possible));
   }
 
-  /** Id of the data plane's switch port for the host interface `weft0`. */
   get portId(): number {
     return this.#attachment.id;
   }
 
-  /**
-   * Returns the checks with which the host reconciler watches `weft0`, its routes, the sysctls and
-   * the firewall rules.
-   */
+  /** Returns the reconciler's checks of `weft0`, its routes, the sysctls and the firewall. */
   parts(): readonly HostPart[] {
     return hostParts({
       device: HOST_DEVICE,
@@ -185,11 +169,10 @@ export class HostInterface {
   }
 
   /**
-   * Adds routes through `weft0` for the ingress network and for the VIPs behind host-mode published
-   * ports. Also enables IP forwarding. Later calls do nothing.
+   * Routes the ingress network and the host-mode VIPs through `weft0`, and enables forwarding.
    *
    * @param networks - Networks whose addresses and routes must stay, because flows use them.
-   * @returns true if this call did the setup
+   * @returns true for the first call; later calls do nothing
    * @throws {Error} if the kernel rejects an address, a route or a setting
    */
   async setUp(
@@ -234,8 +217,7 @@ export class HostInterface {
     const { dataPlane, opener } = this.#deps;
     const { id, fds } = this.#attachment;
     await dataPlane.apply([{ kind: 'removePort', id }]);
-    // Release the old TAP. A renamed interface would otherwise keep the addresses and routes that
-    // the new interface needs.
+    // A renamed interface would otherwise keep the addresses and routes that the new one needs.
     for (const fd of fds) releaseTap(fd);
     opener.discard(fds);
     this.#attachment = { id, fds: [] };
@@ -243,12 +225,7 @@ export class HostInterface {
     await this.#configure();
   }
 
-  /**
-   * Allows forwarded overlay traffic through Docker's firewall, which the engine may have just
-   * created.
-   *
-   * @throws {CommandError} if a rule is rejected
-   */
+  /** Lets overlay traffic pass Docker's firewall. Throws a `CommandError` for a refused rule. */
   async passEngine(): Promise<void> {
     await this.#dockerRules.allowInterface();
   }
@@ -274,10 +251,7 @@ export class HostInterface {
     return await this.#serial.run(() => this.#routes.isOutdated(networks, needed));
   }
 
-  /**
-   * Gateway addresses of the overlay networks that are assigned to `weft0`. The DNS server can
-   * listen on these addresses.
-   */
+  /** Gateway addresses that `weft0` has, on which the DNS server can listen. */
   get gateways(): readonly string[] {
     return this.#routes.gateways;
   }
@@ -297,7 +271,6 @@ export class HostInterface {
     return this.#floating;
   }
 
-  /** Returns the refusals of each port restriction. */
   refusals(): Promise<readonly PortRefusals[]> {
     return this.#table.refusals();
   }
@@ -375,10 +348,7 @@ export class HostInterface {
     await new IpCommand().batch(undefined, [`link delete ${HOST_DEVICE}`]);
   }
 
-  /**
-   * Closes the TAP descriptors of `weft0` once no packet thread uses them. The interface, routes
-   * and rules survive an agent restart.
-   */
+  /** Closes the TAP once no packet thread uses it. Interface, routes and rules stay. */
   close(): void {
     closeTap(this.#attachment.fds);
   }

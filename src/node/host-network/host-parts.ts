@@ -13,12 +13,8 @@ import type { FastPath } from '../underlay/fast-path.ts';
 import type { HostDifference, HostDifferenceKind, HostPart } from './host-reconciler.ts';
 import type { HostRoutes } from './host-routes.ts';
 
-/**
- * Host network state that the agent checks and repairs: the host interface, its routes and the
- * firewall rules.
- */
+/** State that the agent checks and repairs: the host interface, routes and firewall rules. */
 export interface HostNetworkState {
-  /** Name of the host interface. */
   readonly device: string;
   readonly routes: HostRoutes;
   readonly table: PublishedPortTable;
@@ -30,25 +26,16 @@ export interface HostNetworkState {
   readonly exclusively: <Result>(step: () => Promise<Result>) => Promise<Result>;
 }
 
-/**
- * Interval between periodic netlink checks that weft's next-hop neighbor entries and nftables rules
- * still exist, in milliseconds.
- */
+/** Interval between netlink checks of the next hops' neighbor entries and the nftables rules. */
 const INTERVAL_MS = 4_000;
-/**
- * Interval between periodic checks of the host interface's addresses and routes. The interval is
- * long because the kernel also reports their changes as events.
- */
+/** Interval between checks of addresses and routes. Long, as the kernel reports their changes. */
 const ROUTES_INTERVAL_MS = 30_000;
 /** Interval between checks of sysctl settings, whose changes cause no kernel event. */
 const SETTINGS_INTERVAL_MS = 1_000;
 /** Interval between checks of the fast path's filters and of the host's IPsec policies. */
 const FAST_PATH_INTERVAL_MS = 3_000;
 
-/**
- * Metric label for each kind of repair, keyed by the first word of the repairing `ip` command, such
- * as `addr`.
- */
+/** Metric label of a repair, by the first word of its `ip` command. */
 const KINDS: Readonly<Record<string, HostDifferenceKind>> = {
   link: 'interface',
   addr: 'address',
@@ -60,11 +47,9 @@ const KINDS: Readonly<Record<string, HostDifferenceKind>> = {
 export interface PortRulesDeps {
   readonly log: Log;
   readonly table: Pick<PublishedPortTable, 'replace'>;
-  /** Finds the processes that listen on ports of this host. */
   readonly portHolders: PortHolders;
 }
 
-/** Desired published ports of this host. */
 export interface WantedPorts {
   /** Ingress-mode ports, which every node publishes. */
   readonly ingress: readonly PublishedPort[];
@@ -88,15 +73,11 @@ export interface WantedPorts {
   readonly fastPath?: FastPathVtep | undefined;
 }
 
-/**
- * Returns the checks for the sysctls, routes and firewall rules that published ports and networks
- * need, in repair order.
- */
+/** Returns the checks of sysctls, routes and firewall rules, in repair order. */
 export function hostParts(state: HostNetworkState): readonly HostPart[] {
   const { table, forwarding, dockerRules } = state;
   return [
-    // Repair the sysctl settings first: the kernel rejects IPv6 addresses on an interface with IPv6
-    // disabled.
+    // Settings come first: the kernel rejects IPv6 addresses while IPv6 is disabled.
     {
       name: 'forwarding',
       subsystem: 'route',
@@ -181,11 +162,8 @@ function interfacePart({ device, routes, recreate, exclusively }: HostNetworkSta
 }
 
 /**
- * Returns a periodic check that the host interface still has the neighbor entries for its next
- * hops. The kernel reports no event when they are removed.
- *
- * A missing neighbor entry also triggers a check of all routes. The interface may have gone down,
- * which removes its routes too.
+ * Checks the next hops' neighbor entries, whose removal causes no event. A missing one also
+ * triggers a check of all routes, because an interface that went down has lost those too.
  */
 function nextHopsPart(state: HostNetworkState): HostPart {
   const { device, routes, exclusively } = state;
@@ -201,10 +179,7 @@ function nextHopsPart(state: HostNetworkState): HostPart {
   };
 }
 
-/**
- * nftables rules for the published ports, excluding ports that are already in use. An update that
- * changes no port neither reads the host's sockets nor runs `nft`.
- */
+/** Rules of the free published ports. An unchanged update reads no sockets and runs no `nft`. */
 export class PortRules {
   readonly #deps: PortRulesDeps;
   #conflicts: readonly PortConflict[] = [];
@@ -221,7 +196,6 @@ export class PortRules {
     this.#deps = deps;
   }
 
-  /** Published ports that another process or task already uses on this host. */
   get conflicts(): readonly PortConflict[] {
     return this.#conflicts;
   }
@@ -240,8 +214,7 @@ export class PortRules {
     const { ingress, ofTasks, takenOver = [], gateways, fastPath, floating } = ports;
     const wanted = [...ingress, ...ofTasks.map(({ port }) => port)];
     const key = JSON.stringify([wanted, takenOver, gateways, fastPath, floating]);
-    // Recheck while port conflicts exist: a busy port may have become free although the desired
-    // ports are unchanged.
+    // Recheck during conflicts, because a busy port may have become free.
     if (key === this.#applied && this.#conflicts.length === 0) return;
     const tasks = new Map(ofTasks.map((one) => [nameOf(one.port), one]));
     const checked = wanted.map(nameOf).filter((name) => tasks.get(name)?.isMapped !== true);

@@ -2,10 +2,7 @@ import { backoffMs } from '../../core/backoff.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { KernelSubsystem } from '../../io/routing/kernel-changes.ts';
 
-/**
- * Kinds of differences between the host's observed and desired network state, as the metric
- * `weft_host_repairs_total` labels them.
- */
+/** Values of the label of `weft_host_repairs_total`. */
 export const HOST_DIFFERENCE_KINDS = [
   'interface',
   'address',
@@ -27,35 +24,20 @@ export interface HostDifference {
   readonly detail: string;
 }
 
-/**
- * Part of the host's network state, such as the nftables rules, with functions to check and restore
- * that part.
- */
+/** Part of the host's network state, such as the nftables rules. */
 export interface HostPart {
   readonly name: string;
-  /** Interval between periodic checks of this part of the host's network state, in milliseconds. */
   readonly intervalMs: number;
-  /**
-   * Kernel subsystem whose change events trigger an immediate check of this part of the host's
-   * network state.
-   */
+  /** Subsystem whose change events trigger a check at once. */
   readonly subsystem?: KernelSubsystem;
   /** True if the part is the host's own. Nothing waits for a repair, so slow checks may be rare. */
   readonly isObserved?: true;
-  /**
-   * Compares the host's observed network state with the desired state, without starting a child
-   * process.
-   */
+  /** Compares the observed with the desired state, without starting a child process. */
   readonly differences: () => Promise<readonly HostDifference[]>;
-  /**
-   * Restores this part of the host's network state.
-   *
-   * @throws {Error} if the kernel rejects a change
-   */
+  /** @throws {Error} if the kernel rejects a change */
   readonly restore: () => Promise<void>;
 }
 
-/** Failed repair of the host's network state, which the reconciler keeps retrying. */
 export interface FailedRepair {
   readonly part: string;
   readonly error: string;
@@ -70,23 +52,14 @@ export interface HostReconcilerDeps {
 
 /** Interval between polls for the kernel's routing and nftables change events. */
 const POLL_INTERVAL_MS = 1_000;
-/** Maximum delay before retrying a failed repair of the host's network state. */
 const RETRY_DELAY_MS_MAX = 60_000;
 /** Maximum number of deviations to log for one check of the host's network state. */
 const LINES_MAX = 20;
-/**
- * Timeout after which the reconciler forgets a deviation of the host's network state that has not
- * recurred. The next occurrence is then logged as new.
- */
+/** Time after which a difference that has not recurred is logged as new again. */
 const FORGET_MS = 600_000;
-/**
- * Maximum number of deviations of the host's network state to remember for rate-limiting the log.
- */
+/** Maximum number of differences that are remembered to limit the log. */
 const DIFFERENCES_MAX = 4_096;
-/**
- * Maximum fraction of time to spend on checking one part of the host's network state. Checks are
- * slow on hosts with very many routes.
- */
+/** Maximum fraction of time spent on checking one part. Very many routes make checks slow. */
 const COST_RATIO = 0.02;
 /** Maximum delay before the reconciler repeats a slow check of the host's network state. */
 const THROTTLE_MS_MAX = 1_500;
@@ -98,27 +71,17 @@ const OBSERVE_INTERVAL_MS = 30_000;
 interface Watched {
   readonly part: HostPart;
   dueMs: number;
-  /**
-   * Earliest time at which to check this network state again, after a failed repair or a slow
-   * check.
-   */
+  /** Earliest time of the next check, after a failed repair or a slow check. */
   pausedUntilMs: number;
   failure: FailedRepair | undefined;
 }
 
-/**
- * Reconciler that compares the kernel's network state with the state that weft needs, and repairs
- * differences. Repairs are needed because other programs flush rules, reset settings and delete
- * interfaces.
- */
+/** Repairs the host's network, as other programs flush rules, settings and interfaces. */
 export class HostReconciler {
   readonly #deps: HostReconcilerDeps;
   readonly #watched = new Map<HostPart, Watched>();
   readonly #repairs = new Map<HostDifferenceKind, number>();
-  /**
-   * Recent deviations of the host's network state, each with its number of occurrences. The map is
-   * BOUNDED by {@link DIFFERENCES_MAX}.
-   */
+  /** Recent differences and their counts. BOUNDED by {@link DIFFERENCES_MAX}. */
   readonly #seen = new Map<string, HostDifference & { times: number; lastMs: number }>();
   #checking: Promise<void> | undefined;
 
@@ -131,15 +94,11 @@ export class HostReconciler {
     return this.#repairs;
   }
 
-  /** Failed repairs of the host's network state, which the reconciler keeps retrying. */
   get failures(): readonly FailedRepair[] {
     return Array.from(this.#watched.values(), ({ failure }) => failure ?? []).flat();
   }
 
-  /**
-   * Lists the deviations of the last ten minutes, each with its age. Includes the deviations that
-   * still wait for their repair, and repairs nothing.
-   */
+  /** Lists the differences of the last ten minutes, also unrepaired ones. Repairs nothing. */
   async recentDifferences(): Promise<readonly (HostDifference & { readonly agoMs: number })[]> {
     const parts = [...this.#watched.keys()].filter(
       (part) => part.subsystem !== undefined && part.isObserved !== true,
@@ -152,11 +111,7 @@ export class HostReconciler {
       .filter(({ agoMs }) => agoMs <= FORGET_MS);
   }
 
-  /**
-   * Starts watching a part of the host's network state, such as the nftables rules.
-   *
-   * @returns a function that stops watching the part and waits for any check in progress
-   */
+  /** Watches a part. The returned function ends that, and waits for a running check. */
   add(part: HostPart): () => Promise<void> {
     const dueMs = this.#deps.scope.clock.nowMs() + part.intervalMs;
     this.#watched.set(part, { part, dueMs, pausedUntilMs: 0, failure: undefined });
@@ -166,11 +121,7 @@ export class HostReconciler {
     };
   }
 
-  /**
-   * Calls `look` after each change of the host's routing, and periodically.
-   *
-   * @returns a function that stops the calls and waits for any call in progress
-   */
+  /** Calls `look` after each change of the routing, and periodically. Ends like {@link add}. */
   observe(name: string, look: () => Promise<void>): () => Promise<void> {
     return this.add({
       name,
@@ -191,10 +142,7 @@ export class HostReconciler {
     checks.wake(POLL_INTERVAL_MS);
   }
 
-  /**
-   * Checks each part of the host's network state whose interval has elapsed or whose kernel
-   * subsystem reported a change.
-   */
+  /** Checks each part that is due, or whose subsystem reported a change. */
   async check(): Promise<void> {
     if (this.#checking !== undefined) return await this.#checking;
     this.#checking = this.#checkAll().finally(() => {
@@ -254,10 +202,7 @@ export class HostReconciler {
     this.#repairs.set(what, (this.#repairs.get(what) ?? 0) + 1);
   }
 
-  /**
-   * Logs one line per deviation of the host's network state. Logs a recurring deviation only on its
-   * 1st, 2nd, 4th, 8th… occurrence.
-   */
+  /** Logs a recurring difference only on its 1st, 2nd, 4th, 8th… occurrence. */
   #report(differences: readonly HostDifference[], nowMs: number): void {
     for (const [key, { lastMs }] of this.#seen) {
       if (nowMs - lastMs > FORGET_MS) this.#seen.delete(key);
@@ -278,10 +223,7 @@ export class HostReconciler {
   }
 }
 
-/**
- * Throws if the host's network state still has a deviation after its repair, as when the kernel
- * lacks a feature.
- */
+/** Throws if a difference outlasts its repair, as when the kernel lacks a feature. */
 async function requireRestored(
   part: HostPart,
   differences: readonly HostDifference[],

@@ -33,27 +33,18 @@ const OLD_REACH_PRIORITY = 32_765;
 export const ROUTE_METRIC = 4789;
 
 /**
- * Next hops for all routes into the overlay: unassigned addresses that resolve to the gateway's
- * MAC. The host thus needs only one neighbor entry for all tasks. The IPv4 next hop is the unused
- * first address of {@link TASK_PORT_SUBNET}.
+ * Next hops into the overlay: unassigned addresses with the gateway's MAC, so that one neighbor
+ * entry serves all tasks. IPv4 uses the unused first address of {@link TASK_PORT_SUBNET}.
  */
 export const NEXT_HOP: Ip = parseCidr(TASK_PORT_SUBNET).address;
 export const NEXT_HOP6: Ip = linkLocalOf(GATEWAY_MAC).toIp();
 
-/** Settings of the host interface, through which the host reaches overlay networks. */
 export interface InterfaceSettings {
   readonly device: string;
-  /**
-   * Host's address on the ingress network, and the source address of the host's packets into the
-   * overlay.
-   */
+  /** Address on the ingress network, and source of the host's packets into the overlay. */
   readonly address: Ipv4;
-  /** Subnet of the ingress network. */
   readonly subnet: IpCidr;
-  /**
-   * Host's IPv6 address on the ingress network, and that network's IPv6 subnet. Absent on a host
-   * without IPv6.
-   */
+  /** Address and subnet on the ingress network. Absent on a host without IPv6. */
   readonly ipv6?: { readonly address: Ip; readonly subnet: IpCidr };
   /** MTU of the host interface. `encryptedMtuBytes` is the MTU on encrypted networks. */
   readonly mtuBytes: number;
@@ -79,10 +70,7 @@ export interface HostRouteCommands {
   readonly commands6: readonly string[];
 }
 
-/**
- * Plans the `ip` commands that turn the observed routing `state` into the desired addresses, routes
- * and rules.
- */
+/** Plans the `ip` commands that turn the observed `state` into the wanted one. */
 export function planDifferences(
   wanted: WantedRoutes,
   host: InterfaceSettings,
@@ -104,7 +92,6 @@ function byFamily(commands: readonly Command[]): HostRouteCommands {
   return { commands: v4.map(({ line }) => line), commands6: v6.map(({ line }) => line) };
 }
 
-/** Command line for `ip`, with its address family. */
 interface Command {
   readonly family: 4 | 6;
   readonly line: string;
@@ -163,7 +150,6 @@ function commandsFor(
   ];
 }
 
-/** Returns the values of `all` whose keys are not in `others`. */
 function missing<Value>(
   all: ReadonlyMap<string, Value>,
   others: ReadonlyMap<string, Value>,
@@ -174,9 +160,8 @@ function missing<Value>(
 }
 
 /**
- * Formats a gateway address for `ip addr`. Marks the address as deprecated and, for IPv4,
- * link-scoped, so that the kernel never picks it as a source address. Sockets bound to the address
- * can still use it.
+ * Formats a gateway address as deprecated and, for IPv4, link-scoped, so that the kernel never
+ * picks it as a source. Sockets that bind the address can still use it.
  */
 function addressText(ip: Ip): string {
   const kind = isIpv6(ip) ? 'nodad' : 'scope link';

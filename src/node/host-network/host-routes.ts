@@ -40,7 +40,6 @@ const NO_ROUTES: WantedRoutes = {
 
 export interface HostRoutesDeps {
   readonly log: Log;
-  /** Runs the `ip` command. */
   readonly run?: RunCommand;
 }
 
@@ -52,9 +51,8 @@ export interface RouteDifferences {
 }
 
 /**
- * Addresses, routes and routing rules of the host interface. These include the gateway addresses,
- * which serve DNS, and the routes to networks that the host may reach. All of this state stays in
- * the kernel when the agent exits.
+ * Addresses, routes and routing rules of the host interface, including the gateway addresses for
+ * DNS. All of them stay in the kernel when the agent exits.
  */
 export class HostRoutes {
   readonly #log: Log;
@@ -71,7 +69,6 @@ export class HostRoutes {
     this.#host = host;
   }
 
-  /** Networks whose subnets overlap the host's own addresses or routes. */
   get conflicts(): readonly NetworkConflict[] {
     return this.#conflicts;
   }
@@ -168,21 +165,13 @@ export class HostRoutes {
     return [...conflicts, ...diverted];
   }
 
-  /**
-   * Compares the host interface, its addresses and its routes with the desired state, without
-   * starting a child process.
-   *
-   * @throws {SyscallError} if the routing state cannot be read
-   */
+  /** Starts no child process. Throws a `SyscallError` if the routing state is unreadable. */
   async differences(): Promise<RouteDifferences> {
     const { commands, commands6, isInterfaceMissing } = await this.#compare();
     return { isInterfaceMissing, commands: [...commands, ...commands6] };
   }
 
-  /**
-   * Returns the `ip neigh` commands that restore missing next-hop entries. The kernel reports no
-   * event when only such an entry is removed.
-   */
+  /** Returns the `ip neigh` commands for missing next hops, whose removal causes no event. */
   async missingNextHops(): Promise<readonly string[]> {
     const neighbours = await readNeighbours(this.#host.device);
     if (neighbours === undefined) return [];
@@ -192,11 +181,7 @@ export class HostRoutes {
       .filter((command) => command.startsWith('neigh '));
   }
 
-  /**
-   * Restores the desired addresses, routes and rules of the host interface, which must exist.
-   *
-   * @returns true if the kernel accepted every `ip` command. Rejected commands are logged.
-   */
+  /** Needs the interface. Logs rejected `ip` commands, and returns true if there were none. */
   async restore(): Promise<boolean> {
     return await this.#apply(await this.#compare());
   }
@@ -224,10 +209,7 @@ export class HostRoutes {
     };
   }
 
-  /**
-   * Runs all planned `ip` commands, even if the kernel rejects some. Returns true if all commands
-   * succeeded.
-   */
+  /** Runs all commands, even after a rejected one. Returns true if all succeeded. */
   async #apply({ commands, commands6 }: HostRouteCommands): Promise<boolean> {
     const refused = [
       ...(commands.length > 0 ? await this.#ip.batchAll(commands, 4) : []),
@@ -249,12 +231,7 @@ export class HostRoutes {
   }
 }
 
-/**
- * Plans the `ip` commands that configure the host interface itself. They cover its link state,
- * addresses and next hops.
- *
- * @param state - Observed routing state. The interface must exist.
- */
+/** Plans the link state, addresses and next hops of the interface, which must exist. */
 function planInterface(host: InterfaceSettings, state: RoutingState): HostRouteCommands {
   const { device, address, ipv6, mtuBytes } = host;
   const link = state.links.find((one) => one.device === device);

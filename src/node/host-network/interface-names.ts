@@ -13,7 +13,6 @@ const READ_DELAY_MS = 1_000;
 export class InterfaceNames {
   #names = readNames();
 
-  /** @param onChanged - Called after each change of the names. */
   constructor(scope: Scope, onChanged: () => void) {
     const reading = scope.loop('names of the interfaces', () => {
       const before = this.#names;

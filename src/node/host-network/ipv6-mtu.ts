@@ -3,14 +3,11 @@ import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
 import type { AssignmentSet, NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { IPV6_MTU_BYTES_MIN } from '../../routing-mesh/too-big.ts';
 
-/** Maximum number of networks that the problem names. */
 const NAMED_MAX = 3;
 
 /**
- * Describes what has no IPv6 on this node, because the overlay's MTU is too small. Published ports
+ * Describes what has no IPv6 because the overlay's MTU is too small, if anything. Published ports
  * count only on a host with a routable IPv6 address.
- *
- * @returns undefined if nothing lacks IPv6
  */
 export function ipv6MtuProblem(
   { networks, services }: Pick<AssignmentSet, 'networks' | 'services'>,

@@ -31,23 +31,15 @@ import { type NeededAddress, type NetworkConflict, neededAddresses } from './sub
 export interface PortPublisherDeps extends HostInterfaceDeps {
   readonly known: Pick<AssignmentCache, 'networks' | 'services' | 'task' | 'current'>;
   readonly tables: Pick<NodeTables, 'define' | 'isBalancing'>;
-  /**
-   * Reconciler that repairs the routes, sysctls and firewall rules on which published ports depend.
-   */
   readonly reconciler: Pick<HostReconciler, 'add' | 'observe'>;
   /** Called after the host's addresses, routes or resolvers may have changed. */
   readonly hostChanged: () => Promise<void>;
-  /**
-   * Queues an asynchronous operation behind the node's earlier operations, and reports the
-   * operation's failure.
-   */
+  /** Queues a step behind the node's earlier ones, and logs its failure. */
   readonly inTurn: (what: string, step: () => Promise<void>) => void;
 }
 
-/** Addresses of this node on the ingress network, with that network's subnets. */
 type IngressPlace = Pick<HostInterfaceOptions, 'address' | 'subnet' | 'ipv6'>;
 
-/** Options of the host interface, without the addresses that the manager assigns. */
 export type PortPublisherOptions = Omit<HostInterfaceOptions, keyof IngressPlace>;
 
 /** Interval between attempts to publish ports after a port conflict or a failed update. */
@@ -57,37 +49,26 @@ const STEP_NAME = 'published ports';
 /** Allocator of the ports that this host publishes for its tasks in host mode. */
 export interface HostPorts {
   /**
-   * Allocates the host-mode ports that a task requests. Idempotent.
-   *
-   * @param kept - Ports that the previous agent allocated to the task.
-   * @throws {Error} if one of the ports is in use. The task then gets none of its ports.
+   * Allocates all host-mode ports of a task, or throws because one is in use. Idempotent. `kept`
+   * are the ports that the previous agent gave to the task.
    */
   claim(task: TaskAssignment, kept: readonly PortAssignment[]): Promise<readonly PortAssignment[]>;
   release(taskId: string): Promise<void>;
 }
 
-/**
- * Publisher of this host's ingress-mode and host-mode ports. Owns the host interface, allocates
- * host-mode ports and tracks conflicts. Tasks and their networks keep working if publishing fails.
- */
+/** Owner of the host interface and the published ports. Tasks keep working if this fails. */
 export class PortPublisher implements HostPorts {
   readonly #deps: PortPublisherDeps;
   readonly #options: PortPublisherOptions;
   readonly #taskPorts: TaskPorts;
-  /**
-   * Host interface. Undefined until a manager assigns this node's address on the ingress network.
-   */
+  /** Undefined until a manager assigns this node's address on the ingress network. */
   #hostInterface: HostInterface | undefined;
-  /** Addresses with which the host interface was opened. */
   #place: IngressPlace | undefined;
   /** Last attempt to open the host interface. Never rejects. */
   #opened: Promise<void> = Promise.resolve();
   readonly #retries: Loop;
-  /** True if the last update of the published ports failed and must be retried. */
   #hasFailed = false;
-  /**
-   * Functions that each cancel one of the reconciler's periodic checks of the host's network state.
-   */
+  /** Each function ends one of the reconciler's checks. */
   #watches: readonly (() => Promise<void>)[] = [];
 
   constructor(deps: PortPublisherDeps, options: PortPublisherOptions) {
@@ -109,12 +90,10 @@ export class PortPublisher implements HostPorts {
     });
   }
 
-  /** Ports that this host publishes in host mode. */
   get ofTasks(): readonly TaskPort[] {
     return this.#taskPorts.all;
   }
 
-  /** Requested ports that another process or task already uses. */
   get conflicts(): readonly PortConflict[] {
     return [...(this.#hostInterface?.conflicts ?? []), ...this.#taskPorts.refused];
   }
@@ -124,7 +103,6 @@ export class PortPublisher implements HostPorts {
     return this.#hasFailed;
   }
 
-  /** Networks whose subnets overlap the host's own addresses or routes. */
   get networkConflicts(): readonly NetworkConflict[] {
     return this.#hostInterface?.networkConflicts ?? [];
   }
@@ -134,20 +112,15 @@ export class PortPublisher implements HostPorts {
     return this.#hostInterface?.floating ?? [];
   }
 
-  /** Returns the refusals of each port restriction. */
   async refusals(): Promise<readonly PortRefusals[]> {
     return (await this.#hostInterface?.refusals()) ?? [];
   }
 
-  /** Id of the data plane's switch port for the host interface `weft0`. */
   get hostInterfacePortId(): number | undefined {
     return this.#hostInterface?.portId;
   }
 
-  /**
-   * Opens the host interface and sets up its routes. Tasks need nothing else from the host before
-   * they start.
-   */
+  /** Opens the host interface and sets up its routes, which is all that tasks need to start. */
   async prepare(assignments: AssignmentSet): Promise<void> {
     await this.open(assignments);
     try {
@@ -158,10 +131,7 @@ export class PortPublisher implements HostPorts {
     }
   }
 
-  /**
-   * Publishes the assigned ports. Opens the host interface first, once this node has an ingress
-   * address.
-   */
+  /** Opens the host interface first, once this node has an ingress address. */
   async publish(assignments: AssignmentSet): Promise<void> {
     await this.open(assignments);
     await this.#tryBringUp(assignments);
@@ -219,9 +189,8 @@ export class PortPublisher implements HostPorts {
   }
 
   /**
-   * Opens the host interface `weft0` once this node has an address on the ingress network. Adds no
-   * routes or firewall rules. Routes and rules from before an agent restart still apply.
-   * Recreates the interface if the node's address or the ingress subnet has changed.
+   * Opens `weft0` once this node has an ingress address, and recreates it if address or subnet
+   * changed. Adds no routes or rules; those from before an agent restart still apply.
    */
   async open(assignments: AssignmentSet): Promise<void> {
     const { networks, ingressAddress: address, ingressAddress6 } = assignments;
@@ -247,10 +216,7 @@ export class PortPublisher implements HostPorts {
     }
   }
 
-  /**
-   * Allocates and publishes a task's host-mode ports. After an agent restart, the existing nftables
-   * rules forward to the task until the agent resumes load balancing.
-   */
+  /** Also publishes the ports. After a restart, the old rules apply until balancing resumes. */
   async claim(
     task: TaskAssignment,
     kept: readonly PortAssignment[],
@@ -272,36 +238,27 @@ export class PortPublisher implements HostPorts {
     if (this.#deps.tables.isBalancing) await this.#publishTaskPorts();
   }
 
-  /** Releases a task's host-mode ports and stops publishing them. */
   async release(taskId: string): Promise<void> {
     const { scope } = this.#deps;
     if (!this.#taskPorts.release(taskId) || scope.isClosed) return;
     await this.#publishTaskPorts().catch((error: unknown) => scope.failed(STEP_NAME, error));
   }
 
-  /**
-   * Allows overlay traffic through the firewall rules that Docker has just created, which would
-   * otherwise block that traffic.
-   */
+  /** Lets overlay traffic pass the firewall rules that Docker has just created. */
   async passEngine(): Promise<void> {
     await this.#hostInterface
       ?.passEngine()
       .catch((error: unknown) => this.#deps.scope.failed('firewall of the engine', error));
   }
 
-  /**
-   * Removes the host interface with its routes and rules. Called when this host leaves its cluster.
-   */
+  /** Removes the host interface with its routes and rules. */
   async remove(): Promise<void> {
     await this.endWatch();
     await this.#hostInterface?.remove();
     this.#hostInterface = undefined;
   }
 
-  /**
-   * Closes the host interface's TAP descriptors once no packet thread uses them. The interface,
-   * routes and rules survive an agent restart.
-   */
+  /** Closes the TAP once no packet thread uses it. Interface, routes and rules stay. */
   close(): void {
     this.#hostInterface?.close();
   }
@@ -339,11 +296,7 @@ export class PortPublisher implements HostPorts {
     }
   }
 
-  /**
-   * Updates the forwarding tables and the nftables rules for the host-mode ports.
-   *
-   * @throws {Error} if this host cannot publish ports
-   */
+  /** Updates tables and rules for the host-mode ports. Throws if this host cannot publish. */
   async #publishTaskPorts(): Promise<void> {
     await this.#deps.tables.define();
     await this.#opened;

@@ -9,11 +9,9 @@ export interface PortTapDeps {
 }
 
 /**
- * Opens the TAP of a switch port, with one queue per packet thread. An existing single-queue TAP
- * keeps its single queue until its task exits.
+ * Opens a TAP with one queue per packet thread, for `addPort`. An existing single-queue TAP stays
+ * so until its task exits. For `keptAs`, see {@link TapOpener.open}.
  *
- * @param keptAs - See {@link TapOpener.open}.
- * @returns the opened TAP, whose descriptors the caller passes to `addPort`
  * @throws {Error} if the namespace or the device cannot be opened
  */
 export async function openPortTap(
@@ -30,8 +28,5 @@ export async function openPortTap(
   return opened;
 }
 
-/**
- * Maximum size of a GSO frame from a task's interface, in bytes. The frame and its segments'
- * headers still fit in one 64 KiB datagram.
- */
+/** Maximum GSO frame of a task. With its segments' headers, it fits one 64 KiB datagram. */
 export const GSO_BYTES_MAX = 60_000;

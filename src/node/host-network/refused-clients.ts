@@ -30,7 +30,6 @@ export class RefusedClients {
     });
   }
 
-  /** Starts or stops the periodic reads. */
   watch(isWanted: boolean): void {
     this.#isWanted = isWanted;
     if (isWanted) this.#reads.wake(READ_INTERVAL_MS);

@@ -41,10 +41,7 @@ export interface Holders {
   has(address: Ip): boolean;
 }
 
-/**
- * Lists the addresses of the nodes, the managers and the host's resolvers. A resolver at a VIP or
- * a gateway address is a part of the cluster, and is omitted.
- */
+/** Lists nodes, managers and the host's resolvers, except resolvers at a VIP or a gateway. */
 export function neededAddresses(
   {
     nodes,
@@ -108,10 +105,7 @@ export function holdersOf(state: RoutingState, needed: readonly NeededAddress[])
   };
 }
 
-/**
- * Returns a cheap test that passes at least every subnet that overlaps one of `subnets`. A host may
- * have a million routes.
- */
+/** Returns a cheap test that passes at least every overlap. A host may have a million routes. */
 export function mayOverlap(subnets: readonly IpCidr[]): (other: IpCidr) => boolean {
   const blockOf = ({ address }: IpCidr): string | number =>
     isIpv6(address) ? address.slice(0, address.indexOf(':')) : address >>> 16;

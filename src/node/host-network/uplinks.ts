@@ -16,7 +16,6 @@ export interface Uplink {
   readonly route: RouteState;
 }
 
-/** Maximum number of interfaces with a mark. */
 const MARKS_MAX = UPLINK_MASK >>> UPLINK_SHIFT;
 const LOCAL_TABLE = 255;
 

@@ -2,7 +2,6 @@ import { access, readFile } from 'node:fs/promises';
 import { parseResolvConf, type ResolvConf } from '../../dns/resolv-conf.ts';
 import { RESOLV_CONF_PATHS } from '../../io/dns/host-resolvers.ts';
 
-/** Name resolution setup of this host's programs. */
 export interface HostResolver {
   /** Name servers in the host's resolv.conf. */
   readonly nameservers: readonly string[];
@@ -10,7 +9,6 @@ export interface HostResolver {
   readonly has: readonly HostResolverKind[];
 }
 
-/** Software that takes part in a host's name resolution. */
 export type HostResolverKind = 'systemd-resolved' | 'NetworkManager' | 'dnsmasq' | 'docker';
 /** Path whose existence reveals each kind of resolver software. */
 const TRACES: Readonly<Record<HostResolverKind, string>> = {
@@ -20,7 +18,6 @@ const TRACES: Readonly<Record<HostResolverKind, string>> = {
   docker: '/var/run/docker.sock',
 };
 
-/** Detects this host's name servers and resolver software. */
 export async function hostResolver(): Promise<HostResolver> {
   const kinds = Object.keys(TRACES) as HostResolverKind[];
   const has = await Promise.all(kinds.map((kind) => exists(TRACES[kind])));

@@ -11,48 +11,34 @@ import { ZoneBuilder } from './zone-builder.ts';
 
 /** DNS port (RFC 1035, section 4.2). */
 const DNS_PORT = 53;
-/**
- * Minimum interval between DNS zone updates caused by endpoint changes. Changes within the interval
- * are batched.
- */
+/** Minimum interval between zone updates that endpoint changes cause. */
 const UPDATE_INTERVAL_MS = 50;
 
 export interface NamesDeps extends Pick<TaskLookupsDeps, 'announce'> {
   readonly scope: Scope;
-  /** Index of the endpoints and VTEPs that the nodes announce. */
   readonly view: EndpointIndex;
 }
 
-/** Stub address and upstream resolvers of a node's DNS server. */
 export interface NamesOptions {
   /** Address of the DNS stub for this host's programs. Absent if there is no stub. */
   readonly stub?: { readonly host: string; readonly port: number };
-  /**
-   * Upstream resolvers for all DNS names outside the cluster. If the list is empty, the host's
-   * resolvers are used.
-   */
+  /** Resolvers of all names outside the cluster. If empty, the host's resolvers. */
   readonly upstreams: readonly { readonly host: string; readonly port: number }[];
 }
 
-/** Address on which the DNS server listens, with its state. */
 export type NameListen = DnsListenState & {
-  /**
-   * Name of the network whose DNS queries this listening address serves. Absent for the host's DNS
-   * stub.
-   */
+  /** Name of the network that the address serves. Absent for the host's stub. */
   readonly network?: string;
 };
 
-/** Assigned networks and services, from which the DNS names are derived. */
 export interface NamesSources {
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
 }
 
 /**
- * DNS service of a node. Keeps the DNS zones in sync with the assigned networks and services, and
- * with the gossiped endpoints. Listens on every network's gateway and on the host's stub address.
- * Computes the zones only once the node has an endpoint or receives a query.
+ * DNS service of a node, on every network's gateway and on the host's stub address. Computes the
+ * zones only once the node has an endpoint or receives a query.
  */
 export class Names {
   readonly #deps: NamesDeps;
@@ -61,10 +47,7 @@ export class Names {
   readonly #lookups: TaskLookups;
   #sources: NamesSources = { networks: [], services: [] };
   #zones: ZoneBuilder | undefined;
-  /**
-   * Network ids of each DNS client that is on several networks, as last sent to the DNS server.
-   * Keyed by the client's address.
-   */
+  /** Network ids by the address of each multihomed client, as last sent to the server. */
   #clients = new Map<string, readonly string[]>();
   /** Inputs from which the DNS server's listening addresses were last computed. */
   #listensFor:
@@ -102,8 +85,7 @@ export class Names {
   }
 
   /**
-   * Updates the DNS zones and listening addresses from newly assigned networks and services. If one
-   * address is in use, the DNS server still listens on the other addresses.
+   * Updates zones and listening addresses. An address in use does not affect the others.
    *
    * @param hasIpv6 - True if the interfaces on the networks can use IPv6.
    * @throws {RangeError} if a gateway is not a valid address
@@ -127,27 +109,18 @@ export class Names {
     });
   }
 
-  /**
-   * Checks whether a listening socket belongs to this node's DNS server. Such a socket does not
-   * conflict with a published port.
-   */
+  /** Checks whether a socket is the DNS server's, and so no conflict for a published port. */
   isOwn({ address, port }: Pick<Listener, 'address' | 'port'>): boolean {
     const own = parseIp(address);
     return this.#server.listening().some((one) => one.port === port && one.address === own);
   }
 
-  /**
-   * Registers a container's embedded DNS server, which receives the container's queries for names
-   * that weft does not know.
-   */
+  /** Registers a container's embedded DNS server, for names that weft does not know. */
   setEngineResolver(address: Ip, resolver: EngineResolver | undefined): void {
     this.#server.setEngineResolver(address, resolver);
   }
 
-  /**
-   * Lets a client resolve the names of several networks, although its endpoints have different
-   * owners. An empty list restores the default.
-   */
+  /** Lets a client with endpoints of different owners see several networks. Empty resets. */
   setVisible(address: Ip, networkIds: readonly string[]): void {
     this.#server.setVisible(address, networkIds);
   }
@@ -161,7 +134,6 @@ export class Names {
     });
   }
 
-  /** Returns the DNS server's counters. */
   counters(): ReturnType<DnsServer['counters']> {
     return this.#server.counters();
   }
@@ -196,10 +168,7 @@ export class Names {
     return first !== undefined;
   }
 
-  /**
-   * Lets a task or container on several networks resolve the DNS names of all those networks
-   * through any one gateway.
-   */
+  /** Lets a multihomed task or container resolve all its networks through any one gateway. */
   #updateClients(): void {
     const clients = multihomedClientsOf(this.#deps.view);
     for (const text of this.#clients.keys()) {
@@ -233,10 +202,7 @@ export class Names {
   }
 }
 
-/**
- * Returns the networks of each multihomed task or container on this node, keyed by each of its IP
- * addresses.
- */
+/** Returns the networks of each local multihomed task or container, by each of its addresses. */
 function multihomedClientsOf(view: EndpointIndex): Map<string, readonly string[]> {
   const byOwner = Map.groupBy(view.own(), ({ taskId }) => taskId);
   const clients = new Map<string, readonly string[]>();

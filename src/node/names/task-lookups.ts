@@ -1,14 +1,10 @@
 import type { Scope } from '../../core/scope.ts';
 import type { VisibleEntry } from '../gossip/endpoint-index.ts';
 
-/**
- * Time for which a node announces a service after its last reported lookup. The time exceeds the
- * TTL by far, so that periodic lookups cause no gossip.
- */
+/** Time that a lookup stays announced. Far above the TTL, so periodic lookups cause no gossip. */
 const ANNOUNCE_MS = 60_000;
 
 export interface TaskLookupsDeps {
-  /** Sets or deletes an entry of this node in the endpoint table. */
   readonly announce: (key: string, value: true | undefined) => void;
   readonly scope: Pick<Scope, 'after'>;
 }

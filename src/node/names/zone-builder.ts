@@ -8,7 +8,6 @@ import { eligibleBackends } from '../forwarding/eligible-backends.ts';
 import { hasWeight } from '../gossip/announcements.ts';
 import type { Announced, EndpointIndex } from '../gossip/endpoint-index.ts';
 
-/** Assigned networks and services, from which the DNS zones are derived. */
 export interface ZoneSources {
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
@@ -16,12 +15,8 @@ export interface ZoneSources {
 
 /** Changes to the DNS zones since the previous update. */
 export interface ZoneChanges {
-  /**
-   * DNS zones of new and changed networks. Unchanged services and endpoints keep their JavaScript
-   * object identity.
-   */
+  /** New and changed zones. Unchanged services and endpoints remain the same objects. */
   readonly networks: readonly ZoneNetwork[];
-  /** Ids of the removed networks. */
   readonly removed: readonly string[];
   /** Complete list of the nodes that have DNS names. Present only if any node changed. */
   readonly nodes?: readonly ZoneNode[];
@@ -30,10 +25,7 @@ export interface ZoneChanges {
 /** DNS data of a service on one network, without the service's endpoints. */
 type ServiceFrame = Omit<ZoneService, 'endpoints'>;
 
-/**
- * DNS data of a network and its services, as received from the leader. Excludes the endpoints,
- * which come from gossip.
- */
+/** DNS data of a network from the leader, without the endpoints from gossip. */
 interface NetworkFrame {
   readonly identity: Omit<ZoneNetwork, 'services' | 'endpoints'>;
   /** True for the ingress network, on which nothing has a DNS name. */
@@ -42,9 +34,7 @@ interface NetworkFrame {
   readonly services: ReadonlyMap<string, ServiceFrame>;
 }
 
-/**
- * DNS zone of a network as last passed to the DNS server, with its records grouped by service id.
- */
+/** Zone as last passed to the DNS server, with its records by service id. */
 interface EmittedZone {
   identity: NetworkFrame['identity'];
   readonly services: Map<string, ZoneService>;
@@ -53,11 +43,9 @@ interface EmittedZone {
 }
 
 /**
- * Builder of the DNS zones from the assigned networks and services, and from the gossiped
- * endpoints. Selects backends by the load balancer's rules, and recomputes only the changed parts.
- * Keeps the last known zones while no manager or peer is reachable.
- *
- * Memory use is BOUNDED by the number of networks, services and endpoints.
+ * Builder of the zones from assignments and gossip, by the load balancer's rules. Recomputes only
+ * what changed, and keeps the last zones while no manager or peer is reachable. BOUNDED by the
+ * networks, services and endpoints.
  */
 export class ZoneBuilder {
   readonly #view: EndpointIndex;
@@ -81,11 +69,7 @@ export class ZoneBuilder {
     });
   }
 
-  /**
-   * Updates the DNS zones from newly assigned networks and services.
-   *
-   * @throws {RangeError} if an address or subnet is invalid. The zones then stay unchanged.
-   */
+  /** Throws a `RangeError` for an invalid address or subnet, and then changes nothing. */
   define(sources: ZoneSources): void {
     const before = this.#frames;
     const after = framesOf(sources);
@@ -119,7 +103,6 @@ export class ZoneBuilder {
       if (this.#emitted.has(id)) yield this.#networkOf(id, frame);
   }
 
-  /** Returns all nodes that currently have a DNS name. */
   nodes(): readonly ZoneNode[] {
     return zoneNodes(this.#view);
   }
@@ -129,10 +112,7 @@ export class ZoneBuilder {
     this.#touched.set(networkId, services.add(serviceId));
   }
 
-  /**
-   * Compares the old and new definitions of a network and its services. Marks the affected services
-   * so that their DNS records are recomputed.
-   */
+  /** Marks the services whose records a new definition of a network affects. */
   #compare(id: string, before: NetworkFrame | undefined, after: NetworkFrame | undefined): void {
     const isSame = isEqual(before?.identity, after?.identity);
     const services = new Set([
@@ -148,11 +128,7 @@ export class ZoneBuilder {
     for (const service of this.#view.servicesOn(id)) this.#touch(id, service);
   }
 
-  /**
-   * Recomputes the DNS records of the given services on a network.
-   *
-   * @returns true if the network's zone changed
-   */
+  /** Recomputes the records of services. Returns true if the network's zone changed. */
   #update(id: string, frame: NetworkFrame, services: ReadonlySet<string>): boolean {
     const known = this.#emitted.get(id);
     const zone: EmittedZone = known ?? {
@@ -176,17 +152,13 @@ export class ZoneBuilder {
     return isChanged;
   }
 
-  /**
-   * Returns a service's reachable endpoints, sorted by IP address. If several endpoints claim one
-   * address, only the endpoint that receives the traffic is included.
-   */
+  /** Returns reachable endpoints by address. Of several claimants, only the winner counts. */
   #endpoints(networkId: string, serviceId: string): ZoneEndpoint[] {
     const all: Announced[] = [];
     for (const one of this.#view.at(networkId, serviceId)) {
       if (this.#view.holderOf(networkId, one.record.address) === one) all.push(one);
     }
-    // Endpoints without a service cannot replace each other, so check each endpoint's eligibility
-    // for DNS answers separately.
+    // Endpoints without a service cannot replace each other, so check each one alone.
     const isEligibleAlone = (one: Announced) => !one.by.isSilent && eligibleBackends([one])(one);
     const isEligible = serviceId === '' ? isEligibleAlone : eligibleBackends(all);
     return all
@@ -273,12 +245,7 @@ function serviceFrame(service: ServiceAssignment, networkId: string): ServiceFra
   };
 }
 
-/**
- * Sets a map entry, or deletes the entry if `value` is undefined. Keeps the existing object if it
- * equals `value`.
- *
- * @returns true if the map changed
- */
+/** Sets or deletes an entry, but keeps an equal object. Returns true if the map changed. */
 function put<Value>(map: Map<string, Value>, key: string, value: Value | undefined): boolean {
   if (isEqual(map.get(key), value)) return false;
   if (value === undefined) map.delete(key);
@@ -286,10 +253,7 @@ function put<Value>(map: Map<string, Value>, key: string, value: Value | undefin
   return true;
 }
 
-/**
- * Compares two values by their JSON. This is safe because this file always builds objects with the
- * same field order.
- */
+/** Compares JSON, which is safe because this file always orders fields in the same way. */
 function isEqual(a: unknown, b: unknown): boolean {
   return JSON.stringify(a) === JSON.stringify(b);
 }

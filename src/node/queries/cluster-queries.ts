@@ -42,9 +42,7 @@ import {
 const TIMEOUT_MS_DEFAULT = 10_000;
 /** Maximum number of nodes that one `askAll` queries at a time. */
 const CONCURRENT_MAX = 64;
-/** Maximum size of a request body. */
 const REQUEST_BYTES_MAX = 1024 * 1024;
-/** Maximum size of a JSON answer. */
 const ANSWER_BYTES_MAX = 8 * 1024 * 1024;
 
 export interface ClusterQueriesDeps {

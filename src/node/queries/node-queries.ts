@@ -4,7 +4,6 @@ import type { NodeIdentity } from '../../pki/node-identity.ts';
 import type { Handlers } from '../../protocol/http/route-server.ts';
 import type { Output, Route, Routes, Sent } from '../../protocol/route.ts';
 
-/** Node of the cluster, as a target of queries. */
 export interface QueriedNode {
   readonly id: string;
   /** Host name of the node, or its address if gossip does not know the node. */
@@ -93,31 +92,21 @@ export interface NodeQueries {
    *   error if the connection breaks.
    */
   ask<R extends Route>(nodeId: string, route: R, options: QueryOptions<R>): Promise<Response>;
-  /**
-   * Queries one node, even a dead one, and validates its JSON answer.
-   *
-   * @throws {QueryError} if no valid answer arrives
-   */
+  /** Queries one node, even a dead one. Throws a `QueryError` without a valid JSON answer. */
   json<R extends Route>(nodeId: string, route: R, options: QueryOptions<R>): Promise<Output<R>>;
   /** Queries all live nodes for JSON. Rejects only after an abort. */
   askAll<R extends Route>(route: R, options: QueryOptions<R>): Promise<Answers<Output<R>>>;
 }
 
-/** Returns the error that stands for a query of a dead node. */
 export function downError(): QueryError {
   return new QueryError({ code: 'down' }, 'it is down');
 }
 
-/**
- * Spares the caller the timeout of a query.
- *
- * @throws {QueryError} if gossip has declared the node dead
- */
+/** Throws a `QueryError` for a dead node, which spares the caller a timeout. */
 export function requireLive({ state }: QueriedNode): void {
   if (state === 'dead') throw downError();
 }
 
-/** Describes a node whose query has failed with `error`. */
 export function missingNode({ id, name }: QueriedNode, error: unknown): MissingNode {
   const code = error instanceof QueryError ? error.detail.code : 'bad-reply';
   return { id, name, code, reason: errorText(error) };

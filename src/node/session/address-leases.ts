@@ -14,20 +14,11 @@ import type {
 export interface AddressLeasesDeps {
   readonly log: Log;
   readonly random: Random;
-  /**
-   * Path of the file that saves the IP address leases, so that containers keep their addresses
-   * across agent restarts.
-   */
+  /** File that lets containers keep their addresses across agent restarts. */
   readonly file: string;
-  /**
-   * Sends a request to a manager to lease or release container IP addresses.
-   *
-   * @throws {HttpError} if no manager responds
-   */
+  /** Asks a manager to lease or release. Throws an `HttpError` if none responds. */
   readonly request: (request: AddressRequest) => Promise<AddressResponse>;
-  /** Returns the overlay network with this ID, if the leader has assigned it to this node. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
-  /** Returns the ID of the cluster's last recovery, or undefined if there was none. */
   readonly recoveryId?: () => string | undefined;
   /** Returns the networks that need spare addresses, besides those of {@link AddressLeases.use}. */
   readonly alsoUsed?: () => Iterable<string>;
@@ -42,17 +33,11 @@ interface Lease extends LeasedAddress {
   readonly purpose?: LeaseUse['purpose'];
   /** Name of the service that the container joins through its `weft.*` labels. */
   readonly service?: string;
-  /**
-   * True if the address must be requested from a manager again. This happens after reusing a
-   * released address, and after a cluster recovery.
-   */
+  /** True if a manager must grant the address again: after its reuse, or a recovery. */
   readonly isReused?: true;
 }
 
-/**
- * Marker for the address lease of a container that joins a service by `weft.*` labels. The agent
- * creates such a container's interface without the Docker Engine.
- */
+/** Purpose of a container that joins a service by labels, and gets its interface from weft. */
 export const LABELLED = 'labels';
 
 /** Marker for the address lease of a container that the CNI plugin attached. */
@@ -70,30 +55,19 @@ export type LeaseUse =
 /** Request for a lease, with the fields that this node records once the lease is granted. */
 type Claim = LeaseClaim & Pick<Lease, 'holder' | 'purpose'>;
 
-/**
- * Number of spare IP addresses that a node leases per network. New containers then need not wait
- * for a manager.
- */
+/** Spare addresses per network, so that new containers need not wait for a manager. */
 export const SPARES = 2;
-/**
- * Maximum number of IP address leases that a manager grants to one node
- * (manager/objects/leases.ts).
- */
+/** Maximum number of leases that a manager grants to one node (manager/objects/leases.ts). */
 const LEASES_MAX = 4_096;
 /** Maximum number of IP addresses that a node may ask a manager for in one request. */
 const CLAIMS_MAX = 256;
 /**
- * Maximum number of unanswered IP address requests that this node remembers. A manager may have
- * granted them, so the node releases them later. The leader frees any forgotten leases when the
- * node reconnects.
+ * Maximum number of unanswered requests that are remembered, and released later, because they may
+ * have been granted. The leader frees forgotten leases when the node reconnects.
  */
 const UNANSWERED_MAX = 256;
-/** Number of random bytes in the ID of an IP address lease. */
 const LEASE_ID_BYTES = 16;
-/**
- * Placeholder for the container name in an address lease, until the Docker Engine reports the real
- * name.
- */
+/** Holder of a lease until the Docker Engine reports the container's name. */
 const UNNAMED = 'a container';
 
 const leaseSchema = z.object({
@@ -128,36 +102,25 @@ const savedSchema = z.object({
 });
 
 /**
- * IP addresses that this node has leased from the managers for containers that weft did not start.
- * Keeps a few spare addresses for each network in use. While no manager responds, new containers
- * get spare addresses and recently released addresses.
+ * Addresses leased from the managers for containers that weft did not start. While no manager
+ * responds, new containers get spare and recently released addresses.
  */
 export class AddressLeases implements Leases {
   readonly #deps: AddressLeasesDeps;
   readonly #saved: SavedValue<unknown>;
-  /**
-   * IP address leases by lease ID, with the oldest spare addresses first. The map is BOUNDED by
-   * LEASES_MAX.
-   */
+  /** Leases by ID, with the oldest spares first. BOUNDED by LEASES_MAX. */
   readonly #leases = new Map<string, Lease>();
   /**
-   * IP address leases that still have to be released to a manager, by lease ID. The address is
-   * empty if the lease request got no response. The map is BOUNDED by LEASES_MAX and
-   * UNANSWERED_MAX.
+   * Leases that still have to be released, by ID. The address is empty if the request got no
+   * response. BOUNDED by LEASES_MAX and UNANSWERED_MAX.
    */
   readonly #returned = new Map<string, Lease>();
   /** IDs of the leases whose container's name no request has carried yet. BOUNDED by LEASES_MAX. */
   readonly #renamed = new Set<string>();
-  /**
-   * IDs of the networks for which this node keeps spare IP addresses. The set is BOUNDED by the
-   * number of Docker networks.
-   */
+  /** Networks that need spare addresses. BOUNDED by the Docker networks. */
   #used: ReadonlySet<string> = new Set();
   readonly #requests = new Serial();
-  /**
-   * ID of the last cluster recovery that this node has handled. A newer recovery makes the node
-   * request its leased addresses again.
-   */
+  /** Last recovery handled. A newer one makes the node request its addresses again. */
   #recoveryId: string | undefined;
   #mustTend = false;
   #isTending = false;
@@ -172,11 +135,7 @@ export class AddressLeases implements Leases {
     }));
   }
 
-  /**
-   * Loads the IP address leases that were saved before the agent restarted.
-   *
-   * @throws {Error} if the file is damaged
-   */
+  /** @throws {Error} if the file is damaged */
   async loadSaved(): Promise<void> {
     const saved = await this.#saved.read();
     if (saved === undefined) return;
@@ -186,10 +145,7 @@ export class AddressLeases implements Leases {
     for (const lease of returned) this.#returned.set(lease.leaseId, fromSaved(lease));
   }
 
-  /**
-   * IDs of all IP address leases of this node, which the node reports to the leader after each
-   * connect.
-   */
+  /** IDs of all leases, which the node reports after each connect. */
   get ids(): readonly string[] {
     return [...this.#leases.keys()];
   }
@@ -218,10 +174,7 @@ export class AddressLeases implements Leases {
     return lease;
   }
 
-  /**
-   * Records which container holds an address. One request in the background informs a manager and
-   * leases the missing spare addresses.
-   */
+  /** Records an address's holder. A background request tells a manager, and leases spares. */
   name(networkId: string, address: string, holder: string): void {
     const lease = this.#held(networkId, address);
     if (lease === undefined || lease.holder === holder) return;
@@ -237,12 +190,7 @@ export class AddressLeases implements Leases {
     await this.#saved.save().finally(() => this.#tendSoon());
   }
 
-  /**
-   * Releases the leased IP addresses that no container uses any longer.
-   *
-   * @param purpose - Purpose of the leases to check. If omitted, checks the leases that the Docker
-   *   Engine requested.
-   */
+  /** Releases the unused addresses of one `purpose`, by default those of the Docker Engine. */
   async keepOnly(
     isUsed: (networkId: string, address: string) => boolean,
     purpose?: LeaseUse['purpose'],
@@ -267,10 +215,7 @@ export class AddressLeases implements Leases {
     this.#tendSoon();
   }
 
-  /**
-   * Leases missing spare IP addresses and releases unused addresses, if a manager responds. Call
-   * this when a manager becomes reachable or the networks change.
-   */
+  /** Leases spares and releases unused addresses. Call it after a connect or network change. */
   async tend(): Promise<void> {
     this.#mustTend = true;
     if (this.#isTending) return;
@@ -302,7 +247,6 @@ export class AddressLeases implements Leases {
     await this.#requests.idle;
   }
 
-  /** Deletes the file of IP address leases, because this node has left the cluster. */
   async remove(): Promise<void> {
     await this.close();
     await this.#saved.remove();
@@ -343,10 +287,7 @@ export class AddressLeases implements Leases {
     );
   }
 
-  /**
-   * Requests the containers' IP addresses again after a cluster recovery, because the recovered
-   * cluster may consider them free.
-   */
+  /** Requests the used addresses again, because a recovered cluster may consider them free. */
   #followRecovery(): void {
     const recoveryId = this.#deps.recoveryId?.();
     if (recoveryId === undefined || recoveryId === this.#recoveryId) return;
@@ -372,7 +313,6 @@ export class AddressLeases implements Leases {
     return this.#usedNetworks().has(networkId) && this.#deps.network(networkId)?.removed !== true;
   }
 
-  /** Checks whether any IP address still has to be released to a manager or requested again. */
   #hasPendingRequests(): boolean {
     return this.#returned.size > 0 || this.#reused().length > 0;
   }
@@ -381,7 +321,6 @@ export class AddressLeases implements Leases {
     return [...this.#leases.values()].filter(({ isReused }) => isReused);
   }
 
-  /** Returns a lease request for each spare IP address that this node is missing. */
   #missingSpares(): readonly LeaseClaim[] {
     return [...this.#usedNetworks()].flatMap((networkId) => {
       const network = this.#deps.network(networkId);
@@ -391,12 +330,7 @@ export class AddressLeases implements Leases {
     });
   }
 
-  /**
-   * Leases an address from a manager. Reuses an address that is queued for release if no manager
-   * responds.
-   *
-   * @throws {DriverError} if no address is available
-   */
+  /** Reuses a released address if no manager responds. Throws a `DriverError` without any. */
   async #claimOrReuse(
     network: NetworkAssignment,
     certain: Partial<LeasedAddress>,
@@ -426,20 +360,14 @@ export class AddressLeases implements Leases {
     throw new DriverError(refusal ?? `Cannot lease an address of network ${network.name}`);
   }
 
-  /**
-   * Sends address lease requests and all pending releases to a manager, and records the granted
-   * leases.
-   *
-   * @returns the reason for each refused request, by lease ID
-   */
+  /** Sends claims and pending releases. Returns the reason of each refusal, by lease ID. */
   #request(claims: readonly Claim[]): Promise<ReadonlyMap<string, string>> {
     return this.#requests.run(() => this.#send(claims));
   }
 
   async #send(newClaims: readonly Claim[]): Promise<ReadonlyMap<string, string>> {
     const ids = new Set(newClaims.map(({ leaseId }) => leaseId));
-    // First request the addresses that containers already use. Otherwise the manager could grant
-    // those addresses to the new requests.
+    // Addresses in use come first, or the manager could grant them to the new requests.
     const repeated = this.#reused().filter(({ leaseId }) => !ids.has(leaseId));
     const claims = [...repeated.slice(0, CLAIMS_MAX / 2), ...newClaims];
     // An address must not be reused while its release is in flight.
@@ -457,10 +385,7 @@ export class AddressLeases implements Leases {
     return await this.#granted(claims, answer);
   }
 
-  /**
-   * Queues the release of address leases whose request got no response. The manager may have
-   * granted them before the response was lost.
-   */
+  /** Queues the release of unanswered claims, which the manager may have granted. */
   #queueUnanswered(claims: readonly LeaseClaim[]): void {
     const noted = [...this.#returned.values()].filter(({ address }) => address === '');
     const news = claims.filter(
@@ -486,8 +411,7 @@ export class AddressLeases implements Leases {
       }
       const { leaseId, networkId, holder } = claim;
       const known = this.#leases.get(leaseId);
-      // Do not record an address lease again if this node released it while waiting for the
-      // manager's response.
+      // This node may have released the lease while it waited for the response.
       if (known === undefined && claim.address !== undefined && this.#returned.has(leaseId))
         continue;
       const { address, address6 } = outcome;
@@ -506,10 +430,7 @@ export class AddressLeases implements Leases {
     return refused;
   }
 
-  /**
-   * Handles a manager's refusal to lease an IP address that a container already uses. The address
-   * may now be allocated elsewhere, but the container keeps it until it exits.
-   */
+  /** Handles the refusal of an address in use. The container keeps it until it exits. */
   #lost(leaseId: string, refusal: string): void {
     const lease = this.#leases.get(leaseId);
     if (lease?.isReused === undefined) return;
@@ -527,7 +448,6 @@ export class AddressLeases implements Leases {
   }
 }
 
-/** Converts a new or existing IP address lease to the request format that managers accept. */
 function claimOf(claim: Claim): LeaseClaim {
   const { leaseId, networkId, address, address6, holder, service } = claim;
   return {

@@ -4,12 +4,7 @@ import type {
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 
-/**
- * Applies an incremental update from the leader to this node's assigned tasks, networks and
- * services.
- *
- * @returns an updated copy of `known`, which shares the unchanged lists with the original
- */
+/** Applies an incremental update. The result shares its unchanged lists with `known`. */
 export function applyChange(known: AssignmentSet, change: AssignmentChange): AssignmentSet {
   const tasks = merge(known.tasks, change.tasks, change.removedTasks);
   const used = usedContents(tasks);
@@ -34,10 +29,7 @@ export function applyChange(known: AssignmentSet, change: AssignmentChange): Ass
   };
 }
 
-/**
- * Returns the IDs of the secrets, configs and registry credentials of tasks that may still start.
- * The node must discard all others.
- */
+/** Lists the secrets, configs and credentials of tasks that may still start. Others must go. */
 export function usedContents(tasks: readonly TaskAssignment[]): ReadonlySet<string> {
   const wanted = tasks.filter(({ desiredState }) => desiredState === 'running');
   return new Set(

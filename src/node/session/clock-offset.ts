@@ -7,9 +7,7 @@ import { explainDates } from '../../io/pki/remote-authority.ts';
 /** Maximum difference at which two clocks count as synchronized. */
 export const TOLERANCE_MS = 5_000;
 
-/**
- * Clock readings from one response of the leader. Times are in milliseconds since the Unix epoch.
- */
+/** Clock readings of one response of the leader, since the Unix epoch. */
 export interface ClockSample {
   /** Time on the leader's clock, as sent in its heartbeat response. */
   readonly leaderMs: number;
@@ -19,10 +17,7 @@ export interface ClockSample {
   readonly roundTripMs: number;
 }
 
-/**
- * Estimate of this host's clock minus the leader's clock, from heartbeat responses (Cristian's
- * algorithm).
- */
+/** This host's clock minus the leader's, estimated from heartbeats (Cristian's algorithm). */
 export class ClockOffset {
   readonly #log: Log;
   #offsetMs = 0;
@@ -31,29 +26,18 @@ export class ClockOffset {
     this.#log = log;
   }
 
-  /**
-   * Offset of this host's clock from the leader's in milliseconds, rounded to whole seconds. Zero
-   * while the clocks agree.
-   */
+  /** Offset, rounded to whole seconds. Zero while the clocks agree. */
   get ms(): number {
     return this.#offsetMs;
   }
 
-  /**
-   * Warning for `weft status` that this host's clock differs from the leader's. Undefined while the
-   * clocks agree.
-   */
+  /** Warning for `weft status`. Undefined while the clocks agree. */
   get warning(): string | undefined {
     if (this.#offsetMs === 0) return undefined;
     return `The clock of this host is ${describeOffset(this.#offsetMs)} the leading manager's: synchronise the clocks, for example by NTP`;
   }
 
-  /**
-   * Updates the clock offset from one heartbeat. Ignores jitter, because each new offset causes a
-   * write to the cluster store.
-   *
-   * @returns true if the offset changed
-   */
+  /** Returns true after a change. Ignores jitter, as each new offset causes a store write. */
   measure({ leaderMs, ownMs, roundTripMs }: ClockSample): boolean {
     if (roundTripMs > TOLERANCE_MS) return false;
     const offsetMs = ownMs - roundTripMs / 2 - leaderMs;
@@ -70,10 +54,7 @@ export class ClockOffset {
   }
 }
 
-/**
- * Returns an explanation if a wrong clock caused a failed request to `manager` (`HOST[:PORT]`).
- * Returns undefined for other causes.
- */
+/** Explains a failed request to `manager` (`HOST[:PORT]`) if a wrong clock caused it. */
 export async function clockFault(error: unknown, manager: string): Promise<string | undefined> {
   if (!(error instanceof HttpError)) return undefined;
   return await explainDates(error, splitHostPort(manager, MANAGER_PORT));

@@ -4,10 +4,7 @@ import { logUnavailable } from '../../protocol/http/manager-error.ts';
 import type { LogRecord, LogRefusal, LogSessionMessage } from '../../protocol/session-protocol.ts';
 import { RuntimeError } from '../../runtime/task-runtime.ts';
 
-/**
- * Maximum number of task logs that a node uploads to the leader at once. The leader never requests
- * more than this from all nodes together.
- */
+/** Maximum number of uploads at once. The leader requests no more from all nodes together. */
 const ANSWERS_MAX = 500;
 
 /** Function that reads a task's log. Returns undefined if this node does not have the log. */
@@ -22,10 +19,7 @@ export interface LogAnswersDeps {
   readonly taskLog: ReadTaskLog;
 }
 
-/**
- * Handler of the leader's requests for task logs. Uploads each log in its own POST request, with
- * backpressure.
- */
+/** Uploads each task log that the leader requests in its own POST, with backpressure. */
 export class LogAnswers {
   readonly #deps: LogAnswersDeps;
   /** Task log uploads in progress, by request ID. The map is BOUNDED by {@link ANSWERS_MAX}. */
@@ -35,10 +29,7 @@ export class LogAnswers {
     this.#deps = deps;
   }
 
-  /**
-   * Starts or cancels the upload of a task's log, as the leader's message requests. Returns
-   * immediately.
-   */
+  /** Starts or cancels an upload, and returns at once. */
   receive(message: LogSessionMessage): void {
     if (message.kind === 'endLogs') this.#open.get(message.requestId)?.abort();
     else void this.#answer(message);
@@ -66,8 +57,7 @@ export class LogAnswers {
         await client.sendLog(requestId, lines, answer.signal);
       }
     } catch (error) {
-      // A task log upload usually fails because the client that was reading the log has
-      // disconnected.
+      // The usual cause is that the reader of the log has disconnected.
       log.debug({ ...fields, error: String(error) }, 'log upload ended early');
     } finally {
       this.#open.delete(requestId);
@@ -99,12 +89,7 @@ async function* linesOf(
   }
 }
 
-/**
- * Yields the log lines of a task that runs on the manager's own host.
- *
- * @throws {ManagerError} LOG_UNAVAILABLE if reading fails, with the same message as for a remote
- *   node
- */
+/** Yields a log of the manager's own host. Fails with LOG_UNAVAILABLE, as for other nodes. */
 export async function* ownRecords(
   records: AsyncIterable<LogRecord>,
   hostname: string,

@@ -21,15 +21,13 @@ import type {
 const ANNOUNCEMENT_TIMEOUT_MS = 1_500;
 
 export interface ManagerRequestsDeps {
-  /** Returns the node's current certificate and trusted CAs. */
   readonly trust: () => ManagerTrust;
   /** Returns the managers' addresses (`host:port`), with the most likely to respond first. */
   readonly managers: () => readonly string[];
 }
 
 /**
- * Client for a node's single HTTP requests to the managers. Tries the managers in order. A 4xx
- * response is final. After a 5xx response or no response, the client tries the next manager. All
+ * Client for single requests, which tries the managers in order. A 4xx response is final. All
  * methods throw {@link HttpError}.
  */
 export class ManagerRequests {
@@ -57,17 +55,12 @@ export class ManagerRequests {
     return await this.#ask((client) => client.inventory());
   }
 
-  /**
-   * Reports that this node's agent exits and will return.
-   *
-   * @throws {Error} also if no leader has confirmed within {@link ANNOUNCEMENT_TIMEOUT_MS}
-   */
+  /** Reports that the agent will return. Throws after {@link ANNOUNCEMENT_TIMEOUT_MS} too. */
   async announceRestart(notice: RestartNotice): Promise<void> {
     const signal = AbortSignal.timeout(ANNOUNCEMENT_TIMEOUT_MS);
     await this.#ask((client) => client.announceRestart(notice, signal));
   }
 
-  /** Reports that this node leaves the cluster permanently. */
   async leave(): Promise<void> {
     await this.#ask((client) => client.leave());
   }
@@ -92,18 +85,11 @@ export class ManagerRequests {
   }
 }
 
-/**
- * Checks whether an HTTP error has a 4xx status, which every manager would return too. A 5xx status
- * concerns only one manager, which may lack a leader or be leaving.
- */
+/** Checks for a 4xx status, which every manager would return. A 5xx concerns only one. */
 export function isRefusal({ detail }: HttpError): boolean {
   return detail.code === 'STATUS' && detail.status < 500;
 }
 
-/**
- * Sources of node addresses from which {@link locateManagers} finds managers whose IP address has
- * changed.
- */
 export interface ManagerLocation {
   /** IDs and addresses of the nodes, as the leader last sent them. */
   readonly nodes: readonly Pick<NodeAssignment, 'id' | 'address'>[];
@@ -112,10 +98,8 @@ export interface ManagerLocation {
 }
 
 /**
- * Extends a list of manager addresses with the new addresses of managers whose IP address has
- * changed. Gossip reports a new address even while no manager is reachable.
- *
- * @param managers - Known addresses (`host:port`), with the most likely to respond first.
+ * Adds the new addresses of moved managers, which gossip reports even without a manager. `managers`
+ * are `host:port`, with the most likely to respond first.
  */
 export function locateManagers(
   managers: readonly string[],

@@ -1,15 +1,10 @@
 import type { NetworkAssignment, NetworkRequest } from '../../protocol/session-protocol.ts';
 
-/**
- * Timeout for the leader to assign a network to this node after the node has requested that
- * network.
- */
+/** Timeout for the leader to assign a network that this node has requested. */
 const ASSIGNMENT_TIMEOUT_MS = 10_000;
 
 export interface NetworkLookupsDeps {
-  /** Asks a manager to look up or create a network. */
   readonly request: (request: NetworkRequest) => Promise<NetworkAssignment>;
-  /** Returns the network with this id from the node's assignments. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
 }
 
@@ -24,17 +19,14 @@ export class NetworkLookups {
   }
 
   /**
-   * Asks a manager for a network, and waits until the leader has assigned the network to this node.
-   * A network is unusable until the data plane knows it.
-   *
-   * @throws {HttpError} if no manager responds, or the manager refuses
+   * Asks for a network, and waits for its assignment, without which the data plane cannot use it.
+   * Throws an `HttpError` if no manager responds, or the manager refuses.
    */
   async request(request: NetworkRequest): Promise<NetworkAssignment> {
     const { id } = await this.#deps.request(request);
     return await this.#whenAssigned(id);
   }
 
-  /** Wakes the waiting requests. Call this method when the assigned networks change. */
   networksChanged(): void {
     for (const check of this.#waiters) check();
   }

@@ -9,75 +9,44 @@ import {
   recoveredSideSchema,
 } from '../../protocol/recovery.ts';
 
-/**
- * Name of the gossiped entry in which a node announces the last cluster recovery that it has
- * accepted.
- */
+/** Key under which a node gossips the last recovery that it has accepted. */
 export const SIDE_KEY = 'cluster';
-/**
- * Interval between attempts to have a manager confirm a cluster recovery that a peer announced by
- * gossip.
- */
+/** Interval between attempts to have a manager confirm a gossiped recovery. */
 const RETRY_MS = 2_000;
 
-/**
- * Asks a manager for the cluster's last recovery (`--force-new-cluster` or `--restore`) and its
- * current managers.
- *
- * @throws {HttpError} if the request fails
- * @throws {ZodError} if the response is malformed
- */
+/** Asks a manager for the last recovery and the managers. Throws without a valid answer. */
 export async function readSide(manager: string, trust: () => ManagerTrust): Promise<ClusterSide> {
   return clusterSideSchema.parse(await new ManagerClient(manager, trust).recovery());
 }
 
 export interface RecoveryWatchDeps {
   readonly scope: Scope;
-  /**
-   * Asks a manager for the cluster's last recovery and its current managers. See {@link readSide}.
-   */
   readonly ask: (manager: string) => Promise<ClusterSide>;
-  /**
-   * Called when this host accepts a cluster recovery and switches to the recovered cluster's
-   * managers.
-   */
+  /** Called when this host accepts a recovery, and switches to its managers. */
   readonly onFollow: (side: RecoveredSide) => Promise<void>;
-  /**
-   * Interval between attempts to have a manager confirm a cluster recovery. Defaults to
-   * {@link RETRY_MS}.
-   */
+  /** Defaults to {@link RETRY_MS}. */
   readonly retryMs?: number;
 }
 
 /**
- * Tracker of the cluster's latest recovery (`--force-new-cluster` or `--restore`). Nodes announce a
- * recovery by gossip, but any host with the gossip keys could forge an announcement. A recovery
- * therefore counts only after a manager with a cluster certificate confirms it.
+ * Tracker of the latest recovery (`--force-new-cluster` or `--restore`). Any host with the gossip
+ * keys could forge one, so it counts only once a manager with a certificate confirms it.
  */
 export class RecoveryWatch {
   readonly #deps: RecoveryWatchDeps;
   #followed: RecoveredSide | undefined;
-  /**
-   * Cluster recovery that each node has announced by gossip, by node ID. The map is BOUNDED by the
-   * gossip members and the managers.
-   */
+  /** Gossiped recoveries by node ID. BOUNDED by the gossip members and the managers. */
   readonly #announced = new Map<string, RecoveredSide>();
   readonly #scope: Scope;
   #isAsking = false;
 
-  /**
-   * @param followed - Last cluster recovery that this host accepted; undefined if there was none.
-   */
   constructor(deps: RecoveryWatchDeps, followed: RecoveredSide | undefined) {
     this.#deps = deps;
     this.#scope = deps.scope.child();
     this.#followed = followed;
   }
 
-  /**
-   * Last cluster recovery that this host accepted, with the recovered cluster's managers. Undefined
-   * if there was none.
-   */
+  /** Last recovery that this host accepted, with the recovered cluster's managers. */
   get followed(): RecoveredSide | undefined {
     return this.#followed;
   }
@@ -87,10 +56,7 @@ export class RecoveryWatch {
     return [...this.#announced.keys()];
   }
 
-  /**
-   * Switches this host to a recovered cluster, if that recovery is newer than the last one
-   * accepted. Never rejects.
-   */
+  /** Switches to a recovery that is newer than the followed one. Never rejects. */
   async follow(side: RecoveredSide): Promise<void> {
     if (!isBefore(this.#followed?.recovery, side.recovery)) return;
     this.#followed = side;
@@ -99,12 +65,7 @@ export class RecoveryWatch {
     });
   }
 
-  /**
-   * Records a node's gossip announcement of a cluster recovery, and starts verifying it with the
-   * managers.
-   *
-   * @param announced - Undefined if the node is gone or withdrew its announcement.
-   */
+  /** Starts verifying an announcement. Undefined means that it or its node is gone. */
   receiveAnnouncement(nodeId: string, announced: Json | undefined): void {
     const side = recoveredSideSchema.safeParse(announced).data;
     if (side === undefined) this.#announced.delete(nodeId);
@@ -116,10 +77,7 @@ export class RecoveryWatch {
     void this.#scope.close();
   }
 
-  /**
-   * Newest cluster recovery that any node has announced by gossip. Undefined unless it is newer
-   * than the last recovery that this host accepted.
-   */
+  /** Newest gossiped recovery, if it is newer than the followed one. */
   get #unconfirmed(): RecoveredSide | undefined {
     let found: RecoveredSide | undefined;
     for (const side of this.#announced.values()) {
@@ -128,10 +86,7 @@ export class RecoveryWatch {
     return found;
   }
 
-  /**
-   * Retries until a manager confirms the cluster recovery that a peer announced by gossip. Never
-   * rejects.
-   */
+  /** Retries until a manager confirms the gossiped recovery. Never rejects. */
   async #confirm(): Promise<void> {
     const { retryMs = RETRY_MS } = this.#deps;
     this.#isAsking = true;
@@ -168,10 +123,7 @@ export class RecoveryWatch {
   }
 }
 
-/**
- * Returns the command that undoes a cluster recovery by restoring a backup of the earlier cluster
- * state.
- */
+/** Returns the command that undoes a recovery from a backup of the earlier state. */
 export function undoAdvice(backup: string): string {
   return `on a host outside the cluster, with a copy of the backup: weft init --force-new-cluster --restore ${backup}`;
 }

@@ -35,100 +35,54 @@ import { readSide } from './recovery-watch.ts';
 /** Minimum and maximum reconnection backoff, as in Swarm's agent (swarmkit `agent/agent.go`). */
 const BACKOFF_MS_MIN = 100;
 const BACKOFF_MS_MAX = 8_000;
-/**
- * Delay before a node reports a status change to the leader, so that a burst of changes becomes one
- * report.
- */
+/** Delay of a report, so that a burst of changes becomes one report. */
 const REPORT_DELAY_MS = 20;
 /** Default interval between a node's heartbeats, used until the leader sets another interval. */
 const HEARTBEAT_MS_DEFAULT = 5_000;
-/**
- * Maximum number of heartbeat intervals without a message from the leader before the node
- * reconnects. The leader pings once per interval.
- */
+/** Maximum number of silent intervals before a reconnect. The leader pings once in each. */
 const SILENT_HEARTBEATS_MAX = 3;
 
-/** Callbacks through which a node learns of events on its connection to the leader. */
 export interface SessionEvents {
-  /**
-   * Called with all of the node's assigned tasks, networks and services after every update from the
-   * leader.
-   */
+  /** Called with the complete assignments after every update. */
   readonly assigned: (assignments: AssignmentSet) => void;
-  /**
-   * Called with the manager's address when the node connects, and with undefined when it
-   * disconnects.
-   */
+  /** Called with the manager's address, and with undefined after a disconnect. */
   readonly connected: (manager: string | undefined) => void;
-  /** Called when the cluster has removed this node. */
   readonly removed: () => void;
   /** Called when a manager reports that its cluster has been recovered. */
   readonly recovered?: (side: RecoveredSide) => void;
-  /**
-   * Called with the leader's reasons for rejecting containers that tried to join a service by
-   * `weft.*` labels.
-   */
+  /** Called with the leader's reasons for rejecting the `weft.*` labels of containers. */
   readonly labelsRefused?: (refusals: readonly LabelRefusal[]) => void;
 }
 
 export interface SessionClientDeps {
-  /** Returns the node's current certificate and trusted CAs. */
   readonly trust: () => ManagerTrust;
-  /** Returns the node's description for the leader. */
   readonly description: () => NodeDescription;
   readonly scope: Scope;
   readonly events: SessionEvents;
-  /**
-   * Returns the IP address that the node advertises. Without this callback, the leader keeps the
-   * address that it has recorded.
-   */
+  /** Without this, the leader keeps the address that it has recorded. */
   readonly advertised?: () => AdvertisedAddress;
-  /**
-   * Extends a list of manager addresses with the new addresses of managers whose IP address has
-   * changed.
-   */
+  /** Adds the new addresses of managers that have moved. */
   readonly locate?: (managers: readonly string[]) => readonly string[];
-  /**
-   * Returns the statuses of all tasks of this node, for the first report after connecting to the
-   * leader.
-   */
+  /** Returns the statuses of all tasks, for the first report of a session. */
   readonly allStatuses: () => readonly TaskStatusReport[];
   readonly portConflicts: () => StatusReport['portConflicts'];
   readonly gossipKeys: () => GossipKeysReport;
-  /** Returns the traffic rules that are in force on this node. */
   readonly rules?: () => RulesReport;
-  /**
-   * Returns the IDs of this node's IP address leases, for the first report after connecting.
-   * Returns undefined if this node uses no leases.
-   */
+  /** Returns the IDs of the address leases, if used, for the first report of a session. */
   readonly leases?: () => readonly string[] | undefined;
-  /**
-   * Returns this node's containers that join a service by `weft.*` labels. Returns undefined if
-   * they are unknown.
-   */
+  /** Returns the containers that join a service by labels, or undefined while unknown. */
   readonly labelled?: () => readonly DiscoveredContainer[] | undefined;
   readonly taskLog: ReadTaskLog;
-  /**
-   * Returns the status of this host's manager, such as reachable or locked, for reports to the
-   * leader.
-   */
   readonly managerState?: () => ReportedManagerState;
-  /**
-   * Returns the last cluster recovery that this node accepted. The node rejects managers whose
-   * state predates that recovery.
-   */
+  /** Returns the last accepted recovery. Managers whose state predates it are rejected. */
   readonly followed?: () => RecoveredSide | undefined;
-  /**
-   * Returns the cluster recovery (`--force-new-cluster` or `--restore`) recorded in this node's
-   * current task assignments, if any.
-   */
+  /** Returns the recovery that this node's current assignments record. */
   readonly assignedRecovery?: () => Recovery | undefined;
 }
 
 /**
- * Control connection of a node to the leader, through any reachable manager. Receives task
- * assignments and reports task statuses. Reconnects until a manager responds, while the node keeps
- * its last assignments.
+ * Connection to the leader through any manager, for assignments and task statuses. Reconnects until
+ * a manager responds, while the node keeps its last assignments.
  */
 export class SessionClient {
   readonly clock: ClockOffset;
@@ -137,46 +91,29 @@ export class SessionClient {
   /** Controller that cuts short the backoff between two attempts to connect to a manager. */
   #wake = new AbortController();
   #managers: readonly string[];
-  /**
-   * Manager addresses (`host:port`) through which the node joined. Host names among them still work
-   * after all IP addresses change.
-   */
+  /** Addresses of the join. Host names among them still work after all IP addresses change. */
   #joinedBy: readonly string[];
   #connected: ManagerClient | undefined;
   #reportedTo: ManagerClient | undefined;
-  /**
-   * Manager to which the node is connected or connecting, and the controller that ends that
-   * connection.
-   */
+  /** Current connection or attempt. */
   #attempt: { readonly manager: string; readonly end: AbortController } | undefined;
   #current: AssignmentSet | undefined;
   #heartbeatMs = HEARTBEAT_MS_DEFAULT;
   #cancelReport = (): void => {};
-  /**
-   * Latest status of each task that changed since the last report to the leader. The map is BOUNDED
-   * by the number of tasks on this node.
-   */
+  /** Statuses since the last report. BOUNDED by the tasks of this node. */
   readonly #changed = new Map<string, TaskStatusReport>();
   #full = true;
   /** True if a change other than a task status must be reported to the leader soon. */
   #hasPendingChanges = false;
-  /** True if the node's description has changed since the last report to the leader. */
   #hasNewDescription = false;
   #hasOtherLabels = false;
-  /** Reason why the last attempt to connect to a manager failed. */
   #failure: string | undefined;
-  /**
-   * Error message for a node that is missing from the cluster state after a recovery. Cleared by
-   * the next successful connection.
-   */
+  /** Error for a node that a recovered cluster lacks. The next session clears it. */
   #refusal: string | undefined;
   /** Manager addresses that {@link SessionClient.seek} added and the node has not tried yet. */
   #sought: string[] = [];
 
-  /**
-   * @param managers - Manager addresses (`host:port`) through which the node joined the cluster.
-   *   The leader sends the current list after each connect.
-   */
+  /** @param managers - `host:port` of the join. Each session brings the current list. */
   constructor(deps: SessionClientDeps, managers: readonly string[]) {
     this.#deps = deps;
     this.#scope = deps.scope.child();
@@ -185,10 +122,7 @@ export class SessionClient {
     this.#joinedBy = [...(deps.followed?.()?.managers ?? []), ...managers];
   }
 
-  /**
-   * Tasks, networks and services that the leader last assigned. The node may not have applied them
-   * yet.
-   */
+  /** Latest assignments, which the node may not have applied yet. */
   get assignments(): AssignmentSet | undefined {
     return this.#current;
   }
@@ -198,18 +132,12 @@ export class SessionClient {
     return this.#connected !== undefined && this.#reportedTo === this.#connected;
   }
 
-  /**
-   * True if this node knows of a cluster recovery but has received no assignments from the
-   * recovered cluster yet.
-   */
+  /** True if this node knows of a recovery, but has no assignments from after it. */
   get isOutdated(): boolean {
     return isBefore(this.#current?.recovery, this.#deps.followed?.()?.recovery);
   }
 
-  /**
-   * True if the managers refuse this node because it is missing from the cluster state after a
-   * recovery.
-   */
+  /** True if the managers refuse this node, because the recovered state lacks it. */
   get isUnknown(): boolean {
     return this.#refusal !== undefined;
   }
@@ -219,11 +147,6 @@ export class SessionClient {
     return this.#connected === undefined ? (this.#refusal ?? this.#failure) : undefined;
   }
 
-  /**
-   * Starts connecting to the leader in the background.
-   *
-   * @param managers - Addresses of the currently known managers.
-   */
   start(managers: readonly string[] = this.#managers): void {
     this.#managers = managers;
     const running = this.#run();
@@ -235,25 +158,18 @@ export class SessionClient {
     await this.#scope.close();
   }
 
-  /**
-   * Sends a load report to the leader.
-   *
-   * @throws {Error} if the node has no session, or the request fails
-   */
+  /** @throws {Error} if the node has no session, or the request fails */
   async reportLoad(report: LoadReport): Promise<void> {
     if (this.#connected === undefined) throw new Error('No manager is connected');
     await this.#connected.reportLoad(report);
   }
 
-  /** Queues a task's new status for the next report to the leader. */
   taskChanged(status: TaskStatusReport): void {
     this.#changed.set(status.taskId, status);
     this.#reportIn(REPORT_DELAY_MS);
   }
 
-  /**
-   * Adds manager addresses, ends the current connection, and tries the new addresses immediately.
-   */
+  /** Adds manager addresses, ends the connection, and tries them at once. */
   seek(managers: readonly string[]): void {
     this.#joinedBy = managers;
     this.#managers = [...new Set([...managers, ...this.#managers])];
@@ -262,10 +178,7 @@ export class SessionClient {
     this.#wake.abort();
   }
 
-  /**
-   * Disconnects if the connected manager's IP address has changed, because the old connection would
-   * only time out.
-   */
+  /** Disconnects from a manager that has moved, because the connection would only time out. */
   managersMoved(): void {
     if (this.#attempt === undefined) return;
     const { manager, end } = this.#attempt;
@@ -279,13 +192,11 @@ export class SessionClient {
     this.#reportIn(REPORT_DELAY_MS);
   }
 
-  /** Schedules a report to the leader of the node's changed description. */
   descriptionChanged(): void {
     this.#hasNewDescription = true;
     this.stateChanged();
   }
 
-  /** Schedules a report to the leader of the containers that join a service by `weft.*` labels. */
   labelsChanged(): void {
     this.#hasOtherLabels = true;
     this.stateChanged();
@@ -330,10 +241,7 @@ export class SessionClient {
     await pause(backoffMs * (0.5 + Math.random() / 2), signal);
   }
 
-  /**
-   * Returns the manager addresses to try. Adds the addresses used for joining, which may be
-   * obsolete, only after all others have failed.
-   */
+  /** Adds the addresses of the join, which may be obsolete, only after all others failed. */
   #candidates(failures: number): readonly string[] {
     const managers = this.#deps.locate?.(this.#managers) ?? this.#managers;
     return failures < managers.length ? managers : [...new Set([...managers, ...this.#joinedBy])];
@@ -404,12 +312,7 @@ export class SessionClient {
     return undefined;
   }
 
-  /**
-   * Rejects a manager whose cluster state predates the last cluster recovery that this node
-   * accepted.
-   *
-   * @throws {Error} if the manager is outdated
-   */
+  /** Throws for a manager whose state predates the last accepted recovery. */
   #requireLatest(recovery: Recovery | undefined, manager: string): void {
     const known = this.#deps.followed?.()?.recovery;
     if (known === undefined || !isBefore(recovery, known)) return;
@@ -419,11 +322,8 @@ export class SessionClient {
   }
 
   /**
-   * Checks whether a manager's 401 response means that this node was removed from the cluster. If
-   * so, stops reconnecting.
-   *
-   * A restored cluster also responds with 401 to nodes that joined after the backup. Such a node
-   * keeps its tasks until an operator rejoins it.
+   * Stops reconnecting if a 401 means that this node was removed. A restored cluster also sends 401
+   * to nodes that joined after the backup. Those keep their tasks until an operator rejoins them.
    */
   async #isRemoved(error: unknown, manager: string): Promise<boolean> {
     if (!(error instanceof HttpError) || error.detail.code !== 'STATUS') return false;
@@ -435,18 +335,14 @@ export class SessionClient {
     return true;
   }
 
-  /**
-   * Asks a manager why it does not know this node. Returns true if the node was removed, and false
-   * after a cluster recovery or for an unknown cause.
-   */
+  /** Asks why a manager does not know this node. False after a recovery or without a cause. */
   async #confirmsRemoval(manager: string): Promise<boolean> {
     const { trust, followed, assignedRecovery, events } = this.#deps;
     let side: ClusterSide;
     try {
       side = await readSide(manager, trust);
     } catch (error) {
-      // Older managers lack the `/weft/v1/recovery` route, so treat their 4xx response as "never
-      // recovered".
+      // Older managers lack `/weft/v1/recovery`, so their 4xx means "never recovered".
       if (!(error instanceof HttpError && isRefusal(error))) return false;
       side = { managers: [] };
     }

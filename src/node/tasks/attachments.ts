@@ -18,29 +18,19 @@ import type { HostPorts } from '../host-network/port-publisher.ts';
 import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
 import type { EndpointOwner, EndpointPorts } from './endpoint-ports.ts';
 
-/**
- * First routing table number for source-based routing in a task's network namespace. Interface
- * `ethN`, except `eth0`, uses this number plus N.
- */
+/** Base of a task's source routing tables. `ethN`, except `eth0`, uses this number plus N. */
 const SOURCE_TABLES = 4789;
 
 export interface AttachmentsDeps {
   readonly ports: EndpointPorts;
-  /** Returns the network with this id from the node's assignments. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
-  /**
-   * Returns the MTU of the interfaces on a network: the underlay MTU minus the encapsulation
-   * overhead.
-   */
   readonly mtuBytes: (network: NetworkAssignment) => number;
   readonly untilListening: NonNullable<TaskNetwork['untilListening']>;
-  /** Called when a task leaves its networks. */
   readonly onDetach: (taskId: string) => void;
   /** Drains a task. Resolves when no node sends new flows to the task. */
   readonly drain: (task: TaskAssignment) => Promise<void>;
   /** Called when reconfiguring an interface that already works fails. */
   readonly onConfigFailed: (device: string, error: unknown) => void;
-  /** Allocator of this host's host-mode ports. */
   readonly hostPorts: HostPorts;
   /** Checks whether a task is already running, as after an agent restart. */
   readonly isRunning: (taskId: string) => boolean;
@@ -52,13 +42,9 @@ export interface ExpectedAttachment {
   readonly assigned: AddressAssignment;
 }
 
-/** Network attachments of this node's tasks. */
 export class Attachments implements TaskNetwork {
   readonly #deps: AttachmentsDeps;
-  /**
-   * Tasks that are attached to their networks, keyed by task id. The map is BOUNDED by the number
-   * of tasks on this node.
-   */
+  /** Attached tasks by id. BOUNDED by the tasks of this node. */
   readonly #tasks = new Map<string, TaskAssignment>();
 
   constructor(deps: AttachmentsDeps) {
@@ -66,18 +52,14 @@ export class Attachments implements TaskNetwork {
   }
 
   /**
-   * Creates a task's interfaces: `eth0` on its first network, and so on. Reuses any interfaces left in
-   * the task's namespace from before an agent restart, so the call is idempotent.
+   * Creates a task's interfaces, `eth0` first, or reuses those from before a restart. Announces the
+   * endpoints as `warm`, or as `active` if the task already runs. Without IPv6, the task joins a
+   * dual-stack network with IPv4 only.
    *
-   * Announces the endpoints as `warm` (no flows yet), or as `active` if the task is already
-   * running. If IPv6 is unavailable, the task joins a dual-stack network with IPv4 only.
-   *
-   * @param netnsPath - Network namespace of the task, under /run/netns. Undefined for a container,
-   *   whose interfaces Docker requests at startup.
+   * @param netnsPath - Under /run/netns. Undefined for a container, for which Docker asks later.
    * @param kept - Host-mode ports that the task held before the agent restarted.
    * @returns the task's host-mode ports
-   * @throws {Error} if a network is unknown, an interface cannot be created, or a port is in use.
-   *   Leaves nothing behind in that case.
+   * @throws {Error} for an unknown network, a failed interface or a taken port; nothing then stays
    */
   async attach(
     task: TaskAssignment,
@@ -103,12 +85,7 @@ export class Attachments implements TaskNetwork {
     return claimed;
   }
 
-  /**
-   * Finds the local task to which an address is assigned. The network driver needs this lookup when
-   * the engine requests a container's endpoint.
-   *
-   * @returns undefined if no task of this node has the address
-   */
+  /** Finds the local task at an address, for the engine's request of an endpoint. */
   ownerAt(networkId: string, address: Ipv4): ExpectedAttachment | undefined {
     const text = formatIpv4(address);
     for (const task of this.#tasks.values()) {
@@ -120,12 +97,7 @@ export class Attachments implements TaskNetwork {
     return undefined;
   }
 
-  /**
-   * Announces the state of a task's endpoints, which determines whether the task gets new flows.
-   *
-   * @param reserve - True if the `draining` task still gets new flows while its service has no
-   *   active task.
-   */
+  /** A draining `reserve` still gets new flows while its service has no active task. */
   announceState(taskId: string, state: EndpointState, reserve = false): void {
     this.#deps.ports.announce(taskId, state, reserve);
   }
@@ -134,15 +106,11 @@ export class Attachments implements TaskNetwork {
     return this.#tasks.has(task.id) ? this.#deps.untilListening(task, processDirectory) : undefined;
   }
 
-  /** Drains a task. Resolves when no node sends new flows to the task. */
   async drain(task: TaskAssignment): Promise<void> {
     if (this.#tasks.has(task.id)) await this.#deps.drain(task);
   }
 
-  /**
-   * Detaches a task from its networks and releases its ports. Does nothing if the task is not
-   * attached.
-   */
+  /** Also releases the task's ports. Does nothing if the task is not attached. */
   async detach({ id: taskId }: TaskAssignment): Promise<void> {
     if (!this.#tasks.delete(taskId)) return;
     this.#deps.onDetach(taskId);
@@ -195,8 +163,7 @@ export class Attachments implements TaskNetwork {
       if (index > 0) await setSourceRoutes(netns, device, SOURCE_TABLES + index, routes);
       if (network.multicast) await setUpMulticast(netns, device, ipv6 !== undefined);
     };
-    // The interface of a running task already works. Configuring it again only corrects settings
-    // from another agent version.
+    // A running task's interface works. This only corrects settings of another agent version.
     if (!opened.isKept || !this.#deps.isRunning(task.id)) return await configure();
     this.#deps.ports.refreshLater(async () => {
       try {
@@ -208,10 +175,7 @@ export class Attachments implements TaskNetwork {
   }
 }
 
-/**
- * Adds source-based routes for a task's additional network, so that packets from that network's
- * address leave through that network. The task's first network has the default route.
- */
+/** Makes packets from a further network's address leave there, not by the default route. */
 async function setSourceRoutes(
   netns: string,
   device: string,
@@ -242,9 +206,7 @@ function ownerOf(task: TaskAssignment): EndpointOwner {
   };
 }
 
-/**
- * Returns the IPv6 settings of an interface on `network`, or undefined if the network has no IPv6.
- */
+/** Returns undefined if the network has no IPv6. */
 function ipv6Of(
   { subnet6, gateway6 }: NetworkAssignment,
   { address6 }: AddressAssignment,

@@ -2,14 +2,9 @@ import type { Log } from '../../core/capabilities.ts';
 import { type EndpointState, hasWeight } from '../gossip/announcements.ts';
 import { type EndpointIndex, isReachable } from '../gossip/endpoint-index.ts';
 
-/**
- * Timeout for a replacement task to become ready while the service's last active task waits to
- * stop. The timeout allows for a slow start, but a replacement that never starts cannot block the
- * stop forever.
- */
+/** Time for which the last active task awaits a replacement, which may be slow or never start. */
 const SUCCESSOR_TIMEOUT_MS = 15_000;
 
-/** Task that is about to stop. */
 export interface LeavingTask {
   readonly id: string;
   readonly serviceId: string;
@@ -21,30 +16,24 @@ export interface DrainingDeps {
   /** Announces the load-balancing state of a task's endpoints to all nodes. */
   readonly announce: (taskId: string, state: EndpointState, reserve: boolean) => void;
   /**
-   * Waits until all live nodes, including this node, have applied the endpoint announcements of
-   * this node and of `nodes`.
-   *
-   * @returns the names of the nodes that did not confirm in time
+   * Waits until all live nodes have the announcements of this node and `nodes`. Returns the names
+   * of those that did not confirm in time.
    */
   readonly settled: (nodes: readonly string[]) => Promise<readonly string[]>;
   readonly signal: AbortSignal;
 }
 
 /**
- * Drainer of tasks that are about to stop. A drain completes when every node has confirmed that it
- * sends the task no new flows. A timeout limits the wait for unresponsive nodes.
+ * Drainer of stopping tasks. A drain ends when every node has confirmed that it sends no new flows,
+ * or after a timeout.
  *
- * A service's last active task keeps serving while its replacements start. A stopping task first
- * becomes a *reserve*: it gets flows only while no other task is active. After all nodes have
- * confirmed that state, the drainer looks for another active task. Two tasks that stop at once
- * therefore cannot both see the other as active (Dekker's algorithm).
+ * A service's last active task keeps serving while its replacements start. A task first becomes a
+ * *reserve*, which gets flows only while no other is active. Only after all nodes confirm that does
+ * it look for an active task, so two tasks cannot both count on the other (Dekker's algorithm).
  */
 export class Draining {
   readonly #deps: DrainingDeps;
-  /**
-   * Callbacks of draining tasks that wait for a change of the gossiped endpoints. The set is
-   * BOUNDED by the number of tasks on this node.
-   */
+  /** Drains that wait for a change of the endpoints. BOUNDED by the tasks of this node. */
   readonly #waiting = new Set<() => void>();
 
   constructor(deps: DrainingDeps) {
@@ -56,10 +45,7 @@ export class Draining {
     for (const wake of [...this.#waiting]) wake();
   }
 
-  /**
-   * Drains a task. Resolves when no node sends it new flows, although earlier packets may still be
-   * in flight.
-   */
+  /** Resolves when no node sends new flows. Earlier packets may still be in flight. */
   async drain(task: LeavingTask): Promise<void> {
     const { announce, settled, log } = this.#deps;
     if (this.#others(task).some(({ state }) => state === 'warm')) {
@@ -80,8 +66,7 @@ export class Draining {
   async #waitForSuccessor(task: LeavingTask): Promise<void> {
     const timeout = AbortSignal.any([this.#deps.signal, AbortSignal.timeout(SUCCESSOR_TIMEOUT_MS)]);
     while (!timeout.aborted) {
-      // Register the wake-up callback before reading the endpoint index, so that no endpoint change
-      // is missed.
+      // Register before reading the index, so that no change is missed.
       const { promise: changed, resolve } = Promise.withResolvers<void>();
       const wake = (): void => resolve();
       this.#waiting.add(wake);

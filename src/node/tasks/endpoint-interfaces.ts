@@ -14,7 +14,6 @@ import type { FastPath } from '../underlay/fast-path.ts';
 import { EndpointVeths, type VethEvents } from './endpoint-veths.ts';
 import { createVeth, type VethNames, vethNamesOf } from './veth-pair.ts';
 
-/** Location of an endpoint's interface. */
 export interface InterfacePlace {
   readonly network: NetworkAssignment;
   /**
@@ -23,10 +22,7 @@ export interface InterfacePlace {
    */
   readonly netnsPath: string;
   readonly device: string;
-  /**
-   * Stable name by which the next agent finds the interface. Needed if the interface may be moved
-   * or renamed.
-   */
+  /** Stable name by which the next agent finds an interface that may be moved or renamed. */
   readonly keptAs?: string;
 }
 
@@ -55,10 +51,7 @@ export interface EndpointInterface {
   find(sandboxPath: () => string): Promise<FoundInterface>;
   /** Makes {@link close} delete the interface, even if the engine has moved it. */
   release(): void;
-  /**
-   * Disconnects the interface from the agent, after its switch port was removed. The caller must
-   * still delete the interface or its namespace.
-   */
+  /** Follows the removal of the switch port. The caller deletes the interface or namespace. */
   close(): void;
   /** Closes this agent's descriptors, and leaves the interface in place for a restarted agent. */
   detach(): void;
@@ -68,10 +61,7 @@ export interface EndpointInterfacesDeps extends PortTapDeps {
   readonly fastPath: Pick<FastPath, 'programs' | 'serves'>;
 }
 
-/**
- * Factory of the endpoints' interfaces. A new interface is a veth if the fast path serves its
- * network, and otherwise a TAP. An existing interface keeps its kind.
- */
+/** Makes a veth if the fast path serves the network, else a TAP. An interface keeps its kind. */
 export class EndpointInterfaces {
   readonly veths: EndpointVeths;
   readonly #deps: EndpointInterfacesDeps;
@@ -81,11 +71,7 @@ export class EndpointInterfaces {
     this.veths = new EndpointVeths({ ...deps, queues: deps.dataPlane.threads });
   }
 
-  /**
-   * Opens or creates an endpoint's interface.
-   *
-   * @throws {Error} if the namespace or the device cannot be opened
-   */
+  /** Opens or creates an interface. Throws if the namespace or device cannot be opened. */
   async open(place: InterfacePlace, events: VethEvents): Promise<EndpointInterface> {
     const { netnsPath, device, keptAs } = place;
     const key = keptAs ?? keptNameOf(netnsPath, device);
@@ -95,11 +81,7 @@ export class EndpointInterfaces {
     return veth ?? this.#ofTap(await openPortTap(this.#deps, netnsPath, device, keptAs), device);
   }
 
-  /**
-   * Adopts an interface of the previous agent, whichever namespace the interface is in.
-   *
-   * @returns undefined if neither a veth nor the descriptors of a TAP exist for `place.keptAs`
-   */
+  /** Adopts the previous agent's interface `place.keptAs` in any namespace, if it exists. */
   async adopt(place: InterfacePlace, events: VethEvents): Promise<EndpointInterface | undefined> {
     const { keptAs, device } = place;
     if (keptAs === undefined) return undefined;

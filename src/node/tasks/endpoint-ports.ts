@@ -22,10 +22,7 @@ import {
 import type { VethEvents } from './endpoint-veths.ts';
 
 export interface EndpointPortsDeps extends EndpointInterfacesDeps {
-  /**
-   * Sets one of this node's entries in the endpoint table, or deletes the entry if `value` is
-   * undefined.
-   */
+  /** Sets one of this node's entries in the endpoint table. Undefined deletes it. */
   readonly announce: (key: string, value: Json | undefined) => void;
   /** Returns a new switch port id. Ids are never reused. */
   readonly nextPortId: () => number;
@@ -35,29 +32,20 @@ export interface EndpointPortsDeps extends EndpointInterfacesDeps {
 
 /** Task, or container that weft did not start, to which network endpoints belong. */
 export interface EndpointOwner {
-  /** Id and display name of the task or container. */
   readonly named: Named;
   /** Id of the service of the task or container. Empty if it belongs to no service. */
   readonly serviceId: string;
   /** True for a container that may still join a service by its labels. */
   readonly mayJoin?: boolean;
-  /**
-   * Additional DNS names of the task or container on its networks. See
-   * {@link EndpointRecord.names}.
-   */
+  /** See {@link EndpointRecord.names}. */
   readonly names: readonly string[];
   /** Relative share of the service's new flows. See {@link EndpointRecord.weight}. */
   readonly weight?: number;
-  /**
-   * Network that carries the traffic of published ports. Defaults to the network of the first
-   * opened endpoint.
-   */
+  /** Network of the published ports. Defaults to that of the first opened endpoint. */
   readonly primaryNetworkId?: string;
 }
 
-/**
- * Membership of a container in a service, regardless of who created the container's endpoints.
- */
+/** Membership of a container in a service, whoever created its endpoints. */
 export interface Membership {
   readonly serviceId: string;
   /** Network that carries the traffic of published ports. */
@@ -67,14 +55,10 @@ export interface Membership {
   /** See {@link EndpointRecord.reserve}. */
   readonly reserve?: true;
   readonly weight?: number;
-  /**
-   * Load-balancing state to announce for the container's endpoint in this service. Applies only
-   * while the container's overall state is `active`.
-   */
+  /** Applies only while the container's overall state is `active`. */
   readonly state: EndpointState;
 }
 
-/** Network, addresses and interface of one endpoint. */
 export interface EndpointPlace extends InterfacePlace {
   readonly address: Ipv4;
   readonly address6?: Ipv6;
@@ -85,9 +69,7 @@ export interface EndpointPlace extends InterfacePlace {
 export type OpenedPort = Pick<EndpointInterface, 'isKept' | 'hasManyQueues' | 'find' | 'release'>;
 
 interface Port extends EndpointPlace {
-  /**
-   * DNS names of this endpoint on its network, in addition to the names of its task or container.
-   */
+  /** DNS names on this network, besides those of the owner. */
   names: readonly string[];
   portId: number;
   /** Service as which the packet threads know the switch port. */
@@ -97,42 +79,25 @@ interface Port extends EndpointPlace {
 
 interface Entry {
   owner: EndpointOwner;
-  /**
-   * Announced load-balancing state of the task's or container's endpoints. Undefined until the
-   * first announcement.
-   */
+  /** Undefined until the first announcement. */
   state: EndpointState | undefined;
   reserve: boolean;
-  /**
-   * Published TCP ports on which the task or container does not listen. See
-   * {@link EndpointRecord.closedPorts}.
-   */
+  /** See {@link EndpointRecord.closedPorts}. */
   closedPorts: readonly PortRange[];
   /** See {@link EndpointRecord.listens}. */
   listens?: readonly number[];
-  /**
-   * True if the task stays registered while it has no endpoints. A container task has endpoints
-   * only while its container runs.
-   */
+  /** True if the entry stays without endpoints, as while a task's container does not run. */
   isExpected: boolean;
   readonly ports: Port[];
 }
 
-/**
- * Endpoints of this node's tasks and containers, with their interfaces, switch ports and announcements.
- */
+/** Endpoints of local tasks and containers: interfaces, switch ports and announcements. */
 export class EndpointPorts {
   readonly #deps: EndpointPortsDeps;
   readonly #interfaces: EndpointInterfaces;
-  /**
-   * Endpoints and load-balancing state of each task or container, keyed by task or container id.
-   * The map is BOUNDED by the number of tasks and containers on this node.
-   */
+  /** Entries by owner id. BOUNDED by the tasks and containers of this node. */
   readonly #entries = new Map<string, Entry>();
-  /**
-   * Service memberships from container labels, keyed by container id. The container may have no
-   * endpoints yet. The map is BOUNDED by the number of containers that join services by label.
-   */
+  /** Memberships by container id, even without endpoints. BOUNDED by labelled containers. */
   readonly #memberships = new Map<string, Membership>();
   readonly #started = Promise.withResolvers<void>();
   readonly #refreshes = new Serial();
@@ -147,10 +112,7 @@ export class EndpointPorts {
     return this.#interfaces.veths;
   }
 
-  /**
-   * Number of endpoints that have a TAP although the fast path serves their network. Their
-   * replacements get a veth.
-   */
+  /** Endpoints with a TAP on a network of the fast path. Their replacements get a veth. */
   get tapsOnServedNetworks(): number {
     return [...this.#entries.values()]
       .flatMap(({ ports }) => ports)
@@ -160,9 +122,8 @@ export class EndpointPorts {
   }
 
   /**
-   * Registers a task before Docker creates its endpoints. Endpoints that are opened later are
-   * announced with the task's current state. The task stays registered until {@link close} is
-   * called without a network.
+   * Registers a task before Docker creates its endpoints, which then get its current state. The
+   * task stays registered until a {@link close} without a network.
    */
   expect(owner: EndpointOwner): void {
     const entry = this.#entries.get(owner.named.id) ?? newEntry(owner);
@@ -171,24 +132,18 @@ export class EndpointPorts {
   }
 
   /**
-   * Opens or creates an endpoint's interface and adds it to the data plane. Announces the endpoint
-   * immediately if its task or container is already announced, and otherwise at the next
-   * {@link announce}.
+   * Opens or creates an interface, and adds it to the data plane. Announces it at once if its owner
+   * is announced, and otherwise at the next {@link announce}.
    *
-   * @throws {Error} if the namespace or the device cannot be opened, or a packet thread rejects the
-   *   switch port
+   * @throws {Error} if the namespace or device cannot be opened, or a thread rejects the port
    */
   async open(owner: EndpointOwner, place: EndpointPlace): Promise<OpenedPort> {
     return await this.#serve(owner, place, await this.#interfaces.open(place, this.#vethEvents));
   }
 
   /**
-   * Adds an interface inherited from the previous agent to the data plane, whichever namespace the
-   * interface is in now.
-   *
-   * @param place - Endpoint whose `keptAs` names the interface.
-   * @returns undefined if no interface was preserved under that name
-   * @throws {Error} if a packet thread rejects the switch port
+   * Adds the previous agent's interface `place.keptAs` to the data plane, from any namespace.
+   * Returns undefined if there is none, and throws if a packet thread rejects the port.
    */
   async adopt(owner: EndpointOwner, place: EndpointPlace): Promise<OpenedPort | undefined> {
     const link = await this.#interfaces.adopt(place, this.#vethEvents);
@@ -266,10 +221,7 @@ export class EndpointPorts {
     return link;
   }
 
-  /**
-   * Transfers all endpoints from one task or container to another. A recipient without an announced
-   * load-balancing state inherits the previous owner's state. Does nothing if `fromId` is unknown.
-   */
+  /** Moves all endpoints of `fromId`, if known. An unannounced recipient inherits the state. */
   transfer(fromId: string, owner: EndpointOwner): void {
     const from = this.#entries.get(fromId);
     if (from === undefined || fromId === owner.named.id) return;
@@ -281,13 +233,7 @@ export class EndpointPorts {
     this.#publish(entry);
   }
 
-  /**
-   * Announces the load-balancing state of a task's or container's endpoints, which determines
-   * whether they get new flows.
-   *
-   * @param reserve - True if the `draining` endpoints still get new flows while their service has
-   *   no active backend.
-   */
+  /** A draining `reserve` still gets new flows while its service has no active backend. */
   announce(ownerId: string, state: EndpointState, reserve = false): void {
     const entry = this.#entries.get(ownerId);
     if (entry === undefined) return;
@@ -296,7 +242,6 @@ export class EndpointPorts {
     this.#publish(entry);
   }
 
-  /** Announces the published TCP ports on which a task or container does not listen. */
   closePorts(ownerId: string, closedPorts: readonly PortRange[]): void {
     const entry = this.#entries.get(ownerId);
     if (entry === undefined) return;
@@ -305,7 +250,6 @@ export class EndpointPorts {
     this.#publish(entry);
   }
 
-  /** Announces the TCP ports on which a task listens for other endpoints. */
   setListens(ownerId: string, listens: readonly number[]): void {
     const entry = this.#entries.get(ownerId);
     if (entry === undefined) return;
@@ -313,9 +257,7 @@ export class EndpointPorts {
     this.#publish(entry);
   }
 
-  /**
-   * Sets an endpoint's DNS names on its network, in addition to the names of its task or container.
-   */
+  /** Sets an endpoint's DNS names on its network, besides those of its owner. */
   setEndpointNames(
     ownerId: string,
     networkId: string,
@@ -331,10 +273,7 @@ export class EndpointPorts {
     this.#publish(entry);
   }
 
-  /**
-   * Updates the announced names, service and weight of a task or container, without changing its
-   * load-balancing state. Does nothing if the task or container is unknown.
-   */
+  /** Updates names, service and weight of a known owner, but not its state. */
   describe(owner: EndpointOwner): void {
     const entry = this.#entries.get(owner.named.id);
     if (entry === undefined || JSON.stringify(entry.owner) === JSON.stringify(owner)) return;
@@ -342,11 +281,7 @@ export class EndpointPorts {
     this.#publish(entry);
   }
 
-  /**
-   * Makes a container a backend of a service, or ends the membership if `membership` is undefined.
-   * The membership also applies to endpoints opened later on its networks. The
-   * container's other announced data stays unchanged.
-   */
+  /** Sets or ends a container's membership, also for later endpoints. Changes nothing else. */
   join(ownerId: string, membership: Membership | undefined): void {
     const known = this.#memberships.get(ownerId);
     if (JSON.stringify(known) === JSON.stringify(membership)) return;
@@ -356,13 +291,11 @@ export class EndpointPorts {
     if (entry !== undefined) this.#publish(entry);
   }
 
-  /** Checks whether a task or container has an endpoint, optionally on a specific network. */
   has(ownerId: string, networkId?: string): boolean {
     const ports = this.#entries.get(ownerId)?.ports ?? [];
     return ports.some(({ network }) => networkId === undefined || network.id === networkId);
   }
 
-  /** Lists the switch ports of all endpoints, with the names of their tasks or containers. */
   ports(): NamedPort[] {
     return [...this.#entries.values()].flatMap(({ owner, ports }) =>
       ports.map(({ portId, network, address }) => ({
@@ -375,10 +308,8 @@ export class EndpointPorts {
   }
 
   /**
-   * Closes the endpoints of a task or container on one network, or on all networks. The caller must
-   * still delete their interfaces or their namespace.
-   *
-   * @param address - Address that selects one endpoint, if there are several on the network.
+   * Closes an owner's endpoints, on one network or all. `address` selects one of several. The
+   * caller must still delete their interfaces or their namespace.
    */
   async close(ownerId: string, networkId?: string, address?: Ipv4): Promise<void> {
     const entry = this.#entries.get(ownerId);

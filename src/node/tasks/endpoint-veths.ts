@@ -51,7 +51,6 @@ export class EndpointVeths implements HostPart {
   /** Deletions in progress, keyed by the name of the host's end. */
   readonly #deleting = new Map<string, Promise<void>>();
   #batch: Batch | undefined;
-  /** Repairs and deletions. */
   readonly #serial = new Serial();
   #unwatch: (() => void) | undefined;
 
@@ -64,11 +63,7 @@ export class EndpointVeths implements HostPart {
     await this.#deleting.get(veth);
   }
 
-  /**
-   * Connects a veth to its TAP, and keeps both in repair.
-   *
-   * @throws {Error} if the kernel refuses, or the veth needs programs that are not loaded
-   */
+  /** Connects a veth to its TAP, and repairs both. Throws if refused, or without programs. */
   async connect(names: VethNames, end: Link, events: VethEvents): Promise<VethPair> {
     const { opener, queues, fastPath } = this.#deps;
     const { programs } = fastPath;
@@ -79,11 +74,7 @@ export class EndpointVeths implements HostPart {
     return pair;
   }
 
-  /**
-   * Deletes a veth's TAP in the background. No packet thread may use the TAP.
-   *
-   * @param withVeth - True to delete the veth too.
-   */
+  /** Deletes the TAP, which no thread may use, and optionally the veth, in the background. */
   remove(pair: VethPair, withVeth: boolean): void {
     this.#pairs.delete(pair);
     this.#faulty.delete(pair);
@@ -111,9 +102,8 @@ export class EndpointVeths implements HostPart {
   }
 
   /**
-   * Removes the TAPs and links of endpoints that ended while no agent ran. Call this method after
-   * all endpoints are restored. An unused veth stays, because its container may still be found.
-   * The kernel deletes such a veth with the container's namespace.
+   * Removes the TAPs and links of ended endpoints, after all others are restored. An unused veth
+   * stays, because its container may still be found; it goes with the container's namespace.
    */
   async sweep(): Promise<void> {
     const { opener, fastPath } = this.#deps;

@@ -29,7 +29,6 @@ export interface NodeTasksDeps extends Pick<TaskFlowsDeps, 'view' | 'settled' | 
   readonly transport: UnderlayTransport;
   readonly ports: EndpointPorts;
   readonly hostPorts: HostPorts;
-  /** True if this node serves DNS. */
   readonly servesNames: boolean;
   readonly reported: (status: TaskStatusReport) => void;
 }
@@ -39,11 +38,9 @@ export interface NodeTasksOptions {
   readonly stateDir: string;
   /** Directory on a tmpfs for state that survives an agent restart but not a reboot. */
   readonly runDir: string;
-  /** Prefix of the names of the tasks' network namespaces. */
   readonly netnsPrefix: string;
 }
 
-/** Tasks of a node, with their runtimes, secrets and configs, network attachments and flows. */
 export class NodeTasks {
   readonly executor: TaskExecutor;
   readonly #deps: NodeTasksDeps;
@@ -80,10 +77,7 @@ export class NodeTasks {
     });
   }
 
-  /**
-   * Returns the data of a secret, config or credential, or undefined if this node has not received
-   * it.
-   */
+  /** Returns a secret, config or credential that this node has received. */
   content(id: string): Uint8Array | undefined {
     return this.#contents.get(id);
   }
@@ -113,10 +107,7 @@ export class NodeTasks {
       .some((status) => status.taskId === taskId && status.state === 'running');
   }
 
-  /**
-   * Returns the endpoint of the local task to which an address is assigned, if any. Used when the
-   * engine requests an endpoint.
-   */
+  /** Returns the local task's endpoint at an address, for a request of the engine. */
   expected(networkId: string, address: string): ExpectedEndpoint | undefined {
     const expected = this.#attachments.ownerAt(networkId, parseIpv4(address));
     if (expected === undefined) return undefined;
@@ -136,19 +127,12 @@ export class NodeTasks {
     return isKnown ? this.executor.logs(taskId, options) : undefined;
   }
 
-  /**
-   * Loads the secrets and configs that the agent saved before its restart. Call this method once,
-   * before all others.
-   */
+  /** Loads the saved secrets and configs. Call it once, before all other methods. */
   async loadSaved(): Promise<void> {
     await this.#contents.loadSaved();
   }
 
-  /**
-   * Sets the tasks of this node.
-   *
-   * @param contents - Secrets and configs that the node has not received before.
-   */
+  /** @param contents - Secrets and configs that the node has not received before. */
   async assign(
     tasks: readonly TaskAssignment[],
     contents: readonly ContentAssignment[],
@@ -157,10 +141,6 @@ export class NodeTasks {
     this.executor.assign(tasks);
   }
 
-  /**
-   * Makes draining tasks check again for a replacement task. Called when the gossiped endpoints
-   * change.
-   */
   viewChanged(): void {
     this.#flows.viewChanged();
   }

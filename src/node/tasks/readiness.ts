@@ -5,10 +5,7 @@ import { pause } from '../common/pause.ts';
 import { eligibleBackends } from '../forwarding/eligible-backends.ts';
 import { type Announced, type EndpointIndex, isReachable } from '../gossip/endpoint-index.ts';
 
-/**
- * Interval between polls of a starting task's listening ports. The kernel reports no event for a
- * new listener.
- */
+/** Interval between polls of a starting task. A new listener causes no kernel event. */
 const POLL_INTERVAL_MS = 100;
 /**
  * Minimum interval between port polls of a ready task, and the share of the task's age that is
@@ -18,27 +15,17 @@ const READY_INTERVAL_MS_MIN = 200;
 const READY_INTERVAL_SHARE = 0.1;
 /** Maximum interval between port polls of a task that listens on all its published ports. */
 const COMPLETE_INTERVAL_MS_MAX = 60_000;
-/**
- * Maximum interval between port polls of a task that is ready but does not yet listen on all its
- * published ports.
- */
+/** Maximum interval between polls of a ready task that still lacks a published port. */
 const POLL_INTERVAL_MS_MAX = 5_000;
-/**
- * Timeout for a starting task to listen on every port that the service's other tasks serve. The
- * timeout begins when the task listens on the first published one of these ports.
- */
+/** Timeout for all ports that other tasks serve, from the first published one that listens. */
 const REMAINING_PORTS_TIMEOUT_MS = 10_000;
-/**
- * Delay before the agent first reports the ports on which a starting task does not listen. Most
- * tasks are ready sooner.
- */
+/** Delay of the first report of a starting task's closed ports. Most tasks are ready sooner. */
 const REPORT_DELAY_MS = 2_000;
 /** Timeout after which a task counts as ready, even if it listens on none of its ports. */
 export const READY_TIMEOUT_MS = 60_000;
 /** First port of Linux's default `ip_local_port_range`. */
 const EPHEMERAL_PORT_MIN = 32_768;
 
-/** Readiness of a task and of its published ports. */
 export interface Readiness {
   /** True if the task may get new flows. */
   readonly isReady: boolean;
@@ -56,20 +43,13 @@ export interface PortState {
   readonly served: ReadonlySet<number>;
   /** Time since the agent started polling the task's listening ports. */
   readonly waitedMs: number;
-  /**
-   * Time since the task started listening on any published port that its service's other tasks
-   * serve. 0 if the task listens on no such port.
-   */
+  /** Time since the task first listened on a published port that others serve, or 0. */
   readonly partlyMs: number;
 }
 
 /**
- * Decides whether a starting task may get flows. The task must listen on at least one port, and on
- * every port that the service's other tasks serve. After a timeout, the task counts as ready
- * anyway.
- *
- * A new service thus responds as early as possible, while a replacement task does not take over
- * with ports missing.
+ * Admits a task that listens on at least one port and on all that other tasks serve, or after a
+ * timeout. A new service thus responds early, and a replacement lacks no port.
  */
 export function isReady({ ports, listening, served, waitedMs, partlyMs }: PortState): boolean {
   if (ports.length === 0 || waitedMs >= READY_TIMEOUT_MS || partlyMs >= REMAINING_PORTS_TIMEOUT_MS)
@@ -85,10 +65,7 @@ function missingPorts(
   return ports.filter((port) => served.has(port) && !listening.has(port));
 }
 
-/**
- * Looks up whether a task is already announced as active, and which ports its service's other tasks
- * serve. The result supplies options for {@link followReadiness}.
- */
+/** Looks up the options of {@link followReadiness} that come from gossip. */
 export function announcedOf(
   view: Pick<EndpointIndex, 'ofService'>,
   task: { readonly id: string; readonly serviceId: string },
@@ -100,10 +77,7 @@ export function announcedOf(
   return { isActive, served: () => expectedPorts(view, task, ports) };
 }
 
-/**
- * Returns the subset of `ports` that the service's other eligible backends serve, ignoring the
- * given task.
- */
+/** Returns those of `ports` that the service's other eligible backends serve. */
 export function servedPorts(
   view: Pick<EndpointIndex, 'ofService'>,
   task: { readonly id: string; readonly serviceId: string },
@@ -165,22 +139,14 @@ export interface FollowOptions {
   readonly served: () => ReadonlySet<number>;
   /** True if the task already gets flows, as after an agent restart. */
   readonly isActive: boolean;
-  /**
-   * Receives the task's readiness once the task is ready or {@link REPORT_DELAY_MS} has passed, and
-   * after each later change.
-   */
+  /** Called once ready or after {@link REPORT_DELAY_MS}, and after each later change. */
   readonly report: (readiness: Readiness) => void;
   /** Receives each change of {@link Listening.reachable}. The polls then last until the task exits. */
   readonly onListens?: (ports: readonly number[]) => void;
-  /** Signal that cancels the readiness check. */
   readonly signal: AbortSignal;
 }
 
-/**
- * Polls a task until it listens on all its ports or exits, and reports its readiness.
- *
- * @param processDirectory - Directory of one of the task's processes in a proc file system.
- */
+/** Polls a task, by a procfs directory, until it listens on all its ports or exits. */
 export async function followReadiness(
   processDirectory: string,
   { ports, served, isActive, report, onListens, signal }: FollowOptions,
@@ -227,7 +193,6 @@ function isSame(a: Readiness, b: Readiness | undefined): boolean {
   return a.isReady === b?.isReady && a.closed.join() === b.closed.join();
 }
 
-/** Listening TCP ports of a network namespace. */
 export interface Listening {
   readonly all: readonly number[];
   /** Ports that are not only bound to a loopback address, in ascending order. */
@@ -236,10 +201,7 @@ export interface Listening {
 
 const NO_LISTENER: Listening = { all: [], reachable: [] };
 
-/**
- * Returns the listening TCP ports in a process's network namespace, or undefined if the process
- * does not exist.
- */
+/** Reads the namespace of a process. Returns undefined if the process does not exist. */
 export async function listeningOf(processDirectory: string): Promise<Listening | undefined> {
   const listeners = await tcpListeners(`${processDirectory}/ns/net`).catch(() =>
     listenersFromFiles(processDirectory),

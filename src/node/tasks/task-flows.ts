@@ -27,7 +27,6 @@ export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly dataPlane: Pick<DataPlane, 'status'>;
   readonly known: Pick<AssignmentCache, 'task' | 'service'>;
   readonly announceState: Attachments['announceState'];
-  /** Announces the published TCP ports on which a task does not listen. */
   readonly closePorts: EndpointPorts['closePorts'];
   readonly setListens: EndpointPorts['setListens'];
   /** Checks whether a node has recently answered a DNS query with the tasks of a service. */
@@ -35,67 +34,43 @@ export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   /** Returns the procfs directory of a task's main process, or undefined if no process is known. */
   readonly processDirectory: TaskExecutor['processDirectory'];
   readonly isRunning: (taskId: string) => boolean;
-  /** Signal that cancels all readiness checks and drains. */
   readonly signal: AbortSignal;
 }
 
 /** Maximum time for packets in flight to reach a task after all nodes have confirmed its drain. */
 const IN_FLIGHT_MS = 200;
-/**
- * Time for which clients may use a drained task's address from a DNS answer. The margin covers the
- * delay of the zone's update.
- */
+/** Time for which clients may use a DNS answer, with a margin for the zone's update. */
 const ANSWER_LIFE_MS = LOCAL_TTL_SECONDS * 1_000 + 200;
 /** Time that clients get at least to finish when autoscaling or rebalancing stops their task. */
 const UNASKED_DRAIN_MS = 30_000;
-/**
- * Number of status requests to send to the packet threads in sequence while draining a task. After
- * that many responses, each thread has polled all its packet sources.
- */
+/** Number of status round trips after which each thread has polled all its packet sources. */
 const READ_TURNS = 3;
 
-/**
- * Interval between polls of a task's connections. The kernel reports no event when a connection
- * closes.
- */
+/** Interval between polls of a task's connections. Their end causes no kernel event. */
 const POLL_INTERVAL_MS = 50;
 
 /**
- * Timeout after which half-open TCP connections no longer delay the draining of a task. The first
- * SYN-ACK retransmission happens after 1 s (RFC 6298, section 2). Half-open connections of clients
- * that moved elsewhere would otherwise linger for a minute.
+ * Time after which half-open connections, which could linger for a minute, no longer delay a drain.
+ * The first SYN-ACK is retransmitted after 1 s (RFC 6298, section 2).
  */
 const HALF_OPEN_MS = 1_000;
 
-/** Ports and time limits for waiting until a task has no client connections. */
 export interface UnusedOptions {
-  /**
-   * TCP ports of the task to watch for client connections. With an empty list, the task counts as
-   * unused.
-   */
+  /** TCP ports to watch. With none, the task counts as unused. */
   readonly ports: readonly number[];
-  /**
-   * Minimum time without any client connection before the task counts as unused. Allows packets in
-   * flight to arrive.
-   */
+  /** Minimum time without a connection, in which packets in flight can arrive. */
   readonly quietMs: number;
-  /** Maximum time to wait for the task's client connections to close. */
   readonly boundMs: number;
-  /** Signal that cancels the wait for the client connections to close. */
   readonly signal: AbortSignal;
 }
 
-/** Running check of a task's listening ports. */
 interface PortCheck {
   readonly ready: Promise<void>;
   isReady: boolean;
   readonly end: AbortController;
 }
 
-/**
- * Controller of the tasks' traffic: admits flows when a task is ready, and drains flows before the
- * task stops.
- */
+/** Admits flows when a task is ready, and drains them before it stops. */
 export class TaskFlows {
   readonly #deps: TaskFlowsDeps;
   readonly #draining: Draining;
@@ -108,10 +83,6 @@ export class TaskFlows {
     this.#draining = new Draining({ log, view, settled, signal, announce: announceState });
   }
 
-  /**
-   * Makes draining tasks check again for a replacement task. Called when the gossiped endpoints
-   * change.
-   */
   viewChanged(): void {
     this.#draining.viewChanged();
   }
@@ -142,7 +113,6 @@ export class TaskFlows {
     if (!waits && isRunning(taskId)) announceState(taskId, 'active');
   }
 
-  /** Stops following the ports of a task. */
   forget(taskId: string): void {
     this.#checks.get(taskId)?.end.abort();
     this.#checks.delete(taskId);
@@ -158,8 +128,7 @@ export class TaskFlows {
     this.forget(task.id); // A draining task must not become `active`.
     if (this.#isBalanced(task)) await this.#draining.drain(task);
     const answersEndMs = performance.now() + ANSWER_LIFE_MS;
-    // Exchange status requests with the packet threads. Their responses prove that they have read
-    // all packets that arrived earlier.
+    // The responses prove that the packet threads have read all earlier packets.
     for (let turn = 0; turn < READ_TURNS; turn += 1) await dataPlane.status();
     const directory = processDirectory(task.id);
     if (directory === undefined) return;
@@ -231,10 +200,7 @@ export class TaskFlows {
     return this.#deps.isLookedUp(task.serviceId) && otherBackends(this.#deps.view, task).length > 0;
   }
 
-  /**
-   * Checks whether a VIP, a DNS name or a host-mode port can direct new flows to a task. A removed
-   * service has no VIP and no name.
-   */
+  /** Checks for a VIP, a name or a host-mode port. A removed service has no VIP or name. */
   #isBalanced({ serviceId, hostPorts = [] }: TaskAssignment): boolean {
     return hostPorts.length > 0 || this.#deps.known.service(serviceId) !== undefined;
   }
@@ -255,12 +221,7 @@ export class TaskFlows {
   }
 }
 
-/**
- * Waits until no client is connected to a task's ports.
- *
- * @param processDirectory - Directory of one of the task's processes in a proc file system.
- * @returns the number of connections still open when the wait ended
- */
+/** Waits until a task, given by a procfs directory, has no clients. Returns those left. */
 export async function waitUntilUnused(
   processDirectory: string,
   options: UnusedOptions,

@@ -2,9 +2,8 @@ import { WEFT_DOMAIN } from '../../dns/zone.ts';
 import type { NetworkAssignment, TaskAssignment } from '../../protocol/session-protocol.ts';
 
 /**
- * Resolver options for a task's resolv.conf. The node's DNS server responds immediately or not at
- * all, so the timeout is shorter than the 5 s default (resolv.conf(5)). A query lost during an
- * agent restart is thus retried sooner.
+ * Timeout below the 5 s of resolv.conf(5): the server answers at once or not at all, and a query
+ * that an agent restart loses is retried sooner.
  */
 export const RESOLVER_OPTIONS: readonly string[] = ['timeout:2', 'attempts:3'];
 /**
@@ -16,27 +15,19 @@ const SEARCH_CHARS_MAX = 256;
 /** Value that means "no search domain" in Docker's DNS settings. */
 const NO_DOMAIN = '.';
 
-/** Inputs from which a task's resolv.conf is derived. */
 export interface ResolverSources {
   readonly networks: readonly NetworkAssignment[];
-  /** True if this node serves DNS. */
   readonly answers: boolean;
-  /** Search domains of the host's own resolv.conf. */
   readonly hostSearch: readonly string[];
 }
 
 /**
- * Builds the resolv.conf of a process task.
+ * Builds the resolv.conf of a process task, or returns undefined to keep the host's.
  *
- * The only name server is the first network's gateway, which serves all the task's networks. More
- * servers would not help: musl uses whichever response arrives first, and glibc fails over only
- * after a timeout. The search list has the task's networks in order, so the first network with a
- * matching name wins.
- *
- * A service that specifies its own name servers gets only those, like `--dns` on Docker's host
- * network.
- *
- * @returns undefined if the task should keep the host's resolv.conf
+ * The only server is the first network's gateway, which serves all the task's networks. More would
+ * not help: musl takes the first response, and glibc fails over only after a timeout. The search
+ * list has the networks in order, so the first with a matching name wins. A service with its own
+ * servers gets only those, like `--dns` on Docker's host network.
  */
 export function resolverText(
   { attachments, dns }: Pick<TaskAssignment, 'attachments' | 'dns'>,

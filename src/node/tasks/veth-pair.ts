@@ -27,13 +27,9 @@ import {
 } from '../../io/routing/tc-filters.ts';
 import type { HostDifference } from '../host-network/host-reconciler.ts';
 
-/**
- * MTU of an endpoint's interfaces in the host's namespace. Only the task's end limits the size of
- * packets, so that end can change its MTU alone.
- */
+/** MTU on the host's side. Only the task's end limits packets, so it can change its MTU alone. */
 const HOST_MTU_BYTES = 65_000;
 
-/** Names of an endpoint's interfaces in the host's namespace. */
 export interface VethNames {
   readonly veth: string;
   readonly tap: string;
@@ -55,12 +51,7 @@ export function hostEndOf(tap: string): string {
   return tap.replace('weftt', 'weftv');
 }
 
-/**
- * Creates a veth with the end `device` in the namespace at `netnsPath`.
- *
- * @returns the host's end
- * @throws {Error} with the code `EEXIST` if that namespace already has such a device
- */
+/** Creates a veth with `device` in a namespace, and returns the host's end. May throw `EEXIST`. */
 export async function createVeth(name: string, netnsPath: string, device: string): Promise<Link> {
   const netnsFd = openSync(netnsPath, 'r');
   try {
@@ -85,13 +76,9 @@ export interface HostTap extends OpenedTap {
   readonly index: number;
 }
 
-/**
- * Host's end of an endpoint's veth, and the TAP next to it. A program on each passes frames to the
- * other.
- */
+/** Host's end of a veth, and the TAP next to it. A program on each passes frames to the other. */
 export class VethPair {
   readonly names: VethNames;
-  /** Interface index of the host's end. */
   readonly index: number;
   readonly #deps: VethPairDeps;
   #tap: HostTap;
@@ -129,11 +116,7 @@ export class VethPair {
     ];
   }
 
-  /**
-   * Restores both interfaces. Does nothing if the veth is gone.
-   *
-   * @param useTap - Moves the switch port to a new TAP, which replaces a deleted one.
-   */
+  /** Restores both unless the veth is gone. `useTap` moves the switch port to a new TAP. */
   async restore(useTap: () => Promise<void>): Promise<void> {
     const { opener } = this.#deps;
     const programs = requirePrograms(this.#deps, this.names);

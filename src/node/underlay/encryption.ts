@@ -22,23 +22,15 @@ export interface EncryptionDeps {
   readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
 }
 
-/** Identity of this node in encryption handshakes. */
 export interface EncryptionOptions {
   /** Private X25519 key of this node, 32 bytes long. */
   readonly privateKey: Uint8Array;
   /** Id of the cluster. Handshakes between nodes of different clusters fail. */
   readonly clusterId: string;
-  /**
-   * Lower bound for this node's handshake timestamps, in wall-clock milliseconds. Keeps the
-   * timestamps increasing across agent restarts.
-   */
+  /** Wall-clock floor in ms that keeps handshake timestamps rising across restarts. */
   readonly generation: number;
 }
 
-/**
- * Peer for encrypted overlay traffic, with its public key and VTEP address as the manager reports
- * them.
- */
 export interface EncryptedPeer {
   readonly nodeId: string;
   readonly publicKey: Uint8Array;
@@ -46,10 +38,7 @@ export interface EncryptedPeer {
   readonly port: number;
 }
 
-/**
- * Returns the peers listed in the assignments. The manager is the only source of the peers' public
- * keys.
- */
+/** Returns the assigned peers. The manager is the only source of their public keys. */
 export function encryptedPeers({ nodeId, nodes }: AssignmentSet): EncryptedPeer[] {
   // Assignments that an earlier version saved have no `nodes` field.
   const others = (nodes ?? []).filter(({ id }) => id !== nodeId);
@@ -61,16 +50,11 @@ export function encryptedPeers({ nodeId, nodes }: AssignmentSet): EncryptedPeer[
   }));
 }
 
-/**
- * Runner of the key exchange for encrypted networks. Connects the handshake state machine to the
- * clock and the data plane.
- */
+/** Connects the handshakes of encrypted networks to the clock and the data plane. */
 export class Encryption {
   readonly #deps: EncryptionDeps;
   readonly #channels: SecureChannels;
-  /**
-   * VTEP addresses, keyed by node id. This map and its inverse are BOUNDED by the cluster's nodes.
-   */
+  /** VTEPs by node id. Like the inverse, BOUNDED by the cluster's nodes. */
   readonly #vteps = new Map<string, Ip>();
   readonly #nodeIds = new Map<Ip, string>();
   readonly #drops = new Map<HandshakeDrop, number>(HANDSHAKE_DROPS.map((reason) => [reason, 0]));
@@ -91,10 +75,7 @@ export class Encryption {
     });
   }
 
-  /**
-   * Replaces the set of peers that may have encrypted sessions. Immediately closes the sessions of
-   * all other nodes.
-   */
+  /** Replaces the peers, and closes the sessions of all other nodes at once. */
   setPeers(peers: readonly EncryptedPeer[]): void {
     const effects = this.#channels.setPeers(
       peers.map(({ nodeId, publicKey, vtep, port }) => ({
@@ -112,7 +93,6 @@ export class Encryption {
     }
   }
 
-  /** Handles an encryption event from a packet thread. */
   receive(event: SecureEvent): void {
     const channels = this.#channels;
     switch (event.kind) {
@@ -144,7 +124,6 @@ export class Encryption {
     return this.#channels.status();
   }
 
-  /** Returns the number of dropped handshake messages, by reason. */
   drops(): Record<HandshakeDrop, number> {
     return Object.fromEntries(this.#drops) as Record<HandshakeDrop, number>;
   }

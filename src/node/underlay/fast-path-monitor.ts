@@ -20,17 +20,14 @@ const BUSY_MS = 3_000;
 /** Interval between rounds to idle peers whose port is not open. These peers take turns. */
 const IDLE_INTERVAL_MS = 3_000;
 
-/** Dependencies of the path monitor and of the fast path monitor. */
 export interface MonitorDeps {
   readonly scope: Scope;
   readonly random: Random;
-  /** Sends commands to the packet threads. */
   readonly apply: (commands: readonly DataPlaneCommand[]) => void;
   /** Returns the number of datagrams sent to a VTEP, excluding probes. */
   readonly sentDatagrams: (address: Ip) => number;
 }
 
-/** Fast path port that a peer announces. */
 export interface AnnouncedPort {
   /** Id of the node. */
   readonly node: string;
@@ -40,7 +37,6 @@ export interface AnnouncedPort {
   readonly path: Pick<PathMtu, 'mtuBytes' | 'quality'>;
 }
 
-/** State of the fast path to one peer. */
 export interface PeerFastPath {
   /** `off` if this node has no fast path port, `unsupported` if the peer announces none. */
   readonly state: PortState | 'off' | 'unsupported';
@@ -56,10 +52,7 @@ interface Peer extends AnnouncedPort {
   busyUntilMs: number;
 }
 
-/**
- * Monitor that probes the peers' fast path ports, and tells the packet threads which ports to use.
- * An open port is probed only while its peer has traffic.
- */
+/** Tells the threads which fast path ports work. An open one is probed only during traffic. */
 export class FastPathMonitor {
   readonly #deps: MonitorDeps;
   /** Probed peers by VTEP address. The map is BOUNDED by the number of gossip members. */
@@ -92,11 +85,7 @@ export class FastPathMonitor {
     this.#scheduleTurn();
   }
 
-  /**
-   * Processes a probe reply.
-   *
-   * @returns false if this monitor does not wait for the reply
-   */
+  /** Processes a probe reply. Returns false if this monitor does not wait for it. */
   answered(from: Ip, nonce: bigint): boolean {
     const peer = this.#peers.get(from);
     if (peer === undefined) return false;

@@ -81,10 +81,8 @@ export class FastPathTunnel {
   }
 
   /**
-   * Creates, adopts or repairs {@link MISS_DEVICE}.
-   *
-   * @returns true if the previous agent left the TAP open
-   * @throws {Error} if the kernel lacks TAPs, `clsact` or `cls_bpf`
+   * Creates, adopts or repairs {@link MISS_DEVICE}. Returns true if the previous agent left it
+   * open, and throws if the kernel lacks TAPs, `clsact` or `cls_bpf`.
    */
   async openMissTap(): Promise<boolean> {
     let isKept = false;
@@ -240,7 +238,6 @@ export async function removeFilters(hook: TcHook, name: string): Promise<void> {
   }
 }
 
-/** Checks whether a hook has weft's filter. */
 export async function hasFilter(ifindex: number, hook: TcHook): Promise<boolean> {
   return (await filterName(ifindex, hook)) !== undefined;
 }

@@ -64,7 +64,6 @@ export interface FastPathOptions {
   readonly fastPath: 'auto' | 'off';
   /** Fast path port. Defaults to the data path port plus one. */
   readonly fastPathPort?: number;
-  /** True if no interface has the advertised address. */
   readonly isAddressMissing: boolean;
   readonly packetThreads: number;
   /** Size of the recorder. Defaults to 0, which records nothing. */
@@ -165,11 +164,7 @@ export class FastPath {
     await this.#tunnel?.connect();
   }
 
-  /**
-   * Attaches the program to the host interface.
-   *
-   * @returns the interface's index, or undefined if its packets take the userspace path
-   */
+  /** Attaches to the host interface. Returns its index, or undefined for the userspace path. */
   async attachHost(device: string): Promise<number | undefined> {
     if (this.#tunnel === undefined) return undefined;
     return await this.#serial.run(async () => {
@@ -217,11 +212,7 @@ export class FastPath {
     });
   }
 
-  /**
-   * Repairs the devices, the filters and the sysctl.
-   *
-   * @throws {Error} if the kernel refuses
-   */
+  /** Repairs the devices, the filters and the sysctl. Throws if the kernel refuses. */
   async restore(): Promise<void> {
     await this.#serial.run(async () => {
       await this.#tunnel?.openMissTap();
@@ -373,11 +364,7 @@ export class FastPath {
   }
 }
 
-/**
- * Removes all devices and filters of the fast path, including the interfaces of endpoints.
- *
- * @throws {SyscallError} if the kernel refuses
- */
+/** Removes all devices and filters, also those of endpoints. May throw a `SyscallError`. */
 export async function removeFastPath(): Promise<void> {
   await removeSharedParts();
   await deleteLinks((await ownLinks()).map(({ index }) => index));
@@ -396,11 +383,7 @@ async function ownLinks(): Promise<readonly Link[]> {
   return links.filter(({ group, name }) => group === FAST_PATH_GROUP && name.startsWith('weft'));
 }
 
-/**
- * Creates and deletes a veth pair.
- *
- * @throws {SyscallError} if the kernel lacks veths
- */
+/** Creates and deletes a veth pair. Throws a `SyscallError` if the kernel lacks veths. */
 async function tryVeth(): Promise<void> {
   const [name, peer] = TRIAL_VETH;
   await deleteLink(name); // An agent may have died during this test.

@@ -5,16 +5,10 @@ import type { RoundTrips } from '../../vxlan/path-quality.ts';
 import { FastPathMonitor, type MonitorDeps, type PeerFastPath } from './fast-path-monitor.ts';
 import { TestProbes } from './test-probes.ts';
 
-/**
- * Maximum number of peers in one round of path MTU probes. `TURN_MS` is the minimum interval
- * between two rounds.
- */
+/** Maximum number of peers in one turn. `TURN_MS` is the minimum interval between turns. */
 const PEERS_PER_TURN = 4;
 const TURN_MS = 10;
-/**
- * Interval between MTU probes on idle paths, which take turns: one idle path is probed per
- * interval. A path is idle if its MTU is known and it carries no traffic.
- */
+/** Interval in which one idle path is probed: a path with a known MTU and no traffic. */
 const IDLE_INTERVAL_MS = 3_750;
 
 /** Address and UDP port on which a peer receives VXLAN. */
@@ -27,17 +21,13 @@ export interface Vtep {
   readonly fastPathPort?: number;
 }
 
-/** State, MTU and quality of the path to one VTEP. */
 export interface PathReport extends Vtep {
   readonly state: PathState;
   /** Maximum size of an outer packet on this path, in bytes. */
   readonly mtuBytes: number;
   /** Round-trip times of the path MTU probes. Undefined until the first probe reply. */
   readonly roundTrips: RoundTrips | undefined;
-  /**
-   * Fraction of recent probes that were lost. Undefined until the first probe is answered or times
-   * out.
-   */
+  /** Fraction of recent probes that were lost. Undefined until the first one has ended. */
   readonly lossRatio: number | undefined;
   readonly fastPath: PeerFastPath;
 }
@@ -47,17 +37,13 @@ interface Path {
   readonly prober: PathMtu;
   /** Path MTU last sent to the packet threads. */
   appliedMtuBytes: number;
-  /**
-   * Number of datagrams sent to the VTEP as of the last MTU probe. An unchanged count means that
-   * the path is idle.
-   */
+  /** Count as of the last probe. An unchanged count means that the path is idle. */
   sentDatagrams: number;
 }
 
 /**
- * Monitor that probes the paths to all peers and sends each path's MTU to the packet threads. Idle
- * paths share one probe interval, so their cost does not grow with their number. Also drives the
- * probes of the peers' fast path ports.
+ * Probes the MTU of each path for the packet threads, and drives the probes of fast path ports.
+ * Idle paths share one probe interval, so their cost does not grow with their number.
  */
 export class PathMonitor {
   /** Probes of `weft doctor`, which do not affect the monitor's results. */
@@ -66,10 +52,7 @@ export class PathMonitor {
   readonly #options: PathMtuOptions;
   readonly #fastPaths: FastPathMonitor;
   #usesFastPath = false;
-  /**
-   * MTU probe state of the path to each peer, keyed by VTEP address as text. The map is BOUNDED by
-   * the number of gossip members.
-   */
+  /** Paths by VTEP address. BOUNDED by the gossip members. */
   #paths: ReadonlyMap<string, Path> = new Map();
   /** Time of the next round of path MTU probes. `#cancel` cancels that round's timer. */
   #nextTurnMs = Number.POSITIVE_INFINITY;
@@ -109,7 +92,6 @@ export class PathMonitor {
     this.#followFastPathPorts();
   }
 
-  /** Handles a probe reply or a packet-too-big event from a packet thread. */
   handleEvent(event: PathEvent): void {
     if (this.#deps.scope.isClosed) return;
     if (event.kind === 'probeArrived') {
@@ -125,8 +107,7 @@ export class PathMonitor {
     else path.prober.answered(event.nonce, event.sizeBytes, event.rttUs, nowMs);
     const commands = this.#changedMtu(path);
     if (commands.length > 0) this.#deps.apply(commands);
-    // Reschedule the MTU probe timer once a path carries no traffic. The timer would otherwise fire
-    // needlessly at the timeout of a probe that was already answered.
+    // On an idle path, the timer would fire needlessly at the timeout of an answered probe.
     if (this.#isIdle(path)) this.#scheduleTurn();
     else this.#wakeBy(path.prober.dueMs);
   }
@@ -136,10 +117,7 @@ export class PathMonitor {
     return [...this.#paths.values()].find(({ vtep }) => vtep.node === node)?.vtep;
   }
 
-  /**
-   * Returns the MTU and quality of the path to each VTEP, in the order passed to
-   * {@link PathMonitor.follow}.
-   */
+  /** Reports in the order of {@link PathMonitor.follow}. */
   reports(): readonly PathReport[] {
     return [...this.#paths.values()].map(({ vtep, prober }) => ({
       ...vtep,
@@ -172,10 +150,7 @@ export class PathMonitor {
     return prober.isSettled && this.#deps.sentDatagrams(vtep.address) === sentDatagrams;
   }
 
-  /**
-   * Returns the time at which a path's next MTU probe or probe timeout is due. An idle path also
-   * waits for the probe interval that all idle paths share.
-   */
+  /** Returns when a probe or its timeout is due. Idle paths also await their shared turn. */
   #dueMs(path: Path): number {
     const { dueMs } = path.prober;
     return dueMs < this.#nextIdleMs && this.#isIdle(path) ? this.#nextIdleMs : dueMs;
@@ -218,7 +193,6 @@ export class PathMonitor {
     return { kind: 'setPathMtu', address: path.vtep.address, mtuBytes };
   }
 
-  /** Schedules the next round of MTU probes for the time at which the first path is due. */
   #scheduleTurn(): void {
     this.#cancel?.();
     this.#nextTurnMs = Number.POSITIVE_INFINITY;

@@ -1,36 +1,22 @@
 import type { Ip } from '../../core/net/ip.ts';
 import { PEER_SLOTS, type PeerCounters, SLOT_OF_OTHERS } from '../../dataplane/peer-counters.ts';
 
-/**
- * Allocator of slots in the fixed-size array of per-peer traffic counters. A departed peer keeps
- * its slot and counters until another peer needs the slot.
- */
+/** Slots of the peers' traffic counters. A departed peer keeps its own until one is needed. */
 export class PeerSlots {
   readonly #counters: PeerCounters;
-  /**
-   * Index of each peer in the array of traffic counters, keyed by VTEP address. The peer that has
-   * been absent longest comes first and is evicted first. The map is BOUNDED by the length of the
-   * array.
-   */
+  /** Slots by VTEP address, longest absent first. BOUNDED by the array of counters. */
   readonly #slots = new Map<Ip, number>();
 
   constructor(counters: PeerCounters) {
     this.#counters = counters;
   }
 
-  /**
-   * Returns a peer's index in the traffic counters. Peers without counters of their own share one
-   * index.
-   */
+  /** Peers without counters of their own share one slot. */
   slotOf(address: Ip): number {
     return this.#slots.get(address) ?? SLOT_OF_OTHERS;
   }
 
-  /**
-   * Gives each peer its own slot in the array of traffic counters, as long as slots are available.
-   *
-   * @param peers - All current peers.
-   */
+  /** Gives each of all current peers its own slot, as long as slots are available. */
   place<Peer extends { readonly address: Ip }>(
     peers: readonly Peer[],
   ): (Peer & { readonly slot: number })[] {
@@ -42,10 +28,7 @@ export class PeerSlots {
     return peers.map((peer) => ({ ...peer, slot: this.slotOf(peer.address) }));
   }
 
-  /**
-   * Marks a peer's traffic counter slot as recently used, so that the slots of departed peers are
-   * reused first.
-   */
+  /** Marks a slot as recently used, so that those of departed peers are reused first. */
   #refresh(address: Ip): void {
     const slot = this.#slots.get(address);
     if (slot === undefined) return;

@@ -31,7 +31,6 @@ export class TestProbes {
     return receive !== undefined;
   }
 
-  /** Counts the arrival of a peer's probe. */
   count(from: Ip, nonce: bigint): void {
     const series = Number(nonce >> 32n);
     this.#arrivals.set(keyOf(from, series), this.arrived(from, series) + 1);
@@ -40,7 +39,6 @@ export class TestProbes {
   }
 }
 
-/** Returns the nonce of one probe of a series. */
 export function seriesNonce(series: number, index: number): bigint {
   return (BigInt(series) << 32n) | BigInt(index);
 }

@@ -28,20 +28,15 @@ export interface UnderlayTransportDeps {
 
 export interface UnderlayTransportOptions extends FastPathOptions {
   readonly identity: Identity;
-  /** Private key of this node's encrypted channels. */
   readonly encryptionKey: Uint8Array;
   /** MTU of the interface that has the advertised address, in bytes. */
   readonly underlayMtuBytes: number;
   /** False if the kernel must not segment or coalesce UDP datagrams (GSO, GRO). */
   readonly udpSegmentation: boolean;
-  /** Path of the file that holds the flow table. */
   readonly flowFile: string;
 }
 
-/**
- * Transport of a node's packets to its peers: the data plane, the path MTU monitor and the
- * encrypted channels.
- */
+/** Transport of packets to the peers: data plane, path monitor and encrypted channels. */
 export class UnderlayTransport {
   readonly dataPlane: DataPlane;
   readonly fastPath: FastPath;
@@ -49,9 +44,7 @@ export class UnderlayTransport {
   readonly recorder: RecorderMemory | undefined;
   /** Index of each peer in the data plane's traffic counters. */
   readonly slots: PeerSlots;
-  /** Monitor of the MTU and quality of the underlay paths to the peers' VTEPs. */
   readonly paths: PathMonitor;
-  /** Encrypted channels to the peers. */
   readonly encryption: Encryption;
   /** No child of the node's scope, because handshakes go on until the packet threads stop. */
   readonly #scope: Scope;
@@ -92,11 +85,9 @@ export class UnderlayTransport {
   }
 
   /**
-   * Opens the VTEP and starts the packet threads. Packets queue in the kernel until
-   * {@link DataPlane.serve}.
+   * Opens the VTEP and starts the threads. Packets queue until {@link DataPlane.serve}.
    *
-   * @param threads - Packet threads that were created in advance, if any. Their number must equal
-   *   `packetThreads`.
+   * @param threads - Preloaded threads. Their number must equal `packetThreads`.
    * @throws {Error} if the VXLAN port is in use, or the flow table cannot be mapped
    */
   static async open(
@@ -130,8 +121,7 @@ export class UnderlayTransport {
     const { identity, packetThreads, flowFile, underlayMtuBytes: linkMtuBytes } = options;
     const { udpSegmentation } = options;
     const advertised = parseIp(identity.advertiseAddress);
-    // A socket cannot use the advertised address as its source if no interface has that address.
-    // Let the kernel choose the source address instead.
+    // A missing address cannot be a socket's source, so let the kernel choose one.
     const vtepAddress = options.isAddressMissing ? anyAddress(advertised) : advertised;
     let transport: UnderlayTransport | undefined;
     const dataPlane = await DataPlane.start(
@@ -165,10 +155,7 @@ export class UnderlayTransport {
     return this.mtuBytesOn({ encrypted: false });
   }
 
-  /**
-   * Returns the MTU of the interfaces on a network, in bytes: the underlay MTU minus the
-   * encapsulation overhead.
-   */
+  /** Returns the underlay MTU minus a network's encapsulation overhead. */
   mtuBytesOn({ encrypted = false }: Pick<NetworkAssignment, 'encrypted'>): number {
     return innerMtuBytes(this.#underlayMtuBytes, { ipv6: this.#ipv6, encrypted });
   }
@@ -179,10 +166,7 @@ export class UnderlayTransport {
   }
 }
 
-/**
- * Opens the sockets of this node's VTEP. Reuses the previous agent's sockets, which may hold queued
- * datagrams, and creates any missing sockets.
- */
+/** Reuses the previous agent's sockets, which may hold datagrams, and opens missing ones. */
 function underlaySockets(
   fdStore: FdStore,
   vtepAddress: Ip,
@@ -197,7 +181,6 @@ function underlaySockets(
   return sockets;
 }
 
-/** Returns the unspecified address (`0.0.0.0` or `::`) of the same family as `like`. */
 function anyAddress(like: Ip): Ip {
   return isIpv6(like) ? parseIpv6('::') : 0;
 }
