@@ -16,67 +16,42 @@ import { SYSTEM_CLOCK } from '../io/system.ts';
 import type { AddressChoice, Identity } from '../node/files/identity.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 
-/**
- * Delay before a node that lost its advertised IP address switches to another existing address of
- * the same interface.
- */
+/** Delay before a lost advertised address yields to another existing one of its interface. */
 const RETURN_MS = 2_000;
-/**
- * Delay before a node that lost its advertised IP address switches to an address of another
- * interface.
- */
+/** Delay before a lost advertised address yields to one of another interface. */
 const OTHER_DEVICE_MS = 15_000;
 /** Default MTU of the underlay interface, used if the node's identity file records no MTU. */
 const MTU_BYTES_DEFAULT = 1_500;
 
-/**
- * Delay between a kernel address notification and the check of the host's IP addresses. One check
- * covers a burst of changes.
- */
+/** Delay between a kernel notification and the check, which then covers a burst of changes. */
 const CHECK_DELAY_MS = 500;
-/**
- * Interval between searches for a new IP address to advertise while the host lacks its advertised
- * address.
- */
+/** Interval between searches while the host lacks its advertised address. */
 const SEARCH_INTERVAL_MS = 1_000;
 
-/** Advertised address of a node, and how the address was chosen. */
 export interface Advertised {
   readonly advertiseAddress: string;
   readonly addressChoice?: Partial<AddressChoice>;
 }
 
-/**
- * Underlay interface and IP address of a node, with the `--advertise-addr` setting that selected
- * them. See {@link AddressChoice}.
- */
+/** Underlay, with the `--advertise-addr` that selected it. See {@link AddressChoice}. */
 export interface ChosenUnderlay extends Pick<AddressChoice, 'wanted' | 'flag'> {
   readonly underlay: Underlay;
 }
 
 export interface AddressWatchDeps {
   readonly scope: Scope;
-  /** Underlay interface and IP address that the node uses when address monitoring starts. */
   readonly underlay: Underlay;
-  /**
-   * Looks up the advertised IP address on the host's interfaces, or finds a replacement.
-   * `missingMs` is the time since the host lost the address.
-   */
+  /** Finds the address or a replacement. `missingMs` is the time since the loss. */
   readonly locate: (missingMs: number) => Promise<Underlay>;
   /** Called when the host loses its advertised address, and when that address returns. */
   readonly onMissing: (isMissing: boolean) => void;
-  /**
-   * Called once, when the node must restart on another underlay address or interface. Address
-   * monitoring has already stopped by then.
-   */
+  /** Called once, after the watch has ended, when the node must restart elsewhere. */
   readonly onMoved: (underlay: Underlay) => void;
 }
 
 /**
- * Finds the underlay interface and IP address of a node at agent startup. Picks a new address if
- * `--advertise-addr` has changed, or if the host has lost an automatically chosen address.
- *
- * @param flag - Value of the agent's `--advertise-addr`.
+ * Finds a node's underlay at startup. Picks a new address if `flag` (`--advertise-addr`) has
+ * changed, or if the host has lost an automatically chosen address.
  */
 export async function findMemberUnderlay(
   ip: IpCommand,
@@ -106,10 +81,7 @@ export async function findMemberUnderlay(
   return { underlay: await finder.locate(RETURN_MS), ...given };
 }
 
-/**
- * Lookup of a node's advertised IP address on the host's interfaces. Picks a replacement if the
- * address is gone.
- */
+/** Finds the advertised address on the host's interfaces, or a replacement. */
 export class UnderlayFinder {
   readonly #ip: IpCommand;
   readonly #advertised: Advertised;
@@ -122,11 +94,8 @@ export class UnderlayFinder {
   }
 
   /**
-   * Finds the interface that has the node's advertised IP address, or finds a replacement address.
-   *
-   * @param missingMs - Time since the host lost the address. Shortly after the loss, only a newly
-   *   added address may replace the lost address.
-   * @returns the interface and address; `isMissing` is set if there is no replacement
+   * Finds the address or a replacement, and sets `isMissing` without one. Shortly after the loss,
+   * `missingMs` ago, only a newly added address may replace it.
    */
   async locate(missingMs: number): Promise<Underlay> {
     const { advertiseAddress: address, addressChoice = {} } = this.#advertised;
@@ -149,12 +118,7 @@ export class UnderlayFinder {
   }
 }
 
-/**
- * Returns the node's identity, updated with the given underlay address and a higher gossip
- * generation (restart counter).
- *
- * @param nowMs - Milliseconds since the Unix epoch.
- */
+/** Returns the identity with another underlay and a higher generation. `nowMs` is epoch time. */
 export function identityAt(
   identity: Identity,
   { underlay, ...given }: ChosenUnderlay,
@@ -163,8 +127,7 @@ export function identityAt(
   const { advertiseAddress, addressChoice: before, listenAddress } = identity;
   const { address, device, mtuBytes } = underlay;
   const hasMoved = address !== advertiseAddress;
-  // Peers detect a restart by a higher gossip generation number, so it must increase even if the
-  // clock was set back.
+  // Peers detect a restart by a higher generation, even if the clock was set back.
   const generation = Math.max(nowMs, identity.generation + 1);
   const movedAtMs = hasMoved ? generation : before?.movedAtMs;
   const renewed = (text: string): string => {
@@ -186,11 +149,7 @@ export function identityAt(
   };
 }
 
-/**
- * Checks that a new advertised address has the same IP family as the previous address.
- *
- * @throws {Error} if the families differ, because the other nodes could not reach this node
- */
+/** Throws for another IP family, in which the other nodes could not reach this node. */
 function requireFamily(address: string, before: string): void {
   if (isSameFamily(parseIp(address), parseIp(before))) return;
   const family = before.includes(':') ? 'an IPv6' : 'an IPv4';
@@ -199,11 +158,7 @@ function requireFamily(address: string, before: string): void {
   );
 }
 
-/**
- * Checks that a node does not move from a reachable address to a loopback address.
- *
- * @throws {Error} if the other nodes could not reach the new address
- */
+/** Throws for a move to a loopback address, which the other nodes could not reach. */
 function requireReachable(address: string, before: string): void {
   if (!isLoopback(parseIp(address)) || isLoopback(parseIp(before))) return;
   throw new Error(`Cannot advertise ${address}: expected an address that other hosts can reach`);
@@ -215,10 +170,7 @@ export class AddressWatch {
   readonly #events: AddressEvents | undefined;
   readonly #scope: Scope;
   #missingSinceMs: number | undefined;
-  /**
-   * Earliest time of the next periodic search for the advertised address. Undefined before the
-   * first search.
-   */
+  /** Earliest time of the next periodic search. Undefined before the first. */
   #searchAtMs: number | undefined;
 
   constructor(deps: AddressWatchDeps) {
@@ -242,10 +194,7 @@ export class AddressWatch {
     void this.#scope.close();
   }
 
-  /**
-   * Searches for the advertised address if the kernel reported a change or a periodic search is
-   * due. Never rejects.
-   */
+  /** Searches if the kernel reported a change, or a periodic search is due. Never rejects. */
   async #check(): Promise<void> {
     const nowMs = SYSTEM_CLOCK.nowMs();
     const hasChanged = this.#events?.take() === true;
@@ -287,10 +236,7 @@ export class AddressWatch {
   }
 }
 
-/**
- * Subscribes to the kernel's IP address notifications. Returns undefined on failure, and the caller
- * then polls the addresses.
- */
+/** Returns undefined after a failure, and the caller then polls the addresses. */
 function openEvents(log: Log): AddressEvents | undefined {
   try {
     return AddressEvents.open();

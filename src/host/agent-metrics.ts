@@ -18,16 +18,12 @@ type Membership = Pick<
 type Reconciler = Pick<HostReconciler, 'repairs' | 'failures'>;
 type Host = Readonly<Record<'hostname' | 'stateDirectory' | 'runDirectory', string>>;
 
-/** Size of a file system, and the space that the agent can still write. */
 interface Space {
   readonly sizeBytes: number;
   readonly availableBytes: number;
 }
 
-/**
- * Builds all metrics of an agent. Node and manager metrics have no samples while the host lacks
- * that role.
- */
+/** Node and manager metrics have no samples while the host lacks that role. */
 export function agentMetrics(membership: Membership, reconciler: Reconciler, host: Host): Metrics {
   const metrics = new Metrics();
   const node = () => membership.node;

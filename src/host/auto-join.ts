@@ -35,9 +35,8 @@ export interface AutoJoinSettings
 }
 
 /**
- * Init or join by the agent's settings. The settings act once per state directory, so a host that
- * has left its cluster, or was removed, stays outside. A join token proves that a cluster exists,
- * so a host with a token never creates a cluster.
+ * Init or join by the agent's settings, once per state directory, so a host that left or was
+ * removed stays outside. A token proves that a cluster exists, so its host never creates one.
  */
 export class AutoJoin {
   readonly #membership: Membership;
@@ -109,11 +108,7 @@ export class AutoJoin {
     });
   }
 
-  /**
-   * Tries once to create or join the cluster.
-   *
-   * @returns the reason of a failure that may pass, or undefined after a success
-   */
+  /** Tries once. Returns the reason of a failure that may pass, or undefined after a success. */
   async #attempt(): Promise<string | undefined> {
     const { tokenPath, addressPools } = this.#settings;
     let token: string;
@@ -155,11 +150,7 @@ export class AutoJoin {
     return reasons;
   }
 
-  /**
-   * Runs init or join, unless the agent stops or an operator was faster.
-   *
-   * @returns the reason of a refusal
-   */
+  /** Runs init or join, unless the agent stops or an operator was faster. Returns a refusal. */
   async #enter(success: string, change: () => Promise<unknown>): Promise<string | undefined> {
     const isOver = this.#isDone || this.#scope.isClosed;
     if (isOver || this.#membership.identity !== undefined) return undefined;

@@ -56,10 +56,6 @@ export interface ClusterLifecycleDeps
   readonly onNode?: (node: Node) => void;
 }
 
-/**
- * Settings with which this host starts its node after `init` or `join`: its addresses, private key
- * and known managers.
- */
 interface Joining extends ChosenAddresses {
   /** Private key of the node's certificate. */
   readonly key: string;
@@ -68,10 +64,6 @@ interface Joining extends ChosenAddresses {
   readonly manager?: ManagerHost;
 }
 
-/**
- * Node identity and certificate loaded from disk, with the node's current underlay interface and
- * address.
- */
 type RecalledMember = Pick<MemberFacts, 'identity' | 'tls'> & ChosenUnderlay;
 
 /** Cluster membership of this host. Runs `init`, `join` and `leave`, one change at a time. */
@@ -80,14 +72,10 @@ export class ClusterLifecycle {
   readonly #options: HostOptions;
   readonly #files: NodeFiles;
   readonly #ip = new IpCommand();
-  /**
-   * Running node and manager components of this host. Undefined while the host is not in a cluster.
-   */
+  /** Undefined while the host is in no cluster. */
   #member: ClusterMember | undefined;
   readonly #changes = new Serial();
-  /**
-   * True while `join` or `init` writes private key files on a host that is not in a cluster yet.
-   */
+  /** True while `join` or `init` writes keys on a host that is in no cluster yet. */
   #writesKeys = false;
   #obstacle: string | undefined;
   /** Promise of the node identity and certificate, which the agent reads from disk at startup. */
@@ -96,10 +84,7 @@ export class ClusterLifecycle {
   #starting: Identity | undefined;
   readonly #gate = new RequestGate();
   #addressWatch: AddressWatch | undefined;
-  /**
-   * Packet forwarding threads that were loaded at agent startup. The data plane takes them over
-   * when it first starts.
-   */
+  /** Preloaded threads, which the first data plane takes over. */
   #threads: readonly PacketThread[] | undefined;
 
   constructor(deps: ClusterLifecycleDeps, options: HostOptions) {
@@ -108,7 +93,6 @@ export class ClusterLifecycle {
     this.#files = new NodeFiles(options.stateDirectory, deps.scope.log);
   }
 
-  /** Identity of this host's node. Undefined while the host is not in a cluster. */
   get identity(): Identity | undefined {
     return this.#member?.identity ?? this.#starting;
   }
@@ -121,7 +105,6 @@ export class ClusterLifecycle {
     return this.#member?.manager;
   }
 
-  /** Certificate of this host's node. Undefined while the host is not in a cluster. */
   get certificate(): NodeCertificate | undefined {
     return this.#member?.certificate;
   }
@@ -131,18 +114,11 @@ export class ClusterLifecycle {
     return this.#member?.condition;
   }
 
-  /**
-   * Report of the cluster's last recovery (`--force-new-cluster` or `--restore`). Undefined if this
-   * host knows of none.
-   */
   get recovery(): RecoveryReport | undefined {
     return this.#member?.recovery.report;
   }
 
-  /**
-   * Problems with this host's directories, clock and interfaces, and with other nodes. Each message
-   * names the remedy.
-   */
+  /** Problems of this host and with other nodes. Each message names the remedy. */
   get problems(): readonly string[] {
     const room = flowFileProblem(this.#options.runDirectory);
     const { warnings = [], problems = [] } = this.manager ?? {};
@@ -156,27 +132,17 @@ export class ClusterLifecycle {
     ].filter((problem) => problem !== undefined);
   }
 
-  /**
-   * Reason why this host is not in a cluster, although its state directory still holds cluster
-   * files.
-   */
+  /** Reason why this host is in no cluster, although it still has the files of one. */
   get obstacle(): string | undefined {
     return this.#obstacle;
   }
 
-  /**
-   * Waits until the node has started, or has restarted at another address.
-   *
-   * @returns false after a timeout
-   */
+  /** Waits until the node has started or moved. Returns false after a timeout. */
   async hasStarted(): Promise<boolean> {
     return await this.#gate.hasStarted();
   }
 
-  /**
-   * Starts reading the node's saved identity and finding its underlay interface, in preparation for
-   * {@link resume}.
-   */
+  /** Starts reading the saved identity and finding its underlay, for {@link resume}. */
   loadSaved(): void {
     this.#recalled = this.#loadSaved();
     this.#recalled.catch(() => {}); // `resume` reports a failure to read the saved identity.
@@ -194,19 +160,14 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Restarts this host's node from its saved identity. Restores packet forwarding for running tasks
-   * first.
+   * Restarts the node from its saved identity, forwarding first. With a missing or damaged identity
+   * or certificate, the host stays outside, and {@link problems} explains why.
    *
-   * If the identity or certificate file is missing or damaged, the host stays outside the cluster.
-   * {@link problems} then explains why.
-   *
-   * @param threads - Packet threads for the data plane, used once this host is in a cluster.
    * @throws {Error} if any other saved file is damaged, or a port is in use
    */
   async resume(threads: readonly PacketThread[]): Promise<void> {
     this.#threads = threads;
-    // A concurrent `weft init` must not create a new cluster while the agent resumes its saved
-    // membership.
+    // A concurrent `weft init` must not create a new cluster meanwhile.
     await this.#changes.run(async () => {
       const recalled = await this.#recalled.catch((error: unknown) => {
         if (!(error instanceof FileError)) throw error;
@@ -230,8 +191,7 @@ export class ClusterLifecycle {
       throw error;
     });
     if (recalled === undefined) return await this.#cleanUpWithoutNode();
-    // Keep the records of the tasks. The next agent then reports that the tasks have ended, and
-    // does not run them a second time.
+    // Keep the records, so that the next agent reports the tasks as ended, and reruns none.
     const tasks = new TaskStore(this.#deps.scope, `${this.#options.stateDirectory}/assigned-tasks`);
     const records = await tasks.list();
     await (await this.#enterAgain(recalled)).removeNode();
@@ -278,7 +238,6 @@ export class ClusterLifecycle {
     return await this.#enter({ identity, tls, underlay });
   }
 
-  /** Starts watching the node's advertised address. */
   #watchAddress(member: ClusterMember): void {
     const { underlay, identity } = member;
     const finder = new UnderlayFinder(this.#ip, identity);
@@ -293,10 +252,7 @@ export class ClusterLifecycle {
     });
   }
 
-  /**
-   * Restarts the node at another address, like an agent restart. Tasks and their connections
-   * survive.
-   */
+  /** Restarts the node at another address. Tasks and their connections survive. */
   async #move(member: ClusterMember, underlay: Underlay): Promise<void> {
     if (this.#member !== member) return;
     const { identity, certificate } = member;
@@ -315,12 +271,10 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Creates a cluster with this host as its manager, or recovers a cluster. As in Docker,
-   * `ForceNewCluster` creates a cluster on a host that is not in one.
+   * Creates or recovers a cluster, and returns the node's ID. As in Docker, `ForceNewCluster`
+   * creates a cluster on a host that is in none.
    *
-   * @returns the node's ID
-   * @throws {LocalApiError} if a field is invalid or the host is already in a cluster; the host is
-   *   then unchanged
+   * @throws {LocalApiError} for an invalid field or a host in a cluster, which stays unchanged
    */
   async init(request: InitRequest): Promise<string> {
     const spec = specOf(request);
@@ -374,10 +328,7 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Joins this host to a cluster.
-   *
-   * A host that is already a node can join again. Doing so replaces an expired certificate, or
-   * finds managers whose addresses have changed.
+   * Joins a cluster. A node can join again, to replace an expired certificate or find managers.
    *
    * @throws {LocalApiError} if no manager admits this host; the host is then unchanged
    * @throws {Error} if the node cannot start; the host then tells the managers that it has left
@@ -404,29 +355,21 @@ export class ClusterLifecycle {
         await member.followRole();
       } catch (error) {
         if (error instanceof HttpError) throw this.#postponePromotion(error);
-        // The managers have already admitted the node. A node that failed to start must not stay
-        // listed as ready.
+        // The managers have admitted the node, which must not stay listed as ready.
         await this.#reportLeave(request.RemoteAddrs, { ...joined, key });
         throw error;
       }
     });
   }
 
-  /**
-   * Schedules another promotion attempt for a node that joined but cannot become a manager yet.
-   * Returns the 503 error for the join request.
-   */
+  /** Plans another attempt to promote a node that has joined, and returns the join's 503. */
   #postponePromotion(cause: HttpError): LocalApiError {
     this.#member?.retryRole();
     const message = `This node has joined, and becomes a manager automatically once this is resolved: ${cause.message}`;
     return new LocalApiError(503, message, { cause });
   }
 
-  /**
-   * Stops this host's tasks and leaves the cluster.
-   *
-   * @param force - True to leave even as a manager. The cluster ends when its last manager leaves.
-   */
+  /** Stops the tasks and leaves; a manager needs `force`. A cluster ends with its last manager. */
   async leave(force: boolean): Promise<void> {
     if (force) this.#member?.stopWaiting();
     await this.#changes.run(async () => {
@@ -441,39 +384,19 @@ export class ClusterLifecycle {
     });
   }
 
-  /**
-   * Migrates the cluster state from this manager's SQLite file to etcd.
-   *
-   * @throws {LocalApiError} if this host is not a manager
-   */
   async moveState(state: InitState): Promise<void> {
     await this.#changes.run(() => this.#requireManager().moveState(stateSettings(state)));
   }
 
-  /**
-   * Writes a backup of the cluster state.
-   *
-   * @throws {LocalApiError} if this host is not a manager
-   */
   async backUp({ Path, Secret }: BackupRequest): Promise<void> {
     await this.#requireManager().backUp(Path, Secret);
   }
 
-  /**
-   * Returns the location of the cluster store and the list of managers.
-   *
-   * @throws {LocalApiError} if this host is not a manager
-   */
   async store(): Promise<StoreReport> {
     return await this.#requireManager().store();
   }
 
-  /**
-   * Unlocks this host's autolocked manager.
-   *
-   * @throws {ManagerError} NOT_LOCKED if this host has no locked manager
-   * @throws {StoreError} if `unlockKey` is wrong
-   */
+  /** Throws NOT_LOCKED without a locked manager, and a `StoreError` for a wrong key. */
   async unlock(unlockKey: string): Promise<void> {
     const { manager } = this.#requireMember();
     if (manager?.isLocked !== true) {
@@ -482,10 +405,7 @@ export class ClusterLifecycle {
     await manager.unlock(unlockKey);
   }
 
-  /**
-   * Stops this host's node and manager. Tasks keep running, and the connection tracking table is
-   * kept for the next agent process.
-   */
+  /** Stops node and manager. Tasks keep running, and their flows stay for the next agent. */
   async close(): Promise<void> {
     this.#member?.stopWaiting();
     await this.#changes.idle;
@@ -493,10 +413,7 @@ export class ClusterLifecycle {
     this.#files.close();
   }
 
-  /**
-   * Runs `init` or `join` while no other membership change runs. Deletes newly written key files if
-   * the host ends up outside a cluster.
-   */
+  /** Runs `init` or `join` exclusively. Deletes new keys if the host ends up outside a cluster. */
   #entering<Result>(change: () => Promise<Result>): Promise<Result> {
     return this.#changes.run(async () => {
       try {
@@ -527,10 +444,8 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Checks that this host may create a cluster. If a backup is to replace a damaged cluster state,
-   * the host first leaves the damaged cluster.
-   *
-   * @throws {LocalApiError} if the host is in a cluster or still has a cluster state on disk
+   * Throws a `LocalApiError` if this host is in a cluster, or has a cluster state on disk. If a
+   * backup is to replace a damaged state, the host first leaves the damaged cluster.
    */
   async #prepareInit({ Restore: restore }: InitRequest): Promise<void> {
     if (restore !== undefined && this.manager?.isDamaged === true) {
@@ -556,10 +471,7 @@ export class ClusterLifecycle {
     return await newJoinRequest(this.#options, addresses, await this.#files.encryptionKey.load());
   }
 
-  /**
-   * Saves the identity, certificate and gossip keys from a manager's join response, then starts the
-   * node. Keys go into separate files.
-   */
+  /** Saves a join response, with the keys in separate files, and starts the node. */
   async #become(
     { gossipKeys, certificate, trust, ...joined }: JoinResponse,
     { key, underlay, wanted, listenAddress, managers, manager }: Joining,
@@ -620,10 +532,7 @@ export class ClusterLifecycle {
     return member;
   }
 
-  /**
-   * Reconnects a node to its cluster after its certificate expired, its managers moved, or the
-   * cluster was recovered.
-   */
+  /** Reconnects after an expired certificate, a move of the managers, or a recovery. */
   async #joinAgain(
     member: ClusterMember,
     request: JoinClusterRequest,
@@ -646,10 +555,7 @@ export class ClusterLifecycle {
     }
   }
 
-  /**
-   * Requests a new certificate for a node that rejoins its cluster. The old certificate identifies
-   * the node, and the join token authorizes the request.
-   */
+  /** Renews for a rejoin. The old certificate identifies the node, and the token authorizes. */
   async #certifyAgain(
     { certificate, underlay, identity }: ClusterMember,
     request: JoinClusterRequest,

@@ -23,13 +23,8 @@ import type { ManagerCondition } from './manager/store-maintenance.ts';
 import { followRole, loadManager, managerOptions } from './manager-promotion.ts';
 import { NodeRecovery } from './node-recovery.ts';
 
-/** Delay before retrying a failed promotion or demotion. */
 const ROLE_RETRY_MS = 1_000;
 
-/**
- * Map from the local manager's status (leading, following, locked, …) to the reachability that the
- * node reports to the leader.
- */
 const REPORTED_STATES: Readonly<Record<ManagerCondition['state'], ReportedManagerState>> = {
   leading: 'reachable',
   following: 'reachable',
@@ -45,31 +40,22 @@ export interface ClusterMemberDeps {
   readonly engine: HostEngine | undefined;
   readonly reconciler: HostReconciler;
   readonly files: NodeFiles;
-  /** Called after a fatal failure of the agent. */
   readonly onFailure: (error: Error) => void;
   /** Runs a change of this host's role or membership after all earlier changes have finished. */
   readonly exclusively: (change: () => Promise<void>) => Promise<void>;
-  /** Called when the cluster has removed this node. */
   readonly onRemoved: () => void;
 }
 
-/** Identity, certificate and underlay address with which a host starts its node. */
 export interface MemberFacts {
   readonly identity: Identity;
   readonly tls: TlsIdentity;
   /** Interface and address at which other nodes reach this host. */
   readonly underlay: Underlay;
-  /**
-   * Manager of the cluster that this host is creating. During `init`, the manager starts before the
-   * host's own node.
-   */
+  /** Manager of the cluster that this host creates, which starts before the node. */
   readonly manager?: ManagerHost;
 }
 
-/**
- * Components that run on a host in a cluster: the TLS certificate, the node and, if promoted, the
- * manager.
- */
+/** Parts that run on a host in a cluster: certificate, node and, if promoted, manager. */
 export class ClusterMember {
   readonly certificate: NodeCertificate;
   readonly recovery: NodeRecovery;
@@ -128,12 +114,7 @@ export class ClusterMember {
     });
   }
 
-  /**
-   * Starts this host's node.
-   *
-   * @param threads - Preloaded packet threads for the data plane, if any.
-   * @throws {Error} if a port is in use or a file is damaged; all started components then stop
-   */
+  /** Starts the node. Throws for a taken port or a damaged file, and then stops all parts. */
   static async start(
     deps: ClusterMemberDeps,
     options: HostOptions,
@@ -164,10 +145,7 @@ export class ClusterMember {
     return this.#manager;
   }
 
-  /**
-   * Status of this host's manager, such as leading or following. A pending promotion counts as
-   * starting. Undefined on a worker.
-   */
+  /** State of the manager. A pending promotion counts as starting. Undefined on a worker. */
   get condition(): ManagerCondition | undefined {
     if (this.#manager !== undefined || this.#identity.role !== 'manager')
       return this.#manager?.condition;
@@ -202,18 +180,12 @@ export class ClusterMember {
     if (role !== this.certificate.owner.role) this.retryRole();
   }
 
-  /**
-   * Connects this node to the leader. If this host runs a manager, start that manager's listener
-   * first, because the node may connect through it.
-   */
+  /** Connects to the leader. A local manager must listen first, as the node may use it. */
   connect(): void {
     this.node?.session.start(this.likelyManagers);
   }
 
-  /**
-   * Retries this host's promotion or demotion in the background, until its role matches its
-   * certificate.
-   */
+  /** Retries in the background until the host's role matches its certificate. */
   retryRole(): void {
     this.#cancelRoleRetry?.();
     this.#cancelRoleRetry = this.#scope.after(ROLE_RETRY_MS, () => void this.#keepFollowingRole());
@@ -249,10 +221,7 @@ export class ClusterMember {
     this.node?.session.stateChanged();
   }
 
-  /**
-   * Cancels this host's pending promotion to manager, because the host is about to stop or leave
-   * the cluster.
-   */
+  /** Cancels a pending promotion, because the host is about to stop or leave. */
   stopWaiting(): void {
     this.#ending.abort(new Error('This host is leaving its cluster or stopping'));
   }
@@ -262,11 +231,7 @@ export class ClusterMember {
     await this.#running?.leave();
   }
 
-  /**
-   * Stops this host's tasks, leaves the cluster and deletes the node's files.
-   *
-   * @param keepsState - True to keep the manager's cluster state on disk.
-   */
+  /** Stops the tasks, leaves and deletes the node's files. `keepsState` spares the manager's. */
   async leave(keepsState = false): Promise<void> {
     const { files } = this.#deps;
     this.recovery.watch.close();
@@ -279,12 +244,7 @@ export class ClusterMember {
     await files.removeKeys();
   }
 
-  /**
-   * Stops this host's node and manager. Tasks keep running, and the connection tracking table is
-   * kept for the next agent process.
-   *
-   * @param nextAddress - Address at which the node restarts, if the address changes.
-   */
+  /** Stops node and manager, but not tasks or flows. `nextAddress` is set if the node moves. */
   async close(nextAddress?: string): Promise<void> {
     await this.#announceRestart(nextAddress);
     await this.#scope.close();
@@ -348,10 +308,7 @@ export class ClusterMember {
     await this.recovery.assigned(assignments, before);
   }
 
-  /**
-   * Checks whether this host was promoted after a cluster recovery but still holds the cluster
-   * state from before that recovery.
-   */
+  /** Checks for a promotion after a recovery, while this host has the state from before it. */
   #isPromotedAgain(assignments: AssignmentSet | undefined): boolean {
     return (
       this.#manager?.recovery.isSuperseded === true &&
@@ -376,10 +333,7 @@ export class ClusterMember {
     void this.#keepFollowingRole();
   }
 
-  /**
-   * Promotes or demotes this host to match the role in its certificate. Schedules a retry on
-   * failure, and never rejects.
-   */
+  /** Follows the certificate's role. Retries after a failure, and never rejects. */
   async #keepFollowingRole(): Promise<void> {
     try {
       await this.#deps.exclusively(() => this.followRole());

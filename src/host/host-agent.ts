@@ -37,24 +37,17 @@ const SOCKET_INTERVAL_MS = 2_000;
 /** API paths that a host can serve without the cluster state. */
 const HOST_PATHS: ReadonlySet<string> = new Set(['/_ping', '/info', '/version']);
 
-/** Agent configuration in which the number of packet forwarding threads is always set. */
 export interface HostAgentOptions extends AgentOptions {
   readonly packetThreads: number;
 }
 
-/**
- * Agent of one host. Creates the API servers, the Docker Engine client and the cluster membership,
- * and starts and stops them in order.
- */
+/** Agent of one host, which starts and stops the servers, the engine client and the membership. */
 export class HostAgent {
   readonly #options: HostAgentOptions;
   readonly #log: Log;
   readonly #engine: Engine;
   readonly #watcher: EngineWatcher;
-  /**
-   * Subscription to the kernel's notifications of network changes. Undefined until the agent has
-   * checked the host's prerequisites.
-   */
+  /** Undefined until the agent has checked the host's prerequisites. */
   #changes: KernelChanges | undefined;
   readonly #reconciler: HostReconciler;
   readonly #membership: ClusterLifecycle;
@@ -63,7 +56,6 @@ export class HostAgent {
   readonly #scope: Scope;
   readonly #servers: Scope;
 
-  /** @param onFailure - Called after a fatal failure of the agent. */
   constructor(options: HostAgentOptions, log: Log, onFailure: (error: Error) => void) {
     this.#options = options;
     this.#log = log;
@@ -114,11 +106,8 @@ export class HostAgent {
   }
 
   /**
-   * Waits until the running agent has exited, or `signal` is aborted. Changes nothing that the
-   * running agent uses.
-   *
-   * @param onStandby - Called when this agent begins to wait, after it has checked the host.
-   * @throws {Error} if a prerequisite is missing
+   * Waits until the running agent has exited, or an abort, and changes nothing that it uses. Throws
+   * if a prerequisite is missing, and otherwise calls `onStandby` when the wait begins.
    */
   async standBy(onStandby: () => Promise<void>, signal: AbortSignal): Promise<void> {
     await requirePrerequisites();
@@ -130,11 +119,8 @@ export class HostAgent {
   }
 
   /**
-   * Starts serving the API. Resumes the cluster membership that this host had before the agent
-   * restarted.
-   *
-   * @param threads - Packet threads for the data plane, used if this host is in a cluster.
-   * @throws {Error} if a prerequisite is missing or a resource is in use; the agent then stops
+   * Serves the API, and resumes the saved membership on `threads`. Throws if a prerequisite is
+   * missing or a resource is in use, and then stops the agent.
    */
   async start(threads: readonly PacketThread[]): Promise<void> {
     this.#membership.loadSaved();
@@ -185,18 +171,12 @@ export class HostAgent {
     await removeRunDirectory(runDirectory, this.#log);
   }
 
-  /**
-   * Stops the agent. Tasks keep running, and the connection tracking table is kept for the next
-   * agent process.
-   */
+  /** Tasks keep running, and their flows stay for the next agent. */
   async stop(): Promise<void> {
     await this.#scope.close();
   }
 
-  /**
-   * Tracks an HTTP server for shutdown, and recreates its Unix socket file whenever the file is
-   * deleted.
-   */
+  /** Owns a server, and recreates its socket file whenever that is deleted. */
   #serveSocket(path: string, server: HttpServer): void {
     this.#servers.own(server);
     this.#reconciler.add({
@@ -209,11 +189,8 @@ export class HostAgent {
   }
 
   /**
-   * Serves weft's network driver to the Docker Engine. The agent continues if the driver's socket
-   * cannot be opened.
-   *
-   * A host outside a cluster also serves the driver, which then refuses requests. Otherwise the
-   * engine would search a long time for the missing driver.
+   * Serves the network driver; the agent continues if that fails. Outside a cluster, the driver
+   * refuses requests, because the engine would search a long time for a missing one.
    */
   async #servePlugin(): Promise<void> {
     const path = this.#options.dockerPluginSocketPath;
@@ -281,9 +258,7 @@ export class HostAgent {
     return localApi(agent, this.#log).fetch;
   }
 
-  /**
-   * Serves `/metrics`. Loads the metrics code last, so that it does not delay packet forwarding.
-   */
+  /** Loads the metrics code last, so that it does not delay packet forwarding. */
   async #publishMetrics(address: ListenAddress): Promise<void> {
     const { agentMetrics } = await import('./agent-metrics.ts');
     const metrics = agentMetrics(this.#membership, this.#reconciler, this.#options);

@@ -22,35 +22,21 @@ export interface HostOptions extends NodeSettings {
   readonly hostname: string;
   /** Address or interface to advertise, unless the init or join request names one. */
   readonly advertiseAddress?: string;
-  /**
-   * Default address on which this host's manager accepts connections from nodes. An init or join
-   * request can override it.
-   */
+  /** Address on which a manager accepts nodes, unless the init or join request names one. */
   readonly listenAddress: { readonly host: string; readonly port: number };
   readonly gossipPort: number;
-  /**
-   * UDP port of VXLAN for a cluster that this host creates. A joining host uses the cluster's port.
-   */
+  /** UDP port of VXLAN for a new cluster. A joining host uses the cluster's port. */
   readonly dataPathPort: number;
-  /** Labels that the node reports to the managers. */
   readonly labels: Readonly<Record<string, string>>;
   readonly genericResources: readonly GenericResource[];
 }
 
-/**
- * Fields of a join request that describe this host, plus the private key of the requested
- * certificate.
- */
 export interface HostJoinRequest extends Omit<JoinRequest, 'token' | 'availability'> {
   /** Private key of the requested certificate. Must never be sent. */
   readonly key: string;
 }
 
-/**
- * Builds this host's join request with a new certificate key.
- *
- * @param encryptionKey - Private key for the host's encrypted sessions with peers.
- */
+/** Describes this host, with a new certificate key. `encryptionKey` is its private key. */
 export async function newJoinRequest(
   options: HostOptions,
   { underlay, listenAddress }: ChosenAddresses,
@@ -70,10 +56,7 @@ export async function newJoinRequest(
   };
 }
 
-/**
- * Builds the description of this host that its node reports to the managers. Docker Engine and
- * certificate details are added later.
- */
+/** Describes this host for the managers. Engine and certificate are added later. */
 export function describeHost(
   { hostname, labels, genericResources }: HostOptions,
   encryptionKey: Uint8Array,

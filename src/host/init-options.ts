@@ -9,10 +9,7 @@ import {
 } from '../node/common/swarm-requests.ts';
 import type { StateSettings } from './manager/manager-files.ts';
 
-/**
- * Converts a `POST /swarm/init` request to options for the new cluster: address pools, VXLAN port,
- * gossip settings and spec.
- */
+/** Converts a `POST /swarm/init` request to the options of the new cluster. */
 export function clusterInitOptions(
   request: InitRequest,
 ): Pick<InitClusterOptions, 'addressPools' | 'subnetPrefix' | 'dataPathPort' | 'gossip' | 'spec'> {
@@ -26,17 +23,13 @@ export function clusterInitOptions(
   };
 }
 
-/**
- * Returns the cluster spec of an init request. Copies the request's `AutoLockManagers` into the
- * spec, as Docker does (moby `daemon/cluster/swarm.go`).
- */
+/** Copies `AutoLockManagers` into the spec, as Docker does (moby `daemon/cluster/swarm.go`). */
 export function specOf({ AutoLockManagers, Spec = {} }: InitRequest): ClusterSpecRequest {
   return AutoLockManagers === true
     ? { ...Spec, EncryptionConfig: { AutoLockManagers: true } }
     : Spec;
 }
 
-/** Converts the `State` field of a request to the settings of the cluster store. */
 export function stateSettings(State: InitState = {}): StateSettings {
   if (State.Etcd === undefined)
     return { kind: State.HighlyAvailable === true ? 'members' : 'file' };

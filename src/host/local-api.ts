@@ -33,46 +33,25 @@ import type { RecoveryReport } from './node-recovery.ts';
 /** Maximum size of a request body on the agent's own routes, such as init and join. */
 const BODY_BYTES_MAX = 1024 * 1024;
 
-/**
- * Agent operations behind the HTTP API on the agent's Unix socket. Available whether or not the
- * host is in a cluster.
- */
+/** Operations behind the agent's socket, available also outside a cluster. */
 export interface LocalAgent extends FeatureHost {
-  /** Version of weft. */
   readonly weftVersion: string;
-  /** Returns the OpenAPI document of the whole API. */
   readonly apiDocument: () => Promise<Json>;
-  /**
-   * Returns the request handler of this host's manager, or undefined if no local manager can serve
-   * `path`.
-   */
+  /** Returns the local manager's handler, or undefined if none can serve `path`. */
   readonly managerApi: (
     path: string,
   ) => ((request: Request) => Response | Promise<Response>) | undefined;
   /** Waits until this host's node and manager have started. Returns false after a timeout. */
   readonly hasStarted: () => Promise<boolean>;
-  /**
-   * Returns the reason why this host is not in a cluster, although its state directory still holds
-   * cluster files. Returns undefined if there are no such files.
-   */
+  /** Returns why this host is in no cluster, although it still has the files of one. */
   readonly obstacle: () => string | undefined;
   /** Creates a cluster and returns the node's ID. */
   readonly init: (request: InitRequest) => Promise<string>;
   readonly join: (request: JoinClusterRequest) => Promise<void>;
   readonly leave: (force: boolean) => Promise<void>;
-  /** Unlocks this host's manager. */
   readonly unlock: (unlockKey: string) => Promise<void>;
-  /** Checks whether this host's manager waits for its unlock key. */
   readonly isLocked: () => boolean;
-  /**
-   * Returns the status of this host's manager, such as leading, following or locked. Returns
-   * undefined on a worker.
-   */
   readonly condition: () => ManagerCondition | undefined;
-  /**
-   * Returns the report of the cluster's last recovery (`--force-new-cluster` or `--restore`), if
-   * any.
-   */
   readonly recovery: () => RecoveryReport | undefined;
   /** Returns the location of the cluster store. Rejects unless this host is a manager. */
   readonly store: () => Promise<StoreReport>;
@@ -80,11 +59,8 @@ export interface LocalAgent extends FeatureHost {
   readonly backUp: (request: BackupRequest) => Promise<void>;
   /** Returns Docker's `/info` response for a host that is not a manager. */
   readonly info: () => object;
-  /** Returns Docker's `/version` response. */
   readonly version: () => object;
-  /** Returns the data that `weft status` shows. */
   readonly status: () => Promise<Readonly<Record<string, unknown>>>;
-  /** Returns the address and the token of the dashboard. */
   readonly dashboard: (rotate: boolean) => Promise<DashboardAccess>;
   /** Returns the API of a feature of this host's node, or undefined while no node runs. */
   readonly running: <Api>(feature: Feature<Api>) => Api | undefined;
@@ -99,10 +75,7 @@ const LOCKED =
 const NOT_A_MANAGER =
   "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.";
 
-/**
- * Builds the API on the agent's Unix socket. Serves requests about this host directly. Passes
- * requests about cluster objects to this host's manager, if there is one.
- */
+/** Builds the API of the agent's socket. Requests about cluster objects go to a local manager. */
 export function localApi(agent: LocalAgent, log: Log): Hono {
   const app = new Hono();
   app.onError((error, context) => {
@@ -174,10 +147,7 @@ export function localApi(agent: LocalAgent, log: Log): Hono {
   return app;
 }
 
-/**
- * Responds with 503 and the reason why this host cannot serve manager requests. Adds `Retry-After`
- * while a promotion to manager is in progress without errors.
- */
+/** Responds with 503 and the reason. Adds `Retry-After` during a promotion without errors. */
 function refuseAsNoManager(context: Context, agent: LocalAgent): Response {
   if (agent.isLocked()) return context.json({ message: LOCKED }, 503);
   if (!agent.isInCluster()) return context.json({ message: notInCluster(agent.obstacle()) }, 503);
@@ -194,10 +164,7 @@ function refuseAsNoManager(context: Context, agent: LocalAgent): Response {
   return context.json({ message: NOT_A_MANAGER + reason }, 503);
 }
 
-/**
- * Returns the "not a swarm manager" error text for a host outside a cluster. Does not suggest
- * `init` if the host still has files of an earlier cluster.
- */
+/** Returns "not a swarm manager". Suggests no `init` to a host with an earlier cluster's files. */
 function notInCluster(obstacle: string | undefined): string {
   if (obstacle === undefined) return NOT_IN_CLUSTER;
   return `This node is not a swarm manager. ${obstacle}`;
@@ -207,10 +174,7 @@ async function readBody<Body>({ req }: Context, schema: z.ZodType<Body>): Promis
   return parseBody(schema, await req.text());
 }
 
-/**
- * Maps an error to an HTTP status: 400 for a bad unlock key or backup, 503 for a temporarily
- * unavailable store.
- */
+/** Returns 400 for a bad unlock key or backup, and 503 for a store that is unavailable. */
 function statusOf(error: Error): 400 | 500 | 503 {
   if (error instanceof BackupError) return 400;
   if (!(error instanceof StoreError)) return 500;

@@ -25,17 +25,10 @@ import type { ManagerHost } from './manager/manager-host.ts';
 import type { HostRecovery, ManagerHostOptions } from './manager/running-manager.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
 
-/**
- * Timeout for the managers to admit a new manager. The CLI waits longer, so that it receives the
- * reason for a failure.
- */
+/** Timeout for admitting a manager. The CLI waits longer, so that it receives the reason. */
 const INVITATION_TIMEOUT_MS = 60_000;
 const INVITATION_RETRY_MS = 1_000;
 
-/**
- * Identity, certificate and other components of this host's node that the manager on the same host
- * uses.
- */
 interface ManagerMember {
   readonly identity: Identity;
   readonly certificate: NodeCertificate;
@@ -49,12 +42,7 @@ export function loadManager(): Promise<typeof import('./manager/manager-host.ts'
   return import('./manager/manager-host.ts');
 }
 
-/**
- * Builds the options of this host's manager.
- *
- * @param member - Returns this host's cluster membership, or undefined while a new cluster has no
- *   node yet.
- */
+/** @param member - Returns undefined while a new cluster has no node yet. */
 export function managerOptions(
   { hostname, stateDirectory, runDirectory }: HostOptions,
   log: Log,
@@ -90,12 +78,8 @@ export function managerOptions(
 }
 
 /**
- * Starts or removes this host's manager to match the node's role.
- *
- * @param manager - Current manager; undefined on a worker.
- * @param ending - Signal that cancels the wait for the other managers.
- * @returns the manager after the change; undefined on a worker
- * @throws {Error} if the other managers cannot admit this host yet
+ * Starts or removes the manager to match the node's role, and returns it; undefined on a worker.
+ * Throws if the other managers cannot admit this host yet. `ending` cancels the wait for them.
  */
 export async function followRole(
   manager: ManagerHost | undefined,
@@ -117,10 +101,8 @@ export async function followRole(
 }
 
 /**
- * Asks the leader to admit this host as a manager, and retries until the timeout. Retries are
- * needed because etcd adds only one member at a time.
- *
- * @throws if a manager refuses the request, the timeout expires or `signal` aborts
+ * Asks the leader to admit this manager, with retries, because etcd adds one member at a time.
+ * Throws after a refusal, the timeout or an abort.
  */
 export async function untilInvited(
   requests: ManagerRequests,
@@ -140,10 +122,7 @@ export async function untilInvited(
   }
 }
 
-/**
- * Parses the manager's listen address. Replaces `0.0.0.0` with `::` if the advertised address is
- * IPv6.
- */
+/** Parses the listen address. `0.0.0.0` becomes `::` if the advertised address is IPv6. */
 function listenOn(
   text: string,
   { address }: Underlay,
@@ -152,10 +131,7 @@ function listenOn(
   return { host: host === '0.0.0.0' && address.includes(':') ? '::' : host, port };
 }
 
-/**
- * Returns Docker's error for a manager that leaves without `--force` (moby
- * `daemon/cluster/swarm.go`).
- */
+/** Returns Docker's error for a leave without `--force` (moby `daemon/cluster/swarm.go`). */
 export function leavingManager(manager: ManagerHost): LocalApiError {
   const consequence =
     manager.managers === 1
@@ -167,10 +143,7 @@ export function leavingManager(manager: ManagerHost): LocalApiError {
   );
 }
 
-/**
- * Returns a message that explains why a promoted node is not a manager yet, or undefined without a
- * pending promotion.
- */
+/** Explains why a promoted node is no manager yet. Undefined without a pending promotion. */
 export function promotionText(condition: ManagerCondition | undefined): string | undefined {
   if (condition?.state !== 'starting') return undefined;
   return `The manager of this node is starting: ${condition.reason ?? 'try again in a moment'}`;

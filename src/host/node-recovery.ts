@@ -6,10 +6,7 @@ import { RecoveryWatch, readSide, SIDE_KEY, undoAdvice } from '../node/session/r
 import { describeRecovery, isBefore, type RecoveredSide } from '../protocol/recovery.ts';
 import type { AssignmentSet } from '../protocol/session-protocol.ts';
 
-/**
- * Maximum number of characters that `weft status` shows per list of changes lost in a cluster
- * recovery. The agent's log has the whole list.
- */
+/** Maximum length of a list of lost changes in `weft status`. The log has the whole list. */
 const LIST_CHARS_MAX = 400;
 
 export interface NodeRecoveryDeps {
@@ -27,23 +24,15 @@ export interface NodeRecoveryDeps {
 export interface RecoveryReport extends RecoveryLosses {
   /** Summary of the cluster recovery, such as `forced on host1 at 2026-01-31T12:00:00Z`. */
   readonly description: string;
-  /**
-   * Command that undoes the cluster recovery by restoring the backup of the earlier cluster state.
-   */
+  /** Command that undoes the recovery from the backup of the earlier state. */
   readonly advice?: string;
 }
 
-/**
- * Handling of a cluster recovery (`--force-new-cluster` or `--restore`) on a node. Switches to the
- * new managers, announces the switch by gossip, and records lost tasks and changes.
- */
+/** Follows a recovery on a node: switches managers, gossips that, and records what was lost. */
 export class NodeRecovery {
   readonly watch: RecoveryWatch;
   readonly #deps: NodeRecoveryDeps;
-  /**
-   * JSON of the cluster recovery that this node last announced by gossip, kept to skip duplicate
-   * announcements.
-   */
+  /** Last gossiped recovery, as JSON, to skip duplicates. */
   #announced = '';
 
   constructor(deps: NodeRecoveryDeps) {
@@ -55,10 +44,6 @@ export class NodeRecovery {
     );
   }
 
-  /**
-   * Report of the last cluster recovery for `weft status`. Undefined if this host knows of no
-   * recovery.
-   */
   get report(): RecoveryReport | undefined {
     const { recovered, losses = {} } = this.#deps.identity();
     if (recovered === undefined) return undefined;
@@ -75,10 +60,7 @@ export class NodeRecovery {
     this.#announce(isAssigned ? { ...followed, managers: assigned.managers } : followed);
   }
 
-  /**
-   * Inspects the leader's task assignments before the node applies them. After a cluster recovery,
-   * records the tasks that must stop because the recovered cluster lacks them.
-   */
+  /** Records the tasks that a recovered cluster lacks, before the node applies and stops them. */
   async assigned(
     { recovery, managers, tasks }: AssignmentSet,
     before: AssignmentSet | undefined,
@@ -97,10 +79,7 @@ export class NodeRecovery {
     await this.recordLosses({ tasks: names });
   }
 
-  /**
-   * Checks whether one of the given addresses is a manager of the most recently recovered cluster.
-   * If so, this host switches to that cluster.
-   */
+  /** Checks whether an address is a manager of the latest recovery, and then follows that. */
   async isManagedAt(managers: readonly string[]): Promise<boolean> {
     for (const manager of managers) {
       const side = await readSide(manager, this.#deps.trust).catch(() => undefined);

@@ -21,10 +21,7 @@ import { fileState } from './manager/store-connection.ts';
 export interface Obstacle {
   /** Message for the operator that names the faulty file and the remedy. */
   readonly message: string;
-  /**
-   * Operations that the host refuses because of leftover cluster files: none, overwriting the
-   * cluster state, or any change. A former worker refuses none, because it may simply rejoin.
-   */
+  /** Operations that leftover files forbid. A former worker has none, as it may simply rejoin. */
   readonly forbids: 'nothing' | 'replacement' | 'changes';
 }
 
@@ -47,10 +44,7 @@ export class OrphanedState {
     this.#log = log;
   }
 
-  /**
-   * Explains why this host is not in a cluster despite leftover cluster files. Returns undefined if
-   * there are no such files.
-   */
+  /** Explains why this host is in no cluster despite leftover files. Undefined without any. */
   async explain(): Promise<Obstacle | undefined> {
     const fault = await this.#node.loadSaved().then(
       (known) => known && `This host is node ${known.identity.nodeId} of a cluster`,
@@ -80,10 +74,7 @@ export class OrphanedState {
     return { message, forbids: 'nothing' };
   }
 
-  /**
-   * Backs up any leftover cluster state, then logs and returns why this host cannot resume its
-   * membership. Returns undefined if the host has no cluster files.
-   */
+  /** Backs up any leftover state, then logs and returns the result of {@link explain}. */
   async report(): Promise<string | undefined> {
     if ((await this.explain())?.forbids === 'replacement') await this.#backUp();
     const problem = (await this.explain())?.message;
@@ -93,10 +84,8 @@ export class OrphanedState {
   }
 
   /**
-   * Checks that creating or joining a cluster would not overwrite an existing cluster state.
-   *
-   * @param mayReplace - True if the operator restores a backup over the state on purpose.
-   * @throws {LocalApiError} if this host has a cluster state, or files of a newer weft
+   * Throws a `LocalApiError` if init or join would overwrite a cluster state or a newer weft's
+   * files. `mayReplace` is true if the operator restores a backup over the state on purpose.
    */
   async requireNone(mayReplace = false): Promise<void> {
     const obstacle = await this.explain();
@@ -106,10 +95,8 @@ export class OrphanedState {
   }
 
   /**
-   * Deletes all cluster files of this host except the backups.
-   *
-   * @returns false if the host has no cluster files
-   * @throws {LocalApiError} if `force` is false, or a newer weft wrote the files
+   * Deletes all cluster files except the backups, and returns false if there are none. Throws a
+   * `LocalApiError` without `force`, or if a newer weft wrote them.
    */
   async eraseOnPurpose(force: boolean): Promise<boolean> {
     const obstacle = await this.explain();
@@ -119,10 +106,7 @@ export class OrphanedState {
     return true;
   }
 
-  /**
-   * Backs up the cluster state if it is readable, so that the newest backup is complete. Never
-   * rejects.
-   */
+  /** Backs up a readable state, so that the newest backup is complete. Never rejects. */
   async #backUp(): Promise<void> {
     try {
       const key = await this.#manager.stateKey.read();
@@ -170,10 +154,7 @@ export class OrphanedState {
     await this.#node.removeKeys();
   }
 
-  /**
-   * Stops the tasks that run as host processes, on a host that lost its node identity. Container
-   * tasks are stopped when this host next joins a cluster.
-   */
+  /** Stops the process tasks of a lost identity. Container tasks stop at the next join. */
   async #endTasks(): Promise<void> {
     const { stateDirectory, netnsPrefix } = this.#options;
     const deps = { clock: SYSTEM_CLOCK, log: this.#log };

@@ -5,11 +5,8 @@ import { type ClusterSpecRequest, mergeSpecs } from '../manager/spec/cluster-spe
 import { LocalApiError } from '../node/common/local-api-error.ts';
 
 /**
- * Applies the `Spec` of an init request to a cluster that the request has recovered. The cluster
- * keeps the settings that the request omits.
- *
- * @param api - Docker Engine API of the recovered cluster's manager.
- * @throws {LocalApiError} if the manager refuses the settings
+ * Applies an init request's `Spec` through the `api` of the cluster that it recovered. Omitted
+ * settings stay. Throws a `LocalApiError` if the manager refuses.
  */
 export async function applySpec(api: FetchHandler, request: ClusterSpecRequest): Promise<void> {
   if (Object.keys(request).length === 0) return;

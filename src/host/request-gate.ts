@@ -3,23 +3,14 @@ import type { ManagerHost } from './manager/manager-host.ts';
 
 /** Timeout for a request that waits for the agent to start. */
 const START_TIMEOUT_MS = 10_000;
-/**
- * Timeout for this host's manager to open the cluster store. After the timeout, the host serves
- * requests without the store.
- */
+/** Timeout for the manager to open its store. The host then serves requests without it. */
 const MANAGER_START_MS = 10_000;
 
-/**
- * Gate that delays API requests while this host's cluster role is unknown: during startup and
- * during an address change.
- */
+/** Delays requests while the host's role is unknown: at startup and during a move. */
 export class RequestGate {
   #started = Promise.withResolvers<true>();
 
-  /**
-   * Holds an API request until the agent knows this host's cluster role. Returns false after a
-   * timeout.
-   */
+  /** Waits until the host's role is known. Returns false after a timeout. */
   async hasStarted(): Promise<boolean> {
     const { promise: late, resolve } = Promise.withResolvers<false>();
     const timer = setTimeout(() => resolve(false), START_TIMEOUT_MS);
@@ -28,10 +19,7 @@ export class RequestGate {
     return hasStarted;
   }
 
-  /**
-   * Lets the waiting API requests proceed once this host's manager has opened the cluster store, or
-   * after a timeout.
-   */
+  /** Lets requests proceed once the manager has opened its store, or after a timeout. */
   async open(manager?: ManagerHost): Promise<void> {
     const { resolve } = this.#started;
     if (manager !== undefined && !manager.isLocked) {

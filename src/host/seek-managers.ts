@@ -3,22 +3,15 @@ import { SYSTEM_CLOCK } from '../io/system.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
 import type { Node } from '../node/node.ts';
 
-/**
- * Timeout for a node to reconnect to managers at new addresses. The managers may need some seconds
- * to elect a leader.
- */
+/** Timeout of a reconnect. The managers may need some seconds to elect a leader. */
 const TIMEOUT_MS = 50_000;
 /** Timeout for the first status report of a node that has just joined. */
 const READY_TIMEOUT_MS = 10_000;
-/** Interval between checks whether the node has connected to the leader and is ready. */
 const POLL_INTERVAL_MS = 100;
 
 /**
- * Finds the managers of a node's cluster after their addresses have changed.
- *
- * @param managers - `HOST[:PORT]` of some of the managers.
- * @param isEnough - Returns true to end the search early.
- * @throws {LocalApiError} if no manager responds
+ * Finds moved managers, given some as `HOST[:PORT]`, unless `isEnough` ends the search early.
+ * Throws a `LocalApiError` if none responds.
  */
 export async function seekManagers(
   node: Node,
@@ -33,18 +26,12 @@ export async function seekManagers(
   );
 }
 
-/**
- * Waits until the managers consider a node ready. Returns silently after a timeout, while the node
- * keeps trying.
- */
+/** Waits until the managers see a node as ready, or a timeout, after which it keeps trying. */
 export async function untilReady(node: Node | undefined): Promise<void> {
   await waitFor(() => node === undefined || isReady(node), READY_TIMEOUT_MS);
 }
 
-/**
- * Checks whether a node has reported its status to the leader and has applied its task assignments.
- * Assignments from before the last cluster recovery do not count.
- */
+/** Checks that a node has reported, and has applied assignments from after the last recovery. */
 function isReady({ session, assignments }: Node): boolean {
   if (!session.hasReported || session.isOutdated || assignments === undefined) return false;
   return assignments.recovery?.id === session.assignments?.recovery?.id;

@@ -18,17 +18,12 @@ import type { Node } from '../node/node.ts';
 import type { StatusFacts } from '../protocol/status-findings.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 
-/** Parts of this host's cluster membership that `weft status` reads. */
 type HostMembership = Pick<
   ClusterLifecycle,
   'identity' | 'node' | 'certificate' | 'condition' | 'manager' | 'problems' | 'recovery'
 >;
 
-/**
- * Builds the data that `weft status` shows for this host, inside or outside a cluster.
- *
- * @param joinProblem - Reason why the settings for init and join have not led into a cluster.
- */
+/** Builds `weft status`. `joinProblem` says why the settings led into no cluster. */
 export async function nodeStatus(
   version: string,
   hostname: string,
@@ -114,9 +109,7 @@ export function controlStatus(
   return Object.assign(status, ...node.features.all.map((one) => one.status?.()));
 }
 
-/**
- * Returns, by task ID, the published TCP ports on which each of this node's tasks is not listening.
- */
+/** Returns by task ID the published TCP ports on which a local task does not listen. */
 function closedPortsOf(node: Node): ReadonlyMap<string, readonly string[]> {
   return new Map(
     [...node.peers.view.own()].flatMap(({ taskId, closedPorts = [] }) =>
@@ -138,10 +131,6 @@ function certificateStatus({
   };
 }
 
-/**
- * Returns the state, MTU, round-trip time and loss of the underlay path to each peer's VTEP. Times
- * are in milliseconds.
- */
 function pathStatus({ paths }: Node): StatusFacts['paths'] {
   return paths.reports().map(({ node, address, port, roundTrips, ...path }) => ({
     node,
@@ -155,7 +144,6 @@ function pathStatus({ paths }: Node): StatusFacts['paths'] {
   }));
 }
 
-/** Returns the state of the encrypted sessions with peers. */
 function sessionStatus(node: Node): readonly Readonly<Record<string, unknown>>[] {
   return node.transport.encryption.status().map(({ peerId, endpoint, state, sessionAgeMs }) => ({
     node: peerId,
@@ -188,10 +176,7 @@ export function nodeInfo(
   });
 }
 
-/**
- * Builds Docker's `SwarmInfo` for a worker. A worker knows the addresses of its managers but not
- * their IDs.
- */
+/** A worker knows the addresses of its managers, but not their IDs. */
 function workerSwarm(identity: Identity, node: Node | undefined, isLocked: boolean): SwarmInfo {
   const managers = node?.assignments?.managers ?? identity.managers;
   return {

@@ -21,7 +21,6 @@ const DEFEND_TICKS = 40;
 /** Maximum number of workers among the witnesses of a roll call. */
 const WORKER_WITNESSES_MAX = 7;
 
-/** Reasons to release an address. */
 export type ReleaseReason =
   | 'removed'
   | 'no-link'
@@ -44,7 +43,6 @@ export type ElectionEffect =
   /** Instruction to publish this node's offer. */
   | { readonly kind: 'offer'; readonly offer: Offer | undefined };
 
-/** Conditions on this host. */
 export interface LocalState {
   /** Place of each address that this host can serve: the link has carrier and the rules exist. */
   readonly places: ReadonlyMap<string, Place>;
@@ -68,7 +66,6 @@ interface Seat {
   waitingSince?: number | undefined;
   /** Last time at which another host answered for the address. */
   contestedAt: number;
-  /** Time of the last announcement. */
   announcedAt: number;
   /** Description of the other nodes at the last decision. Empty at the start of a hold or wait. */
   surroundings: string;
@@ -77,10 +74,8 @@ interface Seat {
 }
 
 /**
- * State machine that decides which floating addresses this node holds.
- *
- * A holder keeps its address until the holder fails or becomes ineligible. Then the first live
- * standby claims the address. Claims travel by gossip, and need no manager.
+ * State machine that decides which floating addresses this node holds. A holder keeps one until it
+ * fails or becomes ineligible. Then the first live standby claims it, by gossip alone.
  */
 export class AddressElection {
   readonly offers: AddressOffers = new AddressOffers();
@@ -104,7 +99,6 @@ export class AddressElection {
     this.#links = new LinkWatch(random);
   }
 
-  /** Addresses that this node holds. */
   get held(): string[] {
     return [...this.#seats.keys()].filter((address) => this.holds(address));
   }
@@ -215,8 +209,8 @@ export class AddressElection {
   }
 
   /**
-   * Notes that this node has not run for a while. Any peer may have stood in, unseen. The announcement
-   * waits for that peer's claim, because each needless move of the clients endangers handshakes.
+   * Notes that this node has not run for a while, so any peer may have stood in, unseen. The
+   * announcement waits for that peer's claim, because each needless move endangers handshakes.
    */
   woke(): void {
     for (const [address, seat] of this.#seats) {

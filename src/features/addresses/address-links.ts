@@ -16,7 +16,6 @@ import {
 
 export interface AddressLinksDeps {
   readonly log: Log;
-  /** Checks whether this node holds an address. */
   readonly holds: (address: string) => boolean;
   /** Called when another host presents a floating address as its own. */
   readonly contested: (address: string) => void;
@@ -26,16 +25,12 @@ export interface AddressLinksDeps {
   readonly echoed: (nonce: Uint8Array) => void;
 }
 
-/** Open sockets of an address. */
 interface Sockets {
   readonly neighbors: NeighborSocket;
   readonly echoes: NeighborSocket;
 }
 
-/**
- * This host's links to the floating addresses. The agent itself answers ARP and Neighbor Discovery,
- * so the answers end with the agent's process.
- */
+/** The agent itself answers ARP and Neighbor Discovery, so the answers end with its process. */
 export class AddressLinks {
   readonly #deps: AddressLinksDeps;
   /** Sockets by their settings. The map is BOUNDED by the floating addresses. */

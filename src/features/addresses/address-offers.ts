@@ -8,7 +8,6 @@ import { hashString } from '../../routing-mesh/flow-hash.ts';
 
 /** Maximum number of links in an offer. With 256 claims, the offer then fits a gossip entry. */
 export const LINKS_MAX = 32;
-/** Maximum term of a claim. */
 export const TERM_MAX = 0xffff_ffff;
 /** Maximum number of addresses in a peer's offer, with room for a later version. */
 const ADDRESSES_MAX = 1_024;
@@ -25,7 +24,6 @@ export type Offer = {
   readonly inUse: readonly string[];
 };
 
-/** A node's claim to an address. */
 export interface Claim {
   readonly node: string;
   readonly term: number;

@@ -21,9 +21,8 @@ export interface Place {
 }
 
 /**
- * Finds an Ethernet interface with carrier for each address: the named one, the one with the smallest
- * subnet around the address, or the one with an on-link route. Omits an address that an interface has
- * as its own, and the network and broadcast address of an interface's subnet.
+ * Finds an Ethernet interface with carrier for each address: the named one, the smallest subnet
+ * around it, or an on-link route. Omits the host's own, network and broadcast addresses.
  */
 export async function findPlaces(wanted: readonly WantedAddress[]): Promise<Map<string, Place>> {
   const places = new Map<string, Place>();

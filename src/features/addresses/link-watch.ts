@@ -78,11 +78,7 @@ export class LinkWatch {
     return part(watched.echoedAt, HEARS_PEERS) + part(watched.askedAt, HEARS_CLIENTS);
   }
 
-  /**
-   * Judges the links, and returns the queries of this tick.
-   *
-   * @param peersOf - Lists the other nodes that offer the link of an address, in a stable order.
-   */
+  /** Judges the links, and returns queries. `peersOf` lists a link's nodes in a stable order. */
   tick(peersOf: (address: string) => readonly string[]): LinkQuery[] {
     this.#now += 1;
     return [...this.#links].flatMap(([link, watched]) => {

@@ -89,11 +89,7 @@ export class MovedConnections {
     });
   }
 
-  /**
-   * Recovers the connections to `addresses`, and logs any failure.
-   *
-   * @param from - Nodes that held the addresses before.
-   */
+  /** Recovers connections from the nodes that held `addresses` before. Logs any failure. */
   async recover(addresses: readonly string[], from: readonly string[]): Promise<void> {
     const { known, scope } = this.#deps;
     const { log, signal } = scope;
@@ -122,10 +118,7 @@ export class MovedConnections {
     for (const address of own()) this.#latest.delete(address);
   }
 
-  /**
-   * Waits, and then removes this node's state of the connections to those `addresses` that the node
-   * does not hold. The node would never see these connections end. Logs any failure.
-   */
+  /** Later forgets the connections of addresses that moved, whose end this node would never see. */
   async forget(addresses: readonly string[]): Promise<void> {
     const { holds, scope } = this.#deps;
     const { log, signal } = scope;

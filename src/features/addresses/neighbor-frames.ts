@@ -36,7 +36,6 @@ const ECHO_KIND_OFFSET = 12;
 const ECHO_NONCE_OFFSET = ECHO_KIND_OFFSET + ECHO_REQUEST.length;
 const ECHO_FRAME_BYTES = 60;
 
-/** Meaning of a received frame. */
 export interface NeighborMessage {
   /** Address that the sender asks for. */
   readonly asked?: Ip | undefined;
@@ -80,10 +79,7 @@ export function answerFrame(question: Uint8Array, mac: string): Uint8Array {
   return frame.subarray(0, ARP_FRAME_BYTES);
 }
 
-/**
- * Builds an ARP announcement (RFC 5227 section 2.3) or an unsolicited Neighbor Advertisement
- * (RFC 4861 section 7.2.6).
- */
+/** Builds an announcement (RFC 5227 section 2.3, RFC 4861 section 7.2.6). */
 export function announcementFrame(address: Ip, mac: string): Uint8Array {
   const probe = addressProbe(mac, address);
   // The answer to a duplicate address probe is unsolicited, and goes to all nodes.

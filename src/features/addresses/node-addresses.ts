@@ -44,12 +44,8 @@ export interface AddressStatus extends AddressHolder {
   readonly device?: string | undefined;
 }
 
-/**
- * This node's part in the floating addresses. Connects the election to gossip and to the links.
- * Without addresses, the node has no timer and no socket for them.
- */
+/** Connects the election to gossip and the links. Has no timer or socket without addresses. */
 export class NodeAddresses {
-  /** Number of times that this node has taken an address. */
   takeovers = 0;
   readonly #deps: NodeAddressesDeps;
   readonly #election: AddressElection;

@@ -1,10 +1,7 @@
 import type { Random } from '../../core/capabilities.ts';
 import { bytesEqual } from '../../gossip/bytes.ts';
 
-/**
- * Interval between ticks. All timeouts count ticks, so an agent that stalls does not blame its
- * peers for the lost time.
- */
+/** Timeouts count ticks, so an agent that stalls does not blame its peers for the lost time. */
 export const TICK_MS = 250;
 /** Numbers of unanswered checks after which a peer is late, and after which a peer has failed. */
 const LATE_CHECKS = 2;
@@ -15,7 +12,6 @@ const REACHABLE_CHECKS = 2;
 const ROLL_CALL_TICKS = 8;
 /** Number of ticks after which the answers to a roll call count. */
 const ROLL_CALL_WAIT_TICKS = 2;
-/** Size of the random value that an answer must repeat. */
 export const NONCE_BYTES = 8;
 
 /**
@@ -32,7 +28,6 @@ export interface Witnesses {
   readonly workers: readonly string[];
 }
 
-/** Liveness check to send. */
 export interface Check {
   readonly node: string;
   readonly nonce: Uint8Array;
@@ -71,7 +66,6 @@ export class PeerLiveness {
     this.#self = self;
   }
 
-  /** Result of the last roll call. */
   get reach(): Reach {
     return this.#reach;
   }

@@ -11,16 +11,15 @@ import type { NetworkLookups } from '../../node/session/network-lookups.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { containerNameOf } from './attachment-record.ts';
 
-/** Sources of the networks that containers may join. */
 export interface NetworkSources {
   readonly known: Pick<AssignmentCache, 'networks'>;
   readonly networkLookups: Pick<NetworkLookups, 'request'>;
 }
 
 /**
- * Finds a network that accepts containers. Asks a manager for an unknown network, which may be new.
+ * Finds a network that accepts containers. Asks a manager for an unknown one, which may be new.
  *
- * @throws {LocalApiError} 404 if the network does not exist, 400 if it accepts no containers, or 503
+ * @throws {LocalApiError} 404 if it does not exist, 400 if it accepts no containers, or 503
  */
 export async function attachableNetwork(
   { known, networkLookups }: NetworkSources,
@@ -45,12 +44,7 @@ export async function attachableNetwork(
   throw new LocalApiError(503, `${what}: this node does not know it yet${reason}`, { cause });
 }
 
-/**
- * Leases the addresses of an attachment.
- *
- * @param hasIpv6 - True if the interface gets an IPv6 address.
- * @throws {LocalApiError} 400 if the request needs IPv6, 409 if the manager refuses, or 503
- */
+/** @throws {LocalApiError} 400 if the request needs IPv6, 409 if the manager refuses, or 503 */
 export async function leaseAddresses(
   leases: Pick<AddressLeases, 'take' | 'name'>,
   request: AttachRequest,

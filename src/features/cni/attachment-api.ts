@@ -19,7 +19,6 @@ import type { CniAttachments } from './cni-attachments.ts';
 const listQuerySchema = z.object({ containerId: identifierSchema.optional() });
 const readyQuerySchema = z.object({ network: networkNameSchema.optional() });
 
-/** Maximum size of a request body. */
 const BODY_BYTES_MAX = 1024 * 1024;
 
 /** Operations behind the routes of {@link ATTACHMENT_PATHS}. */

@@ -25,11 +25,7 @@ import {
   familiesOf,
 } from './attachment-record.ts';
 
-/**
- * Runs a function in which the namespace of an attachment is open.
- *
- * @returns undefined if the attachment's path no longer leads to that namespace
- */
+/** Runs `work` in an attachment's namespace, unless its path now leads elsewhere. */
 export async function inNetnsOf<Result>(
   { request, netnsId }: AttachmentRecord,
   work: (netnsPath: string) => Promise<Result>,
@@ -42,12 +38,7 @@ export async function inNetnsOf<Result>(
   }
 }
 
-/**
- * Checks that a namespace can take an interface on a network.
- *
- * @param ours - Addresses of the namespace's other attachments.
- * @throws {LocalApiError} 409 if the name is taken, or another interface uses the network's subnet
- */
+/** Refuses with 409 a taken name, or an address in the subnet other than `ours`. */
 export async function requireRoom(
   netns: OpenNetns,
   ifName: string,
@@ -85,11 +76,7 @@ export class AttachmentInterfaces {
     this.#deps = deps;
   }
 
-  /**
-   * Creates and configures an interface. After a failure, the caller must call {@link remove}.
-   *
-   * @returns the index of the interface in the container
-   */
+  /** Returns the index in the container. After a failure, the caller must call {@link remove}. */
   async create(record: AttachmentRecord, netnsPath: string): Promise<number> {
     const { place, config } = interfaceOf(record);
     const opened = await this.#deps.ports.open(endpointOwnerOf(record), { ...place, netnsPath });
@@ -103,11 +90,7 @@ export class AttachmentInterfaces {
     return index;
   }
 
-  /**
-   * Reconnects an interface of the previous agent to the data plane. Never creates an interface.
-   *
-   * @returns false if the interface is gone
-   */
+  /** Reconnects an interface of the previous agent. Returns false if it is gone. */
   async reopen(record: AttachmentRecord): Promise<boolean> {
     const { place } = interfaceOf(record);
     const owner = endpointOwnerOf(record);

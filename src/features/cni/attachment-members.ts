@@ -18,10 +18,7 @@ const PROBE_INTERVAL_PER_MEMBER_MS = 10;
 const PROBE_INTERVAL_MIN_MS = 100;
 const PROBE_INTERVAL_MAX_MS = 1_000;
 
-/**
- * Returns the interval between checks of the listeners. Linux reports no closed listener, and a
- * member refuses its share of new connections until the next check.
- */
+/** Linux reports no closed listener, and a member refuses connections until the next check. */
 export function probeIntervalMs(members: number): number {
   const wantedMs = Math.max(members * PROBE_INTERVAL_PER_MEMBER_MS, PROBE_INTERVAL_MIN_MS);
   return Math.min(wantedMs, PROBE_INTERVAL_MAX_MS);
@@ -29,7 +26,6 @@ export function probeIntervalMs(members: number): number {
 
 export interface AttachmentMembersDeps {
   readonly ports: Pick<EndpointPorts, 'join' | 'closePorts'>;
-  /** Returns the services that the leader last assigned to this node. */
   readonly services: () => readonly ServiceAssignment[];
   /** Called when the manager needs a new report of the containers that join services by label. */
   readonly reported: () => void;
@@ -47,9 +43,8 @@ interface Member {
 }
 
 /**
- * Service memberships of the attachments whose labels name a service. A runtime attaches a
- * container before its program starts, and a pod outlives its programs. A member therefore gets new
- * flows only while it listens on one of its ports.
+ * Memberships of the attachments whose labels name a service. A member gets new flows only while it
+ * listens, because it is attached before its program starts, and a pod outlives its programs.
  */
 export class AttachmentMembers {
   readonly #deps: AttachmentMembersDeps;
@@ -135,12 +130,10 @@ export class AttachmentMembers {
     this.#deps.reported();
   }
 
-  /** Records the manager's reasons for rejecting the `weft.*` labels of containers. */
   refused(refusals: readonly LabelRefusal[]): void {
     this.#refusals = refusals;
   }
 
-  /** Members, as reported to the manager. */
   get reports(): readonly DiscoveredContainer[] {
     return Array.from(this.#members, ([id, member]) => ({
       id,
@@ -153,7 +146,6 @@ export class AttachmentMembers {
     }));
   }
 
-  /** Status of the members, for display to operators. */
   get status(): readonly DiscoveredStatus[] {
     return Array.from(this.#members, ([id, member]) => {
       const { request, network, address } = member.record;

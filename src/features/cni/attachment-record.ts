@@ -22,7 +22,6 @@ export interface AttachmentRecord extends LeasedAddress {
   /** Random ID of the attachment's endpoint. */
   readonly id: string;
   readonly request: AttachRequest;
-  /** Identity of the container's network namespace. */
   readonly netnsId: string;
   /** Network as it was at the attachment. Its subnets and gateways never change. */
   readonly network: NetworkAssignment;
@@ -48,7 +47,6 @@ export function isSelected(request: AttachRequest, selector: AttachmentSelector)
   return request.cniNetwork === selector.cniNetwork && isOfContainer(request, selector);
 }
 
-/** Returns the name of a container for display. */
 export function containerNameOf({ name, containerId }: AttachRequest): string {
   return name ?? containerId.slice(0, SHORT_ID_CHARS);
 }

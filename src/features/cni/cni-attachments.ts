@@ -36,7 +36,6 @@ import {
 
 /** Interval between checks of the namespaces' paths, for which no events exist. */
 const WATCH_INTERVAL_MS = 1_000;
-/** Number of random bytes in the ID of an attachment. */
 const ID_BYTES = 12;
 
 export interface CniAttachmentsDeps extends NetworkSources {
@@ -53,21 +52,17 @@ export interface CniAttachmentsDeps extends NetworkSources {
   readonly reported: () => void;
 }
 
-/** Content of the attachments' file. */
 interface SavedAttachments {
   readonly attachments: readonly AttachmentRecord[];
   readonly networkIds: readonly string[];
 }
 
 /**
- * Attachments that the CNI plugin has requested on this node.
- *
- * The agent saves an attachment before it changes the kernel, and again once the attachment is
- * complete. A restarted agent removes the incomplete ones. The agent also removes an attachment
- * whose namespace or interface is gone, because a runtime may never ask for that.
+ * Attachments of the CNI plugin. Each is saved before the kernel changes, and again when it is
+ * complete; a restarted agent removes incomplete ones. The agent also removes one whose namespace
+ * or interface is gone, because a runtime may never ask for that.
  */
 export class CniAttachments {
-  /** Service memberships of the attachments. */
   readonly members: AttachmentMembers;
   readonly #deps: CniAttachmentsDeps;
   readonly #interfaces: AttachmentInterfaces;
@@ -117,11 +112,7 @@ export class CniAttachments {
     return this.#deps.scope.isClosed;
   }
 
-  /**
-   * Reads the attachments of the previous agent.
-   *
-   * @throws {FileError} if the file is damaged, or a newer weft wrote it
-   */
+  /** @throws {FileError} if the file is damaged, or a newer weft wrote it */
   async loadSaved(): Promise<void> {
     // The file needs no validation: only agents write it, atomically, and a reboot deletes it.
     const saved = (await this.#file.read()) as SavedAttachments | undefined;
@@ -160,7 +151,6 @@ export class CniAttachments {
     this.#checks.wake();
   }
 
-  /** Updates the memberships after the leader sends new assignments. */
   assignmentsChanged(): void {
     for (const id of this.#networkIds) {
       if (this.#deps.known.network(id) === undefined) this.#networkIds.delete(id);
@@ -168,11 +158,7 @@ export class CniAttachments {
     this.members.update();
   }
 
-  /**
-   * Schedules the removal of an attachment whose interface is gone.
-   *
-   * @returns false if no attachment has the ID
-   */
+  /** Schedules an attachment's removal. Returns false if none has the ID. */
   interfaceGone(id: string): boolean {
     if (this.#records.has(id)) this.#broken.add(id);
     return this.#records.has(id);
@@ -191,10 +177,7 @@ export class CniAttachments {
     return record && (await inNetnsOf(record, work));
   }
 
-  /**
-   * Lists a container's attachments after its pending operations. A DEL thus finds the result of an
-   * ADD whose plugin was killed.
-   */
+  /** Waits for pending operations, so a DEL finds the result of an ADD whose plugin was killed. */
   async listOf(containerId: string): Promise<readonly Attachment[]> {
     return await this.#inTurn(containerId, async () =>
       this.#complete()
@@ -203,11 +186,7 @@ export class CniAttachments {
     );
   }
 
-  /**
-   * Checks that a network accepts containers.
-   *
-   * @throws {LocalApiError} with the reason why the network does not
-   */
+  /** Throws a `LocalApiError` with the reason if a network accepts no containers. */
   async requireNetwork(name: string): Promise<void> {
     await attachableNetwork(this.#deps, name);
   }
@@ -311,18 +290,13 @@ export class CniAttachments {
     for (const { address } of familiesOf(record)) this.#deps.names?.setVisible(address, networkIds);
   }
 
-  /** Removes the attachments that match, if any. */
   async detach(selector: AttachmentSelector): Promise<void> {
     await this.#inTurn(selector.containerId, async () => {
       for (const record of this.#select(selector)) await this.#remove(record);
     });
   }
 
-  /**
-   * Compares the kernel's state with an attachment.
-   *
-   * @throws {LocalApiError} 404 if the attachment does not exist, or 409 with the differences
-   */
+  /** Throws a `LocalApiError`: 404 without the attachment, or 409 with the kernel's differences. */
   async check(key: AttachmentKey): Promise<Attachment> {
     return await this.#inTurn(key.containerId, async () => {
       const what = `The interface ${key.ifName} of container ${key.containerId}`;

@@ -54,7 +54,6 @@ export interface ContainerDiscoveryDeps {
     ContainerNetworks,
     'clusterNetworkOf' | 'enginePath' | 'leases' | 'resolvers'
   >;
-  /** Returns the networks and services that the leader last assigned to this node. */
   readonly assigned: () => {
     readonly networks: readonly NetworkAssignment[];
     readonly services: readonly ServiceAssignment[];
@@ -64,10 +63,7 @@ export interface ContainerDiscoveryDeps {
   readonly reported: () => void;
 }
 
-/**
- * Discovery of this host's containers that join a service by their `weft.*` labels. Watches Docker
- * events, and creates the overlay interfaces and endpoints of these containers.
- */
+/** Watches Docker for containers with `weft.*` labels, and gives them overlay endpoints. */
 export class ContainerDiscovery {
   readonly #deps: ContainerDiscoveryDeps;
   readonly #file: SavedValue<readonly DiscoveredRecord[]>;
@@ -76,10 +72,7 @@ export class ContainerDiscovery {
   #records: readonly DiscoveredRecord[] = [];
   #unwatch = async (): Promise<void> => {};
 
-  /**
-   * @param runDir - Directory for the saved state of the discovered containers, which is useless
-   *   after a reboot.
-   */
+  /** @param runDir - Directory of the saved state, which is useless after a reboot. */
   constructor(deps: ContainerDiscoveryDeps, runDir: string) {
     const { scope, engine, ports } = deps;
     const { clock, log, schedule } = scope;
@@ -123,20 +116,15 @@ export class ContainerDiscovery {
     });
   }
 
-  /**
-   * Restores the container interfaces that the agent created before its restart. Call this method
-   * only after services and networks are known.
-   */
+  /** Restores the previous agent's interfaces. Services and networks must be known. */
   async restore(): Promise<void> {
-    // The state file needs no validation: only agents write the file, atomically, and a reboot
-    // deletes it.
+    // Needs no validation: only agents write the file, atomically, and a reboot deletes it.
     const saved = await this.#file.read().catch(() => undefined);
     this.#records = (saved ?? []) as readonly DiscoveredRecord[];
     await this.#endpoints.restore(this.#records);
     await this.#leases.keepOnly((...at) => this.#endpoints.isUsed(...at), LABELLED);
   }
 
-  /** Starts watching the engine's containers. */
   start(): void {
     const containers = this.#containers;
     this.#unwatch = this.#deps.engine.watcher.follow({
@@ -145,30 +133,22 @@ export class ContainerDiscovery {
     });
   }
 
-  /**
-   * Reconciles the containers that join services by label, after this node's assignments or
-   * Docker's networks change.
-   */
+  /** Reconciles after a change of the assignments or of Docker's networks. */
   changed(): void {
     const { networks, assigned } = this.#deps;
     networks.resolvers.setSwarmNames(standbyNames(assigned().services));
     this.#endpoints.changed();
   }
 
-  /** Records the manager's reasons for rejecting the `weft.*` labels of containers. */
   refused(refusals: readonly LabelRefusal[]): void {
     this.#endpoints.refused(refusals);
   }
 
-  /**
-   * Containers that join services by label, as reported to the manager. Until Docker has listed
-   * its containers, the previous agent's report applies. Undefined if that report is unknown.
-   */
+  /** Until Docker has listed its containers, the previous agent's report applies, if known. */
   get reports(): readonly DiscoveredContainer[] | undefined {
     return this.#endpoints.reports ?? savedReports(this.#records);
   }
 
-  /** Status of every container that joins a service by label, for display to operators. */
   get status(): readonly DiscoveredStatus[] {
     return this.#endpoints.status;
   }
@@ -179,20 +159,14 @@ export class ContainerDiscovery {
     return pid === undefined ? undefined : this.#deps.networks.enginePath(`/proc/${pid}`);
   }
 
-  /**
-   * Stops watching Docker events. Leaves the containers' overlay interfaces in place for a
-   * restarted agent.
-   */
+  /** Leaves the containers' interfaces in place for the next agent. */
   async close(): Promise<void> {
     this.#containers.close();
     await this.#unwatch();
     await this.#file.save().catch(() => undefined); // Wait for any file write in progress.
   }
 
-  /**
-   * Removes the interfaces that the agent added to containers. Called when this host leaves its
-   * cluster.
-   */
+  /** Removes the interfaces that the agent added to containers. */
   async remove(): Promise<void> {
     this.#containers.close();
     await this.#unwatch();
@@ -214,10 +188,7 @@ export class ContainerDiscovery {
     return lease;
   }
 
-  /**
-   * Waits until a container is ready to receive connections for its service. Keeps polling in the
-   * background until the container listens on all its target ports.
-   */
+  /** Waits until a container is ready. Polling goes on until it listens on all target ports. */
   async #listening(
     { container }: SeenContainer,
     serviceId: string,
@@ -256,11 +227,7 @@ export class ContainerDiscovery {
 }
 
 function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
-  /**
-   * Returns the name server addresses for which a container's DNS queries are redirected to weft's
-   * DNS server. Returns undefined if this overlay interface does not handle the container's DNS
-   * queries.
-   */
+  /** Returns the servers whose queries go to weft, or undefined if this interface has no DNS. */
   const queriesOf = (made: AddedInterface): NameRedirect['queries'] | undefined => {
     const { asksNames, hasEngineResolver = false } = made;
     const upstreams = asksNames === undefined ? undefined : resolvers.upstreams();

@@ -31,15 +31,10 @@ import type { ContainerResolvers } from './container-resolvers.ts';
 export interface ContainerEndpointsDeps {
   readonly log: Log;
   readonly ports: EndpointPorts;
-  /** Returns the MTU of the interfaces on a network. */
   readonly mtuBytes: (network: NetworkAssignment) => number;
   /** Returns the load-balancing state in which to announce a task's new endpoint. */
   readonly taskState: (taskId: string) => EndpointState;
-  /**
-   * Translates a path in the engine's mount namespace to a path that this process can open.
-   *
-   * @throws {Error} if the engine is unreachable
-   */
+  /** Translates a path of the engine's mount namespace. Throws if the engine is unreachable. */
   readonly enginePath: (path: string) => string;
   readonly resolvers: ContainerResolvers;
 }
@@ -50,7 +45,6 @@ interface Endpoint {
   readonly port: OpenedPort;
   /** Path of the container's network namespace, as the engine sees the path. */
   readonly sandboxKey: string;
-  /** Id of the task or container that owns the endpoint. */
   ownerId: string;
   /** Queue that serializes the operations in the endpoint's network namespace. */
   readonly work: Serial;
@@ -58,10 +52,7 @@ interface Endpoint {
   name: string | undefined;
   /** Name servers configured for the container. Undefined if the container specifies none. */
   servers: readonly Ip[] | undefined;
-  /**
-   * Upstream resolvers, as JSON, at the time when the container's DNS redirect rules were last
-   * written.
-   */
+  /** Upstream resolvers, as JSON, when the redirect rules were last written. */
   redirected: string | undefined;
   readonly closed: AbortController;
 }
@@ -72,31 +63,20 @@ interface Prepared {
   readonly port: Promise<OpenedPort>;
 }
 
-/**
- * Timeout for the engine to move an interface into its container. The timeout is long because the
- * engine creates the container during this time.
- */
+/** Timeout for the engine to move an interface. Long, as it creates the container meanwhile. */
 const MOVE_TIMEOUT_MS = 300_000;
 
 /**
- * Interfaces that connect containers to cluster networks.
- *
- * This class creates each interface in the host's network namespace, and Docker moves it into the
- * container. Once the interface is up there, this class adds the configuration that Docker omits.
+ * Interfaces of containers. Each is created in the host's namespace, and Docker moves it. Once it
+ * is up in the container, this class adds the configuration that Docker omits.
  */
 export class ContainerEndpoints implements EndpointDevices {
   readonly #deps: ContainerEndpointsDeps;
   readonly #links: LinkEvents;
   readonly #ip = new IpCommand();
-  /**
-   * Open container endpoints, keyed by Docker endpoint id. The map is BOUNDED by the number of
-   * Docker endpoints.
-   */
+  /** Open endpoints by Docker's id. BOUNDED by Docker's endpoints. */
   readonly #endpoints = new Map<string, Endpoint>();
-  /**
-   * Switch ports of the endpoints that are prepared but not open, keyed by Docker endpoint id. The
-   * map is BOUNDED by the number of Docker endpoints.
-   */
+  /** Switch ports of prepared endpoints by Docker's id. BOUNDED by Docker's endpoints. */
   readonly #prepared = new Map<string, Prepared>();
 
   constructor(deps: ContainerEndpointsDeps) {
@@ -225,10 +205,7 @@ export class ContainerEndpoints implements EndpointDevices {
     return links.map(({ name }) => name).filter(isEndpointDevice);
   }
 
-  /**
-   * Cancels all pending endpoint setups. Leaves the containers' interfaces in place for a restarted
-   * agent.
-   */
+  /** Cancels pending setups, and leaves the interfaces in place for the next agent. */
   detach(): void {
     for (const { closed } of this.#endpoints.values()) closed.abort();
     this.#endpoints.clear();
@@ -236,9 +213,8 @@ export class ContainerEndpoints implements EndpointDevices {
   }
 
   /**
-   * Announces an endpoint to other nodes while the engine is still creating the container.
-   * Otherwise replies to the container's first packets would have no route back. Announcing early
-   * is safe: only a service's backends receive unsolicited flows.
+   * Announces an endpoint while the engine still creates the container, so that replies to its
+   * first packets have a route. That is safe, because only backends receive unsolicited flows.
    */
   #announce({ isTask }: EngineEndpointRecord, ownerId: string): void {
     this.#deps.ports.announce(ownerId, isTask ? this.#deps.taskState(ownerId) : 'active');
@@ -261,10 +237,7 @@ export class ContainerEndpoints implements EndpointDevices {
     return endpoint;
   }
 
-  /**
-   * Finds the network namespace into which the engine moved an endpoint's TAP, and the TAP's name
-   * there. A veth needs no search, because its other end stays in the host's namespace.
-   */
+  /** Finds the namespace and name of a moved TAP. A veth's other end stays on the host. */
   async #find({
     sandboxKey,
     mac,
@@ -325,10 +298,7 @@ export class ContainerEndpoints implements EndpointDevices {
     endpoint.redirected = JSON.stringify(upstreams);
   }
 
-  /**
-   * Returns the upstream resolvers that Docker's embedded DNS server uses in an endpoint's
-   * container.
-   */
+  /** Returns the upstreams of Docker's embedded DNS server in an endpoint's container. */
   #upstreamsOf({ servers, record }: Endpoint): EngineUpstreams | undefined {
     const upstreams = this.#deps.resolvers.upstreams();
     if (upstreams === undefined) return undefined;
@@ -339,9 +309,8 @@ export class ContainerEndpoints implements EndpointDevices {
   }
 
   /**
-   * Lets weft's DNS server forward a container's queries to Docker's embedded DNS server in that
-   * container. Does so only if the container's queries are redirected to weft. Disables the
-   * forwarding if the embedded server itself forwards to weft, which would cause a loop.
+   * Lets weft's DNS server forward a container's redirected queries to Docker's embedded server,
+   * unless that server itself forwards to weft, which would loop.
    */
   #updateResolver(endpoint: Endpoint, upstreams: EngineUpstreams | undefined): void {
     const { ownerId: containerId, record } = endpoint;
@@ -354,9 +323,8 @@ export class ContainerEndpoints implements EndpointDevices {
   }
 
   /**
-   * Removes an endpoint's network configuration from its container, which may keep running. Also
-   * cleans up after an unfinished or failed endpoint setup. Does nothing if the endpoint's interface is
-   * in the host's namespace.
+   * Removes an endpoint's settings from its container, which may keep running, also after a failed
+   * setup. Does nothing if the interface is in the host's namespace.
    */
   async #clear(endpoint: Endpoint): Promise<void> {
     await this.#run(endpoint, async (path, name) => {
@@ -376,9 +344,8 @@ export class ContainerEndpoints implements EndpointDevices {
   }
 
   /**
-   * Queues an operation in the network namespace of an endpoint's interface. Skips the operation if
-   * the namespace no longer exists. Resolves once the namespace is open: the endpoint may then be
-   * closed before the operation runs.
+   * Queues an operation in the interface's namespace, unless that is gone. Resolves once the
+   * namespace is open, so the endpoint may close before the operation runs.
    */
   async #run(
     endpoint: Endpoint,

@@ -25,7 +25,6 @@ export interface ContainerNetworksDeps {
   readonly random: Random;
   readonly engine: HostEngine;
   readonly ports: EndpointPorts;
-  /** Returns the networks that the leader last assigned to this node. */
   readonly networks: () => readonly NetworkAssignment[];
   readonly leases: AddressLeases;
   /** Looks up or creates a network, and waits until this node can use the network. */
@@ -34,18 +33,11 @@ export interface ContainerNetworksDeps {
   /** Returns the endpoint of the local task to which an address is assigned, if any. */
   readonly expected: (networkId: string, address: string) => ExpectedEndpoint | undefined;
   readonly taskState: (taskId: string) => EndpointState;
-  /**
-   * DNS server that listens on the networks' gateway addresses. Undefined if this node serves no
-   * DNS.
-   */
+  /** Undefined if this node serves no DNS. */
   readonly names: Pick<Names, 'setEngineResolver'> | undefined;
 }
 
-/**
- * Local Docker networks that represent cluster networks, and the containers attached to them.
- * Serves Docker's network driver requests, watches Docker events, and restores the saved state
- * after an agent restart.
- */
+/** Docker networks that represent cluster networks, with their driver and their containers. */
 export class ContainerNetworks {
   /** Docker's embedded DNS servers in the containers attached to cluster networks. */
   readonly resolvers: ContainerResolvers;
@@ -113,11 +105,7 @@ export class ContainerNetworks {
     this.#forTasks = new EngineTaskNetworks({ log, client, driverState });
   }
 
-  /**
-   * Loads the network driver's state that the agent saved before its restart.
-   *
-   * @throws {Error} if a file is damaged
-   */
+  /** Loads the driver's saved state. Throws if a file is damaged. */
   static async loadSaved(
     deps: ContainerNetworksDeps,
     stateDir: string,
@@ -131,12 +119,10 @@ export class ContainerNetworks {
     return new ContainerNetworks(deps, stateDir, records);
   }
 
-  /** Network driver that serves the engine's requests. */
   get driver(): NetworkDriver {
     return this.#driver;
   }
 
-  /** Address leases that this node holds. */
   get leases(): AddressLeases {
     return this.#leases;
   }
@@ -146,18 +132,12 @@ export class ContainerNetworks {
     return this.#forTasks;
   }
 
-  /**
-   * Returns the id of the cluster network that a Docker network represents, or undefined if it
-   * represents none.
-   */
+  /** Returns the id of the cluster network that a Docker network represents, if any. */
   clusterNetworkOf(engineNetworkId: string): string | undefined {
     return this.#state.networks.get(engineNetworkId)?.clusterId;
   }
 
-  /**
-   * Reopens container endpoints after an agent restart. Skips endpoints whose TAPs cannot be
-   * reached yet.
-   */
+  /** Reopens the saved endpoints, except those whose TAPs cannot be reached yet. */
   async restore(): Promise<void> {
     const joined = [...this.#state.endpoints.values()].filter(
       (one) => one.sandboxKey !== undefined,
@@ -174,7 +154,6 @@ export class ContainerNetworks {
     }
   }
 
-  /** Starts watching the engine's events. */
   start(): void {
     this.#leases.use(this.#state.clusterIds());
     const follower = this.#follower;
@@ -204,10 +183,7 @@ export class ContainerNetworks {
     this.#endpoints.detach();
   }
 
-  /**
-   * Removes all endpoints and the saved state when this host leaves its cluster. Containers
-   * lose their cluster networks.
-   */
+  /** Removes all endpoints and the saved state. Containers lose their cluster networks. */
   async remove(): Promise<void> {
     await this.#unfollow();
     for (const endpoint of [...this.#state.endpoints.values()]) {
@@ -234,11 +210,7 @@ export class ContainerNetworks {
     );
   }
 
-  /**
-   * Translates a path in the engine's mount namespace to a path that this process can open.
-   *
-   * @throws {EngineError} if the engine is unreachable
-   */
+  /** Translates a path of the engine's mount namespace. Throws if the engine is unreachable. */
   enginePath(path: string): string {
     return pathInEngine(enginePid(this.#deps.engine.client.socketPath), path);
   }

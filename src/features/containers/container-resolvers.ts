@@ -4,7 +4,6 @@ import type { ResolverRecords } from '../../docker/driver-records.ts';
 import { type EngineUpstreams, engineUpstreams } from '../../io/docker/name-servers.ts';
 import type { Names } from '../../node/names/names.ts';
 
-/** Docker's embedded DNS server in a container. */
 export interface ContainerResolver {
   readonly containerId: string;
   /** Path of the container's network namespace, as dockerd sees the path. */
@@ -14,18 +13,11 @@ export interface ContainerResolver {
 }
 
 export interface ContainerResolversDeps {
-  /**
-   * DNS server that listens on the networks' gateway addresses. Undefined if this node serves no
-   * DNS.
-   */
+  /** Undefined if this node serves no DNS. */
   readonly names: Pick<Names, 'setEngineResolver'> | undefined;
   /** Returns the engine's Docker API version, or undefined if the engine has not responded yet. */
   readonly apiVersion: () => string | undefined;
-  /**
-   * Translates a path in the engine's mount namespace to a path that this process can open.
-   *
-   * @throws {Error} if the engine is unreachable
-   */
+  /** Translates a path of the engine's mount namespace. Throws if the engine is unreachable. */
   readonly enginePath: (path: string) => string;
   /** Called when the set of containers with a registered embedded DNS server changes. */
   readonly containersChanged: () => void;
@@ -33,36 +25,24 @@ export interface ContainerResolversDeps {
   readonly save: () => void;
 }
 
-/**
- * Registry of Docker's embedded DNS servers in this host's containers. weft's DNS server forwards
- * queries for unknown names to these servers.
- */
+/** Docker's embedded DNS servers, to which weft forwards queries for unknown names. */
 export class ContainerResolvers {
   readonly #deps: ContainerResolversDeps;
   readonly #lastApiVersion: string | undefined;
-  /**
-   * Docker's embedded DNS servers, keyed by the container's overlay address as text. The map is
-   * BOUNDED by the number of containers.
-   */
+  /** Servers by the container's overlay address. BOUNDED by the containers. */
   readonly #resolvers = new Map<string, ContainerResolver & { readonly address: Ip }>();
-  /**
-   * DNS names that each container can resolve on non-weft Docker networks, keyed by container id.
-   * The map is BOUNDED by the number of containers.
-   */
+  /** Names on other drivers' networks, by container id. BOUNDED by the containers. */
   #engineNames: ReadonlyMap<string, readonly string[]>;
   /** DNS names that Docker resolves for Swarm's tasks. The list is BOUNDED by the services' names. */
   #swarmNames: readonly string[] = [];
 
-  /** @param records - DNS state that the agent saved before its restart. */
   constructor(deps: ContainerResolversDeps, { apiVersion, engineNames = {} }: ResolverRecords) {
     this.#deps = deps;
     this.#lastApiVersion = apiVersion;
     this.#engineNames = new Map(Object.entries(engineNames));
   }
 
-  /**
-   * Docker API version and containers' resolvable DNS names, to be saved across an agent restart.
-   */
+  /** State to save across an agent restart. */
   get records(): ResolverRecords {
     return { apiVersion: this.#apiVersion, engineNames: Object.fromEntries(this.#engineNames) };
   }
@@ -73,10 +53,8 @@ export class ContainerResolvers {
   }
 
   /**
-   * Returns Docker's default upstream resolvers. Containers without name servers of their own use
-   * these resolvers for names that Docker does not know.
-   *
-   * @returns undefined if this node serves no DNS, or the Docker API version is not known yet
+   * Returns the upstreams of containers without name servers of their own. Undefined if this node
+   * serves no DNS, or the Docker API version is not known yet.
    */
   upstreams(): EngineUpstreams | undefined {
     const { names, enginePath } = this.#deps;
@@ -91,11 +69,7 @@ export class ContainerResolvers {
     });
   }
 
-  /**
-   * Registers the embedded DNS server of the container at `address`, or unregisters it if
-   * `resolver` is undefined. weft's DNS server forwards the container's queries for unknown names
-   * to the embedded server.
-   */
+  /** Registers the embedded DNS server of the container at `address`. Undefined removes it. */
   set(address: Ip, resolver: ContainerResolver | undefined): void {
     const key = formatIp(address);
     const before = this.#resolvers.get(key)?.containerId;
@@ -108,18 +82,12 @@ export class ContainerResolvers {
     if (before !== resolver?.containerId) this.#deps.containersChanged();
   }
 
-  /**
-   * Resolves the namespace paths of all containers again, because the paths change when the engine
-   * restarts.
-   */
+  /** Resolves all namespace paths again, because they change when the engine restarts. */
   refresh(): void {
     for (const resolver of this.#resolvers.values()) this.#register(resolver.address, resolver);
   }
 
-  /**
-   * Replaces the DNS names that containers can resolve on Docker networks of other drivers. `names`
-   * is keyed by container id.
-   */
+  /** Replaces the names on other drivers' networks, by container id. */
   setEngineNames(names: ReadonlyMap<string, readonly string[]>): void {
     const before = this.#engineNames;
     this.#engineNames = names;
@@ -153,11 +121,7 @@ export class ContainerResolvers {
     });
   }
 
-  /**
-   * Returns the path of a container's network namespace, for reaching Docker's embedded DNS server
-   * there. Returns a nonexistent path while dockerd is down, because that DNS server is then down
-   * too.
-   */
+  /** Returns a nonexistent path while dockerd is down, because its DNS server is then down too. */
   #namespaceOf(sandboxKey: string): string {
     try {
       return this.#deps.enginePath(sandboxKey);

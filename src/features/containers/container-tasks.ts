@@ -14,16 +14,9 @@ import { DockerFiles } from '../../runtime/docker-files.ts';
 import { DockerRuntime } from '../../runtime/docker-runtime.ts';
 import type { ReadContent } from '../../runtime/task-confinement.ts';
 
-/**
- * Provider of the local Docker networks through which this node's tasks attach to cluster networks.
- */
+/** Local Docker networks through which tasks attach to cluster networks. */
 export interface TaskNetworks {
-  /**
-   * Creates the local Docker network for a cluster network, unless a suitable one exists.
-   *
-   * @returns the name of the Docker network
-   * @throws {Error} with a message for the user, if Docker cannot create the network
-   */
+  /** Returns the name of a suitable Docker network, created if needed. Errors are for the user. */
   ensure(network: NetworkAssignment): Promise<string>;
   /** Releases a network that no task of this node needs any more. */
   release(networkId: string): Promise<void>;
@@ -34,15 +27,11 @@ export interface DockerTasksDeps {
   readonly log: Log;
   readonly engine: HostEngine;
   readonly networks: TaskNetworks;
-  /** Returns the network with this id from the node's assignments. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
   readonly content: ReadContent;
 }
 
-/**
- * Options of the container runtime: the cluster ID, the node ID, and the tasks' file directory as
- * dockerd sees it.
- */
+/** The directory of the tasks' files is a path as dockerd sees it. */
 export interface DockerTasksOptions {
   readonly clusterId: string;
   readonly nodeId: string;
@@ -56,7 +45,6 @@ export interface EngineTaskNetworksDeps {
   readonly driverState: Pick<DriverState, 'networks'>;
 }
 
-/** Creates the runtime that runs this node's tasks as Docker containers. */
 export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions): DockerRuntime {
   const { clock, log, engine, content } = deps;
   const { client, watcher } = engine;
@@ -74,8 +62,7 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
           if (network === undefined) {
             throw new Error(`Cannot attach to network ${networkId}: this node does not know it`);
           }
-          // Use only the IPv4 gateway as the name server, because Docker's embedded DNS server does
-          // not forward to IPv6 name servers.
+          // Only the IPv4 gateway, because Docker's embedded DNS server does not forward to IPv6.
           const name = await deps.networks.ensure(network);
           return { name, nameservers: [network.gateway] };
         },
@@ -95,29 +82,15 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
   );
 }
 
-/**
- * Local Docker networks to which this node's tasks attach. Reuses a suitable existing network or
- * creates one.
- */
 export class EngineTaskNetworks implements TaskNetworks {
   readonly #deps: EngineTaskNetworksDeps;
-  /**
-   * Pending creations of Docker networks, keyed by cluster network id. The map is BOUNDED by the
-   * number of cluster networks.
-   */
+  /** Pending creations by cluster network id. BOUNDED by the cluster's networks. */
   readonly #ensuring = new Map<string, Promise<string>>();
 
   constructor(deps: EngineTaskNetworksDeps) {
     this.#deps = deps;
   }
 
-  /**
-   * Creates the local Docker network for a cluster network, unless a suitable one exists.
-   * Idempotent.
-   *
-   * @returns the name of the Docker network
-   * @throws {Error} with a message for the user, if Docker cannot create the network
-   */
   ensure(network: NetworkAssignment): Promise<string> {
     const pending = this.#ensuring.get(network.id);
     if (pending !== undefined) return pending;
@@ -126,10 +99,7 @@ export class EngineTaskNetworks implements TaskNetworks {
     return made;
   }
 
-  /**
-   * Removes a Docker network that no local task needs any more, if the agent created the network
-   * for tasks.
-   */
+  /** Removes the Docker network, if the agent created it for tasks. */
   async release(networkId: string): Promise<void> {
     const { client } = this.#deps;
     for (const { id, labels } of await this.#engineNetworksOf(networkId)) {

@@ -17,10 +17,7 @@ export interface DeviceWatchDeps {
   readonly onChanged: () => void;
 }
 
-/**
- * Watcher of the devices that the cluster's services need. The node reports only these devices, so
- * its description stays small. Without such services, the watcher reads nothing.
- */
+/** Reports only the devices that services need, to stay small. Reads nothing without any. */
 export class DeviceWatch {
   readonly #deps: DeviceWatchDeps;
   /** Names of the devices to look for. The list is BOUNDED by {@link DEVICES_MAX}. */
@@ -33,7 +30,6 @@ export class DeviceWatch {
     this.#checks = deps.scope.loop('devices', () => this.#check());
   }
 
-  /** Adds the checked devices to a node description. */
   describe(node: NodeDescription): NodeDescription {
     return Object.keys(this.#found).length === 0 ? node : { ...node, devices: this.#found };
   }

@@ -16,10 +16,7 @@ import {
   type WantedInterface,
 } from './discovered-interfaces.ts';
 
-/**
- * Delay before retrying a failed creation of a container's interface. A change of any container,
- * service or network triggers the retry earlier.
- */
+/** Delay before a failed interface is retried. Any change triggers the retry earlier. */
 const RETRY_DELAY_MS = 2_000;
 
 /** State of a container that joins a service by label, saved across agent restarts. */
@@ -32,7 +29,6 @@ export interface DiscoveredRecord {
   readonly inherited?: readonly string[];
   /** Interface that the agent added to the container. */
   readonly made?: AddedInterface;
-  /** Further added interfaces. */
   readonly others?: readonly AddedInterface[];
   /** Last report of the container. Absent for a task of Docker Swarm, and from earlier versions. */
   readonly report?: DiscoveredContainer;
@@ -57,18 +53,13 @@ export interface DiscoveredStatus {
   /** Address that the agent gave the container. Undefined if the agent added no interface. */
   readonly address: string | undefined;
   readonly state: 'refused' | 'waiting' | Membership['state'];
-  /**
-   * Problems that prevent the agent from applying the container's labels. Empty if there are none.
-   */
+  /** Reasons why the agent cannot apply the container's labels. */
   readonly problems: readonly string[];
 }
 
 export interface DiscoveredEndpointsDeps {
   readonly scope: Scope;
-  /**
-   * Returns the containers whose labels name a service, or undefined until the engine has listed
-   * them.
-   */
+  /** Returns the labelled containers, or undefined until the engine has listed them. */
   readonly containers: () => readonly SeenContainer[] | undefined;
   readonly surroundings: () => LabelSurroundings;
   readonly ports: Pick<EndpointPorts, 'join' | 'describe' | 'has'>;
@@ -88,12 +79,8 @@ export interface DiscoveredEndpointsDeps {
 /** Length of a short container id, as Docker displays it. */
 export const SHORT_ID_CHARS = 12;
 
-/** Desired and observed state of one container that joins a service by label. */
 interface DiscoveredEntry {
-  /**
-   * Last observed state of the container. Undefined once the container has stopped or its labels no
-   * longer apply.
-   */
+  /** Undefined once the container has stopped, or its labels no longer apply. */
   seen: SeenContainer | undefined;
   placement: LabelPlacement | undefined;
   /** Interfaces that the agent added. The list is BOUNDED by the networks of the service. */
@@ -113,25 +100,15 @@ interface DiscoveredEntry {
 type MemberPlacement = Extract<LabelPlacement, { readonly kind: 'member' }>;
 
 /**
- * Reconciler for the endpoints of containers that join a service by their `weft.*` labels. Runs
- * whenever a container, service or network changes.
- *
- * A container that is not yet on its service's network gets a new interface on that network. If
- * Docker already attached the container, the reconciler only updates the endpoint's gossip
- * announcement.
+ * Reconciler of the containers that join a service by `weft.*` labels. One that is not on the
+ * service's network gets an interface there. Otherwise only its announcement changes.
  */
 export class DiscoveredEndpoints {
   readonly #deps: DiscoveredEndpointsDeps;
   readonly #scope: Scope;
-  /**
-   * State of each discovered container, keyed by container id. The map is BOUNDED by the watched
-   * containers plus those still being cleaned up.
-   */
+  /** Entries by container id. BOUNDED by the watched containers and those in cleanup. */
   readonly #entries = new Map<string, DiscoveredEntry>();
-  /**
-   * Manager's reasons for rejecting the `weft.*` labels of this node's containers. The list is
-   * BOUNDED by the manager's response.
-   */
+  /** Manager's reasons for rejecting labels. BOUNDED by the manager's response. */
   #refusals: readonly LabelRefusal[] = [];
   #reported = '[]';
   #saved = '[]';
@@ -142,9 +119,8 @@ export class DiscoveredEndpoints {
   }
 
   /**
-   * Restores the containers' saved interfaces and service memberships after an agent restart. The
-   * saved state applies until Docker lists its containers. Releases the interfaces of containers
-   * that no longer exist.
+   * Restores the saved interfaces and memberships, which apply until Docker lists its containers.
+   * Releases the interfaces of containers that no longer exist.
    */
   async restore(records: readonly DiscoveredRecord[]): Promise<void> {
     this.#reported = JSON.stringify(savedReports(records) ?? null);
@@ -172,10 +148,7 @@ export class DiscoveredEndpoints {
     await this.#deps.interfaces.remove(made);
   }
 
-  /**
-   * Reconciles all containers that join services by label. Called when containers, services,
-   * cluster networks or Docker networks may have changed.
-   */
+  /** Reconciles all containers, after any change of containers, services or networks. */
   changed(): void {
     const containers = this.#deps.containers();
     if (containers === undefined || this.#scope.isClosed) return;
@@ -205,10 +178,7 @@ export class DiscoveredEndpoints {
     for (const [id, entry] of this.#entries) this.#logProblems(id, entry);
   }
 
-  /**
-   * Containers that join services by label, as reported to the manager. Undefined until Docker has
-   * listed its containers.
-   */
+  /** Undefined until Docker has listed its containers. */
   get reports(): readonly DiscoveredContainer[] | undefined {
     if (this.#deps.containers() === undefined) return undefined;
     return [...this.#entries].flatMap(([id, entry]) => this.#reportOf(id, entry) ?? []);
@@ -227,7 +197,6 @@ export class DiscoveredEndpoints {
     return this.#entries.get(id)?.seen?.container.pid;
   }
 
-  /** Status of every container that joins a service by label, for display to operators. */
   get status(): readonly DiscoveredStatus[] {
     return [...this.#entries].flatMap(([id, entry]): DiscoveredStatus[] => {
       const { seen, placement, made } = entry;
@@ -247,10 +216,7 @@ export class DiscoveredEndpoints {
     });
   }
 
-  /**
-   * Checks whether an IP address is in use on any interface that the agent added to a container.
-   * Considers only the given network.
-   */
+  /** Checks whether an interface that the agent added has an address on a network. */
   isUsed(networkId: string, address: string): boolean {
     for (const { made } of this.#entries.values()) {
       if (made.some((one) => one.networkId === networkId && one.address === address)) return true;
@@ -258,10 +224,7 @@ export class DiscoveredEndpoints {
     return false;
   }
 
-  /**
-   * Removes the interfaces that the agent added to containers. Called when this node leaves its
-   * cluster.
-   */
+  /** Removes the interfaces that the agent added to containers. */
   async removeAll(): Promise<void> {
     await this.#scope.close();
     for (const [id, { made }] of this.#entries) {
@@ -272,10 +235,7 @@ export class DiscoveredEndpoints {
     await this.#deps.save([]);
   }
 
-  /**
-   * Brings a container's announced service membership and its overlay interface to the desired
-   * state.
-   */
+  /** Brings a container's membership and interfaces to the desired state. */
   #reconcile(id: string, entry: DiscoveredEntry): void {
     this.#awaitPorts(id, entry);
     const { placement } = entry;
@@ -286,10 +246,7 @@ export class DiscoveredEndpoints {
     if (!entry.isWorking) void this.#reconcileInterface(id, entry);
   }
 
-  /**
-   * Removes and creates a container's interfaces, one step at a time, until they match the desired
-   * state.
-   */
+  /** Removes and creates interfaces, one at a time, until they are as desired. */
   async #reconcileInterface(id: string, entry: DiscoveredEntry): Promise<void> {
     entry.isWorking = true;
     entry.cancelRetry?.();
@@ -326,10 +283,7 @@ export class DiscoveredEndpoints {
     if (this.#entries.get(id) === entry) this.#entries.delete(id);
   }
 
-  /**
-   * Keeps a container out of load balancing until it is ready on the TCP ports in its `weft.port`
-   * label.
-   */
+  /** Keeps a container out of balancing until it is ready on the ports of `weft.port`. */
   #awaitPorts(id: string, entry: DiscoveredEntry): void {
     const { seen, placement } = entry;
     if (seen === undefined || placement?.kind !== 'member') return;
@@ -350,10 +304,7 @@ export class DiscoveredEndpoints {
     });
   }
 
-  /**
-   * Checks whether flows can reach a container: it must be active and have an endpoint on the
-   * network.
-   */
+  /** Checks whether a container is active, and has an endpoint on the network. */
   #isServing(id: string, entry: DiscoveredEntry): boolean {
     const { placement } = entry;
     if (placement?.kind !== 'member' || stateOf(entry, placement) !== 'active') return false;
@@ -393,10 +344,7 @@ export class DiscoveredEndpoints {
     else log.warn({ container: name, id, problems }, 'cannot apply the labels of a container');
   }
 
-  /**
-   * Reports the discovered containers to the manager and saves their state to disk. Skips either
-   * step if its data is unchanged.
-   */
+  /** Reports to the manager and saves to disk, each only after a change. */
   #reportAndSave(): void {
     if (this.#scope.isClosed) return;
     const reported = JSON.stringify(this.reports ?? []);
@@ -432,7 +380,6 @@ export class DiscoveredEndpoints {
   }
 }
 
-/** Creates the initial state of a newly discovered container. */
 function newEntry(): DiscoveredEntry {
   return {
     seen: undefined,
@@ -485,10 +432,6 @@ function namesOf({ id, name, hostname }: EngineContainer): readonly string[] {
   return [...new Set([name, id.slice(0, SHORT_ID_CHARS), hostname])].filter((one) => one !== '');
 }
 
-/**
- * Returns the service, network, weight and load-balancing state to announce for a container that
- * joins a service by label.
- */
 function membershipOf(entry: DiscoveredEntry, placement: MemberPlacement): Membership {
   const { serviceId, networkId, otherNetworkIds = [], reserve, weight } = placement;
   const state = stateOf(entry, placement);
@@ -502,10 +445,7 @@ function membershipOf(entry: DiscoveredEntry, placement: MemberPlacement): Membe
   };
 }
 
-/**
- * Returns a container's load-balancing state. An otherwise active container is `warm`, and gets no
- * flows, until its process listens on its ports.
- */
+/** An otherwise active container stays `warm` until its process listens on its ports. */
 function stateOf(
   { seen, listeningPid }: DiscoveredEntry,
   { state }: MemberPlacement,

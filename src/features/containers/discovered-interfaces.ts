@@ -5,11 +5,7 @@ import type { EndpointOwner, EndpointPorts } from '../../node/tasks/endpoint-por
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { type LeasedInterface, leasedInterface } from './leased-interface.ts';
 
-/**
- * Number in the name of the first overlay interface that the agent adds to a container. The number
- * also selects the interface's routing table. The number is high because Docker numbers its own
- * interfaces from `eth0`.
- */
+/** Number in the first added interface's name and routing table. Docker counts from `eth0`. */
 const FIRST_DEVICE_NUMBER = 100;
 
 /** Returns the name of an added interface in its container, such as `weft100`. */
@@ -17,38 +13,25 @@ export function deviceOf({ position = 0 }: WantedInterface): string {
   return `weft${FIRST_DEVICE_NUMBER + position}`;
 }
 
-/** Overlay addresses leased to a container that joins a service by label. */
 export interface LabelLease {
   readonly address: string;
   readonly address6?: string;
 }
 
-/** Overlay interface that the agent should add to a container that joins a service by label. */
 export interface WantedInterface {
-  /** Id of the container. */
   readonly id: string;
-  /** Docker name of the container. */
   readonly name: string;
   /** DNS names of the container on the network. */
   readonly names: readonly string[];
-  /**
-   * Path of the container's network namespace, as dockerd sees the path. Changes at each container
-   * start.
-   */
+  /** Path of the namespace, as dockerd sees it. Changes at each start of the container. */
   readonly sandboxKey: string;
   readonly networkId: string;
   /** Position among the container's added interfaces. Absent for the first interface. */
   readonly position?: number;
-  /** True if the container is a task of Docker Swarm. */
   readonly isSwarmTask?: true;
-  /** Name of the container's service. */
   readonly service: string;
-  /**
-   * Name servers that the container was created with. Empty means the engine's defaults. Undefined
-   * if another network handles the container's DNS queries.
-   */
+  /** The container's name servers; empty for the defaults. Absent if another network has DNS. */
   readonly asksNames?: readonly string[];
-  /** True if the container has Docker's embedded DNS server. */
   readonly hasEngineResolver?: boolean;
 }
 
@@ -58,53 +41,32 @@ export interface AddedInterface extends WantedInterface, LabelLease {}
 export interface DiscoveredInterfacesDeps {
   readonly ports: Pick<EndpointPorts, 'open' | 'adopt' | 'announce' | 'close'>;
   readonly log: Log;
-  /**
-   * Leases an address for an interface.
-   *
-   * @throws {Error} with a message that explains why no address is available
-   */
+  /** Throws with a message that explains why no address is available. */
   readonly lease: (wanted: WantedInterface) => Promise<LabelLease>;
   readonly giveBack: (networkId: string, address: string) => Promise<void>;
-  /** Returns the network with this id from the node's assignments. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
-  /** Returns the MTU of the interfaces on a network, in bytes. */
   readonly mtuBytes: (network: NetworkAssignment) => number;
-  /**
-   * Translates a path in the engine's mount namespace to a path that this process can open.
-   *
-   * @throws {Error} if the engine is unreachable
-   */
+  /** Translates a path of the engine's mount namespace. Throws if the engine is unreachable. */
   readonly enginePath: (path: string) => string;
   readonly inside: ContainerNamespaceOps;
 }
 
-/** Operations in the network namespace of a container. */
 export interface ContainerNamespaceOps {
-  /** Checks whether an interface with this MTU can use IPv6. */
   readonly canHaveIpv6: (mtuBytes: number) => Promise<boolean>;
-  /**
-   * Assigns an interface's addresses, and routes replies out through the interface on which the
-   * request arrived.
-   */
+  /** Assigns the addresses, and routes replies out where their request arrived. */
   readonly setUp: (
     netnsPath: string,
     config: InterfaceConfig,
     of: { readonly network: NetworkAssignment; readonly made: AddedInterface },
   ) => Promise<void>;
-  /**
-   * Lets weft's DNS server query the container's embedded Docker DNS server, if the container's
-   * queries are redirected to weft.
-   */
+  /** Lets weft ask the container's embedded DNS server, if its queries are redirected. */
   readonly addResolver: (made: AddedInterface) => void;
   readonly removeResolver: (made: AddedInterface) => void;
   /** Removes an interface and its configuration. Does nothing if the namespace no longer exists. */
   readonly remove: (netnsPath: string, made: AddedInterface) => Promise<void>;
 }
 
-/**
- * Overlay interfaces that the agent adds to containers that join a service by label. Docker
- * attached these containers only to other networks, such as its default bridge.
- */
+/** Overlay interfaces for labelled containers that Docker attached only to other networks. */
 export class DiscoveredInterfaces {
   readonly #deps: DiscoveredInterfacesDeps;
 
@@ -112,12 +74,7 @@ export class DiscoveredInterfaces {
     this.#deps = deps;
   }
 
-  /**
-   * Leases an address and creates an interface with that address.
-   *
-   * @throws {Error} if no address is available or the container's namespace is gone. Leaves nothing
-   *   behind in that case.
-   */
+  /** Leases an address and creates an interface. After a failure, nothing stays. */
   async make(wanted: WantedInterface): Promise<AddedInterface> {
     const { address, address6 } = await this.#deps.lease(wanted);
     const made = { ...wanted, address, ...(address6 === undefined ? {} : { address6 }) };
@@ -131,10 +88,8 @@ export class DiscoveredInterfaces {
   }
 
   /**
-   * Reopens a container's overlay interface after an agent restart. Uses its veth or its
-   * preserved TAP descriptors if they exist, and otherwise opens the TAP in the container's namespace.
-   *
-   * @throws {Error} if the interface's network or namespace is gone
+   * Reopens an interface by its veth or kept descriptors, or else in the container's namespace.
+   * Throws if its network or namespace is gone.
    */
   async reopen(made: AddedInterface): Promise<void> {
     const { ports } = this.#deps;

@@ -15,9 +15,8 @@ import { DeviceWatch } from './device-watch.ts';
 const LEAVE_TIMEOUT_MS = 30_000;
 
 /**
- * Integration of a node with its host's Docker Engine, which may be unreachable at any time. Runs
- * container tasks, serves the network driver, discovers containers by label, and reports the
- * engine's version and plugins.
+ * Use of the host's Docker Engine, which may be unreachable at any time: container tasks, the
+ * network driver, discovery by label, and the engine's version and plugins.
  */
 export class DockerIntegration {
   readonly #node: Node;
@@ -88,26 +87,18 @@ export class DockerIntegration {
     await Promise.all([this.#networks?.restore(), this.#discovery?.restore()]);
   }
 
-  /** Starts watching the engine's events. */
   start(): void {
     this.#devices.update();
     this.#networks?.start();
     this.#discovery?.start();
   }
 
-  /**
-   * Updates the containers' networks and service memberships after the leader sends new
-   * assignments.
-   */
   assignmentsChanged(): void {
     this.#devices.update();
     this.#discovery?.changed();
   }
 
-  /**
-   * Removes the overlay interfaces of all containers other than tasks. Called when this host leaves
-   * its cluster.
-   */
+  /** Removes the overlay interfaces of all containers other than tasks. */
   async remove(): Promise<void> {
     await this.#discovery?.remove();
     await this.#networks?.remove();
@@ -144,11 +135,7 @@ export class EngineFacts {
   readonly #unfollow: () => Promise<void>;
   #info: EngineInfo | undefined;
 
-  /**
-   * @param deps.onChanged - Called when the result of {@link EngineFacts.describe} changes.
-   * @param deps.onConnected - Called each time the agent connects or reconnects to the engine. Must
-   *   not reject.
-   */
+  /** @param deps.onConnected - Called after each connect to the engine. Must not reject. */
   constructor(
     { client, watcher }: HostEngine,
     deps: { readonly onChanged: () => void; readonly onConnected: () => Promise<void> },
@@ -164,10 +151,7 @@ export class EngineFacts {
     });
   }
 
-  /**
-   * Adds the engine's runtime, version, plugins and labels to a node description, while the engine
-   * is reachable. The node's own labels override the engine's.
-   */
+  /** Adds the facts of a reachable engine. The node's own labels override the engine's. */
   describe(node: NodeDescription): NodeDescription {
     if (this.#info === undefined) return node;
     const { version, plugins, labels } = this.#info;
@@ -179,7 +163,6 @@ export class EngineFacts {
     };
   }
 
-  /** Stops watching the engine. */
   async close(): Promise<void> {
     await this.#unfollow();
   }

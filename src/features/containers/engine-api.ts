@@ -6,21 +6,14 @@ import type { FetchHandler } from '../../io/http-server.ts';
 import { withoutVersion } from '../../manager/api/version-routing.ts';
 import { mergeLines } from './merged-lines.ts';
 
-/** Subset of {@link Engine} needed to forward requests to the engine. */
 export type EngineConnection = Pick<Engine, 'fetch' | 'hasSent' | 'socketPath'>;
 
 /** Swarm role of this host, as `/_ping` reports it (moby `api/server/router/system`). */
 export type SwarmRole = 'inactive' | 'active/worker' | 'active/manager';
 
-/**
- * Timeout for Docker Engine requests, such as `/info`, for which weft can fall back to its own
- * response.
- */
+/** Timeout of requests such as `/info`, for which weft can fall back to its own response. */
 const ENGINE_TIMEOUT_MS = 5_000;
-/**
- * Headers of Docker's `/_ping` response that describe the engine: its builder, experimental mode
- * and operating system.
- */
+/** Headers of Docker's `/_ping` response that describe the engine. */
 const PING_HEADERS = ['builder-version', 'docker-experimental', 'ostype'];
 
 const versionSchema = z.object({
@@ -31,10 +24,7 @@ const versionSchema = z.object({
 });
 const objectSchema = z.looseObject({ Warnings: z.array(z.string()).nullish() });
 
-/**
- * Network driver names that select a cluster network. The local Docker Engine handles all other
- * drivers.
- */
+/** Drivers that select a cluster network. The local engine handles all others. */
 const OUR_DRIVERS = ['overlay', 'weft'];
 
 const DEFAULT_DRIVER = 'bridge';
@@ -54,10 +44,7 @@ const createSchema = z.looseObject({
   Scope: z.string().nullish(),
 });
 
-/**
- * First segments of the URL paths that weft serves: the Swarm part of the Docker Engine API, and
- * weft's own API.
- */
+/** First path segments that weft serves: the Swarm part of Docker's API, and its own API. */
 const FAMILIES: readonly string[] = [
   ...['swarm', 'nodes', 'services', 'tasks', 'secrets', 'configs'],
   ...['weft', 'openapi.json'],
@@ -71,18 +58,11 @@ const SHARED: readonly (readonly [methods: string, path: RegExp])[] = [
   ['GET HEAD DELETE', /^\/networks\/[^/]+$/],
 ];
 
-/** Options for forwarding a client's request to the engine. */
 type ForwardOptions = Pick<EngineRequest, 'body' | 'timeoutMs'>;
 
-/** Function that forwards a client's request to the engine. */
 type Forward = (request: Request, options?: ForwardOptions) => Promise<Response | EngineError>;
 
-/**
- * Returns a handler that merges the responses of weft and the Docker Engine for `/_ping`,
- * `/version`, `/info`, `/events` and `/networks`. weft alone serves all other paths.
- *
- * @param weft - Handler of the agent's own API.
- */
+/** Merges the responses of `weft` and the engine for {@link SHARED} and `/networks`. */
 export function withEngine(
   weft: FetchHandler,
   engine: EngineConnection,
@@ -107,11 +87,7 @@ export function withEngine(
   };
 }
 
-/**
- * Forwards a client's request to the engine.
- *
- * @returns the engine's response, or the error that prevented a response
- */
+/** Returns the engine's response, or the error that prevented one. */
 async function forward(
   engine: EngineConnection,
   { method, url, signal }: Request,
@@ -126,10 +102,7 @@ async function forward(
   }
 }
 
-/**
- * Merges the `/_ping` responses of weft and the Docker Engine. Reports the older of their API
- * versions, which both support.
- */
+/** Merges both responses. Reports the older API version, which both support. */
 async function ping(ours: Response, engine: EngineConnection, role: SwarmRole): Promise<Response> {
   const headers = new Headers(ours.headers);
   headers.set('swarm', role);
@@ -200,10 +173,7 @@ async function withWarning(ours: Response, reason: string): Promise<Response> {
   return Response.json({ ...object, Warnings });
 }
 
-/**
- * Merges the event streams of weft and the engine. Returns a single stream if the other is
- * unavailable.
- */
+/** Merges both event streams. Returns a single one if the other is unavailable. */
 async function events(
   weft: FetchHandler,
   engine: EngineConnection,
@@ -211,8 +181,7 @@ async function events(
 ): Promise<Response> {
   const [ours, theirs] = await Promise.all([weft(request), forward(engine, request)]);
   const parts = [ours, ...(theirs instanceof EngineError ? [] : [theirs])];
-  // weft and the Docker Engine parse the same `/events` parameters, so an HTTP 400 from either one
-  // applies to both.
+  // Both parse the same parameters, so a 400 from either applies to both.
   const refusal = parts.find(({ status }) => status === 400);
   const streams = parts.filter((part) => part.ok && part.body !== null);
   if (refusal === undefined && streams.length > 0) {
@@ -238,11 +207,7 @@ function compareVersions(a: string, b: string): number {
   return majorA - majorB || minorA - minorB;
 }
 
-/**
- * Creates a handler that serves `/networks` for the cluster and the engine together.
- *
- * @returns a handler that returns undefined for requests that are not about networks
- */
+/** Serves `/networks` for cluster and engine. The handler returns undefined for other paths. */
 function engineNetworks(
   weft: FetchHandler,
   forward: Forward,
@@ -302,10 +267,7 @@ async function isTaskNetworkName(theirs: Response, { method, url }: Request): Pr
   );
 }
 
-/**
- * Prunes unused networks in both the cluster and the local Docker Engine. A failure of one prune
- * does not stop the other.
- */
+/** Prunes the cluster and the engine. A failure of one does not stop the other. */
 async function prune(weft: FetchHandler, forward: Forward, request: Request): Promise<Response> {
   const ours = await weft(request);
   if (ours.status === 400) return ours;
@@ -321,10 +283,7 @@ async function prune(weft: FetchHandler, forward: Forward, request: Request): Pr
   return Response.json({ NetworksDeleted: [...new Set(deleted)] });
 }
 
-/**
- * Inspects or deletes one network. A cluster network takes precedence over an engine network with
- * the same name.
- */
+/** A cluster network takes precedence over an engine network with the same name. */
 async function inspectOrDelete(
   weft: FetchHandler,
   forward: Forward,
@@ -378,12 +337,7 @@ function discard(response: Response): void {
   response.body?.cancel().catch(() => undefined); // A failed body stream needs no cleanup.
 }
 
-/**
- * Checks whether an API request is for the Docker Engine alone, because weft plays no part in
- * serving its path.
- *
- * @param path - Request path without the query string.
- */
+/** Checks whether only the engine serves a request. `path` has no query string. */
 export function isForEngine(method: string, path: string): boolean {
   const plain = withoutVersion(path);
   const [, family = ''] = plain.split('/');

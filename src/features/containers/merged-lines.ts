@@ -1,20 +1,13 @@
-/** Byte stream of newline-terminated lines. */
 type Lines = ReadableStream<Uint8Array>;
 
-/**
- * Maximum length of a line in an event stream. Exceeds any Docker event, whose largest part is the
- * object's labels.
- */
+/** Exceeds any Docker event, whose largest part is the object's labels. */
 const LINE_BYTES_MAX = 1024 * 1024;
 const LINE_FEED = 10;
 
 /**
- * Merges several streams into one, passing whole lines in order of arrival.
- *
- * The merged stream ends when the last source ends. It fails as soon as any source fails, so the
- * reader knows that lines are missing. Canceling the merged stream cancels all sources.
- *
- * Memory is BOUNDED by one line and one chunk per source, because sources are read only on demand.
+ * Merges streams by whole lines, in order of arrival, until the last one ends. Fails with any
+ * source, so the reader knows that lines are missing. Canceling cancels all sources. BOUNDED by one
+ * line and one chunk per source, because they are read only on demand.
  */
 export function mergeLines(streams: readonly Lines[]): Lines {
   const sources = streams.map((stream) => stream.getReader());
@@ -44,15 +37,9 @@ type Arrival =
   | { readonly reader: LineReader; readonly lines: Uint8Array | undefined }
   | { readonly error: unknown };
 
-/**
- * Queue of the lines read from several streams, in order of arrival. The queue replaces
- * `Promise.race`, which would leak memory with every line while one of the streams is idle.
- */
+/** Replaces `Promise.race`, which would leak with every line while one stream is idle. */
 class Arrivals {
-  /**
-   * Lines and errors that were read from the source streams but not yet consumed. The queue is
-   * BOUNDED to one result per stream.
-   */
+  /** Unconsumed lines and errors. BOUNDED to one result per stream. */
   readonly #arrived: Arrival[] = [];
   #open: number;
   #wake: () => void = () => {};
@@ -62,11 +49,7 @@ class Arrivals {
     for (const reader of readers) this.#read(reader);
   }
 
-  /**
-   * Returns the next lines from any source stream, or undefined once all streams have ended.
-   *
-   * @throws the stream's own error if a source stream fails
-   */
+  /** Returns the next lines, or undefined after all streams. Throws a failed source's error. */
   async next(): Promise<Uint8Array | undefined> {
     while (this.#open > 0) {
       const arrival = this.#arrived.shift();
@@ -98,7 +81,6 @@ class Arrivals {
   }
 }
 
-/** Reader that returns only whole lines from a byte stream. */
 class LineReader {
   readonly #reader: ReadableStreamDefaultReader<Uint8Array>;
   #partialLine: Uint8Array = new Uint8Array(0);
@@ -107,11 +89,7 @@ class LineReader {
     this.#reader = reader;
   }
 
-  /**
-   * Returns one or more whole lines, or undefined at the end of the stream.
-   *
-   * @throws {RangeError} if a line is too long
-   */
+  /** Returns whole lines, or undefined at the end. Throws a `RangeError` for a long line. */
   async next(): Promise<Uint8Array | undefined> {
     for (;;) {
       const { done, value } = await this.#reader.read();
@@ -129,10 +107,7 @@ class LineReader {
     }
   }
 
-  /**
-   * Returns the stream's unterminated last line with a line feed appended, or undefined if there is
-   * none.
-   */
+  /** Returns an unterminated last line, with a line feed appended. */
   #rest(): Uint8Array | undefined {
     if (this.#partialLine.length === 0) return undefined;
     const lines = joinBytes(this.#partialLine, Uint8Array.of(LINE_FEED));

@@ -23,9 +23,7 @@ import { ReportCollector } from './report-collector.ts';
 import { followTaskLog, serviceLogs } from './service-log-feed.ts';
 import { type Collection, StateFeed } from './state-feed.ts';
 
-/** Maximum number of flow records in the result of a search. */
 const SEARCH_LIMIT = 200;
-/** Timeout of the query for a node's details. */
 const DETAILS_TIMEOUT_MS = 4_000;
 
 /** Connects the dashboard's routes to the data of this agent and its cluster. */

@@ -66,7 +66,6 @@ export function clusterReport(
   };
 }
 
-/** Lists the addresses of both IP families. */
 export function addressesOf(attachments: readonly AddressAssignment[]): string[] {
   return attachments.flatMap(({ address, address6 }) => (address6 ? [address, address6] : address));
 }

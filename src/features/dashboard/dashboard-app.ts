@@ -54,7 +54,6 @@ const refusalSchema = z.object({
   port: z.string({ error: PORT_EXPECTED }).regex(/^(\d{1,5}\/)?[a-z\d]{1,8}$/, PORT_EXPECTED),
 });
 
-/** Parties and port of a refused flow. */
 export interface RefusalQuery {
   readonly from: string;
   readonly to: string;
@@ -76,9 +75,7 @@ export interface DashboardAppDeps {
   readonly clock: Pick<Clock, 'epochMs'>;
   readonly log: Log;
   readonly source: DashboardSource;
-  /** Files of the page, by name. */
   readonly files: ReadonlyMap<string, PageFile>;
-  /** Checks a request's `Host` header. */
   readonly acceptsHost: (header: string | null) => boolean;
   /** Checks a token. Returns a signal that aborts when the valid token is replaced. */
   readonly admit: (token: string) => Promise<AbortSignal | undefined>;
@@ -159,11 +156,7 @@ function readTerms(text: string): FlowTerms {
 /** Parts of a state, each as a member of a JSON object. */
 type PartTexts = ReadonlySet<string>;
 
-/**
- * Yields the changed parts of each state as JSON.
- *
- * @param texts - Cache with which all streams share the serialization of a state.
- */
+/** Yields each state's changed parts as JSON. All streams share the cache `texts`. */
 async function* stateUpdates(
   states: AsyncIterable<DashboardState>,
   texts: WeakMap<DashboardState, PartTexts>,

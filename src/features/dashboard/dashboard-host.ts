@@ -14,7 +14,6 @@ import type { Diagnostics } from '../diagnostics/diagnostics.ts';
 import type { Flows } from '../flows/flows.ts';
 import type { NodeJournal } from './node-journal.ts';
 
-/** Parts of a running node that the dashboard reads. */
 export interface DashboardNode {
   readonly queries: NodeQueries;
   readonly flows: Pick<Flows, 'pairs' | 'query'>;

@@ -34,7 +34,6 @@ export interface DashboardStatus {
   readonly problem?: string;
 }
 
-/** Answer to `POST /weft/dashboard`. */
 export interface DashboardAccess {
   /** Address on which the agent listens. */
   readonly host: string;

@@ -28,7 +28,6 @@ const FAILURES_SHOWN_MAX = 5;
 /** Maximum time between the observations of one event by this node and by the leader. */
 const SAME_EVENT_MS = 30_000;
 
-/** Everything that one node knows about its cluster. */
 export interface Knowledge {
   readonly nowMs: number;
   readonly viewer: Viewer;
@@ -144,9 +143,8 @@ function reportedTasks(
 }
 
 /**
- * Selects the tasks to show. A failure stays for a while, or as long as it explains a missing replica.
- *
- * @param reported - Tasks, newest change first.
+ * Selects from tasks, newest change first. A failure stays a while, or while it explains a missing
+ * replica.
  */
 function taskRows(
   reported: readonly ReportedTask[],

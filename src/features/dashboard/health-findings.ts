@@ -17,10 +17,8 @@ import type { Observation } from './report-collector.ts';
 const LOSS_RATIO_MIN = 0.1;
 /** Maximum number of findings with one code. One further finding counts the rest. */
 const SAME_CODE_MAX = 4;
-/** Maximum number of findings. */
 const FINDINGS_MAX = 100;
 
-/** Data from which the health of a cluster follows. */
 export interface HealthFacts
   extends Pick<DashboardState, 'viewer' | 'nodes' | 'tasks' | 'services' | 'refusals'> {
   /** Nodes with a current report. */
@@ -40,11 +38,7 @@ export function clusterHealth(facts: HealthFacts): Health {
   ]);
 }
 
-/**
- * Sorts and counts findings.
- *
- * @param allWell - Summary for the case without findings.
- */
+/** Sorts and counts findings. `allWell` is the summary if there are none. */
 export function healthOf(allWell: string, all: readonly Finding[]): Health {
   const { fault = [], warning = [] } = Object.groupBy(all, ({ severity }) => severity);
   if (all.length === 0) return { level: 'ok', summary: allWell, findings: [] };

@@ -10,7 +10,6 @@ import type { DashboardEvent } from '../../protocol/messages/dashboard-messages.
 /** Maximum number of events that the dashboard shows, and that each of its sources keeps. */
 export const EVENTS_MAX = 20;
 
-/** Event without its time. */
 export type Change = Omit<DashboardEvent, 'atMs'>;
 
 /** Describes a new state of a node. The journal and the leader use the same words. */
@@ -19,15 +18,11 @@ export function nodeChange(node: string, state: 'down' | 'back' | 'left'): Chang
   return { severity: state === 'down' ? 'fault' : 'info', text, node };
 }
 
-/** Describes the creation or removal of a service. */
 export function serviceChange(service: string, verb: 'created' | 'removed'): Change {
   return { severity: 'info', text: `Service ${service} was ${verb}`, service };
 }
 
-/**
- * Changes that this node has observed since its agent started. They give the dashboard a history
- * while no manager answers.
- */
+/** Changes since the agent started, which give the dashboard a history without a manager. */
 export class NodeJournal {
   readonly #clock: Pick<Clock, 'epochMs'>;
   /** Events, oldest first. The list is BOUNDED by {@link EVENTS_MAX}. */

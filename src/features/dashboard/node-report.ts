@@ -24,10 +24,7 @@ const PUBLIC_ERRORS = [
   /^(No such image|Cannot start)/,
 ];
 
-/**
- * Shortens a task's error for a worker. An error can quote a command, an image, a template with an
- * environment value, or the task's output.
- */
+/** Hides from workers what an error can quote: a command, image, environment or output. */
 export function publicError(error: string): string {
   const kept = PUBLIC_ERRORS.map((pattern) => pattern.exec(error)?.[0]).find(Boolean);
   return kept === error ? error : `${kept ?? 'error'} (a manager shows the details)`;
@@ -69,7 +66,6 @@ export async function nodeReport(
   };
 }
 
-/** Builds the details for the page of this node. */
 export function nodeDetails(node: DashboardNode): ReportedDetails {
   const names = new Map(node.queries.nodes().map(({ id, name }) => [id, name]));
   const { isActive, reason = 'the fast path is off' } = node.fastPath.report;

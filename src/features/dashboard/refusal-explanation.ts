@@ -13,11 +13,7 @@ const KIND_OF_GROUP: ReadonlyMap<string, string> = new Map([
 
 type Sources = Pick<DashboardNode, 'flows' | 'diagnostics' | 'assignments'>;
 
-/**
- * Explains what the current rules do with a refused flow, as `weft rules check` does.
- *
- * @throws {LocalApiError} if a party is unknown, or the port is invalid
- */
+/** Explains a refused flow as `weft rules check` does. Throws for an unknown party or port. */
 export async function explainRefusal(
   node: Sources,
   query: RefusalQuery,

@@ -14,7 +14,6 @@ export const QUERIES_PER_ROUND_MAX = 50;
 /** Maximum difference of two clocks that is not corrected. */
 const CLOCK_SLACK_MS = 1_000;
 
-/** Knowledge about one node. */
 export interface Observation {
   readonly node: QueriedNode;
   /** Last report of the node, which may be old. */
@@ -70,7 +69,6 @@ export class ReportCollector {
     await Promise.all(polls.map(({ poll }) => poll.open));
   }
 
-  /** Returns the current knowledge about each node. */
   observations(): Observation[] {
     return this.#queries.nodes().map((node) => {
       const poll = this.#polls.get(node.id);

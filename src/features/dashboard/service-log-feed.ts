@@ -10,7 +10,6 @@ const TAIL_LINES = 50;
 /** Maximum number of task logs that one page follows at a time. */
 export const FOLLOWED_MAX = 32;
 
-/** Source of the logs of tasks. */
 export interface LogSource {
   /** Yields the dashboard's states, which reveal new tasks. */
   readonly states: (signal: AbortSignal) => AsyncIterable<Pick<DashboardState, 'tasks' | 'viewer'>>;

@@ -9,7 +9,6 @@ import { findNamed, type Named, type NamedPort } from '../../node/common/find-na
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 
-/** Parameters of a packet capture that an operator requests. */
 export interface CaptureRequest {
   /** Name or id of a network. */
   readonly network: string;
@@ -27,16 +26,11 @@ export interface CaptureRequest {
 
 /** Peer node that a packet capture can filter on. The peer's IP address also works as its name. */
 export interface NamedPeer extends Named {
-  /** Address of the peer's VTEP. */
   readonly address: string;
-  /**
-   * Index of the peer in the data plane's traffic counters. {@link SLOT_OF_OTHERS} if the peer has
-   * no counters of its own.
-   */
+  /** Index in the traffic counters, or {@link SLOT_OF_OTHERS}. */
   readonly slot: number;
 }
 
-/** Networks, switch ports and peers that a packet capture on this node can filter on. */
 export interface CaptureNames {
   readonly networks: readonly (Named & { readonly vni: number; readonly ingress: boolean })[];
   readonly ports: readonly NamedPort[];
@@ -45,19 +39,12 @@ export interface CaptureNames {
   readonly peers: readonly NamedPeer[];
 }
 
-/** Name and description of an interface in a capture file. */
 export interface InterfaceName {
   readonly name: string;
   readonly description: string;
 }
 
-/**
- * Builds the frame filter for a packet capture. The host interface `weft0` counts as part of the
- * ingress network.
- *
- * @throws {LocalApiError} if the request names an unknown network, task or peer. The error lists
- *   the known names.
- */
+/** Counts `weft0` as part of the ingress network. An unknown name throws, with the known ones. */
 export function captureFilter(request: CaptureRequest, names: CaptureNames): CaptureFilter {
   const network = findNamed('networks', request.network, names.networks);
   const { snaplen } = request;
@@ -81,10 +68,7 @@ export function captureFilter(request: CaptureRequest, names: CaptureNames): Cap
   return { scopes, snaplen, peer: peer.slot };
 }
 
-/**
- * Names the switch port or peer at which a frame was captured. Falls back to the number if the port
- * or peer no longer exists.
- */
+/** Names the switch port or peer of a frame, or gives its number if it is gone. */
 export function captureInterface(
   crossing: number,
   point: number,
@@ -106,14 +90,9 @@ export function captureInterface(
   return { name: port.name, description: `task ${port.id}, ${port.address} on ${network}` };
 }
 
-/** Lookup of the name of a traffic rule by its number. */
 export type RuleNames = (rule: number) => string | undefined;
 
-/**
- * Says why the switch did not forward a frame. Returns undefined for a forwarded frame.
- *
- * @param verdict - Index of the drop reason plus one, and the number of the rule. Each may be 0.
- */
+/** Says why a frame was not forwarded. `drop` is the reason's index plus one, or 0. */
 export function verdictText(
   { drop, rule }: { readonly drop: number; readonly rule: number },
   ruleName: RuleNames,
@@ -122,7 +101,6 @@ export function verdictText(
   return drop === 0 ? undefined : `dropped: ${DROP_REASONS[drop - 1] ?? drop}`;
 }
 
-/** Returns the error for a request that exceeds the maximum number of concurrent captures. */
 export function tooManyCaptures(): LocalApiError {
   return new LocalApiError(
     409,

@@ -20,10 +20,7 @@ import {
 } from './capture-target.ts';
 import { PcapngWriter } from './pcapng.ts';
 
-/**
- * Interval between polls of a packet capture's ring buffer. The data plane sends no notification,
- * because that would wake the main thread for every packet.
- */
+/** Interval between polls of the ring. A notification would wake this thread for each packet. */
 const POLL_INTERVAL_MS = 20;
 /** Approximate size of each chunk of the pcapng stream. */
 const CHUNK_BYTES = 256 * 1024;
@@ -49,13 +46,10 @@ export class Captures {
   }
 
   /**
-   * Starts a capture. The capture stops at its count or duration, on {@link end}, or when its
-   * stream is canceled. Forwarding never waits for a slow reader: the capture drops frames and
-   * reports their number in the stream.
+   * Starts a capture, until its count or duration, {@link end} with the client's `id`, or a
+   * canceled stream. For a slow reader, it drops frames and reports their number.
    *
-   * @param id - Id that the client chooses, and later passes to {@link end}.
-   * @throws {LocalApiError} if the request names an unknown object, or too many captures are
-   *   running
+   * @throws {LocalApiError} if a name is unknown, or too many captures are running
    */
   async start(id: string, request: CaptureRequest): Promise<ReadableStream<Uint8Array>> {
     const { capture, names } = this.#deps;
@@ -78,18 +72,13 @@ export class Captures {
     }
   }
 
-  /**
-   * Stops a capture. The stream delivers the frames captured so far and then closes.
-   *
-   * @returns true if the capture was running
-   */
+  /** Ends the stream after the frames so far. Returns true if the capture was running. */
   end(id: string): boolean {
     const running = this.#running.get(id);
     running?.abort();
     return running !== undefined;
   }
 
-  /** Stops all packet captures. */
   close(): void {
     for (const running of this.#running.values()) running.abort();
   }
@@ -156,21 +145,14 @@ interface InterfaceTally {
   lost: number;
 }
 
-/**
- * Converter from a capture's ring buffer to pcapng. Writes each interface's description before that
- * interface's first frame.
- */
+/** Converter from a ring to pcapng. Describes each interface before its first frame. */
 class CaptureFile {
   readonly #names: () => CaptureNames;
   readonly #ruleName: RuleNames;
   readonly #snaplen: number;
   readonly #countMax: number;
   readonly #writer = new PcapngWriter();
-  /**
-   * Numbers of captured and dropped frames per pcapng interface. A switch port's key is its id. A
-   * peer's key is the bitwise complement of its traffic counter index. The map is BOUNDED by the
-   * number of switch ports and peers.
-   */
+  /** Counts by a switch port's id, or a peer's complemented slot. BOUNDED by ports and peers. */
   readonly #interfaces = new Map<number, InterfaceTally>();
   #last: InterfaceTally | undefined;
   #count = 0;
@@ -186,7 +168,6 @@ class CaptureFile {
     this.#countMax = count ?? Number.POSITIVE_INFINITY;
   }
 
-  /** True once the requested number of frames has been captured. */
   get isComplete(): boolean {
     return this.#count >= this.#countMax;
   }
@@ -219,10 +200,7 @@ class CaptureFile {
     return this.#writer.take();
   }
 
-  /**
-   * Returns the pcapng statistics blocks of all interfaces. A dropped frame's interface is unknown,
-   * so the drop counts against the interface of the next captured frame.
-   */
+  /** Returns the statistics. A drop has no known interface, so counts for the next frame's. */
   end(ring: CaptureRecords, timeUs: number): Uint8Array {
     if (this.#last !== undefined && !this.isComplete) this.#last.lost += ring.lost - this.#lost;
     for (const { interfaceId, kept, lost } of this.#interfaces.values()) {

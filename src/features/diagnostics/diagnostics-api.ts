@@ -10,15 +10,12 @@ import type { Diagnostics } from './diagnostics.ts';
 import { FLOWS_PER_PAGE } from './flow-report.ts';
 import { LOOKUP_TYPES } from './name-lookup.ts';
 
-/**
- * Default number of bytes to capture of each frame. The default covers whole frames, as in tcpdump.
- */
+/** Covers whole frames, as in tcpdump. */
 const SNAPLEN_DEFAULT = 262_144;
 /** Minimum snapshot length (snaplen) of a packet capture: the size of an Ethernet header. */
 const SNAPLEN_MIN = 14;
 /** Maximum duration of a packet capture: the longest delay of a Node.js timer, about 24 days. */
 const DURATION_MS_MAX = 0x7fff_ffff;
-/** Maximum size of the request for a trace. */
 const TRACE_BYTES_MAX = 1024 * 1024;
 
 const name = z.string({ error: 'expected a name or an id' }).min(1, 'expected a name or an id');
@@ -121,7 +118,6 @@ function inCluster(diagnostics: () => Diagnostics | undefined): Diagnostics {
   throw outsideCluster();
 }
 
-/** Returns a schema for a decimal integer in a query parameter. */
 function integer(min: number, max: number): z.ZodType<number, string> {
   return z
     .string()

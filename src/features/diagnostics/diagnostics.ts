@@ -76,27 +76,22 @@ export class Diagnostics {
     });
   }
 
-  /** Returns the data plane's counters of packets and bytes. */
   traffic(): Readonly<Record<TrafficCounter, number>> {
     return this.#node.dataPlane.counters.traffic();
   }
 
-  /** Lists the traffic rules. See {@link listRules}. */
   rules(service?: string): ListedRule[] {
     return listRules(this.#node.tables.rules.book, service);
   }
 
-  /** Explains what the traffic rules do with a client's traffic. See {@link checkRules}. */
   checkRules(query: RuleQuery): RuleCheck {
     return checkRules(this.#node.tables.rules.book, this.#node.view, query);
   }
 
-  /** Returns the traffic counters of each peer. */
   peers(): PeerReport[] {
     return peerReports(this.#peers(), this.#node.dataPlane.peerCounters);
   }
 
-  /** Returns the state and the usage of the fast path. */
   fastPath(): FastPathStatus {
     const { fastPath, dataPlane, ports } = this.#node;
     const { size = 0, capacity = 0 } = dataPlane.fastPathEntries ?? {};
@@ -108,13 +103,7 @@ export class Diagnostics {
     };
   }
 
-  /**
-   * Returns one page of the tracked connections. Reads the memory-mapped flow table and fast path
-   * entries without involving a packet thread.
-   *
-   * @throws {LocalApiError} if the request names an unknown network, task or service. The error
-   *   lists the known names.
-   */
+  /** Reads the mapped flow table and fast path without a packet thread. See {@link flowPage}. */
   flows(request: FlowRequest): FlowPage {
     const table = this.#node.dataPlane.flowTable;
     const source: FlowSource = {
@@ -132,12 +121,6 @@ export class Diagnostics {
     return memberReports(this.#node.peers.members(), announcingNodes(this.#node.peers.visible()));
   }
 
-  /**
-   * Returns the gossiped endpoints that match a request's filters.
-   *
-   * @throws {LocalApiError} if the request names an unknown network, service or node. The error
-   *   lists the known names.
-   */
   endpoints(request: EndpointRequest): EndpointReport[] {
     const { networks = [], services = [], tasks = [] } = this.#node.assignments ?? {};
     const names = { networks, services, tasks: tasks.map(namedTask) };
@@ -145,11 +128,8 @@ export class Diagnostics {
   }
 
   /**
-   * Waits up to 5 s until all live nodes have applied the currently announced endpoints of a
-   * service.
-   *
-   * @returns the names of the nodes that did not confirm
-   * @throws {LocalApiError} if there is no such service
+   * Waits up to 5 s until all live nodes have a service's endpoints. Returns the names of those
+   * that did not confirm, and throws a `LocalApiError` for an unknown service.
    */
   async confirm(service: string): Promise<readonly string[]> {
     const holders = new Set(this.endpoints({ service }).map(({ nodeId }) => nodeId));
@@ -160,28 +140,17 @@ export class Diagnostics {
     return missing.map((id) => names.get(id) ?? id);
   }
 
-  /**
-   * Returns hashes of the gossiped endpoint table, with which an operator can check that nodes
-   * agree.
-   */
+  /** Returns hashes of the endpoint table, by which an operator checks that nodes agree. */
   digests(): DigestReport[] {
     return digestReports(this.#node.peers.visible(), this.#node.assignments?.networks ?? []);
   }
 
-  /**
-   * Returns the addresses of this node's DNS server and the host's resolver configuration.
-   *
-   * @throws {LocalApiError} if this node serves no DNS
-   */
+  /** @throws {LocalApiError} if this node serves no DNS */
   async names(): Promise<NamesReport> {
     return namesReport(requireNames(this.#node.names), await hostResolver());
   }
 
-  /**
-   * Resolves a name by querying this node's own DNS server.
-   *
-   * @throws {LocalApiError} if the request names an unknown network, or the server does not respond
-   */
+  /** Queries this node's own DNS server. See {@link lookUp}. */
   async lookUp(request: LookupRequest): Promise<readonly LookupReport[]> {
     const names = requireNames(this.#node.names);
     const zones = names.zones();

@@ -18,16 +18,12 @@ export interface EndpointRequest {
 export interface EndpointNames {
   readonly networks: readonly Named[];
   readonly services: readonly Named[];
-  /** Tasks of this node. */
   readonly tasks: readonly Named[];
 }
 
 /** Network attachment of a task, as the task's node announces it through gossip. */
 export interface EndpointReport {
-  /**
-   * Name of the network, or its id if the name is unknown. `node`, `service` and `task` follow the
-   * same rule.
-   */
+  /** Name, or the id if that is unknown. Likewise `node`, `service` and `task`. */
   readonly network: string;
   readonly networkId: string;
   readonly address: string;
@@ -40,19 +36,13 @@ export interface EndpointReport {
   readonly task: string;
   readonly taskId: string;
   readonly state: string;
-  /**
-   * Published TCP ports on which the task does not listen, such as `443` or `21100-21110`. Absent
-   * if there are none.
-   */
+  /** Published TCP ports without a listener, such as `443` or `21100-21110`, if any. */
   readonly closedPorts?: readonly string[];
 }
 
 /** Hash of the gossiped endpoint table, covering either one network or the whole table. */
 export interface DigestReport {
-  /**
-   * Name of the network that the digest covers. Absent for the digest of the whole endpoint table,
-   * which includes VTEPs.
-   */
+  /** Absent for the digest of the whole table, which includes VTEPs. */
   readonly network?: string;
   readonly networkId?: string;
   readonly endpoints: number;
@@ -69,12 +59,7 @@ export function announcingNodes(entries: readonly VisibleEntry[]): Named[] {
   return [...names].map(([id, name]) => ({ id, name }));
 }
 
-/**
- * Returns the endpoints that match a request's filters, sorted by network, address and node.
- *
- * @throws {LocalApiError} if the request names an unknown network, service or node. The error lists
- *   the known names.
- */
+/** Sorts by network, address and node. An unknown name throws, with the known ones. */
 export function endpointReports(
   entries: readonly VisibleEntry[],
   names: EndpointNames,
@@ -131,8 +116,7 @@ function endpointReport(
   if (record === undefined) return undefined;
   const { networkId, address, address6, serviceId, taskId, state } = record;
   const { names = [], closedPorts = [] } = record;
-  // This node's assignments hold only the names of local tasks. For a remote task, use the name
-  // that its node announces.
+  // The assignments name only local tasks. A remote task's node announces its name.
   const announced = namedTask({ id: taskId, name: names[0] ?? taskId });
   const known = nameOf(taskId);
   return {

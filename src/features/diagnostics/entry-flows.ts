@@ -56,11 +56,7 @@ export class EntryFlows {
     return withEntries(flow, own, this.#find(replyTo(afterNat(flow))));
   }
 
-  /**
-   * Yields each flow between two endpoints once, with the slot that stands for the flow.
-   *
-   * @param isEndpoint - Checks whether an endpoint of the network `scope` has the address.
-   */
+  /** Yields each flow between two endpoints once, with the slot that stands for it. */
   *direct(
     firstSlot: number,
     isEndpoint: (scope: number, address: Ip) => boolean,
@@ -101,10 +97,7 @@ function withEntries(
   };
 }
 
-/**
- * Guesses the direction of an entry between two endpoints. The node does not record which endpoint
- * connected, but a client's ephemeral port is normally the higher port.
- */
+/** Guesses who connected, which no node records: a client's port is normally the higher one. */
 function isFromClient({ protocol, icmpType, sourcePort, destinationPort }: EntryRecord): boolean {
   if (protocol === PROTO_TCP || protocol === PROTO_UDP) return sourcePort >= destinationPort;
   return icmpType === ICMP_ECHO_REQUEST || icmpType === ICMPV6_ECHO_REQUEST;

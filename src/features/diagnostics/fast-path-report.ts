@@ -2,7 +2,6 @@ import type { TrafficCounter } from '../../dataplane/counters.ts';
 import type { Metrics } from '../../io/metrics.ts';
 import type { FastPathReport } from '../../node/underlay/fast-path.ts';
 
-/** State and usage of the fast path on this node. */
 export interface FastPathStatus extends FastPathReport {
   /** Number of entries in use. A flow takes one entry per direction. */
   readonly entries: number;
@@ -12,7 +11,6 @@ export interface FastPathStatus extends FastPathReport {
   readonly tapEndpoints: number;
 }
 
-/** Parts of a node that the fast path's metrics read. */
 export interface FastPathSources {
   fastPath(): FastPathStatus;
   traffic(): Readonly<Partial<Record<TrafficCounter, number>>>;

@@ -7,15 +7,10 @@ import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { EntryFlows, type FastPathTraffic, type ListedFlow } from './entry-flows.ts';
 
-/**
- * Maximum number of flow table slots to scan for one page of a flow listing. Scanning this many
- * free slots takes about a millisecond.
- */
+/** Maximum number of slots scanned per page. This many free slots take about a millisecond. */
 const SLOTS_PER_PAGE = 65_536;
-/** Maximum number of flows in one page of a flow listing. */
 export const FLOWS_PER_PAGE = 1_000;
 
-/** Filters and paging parameters for a flow listing. */
 export interface FlowRequest {
   /** Name or id of a network. */
   readonly network?: string | undefined;
@@ -29,7 +24,6 @@ export interface FlowRequest {
   readonly cursor: number;
 }
 
-/** A task's attachment to a network. */
 export interface FlowEndpoint {
   readonly networkId: string;
   readonly address: Ip;
@@ -54,7 +48,6 @@ export interface FlowNames {
   })[];
   /** Tasks whose names this node knows. The flow listing shows other tasks by id. */
   readonly tasks: readonly Named[];
-  /** Endpoints of all nodes. */
   readonly endpoints: readonly FlowEndpoint[];
 }
 
@@ -71,10 +64,7 @@ export interface FlowView {
   readonly protocol: string;
   /** Client's `address:port`. `vip`, `backend` and `via` have the same format. */
   readonly client: string;
-  /**
-   * VIP to which the client connected, if any. For a `return` flow, only the ingress node knows the
-   * VIP.
-   */
+  /** VIP to which the client connected. Only the ingress node knows that of a `return` flow. */
   readonly vip?: string;
   readonly service?: string;
   readonly backend: string;
@@ -95,7 +85,6 @@ export interface FlowView {
   readonly fastPath?: FastPathTraffic;
 }
 
-/** Page of flows, with the cursor of the next page. */
 export interface FlowPage {
   readonly flows: readonly FlowView[];
   /** Cursor for the next request. Absent on the last page. */
@@ -125,13 +114,11 @@ const PROTOCOL_NAMES: ReadonlyMap<number, string> = new Map([
 ]);
 
 /**
- * Returns the next page of flows that match a request. Scans a bounded part of the flow table, so
- * even an empty page may have a next page. Direct flows follow the flow table: a cursor beyond the
- * table's capacity selects a slot of the fast path.
+ * Returns the next page of matching flows. The scan is bounded, so even an empty page may have a
+ * next one. A cursor beyond the flow table selects a fast path slot, for direct flows.
  *
- * @param nowMs - Wall-clock milliseconds since the Unix epoch.
- * @throws {LocalApiError} if the request names an unknown network, task or service. The error lists
- *   the known names.
+ * @param nowMs - Time since the Unix epoch.
+ * @throws {LocalApiError} for an unknown network, task or service, with the known names
  */
 export function flowPage(
   table: FlowSource,
@@ -266,10 +253,7 @@ function flowDescriber(names: FlowNames): (flow: ListedFlow) => FlowView {
   };
 }
 
-/**
- * Returns a map from each VIP to its service's name. Each key combines the VIP with its network's
- * VNI, or with `HOST_SCOPE` for a published port.
- */
+/** Returns service names by VIP and VNI, or by VIP and `HOST_SCOPE` for a published port. */
 function vipNames(names: FlowNames): ReadonlyMap<string, string> {
   const vnis = vnisOf(names);
   const found = new Map<string, string>();
@@ -297,10 +281,7 @@ function vnisOf({ networks }: FlowNames): ReadonlyMap<string, number> {
   return new Map(networks.map(({ id, vni }) => [id, vni]));
 }
 
-/**
- * Returns a `VNI/address` lookup key for each address of an endpoint. Returns no keys if this node
- * does not know the endpoint's network.
- */
+/** Returns `VNI/address` for each address of an endpoint, unless its network is unknown. */
 function keysOf(
   { networkId, address, address6 }: FlowEndpoint,
   vnis: ReadonlyMap<string, number>,
@@ -319,10 +300,7 @@ function backendKey({ kind, scope, source, outScope, newDestination }: ListedFlo
   return kind === 'return' ? addressKey(scope, source) : addressKey(outScope, newDestination);
 }
 
-/**
- * Returns the name of the service to which a flow's client connected. For a flow from the host
- * interface, checks the VIPs of published ports and then the destination network's VIPs.
- */
+/** Names the service. For a flow from the host, published ports precede the network's VIPs. */
 function serviceOf(
   { scope, outScope, destination }: ListedFlow,
   services: ReadonlyMap<string, string>,

@@ -8,40 +8,27 @@ import { LocalApiError } from '../../node/common/local-api-error.ts';
 import type { HostResolver } from '../../node/names/host-resolver.ts';
 import type { NameListen, Names } from '../../node/names/names.ts';
 
-/** DNS record types that a lookup supports. */
 export const LOOKUP_TYPES = ['A', 'AAAA', 'PTR', 'SRV', 'CNAME', 'NS', 'SOA', 'TXT'] as const;
 
-/** Parameters of a DNS lookup that an operator requests. */
 export interface LookupRequest {
   /** Name to resolve, or an address for a reverse lookup. */
   readonly name: string;
-  /**
-   * Name or id of the network from which to send the DNS query. If absent, the query goes to the
-   * host's DNS stub.
-   */
+  /** Name or id of the network to ask from. If absent, the host's stub gets the query. */
   readonly network?: string | undefined;
-  /**
-   * Record type. Defaults to PTR for an address, SRV for a name that starts with `_`, and otherwise
-   * A and AAAA.
-   */
+  /** Defaults to PTR for an address, SRV for a name that starts with `_`, else A and AAAA. */
   readonly type?: (typeof LOOKUP_TYPES)[number] | undefined;
 }
 
-/** Resource record from a DNS response. */
 export interface LookupRecord {
   readonly name: string;
   readonly type: string;
   readonly ttlSeconds: number;
   readonly data: string;
-  /**
-   * Network that contains the IP address in this DNS record. `of` names the service, task,
-   * container or node with that address.
-   */
+  /** Network of the record's address. `of` names the service, task, container or node there. */
   readonly network?: string;
   readonly of?: string;
 }
 
-/** Result of one DNS query. */
 export interface LookupReport {
   /** DNS server that received the query, as `address:port`. */
   readonly server: string;
@@ -51,18 +38,12 @@ export interface LookupReport {
   readonly type: string;
   /** DNS response code, such as `NOERROR`. */
   readonly result: string;
-  /**
-   * True if the response is authoritative, so it came from this node rather than an upstream
-   * resolver.
-   */
+  /** True if the response is authoritative, and so not from an upstream resolver. */
   readonly isOwn: boolean;
   readonly records: readonly LookupRecord[];
 }
 
-/**
- * Data for an operator's DNS lookup. Used to pick the server address to query, and to name the
- * owner of each returned IP address.
- */
+/** Data for choosing the server's address, and for naming the owners of returned addresses. */
 export interface LookupSources {
   readonly listening: readonly NameListen[];
   readonly networks: Iterable<ZoneNetwork>;
@@ -77,11 +58,7 @@ const TYPES = new Map<number, string>(
   Object.entries(TYPE).map(([name, type]) => [type, name.toUpperCase()]),
 );
 
-/**
- * Queries this node's DNS server as an ordinary client.
- *
- * @throws {LocalApiError} if there is no such network, or the server does not respond there
- */
+/** Asks as an ordinary client. Throws a `LocalApiError` for an unknown network or silence. */
 export async function lookUp(
   request: LookupRequest,
   sources: LookupSources,
@@ -201,10 +178,7 @@ function dataText(bytes: Uint8Array, record: RecordView): string {
   }
 }
 
-/**
- * Maps each IP address to the service, task, container or node that has it. Leaves an ambiguous
- * address unlabeled, as on two networks with the same subnet.
- */
+/** Names the owner of each address, unless it is ambiguous, as on two equal subnets. */
 function ownersOf({ networks, nodes }: LookupSources) {
   const owners = new Map<string, Pick<LookupRecord, 'network' | 'of'>>();
   const put = (addresses: readonly Ip[], owner: Pick<LookupRecord, 'network' | 'of'>): void => {
@@ -226,7 +200,6 @@ function ownersOf({ networks, nodes }: LookupSources) {
   return owners;
 }
 
-/** Address on which the DNS server listens. */
 export interface NamesAddress {
   /** Listening address, as `address:port`. */
   readonly address: string;
@@ -236,23 +209,17 @@ export interface NamesAddress {
   readonly failure?: string;
 }
 
-/** Addresses of this host's DNS server, and the host's resolver configuration. */
 export interface NamesReport {
   readonly addresses: readonly NamesAddress[];
   readonly host: HostResolver;
 }
 
-/**
- * Builds the response of `GET /names`: the DNS server's addresses and the host's resolver
- * configuration.
- */
+/** Builds the response of `GET /names`. */
 export function namesReport(names: Names, host: HostResolver): NamesReport {
   return { addresses: namesAddresses(names), host };
 }
 
-/**
- * Lists the listening addresses of the DNS server. The address of the host's DNS stub comes last.
- */
+/** Lists the DNS server's addresses, with the host's stub last. */
 export function namesAddresses(names: Names): NamesAddress[] {
   return names.listening().map(({ address, port, network, failure }) => ({
     address: formatIpPort(address, port),

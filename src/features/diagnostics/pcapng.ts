@@ -30,7 +30,6 @@ const FIRST_BUFFER_BYTES = 64 * 1024;
 const TEXT_CHARS_MAX = 16_384;
 const ENCODER = new TextEncoder();
 
-/** Fields of a pcapng Interface Description Block. */
 export interface PcapngInterface {
   readonly name: string;
   readonly description: string;
@@ -38,7 +37,6 @@ export interface PcapngInterface {
   readonly snaplen: number;
 }
 
-/** Fields of a pcapng Enhanced Packet Block. */
 export interface PcapngPacket {
   /** Index of the packet's interface, in the order in which the interfaces were written. */
   readonly interfaceId: number;
@@ -54,7 +52,6 @@ export interface PcapngPacket {
   readonly comment?: string | undefined;
 }
 
-/** Fields of a pcapng Interface Statistics Block. */
 export interface PcapngStatistics {
   readonly interfaceId: number;
   /** Time of the statistics, in microseconds since the Unix epoch. */
@@ -84,10 +81,7 @@ export class PcapngWriter {
     return taken;
   }
 
-  /**
-   * Writes the Section Header Block, which must come first. Leaves the section length unspecified,
-   * because the output is a stream.
-   */
+  /** Writes the first block. Its section has no length, because the output is a stream. */
   section(application: string, os: string, comments: readonly string[] = []): void {
     this.#begin(SECTION_HEADER);
     this.#uint32(BYTE_ORDER_MAGIC);
@@ -115,7 +109,6 @@ export class PcapngWriter {
     this.#end();
   }
 
-  /** Writes an Enhanced Packet Block. */
   packet(packet: PcapngPacket): void {
     const { interfaceId, timeUs, direction, bytes, originalBytes, lost, comment } = packet;
     this.#begin(ENHANCED_PACKET);
@@ -133,7 +126,6 @@ export class PcapngWriter {
     this.#end();
   }
 
-  /** Writes an Interface Statistics Block. */
   statistics({ interfaceId, timeUs, received, dropped, comments = [] }: PcapngStatistics): void {
     this.#begin(INTERFACE_STATISTICS);
     this.#uint32(interfaceId);
@@ -167,7 +159,6 @@ export class PcapngWriter {
     this.#option(code, ENCODER.encode(text.slice(0, TEXT_CHARS_MAX)));
   }
 
-  /** Writes a pcapng option whose value is a 64-bit count. */
   #countOption(code: number, count: number): void {
     this.#uint16(code);
     this.#uint16(8);

@@ -7,12 +7,10 @@ import type { Named } from '../../node/common/find-named.ts';
 
 /** Peer with a known VTEP, and its index in the data plane's per-peer traffic counters. */
 export interface PlacedPeer {
-  /** Id of the node. */
   readonly node: string;
   readonly hostname?: string;
   readonly address: Ip;
   readonly port: number;
-  /** Index of the peer in the data plane's traffic counters. */
   readonly slot: number;
 }
 
@@ -26,7 +24,6 @@ interface Directions {
 export interface PeerReport {
   readonly id: string;
   readonly name: string;
-  /** Address of the peer's VTEP. */
   readonly address: string;
   readonly port: number;
   readonly datagrams: Directions;
@@ -48,19 +45,12 @@ export interface MemberReport {
   readonly address: string;
   readonly state: string;
   readonly incarnation: number;
-  /**
-   * Version of the memberlist protocol that the member uses. 0 if the member has not reported a
-   * version.
-   */
+  /** Version of the memberlist protocol, or 0 if the member has reported none. */
   readonly protocol: number;
-  /** Serf tags that the member advertises. */
   readonly tags: Readonly<Record<string, string>>;
 }
 
-/**
- * Pattern of Unicode control and format characters. Gossip members can send arbitrary text, and
- * these characters must not reach a terminal.
- */
+/** Control and format characters, which a member's text must not bring to a terminal. */
 const CONTROLS = /[\p{Cc}\p{Cf}]/gu;
 
 /** Returns a peer's display name: its host name, or its node id if the host name is unknown. */
@@ -68,10 +58,7 @@ export function peerName({ hostname, node }: PlacedPeer): string {
   return hostname ?? node;
 }
 
-/**
- * Returns the traffic counters of every peer that the data plane counts separately, sorted by peer
- * name.
- */
+/** Reports each peer that has counters of its own, by name. */
 export function peerReports(peers: readonly PlacedPeer[], counters: PeerCounters): PeerReport[] {
   const apart = peers.filter(({ slot }) => slot !== SLOT_OF_OTHERS);
   const reports = apart.map((peer) => {
@@ -89,12 +76,7 @@ export function peerReports(peers: readonly PlacedPeer[], counters: PeerCounters
   return reports.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : 0));
 }
 
-/**
- * Describes gossip members for operators.
- *
- * @param nodes - Host names that live nodes announce in the endpoint table. For any other node, the
- *   member's `hostname` tag supplies the name.
- */
+/** Describes members. `nodes` has the announced host names; others come from the tag. */
 export function memberReports(
   members: readonly MemberView[],
   nodes: readonly Named[],

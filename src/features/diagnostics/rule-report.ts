@@ -26,12 +26,7 @@ type View = Pick<EndpointIndex, 'announced'>;
 type Networks = ExplainedPair['networks'];
 type Client = Pick<ExplainedPair, 'client' | 'source' | 'networks'>;
 
-/**
- * Lists the rules of all services and networks, or of one service and its networks. A service's
- * rules are in order of precedence.
- *
- * @throws {LocalApiError} if `service` names no service
- */
+/** Lists all rules, or those of a known `service`, in order of precedence, and its networks. */
 export function listRules(book: RuleBook, service?: string): ListedRule[] {
   const one = service === undefined ? undefined : findService(book, service);
   const services = one ? [one] : book.services.toSorted((a, b) => (a.name < b.name ? -1 : 1));
@@ -58,11 +53,7 @@ export function listRules(book: RuleBook, service?: string): ListedRule[] {
   return [...ofServices, ...ofNetworks];
 }
 
-/**
- * Explains what the rules do with a client's traffic to a service.
- *
- * @throws {LocalApiError} if the client or the service is unknown, or the ports are invalid
- */
+/** Explains what the rules do with a client's traffic. Throws for unknown names or bad ports. */
 export function checkRules(book: RuleBook, view: View, { from, to, ports }: RuleQuery): RuleCheck {
   const server = findService(book, to);
   const traffic = ports === undefined ? {} : readTraffic(ports, `${to}:${ports}`);

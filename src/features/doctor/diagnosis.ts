@@ -16,7 +16,6 @@ import { joinProblems } from './join-findings.ts';
 import { PathDiagnosis } from './path-findings.ts';
 import { type TestedPath, testedPaths } from './path-symptoms.ts';
 
-/** Diagnoses a cluster. */
 export function diagnose(survey: Survey): DoctorReport {
   const { nodes } = survey;
   const paths = testedPaths(nodes);
@@ -61,7 +60,6 @@ export function diagnose(survey: Survey): DoctorReport {
   };
 }
 
-/** Diagnoses a host outside a cluster. */
 export function diagnoseLoneHost(
   node: JoinFacts & {
     readonly name: string;

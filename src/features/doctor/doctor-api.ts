@@ -5,7 +5,6 @@ import { DOCTOR_ROUTES } from '../../protocol/messages/doctor-messages.ts';
 import type { Doctor } from './doctor.ts';
 import type { LoneHost } from './lone-host.ts';
 
-/** Agent operations behind `GET /weft/doctor`. */
 export interface DoctorHost {
   /** Returns the node's doctor, or the facts of a host outside a cluster. */
   readonly doctor: () => Pick<Doctor, 'run'> | LoneHost;

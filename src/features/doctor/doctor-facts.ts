@@ -28,7 +28,6 @@ export interface SurveyedNode extends QueriedNode {
   readonly isSelected: boolean;
 }
 
-/** Endpoint in the gossiped endpoint table. */
 export interface SurveyedEndpoint {
   readonly network: string;
   readonly address: string;
@@ -37,7 +36,6 @@ export interface SurveyedEndpoint {
   readonly state: string;
 }
 
-/** All facts of one run of the doctor. */
 export interface Survey {
   /** Time on the clock of the node that has gathered the facts. */
   readonly nowMs: number;

@@ -34,11 +34,7 @@ export class Doctor {
     });
   }
 
-  /**
-   * Examines the cluster.
-   *
-   * @throws {LocalApiError} if the request names an unknown node
-   */
+  /** Examines the cluster. Throws a `LocalApiError` if the request names an unknown node. */
   async run(request: SurveyRequest): Promise<DoctorReport> {
     const [{ survey }, { diagnose }] = await Promise.all([
       import('./survey.ts'),

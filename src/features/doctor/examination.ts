@@ -33,11 +33,7 @@ const PUBLISHED_MAX = 16;
 /** Address that stands for a client behind a default route (RFC 5737). */
 const FAR_CLIENT = parseIp('203.0.113.1');
 
-/**
- * Examines this host, and its paths to the nodes with the given IDs. Ignores unknown IDs.
- *
- * @throws the reason of `signal` after an abort
- */
+/** Examines this host, and its paths to the known ones among the nodes. Throws after an abort. */
 export async function examine(
   deps: DoctorDeps,
   options: NodeOptions,

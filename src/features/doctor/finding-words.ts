@@ -5,7 +5,6 @@ import type { DoctorFinding } from '../../protocol/messages/doctor-messages.ts';
 /** Maximum number of items that a sentence lists. */
 const LISTED_MAX = 5;
 
-/** Node that a finding names. */
 export interface NamedNode {
   readonly name: string;
 }

@@ -22,12 +22,10 @@ export interface Exchange {
   readonly lookup?: Lookup | undefined;
 }
 
-/** Side of this host in an exchange. */
 export interface OwnSide {
   readonly address: string;
   readonly device: string;
   readonly mtuBytes: number;
-  /** Name of weft's host interface. */
   readonly hostDevice: string;
 }
 

@@ -37,10 +37,7 @@ export function firewallProblems(
   });
 }
 
-/**
- * Returns the drops that explain unanswered lookups. No test uses TCP, so a drop of TCP alone counts
- * only if the drop is certain.
- */
+/** Returns the drops that explain silent lookups. No test uses TCP, so its drop must be certain. */
 export function lookupDrops({ lookups }: MemberFacts): readonly FirewallDrop[] {
   const { unanswered = [], drops = [] } = lookups ?? {};
   if (unanswered.length > 0) return drops;
@@ -131,11 +128,7 @@ function insertCommand(rule: DroppingRule, { role, isReply, port }: FirewallDrop
   return [...place, ...match, ...(isNft ? ['accept'] : ['-j', 'ACCEPT'])];
 }
 
-/**
- * Returns the start of a command that adds a rule.
- *
- * @param isLate - True to go directly before the drop, so that earlier bans of clients still apply.
- */
+/** Starts a command that adds a rule. A late rule goes just before the drop, after any bans. */
 function placeOf(rule: DroppingRule, isLate: boolean): string[] {
   const { program, family, table, number } = rule;
   const chain = isLate ? rule.chain : rule.baseChain;

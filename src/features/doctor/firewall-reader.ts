@@ -7,10 +7,7 @@ import { nftablesModel } from './nftables-model.ts';
 /** Names of weft's own nftables tables. */
 const OWN_TABLE = /^weft(-|$)/;
 
-/**
- * Reads the active firewall tables of other programs, for one address family. Omits the tables of a
- * program that is missing or fails.
- */
+/** Reads other programs' active tables of one family. Omits a program that is missing or fails. */
 export async function readFirewalls(isIpv6: boolean): Promise<readonly ModelTable[]> {
   const programs = FIREWALL_PROGRAMS.filter((name) => name.startsWith(isIpv6 ? 'ip6' : 'ipt'));
   const [native, ...saved] = await Promise.all([

@@ -15,7 +15,6 @@ import type { JoinFacts } from './doctor-facts.ts';
 import { type Exchange, lookupExchanges } from './firewall-drops.ts';
 import { inspectHost } from './host-inspection.ts';
 
-/** Host outside a cluster. */
 export interface LoneHost {
   readonly reconciler: HostReconciler;
   readonly options: {

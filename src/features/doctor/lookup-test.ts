@@ -29,7 +29,6 @@ const QUESTION = { name: WEFT_DOMAIN, type: TYPE.soa } as const;
 /** Number of queries in one series, and the interval between them. */
 const ATTEMPTS = 5;
 const ATTEMPT_INTERVAL_MS = 100;
-/** Maximum size of a captured answer. */
 const SNAPLEN = 256;
 
 /** Lists one lookup for each network on whose IPv4 gateway this node should answer. */
@@ -49,10 +48,7 @@ export function lookupsOf({ names, assignments, publishedPorts }: Node): Lookup[
     });
 }
 
-/**
- * Sends the lookups, and returns those without an answer. Returns none if the node has no host
- * interface, or cannot start another capture.
- */
+/** Returns the unanswered lookups; none without a host interface or a free capture. */
 export async function unansweredLookups(
   { node, random }: DoctorDeps,
   lookups: readonly Lookup[],

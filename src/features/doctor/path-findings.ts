@@ -73,7 +73,6 @@ export class PathDiagnosis {
     );
   }
 
-  /** Explains all remaining symptoms. */
   findings(): NodeDraft[] {
     const causes = [...this.#routes(), ...this.#firewalls(), ...this.#silentNodes()];
     const underlay = [...this.#grouped('blocked'), ...this.#grouped('size')];

@@ -11,7 +11,6 @@ const LOSS_RATIO_MIN = 0.02;
 /** Maximum number of separate causes of one symptom. More causes count as one widespread cause. */
 const CAUSES_MAX = 3;
 
-/** Results of the tests from one node to another. */
 export interface TestedPath extends PathFacts {
   readonly from: SurveyedNode;
   readonly peer: SurveyedNode;
@@ -65,7 +64,6 @@ export function testedPaths(nodes: readonly SurveyedNode[]): TestedPath[] {
   );
 }
 
-/** Lists the failures on one path. */
 export function symptomsOf(path: TestedPath): Symptom[] {
   const { from, peer: to, gossipTcp, managerTcp, isGossipUdpOpen, fastPath, queryFailure } = path;
   const symptoms = dataSymptoms(path);

@@ -201,11 +201,7 @@ export class PathTest {
     return { port, state: program === true ? 'open' : 'program' };
   }
 
-  /**
-   * Opens a series of path probes, which the packet threads send and answer.
-   *
-   * @param sourcePorts - Source port of the BPF program for each index of the series.
-   */
+  /** Opens a series of path probes. `sourcePorts` has the BPF program's port for each index. */
   #probes({ address: to }: Vtep, route?: FastRoute, sourcePorts: readonly number[] = []): Series {
     const { dataPlane, paths } = this.#deps.node;
     return this.#series((id, receive) => {

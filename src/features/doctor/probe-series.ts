@@ -5,9 +5,7 @@ import { nextProbeBytes } from '../../vxlan/path-mtu.ts';
 /** Numbers of attempts before the first and the second barrier, and the interval between attempts. */
 const ATTEMPTS = [10, 5];
 const ATTEMPT_INTERVAL_MS = 100;
-/**
- * Pace of a loss test. 32 senders together stay below the rate at which a node answers probes.
- */
+/** Pace of a loss test. 32 senders together stay below the rate at which a node answers. */
 const BURST_PROBES = 3;
 const BURST_INTERVAL_MS = 25;
 /** Numbers of bursts of the short and of the long loss test. */
@@ -24,7 +22,6 @@ const FLOOR_BYTES = 576;
 export interface Series {
   /** Sends the probe with the given index, as an IP packet of `bytes` or of the minimum size. */
   readonly send: (index: number, bytes?: number) => void;
-  /** Indexes of the answered probes. */
   readonly answered: ReadonlySet<number>;
   /** Waits until another reply arrives, or for `ms`. */
   readonly wait: (ms: number) => Promise<void>;
@@ -36,10 +33,8 @@ export interface Series {
 }
 
 /**
- * Repeats probes until they are answered. A late reply is no loss: only a barrier ends the wait.
- *
- * @param count - Number of different probes.
- * @returns true after a reply to each probe, and otherwise the result of the last barrier
+ * Repeats `count` probes until all are answered, and then returns true. A late reply is no loss:
+ * only a barrier ends the wait, and its result is returned.
  */
 export async function makeContact(series: Series, count = 1): Promise<true | Echo | undefined> {
   const isMissing = (): boolean => series.answered.size < count;
@@ -93,11 +88,7 @@ async function sendBursts(series: Series, bursts: number): Promise<number> {
   return sent;
 }
 
-/**
- * Searches the largest IP packet that reaches the peer, up to `maxBytes`.
- *
- * @returns undefined if the peer stops answering
- */
+/** Searches the largest IP packet up to `maxBytes`. Undefined if the peer stops answering. */
 export async function measureSize(
   open: () => Series,
   maxBytes: number,

@@ -29,11 +29,7 @@ export interface SurveyRequest {
   readonly signal: AbortSignal;
 }
 
-/**
- * Has the nodes examine themselves and their paths.
- *
- * @throws {LocalApiError} if the request names an unknown node
- */
+/** Has the nodes examine themselves and their paths. Throws for an unknown node. */
 export async function survey(
   { node, clock, diagnostics }: DoctorDeps,
   request: SurveyRequest,
@@ -75,10 +71,7 @@ export async function survey(
   return { nowMs: clock.epochMs(), nodes: all, endpoints };
 }
 
-/**
- * Selects at most `count` peers of a node: its neighbors in the ring of all nodes. The selection is
- * mutual, so both directions of a pair are tested.
- */
+/** Selects up to `count` neighbors in the ring of nodes, so both directions of a pair count. */
 export function samplePeers(ids: readonly string[], self: string, count: number): string[] {
   const own = ids.indexOf(self);
   return ids.filter((_, index) => {
@@ -87,11 +80,7 @@ export function samplePeers(ids: readonly string[], self: string, count: number)
   });
 }
 
-/**
- * Has a node examine itself and its paths to `peers`.
- *
- * @throws {QueryError} if the node does not answer
- */
+/** Has a node examine itself and its paths to `peers`. Throws a `QueryError` on silence. */
 export function askForExamination(
   queries: NodeQueries,
   id: string,
@@ -102,11 +91,7 @@ export function askForExamination(
   return queries.json(id, DOCTOR_QUERIES.examine, options);
 }
 
-/**
- * Asks a node for an echo. Gives up early if the node's port turns out to be silent.
- *
- * @throws {QueryError} if the node does not answer
- */
+/** Asks for an echo. Throws a `QueryError` on silence, early if the port is silent. */
 export function greet(
   queries: NodeQueries,
   { id, port }: QueriedNode,
@@ -121,11 +106,7 @@ export function greet(
   return queries.json(id, DOCTOR_QUERIES.echo, options);
 }
 
-/**
- * Asks a node for an echo with the number of arrived probes of a series.
- *
- * @returns undefined if the node does not answer
- */
+/** Asks how many probes of a series arrived. Returns undefined if the node does not answer. */
 export function askForEcho(
   queries: NodeQueries,
   id: string,

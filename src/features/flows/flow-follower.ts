@@ -31,7 +31,6 @@ export interface FlowFollowerDeps {
   readonly queries: Pick<NodeQueries, 'nodes' | 'json'>;
 }
 
-/** Node that a follower reads. */
 interface Followed {
   cursor: Cursor | undefined;
   isMissing: boolean;
@@ -72,11 +71,7 @@ export class FlowFollower {
     this.#startMs = deps.clock.nowMs();
   }
 
-  /**
-   * Yields the records after the cursors until the signal is aborted.
-   *
-   * @param cursors - Cursors by node id. Undefined marks a node that is known to be missing.
-   */
+  /** Yields the records after the cursors, by node id. Undefined marks a node known as missing. */
   async *follow(cursors: ReadonlyMap<string, Cursor | undefined>): AsyncGenerator<FlowQueryResult> {
     for (const [id, cursor] of cursors) {
       this.#nodes.set(id, { cursor, isMissing: cursor === undefined, isReading: false });

@@ -16,7 +16,6 @@ import { RowRing } from './row-ring.ts';
 /** Maximum number of records per ring in one batch for a follower. */
 export const BATCH_FLOWS_MAX = 500;
 
-/** Orders records by time. */
 export function byTime(a: RecordedFlow, b: RecordedFlow): number {
   return a.time < b.time ? -1 : Number(a.time > b.time);
 }
@@ -48,10 +47,7 @@ export interface FlowHistoryDeps extends RowNames {
   readonly onEvent: (event: FlowEvent) => void;
 }
 
-/**
- * Records and statistics of the flows that this node reports. A flow costs no allocation until a
- * query selects its record.
- */
+/** Records and statistics of this node's flows. A flow allocates nothing until it is queried. */
 export class FlowHistory {
   /** Number of refused flows, by position in `FLOW_REFUSALS`. */
   readonly refusals: number[] = FLOW_REFUSALS.map(() => 0);
@@ -134,11 +130,7 @@ export class FlowHistory {
     return this.#sampling;
   }
 
-  /**
-   * Returns the newest records that match, including open flows.
-   *
-   * @param isFollower - True if the caller continues at the returned cursor.
-   */
+  /** Returns the newest matches, with open flows. A follower continues at the returned cursor. */
   async newest(terms: FlowTerms, limit: number, isFollower = false): Promise<NewestFlows> {
     if (isFollower) this.#markFollowed();
     const view = new RowView(this.#deps);

@@ -131,7 +131,6 @@ export function hasPorts(protocol: number): boolean {
   return protocol === PROTO_TCP || protocol === PROTO_UDP;
 }
 
-/** Returns the name of an IP protocol in a flow record. */
 export function protocolName(protocol: number): string {
   if (hasPorts(protocol)) return protocol === PROTO_TCP ? 'tcp' : 'udp';
   return protocol === PROTO_ICMP || protocol === PROTO_ICMPV6 ? 'icmp' : String(protocol);

@@ -29,7 +29,6 @@ const IN_FLIGHT_FLOWS_MAX = 20_000;
 export interface FlowsDeps extends PartyDirectoryDeps, Omit<FlowHistoryDeps, 'directory'> {
   readonly queries: Pick<NodeQueries, 'nodes' | 'json' | 'serve'>;
   readonly ejectionOf?: EjectionLookup;
-  /** Signal that is aborted when the node stops. */
   readonly signal: AbortSignal;
 }
 
@@ -55,7 +54,6 @@ export class Flows {
     });
   }
 
-  /** Records flows until the node stops. */
   async run(): Promise<void> {
     await this.history.run(this.#deps.signal);
   }
@@ -74,19 +72,12 @@ export class Flows {
     return pairs.map((pair) => pair.statistics(this.#deps, nowMs));
   }
 
-  /**
-   * Returns the newest matching records of all nodes.
-   *
-   * @throws {LocalApiError} if the terms name something that neither the cluster nor a record has
-   */
+  /** Queries all nodes. Throws a `LocalApiError` for a name that no object or record has. */
   async query(terms: FlowTerms, options: FlowQueryOptions): Promise<FlowQueryResult> {
     return this.#withEjections((await this.#gather(terms, options, false)).result);
   }
 
-  /**
-   * Yields the result of {@link query}, and then new records until the signal is aborted or the
-   * node stops.
-   */
+  /** Yields the result of {@link query}, then new records until an abort or the node's stop. */
   async *follow(terms: FlowTerms, options: FlowQueryOptions): AsyncGenerator<FlowQueryResult> {
     const ended = new AbortController();
     const signal = AbortSignal.any([ended.signal, this.#deps.signal, options.signal ?? []].flat());

@@ -91,7 +91,6 @@ export class Pair {
     return { bounds: CONNECT_BOUNDS, counts, count, sum };
   }
 
-  /** Counts a new accepted flow. */
   countAccepted(row: FlowRow): void {
     this.accepted += 1;
     this.#notePort(row);
@@ -143,7 +142,6 @@ export class Pair {
     Object.assign(this.#sample, { sentBytes, receivedBytes, flows: 0, connections: 0 });
   }
 
-  /** Adds an open flow to the sample. */
   sampleOpen(row: FlowRow): void {
     const sample = this.#sample;
     sample.sentBytes += row.sentBytes;

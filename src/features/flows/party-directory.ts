@@ -60,10 +60,7 @@ export interface PartyDirectoryDeps {
   readonly self: { readonly id: string; readonly name: string };
 }
 
-/**
- * Names of the holders of addresses, now and in the recent past. Subnets never overlap, so an
- * address alone identifies an endpoint.
- */
+/** Names of present and recent holders. Subnets never overlap, so an address alone suffices. */
 export class PartyDirectory {
   readonly #deps: PartyDirectoryDeps;
   readonly #outside = anonymous('outside');

@@ -4,7 +4,6 @@ import { nearestName } from '../../core/nearest-name.ts';
 import type { Named } from '../../node/common/find-named.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 
-/** Sources of the names that terms may use. */
 export interface KnownNames {
   readonly parties: () => readonly PartyNames[];
   readonly networks: readonly Named[];
@@ -14,8 +13,7 @@ export interface KnownNames {
 }
 
 /**
- * Checks the names in terms, because a misspelled name would look like an absence of traffic.
- * Patterns need not match anything.
+ * Checks the names in terms, except patterns, because a misspelled one would look like no traffic.
  *
  * @throws {LocalApiError} 404 with the first unknown name, and a similar name if there is one
  */

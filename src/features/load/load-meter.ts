@@ -16,11 +16,8 @@ export interface LoadMeterDeps {
 }
 
 /**
- * Measures the connections that this node has balanced to the tasks of some services. Reads the
- * flow table, so the packet threads count nothing.
- *
- * @param period - Period that ends now, in milliseconds since the Unix epoch.
- * @returns the usage by service ID and task ID
+ * Measures by service and task ID the connections that this node has balanced, in a `period` of
+ * epoch milliseconds that ends now. Reads the flow table, so the packet threads count nothing.
  */
 export async function measureLoad(
   { view, known, flowTable }: LoadMeterDeps,

@@ -11,10 +11,7 @@ const KEY_PREFIX = 'groups/';
 const GROUP_CHARS_MAX = 39;
 const groupsSchema = z.object({ groups: z.array(z.string().max(GROUP_CHARS_MAX)) });
 
-/**
- * Returns the key of a node's groups on a network in the endpoint table. An entry per group would
- * let a task fill the node's record with tombstones.
- */
+/** One entry per network. One per group would let a task fill the record with tombstones. */
 export function groupsKey(networkId: string): string {
   return KEY_PREFIX + networkId;
 }

@@ -42,10 +42,7 @@ interface MulticastNetwork {
   cancelAnnouncement: CancelSchedule | undefined;
 }
 
-/**
- * Multicast state of a node. Keeps the memberships of the local endpoints, announces their groups,
- * and gives the packet threads the receivers of each group.
- */
+/** Keeps local memberships, announces their groups, and tells the threads each one's receivers. */
 export class NodeMulticast {
   readonly #deps: NodeMulticastDeps;
   readonly #memberships = new Memberships();
@@ -68,7 +65,6 @@ export class NodeMulticast {
     );
   }
 
-  /** Number of joins that exceeded a limit on groups. */
   get refusedJoins(): number {
     return this.#memberships.refusedJoins;
   }
@@ -115,7 +111,6 @@ export class NodeMulticast {
     if (announced !== NO_GROUPS) this.#deps.announce(groupsKey(id), undefined);
   }
 
-  /** Applies an event from a packet thread. */
   receive(event: MembershipEvent): void {
     const { scope } = this.#deps;
     if (scope.isClosed) return;

@@ -14,7 +14,6 @@ export interface EjectionBoardDeps {
   readonly known: Pick<AssignmentCache, 'service'>;
 }
 
-/** Number of ejections of one service for one reason. */
 export interface EjectionTotal {
   readonly service: string;
   readonly reason: EjectionReason;

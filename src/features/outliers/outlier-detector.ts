@@ -162,11 +162,7 @@ export class OutlierDetector {
     }
   }
 
-  /**
-   * Advances the time. Call it several times a second unless the detector {@link isIdle}.
-   *
-   * @param hasData - Checks whether the server has sent data on an open connection.
-   */
+  /** Needs several calls a second unless {@link isIdle}. `hasData` asks if a server has sent. */
   tick(
     nowMs: number,
     hasData: (connection: ConnectionId) => boolean,

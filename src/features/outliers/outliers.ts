@@ -93,7 +93,6 @@ export class Outliers implements BackendResults {
     return this.#watches.get(serviceId)?.detector.counts ?? new Map();
   }
 
-  /** Follows a change of the assigned services. */
   servicesChanged(): void {
     const { known, view } = this.#deps;
     if (known.services === this.#services) return;
@@ -184,10 +183,7 @@ export class Outliers implements BackendResults {
     scope.detach('ejection', this.#own.eject(serviceId, fault));
   }
 
-  /**
-   * Has a backend's node take a first look, which clears most suspects. Otherwise avoids the backend
-   * during the full check.
-   */
+  /** Has a backend's node take a first look, which clears most. Else avoids it during the check. */
   async #requestCheck(watch: ServiceWatch, suspect: Suspect): Promise<void> {
     const { queries, scope } = this.#deps;
     const { serviceId } = watch;

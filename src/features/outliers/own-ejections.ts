@@ -19,7 +19,6 @@ export const DECAY_MS = 60_000;
 
 export interface OwnEjectionsDeps {
   readonly clock: Clock;
-  /** Waits for `ms` milliseconds, or until `signal` is aborted. */
   readonly pause: (ms: number, signal: AbortSignal) => Promise<void>;
   readonly announce: (key: string, value: Json | undefined) => void;
   /** Checks whether a backend runs on this node and is still frozen. */
@@ -106,7 +105,6 @@ export class OwnEjections {
     if (tasks.size === 0) this.#services.delete(serviceId);
   }
 
-  /** Stops all timers. */
   close(): void {
     for (const tasks of this.#services.values()) {
       for (const { forgotten } of tasks.values()) forgotten.abort();

@@ -33,7 +33,6 @@ export class ServiceWatch {
     this.serviceId = serviceId;
   }
 
-  /** IDs of the active backends. */
   get taskIds(): ReadonlySet<string> {
     this.#update();
     return new Set(this.#homes.keys());

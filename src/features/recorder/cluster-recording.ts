@@ -23,7 +23,6 @@ export interface ClusterRecordingDeps extends NodeStreamDeps {
   readonly application: string;
 }
 
-/** Client of the recorders of all nodes. */
 export class ClusterRecording {
   readonly #deps: ClusterRecordingDeps;
 
@@ -31,11 +30,7 @@ export class ClusterRecording {
     this.#deps = deps;
   }
 
-  /**
-   * Streams the recorded packets of the cluster as pcapng.
-   *
-   * @throws {LocalApiError} if no node answers, or no node knows a name of the request
-   */
+  /** Streams pcapng. Throws a `LocalApiError` if no node answers, or none knows a name. */
   async capture({ node, ...query }: RecordingRequest): Promise<ReadableStream<Uint8Array>> {
     const all = this.#deps.queries.nodes();
     const nodes = node === undefined ? all : [findNamed('nodes', node, all)];
@@ -65,12 +60,7 @@ export class ClusterRecording {
     return { tasks: tasks.sort((a, b) => b.failedAtMs - a.failedAtMs), missing };
   }
 
-  /**
-   * Streams the kept packets of a failed task as pcapng. A name such as `web.1` selects the latest
-   * failure.
-   *
-   * @throws {LocalApiError} if no node that answers has the packets
-   */
+  /** Streams a failed task's packets; `web.1` selects the latest. Throws if no node has them. */
   async captureFailed(reference: string): Promise<ReadableStream<Uint8Array>> {
     const { queries, application } = this.#deps;
     const { tasks, missing } = await this.failedTasks();

@@ -63,7 +63,6 @@ export class FailedTasks {
   readonly #directory: string;
   /** Files by task ID. The map is BOUNDED by {@link FAILED_TASKS_MAX}. */
   readonly #kept = new Map<string, Kept>();
-  /** All file operations. */
   readonly #serial: Serial;
   /** Number of queued calls of {@link keep}. */
   #waiting = 0;
@@ -88,10 +87,7 @@ export class FailedTasks {
     });
   }
 
-  /**
-   * Saves the newest packets of a task. Does nothing if the task has a file or has no packets. Never
-   * rejects.
-   */
+  /** Saves a task's newest packets, unless it has a file or no packets. Never rejects. */
   keep(task: Omit<FailedTask, 'packets'>, serviceId: string, read: () => Recording): Promise<void> {
     if (this.#waiting >= FAILED_TASKS_MAX) return Promise.resolve();
     this.#waiting += 1;

@@ -29,7 +29,6 @@ export interface ClockOffset {
   readonly errorUs: number;
 }
 
-/** Recorded packets of one node, as they arrive. */
 export class NodeStream {
   readonly node: QueriedNode;
   readonly head: RecordingHead;
@@ -78,11 +77,7 @@ export class NodeStream {
     return best;
   }
 
-  /**
-   * Reads the head of a node's packets.
-   *
-   * @throws {Error} if the node sends no valid head
-   */
+  /** Reads the head of a node's packets. Throws if it is invalid. */
   static async open(
     { node, offset }: Pick<NodeStream, 'node' | 'offset'>,
     answer: Promise<Response>,

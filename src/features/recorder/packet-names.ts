@@ -107,11 +107,7 @@ export class PacketNames {
     );
   }
 
-  /**
-   * Describes a record, or returns undefined if the record does not match the filter.
-   *
-   * @param originUs - Wall-clock time at which the monotonic clock was zero.
-   */
+  /** Describes a matching record. `originUs` is the wall-clock time of monotonic zero. */
   describe(
     record: PacketRecord,
     filter: PacketFilter,

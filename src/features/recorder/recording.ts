@@ -6,7 +6,6 @@ import { type Infer, lazyObject } from '../../core/schemas.ts';
 import { LAYOUT } from '../../fast-path/bytecode.ts';
 import { recordedText, timeUs } from '../../protocol/messages/recorder-messages.ts';
 
-/** Maximum size of one line. */
 const LINE_BYTES_MAX = 16 * 1024;
 
 export const FILTER_NAMES = ['network', 'service', 'task'] as const;
@@ -50,7 +49,6 @@ export interface Recording {
 /** Number of examined packets after which a stream lets the event loop run. */
 const PACKETS_PER_TURN = 256;
 
-/** Encodes a recording in chunks. */
 export async function* encodeRecording({ head, packets }: Recording): AsyncGenerator<Uint8Array> {
   yield Buffer.from(`${JSON.stringify(head)}\n`);
   let lines = '';
@@ -76,9 +74,7 @@ export class RecordingReader {
   }
 
   /**
-   * Returns the value of the next line, or undefined at the end.
-   *
-   * @throws {Error} if the line is invalid, or the stream breaks
+   * Returns the next line, or undefined at the end. Throws if it is invalid or the stream breaks.
    */
   async next<Value>(schema: z.ZodType<Value>): Promise<Value | undefined> {
     let end = this.#rest.indexOf('\n');

@@ -51,7 +51,6 @@ export interface FrameSide {
   readonly port: number;
 }
 
-/** Content of a packet, apart from its addresses. */
 export interface FrameContent {
   /** Initial sequence number of a SYN. */
   readonly sequence?: number;

@@ -36,9 +36,8 @@ interface Party extends Named {
 }
 
 /**
- * Plans a trace. A service as the source stands for its first task.
- *
- * @throws {LocalApiError} if a name is unknown, or the two sides share no network or IP version
+ * Plans a trace. A service as the source stands for its first task. Throws a `LocalApiError` for an
+ * unknown name, or sides without a common network or IP version.
  */
 export function planTrace(request: TraceRequest, names: TraceNames): TracePlan {
   const parties = partiesOf(names);

@@ -51,11 +51,7 @@ export class TraceWatches {
     this.#deps = deps;
   }
 
-  /**
-   * Starts to observe a flow. Does nothing if the trace already has a watch.
-   *
-   * @throws {LocalApiError} if too many captures are running
-   */
+  /** Observes a flow, once per trace. Throws a `LocalApiError` if too many captures run. */
   async start(id: string, { vni, clientPort }: WatchedFlow): Promise<void> {
     if (this.#watches.has(id)) return;
     const filter = { scopes: [vni], clientPort, snaplen: SNAPLEN };

@@ -61,11 +61,7 @@ export class Tracer {
     });
   }
 
-  /**
-   * Sends a packet, and collects the steps of the nodes.
-   *
-   * @throws {LocalApiError} if a name is unknown, or the source's node cannot send
-   */
+  /** Sends a packet, and collects the steps. Throws if a name is unknown or nothing can be sent. */
   async trace(request: TraceRequest): Promise<Trace> {
     const { random, queries, view, assignments } = this.#deps;
     const { networks = [], services = [] } = assignments() ?? {};
