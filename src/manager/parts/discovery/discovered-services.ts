@@ -52,7 +52,7 @@ export function reconcileDiscoveredServices(draft: Draft, pass: ReconcilePass): 
     if (service.labelled === undefined || byService.has(service.spec.Name ?? '')) continue;
     keepEmpty(draft, service, service.labelled.emptySinceMs, pass);
   }
-  // Of two services that request the same free port, the alphabetically first gets it.
+  // If two services request the same free port, the alphabetically first gets it.
   for (const [name, requests] of [...byService].sort(([a], [b]) => (a < b ? -1 : 1))) {
     const service = serviceNamed(draft, name);
     if (service !== undefined && service.labelled === undefined) {
