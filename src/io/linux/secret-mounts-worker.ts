@@ -1,12 +1,7 @@
-import { flushCompileCache } from 'node:module';
-import { parentPort } from 'node:worker_threads';
 import { errorText } from '../../core/error-text.ts';
+import { serveRequests } from '../threads/serve-requests.ts';
 import { createSecretMounts, SecretMountError, type SecretMounts } from './secret-mounts.ts';
 
-/**
- * Request to the worker thread to create a mount namespace. The thread responds to requests in
- * order.
- */
 export interface SecretMountsRequest {
   readonly scratch: string;
   readonly view: SecretMounts;
@@ -20,12 +15,7 @@ export type SecretMountsResponse =
   | { readonly namespace: number }
   | { readonly message: string; readonly path?: string };
 
-// Save Node's compile cache now, because this worker thread is terminated when idle, without saving
-// the cache.
-flushCompileCache();
-parentPort?.on('message', (request: SecretMountsRequest) => {
-  parentPort?.postMessage(answer(request));
-});
+serveRequests(answer);
 
 function answer({ scratch, view }: SecretMountsRequest): SecretMountsResponse {
   try {

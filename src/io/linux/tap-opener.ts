@@ -1,7 +1,6 @@
-import { Worker } from 'node:worker_threads';
+import { IdleThread } from '../threads/idle-thread.ts';
 import { workerUrl } from '../worker-url.ts';
 import type { FdStore } from './fd-store.ts';
-import { mallocTrim } from './ffi.ts';
 import {
   adoptTap,
   closeTap,
@@ -14,11 +13,6 @@ import {
 import type { TapAnswer, TapRequest } from './tap-opener-worker.ts';
 
 type AdoptedTap = TapQueues & { readonly isSingle: boolean };
-
-interface Waiting {
-  readonly resolve: (tap: TapQueues) => void;
-  readonly reject: (error: Error) => void;
-}
 
 /**
  * Idle timeout of the thread that opens TAPs. Tasks often start in bursts, which reuse the thread.
@@ -61,15 +55,7 @@ export interface OpenedTap {
  * its carrier and still holds the packets that its task sent.
  */
 export class TapOpener {
-  readonly #idleMs: number;
-  #worker: Worker | undefined;
-  #idle: NodeJS.Timeout | undefined;
-  #nextId = 1;
-  /**
-   * Pending requests to open a TAP, keyed by request ID. The map is BOUNDED by the number of
-   * network attachments in progress.
-   */
-  readonly #waiting = new Map<number, Waiting>();
+  readonly #thread: IdleThread<TapRequest, TapAnswer>;
   readonly #fdStore: FdStore | undefined;
   /**
    * Names under which open TAPs are stored for the next agent, keyed by each TAP's first file
@@ -83,7 +69,12 @@ export class TapOpener {
    */
   constructor(fdStore?: FdStore, idleMs: number = IDLE_MS) {
     this.#fdStore = fdStore;
-    this.#idleMs = idleMs;
+    const exited = 'Cannot open a TAP: the opener was closed';
+    this.#thread = new IdleThread(
+      workerUrl(import.meta.url, './tap-opener-worker'),
+      idleMs,
+      exited,
+    );
   }
 
   /**
@@ -208,52 +199,13 @@ export class TapOpener {
 
   async #open(netnsPath: string, device: string, queues: number): Promise<TapQueues> {
     if (netnsPath === OWN_NETNS) return openTap(device, queues);
-    const worker = this.#start();
-    const id = this.#nextId++;
-    return await new Promise((resolve, reject) => {
-      this.#waiting.set(id, { resolve, reject });
-      worker.postMessage({ id, netnsPath, device, queues } satisfies TapRequest);
-    });
+    const { tap, message, code } = await this.#thread.ask({ netnsPath, device, queues });
+    if (tap === undefined) throw Object.assign(new Error(message), { code });
+    return tap;
   }
 
   /** Stops the thread that opens TAPs, and rejects pending requests. */
-  async close(): Promise<void> {
-    await this.#end();
-    this.#fail(new Error('Cannot open a TAP: the opener was closed'));
-  }
-
-  async #end(): Promise<void> {
-    clearTimeout(this.#idle);
-    const worker = this.#worker;
-    this.#worker = undefined; // The next request starts a new worker thread.
-    await worker?.terminate();
-    mallocTrim(0); // Return the exited thread's heap to the kernel.
-  }
-
-  #start(): Worker {
-    clearTimeout(this.#idle);
-    if (this.#worker !== undefined) return this.#worker;
-    const worker = new Worker(workerUrl(import.meta.url, './tap-opener-worker'));
-    worker.unref();
-    worker.on('message', (answer: TapAnswer) => {
-      const waiting = this.#waiting.get(answer.id);
-      this.#waiting.delete(answer.id);
-      if (answer.tap !== undefined) waiting?.resolve(answer.tap);
-      else waiting?.reject(Object.assign(new Error(answer.message), { code: answer.code }));
-      if (this.#waiting.size > 0) return;
-      this.#idle = setTimeout(() => void this.#end(), this.#idleMs).unref();
-    });
-    worker.on('error', (error: Error) => {
-      if (this.#worker !== worker) return;
-      this.#worker = undefined;
-      this.#fail(error);
-    });
-    this.#worker = worker;
-    return worker;
-  }
-
-  #fail(error: Error): void {
-    for (const waiting of this.#waiting.values()) waiting.reject(error);
-    this.#waiting.clear();
+  close(): Promise<void> {
+    return this.#thread.close();
   }
 }

@@ -1,7 +1,6 @@
-import { flushCompileCache } from 'node:module';
-import { parentPort } from 'node:worker_threads';
 import { errorText } from '../../core/error-text.ts';
 import type { CertificateOrder, RootAuthority } from '../../pki/authority.ts';
+import { serveRequests } from '../threads/serve-requests.ts';
 import { crossSign, issue, newRoot } from './certificate-signing.ts';
 
 /**
@@ -22,16 +21,8 @@ export interface IssuedCertificate {
   readonly key?: string;
 }
 
-/** Request to the certificate signing thread. The response carries the same ID. */
-export interface NumberedTask {
-  readonly id: number;
-  readonly task: CertificateTask;
-}
-
 /** Response of the certificate signing thread: the certificate, or an error message. */
-export type CertificateAnswer =
-  | { readonly id: number; readonly made: IssuedCertificate }
-  | { readonly id: number; readonly message: string };
+export type CertificateAnswer = { readonly made: IssuedCertificate } | { readonly message: string };
 
 async function perform(task: CertificateTask): Promise<IssuedCertificate> {
   if (task.kind === 'root') return await newRoot(task.nowMs);
@@ -39,17 +30,12 @@ async function perform(task: CertificateTask): Promise<IssuedCertificate> {
   return { certificate: await crossSign(task.root, task.by) };
 }
 
-async function answer({ id, task }: NumberedTask): Promise<CertificateAnswer> {
+async function answer(task: CertificateTask): Promise<CertificateAnswer> {
   try {
-    return { id, made: await perform(task) };
+    return { made: await perform(task) };
   } catch (error) {
-    return { id, message: errorText(error) };
+    return { message: errorText(error) };
   }
 }
 
-// Save the Node.js compile cache now. The idle thread is later terminated, which does not save the
-// cache.
-flushCompileCache();
-parentPort?.on('message', (task: NumberedTask) => {
-  void answer(task).then((done) => parentPort?.postMessage(done));
-});
+serveRequests(answer);
