@@ -3,7 +3,7 @@ import { formatIpCidr, type IpCidr } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
 import { WEFT_DOMAIN } from '../../dns/zone.ts';
 import { udpReplies } from './container-rules.ts';
-import { baseChain, chain, renderTableRemoval } from './nft-syntax.ts';
+import { baseChain, chain, renderTable } from './nft-syntax.ts';
 
 /** Offset of the queried name from the UDP header (RFC 768; RFC 1035, section 4.1.1). */
 const NAME_OFFSET_BYTES = 8 + 12;
@@ -39,8 +39,7 @@ export interface AttachmentRuleset {
 export function renderAttachmentRuleset(ruleset: AttachmentRuleset): string {
   const { table, index, families, domain } = ruleset;
   const names = domain === undefined ? '' : nameRedirect(ruleset, domain);
-  const body = udpReplies(index, families) + names;
-  return `${renderTableRemoval(table)}table inet ${table} {\n${body}}\n`;
+  return renderTable(table, [udpReplies(index, families), names]);
 }
 
 /**

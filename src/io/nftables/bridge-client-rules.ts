@@ -19,13 +19,13 @@ const FLIPS = ['ip daddr set ip daddr ^ 128.0.0.0', 'ip6 daddr set ip6 daddr ^ 8
  * Every node's `docker_gwbridge` has the same subnet, and the tasks are on it. A task could not
  * answer an address of that subnet through the overlay, so these clients share another address.
  */
-export function renderClientBindings(device: string, hasIpv6: boolean): string {
+export function renderClientBindings(device: string, hasIpv6: boolean): string[] {
   const forwarded = `oifname "${device}" meta iif != 0`;
   return [
     `${forwarded} iifname "docker_gwbridge" snat ip to ${GATEWAY_BRIDGE_CLIENT}`,
     `${forwarded} snat ip to ip saddr`,
     ...(hasIpv6 ? [`${forwarded} snat ip6 to ip6 saddr`] : []),
-  ].join('\n    ');
+  ];
 }
 
 /**

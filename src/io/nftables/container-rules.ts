@@ -16,7 +16,7 @@ import {
   setSourceRules,
 } from '../routing/route-changes.ts';
 import { setNoqueue } from '../routing/tc-filters.ts';
-import { baseChain, chain, renderTableRemoval } from './nft-syntax.ts';
+import { baseChain, chain, renderTableParts, renderTableRemoval } from './nft-syntax.ts';
 
 /**
  * Number of the policy routing table for replies through a container's `eth0`. `eth1` uses the next
@@ -247,7 +247,7 @@ export function renderRedirect(redirect: NameRedirect | undefined): string {
   if (redirect === undefined) return cleared;
   const { queries } = redirect;
   const table = queries === 'container' ? ofContainer(redirect) : ofEngine(redirect, queries);
-  return table === undefined ? cleared : `${cleared}table inet weft {\n${table}}\n`;
+  return table === undefined ? cleared : cleared + renderTableParts('weft', [table]);
 }
 
 const DNS = 'meta l4proto { tcp, udp } th dport 53';

@@ -3,6 +3,7 @@
 
 import { formatIpv4, type Ipv4 } from '../../core/net/address.ts';
 import { formatIp, type Ipv6, parseIp } from '../../core/net/ip.ts';
+import { baseChain, chain } from './nft-syntax.ts';
 
 /** Floating addresses of one family. */
 export interface FloatingSet {
@@ -35,7 +36,7 @@ export function floatingSets(addresses: readonly string[]): readonly FloatingSet
 
 /** Renders the rules of the DNAT chains that pass a new connection to the chain `floating`. */
 export function renderFloatingJumps(sets: readonly FloatingSet[]): string[] {
-  return sets.map(({ header, set }) => `    ${header} daddr ${set} jump floating`);
+  return sets.map(({ header, set }) => `${header} daddr ${set} jump floating`);
 }
 
 /**
@@ -54,38 +55,33 @@ export function renderFloatingChains(
 ): string {
   if (sets.length === 0) return '';
   const hosts = { ip: formatIpv4(own.address), ip6: own.address6 };
-  const rules = (render: (header: FloatingSet['header'], set: string) => string): string =>
-    sets.map(({ header, set }) => `    ${render(header, set)}`).join('\n');
+  const rules = (render: (header: FloatingSet['header'], set: string) => string): string[] =>
+    sets.map(({ header, set }) => render(header, set));
   // The operator may have given the address to this host by mistake. The host must stay reachable.
   const isFloating = (header: string, set: string): string =>
     `${header} daddr ${set} fib daddr type != local`;
-  const fallbacks = ['prerouting', 'output'].map(
-    (hook) => `  chain floating-${hook} {
-    type nat hook ${hook} priority ${FALLBACK_PRIORITY}; policy accept;
-${rules((header, set) => `${isFloating(header, set)} dnat ${header} to ${hosts[header]}`)}
-  }
-`,
+  const fallback = rules(
+    (header, set) => `${isFloating(header, set)} dnat ${header} to ${hosts[header]}`,
   );
-  return `  chain floating {
-${dnat.join('\n')}
-  }
-${fallbacks.join('')}  chain floating-closed {
-    icmp type echo-request accept
-    icmpv6 type echo-request accept
-    meta l4proto tcp reject with tcp reset
-    reject
-  }
-  chain floating-input {
-    type filter hook input priority filter; policy accept;
-${rules((header, set) => `${header} daddr ${hosts[header]} ct direction original ct original ${header} daddr ${set} goto floating-closed`)}
-  }
-  chain floating-untranslated {
-    type filter hook prerouting priority filter; policy accept;
-${rules((header, set) => `${isFloating(header, set)} drop`)}
-  }
-  chain floating-probes {
-    type filter hook output priority raw; policy accept;
-${rules((header, set) => `${header} saddr ${set} fib saddr type != local notrack`)}
-  }
-`;
+  const closed = rules(
+    (header, set) =>
+      `${header} daddr ${hosts[header]} ct direction original ct original ${header} daddr ${set} goto floating-closed`,
+  );
+  const untranslated = rules((header, set) => `${isFloating(header, set)} drop`);
+  const probes = rules((header, set) => `${header} saddr ${set} fib saddr type != local notrack`);
+  return [
+    chain('floating', dnat),
+    ...['prerouting', 'output'].map((hook) =>
+      baseChain(`floating-${hook}`, `nat hook ${hook} priority ${FALLBACK_PRIORITY}`, fallback),
+    ),
+    chain('floating-closed', [
+      'icmp type echo-request accept',
+      'icmpv6 type echo-request accept',
+      'meta l4proto tcp reject with tcp reset',
+      'reject',
+    ]),
+    baseChain('floating-input', 'filter hook input priority filter', closed),
+    baseChain('floating-untranslated', 'filter hook prerouting priority filter', untranslated),
+    baseChain('floating-probes', 'filter hook output priority raw', probes),
+  ].join('');
 }

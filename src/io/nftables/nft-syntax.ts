@@ -1,8 +1,15 @@
 // Building blocks of rulesets in the syntax of nft(8).
 
+export const HEADING = '# Made by weft: edits are lost.\n';
+
+/** Renders an object of a table, such as `set gateways`. */
+export function block(head: string, lines: readonly string[]): string {
+  return `  ${head} {\n${lines.map((line) => `    ${line}\n`).join('')}  }\n`;
+}
+
 /** Renders a regular chain, which only a jump or a goto reaches. */
 export function chain(name: string, rules: readonly string[]): string {
-  return `  chain ${name} {\n${rules.map((rule) => `    ${rule}\n`).join('')}  }\n`;
+  return block(`chain ${name}`, rules);
 }
 
 /**
@@ -20,8 +27,12 @@ export function renderTableRemoval(table: string): string {
   return `add table inet ${table}\ndelete table inet ${table}\n`;
 }
 
+/** Renders the command that adds `parts` to an `inet` table, and creates a missing table. */
+export function renderTableParts(table: string, parts: readonly string[]): string {
+  return `table inet ${table} {\n${parts.join('')}}\n`;
+}
+
 /** Renders the commands that replace an `inet` table in one transaction. */
 export function renderTable(table: string, parts: readonly string[]): string {
-  const head = `# Made by weft: edits are lost.\n${renderTableRemoval(table)}`;
-  return `${head}table inet ${table} {\n${parts.join('')}}\n`;
+  return `${HEADING}${renderTableRemoval(table)}${renderTableParts(table, parts)}`;
 }

@@ -6,6 +6,7 @@ import { openSpare } from '../linux/fd-store.ts';
 import { type RunCommand, runCommand } from '../process.ts';
 import { changeNftElements, ELEMENTS_MAX } from './nft-elements.ts';
 import { readNftGeneration, readNftTable } from './nft-reader.ts';
+import { renderTableRemoval } from './nft-syntax.ts';
 import { type ElementChange, type ElementSet, renderChanges } from './published-port-elements.ts';
 
 /** Difference between an nftables table in the kernel and the version that weft loaded. */
@@ -102,9 +103,7 @@ export class NftTable {
    */
   async remove(): Promise<void> {
     this.#structure = undefined;
-    // Add the nftables table before deleting it, because deleting a missing table fails and nft
-    // 1.0.6 has no `destroy`.
-    await this.#run(['nft', `add table inet ${this.name}; delete table inet ${this.name}`]);
+    await this.#run(['nft', renderTableRemoval(this.name).trim().replace('\n', '; ')]);
   }
 
   /**

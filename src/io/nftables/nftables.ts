@@ -4,6 +4,7 @@ import { FAST_PATH_GROUP } from '../routing/links.ts';
 import { MARK_OVERLAY } from '../routing/route-marks.ts';
 import { renderClientBindings } from './bridge-client-rules.ts';
 import { floatingSets, renderFloatingChains, renderFloatingJumps } from './floating-rules.ts';
+import { baseChain, chain, renderTable } from './nft-syntax.ts';
 import { ADMIT_RULE, renderRestrictions, restrictedGroups } from './port-restriction-rules.ts';
 import {
   elementSets,
@@ -107,69 +108,54 @@ export function renderPublishedPorts(
     ...renderExempt(uplink),
     ...renderFloatingJumps(floating),
     ...admit,
-    ...maps.map((map) => `    fib daddr type local ${renderDnat(map)}`),
-  ].join('\n');
+    ...maps.map((map) => `fib daddr type local ${renderDnat(map)}`),
+  ];
   const floatingChains = renderFloatingChains(floating, uplink, [
-    ...(restricted.length === 0 ? [] : ['    jump admit']),
-    ...maps.filter((map) => map.isByAddress).map((map) => `    ${renderDnat(map)}`),
+    ...(restricted.length === 0 ? [] : ['jump admit']),
+    ...maps.filter((map) => map.isByAddress).map(renderDnat),
   ]);
-  const snat6 =
-    address6 === undefined ? '' : `\n    oifname "${device}" ip6 saddr ::1 snat ip6 to ${address6}`;
   const dropForeign = `iifname != { "lo", "${device}" } drop`;
-  return `# Made by weft, replaced at every change: edits are lost.
-table inet weft
-delete table inet weft
-table inet weft {
-${elementSets(hasIpv6, ports, gateways).map(renderElementSet).join('\n')}
-${renderRestrictions(restricted, floating)}${floatingChains}  chain prerouting {
-    type nat hook prerouting priority ${DSTNAT_PRIORITY}; policy accept;
-${dnat}
-  }
-  chain output {
-    type nat hook output priority ${DSTNAT_PRIORITY}; policy accept;
-${dnat}
-  }
-  chain postrouting {
-    type nat hook postrouting priority ${SRCNAT_PRIORITY}; policy accept;
-    oifname "${device}" ip saddr 127.0.0.0/8 snat ip to ${formatIpv4(address)}${snat6}
-    ${renderClientBindings(device, hasIpv6)}
-  }
-  chain tunnel-in {
-    type filter hook prerouting priority raw - 10; policy accept;
-    iifgroup ${FAST_PATH_GROUP} drop
-    meta nfproto ipv6 iifname "${device}" ${MARK_OVERLAY}
-    meta l4proto != udp accept
-    udp dport ${toPort(uplink.tunnelPort)} fib daddr type local notrack${renderUntracked(fastPath)}
-  }
-  chain tunnel-out {
-    type filter hook output priority raw; policy accept;
-    udp dport ${toPort(uplink.tunnelPort)} notrack
-  }
-  chain stray-resets {
-    type filter hook output priority filter; policy accept;
-    ct state invalid tcp flags & rst == rst tcp sport @tcp-published drop
-  }
-  chain input {
-    type filter hook input priority filter; policy accept;
-    ip daddr @gateways ${dropForeign}${hasIpv6 ? `\n    ip6 daddr @gateways6 ${dropForeign}` : ''}
-  }
-  chain forward {
-    type filter hook forward priority filter; policy accept;
-    iifname "${device}" oifname "${device}" drop
-    ct state established,related accept
-    iifname "${device}" drop
-    oifname "${device}" ct status dnat accept
-    oifname "${device}" drop
-  }
-}
-`;
+  const tunnelPort = toPort(uplink.tunnelPort);
+  return renderTable('weft', [
+    ...elementSets(hasIpv6, ports, gateways).map(renderElementSet),
+    renderRestrictions(restricted, floating),
+    floatingChains,
+    baseChain('prerouting', `nat hook prerouting priority ${DSTNAT_PRIORITY}`, dnat),
+    baseChain('output', `nat hook output priority ${DSTNAT_PRIORITY}`, dnat),
+    baseChain('postrouting', `nat hook postrouting priority ${SRCNAT_PRIORITY}`, [
+      `oifname "${device}" ip saddr 127.0.0.0/8 snat ip to ${formatIpv4(address)}`,
+      ...(hasIpv6 ? [`oifname "${device}" ip6 saddr ::1 snat ip6 to ${address6}`] : []),
+      ...renderClientBindings(device, hasIpv6),
+    ]),
+    baseChain('tunnel-in', 'filter hook prerouting priority raw - 10', [
+      `iifgroup ${FAST_PATH_GROUP} drop`,
+      `meta nfproto ipv6 iifname "${device}" ${MARK_OVERLAY}`,
+      'meta l4proto != udp accept',
+      `udp dport ${tunnelPort} fib daddr type local notrack`,
+      ...(fastPath === undefined ? [] : [renderUntracked(fastPath)]),
+    ]),
+    baseChain('tunnel-out', 'filter hook output priority raw', [`udp dport ${tunnelPort} notrack`]),
+    baseChain('stray-resets', 'filter hook output priority filter', [
+      'ct state invalid tcp flags & rst == rst tcp sport @tcp-published drop',
+    ]),
+    baseChain('input', 'filter hook input priority filter', [
+      `ip daddr @gateways ${dropForeign}`,
+      ...(hasIpv6 ? [`ip6 daddr @gateways6 ${dropForeign}`] : []),
+    ]),
+    baseChain('forward', 'filter hook forward priority filter', [
+      `iifname "${device}" oifname "${device}" drop`,
+      'ct state established,related accept',
+      `iifname "${device}" drop`,
+      `oifname "${device}" ct status dnat accept`,
+      `oifname "${device}" drop`,
+    ]),
+  ]);
 }
 
 /** Renders the rule that exempts the fast path port. The programs' own datagrams bypass netfilter. */
-function renderUntracked(vtep: FastPathVtep | undefined): string {
-  if (vtep === undefined) return '';
+function renderUntracked(vtep: FastPathVtep): string {
   const family = isIpv6(vtep.address) ? 'ip6' : 'ip';
-  return `\n    udp dport ${toPort(vtep.port)} ${family} daddr ${formatIp(vtep.address)} notrack`;
+  return `udp dport ${toPort(vtep.port)} ${family} daddr ${formatIp(vtep.address)} notrack`;
 }
 
 /**
@@ -177,12 +163,12 @@ function renderUntracked(vtep: FastPathVtep | undefined): string {
  * publishes the DNS port.
  */
 function renderExempt({ address6, stub }: Uplink): string[] {
-  const gateways6 = address6 === undefined ? [] : ['    ip6 daddr @gateways6 return'];
-  const gateways = ['    ip daddr @gateways return', ...gateways6];
+  const gateways6 = address6 === undefined ? [] : ['ip6 daddr @gateways6 return'];
+  const gateways = ['ip daddr @gateways return', ...gateways6];
   if (stub === undefined) return gateways;
   const family = isIpv6(stub.address) ? 'ip6' : 'ip';
   const ports = `meta l4proto { tcp, udp } th dport ${toPort(stub.port)}`;
-  return [...gateways, `    ${family} daddr ${formatIp(stub.address)} ${ports} return`];
+  return [...gateways, `${family} daddr ${formatIp(stub.address)} ${ports} return`];
 }
 
 function renderDnat({ protocol, family, name, isByAddress }: PortMap): string {

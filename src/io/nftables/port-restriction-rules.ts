@@ -17,7 +17,7 @@ import {
   type PortRestriction,
 } from '../../core/options/port-restrictions.ts';
 import { type FloatingSet, floatingSets } from './floating-rules.ts';
-import { chain } from './nft-syntax.ts';
+import { baseChain, block, chain } from './nft-syntax.ts';
 import { type PublishedPort, toPort } from './published-port-elements.ts';
 
 /** Ports of one service and protocol that have the same restriction. */
@@ -36,7 +36,7 @@ export interface RestrictedGroup {
 }
 
 /** Rule of the DNAT chains that checks a new connection before its DNAT. */
-export const ADMIT_RULE = '    fib daddr type local jump admit';
+export const ADMIT_RULE = 'fib daddr type local jump admit';
 
 const FAMILIES = [
   { nfproto: 'ipv4', header: 'ip', has: (text: string) => !text.includes(':') },
@@ -115,10 +115,9 @@ export function renderRestrictions(
       `ct status dnat ct state != related ct reply ${header} saddr ${setOf(vips.filter(has))} jump recheck`,
   );
   return [
-    ...groups.map(({ name }) => `  counter ${name} {\n  }\n`),
-    ...REFUSED_SETS.map(
-      ({ name, type }) =>
-        `  set ${name} {\n    type ${type}; flags dynamic; timeout 3s; size ${REFUSED_MAX};\n  }\n`,
+    ...groups.map(({ name }) => block(`counter ${name}`, [])),
+    ...REFUSED_SETS.map(({ name, type }) =>
+      block(`set ${name}`, [`type ${type}; flags dynamic; timeout 3s; size ${REFUSED_MAX};`]),
     ),
     chain('refuse', [...REFUSED_SETS.map(renderNote), 'accept']),
     ...groups.flatMap((group) => {
@@ -133,10 +132,7 @@ export function renderRestrictions(
     chain('recheck', dispatch('recheck', groups, floating)),
     chain('restricted', isOurs),
     ...['forward', 'input', 'output'].map((hook) =>
-      chain(`restricted-${hook}`, [
-        `type filter hook ${hook} priority -1; policy accept;`,
-        'jump restricted',
-      ]),
+      baseChain(`restricted-${hook}`, `filter hook ${hook} priority -1`, ['jump restricted']),
     ),
   ].join('');
 }

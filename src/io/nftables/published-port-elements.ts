@@ -2,6 +2,7 @@ import { formatIpv4, parseIpv4 } from '../../core/net/address.ts';
 import { ipBits } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIp, parseIpv6 } from '../../core/net/ip.ts';
 import type { PortRestriction } from '../../core/options/port-restrictions.ts';
+import { block } from './nft-syntax.ts';
 
 /** Port of this host that forwards to a service. */
 export interface PublishedPort {
@@ -99,8 +100,8 @@ function tcpPortSet(ports: readonly PublishedPort[]): ElementSet {
 
 /** Renders the definition of an nftables map or set, for use inside a `table` block. */
 export function renderElementSet({ kind, name, type, elements }: ElementSet): string {
-  const given = elements.length === 0 ? '' : `\n    elements = ${listOf(elements)}`;
-  return `  ${kind} ${name} {\n    type ${type}${given}\n  }`;
+  const given = elements.length === 0 ? [] : [`elements = ${listOf(elements)}`];
+  return block(`${kind} ${name}`, [`type ${type}`, ...given]);
 }
 
 /** Elements to add to or delete from one nftables map or set. */

@@ -1,4 +1,5 @@
 import { readOwnSysctl } from '../linux/netns.ts';
+import { baseChain, block, chain, HEADING, renderTableParts } from './nft-syntax.ts';
 
 /**
  * Timeout for half-closed TCP connections in conntrack, in seconds. With the kernel's default of
@@ -41,34 +42,28 @@ export function renderTcpTimeouts(device: string, settings: TcpSettings = readSe
     return seconds === undefined ? [] : [`${state} : ${seconds}`];
   }).join(', ');
   const families = ['ip', 'ip6'] as const;
-  const objects = families.map(
-    (family) => `  ct timeout tcp-${family} {
-    protocol tcp
-    l3proto ${family}
-    policy = { ${policy} }
-  }`,
+  const objects = families.map((family) =>
+    block(`ct timeout tcp-${family}`, [
+      'protocol tcp',
+      `l3proto ${family}`,
+      `policy = { ${policy} }`,
+    ]),
   );
   const protocols = { ip: 'ipv4', ip6: 'ipv6' } as const;
   const rules = families.map(
     (family) =>
-      `    oifname "${device}" meta nfproto ${protocols[family]} meta l4proto tcp ct timeout set "tcp-${family}"`,
+      `oifname "${device}" meta nfproto ${protocols[family]} meta l4proto tcp ct timeout set "tcp-${family}"`,
   );
-  // Only a connection's first packet can take a policy, so later packets skip these rules.
-  return `# Made by weft: edits are lost.
-table inet ${TCP_TIMEOUTS_TABLE} {
-${objects.join('\n')}
-  chain postrouting {
-    type filter hook postrouting priority filter; policy accept;
-  }
-}
-flush chain inet ${TCP_TIMEOUTS_TABLE} postrouting
-table inet ${TCP_TIMEOUTS_TABLE} {
-  chain postrouting {
-    ct status confirmed accept
-${rules.join('\n')}
-  }
-}
-`;
+  const hook = baseChain('postrouting', 'filter hook postrouting priority filter', []);
+  return [
+    HEADING,
+    renderTableParts(TCP_TIMEOUTS_TABLE, [...objects, hook]),
+    `flush chain inet ${TCP_TIMEOUTS_TABLE} postrouting\n`,
+    // Only a connection's first packet can take a policy, so later packets skip these rules.
+    renderTableParts(TCP_TIMEOUTS_TABLE, [
+      chain('postrouting', ['ct status confirmed accept', ...rules]),
+    ]),
+  ].join('');
 }
 
 /**
