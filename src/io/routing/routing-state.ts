@@ -153,12 +153,12 @@ export interface RoutingState {
  * Reads interfaces, addresses, routes, rules and neighbors through rtnetlink(7).
  *
  * @param device - If given, limits the result to this interface. A host may have a million routes.
- * @param keeps - Selects routes by their destination, while the kernel sends them.
+ * @param keeps - Selects routes by their destination and interface, while the kernel sends them.
  * @throws {SyscallError} if the kernel refuses
  */
 export async function readRoutingState(
   device?: string,
-  keeps: (subnet: IpCidr) => boolean = () => true,
+  keeps: (subnet: IpCidr, device: string | undefined) => boolean = () => true,
 ): Promise<RoutingState> {
   return await withNetlink(NETLINK_ROUTE, async (socket) => {
     const links = await readLinks(socket, device);
@@ -274,13 +274,17 @@ class TableReader {
   }
 
   async routes(
-    keeps: (subnet: IpCidr) => boolean,
+    keeps: (subnet: IpCidr, device: string | undefined) => boolean,
   ): Promise<Pick<RoutingState, 'routes' | 'loopbacks6'>> {
     const entries = await dumpFamilies(
       this.#socket,
       RTM_GETROUTE,
       (family) => [headerOf(ROUTE_BYTES, family), ...this.#filter(RTA_OIF)],
-      ({ body }) => keeps(destinationOf(body, attributesOf(body, ROUTE_BYTES))),
+      ({ body }) => {
+        const attributes = attributesOf(body, ROUTE_BYTES);
+        const device = this.#nameOf(number32(attributes.get(RTA_OIF)));
+        return keeps(destinationOf(body, attributes), device);
+      },
     );
     const routes: RouteState[] = [];
     const loopbacks6: string[] = [];

@@ -143,10 +143,13 @@ export class HostRoutes {
     const { device } = this.#host;
     const subnets = networks.flatMap(({ subnet, subnet6 }) => [subnet, subnet6 ?? []].flat());
     const isNear = mayOverlap(subnets.map(parseIpCidr));
-    const own = await readRoutingState(device);
-    const all = await readRoutingState(undefined, (one) => isDefaultRoute(one) || isNear(one));
+    const all = await readRoutingState(
+      undefined,
+      (subnet, through) => through === device || isDefaultRoute(subnet) || isNear(subnet),
+    );
+    const own = all.routes.filter((one) => one.device === device);
     const others = all.routes.filter((one) => one.device !== device);
-    const state = { ...all, routes: [...own.routes, ...others] };
+    const state = { ...all, routes: [...own, ...others] };
     const plan = planHostRoutes(networks, this.#host, state, needed);
     const lacksUplinkRoute = [...plan.wanted.routes.values()].some(
       (route) => route.device !== device && !others.some(({ table }) => table === route.table),
