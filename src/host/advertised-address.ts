@@ -197,7 +197,7 @@ export class AddressWatch {
   /** Searches if the kernel reported a change, or a periodic search is due. Never rejects. */
   async #check(): Promise<void> {
     const nowMs = SYSTEM_CLOCK.nowMs();
-    const hasChanged = this.#events?.take() === true;
+    const hasChanged = this.#events?.takeChange() === true;
     const needsSearch = this.#missingSinceMs !== undefined || this.#events === undefined;
     const isDue = needsSearch && nowMs >= (this.#searchAtMs ?? 0);
     if (!hasChanged && !isDue && this.#searchAtMs !== undefined) return;
@@ -239,7 +239,7 @@ export class AddressWatch {
 /** Returns undefined after a failure, and the caller then polls the addresses. */
 function openEvents(log: Log): AddressEvents | undefined {
   try {
-    return AddressEvents.open();
+    return new AddressEvents();
   } catch (error) {
     log.warn({ error: String(error) }, 'the kernel does not report changes of addresses');
     return undefined;

@@ -1,35 +1,14 @@
 import type { Log } from '../../core/capabilities.ts';
-import {
-  addressOf,
-  bind,
-  check,
-  close,
-  EAGAIN,
-  errno,
-  readAt,
-  setsockopt,
-  socket,
-} from '../linux/ffi.ts';
-import {
-  NETLINK_NETFILTER,
-  NETLINK_ROUTE,
-  netlinkAddress,
-  OWN_CHANGES_PORT_ID,
-} from './netlink.ts';
+import { check, setsockopt } from '../linux/ffi.ts';
+import { option, SOL_SOCKET } from '../linux/udp-socket.ts';
+import { NETLINK_NETFILTER, NETLINK_ROUTE, OWN_CHANGES_PORT_ID } from './netlink.ts';
+import { NetlinkSubscription, ROUTE_GROUPS } from './netlink-subscription.ts';
 
-// Constants from linux/netlink.h, rtnetlink.h, netfilter/nfnetlink.h and sys/socket.h.
-const AF_NETLINK = 16;
-const SOCK_RAW_CLOEXEC_NONBLOCK = 0x8_0803;
-const SOL_SOCKET = 1;
+// Constants from linux/netlink.h, netfilter/nfnetlink.h and sys/socket.h.
 const SO_RCVBUF = 8;
-/**
- * Bit mask of the rtnetlink multicast groups for links, and for IPv4 and IPv6 addresses, routes and
- * rules. The rule groups are 8 and 19, and the other bits are RTMGRP_* values.
- */
-const ROUTE_GROUPS = 0x1 | 0x10 | 0x40 | 0x80 | 0x100 | 0x400 | 0x4_0000;
+const ROUTING = Object.values(ROUTE_GROUPS).reduce((all, bit) => all | bit, 0) & ~ROUTE_GROUPS.tc;
 const NFNLGRP_NFTABLES = 7;
-/** Size of `nlmsghdr`, and offset of its port id. */
-const HEADER_BYTES = 16;
+/** Offset of the port id in `nlmsghdr`. */
 const PORT_ID_OFFSET = 12;
 /**
  * Size of the netlink socket's receive buffer. A small buffer suffices, because weft only needs to
@@ -51,7 +30,7 @@ export type KernelSubsystem = 'route' | 'nftables';
 /** Netlink socket that receives the events of one kernel subsystem: routing or nftables. */
 interface EventSocket {
   readonly subsystem: KernelSubsystem;
-  readonly fd: number;
+  readonly events: NetlinkSubscription;
 }
 
 /**
@@ -60,7 +39,6 @@ interface EventSocket {
  */
 export class KernelChanges {
   readonly #sockets: readonly EventSocket[];
-  readonly #header = Buffer.alloc(HEADER_BYTES);
 
   private constructor(sockets: readonly EventSocket[]) {
     this.#sockets = sockets;
@@ -72,13 +50,14 @@ export class KernelChanges {
    */
   static open(log: Log): KernelChanges {
     const groups = [
-      ['route', NETLINK_ROUTE, ROUTE_GROUPS],
+      ['route', NETLINK_ROUTE, ROUTING],
       ['nftables', NETLINK_NETFILTER, 1 << (NFNLGRP_NFTABLES - 1)],
     ] as const;
     return new KernelChanges(
       groups.flatMap(([subsystem, family, group]) => {
         try {
-          return [{ subsystem, fd: listenTo(family, group) }];
+          const options = { what: 'subscribe to network changes', family, configure: limitBuffer };
+          return [{ subsystem, events: new NetlinkSubscription(group, options) }];
         } catch (error) {
           log.warn({ error: String(error) }, 'the kernel does not report changes of the network');
           return [];
@@ -93,36 +72,23 @@ export class KernelChanges {
    */
   take(): ReadonlySet<KernelSubsystem> {
     const changed = new Set<KernelSubsystem>();
-    for (const { subsystem, fd } of this.#sockets) {
-      for (let reads = 0; reads < READS_MAX; reads++) {
-        // The read truncates each netlink message to its header. ENOBUFS means that the kernel
-        // dropped messages, which counts as a change.
-        const bytes = readAt(fd, addressOf(this.#header), HEADER_BYTES);
-        if (bytes < 0 && errno() === EAGAIN) break;
-        const isOwn =
-          bytes > 0 && this.#header.readUInt32LE(PORT_ID_OFFSET) === OWN_CHANGES_PORT_ID;
-        if (!isOwn) changed.add(subsystem);
-      }
+    for (const { subsystem, events } of this.#sockets) {
+      events.take((event) => {
+        if (event?.readUInt32LE(PORT_ID_OFFSET) !== OWN_CHANGES_PORT_ID) changed.add(subsystem);
+      }, READS_MAX);
     }
     return changed;
   }
 
   close(): void {
-    for (const { fd } of this.#sockets) close(fd);
+    for (const { events } of this.#sockets) events.close();
   }
 }
 
-function listenTo(family: number, groups: number): number {
-  const fd = check(socket(AF_NETLINK, SOCK_RAW_CLOEXEC_NONBLOCK, family), 'socket', 'open netlink');
-  try {
-    const size = new Uint8Array(4);
-    new DataView(size.buffer).setInt32(0, RECEIVE_BYTES, true);
-    check(setsockopt(fd, SOL_SOCKET, SO_RCVBUF, size, 4), 'setsockopt', 'limit a buffer');
-    const address = netlinkAddress(0, groups);
-    check(bind(fd, address, address.length), 'bind', 'subscribe to network changes');
-    return fd;
-  } catch (error) {
-    close(fd);
-    throw error;
-  }
+function limitBuffer(fd: number): void {
+  check(
+    setsockopt(fd, SOL_SOCKET, SO_RCVBUF, option(RECEIVE_BYTES), 4),
+    'setsockopt',
+    'limit a buffer',
+  );
 }

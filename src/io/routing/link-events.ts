@@ -1,39 +1,16 @@
-import { read as readCallback } from 'node:fs';
-import { promisify } from 'node:util';
 import type { Log } from '../../core/capabilities.ts';
-import { bind, check, close, setsockopt, socket } from '../linux/ffi.ts';
-import {
-  attributesOf,
-  macIn,
-  NETLINK_ROUTE,
-  netlinkAddress,
-  parseMessages,
-  textOf,
-} from './netlink.ts';
+import { check, setsockopt } from '../linux/ffi.ts';
+import { ON } from '../linux/udp-socket.ts';
+import { attributesOf, macIn, parseMessages, SOL_NETLINK, textOf } from './netlink.ts';
+import { NetlinkSubscription, ROUTE_GROUPS } from './netlink-subscription.ts';
 
-// Constants from linux/netlink.h, linux/rtnetlink.h, linux/if_link.h, linux/if.h and sys/socket.h.
-const AF_NETLINK = 16;
-const SOCK_RAW_CLOEXEC = 0x8_0003;
-const RTMGRP_LINK = 1;
-const SOL_NETLINK = 270;
+// Constants from linux/netlink.h, linux/rtnetlink.h, linux/if_link.h and linux/if.h.
 const NETLINK_LISTEN_ALL_NSID = 8;
-const SOL_SOCKET = 1;
-const SO_RCVTIMEO = 20;
 const RTM_NEWLINK = 16;
 const IFF_UP = 1;
 const IFLA_ADDRESS = 1;
 const IFLA_IFNAME = 3;
 const LINK_HEADER_BYTES = 16;
-
-/** Maximum size of one read from the rtnetlink socket. A link message takes about 1.5 KiB. */
-const BUFFER_BYTES = 32 * 1024;
-/**
- * Timeout of each rtnetlink read, after which the read loop checks whether any caller still waits
- * for an interface change.
- */
-const READ_MS = 1_000;
-
-const read = promisify(readCallback);
 
 /** State of a network interface after a change, as rtnetlink reports it. */
 export interface LinkChange {
@@ -59,7 +36,7 @@ export class LinkEvents {
    * endpoints that are being set up.
    */
   readonly #waiting = new Set<Waiting>();
-  #isReading = false;
+  #events: NetlinkSubscription | undefined;
 
   constructor(log: Log) {
     this.#log = log;
@@ -78,6 +55,10 @@ export class LinkEvents {
         resolve: (isSeen) => {
           this.#waiting.delete(waiting);
           signal.removeEventListener('abort', stop);
+          if (this.#waiting.size === 0) {
+            this.#events?.close();
+            this.#events = undefined;
+          }
           resolve(isSeen);
         },
       };
@@ -85,26 +66,20 @@ export class LinkEvents {
       this.#waiting.add(waiting);
       signal.addEventListener('abort', stop);
       if (signal.aborted) stop();
-      else if (!this.#isReading) void this.#read();
+      else if (this.#events === undefined) this.#subscribe();
     });
   }
 
-  async #read(): Promise<void> {
-    this.#isReading = true;
-    let fd = -1;
+  #subscribe(): void {
     try {
-      fd = openLinkSocket();
-      const buffer = new Uint8Array(BUFFER_BYTES);
-      while (this.#waiting.size > 0) {
-        const { bytesRead } = await read(fd, buffer, 0, BUFFER_BYTES, null).catch(mayFail);
-        for (const link of parseLinks(buffer.subarray(0, bytesRead))) this.#notify(link);
-      }
+      const what = 'subscribe to interface changes';
+      this.#events = new NetlinkSubscription(ROUTE_GROUPS.links, { what, configure: listenToAll });
+      this.#events.follow((event) => {
+        for (const link of event === undefined ? [] : parseLinks(event)) this.#notify(link);
+      });
     } catch (error) {
       this.#log.warn({ error: String(error) }, 'cannot receive interface events');
       for (const waiting of this.#waiting) waiting.resolve(false);
-    } finally {
-      if (fd >= 0) close(fd);
-      this.#isReading = false;
     }
   }
 
@@ -113,38 +88,9 @@ export class LinkEvents {
   }
 }
 
-/**
- * Treats a timeout (EAGAIN), an interruption (EINTR) and a buffer overflow (ENOBUFS) as empty reads.
- * Linux never restarts a read with a timeout, not even after SIGSTOP and SIGCONT (signal(7)).
- */
-function mayFail(error: NodeJS.ErrnoException): { readonly bytesRead: number } {
-  if (['EAGAIN', 'EINTR', 'ENOBUFS'].includes(error.code ?? '')) return { bytesRead: 0 };
-  throw error;
-}
-
-function openLinkSocket(): number {
-  const fd = check(socket(AF_NETLINK, SOCK_RAW_CLOEXEC, NETLINK_ROUTE), 'socket', 'open netlink');
-  try {
-    const one = new Uint8Array([1, 0, 0, 0]);
-    check(
-      setsockopt(fd, SOL_NETLINK, NETLINK_LISTEN_ALL_NSID, one, one.length),
-      'setsockopt',
-      'subscribe to interfaces in other namespaces',
-    );
-    const timeout = new Uint8Array(16);
-    new DataView(timeout.buffer).setBigInt64(0, BigInt(READ_MS / 1_000), true);
-    check(
-      setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, timeout, timeout.length),
-      'setsockopt',
-      'set a read timeout',
-    );
-    const address = netlinkAddress(0, RTMGRP_LINK);
-    check(bind(fd, address, address.length), 'bind', 'subscribe to interface changes');
-    return fd;
-  } catch (error) {
-    close(fd);
-    throw error;
-  }
+function listenToAll(fd: number): void {
+  const result = setsockopt(fd, SOL_NETLINK, NETLINK_LISTEN_ALL_NSID, ON, 4);
+  check(result, 'setsockopt', 'subscribe to interfaces in other namespaces');
 }
 
 /** Parses the `RTM_NEWLINK` messages in a buffer of rtnetlink(7) messages. */

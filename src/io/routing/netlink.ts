@@ -7,9 +7,10 @@ import { runInNetns } from '../linux/run-in-netns.ts';
 // Constants from linux/netlink.h and sys/socket.h.
 const AF_NETLINK = 16;
 const SOCK_RAW_CLOEXEC = 0x8_0003;
+const SOCK_NONBLOCK = 0x800;
 const SOL_SOCKET = 1;
 const SO_RCVTIMEO = 20;
-const SOL_NETLINK = 270;
+export const SOL_NETLINK = 270;
 const NETLINK_GET_STRICT_CHK = 12;
 const NLM_F_REQUEST = 0x01;
 const NLM_F_ACK = 0x04;
@@ -115,8 +116,7 @@ export class NetlinkSocket {
    * @throws {SyscallError} if the kernel refuses
    */
   static open(family: number): NetlinkSocket {
-    const fd = check(socket(AF_NETLINK, SOCK_RAW_CLOEXEC, family), 'socket', 'open netlink');
-    try {
+    const fd = openNetlink(family, { isBlocking: true }, (fd) => {
       const timeout = new Uint8Array(16);
       new DataView(timeout.buffer).setBigInt64(0, BigInt(READ_TIMEOUT_S), true);
       check(
@@ -127,13 +127,8 @@ export class NetlinkSocket {
       // With this option, Linux 4.20 and later filter netlink dumps in the kernel. Older kernels
       // send all entries.
       setsockopt(fd, SOL_NETLINK, NETLINK_GET_STRICT_CHK, new Uint8Array([1, 0, 0, 0]), 4);
-      const address = netlinkAddress();
-      check(bind(fd, address, address.length), 'bind', 'open netlink');
-      return new NetlinkSocket(fd);
-    } catch (error) {
-      close(fd);
-      throw error;
-    }
+    });
+    return new NetlinkSocket(fd);
   }
 
   /**
@@ -195,6 +190,29 @@ export class NetlinkSocket {
     this.#poolBuffer ??= new Uint8Array(BUFFER_BYTES);
     const { buffer, bytesRead } = await read(this.#fd, this.#poolBuffer, 0, BUFFER_BYTES, null);
     return buffer.slice(0, bytesRead);
+  }
+}
+
+/**
+ * Opens a netlink socket, lets `configure` set its options, and binds it.
+ *
+ * @throws {SyscallError} if the kernel refuses
+ */
+export function openNetlink(
+  family: number,
+  { isBlocking = false, groups = 0, what = 'open netlink' },
+  configure?: (fd: number) => void,
+): number {
+  const type = SOCK_RAW_CLOEXEC | (isBlocking ? 0 : SOCK_NONBLOCK);
+  const fd = check(socket(AF_NETLINK, type, family), 'socket', 'open netlink');
+  try {
+    configure?.(fd);
+    const address = netlinkAddress(0, groups);
+    check(bind(fd, address, address.length), 'bind', what);
+    return fd;
+  } catch (error) {
+    close(fd);
+    throw error;
   }
 }
 
