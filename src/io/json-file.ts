@@ -1,16 +1,7 @@
-import { closeSync, constants, open as openCallback, writeFile } from 'node:fs';
-import { readFile, rename, rm } from 'node:fs/promises';
-import { dirname } from 'node:path';
-import { promisify } from 'node:util';
+import { readFile, rm } from 'node:fs/promises';
 import { parseExactJson } from '../core/int64.ts';
-import { FileError, toFileError } from './file-error.ts';
-import { makeDirectory, unfinishedPath } from './replace-file.ts';
-
-/** Flags that create a file whose writes return only after the data is on the disk (open(2)). */
-const DURABLE = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | constants.O_SYNC;
-
-const open = promisify(openCallback);
-const write = promisify(writeFile);
+import { FileError } from './file-error.ts';
+import { replaceFile } from './replace-file.ts';
 
 /**
  * Reads a JSON file.
@@ -41,23 +32,7 @@ export async function readJsonFile(path: string, advice?: string): Promise<unkno
  * @throws {FileError} DISK_REFUSES if the disk is full or read-only. The old value then remains.
  */
 export async function writeJsonFile(path: string, value: unknown): Promise<void> {
-  const temporary = unfinishedPath(path);
-  try {
-    const fd = await open(temporary, DURABLE, 0o600).catch(async () => {
-      await makeDirectory(dirname(path));
-      return await open(temporary, DURABLE, 0o600);
-    });
-    try {
-      await write(fd, `${JSON.stringify(value, null, 2)}\n`);
-    } finally {
-      closeSync(fd); // The data is already on the disk, so a synchronous close is fast.
-    }
-    await rename(temporary, path);
-  } catch (error) {
-    // Remove the partly written temporary file to free space, because the disk may be full.
-    await rm(temporary, { force: true }).catch(() => {});
-    throw toFileError(path, error);
-  }
+  await replaceFile(path, `${JSON.stringify(value, null, 2)}\n`, { durability: 'oldOrNew' });
 }
 
 /** Removes a file if the file exists. */

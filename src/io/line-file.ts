@@ -1,6 +1,6 @@
 import { closeSync, constants, openSync, writeFileSync } from 'node:fs';
-import { mkdir, open, readFile, rename } from 'node:fs/promises';
-import { dirname } from 'node:path';
+import { readFile } from 'node:fs/promises';
+import { replaceFile } from './replace-file.ts';
 
 /**
  * Approximate number of characters per write when a large file is rewritten. The event loop can run
@@ -46,24 +46,18 @@ export function appendLines(path: string, lines: readonly string[]): number {
  * @returns the number of characters written
  */
 export async function replaceLines(path: string, lines: Iterable<string>): Promise<number> {
-  await mkdir(dirname(path), { recursive: true, mode: 0o700 });
-  const temporary = `${path}.new`;
-  const file = await open(temporary, 'w', 0o600);
   let written = 0;
-  try {
+  function* chunks(): Generator<string> {
     let chunk = '';
     for (const line of lines) {
       chunk += `${line}\n`;
+      written += line.length + 1;
       if (chunk.length < CHUNK_CHARS) continue;
-      await file.writeFile(chunk);
-      written += chunk.length;
+      yield chunk;
       chunk = '';
     }
-    await file.writeFile(chunk);
-    written += chunk.length;
-  } finally {
-    await file.close();
+    yield chunk;
   }
-  await rename(temporary, path);
+  await replaceFile(path, chunks(), { durability: 'none' });
   return written;
 }

@@ -1,38 +1,87 @@
+import { closeSync, constants, fsync, open as openCallback, writeFile } from 'node:fs';
 import { mkdir, open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
+import { promisify } from 'node:util';
 import { toFileError } from './file-error.ts';
 
-/** File content, as a string or as a stream of chunks. */
-export type FileContent = string | AsyncIterable<string | Uint8Array>;
+const { O_CREAT, O_EXCL, O_SYNC, O_TRUNC, O_WRONLY } = constants;
+
+const openFd = promisify(openCallback);
+const write = promisify(writeFile);
+const sync = promisify(fsync);
+
+type Chunk = string | Uint8Array;
+export type FileContent = Chunk | Iterable<Chunk> | AsyncIterable<Chunk>;
 
 /**
- * Replaces a file atomically, so that a power failure leaves either the old or the new file. The
- * new file is durable when the call resolves, and only its owner can read it. Creates missing
- * directories. Calls for one path must not overlap.
- *
- * @throws {FileError} DISK_REFUSES if the disk is full or read-only. The old file then remains.
- * @throws {Error} if another system error occurs or the `content` stream throws. The old file then
- *   remains too.
+ * What a power failure after the write leaves: the new file, either the old or the new file, or
+ * anything, which suits a tmpfs.
  */
-export async function replaceFile(path: string, content: FileContent): Promise<void> {
-  const directory = dirname(path);
-  const temporary = unfinishedPath(path);
+type Durability = 'new' | 'oldOrNew' | 'none';
+
+export interface AtomicWrite {
+  readonly durability: Durability;
+  readonly makesDirectory?: boolean;
+  /** True to never reuse a leftover temporary file, which somebody else may have placed. */
+  readonly isExclusive?: boolean;
+  /** Path of the unfinished file. Without a unique one, calls for one path must not overlap. */
+  readonly temporary?: string;
+  /** Sets the owner or the mode of the written file. */
+  readonly prepare?: (fd: number) => void;
+  readonly beforeRename?: () => Promise<void>;
+}
+
+/**
+ * Writes a temporary file that only its owner can read, and renames it to `path`. If that fails, or
+ * `content` throws, the old file remains.
+ */
+export async function writeAtomically(
+  path: string,
+  content: FileContent,
+  options: AtomicWrite,
+): Promise<void> {
+  const { durability, isExclusive, temporary = unfinishedPath(path), prepare } = options;
+  const isWhole = typeof content === 'string' || content instanceof Uint8Array;
+  // For a single write, O_SYNC saves a turn of the thread pool.
+  const syncsWrite = durability !== 'none' && isWhole && prepare === undefined;
+  const flags = O_WRONLY | O_CREAT | (isExclusive ? O_EXCL : O_TRUNC) | (syncsWrite ? O_SYNC : 0);
   try {
-    await makeDirectory(directory);
-    await removeUnfinished(path);
-    const file = await open(temporary, 'wx', 0o600);
+    const fd = await openFd(temporary, flags, 0o600).catch(async () => {
+      if (options.makesDirectory) await makeDirectory(dirname(path));
+      if (isExclusive) await rm(temporary, { force: true });
+      return await openFd(temporary, flags, 0o600);
+    });
     try {
-      await file.writeFile(content);
-      await file.sync();
+      for await (const chunk of isWhole ? [content] : content) await write(fd, chunk);
+      prepare?.(fd);
+      if (durability !== 'none' && !syncsWrite) await sync(fd);
     } finally {
-      await file.close();
+      closeSync(fd); // The close has nothing left to wait for.
     }
+    await options.beforeRename?.();
     await rename(temporary, path);
   } catch (error) {
-    await removeUnfinished(path).catch(() => {});
-    throw toFileError(path, error);
+    await rm(temporary, { force: true }).catch(() => {}); // The disk may be full.
+    throw error;
   }
-  await syncDirectory(directory);
+  if (durability === 'new') await syncToDisk(dirname(path));
+}
+
+/**
+ * Replaces a file with {@link writeAtomically}, and creates missing directories.
+ *
+ * @throws {FileError} DISK_REFUSES if the disk is full or read-only
+ */
+export async function replaceFile(
+  path: string,
+  content: FileContent,
+  options: AtomicWrite = { durability: 'new', isExclusive: true },
+): Promise<void> {
+  await writeAtomically(path, content, { ...options, makesDirectory: true }).catch(
+    (error: unknown) => {
+      throw toFileError(path, error);
+    },
+  );
 }
 
 /**
@@ -62,12 +111,8 @@ export function unfinishedPath(path: string): string {
   return `${path}.new`;
 }
 
-/** Flushes a directory's entries to the disk. */
-async function syncDirectory(path: string): Promise<void> {
-  const directory = await open(path, 'r');
-  try {
-    await directory.sync();
-  } finally {
-    await directory.close();
-  }
+/** Flushes a file, or the entries of a directory. */
+export async function syncToDisk(path: string): Promise<void> {
+  const file = await open(path, 'r');
+  await file.sync().finally(() => file.close());
 }

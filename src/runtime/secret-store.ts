@@ -1,8 +1,9 @@
-import { mkdir, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
+import { mkdir, readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Log } from '../core/capabilities.ts';
 import { isInMemory } from '../io/linux/file-system.ts';
 import type { RunCommand } from '../io/process.ts';
+import { writeAtomically } from '../io/replace-file.ts';
 import type { ContentAssignment } from '../protocol/session-protocol.ts';
 
 export interface SecretStoreDeps {
@@ -82,9 +83,7 @@ export class SecretStore {
   async #write(id: string, bytes: Uint8Array): Promise<void> {
     if (this.#state !== 'ready') await this.#makeDirectory();
     this.#state = 'ready';
-    const path = join(this.#directory, id);
-    await writeFile(`${path}.new`, bytes, { mode: 0o600 });
-    await rename(`${path}.new`, path);
+    await writeAtomically(join(this.#directory, id), bytes, { durability: 'none' });
   }
 
   async #makeDirectory(): Promise<void> {

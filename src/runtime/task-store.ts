@@ -1,8 +1,9 @@
-import { mkdir, open, readdir, readFile, rename, rm } from 'node:fs/promises';
+import { mkdir, readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Log } from '../core/capabilities.ts';
 import { parseExactJson } from '../core/int64.ts';
 import { FileError } from '../io/file-error.ts';
+import { writeAtomically } from '../io/replace-file.ts';
 import { migrateFile, withVersion } from '../io/versioned-file.ts';
 import type { TaskRecord } from './task-steps.ts';
 
@@ -53,15 +54,7 @@ export class TaskStore {
    */
   async save(record: TaskRecord): Promise<void> {
     const path = this.#path(record.assignment.id);
-    const file = await open(`${path}.new`, 'w', 0o600); // The file has mode 0600, because the task's environment variables may hold secrets.
-    try {
-      await file.writeFile(JSON.stringify(withVersion(record)));
-      await file.datasync();
-    } finally {
-      await file.close();
-    }
-    await rename(`${path}.new`, path);
-    await syncDirectory(this.#directory);
+    await writeAtomically(path, JSON.stringify(withVersion(record)), { durability: 'new' });
   }
 
   /** Deletes the file that holds a task's assignment and status, if there is one. */
@@ -71,15 +64,5 @@ export class TaskStore {
 
   #path(taskId: string): string {
     return join(this.#directory, `${taskId}.json`);
-  }
-}
-
-/** Flushes a directory to disk, so that a rename in the directory survives a crash. */
-async function syncDirectory(path: string): Promise<void> {
-  const directory = await open(path, 'r');
-  try {
-    await directory.sync();
-  } finally {
-    await directory.close();
   }
 }

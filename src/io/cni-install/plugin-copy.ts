@@ -3,9 +3,10 @@
 import { execFile } from 'node:child_process';
 import { createHash, randomUUID } from 'node:crypto';
 import { createReadStream, existsSync } from 'node:fs';
-import { copyFile, mkdir, open, readdir, rename, rm, stat, utimes } from 'node:fs/promises';
+import { copyFile, mkdir, readdir, rename, rm, stat, utimes } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
+import { syncToDisk } from '../replace-file.ts';
 import { InstallError, ignoreMissing } from './install-error.ts';
 import type { PluginFiles } from './plugin-files.ts';
 import { PLUGIN_NAME } from './plugin-list.ts';
@@ -109,8 +110,7 @@ async function createCopy(copy: string, plugin: PluginFiles): Promise<void> {
       const target = join(temporary, path);
       await mkdir(dirname(target), { recursive: true });
       await copyFile(source, target);
-      const file = await open(target);
-      await file.sync().finally(() => file.close());
+      await syncToDisk(target);
     }
     if (existsSync(copy) && !(await isComplete(copy, plugin))) await removeTree(copy);
     await rename(temporary, copy);

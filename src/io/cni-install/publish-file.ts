@@ -1,6 +1,8 @@
 import { randomUUID } from 'node:crypto';
-import { open, readFile, rename, rm } from 'node:fs/promises';
+import { fchmodSync, fchownSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { writeAtomically } from '../replace-file.ts';
 import { InstallError, ignoreMissing } from './install-error.ts';
 
 /** Permissions and precondition of a file that other programs read and write. */
@@ -22,24 +24,20 @@ export async function publishFile(
   content: string,
   { mode, owner, replaces }: PublishOptions,
 ): Promise<void> {
-  const temporary = join(dirname(path), `.weft-${randomUUID()}.new`);
-  try {
-    const file = await open(temporary, 'wx', 0o600);
-    try {
-      await file.writeFile(content);
-      if (owner !== undefined) await file.chown(owner.uid, owner.gid);
-      await file.chmod(mode);
-      await file.sync();
-    } finally {
-      await file.close();
-    }
-    if (replaces !== undefined && replaces !== (await readText(path))) {
-      throw new InstallError(`another program is changing ${path}`);
-    }
-    await rename(temporary, path);
-  } finally {
-    await rm(temporary, { force: true });
-  }
+  await writeAtomically(path, content, {
+    durability: 'oldOrNew',
+    isExclusive: true,
+    temporary: join(dirname(path), `.weft-${randomUUID()}.new`),
+    prepare: (fd) => {
+      if (owner !== undefined) fchownSync(fd, owner.uid, owner.gid);
+      fchmodSync(fd, mode);
+    },
+    beforeRename: async () => {
+      if (replaces !== undefined && replaces !== (await readText(path))) {
+        throw new InstallError(`another program is changing ${path}`);
+      }
+    },
+  });
 }
 
 /** Reads a text file. Returns undefined if the file does not exist. */
