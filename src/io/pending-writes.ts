@@ -1,12 +1,14 @@
 import type { Log } from '../core/capabilities.ts';
+import type { Loop, Scope } from '../core/scope.ts';
 import { diskFault } from './file-error.ts';
+import { systemScope } from './system.ts';
 
 /** Interval between retries of the writes that failed with a disk error. */
 const RETRY_MS = 10_000;
 
 /** Retry queue for one directory's writes that failed on a full or read-only disk. */
 export class PendingWrites {
-  readonly #log: Log;
+  readonly #scope: Scope;
   readonly #directory: string;
   readonly #retryMs: number;
   /**
@@ -15,10 +17,11 @@ export class PendingWrites {
    */
   readonly #attempts = new Map<string, () => Promise<void>>();
   #fault = '';
-  #timer: NodeJS.Timeout | undefined;
+  readonly #retries: Loop;
 
   constructor(log: Log, directory: string, retryMs: number = RETRY_MS) {
-    this.#log = log;
+    this.#scope = systemScope(log);
+    this.#retries = this.#scope.loop('retry the failed writes', () => this.#retry());
     this.#directory = directory;
     this.#retryMs = retryMs;
   }
@@ -49,11 +52,11 @@ export class PendingWrites {
     if (fault === undefined) throw error;
     if (this.#attempts.size === 0) {
       const fields = { directory: this.#directory, error: fault };
-      this.#log.warn(fields, 'cannot write to the state directory, retrying');
+      this.#scope.log.warn(fields, 'cannot write to the state directory, retrying');
     }
     this.#fault = fault;
     this.#attempts.set(path, attempt);
-    this.#timer ??= setTimeout(() => void this.#retry(), this.#retryMs);
+    this.#retries.wake(this.#retryMs);
   }
 
   /**
@@ -61,16 +64,16 @@ export class PendingWrites {
    */
   settle(path: string): void {
     if (!this.#attempts.delete(path) || this.#attempts.size > 0) return;
-    this.#log.info({ directory: this.#directory }, 'the state directory is writable again');
+    this.#scope.log.info({ directory: this.#directory }, 'the state directory is writable again');
   }
 
   /** Stops retrying all failed file writes. */
   close(): void {
-    clearTimeout(this.#timer);
+    void this.#scope.close();
     this.#attempts.clear();
   }
 
-  async #retry(): Promise<void> {
+  async #retry(): Promise<number | undefined> {
     for (const [path, attempt] of [...this.#attempts]) {
       if (this.#attempts.get(path) !== attempt) continue; // Skip a retry that was superseded or canceled meanwhile.
       try {
@@ -80,9 +83,6 @@ export class PendingWrites {
         this.#fault = diskFault(error) ?? String(error);
       }
     }
-    this.#timer = undefined;
-    if (this.#attempts.size > 0) {
-      this.#timer = setTimeout(() => void this.#retry(), this.#retryMs);
-    }
+    return this.#attempts.size > 0 ? this.#retryMs : undefined;
   }
 }

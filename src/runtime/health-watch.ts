@@ -2,11 +2,9 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
 import type { CommandRun } from '../io/bounded-command.ts';
+import { TIMER_MS_MAX } from '../io/system.ts';
 import type { HealthCheckAssignment } from '../protocol/session-protocol.ts';
 import type { TaskHealth, UnhealthyTask } from './task-runtime.ts';
-
-/** Maximum delay of a Node.js timer, about 24 days. A timer with a longer delay fires at once. */
-const TIMER_MS_MAX = 0x7fff_ffff;
 
 /** Maximum stored output per health check (moby `daemon/health.go`, maxOutputLen). */
 export const CHECK_OUTPUT_BYTES_MAX = 4_096;

@@ -1,3 +1,4 @@
+import { type Backoff, backoffMs } from '../../core/backoff.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { errorText } from '../../core/error-text.ts';
 import { formatIp, formatIpPort, type Ip, isIpv6 } from '../../core/net/ip.ts';
@@ -32,12 +33,8 @@ import {
 } from '../linux/udp-socket.ts';
 import type { DnsCommand } from './dns-commands.ts';
 
-/**
- * Delay before the DNS server first retries a listen address that cannot be bound. The delay
- * doubles with each retry.
- */
-const RETRY_MS = 100;
-const RETRY_MS_MAX = 5_000;
+/** Delays between attempts to bind an address. */
+const RETRY: Backoff = [100, 5_000];
 
 // Constants from asm-generic/socket.h, linux/in.h and linux/in6.h.
 const SOCK_STREAM = 1;
@@ -104,7 +101,7 @@ export class ListenSet {
   #listens: Listen[] = [];
   #lastId = 0;
   #retry: NodeJS.Timeout | undefined;
-  #retryMs = RETRY_MS;
+  #failures = 0;
 
   /** @param send - Sends a command to the DNS thread. */
   constructor(log: Log, send: (command: DnsCommand) => void) {
@@ -143,7 +140,7 @@ export class ListenSet {
     for (const { id, port } of before) {
       if (port !== undefined) this.#send({ kind: 'unlisten', id });
     }
-    this.#retryMs = RETRY_MS;
+    this.#failures = 0;
     this.#open();
   }
 
@@ -172,8 +169,8 @@ export class ListenSet {
     const closed = this.#listens.filter(({ port }) => port === undefined);
     for (const listen of closed) this.#openOne(listen);
     if (closed.every(({ port }) => port !== undefined)) return;
-    this.#retry = setTimeout(() => this.#open(), this.#retryMs).unref();
-    this.#retryMs = Math.min(RETRY_MS_MAX, 2 * this.#retryMs);
+    this.#failures += 1;
+    this.#retry = setTimeout(() => this.#open(), backoffMs(RETRY, this.#failures)).unref();
   }
 
   #openOne(listen: Listen): void {

@@ -1,4 +1,7 @@
+import { type Backoff, backoffMs } from '../../core/backoff.ts';
 import type { Clock, Log } from '../../core/capabilities.ts';
+import type { Scope } from '../../core/scope.ts';
+import { systemScope } from '../system.ts';
 import type { EngineClient } from './engine-client.ts';
 import type { EngineEvent } from './engine-objects.ts';
 
@@ -25,9 +28,8 @@ export interface EngineWatcherDeps {
   readonly log: Log;
 }
 
-/** Minimum and maximum delay between attempts to reach the engine. Most outages are brief. */
-const RETRY_MS_MIN = 50;
-const RETRY_MS_MAX = 2_000;
+/** Delays between attempts to reach the engine. Most outages are brief. */
+const RETRY: Backoff = [50, 2_000];
 /**
  * Maximum number of queued Docker events per listener. On overflow, the events are dropped and the
  * listener reloads its state from the engine.
@@ -40,17 +42,17 @@ const QUEUE_MAX = 10_000;
  */
 export class EngineWatcher {
   readonly #deps: EngineWatcherDeps;
-  readonly #stop = new AbortController();
+  readonly #scope: Scope;
   /**
    * Registered listeners for Docker events. The set is BOUNDED, because each agent component
    * registers at most one listener.
    */
   readonly #followers = new Set<Follower>();
   #isConnected = false;
-  #loop: Promise<void> = Promise.resolve();
 
   constructor(deps: EngineWatcherDeps) {
     this.#deps = deps;
+    this.#scope = systemScope(deps.log);
   }
 
   /** True while the agent is connected to the Docker Engine's event stream. */
@@ -66,43 +68,43 @@ export class EngineWatcher {
    *   finished
    */
   follow(listener: EngineListener): () => Promise<void> {
-    const follower = new Follower(listener, this.#deps.log);
+    const scope = this.#scope.child();
+    const follower = new Follower(listener, scope);
     this.#followers.add(follower);
     if (this.#isConnected) follower.connected();
     return async () => {
       this.#followers.delete(follower);
-      await follower.close();
+      await scope.close();
     };
   }
 
   /** Starts connecting to the engine. Does nothing if the agent is configured without an engine. */
   start(): void {
-    if (this.#deps.client.socketPath !== undefined) this.#loop = this.#run();
+    if (this.#deps.client.socketPath === undefined) return;
+    const running = this.#run();
+    this.#scope.defer(() => running);
   }
 
   /** Stops watching the engine. Resolves after the last listener callback has finished. */
   async close(): Promise<void> {
-    this.#stop.abort();
-    await this.#loop;
-    await Promise.all([...this.#followers].map((follower) => follower.close()));
+    await this.#scope.close();
     this.#followers.clear();
   }
 
   async #run(): Promise<void> {
-    const { signal } = this.#stop;
-    let retryMs = RETRY_MS_MIN;
-    while (!signal.aborted) {
+    let failures = 0;
+    while (!this.#scope.isClosed) {
       try {
         await this.#listen(() => {
-          retryMs = RETRY_MS_MIN;
+          failures = 0;
         });
       } catch (error) {
         if (this.#isConnected)
           this.#deps.log.warn({ error: String(error) }, 'lost the connection to the engine');
       }
       this.#disconnected();
-      await pause(retryMs, signal);
-      retryMs = Math.min(RETRY_MS_MAX, retryMs * 2);
+      failures += 1;
+      await this.#scope.pause(backoffMs(RETRY, failures));
     }
   }
 
@@ -115,7 +117,7 @@ export class EngineWatcher {
       for (const follower of this.#followers) follower.connected();
     };
     // Ask Docker for all events since now, so that events during the connection setup are not lost.
-    for await (const event of client.events(clock.epochMs(), connected, this.#stop.signal)) {
+    for await (const event of client.events(clock.epochMs(), connected, this.#scope.signal)) {
       for (const follower of this.#followers) follower.event(event);
     }
   }
@@ -130,17 +132,17 @@ export class EngineWatcher {
 /** Queue that delivers Docker events to one listener, one at a time and at the listener's pace. */
 class Follower {
   readonly #listener: EngineListener;
-  readonly #log: Log;
-  readonly #stop = new AbortController();
+  readonly #scope: Scope;
   /** Docker events not yet delivered to the listener. The queue is BOUNDED by QUEUE_MAX. */
   #events: EngineEvent[] = [];
   #mustReload = false;
   #isWorking = false;
   #work: Promise<void> = Promise.resolve();
 
-  constructor(listener: EngineListener, log: Log) {
+  constructor(listener: EngineListener, scope: Scope) {
     this.#listener = listener;
-    this.#log = log;
+    this.#scope = scope;
+    scope.defer(() => this.#work);
   }
 
   connected(): void {
@@ -163,11 +165,6 @@ class Follower {
     }
   }
 
-  async close(): Promise<void> {
-    this.#stop.abort();
-    await this.#work;
-  }
-
   #wake(): void {
     if (this.#isWorking) return;
     this.#isWorking = true;
@@ -175,15 +172,15 @@ class Follower {
   }
 
   async #drain(): Promise<void> {
-    let retryMs = RETRY_MS_MIN;
-    while (!this.#stop.signal.aborted) {
+    let failures = 0;
+    while (!this.#scope.isClosed) {
       if (this.#mustReload) {
         this.#mustReload = false;
         const isDone = await this.#notify('connected', () => this.#listener.connected());
         if (isDone) continue;
         this.#mustReload = true;
-        await pause(retryMs, this.#stop.signal);
-        retryMs = Math.min(RETRY_MS_MAX, retryMs * 2);
+        failures += 1;
+        await this.#scope.pause(backoffMs(RETRY, failures));
         continue;
       }
       const event = this.#events.shift();
@@ -198,21 +195,8 @@ class Follower {
       await callback();
       return true;
     } catch (error) {
-      this.#log.warn({ what, error: String(error) }, 'cannot handle an engine event');
+      this.#scope.log.warn({ what, error: String(error) }, 'cannot handle an engine event');
       return false;
     }
   }
-}
-
-function pause(ms: number, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    const finish = (): void => {
-      clearTimeout(timer);
-      signal.removeEventListener('abort', finish);
-      resolve();
-    };
-    const timer = setTimeout(finish, ms);
-    signal.addEventListener('abort', finish);
-    if (signal.aborted) finish();
-  });
 }

@@ -1,11 +1,11 @@
 import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { text as textOf } from 'node:stream/consumers';
-import { setTimeout as delay } from 'node:timers/promises';
 import { backoffMs } from '../../core/backoff.ts';
 import type { Log } from '../../core/capabilities.ts';
+import type { Scope } from '../../core/scope.ts';
 import { sendRequest } from '../http-request.ts';
-import { SYSTEM_CLOCK } from '../system.ts';
+import { SYSTEM_CLOCK, systemScope } from '../system.ts';
 import { classifyExit, MemberError } from './member-error.ts';
 import { MEMBER_FLAGS, type MemberStart, memberFlags } from './member-flags.ts';
 import { MemberProcess } from './member-process.ts';
@@ -73,9 +73,8 @@ export class EtcdMember {
   readonly #options: MemberOptions;
   readonly #process: MemberProcess;
   readonly #version: MemberVersion;
-  readonly #release = new AbortController();
-  readonly #released: Promise<void>;
-  #supervision: Promise<void> | undefined;
+  /** Lasts as long as the supervision. */
+  readonly #scope: Scope;
 
   /**
    * Adopts the etcd process of an earlier agent, or starts a new process. Resolves when etcd has
@@ -94,12 +93,10 @@ export class EtcdMember {
     this.#options = options;
     this.#process = new MemberProcess(options.dataDirectory);
     this.#version = new MemberVersion(options.dataDirectory, this.#process.dataDirectory);
-    this.#released = new Promise((resolve) => {
-      this.#release.signal.addEventListener('abort', () => resolve());
-    });
+    this.#scope = systemScope(options.log);
     const { signal } = options;
-    if (signal?.aborted === true) this.#release.abort();
-    signal?.addEventListener('abort', () => this.#release.abort());
+    if (signal?.aborted === true) void this.release();
+    signal?.addEventListener('abort', () => void this.release());
   }
 
   /** URL of the Unix socket on which the etcd member serves clients. */
@@ -114,8 +111,7 @@ export class EtcdMember {
 
   /** Stops supervising etcd and leaves the process running. */
   async release(): Promise<void> {
-    this.#release.abort();
-    await this.#supervision;
+    await this.#scope.close();
   }
 
   /** Stops etcd. If the member is the Raft leader, etcd transfers leadership first. */
@@ -130,7 +126,8 @@ export class EtcdMember {
       await this.#process.stop();
       await this.#launch(start);
     }
-    this.#supervision = this.#supervise();
+    const supervision = this.#supervise();
+    this.#scope.defer(() => supervision);
   }
 
   /** Adopts a running etcd process. Returns false if none runs or the process needs a restart. */
@@ -147,9 +144,9 @@ export class EtcdMember {
       }
       log.error({ pid, refusal }, 'installed etcd is incompatible: keeping the running version');
     }
-    const ended = this.#process.ended(this.#release.signal);
+    const ended = this.#process.ended(this.#scope.signal);
     const isAnswering = await this.#answers(ended, ADOPTION_MS);
-    if (this.#release.signal.aborted) return true; // Supervision has ended: do not restart etcd.
+    if (this.#scope.isClosed) return true; // Supervision has ended: do not restart etcd.
     if (isAnswering) await this.#version.noteFirst();
     if (!isAnswering) log.warn({ pid }, 'restarting etcd: it does not respond');
     return isAnswering;
@@ -177,7 +174,7 @@ export class EtcdMember {
     const flags = [...memberFlags(name, dataDirectory, start), ...MEMBER_FLAGS];
     const { ended } = await this.#process.start(socketDirectory, flags);
     if (await this.#answers(ended, START_MS)) return await this.#version.note();
-    if (this.#release.signal.aborted) return;
+    if (this.#scope.isClosed) return;
     if ((await this.#process.find()) !== undefined) {
       await this.#process.stop();
       const reason = `it does not answer within ${START_MS / 1_000} s`;
@@ -200,12 +197,12 @@ export class EtcdMember {
     const { socketDirectory, name } = this.#options;
     const deadlineMs = SYSTEM_CLOCK.nowMs() + timeoutMs;
     let isOver = false;
-    const over = Promise.race([ended, this.#released]).then(() => {
+    const over = ended.then(() => {
       isOver = true;
     });
-    while (!isOver && SYSTEM_CLOCK.nowMs() < deadlineMs) {
+    while (!isOver && !this.#scope.isClosed && SYSTEM_CLOCK.nowMs() < deadlineMs) {
       if (await isAnswered(join(socketDirectory, peerSocket(name)))) return true;
-      await Promise.race([over, delay(ANSWER_INTERVAL_MS)]);
+      await Promise.race([over, this.#scope.pause(ANSWER_INTERVAL_MS)]);
     }
     return false;
   }
@@ -216,7 +213,7 @@ export class EtcdMember {
    */
   async #ended(): Promise<void> {
     const { socketDirectory: directory, name, log } = this.#options;
-    const { signal } = this.#release;
+    const { signal } = this.#scope;
     const timer = setInterval(async () => {
       if (await hasSockets(directory, [CLIENT_SOCKET, peerSocket(name)])) return;
       clearInterval(timer);
@@ -234,7 +231,7 @@ export class EtcdMember {
    */
   async #supervise(): Promise<void> {
     const { log, onLost } = this.#options;
-    const { signal } = this.#release;
+    const { signal } = this.#scope;
     let restarts = 0;
     for (;;) {
       const startedAtMs = SYSTEM_CLOCK.nowMs();
@@ -246,7 +243,7 @@ export class EtcdMember {
       restarts += 1;
       const pauseMs = backoffMs([RESTART_MS_MIN, RESTART_MS_MAX], restarts);
       log.warn({ error: reason, pauseMs }, 'etcd has exited: restarting it');
-      await delay(pauseMs, undefined, { signal }).catch(() => {}); // Ignore an aborted delay.
+      await this.#scope.pause(pauseMs);
       if (signal.aborted) return;
       try {
         await this.#launch({ kind: 'resume' });

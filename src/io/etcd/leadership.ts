@@ -1,9 +1,9 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
+import type { Scope } from '../../core/scope.ts';
 import { Serial } from '../../core/serial.ts';
 import type { Json } from '../../core/store.ts';
 import { StoreError } from '../../core/store-error.ts';
-import { SYSTEM_CLOCK, systemSchedule } from '../system.ts';
+import { SYSTEM_CLOCK, systemSchedule, systemScope } from '../system.ts';
 import type { EtcdClient } from './etcd-client.ts';
 import type { Int64, KeyValue } from './etcd-protocol.ts';
 
@@ -97,7 +97,7 @@ export class Leadership {
   readonly #attempts = new Serial();
   #cancelCampaign: () => void = () => {};
   #endWatch: () => void = () => {};
-  #isClosed = false;
+  readonly #scope: Scope;
 
   /**
    * Starts watching the leader key in etcd, and campaigns for leadership whenever there is no
@@ -106,6 +106,7 @@ export class Leadership {
   constructor(options: LeadershipOptions) {
     this.#options = options;
     this.#key = `${options.prefix}leader`;
+    this.#scope = systemScope(options.log);
     void this.#follow();
   }
 
@@ -143,9 +144,8 @@ export class Leadership {
 
   /** Resigns as leader and stops campaigning for leadership. */
   async close(): Promise<void> {
-    this.#isClosed = true;
+    void this.#scope.close();
     this.#endWatch();
-    this.#cancelCampaign();
     await this.resign();
   }
 
@@ -154,10 +154,10 @@ export class Leadership {
     this.#endWatch();
     const { client } = this.#options;
     const key = Buffer.from(this.#key);
-    while (!this.#isClosed) {
+    while (!this.#scope.isClosed) {
       try {
         const { kvs, header } = await client.call('KV/Range', { key });
-        if (this.#isClosed) return;
+        if (this.#scope.isClosed) return;
         const revision = Number(header.revision);
         this.#endWatch = client.watch({
           key,
@@ -172,7 +172,7 @@ export class Leadership {
       } catch (error) {
         if (isClosed(error)) return;
         this.#options.log.debug({ error }, 'cannot read the leader key yet');
-        await delay(RETRY_MS);
+        await this.#scope.pause(RETRY_MS);
       }
     }
   }
@@ -182,7 +182,7 @@ export class Leadership {
    * revision is already known.
    */
   #observe(revision: number, kv: KeyValue | undefined): void {
-    if (revision <= this.#seen || this.#isClosed) return;
+    if (revision <= this.#seen || this.#scope.isClosed) return;
     this.#seen = revision;
     const term = { key: this.#key, revision: Number(kv?.modRevision ?? 0) };
     const isOurs = kv !== undefined && kv.lease === this.#lease?.id;
@@ -228,9 +228,8 @@ export class Leadership {
     this.#vacancy = vacancy;
     this.#become({ kind: 'none' });
     this.#cancelCampaign();
-    if (this.#isClosed) return;
-    const atMs = Math.max(SYSTEM_CLOCK.nowMs(), this.#standsBackUntilMs);
-    this.#cancelCampaign = systemSchedule(atMs, () => void this.#campaign(vacancy));
+    const delayMs = Math.max(0, this.#standsBackUntilMs - SYSTEM_CLOCK.nowMs());
+    this.#cancelCampaign = this.#scope.after(delayMs, () => void this.#campaign(vacancy));
   }
 
   /**
@@ -238,13 +237,13 @@ export class Leadership {
    * leader. Never rejects.
    */
   async #campaign(vacancy: number): Promise<void> {
-    while (this.#vacancy === vacancy && !this.#isClosed) {
+    while (this.#vacancy === vacancy && !this.#scope.isClosed) {
       try {
         await this.#take(vacancy);
       } catch (error) {
         if (isClosed(error)) return;
         this.#options.log.debug({ error }, 'cannot campaign for leadership yet');
-        await delay(RETRY_MS);
+        await this.#scope.pause(RETRY_MS);
       }
     }
   }
