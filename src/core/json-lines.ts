@@ -1,30 +1,48 @@
 /**
- * Splits a byte stream into lines, regardless of chunk boundaries. Skips empty lines.
+ * Splits UTF-8 text into lines, regardless of chunk boundaries, and skips empty lines. Memory is
+ * BOUNDED by `charsMax` UTF-16 code units plus one chunk.
+ */
+export class LineSplitter {
+  readonly #decoder = new TextDecoder();
+  readonly #charsMax: number;
+  readonly #tooLong: string | undefined;
+  #unfinished = '';
+
+  /** @param tooLong - Message of the error for a longer line. */
+  constructor(charsMax: number, tooLong?: string) {
+    this.#charsMax = charsMax;
+    this.#tooLong = tooLong;
+  }
+
+  /** Yields the lines that `chunk` completes. Without a chunk, yields the unfinished last line. */
+  *take(chunk: Uint8Array | undefined): Generator<string, void> {
+    const stream = chunk !== undefined;
+    const lines = this.#decoder.decode(chunk, { stream }).split('\n');
+    lines[0] = this.#unfinished + lines[0];
+    this.#unfinished = stream ? this.#bounded(lines.pop() ?? '') : '';
+    for (const line of lines) if (line !== '') yield this.#bounded(line);
+  }
+
+  #bounded(line: string): string {
+    if (line.length <= this.#charsMax) return line;
+    if (this.#tooLong !== undefined) throw new Error(this.#tooLong);
+    throw new RangeError(`a line is too long: expected ${this.#charsMax} characters at most`);
+  }
+}
+
+/**
+ * Yields the lines of a stream that are not empty, including an unfinished last one.
  *
- * @param charsMax - Maximum line length in UTF-16 code units. Memory is BOUNDED by this length plus
- *   one chunk.
- * @throws {RangeError} if a line is too long
+ * @throws {RangeError} if a line is longer than `charsMax`
  */
 export async function* readLines(
   reader: ReadableStreamDefaultReader<Uint8Array>,
   charsMax: number,
 ): AsyncGenerator<string, void> {
-  const decoder = new TextDecoder();
-  let pending = '';
+  const lines = new LineSplitter(charsMax);
   for (;;) {
     const { done, value } = await reader.read();
-    const lines = (pending + decoder.decode(value, { stream: !done })).split('\n');
-    pending = done ? '' : (lines.pop() ?? '');
-    requireLength(pending, charsMax);
-    for (const line of lines) {
-      requireLength(line, charsMax);
-      if (line !== '') yield line;
-    }
+    yield* lines.take(value);
     if (done) return;
   }
-}
-
-function requireLength(line: string, charsMax: number): void {
-  if (line.length <= charsMax) return;
-  throw new RangeError(`a line is too long: expected ${charsMax} characters at most`);
 }

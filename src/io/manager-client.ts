@@ -1,4 +1,5 @@
 import { parseExactJson } from '../core/int64.ts';
+import { LineSplitter } from '../core/json-lines.ts';
 import type { LoadReport } from '../protocol/load-protocol.ts';
 import type {
   AddressRequest,
@@ -212,14 +213,9 @@ export class ManagerClient {
 }
 
 async function* decodeLines(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<SessionMessage> {
-  const decoder = new TextDecoder();
-  let pending = '';
+  const lines = new LineSplitter(LINE_CHARS_MAX, 'The manager sent a line without end');
   for await (const chunk of chunks) {
-    pending += decoder.decode(chunk, { stream: true });
-    if (pending.length > LINE_CHARS_MAX) throw new Error('The manager sent a line without end');
-    const lines = pending.split('\n');
-    pending = lines.pop() ?? '';
-    for (const line of lines) if (line !== '') yield parseExactJson(line) as SessionMessage;
+    for (const line of lines.take(chunk)) yield parseExactJson(line) as SessionMessage;
   }
 }
 

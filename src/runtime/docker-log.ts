@@ -1,3 +1,4 @@
+import { byteLines } from '../io/byte-lines.ts';
 import type { LogRecord } from './task-runtime.ts';
 
 /** Size of a frame header: stream type, three zero bytes and big-endian payload length. */
@@ -7,7 +8,6 @@ const FRAME_BYTES_MAX = 1_048_576;
 const STDERR = 2;
 /** Stream type of an error message (moby `pkg/stdcopy`: Systemerr). */
 const SYSTEM_ERROR = 3;
-const NEWLINE = 0x0a;
 
 /**
  * Parses a container's log stream into timestamped lines.
@@ -52,21 +52,8 @@ async function* frames(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> 
 }
 
 async function* lines(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
-  let pending = Buffer.alloc(0); // The buffer for an unfinished log line is BOUNDED by FRAME_BYTES_MAX plus one network read.
-  for await (const chunk of bytes) {
-    pending = Buffer.concat([pending, chunk]);
-    let at = 0;
-    for (let end = pending.indexOf(NEWLINE); end >= 0; end = pending.indexOf(NEWLINE, at)) {
-      yield { stream: 'stdout', payload: pending.subarray(at, end + 1) };
-      at = end + 1;
-    }
-    pending = pending.subarray(at);
-    if (pending.length > FRAME_BYTES_MAX) {
-      yield { stream: 'stdout', payload: pending };
-      pending = Buffer.alloc(0);
-    }
-  }
-  if (pending.length > 0) yield { stream: 'stdout', payload: pending };
+  for await (const payload of byteLines(bytes, FRAME_BYTES_MAX))
+    yield { stream: 'stdout', payload };
 }
 
 /**

@@ -1,8 +1,10 @@
 // Requests the routes that `core/dashboard-types.ts` describes.
 import { escapeControls, escapeControlsInLines } from '../../core/control-characters.ts';
+import { LineSplitter } from '../../core/json-lines.ts';
 
 /** Interval between two attempts to open a stream. */
 const RETRY_MS = 1_000;
+const LINE_CHARS_MAX = 256 * 1024 * 1024;
 /** Timeout of a request that is not a stream. */
 const REQUEST_TIMEOUT_MS = 15_000;
 
@@ -86,15 +88,14 @@ export class DashboardClient {
     try {
       expectData();
       const { body } = await this.#open(path, AbortSignal.any([stop, connection.signal]));
-      const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
-      let rest = '';
+      const reader = body?.getReader();
+      const splitter = new LineSplitter(LINE_CHARS_MAX);
       let isFirst = true;
       for (let chunk = await reader?.read(); chunk?.value; chunk = await reader?.read()) {
         expectData();
-        const lines = (rest + chunk.value).split('\n');
-        rest = lines.pop() ?? '';
+        const lines = [...splitter.take(chunk.value)];
         if (lines.length === 0) continue;
-        listener.onMessages(lines.filter(Boolean).map(parse<Message>), isFirst);
+        listener.onMessages(lines.map(parse<Message>), isFirst);
         isFirst = false;
       }
     } finally {

@@ -1,8 +1,11 @@
+import { byteLines, chunksOf, hasNewline } from '../../io/byte-lines.ts';
+
+/** Byte stream of newline-terminated lines. */
 type Lines = ReadableStream<Uint8Array>;
+type LineReader = AsyncGenerator<Uint8Array, undefined>;
 
 /** Exceeds any Docker event, whose largest part is the object's labels. */
 const LINE_BYTES_MAX = 1024 * 1024;
-const LINE_FEED = 10;
 
 /**
  * Merges streams by whole lines, in order of arrival, until the last one ends. Fails with any
@@ -11,7 +14,7 @@ const LINE_FEED = 10;
  */
 export function mergeLines(streams: readonly Lines[]): Lines {
   const sources = streams.map((stream) => stream.getReader());
-  const arrivals = new Arrivals(sources.map((source) => new LineReader(source)));
+  const arrivals = new Arrivals(sources.map(wholeLines));
   const cancelAll = async (reason: unknown): Promise<void> => {
     await Promise.allSettled(sources.map((source) => source.cancel(reason)));
   };
@@ -75,50 +78,22 @@ class Arrivals {
       this.#wake();
     };
     reader.next().then(
-      (lines) => arrive({ reader, lines }),
+      ({ value }) => arrive({ reader, lines: value }),
       (error: unknown) => arrive({ error }),
     );
   }
 }
 
-class LineReader {
-  readonly #reader: ReadableStreamDefaultReader<Uint8Array>;
-  #partialLine: Uint8Array = new Uint8Array(0);
-
-  constructor(reader: ReadableStreamDefaultReader<Uint8Array>) {
-    this.#reader = reader;
+/**
+ * Yields the lines of a stream, and completes an unfinished last one.
+ *
+ * @throws {RangeError} if a line is too long
+ */
+async function* wholeLines(source: ReadableStreamDefaultReader<Uint8Array>): LineReader {
+  const chunks = chunksOf(async () => (await source.read()).value);
+  for await (const line of byteLines(chunks, LINE_BYTES_MAX)) {
+    if (hasNewline(line)) yield line;
+    else if (line.length <= LINE_BYTES_MAX) yield Buffer.concat([line, Buffer.from('\n')]);
+    else throw new RangeError(`an event is longer than ${LINE_BYTES_MAX} bytes`);
   }
-
-  /** Returns whole lines, or undefined at the end. Throws a `RangeError` for a long line. */
-  async next(): Promise<Uint8Array | undefined> {
-    for (;;) {
-      const { done, value } = await this.#reader.read();
-      if (done) return this.#rest();
-      const end = value.lastIndexOf(LINE_FEED) + 1;
-      const lines = joinBytes(this.#partialLine, value.subarray(0, end));
-      if (end > 0) {
-        this.#partialLine = value.slice(end);
-        return lines;
-      }
-      this.#partialLine = joinBytes(this.#partialLine, value);
-      if (this.#partialLine.length > LINE_BYTES_MAX) {
-        throw new RangeError(`an event is longer than ${LINE_BYTES_MAX} bytes`);
-      }
-    }
-  }
-
-  /** Returns an unterminated last line, with a line feed appended. */
-  #rest(): Uint8Array | undefined {
-    if (this.#partialLine.length === 0) return undefined;
-    const lines = joinBytes(this.#partialLine, Uint8Array.of(LINE_FEED));
-    this.#partialLine = new Uint8Array(0);
-    return lines;
-  }
-}
-
-function joinBytes(a: Uint8Array, b: Uint8Array): Uint8Array {
-  const joined = new Uint8Array(a.length + b.length);
-  joined.set(a);
-  joined.set(b, a.length);
-  return joined;
 }

@@ -5,6 +5,7 @@ import { z } from 'zod';
 import { type Infer, lazyObject } from '../../core/schemas.ts';
 import { LAYOUT } from '../../fast-path/bytecode.ts';
 import { recordedText, timeUs } from '../../protocol/messages/recorder-messages.ts';
+import { byteLines, chunksOf, hasNewline } from '../../io/byte-lines.ts';
 
 const LINE_BYTES_MAX = 16 * 1024;
 
@@ -65,32 +66,26 @@ export async function* encodeRecording({ head, packets }: Recording): AsyncGener
 
 /** Reader of the lines of another node's recording. Holds one chunk at a time. */
 export class RecordingReader {
-  readonly #read: () => Promise<Uint8Array | undefined>;
-  #rest: Buffer = Buffer.alloc(0);
+  readonly #lines: AsyncGenerator<Buffer, undefined>;
 
   /** @param read - Returns the next chunk, or undefined at the end. */
   constructor(read: () => Promise<Uint8Array | undefined>) {
-    this.#read = read;
+    this.#lines = byteLines(chunksOf(read), LINE_BYTES_MAX);
   }
 
   /**
    * Returns the next line, or undefined at the end. Throws if it is invalid or the stream breaks.
    */
   async next<Value>(schema: z.ZodType<Value>): Promise<Value | undefined> {
-    let end = this.#rest.indexOf('\n');
-    while (end < 0) {
-      if (this.#rest.length > LINE_BYTES_MAX)
-        throw new Error('its answer has a line that is too long');
-      const chunk = await this.#read();
-      if (chunk === undefined && this.#rest.length === 0) return undefined;
-      if (chunk === undefined) throw new Error('its answer ends within a line');
-      this.#rest = Buffer.concat([this.#rest, chunk]);
-      end = this.#rest.indexOf('\n');
+    const { value: line } = await this.#lines.next();
+    if (line === undefined) return undefined;
+    if (!hasNewline(line)) {
+      const fault =
+        line.length > LINE_BYTES_MAX ? 'has a line that is too long' : 'ends within a line';
+      throw new Error(`its answer ${fault}`);
     }
-    const line = this.#rest.toString('utf8', 0, end);
-    this.#rest = this.#rest.subarray(end + 1);
     try {
-      return schema.parse(JSON.parse(line));
+      return schema.parse(JSON.parse(line.toString()));
     } catch (cause) {
       throw new Error('its answer has an invalid line', { cause });
     }

@@ -5,6 +5,7 @@ import type { Socket } from 'node:net';
 import type Docker from 'dockerode';
 import { z } from 'zod';
 import { abortable } from '../../core/abortable.ts';
+import { LineSplitter } from '../../core/json-lines.ts';
 import { type Engine, EngineError } from '../engine.ts';
 import { isApiVersion, TESTED_API_VERSION } from './api-version.ts';
 
@@ -197,7 +198,7 @@ export function ignoreStatus(...statuses: readonly number[]): (error: unknown) =
  *
  * @param subject - Name of one line for the error message, such as `an event`.
  * @param onChunk - Called for every chunk that arrives.
- * @throws {Error} if more than `charsMax` characters are buffered
+ * @throws {Error} if a line is longer than `charsMax`
  */
 export async function* readLines(
   stream: NodeJS.ReadableStream,
@@ -205,17 +206,13 @@ export async function* readLines(
   subject: string,
   onChunk?: () => void,
 ): AsyncGenerator<string> {
-  const decoder = new TextDecoder();
-  let pending = '';
+  const lines = new LineSplitter(charsMax, `The engine sent ${subject} without end`);
+  const isFilled = (line: string): boolean => line.trim() !== '';
   for await (const chunk of stream) {
     onChunk?.();
-    pending += typeof chunk === 'string' ? chunk : decoder.decode(chunk, { stream: true });
-    if (pending.length > charsMax) throw new Error(`The engine sent ${subject} without end`);
-    const lines = pending.split('\n');
-    pending = lines.pop() ?? '';
-    yield* lines.filter((line) => line.trim() !== '');
+    yield* [...lines.take(Buffer.from(chunk))].filter(isFilled);
   }
-  if (pending.trim() !== '') yield pending;
+  yield* [...lines.take(undefined)].filter(isFilled);
 }
 
 /** Extracts the engine's error response from a dockerode error. Returns undefined for other failures. */

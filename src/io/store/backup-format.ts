@@ -3,6 +3,7 @@ import { createReadStream } from 'node:fs';
 import { z } from 'zod';
 import { parseExactJson } from '../../core/int64.ts';
 import { invariant } from '../../core/invariant.ts';
+import { byteLines, hasNewline } from '../byte-lines.ts';
 import { BackupError } from './backup-error.ts';
 import { type WrappedKey, wrappedKeySchema } from './wrapped-key.ts';
 
@@ -23,7 +24,6 @@ const FORMAT = 'weft backup';
  */
 const BACKUP_VERSION = 1;
 
-const NEWLINE = 0x0a;
 /**
  * Maximum length of a line in a backup, larger than any stored value. The limit stops a file
  * without newlines from exhausting memory.
@@ -143,7 +143,7 @@ export async function* readBackupLines(path: string): AsyncGenerator<BackupLine>
   const digest = new BackupDigest();
   let last: Buffer | undefined;
   let isFirst = true;
-  for await (const line of readLines(path)) {
+  for await (const line of byteLines(readChunks(path), LINE_BYTES_MAX)) {
     if (last === undefined) {
       yield { kind: 'header', header: parseHeader(path, line) };
     } else {
@@ -152,6 +152,7 @@ export async function* readBackupLines(path: string): AsyncGenerator<BackupLine>
       digest.add(last);
     }
     last = line;
+    if (!hasNewline(line)) break;
   }
   if (last === undefined) throw new BackupError({ code: 'BACKUP_FOREIGN', path });
   const sum = digest.finish();
@@ -164,30 +165,6 @@ export async function* readBackupLines(path: string): AsyncGenerator<BackupLine>
     throw new BackupError({ code: 'BACKUP_DAMAGED', path, reason: 'its checksum does not match' });
   }
   yield { kind: 'end', sum, line };
-}
-
-/**
- * Yields the lines of a file, including their newlines. Stops after an overlong line, which is
- * truncated.
- */
-async function* readLines(path: string): AsyncGenerator<Buffer> {
-  let begun: Buffer[] = [];
-  let begunBytes = 0;
-  for await (const chunk of readChunks(path)) {
-    let start = 0;
-    for (let at = chunk.indexOf(NEWLINE); at !== -1; at = chunk.indexOf(NEWLINE, start)) {
-      const end = chunk.subarray(start, at + 1);
-      yield begun.length === 0 ? end : Buffer.concat([...begun, end]);
-      begun = [];
-      begunBytes = 0;
-      start = at + 1;
-    }
-    if (start === chunk.length) continue;
-    begun.push(chunk.subarray(start));
-    begunBytes += chunk.length - start;
-    if (begunBytes > LINE_BYTES_MAX) break;
-  }
-  if (begun.length > 0) yield Buffer.concat(begun);
 }
 
 /** Explanations of the common errno codes for an unreadable backup file. */
