@@ -1,14 +1,9 @@
-import { closeSync, constants, fsync, open as openCallback, writeFile } from 'node:fs';
-import { mkdir, open, rename, rm } from 'node:fs/promises';
+import { constants } from 'node:fs';
+import { type FileHandle, mkdir, open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { promisify } from 'node:util';
 import { toFileError } from './file-error.ts';
 
 const { O_CREAT, O_EXCL, O_SYNC, O_TRUNC, O_WRONLY } = constants;
-
-const openFd = promisify(openCallback);
-const write = promisify(writeFile);
-const sync = promisify(fsync);
 
 type Chunk = string | Uint8Array;
 export type FileContent = Chunk | Iterable<Chunk> | AsyncIterable<Chunk>;
@@ -27,7 +22,7 @@ export interface AtomicWrite {
   /** Path of the unfinished file. Without a unique one, calls for one path must not overlap. */
   readonly temporary?: string;
   /** Sets the owner or the mode of the written file. */
-  readonly prepare?: (fd: number) => void;
+  readonly prepare?: (file: FileHandle) => Promise<void>;
   readonly beforeRename?: () => Promise<void>;
 }
 
@@ -46,17 +41,17 @@ export async function writeAtomically(
   const syncsWrite = durability !== 'none' && isWhole && prepare === undefined;
   const flags = O_WRONLY | O_CREAT | (isExclusive ? O_EXCL : O_TRUNC) | (syncsWrite ? O_SYNC : 0);
   try {
-    const fd = await openFd(temporary, flags, 0o600).catch(async () => {
+    const file = await open(temporary, flags, 0o600).catch(async () => {
       if (options.makesDirectory) await makeDirectory(dirname(path));
       if (isExclusive) await rm(temporary, { force: true });
-      return await openFd(temporary, flags, 0o600);
+      return await open(temporary, flags, 0o600);
     });
     try {
-      for await (const chunk of isWhole ? [content] : content) await write(fd, chunk);
-      prepare?.(fd);
-      if (durability !== 'none' && !syncsWrite) await sync(fd);
+      await file.writeFile(content);
+      await prepare?.(file);
+      if (durability !== 'none' && !syncsWrite) await file.sync();
     } finally {
-      closeSync(fd); // The close has nothing left to wait for.
+      await file.close();
     }
     await options.beforeRename?.();
     await rename(temporary, path);

@@ -1,5 +1,4 @@
 import { randomUUID } from 'node:crypto';
-import { fchmodSync, fchownSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { writeAtomically } from '../replace-file.ts';
@@ -28,9 +27,9 @@ export async function publishFile(
     durability: 'oldOrNew',
     isExclusive: true,
     temporary: join(dirname(path), `.weft-${randomUUID()}.new`),
-    prepare: (fd) => {
-      if (owner !== undefined) fchownSync(fd, owner.uid, owner.gid);
-      fchmodSync(fd, mode);
+    prepare: async (file) => {
+      if (owner !== undefined) await file.chown(owner.uid, owner.gid);
+      await file.chmod(mode);
     },
     beforeRename: async () => {
       if (replaces !== undefined && replaces !== (await readText(path))) {
