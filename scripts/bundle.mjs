@@ -111,5 +111,5 @@ function threads(source) {
   return readdirSync(join(source, 'src'), { recursive: true, encoding: 'utf8' })
     .map((file) => join('src', file))
     .filter((file) => file.endsWith('worker.ts'))
-    .filter((file) => readFileSync(join(source, file), 'utf8').includes('parentPort'));
+    .filter((file) => /parentPort|serveRequests/.test(readFileSync(join(source, file), 'utf8')));
 }
