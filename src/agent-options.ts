@@ -1,19 +1,12 @@
-/** A TCP address to listen on. */
 export interface ListenAddress {
   readonly host: string;
   readonly port: number;
 }
 
-/** Options of the agent's DNS server. */
 export interface DnsOptions {
-  /**
-   * Address of the stub resolver for the host's own programs. Absent if the stub resolver is off.
-   */
+  /** Address of the stub resolver for the host's own programs. Absent if it is off. */
   readonly stub?: ListenAddress;
-  /**
-   * Upstream resolvers for names outside the cluster, as IP addresses. An empty list selects the
-   * host's resolvers.
-   */
+  /** Resolvers for names outside the cluster. An empty list selects those of the host. */
   readonly upstreams: readonly ListenAddress[];
 }
 
@@ -48,22 +41,13 @@ export interface AgentOptions {
   readonly runDirectory: string;
   /** Absolute path of the API's Unix socket. */
   readonly socketPath: string;
-  /**
-   * Absolute path of the Docker Engine's Unix socket. The engine may be down. Absent if the agent
-   * uses no engine.
-   */
+  /** Absolute path. The Docker Engine may be down. Absent if the agent uses no engine. */
   readonly engineSocketPath?: string;
-  /**
-   * Absolute path of the Unix socket on which the agent serves its Docker network driver. Absent if
-   * the driver is off.
-   */
+  /** Absolute path at which the agent serves its Docker network driver. Absent if that is off. */
   readonly dockerPluginSocketPath?: string;
   /** True if the labels of an image may make a container join a service. */
   readonly allowsImageLabels?: boolean;
-  /**
-   * IP address or interface at which other nodes reach this node. Defaults to the address of the
-   * default route.
-   */
+  /** Address or interface for other nodes. Defaults to the address of the default route. */
   readonly advertiseAddress?: string;
   /** Address on which a manager listens for control connections (sessions) from nodes. */
   readonly listenAddress: ListenAddress;
@@ -96,12 +80,8 @@ export interface AgentOptions {
   readonly logLevel: LogLevel;
   /** True if log lines have their level as a number instead of a name. */
   readonly logLevelNumbers?: true;
-  /** Name of this node in the cluster. */
   readonly hostname: string;
-  /**
-   * Name prefix of the tasks' network namespaces. Agents that share a kernel need different
-   * prefixes.
-   */
+  /** Name prefix of the tasks' namespaces. Agents that share a kernel need different ones. */
   readonly netnsPrefix: string;
   /** Labels that `engine.labels.*` constraints match. */
   readonly labels: Readonly<Record<string, string>>;

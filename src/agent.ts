@@ -19,11 +19,7 @@ const STOP_TIMEOUT_MS = 10_000;
 /** Time for which unanswered requests may delay the exit of an agent that has stopped. */
 const LINGER_MS = 200;
 
-/**
- * Runs an agent until SIGTERM or SIGINT.
- *
- * @throws {Error} if the agent cannot start, or an essential component fails
- */
+/** Runs an agent until SIGTERM or SIGINT. Throws if the start or an essential component fails. */
 export async function runAgent(options: AgentOptions): Promise<void> {
   holdProgramFiles();
   limitFreeMemory();
@@ -85,10 +81,8 @@ function exitAfter(ms: number, beforeExit?: () => void): void {
 }
 
 /**
- * Removes everything that a stopped agent left on this host, except the state directory.
- *
- * @returns false if no agent has run since the boot or the last cleanup
- * @throws {Error} if an agent runs, or the cleanup fails
+ * Removes everything that a stopped agent left on this host, except the state directory. Returns
+ * false if none has run since the boot or the last cleanup. Throws if an agent runs.
  */
 export async function cleanUpAgent(options: AgentOptions): Promise<boolean> {
   // A chroot also has no run directory, and must not touch the network that it shares with its host.

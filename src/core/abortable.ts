@@ -1,9 +1,4 @@
-/**
- * Waits for the promise `work`, but stops waiting when `signal` is aborted. An abort does not
- * cancel `work`.
- *
- * @throws the abort reason if `signal` is aborted
- */
+/** Waits for `work`, or throws the abort reason of `signal`. An abort does not cancel `work`. */
 export async function abortable<Result>(
   work: Promise<Result>,
   signal: AbortSignal,

@@ -8,25 +8,16 @@ export function toBase64(bytes: Uint8Array): string {
   return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(''));
 }
 
-/**
- * Decodes padded base64. Accepts only the canonical form that {@link toBase64} writes.
- *
- * @returns undefined if `text` is not canonical base64
- */
+/** Decodes padded base64. Returns undefined unless it has the form that `toBase64` writes. */
 export function parseBase64(text: string): Uint8Array | undefined {
   if (!BASE64.test(text)) return undefined;
   const bytes = Uint8Array.from(atob(text), (char) => char.charCodeAt(0));
   return toBase64(bytes) === text ? bytes : undefined;
 }
 
-/**
- * Returns the decoded size of padded base64 without decoding the whole text.
- *
- * @returns undefined if `text` is not canonical base64
- */
+/** Returns the decoded size without decoding all of `text`. Undefined unless it is canonical. */
 export function base64Bytes(text: string): number | undefined {
-  // Only the last four base64 characters can hold padding bits, so only they need the
-  // canonical-form check.
+  // Only the last four characters can hold padding bits, and so break the canonical form.
   const end = parseBase64(text.slice(-GROUP_LENGTH));
   if (end === undefined || !BASE64.test(text)) return undefined;
   return (Math.max(0, text.length - GROUP_LENGTH) / GROUP_LENGTH) * GROUP_BYTES + end.length;

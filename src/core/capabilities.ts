@@ -32,7 +32,6 @@ export interface Log {
   child(fields: LogFields): Log;
 }
 
-/** Log that discards all lines, for tests and library use. */
 export const SILENT_LOG: Log = {
   debug: () => {},
   info: () => {},

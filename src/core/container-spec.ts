@@ -1,12 +1,6 @@
-/**
- * Health check of a container (Docker `HealthConfig`). Durations are in nanoseconds. A numeric
- * field of 0 selects the default.
- */
+/** Docker's `HealthConfig`. Durations are in nanoseconds, and 0 selects the default. */
 export interface HealthConfig {
-  /**
-   * Health check command: `['NONE']`, `['CMD', …argv]` or `['CMD-SHELL', commandLine]`. An empty
-   * list selects the image's own health check.
-   */
+  /** `['NONE']`, `['CMD', …argv]` or `['CMD-SHELL', line]`. Empty selects the image's check. */
   readonly Test?: readonly string[];
   readonly Interval?: number;
   readonly Timeout?: number;
@@ -15,7 +9,6 @@ export interface HealthConfig {
   readonly StartInterval?: number;
 }
 
-/** File system mount of a container (Docker `Mount`). */
 export interface Mount {
   readonly Type?: 'bind' | 'volume' | 'tmpfs' | 'npipe' | 'cluster' | 'image';
   readonly Source?: string;
@@ -47,18 +40,14 @@ export interface Mount {
   readonly ClusterOptions?: Readonly<Record<string, never>>;
 }
 
-/**
- * Path, owner and mode of a secret or config in a container. `UID` and `GID` are decimal numbers.
- */
+/** File of a secret or config in a container. `UID` and `GID` are decimal numbers. */
 export interface FileTarget {
   readonly Name?: string;
   readonly UID?: string;
   readonly GID?: string;
-  /** Permission bits of the secret or config file in the container. */
   readonly Mode?: number;
 }
 
-/** A secret that a container uses. */
 export interface SecretReference {
   readonly SecretID: string;
   readonly SecretName: string;
@@ -73,7 +62,6 @@ export interface ConfigReference {
   readonly Runtime?: Readonly<Record<string, never>>;
 }
 
-/** Security settings of a container. */
 export interface Privileges {
   readonly CredentialSpec?: {
     readonly Config?: string;
@@ -101,10 +89,7 @@ export interface Ulimit {
 
 /** Container or process that a task runs (Docker `TaskSpec.ContainerSpec`). */
 export interface ContainerSpec {
-  /**
-   * Container image. A task that runs as a plain host process ignores the image and runs `Command`
-   * and `Args`.
-   */
+  /** A task that runs as a plain host process ignores it, and runs `Command` and `Args`. */
   readonly Image?: string;
   readonly Labels?: Readonly<Record<string, string>>;
   readonly Command?: readonly string[];

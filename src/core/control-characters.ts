@@ -12,10 +12,7 @@ export function escapeControls(text: string): string {
   return text.replace(CONTROLS, toEscape);
 }
 
-/**
- * Escapes control characters except newlines and tabs. Formatted JSON stays valid and keeps its
- * value.
- */
+/** Escapes control characters except newlines and tabs. Formatted JSON keeps its value. */
 export function escapeControlsInLines(text: string): string {
   return text.replace(CONTROLS, (control) =>
     control === '\n' || control === '\t' ? control : toEscape(control),

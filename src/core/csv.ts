@@ -1,11 +1,7 @@
 /** Pattern of one CSV field (RFC 4180) and the following comma or end of text. */
 const FIELD = /(?:"((?:[^"]|"")*)"|([^",][^,]*)?)(,|$)/y;
 
-/**
- * Splits one line of CSV, as Docker's flags use it. A field in double quotes may contain commas.
- *
- * @returns undefined if a quote is not closed
- */
+/** Splits one line of CSV, as Docker's flags use it. Returns undefined for an unclosed quote. */
 export function splitCsv(text: string): string[] | undefined {
   const fields: string[] = []; // The list is BOUNDED by the length of the CSV text.
   FIELD.lastIndex = 0;
@@ -18,7 +14,6 @@ export function splitCsv(text: string): string[] | undefined {
   }
 }
 
-/** Joins fields to one line of CSV. Quotes the fields that contain a comma or a quote. */
 export function joinCsv(fields: readonly string[]): string {
   return fields
     .map((field) => (/[",]/.test(field) ? `"${field.replaceAll('"', '""')}"` : field))

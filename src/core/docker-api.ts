@@ -13,21 +13,15 @@ import type {
   TaskSpec,
 } from './service-spec.ts';
 
-/** Labels of a Docker object: key-value metadata that the user sets. */
 export type Labels = Readonly<Record<string, string>>;
 
-/** Options of a network driver. */
 export type DriverOptions = Readonly<Record<string, string>>;
 
-/**
- * Version of a Swarm object. An update request must send the current `Index`, so that concurrent
- * changes are detected.
- */
+/** An update must send the current `Index`, so that concurrent changes are detected. */
 export interface ObjectVersion {
   readonly Index: number;
 }
 
-/** Fields that all swarm objects share. */
 export interface ObjectHeader {
   readonly ID: string;
   readonly Version: ObjectVersion;
@@ -66,7 +60,6 @@ export interface UpdateStatus {
   readonly Canary?: CanaryStatus;
 }
 
-/** New tasks that run beside all old tasks of a service. */
 export interface CanaryStatus {
   /** Share of the new connections that the canary tasks get together, from 0 to 1. */
   readonly Share: number;
@@ -82,7 +75,6 @@ export type UpdateState =
   | 'rollback_paused'
   | 'rollback_completed';
 
-/** Task counts of a service. */
 export interface ServiceStatus {
   readonly RunningTasks: number;
   readonly DesiredTasks: number;
@@ -128,7 +120,6 @@ export type TaskState =
   | 'remove'
   | 'orphaned';
 
-/** Observed state of a task. */
 export interface TaskStatus {
   readonly Timestamp: string;
   readonly State: TaskState;
@@ -185,10 +176,7 @@ export interface Node extends ObjectHeader {
     readonly State: NodeState;
     readonly Message?: string;
     readonly Addr: string;
-    /**
-     * True if no network interface of the node has the node's IP address (`Addr`). Docker does not
-     * have this field.
-     */
+    /** Extension of weft. True if no network interface of the node has `Addr`. */
     readonly AddrMissing?: boolean;
     /** Present while the node keeps its tasks without heartbeats. Docker does not have this field. */
     readonly Absence?: NodeAbsence;
@@ -235,15 +223,11 @@ export interface EnginePlugin {
 export interface ManagerStatus {
   readonly Leader?: boolean;
   readonly Reachability: 'reachable' | 'unreachable' | 'unknown';
-  /**
-   * Reason why the manager does not serve requests yet: locked or still starting. Docker does not
-   * have this field.
-   */
+  /** Extension of weft. Reason why the manager does not serve requests yet. */
   readonly State?: 'locked' | 'starting';
   readonly Addr: string;
 }
 
-/** Trusted root certificates, and the CA that issues node certificates. */
 export interface TlsInfo {
   /** Trusted root certificates in PEM format. */
   readonly TrustRoot: string;
@@ -271,14 +255,12 @@ export interface NetworkCreateRequest {
   readonly Labels?: Labels;
 }
 
-/** Address management of a network. */
 export interface Ipam {
   readonly Driver?: string;
   readonly Options?: DriverOptions;
   readonly Config?: readonly IpamConfig[];
 }
 
-/** Subnet of a network, with its gateway, allocation range and reserved addresses. */
 export interface IpamConfig {
   readonly Subnet?: string;
   readonly Gateway?: string;
@@ -299,10 +281,7 @@ export interface Network extends NetworkSummary {
   /** Endpoints on the network, by ID. */
   readonly Containers: Readonly<Record<string, NetworkContainer>>;
   readonly Peers?: readonly NetworkPeer[];
-  /**
-   * Services on the network, by name. Present only if the network was inspected with
-   * `verbose=true`.
-   */
+  /** Services by name. Present only if the network was inspected with `verbose=true`. */
   readonly Services?: Readonly<Record<string, NetworkService>>;
   readonly Status: NetworkStatus;
 }
@@ -401,10 +380,7 @@ export interface SwarmJoinRequest extends NodeSettings {
   readonly RemoteAddrs: readonly string[];
 }
 
-/**
- * Settings of a node for `swarm init` and `swarm join`. Each address is `HOST[:PORT]`, where HOST
- * is an IP address or interface.
- */
+/** Each address is `HOST[:PORT]`, where HOST is an IP address or an interface. */
 interface NodeSettings {
   readonly ListenAddr?: string;
   readonly AdvertiseAddr?: string;

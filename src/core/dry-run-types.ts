@@ -1,12 +1,9 @@
 /** Request and response of `POST /weft/dry-run`, which tries changes without storing them. */
 
-/** Kinds of objects that a dry run can change. */
 export const DRY_RUN_KINDS = ['network', 'secret', 'config', 'service'] as const;
 export const DRY_RUN_ACTIONS = ['create', 'update', 'remove'] as const;
-/** Maximum number of changes in one dry run. */
 export const DRY_RUN_CHANGES_MAX = 10_000;
 
-/** Change of one object in a dry run. */
 export interface DryRunChange {
   readonly Action: (typeof DRY_RUN_ACTIONS)[number];
   readonly Kind: (typeof DRY_RUN_KINDS)[number];

@@ -2,10 +2,7 @@
 export const NANOSECONDS_PER_MS = 1_000_000;
 const SECONDS_PER_HOUR = 3_600;
 
-/**
- * Formats a duration compactly for tables: `7s`, `2m05s`, `3h20m`, `4d12h`. A negative duration
- * becomes `0s`.
- */
+/** Formats a duration for tables: `7s`, `2m05s`, `3h20m`, `4d12h`. A negative one is `0s`. */
 export function shortDuration(ms: number): string {
   const seconds = Math.max(0, Math.trunc(ms / 1_000));
   const two = (count: number): string => String(count).padStart(2, '0');
@@ -33,10 +30,7 @@ export function humanDuration(ms: number): string {
   return `${Math.trunc(days / 365)} years`;
 }
 
-/**
- * Describes the offset between two clocks, such as `1h05m behind` or `7s ahead of`. The caller
- * appends the reference clock's name.
- */
+/** Returns `1h05m behind` or `7s ahead of`. The caller appends the reference clock's name. */
 export function describeOffset(offsetMs: number): string {
   return `${shortDuration(Math.abs(offsetMs))} ${offsetMs < 0 ? 'behind' : 'ahead of'}`;
 }

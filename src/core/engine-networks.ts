@@ -14,7 +14,6 @@ export const PREDEFINED_NETWORKS: readonly PredefinedNetwork[] = [
   { id: 'bridgenetwork000000000000', name: 'bridge' },
 ];
 
-/** Finds a predefined network by its name or full ID. */
 export function findPredefined(reference: string): PredefinedNetwork | undefined {
   return PREDEFINED_NETWORKS.find(({ id, name }) => reference === id || reference === name);
 }

@@ -46,7 +46,6 @@ export function engineSpec(spec: ServiceSpec): ServiceSpec {
   };
 }
 
-/** Returns a task's spec in the form in which the Docker Engine returns it. */
 export function engineTaskSpec(spec: TaskSpec): TaskSpec {
   const { Runtime: _, RestartPolicy, Placement, ...rest } = withoutZeros(spec);
   return {
@@ -58,16 +57,13 @@ export function engineTaskSpec(spec: TaskSpec): TaskSpec {
   };
 }
 
-/** Returns a service's endpoint spec in the form in which the Docker Engine returns it. */
 export function engineEndpointSpec(spec: EndpointSpec): EndpointSpec {
   return { Mode: 'vip', ...withoutZeros(spec) };
 }
 
 /**
- * Removes the zeros, empty strings, empty lists and empty maps from an object of the Docker API, at
- * every depth, as Go's `omitempty` does. Other empty objects stay.
- *
- * @param name - Name of the field that holds `object`.
+ * Removes zeros and empty strings, lists and maps at every depth, as Go's `omitempty` does. Other
+ * empty objects stay. `name` is the field that holds `object`.
  */
 export function withoutZeros<T extends object>(object: T, name = ''): T {
   const entries = Object.entries(object)

@@ -36,7 +36,6 @@ export type FlowTerms = { readonly [Term in ValueTerm]?: readonly string[] } & {
   readonly outcomes?: readonly OutcomeTerm[];
 };
 
-/** Maximum number of values of one term. */
 const VALUES_MAX = 64;
 const PROTOCOLS: readonly string[] = ['tcp', 'udp', 'icmp'];
 const PORT_MAX = 65_535;
@@ -123,7 +122,6 @@ function problemOf(term: ValueTerm, value: string): string | undefined {
   }
 }
 
-/** Formats terms as text. Reverses {@link parseFlowTerms}. */
 export function formatFlowTerms(terms: FlowTerms): string {
   const valued = VALUE_TERMS.flatMap((term) =>
     terms[term] === undefined ? [] : [`${term}:${terms[term].join(',')}`],

@@ -1,9 +1,5 @@
-/** Read-only view of a {@link Histogram}. */
 export interface HistogramCounts {
-  /**
-   * Inclusive upper bounds of the histogram's buckets, ascending. A sample above the last bound
-   * falls into no bucket.
-   */
+  /** Inclusive upper bounds, ascending. A sample above the last one falls into no bucket. */
   readonly bounds: readonly number[];
   /** Number of samples in each histogram bucket. The counts are not cumulative. */
   readonly counts: readonly number[];
@@ -12,14 +8,12 @@ export interface HistogramCounts {
   readonly sum: number;
 }
 
-/** Histogram with fixed bucket bounds. */
 export class Histogram implements HistogramCounts {
   readonly bounds: readonly number[];
   readonly #counts: number[];
   #count = 0;
   #sum = 0;
 
-  /** @param bounds - Upper bounds of the histogram's buckets, ascending. */
   constructor(bounds: readonly number[]) {
     this.bounds = bounds;
     this.#counts = bounds.map(() => 0);
@@ -37,7 +31,6 @@ export class Histogram implements HistogramCounts {
     return this.#sum;
   }
 
-  /** Adds a value to the histogram. */
   observe(value: number): void {
     this.#count += 1;
     this.#sum += value;

@@ -12,10 +12,7 @@ const REFERENCE = new RegExp(
 );
 const IMAGE_ID = /^[a-f0-9]{64}$/;
 
-/**
- * Checks whether `text` is a valid image reference (distribution `reference`:
- * ParseNormalizedNamed).
- */
+/** Checks the syntax of a reference (distribution `reference`: ParseNormalizedNamed). */
 export function isImageReference(text: string): boolean {
   const name = text.length > LENGTH_MAX ? undefined : REFERENCE.exec(text)?.[1];
   return name !== undefined && name.length <= NAME_LENGTH_MAX && !IMAGE_ID.test(text);

@@ -5,9 +5,7 @@
 // time. Arithmetic and `<` use its rounded value, but JSON and text get its exact digits. Use
 // `toBigInt` to test such fields for equality or to count with them.
 
-/** Largest value of Go's `int64`. */
 export const INT64_MAX: bigint = 2n ** 63n - 1n;
-/** Largest value of Go's `uint64`. */
 export const UINT64_MAX: bigint = 2n ** 64n - 1n;
 
 /** Pattern of a JSON text that may hold an integer above 2^53, which has 16 digits. */
@@ -55,16 +53,11 @@ export function fromBigInt(value: bigint): number {
   return String(rounded) === digits ? rounded : (new LargeInteger(digits) as unknown as number);
 }
 
-/**
- * Returns the integer that JSON shows for `value`.
- *
- * @throws {SyntaxError} unless `value` is an integer below 10^21
- */
+/** Returns the integer that JSON shows for `value`. Throws unless it is one below 10^21. */
 export function toBigInt(value: number): bigint {
   return BigInt(String(value));
 }
 
-/** Checks whether `value` is an integer from `min` to `max`. */
 export function isIntegerIn(value: unknown, min: bigint, max: bigint): value is number {
   if (typeof value !== 'number' && !isLargeInteger(value)) return false;
   return /^-?\d+$/.test(String(value)) && toBigInt(value) >= min && toBigInt(value) <= max;
@@ -75,11 +68,7 @@ export function incremented(counter: number): number {
   return fromBigInt(BigInt.asUintN(64, toBigInt(counter) + 1n));
 }
 
-/**
- * Parses JSON as `JSON.parse` does, but keeps 64-bit integers exact.
- *
- * @throws {SyntaxError} if `text` is not JSON
- */
+/** Parses JSON as `JSON.parse` does, but keeps 64-bit integers exact. */
 export function parseExactJson(text: string): unknown {
   // A reviver slows parsing down severalfold, and few texts need one.
   if (!MAY_ROUND.test(text)) return JSON.parse(text);

@@ -30,11 +30,7 @@ export class LineSplitter {
   }
 }
 
-/**
- * Yields the lines of a stream that are not empty, including an unfinished last one.
- *
- * @throws {RangeError} if a line is longer than `charsMax`
- */
+/** Yields the non-empty lines, also an unfinished last one. Throws for one above `charsMax`. */
 export async function* readLines(
   reader: ReadableStreamDefaultReader<Uint8Array>,
   charsMax: number,

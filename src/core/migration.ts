@@ -1,7 +1,4 @@
-/**
- * Pure function that converts stored JSON data to the next version of its format. Throws if the
- * data is damaged.
- */
+/** Pure conversion of stored data to the next version of its format. Throws if it is damaged. */
 export type Migration = (value: Readonly<Record<string, unknown>>) => unknown;
 
 /** Error for stored data whose format version is newer than this release of weft supports. */
@@ -17,15 +14,10 @@ export class NewerFormatError extends Error {
   }
 }
 
-/** Returns the part of an error message that reports an unsupported, newer format version. */
 export function newerFormat(found: number, supported: number): string {
   return `was written by a newer weft (format ${found}; this one reads up to ${supported})`;
 }
 
-/**
- * Returns the latest version of a storage format, which is the version that this release of weft
- * writes.
- */
 export function latestVersion(migrations: readonly Migration[]): number {
   return migrations.length + 1;
 }

@@ -1,4 +1,3 @@
-/** Maximum number of edits between a misspelled name and its suggested correction. */
 const EDITS_MAX = 2;
 
 /** Returns the known name that is closest to a misspelled `name`. The alphabet breaks ties. */

@@ -7,17 +7,13 @@ export interface PortConfig {
   readonly TargetPort: number;
   /** Port number that the service publishes on the nodes. 0 requests automatic allocation. */
   readonly PublishedPort: number;
-  /**
-   * Scope of the port. `ingress` publishes on every node through the routing mesh, `host` only on
-   * the tasks' nodes.
-   */
+  /** `ingress` publishes on every node through the routing mesh, `host` on the tasks' nodes. */
   readonly PublishMode: 'ingress' | 'host';
 }
 
 /** Protocol and number of a published port, such as `tcp/8080`. */
 export type PortName = `${PortConfig['Protocol']}/${number}`;
 
-/** Name resolution mode and published ports of a service. */
 export interface EndpointSpec {
   /** Resolution mode of the service's name. The default is `vip`. */
   readonly Mode?: 'vip' | 'dnsrr' | '';
@@ -36,15 +32,11 @@ export interface RestartPolicy {
   readonly Window?: number;
 }
 
-/**
- * Preference to spread tasks evenly over a label's values, such as `node.labels.zone` (Docker
- * `PlacementPreference`).
- */
+/** Spreads tasks evenly over the values of a label, such as `node.labels.zone`. */
 export interface PlacementPreference {
   readonly Spread?: { readonly SpreadDescriptor: string };
 }
 
-/** Rules for choosing the nodes of a service's tasks. */
 export interface Placement {
   readonly Constraints?: readonly string[];
   /** Placement preferences that spread tasks over node labels, most important first. */
@@ -60,7 +52,6 @@ export interface GenericResourceSpec {
   readonly NamedResourceSpec?: { readonly Kind: string; readonly Value: string };
 }
 
-/** Resource limits of a task, and the resources that the task reserves on its node. */
 export interface ResourceRequirements {
   readonly Limits?: {
     readonly NanoCPUs?: number;
@@ -78,7 +69,6 @@ export interface ResourceRequirements {
   readonly MemorySwappiness?: number;
 }
 
-/** Attachment of a service's tasks to a network. */
 export interface NetworkAttachment {
   /** ID of the network. A request may give the network's name instead. */
   readonly Target: string;
@@ -97,41 +87,26 @@ export interface TaskSpec {
     readonly Name?: string;
     readonly Options?: Readonly<Record<string, string>>;
   };
-  /**
-   * Counter behind `docker service update --force`. Changing the counter replaces all tasks of the
-   * service.
-   */
+  /** Counter behind `docker service update --force`. A change replaces all tasks. */
   readonly ForceUpdate?: number;
   readonly Runtime?: 'container' | '';
 }
 
-/**
- * Policy for replacing tasks when a service changes (Docker `UpdateConfig`). Durations are in
- * nanoseconds.
- */
+/** Policy for replacing tasks when a service changes. Durations are in nanoseconds. */
 export interface UpdateConfig {
-  /**
-   * Maximum number of replicas that a rolling update replaces at a time. 0 replaces all replicas at
-   * once.
-   */
+  /** Maximum number of replicas that are replaced at a time. 0 replaces all at once. */
   readonly Parallelism?: number;
   /** Delay between two batches of replicas in a rolling update. */
   readonly Delay?: number;
   readonly FailureAction?: 'pause' | 'continue' | 'rollback' | '';
   /** Period during which a rolling update monitors each new task for failure. */
   readonly Monitor?: number;
-  /**
-   * Maximum share of replicas that may fail during a rolling update, from 0 to 1. More failures
-   * trigger `FailureAction`.
-   */
+  /** Share of the replicas, from 0 to 1, that may fail before `FailureAction` applies. */
   readonly MaxFailureRatio?: number;
   readonly Order?: 'stop-first' | 'start-first' | '';
 }
 
-/**
- * Scheduling mode of a service. At most one field is set. The default is a replicated service with
- * one replica.
- */
+/** At most one field is set. The default is a replicated service with one replica. */
 export interface ServiceMode {
   readonly Replicated?: { readonly Replicas?: number };
   readonly Global?: Readonly<Record<string, never>>;
@@ -162,20 +137,15 @@ export function replicasOf(spec: ServiceSpec): number {
   return spec.Mode?.Replicated?.Replicas ?? 1;
 }
 
-/** Checks whether a service or job runs one task on every node. */
 export function isGlobal(spec: ServiceSpec): boolean {
   return spec.Mode?.Global !== undefined || spec.Mode?.GlobalJob !== undefined;
 }
 
-/** Checks whether a service is a job, whose tasks run to completion. */
 export function isJob(spec: ServiceSpec): boolean {
   return spec.Mode?.ReplicatedJob !== undefined || spec.Mode?.GlobalJob !== undefined;
 }
 
-/**
- * Returns the name of a service's mode, such as `replicated` or `global-job`, as list filters and
- * the CLI spell it.
- */
+/** Returns the name of a service's mode, as list filters and the CLI spell it. */
 export function modeOf(
   spec: ServiceSpec,
 ): 'replicated' | 'global' | 'replicated-job' | 'global-job' {

@@ -1,19 +1,12 @@
 import { newerFormat } from './migration.ts';
 
-/** Reason why the cluster store cannot be opened or used. */
 export type StoreErrorDetail =
-  /**
-   * The cluster store's database file is missing, although this host should have a cluster state.
-   */
+  /** The database file is missing, although this host should have a cluster state. */
   | { readonly code: 'STORE_MISSING'; readonly path: string }
-  /** The cluster store's database file is damaged. */
   | { readonly code: 'STORE_CORRUPT'; readonly path: string; readonly reason: string }
   /** The file at the database path is not a weft cluster store. weft left the file unchanged. */
   | { readonly code: 'STORE_FOREIGN'; readonly path: string; readonly reason: string }
-  /**
-   * The cluster store's database file has an unsupported schema version. weft left the file
-   * unchanged.
-   */
+  /** The database file has an unsupported schema version. weft left it unchanged. */
   | {
       readonly code: 'STORE_VERSION';
       readonly path: string;
@@ -22,19 +15,13 @@ export type StoreErrorDetail =
     }
   /** Another process has the cluster store's database file open. */
   | { readonly code: 'STORE_BUSY'; readonly path: string }
-  /**
-   * The operating system reported an error for the database file, such as missing permissions or a
-   * full or failing disk.
-   */
+  /** The system reported an error for the file, such as missing permissions or a full disk. */
   | { readonly code: 'STORE_UNAVAILABLE'; readonly path: string; readonly reason: string }
   /** The etcd servers are unreachable or have no quorum. The error may be temporary. */
   | { readonly code: 'STORE_NO_QUORUM'; readonly reason: string }
   /** Another manager has become the leader, so the cluster store rejected this manager's write. */
   | { readonly code: 'STORE_FENCED' }
-  /**
-   * A newer release of weft wrote this cluster store entry in an unsupported format. The entry was
-   * left unchanged.
-   */
+  /** A newer release wrote the entry in an unsupported format. weft left it unchanged. */
   | {
       readonly code: 'RECORD_VERSION';
       readonly key: string;
@@ -43,27 +30,17 @@ export type StoreErrorDetail =
     }
   /** An entry of the cluster store cannot be decrypted with the cluster state's encryption key. */
   | { readonly code: 'STORE_SEALED'; readonly key: string }
-  /**
-   * The cluster state's encryption key is locked (autolock) until an operator provides the unlock
-   * key.
-   */
+  /** The encryption key is locked (autolock) until an operator provides the unlock key. */
   | { readonly code: 'STORE_LOCKED' }
   /** The given unlock key is malformed, or does not decrypt the cluster state's encryption key. */
   | { readonly code: 'UNLOCK_KEY_MALFORMED' }
   | { readonly code: 'UNLOCK_KEY_WRONG' }
   /** The file with the cluster state's encryption key is unusable. weft left the file unchanged. */
   | { readonly code: 'STATE_KEY_UNUSABLE'; readonly path: string; readonly reason: string }
-  /**
-   * The cluster state can only be copied into an empty store, but the destination store already
-   * contains `key`.
-   */
+  /** The destination of a copy must be empty, but already contains `key`. */
   | { readonly code: 'STORE_NOT_EMPTY'; readonly key: string }
-  /**
-   * The store is incomplete, because copying or restoring the cluster state into the store was
-   * interrupted.
-   */
+  /** A copy or a restore into the store was interrupted. */
   | { readonly code: 'STORE_UNFINISHED' }
-  /** The cluster store is already closed. */
   | { readonly code: 'STORE_CLOSED' };
 
 /** Failure of a cluster store. Match on `detail.code`, never on `message`. */

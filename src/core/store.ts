@@ -7,7 +7,6 @@ export type Json =
   | readonly Json[]
   | { readonly [key: string]: Json | undefined };
 
-/** Key-value pair in the cluster store, with its creation and modification revisions. */
 export interface StoreEntry {
   readonly key: string;
   readonly value: Json;
@@ -17,10 +16,7 @@ export interface StoreEntry {
   readonly createRevision: number;
 }
 
-/**
- * Precondition of a cluster store transaction: `key` must have this revision. Revision 0 means that
- * the key must not exist.
- */
+/** Precondition of a transaction: `key` has this revision. 0 means that it does not exist. */
 export interface StoreCondition {
   readonly key: string;
   readonly revision: number;
@@ -36,9 +32,7 @@ export type StoreResult =
   | { readonly ok: true; readonly revision: number }
   | { readonly ok: false; readonly conflict: string; readonly revision: number };
 
-/**
- * Change of a cluster store key, as reported to a watcher. `previous` is absent if the key is new.
- */
+/** Change of a key, as a watcher sees it. `previous` is absent if the key is new. */
 export type StoreEvent =
   | { readonly kind: 'put'; readonly entry: StoreEntry; readonly previous?: StoreEntry }
   | {
@@ -54,15 +48,11 @@ export type StoreEvent =
  */
 export interface Store {
   get(key: string): Promise<StoreEntry | undefined>;
-  /**
-   * Lists the entries whose key starts with `prefix`, sorted by key and read at a single revision.
-   */
+  /** Lists the entries under `prefix`, sorted by key and read at a single revision. */
   list(prefix: string): Promise<{ readonly entries: StoreEntry[]; readonly revision: number }>;
   /**
-   * Runs a transaction: applies all writes if every condition holds, and none otherwise. Resolves
-   * after the writes are durable.
-   *
-   * @returns `ok: false` and the first conflicting key if a condition failed
+   * Applies all writes if every condition holds, and resolves when they are durable. Otherwise
+   * applies none, and returns the first conflicting key.
    */
   transact(conditions: readonly StoreCondition[], ops: readonly StoreOp[]): Promise<StoreResult>;
   /**

@@ -5,21 +5,14 @@ export class TokenBucket {
   #tokens: number;
   #filledMs = 0;
 
-  /**
-   * @param perSecond - Sustained rate, in events per second.
-   * @param burst - Capacity of the bucket, which starts full.
-   */
+  /** The bucket holds `burst` tokens, and starts full. */
   constructor(perSecond: number, burst: number) {
     this.#perSecond = perSecond;
     this.#burst = burst;
     this.#tokens = burst;
   }
 
-  /**
-   * Takes a token for one event. Returns false if the bucket is empty.
-   *
-   * @param nowMs - Current time on any clock. A backward step of the clock adds no tokens.
-   */
+  /** Returns false if the bucket is empty. A backward step of the clock adds no tokens. */
   take(nowMs: number): boolean {
     const elapsedMs = Math.max(0, nowMs - this.#filledMs);
     this.#filledMs = nowMs;

@@ -3,5 +3,4 @@ export type TraceProtocol = (typeof TRACE_PROTOCOLS)[number];
 
 /** Maximum time for which a trace waits for the reply. */
 export const REPLY_TIMEOUT_MS_MAX = 30_000;
-/** Timeout of the reply, unless the request sets one. */
 export const REPLY_TIMEOUT_MS_DEFAULT = 2_000;

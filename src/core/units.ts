@@ -8,9 +8,7 @@ const GO_UNITS: Readonly<Record<string, number>> = {
   m: 60e9,
   h: 3_600e9,
 };
-/**
- * Nanoseconds per duration unit in a Compose file. Compose accepts Go's units, plus days and weeks.
- */
+/** Compose accepts Go's units, plus days and weeks. */
 const COMPOSE_UNITS: Readonly<Record<string, number>> = {
   ...GO_UNITS,
   d: 86_400e9,
@@ -19,19 +17,14 @@ const COMPOSE_UNITS: Readonly<Record<string, number>> = {
 const TERM = /(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d|w)/g;
 
 /**
- * Parses a duration in the syntax of Go and Docker's flags: `10s`, `1m30s`, `500ms`, `1.5h`, `0`.
- *
- * @returns whole nanoseconds, or undefined if `text` is invalid or too long for an exact number
- *   (over 104 days)
+ * Parses a duration of Go (`10s`, `1m30s`, `1.5h`, `0`) into whole nanoseconds. Returns undefined
+ * if it is invalid, or too long for an exact number (over 104 days).
  */
 export function parseDurationNs(text: string): number | undefined {
   return readDuration(text, GO_UNITS);
 }
 
-/**
- * Parses a Compose duration into nanoseconds. Accepts Go's syntax, plus days (`1d`) and weeks
- * (`2w`).
- */
+/** Accepts Go's syntax, plus days (`1d`) and weeks (`2w`). */
 export function parseComposeDurationNs(text: string): number | undefined {
   return readDuration(text, COMPOSE_UNITS);
 }
@@ -48,11 +41,7 @@ function readDuration(text: string, units: Readonly<Record<string, number>>): nu
 
 const SIZE = /^(\d+(?:\.\d+)?|\.\d+)\s*([kmgtp]?)(?:i?b)?$/i;
 
-/**
- * Parses a size with binary units into bytes: `512m`, `1.5gb`, `64` (go-units `RAMInBytes`).
- *
- * @returns undefined if `text` is not a valid size
- */
+/** Parses `512m`, `1.5gb` or `64` with binary units (go-units `RAMInBytes`). */
 export function parseSizeBytes(text: string): number | undefined {
   const [, number, unit = ''] = SIZE.exec(text.trim()) ?? [];
   if (number === undefined) return undefined;
@@ -62,11 +51,7 @@ export function parseSizeBytes(text: string): number | undefined {
 
 const NANOCPUS_PER_CPU = 1e9;
 
-/**
- * Parses a number of CPUs, such as `0.5`.
- *
- * @returns billionths of a CPU, or undefined if `text` is invalid
- */
+/** Parses a number of CPUs, such as `0.5`, into billionths. Returns undefined if invalid. */
 export function parseNanoCpus(text: string): number | undefined {
   if (!/^(\d+\.?\d*|\.\d+)$/.test(text)) return undefined;
   const nano = Math.round(Number(text) * NANOCPUS_PER_CPU);

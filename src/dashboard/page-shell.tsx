@@ -13,7 +13,6 @@ import { TopBar } from './top-bar.tsx';
 import { Ago, Command, Empty } from './widgets/elements.tsx';
 import { Icon } from './widgets/icons.tsx';
 
-/** Shows the top bar and the page of `route`. */
 export function PageShell({
   route,
   hasToken,

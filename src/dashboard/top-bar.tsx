@@ -12,7 +12,6 @@ import { Icon } from './widgets/icons.tsx';
 const OLD_MS = 10_000;
 const THEMES = ['system', 'light', 'dark'];
 
-/** Shows the bar above every page. */
 export function TopBar({ route }: { readonly route: Route }): VNode {
   const viewer = useCluster().state.value?.viewer;
   return (

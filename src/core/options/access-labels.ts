@@ -74,7 +74,6 @@ export function accessLabelsOf(labels: Labels = {}): Labels {
   );
 }
 
-/** Checks whether two sets of labels have the same access labels. */
 export function hasSameAccess(a: Labels | undefined, b: Labels | undefined): boolean {
   return ACCESS_LABELS.every((name) => a?.[name] === b?.[name]);
 }
@@ -87,10 +86,8 @@ export const INSTEAD_OF_EMPTY: Labels = {
 };
 
 /**
- * Reads new rules from the values of a repeated flag, the items of a list, or a label. Skips blank
- * values.
- *
- * @throws {RangeError} if a rule is invalid, or may admit more clients than its author means
+ * Reads new rules from a repeated flag, a list or a label. Skips blank values. Throws a RangeError
+ * if a rule is invalid, or may admit more clients than its author means.
  */
 export function readRules(...values: readonly string[]): TrafficRule[] {
   const text = values.filter((value) => value.trim() !== '').join(',');
@@ -130,17 +127,12 @@ function readingsOf(entry: string, rule: TrafficRule, before?: TrafficRule): str
   return kind && `${formatRule({ ...rule, source: { kind } })}, or ${given} for a service`;
 }
 
-/** Label that the reader refuses. */
 export interface LabelProblem {
   readonly name: string;
   readonly reason: string;
 }
 
-/**
- * Finds the first access label with an invalid or ambiguous value.
- *
- * @param stored - Labels that are in effect. An unchanged value keeps its meaning.
- */
+/** Finds an invalid or ambiguous access label. A value that `stored` has keeps its meaning. */
 export function invalidAccessLabel(
   labels: Labels | undefined,
   stored: Labels = {},

@@ -4,7 +4,6 @@ import { formatIp, parseIp } from '../net/ip.ts';
 import type { PortConfig } from '../service-spec.ts';
 import { named, type OptionRow } from './option.ts';
 
-/** Maximum number of floating addresses of one service. */
 export const SERVICE_ADDRESSES_MAX = 8;
 
 export const ADDRESS_OPTION = {
@@ -25,11 +24,7 @@ export function isPoolName(source: string): boolean {
   return POOL_NAME.test(source);
 }
 
-/**
- * Validates an address or the name of a pool, and returns its canonical spelling.
- *
- * @throws {RangeError} if `text` is neither
- */
+/** Returns the canonical spelling of an address or a pool's name, or throws a RangeError. */
 export function parseAddressSource(text: string): string {
   if (isPoolName(text)) return text;
   try {
@@ -42,11 +37,7 @@ export function parseAddressSource(text: string): string {
   }
 }
 
-/**
- * Parses the value of {@link ADDRESS_LABEL}. Drops repeated entries.
- *
- * @throws {RangeError} if an entry is invalid, or there are too many
- */
+/** Parses {@link ADDRESS_LABEL} and drops repeated entries. Throws a RangeError if invalid. */
 export function parseAddressSources(text = ''): string[] {
   const entries = text.split(/[\s,]+/).filter(Boolean);
   if (entries.length > SERVICE_ADDRESSES_MAX) {
@@ -68,12 +59,10 @@ export interface AddressRequest {
   readonly Constraints?: readonly string[];
 }
 
-/** A floating address in the API. */
 export interface FloatingAddress {
   readonly Address: string;
   /** Service that owns the address. Absent for a shared address. */
   readonly Service?: { readonly ID: string; readonly Name: string };
-  /** Pool that contains the address. */
   readonly Pool?: string;
   /** Interface that the address or its pool names. */
   readonly Interface?: string;
@@ -97,9 +86,7 @@ export interface AddressPoolRequest {
   readonly Constraints?: readonly string[];
 }
 
-/** A pool of floating addresses in the API. */
 export interface FloatingPool extends AddressPoolRequest {
   readonly Constraints: readonly string[];
-  /** Addresses of the pool that are in use. */
   readonly Addresses: readonly string[];
 }

@@ -47,7 +47,6 @@ interface Codec<Value> {
   readonly format: (value: Value) => string;
 }
 
-/** Maximum number of items in one label, such as devices. */
 const ITEMS_MAX = 64;
 
 const gate: Gate = { feature: 'host-options' };
@@ -139,11 +138,7 @@ export function parseHostConfig(labels: Labels = {}): HostConfig {
   return Object.fromEntries(entries);
 }
 
-/**
- * Returns the container labels for host options. Omits options without an effect.
- *
- * @throws {HostConfigError} with the label's name, if an option is invalid
- */
+/** Omits options without an effect. An invalid one throws a `HostConfigError` with its label. */
 export function formatHostConfig(config: HostConfig): Record<string, string> {
   const labels: Record<string, string> = {};
   for (const key of KEYS) {

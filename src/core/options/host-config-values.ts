@@ -2,7 +2,6 @@ import type { Ulimit } from '../container-spec.ts';
 import { joinCsv, splitCsv } from '../csv.ts';
 import { fromBigInt, INT64_MAX } from '../int64.ts';
 
-/** Error for an invalid host option of a container, such as a device or a ulimit. */
 export class HostConfigError extends Error {
   /** Name of the container label that holds the invalid value, if the value came from a label. */
   readonly label: string | undefined;
@@ -18,7 +17,6 @@ export class HostConfigError extends Error {
 /** Maximum length of a given value in an error message. A seccomp profile is much longer. */
 const SHOWN_CHARS_MAX = 80;
 
-/** Returns the error for a value that does not have the expected form. */
 export function unexpected(expected: string, given: string): HostConfigError {
   const shown = given.length > SHOWN_CHARS_MAX ? `${given.slice(0, SHOWN_CHARS_MAX)}…` : given;
   return new HostConfigError(`expected ${expected}, ${JSON.stringify(shown)} was given`);
@@ -54,11 +52,7 @@ export function isCdiName(source: string): boolean {
   return CDI_NAME.test(source);
 }
 
-/**
- * Parses a device in the syntax of `docker run --device`.
- *
- * @throws {HostConfigError} if `text` is invalid
- */
+/** Parses the syntax of `docker run --device`, or throws a {@link HostConfigError}. */
 export function parseDevice(text: string): Device {
   if (isCdiName(text)) return { source: text };
   const [, source, target, permissions] =
@@ -95,11 +89,7 @@ export interface GpuRequest {
 
 const GPU_SYNTAX = 'all, a count, or the keys count, device, driver, capabilities and options';
 
-/**
- * Parses a request in the syntax of `docker run --gpus`: `all`, `2` or `"device=0,1"`.
- *
- * @throws {HostConfigError} if `text` is invalid
- */
+/** Parses `docker run --gpus` (`all`, `2`, `"device=0,1"`), or throws a `HostConfigError`. */
 export function parseGpus(text: string): GpuRequest {
   const fields = splitCsv(text);
   if (fields === undefined) throw unexpected('every quote to be closed', text);
@@ -158,11 +148,7 @@ const ULIMIT_NAMES =
     ' ',
   );
 
-/**
- * Parses a limit in the syntax of `docker run --ulimit`: `name=soft[:hard]`.
- *
- * @throws {HostConfigError} if `text` is invalid
- */
+/** Parses `docker run --ulimit` (`name=soft[:hard]`), or throws a {@link HostConfigError}. */
 export function parseUlimit(text: string): Ulimit {
   const [, Name, soft = '', hard = soft] =
     /^(\w+)=(-1|\d{1,19})(?::(-1|\d{1,19}))?$/.exec(text) ?? [];
@@ -236,7 +222,6 @@ function isSeccompProfile(value: string): boolean {
   return value.trimStart().startsWith('{') && parseJson(value) !== undefined;
 }
 
-/** Parses JSON. Returns undefined if `text` is invalid. */
 export function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);

@@ -92,7 +92,6 @@ export function isMistypedOption(name: string): boolean {
 
 type Options = Readonly<Record<string, string | undefined>>;
 
-/** Multicast settings of a network. */
 export interface MulticastSettings {
   /** Maximum rate of the copies that a node makes for one sender. */
   readonly copiesPerSecond: number;

@@ -35,7 +35,6 @@ export interface PublishingSpec {
 
 /** Maximum number of published ports of a service, and so of its restricted ports. */
 export const PORTS_MAX = 1_000;
-/** Maximum number of `from` values, and of `on` values, of one port. */
 const VALUES_MAX = 256;
 const PORT_MAX = 65_535;
 const ANY = 'any';
@@ -43,7 +42,6 @@ const ANY = 'any';
 const INTERFACE = /^\w[\w.-]{0,14}$/;
 /** Pattern of the interfaces that come and go with tasks, containers and virtual machines. */
 const GUEST_INTERFACE = /^(?:weft|veth|cali|lxc|tap|vnet)/;
-/** Maximum number of interfaces that a node reports. */
 export const INTERFACES_MAX = 256;
 const PORTS = /^(0:)?(\d{1,5})(?:-(\d{1,5}))?(?:\/(tcp|udp))?$/;
 
@@ -61,18 +59,13 @@ export function isSameMapping(a: KeyedPort, b: KeyedPort): boolean {
   );
 }
 
-/** Checks whether a restriction excludes any client. */
 export function isRestricted(
   restriction: PortRestriction | undefined,
 ): restriction is PortRestriction {
   return restriction !== undefined && restriction.from.length + restriction.on.length > 0;
 }
 
-/**
- * Validates the values of `from` and `on`, and returns them in their canonical spelling and order.
- *
- * @throws {RangeError} if a value is invalid
- */
+/** Returns the values in canonical spelling and order. Throws a RangeError for an invalid one. */
 export function toRestriction(from: readonly string[], on: readonly string[]): PortRestriction {
   return { from: readValues('from', from, readClients), on: readValues('on', on, readPlace) };
 }
@@ -110,7 +103,6 @@ function readPlace(text: string): string {
   );
 }
 
-/** Checks whether a value of `on` is the name of an interface. */
 export function isInterfaceName(text: string): boolean {
   return INTERFACE.test(text) && !/^[\d.]+$/.test(text);
 }
@@ -141,11 +133,7 @@ export function formatRestriction({ from, on }: PortRestriction): string {
   return [...from.map((one) => `from=${one}`), ...on.map((one) => `on=${one}`)].join(',');
 }
 
-/**
- * Parses the value of {@link PUBLISH_LABEL}.
- *
- * @throws {RangeError} if an entry is invalid, or a port has two entries
- */
+/** Parses {@link PUBLISH_LABEL}. Throws a RangeError for an invalid entry or a repeated port. */
 export function parsePortRestrictions(text: string): PortRestrictions {
   const restrictions = new Map<string, PortRestriction>();
   for (const entry of text.split(/\s+/).filter(Boolean)) {
@@ -210,10 +198,7 @@ export function storedRestrictions({ Labels }: PublishingSpec): PortRestrictions
   }
 }
 
-/**
- * Returns a function that finds the restriction of a service's port. The port may already have the
- * published number that weft chose.
- */
+/** Returns a lookup by port. The port may already have the published number that weft chose. */
 export function restrictionFinder(
   spec: PublishingSpec,
 ): (port: KeyedPort) => PortRestriction | undefined {

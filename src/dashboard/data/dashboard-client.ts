@@ -2,7 +2,6 @@
 import { escapeControls, escapeControlsInLines } from '../../core/control-characters.ts';
 import { LineSplitter } from '../../core/json-lines.ts';
 
-/** Interval between two attempts to open a stream. */
 const RETRY_MS = 1_000;
 const LINE_CHARS_MAX = 256 * 1024 * 1024;
 /** Timeout of a request that is not a stream. */
@@ -28,7 +27,6 @@ export interface StreamListener<Message> {
   readonly silenceMs?: number;
 }
 
-/** Returns a sentence about a failed request. */
 export function describeError(error: unknown): string {
   return error instanceof AgentError ? error.message : 'The agent does not answer.';
 }
@@ -48,10 +46,8 @@ export class DashboardClient {
   }
 
   /**
-   * Reads a stream, and opens the stream again when it ends. A hidden tab closes its streams,
-   * because a browser allows only six connections to the agent.
-   *
-   * @returns a function that closes the stream
+   * Reads a stream, and opens it again when it ends, until the returned function is called. A
+   * hidden tab closes its streams, because a browser allows only six connections to the agent.
    */
   follow<Message>(path: string, listener: StreamListener<Message>): () => void {
     let current = new AbortController();

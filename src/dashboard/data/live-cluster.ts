@@ -88,11 +88,7 @@ export interface Answer<Body> {
   readonly error?: string;
 }
 
-/**
- * Requests a route of the agent. Requests the route again when `version` changes.
- *
- * @param intervalMs - Interval between repetitions in a visible tab. Absent for one request.
- */
+/** Requests a route, again when `version` changes, and every `intervalMs` in a visible tab. */
 export function useAnswer<Body>(
   path: string,
   intervalMs?: number,

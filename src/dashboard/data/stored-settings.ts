@@ -2,7 +2,6 @@
 
 type Key = 'token' | 'theme' | 'traffic';
 
-/** Returns a stored value, or undefined. */
 export function readSetting(key: Key): string | undefined {
   try {
     return localStorage.getItem(`weft.${key}`) ?? undefined;

@@ -46,7 +46,6 @@ export function describeReason({
   return rule ?? reason.replaceAll('-', ' ');
 }
 
-/** Returns the link to the page of a refusal. */
 export function refusalHref({ from, to, port }: Refusal): string {
   return hrefOf({ page: 'refused', from: from.name, to: to.name, port });
 }

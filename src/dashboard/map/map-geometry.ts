@@ -4,7 +4,6 @@ import { type Link, partyId } from './map-links.ts';
 
 /** Minimum zoom, at which text is still readable. A larger map scrolls. */
 const ZOOM_MIN = 0.85;
-/** Maximum zoom of a small map in a large panel. */
 const ZOOM_MAX = 1.2;
 /** Maximum factors by which a small map spreads further, without larger boxes and text. */
 const SPREAD_MAX = { x: 1.5, y: 2 };
@@ -16,7 +15,6 @@ export interface FittedMap extends MapLayout {
   readonly zoom: number;
 }
 
-/** Drawing of a link. */
 export interface Curve {
   /** SVG paths of the line and of the arrow's head. */
   readonly line: string;

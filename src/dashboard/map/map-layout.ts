@@ -179,9 +179,8 @@ function isFamiliar({ courses }: MapLayout, links: readonly Link[]): boolean {
 }
 
 /**
- * Returns the possible layouts, the most detailed first. The order of `links` has no effect.
- *
- * @param previous - Earlier result, whose parties keep their order.
+ * Returns the possible layouts, the most detailed first. The order of `links` has no effect. The
+ * parties of `previous` keep their order.
  */
 export function layOutMap(
   links: readonly Link[],

@@ -23,7 +23,6 @@ import {
 } from '../widgets/elements.tsx';
 import { Icon } from '../widgets/icons.tsx';
 
-/** Interval between two requests for a node's details. */
 const REFRESH_MS = 2_000;
 
 /** Plain words for the states of path MTU discovery. */
@@ -66,7 +65,6 @@ const DROP_COLUMNS: readonly Column<readonly [string, number]>[] = [
   },
 ];
 
-/** Shows a node with its tasks, its paths to other nodes and its dropped packets. */
 export function NodePage({
   state,
   name,
@@ -87,7 +85,6 @@ export function NodePage({
   );
 }
 
-/** Finds a node by its id or its host name. */
 export function findNode({ nodes }: DashboardState, key: string): NodeRow | undefined {
   return nodes.find(({ id }) => id === key) ?? nodes.find(({ name }) => name === key);
 }

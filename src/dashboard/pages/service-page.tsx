@@ -9,7 +9,6 @@ import { EdgeTable, RefusalList } from '../panels/traffic-tables.tsx';
 import { Command, Empty, Facts, PageTitle, Panel } from '../widgets/elements.tsx';
 import { Icon } from '../widgets/icons.tsx';
 
-/** Shows a service with its callers, its callees, its tasks and its log. */
 export function ServicePage({
   state,
   name,

@@ -1,4 +1,3 @@
-// Answers what has changed.
 import type { VNode } from 'preact';
 import type { DashboardEvent } from '../../protocol/messages/dashboard-messages.ts';
 import { withKeys } from '../data/list-keys.ts';

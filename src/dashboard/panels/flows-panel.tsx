@@ -13,7 +13,6 @@ import { type Column, DataTable } from '../widgets/data-table.tsx';
 import { Empty, NodeLink, Notice, Panel } from '../widgets/elements.tsx';
 import { Icon } from '../widgets/icons.tsx';
 
-/** Interval between two searches of a panel that follows new flows. */
 const FOLLOW_MS = 2_000;
 
 function portOf({ protocol, destination: { port } }: RecordedFlow): string {

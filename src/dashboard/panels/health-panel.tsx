@@ -1,4 +1,3 @@
-// Answers whether everything is all right.
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import type { Health, HealthFinding } from '../../protocol/dashboard-types.ts';

@@ -7,11 +7,8 @@ import { formatTime } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';
 import { Empty, Notice, Panel } from '../widgets/elements.tsx';
 
-/** Maximum number of lines that the page keeps. */
 const LINES_MAX = 500;
-/** Maximum number of notices above the lines. */
 const NOTICES_MAX = 3;
-/** Maximum number of characters that the page shows of a line. */
 const LINE_LENGTH_MAX = 2_000;
 /** Minimum interval between two redraws, so that a flood of lines cannot block the page. */
 const REDRAW_MS = 200;

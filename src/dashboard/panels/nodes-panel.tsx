@@ -1,4 +1,3 @@
-// Answers where the tasks run.
 import type { Signal } from '@preact/signals';
 import type { VNode } from 'preact';
 import { useMemo } from 'preact/hooks';
@@ -28,7 +27,6 @@ const WITHOUT_FIGURES = {
   unknown: 'no report',
 };
 
-/** Symbol of each state of a node. */
 export const NODE_ICONS: Readonly<Record<NodeRow['state'], IconName>> = {
   ready: 'ok',
   silent: 'fault',
@@ -160,7 +158,6 @@ function NodeCells({ node }: { readonly node: NodeRow }): VNode {
   );
 }
 
-/** Shows a loss ratio, with a warning if the ratio is high. */
 export function Loss({ ratio }: { readonly ratio: number | undefined }): VNode {
   if (ratio === undefined) return <span class="quiet">–</span>;
   if (ratio < HIGH_LOSS)

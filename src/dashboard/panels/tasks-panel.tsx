@@ -12,7 +12,6 @@ interface TasksProps {
   readonly without: 'Service' | 'Node';
 }
 
-/** Lists the tasks of a service or of a node. */
 export function TasksPanel({ tasks, nodes, without }: TasksProps): VNode {
   const nodeOf = (task: TaskRow) => nodes.find(({ id }) => id === task.nodeId);
   const columns: Column<TaskRow>[] = [

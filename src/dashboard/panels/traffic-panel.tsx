@@ -1,4 +1,3 @@
-// Answers what talks to what.
 import type { VNode } from 'preact';
 import { useCallback, useState } from 'preact/hooks';
 import { compareNames } from '../../core/natural-order.ts';

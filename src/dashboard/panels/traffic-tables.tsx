@@ -1,4 +1,3 @@
-// Lists accepted and refused traffic.
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { compareNames } from '../../core/natural-order.ts';

@@ -6,7 +6,6 @@ import { Scroller } from './elements.tsx';
 /** Number of rows that a table shows at first, and that each request for more adds. */
 const PAGE_ROWS = 100;
 
-/** Column of a {@link DataTable}. */
 export interface Column<Row> {
   readonly title: string;
   /** Value that orders the rows. The cell shows the value, unless the column has a `cell`. */

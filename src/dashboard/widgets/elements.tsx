@@ -1,4 +1,3 @@
-// Small elements that all pages use.
 import type { ComponentChildren, VNode } from 'preact';
 import { useId, useRef, useState } from 'preact/hooks';
 import type { Party } from '../../protocol/dashboard-types.ts';
@@ -24,7 +23,6 @@ interface PanelProps extends Parent {
   readonly tools?: ComponentChildren;
 }
 
-/** Shows a titled section of a page. */
 export function Panel({ title, class: name = '', note, tools, children }: PanelProps): VNode {
   const id = useId();
   return (
@@ -100,7 +98,6 @@ export function Ago({ atMs }: { readonly atMs: number }): VNode {
   return <span title={formatTime(atMs)}>{formatAge(nowMs.value - atMs)} ago</span>;
 }
 
-/** Links to the page of a service. */
 export function ServiceLink({ name }: { readonly name: string }): VNode {
   return (
     <a class="name" href={hrefOf({ page: 'service', name })} title={name}>
@@ -125,7 +122,6 @@ export function partyHref({ kind, name }: Party): string {
   );
 }
 
-/** Links to {@link partyHref}. */
 export function PartyLink({ party }: { readonly party: Party }): VNode {
   return (
     <a class="name" href={partyHref(party)} title={party.name}>
@@ -150,7 +146,6 @@ export function Facts({ facts }: { readonly facts: Record<string, ComponentChild
   );
 }
 
-/** Shows the way back to the overview and the title of a page. */
 export function PageTitle({
   kind,
   title,
