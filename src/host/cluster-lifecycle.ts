@@ -1,19 +1,12 @@
-import { formatHostPort } from '../core/net/ip.ts';
 import { Serial } from '../core/serial.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { FileError } from '../io/file-error.ts';
-import { hostRoutes, type Underlay } from '../io/host-facts.ts';
-import { HttpError } from '../io/http-client.ts';
+import type { Underlay } from '../io/host-facts.ts';
 import { FdStore } from '../io/linux/fd-store.ts';
-import type { TlsIdentity } from '../io/pki/tls-identity.ts';
-import { readHostSubnets } from '../io/routing/host-subnets.ts';
 import { IpCommand } from '../io/routing/ip-command.ts';
 import { getLink } from '../io/routing/links.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
-import { readClusterSpec } from '../manager/spec/cluster-spec.ts';
-import { digestOfToken } from '../manager/trust/join-tokens.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
-import { type ChosenAddresses, chooseAddresses } from '../node/common/swarm-addresses.ts';
 import type {
   BackupRequest,
   InitRequest,
@@ -21,15 +14,12 @@ import type {
   JoinClusterRequest,
 } from '../node/common/swarm-requests.ts';
 import { flowFileProblem, nextGeneration } from '../node/files/flow-file.ts';
-import type { AddressChoice, Identity } from '../node/files/identity.ts';
+import type { Identity } from '../node/files/identity.ts';
 import type { NodeCertificate } from '../node/files/node-certificate.ts';
 import { NodeFiles } from '../node/files/node-files.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 import type { Node } from '../node/node.ts';
-import { requestJoin } from '../node/session/join-client.ts';
-import { ManagerRequests } from '../node/session/manager-requests.ts';
-import { ManagerError, malformed } from '../protocol/http/manager-error.ts';
-import type { JoinResponse } from '../protocol/session-protocol.ts';
+import { ManagerError } from '../protocol/http/manager-error.ts';
 import { TaskStore } from '../runtime/task-store.ts';
 import {
   AddressWatch,
@@ -38,30 +28,21 @@ import {
   identityAt,
   UnderlayFinder,
 } from './advertised-address.ts';
+import { ClusterEntry, reportLeave } from './cluster-entry.ts';
 import { ClusterMember, type ClusterMemberDeps, type MemberFacts } from './cluster-member.ts';
-import { type HostJoinRequest, type HostOptions, newJoinRequest } from './host-options.ts';
-import { clusterInitOptions, specOf, stateSettings } from './init-options.ts';
+import type { HostOptions } from './host-options.ts';
+import { stateSettings } from './init-options.ts';
 import type { ManagerHost } from './manager/manager-host.ts';
 import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
-import { leavingManager, loadManager, managerOptions, promotionText } from './manager-promotion.ts';
+import { leavingManager, promotionText } from './manager-promotion.ts';
 import type { RecoveryReport } from './node-recovery.ts';
 import type { OrphanedState } from './orphaned-state.ts';
-import { applySpec } from './recovered-spec.ts';
 import { RequestGate } from './request-gate.ts';
-import { seekManagers, untilReady } from './seek-managers.ts';
 
 export interface ClusterLifecycleDeps
   extends Pick<ClusterMemberDeps, 'scope' | 'engine' | 'reconciler' | 'onFailure'> {
   /** Called with each node that this host has started. */
   readonly onNode?: (node: Node) => void;
-}
-
-interface Joining extends ChosenAddresses {
-  /** Private key of the node's certificate. */
-  readonly key: string;
-  readonly managers: readonly string[];
-  /** Manager of the new cluster, if this host created the cluster. */
-  readonly manager?: ManagerHost;
 }
 
 type RecalledMember = Pick<MemberFacts, 'identity' | 'tls'> & ChosenUnderlay;
@@ -71,12 +52,11 @@ export class ClusterLifecycle {
   readonly #deps: ClusterLifecycleDeps;
   readonly #options: HostOptions;
   readonly #files: NodeFiles;
+  readonly #entry: ClusterEntry;
   readonly #ip = new IpCommand();
   /** Undefined while the host is in no cluster. */
   #member: ClusterMember | undefined;
   readonly #changes = new Serial();
-  /** True while `join` or `init` writes keys on a host that is in no cluster yet. */
-  #writesKeys = false;
   #obstacle: string | undefined;
   /** Promise of the node identity and certificate, which the agent reads from disk at startup. */
   #recalled: Promise<RecalledMember | undefined> = Promise.resolve(undefined);
@@ -91,6 +71,20 @@ export class ClusterLifecycle {
     this.#deps = deps;
     this.#options = options;
     this.#files = new NodeFiles(options.stateDirectory, deps.scope.log);
+    this.#entry = new ClusterEntry(
+      {
+        log: deps.scope.log,
+        files: this.#files,
+        member: () => this.#member,
+        requireMember: () => this.#requireMember(),
+        requireManager: () => this.#requireManager(),
+        orphan: () => this.#orphan(),
+        changes: this.#changes,
+        enter: (facts) => this.#enter(facts),
+        forget: (keepsState) => this.#forget(keepsState),
+      },
+      options,
+    );
   }
 
   get identity(): Identity | undefined {
@@ -122,14 +116,9 @@ export class ClusterLifecycle {
   get problems(): readonly string[] {
     const room = flowFileProblem(this.#options.runDirectory);
     const { warnings = [], problems = [] } = this.manager ?? {};
-    const others = [...(this.node?.problems ?? []), ...warnings, ...problems];
-    return [
-      this.#obstacle,
-      this.#files.problem,
-      room,
-      ...others,
-      ...this.#deps.scope.problems,
-    ].filter((problem) => problem !== undefined);
+    const own = [this.#obstacle, this.#files.problem, room].filter((one) => one !== undefined);
+    const loops = this.#deps.scope.problems;
+    return [...own, ...(this.node?.problems ?? []), ...warnings, ...problems, ...loops];
   }
 
   /** Reason why this host is in no cluster, although it still has the files of one. */
@@ -270,103 +259,12 @@ export class ClusterLifecycle {
     });
   }
 
-  /**
-   * Creates or recovers a cluster, and returns the node's ID. As in Docker, `ForceNewCluster`
-   * creates a cluster on a host that is in none.
-   *
-   * @throws {LocalApiError} for an invalid field or a host in a cluster, which stays unchanged
-   */
-  async init(request: InitRequest): Promise<string> {
-    const spec = specOf(request);
-    readClusterSpec(spec); // Refuse invalid settings before a recovery changes the cluster.
-    return await this.#entering(async () => {
-      const { Restore: restore, ForceNewCluster: isForced = false } = request;
-      const recovers = restore !== undefined || (isForced && this.#member !== undefined);
-      if (recovers && restore === undefined) await this.#requireManager().forceNewCluster();
-      else await this.#create(request);
-      if (recovers) await applySpec(this.#requireManager().api, spec);
-      return this.#requireMember().identity.nodeId;
-    });
+  init(request: InitRequest): Promise<string> {
+    return this.#entry.init(request);
   }
 
-  /** Creates a cluster, or restores one from a backup, and makes this host its first node. */
-  async #create(request: InitRequest): Promise<void> {
-    const { Restore: restore, ForceNewCluster: isForced = false } = request;
-    const requested = clusterInitOptions(request);
-    await this.#prepareInit(request);
-    const addresses = await chooseAddresses(this.#ip, request, this.#options);
-    const cluster = {
-      dataPathPort: this.#options.dataPathPort,
-      hostRoutes: [
-        ...(await hostRoutes(this.#ip, HOST_DEVICE)),
-        ...(await readHostSubnets(HOST_DEVICE)).filter(({ isRouted }) => isRouted !== true),
-      ],
-      ...requested,
-    };
-    const { log } = this.#deps.scope;
-    const options = managerOptions(this.#options, log, addresses, () => this.#member);
-    const { ManagerHost } = await loadManager();
-    const manager = await ManagerHost.create(options, cluster, {
-      settings: stateSettings(request.State),
-      restored: restore && { path: restore.Path, secret: restore.Secret },
-    });
-    try {
-      const { key, ...joining } = await this.#joinRequest(addresses);
-      const availability = request.Availability || 'active';
-      const joined = await manager.join({ ...joining, availability });
-      if (!isForced) await manager.requireNoLeader({ ...joined, key });
-      const managers = [formatHostPort(addresses.underlay.address, joining.managerPort)];
-      const member = await this.#become(joined, { ...addresses, key, managers, manager });
-      await manager.serve(member.certificate.identity);
-      await manager.waitForLeader();
-      member.connect();
-      await untilReady(member.node);
-    } catch (error) {
-      await this.#abandon(manager);
-      throw error;
-    }
-  }
-
-  /**
-   * Joins a cluster. A node can join again, to replace an expired certificate or find managers.
-   *
-   * @throws {LocalApiError} if no manager admits this host; the host is then unchanged
-   * @throws {Error} if the node cannot start; the host then tells the managers that it has left
-   */
-  async join(request: JoinClusterRequest): Promise<void> {
-    await this.#entering(async () => {
-      const digest = digestOfToken(request.JoinToken);
-      if (digest === undefined) throw malformed('invalid join token', 'JoinToken');
-      if (this.#member !== undefined) return await this.#joinAgain(this.#member, request, digest);
-      await (await this.#orphan()).requireNone();
-      const addresses = await chooseAddresses(this.#ip, request, this.#options);
-      const { key, ...joining } = await this.#joinRequest(addresses);
-      const availability = request.Availability || 'active';
-      const joined = await requestJoin(request.RemoteAddrs, digest, {
-        ...joining,
-        availability,
-        token: request.JoinToken,
-      });
-      try {
-        const managers = request.RemoteAddrs;
-        const member = await this.#become(joined, { ...addresses, key, managers });
-        member.connect();
-        await untilReady(member.node);
-        await member.followRole();
-      } catch (error) {
-        if (error instanceof HttpError) throw this.#postponePromotion(error);
-        // The managers have admitted the node, which must not stay listed as ready.
-        await this.#reportLeave(request.RemoteAddrs, { ...joined, key });
-        throw error;
-      }
-    });
-  }
-
-  /** Plans another attempt to promote a node that has joined, and returns the join's 503. */
-  #postponePromotion(cause: HttpError): LocalApiError {
-    this.#member?.retryRole();
-    const message = `This node has joined, and becomes a manager automatically once this is resolved: ${cause.message}`;
-    return new LocalApiError(503, message, { cause });
+  join(request: JoinClusterRequest): Promise<void> {
+    return this.#entry.join(request);
   }
 
   /** Stops the tasks and leaves; a manager needs `force`. A cluster ends with its last manager. */
@@ -379,7 +277,7 @@ export class ClusterLifecycle {
       }
       const { manager, likelyManagers, certificate } = this.#requireMember();
       if (manager !== undefined && !force) throw leavingManager(manager);
-      await this.#reportLeave(likelyManagers, certificate.identity);
+      await reportLeave(this.#deps.scope.log, likelyManagers, certificate.identity);
       await this.#forget();
     });
   }
@@ -413,18 +311,6 @@ export class ClusterLifecycle {
     this.#files.close();
   }
 
-  /** Runs `init` or `join` exclusively. Deletes new keys if the host ends up outside a cluster. */
-  #entering<Result>(change: () => Promise<Result>): Promise<Result> {
-    return this.#changes.run(async () => {
-      try {
-        return await change();
-      } finally {
-        if (this.#member === undefined && this.#writesKeys) await this.#files.removeKeys();
-        this.#writesKeys = false;
-      }
-    });
-  }
-
   #requireMember(): ClusterMember {
     if (this.#member !== undefined) return this.#member;
     throw new LocalApiError(503, 'This node is not part of a swarm');
@@ -441,71 +327,6 @@ export class ClusterLifecycle {
   async #orphan(): Promise<OrphanedState> {
     const { OrphanedState: Orphan } = await import('./orphaned-state.ts');
     return new Orphan(this.#files, this.#options, this.#deps.scope.log);
-  }
-
-  /**
-   * Throws a `LocalApiError` if this host is in a cluster, or has a cluster state on disk. If a
-   * backup is to replace a damaged state, the host first leaves the damaged cluster.
-   */
-  async #prepareInit({ Restore: restore }: InitRequest): Promise<void> {
-    if (restore !== undefined && this.manager?.isDamaged === true) {
-      const { readBackup } = await import('../io/store/backup.ts');
-      await readBackup(restore.Path, restore.Secret);
-      await this.#member?.leave(true);
-      this.#member = undefined;
-    }
-    this.#requireNoCluster();
-    await (await this.#orphan()).requireNone(restore !== undefined);
-  }
-
-  #requireNoCluster(): void {
-    if (this.#member === undefined) return;
-    throw new LocalApiError(
-      503,
-      'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.',
-    );
-  }
-
-  async #joinRequest(addresses: ChosenAddresses): Promise<HostJoinRequest> {
-    this.#writesKeys = this.#member === undefined;
-    return await newJoinRequest(this.#options, addresses, await this.#files.encryptionKey.load());
-  }
-
-  /** Saves a join response, with the keys in separate files, and starts the node. */
-  async #become(
-    { gossipKeys, certificate, trust, ...joined }: JoinResponse,
-    { key, underlay, wanted, listenAddress, managers, manager }: Joining,
-  ): Promise<ClusterMember> {
-    if (gossipKeys === undefined) await this.#files.gossipKeys.remove();
-    else await this.#files.gossipKeys.write(gossipKeys);
-    const tls = { certificate, trust, key };
-    await this.#files.certificate.write(tls);
-    const identity = {
-      ...joined,
-      listenAddress,
-      managers: [...managers],
-      advertiseAddress: underlay.address,
-      addressChoice: this.#addressChoice(underlay, wanted),
-      gossipPort: this.#options.gossipPort,
-      generation: Date.now(),
-    };
-    await this.#files.identity.write(identity);
-    try {
-      return await this.#enter({ identity, tls, underlay, ...(manager && { manager }) });
-    } catch (error) {
-      await this.#files.identity.remove();
-      throw error;
-    }
-  }
-
-  #addressChoice({ device, mtuBytes }: Underlay, wanted: string | undefined): AddressChoice {
-    const { advertiseAddress: flag } = this.#options;
-    return {
-      device,
-      mtuBytes,
-      ...(wanted === undefined ? {} : { wanted }),
-      ...(flag === undefined ? {} : { flag }),
-    };
   }
 
   async #enter(facts: MemberFacts): Promise<ClusterMember> {
@@ -532,64 +353,9 @@ export class ClusterLifecycle {
     return member;
   }
 
-  /** Reconnects after an expired certificate, a move of the managers, or a recovery. */
-  async #joinAgain(
-    member: ClusterMember,
-    request: JoinClusterRequest,
-    digest: Uint8Array,
-  ): Promise<void> {
-    const { node, certificate, recovery } = member;
-    const { RemoteAddrs: managers } = request;
-    if (node === undefined) return this.#requireNoCluster();
-    const isExpired = certificate.validity.notAfterMs <= SYSTEM_CLOCK.epochMs();
-    if (!isExpired) {
-      if (node.leader.manager !== undefined) {
-        if (!(await recovery.isManagedAt(managers))) return this.#requireNoCluster();
-        if (!node.session.isOutdated) return; // The node has already reconnected to the recovered cluster.
-      }
-      await seekManagers(node, managers, () => node.session.isUnknown);
-    }
-    if (isExpired || node.session.isUnknown) {
-      await this.#certifyAgain(member, request, digest);
-      await seekManagers(node, managers);
-    }
-  }
-
-  /** Renews for a rejoin. The old certificate identifies the node, and the token authorizes. */
-  async #certifyAgain(
-    { certificate, underlay, identity }: ClusterMember,
-    request: JoinClusterRequest,
-    digest: Uint8Array,
-  ): Promise<void> {
-    const { listenAddress } = identity;
-    const { key, ...joining } = await this.#joinRequest({ underlay, listenAddress });
-    const joined = await requestJoin(
-      request.RemoteAddrs,
-      digest,
-      { ...joining, availability: request.Availability || 'active', token: request.JoinToken },
-      certificate.identity,
-    );
-    await certificate.replace({ certificate: joined.certificate, trust: joined.trust, key });
-  }
-
-  async #reportLeave(managers: readonly string[], tls: TlsIdentity): Promise<void> {
-    const requests = new ManagerRequests({ trust: () => tls, managers: () => managers });
-    await requests.leave().catch((error: unknown) => {
-      this.#deps.scope.log.warn({ error: String(error) }, 'cannot report the leave to a manager');
-    });
-  }
-
-  /** Deletes a newly created cluster after this host failed to become its first node. */
-  async #abandon(manager: ManagerHost): Promise<void> {
+  async #forget(keepsState = false): Promise<void> {
     this.#addressWatch?.close();
-    await this.#files.identity.remove();
-    await (this.#member ?? manager).leave();
-    this.#member = undefined;
-  }
-
-  async #forget(): Promise<void> {
-    this.#addressWatch?.close();
-    await this.#member?.leave();
+    await this.#member?.leave(keepsState);
     this.#member = undefined;
   }
 }

@@ -1,0 +1,307 @@
+import type { Log } from '../core/capabilities.ts';
+import { formatHostPort } from '../core/net/ip.ts';
+import type { Serial } from '../core/serial.ts';
+import { hostRoutes, type Underlay } from '../io/host-facts.ts';
+import { HttpError } from '../io/http-client.ts';
+import type { TlsIdentity } from '../io/pki/tls-identity.ts';
+import { readHostSubnets } from '../io/routing/host-subnets.ts';
+import { IpCommand } from '../io/routing/ip-command.ts';
+import { SYSTEM_CLOCK } from '../io/system.ts';
+import { readClusterSpec } from '../manager/spec/cluster-spec.ts';
+import { digestOfToken } from '../manager/trust/join-tokens.ts';
+import { LocalApiError } from '../node/common/local-api-error.ts';
+import { type ChosenAddresses, chooseAddresses } from '../node/common/swarm-addresses.ts';
+import type { InitRequest, JoinClusterRequest } from '../node/common/swarm-requests.ts';
+import type { AddressChoice } from '../node/files/identity.ts';
+import type { NodeFiles } from '../node/files/node-files.ts';
+import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
+import { requestJoin } from '../node/session/join-client.ts';
+import { ManagerRequests } from '../node/session/manager-requests.ts';
+import { malformed } from '../protocol/http/manager-error.ts';
+import type { JoinResponse } from '../protocol/session-protocol.ts';
+import type { ClusterMember, MemberFacts } from './cluster-member.ts';
+import { type HostJoinRequest, type HostOptions, newJoinRequest } from './host-options.ts';
+import { clusterInitOptions, specOf, stateSettings } from './init-options.ts';
+import type { ManagerHost } from './manager/manager-host.ts';
+import { loadManager, managerOptions } from './manager-promotion.ts';
+import type { OrphanedState } from './orphaned-state.ts';
+import { applySpec } from './recovered-spec.ts';
+import { seekManagers, untilReady } from './seek-managers.ts';
+
+export interface ClusterEntryDeps {
+  readonly log: Log;
+  readonly files: NodeFiles;
+  /** Queue of all changes of this host's membership. */
+  readonly changes: Serial;
+  readonly member: () => ClusterMember | undefined;
+  readonly requireMember: () => ClusterMember;
+  readonly requireManager: () => ManagerHost;
+  readonly orphan: () => Promise<OrphanedState>;
+  /** Starts the node of a saved identity. */
+  readonly enter: (facts: MemberFacts) => Promise<ClusterMember>;
+  /** Ends the membership. See {@link ClusterMember.leave}. */
+  readonly forget: (keepsState?: boolean) => Promise<void>;
+}
+
+interface Joining extends ChosenAddresses {
+  /** Private key of the node's certificate. */
+  readonly key: string;
+  readonly managers: readonly string[];
+  /** Manager of the new cluster, if this host created the cluster. */
+  readonly manager?: ManagerHost;
+}
+
+/** Ways into a cluster: `init` and `join`, also as a recovery or a second join. */
+export class ClusterEntry {
+  readonly #deps: ClusterEntryDeps;
+  readonly #options: HostOptions;
+  readonly #ip = new IpCommand();
+  /** True while `join` or `init` writes keys on a host that is in no cluster yet. */
+  #writesKeys = false;
+
+  constructor(deps: ClusterEntryDeps, options: HostOptions) {
+    this.#deps = deps;
+    this.#options = options;
+  }
+
+  get #member(): ClusterMember | undefined {
+    return this.#deps.member();
+  }
+
+  /**
+   * Creates or recovers a cluster, and returns the node's ID. As in Docker, `ForceNewCluster`
+   * creates a cluster on a host that is in none.
+   *
+   * @throws {LocalApiError} for an invalid field or a host in a cluster, which stays unchanged
+   */
+  async init(request: InitRequest): Promise<string> {
+    const spec = specOf(request);
+    readClusterSpec(spec); // Refuse invalid settings before a recovery changes the cluster.
+    return await this.#entering(async () => {
+      const { Restore: restore, ForceNewCluster: isForced = false } = request;
+      const recovers = restore !== undefined || (isForced && this.#member !== undefined);
+      if (recovers && restore === undefined) await this.#deps.requireManager().forceNewCluster();
+      else await this.#create(request);
+      if (recovers) await applySpec(this.#deps.requireManager().api, spec);
+      return this.#deps.requireMember().identity.nodeId;
+    });
+  }
+
+  /**
+   * Joins a cluster. A node can join again, to replace an expired certificate or find managers.
+   *
+   * @throws {LocalApiError} if no manager admits this host; the host is then unchanged
+   * @throws {Error} if the node cannot start; the host then tells the managers that it has left
+   */
+  async join(request: JoinClusterRequest): Promise<void> {
+    await this.#entering(async () => {
+      const digest = digestOfToken(request.JoinToken);
+      if (digest === undefined) throw malformed('invalid join token', 'JoinToken');
+      if (this.#member !== undefined) return await this.#joinAgain(this.#member, request, digest);
+      await (await this.#deps.orphan()).requireNone();
+      const addresses = await chooseAddresses(this.#ip, request, this.#options);
+      const { key, ...joining } = await this.#joinRequest(addresses);
+      const availability = request.Availability || 'active';
+      const joined = await requestJoin(request.RemoteAddrs, digest, {
+        ...joining,
+        availability,
+        token: request.JoinToken,
+      });
+      try {
+        const managers = request.RemoteAddrs;
+        const member = await this.#become(joined, { ...addresses, key, managers });
+        member.connect();
+        await untilReady(member.node);
+        await member.followRole();
+      } catch (error) {
+        if (error instanceof HttpError) throw this.#postponePromotion(error);
+        // The managers have admitted the node, which must not stay listed as ready.
+        await reportLeave(this.#deps.log, request.RemoteAddrs, { ...joined, key });
+        throw error;
+      }
+    });
+  }
+
+  /** Runs `init` or `join` exclusively. Deletes new keys if the host ends up outside a cluster. */
+  #entering<Result>(change: () => Promise<Result>): Promise<Result> {
+    return this.#deps.changes.run(async () => {
+      try {
+        return await change();
+      } finally {
+        if (this.#member === undefined && this.#writesKeys) await this.#deps.files.removeKeys();
+        this.#writesKeys = false;
+      }
+    });
+  }
+
+  /** Creates a cluster, or restores one from a backup, and makes this host its first node. */
+  async #create(request: InitRequest): Promise<void> {
+    const { Restore: restore, ForceNewCluster: isForced = false } = request;
+    const requested = clusterInitOptions(request);
+    await this.#prepareInit(request);
+    const addresses = await chooseAddresses(this.#ip, request, this.#options);
+    const cluster = {
+      dataPathPort: this.#options.dataPathPort,
+      hostRoutes: [
+        ...(await hostRoutes(this.#ip, HOST_DEVICE)),
+        ...(await readHostSubnets(HOST_DEVICE)).filter(({ isRouted }) => isRouted !== true),
+      ],
+      ...requested,
+    };
+    const { log } = this.#deps;
+    const options = managerOptions(this.#options, log, addresses, () => this.#member);
+    const { ManagerHost } = await loadManager();
+    const manager = await ManagerHost.create(options, cluster, {
+      settings: stateSettings(request.State),
+      restored: restore && { path: restore.Path, secret: restore.Secret },
+    });
+    try {
+      const { key, ...joining } = await this.#joinRequest(addresses);
+      const availability = request.Availability || 'active';
+      const joined = await manager.join({ ...joining, availability });
+      if (!isForced) await manager.requireNoLeader({ ...joined, key });
+      const managers = [formatHostPort(addresses.underlay.address, joining.managerPort)];
+      const member = await this.#become(joined, { ...addresses, key, managers, manager });
+      await manager.serve(member.certificate.identity);
+      await manager.waitForLeader();
+      member.connect();
+      await untilReady(member.node);
+    } catch (error) {
+      await this.#abandon(manager);
+      throw error;
+    }
+  }
+
+  /**
+   * Throws a `LocalApiError` if this host is in a cluster, or has a cluster state on disk. If a
+   * backup is to replace a damaged state, the host first leaves the damaged cluster.
+   */
+  async #prepareInit({ Restore: restore }: InitRequest): Promise<void> {
+    if (restore !== undefined && this.#member?.manager?.isDamaged === true) {
+      const { readBackup } = await import('../io/store/backup.ts');
+      await readBackup(restore.Path, restore.Secret);
+      await this.#deps.forget(true);
+    }
+    this.#requireNoCluster();
+    await (await this.#deps.orphan()).requireNone(restore !== undefined);
+  }
+
+  /** Deletes a newly created cluster after this host failed to become its first node. */
+  async #abandon(manager: ManagerHost): Promise<void> {
+    await this.#deps.files.identity.remove();
+    await (this.#member === undefined ? manager.leave() : this.#deps.forget());
+  }
+
+  /** Plans another attempt to promote a node that has joined, and returns the join's 503. */
+  #postponePromotion(cause: HttpError): LocalApiError {
+    this.#member?.retryRole();
+    const message = `This node has joined, and becomes a manager automatically once this is resolved: ${cause.message}`;
+    return new LocalApiError(503, message, { cause });
+  }
+
+  /** Reconnects after an expired certificate, a move of the managers, or a recovery. */
+  async #joinAgain(
+    member: ClusterMember,
+    request: JoinClusterRequest,
+    digest: Uint8Array,
+  ): Promise<void> {
+    const { node, certificate, recovery } = member;
+    const { RemoteAddrs: managers } = request;
+    if (node === undefined) return this.#requireNoCluster();
+    const isExpired = certificate.validity.notAfterMs <= SYSTEM_CLOCK.epochMs();
+    if (!isExpired) {
+      if (node.leader.manager !== undefined) {
+        if (!(await recovery.isManagedAt(managers))) return this.#requireNoCluster();
+        if (!node.session.isOutdated) return; // The node has already reconnected to the recovered cluster.
+      }
+      await seekManagers(node, managers, () => node.session.isUnknown);
+    }
+    if (isExpired || node.session.isUnknown) {
+      await this.#certifyAgain(member, request, digest);
+      await seekManagers(node, managers);
+    }
+  }
+
+  /** Renews for a rejoin. The old certificate identifies the node, and the token authorizes. */
+  async #certifyAgain(
+    { certificate, underlay, identity }: ClusterMember,
+    request: JoinClusterRequest,
+    digest: Uint8Array,
+  ): Promise<void> {
+    const { listenAddress } = identity;
+    const { key, ...joining } = await this.#joinRequest({ underlay, listenAddress });
+    const joined = await requestJoin(
+      request.RemoteAddrs,
+      digest,
+      { ...joining, availability: request.Availability || 'active', token: request.JoinToken },
+      certificate.identity,
+    );
+    await certificate.replace({ certificate: joined.certificate, trust: joined.trust, key });
+  }
+
+  #requireNoCluster(): void {
+    if (this.#member === undefined) return;
+    throw new LocalApiError(
+      503,
+      'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.',
+    );
+  }
+
+  async #joinRequest(addresses: ChosenAddresses): Promise<HostJoinRequest> {
+    this.#writesKeys = this.#member === undefined;
+    return await newJoinRequest(
+      this.#options,
+      addresses,
+      await this.#deps.files.encryptionKey.load(),
+    );
+  }
+
+  /** Saves a join response, with the keys in separate files, and starts the node. */
+  async #become(
+    { gossipKeys, certificate, trust, ...joined }: JoinResponse,
+    { key, underlay, wanted, listenAddress, managers, manager }: Joining,
+  ): Promise<ClusterMember> {
+    if (gossipKeys === undefined) await this.#deps.files.gossipKeys.remove();
+    else await this.#deps.files.gossipKeys.write(gossipKeys);
+    const tls = { certificate, trust, key };
+    await this.#deps.files.certificate.write(tls);
+    const identity = {
+      ...joined,
+      listenAddress,
+      managers: [...managers],
+      advertiseAddress: underlay.address,
+      addressChoice: this.#addressChoice(underlay, wanted),
+      gossipPort: this.#options.gossipPort,
+      generation: Date.now(),
+    };
+    await this.#deps.files.identity.write(identity);
+    try {
+      return await this.#deps.enter({ identity, tls, underlay, ...(manager && { manager }) });
+    } catch (error) {
+      await this.#deps.files.identity.remove();
+      throw error;
+    }
+  }
+
+  #addressChoice({ device, mtuBytes }: Underlay, wanted: string | undefined): AddressChoice {
+    const { advertiseAddress: flag } = this.#options;
+    return {
+      device,
+      mtuBytes,
+      ...(wanted === undefined ? {} : { wanted }),
+      ...(flag === undefined ? {} : { flag }),
+    };
+  }
+}
+
+/** Tells a manager that a node leaves. Only logs a failure. */
+export async function reportLeave(
+  log: Log,
+  managers: readonly string[],
+  tls: TlsIdentity,
+): Promise<void> {
+  const requests = new ManagerRequests({ trust: () => tls, managers: () => managers });
+  await requests.leave().catch((error: unknown) => {
+    log.warn({ error: String(error) }, 'cannot report the leave to a manager');
+  });
+}
