@@ -1,7 +1,6 @@
 import { parseIpv4 } from '../../core/net/address.ts';
 import { parseIp, parseIpv6 } from '../../core/net/ip.ts';
 import { portRanges } from '../../core/net/port-ranges.ts';
-import type { Scope } from '../../core/scope.ts';
 import { DiscoveredContainers } from '../../docker/discovered-containers.ts';
 import type { SeenContainer } from '../../docker/label-placement.ts';
 import { standbyNames } from '../../docker/swarm-tasks.ts';
@@ -17,15 +16,13 @@ import { deleteLink } from '../../io/routing/links.ts';
 import { setUpMulticast } from '../../io/routing/multicast-interface.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
 import type { HostEngine } from '../../node/common/shared-deps.ts';
-import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
+import type { Node } from '../../node/node.ts';
 import { type AddressLeases, LABELLED } from '../../node/session/address-leases.ts';
-import type { EndpointPorts } from '../../node/tasks/endpoint-ports.ts';
 import { announcedOf, followReadiness } from '../../node/tasks/readiness.ts';
 import type {
   DiscoveredContainer,
   LabelRefusal,
   NetworkAssignment,
-  ServiceAssignment,
 } from '../../protocol/session-protocol.ts';
 import type { ContainerNetworks } from './container-networks.ts';
 import type { ContainerResolvers } from './container-resolvers.ts';
@@ -44,39 +41,25 @@ import {
   type WantedInterface,
 } from './discovered-interfaces.ts';
 
-export interface ContainerDiscoveryDeps {
-  readonly scope: Scope;
-  readonly engine: HostEngine;
-  readonly ports: EndpointPorts;
-  readonly view: Pick<EndpointIndex, 'ofService'>;
-  /** Local Docker networks that represent cluster networks. */
-  readonly networks: Pick<
-    ContainerNetworks,
-    'clusterNetworkOf' | 'enginePath' | 'leases' | 'resolvers'
-  >;
-  readonly assigned: () => {
-    readonly networks: readonly NetworkAssignment[];
-    readonly services: readonly ServiceAssignment[];
-  };
-  readonly mtuBytes: (network: NetworkAssignment) => number;
-  /** Called when the manager needs a new report of the containers that join services by label. */
-  readonly reported: () => void;
-}
-
 /** Watches Docker for containers with `weft.*` labels, and gives them overlay endpoints. */
 export class ContainerDiscovery {
-  readonly #deps: ContainerDiscoveryDeps;
+  readonly #node: Node;
+  readonly #engine: HostEngine;
+  readonly #networks: ContainerNetworks;
   readonly #file: SavedValue<readonly DiscoveredRecord[]>;
   readonly #containers: DiscoveredContainers;
   readonly #endpoints: DiscoveredEndpoints;
   #records: readonly DiscoveredRecord[] = [];
   #unwatch = async (): Promise<void> => {};
 
-  /** @param runDir - Directory of the saved state, which is useless after a reboot. */
-  constructor(deps: ContainerDiscoveryDeps, runDir: string) {
-    const { scope, engine, ports } = deps;
+  constructor(node: Node, engine: HostEngine, networks: ContainerNetworks) {
+    const { scope, known, ports, transport, leader } = node;
     const { clock, log, schedule } = scope;
-    this.#deps = deps;
+    this.#node = node;
+    this.#engine = engine;
+    this.#networks = networks;
+    // The saved state is useless after a reboot.
+    const { runDir } = node.options;
     this.#file = new SavedValue(`${runDir}/labelled-containers.json`, () => this.#records);
     this.#containers = new DiscoveredContainers({
       client: engine.client,
@@ -90,29 +73,29 @@ export class ContainerDiscovery {
       schedule,
       changed: () => this.changed(),
     });
-    const network = (id: string) => deps.assigned().networks.find((one) => one.id === id);
-    const { networks, mtuBytes } = deps;
+    const network = (id: string) => known.network(id);
     this.#endpoints = new DiscoveredEndpoints({
       scope,
       ports,
       containers: () => this.#containers.all,
       surroundings: () => ({
-        ...deps.assigned(),
+        networks: known.networks,
+        services: known.services,
         clusterNetworkOf: (id) => networks.clusterNetworkOf(id),
       }),
       interfaces: new DiscoveredInterfaces({
         log,
         ports,
         network,
-        mtuBytes,
+        mtuBytes: (one) => transport.mtuBytesOn(one),
         lease: (wanted) => this.#lease(wanted, network(wanted.networkId)),
-        giveBack: (networkId, address) => networks.leases.giveBack(networkId, address),
+        giveBack: (networkId, address) => leader.leases.giveBack(networkId, address),
         enginePath: (path) => networks.enginePath(path),
         inside: insideOf(networks.resolvers),
       }),
       listening: (...args) => this.#listening(...args),
       save: (records) => this.#save(records),
-      reported: deps.reported,
+      reported: () => leader.session.labelsChanged(),
     });
   }
 
@@ -127,7 +110,7 @@ export class ContainerDiscovery {
 
   start(): void {
     const containers = this.#containers;
-    this.#unwatch = this.#deps.engine.watcher.follow({
+    this.#unwatch = this.#engine.watcher.follow({
       connected: () => containers.connected(),
       event: (event) => containers.event(event),
     });
@@ -135,8 +118,7 @@ export class ContainerDiscovery {
 
   /** Reconciles after a change of the assignments or of Docker's networks. */
   changed(): void {
-    const { networks, assigned } = this.#deps;
-    networks.resolvers.setSwarmNames(standbyNames(assigned().services));
+    this.#networks.resolvers.setSwarmNames(standbyNames(this.#node.known.services));
     this.#endpoints.changed();
   }
 
@@ -156,7 +138,7 @@ export class ContainerDiscovery {
   /** Returns the procfs directory of a container that joins a service by label. */
   processDirectory(id: string): string | undefined {
     const pid = this.#endpoints.pidOf(id);
-    return pid === undefined ? undefined : this.#deps.networks.enginePath(`/proc/${pid}`);
+    return pid === undefined ? undefined : this.#networks.enginePath(`/proc/${pid}`);
   }
 
   /** Leaves the containers' interfaces in place for the next agent. */
@@ -175,7 +157,7 @@ export class ContainerDiscovery {
   }
 
   get #leases(): AddressLeases {
-    return this.#deps.networks.leases;
+    return this.#node.leader.leases;
   }
 
   async #lease(
@@ -194,12 +176,12 @@ export class ContainerDiscovery {
     serviceId: string,
     targets: readonly number[],
   ): Promise<void> {
-    const { networks, ports, view } = this.#deps;
-    const { log, signal } = this.#deps.scope;
+    const { ports, view } = this.#node;
+    const { log, signal } = this.#node.scope;
     const { id } = container;
     const { promise: ready, resolve } = Promise.withResolvers<void>();
     const follow = async () =>
-      await followReadiness(networks.enginePath(`/proc/${container.pid}`), {
+      await followReadiness(this.#networks.enginePath(`/proc/${container.pid}`), {
         ports: targets,
         ...announcedOf(view, { id, serviceId }, targets),
         report: ({ isReady, closed }) => {
@@ -221,7 +203,7 @@ export class ContainerDiscovery {
     try {
       await this.#file.save();
     } catch (error) {
-      this.#deps.scope.log.error({ error: String(error) }, 'cannot save the discovered containers');
+      this.#node.scope.log.error({ error: String(error) }, 'cannot save the discovered containers');
     }
   }
 }

@@ -4,7 +4,7 @@ import type { NetworkDriver } from '../../docker/network-driver.ts';
 import type { EngineInfo } from '../../io/docker/engine-objects.ts';
 import type { HostEngine } from '../../node/common/shared-deps.ts';
 import type { Node } from '../../node/node.ts';
-import type { NetworkAssignment, NodeDescription } from '../../protocol/session-protocol.ts';
+import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import type { DockerRuntime } from '../../runtime/docker-runtime.ts';
 import { ContainerDiscovery } from './container-discovery.ts';
 import { ContainerNetworks } from './container-networks.ts';
@@ -57,29 +57,9 @@ export class DockerIntegration {
 
   /** @throws {Error} if a file of the network driver is damaged */
   async loadSaved(): Promise<void> {
-    const { deps, options, known, transport, leader, tasks, names, ports, view } = this.#node;
-    const scope = this.#scope;
-    const mtuBytes = (network: NetworkAssignment) => transport.mtuBytesOn(network);
-    const shared = { engine: this.#engine, ports, mtuBytes };
-    const networks = await ContainerNetworks.loadSaved(
-      {
-        ...shared,
-        log: scope.log,
-        random: deps.random,
-        names,
-        networks: () => known.networks,
-        leases: leader.leases,
-        network: (request) => leader.networkLookups.request(request),
-        expected: (networkId, address) => tasks.expected(networkId, address),
-        taskState: (taskId) => (tasks.isRunning(taskId) ? 'active' : 'warm'),
-      },
-      options.stateDir,
-    );
-    this.#networks = scope.own(networks);
-    const assigned = () => ({ networks: known.networks, services: known.services });
-    const reported = (): void => leader.session.labelsChanged();
-    const discovery = { ...shared, scope, networks, view, assigned, reported };
-    this.#discovery = scope.own(new ContainerDiscovery(discovery, options.runDir));
+    const networks = await ContainerNetworks.loadSaved(this.#node, this.#engine);
+    this.#networks = this.#scope.own(networks);
+    this.#discovery = this.#scope.own(new ContainerDiscovery(this.#node, this.#engine, networks));
   }
 
   /** Reopens container endpoints after an agent restart, without waiting for the Docker Engine. */
