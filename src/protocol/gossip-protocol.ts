@@ -26,16 +26,6 @@ export interface GossipSettings {
 }
 
 /**
- * Gossip settings assumed for clusters and nodes from older weft versions, which stored no such
- * settings.
- */
-export const LEGACY_GOSSIP_SETTINGS: GossipSettings = {
-  encryption: false,
-  profile: 'lan',
-  compression: true,
-};
-
-/**
  * Stages of gossip encryption:
  * - `accept`: decrypts with any key, accepts plaintext and sends plaintext
  * - `seal`: like `accept`, but encrypts with the first key

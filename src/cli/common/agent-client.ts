@@ -47,7 +47,7 @@ import type {
   Task,
 } from './docker-types.ts';
 import type { Filters } from './filters.ts';
-import { respell } from './older-spelling.ts';
+import { respell } from './release-f6d55af.ts';
 import { parseHostAndPort } from './values.ts';
 import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
 

@@ -3,21 +3,15 @@
  * some settings differently, and a manager replaces the tasks after any change of spelling.
  */
 
-import type { FileTarget, Mount } from '../../core/container-spec.ts';
-import { engineTaskSpec } from '../../core/engine-spec.ts';
-import type { TaskSpec } from '../../core/service-spec.ts';
-import {
-  bindReferences,
-  type ContainerSpec,
-  type DataSpec,
-  type ServiceSpec,
-} from '../../stack/api-objects.ts';
+import type { FileTarget } from '../../core/container-spec.ts';
+import type { ContainerSpec, DataSpec, ServiceSpec } from '../../stack/api-objects.ts';
 import { comparePorts } from '../../stack/convert/convert-ports.ts';
-import { normalizePath } from '../../stack/file-path.ts';
 import { present } from '../../stack/present.ts';
 import { compareTexts, type Problem } from '../../stack/stack-error.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';
 import { isSameSpec } from '../common/same-spec.ts';
+import { mountsOf } from './normal-mounts.ts';
+import { withOlderDefaults } from './release-f6d55af.ts';
 import { existingIds, type ObjectIds } from './stack-changes.ts';
 import type { Found } from './stack-checks.ts';
 
@@ -28,11 +22,6 @@ export interface Adoption {
   readonly warnings: readonly Problem[];
 }
 
-const CREATES_PATHS =
-  'a missing host path is still created on a node, until the tasks change for another reason: ' +
-  'expected bind.create_host_path, as true to keep this or as false to end it';
-const KEEPS_VARIABLES =
-  "a variable without a value keeps the image's value, until the tasks change for another reason";
 const NO_TEMPLATE =
   'it exists without a template driver, which cannot change: expected another name';
 
@@ -162,68 +151,4 @@ function filesOf(references: readonly { readonly File?: FileTarget }[]): unknown
   return references
     .toSorted((a, b) => compareTexts(a.File?.Name ?? '', b.File?.Name ?? ''))
     .map((reference) => ({ ...reference, SecretID: undefined, ConfigID: undefined }));
-}
-
-/** Returns mounts as the API shows them, with normalized paths and in a fixed order. */
-function mountsOf(mounts: readonly Mount[]): Mount[] {
-  const { Mounts = [] } = engineTaskSpec({ ContainerSpec: { Mounts: mounts } }).ContainerSpec;
-  const normalized = Mounts.map((mount) => ({
-    ...mount,
-    Target: normalizePath(mount.Target ?? ''),
-    ...(mount.Type === 'bind' ? { Source: normalizePath(mount.Source ?? '') } : {}),
-  }));
-  return normalized.sort((a, b) => compareTexts(a.Target, b.Target));
-}
-
-/** Fields that older versions of weft derived differently from the same Compose file. */
-const OLDER_DEFAULTS = [
-  { field: 'Mounts', message: CREATES_PATHS, isOlder: addsCreateMountpoint },
-  { field: 'Env', message: KEEPS_VARIABLES, isOlder: omitsBareVariables },
-] as const;
-
-/**
- * Keeps the stored values of {@link OLDER_DEFAULTS}.
- *
- * @returns undefined unless these values are the only reason to replace the tasks
- */
-function withOlderDefaults(spec: ServiceSpec, stored: ServiceSpec, ids: ObjectIds) {
-  const { ContainerSpec: planned } = spec.TaskTemplate;
-  const { ContainerSpec: before } = stored.TaskTemplate;
-  const kept = OLDER_DEFAULTS.filter(({ isOlder }) => isOlder(planned, before));
-  if (kept.length === 0) return undefined;
-  const values = Object.fromEntries(kept.map(({ field }) => [field, before[field] ?? []]));
-  const TaskTemplate = { ...spec.TaskTemplate, ContainerSpec: { ...planned, ...values } };
-  const older = { ...spec, TaskTemplate };
-  const keepsTasks = isSameSpec(tasksOf(bindReferences(older, ids)), tasksOf(stored));
-  return keepsTasks ? { spec: older, kept } : undefined;
-}
-
-/**
- * Checks whether the stored mounts differ only by `CreateMountpoint`, in mounts for which the files
- * do not set `create_host_path`.
- */
-function addsCreateMountpoint({ Mounts = [] }: ContainerSpec, stored: ContainerSpec): boolean {
-  const before = mountsOf(stored.Mounts ?? []);
-  const creating = before.filter((mount) => mount.BindOptions?.CreateMountpoint);
-  const lenient = Mounts.map((mount) =>
-    creating.some(({ Target }) => Target === normalizePath(mount.Target ?? ''))
-      ? { ...mount, BindOptions: { CreateMountpoint: true, ...mount.BindOptions } }
-      : mount,
-  );
-  return !isSameSpec(mountsOf(Mounts), before) && isSameSpec(mountsOf(lenient), before);
-}
-
-/** Checks whether the stored environment differs only by its lack of variables without a value. */
-function omitsBareVariables({ Env = [] }: ContainerSpec, stored: ContainerSpec): boolean {
-  const valued = Env.filter((line) => line.includes('='));
-  return valued.length < Env.length && isSameSpec(valued, stored.Env);
-}
-
-/** Returns the parts of a spec whose change replaces the tasks. */
-function tasksOf({ TaskTemplate, EndpointSpec }: ServiceSpec): unknown {
-  const { ContainerSpec, Networks, Resources, LogDriver } = engineTaskSpec(
-    TaskTemplate as TaskSpec,
-  );
-  const hostPorts = EndpointSpec?.Ports?.filter(({ PublishMode }) => PublishMode === 'host');
-  return { ContainerSpec, Networks, Resources, LogDriver, hostPorts };
 }

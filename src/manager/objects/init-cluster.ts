@@ -9,8 +9,9 @@ import {
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { GLOBAL_ID_BYTES, uniqueLocalPrefix } from '../../ipam/unique-local.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
-import { type GossipSettings, LEGACY_GOSSIP_SETTINGS } from '../../protocol/gossip-protocol.ts';
+import type { GossipSettings } from '../../protocol/gossip-protocol.ts';
 import { invalid, malformed, preconditionFailed } from '../../protocol/http/manager-error.ts';
+import { LEGACY_GOSSIP_SETTINGS } from '../../protocol/release-f6d55af.ts';
 import {
   type ClusterSpec,
   type ClusterSpecRequest,

@@ -5,13 +5,9 @@ import { linkLocalOf } from '../../core/net/address-words.ts';
 import { formatIpCidr, hostBitsOf, type IpCidr } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
 import { OVERLAY_MARK, UPLINK_MASK, UPLINK_SHIFT } from '../../io/routing/route-marks.ts';
-import {
-  MAIN_TABLE,
-  type RouteState,
-  type RoutingRule,
-  type RoutingState,
-} from '../../io/routing/routing-state.ts';
+import type { RouteState, RoutingRule, RoutingState } from '../../io/routing/routing-state.ts';
 import { TASK_PORT_SUBNET } from '../forwarding/task-port-address.ts';
+import { ingressInMainTable, OLD_REACH_PRIORITY } from './release-da68d879.ts';
 import type { Uplink } from './uplinks.ts';
 
 /** Routing table for replies from a network's gateway address to tasks. Has every network. */
@@ -27,8 +23,6 @@ export const PUBLISHED_TABLE = 4791;
 export const UPLINK_TABLES = 478_900;
 /** Priority of weft's routing rules, unless an earlier rule leads to a default route. */
 export const RULE_PRIORITY = 4789;
-/** Priority at which older agents select {@link REACH_TABLE}. */
-const OLD_REACH_PRIORITY = 32_765;
 /** Metric of weft's routes, by which weft recognizes them. */
 export const ROUTE_METRIC = 4789;
 
@@ -117,16 +111,11 @@ function commandsFor(
       .map((one) => [textOf(one), one]),
   );
   const rules = new Map(state.rules.filter(isOwnRule).map((one) => [ruleTextOf(one), one]));
-  // Older agents route the ingress network in the main table.
-  const oldRoutes = state.routes
-    .filter((one) => one.device === device && one.table === MAIN_TABLE && one.via === NEXT_HOP6)
-    .map((route) => routeCommand('del', route));
-  const oldAddresses = state.addresses
-    .filter((one) => one.device === device && hostBitsOf(one.subnet) > 0)
-    .map(({ address, subnet }) => ({
-      family: familyOf(address),
-      line: `addr del ${formatIp(address)}/${subnet.prefix} ${dev}`,
-    }));
+  const old = ingressInMainTable(state, device, NEXT_HOP6);
+  const oldAddresses = old.addresses.map(({ address, subnet }) => ({
+    family: familyOf(address),
+    line: `addr del ${formatIp(address)}/${subnet.prefix} ${dev}`,
+  }));
   const removals: Command[] = [
     ...missing(routes, wanted.routes).map((route) => routeCommand('del', route)),
     ...[...addresses]
@@ -145,7 +134,7 @@ function commandsFor(
     ...removals,
     ...additions,
     ...missing(rules, wanted.rules).map((rule) => ruleCommand('del', rule)),
-    ...oldRoutes,
+    ...old.routes.map((route) => routeCommand('del', route)),
     ...oldAddresses,
   ];
 }

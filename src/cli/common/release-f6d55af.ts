@@ -1,3 +1,5 @@
+// Adapts to a manager of the release f6d55af.
+
 /** Part of a service's or a task's spec that holds the health check. */
 interface Spec {
   readonly TaskTemplate?: Spec;

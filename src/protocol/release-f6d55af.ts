@@ -1,0 +1,8 @@
+import type { GossipSettings } from './gossip-protocol.ts';
+
+/** Gossip settings of the release f6d55af, which neither stores nor sends any. */
+export const LEGACY_GOSSIP_SETTINGS: GossipSettings = {
+  encryption: false,
+  profile: 'lan',
+  compression: true,
+};
