@@ -2,7 +2,7 @@
 //
 // The input is moby's api/swagger.yaml (https://github.com/moby/moby, Apache-2.0). The output is an
 // OpenAPI 3.1 document with the operations of a swarm manager and all schemas that they reference.
-// The handwritten api/weft.json describes the operations that weft adds or rejects.
+// api/weft.json describes the operations that weft adds or rejects.
 import { readFileSync, writeFileSync } from 'node:fs';
 import { parse } from 'yaml';
 

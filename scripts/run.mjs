@@ -58,6 +58,7 @@ async function check(...projects) {
     [`${BIN}/biome`, 'check', '--error-on-warnings'],
     ['scripts/build-wasm.mjs', '--check'],
     ['scripts/build-bpf.mjs', '--check'],
+    ['scripts/generate-api.ts', '--check'],
     ['scripts/generate-reference.ts', '--check'],
     ['test/layers.test.ts'],
     ['test/comments.test.ts'],

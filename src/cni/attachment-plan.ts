@@ -1,4 +1,4 @@
-import type { AttachRequest, ContainerSelector } from './attachment-protocol.ts';
+import type { AttachRequest, ContainerSelector } from '../protocol/messages/attachment-messages.ts';
 import { type CniCall, readNetnsPath, readRuntimeKey } from './cni-call.ts';
 import { CniError, invalidValue } from './cni-error.ts';
 import { readList, readObject, readString, valueAt } from './json-fields.ts';

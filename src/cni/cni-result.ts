@@ -1,4 +1,4 @@
-import type { Attachment } from './attachment-protocol.ts';
+import type { Attachment } from '../protocol/messages/attachment-messages.ts';
 import { isAtLeast, responseVersion } from './cni-call.ts';
 import { CniError } from './cni-error.ts';
 import { type JsonObject, readList, readObject, readString } from './json-fields.ts';

@@ -1,5 +1,5 @@
 // Readers for the values that runtimes pass by the CNI conventions, each runtime in its own form.
-import type { PortMapping } from './attachment-protocol.ts';
+import type { PortMapping } from '../protocol/messages/attachment-messages.ts';
 import { type CniCall, cniArguments } from './cni-call.ts';
 import { invalidValue } from './cni-error.ts';
 import {

@@ -12,6 +12,15 @@ export type Infer<Schema> = Frozen<z.output<Schema>>;
 /** Read-only type of the values that a schema accepts. */
 export type Input<Schema> = Frozen<z.input<Schema>>;
 
+/** Variant of `T` that another version may have written: all fields are optional, except in maps. */
+export type Loose<T> = T extends readonly (infer Item)[]
+  ? readonly Loose<Item>[]
+  : T extends object
+    ? string extends keyof T
+      ? T
+      : { readonly [Field in keyof T]?: Loose<T[Field]> }
+    : T;
+
 export const text = z.string();
 export const texts = z.array(text);
 export const integer = z.int();

@@ -7,12 +7,7 @@ import { IpCommand } from '../io/routing/ip-command.ts';
 import { getLink } from '../io/routing/links.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
-import type {
-  BackupRequest,
-  InitRequest,
-  InitState,
-  JoinClusterRequest,
-} from '../node/common/swarm-requests.ts';
+import type { InitRequest, JoinClusterRequest } from '../node/common/swarm-requests.ts';
 import { flowFileProblem, nextGeneration } from '../node/files/flow-file.ts';
 import type { Identity } from '../node/files/identity.ts';
 import type { NodeCertificate } from '../node/files/node-certificate.ts';
@@ -33,11 +28,12 @@ import { ClusterMember, type ClusterMemberDeps, type MemberFacts } from './clust
 import type { HostOptions } from './host-options.ts';
 import { stateSettings } from './init-options.ts';
 import type { ManagerHost } from './manager/manager-host.ts';
-import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
+import type { ManagerCondition } from './manager/store-maintenance.ts';
 import { leavingManager, promotionText } from './manager-promotion.ts';
 import type { RecoveryReport } from './node-recovery.ts';
 import type { OrphanedState } from './orphaned-state.ts';
 import { RequestGate } from './request-gate.ts';
+import type { BackupRequest, InitState, StoreReport } from '../protocol/messages/host-messages.ts';
 
 export interface ClusterLifecycleDeps
   extends Pick<ClusterMemberDeps, 'scope' | 'engine' | 'reconciler' | 'onFailure'> {

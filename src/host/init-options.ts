@@ -1,12 +1,9 @@
 import { NANOSECONDS_PER_MS } from '../core/durations.ts';
 import type { InitClusterOptions, InitGossipOptions } from '../manager/objects/init-cluster.ts';
 import type { ClusterSpecRequest } from '../manager/spec/cluster-spec.ts';
-import {
-  ETCD_PREFIX,
-  type InitGossip,
-  type InitRequest,
-  type InitState,
-} from '../node/common/swarm-requests.ts';
+import type { InitRequest } from '../node/common/swarm-requests.ts';
+import type { InitGossip } from '../protocol/messages/gossip-key-messages.ts';
+import { ETCD_PREFIX, type InitState } from '../protocol/messages/host-messages.ts';
 import type { StateSettings } from './manager/manager-files.ts';
 
 /** Converts a `POST /swarm/init` request to the options of the new cluster. */

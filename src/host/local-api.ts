@@ -1,37 +1,37 @@
 import { type Context, Hono } from 'hono';
-import type { z } from 'zod';
 import type { Log } from '../core/capabilities.ts';
 import type { Json } from '../core/store.ts';
 import { StoreError } from '../core/store-error.ts';
-import type { DashboardAccess } from '../features/dashboard/dashboard-listener.ts';
 import { BackupError } from '../io/store/backup-error.ts';
 import { answerPing } from '../manager/api/ping.ts';
 import { isFlagSet } from '../manager/api/request-query.ts';
 import { engineApi, VERSION_SEGMENT, withoutVersion } from '../manager/api/version-routing.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
+import { BODY_BYTES_MAX, localRoutes } from '../node/common/local-routes.ts';
 import {
-  type BackupRequest,
-  backupSchema,
   type InitRequest,
-  type InitState,
   initSchema,
   type JoinClusterRequest,
   joinSchema,
-  stateSchema,
   unlockSchema,
 } from '../node/common/swarm-requests.ts';
 import type { Feature, FeatureHost } from '../node/feature.ts';
 import { boundedMessage, engineMessage, limitBody } from '../protocol/http/http-errors.ts';
 import { requireJson } from '../protocol/http/json-content.ts';
 import { httpStatusOf, ManagerError } from '../protocol/http/manager-error.ts';
-import { parseBody, parseDockerBody } from '../protocol/http/request-body.ts';
+import { parseDockerBody } from '../protocol/http/request-body.ts';
+import {
+  type BackupRequest,
+  type DashboardAccess,
+  HOST_ROUTES,
+  type InitState,
+  type StoreReport,
+} from '../protocol/messages/host-messages.ts';
+import type { WeftStatus } from '../protocol/messages/status-messages.ts';
 import { FEATURES } from './features.ts';
-import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
+import type { ManagerCondition } from './manager/store-maintenance.ts';
 import { promotionText } from './manager-promotion.ts';
 import type { RecoveryReport } from './node-recovery.ts';
-
-/** Maximum size of a request body on the agent's own routes, such as init and join. */
-const BODY_BYTES_MAX = 1024 * 1024;
 
 /** Operations behind the agent's socket, available also outside a cluster. */
 export interface LocalAgent extends FeatureHost {
@@ -60,7 +60,7 @@ export interface LocalAgent extends FeatureHost {
   /** Returns Docker's `/info` response for a host that is not a manager. */
   readonly info: () => object;
   readonly version: () => object;
-  readonly status: () => Promise<Readonly<Record<string, unknown>>>;
+  readonly status: () => Promise<WeftStatus>;
   readonly dashboard: (rotate: boolean) => Promise<DashboardAccess>;
   /** Returns the API of a feature of this host's node, or undefined while no node runs. */
   readonly running: <Api>(feature: Feature<Api>) => Api | undefined;
@@ -94,11 +94,18 @@ export function localApi(agent: LocalAgent, log: Log): Hono {
     return context.json({ message: STARTING }, 503, { 'retry-after': '1' });
   });
   const limit = limitBody(BODY_BYTES_MAX);
+  const hostRoutes = localRoutes(HOST_ROUTES, {
+    OpenApi: () => agent.apiDocument(),
+    WeftStatus: () => agent.status(),
+    DashboardAccess: ({ query }) => agent.dashboard(isFlagSet(query.rotate)),
+    StoreInspect: () => agent.store(),
+    StoreMigrate: ({ body }) => agent.moveState(body),
+    StoreBackup: ({ body }) => agent.backUp(body),
+  });
   const featureRoutes = FEATURES.flatMap(
     (one) => one.routes?.(() => agent.running(one), agent) ?? [],
   );
   for (const prefix of ['', `/${VERSION_SEGMENT}`]) {
-    app.get(`${prefix}/openapi.json`, async (context) => context.json(await agent.apiDocument()));
     app.post(`${prefix}/swarm/init`, limit, requireJson, async (context) => {
       const request = parseDockerBody(initSchema, await context.req.text(), log);
       return context.json(await agent.init(request));
@@ -115,20 +122,7 @@ export function localApi(agent: LocalAgent, log: Log): Hono {
       await agent.unlock(parseDockerBody(unlockSchema, await context.req.text(), log).UnlockKey);
       return context.body(null, 200);
     });
-    app.get(`${prefix}/weft/store`, async (context) => context.json(await agent.store()));
-    app.post(`${prefix}/weft/store/migrate`, limit, requireJson, async (context) => {
-      await agent.moveState(await readBody(context, stateSchema));
-      return context.body(null, 204);
-    });
-    app.post(`${prefix}/weft/store/backup`, limit, requireJson, async (context) => {
-      await agent.backUp(await readBody(context, backupSchema));
-      return context.body(null, 204);
-    });
-    app.get(`${prefix}/weft/status`, async (context) => context.json(await agent.status()));
-    app.post(`${prefix}/weft/dashboard`, async (context) =>
-      context.json(await agent.dashboard(isFlagSet(context.req.query('rotate')))),
-    );
-    for (const routes of featureRoutes) app.route(prefix, routes);
+    for (const routes of [hostRoutes, ...featureRoutes]) app.route(prefix, routes);
   }
   app.all('*', async (context) => {
     const path = withoutVersion(context.req.path);
@@ -168,10 +162,6 @@ function refuseAsNoManager(context: Context, agent: LocalAgent): Response {
 function notInCluster(obstacle: string | undefined): string {
   if (obstacle === undefined) return NOT_IN_CLUSTER;
   return `This node is not a swarm manager. ${obstacle}`;
-}
-
-async function readBody<Body>({ req }: Context, schema: z.ZodType<Body>): Promise<Body> {
-  return parseBody(schema, await req.text());
 }
 
 /** Returns 400 for a bad unlock key or backup, and 503 for a store that is unavailable. */

@@ -15,7 +15,7 @@ import { isFinished } from '../manager/state/task-states.ts';
 import type { Identity } from '../node/files/identity.ts';
 import type { NodeCertificate } from '../node/files/node-certificate.ts';
 import type { Node } from '../node/node.ts';
-import type { StatusFacts } from '../protocol/status-findings.ts';
+import type { WeftStatus } from '../protocol/messages/status-messages.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 
 type HostMembership = Pick<
@@ -29,7 +29,7 @@ export async function nodeStatus(
   hostname: string,
   membership: HostMembership,
   joinProblem?: string,
-): Promise<Readonly<Record<string, unknown>>> {
+): Promise<WeftStatus> {
   const { node } = membership;
   const status = { version, ...controlStatus(hostname, membership, joinProblem) };
   if (node === undefined) return status;
@@ -61,14 +61,14 @@ export function controlStatus(
   hostname: string,
   { identity, node, certificate, condition, manager, problems, recovery }: HostMembership,
   joinProblem?: string,
-): StatusFacts {
+): Omit<WeftStatus, 'version'> {
   if (identity === undefined || node === undefined) {
     const all = joinProblem === undefined ? problems : [...problems, joinProblem];
     return { problems: all, node: { hostname }, cluster: undefined };
   }
   const closedPorts = closedPortsOf(node);
   const names = new Map(node.assignments?.tasks.map(({ id, name }) => [id, name]) ?? []);
-  const status = {
+  const status: Omit<WeftStatus, 'version'> = {
     problems,
     node: {
       id: identity.nodeId,
@@ -122,7 +122,7 @@ function certificateStatus({
   owner,
   validity,
   description,
-}: NodeCertificate): Readonly<Record<string, string>> {
+}: NodeCertificate): WeftStatus['certificate'] {
   const issuer = sha256(Buffer.from(description.issuerPublicKey, 'base64'));
   return {
     role: owner.role,
@@ -131,7 +131,7 @@ function certificateStatus({
   };
 }
 
-function pathStatus({ paths }: Node): StatusFacts['paths'] {
+function pathStatus({ paths }: Node): WeftStatus['paths'] {
   return paths.reports().map(({ node, address, port, roundTrips, ...path }) => ({
     node,
     address: formatIpPort(address, port),
@@ -144,7 +144,7 @@ function pathStatus({ paths }: Node): StatusFacts['paths'] {
   }));
 }
 
-function sessionStatus(node: Node): readonly Readonly<Record<string, unknown>>[] {
+function sessionStatus(node: Node): WeftStatus['sessions'] {
   return node.transport.encryption.status().map(({ peerId, endpoint, state, sessionAgeMs }) => ({
     node: peerId,
     address: formatIpPort(endpoint.address, endpoint.port),

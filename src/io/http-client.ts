@@ -3,7 +3,13 @@ import { pipeline } from 'node:stream/promises';
 import { parseExactJson } from '../core/int64.ts';
 import { formatHostPort } from '../core/net/ip.ts';
 import type { ConnectionPool } from './connection-pool.ts';
-import { type HttpAddress, IdleTimeoutError, jsonHeaders, sendRequest } from './http-request.ts';
+import {
+  formatQuery,
+  type HttpAddress,
+  IdleTimeoutError,
+  jsonHeaders,
+  sendRequest,
+} from './http-request.ts';
 
 /** Reason why a request got no usable response. */
 export type HttpErrorDetail =
@@ -343,15 +349,6 @@ async function sendStream(
 
 function isSuccess(status: number | undefined): boolean {
   return status !== undefined && status >= 200 && status < 300;
-}
-
-/** Formats query parameters with their leading `?`. Omits undefined values. */
-export function formatQuery(query: Readonly<Record<string, string | number | undefined>>): string {
-  const parameters = new URLSearchParams();
-  for (const [name, value] of Object.entries(query)) {
-    if (value !== undefined) parameters.set(name, String(value));
-  }
-  return parameters.size === 0 ? '' : `?${parameters}`;
 }
 
 function messageOf(text: string): string | undefined {

@@ -55,3 +55,9 @@ export interface GossipKeysReport {
   /** IDs of the node's gossip keys, in the order in which the leader sent the keys. */
   readonly ids: readonly string[];
 }
+
+/** Maximum number of DNS names per endpoint. Further names are not announced. */
+export const ENDPOINT_NAMES_MAX = 16;
+
+/** Host name (RFC 1123). Other characters are rejected, because terminals print the names. */
+export const HOSTNAME: RegExp = /^[A-Za-z0-9._-]{1,253}$/;

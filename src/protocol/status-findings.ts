@@ -1,34 +1,10 @@
 import { RULE_HOLDER } from '../core/net/host-subnet.ts';
+import type { Loose } from '../core/schemas.ts';
 import { shellCommand } from '../core/shell-words.ts';
 import type { Finding } from './finding.ts';
+import type { WeftStatus } from './messages/status-messages.ts';
 
-/** Object whose fields may be missing, because an agent of another version wrote it. */
-type Loose<Fields> = { readonly [Field in keyof Fields]?: Fields[Field] | undefined };
-
-/** Parts of `GET /weft/status` that can reveal a problem. */
-export type StatusFacts = Loose<{
-  problems: readonly string[];
-  node: Loose<{ hostname: string; advertiseAddress: string; isAddressMissing: boolean }>;
-  certificate: Loose<{ notAfter: string }>;
-  manager: Loose<{ state: string; reason: string }>;
-  cluster: Loose<{ connected: boolean; reason: string }>;
-  paths: readonly Loose<{
-    node: string;
-    fastPath: Loose<{ state: string; port: number; blockedAt: string }>;
-  }>[];
-  peers: readonly Loose<{ id: string; name: string }>[];
-  tasks: readonly Loose<{ name: string; closedPorts: readonly string[] }>[];
-  labelled: readonly Loose<{ name: string; problems: readonly string[] }>[];
-  portConflicts: readonly Loose<{ protocol: string; port: number; holder: string }>[];
-  networkConflicts: readonly Loose<{
-    network: string;
-    subnet: string;
-    holder: string;
-    takenAddress: string;
-  }>[];
-  failedRepairs: readonly Loose<{ part: string; error: string }>[];
-  names: readonly Loose<{ address: string; failure: string }>[];
-}>;
+export type StatusFacts = Loose<WeftStatus>;
 
 /** Advice for a blocked fast path port, by the likely place of the loss. */
 export const BLOCKED_ADVICE: Readonly<Record<string, string>> = {

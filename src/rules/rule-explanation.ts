@@ -1,7 +1,7 @@
 import { ipCidrsOverlap } from '../core/net/cidr.ts';
 import { formatRule, formatRulePorts, type RuleSource } from '../core/options/traffic-rules.ts';
-import type { RuleCheck, RuleOutcome } from '../core/rule-reports.ts';
 import { shellCommand } from '../core/shell-words.ts';
+import type { RuleCheck, RuleOutcome } from '../protocol/messages/rule-messages.ts';
 import { type NamedRule, type RuleBook, subnetsOf } from './rule-book.ts';
 import { isWithin, OTHER_PROTOCOLS, outcomesOf, type RulePair } from './rule-outcomes.ts';
 

@@ -3,7 +3,7 @@
 import { type IpCidr, ipCidrContains } from '../core/net/cidr.ts';
 import type { PortRange } from '../core/net/port-ranges.ts';
 import { formatRulePorts, type TrafficRule } from '../core/options/traffic-rules.ts';
-import type { RuleOutcome } from '../core/rule-reports.ts';
+import type { RuleOutcome } from '../protocol/messages/rule-messages.ts';
 import {
   defaultRuleOf,
   type NamedRule,

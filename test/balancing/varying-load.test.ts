@@ -2,7 +2,7 @@
 // Prints a timeline. LOAD_SECONDS sets another length, from 300.
 import { setTimeout as delay } from 'node:timers/promises';
 import { test } from 'tap';
-import type { ScalingStatus } from '../../src/core/scaling-status.ts';
+import type { ScalingStatus } from '../../src/protocol/messages/service-messages.ts';
 import { type Cluster, eventually, LabAgent, startCluster } from '../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab/lab.ts';
 import { runningTasks, tasksOf } from '../support/lab/services.ts';

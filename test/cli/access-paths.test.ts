@@ -5,7 +5,7 @@ import { CniError } from '../../src/cni/cni-error.ts';
 import { readPluginConfig } from '../../src/cni/plugin-config.ts';
 import { accessLabelsOf } from '../../src/core/options/access-labels.ts';
 import { placeContainer } from '../../src/docker/label-placement.ts';
-import { attachSchema } from '../../src/features/cni/attachment-schemas.ts';
+import { attachSchema } from '../../src/features/cni/attachment-api.ts';
 import { recordKey } from '../../src/manager/state/record-keys.ts';
 import type { ServiceAssignment } from '../../src/protocol/session-protocol.ts';
 import { callWith } from '../cni/calls.ts';

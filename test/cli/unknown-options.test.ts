@@ -1,6 +1,7 @@
 import { test } from 'tap';
-import { backupSchema, initSchema } from '../../src/node/common/swarm-requests.ts';
+import { initSchema } from '../../src/node/common/swarm-requests.ts';
 import { parseValue } from '../../src/protocol/http/request-body.ts';
+import { backupSchema } from '../../src/protocol/messages/host-messages.ts';
 import { startRealManager } from './real-manager.ts';
 
 const CREATE = 'service create -d --name new';

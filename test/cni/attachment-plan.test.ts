@@ -1,9 +1,9 @@
 import { test } from 'tap';
 import { interfaceNames, planAttachments, validInterfaces } from '../../src/cni/attachment-plan.ts';
-import type { AttachRequest } from '../../src/cni/attachment-protocol.ts';
 import type { Environment } from '../../src/cni/cni-call.ts';
 import type { JsonObject } from '../../src/cni/json-fields.ts';
 import { readPluginConfig } from '../../src/cni/plugin-config.ts';
+import type { AttachRequest } from '../../src/protocol/messages/attachment-messages.ts';
 import { annotated, BRIDGE_RESULT, callWith, POD_ARGS } from './calls.ts';
 
 function plan(config: JsonObject, env: Environment = {}): AttachRequest[] {

@@ -1,7 +1,8 @@
 // Inputs of the CNI plugin, in the forms that the runtimes send.
-import type { Attachment, AttachRequest } from '../../src/cni/attachment-protocol.ts';
+
 import type { CniCall, Environment } from '../../src/cni/cni-call.ts';
 import type { JsonObject } from '../../src/cni/json-fields.ts';
+import type { Attachment, AttachRequest } from '../../src/protocol/messages/attachment-messages.ts';
 
 export const POD_ARGS = 'IgnoreUnknown=1;K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-0';
 

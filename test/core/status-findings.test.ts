@@ -1,10 +1,14 @@
 import { test } from 'tap';
-import { isStatusCommand, statusFindings } from '../../src/protocol/status-findings.ts';
+import {
+  isStatusCommand,
+  type StatusFacts,
+  statusFindings,
+} from '../../src/protocol/status-findings.ts';
 
 const NOW = '2030-01-01T00:00:00.000Z';
 
 test('a healthy status has no findings', (t) => {
-  const status = {
+  const status: StatusFacts = {
     certificate: { notAfter: '2030-01-01T00:00:01.000Z' },
     manager: { state: 'following' },
     cluster: { connected: true },
@@ -17,7 +21,7 @@ test('a healthy status has no findings', (t) => {
 });
 
 test('each problem of a status becomes a finding that names the node', (t) => {
-  const blocked = { state: 'blocked', port: 4790, blockedAt: 'output' };
+  const blocked = { state: 'blocked', port: 4790, blockedAt: 'output' } as const;
   const findings = statusFindings(
     {
       node: { hostname: 'host1', advertiseAddress: '192.0.2.1', isAddressMissing: true },

@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Task } from '../../src/core/docker-api.ts';
-import type { ScalingStatus } from '../../src/core/scaling-status.ts';
+import type { ScalingStatus } from '../../src/protocol/messages/service-messages.ts';
 import { controlGroups } from '../support/lab/leftovers.ts';
 import { type Count, eventsOf, nowMs } from './history.ts';
 import { isBalanced } from './judge.ts';

@@ -8,13 +8,9 @@ import { BackupError } from '../../src/io/store/backup-error.ts';
 import type { ClusterSpecRequest } from '../../src/manager/spec/cluster-spec.ts';
 import { LocalApiError } from '../../src/node/common/local-api-error.ts';
 import { chooseAddresses } from '../../src/node/common/swarm-addresses.ts';
-import type {
-  BackupRequest,
-  InitRequest,
-  InitState,
-  JoinClusterRequest,
-} from '../../src/node/common/swarm-requests.ts';
+import type { InitRequest, JoinClusterRequest } from '../../src/node/common/swarm-requests.ts';
 import { invalid, ManagerError, malformed } from '../../src/protocol/http/manager-error.ts';
+import type { BackupRequest, InitState } from '../../src/protocol/messages/host-messages.ts';
 
 /** Creates a local API on a fake agent that records its calls. */
 function fakeAgent(

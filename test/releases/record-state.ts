@@ -10,7 +10,6 @@ import { execFileSync } from 'node:child_process';
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { brotliCompressSync, constants } from 'node:zlib';
-import { ATTACHMENT_PATHS } from '../../src/cni/attachment-protocol.ts';
 import { type Cluster, eventually, LabAgent } from '../support/lab/cluster.ts';
 import { Lab } from '../support/lab/lab.ts';
 import { join as joinCluster } from '../support/lab/manager-hosts.ts';
@@ -107,7 +106,7 @@ async function keep(name: string, agent: LabAgent): Promise<void> {
   for (const path of isManager ? PATHS : [])
     objects[path] = await agent.api.json('GET', `/${path}`);
   writeFileSync(join(folder, 'objects.json'), JSON.stringify(objects, null, 1));
-  const attachments = (await agent.api.json('GET', ATTACHMENT_PATHS.list)) as readonly unknown[];
+  const attachments = (await agent.api.json('GET', '/weft/attachments')) as readonly unknown[];
   writeFileSync(join(folder, 'attachments.json'), JSON.stringify(attachments, null, 1));
   await agent.stop();
   if (attachments.length > 0) {

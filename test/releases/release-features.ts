@@ -1,7 +1,6 @@
 // Features that every release after the first has. The recorder stores them in a release's state,
 // and the upgrade test probes them after each step.
 import type { Test } from 'tap';
-import { ATTACHMENT_PATHS } from '../../src/cni/attachment-protocol.ts';
 import type { Service } from '../../src/core/docker-api.ts';
 import { type Cluster, eventually, type LabAgent } from '../support/lab/cluster.ts';
 import { CniChain, type CniContainer } from '../support/lab/cni-chain.ts';
@@ -181,7 +180,7 @@ export class FeatureProbe {
     return {
       guarded: { Spec, Endpoint, state: UpdateStatus?.State, canary: UpdateStatus?.Canary },
       pools: await api.json('GET', '/weft/address-pools'),
-      attachments: await this.#features.attacher.api.json('GET', ATTACHMENT_PATHS.list),
+      attachments: await this.#features.attacher.api.json('GET', '/weft/attachments'),
     };
   }
 }

@@ -2,7 +2,7 @@ import type {
   AddressRequest,
   FloatingAddress,
   FloatingPool,
-} from '../../core/options/floating-addresses.ts';
+} from '../../protocol/messages/floating-messages.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import { flag, type Parsed, repeatable } from '../common/flags.ts';
 import { nonEmpty } from '../common/values.ts';
@@ -66,11 +66,12 @@ export function fillAddress(command: WeftCommand, cli: Cli): void {
     .argument('<pool|address>', 'IPv4 or IPv6 address, or a pool to take one from', addressSource)
     .addFlags(ADD_FLAGS)
     .action(async (source: string, { service, ...options }: CreateOptions) => {
-      const { Address = '' } = await cli.client().addAddress({
+      const body = {
         Address: source,
         ...(service === undefined ? {} : { Service: service }),
         ...placementOf(options),
-      });
+      };
+      const { Address = '' } = await cli.client().call('POST /weft/addresses', { body });
       cli.terminal.write(`${Address}\n`);
     });
   addCommonCommands(command, cli, {
@@ -91,7 +92,8 @@ function fillPool(command: WeftCommand, cli: Cli): void {
     .argument('<range...>', 'Subnet such as 192.0.2.96/28, or range such as 192.0.2.10-192.0.2.19')
     .addFlags(PLACEMENT_FLAGS)
     .action(async (Name: string, Ranges: string[], options: CreateOptions) => {
-      await cli.client().addAddressPool({ Name, Ranges, ...placementOf(options) });
+      const body = { Name, Ranges, ...placementOf(options) };
+      await cli.client().call('POST /weft/address-pools', { body });
       cli.terminal.write(`${Name}\n`);
     });
   addCommonCommands(command, cli, {
@@ -119,6 +121,7 @@ interface Listing<T> {
 
 function addCommonCommands<T>(command: WeftCommand, cli: Cli, listing: Listing<T>): void {
   const { kind, plural, columns, toRow } = listing;
+  const path = kind === 'pool' ? '/weft/address-pools' : '/weft/addresses';
   const noun = kind === 'pool' ? 'Name' : 'Address';
   command
     .command('ls')
@@ -127,7 +130,7 @@ function addCommonCommands<T>(command: WeftCommand, cli: Cli, listing: Listing<T
     .option('-q, --quiet', `Only display ${kind === 'pool' ? 'names' : 'addresses'}`)
     .addFlags(listFormat())
     .action(async (options: ListOptions) => {
-      const objects = await cli.client().floatingObjects<T>(kind);
+      const objects = (await cli.client().list(`GET ${path}`)) as readonly T[];
       printList(cli.terminal, columns, objects.map(toRow), options);
     });
   command
@@ -137,7 +140,7 @@ function addCommonCommands<T>(command: WeftCommand, cli: Cli, listing: Listing<T
     .addFlags(INSPECT_FORMAT)
     .action((references: string[], options: InspectOptions) =>
       inspectEach(cli.terminal, references, options, {
-        read: (reference) => cli.client().floatingObject(kind, reference),
+        read: (id) => cli.client().call(`GET ${path}/:id`, { id }),
       }),
     );
   command
@@ -147,7 +150,7 @@ function addCommonCommands<T>(command: WeftCommand, cli: Cli, listing: Listing<T
     .argument(`<${kind}...>`, noun)
     .action((references: string[]) =>
       forEachTarget(references, async (reference) => {
-        await cli.client().removeFloatingObject(kind, reference);
+        await cli.client().call(`DELETE ${path}/:id`, { id: reference });
         cli.terminal.write(`${reference}\n`);
       }),
     );

@@ -142,7 +142,7 @@ async function joinCluster(cli: Cli, address: string, options: JoinOptions): Pro
   };
   await client.joinSwarm(request);
   // Read this node's role from the agent's status, because a worker does not serve Docker's /info.
-  const { node } = await client.status();
+  const { node } = await client.call('GET /weft/status');
   cli.terminal.write(`This node joined a cluster as a ${node?.role ?? 'worker'}.\n`);
 }
 

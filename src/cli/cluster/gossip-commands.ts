@@ -30,7 +30,7 @@ export function fillGossip(gossip: WeftCommand, cli: Cli): void {
 }
 
 async function listMembers(cli: Cli, options: ListOptions): Promise<void> {
-  const { members = [] } = await cli.client().gossipMembers();
+  const { members = [] } = await cli.client().call('GET /weft/gossip/members');
   const rows = members.map((member) => ({
     Address: member.address ?? '',
     ID: member.id ?? '',

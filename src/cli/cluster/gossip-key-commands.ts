@@ -1,5 +1,5 @@
 import { humanDuration } from '../../core/durations.ts';
-import type { AgentClient } from '../common/agent-client.ts';
+import { type AgentClient, queryFlag } from '../common/agent-client.ts';
 import type { GossipKeys } from '../common/api-types.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
@@ -40,24 +40,27 @@ export function fillGossipKey(key: WeftCommand, cli: Cli): void {
     .addFlags(LIST_FLAGS)
     .action((options: KeyListOptions) => listKeys(cli, options));
   addChange(key, 'rotate', 'Replace the primary gossip key with a new random key').action(
-    (options: ChangeOptions) => change(cli, options, (client) => client.rotateGossipKey()),
+    (options: ChangeOptions) =>
+      change(cli, options, (client) => client.call('POST /weft/gossip/keys/rotate')),
   );
   addChange(key, 'install', 'Add a gossip key that nodes accept, but do not encrypt with')
     .argument('<key>', 'Key of 16, 24 or 32 bytes, in base64')
     .action((text: string, options: ChangeOptions) => {
       const given = gossipKey(text, 'the key');
-      return change(cli, options, (client) => client.installGossipKey(given));
+      return change(cli, options, (client) =>
+        client.call('POST /weft/gossip/keys', { body: { Key: given } }),
+      );
     });
   addChange(key, 'use', 'Encrypt gossip with an installed key, which becomes the primary key')
     .argument('<id>', 'ID of the key', nonEmpty)
     .action((id: string, options: ChangeOptions) =>
-      change(cli, options, (client) => client.useGossipKey(id)),
+      change(cli, options, (client) => client.call('POST /weft/gossip/keys/:id/use', { id })),
     );
   addChange(key, 'remove', 'Remove a gossip key other than the primary key')
     .alias('rm')
     .argument('<id>', 'ID of the key', nonEmpty)
     .action((id: string, options: ChangeOptions) =>
-      change(cli, options, (client) => client.removeGossipKey(id)),
+      change(cli, options, (client) => client.call('DELETE /weft/gossip/keys/:id', { id })),
     );
 }
 
@@ -67,7 +70,8 @@ function addChange(key: WeftCommand, name: string, description: string): WeftCom
 
 async function listKeys(cli: Cli, options: KeyListOptions): Promise<void> {
   const { terminal } = cli;
-  const keys = await cli.client().gossipKeys(options.showKeys === true);
+  const query = { secret: queryFlag(options.showKeys === true) };
+  const keys = await cli.client().call('GET /weft/gossip/keys', { query });
   const rows = (keys.keys ?? []).map((key): Row => {
     const ageMs = terminal.epochMs() - Date.parse(key.createdAt ?? '');
     return {
@@ -116,7 +120,7 @@ async function waitForKeys(client: AgentClient, terminal: Terminal): Promise<voi
   let shown = '';
   try {
     for (;;) {
-      const keys = await client.gossipKeys(false);
+      const keys = await client.call('GET /weft/gossip/keys');
       const line = `overall progress: ${confirmed(keys)} out of ${keys.nodes ?? 0} nodes\n`;
       if (line !== shown) terminal.write(line);
       shown = line;

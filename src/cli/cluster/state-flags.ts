@@ -1,5 +1,5 @@
 import { InvalidArgumentError } from 'commander';
-import type { StateRequest } from '../common/api-types.ts';
+import type { InitState } from '../../protocol/messages/host-messages.ts';
 import { usageError } from '../common/cli-error.ts';
 import { flag, type Parsed, repeatable } from '../common/flags.ts';
 import { askFor, readPem } from '../common/input-file.ts';
@@ -46,7 +46,7 @@ function endpoint(text: string): string {
 export async function stateRequest(
   terminal: Terminal,
   options: StateOptions,
-): Promise<StateRequest | undefined> {
+): Promise<InitState | undefined> {
   const { ha, etcd, etcdPrefix: prefix, etcdUser: user } = options;
   checkState(options);
   if (ha === true) return { HighlyAvailable: true };

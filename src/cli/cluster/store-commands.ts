@@ -22,7 +22,7 @@ export function fillStore(store: WeftCommand, cli: Cli): void {
     .description('Show where the cluster state is stored, and list the managers')
     .addFlags(choice('--format <format>', 'Output format', ['json']))
     .action(async ({ format }: { readonly format?: 'json' }) => {
-      const status = await cli.client().store();
+      const status = await cli.client().call('GET /weft/store');
       if (format === 'json') await printObjects(cli.terminal, [status], 'json');
       else cli.terminal.write(formatStore(status));
     });
@@ -37,7 +37,7 @@ export function fillStore(store: WeftCommand, cli: Cli): void {
           'Cannot move the state: no destination was given, expected --ha or --etcd',
         );
       }
-      await cli.client().migrateStore(state);
+      await cli.client().call('POST /weft/store/migrate', { body: state });
       cli.terminal.write(
         "The cluster's state was moved.\n\n" +
           'To add a manager to this cluster, run "weft join-token manager" and follow the instructions.\n',
@@ -56,7 +56,7 @@ export function fillStore(store: WeftCommand, cli: Cli): void {
       const secret =
         passphrase === undefined ? undefined : await secretOf(terminal, passphrase, 'passphrase');
       const path = absolutePath(terminal, file);
-      await cli.client().backUpStore(path, secret);
+      await cli.client().call('POST /weft/store/backup', { body: { Path: path, Secret: secret } });
       terminal.write(`${path}\n`);
     });
 }

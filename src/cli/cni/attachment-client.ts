@@ -1,7 +1,9 @@
 import { CniError, type CniFailure } from '../../cni/cni-error.ts';
 import { valueAt } from '../../cni/json-fields.ts';
 import { type Backoff, backoffMs } from '../../core/backoff.ts';
-import { jsonHeaders, sendRequest } from '../../io/http-request.ts';
+import { formatQuery, jsonHeaders, sendRequest } from '../../io/http-request.ts';
+import type { Api } from '../../protocol/api-routes.ts';
+import { type AnySent, type Output, type Sent, splitRequest } from '../../protocol/route.ts';
 
 const RETRY: Backoff = [25, 400];
 /** Errors of a socket path that no restart of the agent can end. */
@@ -37,15 +39,16 @@ export class AttachmentClient {
   }
 
   /**
-   * Sends a POST with `body`, or a GET without one, and returns the response's JSON.
-   *
    * @throws {CniError} if the agent refuses the request, or does not serve it in time
    */
-  async send<Response>(path: string, body?: object): Promise<Response> {
+  async send<Request extends keyof Api>(
+    request: Request,
+    sent: Sent<Api[Request]>,
+  ): Promise<Output<Api[Request]>> {
     let previous: CniError | undefined;
     for (let failures = 1; ; failures += 1) {
       try {
-        return (await this.#attempt(path, body)) as Response;
+        return (await this.#attempt(request, sent)) as Output<Api[Request]>;
       } catch (error) {
         if (!(error instanceof CniError) || error.detail.code !== 'tryAgainLater') throw error;
         // The deadline cuts the last attempt short, so the attempt before has the better reason.
@@ -57,8 +60,8 @@ export class AttachmentClient {
     }
   }
 
-  async #attempt(path: string, body: object | undefined): Promise<unknown> {
-    const { status, text } = await this.#exchange(path, body);
+  async #attempt(request: string, sent: AnySent): Promise<unknown> {
+    const { status, text } = await this.#exchange(request, sent);
     const json = parseJson(text);
     if (status === 204 || (status < 300 && json !== undefined)) return json;
     const message = valueAt(json, 'message');
@@ -72,15 +75,16 @@ export class AttachmentClient {
   }
 
   async #exchange(
-    path: string,
-    body: object | undefined,
+    request: string,
+    { query, body }: AnySent,
   ): Promise<{ status: number; text: string }> {
+    const [method, path] = splitRequest(request);
     const json = body === undefined ? undefined : JSON.stringify(body);
     try {
       const response = await sendRequest({
         server: { kind: 'unix', path: this.#socketPath },
-        method: json === undefined ? 'GET' : 'POST',
-        path,
+        method,
+        path: path + formatQuery(query ?? {}),
         headers: jsonHeaders(json),
         body: json,
         signal: this.#deadline,

@@ -9,12 +9,6 @@ import {
   wantedNetworks,
 } from '../../cni/attachment-plan.ts';
 import {
-  ATTACHMENT_PATHS,
-  type Attachment,
-  type AttachmentKey,
-  type PruneRequest,
-} from '../../cni/attachment-protocol.ts';
-import {
   type CniCall,
   type CniCommand,
   type RuntimeKey,
@@ -37,6 +31,11 @@ import {
   readPluginConfig,
 } from '../../cni/plugin-config.ts';
 import { readWorkloadLabels } from '../../cni/workload-labels.ts';
+import type {
+  Attachment,
+  AttachmentKey,
+  PruneRequest,
+} from '../../protocol/messages/attachment-messages.ts';
 import { AttachmentClient, type ClientOptions, NoResponseError } from './attachment-client.ts';
 
 /** Function that reports a failure which does not fail the command. */
@@ -74,7 +73,7 @@ async function add(call: CniCall, warn: Warn): Promise<JsonObject> {
   const attachments: Attachment[] = [];
   try {
     for (const request of requests) {
-      attachments.push(await agent.send(ATTACHMENT_PATHS.attach, request));
+      attachments.push(await agent.send('POST /weft/attachments/attach', { body: request }));
     }
   } catch (error) {
     // A request without a response may have succeeded.
@@ -125,10 +124,12 @@ async function check(call: CniCall): Promise<undefined> {
       throw new CniError(message, { code: 'checkFailed' });
     }
     checkAgainstResult(result, attachment);
-    await agent.send(ATTACHMENT_PATHS.check, keyOf(attachment)).catch((cause: unknown) => {
-      if (!(cause instanceof CniError) || cause.detail.code === 'tryAgainLater') throw cause;
-      throw new CniError(cause.message, { code: 'checkFailed', cause });
-    });
+    await agent
+      .send('POST /weft/attachments/check', { body: keyOf(attachment) })
+      .catch((cause: unknown) => {
+        if (!(cause instanceof CniError) || cause.detail.code === 'tryAgainLater') throw cause;
+        throw new CniError(cause.message, { code: 'checkFailed', cause });
+      });
   }
 }
 
@@ -138,7 +139,9 @@ async function collectGarbage(call: CniCall, warn: Warn): Promise<undefined> {
     readVersion(call.config, 'GC');
     const { cniNetwork, socketPath } = readAgentTarget(call.config);
     const request: PruneRequest = { cniNetwork, keep: validInterfaces(call) };
-    await new AttachmentClient(socketPath, ONE_ATTEMPT).send(ATTACHMENT_PATHS.prune, request);
+    await new AttachmentClient(socketPath, ONE_ATTEMPT).send('POST /weft/attachments/prune', {
+      body: request,
+    });
   };
   await (isOptional(call) ? tolerate(warn, prune) : prune());
 }
@@ -148,13 +151,15 @@ async function status(call: CniCall): Promise<undefined> {
   if (isOptional(call)) return;
   readVersion(call.config, 'STATUS');
   const { socketPath, network = '' } = readPluginConfig(call.config);
-  const path = `${ATTACHMENT_PATHS.ready}?${new URLSearchParams({ network })}`;
-  await new AttachmentClient(socketPath, ONE_ATTEMPT).send(path).catch((cause: unknown) => {
-    if (!(cause instanceof CniError)) throw cause;
-    // Without an agent, running containers cannot open new flows.
-    const code = cause instanceof NoResponseError ? 'limitedConnectivity' : 'unavailable';
-    throw new CniError(cause.message, { code, cause });
-  });
+  const agent = new AttachmentClient(socketPath, ONE_ATTEMPT);
+  await agent
+    .send('GET /weft/attachments/ready', { query: { network } })
+    .catch((cause: unknown) => {
+      if (!(cause instanceof CniError)) throw cause;
+      // Without an agent, running containers cannot open new flows.
+      const code = cause instanceof NoResponseError ? 'limitedConnectivity' : 'unavailable';
+      throw new CniError(cause.message, { code, cause });
+    });
 }
 
 /**
@@ -172,8 +177,8 @@ async function findAttachments(
   { containerId, ifName }: RuntimeKey,
 ): Promise<Attachment[]> {
   const names = interfaceNames(ifName);
-  const path = `${ATTACHMENT_PATHS.list}?${new URLSearchParams({ containerId })}`;
-  return (await agent.send<Attachment[]>(path)).filter(
+  const all = await agent.send('GET /weft/attachments', { query: { containerId } });
+  return all.filter(
     (attachment) =>
       attachment.cniNetwork === cniNetwork &&
       attachment.containerId === containerId &&
@@ -182,7 +187,8 @@ async function findAttachments(
 }
 
 async function detach(agent: AttachmentClient, keys: readonly AttachmentKey[]): Promise<void> {
-  for (const key of keys.toReversed()) await agent.send(ATTACHMENT_PATHS.detach, keyOf(key));
+  for (const key of keys.toReversed())
+    await agent.send('POST /weft/attachments/detach', { body: keyOf(key) });
 }
 
 function keyOf({ cniNetwork, containerId, ifName }: AttachmentKey): AttachmentKey {

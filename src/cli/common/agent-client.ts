@@ -5,33 +5,14 @@ import type {
   SwarmJoinRequest,
   SwarmSpec,
 } from '../../core/docker-api.ts';
-import type { DryRunChange, DryRunRefusal } from '../../core/dry-run-types.ts';
-import type { AddressPoolRequest, AddressRequest } from '../../core/options/floating-addresses.ts';
-import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
-import type { ScalingStatus } from '../../core/scaling-status.ts';
-import type { UnconfirmedNode } from '../../core/unconfirmed-node.ts';
+import type { Loose } from '../../core/schemas.ts';
 import type { HttpRequestOptions } from '../../io/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http-client.ts';
 import type { HttpAddress } from '../../io/http-request.ts';
-import type { DoctorReport } from '../../protocol/messages/doctor-messages.ts';
-import type { Trace, TraceRequest } from '../../protocol/messages/trace-messages.ts';
+import type { Api } from '../../protocol/api-routes.ts';
+import { type AnySent, type Output, type Sent, splitRequest } from '../../protocol/route.ts';
 import { SOCKET_DEFAULT } from './agent-paths.ts';
-import type {
-  AgentStatus,
-  DashboardAccess,
-  Endpoint,
-  EndpointDigest,
-  FailedTaskList,
-  FlowPage,
-  GossipKeys,
-  GossipMember,
-  InitRequest,
-  NameAnswer,
-  NamesReport,
-  RecordedQuery,
-  StateRequest,
-  StoreStatus,
-} from './api-types.ts';
+import type { InitRequest } from './api-types.ts';
 import { refused, usageError } from './cli-error.ts';
 import type {
   Content,
@@ -58,14 +39,6 @@ const START_TIMEOUT_MS = 60_000;
  * so the user sees the agent's error.
  */
 const INIT_JOIN_TIMEOUT_MS = 240_000;
-/** Timeout of a dry run. A busy manager needs a minute for some thousand services. */
-const DRY_RUN_TIMEOUT_MS = 600_000;
-/** Timeout of `weft doctor`. All pairs of some hundred nodes take minutes. */
-const DOCTOR_TIMEOUT_MS = 900_000;
-
-/** Paths of the floating addresses and of their pools. */
-const FLOATING_PATHS = { address: 'weft/addresses', pool: 'weft/address-pools' } as const;
-type FloatingKind = keyof typeof FLOATING_PATHS;
 
 /** Join token or unlock key that a cluster update can rotate, by its name in the Docker API. */
 export type RotatedSecret = 'WorkerToken' | 'ManagerToken' | 'ManagerUnlockKey';
@@ -80,32 +53,9 @@ export interface LogsQuery {
   readonly since?: number;
 }
 
-/** Filters and limits of a packet capture. */
-export interface CaptureQuery {
-  readonly network: string;
-  readonly peer: string | undefined;
-  readonly task: string | undefined;
-  readonly snaplen: number | undefined;
-  readonly count: number | undefined;
-  readonly durationMs: number | undefined;
-}
-
-/** Filters and paging parameters of an API request that lists the flow table. */
-export interface FlowsQuery {
-  readonly network: string | undefined;
-  readonly task: string | undefined;
-  readonly service: string | undefined;
-  readonly limit: number;
-  /** Paging cursor: the `next` field of the previous page of flows, or 0 for the first page. */
-  readonly cursor: number;
-}
-
-/** Filters of an API request that lists network endpoints. */
-export interface EndpointsQuery {
-  readonly network: string | undefined;
-  readonly service: string | undefined;
-  readonly node: string | undefined;
-}
+type Call<Request extends keyof Api> = Sent<Api[Request]> &
+  Pick<HttpRequestOptions, 'timeoutMs' | 'signal'>;
+type Answer<Request extends keyof Api> = Loose<Output<Api[Request]>>;
 
 /**
  * Client of the agent's HTTP API. The client trusts the agent and does not validate responses, so
@@ -129,144 +79,25 @@ export class AgentClient {
     });
   }
 
-  status(): Promise<AgentStatus> {
-    return this.#object('/weft/status');
+  /** Calls one of weft's own routes that returns an object or nothing. */
+  async call<Request extends keyof Api>(
+    request: Request,
+    sent?: Call<Request>,
+  ): Promise<Answer<Request>> {
+    return asObject<never>(await this.#http.json(...target(request, sent), sent));
   }
 
-  /** Returns the address and the token of the dashboard, after replacing the token if `rotate` is set. */
-  async dashboard(rotate: boolean): Promise<DashboardAccess> {
-    const query = { rotate: String(rotate) };
-    return (await this.#http.json('POST', '/weft/dashboard', { query })) as DashboardAccess;
+  /** Calls one of weft's own routes that returns a list. */
+  async list<Request extends keyof Api>(request: Request): Promise<Output<Api[Request]>> {
+    const answer = await this.#http.json(...target(request));
+    return (Array.isArray(answer) ? answer : []) as Output<Api[Request]>;
   }
 
-  /**
-   * Captures the Ethernet frames of an overlay network and streams them as pcapng until the capture
-   * ends.
-   *
-   * @param id - ID that identifies the capture in {@link endCapture}.
-   */
-  capture(
-    id: string,
-    query: CaptureQuery,
-    signal: AbortSignal,
+  stream<Request extends keyof Api>(
+    request: Request,
+    sent: Call<Request>,
   ): Promise<AsyncIterable<Uint8Array>> {
-    return this.#http.stream('GET', '/weft/capture', { query: { id, ...query }, signal });
-  }
-
-  /** Streams the packet headers that the nodes have recorded, merged into pcapng. */
-  recordedPackets(query: RecordedQuery, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
-    return this.#http.stream('GET', '/weft/recorder/packets', { query: { ...query }, signal });
-  }
-
-  /** Lists the failed tasks whose packet headers the nodes keep. */
-  failedTasks(): Promise<FailedTaskList> {
-    return this.#object('/weft/recorder/failed');
-  }
-
-  /** Streams the kept packet headers of a failed task as pcapng. */
-  failedTaskPackets(task: string, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
-    return this.#http.stream('GET', '/weft/recorder/failed/packets', { query: { task }, signal });
-  }
-
-  /**
-   * Ends a packet capture gracefully. The agent still sends the frames that it has captured so far.
-   */
-  async endCapture(id: string): Promise<void> {
-    await this.#http.json('POST', `/weft/capture/${id}/end`);
-  }
-
-  flows(query: FlowsQuery): Promise<FlowPage> {
-    return this.#object('/weft/flows', { ...query });
-  }
-
-  /** Sends one packet from a task, and returns the steps of the nodes on its path. */
-  async trace(request: TraceRequest): Promise<Trace> {
-    return asObject(await this.#http.json('POST', '/weft/trace', { body: request })) as Trace;
-  }
-
-  /** Streams the flow records of the cluster as JSON lines, each with a part of the result. */
-  flowRecords(
-    query: { readonly terms: string; readonly limit: number; readonly follow: boolean },
-    signal: AbortSignal,
-  ): Promise<AsyncIterable<Uint8Array>> {
-    const options = { query: { ...query, follow: flag(query.follow) }, signal };
-    return this.#http.stream('GET', '/weft/flows/records', options);
-  }
-
-  /** Lists the network endpoints that the agent knows. The filters accept names or IDs. */
-  endpoints(query: EndpointsQuery): Promise<{ readonly endpoints?: readonly Endpoint[] }> {
-    return this.#object('/weft/endpoints', { ...query });
-  }
-
-  /**
-   * Waits until all nodes load-balance to the current endpoints of a service, for a few seconds at
-   * most.
-   *
-   * @returns the nodes that have not confirmed the endpoints
-   */
-  async confirmEndpoints(service: string): Promise<{ readonly missing?: readonly string[] }> {
-    return asObject(
-      await this.#http.json('POST', '/weft/endpoints/confirm', { query: { service } }),
-    );
-  }
-
-  /** Tests the hosts and the paths between them. */
-  async doctor(query: Readonly<Record<string, string | undefined>>): Promise<DoctorReport> {
-    const options = { query, timeoutMs: DOCTOR_TIMEOUT_MS };
-    return asObject(await this.#http.json('GET', '/weft/doctor', options)) as DoctorReport;
-  }
-
-  endpointDigests(): Promise<{ readonly digests?: readonly EndpointDigest[] }> {
-    return this.#object('/weft/endpoints/digest');
-  }
-
-  names(): Promise<NamesReport> {
-    return this.#object('/weft/names');
-  }
-
-  /** Resolves a name through the agent's DNS server. `query.network` is a network name or ID. */
-  lookUp(query: {
-    readonly name: string;
-    readonly network?: string | undefined;
-    readonly type?: string | undefined;
-  }): Promise<{ readonly answers?: readonly NameAnswer[] }> {
-    return this.#object('/weft/names/lookup', { ...query });
-  }
-
-  rules(service: string | undefined): Promise<{ readonly rules?: readonly ListedRule[] }> {
-    return this.#object('/weft/rules', { service });
-  }
-
-  checkRules(query: RuleQuery): Promise<RuleCheck> {
-    return this.#object('/weft/rules/check', { ...query });
-  }
-
-  gossipMembers(): Promise<{ readonly members?: readonly GossipMember[] }> {
-    return this.#object('/weft/gossip/members');
-  }
-
-  /**
-   * Lists the gossip keys. The response includes the key material only if `withSecrets` is true.
-   */
-  gossipKeys(withSecrets: boolean): Promise<GossipKeys> {
-    return this.#object('/weft/gossip/keys', { secret: flag(withSecrets) });
-  }
-
-  /** Replaces the primary gossip key and returns the ID of the new key. */
-  async rotateGossipKey(): Promise<{ readonly id?: string }> {
-    return asObject(await this.#http.json('POST', '/weft/gossip/keys/rotate'));
-  }
-
-  async installGossipKey(key: string): Promise<{ readonly id?: string }> {
-    return asObject(await this.#http.json('POST', '/weft/gossip/keys', { body: { Key: key } }));
-  }
-
-  async useGossipKey(id: string): Promise<{ readonly id?: string }> {
-    return asObject(await this.#http.json('POST', `${path('weft/gossip/keys', id)}/use`));
-  }
-
-  async removeGossipKey(id: string): Promise<{ readonly id?: string }> {
-    return asObject(await this.#http.json('DELETE', path('weft/gossip/keys', id)));
+    return this.#http.stream(...target(request, sent), sent);
   }
 
   info(): Promise<SystemInfo> {
@@ -309,24 +140,6 @@ export class AgentClient {
     await this.#http.json('POST', '/swarm/unlock', { body: { UnlockKey: key } });
   }
 
-  store(): Promise<StoreStatus> {
-    return this.#object('/weft/store');
-  }
-
-  async migrateStore(state: StateRequest): Promise<void> {
-    await this.#http.json('POST', '/weft/store/migrate', { body: state });
-  }
-
-  /**
-   * Writes a backup of the cluster state to a file on the agent's host.
-   *
-   * @param secret - Passphrase that encrypts the backup. The default is the unlock key, if set.
-   */
-  async backUpStore(file: string, secret: string | undefined): Promise<void> {
-    const body = { Path: file, ...(secret === undefined ? {} : { Secret: secret }) };
-    await this.#http.json('POST', '/weft/store/backup', { body });
-  }
-
   async joinSwarm(request: SwarmJoinRequest): Promise<void> {
     await this.#http.json('POST', '/swarm/join', {
       body: request,
@@ -335,7 +148,7 @@ export class AgentClient {
   }
 
   async leaveSwarm(force: boolean): Promise<void> {
-    await this.#http.json('POST', '/swarm/leave', { query: { force: flag(force) } });
+    await this.#http.json('POST', '/swarm/leave', { query: { force: queryFlag(force) } });
   }
 
   nodes(filters: Filters = {}): Promise<Node[]> {
@@ -352,7 +165,9 @@ export class AgentClient {
   }
 
   async removeNode(reference: string, force: boolean): Promise<void> {
-    await this.#http.json('DELETE', path('nodes', reference), { query: { force: flag(force) } });
+    await this.#http.json('DELETE', path('nodes', reference), {
+      query: { force: queryFlag(force) },
+    });
   }
 
   networks(filters: Filters = {}): Promise<Network[]> {
@@ -383,15 +198,10 @@ export class AgentClient {
     return asObject(await this.#http.json('POST', '/networks/create', { body: request }));
   }
 
-  /** Lists the nodes that have not confirmed the current traffic rules and restricted ports. */
-  unconfirmedRules(): Promise<UnconfirmedNode[]> {
-    return this.#list('/weft/rules/unconfirmed', {});
-  }
-
   /** Sets the option `weft.deny-by-default` of a network. */
-  async updateNetwork(reference: string, DenyByDefault: string): Promise<void> {
-    const route = `/weft${path('networks', reference)}/update`;
-    await this.#http.json('POST', route, { body: { DenyByDefault } });
+  async updateNetwork(id: string, DenyByDefault: string): Promise<void> {
+    requireReference('networks', id);
+    await this.call('POST /weft/networks/:id/update', { id, body: { DenyByDefault } });
   }
 
   async removeNetwork(reference: string): Promise<void> {
@@ -414,11 +224,6 @@ export class AgentClient {
   ): Promise<DistributionInspect> {
     const url = `${path('distribution', image).replaceAll('%2F', '/')}/json`;
     return asObject(await this.#http.json('GET', url, { timeoutMs, ...authHeader(registryAuth) }));
-  }
-
-  /** Lists the load and the last decision of each autoscaled service. Needs a leader. */
-  scaling(): Promise<ScalingStatus[]> {
-    return this.#list('/weft/scaling', {});
   }
 
   /** Reads a service, with the default values of the fields that its spec omits. */
@@ -469,9 +274,7 @@ export class AgentClient {
       subject: `service ${service.Spec?.Name}`,
       read: () => this.service(id),
       write: ({ Version }) =>
-        this.#http.json('POST', `${path('weft/services', id)}/continue`, {
-          query: { version: Version?.Index },
-        }),
+        this.call('POST /weft/services/:id/continue', { id, query: { version: Version?.Index } }),
     });
   }
 
@@ -502,35 +305,6 @@ export class AgentClient {
     await this.#http.json('DELETE', path(`${kind}s`, reference));
   }
 
-  async addAddress(body: AddressRequest): Promise<{ readonly Address?: string }> {
-    return asObject(await this.#http.json('POST', '/weft/addresses', { body }));
-  }
-
-  async addAddressPool(body: AddressPoolRequest): Promise<void> {
-    await this.#http.json('POST', '/weft/address-pools', { body });
-  }
-
-  floatingObjects<T>(kind: FloatingKind): Promise<T[]> {
-    return this.#list(`/${FLOATING_PATHS[kind]}`, {});
-  }
-
-  floatingObject(kind: FloatingKind, reference: string): Promise<object> {
-    return this.#object(path(FLOATING_PATHS[kind], reference));
-  }
-
-  async removeFloatingObject(kind: FloatingKind, reference: string): Promise<void> {
-    await this.#http.json('DELETE', path(FLOATING_PATHS[kind], reference));
-  }
-
-  /** Tries changes in the given order without storing them. Returns the manager's refusals. */
-  async dryRun(changes: readonly DryRunChange[]): Promise<readonly DryRunRefusal[]> {
-    const answer = await this.#http.json('POST', '/weft/dry-run', {
-      body: { Changes: changes },
-      timeoutMs: DRY_RUN_TIMEOUT_MS,
-    });
-    return asObject<{ readonly Refusals?: readonly DryRunRefusal[] }>(answer).Refusals ?? [];
-  }
-
   tasks(filters: Filters = {}): Promise<Task[]> {
     return this.#list('/tasks', filters);
   }
@@ -550,8 +324,8 @@ export class AgentClient {
   ): Promise<AsyncIterable<Uint8Array>> {
     return this.#http.stream('GET', `${path(kind, id)}/logs`, {
       query: {
-        follow: flag(query.follow),
-        timestamps: flag(query.timestamps),
+        follow: queryFlag(query.follow),
+        timestamps: queryFlag(query.timestamps),
         tail: query.tail,
         since: query.since,
         stdout: 1,
@@ -680,15 +454,24 @@ function hasStatus(error: unknown, status: number): boolean {
   );
 }
 
+function target(request: string, { id }: AnySent = {}): [method: string, path: string] {
+  if (id !== undefined) requireReference(request.replace(/^\w+ \/|\/:id.*/g, ''), id);
+  return splitRequest(request, id);
+}
+
 function path(family: string, reference: string): string {
-  // With an empty name or ID, the URL would list all objects instead of selecting one.
-  if (reference === '')
-    throw refused(`Cannot look up ${family} by an empty name: expected a name or an ID`);
+  requireReference(family, reference);
   return `/${family}/${encodeURIComponent(reference)}`;
 }
 
+/** With an empty name or ID, the URL would list all objects instead of selecting one. */
+function requireReference(family: string, reference: string): void {
+  if (reference !== '') return;
+  throw refused(`Cannot look up ${family} by an empty name: expected a name or an ID`);
+}
+
 /** Encodes a boolean query parameter as Docker's client does: 1 for true, omitted for false. */
-function flag(value: boolean): 1 | undefined {
+export function queryFlag(value: boolean): 1 | undefined {
   return value ? 1 : undefined;
 }
 

@@ -5,36 +5,26 @@
 
 import type * as Container from '../../core/container-spec.ts';
 import type * as Api from '../../core/docker-api.ts';
+import type { Loose } from '../../core/schemas.ts';
 import type * as Spec from '../../core/service-spec.ts';
 
-/**
- * Variant of `T` whose fields are optional at every depth. Maps, such as labels, keep their type.
- */
-type DeepPartial<T> = T extends readonly (infer Item)[]
-  ? readonly DeepPartial<Item>[]
-  : T extends object
-    ? string extends keyof T
-      ? T
-      : { readonly [Field in keyof T]?: DeepPartial<T[Field]> }
-    : T;
+export type Content = Loose<Api.Content>;
+export type Network = Loose<Api.Network>;
+export type Node = Loose<Api.Node>;
+export type NodeSpec = Loose<Api.NodeSpec>;
+export type Service = Loose<Api.Service>;
+export type ServiceStatus = Loose<Api.ServiceStatus>;
+export type Swarm = Loose<Api.Swarm>;
+export type SystemInfo = Loose<Api.SystemInfo>;
+export type SystemVersion = Loose<Api.SystemVersion>;
+export type Task = Loose<Api.Task>;
 
-export type Content = DeepPartial<Api.Content>;
-export type Network = DeepPartial<Api.Network>;
-export type Node = DeepPartial<Api.Node>;
-export type NodeSpec = DeepPartial<Api.NodeSpec>;
-export type Service = DeepPartial<Api.Service>;
-export type ServiceStatus = DeepPartial<Api.ServiceStatus>;
-export type Swarm = DeepPartial<Api.Swarm>;
-export type SystemInfo = DeepPartial<Api.SystemInfo>;
-export type SystemVersion = DeepPartial<Api.SystemVersion>;
-export type Task = DeepPartial<Api.Task>;
-
-export type ContainerSpec = DeepPartial<Container.ContainerSpec>;
-export type GenericResourceSpec = DeepPartial<Spec.GenericResourceSpec>;
-export type PortConfig = DeepPartial<Spec.PortConfig>;
-export type ResourceRequirements = DeepPartial<Spec.ResourceRequirements>;
-export type ServiceSpec = DeepPartial<Spec.ServiceSpec>;
-export type TaskSpec = DeepPartial<Spec.TaskSpec>;
+export type ContainerSpec = Loose<Container.ContainerSpec>;
+export type GenericResourceSpec = Loose<Spec.GenericResourceSpec>;
+export type PortConfig = Loose<Spec.PortConfig>;
+export type ResourceRequirements = Loose<Spec.ResourceRequirements>;
+export type ServiceSpec = Loose<Spec.ServiceSpec>;
+export type TaskSpec = Loose<Spec.TaskSpec>;
 
 /** Digest and platforms of an image in a registry. */
 export interface DistributionInspect {

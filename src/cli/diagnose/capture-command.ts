@@ -111,10 +111,13 @@ async function captureLive(cli: Cli, network: string, options: CaptureOptions): 
   const durationMs = options.duration === undefined ? undefined : Math.ceil(options.duration / 1e6);
   const query = { network, peer, task, snaplen, count, durationMs };
   const ended = new AbortController();
-  const chunks = await client.capture(id, query, ended.signal);
+  const chunks = await client.stream('GET /weft/capture', {
+    query: { id, ...query },
+    signal: ended.signal,
+  });
   const restore = cli.terminal.onInterrupt(() => {
     restore(); // A second Ctrl-C exits without waiting for the agent.
-    client.endCapture(id).catch(() => {}); // Ignore errors: the capture may have ended.
+    client.call('POST /weft/capture/:id/end', { id }).catch(() => {}); // Ignore errors: the capture may have ended.
   });
   const blocks = await save(cli, chunks, path, ended).finally(restore);
   cli.terminal.writeError(`${blocks.frames} frames captured, ${blocks.dropped} dropped\n`);
@@ -132,8 +135,14 @@ async function fetchRecorded(
   const client = cli.client();
   const ended = new AbortController();
   const chunks = await (failed === undefined
-    ? client.recordedPackets({ sinceMs, network, service, task, node }, ended.signal)
-    : client.failedTaskPackets(failed, ended.signal));
+    ? client.stream('GET /weft/recorder/packets', {
+        query: { sinceMs, network, service, task, node },
+        signal: ended.signal,
+      })
+    : client.stream('GET /weft/recorder/failed/packets', {
+        query: { task: failed },
+        signal: ended.signal,
+      }));
   const restore = cli.terminal.onInterrupt(() => {
     restore();
     ended.abort(refused('Cannot complete the capture: it was interrupted'));
@@ -196,7 +205,7 @@ async function save(
 
 async function listFailed(cli: Cli, format: string | undefined): Promise<void> {
   const { terminal } = cli;
-  const { tasks = [], missing = [] } = await cli.client().failedTasks();
+  const { tasks = [], missing = [] } = await cli.client().call('GET /weft/recorder/failed');
   await printRecords(terminal, tasks, format, () => formatFailed(tasks, terminal.epochMs()));
   for (const node of missing) terminal.writeError(`${missingSentence(node)}\n`);
 }

@@ -13,7 +13,8 @@ export function fillDashboard(command: WeftCommand, { client, terminal }: Cli): 
     .option('-q, --quiet', 'Only print the URL')
     .option('--rotate', 'Replace the token, so that earlier URLs stop working')
     .action(async (flags: { readonly quiet?: boolean; readonly rotate?: boolean }) => {
-      const access = await client().dashboard(flags.rotate === true);
+      const query = { rotate: String(flags.rotate === true) };
+      const access = await client().call('POST /weft/dashboard', { query });
       const user = terminal.env.SUDO_USER ?? terminal.env.USER;
       terminal.write(
         flags.quiet === true

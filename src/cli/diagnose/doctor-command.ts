@@ -10,6 +10,9 @@ import { nonEmpty } from '../common/values.ts';
 import { formatOption, SHORT_FORMAT } from '../output/format-flag.ts';
 import { printObjects } from '../output/output.ts';
 
+/** Timeout of `weft doctor`. All pairs of some hundred nodes take minutes. */
+const DOCTOR_TIMEOUT_MS = 900_000;
+
 /** Exit codes for findings. Code 1 means that the doctor could not run. */
 const EXIT_CODES = { fault: 2, warning: 3 } as const;
 /** Maximum number of names in a line of the summary. */
@@ -35,10 +38,9 @@ async function runDoctor(
   cli: Cli,
   { node, allPairs, manager, format }: DoctorOptions,
 ): Promise<void> {
-  const report = await cli
-    .client()
-    .doctor({ node, manager, allPairs: allPairs ? 'true' : undefined })
-    .catch(explainFailure);
+  const query = { node, manager, allPairs: allPairs ? 'true' : undefined };
+  const answer = cli.client().call('GET /weft/doctor', { query, timeoutMs: DOCTOR_TIMEOUT_MS });
+  const report = (await answer.catch(explainFailure)) as DoctorReport;
   if (format !== undefined) await printObjects(cli.terminal, [report], format);
   else cli.terminal.write(formatReport(report));
   const [worst] = report.findings;

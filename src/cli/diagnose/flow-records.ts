@@ -12,6 +12,7 @@ import {
 import { readLines } from '../../core/json-lines.ts';
 import { FLOWS_LIMIT_MAX } from '../../core/recorded-flow.ts';
 import type { FlowQueryResult } from '../../protocol/messages/flow-messages.ts';
+import { queryFlag } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { pastTime, toEpochMs } from '../common/past-time.ts';
@@ -101,7 +102,8 @@ export async function showRecords(cli: Cli, flags: RecordFlags & SharedFlags): P
     interrupted.abort();
   });
   try {
-    const chunks = await cli.client().flowRecords({ terms, limit, follow }, interrupted.signal);
+    const sent = { query: { terms, limit, follow: queryFlag(follow) }, signal: interrupted.signal };
+    const chunks = await cli.client().stream('GET /weft/flows/records', sent);
     for await (const line of readLines(ReadableStream.from(chunks).getReader(), LINE_CHARS_MAX)) {
       const { flows, hasMore, notices } = JSON.parse(line) as FlowQueryResult;
       await printRecords(terminal, flows, flags.format, (all) => table.format(all));

@@ -1,6 +1,7 @@
 import { escapeControls } from '../../core/control-characters.ts';
 import { shortDuration } from '../../core/durations.ts';
 import type { EjectedBackend } from '../../core/ejection.ts';
+import type { FlowPage, FlowRequest } from '../../protocol/messages/diagnostic-messages.ts';
 import type { Flow, FlowTraffic } from '../common/api-types.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { flag, type Parsed } from '../common/flags.ts';
@@ -84,7 +85,8 @@ async function readFlows(
   const ejected: EjectedBackend[] = [];
   for (let cursor: number | undefined = 0; cursor !== undefined && flows.length <= limit; ) {
     const pageLimit = Math.min(PAGE_MAX, limit + 1 - flows.length);
-    const page = await client.flows({ network, task, service, limit: pageLimit, cursor });
+    const query: FlowRequest = { network, task, service, limit: pageLimit, cursor };
+    const page = (await client.call('GET /weft/flows', { query })) as Partial<FlowPage>;
     flows.push(...(page.flows ?? []));
     ejected.push(...(page.ejected ?? []));
     cursor = page.next;

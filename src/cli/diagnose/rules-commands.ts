@@ -1,5 +1,5 @@
 import { CommanderError } from 'commander';
-import type { ListedRule, RuleCheck } from '../../core/rule-reports.ts';
+import type { ListedRule, RuleCheck } from '../../protocol/messages/rule-messages.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { listFormat, printRecords } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
@@ -25,8 +25,8 @@ export function fillRules(command: WeftCommand, cli: Cli): void {
     .argument('[service]', 'Show only the rules that protect this service')
     .addFlags(listFormat())
     .action(async (service: string | undefined, { format }: Flags) => {
-      const { rules = [] } = await cli.client().rules(service);
-      await printRecords(cli.terminal, rules, format, formatRuleList);
+      const { rules = [] } = await cli.client().call('GET /weft/rules', { query: { service } });
+      await printRecords(cli.terminal, rules as readonly ListedRule[], format, formatRuleList);
     });
   command
     .command('check')
@@ -40,7 +40,8 @@ export function fillRules(command: WeftCommand, cli: Cli): void {
     )
     .action(async (from: string, target: string, { format }: Flags) => {
       const [, to = target, ports] = /^([^:]*):(.*)$/s.exec(target) ?? [];
-      const check = await cli.client().checkRules({ from, to, ports });
+      const query = { from, to, ports };
+      const check = (await cli.client().call('GET /weft/rules/check', { query })) as RuleCheck;
       await printRecords(cli.terminal, [check], format, () => formatCheck(check));
       const code = EXIT_CODES[check.result];
       if (code !== 0) throw new CommanderError(code, 'weft.rules', check.result);

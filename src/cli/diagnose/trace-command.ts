@@ -39,7 +39,7 @@ export function fillTrace(command: WeftCommand, cli: Cli): void {
     .action(async (source: string, destination: string, options: TraceOptions) => {
       const { network, ipv6, timeout: timeoutMs, format } = options;
       const request = { source, ...parseDestination(destination), network, ipv6, timeoutMs };
-      const trace = await cli.client().trace(request);
+      const trace = (await cli.client().call('POST /weft/trace', { body: request })) as Trace;
       await printRecords(cli.terminal, [trace], format, () => formatTrace(trace));
       for (const node of trace.missing) cli.terminal.writeError(`${missingSentence(node)}\n`);
       if (trace.outcome !== 'answered')

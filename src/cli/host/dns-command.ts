@@ -46,13 +46,14 @@ async function showGuide({ client, terminal }: Cli, flags: DnsFlags): Promise<vo
       'Cannot use --network or --type without a query: expected a name or an address',
     );
   }
-  const report = await client().names();
+  const report = await client().call('GET /weft/names');
   terminal.write(flags.json === true ? `${JSON.stringify(report)}\n` : dnsGuide(report));
 }
 
 async function showAnswers(cli: Cli, name: string, flags: DnsFlags): Promise<void> {
   const { network, type, json = false } = flags;
-  const { answers = [] } = await cli.client().lookUp({ name, network, type });
+  const query = { name, network, type };
+  const { answers = [] } = await cli.client().call('GET /weft/names/lookup', { query });
   const lines = answers.map((answer) =>
     json ? `${JSON.stringify(answer)}\n` : `${heading(answer)}${recordTable(answer)}`,
   );

@@ -37,10 +37,11 @@ async function showEndpoints(cli: Cli, options: EndpointsOptions): Promise<void>
   }
   const client = cli.client();
   if (digest) {
-    const { digests = [] } = await client.endpointDigests();
+    const { digests = [] } = await client.call('GET /weft/endpoints/digest');
     await printRecords(cli.terminal, digests, format, formatDigests);
   } else {
-    const { endpoints = [] } = await client.endpoints({ network, service, node });
+    const query = { network, service, node };
+    const { endpoints = [] } = await client.call('GET /weft/endpoints', { query });
     await printRecords(cli.terminal, endpoints, format, formatEndpoints);
   }
 }

@@ -20,7 +20,7 @@ export function fillStatus(command: WeftCommand, cli: Cli): void {
   command
     .addFlags(formatOption(['json'], 'json', SHORT_FORMAT))
     .action(async (options: FormatOptions) => {
-      const status = await cli.client().status();
+      const status = await cli.client().call('GET /weft/status');
       if (options.format !== undefined) await printObjects(cli.terminal, [status], options.format);
       else cli.terminal.write(formatStatus(status, cli.terminal.epochMs()));
     });
@@ -393,7 +393,7 @@ async function serverVersion(cli: Cli): Promise<SystemVersion> {
     return await cli.client().version();
   } catch (error) {
     if (!isUnavailable(error)) throw error;
-    const { version } = await cli.client().status();
+    const { version } = await cli.client().call('GET /weft/status');
     return version === undefined ? {} : { Version: version };
   }
 }

@@ -6,7 +6,7 @@
 import { restrictionFinder } from '../../core/options/port-restrictions.ts';
 import { POLICY_ROWS, readPolicy } from '../../core/options/service-policies.ts';
 import { serviceRulesOf } from '../../core/options/traffic-rules.ts';
-import type { ScalingStatus } from '../../core/scaling-status.ts';
+import type { ScalingStatus } from '../../protocol/messages/service-messages.ts';
 import type { ContainerSpec, Service, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { binarySize, goDuration } from './go-values.ts';
 import { age, capitalize } from './output.ts';

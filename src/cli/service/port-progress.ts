@@ -76,7 +76,10 @@ export async function waitForPorts(
     if (!(await pause(POLL_MS))) return [];
   }
   const late = closed.map((port) => `port ${port}/tcp: no task listens on it yet`);
-  const { missing = [] } = (await client.confirmEndpoints(id).catch(ignoreAbsence)) ?? {};
+  const { missing = [] } =
+    (await client
+      .call('POST /weft/endpoints/confirm', { query: { service: id } })
+      .catch(ignoreAbsence)) ?? {};
   return [...late, ...missing.map((node) => `node ${node}: it has not confirmed the ports yet`)];
 }
 
@@ -96,7 +99,7 @@ async function readEndpoints(
   service: string,
 ): Promise<readonly Endpoint[] | undefined> {
   const query = { service, network: undefined, node: undefined };
-  const answer = await client.endpoints(query).catch(ignoreAbsence);
+  const answer = await client.call('GET /weft/endpoints', { query }).catch(ignoreAbsence);
   return answer?.endpoints;
 }
 

@@ -1,4 +1,4 @@
-import type { UnconfirmedNode } from '../../core/unconfirmed-node.ts';
+import type { UnconfirmedNode } from '../../protocol/messages/rule-messages.ts';
 import { type AgentClient, isNotFound } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Terminal } from '../common/terminal.ts';
@@ -36,7 +36,7 @@ export async function waitForRules(
   const expected = new Set<string>();
   const startMs = terminal.epochMs();
   for (let sleptMs = 0; ; sleptMs += POLL_MS) {
-    const all = await client.unconfirmedRules().catch((error: unknown) => {
+    const all = await client.list('GET /weft/rules/unconfirmed').catch((error: unknown) => {
       if (!isNotFound(error)) throw error;
       if (hasLimits) warn('no node has confirmed the rules: the leader runs an older weft');
       return [];

@@ -1,8 +1,8 @@
 /** Treatment of autoscaled services in `service ls`, `service inspect` and `service scale`. */
 
 import { readPolicies } from '../../core/options/service-policies.ts';
-import type { ScalingStatus } from '../../core/scaling-status.ts';
 import { HttpError } from '../../io/http-client.ts';
+import type { ScalingStatus } from '../../protocol/messages/service-messages.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Service, ServiceSpec } from '../common/docker-types.ts';
@@ -20,7 +20,9 @@ export async function withScaling(
 ): Promise<Service & { readonly Autoscaling?: ScalingStatus }> {
   if (readPolicies(service.Spec?.Labels).replicas === undefined) return service;
   try {
-    const Autoscaling = (await client.scaling()).find(({ ServiceID }) => ServiceID === service.ID);
+    const Autoscaling = (await client.list('GET /weft/scaling')).find(
+      ({ ServiceID }) => ServiceID === service.ID,
+    );
     return { ...service, ...(Autoscaling && { Autoscaling }) };
   } catch (error) {
     if (error instanceof HttpError) return service;

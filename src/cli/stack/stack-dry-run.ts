@@ -1,16 +1,16 @@
 /** Dry run of a stack's deployment on the manager, with the refusals as errors of Compose files. */
 
-import {
-  DRY_RUN_CHANGES_MAX,
-  type DryRunChange,
-  type DryRunRefusal,
-} from '../../core/dry-run-types.ts';
+import { DRY_RUN_CHANGES_MAX } from '../../core/dry-run-types.ts';
+import type { DryRunChange, DryRunRefusal } from '../../protocol/messages/service-messages.ts';
 import { bindReferences } from '../../stack/api-objects.ts';
 import { type Problem, StackError } from '../../stack/stack-error.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';
 import { NOWHERE } from '../../stack/tree.ts';
 import { type AgentClient, isNotFound, isTooLarge } from '../common/agent-client.ts';
 import type { ObjectIds, StackChange } from './stack-changes.ts';
+
+/** Timeout of a dry run. A busy manager needs a minute for some thousand services. */
+const DRY_RUN_TIMEOUT_MS = 600_000;
 
 /** Start of Docker's error message for changed data of a secret or config. */
 const IMMUTABLE = 'only updates to Labels';
@@ -34,7 +34,10 @@ export async function tryChanges(
   if (writes.length > DRY_RUN_CHANGES_MAX) return TOO_LARGE;
   let refusals: readonly DryRunRefusal[];
   try {
-    refusals = await client.dryRun(writes.map((change, index) => requestOf(change, index, ids)));
+    const Changes = writes.map((change, index) => requestOf(change, index, ids));
+    const sent = { body: { Changes }, timeoutMs: DRY_RUN_TIMEOUT_MS };
+    const { Refusals = [] } = await client.call('POST /weft/dry-run', sent);
+    refusals = Refusals as readonly DryRunRefusal[];
   } catch (error) {
     if (isNotFound(error)) return 'the leader runs an older version of weft';
     if (isTooLarge(error)) return TOO_LARGE;

@@ -121,3 +121,8 @@ export function isSubnetBound(cidr: IpCidr, ip: Ip): boolean {
     ip === cidr.address || (!isIpv6(ip) && !isIpv6Cidr(cidr) && ipBits(ip) === lastBitsOf(cidr))
   );
 }
+
+/** Checks whether an address is `0.0.0.0` or `::`. */
+export function isUnspecified(ip: Ip): boolean {
+  return ipBits(ip) === 0n;
+}

@@ -1,7 +1,6 @@
 // Floating addresses as the manager and its clients name them: the service label, and the objects of the API.
 
 import { formatIp, parseIp } from '../net/ip.ts';
-import type { PortConfig } from '../service-spec.ts';
 import { named, type OptionRow } from './option.ts';
 
 export const SERVICE_ADDRESSES_MAX = 8;
@@ -46,47 +45,4 @@ export function parseAddressSources(text = ''): string[] {
     );
   }
   return [...new Set(entries.map(parseAddressSource))];
-}
-
-/** Body of `POST /weft/addresses`. */
-export interface AddressRequest {
-  /** Address, or the name of the pool from which to allocate one. */
-  readonly Address: string;
-  /** Name or ID of the service. If absent, the address is shared. */
-  readonly Service?: string;
-  /** Interface on which the holder announces the address. If absent, subnets and routes decide. */
-  readonly Interface?: string;
-  readonly Constraints?: readonly string[];
-}
-
-export interface FloatingAddress {
-  readonly Address: string;
-  /** Service that owns the address. Absent for a shared address. */
-  readonly Service?: { readonly ID: string; readonly Name: string };
-  readonly Pool?: string;
-  /** Interface that the address or its pool names. */
-  readonly Interface?: string;
-  /** Placement constraints of the address and of its pool. */
-  readonly Constraints: readonly string[];
-  /** Ingress ports that answer at the address. */
-  readonly Ports: readonly PortConfig[];
-  /** Node that announces the address. Absent if no node does. */
-  readonly Node?: { readonly ID: string; readonly Hostname: string };
-  /** Reason why no node announces the address. */
-  readonly Message?: string;
-}
-
-/** Body of `POST /weft/address-pools`. */
-export interface AddressPoolRequest {
-  readonly Name: string;
-  /** Subnets such as `192.0.2.96/28`, and ranges such as `192.0.2.100-192.0.2.119`. */
-  readonly Ranges: readonly string[];
-  /** Interface of the addresses that name none themselves. */
-  readonly Interface?: string;
-  readonly Constraints?: readonly string[];
-}
-
-export interface FloatingPool extends AddressPoolRequest {
-  readonly Constraints: readonly string[];
-  readonly Addresses: readonly string[];
 }

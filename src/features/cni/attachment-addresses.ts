@@ -1,13 +1,13 @@
-import type { AttachRequest } from '../../cni/attachment-protocol.ts';
+import { isUnspecified } from '../../core/net/cidr.ts';
 import { isIpv6, parseIp } from '../../core/net/ip.ts';
 import { DriverError, type LeasedAddress } from '../../docker/driver-deps.ts';
 import { HttpError } from '../../io/http-client.ts';
-import { isUnspecified } from '../../io/nftables/published-port-elements.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
 import { type AddressLeases, ATTACHED } from '../../node/session/address-leases.ts';
 import { isRefusal } from '../../node/session/manager-requests.ts';
 import type { NetworkLookups } from '../../node/session/network-lookups.ts';
+import type { AttachRequest } from '../../protocol/messages/attachment-messages.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { containerNameOf } from './attachment-record.ts';
 

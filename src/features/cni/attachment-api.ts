@@ -1,27 +1,24 @@
-import { type Context, Hono } from 'hono';
-import { z } from 'zod';
-import { ATTACHMENT_PATHS } from '../../cni/attachment-protocol.ts';
-import { LocalApiError, outsideCluster } from '../../node/common/local-api-error.ts';
-import { limitBody } from '../../protocol/http/http-errors.ts';
-import { requireJson } from '../../protocol/http/json-content.ts';
-import { parseBody } from '../../protocol/http/request-body.ts';
-import { readQuery } from '../../protocol/http/route-server.ts';
-import {
-  attachSchema,
-  identifierSchema,
-  keySchema,
-  networkNameSchema,
-  pruneSchema,
-  selectorSchema,
-} from './attachment-schemas.ts';
+import type { Context, Hono } from 'hono';
+import { lazy } from '../../core/schemas.ts';
+import { readContainerLabels } from '../../docker/container-labels.ts';
+import { LocalApiError } from '../../node/common/local-api-error.ts';
+import { inCluster, localRoutes } from '../../node/common/local-routes.ts';
+import { ATTACHMENT_ROUTES } from '../../protocol/messages/attachment-messages.ts';
 import type { CniAttachments } from './cni-attachments.ts';
 
-const listQuerySchema = z.object({ containerId: identifierSchema.optional() });
-const readyQuerySchema = z.object({ network: networkNameSchema.optional() });
+const { AttachmentCreate } = ATTACHMENT_ROUTES;
 
-const BODY_BYTES_MAX = 1024 * 1024;
+/** Request to attach a container, with valid labels. Drops the labels that are not weft's. */
+export const attachSchema = lazy(() => {
+  const request = AttachmentCreate.body.unwrap();
+  const labels = request.shape.labels.unwrap().transform((given, context) => {
+    const read = readContainerLabels(given);
+    if (read !== undefined && 'problem' in read) context.addIssue(read.problem);
+    return Object.fromEntries(Object.entries(given).filter(([key]) => key.startsWith('weft.')));
+  });
+  return request.extend({ labels: labels.exactOptional() });
+});
 
-/** Operations behind the routes of {@link ATTACHMENT_PATHS}. */
 export type AttachmentService = Pick<
   CniAttachments,
   'isClosed' | 'list' | 'listOf' | 'attach' | 'detach' | 'check' | 'prune' | 'requireNetwork'
@@ -35,10 +32,6 @@ export interface AttachmentHost {
 
 /** Builds the routes of the CNI plugin. A host outside a cluster has no attachments to remove. */
 export function attachmentApi(host: AttachmentHost): Hono {
-  const app = new Hono();
-  const limit = limitBody(BODY_BYTES_MAX);
-  const read = async <Body>({ req }: Context, schema: z.ZodType<Body>): Promise<Body> =>
-    parseBody(schema, await req.text());
   const find = (context: Context): AttachmentService | undefined => {
     const attachments = host.attachments();
     if (attachments?.isClosed === false) return attachments;
@@ -46,39 +39,22 @@ export function attachmentApi(host: AttachmentHost): Hono {
     context.header('retry-after', '1');
     throw new LocalApiError(503, 'This node is starting or stopping: try again in a moment');
   };
-  const need = (context: Context): AttachmentService => {
-    const attachments = find(context);
-    if (attachments !== undefined) return attachments;
-    throw outsideCluster();
+  const routes = {
+    ...ATTACHMENT_ROUTES,
+    AttachmentCreate: { ...AttachmentCreate, body: attachSchema },
   };
-  app.get(ATTACHMENT_PATHS.list, async (context) => {
-    const { containerId } = readQuery(context.req.query(), listQuerySchema);
-    const attachments = find(context);
-    if (containerId === undefined) return context.json(attachments?.list() ?? []);
-    return context.json((await attachments?.listOf(containerId)) ?? []);
+  return localRoutes(routes, {
+    AttachmentList: async ({ query: { containerId } }, context) => {
+      if (containerId === undefined) return find(context)?.list() ?? [];
+      return (await find(context)?.listOf(containerId)) ?? [];
+    },
+    AttachmentCreate: ({ body }, context) => inCluster(find(context)).attach(body),
+    AttachmentDelete: ({ body }, context) => find(context)?.detach(body),
+    AttachmentCheck: ({ body }, context) => inCluster(find(context)).check(body),
+    AttachmentPrune: async ({ body }, context) => (await find(context)?.prune(body)) ?? [],
+    AttachmentReady: async ({ query: { network } }, context) => {
+      const attachments = inCluster(find(context));
+      if (network !== undefined) await attachments.requireNetwork(network);
+    },
   });
-  app.post(ATTACHMENT_PATHS.attach, limit, requireJson, async (context) => {
-    const request = await read(context, attachSchema);
-    return context.json(await need(context).attach(request));
-  });
-  app.post(ATTACHMENT_PATHS.detach, limit, requireJson, async (context) => {
-    const selector = await read(context, selectorSchema);
-    await find(context)?.detach(selector);
-    return context.body(null, 204);
-  });
-  app.post(ATTACHMENT_PATHS.check, limit, requireJson, async (context) => {
-    const key = await read(context, keySchema);
-    return context.json(await need(context).check(key));
-  });
-  app.post(ATTACHMENT_PATHS.prune, limit, requireJson, async (context) => {
-    const request = await read(context, pruneSchema);
-    return context.json((await find(context)?.prune(request)) ?? []);
-  });
-  app.get(ATTACHMENT_PATHS.ready, async (context) => {
-    const { network } = readQuery(context.req.query(), readyQuerySchema);
-    const attachments = need(context);
-    if (network !== undefined) await attachments.requireNetwork(network);
-    return context.body(null, 204);
-  });
-  return app;
 }

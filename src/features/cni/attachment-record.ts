@@ -1,9 +1,3 @@
-import type {
-  Attachment,
-  AttachmentSelector,
-  AttachRequest,
-  ContainerSelector,
-} from '../../cni/attachment-protocol.ts';
 import { formatMac, macOfIpv4, parseIpv4 } from '../../core/net/address.ts';
 import { parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, isIpv6, parseIp } from '../../core/net/ip.ts';
@@ -14,6 +8,12 @@ import { routingNumberOf } from '../../io/routing/attachment-routing.ts';
 import { nameOf, type TaskPort } from '../../node/forwarding/task-ports.ts';
 import type { EndpointOwner } from '../../node/tasks/endpoint-ports.ts';
 import { domainOf, RESOLVER_OPTIONS } from '../../node/tasks/task-resolver.ts';
+import type {
+  Attachment,
+  AttachmentSelector,
+  AttachRequest,
+  ContainerSelector,
+} from '../../protocol/messages/attachment-messages.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { SHORT_ID_CHARS } from '../containers/discovered-endpoints.ts';
 

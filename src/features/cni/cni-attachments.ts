@@ -1,11 +1,4 @@
 import { isDeepStrictEqual } from 'node:util';
-import type {
-  Attachment,
-  AttachmentKey,
-  AttachmentSelector,
-  AttachRequest,
-  PruneRequest,
-} from '../../cni/attachment-protocol.ts';
 import type { Random } from '../../core/capabilities.ts';
 import type { Loop, Scope } from '../../core/scope.ts';
 import { Serial } from '../../core/serial.ts';
@@ -20,6 +13,13 @@ import type { PortPublisher } from '../../node/host-network/port-publisher.ts';
 import type { Names } from '../../node/names/names.ts';
 import { type AddressLeases, ATTACHED } from '../../node/session/address-leases.ts';
 import type { EndpointPorts } from '../../node/tasks/endpoint-ports.ts';
+import type {
+  Attachment,
+  AttachmentKey,
+  AttachmentSelector,
+  AttachRequest,
+  PruneRequest,
+} from '../../protocol/messages/attachment-messages.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { attachableNetwork, leaseAddresses, type NetworkSources } from './attachment-addresses.ts';
 import { AttachmentInterfaces, inNetnsOf, requireRoom } from './attachment-interfaces.ts';

@@ -3,7 +3,8 @@ import { formatIp } from '../../core/net/ip.ts';
 import { loadDashboardPage } from '../../io/dashboard-page.ts';
 import type { FetchHandler } from '../../io/http-server.ts';
 import { namedTask } from '../../node/common/find-named.ts';
-import { LocalApiError, outsideCluster } from '../../node/common/local-api-error.ts';
+import { LocalApiError } from '../../node/common/local-api-error.ts';
+import { inCluster } from '../../node/common/local-routes.ts';
 import { QueryError } from '../../node/queries/node-queries.ts';
 import type {
   DashboardState,
@@ -35,10 +36,7 @@ export async function agentDashboard(
   const feed = new StateFeed(host, () => collectionOf(host));
   const states = (signal: AbortSignal) => feed.states(signal);
   const follow = (taskId: string, signal: AbortSignal) => followTaskLog(membership, taskId, signal);
-  const node = (): DashboardNode => {
-    if (membership.node !== undefined) return membership.node;
-    throw outsideCluster();
-  };
+  const node = (): DashboardNode => inCluster(membership.node);
   return dashboardApp({
     clock,
     log,

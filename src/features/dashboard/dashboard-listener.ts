@@ -10,6 +10,7 @@ import { sha256 } from '../../io/system.ts';
 import { VersionedFile } from '../../io/versioned-file.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import { nodePortsOf } from '../../protocol/ingress-ports.ts';
+import type { DashboardAccess } from '../../protocol/messages/host-messages.ts';
 import type { DashboardHost } from './dashboard-host.ts';
 
 const TOKEN_BYTES = 24;
@@ -32,15 +33,6 @@ export interface DashboardStatus {
   readonly address: string;
   /** Reason why the agent does not listen on the address. */
   readonly problem?: string;
-}
-
-export interface DashboardAccess {
-  /** Address on which the agent listens. */
-  readonly host: string;
-  readonly port: number;
-  readonly token: string;
-  /** Address or name under which other hosts reach this host. */
-  readonly reachableAt: string;
 }
 
 /** Port and token of the dashboard. Loads the rest of the dashboard with the first request. */

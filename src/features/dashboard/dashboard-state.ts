@@ -1,5 +1,4 @@
 import { compareNames } from '../../core/natural-order.ts';
-import type { ListedRule } from '../../core/rule-reports.ts';
 import { isFinished } from '../../manager/state/task-states.ts';
 import type {
   DashboardState,
@@ -14,6 +13,7 @@ import type {
   DashboardEvent,
   ReportedTask,
 } from '../../protocol/messages/dashboard-messages.ts';
+import type { ListedRule } from '../../protocol/messages/rule-messages.ts';
 import type { NetworkAssignment, ServiceAssignment } from '../../protocol/session-protocol.ts';
 import { addressesOf, portText } from './cluster-report.ts';
 import { clusterHealth, errorReason } from './health-findings.ts';

@@ -7,22 +7,8 @@ import { DROP_REASONS } from '../../dataplane/counters.ts';
 import { SLOT_OF_OTHERS } from '../../dataplane/peer-counters.ts';
 import { findNamed, type Named, type NamedPort } from '../../node/common/find-named.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
+import type { CaptureRequest } from '../../protocol/messages/diagnostic-messages.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
-
-export interface CaptureRequest {
-  /** Name or id of a network. */
-  readonly network: string;
-  /** Name, id or address of a peer. Limits the capture to frames to and from that peer. */
-  readonly peer?: string | undefined;
-  /** Name or id of a local task. Limits the capture to frames to and from that task. */
-  readonly task?: string | undefined;
-  /** Maximum number of bytes to keep of each frame. */
-  readonly snaplen: number;
-  /** Number of frames after which the capture stops. */
-  readonly count?: number | undefined;
-  /** Duration after which the capture stops, in milliseconds. */
-  readonly durationMs?: number | undefined;
-}
 
 /** Peer node that a packet capture can filter on. The peer's IP address also works as its name. */
 export interface NamedPeer extends Named {

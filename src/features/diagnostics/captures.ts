@@ -9,9 +9,9 @@ import {
 import type { CaptureRecords } from '../../dataplane/capture/capture-ring.ts';
 import type { RunningCapture } from '../../dataplane/data-plane.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
+import type { CaptureRequest } from '../../protocol/messages/diagnostic-messages.ts';
 import {
   type CaptureNames,
-  type CaptureRequest,
   captureFilter,
   captureInterface,
   type RuleNames,

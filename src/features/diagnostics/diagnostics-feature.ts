@@ -1,4 +1,3 @@
-import { Hono } from 'hono';
 import type { Feature } from '../../node/feature.ts';
 import { OUTLIERS } from '../outliers/outliers-feature.ts';
 import { Diagnostics } from './diagnostics.ts';
@@ -14,7 +13,7 @@ export const DIAGNOSTICS: Feature<Diagnostics> = {
     scope.own(diagnostics.captures);
     return { api: diagnostics, status: () => ({ peers: diagnostics.peers() }) };
   },
-  routes: (current) => new Hono().route('/weft', diagnosticsApi(current)),
+  routes: diagnosticsApi,
   metrics(metrics, diagnostics) {
     addFastPathMetrics(metrics, diagnostics);
     addPeerMetrics(metrics, () => diagnostics()?.peers() ?? []);

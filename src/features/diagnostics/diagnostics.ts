@@ -1,6 +1,5 @@
 import type { EjectedBackend } from '../../core/ejection.ts';
 import { formatIp } from '../../core/net/ip.ts';
-import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
 import type { TrafficCounter } from '../../dataplane/counters.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import { namedTask } from '../../node/common/find-named.ts';
@@ -9,40 +8,25 @@ import { taskPortVips } from '../../node/forwarding/task-port-address.ts';
 import { hostResolver } from '../../node/names/host-resolver.ts';
 import type { Names } from '../../node/names/names.ts';
 import type { Node } from '../../node/node.ts';
+import type {
+  DigestReport,
+  EndpointReport,
+  EndpointRequest,
+  FlowPage,
+  FlowRequest,
+  LookupReport,
+  LookupRequest,
+  MemberReport,
+  NamesReport,
+} from '../../protocol/messages/diagnostic-messages.ts';
+import type { ListedRule, RuleCheck, RuleQuery } from '../../protocol/messages/rule-messages.ts';
+import type { FastPathStatus, PeerReport } from '../../protocol/messages/status-messages.ts';
 import type { CaptureNames } from './capture-target.ts';
 import { Captures } from './captures.ts';
-import {
-  announcingNodes,
-  type DigestReport,
-  digestReports,
-  type EndpointReport,
-  type EndpointRequest,
-  endpointReports,
-} from './endpoint-report.ts';
-import type { FastPathStatus } from './fast-path-report.ts';
-import {
-  type FlowNames,
-  type FlowPage,
-  type FlowRequest,
-  type FlowSource,
-  flowPage,
-  withEjected,
-} from './flow-report.ts';
-import {
-  type LookupReport,
-  type LookupRequest,
-  lookUp,
-  type NamesReport,
-  namesReport,
-} from './name-lookup.ts';
-import {
-  type MemberReport,
-  memberReports,
-  type PeerReport,
-  type PlacedPeer,
-  peerName,
-  peerReports,
-} from './peer-report.ts';
+import { announcingNodes, digestReports, endpointReports } from './endpoint-report.ts';
+import { type FlowNames, type FlowSource, flowPage, withEjected } from './flow-report.ts';
+import { lookUp, namesReport } from './name-lookup.ts';
+import { memberReports, type PlacedPeer, peerName, peerReports } from './peer-report.ts';
 import { checkRules, listRules } from './rule-report.ts';
 import { Tracer } from './trace/tracer.ts';
 

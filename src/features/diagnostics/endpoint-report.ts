@@ -6,47 +6,17 @@ import { findNamed, type Named, namedTask } from '../../node/common/find-named.t
 import { readEndpointRecord, readVtepRecord, VTEP_KEY } from '../../node/gossip/announcements.ts';
 import { endpointDigest } from '../../node/gossip/endpoint-digest.ts';
 import type { VisibleEntry } from '../../node/gossip/endpoint-index.ts';
-
-/** Filters for an endpoint listing. Each filter is a name, an id or an id prefix. */
-export interface EndpointRequest {
-  readonly network?: string | undefined;
-  readonly service?: string | undefined;
-  readonly node?: string | undefined;
-}
+import type {
+  DigestReport,
+  EndpointReport,
+  EndpointRequest,
+} from '../../protocol/messages/diagnostic-messages.ts';
 
 /** Networks, services and tasks that this node knows, for translating ids to names. */
 export interface EndpointNames {
   readonly networks: readonly Named[];
   readonly services: readonly Named[];
   readonly tasks: readonly Named[];
-}
-
-/** Network attachment of a task, as the task's node announces it through gossip. */
-export interface EndpointReport {
-  /** Name, or the id if that is unknown. Likewise `node`, `service` and `task`. */
-  readonly network: string;
-  readonly networkId: string;
-  readonly address: string;
-  readonly address6?: string;
-  readonly mac: string;
-  readonly node: string;
-  readonly nodeId: string;
-  readonly service: string;
-  readonly serviceId: string;
-  readonly task: string;
-  readonly taskId: string;
-  readonly state: string;
-  /** Published TCP ports without a listener, such as `443` or `21100-21110`, if any. */
-  readonly closedPorts?: readonly string[];
-}
-
-/** Hash of the gossiped endpoint table, covering either one network or the whole table. */
-export interface DigestReport {
-  /** Absent for the digest of the whole table, which includes VTEPs. */
-  readonly network?: string;
-  readonly networkId?: string;
-  readonly endpoints: number;
-  readonly digest: string;
 }
 
 /** Returns the ids and host names of the nodes that have entries in the endpoint table. */

@@ -6,6 +6,7 @@ import {
   PROTO_UDP,
 } from '../../core/net/packet.ts';
 import type { EntryRecord } from '../../fast-path/entry-table.ts';
+import type { FlowTraffic } from '../../protocol/messages/diagnostic-messages.ts';
 import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
 
 /** VNI (or HOST_SCOPE) and 5-tuple of the packets in one direction of a flow. */
@@ -13,12 +14,6 @@ type Tuple = Pick<
   FlowRecord,
   'scope' | 'protocol' | 'source' | 'destination' | 'sourcePort' | 'destinationPort'
 >;
-
-/** Packets and bytes that the fast path has forwarded in one direction of a flow. */
-export interface FlowTraffic {
-  readonly packets: number;
-  readonly bytes: number;
-}
 
 /** Traffic of a flow on the fast path. A direction without an entry is absent. */
 export interface FastPathTraffic {

@@ -1,15 +1,6 @@
 import type { TrafficCounter } from '../../dataplane/counters.ts';
 import type { Metrics } from '../../io/metrics.ts';
-import type { FastPathReport } from '../../node/underlay/fast-path.ts';
-
-export interface FastPathStatus extends FastPathReport {
-  /** Number of entries in use. A flow takes one entry per direction. */
-  readonly entries: number;
-  /** Maximum number of entries; 0 while the fast path is not active. */
-  readonly capacity: number;
-  /** Number of local endpoints that have a TAP, and get the fast path when they are replaced. */
-  readonly tapEndpoints: number;
-}
+import type { FastPathStatus } from '../../protocol/messages/status-messages.ts';
 
 export interface FastPathSources {
   fastPath(): FastPathStatus;

@@ -3,26 +3,18 @@ import { formatIp, formatIpPort, type Ip, parseIp } from '../../core/net/ip.ts';
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../../core/net/packet.ts';
 import type { EntryRecord } from '../../fast-path/entry-table.ts';
 import { findNamed, type Named } from '../../node/common/find-named.ts';
+import {
+  FLOWS_PER_PAGE,
+  type FlowPage,
+  type FlowRequest,
+  type FlowView,
+} from '../../protocol/messages/diagnostic-messages.ts';
 import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
-import { EntryFlows, type FastPathTraffic, type ListedFlow } from './entry-flows.ts';
+import { EntryFlows, type ListedFlow } from './entry-flows.ts';
 
 /** Maximum number of slots scanned per page. This many free slots take about a millisecond. */
 const SLOTS_PER_PAGE = 65_536;
-export const FLOWS_PER_PAGE = 1_000;
-
-export interface FlowRequest {
-  /** Name or id of a network. */
-  readonly network?: string | undefined;
-  /** Name or id of a task. Selects the flows in which the task is the client or the backend. */
-  readonly task?: string | undefined;
-  /** Name or id of a service. Selects the flows to the service's VIPs and tasks. */
-  readonly service?: string | undefined;
-  /** Maximum number of flows to return, capped at {@link FLOWS_PER_PAGE}. */
-  readonly limit: number;
-  /** Cursor from the previous page, or 0 for the first page. */
-  readonly cursor: number;
-}
 
 export interface FlowEndpoint {
   readonly networkId: string;
@@ -49,48 +41,6 @@ export interface FlowNames {
   /** Tasks whose names this node knows. The flow listing shows other tasks by id. */
   readonly tasks: readonly Named[];
   readonly endpoints: readonly FlowEndpoint[];
-}
-
-/**
- * Flow as shown to operators. `way` is one of:
- * - `vip`: a task of this node connected to a service
- * - `published`: a client connected through a published port of this node
- * - `host`: this host connected to the overlay address of a service or task
- * - `return`: a client reached a task of this node through another node, `via`
- * - `direct`: two endpoints exchange packets on the fast path, without NAT on this node
- */
-export interface FlowView {
-  readonly way: 'vip' | 'published' | 'host' | 'return' | 'direct';
-  readonly protocol: string;
-  /** Client's `address:port`. `vip`, `backend` and `via` have the same format. */
-  readonly client: string;
-  /** VIP to which the client connected. Only the ingress node knows that of a `return` flow. */
-  readonly vip?: string;
-  readonly service?: string;
-  readonly backend: string;
-  readonly taskId?: string;
-  /** Name of the backend's task, if this node knows the name. */
-  readonly task?: string;
-  readonly via?: string;
-  readonly network: string;
-  readonly state: string;
-  /** True if the backend has left its service. */
-  readonly gone: boolean;
-  /** Present if outlier detection ejects the backend. The flow continues. */
-  readonly ejected?: true;
-  /** Time since the flow began. A `direct` flow has only a lower bound: its idle time. */
-  readonly ageMs: number;
-  readonly idleMs: number;
-  /** Absent if the flow is not on the fast path. */
-  readonly fastPath?: FastPathTraffic;
-}
-
-export interface FlowPage {
-  readonly flows: readonly FlowView[];
-  /** Cursor for the next request. Absent on the last page. */
-  readonly next?: number;
-  /** Ejected backends of the selected service, or of all. Only the first page has them, if there are any. */
-  readonly ejected?: readonly EjectedBackend[];
 }
 
 /** Read access to the data plane's connection tracking table and to the fast path's entries. */

@@ -7,41 +7,13 @@ import { type Asked, queryServer } from '../../io/dns/dns-client.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import type { HostResolver } from '../../node/names/host-resolver.ts';
 import type { NameListen, Names } from '../../node/names/names.ts';
-
-export const LOOKUP_TYPES = ['A', 'AAAA', 'PTR', 'SRV', 'CNAME', 'NS', 'SOA', 'TXT'] as const;
-
-export interface LookupRequest {
-  /** Name to resolve, or an address for a reverse lookup. */
-  readonly name: string;
-  /** Name or id of the network to ask from. If absent, the host's stub gets the query. */
-  readonly network?: string | undefined;
-  /** Defaults to PTR for an address, SRV for a name that starts with `_`, else A and AAAA. */
-  readonly type?: (typeof LOOKUP_TYPES)[number] | undefined;
-}
-
-export interface LookupRecord {
-  readonly name: string;
-  readonly type: string;
-  readonly ttlSeconds: number;
-  readonly data: string;
-  /** Network of the record's address. `of` names the service, task, container or node there. */
-  readonly network?: string;
-  readonly of?: string;
-}
-
-export interface LookupReport {
-  /** DNS server that received the query, as `address:port`. */
-  readonly server: string;
-  /** Network from which the DNS query was sent. Absent for a query from the host. */
-  readonly from?: string;
-  readonly name: string;
-  readonly type: string;
-  /** DNS response code, such as `NOERROR`. */
-  readonly result: string;
-  /** True if the response is authoritative, and so not from an upstream resolver. */
-  readonly isOwn: boolean;
-  readonly records: readonly LookupRecord[];
-}
+import type {
+  LookupRecord,
+  LookupReport,
+  LookupRequest,
+  NamesAddress,
+  NamesReport,
+} from '../../protocol/messages/diagnostic-messages.ts';
 
 /** Data for choosing the server's address, and for naming the owners of returned addresses. */
 export interface LookupSources {
@@ -198,20 +170,6 @@ function ownersOf({ networks, nodes }: LookupSources) {
   }
   for (const { hostname, addresses } of nodes) put(addresses, { of: `node ${hostname}` });
   return owners;
-}
-
-export interface NamesAddress {
-  /** Listening address, as `address:port`. */
-  readonly address: string;
-  /** Network whose DNS queries this listening address serves. Absent for the host's DNS stub. */
-  readonly network?: string;
-  /** Reason why the DNS server cannot listen on the address. Absent while the server listens. */
-  readonly failure?: string;
-}
-
-export interface NamesReport {
-  readonly addresses: readonly NamesAddress[];
-  readonly host: HostResolver;
 }
 
 /** Builds the response of `GET /names`. */

@@ -4,6 +4,8 @@ import type { MemberView } from '../../gossip/member.ts';
 import { decodeTags, isWeftMeta } from '../../gossip/member-tags.ts';
 import type { Metrics, Sample } from '../../io/metrics.ts';
 import type { Named } from '../../node/common/find-named.ts';
+import type { MemberReport } from '../../protocol/messages/diagnostic-messages.ts';
+import type { PeerReport } from '../../protocol/messages/status-messages.ts';
 
 /** Peer with a known VTEP, and its index in the data plane's per-peer traffic counters. */
 export interface PlacedPeer {
@@ -14,41 +16,8 @@ export interface PlacedPeer {
   readonly slot: number;
 }
 
-/** Pair of counters: received from a peer, and sent to that peer. */
-interface Directions {
-  readonly in: number;
-  readonly out: number;
-}
-
-/** Traffic statistics of a peer, as `weft status` and the metrics show them. */
-export interface PeerReport {
-  readonly id: string;
-  readonly name: string;
-  readonly address: string;
-  readonly port: number;
-  readonly datagrams: Directions;
-  /** Payload bytes of the datagrams exchanged with the peer. */
-  readonly bytes: Directions;
-  readonly drops: Directions;
-}
-
 /** Index of the current protocol version in a member's memberlist version array. */
 const PROTOCOL_CURRENT = 2;
-
-/** Gossip member, as `GET /weft/gossip/members` shows it. */
-export interface MemberReport {
-  /** Host name of the member, or its gossip name if the host name is unknown. */
-  readonly name: string;
-  /** Gossip name of the member: a weft node's id, or the name that a serf agent chose. */
-  readonly id: string;
-  /** Gossip address of the member, as `host:port`. */
-  readonly address: string;
-  readonly state: string;
-  readonly incarnation: number;
-  /** Version of the memberlist protocol, or 0 if the member has reported none. */
-  readonly protocol: number;
-  readonly tags: Readonly<Record<string, string>>;
-}
 
 /** Control and format characters, which a member's text must not bring to a terminal. */
 const CONTROLS = /[\p{Cc}\p{Cf}]/gu;

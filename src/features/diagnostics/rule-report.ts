@@ -6,11 +6,11 @@ import {
   parseRulePorts,
   type RuleSource,
 } from '../../core/options/traffic-rules.ts';
-import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
 import { findNamed } from '../../node/common/find-named.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import type { EndpointRecord } from '../../node/gossip/announcements.ts';
 import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
+import type { ListedRule, RuleCheck, RuleQuery } from '../../protocol/messages/rule-messages.ts';
 import {
   defaultRuleOf,
   hasTrial,

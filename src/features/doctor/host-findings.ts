@@ -132,7 +132,7 @@ export function sharedStatusFindings<Node extends NamedNode>(
       ...(member.unknownInterfaces ?? []).map((text) => ({ problems: [text] })),
       // One DNS server holds port 53 on all addresses.
       ...member.names.slice(0, 1).map((one) => ({ names: [one] })),
-      ...(member.managerState === 'locked' ? [{ manager: { state: 'locked' } }] : []),
+      ...(member.managerState === 'locked' ? [{ manager: { state: member.managerState } }] : []),
     ].map((status: StatusFacts) => ({ node, status })),
   );
   return groupsOf(facts, ({ status }) => JSON.stringify(status)).flatMap(([first, ...more]) => {

@@ -1,4 +1,3 @@
-import { Hono } from 'hono';
 import type { Feature } from '../../node/feature.ts';
 import { OUTLIERS } from '../outliers/outliers-feature.ts';
 import { flowRecordsApi } from './flow-records-api.ts';
@@ -32,6 +31,6 @@ export const FLOWS: Feature<Flows> = {
       clientRefused: (client) => flows.addRefusedClient(client),
     };
   },
-  routes: (current) => new Hono().route('/weft', flowRecordsApi(current)),
+  routes: flowRecordsApi,
   metrics: (metrics, flows) => addPairMetrics(metrics, () => flows()?.history),
 };

@@ -1,8 +1,8 @@
-import { Hono } from 'hono';
 import { monotonicMs } from '../../dataplane/capture/capture-memory.ts';
+import { inCluster, localRoutes } from '../../node/common/local-routes.ts';
 import type { Feature } from '../../node/feature.ts';
+import { RECORDER_ROUTES } from '../../protocol/messages/recorder-messages.ts';
 import { Recorder } from './recorder.ts';
-import { recorderApi } from './recorder-api.ts';
 
 export const RECORDER: Feature<Recorder> = {
   name: 'recorder',
@@ -27,8 +27,9 @@ export const RECORDER: Feature<Recorder> = {
     };
   },
   routes: (recorder) =>
-    new Hono().route(
-      '/weft',
-      recorderApi(() => recorder()?.cluster),
-    ),
+    localRoutes(RECORDER_ROUTES, {
+      RecordedPackets: ({ query }) => inCluster(recorder()).cluster.capture(query),
+      FailedTaskList: () => inCluster(recorder()).cluster.failedTasks(),
+      FailedTaskPackets: ({ query }) => inCluster(recorder()).cluster.captureFailed(query.task),
+    }),
 };

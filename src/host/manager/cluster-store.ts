@@ -13,8 +13,8 @@ import { checkEmpty, checkFinished, copyStore } from '../../io/store/copy.ts';
 import { RotatingBackups } from '../../io/store/rotating-backups.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
-import { ETCD_PREFIX } from '../../node/common/swarm-requests.ts';
 import type { Peer } from '../../pki/node-identity.ts';
+import { ETCD_PREFIX } from '../../protocol/messages/host-messages.ts';
 import type { ManagedEtcdOptions } from './managed-etcd.ts';
 import { ManagedEtcd } from './managed-etcd.ts';
 import {

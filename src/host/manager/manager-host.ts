@@ -18,6 +18,7 @@ import { nodeWarnings } from '../../manager/objects/node-warnings.ts';
 import type { SessionBindings } from '../../manager/session/session-api.ts';
 import { newId } from '../../manager/state/ids.ts';
 import { ManagerError, preconditionFailed } from '../../protocol/http/manager-error.ts';
+import type { StoreReport } from '../../protocol/messages/host-messages.ts';
 import type { RecoveredSide } from '../../protocol/recovery.ts';
 import type {
   CertificateRequest,
@@ -42,7 +43,6 @@ import {
   backupFacts,
   type ManagerCondition,
   StoreMaintenance,
-  type StoreReport,
   storeReport,
 } from './store-maintenance.ts';
 

@@ -1,6 +1,5 @@
 import type { Loop, LoopStep, Scope } from '../../core/scope.ts';
 import {
-  type ManagerStatus,
   managerAddress,
   managerStatusOf,
   managersOf,
@@ -9,6 +8,7 @@ import {
 import { clusterOf } from '../../manager/state/cluster.ts';
 import type { ClusterState } from '../../manager/state/cluster-state.ts';
 import { UNLOCK_KEY } from '../../manager/state/record-keys.ts';
+import type { StoreReport } from '../../protocol/messages/host-messages.ts';
 import type { BackupFacts, ClusterStore } from './cluster-store.ts';
 import type { StateSettings } from './manager-files.ts';
 import type { RunningManager } from './running-manager.ts';
@@ -26,27 +26,6 @@ export type ManagerCondition =
   | { readonly state: 'starting'; readonly reason?: string }
   /** The cluster store is unavailable, or the cluster has no leader. */
   | { readonly state: 'waiting'; readonly reason: string };
-
-/** Response of `GET /weft/store`: the location of the cluster store and the list of managers. */
-export interface StoreReport {
-  readonly kind: StateSettings['kind'];
-  readonly endpoints?: readonly string[];
-  readonly prefix?: string;
-  readonly manager: ManagerCondition;
-  /** Managers of the cluster, as this host's manager knows them. */
-  readonly managers: readonly ManagerReport[];
-}
-
-export interface ManagerReport {
-  readonly id: string;
-  readonly hostname: string;
-  /** Address of the manager port, as `host:port`. */
-  readonly address: string;
-  readonly isLeader: boolean;
-  /** Reachability of the manager from the leader. `unknown` while the cluster has no leader. */
-  readonly reachability: 'reachable' | 'unreachable' | 'unknown';
-  readonly state: ManagerStatus;
-}
 
 /** Periodic work while the cluster store is open: etcd maintenance and automatic backups. */
 export class StoreMaintenance {

@@ -1,6 +1,6 @@
 import { formatIpv4, parseIpv4 } from '../../core/net/address.ts';
-import { ipBits } from '../../core/net/cidr.ts';
-import { formatIp, type Ip, isIpv6, parseIp, parseIpv6 } from '../../core/net/ip.ts';
+import { isUnspecified } from '../../core/net/cidr.ts';
+import { formatIp, isIpv6, parseIp, parseIpv6 } from '../../core/net/ip.ts';
 import type { PortRestriction } from '../../core/options/port-restrictions.ts';
 import { block } from './nft-syntax.ts';
 
@@ -175,11 +175,6 @@ function keyIn({ family, isByAddress }: PortMap, port: PublishedPort): string | 
   if (isIpv6(ip) !== (family === 'ipv6')) return undefined;
   if (isUnspecified(ip)) return isByAddress ? undefined : number;
   return isByAddress ? `${formatIp(ip)} . ${number}` : undefined;
-}
-
-/** Checks whether an address is `0.0.0.0` or `::`. */
-export function isUnspecified(ip: Ip): boolean {
-  return ipBits(ip) === 0n;
 }
 
 function vipOf({ vip, vip6 }: PublishedPort, family: PortMap['family']): string | undefined {

@@ -2,7 +2,7 @@ import { networkInterfaces } from 'node:os';
 import { isDeepStrictEqual } from 'node:util';
 import type { Log } from '../../core/capabilities.ts';
 import { parseCidr } from '../../core/net/address.ts';
-import { type IpCidr, ipCidrContains, isSameFamily } from '../../core/net/cidr.ts';
+import { type IpCidr, ipCidrContains, isSameFamily, isUnspecified } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../core/net/ip.ts';
 import { formatRestriction } from '../../core/options/port-restrictions.ts';
 import { Serial } from '../../core/serial.ts';
@@ -29,7 +29,6 @@ import {
   type ElementSet,
   elementChanges,
   elementSets,
-  isUnspecified,
   type PublishedPort,
 } from './published-port-elements.ts';
 import { renderTcpTimeouts, TCP_TIMEOUTS_TABLE } from './tcp-timeouts.ts';

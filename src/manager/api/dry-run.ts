@@ -5,18 +5,14 @@
  */
 
 import { Hono } from 'hono';
-import { z } from 'zod';
-import {
-  DRY_RUN_ACTIONS,
-  DRY_RUN_CHANGES_MAX,
-  DRY_RUN_KINDS,
-  type DryRunChange,
-  type DryRunRefusal,
-} from '../../core/dry-run-types.ts';
-import { closedObject } from '../../protocol/http/closed-object.ts';
 import { boundedMessage } from '../../protocol/http/http-errors.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
-import { parseBody } from '../../protocol/http/request-body.ts';
+import { serveRoutes } from '../../protocol/http/route-server.ts';
+import {
+  DRY_RUN_ROUTES,
+  type DryRunChange,
+  type DryRunRefusal,
+} from '../../protocol/messages/service-messages.ts';
 import { recordKey } from '../state/record-keys.ts';
 import { Draft } from '../state/state-writer.ts';
 import type { ApiContext } from './api-context.ts';
@@ -29,38 +25,22 @@ const ATTEMPTS_MAX = 5;
 /** Maximum time that a dry run keeps the manager from serving other requests. */
 const SLICE_MS = 20;
 
-const changeSchema = closedObject({
-  Action: z.enum(DRY_RUN_ACTIONS, `expected one of ${DRY_RUN_ACTIONS.join(', ')}`),
-  Kind: z.enum(DRY_RUN_KINDS, `expected one of ${DRY_RUN_KINDS.join(', ')}`),
-  ID: z.string('expected a string').regex(/^\w[\w:.-]*$/, 'expected letters, digits and "_:.-"'),
-  Spec: z.unknown().exactOptional(),
-}).refine(({ Action, Kind }) => Action !== 'update' || Kind !== 'network', {
-  error: 'expected create or remove, because networks cannot be updated',
-  path: ['Action'],
-});
-
-const requestSchema = closedObject({
-  Changes: z
-    .array(changeSchema, 'expected a list')
-    .max(DRY_RUN_CHANGES_MAX, `expected ${DRY_RUN_CHANGES_MAX} changes at most`)
-    .default([]),
-});
-
 export function dryRunRoutes(app: Hono, context: ApiContext): void {
   const { clock, scope } = context;
-  app.post('/weft/dry-run', async (c) => {
-    const { Changes } = parseBody(requestSchema, await c.req.text(), { isSecret: true });
-    const run = new DryRun(context);
-    const Refusals: DryRunRefusal[] = [];
-    let pausedAtMs = clock.nowMs();
-    for (const [index, change] of Changes.entries()) {
-      const error = await run.attempt(change);
-      if (error !== undefined) Refusals.push(refusalOf(index, error));
-      if (clock.nowMs() - pausedAtMs < SLICE_MS) continue;
-      await scope.pause(0);
-      pausedAtMs = clock.nowMs();
-    }
-    return c.json({ Refusals });
+  serveRoutes(app, DRY_RUN_ROUTES, {
+    DryRun: async ({ body: { Changes } }) => {
+      const run = new DryRun(context);
+      const Refusals: DryRunRefusal[] = [];
+      let pausedAtMs = clock.nowMs();
+      for (const [index, change] of Changes.entries()) {
+        const error = await run.attempt(change);
+        if (error !== undefined) Refusals.push(refusalOf(index, error));
+        if (clock.nowMs() - pausedAtMs < SLICE_MS) continue;
+        await scope.pause(0);
+        pausedAtMs = clock.nowMs();
+      }
+      return { Refusals };
+    },
   });
 }
 

@@ -1,7 +1,11 @@
 import type { Hono } from 'hono';
-import { z } from 'zod';
 import { timestamp } from '../../protocol/http/docker-json.ts';
-import { parseBody } from '../../protocol/http/request-body.ts';
+import { serveRoutes } from '../../protocol/http/route-server.ts';
+import {
+  GOSSIP_KEY_ROUTES,
+  type GossipKeyList,
+  type ListedKey,
+} from '../../protocol/messages/gossip-key-messages.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { GOSSIP_KEYS_KEY } from '../state/record-keys.ts';
 import type { GossipKey, GossipKeyRing, NodeRecord } from '../state/records.ts';
@@ -18,54 +22,26 @@ import {
 import type { ApiContext } from './api-context.ts';
 import { isFlagSet } from './request-query.ts';
 
-const installSchema = z.strictObject(
-  { Key: z.string('expected 16, 24 or 32 bytes in base64') },
-  'expected a JSON object',
-);
-
-interface KeyObject {
-  readonly id: string;
-  readonly state: 'primary' | 'installed' | 'installing';
-  /** Creation time in RFC 3339 format. */
-  readonly createdAt: string;
-  /** Number of nodes that are not down. `confirmed` counts those that hold this key. */
-  readonly nodes: number;
-  readonly confirmed: number;
-  /** Gossip encryption key in base64. Present only if the request has `?secret=1`. */
-  readonly key?: string;
-}
-
-/**
- * Each change returns the key's ID at once, and `GET` shows when the nodes have confirmed it.
- * Responses contain key material only with `?secret=1`.
- */
+/** Each change returns at once. The list shows when it has taken effect. */
 export function gossipRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, clock, random, sha256 } = context;
   const now = (): KeyContext => ({ random, sha256, nowMs: clock.epochMs() });
-  app.get('/weft/gossip/keys', (c) => c.json(keysObject(state, isFlagSet(c.req.query('secret')))));
-  app.post('/weft/gossip/keys', async (c) => {
-    const { Key } = parseBody(installSchema, await c.req.text());
-    const key = readGossipKey(Key, 'Key', now());
-    await writer.write((draft) => installGossipKey(draft, key, clock.epochMs()));
-    return c.json({ id: key.id }, 201);
-  });
-  app.post('/weft/gossip/keys/rotate', async (c) => {
-    const id = await writer.write((draft) => rotateGossipKey(draft, now()));
-    return c.json({ id });
-  });
-  app.post('/weft/gossip/keys/:id/use', async (c) => {
-    const reference = c.req.param('id');
-    const id = await writer.write((draft) => useGossipKey(draft, reference, clock.epochMs()));
-    return c.json({ id });
-  });
-  app.delete('/weft/gossip/keys/:id', async (c) => {
-    const reference = c.req.param('id');
-    const id = await writer.write((draft) => removeGossipKey(draft, reference, clock.epochMs()));
-    return c.json({ id });
+  serveRoutes(app, GOSSIP_KEY_ROUTES, {
+    GossipKeyList: ({ query }) => keysObject(state, isFlagSet(query.secret)),
+    GossipKeyInstall: async ({ body }) => {
+      const key = readGossipKey(body.Key, 'Key', now());
+      await writer.write((draft) => installGossipKey(draft, key, clock.epochMs()));
+      return { id: key.id };
+    },
+    GossipKeyRotate: () => writer.write((draft) => ({ id: rotateGossipKey(draft, now()) })),
+    GossipKeyUse: ({ id }) =>
+      writer.write((draft) => ({ id: useGossipKey(draft, id, clock.epochMs()) })),
+    GossipKeyRemove: ({ id }) =>
+      writer.write((draft) => ({ id: removeGossipKey(draft, id, clock.epochMs()) })),
   });
 }
 
-function keysObject(state: StateView, withSecrets: boolean): Readonly<Record<string, unknown>> {
+function keysObject(state: StateView, withSecrets: boolean): GossipKeyList {
   const ring = state.get(GOSSIP_KEYS_KEY);
   const nodes = [...state.all('nodes')];
   const up = nodes.filter((node) => node.state !== 'down');
@@ -90,7 +66,7 @@ function keyObject(
   key: GossipKey,
   nodes: readonly NodeRecord[],
   withSecrets: boolean,
-): KeyObject {
+): ListedKey {
   const confirmed = nodes.filter((node) => holdsKey(node, key)).length;
   const isInstalled = confirmed === nodes.length || ring?.stepSinceMs === undefined;
   const state = isInstalled ? 'installed' : 'installing';

@@ -10,7 +10,9 @@ import {
   passesLabels,
   requireValues,
 } from '../../protocol/http/query-filters.ts';
-import { parseBody, parseDockerBody } from '../../protocol/http/request-body.ts';
+import { parseDockerBody } from '../../protocol/http/request-body.ts';
+import { serveRoutes } from '../../protocol/http/route-server.ts';
+import { NETWORK_ROUTES } from '../../protocol/messages/rule-messages.ts';
 import { parseTime } from '../events/event-query.ts';
 import {
   createNetwork,
@@ -19,7 +21,7 @@ import {
   userOf,
   visibleNetworks,
 } from '../objects/networks.ts';
-import { networkCreateSchema, networkUpdateSchema, networkWarnings } from '../spec/network-spec.ts';
+import { networkCreateSchema, networkWarnings } from '../spec/network-spec.ts';
 import { checkReservedLabels, unusedLabelWarnings } from '../spec/reserved-labels.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findNetwork } from '../state/lookup.ts';
@@ -62,13 +64,11 @@ export function networkRoutes(app: Hono, context: ApiContext): void {
     return c.json({ Id: network.id, Warning: warnings.join('; ') }, 201);
   });
 
-  app.post('/weft/networks/:id/update', async (c) => {
-    const { DenyByDefault } = parseBody(networkUpdateSchema, await c.req.text());
-    await writer.write((draft) => {
-      const network = findNetwork(draft, c.req.param('id'));
-      setDenyByDefault(draft, network, DenyByDefault, clock.epochMs());
-    });
-    return c.body(null, 204);
+  serveRoutes(app, NETWORK_ROUTES, {
+    NetworkUpdate: ({ id, body }) =>
+      writer.write((draft) =>
+        setDenyByDefault(draft, findNetwork(draft, id), body.DenyByDefault, clock.epochMs()),
+      ),
   });
 
   app.post('/networks/prune', async (c) => {

@@ -1,4 +1,5 @@
 import { formatHostPort } from '../../core/net/ip.ts';
+import type { ManagerStatus } from '../../protocol/messages/host-messages.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { absenceOf } from './node-absence.ts';
@@ -27,15 +28,6 @@ export function managerAddresses(view: StateView, leaderId: string | undefined):
 function lacksAgent(node: NodeRecord): boolean {
   return node.state === 'down' || absenceOf(node) !== undefined;
 }
-
-/** `unknown` means that the cluster has no leader, so the stored status may be stale. */
-export type ManagerStatus =
-  | 'leading'
-  | 'reachable'
-  | 'locked'
-  | 'starting'
-  | 'unreachable'
-  | 'unknown';
 
 /** Derives a manager's status from the last report of its node. */
 export function managerStatusOf(node: NodeRecord, leaderId: string | undefined): ManagerStatus {

@@ -6,7 +6,6 @@ import type {
   NetworkCreateRequest,
 } from '../../core/docker-api.ts';
 import {
-  DENY_BY_DEFAULT_SYNTAX,
   ENCRYPTED_OPTION,
   ENCRYPTED_VALUES,
   FAST_PATH_OPTION,
@@ -19,7 +18,6 @@ import {
   VNI_OPTION,
 } from '../../core/options/network-options.ts';
 import { cStringSchema, flagSchema, labelsSchema, nameSchema } from '../../protocol/common-spec.ts';
-import { closedObject } from '../../protocol/http/closed-object.ts';
 import { refusedAs } from '../../protocol/http/engine-messages.ts';
 
 /** Body of `POST /networks/create`, narrowed to the values that weft accepts. */
@@ -86,16 +84,6 @@ const ipamConfigSchema = z.strictObject({
       z.string('expected an IP address').max(ADDRESS_LENGTH_MAX, 'expected an IP address'),
     )
     .exactOptional(),
-});
-
-const denyByDefaultSchema = z.enum(
-  DENY_BY_DEFAULT_SYNTAX.choices,
-  `expected ${DENY_BY_DEFAULT_SYNTAX.expected}`,
-);
-
-/** Schema of the body of `POST /weft/networks/{id}/update`. */
-export const networkUpdateSchema: z.ZodType<{ readonly DenyByDefault: string }> = closedObject({
-  DenyByDefault: denyByDefaultSchema,
 });
 
 /** As in Swarm, a network stores unknown options. Only a mistyped one of weft is refused. */

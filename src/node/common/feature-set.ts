@@ -2,6 +2,7 @@ import { invariant } from '../../core/invariant.ts';
 import type { MemberChange } from '../../gossip/effects.ts';
 import type { MemberView } from '../../gossip/member.ts';
 import type { RefusedClient } from '../../io/nftables/published-port-table.ts';
+import type { WeftStatus } from '../../protocol/messages/status-messages.ts';
 import type {
   AssignmentSet,
   DiscoveredContainer,
@@ -9,13 +10,12 @@ import type {
   NodeDescription,
   TaskStatusReport,
 } from '../../protocol/session-protocol.ts';
-import type { StatusFacts } from '../../protocol/status-findings.ts';
 
 /** Containers that weft did not start, and that join a service by their labels. */
 export interface LabelledContainers {
   /** Undefined while the containers are unknown. */
   readonly reports: readonly DiscoveredContainer[] | undefined;
-  readonly status: NonNullable<StatusFacts['labelled']>;
+  readonly status: NonNullable<WeftStatus['labelled']>;
   /** Takes the leader's reasons for rejecting labels. */
   refused(refusals: readonly LabelRefusal[]): void;
 }
@@ -61,7 +61,7 @@ export interface Hooks {
   leasedNetworks?(): Iterable<string>;
   labelled?(): LabelledContainers;
   /** Returns fields of `weft status`. */
-  status?(): object;
+  status?(): Partial<WeftStatus>;
   /** Returns findings for `weft status` and the dashboard. Each names its remedy. */
   problems?(): readonly string[];
 }

@@ -8,8 +8,3 @@ export class LocalApiError extends Error {
     this.status = status;
   }
 }
-
-/** Creates the error for a request that only a node of a cluster can answer. */
-export function outsideCluster(): LocalApiError {
-  return new LocalApiError(503, 'This node is in no cluster: use "weft init" or "weft join" first');
-}

@@ -12,6 +12,7 @@ import { formatIp, type Ip, type Ipv6, parseIp, parseIpv6 } from '../../core/net
 import type { PortRange } from '../../core/net/port-ranges.ts';
 import type { Json } from '../../core/store.ts';
 import { LAN_TUNING } from '../../gossip/config.ts';
+import { ENDPOINT_NAMES_MAX, HOSTNAME } from '../../protocol/gossip-protocol.ts';
 
 /** Key under which a node announces its VTEP in the gossiped endpoint table. */
 export const VTEP_KEY = 'vtep';
@@ -77,8 +78,6 @@ export interface EndpointRecord {
   readonly listens?: readonly number[];
 }
 
-/** Maximum number of DNS names per endpoint. Further names are not announced. */
-export const ENDPOINT_NAMES_MAX = 16;
 /** Maximum number of closed port ranges of an endpoint. Further ports count as open. */
 export const CLOSED_RANGES_MAX = 64;
 export const LISTENS_MAX = 16;
@@ -88,8 +87,6 @@ export const ENDPOINT_WEIGHT_MAX = 65_535;
 const ADDRESS_CHARS_MAX = 45;
 const addressText = z.string().max(ADDRESS_CHARS_MAX);
 
-/** Host name (RFC 1123). Other characters are rejected, because terminals print the names. */
-export const HOSTNAME: RegExp = /^[A-Za-z0-9._-]{1,253}$/;
 const portSchema = z.int().min(1).max(65_535);
 const vtepSchema = z.object({
   address: addressText,

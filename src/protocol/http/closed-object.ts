@@ -10,12 +10,12 @@ import { z } from 'zod';
 export function closedObject<Shape extends z.ZodRawShape>(
   shape: Shape,
   offered: readonly string[] = Object.keys(shape),
-): z.ZodObject<Shape, z.core.$catchall<z.ZodCustom<never, never>>> {
+): z.ZodObject<Shape, z.core.$strict> {
   const unknownKey = z.custom<never>(() => false, {
     error: `expected one of ${offered.join(', ')}`,
     params: { isUnknownKey: true },
   });
-  return z.object(shape, 'expected a JSON object').catchall(unknownKey);
+  return z.object(shape, 'expected a JSON object').catchall(unknownKey) as never;
 }
 
 /** Checks whether a schema validation error reports an unknown field of a {@link closedObject}. */

@@ -7,9 +7,9 @@ import { dirname } from 'node:path';
 import { json } from 'node:stream/consumers';
 import { type Test, test } from 'tap';
 import { type PluginOutcome, runPlugin } from '../../../src/cli/cni/weft-cni.ts';
-import type { AttachRequest } from '../../../src/cni/attachment-protocol.ts';
 import type { Environment } from '../../../src/cni/cni-call.ts';
 import type { JsonObject } from '../../../src/cni/json-fields.ts';
+import type { AttachRequest } from '../../../src/protocol/messages/attachment-messages.ts';
 import { annotated, attachmentOf, BRIDGE_RESULT, callWith, POD_ARGS } from '../../cni/calls.ts';
 
 /** Response to one request. "cut" closes the connection, and "attach" returns the attachment. */

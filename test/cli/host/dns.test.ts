@@ -93,7 +93,7 @@ test('the setup instructions of `weft dns` fall back to resolv.conf and detect a
 });
 
 test('the setup instructions of `weft dns` handle a custom port, a busy address and a disabled stub resolver', (t) => {
-  const has = ['systemd-resolved', 'dnsmasq', 'NetworkManager'];
+  const has = ['systemd-resolved', 'dnsmasq', 'NetworkManager'] as const;
   const failure = 'it is taken';
   const other = dnsGuide({ addresses: [{ address: '[fd00::1]:54', failure }], host: { has } });
   t.match(other, 'resolvectl dns weft0 [fd00::1]:54\n');

@@ -1,12 +1,11 @@
 // Attaches plain network namespaces through the agent's routes for the CNI plugin, on two hosts.
 import { readFileSync, rmSync } from 'node:fs';
 import { type Test, test } from 'tap';
-import {
-  ATTACHMENT_PATHS,
-  type Attachment,
-  type AttachRequest,
-} from '../../../src/cni/attachment-protocol.ts';
 import { HttpError } from '../../../src/io/http-client.ts';
+import type {
+  Attachment,
+  AttachRequest,
+} from '../../../src/protocol/messages/attachment-messages.ts';
 import { eventually, type LabAgent, startCluster } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import { Lines } from '../../support/lab/lines.ts';
@@ -50,12 +49,12 @@ class Container {
 
   async attach(network: string, more: Partial<AttachRequest> = {}): Promise<Attachment> {
     const body = { ...this.key, netnsPath: `/run/netns/${this.netns}`, network, ...more };
-    return (await this.#agent.api.json('POST', ATTACHMENT_PATHS.attach, { body })) as Attachment;
+    return (await this.#agent.api.json('POST', '/weft/attachments/attach', { body })) as Attachment;
   }
 
   async ask(route: 'check' | 'detach', more: object = {}): Promise<unknown> {
     const body = { ...this.key, ...more };
-    return await this.#agent.api.json('POST', ATTACHMENT_PATHS[route], { body });
+    return await this.#agent.api.json('POST', `/weft/attachments/${route}`, { body });
   }
 
   async run(...command: string[]): Promise<string> {
@@ -106,7 +105,7 @@ const urlOf = (ip: string, port = HTTP_PORT) =>
   `http://${ip.includes(':') ? `[${ip}]` : ip}:${port}`;
 
 async function attached({ api }: LabAgent): Promise<readonly string[]> {
-  const all = (await api.json('GET', ATTACHMENT_PATHS.list)) as readonly Attachment[];
+  const all = (await api.json('GET', '/weft/attachments')) as readonly Attachment[];
   return all.map(({ containerId }) => containerId).sort();
 }
 
@@ -315,7 +314,7 @@ test('attachments', { skip: !canMakeLab() && 'needs root', timeout: 900_000 }, a
     t.match(await refusal(late.ask('check')), /^409 .*default route/);
     const keep = [{ containerId: 'web', ifName: 'eth0' }, { containerId: 'pod' }];
     const body = { cniNetwork: 'test', keep };
-    t.same(await worker.api.json('POST', ATTACHMENT_PATHS.prune, { body }), [both[0]]);
+    t.same(await worker.api.json('POST', '/weft/attachments/prune', { body }), [both[0]]);
     t.equal(await late.state(), before, 'pruning cleans the namespace');
     t.match(await refusal(late.ask('check')), /^404 /);
     await late.ask('detach');
@@ -356,7 +355,7 @@ test('attachments', { skip: !canMakeLab() && 'needs root', timeout: 900_000 }, a
     const pending = slow.attach(FAST);
     await monitor.until(/eth0/);
     const query = { containerId: 'slow' };
-    t.same(await worker.api.json('GET', ATTACHMENT_PATHS.list, { query }), [await pending]);
+    t.same(await worker.api.json('GET', '/weft/attachments', { query }), [await pending]);
     await slow.ask('detach');
   });
 
@@ -417,7 +416,7 @@ test('attachments', { skip: !canMakeLab() && 'needs root', timeout: 900_000 }, a
     await pod.attach(SLOW, podOptions);
     await worker.api.json('POST', '/swarm/leave');
     t.equal(await pod.state(), podBefore);
-    t.match(await refusal(worker.api.json('GET', ATTACHMENT_PATHS.ready)), /^503 .*no cluster/);
+    t.match(await refusal(worker.api.json('GET', '/weft/attachments/ready')), /^503 .*no cluster/);
     t.equal(await refusal(pod.ask('detach')), 'accepted');
   });
 });

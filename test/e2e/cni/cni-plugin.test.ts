@@ -1,9 +1,9 @@
 // Runs the real plugin on two hosts. `npm test -- --suite cni` repeats this file with the real
 // libcni.
 import { test } from 'tap';
-import { ATTACHMENT_PATHS, type Attachment } from '../../../src/cni/attachment-protocol.ts';
 import type { CniResult } from '../../../src/cni/cni-result.ts';
 import { parseInterfaces } from '../../../src/io/routing/ip-command.ts';
+import type { Attachment } from '../../../src/protocol/messages/attachment-messages.ts';
 import { eventually, type LabAgent, startCluster } from '../../support/lab/cluster.ts';
 import { CniChain, type CniContainer } from '../../support/lab/cni-chain.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
@@ -30,7 +30,7 @@ test('weft-cni attaches containers on two hosts', OPTIONS, async (t) => {
     );
   const linkNames = async (container: CniContainer) => (await links(container)).map((l) => l.name);
   const attachments = async ({ api }: LabAgent) =>
-    (await api.json('GET', ATTACHMENT_PATHS.list)) as Attachment[];
+    (await api.json('GET', '/weft/attachments')) as Attachment[];
   /** Repeats a command until it succeeds with some output, and returns the last line. */
   const output = (netns: string, ...command: string[]): Promise<string> =>
     eventually(command.join(' '), () =>

@@ -1,6 +1,6 @@
 // Tests that `weft status`, `weft flows` and the metrics report the fast path of real agents.
 import { test } from 'tap';
-import type { FlowView } from '../../../src/features/diagnostics/flow-report.ts';
+import type { FlowView } from '../../../src/protocol/messages/diagnostic-messages.ts';
 import { eventually, startCluster } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import {

@@ -1,5 +1,4 @@
 import { test } from 'tap';
-import { ATTACHMENT_PATHS } from '../../../src/cni/attachment-protocol.ts';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { type LocalAgent, localApi } from '../../../src/host/local-api.ts';
 import { ATTACH_REQUEST, ATTACHMENT_KEY } from '../../support/samples/attachment-samples.ts';
@@ -28,7 +27,7 @@ test('an invalid request gets an error that names the field', async (t) => {
     [{ portMappings: [{ ...WEB, protocol: 'sctp' }] }, /protocol: expected tcp or udp/],
     [{ portMappings: [WEB, { ...WEB, hostIp: '::0' }] }, /expected each port of the host once/],
   ] as const) {
-    const response = await post(ATTACHMENT_PATHS.attach, { ...ATTACH_REQUEST, ...fields });
+    const response = await post('/weft/attachments/attach', { ...ATTACH_REQUEST, ...fields });
     t.match(
       { status: response.status, ...((await response.json()) as object) },
       { status: 400, message },
@@ -37,12 +36,12 @@ test('an invalid request gets an error that names the field', async (t) => {
 });
 
 test('a node that has not started asks for a retry, even of a removal', async (t) => {
-  const { status, headers } = await post(ATTACHMENT_PATHS.detach, ATTACHMENT_KEY);
+  const { status, headers } = await post('/weft/attachments/detach', ATTACHMENT_KEY);
   t.same([status, headers.get('retry-after')], [503, '1']);
 });
 
 test('a host outside a cluster refuses to attach, and has nothing to remove', async (t) => {
-  const { status, headers } = await post(ATTACHMENT_PATHS.attach, ATTACH_REQUEST, false);
+  const { status, headers } = await post('/weft/attachments/attach', ATTACH_REQUEST, false);
   t.same([status, headers.get('retry-after')], [503, null]);
-  t.equal((await post(ATTACHMENT_PATHS.detach, ATTACHMENT_KEY, false)).status, 204);
+  t.equal((await post('/weft/attachments/detach', ATTACHMENT_KEY, false)).status, 204);
 });

@@ -6,11 +6,9 @@ import type {
   DashboardHost,
   DashboardNode,
 } from '../../../src/features/dashboard/dashboard-host.ts';
-import {
-  type DashboardAccess,
-  DashboardListener,
-} from '../../../src/features/dashboard/dashboard-listener.ts';
+import { DashboardListener } from '../../../src/features/dashboard/dashboard-listener.ts';
 import { SYSTEM_CLOCK, systemScope } from '../../../src/io/system.ts';
+import type { DashboardAccess } from '../../../src/protocol/messages/host-messages.ts';
 import { readAll } from './sample-reports.ts';
 
 function hostWith(node?: DashboardNode): DashboardHost {

@@ -13,11 +13,11 @@ import {
 } from '../../../src/dataplane/capture/capture-ring.ts';
 import {
   type CaptureNames,
-  type CaptureRequest,
   captureFilter,
   captureInterface,
 } from '../../../src/features/diagnostics/capture-target.ts';
 import { Captures } from '../../../src/features/diagnostics/captures.ts';
+import type { CaptureRequest } from '../../../src/protocol/messages/diagnostic-messages.ts';
 import { readPcapng } from '../../support/traffic/pcapng-reader.ts';
 
 const EPOCH_MS = 1_790_000_000_000;

@@ -1,13 +1,15 @@
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import type { CaptureRequest } from '../../../src/features/diagnostics/capture-target.ts';
 import type { Diagnostics } from '../../../src/features/diagnostics/diagnostics.ts';
 import { diagnosticsApi } from '../../../src/features/diagnostics/diagnostics-api.ts';
-import type { EndpointRequest } from '../../../src/features/diagnostics/endpoint-report.ts';
-import type { FlowRequest } from '../../../src/features/diagnostics/flow-report.ts';
-import type { LookupRequest } from '../../../src/features/diagnostics/name-lookup.ts';
 import { localApi } from '../../../src/host/local-api.ts';
 import { LocalApiError } from '../../../src/node/common/local-api-error.ts';
+import type {
+  CaptureRequest,
+  EndpointRequest,
+  FlowRequest,
+  LookupRequest,
+} from '../../../src/protocol/messages/diagnostic-messages.ts';
 
 /** Creates the diagnostics API over a fake that records its requests. */
 function makeApi() {
@@ -38,12 +40,12 @@ function makeApi() {
 
 test('GET /capture passes its parameters to the capture and streams pcapng', async (t) => {
   const { api, captures } = makeApi();
-  const plain = await api.request('/capture?id=a-1&network=web');
+  const plain = await api.request('/weft/capture?id=a-1&network=web');
   t.equal(plain.status, 200);
   t.equal(plain.headers.get('content-type'), 'application/x-pcapng');
   t.same(new Uint8Array(await plain.arrayBuffer()), Uint8Array.of(1, 2, 3));
-  await api.request('/capture?id=b&network=web&task=web.1&snaplen=96&count=5&durationMs=1500');
-  await api.request('/capture?id=c&network=web&peer=host2');
+  await api.request('/weft/capture?id=b&network=web&task=web.1&snaplen=96&count=5&durationMs=1500');
+  await api.request('/weft/capture?id=c&network=web&peer=host2');
   const snaplen = 262_144;
   t.same(captures, [
     ['a-1', { network: 'web', snaplen }],
@@ -54,28 +56,28 @@ test('GET /capture passes its parameters to the capture and streams pcapng', asy
 
 test('POST /capture/:id/end stops the capture with that id', async (t) => {
   const { api } = makeApi();
-  t.equal((await api.request('/capture/runs/end', { method: 'POST' })).status, 204);
+  t.equal((await api.request('/weft/capture/runs/end', { method: 'POST' })).status, 204);
 });
 
 test("POST /endpoints/confirm returns the nodes that did not confirm a service's endpoints", async (t) => {
   const { api } = makeApi();
-  const confirmed = await api.request('/endpoints/confirm?service=web', { method: 'POST' });
+  const confirmed = await api.request('/weft/endpoints/confirm?service=web', { method: 'POST' });
   t.same(await confirmed.json(), { missing: ['web on host2'] });
 });
 
 test('GET /names/lookup passes its parameters to the DNS lookup', async (t) => {
   const { api } = makeApi();
   const asked = { name: 'web', network: 'blue', type: 'AAAA' };
-  const found = await api.request('/names/lookup?name=web&network=blue&type=AAAA');
+  const found = await api.request('/weft/names/lookup?name=web&network=blue&type=AAAA');
   t.same(await found.json(), { answers: [{ asked }] });
-  t.match(await (await api.request('/names')).json(), { addresses: [] });
+  t.match(await (await api.request('/weft/names')).json(), { addresses: [] });
 });
 
 test('GET /flows passes its filters and returns one page of tracked flows', async (t) => {
   const { api, flows } = makeApi();
-  const page = await api.request('/flows');
+  const page = await api.request('/weft/flows');
   t.same(await page.json(), { flows: [], next: 9 });
-  await api.request('/flows?network=web&task=web.1&service=web&limit=7&cursor=9');
+  await api.request('/weft/flows?network=web&task=web.1&service=web&limit=7&cursor=9');
   t.same(flows, [
     { limit: 1_000, cursor: 0 },
     { network: 'web', task: 'web.1', service: 'web', limit: 7, cursor: 9 },
@@ -85,12 +87,12 @@ test('GET /flows passes its filters and returns one page of tracked flows', asyn
 test('the API returns the endpoints, their digests and the gossip members', async (t) => {
   const { api } = makeApi();
   const json = async (path: string) => await (await api.request(path)).json();
-  t.same(await json('/endpoints?network=web&service=s&node=n'), {
+  t.same(await json('/weft/endpoints?network=web&service=s&node=n'), {
     endpoints: [{ asked: { network: 'web', service: 's', node: 'n' } }],
   });
-  t.same(await json('/endpoints'), { endpoints: [{ asked: {} }] });
-  t.same(await json('/endpoints/digest'), { digests: [{ endpoints: 1, digest: '00' }] });
-  t.same(await json('/gossip/members'), { members: [{ name: 'host1' }] });
+  t.same(await json('/weft/endpoints'), { endpoints: [{ asked: {} }] });
+  t.same(await json('/weft/endpoints/digest'), { digests: [{ endpoints: 1, digest: '00' }] });
+  t.same(await json('/weft/gossip/members'), { members: [{ name: 'host1' }] });
 });
 
 /** Creates the whole local API over a stub agent that provides only diagnostics. */

@@ -2,12 +2,8 @@ import { test } from 'tap';
 import { parseIp } from '../../../src/core/net/ip.ts';
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../../../src/core/net/packet.ts';
 import type { EntryRecord } from '../../../src/fast-path/entry-table.ts';
-import {
-  type FlowNames,
-  type FlowRequest,
-  type FlowView,
-  flowPage,
-} from '../../../src/features/diagnostics/flow-report.ts';
+import { type FlowNames, flowPage } from '../../../src/features/diagnostics/flow-report.ts';
+import type { FlowRequest, FlowView } from '../../../src/protocol/messages/diagnostic-messages.ts';
 import type { FlowRecord } from '../../../src/routing-mesh/flow-listing.ts';
 
 const APP = 4097;

@@ -2,12 +2,14 @@ import { test } from 'tap';
 import { formatIp, parseIp } from '../../../src/core/net/ip.ts';
 import { PROTO_ICMP, PROTO_TCP, PROTO_UDP } from '../../../src/core/net/packet.ts';
 import {
-  FLOWS_PER_PAGE,
   type FlowNames,
-  type FlowRequest,
   type FlowSource,
   flowPage,
 } from '../../../src/features/diagnostics/flow-report.ts';
+import {
+  FLOWS_PER_PAGE,
+  type FlowRequest,
+} from '../../../src/protocol/messages/diagnostic-messages.ts';
 import type { FlowRecord } from '../../../src/routing-mesh/flow-listing.ts';
 
 const NOW_MS = 1_790_000_000_000;

@@ -8,16 +8,16 @@ import { checkRules, listRules } from '../../../src/features/diagnostics/rule-re
 import { diagnose } from '../../../src/features/doctor/diagnosis.ts';
 import { DOCTOR } from '../../../src/features/doctor/doctor-feature.ts';
 import { FLOWS } from '../../../src/features/flows/flows-feature.ts';
-import type { RecordingService } from '../../../src/features/recorder/recorder-api.ts';
+import type { ClusterRecording } from '../../../src/features/recorder/cluster-recording.ts';
 import { RECORDER } from '../../../src/features/recorder/recorder-feature.ts';
 import { type LocalAgent, localApi } from '../../../src/host/local-api.ts';
-import type { StoreReport } from '../../../src/host/manager/store-maintenance.ts';
 import { readApiDocument } from '../../../src/io/api-document.ts';
 import { readClusterSpec } from '../../../src/manager/spec/cluster-spec.ts';
 import { LocalApiError } from '../../../src/node/common/local-api-error.ts';
 import type { Feature } from '../../../src/node/feature.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { ManagerError } from '../../../src/protocol/http/manager-error.ts';
+import type { StoreReport } from '../../../src/protocol/messages/host-messages.ts';
 import type { Trace } from '../../../src/protocol/messages/trace-messages.ts';
 import { SAMPLE_BOOK } from '../../rules/sample-cluster.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
@@ -120,7 +120,7 @@ const TRACE: Trace = {
   summary: 'Node alpha dropped the SYN.',
   missing: [{ name: 'beta', reason: 'it is down' }],
 };
-const RECORDING: RecordingService = {
+const RECORDING: Pick<ClusterRecording, 'capture' | 'failedTasks' | 'captureFailed'> = {
   capture: async () => ReadableStream.from([Uint8Array.of(1, 2, 3)]),
   captureFailed: async () => ReadableStream.from([Uint8Array.of(1, 2, 3)]),
   failedTasks: async () => {

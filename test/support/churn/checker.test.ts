@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import type { EndpointReport } from '../../../src/features/diagnostics/endpoint-report.ts';
+import type { EndpointReport } from '../../../src/protocol/messages/diagnostic-messages.ts';
 import { differences } from './checker.ts';
 import type { ClusterFacts, ContainerFact, HostFact, NamespaceFact } from './facts.ts';
 

@@ -1,4 +1,4 @@
-import type { EndpointReport } from '../../../src/features/diagnostics/endpoint-report.ts';
+import type { EndpointReport } from '../../../src/protocol/messages/diagnostic-messages.ts';
 import type { ClusterFacts, HostFact, LeaseFact, NamespaceFact } from './facts.ts';
 import { isAlive, type TrueEnd, trueEnds } from './truth.ts';
 

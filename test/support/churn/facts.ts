@@ -1,4 +1,4 @@
-import type { EndpointReport } from '../../../src/features/diagnostics/endpoint-report.ts';
+import type { EndpointReport } from '../../../src/protocol/messages/diagnostic-messages.ts';
 
 /** Container as reported by its engine. */
 export interface ContainerFact {

@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import type { EndpointReport } from '../../../src/features/diagnostics/endpoint-report.ts';
+import type { EndpointReport } from '../../../src/protocol/messages/diagnostic-messages.ts';
 import type { LabAgent } from './cluster.ts';
 
 const INTERVAL_MS = 500;

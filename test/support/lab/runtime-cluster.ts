@@ -2,8 +2,8 @@ import { chmodSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from '
 import { basename, dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type { Test } from 'tap';
-import { ATTACHMENT_PATHS, type Attachment } from '../../../src/cni/attachment-protocol.ts';
 import { SPARES } from '../../../src/node/session/address-leases.ts';
+import type { Attachment } from '../../../src/protocol/messages/attachment-messages.ts';
 import { allReady, eventually, LabAgent, WEFT } from './cluster.ts';
 import type { IsolatedHost } from './isolated-host.ts';
 import { Lab, type LabHost } from './lab.ts';
@@ -88,7 +88,7 @@ export function installShipped(system: IsolatedHost, file: string, folder: strin
 
 /** Lists the attachments of a node. */
 export async function attachmentsOf({ agent }: RuntimeNode): Promise<readonly Attachment[]> {
-  return (await agent.api.json('GET', ATTACHMENT_PATHS.list)) as readonly Attachment[];
+  return (await agent.api.json('GET', '/weft/attachments')) as readonly Attachment[];
 }
 
 /** Repeats a request until it returns a text that matches `pattern`, and returns that text. */

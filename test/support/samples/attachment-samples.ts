@@ -1,5 +1,5 @@
-import type { AttachRequest } from '../../../src/cni/attachment-protocol.ts';
 import type { AttachmentRecord } from '../../../src/features/cni/attachment-record.ts';
+import type { AttachRequest } from '../../../src/protocol/messages/attachment-messages.ts';
 
 export const ATTACHMENT_KEY = { cniNetwork: 'podman', containerId: 'c1', ifName: 'eth0' };
 

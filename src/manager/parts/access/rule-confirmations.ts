@@ -1,7 +1,11 @@
 import type { Hono } from 'hono';
 import { accessLabelsOf } from '../../../core/options/access-labels.ts';
 import { denyByDefaultOf } from '../../../core/options/traffic-rules.ts';
-import type { UnconfirmedNode } from '../../../core/unconfirmed-node.ts';
+import { serveRoutes } from '../../../protocol/http/route-server.ts';
+import {
+  CONFIRMATION_ROUTES,
+  type UnconfirmedNode,
+} from '../../../protocol/messages/rule-messages.ts';
 import type { RulesReport, StatusReport } from '../../../protocol/session-protocol.ts';
 import type { ApiContext } from '../../api/api-context.ts';
 import { limitsAccess } from '../../objects/access-limits.ts';
@@ -94,7 +98,7 @@ export class RuleConfirmations implements PartWork {
 }
 
 export function confirmationRoutes(app: Hono, _: ApiContext, work: () => RuleConfirmations): void {
-  app.get('/weft/rules/unconfirmed', (c) => c.json(work().unconfirmed()));
+  serveRoutes(app, CONFIRMATION_ROUTES, { RuleUnconfirmedList: () => work().unconfirmed() });
 }
 
 function obstacleOf(

@@ -1,11 +1,12 @@
 import type { Hono } from 'hono';
 import { NANOSECONDS_PER_MS } from '../../../core/durations.ts';
 import { readPolicies } from '../../../core/options/service-policies.ts';
-import type { ScalingStatus } from '../../../core/scaling-status.ts';
 import type { Loop } from '../../../core/scope.ts';
 import { replicasOf } from '../../../core/service-spec.ts';
 import { timestamp } from '../../../protocol/http/docker-json.ts';
+import { serveRoutes } from '../../../protocol/http/route-server.ts';
 import { LOAD_INTERVAL_MS } from '../../../protocol/load-protocol.ts';
+import { SCALING_ROUTES, type ScalingStatus } from '../../../protocol/messages/service-messages.ts';
 import type { ApiContext } from '../../api/api-context.ts';
 import { saveReplicas } from '../../objects/scaled-replicas.ts';
 import type { PartWork, TermContext } from '../../orchestration/term.ts';
@@ -140,7 +141,7 @@ export class Autoscaling implements PartWork {
 }
 
 export function autoscalingRoutes(app: Hono, _: ApiContext, work: () => Autoscaling): void {
-  app.get('/weft/scaling', (c) => c.json(work().statuses()));
+  serveRoutes(app, SCALING_ROUTES, { ScalingList: () => work().statuses() });
 }
 
 export function autoscalingWarnings(_: StateView, { spec, vips }: ServiceRecord): string[] {

@@ -5,7 +5,9 @@ import type { TaskEjection } from '../../../core/ejection.ts';
 import { POLICIES, readPolicies } from '../../../core/options/service-policies.ts';
 import { countOf, describeFault, percentOf } from '../../../core/phrases.ts';
 import { ManagerError } from '../../../protocol/http/manager-error.ts';
+import { serveRoutes } from '../../../protocol/http/route-server.ts';
 import { LOAD_INTERVAL_MS } from '../../../protocol/load-protocol.ts';
+import { CANARY_ROUTES } from '../../../protocol/messages/service-messages.ts';
 import type { ApiContext } from '../../api/api-context.ts';
 import { checkVersion } from '../../api/request-query.ts';
 import {
@@ -138,13 +140,13 @@ export class CanaryJudge implements PartWork {
 }
 
 export function canaryRoutes(app: Hono, { state, writer, clock }: ApiContext): void {
-  app.post('/weft/services/:id/continue', async (c) => {
-    await writer.write((draft) => {
-      const service = findService(draft, c.req.param('id'));
-      checkVersion(c.req.query('version'), state.revisionOf(recordKey('services', service.id)));
-      continueCanary(draft, service, clock.epochMs());
-    });
-    return c.body(null, 204);
+  serveRoutes(app, CANARY_ROUTES, {
+    ServiceContinue: ({ id, query }) =>
+      writer.write((draft) => {
+        const service = findService(draft, id);
+        checkVersion(query.version, state.revisionOf(recordKey('services', service.id)));
+        continueCanary(draft, service, clock.epochMs());
+      }),
   });
 }
 

@@ -2,12 +2,7 @@
 
 import { isSameFamily } from '../../../core/net/cidr.ts';
 import { formatIp, isIpAddress, parseIp } from '../../../core/net/ip.ts';
-import {
-  ADDRESS_LABEL,
-  type AddressPoolRequest,
-  type AddressRequest,
-  parseAddressSource,
-} from '../../../core/options/floating-addresses.ts';
+import { ADDRESS_LABEL, parseAddressSource } from '../../../core/options/floating-addresses.ts';
 import { parseRange } from '../../../ipam/address-range.ts';
 import {
   invalid,
@@ -15,6 +10,10 @@ import {
   notFound,
   preconditionFailed,
 } from '../../../protocol/http/manager-error.ts';
+import type {
+  AddressPoolRequest,
+  AddressRequest,
+} from '../../../protocol/messages/floating-messages.ts';
 import {
   checkOwnAddresses,
   chooseAddress,

@@ -1,0 +1,103 @@
+import { z } from 'zod';
+import { DRY_RUN_CHANGES_MAX } from '../../core/dry-run-types.ts';
+import {
+  component,
+  type Infer,
+  integer,
+  lazy,
+  lazyObject,
+  optional,
+  text,
+  texts,
+} from '../../core/schemas.ts';
+import { closedObject } from '../http/closed-object.ts';
+import type { ApiRoutes } from '../route.ts';
+
+export type ScalingStatus = Infer<typeof scalingSchema>;
+const scalingSchema = component('ScalingStatus', () => ({
+  ServiceID: text,
+  Name: text,
+  MinReplicas: integer,
+  MaxReplicas: integer,
+  TargetConnections: integer,
+  Connections: z.number().describe('Average of the open connections in the last seconds.'),
+  ScaleDownDelay: integer.describe('Current delay of scaling down, in nanoseconds.'),
+  SilentNodes: texts.describe('Host names of the nodes whose missing reports prevent it.'),
+  LastChange: z.object({ At: text, From: integer, To: integer, Reason: text }).optional(),
+}));
+
+export const SCALING_ROUTES = {
+  ScalingList: {
+    request: 'GET /weft/scaling',
+    summary: 'List the load and the last decision of each autoscaled service',
+    output: z.array(scalingSchema),
+    returns: 'Autoscaled services, as the leader knows them.',
+    errors: ['NotAManager'],
+  },
+} as const satisfies ApiRoutes;
+
+export const CANARY_ROUTES = {
+  ServiceContinue: {
+    request: 'POST /weft/services/:id/continue',
+    summary: "End the canary of a service's update, and replace the old tasks",
+    id: 'ID or name of the service.',
+    query: lazyObject(() => ({
+      // The handler checks the version, because a missing service takes precedence.
+      version: optional(text, 'Version of the service that the client has read.').meta({
+        type: 'integer',
+        required: true,
+      }),
+    })),
+    returns: 'The rolling update has begun.',
+    errors: ['NotFound', 'Conflict', 'NotAManager'],
+  },
+} as const satisfies ApiRoutes;
+
+const ACTIONS = ['create', 'update', 'remove'] as const;
+const KINDS = ['network', 'secret', 'config', 'service'] as const;
+
+export type DryRunChange = Infer<typeof changeSchema>;
+const changeSchema = lazy(() =>
+  closedObject({
+    Action: z.enum(ACTIONS, `expected one of ${ACTIONS.join(', ')}`),
+    Kind: z.enum(KINDS, `expected one of ${KINDS.join(', ')}`),
+    ID: z
+      .string('expected a string')
+      .regex(/^\w[\w:.-]*$/, 'expected letters, digits and "_:.-"')
+      .describe('For a new object, any unique text, which later specs use in place of its ID.'),
+    Spec: optional(z.unknown(), 'Body of the request that creates or updates the object.'),
+  }).refine(({ Action, Kind }) => Action !== 'update' || Kind !== 'network', {
+    error: 'expected create or remove, because networks cannot be updated',
+    path: ['Action'],
+  }),
+);
+
+const dryRunSchema = lazy(() =>
+  closedObject({
+    Changes: z
+      .array(changeSchema, 'expected a list')
+      .max(DRY_RUN_CHANGES_MAX, `expected ${DRY_RUN_CHANGES_MAX} changes at most`)
+      .default([])
+      .describe('Changes in the order of their execution. Each sees the accepted earlier ones.'),
+  }).meta({ id: 'DryRunRequest' }),
+);
+
+export type DryRunRefusal = Infer<typeof refusalSchema>;
+const refusalSchema = lazyObject(() => ({
+  Change: integer.describe('Index of the refused change.'),
+  Message: text,
+  Field: optional(text, 'Path of the refused field, such as `TaskTemplate.ContainerSpec.Image`.'),
+}));
+
+export const DRY_RUN_ROUTES = {
+  DryRun: {
+    request: 'POST /weft/dry-run',
+    summary: 'Try changes of networks, secrets, configs and services without storing them',
+    body: dryRunSchema,
+    isSecret: true,
+    output: component('DryRunResult', () => ({ Refusals: z.array(refusalSchema) })),
+    returns:
+      'Changes that the manager would refuse. A change that refers to a refused object is skipped.',
+    errors: ['NotAManager'],
+  },
+} as const satisfies ApiRoutes;
