@@ -155,9 +155,14 @@ export function collectIfDue(heap: IdleGc, busyShare: number): boolean {
  * thread meanwhile.
  */
 export function collectGarbage(): void {
-  // V8 exposes `gc` only to contexts that are created after the flag is set.
-  setFlagsFromString('--expose-gc');
-  const collect = runInNewContext('gc') as NodeJS.GCFunction;
+  let collect: NodeJS.GCFunction | undefined;
+  // V8 exposes `gc` to contexts that are created while the flag is set, and meanwhile rejects all
+  // cached code. Threads share the flag, so another thread may clear it too early.
+  while (collect === undefined) {
+    setFlagsFromString('--expose-gc');
+    collect = runInNewContext('globalThis.gc') as NodeJS.GCFunction | undefined;
+    setFlagsFromString('--no-expose-gc');
+  }
   collect({ type: 'major', execution: 'sync', flavor: 'last-resort' });
   mallocTrim(0);
 }
