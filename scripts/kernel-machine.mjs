@@ -35,6 +35,13 @@ const BOOT_MODULES = ['virtio_pci', '9pnet_virtio', '9p', 'overlay'];
 /** Kernel modules that weft and its tests use. The kernel also loads most of them on demand. */
 const MODULES = ['tun', 'veth', 'bridge', 'vxlan', 'nf_tables', 'nft_chain_nat', 'nf_conntrack'];
 const MEMORY = '4G';
+/**
+ * Processor without the features that cost QEMU much time. With ERMS and FSRM, the guest copies
+ * memory by single bytes. LA57 adds a level to each page walk.
+ */
+const X86_CPU = 'max,erms=off,fsrm=off,la57=off';
+/** Kernel flags for speed. The guest would otherwise read its clock from an emulated device. */
+const FAST_KERNEL = 'mitigations=off tsc=reliable clocksource=tsc';
 
 /**
  * Virtual x86-64 machine. `hardware` has QEMU's arguments, which include the serial port for the
@@ -42,7 +49,7 @@ const MEMORY = '4G';
  */
 const X86_MACHINE = {
   emulator: 'qemu-system-x86_64',
-  hardware: ['-accel', KERNEL_ACCELERATOR, '-cpu', 'max', '-smp', '2', '-serial', 'stdio'],
+  hardware: ['-accel', KERNEL_ACCELERATOR, '-cpu', X86_CPU, '-smp', '2', '-serial', 'stdio'],
   console: 'ttyS0',
   output: 'ttyS1',
 };
@@ -197,7 +204,7 @@ async function runUnder(series, command) {
         ...['-nodefaults', '-no-reboot', '-display', 'none', '-m', MEMORY],
         ...['-serial', `file:${console}`, ...hardware],
         ...['-kernel', join(kernel, 'kernel/boot', `vmlinuz-${release}`)],
-        ...['-initrd', join(kernel, 'initial.gz'), '-append', words],
+        ...['-initrd', join(kernel, 'initial.gz'), '-append', `${words} ${FAST_KERNEL}`],
         ...[
           '-virtfs',
           'local,path=/,security_model=none,mount_tag=files,readonly=on,multidevs=remap',
