@@ -8,7 +8,7 @@ import type { FailoverSide } from './failover-side.ts';
 import { startKeepalived } from './peers/keepalived.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 
-const SERVER = new URL('../test/support/traffic/version-server.ts', import.meta.url).pathname;
+const SERVER = new URL('../test/support/traffic/version-server.mjs', import.meta.url).pathname;
 const PEER = 'keepalived';
 const CASES = ['drained', 'partitioned', 'healed', 'killed'] as const;
 type Case = (typeof CASES)[number];

@@ -149,7 +149,7 @@ async function startServers({ nodes, image }: Setup): Promise<void> {
     for (const node of nodes) {
       const flags = ['--detach', `--name=${serverName(node, network)}`];
       const script = [
-        'support/traffic/test-server.ts',
+        'support/traffic/test-server.mjs',
         `${HTTP_PORT}`,
         `${UDP_PORT}`,
         `${ECHO_PORT}`,

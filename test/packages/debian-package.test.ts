@@ -91,7 +91,7 @@ test('the Debian package', { timeout: 0 }, async (t) => {
   mkdirSync(shared);
   buildPackage('.', join(shared, 'first'));
   buildPackage(nextCheckout(join(lab.folder, 'checkout')), join(shared, 'next'));
-  cpSync('test/support/traffic/test-server.ts', join(shared, 'test-server.mts'));
+  cpSync('test/support/traffic/test-server.mjs', join(shared, 'test-server.mjs'));
   for (const name of ['one', 'two']) hosts.push(await DebianHost.boot(lab, name, image, shared));
   const [one, two] = hosts as [DebianHost, DebianHost];
   const onBoth = (script: string) => Promise.all(hosts.map((host) => host.sh(script)));
@@ -145,7 +145,7 @@ test('the Debian package', { timeout: 0 }, async (t) => {
     await one.sh(`weft network create app
       echo text | weft secret create word -
       weft service create --name echo --runtime process --replicas 2 --network app --secret word \
-        -p 8081:80 -p 5353:5353/udp /usr/lib/weft/node /mnt/test-server.mts 80 5353 7`);
+        -p 8081:80 -p 5353:5353/udp /usr/lib/weft/node /mnt/test-server.mjs 80 5353 7`);
     for (const host of hosts) {
       t.match(await host.sh('busybox nslookup -type=a echo.app.weft 127.0.0.89'), /Address: 10\./);
       t.match(

@@ -1,4 +1,4 @@
-// Sends numbered messages of several kinds to test-server.ts, and counts those without an answer.
+// Sends numbered messages of several kinds to test-server.mjs, and counts those without an answer.
 // Imports no other file, so that it can run in a container.
 //
 //     numbered-traffic.ts NAME UDP_PORT ECHO_PORT

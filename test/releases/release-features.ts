@@ -10,7 +10,7 @@ import { runningTasks, TestClient, vipOf } from '../support/lab/services.ts';
 
 const SERVER = [
   process.execPath,
-  new URL('../support/traffic/version-server.ts', import.meta.url).pathname,
+  new URL('../support/traffic/version-server.mjs', import.meta.url).pathname,
   '80',
 ];
 /** Published port that admits the outside client. */

@@ -14,7 +14,7 @@ import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import { type PlacedTask, runningTasks, tasksOf, vipOf } from '../../support/lab/services.ts';
 import { Load } from '../../support/traffic/load.ts';
 
-const SERVER = new URL('../../support/traffic/version-server.ts', import.meta.url).pathname;
+const SERVER = new URL('../../support/traffic/version-server.mjs', import.meta.url).pathname;
 const REPLICAS = 2;
 const SLOW_MS = 60_000;
 

@@ -64,8 +64,9 @@ class World {
    */
   async answers({ host }: EngineHost, port: number, count = 20): Promise<readonly string[]> {
     const url = `http://${host.address}:${port}/`;
-    const script = 'i=0; while [ $i -lt "$2" ]; do curl -sS --fail -m 5 "$1"; i=$((i+1)); done';
-    const command = ['sh', '-ec', script, 'sh', url, String(count)];
+    // Each request gets its own connection.
+    const flags = ['-sS', '--fail', '--fail-early', '-m', '5', '-H', 'Connection: close'];
+    const command = ['curl', ...flags, ...Array<string>(count).fill(url)];
     const { stdout } = await this.lab.exec(this.client, command, DOCKER_MS);
     const lines = stdout.split('\n').filter(Boolean);
     return lines.map((line) => readWho(line).hostname);

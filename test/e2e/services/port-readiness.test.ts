@@ -6,7 +6,7 @@ import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { TestClient } from '../../support/lab/services.ts';
 import { Load } from '../../support/traffic/load.ts';
 
-const SERVER = new URL('../../support/traffic/version-server.ts', import.meta.url).pathname;
+const SERVER = new URL('../../support/traffic/version-server.mjs', import.meta.url).pathname;
 const PROCESS = ['--runtime', 'process'];
 
 const skip = !canMakeLab() && 'needs root';

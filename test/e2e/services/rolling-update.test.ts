@@ -70,7 +70,7 @@ async function update({ cluster }: Setup, version: string, ...flags: string[]): 
   await cluster.manager.weft('service', 'update', ...how, 'web');
 }
 
-const SERVER = new URL('../../support/traffic/version-server.ts', import.meta.url).pathname;
+const SERVER = new URL('../../support/traffic/version-server.mjs', import.meta.url).pathname;
 /** Command of a server that listens 2 s after its start. */
 const LATE_SERVER = ['sh', '-c', 'sleep 2; exec "$0" "$1" 80', process.execPath, SERVER];
 

@@ -5,6 +5,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { formatHostPort } from '../../../src/core/net/ip.ts';
 import { HttpClient } from '../../../src/io/http-client.ts';
+import { repeatedProbe, runInline, runsInline } from './inline-cli.ts';
 import type { Lab, LabHost, Output } from './lab.ts';
 import { Lines } from './lines.ts';
 
@@ -14,6 +15,9 @@ import { Lines } from './lines.ts';
  */
 export const WEFT: string =
   process.env.WEFT_PROGRAM ?? new URL('../../../bin/weft.mjs', import.meta.url).pathname;
+
+/** Timeout of a `weft` command. */
+const COMMAND_MS = 120_000;
 
 /** Agent process on a lab host, with API and CLI access. */
 export class LabAgent {
@@ -132,9 +136,10 @@ export class LabAgent {
    * @throws {Error} with the command's stderr if the command fails
    */
   async weft(...args: readonly string[]): Promise<Output> {
-    const url = `unix://${this.socket}`;
-    const command = [...this.#command, '-H', url, ...args];
-    return await this.#lab.exec(this.host, command, 120_000);
+    const line = ['-H', `unix://${this.socket}`, ...args];
+    const isBundle = this.#command.join(' ') === `${process.execPath} ${process.env.WEFT_PROGRAM}`;
+    if (isBundle && runsInline(args)) return await runInline(WEFT, line, COMMAND_MS);
+    return await this.#lab.exec(this.host, [...this.#command, ...line], COMMAND_MS);
   }
 
   /** Runs a `weft` command that must fail, and returns its stderr. */
@@ -288,9 +293,9 @@ export async function eventually<Value>(
 ): Promise<Value> {
   const beganMs = performance.now();
   const deadline = beganMs + timeoutMs;
-  for (;;) {
+  for (let isRepeat = false; ; isRepeat = true) {
     const startMs = performance.now();
-    const value = await probe();
+    const value = await (isRepeat ? repeatedProbe.run(true, probe) : probe());
     if (value !== undefined) return value;
     if (performance.now() > deadline) throw new Error(`Timed out waiting until: ${what}`);
     // Probes take CPU time from the agents. The pause thus lasts at least as long as the probe, and

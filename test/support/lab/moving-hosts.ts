@@ -91,7 +91,7 @@ export class MovingHosts {
   }
 }
 
-/** Creates the service `web`, which runs test-server.ts behind a published port. */
+/** Creates the service `web`, which runs test-server.mjs behind a published port. */
 export async function createWeb(manager: LabAgent, replicas: number): Promise<void> {
   const publish = ['--publish', `${PUBLISHED}:${HTTP_PORT}`];
   const service = ['--name', 'web', '--runtime', 'process', '--replicas', `${replicas}`];

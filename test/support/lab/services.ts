@@ -3,15 +3,15 @@ import { type Cluster, eventually, type LabAgent, taskNetns } from './cluster.ts
 import type { Lab, LabHost } from './lab.ts';
 import { Lines } from './lines.ts';
 
-const SERVER = new URL('../traffic/test-server.ts', import.meta.url).pathname;
+const SERVER = new URL('../traffic/test-server.mjs', import.meta.url).pathname;
 const CLIENT = new URL('../traffic/test-client.ts', import.meta.url).pathname;
 
-/** Ports that every task of test-server.ts listens on. */
+/** Ports that every task of test-server.mjs listens on. */
 export const HTTP_PORT = 80;
 export const UDP_PORT = 5353;
 export const ECHO_PORT = 7;
 
-/** Command line for a service that runs test-server.ts. */
+/** Command line for a service that runs test-server.mjs. */
 export const SERVER_COMMAND: readonly string[] = [
   process.execPath,
   SERVER,

@@ -1,4 +1,4 @@
-// Keeps TCP connections to the echo port of test-server.ts busy with numbered lines.
+// Keeps TCP connections to the echo port of test-server.mjs busy with numbered lines.
 //
 //     chat-client.ts HOST PORT COUNT
 //

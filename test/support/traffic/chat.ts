@@ -16,7 +16,7 @@ export interface ChatReport {
   readonly broken: readonly BrokenConnection[];
 }
 
-/** Client process with long, busy connections to the echo port of test-server.ts. */
+/** Client process with long, busy connections to the echo port of test-server.mjs. */
 export class Chat {
   readonly #child: ChildProcess;
   readonly #lines: Lines;

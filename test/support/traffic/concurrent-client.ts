@@ -5,10 +5,12 @@
 // Uses the URLs in turn. Each stdin line sets the number. The client then prints its Totals as a
 // JSON line; for 0, only after the last request has ended.
 import { once } from 'node:events';
-import { get } from 'node:http';
 import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Totals } from './concurrent-load.ts';
+
+// An import would load undici, which doubles the start time.
+const { get } = process.getBuiltinModule('node:http');
 
 const TIMEOUT_MS = 60_000;
 const urls = process.argv.slice(2);

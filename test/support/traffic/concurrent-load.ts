@@ -7,7 +7,7 @@ const CLIENT = new URL('./concurrent-client.ts', import.meta.url).pathname;
 /** Command of a task that answers `GET /?ms=N` on port 80, and dies at once on its stop signal. */
 export const DELAYING_SERVER: readonly string[] = [
   process.execPath,
-  new URL('./version-server.ts', import.meta.url).pathname,
+  new URL('./version-server.mjs', import.meta.url).pathname,
   '80',
 ];
 

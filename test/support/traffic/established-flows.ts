@@ -1,4 +1,4 @@
-// Flows of every kind that the fast path carries, between the tasks of test-server.ts.
+// Flows of every kind that the fast path carries, between the tasks of test-server.mjs.
 import { type Cluster, eventually, type LabAgent } from '../lab/cluster.ts';
 import type { LabHost } from '../lab/lab.ts';
 import { ECHO_PORT, type PlacedTask, TestClient, UDP_PORT, type Vips } from '../lab/services.ts';

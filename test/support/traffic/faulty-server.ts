@@ -4,7 +4,9 @@
 //
 // SIGUSR2 closes the listener at the next request, or opens the listener again. SIGHUP delays all
 // later answers by SLOW_MS. Prints `listening` once.
-import { createServer } from 'node:http';
+
+// An import would load undici, which doubles the start time.
+const { createServer } = process.getBuiltinModule('node:http');
 
 const [port, slowMs] = process.argv.slice(2).map(Number);
 const task = process.env.WEFT_TASK_ID ?? String(process.pid);

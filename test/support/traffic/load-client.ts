@@ -8,10 +8,12 @@
 // closes, waits for all pending responses and prints a LoadReport as one JSON line.
 import { Resolver } from 'node:dns/promises';
 import { once } from 'node:events';
-import { get } from 'node:http';
 import { isIP } from 'node:net';
 import { text } from 'node:stream/consumers';
 import type { LoadReport } from './load.ts';
+
+// An import would load undici, which doubles the start time.
+const { get } = process.getBuiltinModule('node:http');
 
 const [rateText, slowEveryText, slowText, timeoutText, ...urls] = process.argv.slice(2);
 const intervalMs = 1_000 / Number(rateText);

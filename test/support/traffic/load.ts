@@ -4,7 +4,7 @@ import type { Lab, LabHost } from '../lab/lab.ts';
 import { Lines } from '../lab/lines.ts';
 import { runningTasks } from '../lab/services.ts';
 
-const SERVER = new URL('./version-server.ts', import.meta.url).pathname;
+const SERVER = new URL('./version-server.mjs', import.meta.url).pathname;
 const CLIENT = new URL('./load-client.ts', import.meta.url).pathname;
 const TARGET = 80;
 

@@ -5,9 +5,11 @@
 // After each stdin line, sends a last request to each URL and waits for all pending requests. Then
 // prints the Report since the previous report as a JSON line.
 import { once } from 'node:events';
-import { get } from 'node:http';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
+
+// An import would load undici, which doubles the start time.
+const { get } = process.getBuiltinModule('node:http');
 
 /** Outcome of the requests of one period. */
 export interface Report {

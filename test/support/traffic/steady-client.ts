@@ -7,9 +7,11 @@
 // successful requests. Then prints the Outage since the previous report as a JSON line.
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { get } from 'node:http';
 import { createInterface } from 'node:readline';
 import type { Outage } from './steady-load.ts';
+
+// An import would load undici, which doubles the start time.
+const { get } = process.getBuiltinModule('node:http');
 
 const TIMEOUT_MS = 1_000;
 

@@ -3,10 +3,13 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { createSocket, type Socket as UdpSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { request as httpRequest, type IncomingMessage } from 'node:http';
+import type { IncomingMessage } from 'node:http';
 import { connect, isIPv6, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { check, socket as openSocket, setsockopt } from '../../../src/io/linux/ffi.ts';
+
+// An import would load undici, which doubles the start time.
+const { request: httpRequest } = process.getBuiltinModule('node:http');
 
 /** Timeout of a request. Covers several SYN retransmissions and a host that stalls for seconds. */
 const TIMEOUT_MS = 10_000;

@@ -1,7 +1,7 @@
 // Server that the end-to-end tests run as a service. Reports its task name and the client's
 // address.
 //
-//     test-server.ts HTTP_PORT UDP_PORT ECHO_PORT
+//     test-server.mjs HTTP_PORT UDP_PORT ECHO_PORT
 //
 // - HTTP: `GET /` returns the task and the client. `POST /upload` returns the body's SHA-256.
 //   `GET /download?bytes=N` returns random bytes, with their SHA-256 in a header.
@@ -9,15 +9,18 @@
 // - ECHO_PORT: each TCP line is echoed with the task name as prefix.
 import { createHash, randomBytes } from 'node:crypto';
 import { createSocket } from 'node:dgram';
-import { createServer as createHttpServer } from 'node:http';
 import { createServer as createTcpServer } from 'node:net';
 import { hostname } from 'node:os';
 import { createInterface } from 'node:readline';
 
+// Each task starts this file. Type stripping and an import of node:http, which loads undici, would
+// each double its start time.
+const { createServer: createHttpServer } = process.getBuiltinModule('node:http');
+
 const [httpPort, udpPort, echoPort] = process.argv.slice(2).map(Number);
 const task = process.env.WEFT_TASK_NAME ?? hostname();
 
-function identity(remoteAddress: string | undefined): string {
+function identity(remoteAddress) {
   return JSON.stringify({ task, client: remoteAddress?.replace(/^::ffff:/, '') });
 }
 

@@ -1,0 +1,71 @@
+// Runs `weft` commands in the test's process, with the program's own `main`. A new process needs a
+// quarter of a second of CPU time, and the system tests run thousands of commands.
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { hostname } from 'node:os';
+import { setTimeout as delay } from 'node:timers/promises';
+import { pathToFileURL } from 'node:url';
+import type { ProcessTerminal } from '../../../src/cli/common/terminal.ts';
+import { readBoundedFile } from '../../../src/io/bounded-file.ts';
+import type { Output } from './lab.ts';
+
+/** Pattern of the commands with which tests set up a cluster. */
+const SETS_UP = /^(init|join|join-token|(network|service) create)( |$)/;
+/** Pattern of the commands that only read from the agent's socket, and so need no lab host. */
+const ONLY_ASKS = /^(status|endpoints|flows|\w+ (ls|ps|inspect|logs|members|status))( |$)/;
+
+/** Set during each probe of a wait but the first. */
+export const repeatedProbe: AsyncLocalStorage<true> = new AsyncLocalStorage();
+
+/** Checks whether a command runs inline. Each query runs as a process once, before any repeat. */
+export function runsInline(args: readonly string[]): boolean {
+  const line = args.join(' ');
+  return SETS_UP.test(line) || (repeatedProbe.getStore() === true && ONLY_ASKS.test(line));
+}
+
+/**
+ * @param program - Path of the `weft.mjs` of a bundle.
+ * @throws {Error} with the output if the command fails, as `Lab.exec` does
+ */
+export async function runInline(
+  program: string,
+  args: readonly string[],
+  timeoutMs: number,
+): Promise<Output> {
+  const module = new URL('../dist/src/cli/main.js', pathToFileURL(program));
+  const { main } = (await import(module.href)) as typeof import('../../../src/cli/main.ts');
+  const output = { stdout: '', stderr: '' };
+  const timeout = AbortSignal.timeout(timeoutMs);
+  const code = await Promise.race([
+    main(args, terminalOf(output, timeout)),
+    new Promise((resolve) => timeout.addEventListener('abort', () => resolve('timeout'))),
+  ]);
+  if (code === 0) return output;
+  const message = `Command failed: weft ${args.join(' ')}\n${output.stderr}`;
+  throw Object.assign(new Error(message), { code, ...output });
+}
+
+/** Returns a terminal without input. After `timeout`, a command that sleeps never wakes up. */
+function terminalOf(output: { stdout: string; stderr: string }, timeout: AbortSignal) {
+  const write = (text: string): void => {
+    output.stdout += text;
+  };
+  return {
+    write,
+    writeBytes: (bytes) => write(Buffer.from(bytes).toString()),
+    writeError: (text) => {
+      output.stderr += text;
+    },
+    drained: async () => {},
+    isInteractive: false,
+    env: process.env,
+    hostname: hostname(),
+    directory: process.cwd(),
+    readFile: readBoundedFile,
+    readSecret: async () => '',
+    readLine: async () => '',
+    epochMs: Date.now,
+    sleep: (ms, signal) =>
+      timeout.aborted ? new Promise(() => {}) : delay(ms, undefined, { signal }).catch(() => {}),
+    onInterrupt: () => () => {},
+  } satisfies ProcessTerminal;
+}
