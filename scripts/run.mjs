@@ -2,6 +2,7 @@
 // dependencies of the task, then runs the task with the pinned Node.
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
+import { existsSync } from 'node:fs';
 import { runQuickTests, runTests } from './run-tests.mjs';
 import {
   BENCH_PROGRAMS,
@@ -19,6 +20,7 @@ import {
   say,
 } from './setup.mjs';
 import { printHelp } from './task-help.mjs';
+import { changedFiles } from './test-plan.mjs';
 
 const TASKS = {
   demo: (args) => {
@@ -35,9 +37,13 @@ const TASKS = {
     // Without clang, the check of the BPF bytecode compares only the hash of its sources.
     const hasClang = spawnSync('clang', ['--version']).status === 0;
     if (!hasClang && process.geteuid?.() === 0) installDebianPackages(['clang', 'linux-libc-dev']);
-    return check('tsconfig.json', 'src/dashboard/tsconfig.json');
+    return check(['tsconfig.json', 'src/dashboard/tsconfig.json'], ['.']);
   },
-  ok: async () => (await check('tsconfig.src.json')) || (await runQuickTests()),
+  ok: async () => {
+    // Without any file, as in a checkout without history, Biome lints everything.
+    const changed = changedFiles().filter(existsSync);
+    return (await check(['tsconfig.src.json'], changed)) || (await runQuickTests());
+  },
   package: (args) => {
     // Each format needs only some of the programs, so the build reports a missing one itself.
     installMissing(PACKAGE_PROGRAMS);
@@ -51,11 +57,12 @@ const TASKS = {
  * Prints only failures.
  *
  * @param projects - TypeScript configurations that select the files for the type check.
+ * @param linted - Files and folders to lint.
  */
-async function check(...projects) {
+async function check(projects, linted) {
   const commands = [
     ...projects.map((project) => [`${BIN}/tsc`, '--noEmit', '--project', project]),
-    [`${BIN}/biome`, 'check', '--error-on-warnings'],
+    [`${BIN}/biome`, 'check', '--error-on-warnings', '--no-errors-on-unmatched', ...linted],
     ['scripts/build-wasm.mjs', '--check'],
     ['scripts/build-bpf.mjs', '--check'],
     ['scripts/generate-api.ts', '--check'],

@@ -58,7 +58,7 @@ export function importsOf(file) {
 }
 
 /** Lists the uncommitted files, or the files of the last commit if the checkout is clean. */
-function changedFiles() {
+export function changedFiles() {
   const git = (...args) =>
     (spawnSync('git', args, { encoding: 'utf8' }).stdout ?? '').split('\n').filter(Boolean);
   const uncommitted = [
