@@ -1,7 +1,7 @@
 import { describeOffset, shortDuration } from '../../core/durations.ts';
 import { graceTimesOf } from '../../core/options/cluster-labels.ts';
 import { describeRecovery, type Recovery } from '../../protocol/recovery.ts';
-import { clusterOf } from '../state/cluster.ts';
+import { clusterOf, membersOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { findAccessLimit, unknownInterfaces } from './access-limits.ts';
@@ -16,8 +16,7 @@ export function nodeWarnings(view: StateView): readonly string[] {
   // After a cluster recovery, warn only about missing nodes that can still rejoin. A node cannot
   // rejoin once another node has taken its address.
   const absent = new Set(possibleRivals(view));
-  return Array.from(view.all('nodes'))
-    .filter(({ hasLeft }) => hasLeft !== true)
+  return membersOf(view)
     .flatMap((node) => [
       recovery && absent.has(managerAddress(node)) ? absenceWarning(node, recovery) : undefined,
       clockWarning(node),
