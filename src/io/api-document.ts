@@ -3,11 +3,8 @@ import type { Json } from '../core/store.ts';
 import { findApiFile } from './api-file.ts';
 
 /**
- * Builds the OpenAPI document of the agent's API: moby's swarm endpoints, patched with weft's
- * additions and restrictions. Reads the files on every call, so that an idle agent does not keep
- * the document in memory.
- *
- * @throws {Error} if the files are missing from the installation
+ * Builds the OpenAPI document: moby's swarm endpoints, patched with weft's additions and
+ * restrictions. Reads the files on every call, so that an idle agent does not hold them.
  */
 export async function readApiDocument(): Promise<Json> {
   const [engine, additions] = await Promise.all([
@@ -21,10 +18,7 @@ async function readJson(name: string): Promise<Json> {
   return JSON.parse(await readFile(await findApiFile(name), 'utf8'));
 }
 
-/**
- * Applies a JSON merge patch (RFC 7396). Objects merge field by field, null removes a field, and
- * other values replace the target.
- */
+/** Applies a JSON merge patch (RFC 7396): objects merge, and null removes a field. */
 export function mergePatch(target: Json | undefined, patch: Json): Json {
   if (!isObject(patch)) return patch;
   const merged = new Map(Object.entries(isObject(target) ? target : {}));

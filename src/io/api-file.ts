@@ -4,11 +4,7 @@ import { heldFile } from './program-files.ts';
 /** Paths of the `api/` folder, relative to `src/io/` and to the compiled `dist/src/io/`. */
 const FOLDERS = ['../../api/', '../../../api/'];
 
-/**
- * Locates a file of the `api/` folder, in a checkout or in an installed package.
- *
- * @throws {Error} if the file is missing from the installation
- */
+/** Locates a file of `api/` in a checkout or an installed package. Throws if it is missing. */
 export async function findApiFile(name: string): Promise<URL> {
   for (const folder of FOLDERS) {
     const url = new URL(folder + name, import.meta.url);

@@ -1,6 +1,5 @@
 import { spawn } from 'node:child_process';
 
-/** Environment, timeout and output limit for a child process that might never exit. */
 export interface BoundedCommandOptions {
   readonly directory: string;
   /** Complete environment of the child process. No variables are inherited. */
@@ -11,7 +10,6 @@ export interface BoundedCommandOptions {
   readonly outputBytesMax: number;
 }
 
-/** Exit status and output of a child process. */
 export interface BoundedResult {
   /** Exit code, or undefined if a signal terminated the command. */
   readonly exitCode: number | undefined;
@@ -20,29 +18,19 @@ export interface BoundedResult {
   readonly timedOut: boolean;
 }
 
-/** Handle of a running child process. */
 export interface CommandRun {
-  /**
-   * Promise that resolves after the command has exited and its process group has been killed. The
-   * promise never rejects.
-   */
+  /** Resolves after the command has exited and its process group is killed. Never rejects. */
   readonly ended: Promise<BoundedResult>;
   /** Kills the child process and its whole process group. */
   readonly kill: () => void;
 }
 
-/**
- * Timeout for reading the remaining output after the command exits. A child outside the process
- * group could keep the pipe open forever.
- */
+/** Timeout for output after the exit. A child outside the group could keep the pipe open. */
 const DRAIN_MS = 100;
 
 /**
- * Runs a program in a new session (setsid), with limits on its run time and output. Kills any
- * processes that remain in its process group afterwards.
- *
- * @param argv - Absolute path of the program, followed by its arguments.
- * @throws {Error} if the operating system cannot create the process
+ * Runs a program in a new session (setsid), with limits on its run time and output. Kills the rest
+ * of its process group afterwards. `argv` begins with an absolute path.
  */
 export function runBounded(
   argv: readonly string[],
@@ -95,7 +83,6 @@ function killGroup(pid: number | undefined): void {
   }
 }
 
-/** Buffer that keeps the first bytes of a command's output, up to a maximum. */
 class Output {
   readonly #bytesMax: number;
   readonly #chunks: Buffer[] = [];

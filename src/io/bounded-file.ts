@@ -7,10 +7,8 @@ const REASONS: Readonly<Record<string, string>> = {
 };
 
 /**
- * Reads a file or a pipe to its end.
- *
- * @returns undefined if the file does not exist
- * @throws {Error} with the path in its message if the file is unreadable or larger than `bytesMax`
+ * Reads a file or a pipe to its end. Returns undefined if it does not exist. Throws an error with
+ * the path if it is unreadable or larger than `bytesMax`.
  */
 export async function readBoundedFile(
   path: string,
@@ -27,12 +25,7 @@ export async function readBoundedFile(
   }
 }
 
-/**
- * Reads a stream to its end.
- *
- * @param what - Name of the stream, for the error message.
- * @throws {Error} if the stream is longer than `bytesMax`
- */
+/** Reads a stream to its end. Throws an error that names `what` if it exceeds `bytesMax`. */
 export async function readBounded(
   stream: AsyncIterable<Uint8Array>,
   bytesMax: number,

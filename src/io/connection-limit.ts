@@ -1,22 +1,15 @@
 import type { Socket } from 'node:net';
 
-/** Bounds of the connections of one listener. */
 export interface ConnectionBounds {
-  /** Maximum number of open connections. */
   readonly connectionsMax: number;
   /** Maximum number of open connections of one client. The default is `connectionsMax`. */
   readonly perClientMax?: number;
-  /**
-   * Timeout of a connection without a request in progress. Bytes that trickle in do not extend the
-   * timeout. Absent if the listener has its own timeout.
-   */
+  /** Timeout between requests, which single bytes do not extend. Absent if the listener has one. */
   readonly idleMs?: number;
 }
 
-/** State of an admitted connection. */
 interface Connection {
   readonly client: string;
-  /** Number of requests in progress. */
   requests: number;
   timer?: NodeJS.Timeout;
 }
@@ -39,11 +32,7 @@ export class ConnectionLimit {
     this.#onFull = onFull;
   }
 
-  /**
-   * Admits a new connection as idle, until the connection closes.
-   *
-   * @returns false if the limit is reached and no connection is idle; the socket is then destroyed
-   */
+  /** Admits a connection as idle. Destroys it and returns false if no room can be made. */
   admit(socket: Socket, client = ''): boolean {
     const { connectionsMax, perClientMax = connectionsMax } = this.#bounds;
     const isClientFull = (this.#counts.get(client) ?? 0) >= perClientMax;
@@ -60,11 +49,7 @@ export class ConnectionLimit {
     return true;
   }
 
-  /**
-   * Exempts a connection from eviction and from the timeout while a request is in progress.
-   *
-   * @returns the function to call once, when the request has ended
-   */
+  /** Exempts a connection from eviction and the timeout, until the result is called once. */
   hold(socket: Socket): () => void {
     const connection = this.#open.get(socket);
     if (connection === undefined) return () => {};
@@ -92,7 +77,6 @@ export class ConnectionLimit {
     else this.#counts.delete(connection.client);
   }
 
-  /** Destroys all connections. */
   closeAll(): void {
     for (const socket of this.#open.keys()) socket.destroy();
   }

@@ -14,10 +14,7 @@ export class ConnectionPool {
   #current: { readonly agent: Agent; readonly options: ConnectionOptions } | undefined;
   #isClosed = false;
 
-  /**
-   * Returns the Node.js `https.Agent` that pools connections for a request. A changed client
-   * certificate or CA closes the existing connections.
-   */
+  /** Returns the pool's `https.Agent`. A changed certificate or CA closes its connections. */
   agentFor(options: ConnectionOptions): Agent | false {
     if (this.#isClosed) return false;
     const { cert, ca } = this.#current?.options ?? {};
@@ -26,10 +23,7 @@ export class ConnectionPool {
     return this.#current.agent;
   }
 
-  /**
-   * Closes idle connections now, and busy connections after their responses. Later requests use
-   * non-persistent connections.
-   */
+  /** Closes each connection as soon as it is idle. Later connections are not persistent. */
   close(): void {
     this.#isClosed = true;
     this.#retire();

@@ -5,18 +5,12 @@ const TIMEOUT_MS = 120_000;
 /** Output of a helper that has no credentials for a registry (docker-credential-helpers `error.go`). */
 const NOT_FOUND = 'credentials not found in native keychain';
 
-/** Result of a request to a credential helper. */
 export type HelperAnswer =
   | { readonly kind: 'found'; readonly username: string; readonly secret: string }
   | { readonly kind: 'missing' }
   | { readonly kind: 'failed'; readonly reason: string };
 
-/**
- * Asks one of Docker's credential helpers for the credentials of a registry.
- *
- * @param program - Name of the helper, such as `docker-credential-pass`.
- * @param env - Environment of the helper, with the `PATH` that contains the helper.
- */
+/** Asks a helper such as `docker-credential-pass`, which the `PATH` of `env` must contain. */
 export function askCredentialHelper(
   program: string,
   registry: string,

@@ -2,7 +2,6 @@ import { readFile } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
 import { heldFile } from './program-files.ts';
 
-/** Media type of each file of the page. */
 const MEDIA_TYPES = {
   'index.html': 'text/html; charset=utf-8',
   'page.js': 'text/javascript; charset=utf-8',
@@ -11,19 +10,12 @@ const MEDIA_TYPES = {
   'icon.svg': 'image/svg+xml',
 };
 
-/** Static file of the dashboard's page. */
 export interface PageFile {
-  /** Value of the `Content-Type` header. */
   readonly type: string;
   readonly body: Uint8Array<ArrayBuffer>;
 }
 
-/**
- * Reads the files of the dashboard's page. A checkout bundles them from the sources.
- *
- * @returns each file by its name, such as `index.html`
- * @throws {Error} if a file is missing from the installation
- */
+/** Reads the page's files by name, such as `index.html`. A checkout bundles them first. */
 export async function loadDashboardPage(): Promise<ReadonlyMap<string, PageFile>> {
   const built = import.meta.url.endsWith('.ts') ? await bundleFromSources() : undefined;
   const files = new Map<string, PageFile>();

@@ -1,26 +1,16 @@
 import type { Socket } from 'node:net';
 import { type Engine, EngineError } from './engine.ts';
 
-/**
- * Docker Engine to proxy to, and the rule that selects which API requests the agent passes to that
- * engine.
- */
 export interface DockerProxy {
   readonly engine: Engine;
-  /**
-   * Checks whether an API request must be proxied to the Docker Engine. `path` excludes the query
-   * string.
-   */
+  /** Selects the requests for the engine. `path` excludes the query string. */
   readonly isForEngine: (method: string, path: string) => boolean;
 }
 
 /** Request line and header fields of an HTTP/1 request (RFC 9112 sections 3 and 5). */
 export interface RequestHead {
   readonly method: string;
-  /**
-   * Request target as the client sent it, such as `/v1.41/containers/json?all=1` or an absolute
-   * URL.
-   */
+  /** Target as the client sent it: `/v1.41/containers/json?all=1`, or an absolute URL. */
   readonly target: string;
   readonly version: string;
   /** HTTP header fields in their original order and capitalization. */
@@ -29,40 +19,23 @@ export interface RequestHead {
 
 /** First bytes received on a connection to the Docker API proxy. */
 interface Opening {
-  /** All bytes read from the client's connection so far. */
   readonly bytes: Buffer;
-  /**
-   * Length of the HTTP request line and headers in the received bytes. 0 if the headers are
-   * incomplete.
-   */
+  /** Length of the request line and headers in `bytes`. 0 if they are incomplete. */
   readonly headBytes: number;
 }
 
-/**
- * Maximum size of an HTTP request line plus headers, four times the limit of Node.js. The proxy
- * passes requests with larger headers to Node's HTTP server, which rejects them.
- */
+/** Four times the limit of Node.js. A larger head goes to Node's server, which rejects it. */
 const HEAD_BYTES_MAX = 64 * 1024;
 const LINE_FEED = 10;
 const CARRIAGE_RETURN = 13;
 
-/**
- * Pattern of the API paths that inspect a container, image, plugin or volume. `docker inspect`
- * tries these object types in its search for a name.
- */
+/** Paths of the object types that `docker inspect` tries in its search for a name. */
 const INSPECTION = /^(?:\/v\d+\.\d+)?\/(?:(?:containers|images|plugins)\/.+\/json|volumes\/[^/]+)$/;
 
-/** Byte sequence that ends the headers of an HTTP request. */
 const HEAD_END = '\r\n\r\n';
-/**
- * Pattern of a request line (RFC 9112 section 3). The method is a token, and the target contains no
- * whitespace.
- */
+/** RFC 9112 section 3. The method is a token, and the target contains no whitespace. */
 const REQUEST_LINE = /^([!#$%&'*+\-.^_`|~0-9A-Za-z]+) (\S+) (HTTP\/1\.[01])$/;
-/**
- * Pattern of a field line (RFC 9112 section 5). Whitespace before the colon and folded lines are
- * invalid.
- */
+/** RFC 9112 section 5. Whitespace before the colon and folded lines are invalid. */
 const FIELD_LINE = /^([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[ \t]*(.*?)[ \t]*$/;
 
 /**
@@ -113,10 +86,8 @@ export async function dockerProxy(
 }
 
 /**
- * Reads until a request head is complete, or until the bytes cannot form a valid head. Leaves the
- * socket paused.
- *
- * @returns undefined if the connection ends first
+ * Reads until a request head is complete or cannot become valid, and leaves the socket paused.
+ * Returns undefined if the connection ends first.
  */
 async function readOpening(socket: Socket): Promise<Opening | undefined> {
   const { promise, resolve } = Promise.withResolvers<Opening | undefined>();
@@ -135,10 +106,7 @@ async function readOpening(socket: Socket): Promise<Opening | undefined> {
   return opening;
 }
 
-/**
- * Checks whether the received bytes can still be an HTTP request. The first line must be incomplete
- * or end with CRLF.
- */
+/** The first line of a request must be incomplete or end with CRLF. */
 function mayBecomeHead(bytes: Buffer): boolean {
   const end = bytes.indexOf(LINE_FEED);
   return end < 0 || (end > 1 && bytes[end - 1] === CARRIAGE_RETURN);
@@ -194,10 +162,7 @@ function statusLineOf(method: string, path: string, { status }: EngineError): st
   return isInspection ? '404 Not Found' : '501 Not Implemented';
 }
 
-/**
- * Sends an HTTP error response when the Docker Engine is unavailable. Discards further input until
- * the client closes the connection.
- */
+/** Answers for an unavailable engine, and discards further input until the client closes. */
 function refuse(socket: Socket, head: RequestHead, error: EngineError): void {
   const { method, target } = head;
   const request = `${method} ${target.replace(/\?.*$/s, '')}`;
@@ -214,22 +179,13 @@ function refuse(socket: Socket, head: RequestHead, error: EngineError): void {
   socket.resume();
 }
 
-/**
- * Returns the length of the request head at the start of `bytes`, including the final empty line.
- *
- * @returns 0 if the head is incomplete
- */
+/** Returns the length of the head with its final empty line, or 0 if it is incomplete. */
 export function headLength(bytes: Buffer): number {
   const end = bytes.indexOf(HEAD_END, 0, 'latin1');
   return end < 0 ? 0 : end + HEAD_END.length;
 }
 
-/**
- * Parses a request head.
- *
- * @param bytes - Exactly the number of bytes that {@link headLength} returned.
- * @returns undefined if the head is not valid HTTP/1
- */
+/** Parses exactly {@link headLength} bytes. Returns undefined unless they are valid HTTP/1. */
 export function parseRequestHead(bytes: Buffer): RequestHead | undefined {
   const [requestLine = '', ...lines] = bytes.toString('latin1').split('\r\n').slice(0, -2);
   const [, method, target, version] = REQUEST_LINE.exec(requestLine) ?? [];
@@ -243,16 +199,12 @@ export function parseRequestHead(bytes: Buffer): RequestHead | undefined {
   return { method, target, version, fields };
 }
 
-/** Serializes the request line and headers of an HTTP request. */
 export function formatRequestHead({ method, target, version, fields }: RequestHead): Buffer {
   const lines = fields.map(([name, value]) => `${name}: ${value}\r\n`);
   return Buffer.from(`${method} ${target} ${version}\r\n${lines.join('')}\r\n`, 'latin1');
 }
 
-/**
- * Returns the members of a list-valued header such as `Connection`, from all its lines (RFC 9110
- * section 5.6.1).
- */
+/** Returns the members of a list-valued header, from all its lines (RFC 9110 section 5.6.1). */
 export function listField(head: RequestHead, name: string): readonly string[] {
   return head.fields
     .filter(([field]) => field.toLowerCase() === name)
@@ -262,10 +214,8 @@ export function listField(head: RequestHead, name: string): readonly string[] {
 }
 
 /**
- * Rewrites a request head so that the connection closes after this request. Keeps the client's
- * other connection options, such as `Upgrade`.
- *
- * @param via - Name of this proxy for the `Via` header (RFC 9110 section 7.6.3).
+ * Rewrites a head so that the connection closes after this request. Keeps other options, such as
+ * `Upgrade`. `via` names this proxy (RFC 9110 section 7.6.3).
  */
 export function forOneConnection(head: RequestHead, via: string): RequestHead {
   const dropped = ['connection', 'keep-alive', 'proxy-connection'];

@@ -6,17 +6,13 @@ import { createConnection, type Socket } from 'node:net';
 import { Readable } from 'node:stream';
 import { jsonHeaders, sendRequest } from './http-request.ts';
 
-/** Reason why the engine is unavailable. */
 export type EngineErrorDetail =
   /** The Docker Engine's socket does not exist, or the agent is configured without an engine. */
   | { readonly code: 'NO_ENGINE' }
   /** The engine refused the connection, closed it before responding, or timed out. */
   | { readonly code: 'ENGINE_AWAY' };
 
-/**
- * Error for an unavailable Docker Engine. The error message is a sentence fragment that callers
- * embed in their own messages.
- */
+/** Error for an unavailable engine. Its message is a fragment that callers embed in theirs. */
 export class EngineError extends Error {
   override readonly name = 'EngineError';
   readonly detail: EngineErrorDetail;
@@ -26,10 +22,7 @@ export class EngineError extends Error {
     this.detail = detail;
   }
 
-  /**
-   * HTTP status for the error: 501 if the host has no Docker Engine, 503 if the engine does not
-   * respond.
-   */
+  /** 501 if the host has no Docker Engine, 503 if the engine does not respond. */
   get status(): 501 | 503 {
     return this.detail.code === 'NO_ENGINE' ? 501 : 503;
   }
@@ -59,27 +52,17 @@ const HOP_BY_HOP = ['connection', 'keep-alive', 'transfer-encoding', 'trailer', 
 export class Engine {
   /** Path of the engine's socket. Undefined if the agent is configured without an engine. */
   readonly socketPath: string | undefined;
-  /**
-   * Name of this agent in the `Via` header of its requests to the Docker Engine. An incoming
-   * request with this name reveals a proxy loop.
-   */
+  /** Name of this agent in `Via`. An incoming request with this name reveals a proxy loop. */
   readonly via: string = `weft-${randomUUID()}`;
   readonly #ownSocketPath: string;
 
-  /**
-   * @param ownSocketPath - Path of the agent's own socket, which is never used as an engine socket.
-   */
+  /** @param ownSocketPath - The agent's own socket, which is never used as the engine's. */
   constructor(socketPath: string | undefined, ownSocketPath: string) {
     this.socketPath = socketPath;
     this.#ownSocketPath = ownSocketPath;
   }
 
-  /**
-   * Checks whether an HTTP request has already passed through this agent. In that case the
-   * configured Docker Engine socket loops back to the agent.
-   *
-   * @param via - Members of the request's `Via` header.
-   */
+  /** Checks the members of a `Via` header for a loop from the engine's socket to this agent. */
   hasSent(via: readonly string[]): boolean {
     return via.some((hop) => hop.trim().endsWith(` ${this.via}`));
   }
@@ -91,11 +74,7 @@ export class Engine {
       : `no engine serves ${this.socketPath} on this host`;
   }
 
-  /**
-   * Opens a connection to the engine.
-   *
-   * @throws {EngineError} if there is no engine, or the engine refuses the connection
-   */
+  /** @throws {EngineError} if there is no engine, or it refuses the connection */
   async connect(): Promise<Socket> {
     const path = this.socketPath;
     if (path === undefined || (await this.#isOwnSocket(path))) throw this.#missing();
@@ -138,10 +117,7 @@ export class Engine {
     }
   }
 
-  /**
-   * Returns the error for a connection to the Docker Engine that failed before the response
-   * arrived.
-   */
+  /** Returns the error for a connection that failed before the response arrived. */
   away(cause?: unknown): EngineError {
     const reason = cause instanceof Error ? reasonOf(cause) : 'it closed the connection';
     return new EngineError(

@@ -1,6 +1,5 @@
 import { newerFormat } from '../core/migration.ts';
 
-/** Reason why one of weft's own files cannot be read or written. */
 export type FileErrorDetail =
   /** The file is damaged. weft has left the file unchanged. */
   | { readonly code: 'FILE_DAMAGED'; readonly path: string; readonly reason: string }
@@ -14,9 +13,7 @@ export type FileErrorDetail =
   /** The disk is full, read-only or broken. */
   | { readonly code: 'DISK_REFUSES'; readonly path: string; readonly reason: string };
 
-/**
- * Descriptions of the error codes that indicate a disk problem rather than a problem with one file.
- */
+/** Error codes that indicate a problem of the disk rather than of one file. */
 const DISK_FAULTS: Readonly<Record<string, string>> = {
   ENOSPC: 'no space is left on its disk',
   EDQUOT: 'the disk quota is used up',
@@ -25,10 +22,7 @@ const DISK_FAULTS: Readonly<Record<string, string>> = {
 };
 
 export interface FileErrorOptions extends ErrorOptions {
-  /**
-   * Advice on how the user can fix the file problem, such as a command to run. The advice is
-   * appended to the error message.
-   */
+  /** Remedy that is appended to the message, such as a command to run. */
   readonly advice?: string | undefined;
 }
 
@@ -54,9 +48,7 @@ export function diskFault(error: unknown): string | undefined {
   return fault && `${fault} (${code})`;
 }
 
-/**
- * Wraps a disk error in a {@link FileError} that names the file. Returns other errors unchanged.
- */
+/** Wraps a disk error in a {@link FileError}. Returns other errors unchanged. */
 export function toFileError(path: string, error: unknown): unknown {
   const reason = error instanceof FileError ? undefined : diskFault(error);
   if (reason === undefined) return error;

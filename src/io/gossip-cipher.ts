@@ -5,15 +5,9 @@ const TAG_BYTES = 16;
 
 type GcmName = 'aes-128-gcm' | 'aes-192-gcm' | 'aes-256-gcm';
 
-/**
- * AES-GCM for gossip messages, using the OpenSSL of Node.js. Each raw key is converted to a
- * `KeyObject` once and then cached.
- */
+/** AES-GCM for gossip messages, using the OpenSSL of Node.js. */
 export class NodeGossipCipher implements GossipCipher {
-  /**
-   * Cache of Node.js `KeyObject`s, keyed by the identity of the raw key's byte array. The gossip
-   * {@link Keyring} keeps the same array while the key is installed.
-   */
+  /** Cache by the key's array, which the {@link Keyring} keeps while the key is installed. */
   readonly #keys = new WeakMap<Uint8Array, { readonly name: GcmName; readonly key: KeyObject }>();
 
   seal(key: Uint8Array, nonce: Uint8Array, plaintext: Uint8Array, data: Uint8Array): Uint8Array {

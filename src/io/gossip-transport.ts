@@ -18,19 +18,11 @@ import { REFUSALS } from '../gossip/stream-envelope.ts';
 import { ConnectionLimit } from './connection-limit.ts';
 import { limitSegments } from './linux/tcp-segments.ts';
 
-/**
- * Maximum number of concurrent inbound gossip connections over TCP (memberlist
- * `maxPushPullRequests`).
- */
+/** Maximum number of inbound TCP connections (memberlist `maxPushPullRequests`). */
 const STREAMS_IN_MAX = 128;
-/**
- * Maximum number of concurrent outbound gossip connections over TCP. memberlist has no such limit.
- */
+/** Maximum number of outbound TCP connections. memberlist has no such limit. */
 const STREAMS_OUT_MAX = 64;
-/**
- * Maximum time by which Node.js fires a timer early. An early gossip timer would find nothing due
- * and need a second wake-up.
- */
+/** Node.js fires a timer up to this much early, which would cost a second wake-up. */
 const TIMER_SLACK_MS = 1;
 
 /**
@@ -51,41 +43,25 @@ export interface GossipTransportDeps {
   readonly log: Log;
 }
 
-/** Bind address and event callback of a {@link GossipTransport}. */
 export interface GossipTransportOptions {
-  /**
-   * Local address to which the gossip sockets bind. The default is the advertised gossip address.
-   */
+  /** The default is the advertised address. */
   readonly bindAddress?: string;
-  /**
-   * Called for each gossip event, in order, after the protocol state has been updated. Must not
-   * throw.
-   */
+  /** Called for each event, in order, after the protocol state is updated. Must not throw. */
   readonly onEvent: (event: GossipEvent) => void;
   /** Takes over an inbound connection that begins with a TLS handshake, which is still unread. */
   readonly onTls?: (socket: Socket) => void;
 }
 
-/**
- * Reason why no message could be read from a gossip TCP connection. Each reason has its own
- * counter.
- */
+/** Reason why no message could be read from a TCP connection. Each has its own counter. */
 type StreamFault = StreamDrop | 'closed' | 'timeout' | 'no-memory' | 'tls';
 
-/** Parser, timeout and memory budget for reading one message from a gossip TCP connection. */
 interface StreamReading {
   /** New message parser for this gossip TCP connection. Each parser reads exactly one message. */
   readonly reader: StreamReader;
-  /**
-   * Timeout for receiving the complete gossip message. Bytes that trickle in do not extend the
-   * timeout.
-   */
+  /** Timeout for the complete message. Bytes that trickle in do not extend it. */
   readonly timeoutMs: number;
   readonly budget: StreamBudget;
-  /**
-   * Checks whether the gossip connection should stay open after a read failure, so that the caller
-   * can send an error response.
-   */
+  /** Selects the failures that leave the connection open for an error response. */
   readonly keepRefused?: (reason: StreamFault) => boolean;
   /** True if a connection that begins with a TLS handshake stays open and unread. */
   readonly allowsTls?: boolean;
@@ -101,10 +77,7 @@ export class GossipTransport {
   readonly #log: Log;
   readonly #options: GossipTransportOptions;
   readonly #budget = new StreamBudget();
-  /**
-   * Counters of gossip transport errors, by reason. The map is BOUNDED, because the set of reasons
-   * is fixed.
-   */
+  /** Errors by reason. The map is BOUNDED by the fixed set of reasons. */
   readonly #counters = new Map<string, number>();
   /** Open inbound gossip TCP connections. Each counts as idle, because a peer needs only moments. */
   readonly #streamsIn = new ConnectionLimit({ connectionsMax: STREAMS_IN_MAX }, () =>
@@ -119,10 +92,7 @@ export class GossipTransport {
   #server: Server | undefined;
   #timer: NodeJS.Timeout | undefined;
   #timerAtMs = Number.POSITIVE_INFINITY;
-  /**
-   * Callbacks that wait for other nodes to confirm gossiped endpoint changes, by request ID. The
-   * map is BOUNDED by the number of pending confirmation requests.
-   */
+  /** Callbacks by request ID. The map is BOUNDED by the pending confirmation requests. */
   readonly #settling = new Map<number, (missing: readonly string[]) => void>();
   #left: Promise<void> | undefined;
   #onLeft: (() => void) | undefined;
@@ -134,11 +104,7 @@ export class GossipTransport {
     this.#options = options;
   }
 
-  /**
-   * Binds the UDP and TCP gossip sockets and starts the gossip protocol.
-   *
-   * @throws {Error} if the address or port cannot be bound, in which case no socket stays open
-   */
+  /** Binds the UDP and TCP sockets and starts the protocol. A failure leaves no socket open. */
   async start(): Promise<void> {
     const { address, port } = this.#gossip.config;
     const host = this.#options.bindAddress ?? address;
@@ -167,18 +133,12 @@ export class GossipTransport {
     this.#arm();
   }
 
-  /**
-   * Joins the gossip cluster through the given seed nodes, and retries while no other member is
-   * known. Call {@link start} first.
-   */
+  /** Joins through the seeds, and retries while no other member is known. Follows `start`. */
   join(seeds: readonly PeerAddress[]): void {
     this.#perform(this.#gossip.join(seeds, this.#clock.nowMs()));
   }
 
-  /**
-   * Tries immediately to join the given gossip seed nodes, including seeds that did not respond
-   * before.
-   */
+  /** Tries the seeds at once, including those that did not respond before. */
   seek(seeds: readonly PeerAddress[]): void {
     this.#perform(this.#gossip.seek(seeds, this.#clock.nowMs()));
   }
@@ -189,11 +149,8 @@ export class GossipTransport {
   }
 
   /**
-   * Waits until all live nodes confirm that they have applied the gossiped endpoint changes, or
-   * until a timeout.
-   *
-   * @param nodes - Other nodes whose changes must be confirmed, in addition to this node's changes.
-   * @returns the names of the nodes that have not confirmed
+   * Waits until all live nodes confirm the endpoint changes of this node and of `nodes`, or until a
+   * timeout. Returns the names of the nodes that have not confirmed.
    */
   requestConfirmation(nodes: readonly string[]): Promise<readonly string[]> {
     const { effects, id } = this.#gossip.requestConfirmation(nodes, this.#clock.nowMs());
@@ -203,18 +160,12 @@ export class GossipTransport {
     });
   }
 
-  /**
-   * Responds to a peer's confirmation request: this node has applied the gossiped endpoint changes
-   * in question.
-   */
+  /** Tells a peer that this node has applied the endpoint changes that it asked about. */
   confirm(asked: Parameters<Gossip['confirm']>[0]): void {
     this.#perform(this.#gossip.confirm(asked));
   }
 
-  /**
-   * Broadcasts that this node is leaving the gossip cluster. Resolves after the broadcast has been
-   * retransmitted often enough.
-   */
+  /** Broadcasts this node's departure. Resolves when it has been retransmitted often enough. */
   leave(): Promise<void> {
     if (this.#left === undefined) {
       this.#left = new Promise((resolve) => {
@@ -225,10 +176,7 @@ export class GossipTransport {
     return this.#left;
   }
 
-  /**
-   * Closes all gossip connections and releases the gossip port. Safe to call at any time, and more
-   * than once.
-   */
+  /** Closes all connections and releases the port. Safe at any time, and more than once. */
   async close(): Promise<void> {
     clearTimeout(this.#timer);
     const { udp, server } = { udp: this.#udp, server: this.#server };
@@ -252,7 +200,6 @@ export class GossipTransport {
     this.#perform(this.#gossip.sendDirect(to, payload));
   }
 
-  /** Returns the counters of dropped gossip messages and socket failures, by reason. */
   counters(): Record<string, number> {
     return { ...this.#gossip.counters(), ...Object.fromEntries(this.#counters) };
   }
@@ -299,8 +246,7 @@ export class GossipTransport {
     if (this.#udp === undefined) return;
     const atMs = this.#gossip.nextDeadlineMs();
     if (Math.abs(atMs - this.#timerAtMs) < TIMER_SLACK_MS) return;
-    // Leave an overdue gossip timer alone. Otherwise a steady stream of packets could postpone the
-    // timer forever.
+    // Leave an overdue timer alone, or a steady stream of packets could postpone it forever.
     if (this.#timerAtMs <= this.#clock.nowMs()) return;
     clearTimeout(this.#timer);
     this.#timerAtMs = atMs;
@@ -340,12 +286,8 @@ export class GossipTransport {
   }
 
   /**
-   * Sends a gossip message to a peer over TCP and reads the response.
-   *
-   * @param kind - Purpose of the request, such as `ping`. Only one request per purpose and peer
-   *   runs
-   *   at a time.
-   * @returns undefined if there is no usable response, in which case a counter is incremented
+   * Sends a message over TCP and reads the response. Only one request per `kind` and peer runs at a
+   * time. Without a usable response, counts the failure and returns undefined.
    */
   async #exchange(
     kind: string,
@@ -382,10 +324,7 @@ export class GossipTransport {
     return socket;
   }
 
-  /**
-   * Closes an outbound gossip connection, so that a new request with the same purpose and peer can
-   * start at once.
-   */
+  /** Closes an outbound connection, so that a request with the same key can start at once. */
   #end(socket: Socket, key: string): void {
     if (this.#streamsOut.get(key) === socket) this.#streamsOut.delete(key);
     socket.destroy();
@@ -426,18 +365,14 @@ export class GossipTransport {
     socket.end(reply);
   }
 
-  /**
-   * Handles a gossip request received over TCP. Returns the response in wire format, or undefined
-   * if there is no response.
-   */
+  /** Returns the response to a TCP request in wire format, if there is one. */
   #replyTo(request: StreamMessage, { address }: PeerAddress): Uint8Array | undefined {
     const gossip = this.#gossip;
     const nowMs = this.#clock.nowMs();
     let reply: Uint8Array | undefined;
     if (request.kind === 'ping') reply = gossip.streamPong(request);
     else if (request.kind === 'user') {
-      // The TCP request does not include the sender's gossip port. Assume this node's own port,
-      // because most clusters use one port everywhere.
+      // The request lacks the sender's port. Most clusters use the same port everywhere.
       const from = { address, port: gossip.config.port };
       const taken = gossip.streamUser(request.payload, from, nowMs);
       this.#perform(taken.effects);
@@ -471,10 +406,7 @@ export class GossipTransport {
 class StreamBudget {
   #bytes = 0;
 
-  /**
-   * Reserves memory for bytes received on a gossip connection. Returns false and reserves nothing
-   * if the shared budget would be exceeded.
-   */
+  /** Reserves memory, unless that would exceed the budget. */
   take(bytes: number): boolean {
     if (this.#bytes + bytes > STREAMS_BYTES_MAX) return false;
     this.#bytes += bytes;
@@ -487,10 +419,8 @@ class StreamBudget {
 }
 
 /**
- * Reads one gossip message from a peer's TCP connection. Leaves the socket open on success.
- * Destroys the socket on failure, unless `keepRefused` returns true.
- *
- * @returns the message or the reason for the failure. The promise never rejects.
+ * Reads one message, or returns the reason for the failure. Never rejects. A failure destroys the
+ * socket, unless `keepRefused` returns true.
  */
 function readStream(
   socket: Socket,

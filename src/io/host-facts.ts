@@ -18,10 +18,7 @@ export interface Underlay {
   readonly address: string;
   /** MTU of the interface, or the smallest MTU of its routes if that is lower. */
   readonly mtuBytes: number;
-  /**
-   * True if no interface has this host's underlay address any more. The interface name and MTU then
-   * keep their last known values.
-   */
+  /** True if no interface has the address any more. Name and MTU are the last known ones. */
   readonly isMissing?: true;
 }
 
@@ -41,10 +38,7 @@ export interface LostUnderlay {
   readonly ignoredAddresses: ReadonlySet<string>;
 }
 
-/**
- * Prefix of the link-local addresses that a host assigns itself when no DHCP server responds (RFC
- * 3927).
- */
+/** Addresses that a host assigns itself when no DHCP server responds (RFC 3927). */
 const LINK_LOCAL_PREFIX = '169.254.';
 
 /** Interface that cannot be the underlay, because it is weft's own. A killed agent may leave it. */
@@ -95,27 +89,18 @@ export async function findUnderlay(ip: IpCommand, wanted: string | undefined): P
   return await underlayOf(ip, chosen, addressOf(chosen) ?? '');
 }
 
-/**
- * Finds the interface that has the given address.
- *
- * @returns `undefined` if this host does not have the address
- */
+/** Finds the interface that has `address`. */
 export async function underlayWith(ip: IpCommand, address: string): Promise<Underlay | undefined> {
   const link = (await ip.interfaces()).find((one) => hasAddress(one, address));
   return link && (await underlayOf(ip, link, address));
 }
 
-/** Lists the addresses of all interfaces. */
 export async function hostAddresses(ip: IpCommand): Promise<ReadonlySet<string>> {
   const links = await ip.interfaces();
   return new Set(links.flatMap(({ addresses }) => addresses.map(({ address }) => address)));
 }
 
-/**
- * Chooses a replacement for a lost underlay address, from the same address family.
- *
- * @returns `undefined` if there is no suitable address yet
- */
+/** Chooses a replacement from the same address family, if there is a suitable one yet. */
 export async function replaceUnderlay(
   ip: IpCommand,
   { address, device, anyDevice, ignoredDevice, ignoredAddresses }: LostUnderlay,
@@ -159,10 +144,7 @@ async function chooseWanted(
   );
 }
 
-/**
- * Normalizes an IPv6 address to the notation that `ip addr` prints. Returns invalid input
- * unchanged, which then matches no interface address.
- */
+/** Returns an IPv6 address as `ip addr` prints it, and invalid input unchanged. */
 function canonical(text: string): string {
   try {
     return parseIpv6(text);
@@ -253,7 +235,6 @@ export function usableCores(): number {
   return availableParallelism();
 }
 
-/** Returns this host's platform, CPU count and memory size. */
 export function machineFacts(): {
   readonly platform: { readonly architecture: string; readonly os: string };
   readonly resources: { readonly nanoCpus: number; readonly memoryBytes: number };

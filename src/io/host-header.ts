@@ -1,9 +1,6 @@
 import { isIpAddress } from '../core/net/ip.ts';
 
-/**
- * Pattern of names that public DNS cannot resolve: names without a dot, and subdomains of
- * `localhost`.
- */
+/** Names that public DNS cannot resolve: those without a dot, and subdomains of `localhost`. */
 const LOCAL_NAME = /^(?:[a-z\d_-]+|(?:[a-z\d_-]+\.)+localhost)$/i;
 
 /** Checks whether `host` is an address or name of the loopback interface. */
@@ -12,12 +9,9 @@ export function isLoopbackHost(host: string): boolean {
 }
 
 /**
- * Checks whether a request's `Host` header names this host, to prevent DNS rebinding. An attacker's
- * domain could resolve to 127.0.0.1, which would let its scripts read the responses. Names without
- * a dot are accepted, because a public domain always contains one.
- *
- * @param header - The request's `Host` header, which browsers always send.
- * @param hostname - Name of this host, which may contain dots.
+ * Checks whether a `Host` header names this host, to prevent DNS rebinding. An attacker's domain
+ * could resolve to 127.0.0.1, which would let its scripts read the responses. Names without a dot
+ * are accepted, because a public domain always contains one.
  */
 export function isForThisHost(header: string | null, hostname: string): boolean {
   const name = (header ?? '').replace(/:\d*$/, '').replace(/\.$/, '');

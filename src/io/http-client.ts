@@ -11,12 +11,8 @@ import {
   sendRequest,
 } from './http-request.ts';
 
-/** Reason why a request got no usable response. */
 export type HttpErrorDetail =
-  /**
-   * The connection failed or broke. `systemCode` is the operating system's error code, such as
-   * ENOENT.
-   */
+  /** The connection failed or broke, with a system error such as ENOENT. */
   | { readonly code: 'UNREACHABLE'; readonly systemCode: string }
   /** The connection had no traffic for `timeoutMs`. */
   | { readonly code: 'TIMED_OUT'; readonly timeoutMs: number }
@@ -47,17 +43,10 @@ export class HttpError extends Error {
 export interface HttpClientOptions {
   /** Name of the server in error messages, such as `the weft agent`. */
   readonly peerName: string;
-  /** HTTP headers that the client adds to every request. */
   readonly headers?: Readonly<Record<string, string>>;
-  /**
-   * Maximum time to keep retrying an HTTP request while the server is starting or responds with
-   * `Retry-After`. By default, there are no retries.
-   */
+  /** Time to retry while the server is starting or sends `Retry-After`. The default is none. */
   readonly retryTimeoutMs?: number;
-  /**
-   * Checks whether a server that is not listening yet is starting. Requests to a starting server
-   * are retried.
-   */
+  /** Checks whether a server that does not listen yet is starting, and so worth a retry. */
   readonly isStarting?: () => Promise<boolean>;
   /** Called each time before the HTTP client waits to retry a request. */
   readonly onWait?: () => void;
@@ -79,32 +68,17 @@ export interface HttpRequestOptions {
   readonly headers?: Readonly<Record<string, string>>;
   /** Idle timeout of this request's connection. Overrides {@link HttpClientOptions.timeoutMs}. */
   readonly timeoutMs?: number;
-  /**
-   * Separate timeout for the TLS handshake, to allow for a busy server. By default, the connect
-   * timeout includes the handshake.
-   */
+  /** Separate timeout for a busy server's TLS handshake. By default, it is part of connecting. */
   readonly handshakeTimeoutMs?: number;
-  /**
-   * Abort signal of the HTTP request. After an abort, the call or its response stream throws the
-   * abort reason.
-   */
+  /** After an abort, the call or its response stream throws the abort reason. */
   readonly signal?: AbortSignal;
-  /**
-   * Pool of persistent TLS connections. Only an idempotent request without a streamed body may use
-   * the pool.
-   */
+  /** Only an idempotent request without a streamed body may use a pool. */
   readonly pool?: ConnectionPool | undefined;
 }
 
-/**
- * Default idle timeout of an HTTP connection. The timeout is long enough for a cluster join, but
- * still detects a hung server.
- */
+/** Default idle timeout: long enough for a cluster join, but it still detects a hung server. */
 const TIMEOUT_MS_DEFAULT = 60_000;
-/**
- * Timeout for opening a TLS connection. A powered-off host never responds, and the caller may have
- * other servers to try.
- */
+/** A powered-off host never responds, and the caller may have other servers to try. */
 const CONNECT_TIMEOUT_MS = 3_000;
 /** Interval between two attempts to reach a server that is starting. */
 const START_RETRY_MS = 250;
@@ -113,10 +87,7 @@ const REPLY_BYTES_MAX = 256 * 1024 * 1024;
 /** Maximum size of an error response. A larger response causes a BAD_REPLY error. */
 const REFUSAL_BYTES_MAX = 64 * 1024;
 
-/**
- * Descriptions of connection errors for error messages, by system error code. Errors not listed
- * here are shown by their code.
- */
+/** Descriptions of connection errors by system code. Other errors are shown by their code. */
 const REASONS: Readonly<Record<string, string>> = {
   ENOENT: 'there is no such socket',
   ECONNREFUSED: 'the connection was refused',
@@ -145,12 +116,8 @@ export class HttpClient {
   }
 
   /**
-   * Sends a request and reads the complete response.
-   *
-   * @param path - Absolute path without a query.
-   * @returns the parsed JSON, or undefined if the response has no body
-   * @throws {HttpError} if the server is unreachable, returns an error status, or sends invalid
-   *   JSON
+   * Returns the parsed response, or undefined if it has no body. `path` has no query. Throws an
+   * {@link HttpError} for an unreachable server, an error status or invalid JSON.
    */
   async json(method: string, path: string, options: HttpRequestOptions = {}): Promise<unknown> {
     const response = await this.#sendWithRetries(method, path, options, false);
@@ -248,10 +215,7 @@ export class HttpClient {
     return response;
   }
 
-  /**
-   * Converts an error response to an {@link HttpError}. The body is Docker's `{"message"}` or plain
-   * text.
-   */
+  /** The body of an error response is Docker's `{"message"}` or plain text. */
   async #refusal(response: IncomingMessage, signal: AbortSignal | undefined): Promise<HttpError> {
     const status = response.statusCode ?? 0;
     const text = await this.#readText(response, REFUSAL_BYTES_MAX, signal);
@@ -322,12 +286,7 @@ export function formatHttpAddress(address: HttpAddress): string {
   return formatHostPort(address.host, address.port);
 }
 
-/**
- * Streams an HTTP request body. Connection failures are reported through the request's 'error'
- * event.
- *
- * @param onFailure - Receives the error that `chunks` threw, before the request is aborted.
- */
+/** `onFailure` gets an error of `chunks` before the abort. Other failures are 'error' events. */
 async function sendStream(
   request: ClientRequest,
   chunks: AsyncIterable<Uint8Array>,

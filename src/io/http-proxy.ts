@@ -4,10 +4,7 @@ import type { ConnectionOptions } from 'node:tls';
 import type { ConnectionPool } from './connection-pool.ts';
 import { sendRequest } from './http-request.ts';
 
-/**
- * Headers that a proxy does not forward: the hop-by-hop headers (RFC 9110 7.6.1), and `Host`, which
- * is regenerated.
- */
+/** Headers that are not forwarded: hop-by-hop ones (RFC 9110 7.6.1), and `Host`, which is new. */
 const HOP_BY_HOP: ReadonlySet<string> = new Set([
   'connection',
   'keep-alive',
@@ -21,7 +18,6 @@ const HOP_BY_HOP: ReadonlySet<string> = new Set([
 /** Statuses whose responses have no body (Fetch standard, null body status). */
 const WITHOUT_BODY: ReadonlySet<number> = new Set([204, 205, 304]);
 
-/** Server that a request is forwarded to, with the options for forwarding. */
 export interface ForwardTarget {
   readonly host: string;
   readonly port: number;
@@ -38,17 +34,11 @@ export interface ForwardTarget {
    * Otherwise the request could hang on a partitioned server.
    */
   readonly failover: Promise<void>;
-  /**
-   * Pool of persistent connections, for forwarding an idempotent HTTP request. A request with a
-   * streamed body does not use the pool.
-   */
+  /** Connections for an idempotent request. A streamed body does not use them. */
   readonly pool?: ConnectionPool | undefined;
 }
 
-/**
- * Error for a connection or TLS handshake that failed. The request was not sent, so a retry on any
- * server is safe.
- */
+/** Failure before the request was sent, so a retry on any server is safe. */
 export class NotSentError extends Error {
   override readonly name = 'NotSentError';
 }
@@ -104,8 +94,7 @@ async function* untilDisconnect(response: IncomingMessage): AsyncGenerator<Uint8
   try {
     yield* response;
   } catch {
-    // Ignore the broken connection. The HTTP client detects a truncated body from the
-    // Content-Length or an incomplete last line.
+    // The client detects the truncation from the Content-Length or an incomplete last line.
   }
 }
 

@@ -3,7 +3,6 @@ import type { Socket } from 'node:net';
 import type { ConnectionOptions } from 'node:tls';
 import type { ConnectionPool } from './connection-pool.ts';
 
-/** Address of an HTTP server. */
 export type HttpAddress =
   | { readonly kind: 'unix'; readonly path: string }
   | { readonly kind: 'tcp'; readonly host: string; readonly port: number }
@@ -31,19 +30,13 @@ export interface OutgoingRequest {
   readonly signal?: AbortSignal | undefined;
   /** Timeout for opening a TLS connection. Includes the handshake unless `handshakeTimeoutMs` is set. */
   readonly connectTimeoutMs?: number;
-  /**
-   * Timeout for the TLS handshake, counted from when the TCP connection is established. Applies
-   * only if `connectTimeoutMs` is also set.
-   */
+  /** Timeout for TLS, counted from the TCP connection. Applies only with `connectTimeoutMs`. */
   readonly handshakeTimeoutMs?: number | undefined;
   /** Timeout for the response headers, counted from the start of the request. */
   readonly responseTimeoutMs?: number | undefined;
   /** Timeout for a connection without traffic. Expiry causes an {@link IdleTimeoutError}. */
   readonly idleTimeoutMs?: number;
-  /**
-   * True if the response body is a long-lived stream. The idle timeout then stops applying once the
-   * response headers arrive.
-   */
+  /** True for a long-lived response, whose idle timeout ends when its headers arrive. */
   readonly isStreaming?: boolean;
   /**
    * Promise that resolves when another server replaces the request's target server (failover). A
@@ -70,24 +63,16 @@ export class IdleTimeoutError extends Error {
   }
 }
 
-/**
- * Timeout for a pending request's response headers, once a failover has replaced the target server.
- */
+/** Timeout for the response headers, once a failover has replaced the server. */
 const FAILOVER_GRACE_MS = 2_000;
 
-/**
- * Callbacks that notify open HTTP requests of a server failover, grouped by failover promise. The
- * number of callbacks is BOUNDED by the number of open requests.
- */
+/** Callbacks by failover promise. Their number is BOUNDED by the open requests. */
 const FAILOVER_CALLBACKS = new WeakMap<Promise<void>, Set<() => void>>();
 
 /**
  * Sends an HTTP/1.1 request and returns the response, whatever its status, as soon as the headers
- * arrive. Retries once on a new connection if the server has closed a pooled connection. After a
- * protocol upgrade, the caller owns the response's `socket`.
- *
- * @throws if the request fails before the response headers arrive. The optional `mapError` callback
- *   converts the error.
+ * arrive. Retries once on a new connection if the server has closed a pooled one. After a protocol
+ * upgrade, the caller owns the response's `socket`.
  */
 export function sendRequest(outgoing: OutgoingRequest): Promise<IncomingMessage> {
   const { server, body, signal, mapError = (error) => error } = outgoing;
@@ -185,10 +170,7 @@ function applyTimeouts(request: ClientRequest, outgoing: OutgoingRequest): void 
   if (idleTimeoutMs !== undefined) limitIdle(request, idleTimeoutMs, outgoing.isStreaming === true);
 }
 
-/**
- * Fails an HTTP request with ETIMEDOUT if a timeout expires or a server failover occurs before the
- * TLS handshake completes.
- */
+/** Fails a request with ETIMEDOUT at a timeout or a failover before the TLS handshake ends. */
 function limitConnect(
   request: ClientRequest,
   timeoutMs: number,

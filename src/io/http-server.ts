@@ -48,26 +48,18 @@ export type PeerHandler = (
   bindings: { readonly peer: Peer },
 ) => Response | Promise<Response>;
 
-/** Address that a server listens on. */
 export type ListenAddress =
   | { readonly kind: 'unix'; readonly path: string }
   | { readonly kind: 'tcp'; readonly host: string; readonly port: number };
 
-/** A listening HTTP server. */
 export interface HttpServer {
   /** TCP port of the server, or 0 for a unix socket. */
   readonly port: number;
   /** Checks whether the unix socket's file was deleted, which makes the server unreachable. */
   isFileMissing(): Promise<boolean>;
-  /**
-   * Recreates the HTTP server's deleted unix socket file. Existing connections stay open.
-   *
-   * @throws {Error} if the server cannot listen on the address
-   */
+  /** Recreates a deleted socket file, or throws. Existing connections stay open. */
   restoreFile(): Promise<void>;
-  /**
-   * Stops the HTTP server and closes all its connections, including those with streamed responses.
-   */
+  /** Also closes all connections, including those with streamed responses. */
   close(): Promise<void>;
 }
 
@@ -142,12 +134,7 @@ export interface TlsAcceptor extends Pick<TlsServer, 'setIdentity' | 'close'> {
   accept(socket: Socket): void;
 }
 
-/**
- * Starts a manager's HTTPS server.
- *
- * @param onUpgrade - Takes over a node's connection that requests a protocol upgrade.
- * @throws {Error} if the address is in use or not permitted
- */
+/** Starts a manager's HTTPS server. `onUpgrade` takes over a node's upgraded connection. */
 export async function serveTls(
   handler: PeerHandler,
   address: { readonly host: string; readonly port: number },

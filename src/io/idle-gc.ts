@@ -7,37 +7,19 @@ import { releaseProgramPages } from './linux/program-pages.ts';
 
 /** Interval between checks of a thread's utilization and heap size. */
 const CHECK_INTERVAL_MS = 2_000;
-/**
- * Maximum event loop utilization at which a thread counts as idle for garbage collection.
- * Utilization is measured since the previous periodic check.
- */
+/** Maximum event loop utilization since the last check at which a thread counts as idle. */
 const BUSY_SHARE_MAX = 0.1;
-/**
- * Minimum heap growth that justifies a forced garbage collection. A collection pauses the thread
- * for about 1 ms per MB.
- */
+/** Heap growth that justifies a collection, which pauses the thread for about 1 ms per MB. */
 const GROWTH_BYTES_MIN = 3_000_000;
-/**
- * Minimum heap growth that justifies a forced garbage collection, as a share of the heap size after
- * the last collection.
- */
+/** The same minimum, as a share of the heap size after the last collection. */
 const GROWTH_SHARE_MIN = 0.1;
-/**
- * Delay between a thread's first and second forced garbage collection, counted in periodic checks
- * that find the thread idle.
- */
+/** Number of idle checks between a thread's first and second collection. */
 const CHECKS_BETWEEN = 3;
-/**
- * Minimum idle time before a thread is forced to collect garbage again, counted in consecutive
- * periodic checks. Work comes in bursts, so a short pause is not enough.
- */
+/** Idle checks in a row before a later collection. Work comes in bursts, with short pauses. */
 const IDLE_CHECKS_MIN = 10;
 /** Parameter of mallopt(3) that sets how much free memory glibc keeps at the end of an arena. */
 const M_TRIM_THRESHOLD = -1;
-/**
- * Maximum free memory that glibc keeps at the end of a malloc arena. The value equals glibc's
- * initial trim threshold.
- */
+/** Free memory that glibc may keep at the end of an arena. This is its initial threshold. */
 const TRIM_THRESHOLD_BYTES = 128 * 1024;
 
 /**
@@ -51,15 +33,9 @@ const TRIM_THRESHOLD_BYTES = 128 * 1024;
 export class IdleGc {
   /** Heap size after the last garbage collection, in bytes. */
   #leftBytes = 0;
-  /**
-   * Countdown to the thread's second forced garbage collection, in periodic checks that find the
-   * thread idle. The value is 0 if no second collection is planned.
-   */
+  /** Idle checks until the second collection, or 0 if none is planned. */
   #checksLeft = 0;
-  /**
-   * Number of consecutive periodic checks that found the thread idle and its heap grown since the
-   * last garbage collection.
-   */
+  /** Checks in a row that found the thread idle and its heap grown since the last collection. */
   #idleChecks = 0;
   #wasCollected: boolean;
 
@@ -69,11 +45,8 @@ export class IdleGc {
   }
 
   /**
-   * Records a periodic check of the thread's load and heap size. Returns true if the thread should
-   * collect garbage now.
-   *
-   * @param busyShare - Share of the time since the last check that the thread was busy (0 to 1).
-   * @param heapBytes - Memory that the heap occupies, including garbage and unused pages.
+   * Returns true if the thread should collect garbage now. `busyShare` (0 to 1) covers the time
+   * since the last check. `heapBytes` includes garbage and unused pages.
    */
   look(busyShare: number, heapBytes: number): boolean {
     const isIdle = busyShare < BUSY_SHARE_MAX;
@@ -91,7 +64,6 @@ export class IdleGc {
     return this.#checksLeft === 0;
   }
 
-  /** Records a finished garbage collection and the heap size that remained. */
   collected(heapBytes: number): void {
     this.#leftBytes = heapBytes;
     this.#wasCollected = true;
@@ -119,12 +91,7 @@ export function collectWhenIdle(): void {
   });
 }
 
-/**
- * Collects the calling thread's garbage whenever the thread is idle and its heap has grown. Runs
- * until the thread exits.
- *
- * @param onCollected - Called after each collection.
- */
+/** Collects the calling thread's garbage whenever it is idle and its heap has grown. */
 export function collectGarbageWhenIdle(onCollected: () => void): void {
   const heap = new IdleGc();
   let before: EventLoopUtilization = performance.eventLoopUtilization();
@@ -137,12 +104,7 @@ export function collectGarbageWhenIdle(onCollected: () => void): void {
   setInterval(look, CHECK_INTERVAL_MS).unref();
 }
 
-/**
- * Checks the calling thread's heap and collects its garbage if a collection is due.
- *
- * @param busyShare - Busy share of the thread, as for {@link IdleGc.look}.
- * @returns true if a collection ran
- */
+/** Collects the calling thread's garbage if {@link IdleGc.look} says so, and returns true then. */
 export function collectIfDue(heap: IdleGc, busyShare: number): boolean {
   if (!heap.look(busyShare, heapBytes())) return false;
   collectGarbage();
@@ -150,10 +112,7 @@ export function collectIfDue(heap: IdleGc, busyShare: number): boolean {
   return true;
 }
 
-/**
- * Collects all garbage of the calling thread and returns the memory to the kernel. Blocks the
- * thread meanwhile.
- */
+/** Blocks the calling thread to collect all its garbage and return the memory to the kernel. */
 export function collectGarbage(): void {
   let collect: NodeJS.GCFunction | undefined;
   // V8 exposes `gc` to contexts that are created while the flag is set, and meanwhile rejects all

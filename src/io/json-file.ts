@@ -3,13 +3,7 @@ import { parseExactJson } from '../core/int64.ts';
 import { FileError } from './file-error.ts';
 import { replaceFile } from './replace-file.ts';
 
-/**
- * Reads a JSON file.
- *
- * @param advice - Recovery step for the error message if the file is damaged.
- * @returns `undefined` if the file does not exist
- * @throws {FileError} FILE_DAMAGED if the file contains no valid JSON
- */
+/** Returns undefined for a missing file. Invalid JSON throws FILE_DAMAGED with `advice`. */
 export async function readJsonFile(path: string, advice?: string): Promise<unknown> {
   const text = await readFile(path, 'utf8').catch((error: NodeJS.ErrnoException) => {
     if (error.code === 'ENOENT') return undefined;
@@ -35,7 +29,6 @@ export async function writeJsonFile(path: string, value: unknown): Promise<void>
   await replaceFile(path, `${JSON.stringify(value, null, 2)}\n`, { durability: 'oldOrNew' });
 }
 
-/** Removes a file if the file exists. */
 export async function removeFile(path: string): Promise<void> {
   await rm(path, { force: true });
 }

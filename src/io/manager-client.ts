@@ -24,23 +24,13 @@ import { tlsClientOptions } from './pki/tls-options.ts';
 
 /** Default TCP port of managers, as in Docker Swarm. */
 export const MANAGER_PORT = 2377;
-/** Timeout for a manager's response. */
 const RESPONSE_TIMEOUT_MS = 10_000;
-/**
- * Timeout for a manager's response to a join request. Issuing the certificate can be slow, and a
- * retry would register this host as a second node.
- */
+/** Issuing a certificate can be slow, and a retry would register this host as a second node. */
 const JOIN_TIMEOUT_MS = 60_000;
-/**
- * Maximum length of one message from a manager to a node. A message with 10,000 tasks and their
- * specs stays below this limit.
- */
+/** Maximum length of a manager's message. One with 10,000 tasks and their specs stays below it. */
 const LINE_CHARS_MAX = 64 * 1024 * 1024;
 
-/**
- * TLS credentials for connecting to a manager. A host without a certificate has only the trusted
- * roots.
- */
+/** TLS credentials. A host without a certificate has only the trusted roots. */
 export type ManagerTrust = TlsIdentity | Pick<TlsIdentity, 'trust'>;
 
 /**
@@ -50,17 +40,10 @@ export type ManagerTrust = TlsIdentity | Pick<TlsIdentity, 'trust'>;
 export class ManagerClient {
   readonly manager: string;
   readonly #http: HttpClient;
-  /**
-   * Persistent connections for the node's status reports to the manager. The connections close when
-   * the node's session with that manager ends.
-   */
+  /** Persistent connections for status reports. They close when the session ends. */
   #pool: ConnectionPool | undefined;
 
-  /**
-   * @param manager - Address as `HOST[:PORT]`. The default port is 2377.
-   * @param trust - Returns the current credentials. Each request calls this function.
-   * @throws {RangeError} if `manager` is malformed
-   */
+  /** `manager` is `HOST[:PORT]`, or else a RangeError is thrown. Each request calls `trust`. */
   constructor(manager: string, trust: () => ManagerTrust) {
     this.manager = manager;
     this.#http = new HttpClient(
@@ -73,10 +56,8 @@ export class ManagerClient {
     );
   }
 
-  /** Joins this host to the manager's cluster. */
   async join(request: JoinRequest): Promise<JoinResponse> {
-    // Allow a slow TLS handshake. This host has just fetched the root certificate from the manager,
-    // so the manager is reachable.
+    // Allow a slow handshake: the manager has just sent its root certificate, so it is reachable.
     const options = {
       body: request,
       timeoutMs: JOIN_TIMEOUT_MS,
@@ -85,7 +66,6 @@ export class ManagerClient {
     return (await this.#http.json('POST', '/weft/v1/join', options)) as JoinResponse;
   }
 
-  /** Requests a new certificate to replace the node's current certificate. */
   async renewCertificate(request: CertificateRequest): Promise<CertificateResponse> {
     return (await this.#http.json('POST', '/weft/v1/certificate', {
       body: request,
@@ -97,9 +77,7 @@ export class ManagerClient {
     return await this.#http.json('POST', '/weft/v1/invitation');
   }
 
-  /**
-   * Sends the node's status report to the manager. The report also serves as the node's heartbeat.
-   */
+  /** Sends the status report, which also serves as the node's heartbeat. */
   async report(report: StatusReport): Promise<StatusResponse> {
     return (await this.#http.json('POST', '/weft/v1/status', {
       body: report,
@@ -113,10 +91,7 @@ export class ManagerClient {
     await this.#http.json('POST', '/weft/v1/load', { body: report, pool: this.#pool });
   }
 
-  /**
-   * Asks the manager to lease or release overlay IP addresses for containers that weft did not
-   * start.
-   */
+  /** Leases or releases overlay addresses for containers that weft did not start. */
   async addresses(request: AddressRequest): Promise<AddressResponse> {
     return (await this.#http.json('POST', '/weft/v1/addresses', {
       body: request,
@@ -138,18 +113,12 @@ export class ManagerClient {
     return await this.#http.json('GET', '/weft/v1/recovery');
   }
 
-  /**
-   * Notifies a manager of the original cluster that the cluster was recovered elsewhere, with
-   * `--force-new-cluster` or `--restore`.
-   */
+  /** Tells a manager of the original cluster that the cluster was recovered elsewhere. */
   async announceRecovery(side: object, signal: AbortSignal): Promise<void> {
     await this.#http.json('POST', '/weft/v1/recovery', { body: side, signal });
   }
 
-  /**
-   * Fetches a cluster's history of disaster recoveries from a manager, with the objects that
-   * predate the last recovery.
-   */
+  /** Fetches the history of recoveries, with the objects that predate the last one. */
   async inventory(): Promise<unknown> {
     return await this.#http.json('GET', '/weft/v1/recovery/inventory');
   }
@@ -165,12 +134,8 @@ export class ManagerClient {
   }
 
   /**
-   * Uploads a task's log that the manager has requested. Resolves when the manager has read the
-   * whole log or stops reading.
-   *
-   * @param lines - Log records, consumed at the manager's pace. An error from the iterator aborts
-   *   the upload.
-   * @param signal - Aborts the upload. The call then throws the signal's reason.
+   * Uploads a requested log at the manager's pace, until it ends or the manager stops reading. An
+   * error from `lines` aborts the upload. So does `signal`, whose reason is then thrown.
    */
   async sendLog(
     requestId: string,
@@ -192,10 +157,8 @@ export class ManagerClient {
   }
 
   /**
-   * Opens the node's session with the manager, and yields the manager's messages until the session
-   * ends. During the session, status reports share a persistent connection.
-   *
-   * @param signal - Ends the session. The generator then throws the signal's reason.
+   * Yields the manager's messages until the session ends, or throws the reason of `signal`. During
+   * the session, status reports share a persistent connection.
    */
   async *session(signal: AbortSignal): AsyncGenerator<SessionMessage> {
     const chunks = await this.#http.stream('GET', '/weft/v1/session', {
@@ -224,12 +187,7 @@ async function* encodeLines(lines: AsyncIterable<object>): AsyncGenerator<Uint8A
   for await (const line of lines) yield encoder.encode(`${JSON.stringify(line)}\n`);
 }
 
-/**
- * Splits `host:port`. An IPv6 address needs brackets if a port follows.
- *
- * @param defaultPort - Port to use if `text` has no port.
- * @throws {RangeError} if the host is empty or the port is invalid
- */
+/** Splits `host[:port]`, or throws a RangeError. IPv6 needs brackets if a port follows. */
 export function splitHostPort(text: string, defaultPort: number): { host: string; port: number } {
   const bracketed = /^\[([^\]]*)\](?::([^:]*))?$/.exec(text);
   const isBareIpv6 = text.indexOf(':') !== text.lastIndexOf(':');

@@ -19,10 +19,7 @@ export interface HistogramSource {
   /** Prometheus name of the histogram. The name begins with `weft_` and uses base units. */
   readonly name: string;
   readonly help: string;
-  /**
-   * Returns the histogram's current bucket counts, or undefined while the measured component does
-   * not exist.
-   */
+  /** Returns undefined while the measured component does not exist. */
   readonly read: () => HistogramCounts | undefined;
 }
 
@@ -43,10 +40,7 @@ export type LagSummary = Readonly<
   Record<'min' | 'max' | 'mean' | 'stddev' | 'p50' | 'p90' | 'p99', number>
 >;
 
-/**
- * Default gauges of the prom-client library that break Prometheus' naming rules (`promtool check
- * metrics`).
- */
+/** Default gauges of prom-client that break Prometheus' naming rules (`promtool check metrics`). */
 const MISNAMED_DEFAULTS = [
   'nodejs_active_handles_total',
   'nodejs_active_requests_total',
@@ -64,10 +58,7 @@ const SAMPLE_INTERVAL_MS = 500;
 /** Maximum event loop delay that can be recorded: one hour. */
 const DELAY_US_MAX = 3_600_000_000;
 
-/**
- * Registry of the agent's metrics in Prometheus' text format. Values are computed only during a
- * scrape.
- */
+/** Registry of the agent's Prometheus metrics. Values are computed only during a scrape. */
 export class Metrics {
   /** All added metrics, in order. The reference's table derives from them. */
   readonly declared: (Omit<HistogramsSource, 'read'> & { kind: string })[] = [];
@@ -101,7 +92,6 @@ export class Metrics {
     }
   }
 
-  /** Registers a histogram. */
   addHistogram({ read, ...source }: HistogramSource): void {
     const readAll = (): LabeledCounts[] => {
       const counts = read();
@@ -110,13 +100,11 @@ export class Metrics {
     this.addHistograms({ ...source, labels: [], read: readAll });
   }
 
-  /** Registers histograms that have labels. */
   addHistograms(source: HistogramsSource): void {
     this.declared.push({ ...source, kind: 'histogram' });
     this.#histograms.push(source);
   }
 
-  /** Renders all metrics in Prometheus' text format. */
   async text(): Promise<string> {
     this.#lagSummary = this.#lag.take();
     const parts = [this.#registry.metrics(), ...this.#histograms.map(histogramText)];
@@ -155,11 +143,7 @@ export class Metrics {
   }
 }
 
-/**
- * Renders a histogram's cumulative buckets, sum and count in Prometheus' text format. prom-client's
- * histograms cannot be used, because they accept only single observations and not precomputed
- * bucket counts.
- */
+/** Renders histograms by hand, because those of prom-client accept no precomputed counts. */
 async function histogramText({ name, help, read }: HistogramsSource): Promise<string> {
   const lines = [`# HELP ${name} ${help}`, `# TYPE ${name} histogram`];
   for (const { labels, counts: histogram } of await read()) {
@@ -199,15 +183,11 @@ export class EventLoopLag {
     }, SAMPLE_INTERVAL_MS).unref();
   }
 
-  /** Records one measurement of the event loop's delay. */
   record(delayMs: number): void {
     this.#delaysUs.record(Math.min(DELAY_US_MAX, Math.max(1, Math.round(delayMs * 1_000))));
   }
 
-  /**
-   * Summarizes the event loop delays measured since the last call. Repeats the last summary if
-   * there is no new measurement.
-   */
+  /** Summarizes the delays since the last call, or repeats the last summary if there are none. */
   take(): LagSummary {
     const delays = this.#delaysUs;
     if (delays.count === 0) return this.#summary;

@@ -78,10 +78,7 @@ function open(
   return new Uint8Array(plaintext);
 }
 
-/**
- * Cryptographic primitives for the Noise handshake, from Node's crypto module. Each call takes a
- * few hundred microseconds on the agent's main thread.
- */
+/** Primitives of the Noise handshake. Each call takes a few hundred microseconds. */
 export const NODE_NOISE_CRYPTO: NoiseCrypto = {
   generateKeyPair: (): KeyPair => {
     const { privateKey, publicKey } = generateKeyPairSync('x25519');

@@ -6,11 +6,7 @@ const MANIFESTS = ['../../package.json', '../../../package.json'];
 /** Version that this process has read. An upgrade replaces the file under a running agent. */
 let version: string | undefined;
 
-/**
- * Returns the version of the running program.
- *
- * @throws {Error} if `package.json` is missing from the installation
- */
+/** Returns the version of the running program. Throws if `package.json` is missing. */
 export function packageVersion(): string {
   for (const manifest of MANIFESTS) {
     version ??= readVersion(new URL(manifest, import.meta.url));

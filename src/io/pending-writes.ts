@@ -11,10 +11,7 @@ export class PendingWrites {
   readonly #scope: Scope;
   readonly #directory: string;
   readonly #retryMs: number;
-  /**
-   * Latest failed write of each file that awaits a retry, by path. The map is BOUNDED by the number
-   * of files in the directory.
-   */
+  /** Latest failed write by path. The map is BOUNDED by the files in the directory. */
   readonly #attempts = new Map<string, () => Promise<void>>();
   #fault = '';
   readonly #retries: Loop;
@@ -26,27 +23,17 @@ export class PendingWrites {
     this.#retryMs = retryMs;
   }
 
-  /**
-   * Error message that names the unwritable directory and the cause. Undefined while no failed
-   * write awaits a retry.
-   */
+  /** Message with the unwritable directory and the cause, while a write awaits a retry. */
   get problem(): string | undefined {
     if (this.#attempts.size === 0) return undefined;
     return `Cannot write to ${this.#directory}: ${this.#fault}. weft tries again every ${this.#retryMs / 1000} s`;
   }
 
-  /** Checks whether a failed write of a file awaits a retry. */
   has(path: string): boolean {
     return this.#attempts.has(path);
   }
 
-  /**
-   * Queues a failed file write for retries. Retries continue until the write succeeds or
-   * {@link settle} cancels them.
-   *
-   * @param error - Error of the failed attempt.
-   * @throws `error` if the error is not a disk error
-   */
+  /** Retries a write until it succeeds or is settled. Rethrows any but a disk error. */
   add(path: string, error: unknown, attempt: () => Promise<void>): void {
     const fault = diskFault(error);
     if (fault === undefined) throw error;
@@ -59,15 +46,12 @@ export class PendingWrites {
     this.#retries.wake(this.#retryMs);
   }
 
-  /**
-   * Stops retrying a failed write, because the file has since been written or is no longer needed.
-   */
+  /** Stops retrying, because the file has since been written or is no longer needed. */
   settle(path: string): void {
     if (!this.#attempts.delete(path) || this.#attempts.size > 0) return;
     this.#scope.log.info({ directory: this.#directory }, 'the state directory is writable again');
   }
 
-  /** Stops retrying all failed file writes. */
   close(): void {
     void this.#scope.close();
     this.#attempts.clear();

@@ -5,27 +5,18 @@ import { constants as osConstants } from 'node:os';
 import { resolve } from 'node:path';
 import { outlivingContainer } from './linux/container-host.ts';
 
-/**
- * Search path for system programs. This is Debian's PATH for root, regardless of the agent's
- * environment.
- */
+/** Search path for system programs: Debian's PATH for root, whatever the agent's environment. */
 export const SYSTEM_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
 
 /** Timeout for a system program. `ip` and `nft` normally finish in milliseconds. */
 const RUN_TIMEOUT_MS = 10_000;
-/**
- * Maximum output size of a system program such as `ip` or `nft`. `ip -j` prints about 500 bytes per
- * interface.
- */
+/** Maximum output of a system program. `ip -j` prints about 500 bytes per interface. */
 const RUN_OUTPUT_BYTES_MAX = 16 * 1024 * 1024;
 
-/** Reason why a program failed. */
 export type CommandErrorDetail =
   | { readonly code: 'COMMAND_NOT_FOUND' }
   | { readonly code: 'COMMAND_TIMED_OUT'; readonly timeoutMs: number }
-  /**
-   * The program did not exit with status 0. `exitCode` is null if a signal terminated the program.
-   */
+  /** The program did not exit with status 0. `exitCode` is null after a signal. */
   | { readonly code: 'COMMAND_FAILED'; readonly exitCode: number | null; readonly stderr: string };
 
 /** Error of a system program that is missing, failed or timed out. Match on `detail.code`. */
@@ -54,19 +45,12 @@ export interface RunOptions {
   readonly input?: string;
 }
 
-/**
- * Function that runs a program and returns its standard output. {@link runCommand} is the basic
- * implementation. {@link withPrefix} adds a wrapper command, such as `nsenter`.
- */
+/** Runs a program and returns its standard output, as {@link runCommand} does. */
 export type RunCommand = (argv: readonly string[], options?: RunOptions) => Promise<string>;
 
 /**
- * Runs a program without a shell, in the C locale, for at most 10 s.
- *
- * @param argv - Program name, looked up in {@link SYSTEM_PATH}, followed by its arguments.
- * @returns the program's standard output
- * @throws {CommandError} if the program is missing, fails or times out. A failure includes
- *   `stderr`.
+ * Runs a program from {@link SYSTEM_PATH} without a shell, in the C locale, for at most 10 s.
+ * Returns its standard output, or throws a {@link CommandError}.
  */
 export function runCommand(argv: readonly string[], options: RunOptions = {}): Promise<string> {
   const [program = '', ...args] = argv;
@@ -86,8 +70,7 @@ export function runCommand(argv: readonly string[], options: RunOptions = {}): P
         else reject(new CommandError(command, commandErrorDetail(error, stderr), error));
       },
     );
-    // Ignore EPIPE from a program that exits without reading its input. The exit code decides the
-    // result.
+    // A program may exit without reading its input (EPIPE). The exit code decides the result.
     child.stdin?.on('error', () => {});
     child.stdin?.end(options.input ?? '');
   });
@@ -106,22 +89,14 @@ function commandErrorDetail(
   return { code: 'COMMAND_FAILED', exitCode, stderr: details };
 }
 
-/**
- * Returns a {@link RunCommand} that prepends `prefix` to every command.
- *
- * @param prefix - Wrapper command, such as `nsenter --net=/run/netns/x`.
- */
+/** Prepends a wrapper, such as `nsenter --net=/run/netns/x`, to every command. */
 export function withPrefix(run: RunCommand, prefix: readonly string[]): RunCommand {
   return (argv, options) => run([...prefix, ...argv], options);
 }
 
 /**
- * Finds `program` as execvp(3) does.
- *
- * @param program - Name to search for in `path`, or a path if the name contains a slash.
- * @param path - Directories separated by colons, as in PATH.
- * @param directory - Base directory for relative paths.
- * @returns the program's path, or the reason why the program cannot run
+ * Finds `program` as execvp(3) does, or returns the reason why it cannot run. `path` has the form
+ * of PATH, and relative paths start at `directory`.
  */
 export async function findExecutable(
   program: string,
@@ -151,7 +126,6 @@ export async function findExecutable(
   return { found: false, reason };
 }
 
-/** Environment and descriptors of a process that outlives the agent. */
 export interface DetachedOptions {
   readonly directory: string;
   /** Complete environment of the process. No variables are inherited. */
@@ -161,28 +135,20 @@ export interface DetachedOptions {
   readonly stderr: number;
   /** Descriptor for standard input. The default is /dev/null. */
   readonly stdin?: number;
-  /**
-   * Additional file descriptors, which the child process receives as descriptors 3, 4 and so on.
-   */
+  /** Further descriptors, which the process receives as 3, 4 and so on. */
   readonly more?: readonly number[];
 }
 
 /** Handle of a child process that runs in its own session (setsid) and can outlive the agent. */
 export interface DetachedProcess {
   readonly pid: number;
-  /**
-   * Promise that resolves when the process exits. The promise never rejects, and does not keep the
-   * agent alive.
-   */
+  /** Resolves when the process exits. Never rejects, and does not keep the agent alive. */
   readonly ended: Promise<void>;
 }
 
 /**
- * Starts a process in a new session without a terminal. The process shares only the given
- * descriptors with the agent, and survives if the agent is killed or its container is removed.
- *
- * @param argv - Absolute path of the program, followed by its arguments.
- * @throws {Error} the operating system's error if the process cannot be created
+ * Starts a process in a new session. It shares only the given descriptors, and survives if the
+ * agent is killed or its container is removed. `argv` begins with an absolute path.
  */
 export function spawnDetached(
   argv: readonly string[],
@@ -207,10 +173,7 @@ export function spawnDetached(
   });
 }
 
-/**
- * Unambiguous identity of a process. Linux reuses PIDs, but the combination of PID, start time and
- * boot ID is unique.
- */
+/** Linux reuses PIDs, but the combination of PID, start time and boot ID is unique. */
 export interface ProcessIdentity {
   readonly pid: number;
   /** Start time in clock ticks since boot: field 22 of /proc/PID/stat (proc(5)). */
@@ -219,17 +182,13 @@ export interface ProcessIdentity {
   readonly bootId: string;
 }
 
-/** Fields of /proc/PID/stat that weft uses. */
 export interface ProcessStat {
   /** Process state as one letter, such as R, S, D or Z (zombie). */
   readonly state: string;
   readonly startTicks: number;
 }
 
-/**
- * Parses the contents of /proc/PID/stat. Counts fields from the last closing parenthesis, because
- * the process name may contain spaces and parentheses.
- */
+/** Counts fields from the last `)`, because the name may contain spaces and parentheses. */
 export function parseProcessStat(line: string): ProcessStat | undefined {
   const fields = line.slice(line.lastIndexOf(')') + 2).split(' ');
   const [state = ''] = fields; // Field 22 of /proc/PID/stat has index 19: the list starts at field 3.
@@ -245,10 +204,7 @@ export async function readBootId(): Promise<string> {
   return bootId;
 }
 
-/**
- * Checks whether the process with the given PID, start time and boot ID is still running. A zombie
- * counts as exited.
- */
+/** A zombie counts as exited. */
 export async function isRunning(identity: ProcessIdentity): Promise<boolean> {
   if (identity.bootId !== (await readBootId())) return false;
   const line = await readFile(`/proc/${identity.pid}/stat`, 'utf8').catch(() => '');
@@ -256,14 +212,7 @@ export async function isRunning(identity: ProcessIdentity): Promise<boolean> {
   return now !== undefined && now.startTicks === identity.startTicks && !/[ZX]/.test(now.state);
 }
 
-/**
- * Sends a signal to the process with the given PID, start time and boot ID, if that process is
- * still running.
- *
- * @param signal - Signal name, such as SIGTERM.
- * @returns false if the process has exited
- * @throws {RangeError} if the signal name is unknown
- */
+/** Returns false if the process has exited. Throws a RangeError for an unknown signal name. */
 export async function signalProcess(identity: ProcessIdentity, signal: string): Promise<boolean> {
   const name = toSignal(signal);
   return (await isRunning(identity)) && sendSignal(identity.pid, name);
@@ -283,11 +232,7 @@ function sendSignal(pid: number, signal: NodeJS.Signals): boolean {
   }
 }
 
-/**
- * Validates a signal name.
- *
- * @throws {RangeError} if the signal name is unknown
- */
+/** @throws {RangeError} if the signal name is unknown */
 export function toSignal(name: string): NodeJS.Signals {
   if (!Object.hasOwn(osConstants.signals, name)) {
     throw new RangeError(

@@ -62,11 +62,7 @@ export async function writeAtomically(
   if (durability === 'new') await syncToDisk(dirname(path));
 }
 
-/**
- * Replaces a file with {@link writeAtomically}, and creates missing directories.
- *
- * @throws {FileError} DISK_REFUSES if the disk is full or read-only
- */
+/** Also creates missing directories. Throws DISK_REFUSES if the disk is full or read-only. */
 export async function replaceFile(
   path: string,
   content: FileContent,
@@ -79,12 +75,7 @@ export async function replaceFile(
   );
 }
 
-/**
- * Creates a directory and its missing parents with mode 0700. On a read-only file system, reports
- * EROFS instead of the misleading ENOENT of Node.js.
- *
- * @throws {Error} if the directory cannot be created
- */
+/** Creates a path with mode 0700. Reports EROFS where Node.js reports a misleading ENOENT. */
 export async function makeDirectory(path: string): Promise<void> {
   try {
     await mkdir(path, { recursive: true, mode: 0o700 });

@@ -4,11 +4,7 @@ import { Writable } from 'node:stream';
 /** Exit status that shells report after SIGINT: 128 + 2. */
 const INTERRUPTED = 130;
 
-/**
- * Prompts for a line on the terminal without echoing the input. Ctrl-C terminates the process.
- *
- * @returns an empty string if the input ends before a complete line
- */
+/** Reads a line without echo, or '' if the input ends first. Ctrl-C terminates the process. */
 export async function promptSecret(prompt: string): Promise<string> {
   const { stdin, stderr } = process;
   const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() });
@@ -24,8 +20,7 @@ export async function promptSecret(prompt: string): Promise<string> {
     lines.once('SIGINT', () => {
       isInterrupted = true;
       lines.close(); // Closing readline restores the terminal's echo.
-      // A SIGINT handler may delay the exit. The prompt's promise stays pending, so that the caller
-      // cannot continue meanwhile.
+      // A SIGINT handler may delay the exit. The promise stays pending, so the caller cannot go on.
       process.exitCode = INTERRUPTED;
       process.kill(process.pid, 'SIGINT');
     });

@@ -4,32 +4,24 @@ import type { Clock, Log, Random } from '../core/capabilities.ts';
 import { escapeControlsInLines } from '../core/control-characters.ts';
 import { Scope } from '../core/scope.ts';
 
-/** The host's monotonic clock and wall clock. */
 export const SYSTEM_CLOCK: Clock = {
   nowMs: () => performance.now(),
   epochMs: () => Date.now(),
 };
 
-/**
- * Random source of the system. Its random bytes are cryptographically secure, but its random
- * numbers (`next`) are not.
- */
+/** Its `bytes` are cryptographically secure, but its `next` is not. */
 export const SYSTEM_RANDOM: Random = {
   next: () => Math.random(),
   bytes: (length) => new Uint8Array(randomBytes(length)),
 };
 
-/** Returns the SHA-256 digest of `data`. */
 export function sha256(data: Uint8Array): Uint8Array {
   return new Uint8Array(createHash('sha256').update(data).digest());
 }
 
 /**
- * Returns a logger that writes JSON lines to standard error. Standard output is reserved for
- * command results.
- *
- * @param level - Minimum level to log: debug, info, warn or error.
- * @param usesNumbers - True to write pino's number of each level, such as 30 for info.
+ * Returns a logger of JSON lines on standard error; standard output is for command results. With
+ * `usesNumbers`, it writes pino's number of each level, such as 30 for info.
  */
 export function systemLog(level: string, usesNumbers = false): Log {
   const destination = pino.destination({ dest: 2, sync: true });
@@ -42,8 +34,7 @@ export function systemLog(level: string, usesNumbers = false): Log {
       // JSON omits the message of an Error.
       serializers: { error: (error: unknown) => (error instanceof Error ? String(error) : error) },
     },
-    // Escape control characters in the log line. JSON escapes only the ASCII ones, but terminals
-    // interpret others too.
+    // JSON escapes only the ASCII control characters, but terminals interpret others too.
     { write: (line) => void destination.write(escapeControlsInLines(line)) },
   );
 }
@@ -51,12 +42,7 @@ export function systemLog(level: string, usesNumbers = false): Log {
 /** Maximum delay of a Node timer, about 24 days. A longer timer would fire at once. */
 export const TIMER_MS_MAX = 0x7fff_ffff;
 
-/**
- * Runs a callback once, at or soon after the time `atMs` on the monotonic clock
- * ({@link SYSTEM_CLOCK}).
- *
- * @returns a function that cancels the callback
- */
+/** Runs `task` once, at `atMs` of {@link SYSTEM_CLOCK} or soon after. The result cancels it. */
 export function systemSchedule(atMs: number, task: () => void): () => void {
   let timer: NodeJS.Timeout;
   const arm = (): void => {

@@ -8,7 +8,6 @@ const ATTEMPTS = 12;
 const ATTEMPT_INTERVAL_MS = 200;
 /** Number of connection attempts to a host that may be dead. The verdict then takes 1.2 s. */
 const PROBE_ATTEMPTS = 6;
-/** Timeout of the request that reads a server's clock. */
 const CLOCK_TIMEOUT_MS = 10_000;
 
 export interface TcpTarget {
@@ -51,10 +50,8 @@ export async function probeHost(host: string, port: number): Promise<boolean> {
 }
 
 /**
- * Reads the `Date` header and the end of the certificate of an HTTPS server. Neither side
- * authenticates, so the result is good only for explaining why TLS has failed.
- *
- * @returns undefined if the server does not answer
+ * Reads the `Date` header and the certificate's end from an HTTPS server, if it answers. Neither
+ * side authenticates, so the result is good only for explaining why TLS has failed.
  */
 export function readUnverifiedDates(
   target: TcpTarget,

@@ -4,29 +4,16 @@ import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import { ConnectionLimit } from './connection-limit.ts';
 
-/** Timeout of a TLS handshake. */
 export const HANDSHAKE_TIMEOUT_MS = 5_000;
-/**
- * Timeout for an unauthenticated client's complete HTTP request, including the body. The timeout
- * starts after the TLS handshake.
- */
+/** Timeout for a complete request with its body, counted from the end of the TLS handshake. */
 const REQUEST_TIMEOUT_MS = 8_000;
-/**
- * Timeout for responding to an unauthenticated client. A manager may wait 10 s for the cluster
- * state and another 10 s for a write.
- */
+/** A manager may wait 10 s for the cluster state and another 10 s for a write. */
 const RESPONSE_TIMEOUT_MS = 30_000;
-/**
- * Maximum number of concurrent TLS handshakes. A new handshake evicts the oldest, because
- * legitimate clients need only milliseconds.
- */
+/** A further handshake evicts the oldest, because legitimate clients need only milliseconds. */
 const HANDSHAKES_MAX = 256;
 /** Maximum number of concurrent connections from clients without a cluster certificate. */
 const CLIENTS_MAX = 128;
-/**
- * Maximum size of an unauthenticated client's request body. The limit fits a join request with its
- * CSR, labels and plugin list.
- */
+/** The limit fits a join request with its CSR, labels and plugin list. */
 export const BODY_BYTES_MAX: number = 64 * 1024;
 
 /**
@@ -35,10 +22,7 @@ export const BODY_BYTES_MAX: number = 64 * 1024;
  */
 export class UnauthenticatedClients {
   readonly #isNode: (socket: TLSSocket) => boolean;
-  /**
-   * TLS handshakes in progress, by the client's address and port. The map is BOUNDED by
-   * HANDSHAKES_MAX.
-   */
+  /** Handshakes in progress, by address and port. The map is BOUNDED by HANDSHAKES_MAX. */
   readonly #handshakes = new Map<string, Socket>();
   /** Connections from clients without a cluster certificate. */
   readonly #clients = new ConnectionLimit({
@@ -54,10 +38,8 @@ export class UnauthenticatedClients {
   }
 
   /**
-   * Passes a request to its handler. For an unauthenticated client, first buffers the body and
-   * rejects an oversized body.
-   *
-   * @param answer - Request handler. A buffered body is in the request's `rawBody`.
+   * Passes a request to `answer`. For an unauthenticated client, first buffers the body in
+   * `rawBody`, and rejects an oversized one.
    */
   async admit(
     request: IncomingMessage & { rawBody?: Buffer },
@@ -99,11 +81,7 @@ export class UnauthenticatedClients {
   }
 }
 
-/**
- * Reads a request body of up to {@link BODY_BYTES_MAX} bytes.
- *
- * @throws {Error} if the connection closes before the body is complete
- */
+/** Reads up to {@link BODY_BYTES_MAX} bytes. Throws if the connection closes too early. */
 async function readBody(request: IncomingMessage): Promise<Buffer | 'too large'> {
   if (Number(request.headers['content-length'] ?? 0) > BODY_BYTES_MAX) return 'too large';
   const chunks: Buffer[] = [];

@@ -17,11 +17,7 @@ export interface UpgradeTarget {
   readonly protocol: string;
 }
 
-/**
- * Opens an HTTPS connection and upgrades the connection to another protocol.
- *
- * @throws {Error} if the server is unreachable, stays silent or refuses the upgrade
- */
+/** Opens an HTTPS connection and upgrades it. Throws if the server is silent or refuses. */
 export async function connectUpgraded(target: UpgradeTarget): Promise<Duplex> {
   const { host, port, options, path, protocol } = target;
   const response = await sendRequest({
@@ -39,10 +35,7 @@ export async function connectUpgraded(target: UpgradeTarget): Promise<Duplex> {
   throw new Error(`Cannot speak ${protocol}: the server answers ${statusCode}`);
 }
 
-/**
- * Accepts an HTTP upgrade request by sending `101 Switching Protocols`. The caller then owns the
- * socket.
- */
+/** Sends `101 Switching Protocols`. The caller then owns the socket. */
 export function agreeToUpgrade(socket: Duplex, protocol: string): void {
   socket.write(
     `HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: ${protocol}\r\n\r\n`,

@@ -6,41 +6,27 @@ import { FileError } from './file-error.ts';
 import { readJsonFile, removeFile, writeJsonFile } from './json-file.ts';
 import type { PendingWrites } from './pending-writes.ts';
 
-/** Name of the JSON property that holds a file's format version. */
 const VERSION_FIELD = 'version';
 
-/** Schema and migrations of a {@link VersionedFile}. */
 export interface FileFormat<Value> {
   /** Schema of the file's content in the latest format version. */
   readonly schema: z.ZodType<Value>;
-  /**
-   * Migration steps of the file format. Step `n`, counted from 1, converts version `n` to version
-   * `n + 1`.
-   */
+  /** Step `n`, counted from 1, converts version `n` to version `n + 1`. */
   readonly migrations: readonly Migration[];
   /** Advice to show the user if the file is damaged, such as the command that replaces the file. */
   readonly advice?: string;
 }
 
-/**
- * JSON file in the state directory whose older format versions are migrated on read. Only the owner
- * can read the file.
- */
+/** JSON file whose older formats are migrated on read. Only the owner can read it. */
 export class VersionedFile<Value extends object> {
   readonly path: string;
   readonly #format: FileFormat<Value>;
   readonly #pending: PendingWrites | undefined;
   readonly #serial = new Serial();
-  /**
-   * Number of successful writes and removals of the file. The retry of a failed write is skipped if
-   * this number has changed since the failure.
-   */
+  /** Number of successful writes and removals. A change cancels the retry of a failed write. */
   #changes = 0;
 
-  /**
-   * @param pending - Retry queue for the writes of {@link keep} that fail with a disk error.
-   *   Without a queue, those writes throw.
-   */
+  /** @param pending - Retries the writes of {@link keep}. Without it, a disk error throws. */
   constructor(path: string, format: FileFormat<Value>, pending?: PendingWrites) {
     this.path = path;
     this.#format = format;
@@ -53,12 +39,8 @@ export class VersionedFile<Value extends object> {
   }
 
   /**
-   * Reads and validates the JSON file. Rewrites the file in the latest format if its format is
-   * older.
-   *
-   * @returns undefined if the file does not exist
-   * @throws {FileError} FILE_DAMAGED if the content is invalid, or FILE_NEWER if the format is too
-   *   new. The file then stays unchanged.
+   * Reads and validates the file, and rewrites an older format. Returns undefined if it is missing.
+   * Throws FILE_DAMAGED or FILE_NEWER, and then leaves it unchanged.
    */
   async read(): Promise<Value | undefined> {
     const content = await readJsonFile(this.path, this.#format.advice);
@@ -75,11 +57,7 @@ export class VersionedFile<Value extends object> {
     return parsed.data;
   }
 
-  /**
-   * Writes a value to the JSON file, in the latest format version.
-   *
-   * @throws {FileError} DISK_REFUSES if the disk is full or read-only. The old file then remains.
-   */
+  /** Throws DISK_REFUSES if the disk is full or read-only. The old file then remains. */
   async write(value: Value): Promise<void> {
     await this.#serial.run(async () => {
       await this.#put(value);
@@ -103,7 +81,6 @@ export class VersionedFile<Value extends object> {
     }
   }
 
-  /** Removes the file if the file exists. */
   async remove(): Promise<void> {
     await this.#serial.run(async () => {
       this.#pending?.settle(this.path);
@@ -117,12 +94,7 @@ export class VersionedFile<Value extends object> {
   }
 }
 
-/**
- * Migrates the content of a JSON file to the latest format version.
- *
- * @throws {FileError} FILE_NEWER if the file's format is too new, or FILE_DAMAGED if a migration
- *   step fails
- */
+/** Throws FILE_NEWER if the format is too new, or FILE_DAMAGED if a migration step fails. */
 export function migrateFile(
   path: string,
   content: unknown,
@@ -152,39 +124,25 @@ export function withVersion(value: object, migrations: readonly Migration[] = []
   return { [VERSION_FIELD]: latestVersion(migrations), ...value };
 }
 
-/**
- * Value that is persisted in a JSON file of format version 1. All saves requested during a write
- * are combined into one further write.
- */
+/** Value in a JSON file of version 1. All saves during a write share one further write. */
 export class SavedValue<Value> {
   readonly #path: string;
   readonly #writes = new Serial();
   #next: Promise<void> | undefined;
   readonly #value: () => Value;
 
-  /**
-   * @param value - Returns the current value. Each write calls this function when the write starts.
-   */
+  /** @param value - Returns the current value. Each write calls it at its start. */
   constructor(path: string, value: () => Value) {
     this.#path = path;
     this.#value = value;
   }
 
-  /**
-   * Reads the last saved value from its JSON file. Returns undefined if the file does not exist.
-   *
-   * @throws {FileError} FILE_DAMAGED if the content is invalid, or FILE_NEWER if the format is too
-   *   new
-   */
+  /** Returns undefined if the file does not exist. Throws FILE_DAMAGED or FILE_NEWER. */
   async read(): Promise<unknown> {
     return migrateFile(this.#path, await readJsonFile(this.#path), []).value;
   }
 
-  /**
-   * Saves the current value to its JSON file, and resolves when the file is on the disk.
-   *
-   * @throws {Error} if the file cannot be written
-   */
+  /** Resolves when the current value is on the disk. */
   save(): Promise<void> {
     this.#next ??= this.#writes.run(async () => {
       this.#next = undefined;
@@ -200,10 +158,7 @@ export class SavedValue<Value> {
   }
 }
 
-/**
- * Adds the file format version to an object that is about to be saved. An array cannot hold a
- * version field and always counts as version 1.
- */
+/** Adds the format version. An array cannot hold one, and always counts as version 1. */
 function versioned(value: unknown): unknown {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
     ? withVersion(value)

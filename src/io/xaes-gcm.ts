@@ -1,12 +1,8 @@
 import { type Cipheriv, createCipheriv, createDecipheriv, randomBytes } from 'node:crypto';
 import { invariant } from '../core/invariant.ts';
 
-/** Size of an XAES-256-GCM key, in bytes. */
 export const XAES_KEY_BYTES = 32;
-/**
- * Size of an XAES-256-GCM nonce. Random nonces of this size are safe for 2^80 messages under one
- * key.
- */
+/** Random nonces of this size are safe for 2^80 messages under one key. */
 export const XAES_NONCE_BYTES = 24;
 
 const TAG_BYTES = 16;
@@ -14,23 +10,14 @@ const TAG_BYTES = 16;
 export const XAES_OVERHEAD_BYTES: number = XAES_NONCE_BYTES + TAG_BYTES;
 
 const BLOCK_BYTES = 16;
-/**
- * Size of half an XAES-256-GCM nonce. The first half derives the AES-256-GCM key, and the second
- * half is the GCM nonce.
- */
+/** The first half of a nonce derives the AES-256-GCM key, and the second is the GCM nonce. */
 const HALF_NONCE_BYTES = 12;
 /** Label in XAES-256-GCM's key derivation: the ASCII letter X. */
 const LABEL = 0x58;
-/**
- * Constant that CMAC uses to derive subkeys: x^128 reduced in GF(2^128) (NIST SP 800-38B section
- * 5.3).
- */
+/** x^128 reduced in GF(2^128), for CMAC's subkeys (NIST SP 800-38B section 5.3). */
 const CMAC_REDUCTION = 0x87;
 
-/**
- * Number of random nonces to generate at once. A separate `randomBytes` call per nonce would cost a
- * quarter of an encryption.
- */
+/** Nonces per `randomBytes` call. One call per nonce would cost a quarter of an encryption. */
 const NONCES_DRAWN = 256;
 
 /**
@@ -38,28 +25,19 @@ const NONCES_DRAWN = 256;
  * nonces for practically any number of messages.
  */
 export class XaesGcm {
-  /**
-   * AES-256 cipher for deriving per-nonce keys. ECB mode without padding lets one cipher object
-   * encrypt independent blocks.
-   */
+  /** AES-256 for deriving keys. In ECB mode, one cipher object encrypts independent blocks. */
   readonly #blocks: Cipheriv;
   readonly #subkey: Uint8Array;
   /** Unused random bytes for the next nonces. */
   #nonces: Buffer = Buffer.alloc(0);
 
-  /** @param key - Key of {@link XAES_KEY_BYTES} bytes. */
   constructor(key: Uint8Array) {
     invariant(key.length === XAES_KEY_BYTES, 'a key of XAES-256-GCM has 32 bytes');
     this.#blocks = createCipheriv('aes-256-ecb', key, null).setAutoPadding(false);
     this.#subkey = doubled(this.#blocks.update(new Uint8Array(BLOCK_BYTES)));
   }
 
-  /**
-   * Encrypts and authenticates a plaintext under a random nonce.
-   *
-   * @param data - Associated data. {@link open} must receive the same data.
-   * @returns nonce, ciphertext and tag
-   */
+  /** Returns a random nonce, the ciphertext and the tag. `data` is the associated data. */
   seal(plaintext: Uint8Array, data: Uint8Array): Buffer {
     if (this.#nonces.length === 0) this.#nonces = randomBytes(NONCES_DRAWN * XAES_NONCE_BYTES);
     const nonce = this.#nonces.subarray(0, XAES_NONCE_BYTES);
@@ -73,13 +51,7 @@ export class XaesGcm {
     return this.decrypt(nonce, sealed.subarray(XAES_NONCE_BYTES), data);
   }
 
-  /**
-   * Encrypts with a nonce that the caller supplies, as the XAES-256-GCM specification defines the
-   * operation.
-   *
-   * @param nonce - Nonce of {@link XAES_NONCE_BYTES} bytes, which must be unique under this key.
-   * @returns ciphertext and tag
-   */
+  /** Returns ciphertext and tag, as specified. `nonce` must be unique under this key. */
   encrypt(nonce: Uint8Array, plaintext: Uint8Array, data: Uint8Array): Buffer {
     return Buffer.concat(this.#encrypt(nonce, plaintext, data));
   }
@@ -111,10 +83,7 @@ export class XaesGcm {
     return [ciphertext, cipher.getAuthTag()];
   }
 
-  /**
-   * Derives the AES-256-GCM key for a nonce (NIST SP 800-108r1 section 4.1 with CMAC). Each of the
-   * two CMAC messages is one block.
-   */
+  /** NIST SP 800-108r1 section 4.1 with CMAC. Each of the two CMAC messages is one block. */
   #keyFor(nonce: Uint8Array): Buffer {
     const messages = new Uint8Array(2 * BLOCK_BYTES);
     for (let counter = 1; counter <= 2; counter += 1) {

@@ -39,10 +39,8 @@ export function* aeadProviders(arena: Arena): Generator<AeadProvider, void> {
 }
 
 /**
- * Returns the first AES-GCM implementation that passes a self-test. The test encrypts and decrypts
- * a known packet, and expects a packet with one flipped bit to be rejected.
- *
- * @throws {Error} if no implementation passes, in which case the caller must not send any data
+ * Returns the first provider that encrypts and decrypts a known packet, and rejects it with one
+ * flipped bit. Throws if none passes, and the caller must then send no data.
  */
 export function chooseAead(providers: Iterable<AeadProvider>, arena: Arena): AeadProvider {
   const offset = arena.allocate(RECORD_BYTES);

@@ -11,10 +11,7 @@ import {
   type RecordSealer,
 } from './aead.ts';
 
-/**
- * OpenSSL control command that sets the complete initial GCM nonce (include/openssl/evp.h). OpenSSL
- * then increments the nonce for each packet.
- */
+/** Sets the initial nonce, which OpenSSL increments for each packet (include/openssl/evp.h). */
 const EVP_CTRL_GCM_SET_IV_FIXED = 0x12;
 const WHOLE_IV = -1;
 /**
@@ -23,10 +20,7 @@ const WHOLE_IV = -1;
  */
 const OSSL_PARAM_OCTET_STRING = 5;
 const OSSL_PARAM_BYTES = 40;
-/**
- * Name of the OpenSSL parameter for a TLS record's associated data (OSSL_CIPHER_PARAM_AEAD_TLS1_AAD
- * in include/openssl/core_names.h).
- */
+/** OSSL_CIPHER_PARAM_AEAD_TLS1_AAD in include/openssl/core_names.h. */
 const TLS_AD_PARAMETER = 'tlsaad\0';
 
 const KEY_BYTES = 32;
@@ -51,10 +45,7 @@ export class EvpAead implements AeadProvider {
   readonly name: string;
   readonly #evp: Evp;
   readonly #arena: Arena;
-  /**
-   * Offsets in the packet memory: the current packet's AES-GCM associated data, and the OSSL_PARAM
-   * array that points to that data.
-   */
+  /** Offsets in the packet memory: the associated data, and the OSSL_PARAMs that point to it. */
   readonly #ad: number;
   readonly #params: number;
   /** Offset in the packet memory of the buffer that passes an AES key and a nonce to OpenSSL. */
@@ -77,13 +68,7 @@ export class EvpAead implements AeadProvider {
     arena.setSize(this.#params + 24, RECORD_AD_BYTES);
   }
 
-  /**
-   * Loads the AES-GCM implementation from an OpenSSL library.
-   *
-   * @param library - Library to load, as for {@link loadEvp}.
-   * @param name - Display name of the implementation.
-   * @returns undefined if the library has no EVP functions
-   */
+  /** Loads `library` as {@link loadEvp} does. Returns undefined if it has no EVP functions. */
   static load(library: string | null, name: string, arena: Arena): EvpAead | undefined {
     const evp = loadEvp(library);
     return evp && new EvpAead(evp, name, arena);
@@ -123,10 +108,7 @@ export class EvpAead implements AeadProvider {
     return context;
   }
 
-  /**
-   * Returns a function that encrypts or decrypts one packet, depending on how the OpenSSL cipher
-   * context was initialized.
-   */
+  /** Returns a function that encrypts or decrypts one packet, as `context` was initialized. */
   #transform(
     context: number,
     header: Uint8Array,

@@ -1,4 +1,3 @@
-/** Error for a plugin or a network configuration that cannot be installed or changed. */
 export class InstallError extends Error {
   override readonly name = 'InstallError';
   readonly detail = { code: 'CNI_INSTALL' } as const;

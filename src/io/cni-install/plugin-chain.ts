@@ -14,7 +14,6 @@ const EXTENSION = /\.(?:conf|conflist|json)$/;
  */
 const DERIVED_SUFFIX = '-chained-weft.conflist';
 
-/** Settings of the chained plugin. */
 export interface ChainOptions {
   /** Entry to append to `plugins`. */
   readonly entry: object;
@@ -25,11 +24,9 @@ export interface ChainOptions {
 }
 
 /**
- * Adds weft's entry to the configuration that the runtime uses, and removes it from all others.
- * Writes nothing if the directory is already in that state.
- *
- * @returns the path of the list that has the entry
- * @throws {InstallError} if the directory has no configuration that weft can follow
+ * Adds weft's entry to the configuration that the runtime uses, removes it from all others, and
+ * writes only what differs. Returns the list's path. Throws an {@link InstallError} if there is no
+ * configuration that weft can follow.
  */
 export async function chainPlugin(directory: string, options: ChainOptions): Promise<string> {
   const source = (await configurations(directory)).find((path) => !path.endsWith(DERIVED_SUFFIX));
@@ -52,12 +49,7 @@ export async function chainPlugin(directory: string, options: ChainOptions): Pro
   return target;
 }
 
-/**
- * Removes weft's entries and derived lists from a directory.
- *
- * @param except - Path of a list to leave unchanged.
- * @returns the paths of the changed and removed files
- */
+/** Removes weft's entries and derived lists, except in `except`. Returns the affected paths. */
 export async function unchainPlugin(directory: string, except?: string): Promise<string[]> {
   const changed: string[] = []; // The array is BOUNDED by the files of the directory.
   const kept = except && (await realpath(except).catch(ignoreMissing));

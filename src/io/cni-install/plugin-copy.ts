@@ -20,7 +20,6 @@ const ACTIVE_COPY = /^copy=.*\/\.weft-cni\/([0-9a-f]+)"$/m;
  * use. The kubelet gives up on a pod's sandbox after four minutes.
  */
 export const UNUSED_COPY_MS: number = 10 * 60_000;
-/** Timeout of the trial run of a copy. */
 const TRIAL_MS = 60_000;
 
 /**
@@ -68,11 +67,7 @@ export async function removeUnusedCopies(directory: string, nowMs: number): Prom
   }
 }
 
-/**
- * Removes the launcher and all copies. Keeps a `weft-cni` that a package has installed.
- *
- * @returns true if the directory had a launcher
- */
+/** Removes the launcher and all copies, but no packaged `weft-cni`. False without a launcher. */
 export async function uninstallPlugin(directory: string): Promise<boolean> {
   const isInstalled = (await activeCopy(directory)) !== undefined;
   if (isInstalled) await rm(join(directory, PLUGIN_NAME), { force: true });

@@ -14,11 +14,7 @@ export interface PluginList {
 /** Pattern of the JSON tokens that give a text its structure: strings and brackets. */
 const TOKEN = /"(?:[^"\\]|\\.)*"|[[\]{}]/g;
 
-/**
- * Parses a network configuration list.
- *
- * @throws {InstallError} if the text is no list with at least one plugin
- */
+/** @throws {InstallError} if the text is no list with at least one plugin */
 export function parseList(text: string): PluginList {
   const list = parseObject(text);
   const { plugins } = list;
@@ -29,11 +25,7 @@ export function parseList(text: string): PluginList {
   throw new InstallError('expected "plugins" with at least one plugin, each with a "type"');
 }
 
-/**
- * Converts the configuration of a single plugin to a list, as container runtimes do.
- *
- * @throws {InstallError} if the text is no JSON object
- */
+/** Converts a single plugin's configuration as runtimes do, or throws an `InstallError`. */
 export function toList(text: string): string {
   const { cniVersion, name } = parseObject(text);
   const head = JSON.stringify({ cniVersion, name, plugins: [] }).slice(0, -']}'.length);

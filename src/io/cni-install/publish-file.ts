@@ -4,7 +4,6 @@ import { dirname, join } from 'node:path';
 import { writeAtomically } from '../replace-file.ts';
 import { InstallError, ignoreMissing } from './install-error.ts';
 
-/** Permissions and precondition of a file that other programs read and write. */
 export interface PublishOptions {
   readonly mode: number;
   readonly owner?: { readonly uid: number; readonly gid: number };
@@ -13,10 +12,8 @@ export interface PublishOptions {
 }
 
 /**
- * Replaces a file atomically in a directory that other programs share. Calls for one path may
- * overlap. Container runtimes ignore the temporary file, because of its extension.
- *
- * @throws {InstallError} if the file no longer has the content of `replaces`
+ * Replaces a file atomically in a shared directory. Calls for one path may overlap. Runtimes ignore
+ * the temporary file's extension. Throws an `InstallError` unless `replaces` still matches.
  */
 export async function publishFile(
   path: string,

@@ -20,16 +20,10 @@ import {
 
 /** Maximum number of datagrams that one recvmmsg(2) call receives. */
 const RECEIVED_MAX = 64;
-/**
- * Maximum size of a DNS query over UDP that is read in full. Real queries need less than half, even
- * with all EDNS options in use.
- */
+/** Maximum size that is read in full. Real queries need less than half, with all EDNS options. */
 const QUERY_BYTES_MAX = 2_048;
 const NAME_STRIDE = 32;
-/**
- * Number of datagram buffers (slots) in a batch of DNS queries. Slot 0 is reserved for the first
- * datagram, which Node.js itself receives.
- */
+/** Slot 0 is reserved for the first datagram, which Node.js itself receives. */
 const SLOTS = 1 + RECEIVED_MAX;
 /**
  * Memory for one DNS query and its response: the client's `sockaddr`, and an `mmsghdr`, `iovec` and
@@ -38,10 +32,7 @@ const SLOTS = 1 + RECEIVED_MAX;
 const SLOT_BYTES =
   2 * (MMSGHDR_BYTES + IOVEC_BYTES) + NAME_STRIDE + QUERY_BYTES_MAX + UDP_BYTES_MAX;
 
-/**
- * Maximum number of DNS client addresses whose conversion between text and `sockaddr` is cached. A
- * full cache is cleared.
- */
+/** Maximum number of cached client addresses. A full cache is cleared. */
 const CLIENTS_MAX = 4_096;
 
 /**
@@ -53,10 +44,7 @@ const CLIENTS_MAX = 4_096;
  */
 export class DatagramBatch {
   readonly #clients = new ClientNames();
-  /**
-   * Memory of all datagram buffers and headers for recvmmsg(2) and sendmmsg(2). The array is too
-   * large for V8's heap, so its address never changes.
-   */
+  /** All buffers and headers. The array is too large for V8's heap, so it never moves. */
   readonly #memory = new Uint8Array(SLOTS * SLOT_BYTES);
   readonly #view = new DataView(this.#memory.buffer);
   readonly #base = addressOf(this.#memory);
@@ -82,20 +70,14 @@ export class DatagramBatch {
     }
   }
 
-  /**
-   * Starts a batch of DNS queries. Stores the source address of the first datagram, which Node.js
-   * itself received, at batch position 0.
-   */
+  /** Starts a batch with the source of the datagram that Node.js received, in slot 0. */
   begin(address: string, port: number, isIpv6: boolean): void {
     this.#isIpv6 = isIpv6;
     this.#memory.set(this.#clients.name(address), this.#nameAt(0));
     this.#view.setUint16(this.#nameAt(0) + 2, port);
   }
 
-  /**
-   * Receives pending datagrams with recvmmsg(2), without blocking, into batch positions 1 and up.
-   * Returns the number of datagrams.
-   */
+  /** Receives pending datagrams into slots 1 and up without blocking, and returns their number. */
   receive(fd: number, isIpv6: boolean): number {
     this.#isIpv6 = isIpv6;
     const messages = this.#base + this.#receivedAt(1);
@@ -104,10 +86,7 @@ export class DatagramBatch {
     return count;
   }
 
-  /**
-   * Returns the DNS query at a position of the received batch, valid until the next batch. Returns
-   * only the DNS header of an oversized query.
-   */
+  /** Returns a query, valid until the next batch. Returns only the header of an oversized one. */
   query(slot: number): Uint8Array {
     const message = this.#receivedAt(slot);
     const isCut = (this.#view.getUint32(message + MSG_FLAGS, true) & MSG_TRUNC) !== 0;
@@ -121,7 +100,6 @@ export class DatagramBatch {
     return this.#clients.text(this.#view, this.#nameAt(slot), this.#isIpv6);
   }
 
-  /** Returns the source port of one datagram of the received batch. */
   port(slot: number): number {
     return this.#view.getUint16(this.#nameAt(slot) + 2);
   }
@@ -132,12 +110,7 @@ export class DatagramBatch {
     return this.#memory.slice(start, start + nameBytes(this.#isIpv6));
   }
 
-  /**
-   * Queues a DNS response for the next {@link DatagramBatch.flush}. Call at most once per query of
-   * the batch.
-   *
-   * @param bytes - Response of at most {@link UDP_BYTES_MAX} bytes. The method copies the bytes.
-   */
+  /** Queues a copy of a response of at most `UDP_BYTES_MAX`. Call at most once per query. */
   answer(slot: number, bytes: Uint8Array): void {
     const index = this.#waiting++;
     const message = this.#sentAt(index);
@@ -147,10 +120,7 @@ export class DatagramBatch {
     this.#memory.set(bytes, this.#answers + index * UDP_BYTES_MAX);
   }
 
-  /**
-   * Sends the queued DNS responses with sendmmsg(2). Returns the number of responses that the
-   * kernel rejected.
-   */
+  /** Sends the queued responses, and returns the number that the kernel rejected. */
   flush(fd: number): number {
     const count = this.#waiting;
     this.#waiting = 0;
@@ -204,10 +174,8 @@ export class DatagramBatch {
 }
 
 /**
- * Cache for converting DNS client addresses between text and `struct sockaddr`. IPv6 conversions
- * are expensive, and a few clients send most queries.
- *
- * The cache is BOUNDED by {@link CLIENTS_MAX} addresses in each direction.
+ * Cache of conversions between text and `struct sockaddr`, BOUNDED by {@link CLIENTS_MAX} in each
+ * direction. IPv6 conversions are expensive, and a few clients send most queries.
  */
 class ClientNames {
   /** Text of IPv6 addresses, keyed by the four 32-bit words of the address. */
@@ -223,28 +191,19 @@ class ClientNames {
     return remembered(this.#texts, key, () => formatIp(ipFromWords(w0, w1, w2, w3)));
   }
 
-  /**
-   * Returns the `sockaddr` of an address, with port 0. Callers must not modify the result.
-   *
-   * @param address - Address in Node's format, which includes the zone of a link-local address.
-   */
+  /** Returns a shared `sockaddr` with port 0, not to be modified. `address` may have a zone. */
   name(address: string): Uint8Array {
-    // IPv6 addresses with a zone ID bypass the `sockaddr` cache, because interface indexes can
-    // change.
+    // An address with a zone bypasses the cache, because interface indexes can change.
     if (address.includes('%')) return scopedName(address);
     return remembered(this.#names, address, () => socketAddress(parseIp(address), 0));
   }
 }
 
-/** Returns the size of `sockaddr_in6` or `sockaddr_in`. */
 function nameBytes(isIpv6: boolean): number {
   return isIpv6 ? SOCKADDR_IN6_BYTES : SOCKADDR_IN_BYTES;
 }
 
-/**
- * Builds the `sockaddr_in6` of a link-local address such as `fe80::1%eth0`, including
- * `sin6_scope_id`.
- */
+/** Builds the `sockaddr_in6` of an address such as `fe80::1%eth0`, with its `sin6_scope_id`. */
 function scopedName(address: string): Uint8Array {
   const [text = '', zone = ''] = address.split('%');
   const name = socketAddress(parseIp(text), 0);

@@ -5,10 +5,7 @@ import { type Message, type Question, readMessage } from '../../dns/message-read
 import { MessageWriter } from '../../dns/message-writer.ts';
 import { FLAG, MESSAGE_BYTES_MAX } from '../../dns/protocol.ts';
 
-/**
- * Timeout for the response of weft's DNS server. That server's own timeout for upstream resolvers
- * is shorter.
- */
+/** Longer than the timeout of weft's DNS server for its upstream resolvers. */
 const RESPONSE_TIMEOUT_MS = 6_000;
 /** Size of the length prefix of a DNS message over TCP (RFC 1035 section 4.2.2). */
 const LENGTH_BYTES = 2;
@@ -19,11 +16,7 @@ export interface Asked {
   readonly bytes: Uint8Array;
 }
 
-/**
- * Sends one query to a DNS server. Uses TCP so that the response is never truncated.
- *
- * @throws {Error} if the server does not respond, or the response does not match the query
- */
+/** Sends one query over TCP, which never truncates. Throws without a matching response. */
 export async function queryServer(
   server: { readonly address: Ip; readonly port: number },
   { name, type }: Pick<Question, 'name' | 'type'>,

@@ -6,39 +6,26 @@ import type { ResolvConfPaths } from './host-resolvers.ts';
 
 /** Settings for forwarding the DNS queries that weft cannot answer from its own zones. */
 export interface ForwardOptions {
-  /**
-   * Upstream resolvers. If undefined, the server uses the host's `resolv.conf` and tracks its
-   * changes.
-   */
+  /** If undefined, the server uses the host's `resolv.conf` and tracks its changes. */
   readonly upstreams?: readonly UpstreamAddress[];
   /** True if queries for single-label names are forwarded, as Docker's resolver does. */
   readonly forwardsSingleLabels: boolean;
 }
 
-/** Data that the DNS server's worker thread receives at startup. */
 export interface DnsWorkerData {
   readonly counters: SharedArrayBuffer;
   readonly resolvConfPaths: ResolvConfPaths;
 }
 
-/**
- * Command from the agent's main thread to the DNS server's thread. The DNS thread applies commands
- * in the order they were sent.
- */
+/** Command from the main thread to the DNS thread, which applies commands in order. */
 export type DnsCommand =
   | ZoneChange
   | { readonly kind: 'forward'; readonly options: ForwardOptions }
-  /**
-   * Command that registers Docker's embedded DNS server for the container with the address
-   * `client`. An absent `resolver` removes the registration.
-   */
+  /** Registers Docker's DNS server for the container at `client`, or removes it if absent. */
   | { readonly kind: 'engine'; readonly client: string; readonly resolver?: EngineResolver }
   | {
       readonly kind: 'listen';
-      /**
-       * ID of the DNS listener. Later `rescope` and `unlisten` commands refer to the listener by
-       * this ID.
-       */
+      /** ID by which later `rescope` and `unlisten` commands refer to the listener. */
       readonly id: number;
       readonly address: string;
       readonly port: number;
@@ -50,10 +37,7 @@ export type DnsCommand =
   | { readonly kind: 'rescope'; readonly id: number; readonly scope: Scope }
   | { readonly kind: 'unlisten'; readonly id: number };
 
-/**
- * Message from the DNS server's thread to the agent's main thread. `tasksOf` is the name of a
- * service whose tasks a response has named.
- */
+/** Message to the main thread. `tasksOf` is a service whose tasks a response has named. */
 export type DnsEvent = DnsLogEntry | { readonly tasksOf: string };
 
 interface DnsLogEntry {

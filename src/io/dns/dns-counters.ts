@@ -16,8 +16,7 @@ export const DNS_COUNTERS = [
   'answered_notimp',
   'answered_refused',
   'answered_other',
-  // Counter of DNS responses that this node built without forwarding. The per-RCODE counters also
-  // include these responses.
+  // Responses that were built without forwarding. The counters by RCODE include them.
   'answered_locally',
   // Counters of dropped DNS messages by reason, of refused TCP connections, and of socket errors.
   'dropped_short',
@@ -65,12 +64,10 @@ export class DnsCounters {
     this.#values[index] = (this.#values[index] ?? 0) + count;
   }
 
-  /** Sets a gauge of the DNS server, such as the cache size. */
   set(name: DnsCounter, value: number): void {
     this.#values[INDEX.get(name) ?? 0] = value;
   }
 
-  /** Returns the current values of all counters. */
   read(): Record<DnsCounter, number> {
     const entries = DNS_COUNTERS.map((name, index) => [name, this.#values[index] ?? 0]);
     return Object.fromEntries(entries) as Record<DnsCounter, number>;

@@ -8,26 +8,14 @@ import { sendto } from '../linux/ffi.ts';
 import { MSG_DONTWAIT } from '../linux/udp-socket.ts';
 import type { DatagramBatch } from './datagram-batch.ts';
 
-/**
- * Maximum number of TCP connections per listen address, in total and per client. No RFC sets these
- * limits.
- */
+/** Limits of TCP connections per listen address, in total and per client. No RFC sets them. */
 const CONNECTIONS_MAX = 256;
 const CONNECTIONS_PER_CLIENT_MAX = 32;
-/**
- * Timeout after which an idle DNS connection over TCP is closed (RFC 7766 section 6.2.3 suggests a
- * few seconds).
- */
+/** Timeout of an idle TCP connection. RFC 7766 section 6.2.3 suggests a few seconds. */
 const IDLE_MS = 10_000;
-/**
- * Maximum number of unanswered DNS queries per TCP connection. The server stops reading the
- * connection at this limit.
- */
+/** Number of unanswered queries at which the server stops reading a TCP connection. */
 const PIPELINED_MAX = 64;
-/**
- * Maximum size of the DNS responses buffered for a TCP client that reads too slowly. Above this
- * limit, the server stops reading that client's queries.
- */
+/** Size of the unsent responses above which the server stops reading a slow client's queries. */
 const UNREAD_BYTES_MAX = 256 * 1024;
 
 /** Origin of a received DNS message, and the function that sends the response. */
@@ -75,11 +63,7 @@ export class DnsListener {
   readonly #streams: DnsStreams;
   #isClosed = false;
 
-  /**
-   * @param batch - Buffers for recvmmsg(2) and sendmmsg(2), shared by all DNS listeners of the
-   *   thread.
-   * @param sockets - Bound UDP and TCP sockets. Ownership passes to the listener.
-   */
+  /** All listeners of the thread share `batch`. The listener takes ownership of `sockets`. */
   constructor(
     scope: Scope,
     delegate: ListenerDelegate,
@@ -104,7 +88,6 @@ export class DnsListener {
     this.#streams = new DnsStreams(sockets.tcpFd, () => this.scope, delegate);
   }
 
-  /** Closes the DNS listener's UDP and TCP sockets, and all its TCP connections. */
   close(): void {
     this.#isClosed = true;
     this.#udp.close();
@@ -125,10 +108,7 @@ export class DnsListener {
   #datagram(bytes: Uint8Array, slot: number, address: string): void {
     const batch = this.#batch;
     let isAnswered = false;
-    /**
-     * Copy of the DNS client's `sockaddr`, for a delayed response. The next batch of queries
-     * overwrites the original.
-     */
+    /** Copy of the `sockaddr` for a delayed response. The next batch overwrites the original. */
     let later: Uint8Array | undefined;
     this.#delegate.message(bytes, {
       transport: 'udp',
@@ -154,11 +134,8 @@ export class DnsListener {
 }
 
 /**
- * Server for DNS over TCP (RFC 1035 section 4.2.2, RFC 7766). Responses on a connection may be sent
- * out of order.
- *
- * Memory use is BOUNDED by {@link CONNECTIONS_MAX} connections, each with at most one partly
- * received message.
+ * Server for DNS over TCP (RFC 1035 section 4.2.2, RFC 7766). Responses may be out of order. Memory
+ * is BOUNDED by {@link CONNECTIONS_MAX}, each with one partly received message.
  */
 class DnsStreams {
   readonly #scope: () => Scope;

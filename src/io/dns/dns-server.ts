@@ -16,17 +16,10 @@ const RESTART_MS = 1_000;
 
 export interface DnsServerOptions {
   readonly log: Log;
-  /**
-   * Forwarding settings. The defaults match Docker: use the host's resolvers, and forward
-   * single-label names.
-   */
+  /** The defaults match Docker: use the host's resolvers, and forward single-label names. */
   readonly forward?: Partial<ForwardOptions>;
-  /** Paths of the files that list the host's resolvers. */
   readonly resolvConfPaths?: ResolvConfPaths;
-  /**
-   * Hook that runs before the DNS thread starts. DNS records that the hook sets are available to
-   * the first query.
-   */
+  /** Runs before the DNS thread starts. Records that it sets are there for the first query. */
   readonly beforeStart?: () => void;
 }
 
@@ -56,15 +49,9 @@ export class DnsServer {
   readonly #differ = new ZoneDiffer();
   readonly #listens: ListenSet;
   readonly #waiting = new WaitingSockets(() => this.prepare());
-  /**
-   * Networks whose names each DNS client may resolve, keyed by client address. The map is BOUNDED
-   * by the number of clients registered with `setVisible`.
-   */
+  /** Visible networks by client address. The map is BOUNDED by the clients of `setVisible`. */
   readonly #visibility = new Map<string, Extract<ZoneChange, { kind: 'asker' }>>();
-  /**
-   * Docker's embedded DNS servers, keyed by container address. The map is BOUNDED by the containers
-   * of this host.
-   */
+  /** Docker's DNS servers by container address. The map is BOUNDED by this host's containers. */
   readonly #engineResolvers = new Map<string, EngineResolver>();
   #nodes: readonly ZoneNode[] = [];
   #forward: ForwardOptions;
@@ -108,10 +95,8 @@ export class DnsServer {
   }
 
   /**
-   * Sets the networks whose names the client at `address` may resolve. By default, a client
-   * resolves only names of the network that its query comes from.
-   *
-   * @param networkIds - Visible networks. An empty list restores the default.
+   * Sets the networks whose names a client may resolve. An empty list restores the default: only
+   * the network that its query comes from.
    */
   setVisible(address: Ip, networkIds: readonly string[]): void {
     const asker = { kind: 'asker', address, networkIds } as const;
@@ -121,9 +106,8 @@ export class DnsServer {
   }
 
   /**
-   * Registers Docker's embedded DNS server for the container at `address`. That server receives the
-   * container's queries for names that weft does not serve. An undefined `resolver` removes the
-   * registration.
+   * Registers Docker's embedded DNS server for the container at `address`, or removes it. That
+   * server receives the container's queries for names that weft does not serve.
    */
   setEngineResolver(address: Ip, resolver: EngineResolver | undefined): void {
     const client = formatIp(address);
@@ -151,10 +135,7 @@ export class DnsServer {
     return this.#listens.states();
   }
 
-  /**
-   * Starts the DNS thread early, so that the first query is not delayed. Does nothing without a
-   * listen address.
-   */
+  /** Starts the DNS thread early, to spare the first query the delay. Needs a listen address. */
   prepare(): void {
     if (this.#worker === undefined && !this.#listens.isEmpty) this.#startWorker();
   }
@@ -169,7 +150,6 @@ export class DnsServer {
     return this.#counters.read();
   }
 
-  /** Stops the DNS thread and closes all sockets. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#listens.set([]);
@@ -203,10 +183,7 @@ export class DnsServer {
     for (const command of this.#waiting.handOver()) this.#send(command);
   }
 
-  /**
-   * Reopens the listen sockets after the DNS thread exits unexpectedly. The exit closed the old
-   * sockets.
-   */
+  /** Reopens the listen sockets, which an unexpected exit of the DNS thread has closed. */
   #ended(worker: Worker): void {
     if (this.#worker !== worker) return;
     this.#worker = undefined;
@@ -239,16 +216,10 @@ export class DnsServer {
   }
 }
 
-/**
- * Sockets of a DNS server whose thread has not started. The kernel queues incoming queries and
- * connections meanwhile.
- */
+/** Sockets of a server whose thread has not started. The kernel queues their input. */
 class WaitingSockets {
   readonly #onQuery: () => void;
-  /**
-   * Listen sockets that wait for the DNS thread to start, keyed by listener ID. The map is BOUNDED
-   * by the number of listen addresses.
-   */
+  /** Sockets by listener ID. The map is BOUNDED by the number of listen addresses. */
   readonly #waiting = new Map<number, Waiting>();
 
   /** @param onQuery - Called when a datagram or a connection is pending. */
@@ -256,10 +227,7 @@ class WaitingSockets {
     this.#onQuery = onQuery;
   }
 
-  /**
-   * Adds, updates or removes a DNS listen address while the DNS thread is not running. Ignores
-   * commands that do not concern listen addresses.
-   */
+  /** Adds, updates or removes a listen address. Ignores other commands. */
   apply(command: DnsCommand): void {
     if (command.kind === 'listen') {
       const cancels = [command.udpFd, command.tcpFd].map((fd) => onceReadable(fd, this.#onQuery));
@@ -276,10 +244,7 @@ class WaitingSockets {
     }
   }
 
-  /**
-   * Stops watching the listen sockets for queries, and returns the commands that pass the sockets
-   * to the DNS thread.
-   */
+  /** Stops watching the sockets, and returns the commands that pass them to the DNS thread. */
   handOver(): readonly DnsCommand[] {
     return [...this.#waiting.values()].map((waiting) => this.#release(waiting));
   }

@@ -42,7 +42,6 @@ export interface DnsServiceDeps {
 const TICK_MS = 50;
 /** Interval between reports that responses keep naming the tasks of one service. */
 const TASKS_REPORT_MS = 10_000;
-/** Default DNS port. */
 const DNS_PORT = 53;
 
 type Reply = Incoming['reply'];
@@ -80,7 +79,6 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
     });
   }
 
-  /** Applies a command that the agent's main thread sent to the DNS thread. */
   apply(command: DnsCommand): void {
     if (command.kind === 'listen') {
       this.#listeners.set(command.id, new DnsListener(command.scope, this, this.#batch, command));
@@ -155,7 +153,6 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
     this.#perform(this.#forwarder.received(exchange, bytes, this.#deps.clock.nowMs()));
   }
 
-  /** Handles a socket failure of a query to an upstream resolver. */
   exchangeFailed(exchange: number): void {
     this.#perform(this.#forwarder.failed(exchange, this.#deps.clock.nowMs()));
   }
@@ -188,10 +185,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
     this.#setUpstreams();
   }
 
-  /**
-   * Passes the configured upstream resolvers to the forwarder, excluding this server's own
-   * addresses.
-   */
+  /** Passes the upstream resolvers to the forwarder, without this server's own addresses. */
   #setUpstreams(): void {
     const ofHost = (): readonly UpstreamAddress[] =>
       (this.#hostResolvers?.read() ?? []).map((address) => ({ address, port: DNS_PORT }));

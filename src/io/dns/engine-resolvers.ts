@@ -7,25 +7,15 @@ import { ENGINE_RESOLVER, ENGINE_RESOLVER_MARK } from '../nftables/container-rul
 import { type UpstreamDelegate, UpstreamSockets } from './upstream-sockets.ts';
 
 const DNS_PORT = 53;
-/**
- * Maximum number of pending queries to Docker's embedded DNS servers, in total and per container.
- */
+/** Maximum number of pending queries, in total and per container. */
 const QUESTIONS_MAX = 1_024;
 const QUESTIONS_PER_CONTAINER_MAX = 256;
-/**
- * Timeout for a response from Docker's embedded DNS server. glibc waits 5 s, and Docker tries its
- * next upstream resolver after 4 s.
- */
+/** glibc waits 5 s, and Docker tries its next upstream resolver after 4 s. */
 const ANSWER_TIMEOUT_MS = 4_800;
 
-/** Docker's embedded DNS server in one container. */
 export interface EngineResolver {
-  /** Path of the container's network namespace. */
   readonly netnsPath: string;
-  /**
-   * DNS names from the container's non-weft networks, such as Docker bridges. For these names, the
-   * response of Docker's embedded DNS server takes precedence over weft's.
-   */
+  /** Names on the container's non-weft networks. For these, Docker's response takes precedence. */
   readonly engineNames: readonly string[];
 }
 
@@ -56,23 +46,15 @@ interface Resolver {
  */
 export class EngineResolvers implements UpstreamDelegate {
   readonly #sockets = new UpstreamSockets(this);
-  /**
-   * Docker's embedded DNS server of each container, keyed by the IP address from which the
-   * container queries weft.
-   */
+  /** Resolvers by the address from which their container queries weft. */
   readonly #resolvers = new Map<string, Resolver>();
   /** Pending queries to Docker's embedded DNS servers, keyed by an internal sequence number. */
   readonly #questions = new Map<number, Question>();
-  /**
-   * Number of pending queries to Docker's embedded DNS server, keyed by the container's IP address.
-   */
+  /** Number of pending queries by container address. */
   readonly #waiting = new Map<string, number>();
   #lastExchange = 0;
 
-  /**
-   * Registers Docker's embedded DNS server for a container. Passing undefined removes the
-   * registration.
-   */
+  /** Registers a container's resolver. Undefined removes it. */
   set(client: string, resolver: EngineResolver | undefined): void {
     if (resolver === undefined) this.#resolvers.delete(client);
     else {
@@ -81,28 +63,16 @@ export class EngineResolvers implements UpstreamDelegate {
     }
   }
 
-  /**
-   * Checks whether a client address belongs to a container whose embedded Docker DNS server is
-   * registered.
-   */
   has(client: string): boolean {
     return this.#resolvers.has(client);
   }
 
-  /**
-   * Checks whether a DNS name belongs to one of the container's networks that Docker manages
-   * itself.
-   */
+  /** Checks whether a name belongs to one of the container's networks that Docker manages. */
   isEngineName(client: string, name: string): boolean {
     return this.#resolvers.get(client)?.engineNames.has(nameKey(name)) === true;
   }
 
-  /**
-   * Sends a query to Docker's embedded DNS server in a container.
-   *
-   * @param done - Called once, asynchronously. Receives undefined if that server is unreachable or
-   *   times out.
-   */
+  /** Calls `done` once, asynchronously: with undefined if the server is unreachable or silent. */
   ask(client: string, query: Query, done: Question['done']): void {
     const resolver = this.#resolvers.get(client);
     const waiting = this.#waiting.get(client) ?? 0;

@@ -2,18 +2,12 @@ import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { hasOnlyStubs, parseResolvConf } from '../../dns/resolv-conf.ts';
 
-/**
- * Interval between reads of `resolv.conf`. Polling also detects replaced files and changed symlink
- * targets.
- */
+/** Polling `resolv.conf` also detects replaced files and changed symlink targets. */
 const POLL_INTERVAL_MS = 2_000;
 
-/** Paths of the files that list the host's resolvers. */
 export interface ResolvConfPaths {
   readonly host: string;
-  /**
-   * File with systemd-resolved's upstream resolvers. Used if `host` lists only the stub resolver.
-   */
+  /** File with systemd-resolved's upstream resolvers, used if `host` lists only the stub. */
   readonly behindStub: string;
 }
 
@@ -27,17 +21,10 @@ export const RESOLV_CONF_PATHS: ResolvConfPaths = {
 export class HostResolvers {
   readonly #paths: ResolvConfPaths;
   readonly #timer: NodeJS.Timeout;
-  /**
-   * Name server addresses from the last read of `resolv.conf`, joined into one string to detect
-   * changes.
-   */
+  /** Addresses of the last read, joined into one string to detect changes. */
   #known = '';
 
-  /**
-   * @param onChange - Called at each poll while the name servers in `resolv.conf` differ from the
-   *   last
-   *   {@link HostResolvers.read}.
-   */
+  /** @param onChange - Called at each poll while the servers differ from the last `read`. */
   constructor(paths: ResolvConfPaths, onChange: () => void) {
     this.#paths = paths;
     this.#timer = setInterval(() => {
@@ -45,10 +32,7 @@ export class HostResolvers {
     }, POLL_INTERVAL_MS).unref();
   }
 
-  /**
-   * Returns the addresses of the host's DNS resolvers. The list is empty if no `resolv.conf` file
-   * names a resolver.
-   */
+  /** Returns the resolvers' addresses. The list is empty if no file names one. */
   read(): readonly string[] {
     const addresses = hostResolverAddresses(this.#paths);
     this.#known = String(addresses);

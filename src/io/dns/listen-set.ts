@@ -54,10 +54,7 @@ const ATTEMPTS_MAX = 16;
 /** Maximum number of TCP connections that wait for accept(2). */
 const BACKLOG = 128;
 
-/**
- * Listen address of the DNS server, and the origin of its clients: one overlay network, or the
- * host.
- */
+/** Listen address, and the origin of its clients: one overlay network, or the host. */
 export interface DnsListen {
   readonly address: Ip;
   /** Port number. With 0, the kernel chooses a free port. */
@@ -79,10 +76,7 @@ interface Listen {
   failure: string | undefined;
 }
 
-/**
- * Bound UDP and TCP sockets of one DNS listen address. The kernel queues queries and connections
- * until the DNS thread reads the sockets.
- */
+/** Bound sockets of one address. The kernel queues their input until the DNS thread reads it. */
 interface ListenSockets {
   readonly udpFd: number;
   readonly tcpFd: number;
@@ -90,10 +84,8 @@ interface ListenSockets {
 }
 
 /**
- * Listen addresses of the DNS server. The agent's main thread opens the sockets, so bind errors are
- * known immediately. The DNS thread reads from the sockets.
- *
- * The number of sockets is BOUNDED by the number of configured addresses.
+ * Listen sockets, BOUNDED by the configured addresses. The main thread opens them, so bind errors
+ * are known immediately. The DNS thread reads them.
  */
 export class ListenSet {
   readonly #log: Log;
@@ -103,7 +95,6 @@ export class ListenSet {
   #retry: NodeJS.Timeout | undefined;
   #failures = 0;
 
-  /** @param send - Sends a command to the DNS thread. */
   constructor(log: Log, send: (command: DnsCommand) => void) {
     this.#log = log;
     this.#send = send;
@@ -113,9 +104,7 @@ export class ListenSet {
     return this.#listens.length === 0;
   }
 
-  /**
-   * Opens sockets for new addresses and closes the sockets of addresses that are no longer listed.
-   */
+  /** Opens sockets for new addresses, and closes those of addresses that are not listed. */
   set(wanted: readonly DnsListen[]): void {
     const before = new Set(this.#listens);
     // Index each existing listen address twice: by its requested port and by its bound port.
@@ -144,10 +133,7 @@ export class ListenSet {
     this.#open();
   }
 
-  /**
-   * Forgets all DNS listen addresses without closing their sockets. Returns the addresses, so that
-   * the caller can listen on them again.
-   */
+  /** Forgets all addresses without closing their sockets, and returns them for a new `set`. */
   forget(): readonly DnsListen[] {
     clearTimeout(this.#retry);
     const wanted = this.#listens.map((listen) => listen.wanted);
@@ -155,9 +141,7 @@ export class ListenSet {
     return wanted;
   }
 
-  /**
-   * Returns the bound port or the bind error of each DNS listen address, in the configured order.
-   */
+  /** Returns the bound port or the bind error of each address, in the configured order. */
   states(): readonly DnsListenState[] {
     return this.#listens.map(({ wanted, port, failure }) => {
       return { ...wanted, port: port ?? wanted.port, failure };
@@ -203,11 +187,8 @@ function keyOf({ address, port }: DnsListen): string {
 }
 
 /**
- * Binds UDP and TCP to the same port. The address need not be assigned to this host yet
- * (`IP_FREEBIND`).
- *
- * @param port - Port number. With 0, the kernel chooses a free port.
- * @throws {SyscallError} if either socket cannot be bound; no socket stays open in that case
+ * Binds UDP and TCP to the same port, a free one for 0. The host need not have the address yet
+ * (`IP_FREEBIND`). A failure throws a `SyscallError` and leaves no socket open.
  */
 function openListenSockets(address: Ip, port: number): ListenSockets {
   for (let attempt = 1; ; attempt += 1) {

@@ -6,10 +6,7 @@ import type { UpstreamAddress } from '../../dns/upstreams.ts';
 import { connect as connectSocket } from '../linux/ffi.ts';
 import { socketAddress } from '../linux/udp-socket.ts';
 
-/**
- * Handler of the responses and failures of queries to upstream resolvers. The handler is not called
- * after a query's socket is closed.
- */
+/** Handler of responses and failures. It is not called after a query's socket is closed. */
 export interface UpstreamDelegate {
   received(exchange: number, bytes: Uint8Array): void;
   exchangeFailed(exchange: number): void;
@@ -24,10 +21,7 @@ export interface UpstreamDelegate {
  */
 export class UpstreamSockets {
   readonly #delegate: UpstreamDelegate;
-  /**
-   * Functions that close the socket of each pending upstream DNS query, keyed by the query's
-   * sequence number.
-   */
+  /** Functions that close the socket of each pending query, by sequence number. */
   readonly #open = new Map<number, () => void>();
 
   constructor(delegate: UpstreamDelegate) {
@@ -58,10 +52,7 @@ export class UpstreamSockets {
     }
   }
 
-  /**
-   * Closes the socket of an upstream DNS query. No response or failure is reported for that query
-   * afterwards.
-   */
+  /** Closes the socket of a query. Nothing is reported for it afterwards. */
   end(exchange: number): void {
     const close = this.#open.get(exchange);
     this.#open.delete(exchange);
@@ -129,10 +120,7 @@ function connected(fd: number, address: string, port: number): Socket {
   return new Socket({ fd });
 }
 
-/**
- * Replaces the host name lookup of a Node.js UDP socket, and returns the IP address unchanged. The
- * default lookup costs an event loop turn.
- */
+/** Replaces the host name lookup of a UDP socket, which would cost an event loop turn. */
 function lookupNothing(
   address: string,
   _options: unknown,

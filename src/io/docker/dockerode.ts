@@ -9,12 +9,8 @@ import { LineSplitter } from '../../core/json-lines.ts';
 import { type Engine, EngineError } from '../engine.ts';
 import { isApiVersion, TESTED_API_VERSION } from './api-version.ts';
 
-/** Timeout for the Docker Engine's response to `GET /_ping`. */
 const PING_TIMEOUT_MS = 10_000;
-/**
- * Maximum size of a buffered response from the Docker Engine. A list of 10,000 containers has about
- * 30 MB.
- */
+/** Maximum size of a buffered response. A list of 10,000 containers has about 30 MB. */
 const RESPONSE_BYTES_MAX = 128 * 1024 * 1024;
 
 const errorBodySchema = z.object({ message: z.string() });
@@ -34,18 +30,12 @@ export class EngineRefusal extends Error {
 /** Methods of {@link Engine} that connect dockerode to the engine's socket. */
 export type EngineConnection = Pick<Engine, 'connect' | 'failure' | 'socketPath' | 'via'>;
 
-/** API version, timeout and abort signal of one request to the Docker Engine. */
 export interface EngineCall {
-  /**
-   * Docker API version for the URL path, such as `1.51`. If absent, the path has no version prefix.
-   */
+  /** Version for the URL path, such as `1.51`. If absent, the path has no version prefix. */
   readonly apiVersion?: string;
   /** Timeout for the first byte of the Docker Engine's response. The default is no limit. */
   readonly timeoutMs?: number;
-  /**
-   * Abort signal that closes the connection to the Docker Engine, even while a streamed response is
-   * arriving.
-   */
+  /** Closes the connection, even while a streamed response is arriving. */
   readonly signal?: AbortSignal;
 }
 
@@ -55,10 +45,7 @@ interface DockerodeError extends NodeJS.ErrnoException {
   readonly json?: unknown;
 }
 
-/**
- * Creates a dockerode instance. The first call loads dockerode, which costs memory.
- * Call this function only after the engine has accepted a connection.
- */
+/** The first call loads dockerode, which costs memory, so wait until the engine has connected. */
 export async function createDocker(
   socketPath: string | undefined,
   apiVersion: string | undefined,
@@ -123,15 +110,11 @@ export async function callEngine<Result>(
 }
 
 /**
- * Negotiates the API version with a ping, as Docker's own client does.
- *
- * @returns the engine's newest version or {@link TESTED_API_VERSION}, whichever is older
- * @throws {EngineError} if there is no engine, or the engine does not respond
- * @throws {Error} if the response has no valid version
+ * Pings the engine as Docker's client does, and returns the older of its newest version and {@link
+ * TESTED_API_VERSION}. Throws an {@link EngineError} if no engine responds.
  */
 export async function negotiateApiVersion(engine: EngineConnection): Promise<string> {
-  // Bypass `docker.ping()`, which discards the `Api-Version` response header. A response of any
-  // HTTP status can carry that header.
+  // `docker.ping()` discards the `Api-Version` header, which a response of any status can carry.
   const statuses = Object.keys(process.getBuiltinModule('node:http').STATUS_CODES);
   const statusCodes = Object.fromEntries(statuses.map((status) => [status, true]));
   const response = (await callEngine(engine, { timeoutMs: PING_TIMEOUT_MS }, (docker) =>
@@ -147,10 +130,7 @@ export async function negotiateApiVersion(engine: EngineConnection): Promise<str
   return isApiVersion(newest, TESTED_API_VERSION) ? TESTED_API_VERSION : newest;
 }
 
-/**
- * Sends a raw request through dockerode's HTTP layer (docker-modem), for requests that dockerode's
- * own methods cannot express.
- */
+/** Sends a request that dockerode's methods cannot express, through docker-modem. */
 export function dial(
   docker: Docker,
   options: Parameters<Docker['modem']['dial']>[0],
@@ -160,11 +140,7 @@ export function dial(
   });
 }
 
-/**
- * Converts an error of a direct dockerode call to an {@link EngineRefusal} or an {@link EngineError}.
- *
- * @param timeoutMs - Timeout of the call, for the message.
- */
+/** Converts the error of a direct dockerode call to an `EngineRefusal` or an `EngineError`. */
 export function toEngineError(error: unknown, timeoutMs: number): Error {
   if (error instanceof EngineError) return error;
   const refusal = toRefusal(error);
@@ -182,10 +158,7 @@ export function toEngineError(error: unknown, timeoutMs: number): Error {
   });
 }
 
-/**
- * Returns an error handler that ignores Docker Engine errors with the given HTTP statuses and
- * rethrows other errors.
- */
+/** Returns an error handler that ignores the engine's refusals with these HTTP statuses. */
 export function ignoreStatus(...statuses: readonly number[]): (error: unknown) => undefined {
   return (error) => {
     if (error instanceof EngineRefusal && statuses.includes(error.status)) return undefined;
@@ -194,11 +167,8 @@ export function ignoreStatus(...statuses: readonly number[]): (error: unknown) =
 }
 
 /**
- * Splits a streamed response into lines and skips blank lines.
- *
- * @param subject - Name of one line for the error message, such as `an event`.
- * @param onChunk - Called for every chunk that arrives.
- * @throws {Error} if a line is longer than `charsMax`
+ * Yields the lines that are not blank. Throws for one above `charsMax`, with a `subject` such as
+ * `an event` in the message.
  */
 export async function* readLines(
   stream: NodeJS.ReadableStream,
@@ -220,8 +190,7 @@ function toRefusal(error: unknown): EngineRefusal | undefined {
   if (error instanceof EngineRefusal) return error;
   const { statusCode, json, message } = error as DockerodeError;
   if (statusCode === undefined) return undefined;
-  // For streamed and plain-text responses, dockerode provides the engine's error text only inside
-  // its own error message.
+  // For streams and plain text, dockerode has the engine's text only inside its own message.
   const text =
     errorBodySchema.safeParse(json).data?.message ??
     message.replace(/^\(HTTP code \d+\) .*? - /, '').trim();
@@ -234,22 +203,13 @@ function toRefusal(error: unknown): EngineRefusal | undefined {
 class ResponseTooLargeError extends Error {}
 
 interface SocketLimits {
-  /**
-   * Signal that aborts when the connection closes or fails. The abort reason is the connection
-   * error.
-   */
+  /** Aborts with the connection's error when the connection closes or fails. */
   readonly closed: AbortSignal;
-  /**
-   * Disables the timeout and size limit of the Docker Engine's response. The reader of a streamed
-   * response applies its own limits.
-   */
+  /** Lifts the timeout and the size limit. The reader of a stream applies its own. */
   readonly end: () => void;
 }
 
-/**
- * Closes a connection to the Docker Engine if the request times out or is aborted, or the response
- * is too large.
- */
+/** Closes the socket if the request times out or is aborted, or the response is too large. */
 function limitSocket(socket: Socket, { timeoutMs, signal }: EngineCall): SocketLimits {
   const timer =
     timeoutMs === undefined

@@ -26,18 +26,11 @@ import {
 
 export { EngineRefusal };
 
-/**
- * Timeout for the start of the Docker Engine's response. None of this client's requests waits for a
- * container to start or stop.
- */
+/** Timeout for a response to begin. No request here waits for a container to start or stop. */
 const RESPONSE_TIMEOUT_MS = 10_000;
-/**
- * Maximum length of one event in the Docker Engine's event stream. An event includes labels, which
- * can have several kilobytes.
- */
+/** Maximum length of one event. It includes labels, which can have several kilobytes. */
 const EVENT_CHARS_MAX = 4 * 1024 * 1024;
 
-/** Settings for creating a network in the local Docker Engine. */
 export interface EngineNetworkRequest {
   readonly name: string;
   readonly driver: string;
@@ -73,18 +66,12 @@ export class EngineClient {
     this.#engine = engine;
   }
 
-  /**
-   * Most recently negotiated API version, such as `1.51`. Undefined if the engine has never
-   * responded.
-   */
+  /** Last negotiated version, such as `1.51`. Undefined if the engine has never responded. */
   get lastApiVersion(): string | undefined {
     return this.#apiVersion;
   }
 
-  /**
-   * Returns the Docker API version to use for requests, negotiating the version with the engine if
-   * necessary.
-   */
+  /** Returns the API version for requests, and negotiates it if necessary. */
   async apiVersion(): Promise<string> {
     this.#negotiated ??= negotiateApiVersion(this.#engine);
     try {
@@ -101,13 +88,7 @@ export class EngineClient {
     return this.#engine.socketPath;
   }
 
-  /**
-   * Returns a dockerode instance for the negotiated API version. The caller applies its own
-   * timeouts.
-   *
-   * @throws {EngineError} if the agent is configured without an engine, or the engine does not
-   *   respond
-   */
+  /** Returns a dockerode instance for the negotiated version. The caller applies timeouts. */
   async docker(): Promise<Docker> {
     const { socketPath } = this.#engine;
     if (socketPath === undefined) {
@@ -117,7 +98,6 @@ export class EngineClient {
     return await createDocker(socketPath, await this.apiVersion());
   }
 
-  /** Returns the engine's version, labels and plugins. */
   async info(): Promise<EngineInfo> {
     return infoSchema.parse(await this.#call((docker) => docker.info()));
   }
@@ -176,8 +156,7 @@ export class EngineClient {
       Options: request.options,
       Labels: request.labels,
     };
-    // Pass `_body` and `_query` explicitly. Otherwise dockerode would also copy the request body
-    // into the URL's query string.
+    // Without `_body` and `_query`, dockerode would also copy the body into the query string.
     const options = { Name: request.name, _body: body, _query: {} };
     return createdSchema.parse(await this.#call((docker) => docker.createNetwork(options))).id;
   }
@@ -190,10 +169,8 @@ export class EngineClient {
   }
 
   /**
-   * Yields the engine's container and network events. Throws when the connection breaks.
-   *
-   * @param sinceMs - Wall-clock time of the first event, in milliseconds.
-   * @param connected - Called when the engine has accepted the request.
+   * Yields container and network events from the wall-clock time `sinceMs`, and throws when the
+   * connection breaks. Calls `connected` when the engine has accepted the request.
    */
   async *events(
     sinceMs: number,

@@ -13,10 +13,8 @@ export interface NvidiaGpus {
 }
 
 /**
- * Checks whether the engine accepts a path as a device: a device node, a directory with one, or a
- * link to either (moby `oci.DevicesFromPath`).
- *
- * @param root - Root directory of the engine, such as `/proc/PID/root`.
+ * Checks whether an engine with this `root` (`/proc/PID/root`) accepts a path as a device: a device
+ * node, a directory with one, or a link to either (moby `oci.DevicesFromPath`).
  */
 export async function isDevicePath(root: string, path: string): Promise<boolean> {
   try {
@@ -45,10 +43,7 @@ export async function readNvidiaGpus(root: string): Promise<NvidiaGpus> {
   };
 }
 
-/**
- * Resolves the links in a path. The kernel would resolve an absolute link against the root of this
- * process, not against `root`.
- */
+/** Resolves links by hand. The kernel would resolve absolute ones against this process's root. */
 async function resolveBelow(root: string, path: string): Promise<string> {
   const names = path.split('/');
   let resolved = '/';

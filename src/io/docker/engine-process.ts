@@ -9,11 +9,7 @@ const SO_PEERCRED = 17;
 /** Size of `struct ucred`, which holds pid, uid and gid (unix(7)). */
 const UCRED_BYTES = 12;
 
-/**
- * Returns the PID of the process that listens on a unix socket, in this process's PID namespace.
- *
- * @throws {SyscallError} if no process listens on the socket
- */
+/** Returns the PID in this process's namespace. Throws a `SyscallError` if nobody listens. */
 export function listenerPid(socketPath: string): number {
   const fd = check(
     socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0),
@@ -37,12 +33,7 @@ export function listenerPid(socketPath: string): number {
   }
 }
 
-/**
- * Returns the engine's PID. The result is not cached, because the engine may restart.
- *
- * @param socketPath - Path of the engine's API socket, or undefined if the agent uses no engine.
- * @throws {EngineError} if no process listens on the socket
- */
+/** Throws an `EngineError` if no engine listens. The PID is not cached: the engine may restart. */
 export function enginePid(socketPath: string | undefined): number {
   try {
     return listenerPid(socketPath ?? '');
@@ -55,14 +46,8 @@ function away(socketPath: string | undefined, cause: unknown): EngineError {
   return new EngineError({ code: 'ENGINE_AWAY' }, `nothing serves ${socketPath}`, { cause });
 }
 
-/**
- * Translates a path in the Docker Engine's mount namespace to a path that this process can open.
- * The engine may have its own mounts, for example when installed as a snap.
- *
- * @param pid - PID from {@link enginePid}.
- */
+/** Returns a path at which this process finds a file of the engine, whose mounts may differ. */
 export function pathInEngine(pid: number, path: string): string {
-  // Replace /var/run by /run. /var/run is an absolute symlink, which would resolve against this
-  // process's root instead of /proc/PID/root.
+  // /var/run is an absolute symlink to /run, and would resolve against this process's root.
   return `/proc/${pid}/root${path.replace(/^\/var\/run\//, '/run/')}`;
 }

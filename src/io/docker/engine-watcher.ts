@@ -15,10 +15,7 @@ export interface EngineListener {
   readonly connected: () => Promise<void>;
   /** Called when the connection to the engine is lost. */
   readonly disconnected?: () => void;
-  /**
-   * Called for each Docker event, one at a time and in order. If the callback throws, the error is
-   * logged and the event is not redelivered.
-   */
+  /** Called for one event at a time, in order. An error is logged, and the event is dropped. */
   readonly event: (event: EngineEvent) => Promise<void> | void;
 }
 
@@ -30,10 +27,7 @@ export interface EngineWatcherDeps {
 
 /** Delays between attempts to reach the engine. Most outages are brief. */
 const RETRY: Backoff = [50, 2_000];
-/**
- * Maximum number of queued Docker events per listener. On overflow, the events are dropped and the
- * listener reloads its state from the engine.
- */
+/** Maximum events per listener. An overflow drops them, and the listener reloads its state. */
 const QUEUE_MAX = 10_000;
 
 /**
@@ -43,10 +37,7 @@ const QUEUE_MAX = 10_000;
 export class EngineWatcher {
   readonly #deps: EngineWatcherDeps;
   readonly #scope: Scope;
-  /**
-   * Registered listeners for Docker events. The set is BOUNDED, because each agent component
-   * registers at most one listener.
-   */
+  /** The set is BOUNDED, because each component registers at most one listener. */
   readonly #followers = new Set<Follower>();
   #isConnected = false;
 
@@ -61,11 +52,8 @@ export class EngineWatcher {
   }
 
   /**
-   * Registers a listener for Docker events. Calls the listener's `connected` callback at once if
-   * the engine is already connected.
-   *
-   * @returns a function that unregisters the listener and resolves after its last callback has
-   *   finished
+   * Registers a listener, and calls its `connected` at once if the engine is connected. The result
+   * unregisters it, and resolves after its last callback has finished.
    */
   follow(listener: EngineListener): () => Promise<void> {
     const scope = this.#scope.child();

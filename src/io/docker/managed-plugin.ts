@@ -14,14 +14,9 @@ const run = promisify(execFile);
 
 /** Name of the socket that the engine expects in the plugin's socket directory. */
 const SOCKET_NAME = 'weft.sock';
-/**
- * Directory inside the plugin's file system where the Docker Engine expects the plugin's socket.
- */
+/** Directory inside the plugin where the engine expects its socket. */
 const PLUGIN_DIRECTORY = '/run/docker/plugins';
-/**
- * Programs in the plugin's root file system. The plugin is a shell script that creates a symlink
- * and waits.
- */
+/** Programs that the plugin needs. It is a shell script that creates a symlink and waits. */
 const PROGRAMS = ['sh', 'ln', 'sleep'];
 /** Maximum size of the plugin's tar archive. The programs and their libraries take about 5 MB. */
 const ARCHIVE_BYTES_MAX = 256 * 1024 * 1024;
@@ -38,15 +33,12 @@ export interface PluginConfig {
 }
 
 /**
- * Returns the configuration of weft's managed plugin. The plugin just links the expected socket
- * path to the agent's socket, so the engine connects to the agent directly.
- *
- * @param socketPath - Path of the agent's plugin socket, as the engine sees the path.
+ * Returns the configuration of weft's managed plugin. It just links the expected socket to
+ * `socketPath` (the agent's, as the engine sees it), so the engine connects directly.
  */
 export function pluginConfig(socketPath: string): PluginConfig {
   const link = `ln -sfn '${socketPath.replaceAll("'", "'\\''")}' ${PLUGIN_DIRECTORY}/${SOCKET_NAME}`;
-  // The script traps SIGTERM, because a shell that runs as PID 1 would otherwise ignore Docker's
-  // stop signal.
+  // Without the trap, a shell that runs as PID 1 would ignore Docker's stop signal.
   const script = `trap 'exit 0' TERM; ${link}; sleep infinity & wait`;
   return {
     description: 'Networks of a weft cluster, by the agent of this host',
@@ -112,9 +104,7 @@ async function uploadPlugin(engine: Engine, name: string, archive: Buffer): Prom
   }
 }
 
-/**
- * Converts the error of a failed plugin upload to the error type that the CLI reports to the user.
- */
+/** Converts the error of an upload to the type that the CLI reports. */
 function toHttpError(error: unknown, { socketPath }: Engine): unknown {
   if (error instanceof EngineRefusal) {
     return new HttpError({ code: 'STATUS', status: error.status }, error.message);
@@ -125,10 +115,7 @@ function toHttpError(error: unknown, { socketPath }: Engine): unknown {
   return new HttpError({ code: 'UNREACHABLE', systemCode }, message, { cause: error });
 }
 
-/**
- * Builds the plugin's root file system. Copies the programs to `/bin`, and their shared libraries
- * to the same paths as on this host.
- */
+/** Copies the programs to `/bin`, and their libraries to the same paths as on this host. */
 async function fillRoot(root: string): Promise<void> {
   if (isInContainer()) {
     throw new Error(

@@ -3,18 +3,12 @@ import { isApiVersion } from './api-version.ts';
 
 /** File in which systemd-resolved lists its own upstream servers. */
 const SYSTEMD_RESOLV_CONF = '/run/systemd/resolve/resolv.conf';
-/**
- * First Docker API version (Docker 28.0) whose embedded DNS server queries the host's resolvers
- * from the host's network namespace.
- */
+/** First API version (Docker 28.0) that asks the host's resolvers from the host's namespace. */
 const HOST_NAMESPACE_API_VERSION = '1.48';
 /** DNS servers that the engine uses if the host has no usable servers (libnetwork `resolvconf`). */
 const FALLBACK = ['8.8.8.8', '8.8.4.4', '2001:4860:4860::8888', '2001:4860:4860::8844'];
 
-/**
- * Upstream DNS resolvers that Docker gives to containers by default. A container can configure
- * different resolvers.
- */
+/** Upstream resolvers that Docker gives to a container that configures none. */
 export interface EngineUpstreams {
   /** Upstream DNS resolvers that are queried from inside the container's network namespace. */
   readonly servers: readonly Ip[];
@@ -28,9 +22,7 @@ export interface EngineUpstreams {
 
 /**
  * Determines an engine's upstream resolvers (libnetwork `resolvconf` and `sandbox_dns_unix.go`).
- *
- * @param apiVersion - API version of the engine.
- * @param read - Reads a file in the engine's file system, and returns undefined for a missing file.
+ * `read` reads a file of the engine, and returns undefined for a missing one.
  */
 export function engineUpstreams(
   apiVersion: string,
@@ -39,8 +31,7 @@ export function engineUpstreams(
   const configured = daemonServers(read('/etc/docker/daemon.json'));
   if (configured.length > 0) return { servers: configured, isHostAsked: false };
   const own = listedServers(read('/etc/resolv.conf'));
-  // Docker uses the resolvers behind systemd-resolved's stub only for containers on the default
-  // bridge network.
+  // Docker uses the resolvers behind systemd-resolved's stub only on the default bridge.
   const isStub = own.length > 0 && own.every((server) => server === '127.0.0.53');
   const listed = isStub ? listedServers(read(SYSTEMD_RESOLV_CONF)) : own;
   const reachable = addresses(listed).filter((server) => !isLoopback(server));

@@ -14,15 +14,9 @@ import {
 
 /** Timeout for quick Docker Engine requests, such as creating, inspecting or listing containers. */
 const RESPONSE_TIMEOUT_MS = 30_000;
-/**
- * Timeout for starting a container or creating a volume. These requests wait for network, volume or
- * log drivers.
- */
+/** Timeout for starting a container or creating a volume, which waits for drivers. */
 const START_TIMEOUT_MS = 120_000;
-/**
- * Timeout for killing or removing a container. A stop gets this timeout in addition to its grace
- * period.
- */
+/** Timeout for killing or removing a container. A stop gets it on top of its grace period. */
 const KILL_TIMEOUT_MS = 60_000;
 /** Timeout for an image pull that reports no progress. */
 const PULL_IDLE_TIMEOUT_MS = 300_000;
@@ -32,7 +26,6 @@ const PROGRESS_CHARS_MAX = 1_048_576;
 /** First API version that accepts several networks in `POST /containers/create`. */
 const ALL_NETWORKS_API_VERSION = '1.44';
 
-/** ID and labels of a container in the Docker Engine's container list. */
 export interface ListedRun {
   readonly id: string;
   readonly labels: Readonly<Record<string, string>>;
@@ -45,7 +38,6 @@ export interface LogQuery {
   readonly tail?: number;
 }
 
-/** Settings for creating a volume that a container mounts. */
 export interface VolumeRequest {
   readonly Name: string;
   readonly Driver?: string;
@@ -53,7 +45,6 @@ export interface VolumeRequest {
   readonly Labels?: Readonly<Record<string, string>>;
 }
 
-/** Image reference, split into the name and the tag or digest. */
 export interface ImageName {
   readonly name: string;
   readonly tag: string;
@@ -62,10 +53,7 @@ export interface ImageName {
 const listSchema = z.array(
   z.object({ Id: z.string(), Labels: z.record(z.string(), z.string()).nullish() }),
 );
-/**
- * Schema of one progress line of an image pull. The API deprecates `error` in favor of
- * `errorDetail`.
- */
+/** Progress line of an image pull. The API deprecates `error` in favor of `errorDetail`. */
 const progressSchema = z.object({
   error: z.string().nullish(),
   errorDetail: z.object({ message: z.string().nullish() }).nullish(),
@@ -84,10 +72,7 @@ export class RunClient {
     this.#client = client;
   }
 
-  /**
-   * Checks whether the Docker Engine can create a container on several networks at once, each with
-   * its own MAC address.
-   */
+  /** Checks whether a container can be created on several networks, each with its own MAC. */
   async takesAllNetworks(): Promise<boolean> {
     return isApiVersion(await this.#client.apiVersion(), ALL_NETWORKS_API_VERSION);
   }
@@ -124,10 +109,8 @@ export class RunClient {
   }
 
   /**
-   * Sends a container its stop signal, then SIGKILL after the grace period. Resolves when the
-   * container has stopped or does not exist.
-   *
-   * @param graceS - Grace period in whole seconds.
+   * Sends the stop signal, and SIGKILL after `graceS` whole seconds. Resolves when the container
+   * has stopped or does not exist.
    */
   async stop(id: string, graceS: number): Promise<void> {
     const timeoutMs = Math.min(graceS * 1_000 + KILL_TIMEOUT_MS, TIMER_MS_MAX);
@@ -143,10 +126,7 @@ export class RunClient {
     ).catch(ignoreStatus(404, 409));
   }
 
-  /**
-   * Kills and removes a container with its anonymous volumes. Does nothing if the container is gone
-   * or already being removed.
-   */
+  /** Kills and removes a container with its anonymous volumes, unless it is gone or going. */
   async remove(id: string): Promise<void> {
     await this.#call(KILL_TIMEOUT_MS, (docker, abortSignal) =>
       docker.getContainer(id).remove(callOptions(abortSignal, {}, { force: true, v: true })),
@@ -170,7 +150,6 @@ export class RunClient {
     );
   }
 
-  /** Checks whether the engine has an image. */
   async hasImage(reference: string): Promise<boolean> {
     const found = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
       docker.getImage(reference).inspect(callOptions(abortSignal)),
@@ -178,12 +157,7 @@ export class RunClient {
     return found !== undefined;
   }
 
-  /**
-   * Pulls an image.
-   *
-   * @param auth - Value of the `X-Registry-Auth` header.
-   * @throws {Error} with the registry's message if the registry refuses the pull
-   */
+  /** `auth` is the `X-Registry-Auth` header. A refusal throws the registry's message. */
   async pull({ name, tag }: ImageName, auth: string | undefined): Promise<void> {
     const idle = new IdleTimeout(PULL_IDLE_TIMEOUT_MS);
     try {
@@ -207,11 +181,7 @@ export class RunClient {
     }
   }
 
-  /**
-   * Streams a container's log with timestamps, in the engine's format (Docker `ContainerLogs`).
-   *
-   * @param signal - Ends the stream.
-   */
+  /** Streams a log with timestamps, in the engine's format (Docker `ContainerLogs`). */
   async logs(
     id: string,
     { follow, tail }: LogQuery,
@@ -226,8 +196,7 @@ export class RunClient {
     };
     try {
       const docker = await this.#client.docker();
-      // Always set dockerode's `follow` option, so that dockerode streams the log. Buffering the
-      // existing log could take gigabytes.
+      // With `follow`, dockerode streams the log. Buffering it could take gigabytes.
       const options = { ...callOptions(signal, {}, query), follow: true as const };
       return toBytes(await docker.getContainer(id).logs(options), signal);
     } catch (error) {
@@ -251,10 +220,7 @@ export class RunClient {
   }
 }
 
-/**
- * Builds the options of a dockerode call. Without explicit `_body` and `_query` fields, dockerode
- * would serialize the abort signal into the request.
- */
+/** Without `_body` and `_query`, dockerode would serialize the abort signal into the request. */
 function callOptions(abortSignal: AbortSignal, _body: object = {}, _query: object = {}): object {
   return { abortSignal, _body, _query };
 }

@@ -4,17 +4,11 @@ import type { HealthConfig, Mount } from '../../core/container-spec.ts';
 /** Requested endpoint of a container on a network (Docker `EndpointSettings`). */
 export interface EndpointRequest {
   readonly IPAMConfig: { readonly IPv4Address: string; readonly IPv6Address?: string };
-  /**
-   * MAC address of the endpoint. Engines before API 1.44 ignore this field and use the container's
-   * `MacAddress` for the first network.
-   */
+  /** Engines before API 1.44 ignore it, and give the first network the container's address. */
   readonly MacAddress: string;
 }
 
-/**
- * Fields of a container creation request that tasks use (Docker `ContainerConfig` with its
- * `HostConfig`).
- */
+/** Fields of Docker's `ContainerConfig` and `HostConfig` that tasks use. */
 export interface ContainerRequest {
   readonly Image: string;
   readonly Entrypoint?: readonly string[];
@@ -103,7 +97,6 @@ export interface HostConfigRequest {
   readonly PidsLimit?: number;
 }
 
-/** Result of one run of a container's health check. */
 export interface HealthResult {
   readonly exitCode: number;
   readonly output: string;
@@ -115,23 +108,14 @@ export interface RunState {
   /** Container name without the leading slash. */
   readonly name: string;
   readonly labels: Readonly<Record<string, string>>;
-  /**
-   * State of the container: `created`, `running`, `paused`, `restarting`, `removing`, `exited` or
-   * `dead`.
-   */
+  /** `created`, `running`, `paused`, `restarting`, `removing`, `exited` or `dead`. */
   readonly status: string;
-  /**
-   * PID of the container's first process, in the engine's PID namespace. The PID is 0 if the
-   * container is not running.
-   */
+  /** First process, in the engine's PID namespace. 0 if the container is not running. */
   readonly pid: number;
   /** Exit code from the container's last exit, or 0 if the container has never exited. */
   readonly exitCode: number;
   readonly outOfMemory: boolean;
-  /**
-   * Time of the container's last exit, in milliseconds since the Unix epoch. Undefined if the
-   * container has never exited.
-   */
+  /** Time of the last exit since the Unix epoch. Undefined if the container has never exited. */
   readonly endedAtMs: number | undefined;
   /** Health of the container. Undefined without a health check. */
   readonly health:
@@ -141,10 +125,7 @@ export interface RunState {
         readonly results: readonly HealthResult[];
       }
     | undefined;
-  /**
-   * True if the container has a terminal. Its log then does not separate standard output from
-   * standard error.
-   */
+  /** True if the container has a terminal, and so one log for both output streams. */
   readonly tty: boolean;
 }
 
@@ -189,10 +170,7 @@ export const runStateSchema: z.ZodType<RunState> = runStateShape.transform(
 
 type Shape = z.output<typeof runStateShape>;
 
-/**
- * Returns a container's health. Before its first start, a container with a health check has no
- * `Health` field.
- */
+/** Before its first start, a container with a health check has no `Health` field. */
 function healthOf(
   { Health }: Shape['State'],
   { Healthcheck }: Shape['Config'],
@@ -207,10 +185,7 @@ function healthOf(
   return kind === 'NONE' ? undefined : { status: 'starting', results };
 }
 
-/**
- * Parses an engine timestamp. Returns undefined for the year 1, which the engine uses for an unset
- * time.
- */
+/** Returns undefined for the year 1, which the engine uses for an unset time. */
 function timeOf(text: string): number | undefined {
   const timeMs = Date.parse(text);
   return timeMs > 0 ? timeMs : undefined;

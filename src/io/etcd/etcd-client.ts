@@ -23,10 +23,7 @@ import {
 import type { EtcdMember, EtcdStatus, Int64, UnaryMethods } from './etcd-protocol.ts';
 import { EtcdWatch, type EtcdWatchOptions } from './etcd-watch.ts';
 
-/**
- * Timeout for an etcd call, including all attempts. Exceeds the roughly 3 s that etcd needs to
- * elect a leader.
- */
+/** Timeout for all attempts of a call. It exceeds the roughly 3 s of an election in etcd. */
 const TIMEOUT_MS = 10_000;
 /**
  * Timeout for one attempt of an etcd call, after which the client tries the next member. The
@@ -34,10 +31,7 @@ const TIMEOUT_MS = 10_000;
  * Raft leader would wait in vain for a response.
  */
 const ATTEMPT_TIMEOUT_MS = 500;
-/**
- * Minimum number of attempts of an etcd call before the client pauses and doubles the attempt
- * timeout. Clusters with more members get one attempt per member.
- */
+/** Attempts before a pause and a doubled timeout. Larger clusters get one per member. */
 const ROUND_ATTEMPTS_MIN = 3;
 const ROUND_PAUSE_MS = 100;
 /** Timeout for a request to one specific etcd member. */
@@ -50,10 +44,7 @@ const SILENT = Object.assign(new Error('no answer in time'), {
 });
 
 export interface EtcdClientOptions {
-  /**
-   * URLs of the members of one etcd cluster, at least one: `https://HOST:PORT`, `http://HOST:PORT`
-   * or `unix:/PATH`.
-   */
+  /** Members of one cluster, at least one: `https://HOST:PORT`, `http://…` or `unix:/PATH`. */
   readonly endpoints: readonly string[];
   readonly tls?: EtcdTls;
   readonly credentials?: EtcdUser;
@@ -69,10 +60,7 @@ export interface CallOptions {
   readonly timeoutMs?: number;
   /** Extra time for a large etcd request, added to the timeouts of the call and of each attempt. */
   readonly extraMs?: number;
-  /**
-   * Called when an attempt of an etcd call fails with an unknown outcome: etcd may have applied the
-   * request.
-   */
+  /** Called when an attempt fails with an unknown outcome: etcd may have applied it. */
   readonly onLost?: () => void;
 }
 
@@ -82,10 +70,7 @@ interface Attempt {
   readonly timeoutMs: number;
 }
 
-/**
- * Result of an etcd status request, which needs no quorum. `status` is absent if the etcd endpoint
- * did not respond.
- */
+/** Result of a status request, which needs no quorum. `status` is absent without a response. */
 export interface EndpointState {
   readonly url: string;
   readonly status?: EtcdStatus;
@@ -104,18 +89,11 @@ export class EtcdClient {
   readonly #endpoints: readonly EtcdEndpoint[];
   #current = 0;
   readonly #credentials: EtcdCredentials;
-  /**
-   * Active etcd watches. Their number is BOUNDED by the callers, which each cancel their own
-   * watches.
-   */
+  /** Active watches, BOUNDED by the callers, which each cancel their own. */
   readonly #watches = new Set<EtcdWatch>();
   #isClosed = false;
 
-  /**
-   * Creates an etcd client, which connects at its first call.
-   *
-   * @throws {RangeError} if an endpoint is malformed or the list of endpoints is empty
-   */
+  /** Connects only at the first call. Throws a RangeError for no endpoint or a malformed one. */
   static async open(options: EtcdClientOptions): Promise<EtcdClient> {
     return new EtcdClient(await loadEtcdRpc(), options);
   }
@@ -130,7 +108,6 @@ export class EtcdClient {
     this.#endpoints = options.endpoints.map((url) => new EtcdEndpoint(rpc, url, options.tls));
   }
 
-  /** URLs of the etcd endpoints, as passed in the client's options. */
   get endpoints(): readonly string[] {
     return this.#options.endpoints;
   }
@@ -150,11 +127,7 @@ export class EtcdClient {
     return this.#try(options, (attempt) => attempt.endpoint.call(method, request, attempt));
   }
 
-  /**
-   * Calls a unary gRPC method on one specific etcd endpoint, without failover.
-   *
-   * @param url - One of {@link EtcdClient.endpoints}.
-   */
+  /** Calls a unary method on one of the {@link endpoints}, without failover. */
   async callAt<M extends keyof UnaryMethods>(
     url: string,
     method: M,
@@ -179,13 +152,7 @@ export class EtcdClient {
     }
   }
 
-  /**
-   * Renews an etcd lease.
-   *
-   * @returns true if the lease still exists
-   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
-   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
-   */
+  /** Returns true if the lease still exists. Throws a `StoreError` as {@link call} does. */
   renewLease(id: Int64, timeoutMs: number): Promise<boolean> {
     return this.#try({ timeoutMs }, async (attempt) => {
       const stream = attempt.endpoint.stream('Lease/LeaseKeepAlive', attempt.metadata);
@@ -205,10 +172,8 @@ export class EtcdClient {
   }
 
   /**
-   * Starts an etcd watch that resumes at its last revision after a connection or a member fails.
-   *
-   * @returns a function that cancels the watch
-   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
+   * Starts a watch that resumes at its last revision after a failure. The result cancels it. Throws
+   * STORE_CLOSED if the client is closed.
    */
   watch(options: EtcdWatchOptions): () => void {
     this.#checkOpen();
@@ -236,7 +201,6 @@ export class EtcdClient {
     };
   }
 
-  /** Cancels all watches and closes all connections to etcd. */
   close(): void {
     this.#isClosed = true;
     for (const watch of this.#watches) watch.end();
@@ -277,10 +241,7 @@ export class EtcdClient {
     return this.#endpoints[this.#current] as EtcdEndpoint;
   }
 
-  /**
-   * Fails over from `endpoint` to the next etcd member, and moves all watches there. Does nothing
-   * if another call has already failed over.
-   */
+  /** Moves on to the next member with all watches, unless another call has already done so. */
   #leave(endpoint: EtcdEndpoint): void {
     if (endpoint !== this.#endpoint() || this.#endpoints.length === 1) return;
     this.#current = (this.#current + 1) % this.#endpoints.length;
@@ -327,10 +288,8 @@ function refusal(verdict: EtcdRefusal | 'token', cause: unknown): EtcdError {
 }
 
 /**
- * Explains to the operator why etcd is unavailable. The result completes an error message.
- *
- * @param members - Members of the cluster. Empty if no endpoint returned the list.
- * @param lastReason - Error of the last attempt, reported if the cluster looks healthy.
+ * Explains why etcd is unavailable, as the end of an error message. `members` is empty if no
+ * endpoint returned the list. `lastReason` is reported if the cluster looks healthy.
  */
 export function describeOutage(
   endpoints: readonly EndpointState[],

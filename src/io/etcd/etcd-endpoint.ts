@@ -15,7 +15,6 @@ import type { StreamMethods, UnaryMethods } from './etcd-protocol.ts';
 export interface EtcdTls {
   /** CA of the etcd servers' certificates. Defaults to the CAs that Node.js trusts. */
   readonly ca?: string;
-  /** Client certificate to present to etcd. */
   readonly cert?: string;
   readonly key?: string;
   /** Name to expect in the etcd servers' certificates. Defaults to the host of the endpoint URL. */
@@ -70,15 +69,11 @@ export type EtcdStream<M extends keyof StreamMethods> = ClientDuplexStream<
 
 /** Connection to one etcd member. It connects at the first call and reconnects after a failure. */
 export class EtcdEndpoint {
-  /** URL of the etcd member, as passed to the constructor. */
   readonly url: string;
   readonly #rpc: EtcdRpc;
   readonly #client: GrpcClient;
 
-  /**
-   * @param url - `https://HOST:PORT`, `http://HOST:PORT` or `unix:/PATH`.
-   * @throws {RangeError} if the URL has another form
-   */
+  /** @throws {RangeError} unless `url` is `https://HOST:PORT`, `http://…` or `unix:/PATH` */
   constructor(rpc: EtcdRpc, url: string, tls: EtcdTls | undefined) {
     this.url = url;
     this.#rpc = rpc;
@@ -151,9 +146,7 @@ export class EtcdEndpoint {
   }
 }
 
-/**
- * Converts an etcd endpoint URL to a gRPC target (gRPC's naming.md), a host name and a TLS flag.
- */
+/** Converts a URL to a gRPC target (gRPC's naming.md), a host name and a TLS flag. */
 function parseEndpoint(url: string): {
   readonly target: string;
   readonly host: string;

@@ -3,7 +3,6 @@ export type EtcdRefusal =
   /** The requested etcd revision has been compacted. */
   | 'COMPACTED'
   | 'LEASE_NOT_FOUND'
-  /** The etcd request specifies no key. */
   | 'NO_KEY'
   /** The transaction has more operations than `--max-txn-ops`. */
   | 'TOO_MANY_OPS'
@@ -25,9 +24,7 @@ export type EtcdRefusal =
   | 'DENIED'
   | 'OTHER';
 
-/**
- * Error messages of etcd (api/v3rpc/rpctypes/error.go) and its gRPC server. The first match wins.
- */
+/** Messages of etcd (api/v3rpc/rpctypes/error.go) and its gRPC server. The first match wins. */
 const REFUSALS: readonly (readonly [string, EtcdRefusal])[] = [
   ['required revision has been compacted', 'COMPACTED'],
   ['requested lease not found', 'LEASE_NOT_FOUND'],
@@ -48,10 +45,7 @@ const REFUSALS: readonly (readonly [string, EtcdRefusal])[] = [
   ['permission denied', 'DENIED'],
 ];
 
-/**
- * Status codes of gRPC (statuscodes.md) after which a retry may succeed, later or on another etcd
- * member.
- */
+/** Codes of gRPC (statuscodes.md) after which a retry may succeed, later or on another member. */
 const RETRYABLE_CODES: ReadonlySet<number> = new Set([
   1, // CANCELLED
   2, // UNKNOWN
@@ -61,10 +55,7 @@ const RETRYABLE_CODES: ReadonlySet<number> = new Set([
   13, // INTERNAL
   14, // UNAVAILABLE
 ]);
-/**
- * Error messages of an etcd member that is starting or cannot vote. A retry on another member may
- * succeed.
- */
+/** Messages of a member that is starting or cannot vote. Another member may succeed. */
 const RETRYABLE_MESSAGES = ['not capable', 'not supported for learner', 'not leader'];
 /** Error messages of etcd for an invalid or missing auth token. */
 const TOKEN_MESSAGES = [
@@ -73,7 +64,6 @@ const TOKEN_MESSAGES = [
   'user name is empty',
 ];
 
-/** Status of a failed gRPC call. */
 export interface RpcFailure {
   readonly code: number;
   readonly details: string;
@@ -99,10 +89,7 @@ export function asFailure(error: unknown): RpcFailure {
   throw error;
 }
 
-/**
- * Classifies a failed etcd call. The result `pass` means retry later or on another member. The
- * result `token` means retry with a new auth token.
- */
+/** `pass` means retry later or on another member. `token` means retry with a new auth token. */
 export function judgeFailure({ code, details }: RpcFailure): EtcdRefusal | 'pass' | 'token' {
   const has = (text: string): boolean => details.includes(text);
   if (TOKEN_MESSAGES.some(has)) return 'token';
@@ -111,10 +98,7 @@ export function judgeFailure({ code, details }: RpcFailure): EtcdRefusal | 'pass
   return RETRYABLE_CODES.has(code) || RETRYABLE_MESSAGES.some(has) ? 'pass' : 'OTHER';
 }
 
-/**
- * Checks whether a failed etcd call may have taken effect, or may still do so. Unsent and refused
- * requests have no effect.
- */
+/** Checks whether a failed call may have or get an effect. Unsent and refused ones have none. */
 export function mayBeDone(failure: RpcFailure): boolean {
   const wasSent = !failure.details.startsWith('No connection established');
   return wasSent && judgeFailure(failure) === 'pass';

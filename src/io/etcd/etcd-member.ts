@@ -18,14 +18,9 @@ import {
   SOCKETS_INTERVAL_MS,
 } from './peer-socket.ts';
 
-/**
- * Timeout for an already running etcd to respond. The process may have started only a moment ago.
- */
+/** Timeout for a running etcd to respond. It may have started only a moment ago. */
 const ADOPTION_MS = 10_000;
-/**
- * Timeout for a newly started etcd to respond. etcd loads its data, or contacts each peer for up to
- * 10 s.
- */
+/** Timeout for a new etcd to respond. It loads its data, or tries each peer for up to 10 s. */
 const START_MS = 120_000;
 const ANSWER_TIMEOUT_MS = 1_000;
 const ANSWER_INTERVAL_MS = 20;
@@ -33,14 +28,10 @@ const ANSWER_INTERVAL_MS = 20;
 const RESTART_MS_MIN = 250;
 const RESTART_MS_MAX = 30_000;
 
-/** Name and directories of this host's etcd member. */
 export interface MemberPlace {
   /** Directory reserved for the etcd member's data, log file and PID file. */
   readonly dataDirectory: string;
-  /**
-   * Directory of the etcd member's Unix sockets, including the sockets that tunnel to other
-   * members. Only root has access.
-   */
+  /** Directory of the Unix sockets, including the tunnels to other members. Only for root. */
   readonly socketDirectory: string;
   /** Name of the etcd member. All member names have the same length. */
   readonly name: string;
@@ -55,10 +46,7 @@ export interface MemberOptions extends MemberPlace {
    * to rejoin. Until then, those files may be the only copy of the cluster state.
    */
   readonly onLost: (error: MemberError) => void;
-  /**
-   * Abort signal that stops supervising etcd and leaves the process running, even during startup.
-   * See {@link EtcdMember.release}.
-   */
+  /** Ends the supervision as {@link EtcdMember.release} does, even during startup. */
   readonly signal?: AbortSignal;
 }
 
@@ -152,11 +140,7 @@ export class EtcdMember {
     return isAnswering;
   }
 
-  /**
-   * Starts etcd and waits until it responds.
-   *
-   * @throws {MemberError} if etcd exits first, or does not respond in time
-   */
+  /** Starts etcd and waits for its response. Throws a `MemberError` if it exits or is silent. */
   async #launch(start: MemberStart): Promise<void> {
     const { name, socketDirectory } = this.#options;
     const { dataDirectory } = this.#process;
@@ -168,8 +152,7 @@ export class EtcdMember {
     }
     const refusal = needsData ? await this.#version.refusal() : undefined;
     if (refusal !== undefined) throw new MemberError({ code: 'ETCD_UNFIT', reason: refusal });
-    // After being killed, etcd replaces its stale peer socket at startup, but not its stale client
-    // socket.
+    // After being killed, etcd replaces its stale peer socket, but not its client socket.
     await rm(join(socketDirectory, CLIENT_SOCKET), { force: true });
     const flags = [...memberFlags(name, dataDirectory, start), ...MEMBER_FLAGS];
     const { ended } = await this.#process.start(socketDirectory, flags);
@@ -189,10 +172,7 @@ export class EtcdMember {
     return answer === undefined ? undefined : parseVersion(answer);
   }
 
-  /**
-   * Waits until etcd has loaded its data and serves its peer socket. Returns false if etcd exits or
-   * the timeout expires.
-   */
+  /** Waits until etcd serves its peer socket. Returns false if it exits or the time is up. */
   async #answers(ended: Promise<void>, timeoutMs: number): Promise<boolean> {
     const { socketDirectory, name } = this.#options;
     const deadlineMs = SYSTEM_CLOCK.nowMs() + timeoutMs;
@@ -207,10 +187,7 @@ export class EtcdMember {
     return false;
   }
 
-  /**
-   * Waits until etcd exits. Stops etcd if its socket files are deleted, because clients could no
-   * longer connect.
-   */
+  /** Waits until etcd exits. Stops it if its socket files are deleted, which locks clients out. */
   async #ended(): Promise<void> {
     const { socketDirectory: directory, name, log } = this.#options;
     const { signal } = this.#scope;
@@ -225,10 +202,7 @@ export class EtcdMember {
     clearInterval(timer);
   }
 
-  /**
-   * Restarts etcd after each exit, until supervision ends, the member is removed or its data is
-   * lost. Never rejects.
-   */
+  /** Restarts etcd until supervision ends, or the member is removed or lost. Never rejects. */
   async #supervise(): Promise<void> {
     const { log, onLost } = this.#options;
     const { signal } = this.#scope;
@@ -256,10 +230,7 @@ export class EtcdMember {
   }
 }
 
-/**
- * Stops an etcd member if it runs, and deletes its files and sockets. The caller must first stop
- * the supervisor, which would restart etcd.
- */
+/** Stops a member and deletes its files. Stop the supervisor first, which would restart it. */
 export async function eraseMember(place: MemberPlace): Promise<void> {
   const process = new MemberProcess(place.dataDirectory);
   await process.stop();
@@ -273,26 +244,18 @@ function isLost({ detail }: MemberError): boolean {
   return detail.code === 'MEMBER_REMOVED' || detail.code === 'MEMBER_DATA_LOST';
 }
 
-/**
- * Checks whether the data directory has a write-ahead log, from which etcd resumes instead of
- * bootstrapping.
- */
+/** Checks for a write-ahead log, from which etcd resumes instead of bootstrapping. */
 async function hasData(directory: string): Promise<boolean> {
   const names = await readdir(join(directory, 'member', 'wal')).catch(() => []);
   return names.some((name) => name.endsWith('.wal'));
 }
 
-/**
- * Checks whether an etcd member responds on its peer socket. etcd serves `/members` with or without
- * a leader.
- */
+/** Asks the peer socket for `/members`, which etcd serves with or without a leader. */
 async function isAnswered(socketPath: string): Promise<boolean> {
   return (await httpGet(socketPath, '/members')) !== undefined;
 }
 
-/**
- * Sends an HTTP GET to an etcd member's peer socket. Returns the body, or undefined on any failure.
- */
+/** Returns the body from a member's peer socket, or undefined on any failure. */
 async function httpGet(socketPath: string, path: string): Promise<string | undefined> {
   try {
     const server = { kind: 'unix', path: socketPath } as const;

@@ -1,9 +1,6 @@
 // Message types of api/etcd.proto, in the form that @grpc/proto-loader uses.
 
-/**
- * 64-bit integer as a decimal string. etcd's member and lease IDs need all 64 bits, while revisions
- * fit in a `number`.
- */
+/** 64-bit integer in decimal. Member and lease IDs need all bits; revisions fit in a `number`. */
 export type Int64 = string;
 
 export interface ResponseHeader {
@@ -42,7 +39,6 @@ export interface RangeResponse extends Answer {
   readonly more: boolean;
 }
 
-/** One operation of an etcd transaction. */
 export type RequestOp =
   | { readonly requestRange: RangeRequest }
   | {
@@ -69,19 +65,13 @@ export interface TxnRequest {
 
 export interface TxnResponse extends Answer {
   readonly succeeded: boolean;
-  /**
-   * Responses to the operations of the etcd transaction's executed branch (`success` or `failure`),
-   * one per operation.
-   */
+  /** One response per operation of the executed branch (`success` or `failure`). */
   readonly responses: readonly { readonly responseRange?: RangeResponse }[];
 }
 
 export interface WatchEvent {
   readonly type: 'PUT' | 'DELETE';
-  /**
-   * Changed etcd key and its value. For a deletion, only `key` and `modRevision` (the revision of
-   * the deletion) are set.
-   */
+  /** For a deletion, only `key` and `modRevision` (the revision of the deletion) are set. */
   readonly kv: KeyValue;
 }
 
@@ -96,21 +86,15 @@ export type WatchRequest =
   | { readonly progressRequest: Record<string, never> };
 
 export interface WatchResponse extends Answer {
-  /**
-   * True in the first response of an etcd watch, which only confirms that the watch was created.
-   */
+  /** True in the first response, which only confirms that the watch was created. */
   readonly created: boolean;
   readonly canceled: boolean;
-  /**
-   * Revision up to which etcd has compacted its history, if the watch's start revision is gone.
-   * Otherwise `'0'`.
-   */
+  /** Revision up to which etcd has compacted, if the start revision is gone. Otherwise `'0'`. */
   readonly compactRevision: Int64;
   readonly cancelReason: string;
   readonly events: readonly WatchEvent[];
 }
 
-/** A member of etcd's cluster. */
 export interface EtcdMember {
   readonly ID: Int64;
   /** Name of the etcd member. Empty until the member has started. */

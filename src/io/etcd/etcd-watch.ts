@@ -11,22 +11,15 @@ const SILENCE_MS_MAX = 60_000;
 /** Delay before reopening the failed gRPC stream of an etcd watch. */
 const REOPEN_MS = 100;
 
-/** Key range and callbacks of an etcd watch. */
 export interface EtcdWatchOptions {
   readonly key: Buffer;
   /** Exclusive end of the watched key range. Absent when watching a single key. */
   readonly rangeEnd?: Buffer;
   /** Last etcd revision that the caller knows. The watch reports only later changes. */
   readonly afterRevision: number;
-  /**
-   * Called once per etcd revision, in order, with all changes of that revision in the watched key
-   * range.
-   */
+  /** Called once per revision, in order, with all its changes in the key range. */
   readonly onChange: (revision: number, events: readonly WatchEvent[]) => void;
-  /**
-   * Called if etcd's compaction at `revision` may have removed changes that the watch has not
-   * reported. The watch has then ended.
-   */
+  /** Called if a compaction may have removed unreported changes. The watch has then ended. */
   readonly onCompacted: (revision: number) => void;
 }
 
@@ -34,10 +27,7 @@ export interface EtcdWatchOptions {
 export interface WatchSource {
   /** Opens a watch stream to the etcd member that the client currently uses. */
   open(): Promise<EtcdStream<'Watch/Watch'>>;
-  /**
-   * Reports a broken or unresponsive watch stream, so that the next stream uses another etcd
-   * member.
-   */
+  /** Reports a broken or silent stream, so that the next one uses another member. */
   lost(stream: EtcdStream<'Watch/Watch'>): void;
 }
 
@@ -83,10 +73,7 @@ export class EtcdWatch {
     void this.#open();
   }
 
-  /**
-   * Opens a gRPC stream and creates the etcd watch on that stream. Retries after a failure, and
-   * never rejects.
-   */
+  /** Opens a stream and creates the watch on it. Retries after a failure, and never rejects. */
   async #open(): Promise<void> {
     try {
       const stream = await this.#source.open();

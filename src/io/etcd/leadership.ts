@@ -16,20 +16,13 @@ const RETRY_MS = 200;
  * failover when the other managers do not detect the leader's failure themselves.
  */
 const TTL_S = 5;
-/** TTL of the leading manager's etcd lease, in milliseconds. */
 const LEASE_TTL_MS: number = TTL_S * 1_000;
-/**
- * Timeout for revoking an etcd lease. A short timeout suffices, because the lease soon expires
- * anyway.
- */
+/** A short timeout suffices, because the lease soon expires anyway. */
 const REVOKE_TIMEOUT_MS = 2_000;
 /** Interval between renewals of the leader's etcd lease: three per TTL. */
 const RENEW_MS = LEASE_TTL_MS / 3;
 
-/**
- * Term of one manager as leader. The term ends when the leader key in etcd is overwritten or
- * deleted.
- */
+/** Term of one manager as leader. It ends when the leader key is overwritten or deleted. */
 export interface Term {
   /** Full name of the etcd key that identifies the leader. */
   readonly key: string;
@@ -39,10 +32,7 @@ export interface Term {
 
 /** State of the leader election, as seen by one manager. */
 export type LeadershipState =
-  /**
-   * This manager is the leader. Pass the term to `EtcdStore.fence`, so that writes fail once the
-   * term ends.
-   */
+  /** Pass the term to `EtcdStore.fence`, so that writes fail once it ends. */
   | { readonly kind: 'leading'; readonly term: Term }
   | { readonly kind: 'following'; readonly leader: Json; readonly term: Term }
   /** No leader exists, or the leader is unknown. */
@@ -52,16 +42,10 @@ export interface LeadershipOptions {
   readonly client: EtcdClient;
   /** Prefix of the cluster's etcd keys. The leader key is this prefix followed by `leader`. */
   readonly prefix: string;
-  /**
-   * Value of the leader key in etcd while this manager is the leader. The other managers read the
-   * value.
-   */
+  /** Value of the leader key while this manager leads. The other managers read it. */
   readonly value: Json;
   readonly log: Log;
-  /**
-   * Called synchronously at each change of leadership, so that a deposed leader stops acting
-   * immediately.
-   */
+  /** Called synchronously at each change, so that a deposed leader stops acting at once. */
   readonly onChange: (state: LeadershipState) => void;
 }
 
@@ -77,10 +61,7 @@ export class Leadership {
   #state: LeadershipState = { kind: 'none' };
   /** Latest etcd revision at which this manager has observed the leader key. */
   #seen = 0;
-  /**
-   * Expected revision of etcd's leader key, for the compare-and-swap with which this manager tries
-   * to become leader. 0 if the key is absent, and undefined while a leader exists.
-   */
+  /** Revision of the leader key to swap against: 0 if absent, undefined while one leads. */
   #vacancy: number | undefined;
   #lease: LeaseKeepalive | undefined;
   /**
@@ -89,20 +70,14 @@ export class Leadership {
    * vacant. The set is BOUNDED by the election attempts since the last leader.
    */
   readonly #spentLeases = new Set<Int64>();
-  /**
-   * Earliest time at which this manager campaigns for leadership after resigning, so that other
-   * managers can win first.
-   */
+  /** End of the pause after resigning, which lets the other managers win first. */
   #standsBackUntilMs = 0;
   readonly #attempts = new Serial();
   #cancelCampaign: () => void = () => {};
   #endWatch: () => void = () => {};
   readonly #scope: Scope;
 
-  /**
-   * Starts watching the leader key in etcd, and campaigns for leadership whenever there is no
-   * leader.
-   */
+  /** Starts watching the leader key, and campaigns whenever there is no leader. */
   constructor(options: LeadershipOptions) {
     this.#options = options;
     this.#key = `${options.prefix}leader`;
@@ -110,20 +85,14 @@ export class Leadership {
     void this.#follow();
   }
 
-  /** Last known state of the leader election. */
   get state(): LeadershipState {
     return this.#state;
   }
 
   /**
-   * Replaces a leader that the caller knows to be dead, without waiting for the leader's etcd lease
-   * to expire.
-   *
-   * @param term - Term of the dead leader. The call has no effect if that term has ended.
-   * @returns true if this manager is now the leader
-   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
-   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
-   * @throws {EtcdError} if etcd refuses the write, for example because the database is full
+   * Replaces a leader that is known to be dead, without waiting for its lease to expire. Has no
+   * effect if `term` has ended. Returns true if this manager now leads. Throws as {@link
+   * EtcdClient.call} does.
    */
   async takeOver(term: Term): Promise<boolean> {
     await this.#take(term.revision);
@@ -177,10 +146,7 @@ export class Leadership {
     }
   }
 
-  /**
-   * Updates the election state from the leader key as of etcd revision `revision`, unless a later
-   * revision is already known.
-   */
+  /** Takes over the leader key as of `revision`, unless a later revision is already known. */
   #observe(revision: number, kv: KeyValue | undefined): void {
     if (revision <= this.#seen || this.#scope.isClosed) return;
     this.#seen = revision;
@@ -198,10 +164,7 @@ export class Leadership {
     else this.#become({ kind: 'following', leader: JSON.parse(kv.value.toString()), term });
   }
 
-  /**
-   * Revokes this manager's current etcd lease. Resolves when etcd confirms or the request times
-   * out.
-   */
+  /** Revokes the current lease. Resolves when etcd confirms or the request times out. */
   async #endLease(): Promise<void> {
     const lease = this.#lease;
     if (lease === undefined) return;
@@ -220,10 +183,7 @@ export class Leadership {
     return this.#state.kind === 'leading';
   }
 
-  /**
-   * Records that there is no leader, and schedules an attempt to acquire the leader key in etcd.
-   * The attempt succeeds only if the key's revision still equals `vacancy`.
-   */
+  /** Records that nobody leads, and schedules a campaign for the key's revision `vacancy`. */
   #stand(vacancy: number): void {
     this.#vacancy = vacancy;
     this.#become({ kind: 'none' });
@@ -232,10 +192,7 @@ export class Leadership {
     this.#cancelCampaign = this.#scope.after(delayMs, () => void this.#campaign(vacancy));
   }
 
-  /**
-   * Tries repeatedly to acquire the leader key in etcd, until this or another manager becomes
-   * leader. Never rejects.
-   */
+  /** Tries to acquire the leader key until this or another manager leads. Never rejects. */
   async #campaign(vacancy: number): Promise<void> {
     while (this.#vacancy === vacancy && !this.#scope.isClosed) {
       try {
@@ -248,13 +205,7 @@ export class Leadership {
     }
   }
 
-  /**
-   * Acquires the leader key in etcd if the key is still at `revision`. Attempts run one at a time,
-   * each with its own lease.
-   *
-   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
-   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
-   */
+  /** Acquires the key if it is at `revision`. Attempts run in turn, each with its own lease. */
   #take(revision: number): Promise<void> {
     return this.#attempts.run(() => this.#tryToTake(revision));
   }
@@ -263,8 +214,7 @@ export class Leadership {
     if (this.#isLeading()) return;
     const { client, value } = this.#options;
     const lease = await LeaseKeepalive.grant(client, () => this.#lost(lease));
-    // Remember the lease before writing the leader key, because the watch event may arrive before
-    // etcd's response to the write.
+    // Remember the lease first, because the watch event may arrive before the write's response.
     this.#lease = lease;
     const key = Buffer.from(this.#key);
     const text = Buffer.from(JSON.stringify(value));
@@ -281,10 +231,7 @@ export class Leadership {
     }
   }
 
-  /**
-   * Steps down as leader after a failed etcd lease renewal. The leader key may still exist, but
-   * this manager treats the key as vacant.
-   */
+  /** Steps down after a failed renewal. The key may still exist, but counts as vacant. */
   #lost(lease: LeaseKeepalive): void {
     if (lease !== this.#lease) return;
     void this.#endLease();
@@ -292,7 +239,6 @@ export class Leadership {
   }
 }
 
-/** Checks whether an error means that the etcd client was closed. */
 function isClosed(error: unknown): boolean {
   return error instanceof StoreError && error.detail.code === 'STORE_CLOSED';
 }
@@ -314,13 +260,7 @@ class LeaseKeepalive {
   #cancelExpiry: () => void = () => {};
   #cancelRenewal: () => void = () => {};
 
-  /**
-   * Requests a lease from etcd and starts renewing it.
-   *
-   * @param onLost - Called if the lease expires before it is revoked.
-   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
-   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
-   */
+  /** Requests a lease and renews it. Calls `onLost` if it expires before it is revoked. */
   static async grant(client: EtcdClient, onLost: () => void): Promise<LeaseKeepalive> {
     const sentAtMs = SYSTEM_CLOCK.nowMs();
     const { ID } = await client.call('Lease/LeaseGrant', { TTL: TTL_S });
@@ -335,10 +275,7 @@ class LeaseKeepalive {
     this.#onLost = onLost;
   }
 
-  /**
-   * Revokes the etcd lease, which deletes all attached keys. Resolves when etcd confirms or the
-   * request fails.
-   */
+  /** Revokes the lease, which deletes its keys. Resolves also if the request fails. */
   async end(): Promise<void> {
     this.#stop();
     const options = { timeoutMs: REVOKE_TIMEOUT_MS };

@@ -1,25 +1,12 @@
-/** Reason why this host's etcd member is not running. */
 export type MemberErrorDetail =
-  /** The etcd program is not installed on this host. */
   | { readonly code: 'ETCD_MISSING' }
-  /**
-   * The installed etcd version is incompatible with the member's data. `reason` names the version
-   * to install.
-   */
+  /** The installed etcd does not fit the member's data. `reason` names a version to install. */
   | { readonly code: 'ETCD_UNFIT'; readonly reason: string }
-  /**
-   * The etcd member was removed from the cluster. Its data is useless, and the host must rejoin.
-   */
+  /** The member was removed from the cluster. Its data is useless, and the host must rejoin. */
   | { readonly code: 'MEMBER_REMOVED' }
-  /**
-   * The etcd member's data is missing or corrupt. The member must be removed, and the host must
-   * rejoin.
-   */
+  /** The data is missing or corrupt. The member must be removed, and the host must rejoin. */
   | { readonly code: 'MEMBER_DATA_LOST'; readonly reason: string }
-  /**
-   * The etcd process failed for a reason without its own error code. `reason` is usually etcd's
-   * last logged error.
-   */
+  /** Any other failure. `reason` is usually etcd's last logged error. */
   | { readonly code: 'MEMBER_FAILED'; readonly reason: string };
 
 /** Error for an etcd member that is not running. Match on `detail.code`, never on `message`. */
@@ -51,15 +38,9 @@ function describe(detail: MemberErrorDetail): string {
   }
 }
 
-/**
- * Message that an etcd member logs when it learns of its removal from the cluster
- * (etcdserver/server.go).
- */
+/** Message that a member logs when it learns of its removal (etcdserver/server.go). */
 const REMOVAL = 'the member has been permanently removed from the cluster';
-/**
- * Substrings of etcd's corruption errors, including those of its write-ahead log (wal/wal.go,
- * raft/log.go) and its database (bbolt/errors.go).
- */
+/** Substrings of etcd's corruption errors (wal/wal.go, raft/log.go, bbolt/errors.go). */
 const DAMAGES = [
   'crc mismatch',
   'corrupted, truncated, or lost',
@@ -80,10 +61,7 @@ export function classifyExit(log: string): MemberErrorDetail {
   return { code: isDamaged ? 'MEMBER_DATA_LOST' : 'MEMBER_FAILED', reason };
 }
 
-/**
- * Extracts the error from one line of etcd's output: a JSON log line or a Go panic. Returns an
- * empty list if the line has no error.
- */
+/** Extracts the error, if any, from one line of etcd's output: a JSON log line or a Go panic. */
 function parseLine(line: string): readonly string[] {
   if (line === '') return [];
   try {

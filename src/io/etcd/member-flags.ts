@@ -2,17 +2,11 @@ import { randomUUID } from 'node:crypto';
 import { ETCD_TXN_OPS } from '../store/etcd-access.ts';
 import { CLIENT_SOCKET, peerUrl } from './peer-socket.ts';
 
-/**
- * Mode in which an etcd member starts. If the member is already running or has data, only the mode
- * `force-new` has an effect.
- */
+/** Mode in which a member starts. If it runs or has data, only `force-new` has an effect. */
 export type MemberStart =
   /** Starts as the only member of a new etcd cluster. */
   | { readonly kind: 'new' }
-  /**
-   * Joins an etcd cluster, using the member names that `MemberList.invite` returned. After a
-   * failure, call `invite` again.
-   */
+  /** Joins with the names that `MemberList.invite` returned. After a failure, invite again. */
   | { readonly kind: 'join'; readonly members: readonly string[] }
   /** Restarts the etcd member from its existing data. */
   | { readonly kind: 'resume' }
@@ -22,7 +16,6 @@ export type MemberStart =
    */
   | { readonly kind: 'force-new' };
 
-/** Command-line flags common to all etcd members. */
 export const MEMBER_FLAGS: readonly string[] = [
   // With these settings, a Raft election starts 0.75 to 1.5 s after the etcd leader fails.
   '--heartbeat-interval=100',
@@ -45,10 +38,7 @@ export const MEMBER_FLAGS: readonly string[] = [
   '--log-level=warn',
 ];
 
-/**
- * Returns the command-line flags specific to one etcd member, in addition to {@link MEMBER_FLAGS}.
- * The member listens only on Unix sockets.
- */
+/** Returns a member's flags besides {@link MEMBER_FLAGS}. It listens only on Unix sockets. */
 export function memberFlags(
   name: string,
   dataDirectory: string,
@@ -64,11 +54,9 @@ export function memberFlags(
     `--listen-client-urls=${client}`,
     `--advertise-client-urls=${client}`,
     `--initial-cluster=${members.map((member) => `${member}=${peerUrl(member)}`).join(',')}`,
-    // etcd derives the IDs of the cluster and its first member from this token and the member
-    // names.
+    // etcd derives the IDs of the cluster and its first member from this token and the names.
     `--initial-cluster-token=${randomUUID()}`,
-    // Without the cluster state `existing`, an etcd member that has no data would bootstrap its own
-    // cluster.
+    // Without `existing`, a member that has no data would bootstrap its own cluster.
     `--initial-cluster-state=${start.kind === 'new' ? 'new' : 'existing'}`,
     ...(start.kind === 'force-new' ? ['--force-new-cluster'] : []),
   ];

@@ -4,7 +4,6 @@ import { EtcdError, type EtcdRefusal } from './etcd-error.ts';
 import type { EtcdMember as MemberEntry } from './etcd-protocol.ts';
 import { nameOfPeerUrl, peerUrl } from './peer-socket.ts';
 
-/** Entry in etcd's member list. */
 export interface ListedMember {
   readonly id: string;
   readonly name: string;
@@ -18,15 +17,9 @@ export interface ListedMember {
 export type Invitation =
   /** The new etcd member was added, and must start in the mode `{ kind: 'join', members }`. */
   | { readonly kind: 'invited'; readonly members: readonly string[] }
-  /**
-   * The etcd member joined earlier and must restart from its data. If the data is lost, remove the
-   * member first.
-   */
+  /** The member joined earlier and must restart from its data. If that is lost, remove it. */
   | { readonly kind: 'member' }
-  /**
-   * The etcd cluster cannot add a member now, because another member is joining, is down or was
-   * recently down. Retry in a second.
-   */
+  /** Another member is joining, is down or was recently down. Retry in a second. */
   | { readonly kind: 'busy'; readonly reason: string };
 
 /** Error codes with which etcd temporarily refuses a membership change. */
@@ -39,10 +32,7 @@ const TEMPORARY_REFUSALS: ReadonlySet<EtcdRefusal> = new Set([
 export interface MemberListDeps {
   readonly client: EtcdClient;
   readonly log: Log;
-  /**
-   * Callback that receives true after a successful etcd membership change. It receives false if
-   * etcd refuses the change because a member seems to be down.
-   */
+  /** Receives true after a change, and false if etcd refuses one because a member seems down. */
   readonly noteHealth?: (isHealthy: boolean) => void;
 }
 
@@ -97,20 +87,12 @@ export class MemberList {
     return promoted;
   }
 
-  /**
-   * Removes all etcd members that are not in `names`, provided that the cluster keeps its quorum.
-   *
-   * @returns the names of members that etcd refused to remove for now; retry in a second
-   */
+  /** Removes all members that are not in `names`, as {@link remove} does. */
   async retain(names: ReadonlySet<string>): Promise<readonly string[]> {
     return await this.#removeAll(planRemovals(await this.list(), names));
   }
 
-  /**
-   * Removes the named etcd members, provided that the cluster keeps its quorum.
-   *
-   * @returns the names of members that etcd refused to remove for now; retry in a second
-   */
+  /** Removes members if the quorum stays. Returns those refused for now; retry in a second. */
   async remove(names: ReadonlySet<string>): Promise<readonly string[]> {
     const members = await this.list();
     const kept = members.map(({ name }) => name).filter((name) => !names.has(name));
@@ -130,10 +112,8 @@ export class MemberList {
   }
 
   /**
-   * Transfers Raft leadership away from a member that is about to stop, to avoid an election.
-   *
-   * @param endpoint - URL of that member. Must be one of the client's endpoints.
-   * @returns true if the member is no longer the leader
+   * Moves Raft leadership away from a member that is about to stop, to avoid an election.
+   * `endpoint` is one of the client's. Returns true if that member no longer leads.
    */
   async handOver(endpoint: string): Promise<boolean> {
     const { leader, header } = await this.#client.callAt(endpoint, 'Maintenance/Status', {});
@@ -150,12 +130,7 @@ export class MemberList {
     return false;
   }
 
-  /**
-   * Runs an etcd membership change.
-   *
-   * @returns the reason for a temporary refusal, or undefined on success
-   * @throws {EtcdError} if the refusal is permanent
-   */
+  /** Returns the reason for a temporary refusal. A permanent one throws an `EtcdError`. */
   async #tryChange(change: () => Promise<void>): Promise<string | undefined> {
     try {
       await change();
@@ -164,8 +139,7 @@ export class MemberList {
     } catch (error) {
       if (!(error instanceof EtcdError)) throw error;
       const { code } = error.detail;
-      // Treat an already added, removed or promoted member as success: an earlier attempt of the
-      // call took effect.
+      // These refusals mean that an earlier attempt of the call took effect.
       if (['MEMBER_EXISTS', 'MEMBER_NOT_FOUND', 'NOT_A_LEARNER'].includes(code)) return undefined;
       if (!TEMPORARY_REFUSALS.has(code)) throw error;
       if (code === 'UNHEALTHY') this.#noteHealth(false);

@@ -14,22 +14,13 @@ import { SYSTEM_CLOCK } from '../system.ts';
 import { MemberError } from './member-error.ts';
 
 const SHELL = '/bin/sh';
-/**
- * Maximum size of etcd's log file, give or take a line. One rotated file is kept, which doubles the
- * disk usage.
- */
+/** Maximum size of etcd's log, give or take a line. One rotated file doubles the disk usage. */
 const LOG_BYTES_MAX = 2_000_000;
 /** Length of the log tail to search for the reason why etcd exited. */
 const LOG_TAIL_CHARS = 64 * 1024;
-/**
- * Interval between liveness checks of etcd. The process may be the child of an earlier agent, so
- * polling is necessary.
- */
+/** Polling is necessary, because etcd may be the child of an earlier agent. */
 const LIVENESS_INTERVAL_MS = 250;
-/**
- * Timeout for a graceful stop. etcd tries to transfer leadership for up to 6.5 s
- * (etcdserver/config.go, ReqTimeout).
- */
+/** A stopping etcd hands over leadership for up to 6.5 s (etcdserver/config.go, ReqTimeout). */
 const STOP_TIMEOUT_MS = 10_000;
 const STOP_INTERVAL_MS = 20;
 
@@ -68,10 +59,7 @@ note() {
 } 2>/dev/null
 `;
 
-/**
- * Process and files of this host's etcd member. At most one process runs, possibly started by an
- * earlier agent.
- */
+/** Process and files of this host's member. At most one runs, perhaps from an earlier agent. */
 export class MemberProcess {
   /** Value of etcd's `--data-dir`. */
   readonly dataDirectory: string;
@@ -85,11 +73,8 @@ export class MemberProcess {
   }
 
   /**
-   * Starts etcd as a detached process that outlives the agent.
-   *
-   * @param directory - Working directory of etcd.
-   * @returns `ended`, a promise that resolves when etcd has exited and its log file is complete
-   * @throws {MemberError} ETCD_MISSING if etcd is not installed
+   * Starts etcd in `directory`, so that it outlives the agent. `ended` resolves when it has exited
+   * and its log is complete. Throws ETCD_MISSING if it is not installed.
    */
   async start(directory: string, args: readonly string[]): Promise<{ ended: Promise<void> }> {
     const etcd = await findExecutable('etcd', SYSTEM_PATH, '/');
@@ -118,10 +103,7 @@ export class MemberProcess {
     }
   }
 
-  /**
-   * Returns the PID, start time and boot ID of the etcd process, or undefined if etcd is not
-   * running.
-   */
+  /** Returns undefined if etcd is not running. */
   async find(): Promise<ProcessIdentity | undefined> {
     const path = join(this.#directory, 'process');
     const identity = (await readJsonFile(path)) as ProcessIdentity | undefined;
@@ -136,10 +118,7 @@ export class MemberProcess {
     }
   }
 
-  /**
-   * Checks whether the etcd process runs the currently installed binary, with all of `args` on its
-   * command line.
-   */
+  /** Checks whether the process runs the installed binary, with all of `args`. */
   async isCurrent({ pid }: ProcessIdentity, args: readonly string[]): Promise<boolean> {
     const program = await readlink(`/proc/${pid}/exe`).catch(() => '');
     const words = (await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')).split('\0');

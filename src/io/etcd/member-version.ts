@@ -7,10 +7,7 @@ import { findExecutable, runCommand, SYSTEM_PATH } from '../process.ts';
 /** A version of etcd. The major version has been 3 since 2016. */
 export interface EtcdVersion {
   readonly minor: number;
-  /**
-   * Patch level of the etcd version. Undefined for etcd's cluster version, which has no patch
-   * level.
-   */
+  /** Undefined for etcd's cluster version, which has no patch level. */
   readonly patch: number | undefined;
 }
 
@@ -18,9 +15,7 @@ export interface EtcdVersion {
 export interface MemberVersions {
   /** Version of the etcd binary that last wrote the member's data. */
   readonly data: EtcdVersion;
-  /**
-   * Cluster version that etcd recorded in the member's data: the lowest version among all members.
-   */
+  /** Cluster version in the member's data: the lowest version among all members. */
   readonly cluster: EtcdVersion | undefined;
 }
 
@@ -30,33 +25,20 @@ export interface MemberVersions {
  */
 const PATCH_BEFORE_3_6 = 26;
 
-/**
- * Pattern that finds the cluster version in an etcd database file: a key and its value in the bbolt
- * bucket `cluster`.
- */
+/** Key and value of the cluster version in the bucket `cluster` of etcd's bbolt database. */
 const CLUSTER_VERSION = /clusterVersion3\.(\d+)\.\d/g;
-/**
- * Overlap between consecutive chunks of etcd's database file, so that the search finds a version
- * string that spans two chunks.
- */
+/** Overlap between chunks of the database, so that a version that spans two is found. */
 const OVERLAP_CHARS = 32;
 
 const noteSchema = z.object({ version: z.string() });
 
-/**
- * Parses the first etcd 3 version in a text, such as "3.5.26". Returns undefined if the text has
- * none.
- */
+/** Parses the first etcd 3 version in a text, such as "3.5.26". */
 export function parseVersion(text: string): EtcdVersion | undefined {
   const found = /\b3\.(\d+)\.(\d+)/.exec(text);
   return found === null ? undefined : { minor: Number(found[1]), patch: Number(found[2]) };
 }
 
-/**
- * Checks whether an etcd version may open the data of a member.
- *
- * @returns undefined if it may; otherwise the reason, with the version to install
- */
+/** Returns the reason why `installed` must not open the data, with the version to install. */
 export function refuseVersion(
   installed: EtcdVersion,
   { data, cluster = data }: MemberVersions,
@@ -78,28 +60,18 @@ function format({ minor, patch }: EtcdVersion): string {
   return `3.${minor}.${patch ?? 'x'}`;
 }
 
-/**
- * Record of the etcd version that wrote a member's data, for comparison with the installed version.
- */
+/** Record of the etcd version that wrote a member's data, to compare with the installed one. */
 export class MemberVersion {
   readonly #note: string;
   readonly #database: string;
 
-  /**
-   * @param directory - Directory of the etcd member's files.
-   * @param dataDirectory - Value of etcd's `--data-dir`.
-   */
+  /** `directory` holds the member's files, and `dataDirectory` is etcd's `--data-dir`. */
   constructor(directory: string, dataDirectory: string) {
     this.#note = join(directory, 'version');
     this.#database = join(dataDirectory, 'member', 'snap', 'db');
   }
 
-  /**
-   * Checks whether the installed etcd version may open the member's data.
-   *
-   * @param running - Version of the running etcd process, if any.
-   * @returns undefined if it may; otherwise the reason, with the version to install
-   */
+  /** Applies {@link refuseVersion} to the installed etcd. `running` is that of a live process. */
   async refusal(running?: EtcdVersion): Promise<string | undefined> {
     const installed = await installedVersion();
     const noted = running ?? (await this.#read());
@@ -115,10 +87,7 @@ export class MemberVersion {
     if (version !== undefined) await this.#write(version);
   }
 
-  /**
-   * Saves the installed etcd version if no version is saved yet, as for a member that an older
-   * agent started.
-   */
+  /** Saves the installed version if none is saved, as for a member of an older agent. */
   async noteFirst(): Promise<void> {
     if ((await this.#read()) === undefined) await this.note();
   }

@@ -2,9 +2,7 @@ import type { EtcdClient } from './etcd-client.ts';
 import { EtcdError } from './etcd-error.ts';
 import { nameOfPeerUrl } from './peer-socket.ts';
 
-/**
- * Timeout for etcd's compaction and defragmentation. Defragmentation rewrites the whole database.
- */
+/** Timeout for compaction, and for defragmentation, which rewrites the whole database. */
 const DEFRAGMENT_TIMEOUT_MS = 120_000;
 
 /**

@@ -18,10 +18,7 @@ export function peerSocket(name: string): string {
   return `${name}:0`;
 }
 
-/**
- * Returns an etcd member's peer URL. The URL is the same on all hosts and independent of their
- * addresses.
- */
+/** Returns a member's peer URL, which is the same on all hosts, whatever their addresses. */
 export function peerUrl(name: string): string {
   return `unix://${peerSocket(name)}`;
 }
@@ -32,11 +29,8 @@ export function nameOfPeerUrl(url: string): string {
 }
 
 /**
- * Creates the directory of etcd's Unix sockets with mode 0700, because the sockets grant full
- * access to etcd.
- *
- * @param name - Name of any member. All names have the same length.
- * @throws {RangeError} if the path is too long for a Unix socket address
+ * Uses mode 0700, because the sockets grant full access to etcd. `name` is that of any member, as
+ * all have the same length. Throws a RangeError if the path is too long for a socket.
  */
 export async function makeSocketDirectory(directory: string, name: string): Promise<void> {
   const bytes = Buffer.byteLength(join(directory, peerSocket(name)));
@@ -50,9 +44,7 @@ export async function makeSocketDirectory(directory: string, name: string): Prom
   await chmod(directory, 0o700);
 }
 
-/**
- * Checks whether all `sockets` exist in the directory. Programs that clean /run may delete them.
- */
+/** Checks whether all `sockets` exist. Programs that clean /run may delete them. */
 export async function hasSockets(directory: string, sockets: readonly string[]): Promise<boolean> {
   return await Promise.all(sockets.map((socket) => access(join(directory, socket)))).then(
     () => true,

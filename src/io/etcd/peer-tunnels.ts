@@ -13,10 +13,7 @@ import {
   SOCKETS_INTERVAL_MS,
 } from './peer-socket.ts';
 
-/**
- * Timeout for connecting to an etcd peer. etcd's own timeout is 1.75 s (etcdserver/config.go,
- * peerDialTimeout).
- */
+/** Shorter than etcd's own timeout of 1.75 s (etcdserver/config.go, peerDialTimeout). */
 const CONNECT_TIMEOUT_MS = 1_000;
 /**
  * Minimum delay between attempts to open a tunnel to an unreachable etcd peer. etcd itself retries
@@ -31,10 +28,7 @@ const RETRY_MS = 250;
 const ATTEMPTS_MAX = 6;
 /** Timeout for etcd to use a tunnel that opened after {@link CONNECT_TIMEOUT_MS}. */
 const SPARE_MS = 1_000;
-/**
- * Timeout for a half-closed etcd peer connection. etcd never uses one direction alone, so the other
- * direction closes soon or never.
- */
+/** etcd never uses one direction alone, so the other one closes soon or never. */
 const HALF_OPEN_MS = 5_000;
 /**
  * Timeout for an idle outgoing etcd peer connection. Active connections carry three heartbeats in
@@ -52,16 +46,12 @@ const UNHEALTHY_MS = 8_000;
  * (embed/etcd.go, reservedInternalFDNum).
  */
 const CONNECTIONS_MAX = 128;
-/**
- * Maximum number of Node.js event listeners per tunnel stream: enough for two `pipeline` calls, TLS
- * and HTTP.
- */
+/** Event listeners per tunnel stream: enough for two `pipeline` calls, TLS and HTTP. */
 const LISTENERS_MAX = 40;
 
 export interface PeerTunnelsOptions {
   /** The working directory of this host's member of etcd. */
   readonly socketDirectory: string;
-  /** Name of this host's etcd member. */
   readonly name: string;
   /**
    * Opens a tunnel for etcd traffic to another manager, which passes the stream to its
@@ -100,13 +90,9 @@ export class PeerTunnels {
   /** Connections of this host's etcd member to its peers. */
   readonly #outgoing = new Set<Socket>();
   #accepted = 0;
-  /**
-   * Time since which etcd has been refusing membership changes because it considers a peer down.
-   * See {@link PeerTunnels.noteHealth}.
-   */
+  /** Time since which etcd considers a peer down. See {@link PeerTunnels.noteHealth}. */
   #unhealthySinceMs: number | undefined;
   readonly #changes = new Serial();
-  /** Names of the etcd members, from the last call of {@link PeerTunnels.setPeers}. */
   #peers: readonly string[] = [];
   readonly #timer: NodeJS.Timeout;
   #isClosed = false;
@@ -117,11 +103,8 @@ export class PeerTunnels {
   }
 
   /**
-   * Sets the etcd members that need a tunnel socket. The names may include this host's member. Open
-   * connections to removed members stay open.
-   *
-   * @throws {RangeError} if `socketDirectory` is too long for a Unix socket address
-   * @throws {Error} if the system cannot create a socket
+   * Sets the members that need a socket, which may include this host's. Connections to removed
+   * members stay open. Throws a RangeError if `socketDirectory` is too long for a socket.
    */
   setPeers(names: readonly string[]): Promise<void> {
     this.#peers = names;
@@ -287,10 +270,7 @@ export class PeerTunnels {
     setTimeout(() => spares.delete(stream) && stream.destroy(), SPARE_MS).unref();
   }
 
-  /**
-   * Pipes two streams into each other. Each direction can close separately, and an error closes
-   * both.
-   */
+  /** Pipes both ways. Each direction can close separately, and an error closes both. */
   #join(one: Duplex, other: Duplex): void {
     for (const stream of [one, other]) this.#hold(stream);
     let timer: NodeJS.Timeout | undefined;

@@ -28,11 +28,8 @@ const FRAMES_MAX = 2_048;
 const UNUSED = { 4: '203.0.113.213', 6: '2001:db8::d0c:d0c' } as const;
 
 /**
- * Returns the MAC addresses that answer for each address on an interface's link. Omits proxies, which
- * answer for every address. Returns no MAC addresses for an interface without Ethernet.
- *
- * @param addresses - Addresses of one family.
- * @throws {SyscallError} without CAP_NET_RAW
+ * Returns the MAC addresses that answer for each address (of one family) on an Ethernet link. Omits
+ * proxies, which answer for every address. Needs CAP_NET_RAW.
  */
 export async function findClaimants(
   device: { readonly name: string; readonly mac: string },
@@ -68,11 +65,7 @@ export function neighborEtherType(address: Ip): number {
   return isIpv6(address) ? ETH_P_IPV6 : ETH_P_ARP;
 }
 
-/**
- * Opens a packet socket for the frames of one EtherType on an interface.
- *
- * @throws {SyscallError} without CAP_NET_RAW
- */
+/** Opens a packet socket for the frames of one EtherType on an interface. Needs CAP_NET_RAW. */
 export function openPacketSocket(ifindex: number, etherType: number): number {
   const what = 'open a packet socket';
   const fd = check(socket(AF_PACKET, SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC, 0), 'socket', what);

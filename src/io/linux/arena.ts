@@ -19,10 +19,7 @@ const MAP_SHARED = 0x1;
 const MAP_FIXED = 0x10;
 const MAP_FIXED_NOREPLACE = 0x10_0000;
 const MFD_CLOEXEC = 1;
-/**
- * Virtual address range in which packet memory (arenas) is mapped. V8 handles addresses below 2^31
- * as integers without a heap allocation.
- */
+/** Address range of the arenas. V8 handles addresses below 2^31 without a heap allocation. */
 const LOW_START = 0x4000_0000;
 const LOW_END = 0x8000_0000;
 
@@ -37,22 +34,13 @@ const LOW_END = 0x8000_0000;
 export class Arena {
   readonly memory: WebAssembly.Memory;
   readonly bytes: Uint8Array;
-  /**
-   * `DataView` of the arena's memory. Accessors default to network byte order; pass `true` for the
-   * kernel's little-endian structures.
-   */
+  /** Accessors default to network byte order. Pass `true` for the kernel's structures. */
   readonly view: DataView;
-  /**
-   * Virtual address of the arena's first byte. All arena addresses are below 2^31, so V8 treats
-   * them as small integers.
-   */
+  /** Address of the first byte. All addresses are below 2^31, and so small integers for V8. */
   readonly base: number;
   #next = ALIGNMENT_BYTES; // Arena offset 0 is reserved to mean "no buffer".
 
-  /**
-   * @param capacityBytes - Size of the memory arena, rounded up to whole WebAssembly pages.
-   * @throws {SyscallError} if the kernel is out of memory, or no address range below 2 GiB is free
-   */
+  /** Rounds up to WebAssembly pages. Throws without memory or a free range below 2 GiB. */
   constructor(capacityBytes: number) {
     const pages = Math.ceil(capacityBytes / PAGE_BYTES);
     this.memory = new WebAssembly.Memory({ initial: pages, maximum: pages });
@@ -61,10 +49,7 @@ export class Arena {
     this.base = mapLow(addressOf(this.bytes), this.bytes.length);
   }
 
-  /**
-   * Reserves `length` zeroed bytes of the memory arena permanently. Returns their offset, which is
-   * 64-byte aligned.
-   */
+  /** Reserves `length` zeroed bytes permanently. Returns their offset, aligned to 64 bytes. */
   allocate(length: number): number {
     const start = this.#next;
     this.#next = Math.ceil((start + length) / ALIGNMENT_BYTES) * ALIGNMENT_BYTES;
@@ -72,10 +57,7 @@ export class Arena {
     return start;
   }
 
-  /**
-   * Writes a 64-bit pointer into the memory arena at `offset`. The pointer refers to arena offset
-   * `target`.
-   */
+  /** Writes a 64-bit pointer to the arena offset `target` at `offset`. */
   setPointer(offset: number, target: number): void {
     this.setSize(offset, this.base + target);
   }
@@ -93,16 +75,9 @@ export class Arena {
   }
 }
 
-/** Size of a `struct iovec`. */
 export const IOVEC_BYTES = 16;
 
-/**
- * Maps a new, zeroed memfd twice: over the `length` bytes at `address`, and at a free address below
- * 2 GiB.
- *
- * @returns the address of the mapping below 2 GiB
- * @throws {SyscallError} if the kernel refuses
- */
+/** Maps a new, zeroed memfd over `address`, and again below 2 GiB. Returns the low address. */
 function mapLow(address: number, length: number): number {
   const fd = check(memfdCreate('weft-arena', MFD_CLOEXEC), 'memfd_create', 'make an arena');
   try {

@@ -24,7 +24,6 @@ const LOG_BYTES = 1 << 20;
 /** Maximum attempts at a call. The verifier gives up with EAGAIN whenever a signal is pending. */
 const ATTEMPTS_MAX = 100;
 
-/** Type and size of a BPF map. */
 export interface MapDefinition {
   /** Name that `bpftool` shows. */
   readonly name: string;
@@ -95,12 +94,7 @@ export class BpfAttributes {
   }
 }
 
-/**
- * Creates a BPF map.
- *
- * @returns the map's descriptor
- * @throws {SyscallError} if the kernel refuses
- */
+/** Returns the descriptor of the new map. */
 export function createMap(map: MapDefinition): number {
   const { name, type, keyBytes, valueBytes, elements, flags = 0 } = map;
   const attributes = new BpfAttributes()
@@ -109,11 +103,7 @@ export function createMap(map: MapDefinition): number {
   return check(attributes.call(BPF_MAP_CREATE), 'bpf', `create the BPF map ${name}`);
 }
 
-/**
- * Sets an element of a map with 32-bit keys.
- *
- * @throws {SyscallError} if the map is full
- */
+/** Sets an element of a map with 32-bit keys. Throws a `SyscallError` if the map is full. */
 export function setElement(map: number, key: number, value: Uint8Array): void {
   const attributes = elementOf(map, key).pointer(16, value);
   check(attributes.call(BPF_MAP_UPDATE_ELEM), 'bpf', 'update a BPF map');
@@ -141,12 +131,7 @@ export function word(value: number): Uint8Array {
   return new Uint8Array(Uint32Array.of(value).buffer);
 }
 
-/**
- * Loads a tc program.
- *
- * @returns the program's descriptor
- * @throws {SyscallError} if the kernel refuses; the message includes the verifier's reason
- */
+/** Loads a tc program and returns its descriptor. An error includes the verifier's reason. */
 export function loadProgram({ name, code, license, maps }: ProgramDefinition): number {
   const linked = Buffer.from(code);
   for (const [offset, fd] of maps) {

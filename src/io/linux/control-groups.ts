@@ -10,10 +10,7 @@ import { isSystemdService, SCOPE_GROUP, TaskScope } from './task-scope.ts';
 const PARENT = 'weft';
 /** Mount point of the cgroup v2 hierarchy on a host with systemd and without cgroup v1. */
 const UNIFIED_ROOT = '/sys/fs/cgroup';
-/**
- * Default CFS bandwidth period of the kernel, in microseconds
- * (Documentation/scheduler/sched-bwc.rst).
- */
+/** Default CFS bandwidth period of the kernel (Documentation/scheduler/sched-bwc.rst). */
 const CPU_PERIOD_US = 100_000;
 /** Minimum CPU quota of a cgroup that the kernel accepts, in microseconds. */
 const CPU_QUOTA_US_MIN = 1_000;
@@ -21,10 +18,7 @@ const CPU_QUOTA_US_MIN = 1_000;
 const REMOVE_ROUNDS_MAX = 100;
 const REMOVE_ROUND_MS = 20;
 
-/**
- * Names of the cgroup controllers that weft uses. With cgroup v1, each may have a separate
- * hierarchy (cgroups(7)).
- */
+/** Controllers that weft uses. With cgroup v1, each may have its own hierarchy (cgroups(7)). */
 export type Controller = 'cpu' | 'memory' | 'pids';
 
 /** Combined resource limits of the processes in a cgroup. An absent field means no limit. */
@@ -170,11 +164,7 @@ export class ControlGroups {
     await writeFile(path, '0', { flag: 'r+' }).catch(() => {}); // Ignore a missing cgroup.
   }
 
-  /**
-   * Removes a cgroup whose processes have exited. Does nothing if the cgroup does not exist.
-   *
-   * @throws {Error} the operating system's error, such as EBUSY if processes remain in the cgroup
-   */
+  /** Removes a cgroup if it exists. Throws EBUSY if processes remain in it. */
   async remove(name: string): Promise<void> {
     for (const directory of this.#directories(name)) {
       await removeGroup(directory);
@@ -244,10 +234,7 @@ function controllersFor(limits: GroupLimits): readonly Controller[] {
   ];
 }
 
-/**
- * Finds the mounted hierarchy of each cgroup controller. Prefers a v1 hierarchy over the unified
- * hierarchy.
- */
+/** Finds the mounted hierarchy of each controller. Prefers v1 to the unified hierarchy. */
 function findHierarchies(
   mountinfo: string,
   controllersOf: (path: string) => string,
@@ -268,9 +255,7 @@ function findHierarchies(
   return found;
 }
 
-/**
- * Parses mountinfo (proc(5)). In each line, the filesystem type and options follow a single hyphen.
- */
+/** Parses mountinfo (proc(5)). The filesystem type and options follow a single hyphen. */
 export function parseMounts(mountinfo: string): readonly {
   readonly path: string;
   readonly type: string;
@@ -305,10 +290,7 @@ async function setLimit(
   await setMemoryLimit(put, version, limits.memoryBytes ?? 0);
 }
 
-/**
- * Sets the memory limit and allows the same amount of swap, as Docker does by default (moby
- * `daemon_unix.go`).
- */
+/** Also allows the same amount of swap, as Docker does by default (moby `daemon_unix.go`). */
 async function setMemoryLimit(
   put: (file: string, value: string) => Promise<void>,
   version: 1 | 2,

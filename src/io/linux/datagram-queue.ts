@@ -19,10 +19,7 @@ import {
   UDP_SEGMENTS_MAX,
 } from './udp-socket.ts';
 
-/**
- * Maximum number of messages queued for one `sendmmsg` call. A message is one datagram or a
- * `UDP_SEGMENT` batch of equal-sized datagrams.
- */
+/** Messages per `sendmmsg` call. A message is one datagram or a `UDP_SEGMENT` batch. */
 const MESSAGES_MAX = 64;
 /** Maximum number of iovecs in all messages queued for one `sendmmsg` call. */
 const IOVECS_MAX = 1024;
@@ -31,10 +28,7 @@ const CONTROL_BYTES = 32;
 /** Size of the `UDP_SEGMENT` control message (cmsg), whose 16-bit value is padded to 8 bytes. */
 const SEGMENT_CONTROL_BYTES = CMSGHDR_BYTES + 8;
 
-/**
- * Destination address and port of UDP datagrams. The send queue compares destinations by object
- * identity.
- */
+/** Address and port. The queue compares destinations by object identity. */
 export interface Destination {
   readonly words: AddressWords;
   readonly port: number;
@@ -47,10 +41,7 @@ export interface Destination {
 
 /** Callback for outgoing datagrams that the kernel accepted for sending. */
 export type SendReport = (destination: Destination, datagrams: number, bytes: number) => void;
-/**
- * Callback for datagrams that the kernel refused. `error` is EMSGSIZE if any datagram exceeded the
- * path MTU.
- */
+/** Callback for refused datagrams. `error` is EMSGSIZE if any exceeded the path MTU. */
 export type SendFailure = (destination: Destination, datagrams: number, error: number) => void;
 
 /** System calls that send datagrams. Tests replace them to simulate the errors of some kernels. */
@@ -96,18 +87,14 @@ export class DatagramQueue {
   readonly #names: number;
   readonly #controls: number;
   readonly #iovecs: number;
-  /**
-   * Memory arena offset of the iovec for resending one datagram, after the kernel refused a
-   * `UDP_SEGMENT` batch.
-   */
+  /** Arena offset of the iovec for resending one datagram of a refused batch. */
   readonly #single: number;
   readonly #destinations: (Destination | undefined)[] = new Array(MESSAGES_MAX).fill(undefined);
   readonly #counts = new Int32Array(MESSAGES_MAX);
   readonly #sizes = new Int32Array(MESSAGES_MAX);
   #messageCount = 0;
   #iovecCount = 0;
-  // Destination of the last queued `UDP_SEGMENT` batch. Undefined if no further datagram may join
-  // that batch.
+  // Destination of the last batch. Undefined if no further datagram may join it.
   #tail: Destination | undefined;
   #tailSegmentBytes = 0;
   #tailSegments = 0;
@@ -117,7 +104,6 @@ export class DatagramQueue {
   #tailEnd = 0;
   #tailLength = 0;
 
-  /** @param isIpv6 - True if `fd` is an IPv6 socket. */
   constructor(arena: Arena, fd: number, isIpv6: boolean, options: DatagramQueueOptions) {
     const { onFailure, onSent = () => {}, segmentation = true, calls = LINUX_CALLS } = options;
     this.#arena = arena;
@@ -142,7 +128,6 @@ export class DatagramQueue {
     else this.#addIovec(start, length);
   }
 
-  /** Sends all queued datagrams. */
   flush(): void {
     const count = this.#messageCount;
     if (count === 0) return;
@@ -153,10 +138,7 @@ export class DatagramQueue {
     else this.#sendAll(count);
   }
 
-  /**
-   * Reserves space for a datagram of `bytes` in the last `UDP_SEGMENT` batch, or starts a new
-   * batch.
-   */
+  /** Reserves space for a datagram in the last `UDP_SEGMENT` batch, or starts a new batch. */
   #begin(destination: Destination, bytes: number): void {
     const joins =
       this.#tail === destination &&
@@ -212,10 +194,7 @@ export class DatagramQueue {
     this.#tailLength = length;
   }
 
-  /**
-   * Adds `length` bytes to the last queued iovec, for data that directly follows that iovec's
-   * buffer in memory.
-   */
+  /** Extends the last iovec by data that directly follows its buffer. */
   #extendIovec(length: number): void {
     const vector = this.#iovecs + (this.#iovecCount - 1) * IOVEC_BYTES;
     this.#tailEnd += length;
@@ -256,17 +235,13 @@ export class DatagramQueue {
     const datagrams = this.#counts[index] ?? 0;
     const error = this.#calls.errno();
     if (destination === undefined) return;
-    // Before Linux 6.14, a `UDP_SEGMENT` batch of datagrams that exceed the path MTU fails with
-    // EINVAL.
+    // Before Linux 6.14, a batch of datagrams that exceed the path MTU fails with EINVAL.
     const isRefused = error === EIO || error === EINVAL || error === EMSGSIZE;
     if (datagrams > 1 && isRefused) this.#sendSingly(index, destination, error);
     else this.#onFailure(destination, datagrams, error);
   }
 
-  /**
-   * Resends the datagrams of a `UDP_SEGMENT` batch individually, after the kernel refused the batch
-   * with `error`.
-   */
+  /** Resends the datagrams one by one, after the kernel refused their batch with `error`. */
   #sendSingly(index: number, destination: Destination, error: number): void {
     const { base, view } = this.#arena;
     const message = this.#messages + index * MMSGHDR_BYTES;
@@ -306,9 +281,7 @@ export class DatagramQueue {
     if (sent > 0 && !isTooLarge) destination.segmentError = error;
   }
 
-  /**
-   * Initializes the constant fields of one `mmsghdr`, its socket address and its control message.
-   */
+  /** Initializes the constant fields of one `mmsghdr`, its address and its control message. */
   #prepare(index: number): void {
     const { view } = this.#arena;
     const message = this.#messages + index * MMSGHDR_BYTES;

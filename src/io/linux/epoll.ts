@@ -25,10 +25,7 @@ const EVENT_BYTES = process.arch === 'x64' ? 12 : 16;
 const EVENT_DATA_OFFSET = EVENT_BYTES - 8;
 const EVENTS_MAX = 64;
 
-/**
- * Level-triggered epoll(7) instance that waits for readable descriptors. The caller identifies each
- * descriptor by a token.
- */
+/** Level-triggered epoll(7) instance for readable descriptors, each identified by a token. */
 export class Epoll {
   readonly #arena: Arena;
   readonly #fd: number;
@@ -40,11 +37,7 @@ export class Epoll {
     this.#events = arena.allocate(EVENT_BYTES * EVENTS_MAX);
   }
 
-  /**
-   * Adds `fd` to the epoll instance, to wait until the descriptor is readable.
-   *
-   * @param token - Non-negative integer below 2^32, returned by {@link Epoll.token}.
-   */
+  /** @param token - Integer from 0 to 2^32 - 1, which {@link Epoll.token} returns. */
   add(fd: number, token: number): void {
     const event = new Uint8Array(EVENT_BYTES);
     const view = new DataView(event.buffer);
@@ -59,11 +52,8 @@ export class Epoll {
   }
 
   /**
-   * Blocks until a descriptor is readable.
-   *
-   * @param timeoutMs - Timeout, or -1 to wait indefinitely.
-   * @returns the number of readable descriptors for {@link Epoll.token}; 0 after the timeout or a
-   *   signal
+   * Blocks for `timeoutMs`, or indefinitely for -1. Returns the number of readable descriptors,
+   * which is 0 after the timeout or a signal.
    */
   wait(timeoutMs: number): number {
     const ready = epollWait(this.#fd, this.#arena.base + this.#events, EVENTS_MAX, timeoutMs);
@@ -73,10 +63,7 @@ export class Epoll {
     throw new SyscallError('epoll_wait', 'wait for packets', reason);
   }
 
-  /**
-   * Returns the caller-chosen token of the `index`th descriptor that the last {@link Epoll.wait}
-   * reported as readable.
-   */
+  /** Returns the token of the `index`th descriptor that the last {@link wait} reported. */
   token(index: number): number {
     return this.#arena.view.getUint32(this.#events + index * EVENT_BYTES + EVENT_DATA_OFFSET, true);
   }
@@ -88,9 +75,7 @@ export class Epoll {
 
 const ONE = new Uint8Array(new BigUint64Array([1n]).buffer);
 
-/**
- * Event descriptor (eventfd(2)) with which one thread wakes another thread from {@link Epoll.wait}.
- */
+/** An eventfd(2) with which one thread wakes another from {@link Epoll.wait}. */
 export class WakeUp {
   /** Number of the eventfd descriptor, to pass to the waiting thread. */
   readonly fd: number;
@@ -109,9 +94,7 @@ export class WakeUp {
   }
 }
 
-/**
- * Resets the eventfd of a {@link WakeUp} after a wake-up. Call this function on the waiting thread.
- */
+/** Resets the eventfd of a {@link WakeUp}. Call it on the waiting thread after a wake-up. */
 export function clearWakeUp(arena: Arena, fd: number, scratch: number): void {
   readAt(fd, arena.base + scratch, 8);
 }

@@ -20,15 +20,11 @@ const CMSG_BYTES = 20;
 const CMSG_SPACE_BYTES = 24;
 const CMSG_DATA = 16;
 
-/**
- * Size of the socket's send buffer. Each queued file descriptor uses at most a kilobyte, so
- * thousands of descriptors fit.
- */
+/** Each queued descriptor uses at most a kilobyte, so thousands fit. */
 const SEND_BUFFER_BYTES = 8 * 1024 * 1024;
 /** Maximum length of the name under which a file descriptor is queued, in bytes. */
 export const FD_NAME_BYTES_MAX = 255;
 
-/** File descriptor, with the name under which it was queued. */
 export interface NamedFd {
   readonly name: string;
   readonly fd: number;
@@ -62,11 +58,6 @@ export class FdQueue {
     arena.setPointer(this.#message + MSG_CONTROL, this.#control);
   }
 
-  /**
-   * Creates an empty queue of file descriptors.
-   *
-   * @throws {SyscallError} if the socket pair cannot be created
-   */
   static create(): FdQueue {
     const [inlet, outlet] = socketPair();
     const size = new Uint8Array(4);
@@ -76,10 +67,8 @@ export class FdQueue {
   }
 
   /**
-   * Enqueues a duplicate of `fd`.
-   *
-   * @returns false if the queue is full
-   * @throws {RangeError} if the name is empty or longer than {@link FD_NAME_BYTES_MAX}
+   * Enqueues a duplicate of `fd`. Returns false if the queue is full. Throws a RangeError if the
+   * name is empty or longer than {@link FD_NAME_BYTES_MAX}.
    */
   send({ name, fd }: NamedFd): boolean {
     const text = new TextEncoder().encode(name);
@@ -110,28 +99,20 @@ export class FdQueue {
     return { name, fd: arena.view.getInt32(this.#control + CMSG_DATA, true) };
   }
 
-  /** Dequeues all file descriptors. */
   receiveAll(): readonly NamedFd[] {
     const all: NamedFd[] = [];
     for (let one = this.receive(); one !== undefined; one = this.receive()) all.push(one);
     return all;
   }
 
-  /**
-   * Closes this process's ends of the socket pair. Queued descriptors stay open while another
-   * process holds the ends.
-   */
+  /** Closes this process's ends. Queued descriptors stay open while another one holds them. */
   close(): void {
     close(this.inlet);
     close(this.outlet);
   }
 }
 
-/**
- * Creates a pair of connected, non-blocking `SOCK_SEQPACKET` Unix sockets.
- *
- * @throws {SyscallError} if the kernel refuses
- */
+/** Creates a pair of connected, non-blocking `SOCK_SEQPACKET` Unix sockets. */
 export function socketPair(): readonly [number, number] {
   const pair = new Uint8Array(8);
   const type = SOCK_SEQPACKET | SOCK_NONBLOCK | SOCK_CLOEXEC;

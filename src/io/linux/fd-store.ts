@@ -7,20 +7,11 @@ import { FdQueue, socketPair } from './fd-queue.ts';
 import { check, close, memfdCreate, pidfdGetfd, pidfdOpen } from './ffi.ts';
 
 const SHELL = '/bin/sh';
-/**
- * Name in `ps` of the keeper process, which keeps file descriptors open across agent restarts. The
- * agent's run directory follows the name.
- */
+/** Name of the keeper process in `ps`. The agent's run directory follows it. */
 const KEEPER_NAME = 'weft-keeper';
-/**
- * Shell script of the process that keeps file descriptors open across agent restarts. The script
- * blocks forever, because its stdin is connected to its own stdout.
- */
+/** The keeper's script blocks forever, because its stdin is connected to its own stdout. */
 const KEEPER_SCRIPT = 'read -r never';
-/**
- * Descriptor numbers of a Unix socket pair in the helper process that keeps file descriptors open
- * across agent restarts.
- */
+/** Descriptor numbers of the socket pair in the keeper. */
 const KEEPER_INLET = 3;
 const KEEPER_OUTLET = 4;
 // Constant from linux/memfd.h.
@@ -37,10 +28,7 @@ export class FdStore {
   readonly #queue: FdQueue;
   readonly #pid: number;
   readonly #file: string;
-  /**
-   * File descriptors that this agent inherited from the previous agent and has not used yet. The
-   * map is BOUNDED by the previous agent's TAPs and sockets.
-   */
+  /** Unclaimed descriptors. The map is BOUNDED by the previous agent's TAPs and sockets. */
   readonly #offered: Map<string, number>;
 
   private constructor(
@@ -61,12 +49,8 @@ export class FdStore {
   }
 
   /**
-   * Attaches to the keeper process that holds the previous agent's file descriptors, or starts a
-   * new keeper. No other agent may use the same directory.
-   *
-   * @param directory - Run directory of the agent, which holds the keeper's PID file. Without the
-   *   PID file, the keeper is found by its command line.
-   * @throws {Error} if the keeper cannot be started
+   * Attaches to the previous agent's keeper, or starts one. The run `directory` holds its PID file,
+   * without which it is found by its command line. No other agent may use that directory.
    */
   static async open(log: Log, directory: string): Promise<FdStore> {
     const file = pidFileIn(directory);
@@ -77,8 +61,7 @@ export class FdStore {
       return new FdStore(found, pid, file, offer(found));
     }
     if (pid !== undefined) {
-      // Kill the process that holds the previous agent's file descriptors. Those descriptors would
-      // prevent reopening the same TAPs and ports.
+      // Kill the keeper, whose descriptors would prevent reopening the same TAPs and ports.
       log.warn({ pid }, 'cannot access the descriptors of the previous agent: closing them');
       killProcess(pid);
     }
@@ -88,10 +71,7 @@ export class FdStore {
     return new FdStore(queue, started, file, new Map());
   }
 
-  /**
-   * Claims the file descriptor that the previous agent stored under `name`. The caller owns the
-   * descriptor, and a duplicate stays stored for the next agent.
-   */
+  /** Claims a descriptor of the previous agent. The caller owns it; a duplicate stays stored. */
   take(name: string): number | undefined {
     const fd = this.#offered.get(name);
     this.#offered.delete(name);
@@ -103,22 +83,12 @@ export class FdStore {
     return this.#offered.has(name);
   }
 
-  /**
-   * Keeps a duplicate of `fd` open for the next agent until {@link drop}, even if the caller closes
-   * `fd`.
-   *
-   * @returns false if no more descriptors can be stored
-   */
+  /** Keeps a duplicate of `fd` for the next agent until {@link drop}. Returns false if full. */
   keep(name: string, fd: number): boolean {
     return this.#queue.send({ name, fd });
   }
 
-  /**
-   * Claims the file descriptors that the previous agent stored as a numbered group under `name`, in
-   * order.
-   *
-   * @param count - Maximum number to claim. Further descriptors of the group are closed.
-   */
+  /** Claims up to `count` descriptors of a numbered group, in order, and closes the rest. */
   takeGroup(name: string, count: number): readonly number[] {
     const fds: number[] = [];
     for (;;) {
@@ -132,12 +102,7 @@ export class FdStore {
     return fds;
   }
 
-  /**
-   * Stores duplicates of `fds` for the next agent, as a numbered group under `name`. Skips the
-   * descriptors before index `first`, which are already stored.
-   *
-   * @returns false if no more descriptors can be stored
-   */
+  /** Keeps `fds` as a numbered group. Those before `first` are stored already. False if full. */
   keepGroup(name: string, fds: readonly number[], first: number): boolean {
     return fds
       .slice(first)
@@ -145,10 +110,7 @@ export class FdStore {
       .every((isKept) => isKept);
   }
 
-  /**
-   * Closes some of the file descriptors that were stored for the next agent under the group name
-   * `name`. `first` is the first index to close, and `end` is exclusive.
-   */
+  /** Closes the stored descriptors of a group from index `first` to the one before `end`. */
   dropGroup(name: string, first: number, end: number): void {
     const names = new Set<string>();
     for (let index = first; index < end; index += 1) names.add(memberName(name, index));
@@ -167,18 +129,12 @@ export class FdStore {
     }
   }
 
-  /**
-   * Closes the previous agent's unclaimed file descriptors. Call this method after claiming all
-   * TAPs and sockets that are still needed.
-   */
+  /** Closes the unclaimed descriptors. Call it after claiming all that are still needed. */
   dropOffered(): void {
     if (this.#offered.size > 0) this.drop(new Set(this.#offered.keys()));
   }
 
-  /**
-   * Detaches from the keeper process, which keeps the stored file descriptors open for the next
-   * agent.
-   */
+  /** Detaches from the keeper, which keeps the stored descriptors open for the next agent. */
   close(): void {
     this.#queue.close();
     for (const fd of this.#offered.values()) close(fd);
@@ -196,10 +152,8 @@ export class FdStore {
 export type SpareStore = Pick<FdStore, 'take' | 'keep'>;
 
 /**
- * Opens a memfd that stands in for a file while the run directory is full. The memfd has the
- * content that the previous agent left. The caller owns the descriptor.
- *
- * @throws {SyscallError} if the kernel refuses
+ * Opens a memfd that stands in for a file while the run directory is full. It has the content that
+ * the previous agent left. The caller owns the descriptor.
  */
 export function openSpare(store: SpareStore | undefined, name: string): number {
   const kept = store?.take(`spare ${name}`);
@@ -209,10 +163,7 @@ export function openSpare(store: SpareStore | undefined, name: string): number {
   return fd;
 }
 
-/**
- * Returns the name under which the `index`th file descriptor of a group is stored. Index 0 uses the
- * group's name.
- */
+/** Returns the stored name of a group's `index`th descriptor. Index 0 has the group's name. */
 function memberName(name: string, index: number): string {
   return index === 0 ? name : `${name}, ${index}`;
 }
@@ -248,10 +199,7 @@ function keeperArguments(directory: string): readonly string[] {
   return ['-c', KEEPER_SCRIPT, KEEPER_NAME, directory];
 }
 
-/**
- * Copies the socket pair that holds the stored file descriptors from the keeper process, with
- * pidfd_getfd(2). Returns undefined if the keeper has exited or access is denied.
- */
+/** Copies the keeper's socket pair with pidfd_getfd(2). Undefined if it has exited or refuses. */
 function reach(pid: number): FdQueue | undefined {
   const pidfd = pidfdOpen(pid);
   if (pidfd < 0) return undefined;

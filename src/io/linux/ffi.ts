@@ -22,28 +22,22 @@ export function open(path: string, flags: number, mode = 0): number {
   return openFile(path, flags, mode);
 }
 
-/** Sets the size of a file with ftruncate(2). */
 export const ftruncate: Syscall<[fd: number, length: number]> = declare(
   'int ftruncate(int fd, int64_t length)',
 );
-/** Allocates or frees a range of a file with fallocate(2). */
 export const fallocate: Syscall<[fd: number, mode: number, offset: number, length: number]> =
   declare('int fallocate(int fd, int mode, int64_t offset, int64_t length)');
 /** Makes the descriptor `to` refer to the file of `from`, with dup3(2). */
 export const dup3: Syscall<[from: number, to: number, flags: number]> = declare(
   'int dup3(int from, int to, int flags)',
 );
-/** Closes a descriptor with close(2). */
 export const close: Syscall<[fd: number]> = declare('int close(int fd)');
-/** Calls ioctl(2) with a buffer as its argument. */
 export const ioctlBuffer: Syscall<[fd: number, request: number, argument: Uint8Array]> = declare(
   'int ioctl(int fd, unsigned long request, void *argument)',
 );
-/** Calls ioctl(2) with an integer as its argument. */
 export const ioctlNumber: Syscall<[fd: number, request: number, argument: number]> = declare(
   'int ioctl(int fd, unsigned long request, uintptr_t argument)',
 );
-/** Calls fcntl(2) with a buffer as its argument. */
 export const fcntlBuffer: Syscall<[fd: number, command: number, argument: Uint8Array]> = declare(
   'int fcntl(int fd, int command, void *argument)',
 );
@@ -53,27 +47,18 @@ export const setns: Syscall<[fd: number, namespaceType: number]> = declare(
 );
 /** Gives the calling thread its own namespaces, with unshare(2). */
 export const unshare: Syscall<[flags: number]> = declare('int unshare(int flags)');
-/** Mounts a filesystem with mount(2). */
 export const mount: Syscall<
   [source: string | null, target: string, type: string | null, flags: number, data: string | null]
 > = declare(
   'int mount(const char *source, const char *target, const char *type, unsigned long flags, const char *data)',
 );
-/** Unmounts a filesystem with umount2(2). */
 export const umount2: Syscall<[target: string, flags: number]> = declare(
   'int umount2(const char *target, int flags)',
 );
-/**
- * Changes the root directory with chroot(2). Affects only the calling thread if that thread has
- * unshared `CLONE_FS`.
- */
+/** Affects only the calling thread if that thread has unshared `CLONE_FS`. */
 export const chroot: Syscall<[path: string]> = declare('int chroot(const char *path)');
-/**
- * Changes the working directory with chdir(2). Node's `process.chdir` is unavailable on worker
- * threads.
- */
+/** Node's `process.chdir` is unavailable on worker threads. */
 export const chdir: Syscall<[path: string]> = declare('int chdir(const char *path)');
-/** Creates a socket with socket(2). */
 export const socket: Syscall<[domain: number, type: number, protocol: number]> = declare(
   'int socket(int domain, int type, int protocol)',
 );
@@ -85,15 +70,12 @@ export const pipe2: Syscall<[pair: Uint8Array, flags: number]> = declare(
 export const socketpair: Syscall<
   [domain: number, type: number, protocol: number, pair: Uint8Array]
 > = declare('int socketpair(int domain, int type, int protocol, void *pair)');
-/** Binds a socket to an address with bind(2). */
 export const bind: Syscall<[fd: number, address: Uint8Array, length: number]> = declare(
   'int bind(int fd, void *address, int length)',
 );
-/** Marks a socket as listening with listen(2). */
 export const listen: Syscall<[fd: number, backlog: number]> = declare(
   'int listen(int fd, int backlog)',
 );
-/** Connects a socket with connect(2). */
 export const connect: Syscall<[fd: number, address: Uint8Array, length: number]> = declare(
   'int connect(int fd, void *address, int length)',
 );
@@ -101,24 +83,17 @@ export const connect: Syscall<[fd: number, address: Uint8Array, length: number]>
 export const getsockopt: Syscall<
   [fd: number, level: number, name: number, value: Uint8Array, length: Uint8Array]
 > = declare('int getsockopt(int fd, int level, int name, void *value, void *length)');
-/**
- * Reads a socket's local address with getsockname(2). `length` holds a `socklen_t`, which the
- * kernel overwrites.
- */
+/** `length` holds a `socklen_t`, which the kernel overwrites. */
 export const getsockname: Syscall<[fd: number, address: Uint8Array, length: Uint8Array]> = declare(
   'int getsockname(int fd, void *address, void *length)',
 );
-/** Sets a socket option with setsockopt(2). */
 export const setsockopt: Syscall<
   [fd: number, level: number, name: number, value: Uint8Array, length: number]
 > = declare('int setsockopt(int fd, int level, int name, void *value, int length)');
-/** Creates an event descriptor with eventfd(2). */
 export const eventfd: Syscall<[initial: number, flags: number]> = declare(
   'int eventfd(unsigned int initial, int flags)',
 );
-/** Creates an epoll instance with epoll_create1(2). */
 export const epollCreate: Syscall<[flags: number]> = declare('int epoll_create1(int flags)');
-/** Changes the descriptors that an epoll instance watches, with epoll_ctl(2). */
 export const epollCtl: Syscall<
   [epoll: number, operation: number, fd: number, event: Uint8Array | null]
 > = declare('int epoll_ctl(int epfd, int op, int fd, void *event)');
@@ -174,7 +149,6 @@ export const recvmsg: Syscall<[fd: number, message: number, flags: number]> = de
 );
 /** Returns the free memory of all malloc arenas to the kernel, with malloc_trim(3). */
 export const mallocTrim: Syscall<[keepBytes: number]> = declare('int malloc_trim(size_t pad)');
-/** Sets a parameter of glibc's allocator with mallopt(3). */
 export const mallopt: Syscall<[parameter: number, value: number]> = declare(
   'int mallopt(int param, int value)',
 );
@@ -192,10 +166,7 @@ export function pidfdOpen(pid: number): number {
   return syscall3(SYS_PIDFD_OPEN, pid, 0, 0);
 }
 
-/**
- * Duplicates another process's descriptor with pidfd_getfd(2). Requires Linux 5.6 and
- * CAP_SYS_PTRACE.
- */
+/** Duplicates another process's descriptor. Requires Linux 5.6 and CAP_SYS_PTRACE. */
 export function pidfdGetfd(pidfd: number, fd: number): number {
   return syscall3(SYS_PIDFD_GETFD, pidfd, fd, 0);
 }
@@ -216,15 +187,11 @@ export const clockGettime: Syscall<[clock: number, address: number]> = declare(
   'int clock_gettime(int clock, uintptr_t address)',
 );
 
-/** Advises the kernel about the use of a memory range, with madvise(2). */
 export const madvise: Syscall<[address: number, length: number, advice: number]> = declare(
   'int madvise(uintptr_t address, size_t length, int advice)',
 );
 
-/**
- * Returns the memory address of the first byte of `bytes`. The address is valid only while `bytes`
- * is referenced.
- */
+/** Returns the address of the first byte. It is valid only while `bytes` is referenced. */
 export function addressOf(bytes: Uint8Array): number {
   return Number(koffi.address(bytes));
 }
@@ -239,7 +206,6 @@ export function errno(): number {
   return koffi.errno();
 }
 
-/** Creates an anonymous file in memory with memfd_create(2). */
 export const memfdCreate: Syscall<[name: string, flags: number]> = declare(
   'int memfd_create(const char *name, unsigned int flags)',
 );
@@ -257,11 +223,7 @@ const mmap = libc.func(
 /** Return value of mmap(2) on failure: (void *) -1. */
 const MAP_FAILED = 0xffff_ffff_ffff_ffffn;
 
-/**
- * Maps a whole file with mmap(2). The mapping lasts until the process exits.
- *
- * @throws {SyscallError} if the kernel refuses
- */
+/** Maps a whole file until the process exits. Throws a {@link SyscallError} on failure. */
 export function mapShared(
   length: number,
   protection: number,
@@ -273,11 +235,7 @@ export function mapShared(
   return new Uint8Array(koffi.view(address, length));
 }
 
-/**
- * Maps a whole file at the address `at` with mmap(2), without creating a JavaScript view.
- *
- * @returns true if the kernel mapped the file there; otherwise {@link errno} returns the reason
- */
+/** Maps a whole file at `at` without a JavaScript view. After false, {@link errno} says why. */
 export function mapAt(
   at: number,
   length: number,
@@ -288,21 +246,14 @@ export function mapAt(
   return mmap(at, length, protection, flags, fd, 0) === BigInt(at);
 }
 
-/**
- * Subset of OpenSSL's EVP interface for encrypting and decrypting packets. Cipher contexts and
- * buffers are passed as memory addresses.
- */
+/** Subset of OpenSSL's EVP interface. Contexts and buffers are passed as memory addresses. */
 export interface Evp {
   /** Returns the address of the AES-256-GCM cipher, from EVP_aes_256_gcm(3). */
   readonly aes256Gcm: () => number;
   /** Creates a cipher context with EVP_CIPHER_CTX_new(3). Returns 0 on failure. */
   readonly newContext: () => number;
-  /** Frees a cipher context with EVP_CIPHER_CTX_free(3). */
   readonly freeContext: (context: number) => void;
-  /**
-   * Initializes a cipher context with EVP_CipherInit_ex(3), without an OpenSSL engine. Returns 1 on
-   * success and 0 on failure.
-   */
+  /** Calls EVP_CipherInit_ex(3) without an engine. Returns 1 on success and 0 on failure. */
   readonly init: (
     context: number,
     cipher: number,
@@ -320,15 +271,12 @@ export interface Evp {
 }
 
 /**
- * Loads OpenSSL's EVP functions from a shared library.
- *
- * @param library - Shared object to load, or null for the OpenSSL that is built into Node's binary.
- * @returns undefined if the library is missing or lacks the EVP functions of OpenSSL 3
+ * Loads a shared `library`, or Node's own OpenSSL for null. Returns undefined if it is missing or
+ * lacks the EVP functions of OpenSSL 3.
  */
 export function loadEvp(library: string | null): Evp | undefined {
   try {
-    // Node.js exports the same OpenSSL symbols. Without `deep` binding, the loaded library's
-    // internal calls would go to Node's OpenSSL.
+    // Without `deep`, the library's internal calls would go to the same symbols in Node's OpenSSL.
     const code = library === null ? koffi.load(null) : koffi.load(library, { deep: true });
     const functions = {
       aes256Gcm: code.func('uintptr_t EVP_aes_256_gcm()'),
@@ -372,10 +320,7 @@ export function errorName(error: number): string {
   return ERRNO_NAMES.get(error) ?? `errno ${error}`;
 }
 
-/**
- * Error for a system call that failed unexpectedly. `code` is the errno's name, as in Node's
- * errors.
- */
+/** Unexpected failure of a system call. `code` is the errno's name, as in Node's errors. */
 export class SyscallError extends Error {
   override readonly name = 'SyscallError';
   readonly code: string;
@@ -389,14 +334,7 @@ export class SyscallError extends Error {
   }
 }
 
-/**
- * Returns the result of a system call, or throws if the call failed.
- *
- * @param result - Return value of the call.
- * @param syscall - Name of the call.
- * @param detail - Attempted operation, which completes the message "Cannot …".
- * @throws {SyscallError} if `result` is negative
- */
+/** Returns `result`, or throws a `SyscallError` if it is negative. `detail` follows "Cannot". */
 export function check(result: number, syscall: string, detail: string): number {
   if (result < 0) throw new SyscallError(syscall, detail, errno());
   return result;
@@ -413,8 +351,7 @@ export function onceReadable(fd: number, onReadable: () => void): () => void {
   let pending: NodeJS.Immediate | undefined;
   const handle = koffi.node.poll(fd, { readable: true }, () => {
     handle.close();
-    // Defer the callback, because Node.js runs no microtasks after a callback from the FFI library
-    // Koffi.
+    // Defer the callback, because Node.js runs no microtasks after a callback from Koffi.
     pending = setImmediate(onReadable);
   });
   handle.unref();

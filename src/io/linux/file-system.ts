@@ -5,9 +5,7 @@ import { dirname } from 'node:path';
 const TMPFS_MAGIC = 0x0102_1994;
 const RAMFS_MAGIC = 0x8584_58f6;
 
-/**
- * Checks whether a directory is on tmpfs or ramfs. Returns false if the directory does not exist.
- */
+/** Checks whether a directory is on tmpfs or ramfs. Returns false if it does not exist. */
 export async function isInMemory(directory: string): Promise<boolean> {
   const type = await statfs(directory).then(
     (stats) => stats.type,

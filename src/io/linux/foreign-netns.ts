@@ -29,11 +29,8 @@ export interface OpenNetns {
 }
 
 /**
- * Opens the network namespace at a path. Also looks in the mounts of PID 1, because an agent in a
- * container does not see all of the host's paths.
- *
- * @param id - Identity that the namespace must have.
- * @returns undefined if the path leads to no such namespace
+ * Opens the namespace at a path, if there is one and it has the identity `id`. Also looks in the
+ * mounts of PID 1, because an agent in a container does not see all of the host's paths.
  */
 export function openNetns(path: string, id?: string): OpenNetns | undefined {
   for (const candidate of [path, pathInEngine(1, path)]) {

@@ -42,10 +42,7 @@ export interface Listener {
   readonly inode: number;
 }
 
-/**
- * States of server sockets in /proc/net (include/net/tcp_states.h). An unconnected UDP socket has
- * the state TCP_CLOSE.
- */
+/** States of server sockets (include/net/tcp_states.h). Unconnected UDP has TCP_CLOSE. */
 const HOLDING_STATE = { tcp: '0A', udp: '07' } as const;
 
 /** TCP connection that the local side has not closed. */
@@ -70,11 +67,8 @@ export interface PortActivity {
 type ReadTable = (name: string) => Promise<string>;
 
 /**
- * Parses /proc/net/tcp, tcp6, udp or udp6. Returns listening TCP sockets and unconnected UDP
- * sockets.
- *
- * @param text - File contents: a heading, then one socket per line (proc(5)). Addresses are
- *   hexadecimal words in host byte order, which is assumed to be little-endian.
+ * Parses /proc/net/tcp, tcp6, udp or udp6 (proc(5)) for listening TCP and unconnected UDP sockets.
+ * Addresses are hexadecimal words in host byte order, assumed to be little-endian.
  */
 export function parseListeners(protocol: 'tcp' | 'udp', text: string): readonly Listener[] {
   const listeners: Listener[] = [];
@@ -115,13 +109,8 @@ function formatHexAddress(hex: string): string {
 }
 
 /**
- * Finds the processes that hold ports of this host, for use in error messages. Reads the socket
- * tables once for all ports.
- *
- * @param isExempt - Selects sockets to ignore because their traffic does not conflict with a
- *   published port.
- * @param readTable - Reads a socket table. Tests count the calls.
- * @returns a description such as `nginx (pid 123)` for each port in use
+ * Describes the process behind each port in use, such as `nginx (pid 123)`, for error messages.
+ * Reads the socket tables once. `isExempt` selects sockets that conflict with no published port.
  */
 export async function portHolders(
   ports: readonly PortName[],
@@ -147,10 +136,7 @@ export async function portHolders(
   );
 }
 
-/**
- * Filters out the TCP ports that have no listening socket. This check is much cheaper than finding
- * the owning processes with {@link portHolders}.
- */
+/** Omits the TCP ports without a listener, at much less cost than {@link portHolders}. */
 export async function possiblyHeld(ports: readonly PortName[]): Promise<readonly PortName[]> {
   if (!ports.some((name) => name.startsWith('tcp'))) return ports;
   const listening = await tcpListeningPorts().catch(() => undefined);
@@ -181,11 +167,7 @@ export async function listeningPortsIn(
   return new Set((await allListeners(protocol, readTable)).map(({ port }) => port));
 }
 
-/**
- * Reads the state of a TCP port in another network namespace.
- *
- * @throws {SyscallError} if the namespace is gone, or the kernel lacks `tcp_diag`
- */
+/** Throws a `SyscallError` if the namespace is gone, or the kernel lacks `tcp_diag`. */
 export async function portActivityIn(netnsPath: string, port: number): Promise<PortActivity> {
   const all = await tcpListeners(netnsPath);
   const listeners = all.filter((one) => one.port === port);
@@ -199,10 +181,7 @@ export async function portActivityIn(netnsPath: string, port: number): Promise<P
   };
 }
 
-/**
- * Reads a socket table from /proc/net. Returns an empty string for a missing table, such as tcp6
- * without IPv6.
- */
+/** Reads a table of /proc/net. A missing one, such as tcp6 without IPv6, is empty. */
 async function readSocketTable(name: string): Promise<string> {
   return await readFile(`/proc/net/${name}`, 'utf8').catch(() => '');
 }
@@ -231,8 +210,7 @@ async function processesWithSockets(
   const found = new Map<number, string>(); // The map is BOUNDED by the number of `inodes`.
   if (inodes.size === 0) return found;
   const pids = (await readdir('/proc')).filter((entry) => /^\d+$/.test(entry));
-  // Scan in PID order, because the lowest PID most likely opened the socket. Child processes
-  // inherit their parent's socket.
+  // The lowest PID most likely opened the socket, and its children have inherited it.
   for (const pid of pids.sort((a, b) => Number(a) - Number(b))) {
     // Ignore errors, because processes may exit and descriptors may close during the scan of /proc.
     const descriptors = await readdir(`/proc/${pid}/fd`).catch(() => []);
@@ -250,21 +228,12 @@ async function processesWithSockets(
   return found;
 }
 
-/**
- * Lists the ports of listening TCP sockets.
- *
- * @throws {SyscallError} if the kernel lacks `tcp_diag`
- */
+/** @throws {SyscallError} if the kernel lacks `tcp_diag` */
 export async function tcpListeningPorts(netnsPath?: string): Promise<readonly number[]> {
   return (await tcpListeners(netnsPath)).map(({ port }) => port);
 }
 
-/**
- * Lists the listening TCP sockets through sock_diag(7). Reading /proc/net/tcp would also scan all
- * connections.
- *
- * @throws {SyscallError} if the kernel lacks `tcp_diag`
- */
+/** Uses sock_diag(7), which needs `tcp_diag`. /proc/net/tcp would also scan all connections. */
 export async function tcpListeners(
   netnsPath?: string,
 ): Promise<{ port: number; unaccepted: number; isLoopback: boolean }[]> {

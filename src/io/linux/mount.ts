@@ -16,11 +16,9 @@ const { O_NOFOLLOW } = constants;
 const O_CLOEXEC = 0o2_000_000;
 const O_PATH = 0o10_000_000;
 
-/** Limits and permissions of a tmpfs. */
 export interface TmpfsSize {
   readonly bytes: number;
   readonly files: number;
-  /** Permission bits of the tmpfs's root directory. */
   readonly mode: number;
 }
 
@@ -37,11 +35,7 @@ function require(error: number, detail: string): void {
   if (error !== 0) throw new SyscallError('mount', detail, error);
 }
 
-/**
- * Mounts an empty tmpfs. On Linux 6.4 and later, its contents are never swapped out.
- *
- * @throws {SyscallError} if the kernel refuses
- */
+/** Mounts an empty tmpfs. On Linux 6.4 and later, its contents are never swapped out. */
 export function mountTmpfs(target: string, size: TmpfsSize): void {
   const flags = MS_NOSUID | MS_NODEV;
   const data = `mode=${size.mode.toString(8)},size=${size.bytes},nr_inodes=${size.files}`;
@@ -53,31 +47,19 @@ export function mountTmpfs(target: string, size: TmpfsSize): void {
 /**
  * Stops mount events in this namespace from propagating to the host (`MS_SLAVE`). The host's events
  * still propagate here, so this namespace does not keep unmounted filesystems busy.
- *
- * @throws {SyscallError} if the kernel refuses
  */
 export function hideMounts(): void {
   require(call(null, '/', { flags: MS_REC | MS_SLAVE }), 'make mounts private');
 }
 
-/**
- * Bind-mounts `source` recursively at `target`. Does not follow a symbolic link at `source`,
- * because the link's owner could use it to reach other files.
- *
- * @throws {SyscallError} if the kernel refuses
- */
+/** Binds recursively. Follows no link at `source`, whose owner could so reach other files. */
 export function bindMount(source: string, target: string): void {
   withPath(source, (pinned) => {
     require(call(pinned, target, { flags: MS_BIND | MS_REC }), `mount ${source} at ${target}`);
   });
 }
 
-/**
- * Bind-mounts a file or directory read-only at `target`.
- *
- * @param name - Path that resolves to the new mount, for the read-only remount.
- * @throws {SyscallError} if the kernel refuses
- */
+/** Binds a file or directory. `name` must resolve to the new mount, for the read-only remount. */
 export function bindReadOnly(source: string, target: string, name: string = target): void {
   require(call(source, target, { flags: MS_BIND }), `mount ${source} at ${name}`);
   const flags = MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID | MS_NODEV;
@@ -85,21 +67,16 @@ export function bindReadOnly(source: string, target: string, name: string = targ
 }
 
 /**
- * Bind-mounts `source` read-only over `target` without following a symbolic link at `target`. The
- * mount covers the link itself, so changes to the link's destination do not affect the mount.
- *
- * @throws {SyscallError} if the kernel refuses
+ * Binds `source` read-only over `target`. It covers a symbolic link itself, so changes to the
+ * link's destination do not affect the mount.
  */
 export function coverReadOnly(source: string, target: string): void {
   withPath(target, (pinned) => bindReadOnly(source, pinned, target));
 }
 
 /**
- * Opens `path` with `O_PATH` and calls `action` with the descriptor's path in /proc. That path
- * refers to the same file despite concurrent renames or replacements. Does not follow a symbolic
- * link at `path`.
- *
- * @throws {SyscallError} if `path` does not exist
+ * Calls `action` with a path in /proc that keeps referring to the file at `path` (`O_PATH`),
+ * despite concurrent renames. Does not follow a symbolic link. Throws if the file is missing.
  */
 export function withPath<Result>(path: string, action: (pinned: string) => Result): Result {
   const fd = check(open(path, O_PATH | O_NOFOLLOW | O_CLOEXEC), 'open', `find ${path}`);
@@ -110,19 +87,12 @@ export function withPath<Result>(path: string, action: (pinned: string) => Resul
   }
 }
 
-/**
- * Moves the mount at `source` on top of `target`.
- *
- * @throws {SyscallError} if the kernel refuses
- */
+/** Moves the mount at `source` on top of `target`. */
 export function moveMount(source: string, target: string): void {
   require(call(source, target, { flags: MS_MOVE }), `move the mount ${source} to ${target}`);
 }
 
-/**
- * Lazily unmounts the topmost mount at `target`, even if it is busy. Returns true if a mount was
- * detached.
- */
+/** Lazily unmounts the topmost mount, even a busy one. Returns true if one was detached. */
 export function detachMount(target: string): boolean {
   return umount2(target, MNT_DETACH) === 0;
 }

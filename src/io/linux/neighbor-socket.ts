@@ -49,10 +49,7 @@ export class NeighborSocket {
   readonly #onFrame: (frame: Uint8Array) => void;
   #cancel: (() => void) | undefined;
 
-  /**
-   * @param onFrame - Receives each frame, in a buffer that the next frame overwrites.
-   * @throws {SyscallError} if the kernel refuses
-   */
+  /** @param onFrame - Receives each frame, in a buffer that the next frame overwrites. */
   constructor(options: NeighborSocketOptions, onFrame: (frame: Uint8Array) => void) {
     const { index, addresses = [], etherType = neighborEtherType(addresses[0] ?? 0) } = options;
     const hasIpv6 = addresses.some(isIpv6);

@@ -9,24 +9,15 @@ import { IpCommand } from '../routing/ip-command.ts';
 /** Directory in which iproute2 keeps named network namespaces (ip-netns(8)). */
 export const NETNS_DIRECTORY = '/run/netns';
 
-/**
- * Name prefix of the network namespaces that weft creates. weft never creates or deletes other
- * namespaces.
- */
+/** Name prefix of weft's namespaces. weft never creates or deletes others. */
 export const NETNS_PREFIX = 'weft-';
 
-/**
- * Returns the path of a named network namespace, for `nsenter --net=` and `setns`. An argument that
- * is already a path is returned unchanged.
- */
+/** Returns the path of a named namespace. A path is returned unchanged. */
 export function netnsPath(name: string): string {
   return name.includes('/') ? name : `${NETNS_DIRECTORY}/${name}`;
 }
 
-/**
- * Returns a function that runs commands in the network namespace with this name or path. For those
- * commands, /sys still shows the host's interfaces.
- */
+/** Runs commands in the namespace with this name or path. Their /sys still shows the host's. */
 export function runInNetns(name: string, run: RunCommand = runCommand): RunCommand {
   return withPrefix(run, ['nsenter', `--net=${netnsPath(name)}`, '--']);
 }
@@ -58,10 +49,7 @@ const TASK_SYSCTLS: Sysctls = {
  */
 export const NEIGHBOR_PROBES = 10;
 
-/**
- * Minimum MTU for IPv6 (RFC 8200 section 5). The kernel disables IPv6 on interfaces with a smaller
- * MTU.
- */
+/** RFC 8200 section 5. The kernel disables IPv6 on interfaces with a smaller MTU. */
 const IPV6_MTU_MIN_BYTES = 1_280;
 
 /**
@@ -90,22 +78,12 @@ function ipv6Sysctls(device: string): Sysctls {
   };
 }
 
-/**
- * Reads one kernel setting.
- *
- * @param key - Path below /proc/sys.
- * @throws {CommandError} if there is no such setting
- */
+/** Reads the setting at a path below /proc/sys. Throws a `CommandError` if there is none. */
 export async function readSysctl(key: string, run: RunCommand = runCommand): Promise<string> {
   return (await run(['cat', `/proc/sys/${key}`])).trim();
 }
 
-/**
- * Reads one kernel setting of this thread's network namespace without starting a process.
- *
- * @param key - Path below /proc/sys.
- * @returns undefined if there is no such setting
- */
+/** Reads a setting of this thread's namespace without a process. Undefined if there is none. */
 export function readOwnSysctl(key: string): string | undefined {
   try {
     // Read synchronously, because thread pool threads may be in another namespace.
@@ -115,12 +93,7 @@ export function readOwnSysctl(key: string): string | undefined {
   }
 }
 
-/**
- * Writes kernel settings. Skips settings that this kernel lacks, for example with IPv6 disabled.
- *
- * @param run - Command runner. Pass {@link runInNetns} to write the settings of another namespace.
- * @throws {CommandError} if the kernel refuses a value
- */
+/** Skips settings that this kernel lacks, as with IPv6 disabled. Throws for a refused value. */
 export async function writeSysctls(sysctls: Sysctls, run: RunCommand = runCommand): Promise<void> {
   const script =
     'while [ $# -gt 0 ]; do if [ -e "$1" ]; then printf %s "$2" >"$1" || exit; fi; shift 2; done';
@@ -128,10 +101,7 @@ export async function writeSysctls(sysctls: Sysctls, run: RunCommand = runComman
   await run(['sh', '-c', script, 'sysctl', ...pairs]);
 }
 
-/**
- * Checks whether a named network namespace exists. A namespace file is a mount point, so a plain
- * file left by a host crash does not count.
- */
+/** A namespace file is a mount point, so a plain file left by a host crash does not count. */
 export async function netnsExists(name: string): Promise<boolean> {
   const [file, directory] = await Promise.all([
     stat(netnsPath(name)).catch(() => undefined),
@@ -141,11 +111,8 @@ export async function netnsExists(name: string): Promise<boolean> {
 }
 
 /**
- * Creates a task's network namespace if it is missing, brings up its loopback, and sets the sysctls
- * for tasks.
- *
- * @param name - Namespace name, starting with {@link NETNS_PREFIX}.
- * @throws {CommandError} if `ip` fails
+ * Creates a task's namespace if it is missing, brings up its loopback, and sets the sysctls for
+ * tasks. `name` starts with {@link NETNS_PREFIX}.
  */
 export async function createNetns(name: string): Promise<void> {
   requireOwnName(name);
@@ -164,11 +131,8 @@ export async function createNetns(name: string): Promise<void> {
 }
 
 /**
- * Deletes the name of a namespace, if it exists. The kernel frees the namespace and its interfaces
- * after the last process and descriptor are gone.
- *
- * @param name - Namespace name, starting with {@link NETNS_PREFIX}.
- * @throws {CommandError} if `ip` fails
+ * Deletes a name that starts with {@link NETNS_PREFIX}, if it exists. The kernel frees the
+ * namespace and its interfaces after the last process and descriptor are gone.
  */
 export async function deleteNetns(name: string): Promise<void> {
   requireOwnName(name);
@@ -176,9 +140,7 @@ export async function deleteNetns(name: string): Promise<void> {
   await new IpCommand().command(['netns', 'delete', name]);
 }
 
-/**
- * Lists the network namespaces whose names start with `prefix`, including stale namespace files.
- */
+/** Lists the namespaces whose names start with `prefix`, including stale files. */
 export async function listNetns(prefix: string = NETNS_PREFIX): Promise<readonly string[]> {
   const names = await readdir(NETNS_DIRECTORY).catch((error: NodeJS.ErrnoException) => {
     if (error.code === 'ENOENT') return []; // Without /run/netns, no named namespace exists.
@@ -188,12 +150,8 @@ export async function listNetns(prefix: string = NETNS_PREFIX): Promise<readonly
 }
 
 /**
- * Deletes namespaces that a killed agent left behind: all with the name prefix `prefix`, except
- * those in `keep`.
- *
- * @param prefix - Name prefix, starting with {@link NETNS_PREFIX}. Agents on one host need distinct
- *   prefixes.
- * @returns the deleted names
+ * Deletes the namespaces that a killed agent left, except `keep`, and returns their names. `prefix`
+ * starts with {@link NETNS_PREFIX}, and must differ between the agents of one host.
  */
 export async function sweepNetns(
   prefix: string,
@@ -212,20 +170,14 @@ function requireOwnName(name: string): void {
   );
 }
 
-/**
- * Lists the processes in the network namespace `name`, regardless of their session or process
- * group.
- *
- * @returns the PIDs; empty if the namespace does not exist
- */
+/** Lists the PIDs in a namespace, whatever their session. Empty if it does not exist. */
 export async function processesInNetns(name: string): Promise<readonly number[]> {
   if (!(await netnsExists(name))) return [];
   const wanted = await stat(netnsPath(name));
   const pids = (await readdir('/proc')).filter((entry) => /^\d+$/.test(entry));
   const inside = await Promise.all(
     pids.map(async (pid) => {
-      // Ignore errors, because a process may exit during the scan of /proc, and a zombie has no
-      // network namespace.
+      // A process may exit during the scan, and a zombie has no network namespace.
       const netns = await stat(`/proc/${pid}/ns/net`).catch(() => undefined);
       return netns?.ino === wanted.ino && netns.dev === wanted.dev;
     }),
@@ -233,12 +185,10 @@ export async function processesInNetns(name: string): Promise<readonly number[]>
   return pids.filter((_, index) => inside[index]).map(Number);
 }
 
-/** Desired configuration of a network interface. */
 export interface InterfaceConfig {
   /** Name of an existing interface, such as `eth0`. */
   readonly name: string;
   readonly address: Ipv4;
-  /** Prefix length in bits. */
   readonly prefix: number;
   readonly mac?: Mac;
   readonly mtuBytes?: number;
@@ -254,17 +204,12 @@ export interface InterfaceConfig {
   readonly keepsAddresses?: boolean;
   /** Next hop of a default route through this interface. */
   readonly gateway?: Ipv4;
-  /**
-   * IPv6 configuration of the interface. Set only on a dual-stack network, and only if the host and
-   * the MTU allow IPv6 ({@link canHaveIpv6}).
-   */
+  /** Set only on a dual-stack network, and only if {@link canHaveIpv6}. */
   readonly ipv6?: InterfaceIpv6;
 }
 
-/** IPv6 configuration of an interface. */
 export interface InterfaceIpv6 {
   readonly address: Ipv6;
-  /** Prefix length in bits. */
   readonly prefix: number;
   /** Next hop of the IPv6 default route. */
   readonly gateway?: Ipv6;

@@ -9,11 +9,7 @@ export interface Pipe {
   readonly inlet: number;
 }
 
-/**
- * Creates a real pipe. Node's "pipes" are sockets, which a program cannot reopen as /dev/stdout.
- *
- * @throws {SyscallError} if the kernel refuses
- */
+/** Creates a real pipe. Node's are sockets, which a program cannot reopen as /dev/stdout. */
 export function makePipe(): Pipe {
   const pair = new Uint8Array(8);
   check(pipe2(pair, O_CLOEXEC), 'pipe2', 'make a pipe');

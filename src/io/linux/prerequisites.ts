@@ -15,9 +15,7 @@ export interface MissingPrerequisite {
   readonly fix: string;
 }
 
-/**
- * Host checks that {@link missingPrerequisites} runs. Tests replace them to simulate every result.
- */
+/** Checks that {@link missingPrerequisites} runs. Tests replace them to simulate every result. */
 export interface HostProbes {
   /** Returns this process's effective Linux capabilities as a bit set (capabilities(7)). */
   capabilities(): Promise<bigint>;
@@ -48,22 +46,13 @@ const PROGRAMS = [
   { name: 'timeout', why: 'it ends health checks', package: 'coreutils' },
 ] as const;
 
-/**
- * Minimum Linux version: the first with `pidfd_getfd`. NAT in nftables `inet` tables needs only
- * Linux 5.2.
- */
+/** First Linux with `pidfd_getfd`. NAT in nftables `inet` tables needs only Linux 5.2. */
 const KERNEL_MIN: Version = [5, 6];
-/**
- * Minimum nftables version: the first in which one map can translate a port to an address and a
- * port.
- */
+/** First nftables in which one map can translate a port to an address and a port. */
 const NFTABLES_MIN: Version = [0, 9, 5];
 const DISTRIBUTIONS = 'Debian 11, Ubuntu 22.04, RHEL 9 and newer ones have it';
 
-/**
- * Sample of the nftables rules that publish ports. `nft --check` validates them against the kernel
- * without installing them.
- */
+/** Sample of the rules that publish ports, for `nft --check`, which installs nothing. */
 const PROBE_RULES = `table inet weft-probe {
   map targets { type inet_service : ipv4_addr . inet_service; }
   chain prerouting {
@@ -72,11 +61,7 @@ const PROBE_RULES = `table inet weft-probe {
   }
 }`;
 
-/**
- * Checks everything that an agent requires of its host.
- *
- * @returns all missing prerequisites; empty if the agent can start
- */
+/** Checks everything that an agent requires of its host. Empty if the agent can start. */
 export async function missingPrerequisites(
   probes: HostProbes = LINUX_PROBES,
 ): Promise<readonly MissingPrerequisite[]> {
@@ -118,10 +103,7 @@ export async function missingPrerequisites(
   return [...missing, ...(await outdated(probes, hasNft))];
 }
 
-/**
- * Checks the kernel and nftables against their minimum versions. Some distributions backport
- * features, so an old version fails only if a feature is missing.
- */
+/** Some distributions backport features, so an old version fails only if one is missing. */
 async function outdated(probes: HostProbes, hasNft: boolean): Promise<MissingPrerequisite[]> {
   const kernel = probes.kernelRelease();
   const nft = hasNft ? await probes.nftVersion() : undefined;
@@ -156,7 +138,6 @@ function tunFix(code: string): string {
   return 'run weft as root: sudo weft … (in a container: --device /dev/net/tun)';
 }
 
-/** Prerequisite checks that inspect the real host. */
 export const LINUX_PROBES: HostProbes = {
   async capabilities() {
     const status = await readFile('/proc/self/status', 'utf8');

@@ -4,7 +4,6 @@ import { madvise } from './ffi.ts';
 /** Advice value for madvise(2). */
 const MADV_DONTNEED = 4;
 
-/** Memory mapping of this process. */
 export interface Mapping {
   readonly address: number;
   readonly bytes: number;
@@ -24,11 +23,8 @@ export function releaseProgramPages(): void {
 }
 
 /**
- * Returns the read-only memory mappings of the executable `program` that are safe to drop, because
- * their pages are clean and file-backed. Relocated data is read-only but modified, so it is
- * excluded.
- *
- * @param smaps - Contents of /proc/PID/smaps (proc_pid_smaps(5)).
+ * Returns the read-only mappings of `program` in /proc/PID/smaps (proc_pid_smaps(5)) that are safe
+ * to drop: clean and file-backed. Relocated data is read-only but modified.
  */
 export function programMappings(smaps: string, program: string): Mapping[] {
   return smaps.split(/\n(?=[0-9a-f]+-[0-9a-f]+ )/).flatMap((text) => {

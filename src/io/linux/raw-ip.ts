@@ -8,9 +8,7 @@ const IPPROTO_RAW = 255;
 
 /**
  * Sends complete IP packets with any source address, through the host's routes (raw(7)). A packet
- * that the kernel refuses is lost.
- *
- * @throws {SyscallError} without CAP_NET_RAW
+ * that the kernel refuses is lost. Needs CAP_NET_RAW.
  */
 export function sendIpPackets(
   packets: readonly { readonly to: Ip; readonly packet: Uint8Array }[],

@@ -18,12 +18,8 @@ const SOCK_STREAM = 1;
 const SO_MARK = 36;
 
 /**
- * Runs a function in another network namespace. The calling thread switches back before returning,
- * so no other code runs in that namespace.
- *
- * @param netnsPath - Path of the namespace, such as `/run/netns/weft-x` or `/proc/123/ns/net`.
- * @param work - Function to run. Must be synchronous.
- * @throws {SyscallError} if the namespace no longer exists
+ * Runs the synchronous `work` in a namespace such as `/proc/123/ns/net`, and switches back, so no
+ * other code runs there. Throws a `SyscallError` if the namespace no longer exists.
  */
 export function runInNetns<Result>(netnsPath: string, work: () => Result): Result {
   const original = openNamespace('/proc/thread-self/ns/net');
@@ -44,10 +40,7 @@ export function runInNetns<Result>(netnsPath: string, work: () => Result): Resul
   }
 }
 
-/**
- * Switches the thread back to its original network namespace. Crashes the thread on failure,
- * because later code would run in the wrong namespace.
- */
+/** Crashes the thread on failure, because later code would run in the wrong namespace. */
 function returnTo(original: number): void {
   try {
     check(setns(original, CLONE_NEWNET), 'setns', 'return to the own network namespace');
@@ -64,12 +57,8 @@ function openNamespace(path: string): number {
 }
 
 /**
- * Opens an IPv4 socket in another network namespace.
- *
- * @param netnsPath - Path of the namespace, such as `/proc/123/ns/net`.
- * @param mark - Firewall mark (`SO_MARK`) that rules in that namespace can match.
- * @returns a non-blocking socket, neither bound nor connected
- * @throws {SyscallError} if the namespace no longer exists
+ * Opens a non-blocking IPv4 socket in another namespace, neither bound nor connected. Rules there
+ * can match `mark` (`SO_MARK`). Throws a `SyscallError` if the namespace is gone.
  */
 export function openSocketIn(netnsPath: string, transport: 'udp' | 'tcp', mark: number): number {
   return runInNetns(netnsPath, () => openMarked(transport, mark));

@@ -3,10 +3,7 @@ import { workerUrl } from '../worker-url.ts';
 import { SecretMountError, type SecretMounts } from './secret-mounts.ts';
 import type { SecretMountsRequest, SecretMountsResponse } from './secret-mounts-worker.ts';
 
-/**
- * Idle timeout of the thread that creates mount namespaces. Tasks often start in bursts, which
- * reuse the thread.
- */
+/** Idle timeout of the thread. Tasks often start in bursts, which reuse it. */
 const IDLE_MS = 3_000;
 
 /**

@@ -7,10 +7,7 @@ export interface SecretMountsRequest {
   readonly view: SecretMounts;
 }
 
-/**
- * File descriptor of the new mount namespace, or an error message. `path` names the file that
- * caused the error.
- */
+/** Descriptor of the new namespace, or an error. `path` names the file that caused it. */
 export type SecretMountsResponse =
   | { readonly namespace: number }
   | { readonly message: string; readonly path?: string };

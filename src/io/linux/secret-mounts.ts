@@ -49,17 +49,11 @@ export interface SecretFile {
 /** Differences between a task's mount namespace and the host's filesystem. */
 export interface SecretMounts {
   readonly files: readonly SecretFile[];
-  /**
-   * Directories that appear empty in the task's mount namespace. Directories missing on the host
-   * are ignored.
-   */
+  /** Directories that appear empty to the task. Those missing on the host are ignored. */
   readonly hidden?: readonly string[];
 }
 
-/**
- * Error for a file that cannot be mounted at its path in a task's mount namespace. `reason`
- * completes the message "Cannot put … at PATH: ".
- */
+/** Error for a file that cannot be mounted. `reason` completes "Cannot put … at PATH: ". */
 export class SecretMountError extends Error {
   override readonly name = 'SecretMountError';
   readonly path: string;
@@ -84,23 +78,14 @@ const O_CLOEXEC = 0o2_000_000;
 /** Path of the calling thread's mount namespace. */
 const NAMESPACE = '/proc/thread-self/ns/mnt';
 
-/**
- * Spare capacity of the tmpfs that holds a task's secrets. Some of the task's directories are on
- * that tmpfs, and the task may create files in them.
- */
+/** Spare capacity of the tmpfs. The task may create files in its directories there. */
 const SPARE_BYTES = 16 * 1024 * 1024;
 const SPARE_FILES = 8_192;
 const PAGE_BYTES = 4_096;
-/**
- * Maximum number of entries in a host directory that weft recreates on a tmpfs to add a secret.
- * Each entry needs its own bind mount.
- */
+/** Maximum entries of a directory that is rebuilt to add a secret. Each needs a bind mount. */
 const ENTRIES_MAX = 4_096;
 
-/**
- * Magic numbers of pseudo-filesystems (linux/magic.h). weft cannot add secrets to their
- * directories, because the kernel generates the directory entries.
- */
+/** Filesystems whose entries the kernel generates, so none can be added (linux/magic.h). */
 const KERNEL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
   0x9fa0, // procfs
   0x6265_6572, // sysfs
@@ -109,10 +94,7 @@ const KERNEL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
   0x0000_1cd1, // devpts
 ]);
 
-/**
- * File or new directory tree on the tmpfs that holds a task's secrets, to be mounted at the path
- * `at`.
- */
+/** File or new directory tree on the tmpfs, to be mounted at the path `at`. */
 interface Tree {
   /** Path of the file or directory on the tmpfs that holds the task's secrets. */
   readonly source: string;
@@ -123,10 +105,7 @@ interface Tree {
 interface Placement {
   /** Secret and config files to mount over files that exist on the host. */
   readonly covers: Tree[];
-  /**
-   * Files and directories to add that do not exist on the host, keyed by their existing parent
-   * directory.
-   */
+  /** Files and directories that the host lacks, by their existing parent directory. */
   readonly additions: Map<string, Tree[]>;
 }
 
@@ -161,18 +140,12 @@ export function createSecretMounts(scratch: string, view: SecretMounts): number 
   }
 }
 
-/**
- * Opens the calling thread's mount namespace. Bypasses Node's `fs` module, which would close the
- * descriptor when the thread exits.
- */
+/** Bypasses Node's `fs` module, which would close the descriptor when the thread exits. */
 function openNamespace(): number {
   return check(open(NAMESPACE, O_CLOEXEC), 'open', 'open a mount namespace');
 }
 
-/**
- * Mounts a task's secrets and configs in the thread's current mount namespace. Returns a file
- * descriptor of that namespace.
- */
+/** Mounts the files in the thread's current namespace, and returns a descriptor of it. */
 function arrange(scratch: string, { files, hidden = [] }: SecretMounts): number {
   hideMounts();
   const pages = files.map(({ data }) => Math.ceil(data.length / PAGE_BYTES));
@@ -182,8 +155,7 @@ function arrange(scratch: string, { files, hidden = [] }: SecretMounts): number 
   const { covers, additions } = placeAll(scratch, files);
   for (const { source, at } of covers) named(at, () => coverReadOnly(source, at));
   hideAll(join(scratch, 'empty'), hidden);
-  // Recreate the deepest directories on the tmpfs first, so that the copy of a parent includes the
-  // copies of its subdirectories.
+  // The deepest come first, so that the copy of a parent includes those of its subdirectories.
   const directories = [...additions.keys()].sort((a, b) => b.length - a.length);
   const copyOf = (index: number): string => join(scratch, `rebuilt-${index}`);
   for (const [index, directory] of directories.entries()) {
@@ -193,8 +165,7 @@ function arrange(scratch: string, { files, hidden = [] }: SecretMounts): number 
   const namespace = openNamespace();
   const root = directories.indexOf('/');
   if (root >= 0) enterRoot(scratch, copyOf(root));
-  // Unmount the tmpfs from its temporary mount point, including the duplicates that bind mounts of
-  // ancestor directories created.
+  // Unmount the tmpfs, including the duplicates that bind mounts of its ancestors created.
   for (let copies = 0; copies < COPIES_MAX && detachMount(scratch); copies += 1);
   return namespace;
 }
@@ -232,10 +203,7 @@ function reasonOf(code: string): string {
   return code;
 }
 
-/**
- * Writes a task's secret and config files to the tmpfs, grouped by mount point. Returns the mounts
- * to create.
- */
+/** Writes the files to the tmpfs, grouped by mount point. Returns the mounts to create. */
 function placeAll(scratch: string, files: readonly SecretFile[]): Placement {
   const covers: Tree[] = [];
   const additions = new Map<string, Tree[]>();
@@ -267,17 +235,14 @@ function add(additions: Map<string, Tree[]>, directory: string, tree: Tree): voi
 }
 
 /**
- * Finds the longest existing prefix of a path, following symbolic links.
- *
- * @returns the resolved prefix as `directory`, and the missing components below it. If the file
- *   exists, `directory` is the file's path and `missing` is empty.
+ * Splits a path into its longest existing prefix, with links resolved, and the missing components.
+ * If the file exists, `directory` is its path and `missing` is empty.
  */
 function nearest({ path, overLink }: SecretFile): {
   readonly directory: string;
   readonly missing: readonly string[];
 } {
-  // Normalize the path lexically, without resolving symbolic links, as Docker does (Go's
-  // filepath.Clean).
+  // Normalize without resolving symbolic links, as Docker does (Go's filepath.Clean).
   const clean = normalize(path).replace(/(.)\/+$/, '$1');
   if (!clean.startsWith('/')) {
     throw new SecretMountError({ path, reason: 'it is no absolute path' });
@@ -361,10 +326,7 @@ function rebuildAt(
   if (directory !== '/') bindMount(copy, pinned);
 }
 
-/**
- * Recreates one entry of a host directory in its tmpfs copy, as a symbolic link or a bind mount.
- * Skips an entry that no longer exists.
- */
+/** Recreates an entry in the copy, as a symbolic link or a bind mount, unless it is gone. */
 function copyEntry(entry: Dirent, directory: string, copy: string): void {
   const from = join(directory, entry.name);
   const to = join(copy, entry.name);
@@ -388,9 +350,7 @@ function makeMountPoint(path: string, isDirectory: boolean): void {
   else closeSync(openSync(path, 'wx', 0o600));
 }
 
-/**
- * Makes the tmpfs copy of `/` the root of the mount namespace, for all processes that enter later.
- */
+/** Makes the copy of `/` the root of the namespace, for all processes that enter later. */
 function enterRoot(scratch: string, root: string): void {
   check(chdir(root), 'chdir', `enter ${root}`);
   moveMount('.', '/');

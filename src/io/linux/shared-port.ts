@@ -66,17 +66,13 @@ export function openSender(address: Ip, index: number, count: number): number {
   for (let attempt = 1; ; attempt += 1) {
     const fd = openUdp(address, 0);
     const suits = udpPort(fd) % count === index;
-    // The last attempt accepts any source port. At worst, the receiver's `SO_REUSEPORT` sockets
-    // then get an uneven load.
+    // The last attempt accepts any port. At worst, the receiver's sockets get an uneven load.
     if (suits || attempt === ATTEMPTS_MAX) return fd;
     close(fd);
   }
 }
 
-/**
- * Attaches the BPF program that selects one of the `count` sockets in the `SO_REUSEPORT` group of
- * `fd`.
- */
+/** Attaches the program that selects one of `count` sockets in the `SO_REUSEPORT` group. */
 function spread(fd: number, sourcePortAt: number, count: number): void {
   const program = [
     [BPF_LOAD_HALF_ABSOLUTE, SKF_NET_OFF + sourcePortAt],

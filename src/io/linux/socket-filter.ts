@@ -19,8 +19,7 @@ export function attachFilter(
   option: number,
   program: readonly FilterInstruction[],
 ): number {
-  // `sock_fprog` and the BPF instructions share one buffer, so neither can be garbage-collected
-  // during the system call.
+  // `sock_fprog` and the instructions share a buffer, so neither is collected during the call.
   const bytes = new Uint8Array(SOCK_FPROG_BYTES + program.length * SOCK_FILTER_BYTES);
   const view = new DataView(bytes.buffer);
   view.setUint16(0, program.length, true);

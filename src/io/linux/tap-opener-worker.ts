@@ -3,7 +3,6 @@ import { serveRequests } from '../threads/serve-requests.ts';
 import { SyscallError } from './ffi.ts';
 import { openTapIn, type TapQueues } from './tap.ts';
 
-/** Request to open a TAP in a network namespace. */
 export interface TapRequest {
   readonly netnsPath: string;
   readonly device: string;

@@ -14,15 +14,10 @@ import type { TapAnswer, TapRequest } from './tap-opener-worker.ts';
 
 type AdoptedTap = TapQueues & { readonly isSingle: boolean };
 
-/**
- * Idle timeout of the thread that opens TAPs. Tasks often start in bursts, which reuse the thread.
- */
+/** Idle timeout of the thread. Tasks often start in bursts, which reuse it. */
 const IDLE_MS = 3_000;
 
-/**
- * Path of the agent's own network namespace. TAPs in this namespace are opened without the helper
- * thread.
- */
+/** The agent's own namespace, in which TAPs are opened without the helper thread. */
 export const OWN_NETNS = '/proc/self/ns/net';
 
 /** Returns the default name under which the descriptors of a TAP are stored for the next agent. */
@@ -30,19 +25,12 @@ export function keptNameOf(netnsPath: string, device: string): string {
   return `tap ${device} in ${netnsPath}`;
 }
 
-/** An open TAP. */
 export interface OpenedTap {
-  /**
-   * File descriptors of the TAP, one per queue, valid on every thread. A single-queue device has
-   * one, even if more were requested.
-   */
+  /** One per queue, valid on every thread. A single-queue device has one, whatever was asked. */
   readonly fds: readonly number[];
   /** Segmentation offloads negotiated for this TAP. */
   readonly offloads: TapOffloads;
-  /**
-   * True if the TAP stayed open since the previous agent, so its interface is already configured
-   * and in use.
-   */
+  /** True if the TAP stayed open since the previous agent, and so is configured and in use. */
   readonly isKept: boolean;
 }
 
@@ -57,16 +45,10 @@ export interface OpenedTap {
 export class TapOpener {
   readonly #thread: IdleThread<TapRequest, TapAnswer>;
   readonly #fdStore: FdStore | undefined;
-  /**
-   * Names under which open TAPs are stored for the next agent, keyed by each TAP's first file
-   * descriptor. The map is BOUNDED by the number of open TAPs.
-   */
+  /** Stored names by each TAP's first descriptor. The map is BOUNDED by the open TAPs. */
   readonly #kept = new Map<number, string>();
 
-  /**
-   * @param fdStore - File descriptor store that keeps TAPs open for the next agent.
-   * @param idleMs - Idle timeout of the thread that opens TAPs, in milliseconds.
-   */
+  /** `fdStore` keeps the TAPs open for the next agent. `idleMs` is the thread's idle timeout. */
   constructor(fdStore?: FdStore, idleMs: number = IDLE_MS) {
     this.#fdStore = fdStore;
     const exited = 'Cannot open a TAP: the opener was closed';
@@ -100,10 +82,8 @@ export class TapOpener {
   }
 
   /**
-   * Adopts or creates the TAP `device` in the agent's own namespace. The TAP is not persistent: it
-   * exists only while the agent or the descriptor store holds it.
-   *
-   * @throws {Error} naming the device that cannot be opened, and the reason
+   * Adopts or creates a TAP in the agent's own namespace. It is not persistent: it exists only
+   * while the agent or the descriptor store holds it.
    */
   async openTransient(device: string, queues: number): Promise<OpenedTap> {
     const name = keptNameOf(OWN_NETNS, device);
@@ -139,21 +119,13 @@ export class TapOpener {
     }
   }
 
-  /**
-   * Adopts the TAP that the previous agent stored under `keptAs`, in whichever namespace the device
-   * is now.
-   *
-   * @returns undefined if no TAP is stored under that name, or the device no longer exists
-   */
+  /** Adopts the previous agent's TAP, in whichever namespace it is now, if it still exists. */
   adopt(keptAs: string, queues: number): OpenedTap | undefined {
     const adopted = this.#adopt(keptAs, undefined, queues);
     return adopted === undefined ? undefined : this.#opened(keptAs, adopted, true);
   }
 
-  /**
-   * Closes a TAP, including the duplicate descriptors stored for the next agent. The device itself
-   * remains.
-   */
+  /** Closes a TAP, including the duplicates for the next agent. The device itself remains. */
   discard(fds: readonly number[]): void {
     this.forget(fds);
     closeTap(fds);
@@ -173,11 +145,7 @@ export class TapOpener {
     return { fds, offloads, isKept };
   }
 
-  /**
-   * Adopts up to `queues` queues of a TAP that the previous agent left open.
-   *
-   * @returns undefined if no queue is stored, or the device no longer exists
-   */
+  /** Adopts up to `queues` queues. Returns undefined if none is stored, or the device is gone. */
   #adopt(
     name: string,
     device: string | undefined,

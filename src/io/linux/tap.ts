@@ -84,8 +84,7 @@ export function openTap(device: string, queues: number, isPersistent = true): Ta
   }
   const isMulti = queues > 1;
   const first = openQueue(device, isMulti);
-  // The kernel refuses to open an existing TAP with a different multiqueue flag, so retry with the
-  // opposite flag.
+  // An existing TAP refuses a different multiqueue flag, so retry with the opposite one.
   const { fd, offloads } = first ?? mustOpenQueue(device, !isMulti);
   const fds = [fd];
   try {
@@ -98,7 +97,6 @@ export function openTap(device: string, queues: number, isPersistent = true): Ta
   }
 }
 
-/** One queue of a TAP. */
 interface TapQueue {
   readonly fd: number;
   readonly offloads: TapOffloads;
@@ -114,12 +112,7 @@ function mustOpenQueue(device: string, isMulti: boolean): TapQueue {
   );
 }
 
-/**
- * Opens one queue of the TAP `device`.
- *
- * @param isMulti - True to open or create a multiqueue device.
- * @returns undefined if the device exists with a different type or queue mode
- */
+/** Returns undefined if the device exists with a different type or queue mode. */
 function openQueue(device: string, isMulti: boolean): TapQueue | undefined {
   const fd = check(
     open('/dev/net/tun', O_RDWR | O_NONBLOCK | O_CLOEXEC),
@@ -188,20 +181,12 @@ export interface AdoptedQueue {
   readonly isSingle: boolean;
 }
 
-/**
- * Returns the current interface name of the TAP that `fd` refers to, in any namespace. Returns
- * undefined if the device was deleted.
- */
+/** Returns the current name of the TAP, in any namespace, or undefined if it was deleted. */
 export function tapName(fd: number): string | undefined {
   return readInterface(fd)?.name;
 }
 
-/**
- * Opens the network namespace that currently holds the TAP of `fd` (Linux 5.5). The caller must
- * close the descriptor.
- *
- * @throws {SyscallError} if the TAP was deleted
- */
+/** Opens the TAP's namespace (Linux 5.5), for the caller to close. Throws for a deleted TAP. */
 export function openTapNamespace(fd: number): number {
   return check(ioctlNumber(fd, TUNGETDEVNETNS, 0), 'TUNGETDEVNETNS', 'find the namespace of a TAP');
 }
@@ -234,20 +219,14 @@ export function negotiateOffloads(
 }
 
 /**
- * Opens a TAP in another network namespace. Blocks and temporarily moves the calling thread, so use
- * a dedicated thread ({@link file://./tap-opener.ts}).
- *
- * @param netnsPath - Path of the namespace, such as `/run/netns/weft-x` or `/proc/123/ns/net`.
- * @throws {SyscallError} if the namespace or the device cannot be opened
+ * Opens a TAP in another namespace. Blocks and temporarily moves the calling thread, so use a
+ * dedicated one ({@link file://./tap-opener.ts}).
  */
 export function openTapIn(netnsPath: string, device: string, queues: number): TapQueues {
   return runInNetns(netnsPath, () => openTap(device, queues));
 }
 
-/**
- * Clears the persistent flag of the TAP of `fd`. The kernel deletes the device when its last
- * descriptor closes.
- */
+/** Clears the persistent flag, so that the device goes away with its last descriptor. */
 export function releaseTap(fd: number): void {
   ioctlNumber(fd, TUNSETPERSIST, 0); // The ioctl fails harmlessly for a deleted TAP.
 }

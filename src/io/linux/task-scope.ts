@@ -49,11 +49,7 @@ export class TaskScope {
     this.#directory = directory;
   }
 
-  /**
-   * Creates the scope if it is missing, and keeps it until the agent exits.
-   *
-   * @returns false if systemd refuses the scope
-   */
+  /** Creates a missing scope, and keeps it until the agent exits. False if systemd refuses. */
   hold(): Promise<boolean> {
     this.#held ??= new Promise((resolve) => {
       const holder = ['/bin/sh', '-c', HOLD_SCRIPT, 'weft-scope', this.#directory];

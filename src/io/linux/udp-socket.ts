@@ -60,10 +60,7 @@ export const MMSGHDR_BYTES = 64;
 /** Size of `struct cmsghdr`, whose fields are length (64 bits), level and type. */
 export const CMSGHDR_BYTES = 16;
 
-/**
- * Size of the socket buffers, enough for bursts from several senders. The kernel doubles the value
- * for its bookkeeping.
- */
+/** Enough for bursts from several senders. The kernel doubles it for its bookkeeping. */
 const SOCKET_BUFFER_BYTES = 8 * 1024 * 1024;
 /**
  * Maximum number of datagrams in one `UDP_SEGMENT` send. The kernel allows 64 (`UDP_MAX_SEGMENTS`,
@@ -71,10 +68,7 @@ const SOCKET_BUFFER_BYTES = 8 * 1024 * 1024;
  * full segments.
  */
 export const UDP_SEGMENTS_MAX = 63;
-/**
- * Maximum UDP payload of one send before segmentation. This is the IPv4 limit, which is lower than
- * the IPv6 limit.
- */
+/** Maximum payload of one send before segmentation: the limit of IPv4, which is the lower one. */
 export const UDP_PAYLOAD_BYTES_MAX = 65_507;
 
 /** Value that enables a boolean socket option. */
@@ -146,15 +140,11 @@ function setOversize(fd: number, family: number, oversize: Oversize): void {
     return;
   }
   setsockopt(fd, IPPROTO_IPV6, IPV6_MTU_DISCOVER, value, 4);
-  // Without IPV6_DONTFRAG, the kernel would fragment IPv6 datagrams in cases where it refuses IPv4
-  // datagrams.
+  // Without it, the kernel would fragment IPv6 datagrams where it refuses IPv4 datagrams.
   if (oversize !== 'fragmented') setsockopt(fd, IPPROTO_IPV6, IPV6_DONTFRAG, ON, 4);
 }
 
-/**
- * Returns the kernel's path MTU to `address`, based on routes and accepted ICMP errors. Returns
- * undefined without a route.
- */
+/** Returns the path MTU from routes and accepted ICMP errors, or undefined without a route. */
 export function kernelPathMtu(address: Ip): number | undefined {
   const isV6 = isIpv6(address);
   const fd = socket(isV6 ? AF_INET6 : AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);

@@ -1,12 +1,7 @@
 /** Components of a version number, most significant first. */
 export type Version = readonly number[];
 
-/**
- * Parses the first version number in a text, such as `6.1.0-38-amd64`, `5.14.0-503.el9`,
- * `6.18.0-rc3+` or `nftables v1.0.6 (…)`.
- *
- * @returns undefined if the text has no version number
- */
+/** Parses the first version in a text such as `5.14.0-503.el9` or `nftables v1.0.6 (…)`. */
 export function parseVersion(text: string): Version | undefined {
   const found = /\d+(\.\d+)+/.exec(text)?.[0];
   return found?.split('.').map(Number);

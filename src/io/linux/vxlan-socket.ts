@@ -21,16 +21,10 @@ import {
 } from './udp-socket.ts';
 
 const RECEIVE_BYTES = 65_536;
-/**
- * Maximum number of messages per `recvmmsg` call on a VXLAN socket. After a message larger than
- * `SMALL_BYTES`, the next call reads only one message.
- */
+/** Messages per `recvmmsg` call. After one above `SMALL_BYTES`, the next call reads only one. */
 const BATCH = 8;
 const SMALL_BYTES = 2048;
-/**
- * Distances in bytes between consecutive data buffers, source addresses and control messages of a
- * `recvmmsg` batch.
- */
+/** Distances between the data buffers, source addresses and control messages of a batch. */
 const BUFFER_STRIDE = RECEIVE_BYTES + 64;
 const NAME_STRIDE = 32;
 const CONTROL_STRIDE = 64;
@@ -42,25 +36,14 @@ const CONTROL_STRIDE = 64;
  */
 export class VxlanReceiver {
   readonly fd: number;
-  /**
-   * True if the kernel supports `UDP_GRO`. Otherwise each read of the socket returns one datagram.
-   */
+  /** True if the kernel supports `UDP_GRO`. Otherwise each read returns one datagram. */
   readonly hasGro: boolean;
-  /**
-   * Offset in the memory arena of the VXLAN datagrams that the last {@link VxlanReceiver.receive}
-   * returned.
-   */
+  /** Arena offset of the datagrams of the last {@link receive}. */
   buffer: number;
-  /**
-   * Underlay source address of the VXLAN datagrams that the last {@link VxlanReceiver.receive}
-   * returned.
-   */
+  /** Underlay source address of these datagrams. */
   readonly source: AddressWords = new AddressWords();
   sourcePort = 0;
-  /**
-   * Size of each datagram in the last received `UDP_GRO` message. The final datagram may be
-   * shorter.
-   */
+  /** Size of each of these datagrams. The final one may be shorter. */
   segmentBytes = 0;
   readonly #arena: Arena;
   readonly #isIpv6: boolean;
@@ -73,11 +56,7 @@ export class VxlanReceiver {
   #next = 0;
   #isSmall = false;
 
-  /**
-   * @param fd - Bound UDP socket. The caller keeps ownership.
-   * @param isIpv6 - True if the socket, and therefore the underlay, uses IPv6.
-   * @param setOption - `setsockopt`, which tests replace to simulate a kernel without `UDP_GRO`.
-   */
+  /** The caller keeps the bound `fd`. Tests replace `setOption` to withhold `UDP_GRO`. */
   constructor(
     arena: Arena,
     fd: number,
@@ -105,10 +84,7 @@ export class VxlanReceiver {
     }
   }
 
-  /**
-   * True if messages from the last `recvmmsg` call are still unread, even though the socket may be
-   * empty.
-   */
+  /** True if messages of the last `recvmmsg` call are unread. The socket may still be empty. */
   get hasMore(): boolean {
     return this.#next < this.#count;
   }
@@ -164,23 +140,13 @@ export class VxlanReceiver {
  * {@link VxlanSender.flush}.
  */
 export class VxlanSender {
-  /**
-   * Send queues of all VXLAN sockets, for metrics. The list includes the queue for datagrams that
-   * the kernel may fragment.
-   */
+  /** All queues, including {@link fragmenting}, for metrics. */
   readonly queues: readonly DatagramQueue[];
-  /**
-   * Send queue for VXLAN datagrams that the kernel may fragment. Flush after each datagram, so that
-   * `UDP_SEGMENT` is never used.
-   */
+  /** Queue of datagrams that the kernel may fragment. Flush each one, to avoid `UDP_SEGMENT`. */
   readonly fragmenting: DatagramQueue;
   readonly #flowMask: number;
 
-  /**
-   * @param address - VTEP address of the node, the source of every datagram.
-   * @param sockets - Number of source ports for flows. Must be a power of two.
-   * @param options - Options for all queues.
-   */
+  /** `sockets` is the number of source ports on the VTEP `address`, and a power of two. */
   constructor(arena: Arena, address: Ip, sockets: number, options: DatagramQueueOptions) {
     const queue = (fd: number): DatagramQueue =>
       new DatagramQueue(arena, fd, isIpv6(address), options);
@@ -192,16 +158,11 @@ export class VxlanSender {
     this.#flowMask = sockets - 1;
   }
 
-  /**
-   * Returns the send queue for a flow.
-   *
-   * @param entropy - Flow hash. Must be equal for all packets of a flow, to keep them in order.
-   */
+  /** @param entropy - Flow hash. Must be equal for all packets of a flow, to keep their order. */
   queue(entropy: number): DatagramQueue {
     return this.queues[entropy & this.#flowMask] as DatagramQueue;
   }
 
-  /** Sends all queued datagrams. */
   flush(): void {
     for (let index = 0; index < this.queues.length; index += 1) this.queues[index]?.flush();
   }

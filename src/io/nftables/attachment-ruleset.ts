@@ -24,7 +24,6 @@ export interface InterfaceFamily {
 }
 
 export interface AttachmentRuleset {
-  /** Name of the nftables table. */
   readonly table: string;
   /** Index of the interface in the container. */
   readonly index: number;

@@ -18,10 +18,7 @@ import {
 import { setNoqueue } from '../routing/tc-filters.ts';
 import { baseChain, chain, renderTableParts, renderTableRemoval } from './nft-syntax.ts';
 
-/**
- * Number of the policy routing table for replies through a container's `eth0`. `eth1` uses the next
- * number, and so on.
- */
+/** Routing table for replies through a container's `eth0`. `eth1` has the next, and so on. */
 export const ANSWER_TABLE = 4_789;
 
 /** Address of Docker's embedded DNS server, in the network namespace of each container (libnetwork `resolver.go`). */
@@ -115,10 +112,8 @@ export async function setUpContainer(netnsPath: string, link: ContainerInterface
 }
 
 /**
- * Adds the {@link udpReplies} of an interface. A repeated call keeps the known clients.
- *
- * @param network - Subnets of the interface's network, in CIDR notation.
- * @throws {Error} if the namespace or the interface no longer exists
+ * Adds the {@link udpReplies} of an interface, and keeps the known clients. `network` has its
+ * subnets in CIDR notation. Throws if the namespace or the interface is gone.
  */
 export async function setUpUdpReplies(
   netnsPath: string,
@@ -175,8 +170,7 @@ async function routeReplies(
   bridges: readonly IpCidr[] = [],
 ): Promise<void> {
   await replaceRoute(netnsPath, route);
-  // Specific routes of the main routing table still apply to replies. The policy rules override
-  // only the default route.
+  // The policy rules override only the default route. Specific routes still apply to replies.
   const specific = { from, table: MAIN_TABLE, priority: ANSWER_TABLE, skipsDefault: true };
   const others = { from, table: route.table, priority: ANSWER_TABLE + 1 };
   // A client of a published port keeps its address, and every host's bridge has the same subnet.
@@ -207,11 +201,8 @@ export async function clearContainer(
 }
 
 /**
- * Redirects DNS queries in a container's namespace to the network's gateway. Replaces any earlier
- * redirection.
- *
- * @param redirect - New redirection. Undefined only removes the earlier one.
- * @throws {Error} if the namespace no longer exists
+ * Redirects a container's DNS queries to the gateway, in place of any earlier redirection.
+ * Undefined only removes that one. Throws if the namespace no longer exists.
  */
 export async function redirectNames(
   netnsPath: string,
@@ -224,8 +215,7 @@ export async function redirectNames(
 async function prepareRedirect(netnsPath: string, redirect: NameRedirect): Promise<void> {
   const { queries, device, gateway, gateway6 } = redirect;
   if (queries === 'container') {
-    // The container's DNS queries have the source address 127.0.0.1. Without `route_localnet`, the
-    // kernel routes them only to the loopback interface.
+    // The queries come from 127.0.0.1, and without `route_localnet` could only go to loopback.
     writeSettings(netnsPath, [`ipv4/conf/${device}/route_localnet`], '1');
     return;
   }
@@ -239,9 +229,6 @@ async function prepareRedirect(netnsPath: string, redirect: NameRedirect): Promi
   }
 }
 
-/**
- * Renders the nftables ruleset that redirects a container's DNS queries, for {@link redirectNames}.
- */
 export function renderRedirect(redirect: NameRedirect | undefined): string {
   const cleared = renderTableRemoval('weft');
   if (redirect === undefined) return cleared;
@@ -346,8 +333,7 @@ function ofContainer({ device, gateway, address }: NameRedirect): string {
     baseChain('input', 'filter hook input priority 0', [
       `ip saddr ${to} meta l4proto { tcp, udp } th sport 53 delete @asked { ct original ip daddr }`,
     ]),
-    // Drop incoming packets for 127.0.0.0/8. Otherwise `route_localnet` would expose the
-    // container's loopback services to the network.
+    // `route_localnet` would otherwise expose the container's loopback services to the network.
     baseChain('prerouting', 'filter hook prerouting priority -300', [
       `iifname "${device}" ip daddr 127.0.0.0/8 drop`,
     ]),

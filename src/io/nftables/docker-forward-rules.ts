@@ -55,10 +55,7 @@ export class DockerForwardRules {
   /** Two changes at once would delete each other's rules. */
   readonly #changes = new Serial();
 
-  /**
-   * @param device - Name of the network interface whose forwarded packets the rules accept.
-   * @param file - Path of the input file for `nft`.
-   */
+  /** The rules accept the forwarded packets of `device`. `file` is the input file for `nft`. */
   constructor(device: string, file: string, run: RunCommand = runCommand) {
     this.#device = device;
     // The comment tells weft's rules from equal rules of the operator.
@@ -104,12 +101,7 @@ export class DockerForwardRules {
     return passed;
   }
 
-  /**
-   * Returns a message for each of Docker's `FORWARD` chains that does not end with the rules.
-   * Queries the kernel directly, without running iptables.
-   *
-   * @throws {SyscallError} if the kernel refuses to list rules
-   */
+  /** Reports each `FORWARD` chain of Docker that does not end with the rules. Runs no iptables. */
   async missing(): Promise<readonly string[]> {
     const found: string[] = [];
     for (const { family } of TOOLS) {
@@ -203,10 +195,7 @@ function readLegacy(family: Family): readonly string[] | undefined {
   }
 }
 
-/**
- * Reads the summary or the rules of the iptables-legacy `filter` table with getsockopt(2). Returns
- * undefined if the kernel refuses.
- */
+/** Reads the summary or the rules of the legacy `filter` table. Undefined if refused. */
 function read(
   fd: number,
   level: number,

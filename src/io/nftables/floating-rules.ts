@@ -21,11 +21,7 @@ interface OwnAddresses {
 /** Priority of the NAT chains for connections that no published port has taken. */
 const FALLBACK_PRIORITY = -99;
 
-/**
- * Splits floating addresses by family, and omits a family without addresses.
- *
- * @throws {RangeError} if an address is invalid
- */
+/** Splits addresses by family, and omits an empty family. An invalid one throws a RangeError. */
 export function floatingSets(addresses: readonly string[]): readonly FloatingSet[] {
   const texts = addresses.map((text) => formatIp(parseIp(text))).sort();
   return (['ip', 'ip6'] as const).flatMap((header) => {

@@ -44,18 +44,12 @@ const NFTA_DATA_VALUE = 1;
 const REGISTER_BYTES = 4;
 const WHAT = 'change elements of nftables';
 
-/**
- * Maximum number of set elements per nftables transaction. The elements must fit in a netlink
- * attribute of 64 KiB.
- */
+/** Maximum elements per transaction. They must fit in a netlink attribute of 64 KiB. */
 export const ELEMENTS_MAX = 512;
 
 /**
- * Adds and deletes set elements of an nftables `inet` table in one netlink transaction, without
- * running `nft`.
- *
- * @param changes - At most {@link ELEMENTS_MAX} elements, which consist of ports and addresses.
- * @throws {Error} if the kernel refuses; the table is then unchanged
+ * Changes at most {@link ELEMENTS_MAX} elements (ports and addresses) of an `inet` table in one
+ * netlink transaction, without `nft`. A refusal throws, and leaves the table unchanged.
  */
 export async function changeNftElements(
   table: string,
@@ -85,10 +79,7 @@ export async function changeNftElements(
   }
 }
 
-/**
- * Throws the first error that the kernel reported for an nftables batch. The kernel processes the
- * batch during the write, and responds only with errors.
- */
+/** Throws the first error of a batch. The kernel answers during the write, and only on errors. */
 function requireNoRefusal(fd: number): void {
   const answer = Buffer.alloc(NLMSG_HEADER_BYTES + 4);
   const bytes = readAt(fd, addressOf(answer), answer.length);
@@ -113,11 +104,7 @@ function changeMessage(table: string, { verb, set, elements }: ElementChange): U
   ]);
 }
 
-/**
- * Encodes the key or the value of an nftables set or map element as a netlink attribute.
- *
- * @param text - Value in nft syntax, such as `10.0.0.2 . 80`.
- */
+/** Encodes a key or value in nft syntax, such as `10.0.0.2 . 80`, as a netlink attribute. */
 function value(type: number, text: string): Uint8Array {
   const parts = text.split(' . ').map(portOrAddress);
   const aligned =

@@ -23,10 +23,7 @@ const NFT_MSG_GETSETELEM = 13;
 const NFT_MSG_GETGEN = 16;
 const NFT_MSG_GETOBJ = 19;
 const NFGENMSG_BYTES = 4;
-/**
- * Netlink attribute type of the nftables table name, identical in messages for tables, chains,
- * rules, sets, elements and objects.
- */
+/** Attribute of the table's name, the same in the messages for all kinds of objects. */
 const NFTA_TABLE = 1;
 const NFTA_GEN_ID = 1;
 const NFTA_CHAIN_NAME = 3;
@@ -44,10 +41,7 @@ const NFTA_OBJ_TYPE = 3;
 const NFTA_OBJ_DATA = 4;
 const NFTA_COUNTER_PACKETS = 2;
 const NFT_OBJECT_COUNTER = 1;
-/**
- * Netlink attribute types that define the behavior of each nftables object. Other attributes, such
- * as handles and counters, change whenever the ruleset is loaded.
- */
+/** Attributes that define behavior. Others, such as handles and counters, change at each load. */
 const DEFINING_ATTRIBUTES = {
   chain: [3, 4, 5, 7], // An nftables chain's name, hook, policy and type.
   rule: [2, 4], // An nftables rule's chain and expressions.
@@ -58,7 +52,6 @@ const DEFINING_ATTRIBUTES = {
 const FAMILIES = { inet: 1, ip: 2, ip6: 10 } as const;
 const NOTHING = new Uint8Array();
 
-/** Address family of an nftables table. */
 export type NftFamily = keyof typeof FAMILIES;
 
 /** Snapshot of an nftables table, read from the kernel. */
@@ -72,10 +65,7 @@ export interface NftTableState {
   readonly elements: (set: Pick<ElementSet, 'name' | 'type'>) => readonly string[];
 }
 
-/**
- * Reads the ruleset generation, which the kernel increments at every nftables change in this
- * network namespace.
- */
+/** Reads the generation, which grows at every nftables change in this network namespace. */
 export async function readNftGeneration(): Promise<number> {
   return await withNetlink(NETLINK_NETFILTER, async (socket) => {
     const [answer] = (await find(socket, NFT_MSG_GETGEN, [headerOf('inet')], false)) ?? [];
@@ -84,12 +74,7 @@ export async function readNftGeneration(): Promise<number> {
   });
 }
 
-/**
- * Reads an nftables table through netlink.
- *
- * @returns undefined if there is no such table
- * @throws {SyscallError} if the kernel refuses
- */
+/** Reads a table through netlink. Returns undefined if there is no such table. */
 export async function readNftTable(
   family: NftFamily,
   table: string,
@@ -119,8 +104,7 @@ export async function readNftTable(
       const name = textOf(attributesOf(body, NFGENMSG_BYTES).get(NFTA_SET_NAME));
       const lists = await dump(NFT_MSG_GETSETELEM, attributeText(NFTA_SET_ELEM_LIST_SET, name));
       const found = elementsIn(lists);
-      // In nftables, set names that start with `__` denote anonymous sets, which are part of a
-      // rule.
+      // A name that starts with `__` denotes an anonymous set, which is part of a rule.
       if (name.startsWith('__')) structure.push(...found.map(rawText).sort());
       else elements.set(name, found);
     }
@@ -131,12 +115,7 @@ export async function readNftTable(
   });
 }
 
-/**
- * Reads the rules of an nftables chain.
- *
- * @returns the raw netlink expressions and comment of each rule; undefined if there is no such chain
- * @throws {SyscallError} if the kernel refuses
- */
+/** Returns the raw expressions and comment of each rule, or undefined without such a chain. */
 export async function readNftRules(
   family: NftFamily,
   table: string,
@@ -152,12 +131,7 @@ export async function readNftRules(
   });
 }
 
-/**
- * Reads the named counters of an `inet` table.
- *
- * @returns the number of packets by counter name
- * @throws {SyscallError} if the kernel refuses
- */
+/** Returns the number of packets of each named counter of an `inet` table. */
 export async function readNftCounters(table: string): Promise<ReadonlyMap<string, number>> {
   return await withNetlink(NETLINK_NETFILTER, async (socket) => {
     const names = [headerOf('inet'), attributeText(NFTA_TABLE, table)];
@@ -175,11 +149,7 @@ export async function readNftCounters(table: string): Promise<ReadonlyMap<string
   });
 }
 
-/**
- * Reads the elements of named sets of an `inet` table, in nft syntax. A missing set is empty.
- *
- * @throws {SyscallError} if the kernel refuses
- */
+/** Reads the elements of named sets of an `inet` table, in nft syntax. A missing set is empty. */
 export async function readNftElements(
   table: string,
   sets: readonly Pick<ElementSet, 'name' | 'type'>[],
@@ -230,11 +200,7 @@ function elementsIn(lists: readonly NetlinkMessage[]): Uint8Array[] {
   return elements;
 }
 
-/**
- * Formats a set element in nft syntax.
- *
- * @param type - Type of the set, such as `inet_service : ipv4_addr . inet_service`.
- */
+/** Formats an element in nft syntax, by a `type` such as `inet_service : ipv4_addr`. */
 function elementText(element: Uint8Array, type: string): string {
   const attributes = attributesOf(element);
   const [keyType = '', dataType] = type.split(' : ');
@@ -243,10 +209,7 @@ function elementText(element: Uint8Array, type: string): string {
   return `${key} : ${dataText(attributes.get(NFTA_SET_ELEM_DATA), dataType)}`;
 }
 
-/**
- * Formats the key or the value of an nftables set or map element. The fields of a concatenation are
- * aligned to 4 bytes.
- */
+/** Formats a key or a value. The fields of a concatenation are aligned to 4 bytes. */
 function dataText(data: Uint8Array | undefined, type: string): string {
   const value = attributesOf(data ?? NOTHING).get(NFTA_DATA_VALUE) ?? NOTHING;
   let at = 0;

@@ -12,11 +12,7 @@ export function chain(name: string, rules: readonly string[]): string {
   return block(`chain ${name}`, rules);
 }
 
-/**
- * Renders a base chain with the policy `accept`.
- *
- * @param hook - Type, hook and priority, such as `nat hook output priority -101`.
- */
+/** Renders a chain with the policy `accept` and a `hook` like `nat hook output priority -101`. */
 export function baseChain(name: string, hook: string, rules: readonly string[]): string {
   return chain(name, [`type ${hook};`, ...rules]);
 }

@@ -12,10 +12,7 @@ import { type ElementChange, type ElementSet, renderChanges } from './published-
 /** Difference between an nftables table in the kernel and the version that weft loaded. */
 export type TableDifference = 'missing' | 'changed';
 
-/**
- * Maximum number of attempts to load an nftables table. weft repeats the load if another program
- * changed nftables at the same time.
- */
+/** A load is repeated if another program changed nftables at the same time. */
 const LOADS_MAX = 3;
 
 /** An nftables table of family `inet` that belongs to weft alone. */
@@ -23,14 +20,9 @@ export class NftTable {
   readonly name: string;
   readonly #file: string;
   readonly #run: RunCommand;
-  /**
-   * Snapshot of the nftables table after weft last loaded it, without the elements of named sets.
-   */
+  /** Snapshot after the last load, without the elements of named sets. */
   #structure: string | undefined;
-  /**
-   * Last nftables generation number at which the kernel's table matched the table that weft loaded.
-   * Undefined if unknown.
-   */
+  /** Last generation at which the kernel's table matched the loaded one, if known. */
   #generation: number | undefined;
 
   /** @param file - Path of the input file for `nft`. The file is not deleted afterwards. */
@@ -40,11 +32,7 @@ export class NftTable {
     this.#run = run;
   }
 
-  /**
-   * Loads an nftables ruleset, which must define this table and affect no other table.
-   *
-   * @throws {CommandError} if `nft` fails; the table is then unchanged
-   */
+  /** `ruleset` must define this table and affect no other. A failure leaves it unchanged. */
   async load(ruleset: string): Promise<void> {
     for (let attempt = 1; attempt <= LOADS_MAX; attempt++) {
       const before = await readNftGeneration();
@@ -56,12 +44,8 @@ export class NftTable {
   }
 
   /**
-   * Adds and deletes set elements of the nftables table. A small change uses netlink instead of
-   * running `nft`.
-   *
-   * @param untouched - Other nftables tables of weft. This change does not cause them to be
-   *   rechecked for outside modifications.
-   * @throws {Error} if the kernel refuses; the table is then unchanged
+   * Changes set elements, through netlink if they are few. A refusal throws and changes nothing.
+   * `untouched` lists weft's other tables, which then need no check for outside changes.
    */
   async change(changes: readonly ElementChange[], untouched: readonly NftTable[]): Promise<void> {
     const before = this.#generation;
@@ -76,11 +60,8 @@ export class NftTable {
   }
 
   /**
-   * Compares the kernel's nftables table with the version that weft loaded. Reads only the
-   * generation number unless another program has changed nftables.
-   *
-   * @param elements - Expected elements of the named maps and sets.
-   * @returns undefined if the tables are equal, or no table was loaded
+   * Compares the kernel's table with the loaded one and the expected `elements`. Undefined if they
+   * are equal, or none was loaded. Reads only the generation unless nftables has changed.
    */
   async difference(elements: readonly ElementSet[]): Promise<TableDifference | undefined> {
     if (this.#structure === undefined) return undefined;
@@ -96,11 +77,7 @@ export class NftTable {
     return undefined;
   }
 
-  /**
-   * Removes the nftables table if it exists.
-   *
-   * @throws {CommandError} if `nft` fails
-   */
+  /** Removes the table if it exists. */
   async remove(): Promise<void> {
     this.#structure = undefined;
     await this.#run(['nft', renderTableRemoval(this.name).trim().replace('\n', '; ')]);

@@ -19,15 +19,9 @@ import {
 export interface Uplink {
   /** Interface name, such as `weft0`. */
   readonly device: string;
-  /**
-   * IPv4 address of the host interface. Connections from loopback addresses to published ports are
-   * source-NATed to this address.
-   */
+  /** Connections from loopback addresses to published ports are source-NATed to this address. */
   readonly address: Ipv4;
-  /**
-   * IPv6 address of the host interface. Absent on a host without IPv6, which then publishes ports
-   * only on IPv4.
-   */
+  /** Absent on a host without IPv6, which then publishes ports only on IPv4. */
   readonly address6?: Ipv6;
   /** UDP port of the VXLAN overlay. */
   readonly tunnelPort: number;
@@ -158,10 +152,7 @@ function renderUntracked(vtep: FastPathVtep): string {
   return `udp dport ${toPort(vtep.port)} ${family} daddr ${formatIp(vtep.address)} notrack`;
 }
 
-/**
- * Renders the nftables rules that exempt weft's DNS server addresses from DNAT, even if a service
- * publishes the DNS port.
- */
+/** Exempts weft's DNS addresses from DNAT, even if a service publishes the DNS port. */
 function renderExempt({ address6, stub }: Uplink): string[] {
   const gateways6 = address6 === undefined ? [] : ['ip6 daddr @gateways6 return'];
   const gateways = ['ip daddr @gateways return', ...gateways6];
@@ -180,11 +171,8 @@ function renderDnat({ protocol, family, name, isByAddress }: PortMap): string {
 }
 
 /**
- * Finds nftables chains outside table `inet weft` whose policy drops forwarded packets. External
- * clients cannot reach published ports until those chains allow the host interface (`weft0`).
- *
- * @param json - Output of `nft -j list chains`.
- * @returns chain names such as `ip filter FORWARD`
+ * Finds other chains in `nft -j list chains` whose policy drops forwarded packets, such as `ip
+ * filter FORWARD`. Until they allow `weft0`, external clients cannot reach published ports.
  */
 export function forwardDropChains(json: string): readonly string[] {
   const { nftables } = JSON.parse(json) as { nftables: readonly { chain?: NftChainJson }[] };

@@ -10,9 +10,7 @@ export interface PublishedPort {
   readonly publishedPort: number;
   /** The service's VIP on the ingress network, `a.b.c.d`. */
   readonly vip: string;
-  /**
-   * IPv6 VIP of the service. If absent, the port is not published on this host's IPv6 addresses.
-   */
+  /** If absent, the port is not published on this host's IPv6 addresses. */
   readonly vip6?: string;
   readonly targetPort: number;
   /** Only address on which the port is open. `0.0.0.0` and `::` select all addresses of one family. */
@@ -25,14 +23,10 @@ export interface PublishedPort {
   readonly service?: string;
 }
 
-/**
- * DNAT map of nftables for one protocol and address family. Each family needs its own map, because
- * a map has one value type.
- */
+/** DNAT map for one protocol and family. A map has one value type, so families cannot share. */
 export interface PortMap {
   readonly protocol: PublishedPort['protocol'];
   readonly family: 'ipv4' | 'ipv6';
-  /** Name by which nftables rules refer to the DNAT map. */
   readonly name: string;
   /** True if a key consists of an address of the host and a port. Other maps have only the port. */
   readonly isByAddress?: true;
@@ -60,19 +54,13 @@ export interface ElementSet {
   readonly elements: readonly string[];
 }
 
-/**
- * Returns the nftables DNAT maps for published ports. Includes the IPv6 maps only if the host has
- * IPv6.
- */
 export function portMaps(hasIpv6: boolean): readonly PortMap[] {
   return PORT_MAPS.filter(({ family }) => family === 'ipv4' || hasIpv6);
 }
 
 /**
- * Lists the maps and sets of the nftables table `inet weft` with their elements. The order of
- * `ports` and `gateways` does not affect the result.
- *
- * @throws {RangeError} if a port or address is invalid, or a port is published twice
+ * Lists the maps and sets of the table `inet weft`, whatever the order of the input. Throws a
+ * RangeError if a port or address is invalid, or a port is published twice.
  */
 export function elementSets(
   hasIpv6: boolean,
@@ -112,11 +100,7 @@ export interface ElementChange {
   readonly elements: readonly string[];
 }
 
-/**
- * Lists the additions and deletions that turn the nftables maps and sets `before` into `after`.
- *
- * @param before - Previous contents of the same maps and sets as `after`, in the same order.
- */
+/** Lists the changes from `before` to `after`, which have the same sets in the same order. */
 export function elementChanges(
   before: readonly ElementSet[],
   after: readonly ElementSet[],
@@ -182,11 +166,7 @@ function vipOf({ vip, vip6 }: PublishedPort, family: PortMap['family']): string 
   return vip6 === undefined ? undefined : parseIpv6(vip6);
 }
 
-/**
- * Validates a port number and returns it.
- *
- * @throws {RangeError} if the number is not an integer from 1 to 65535
- */
+/** @throws {RangeError} if the number is not an integer from 1 to 65535 */
 export function toPort(port: number): number {
   if (!Number.isInteger(port) || port < 1 || port > 65_535) {
     throw new RangeError(`Cannot use ${port} as a port: expected an integer in [1, 65535]`);

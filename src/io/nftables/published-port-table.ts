@@ -35,15 +35,9 @@ import { renderTcpTimeouts, TCP_TIMEOUTS_TABLE } from './tcp-timeouts.ts';
 
 export interface PublishedPortTableOptions {
   readonly uplink: Uplink;
-  /**
-   * Subnets of the addresses to which DNAT forwards published ports. No host program has an address
-   * in these subnets.
-   */
+  /** Subnets to which DNAT forwards published ports. No host program has an address in them. */
   readonly targets: readonly IpCidr[];
-  /**
-   * Path of the input file for `nft`, which holds the whole ruleset or the last large update of set
-   * elements.
-   */
+  /** Input file for `nft`, which holds the whole ruleset or the last large update. */
   readonly file: string;
 }
 
@@ -105,15 +99,9 @@ export class PublishedPortTable {
   readonly #marks: NftTable;
   /** Last ruleset of table `inet weft-routes`. */
   #marksRuleset: string | undefined;
-  /**
-   * Published ports and gateway addresses from the last successful nftables update. Undefined while
-   * the contents of the kernel's table are unknown.
-   */
+  /** Result of the last successful update. Undefined while the kernel's table is unknown. */
   #published: Published | undefined;
-  /**
-   * Refusals that earlier versions of the table counted, by counter name. The map is BOUNDED by the
-   * restricted ports.
-   */
+  /** Counts of earlier versions of the table, by counter. BOUNDED by the restricted ports. */
   #earlierRefusals: ReadonlyMap<string, number> = new Map();
   readonly #serial = new Serial();
 
@@ -152,10 +140,7 @@ export class PublishedPortTable {
     );
   }
 
-  /**
-   * Lists the sysctls whose values differ from those that {@link enableForwarding} set. Reads
-   * /proc/sys directly, without starting a process.
-   */
+  /** Lists the sysctls that differ from what {@link enableForwarding} set. Starts no process. */
   settingDifferences(): readonly SettingDifference[] {
     return Object.entries(settingsOf(this.#uplink)).flatMap(([setting, expected]) => {
       const value = readOwnSysctl(setting);
@@ -163,10 +148,7 @@ export class PublishedPortTable {
     });
   }
 
-  /**
-   * Returns a message for each of weft's nftables tables that differs from the version that weft
-   * loaded. Does not run `nft`.
-   */
+  /** Returns a message for each table that differs from the loaded one. Does not run `nft`. */
   async tableDifferences(): Promise<readonly string[]> {
     const found: string[] = [];
     await this.#serial.run(async () => {
@@ -197,11 +179,7 @@ export class PublishedPortTable {
     });
   }
 
-  /**
-   * Replaces table `inet weft-routes`, unless the ruleset is unchanged.
-   *
-   * @throws {CommandError} if `nft` fails; the table is then unchanged
-   */
+  /** Replaces table `inet weft-routes` if the ruleset differs. A failure leaves it unchanged. */
   async markRoutes(ruleset: string): Promise<void> {
     await this.#serial.run(async () => {
       if (ruleset !== this.#marksRuleset) await this.#marks.load(ruleset);
@@ -287,11 +265,7 @@ export class PublishedPortTable {
     );
   }
 
-  /**
-   * Reloads weft's nftables tables if another program has changed or deleted them.
-   *
-   * @throws {CommandError} if `nft` fails
-   */
+  /** Reloads weft's tables if another program has changed or deleted them. */
   async restore(): Promise<void> {
     await this.#serial.run(async () => {
       const areMarksLost = (await this.#marks.difference([])) !== undefined;
@@ -315,10 +289,7 @@ export class PublishedPortTable {
     this.#published = wanted;
   }
 
-  /**
-   * Updates the map and set elements of the existing nftables table. Returns false if the whole
-   * table must be reloaded.
-   */
+  /** Updates the elements of the table. Returns false if the whole table must be reloaded. */
   async #change(wanted: Published): Promise<boolean> {
     if (this.#published === undefined) return false;
     if (!isDeepStrictEqual(this.#published.fastPath, wanted.fastPath)) return false;
@@ -336,11 +307,7 @@ export class PublishedPortTable {
     }
   }
 
-  /**
-   * Removes weft's nftables tables if they exist.
-   *
-   * @throws {CommandError} if `nft` fails
-   */
+  /** Removes weft's tables if they exist. */
   async remove(): Promise<void> {
     await this.#serial.run(async () => {
       this.#published = undefined;
@@ -351,10 +318,7 @@ export class PublishedPortTable {
     });
   }
 
-  /**
-   * Deletes the conntrack entries of UDP flows whose destination no longer matches the published
-   * ports. Checks only flows to `ports`, or all flows if `ports` is undefined.
-   */
+  /** Deletes the conntrack entries of stale UDP flows to `ports`, or to any port if undefined. */
   async #forgetStaleFlows(ports: ReadonlySet<number> | undefined): Promise<void> {
     const local = new Set([...localAddresses(), ...(this.#published?.floating ?? []).map(parseIp)]);
     const isStale = staleFlowTest(this.#targets, this.#published, local, ports);
@@ -367,10 +331,7 @@ export class PublishedPortTable {
   }
 }
 
-/**
- * Returns the per-interface sysctls that the host interface (`weft0`) needs. A write to `conf/all`
- * can also change them.
- */
+/** Returns the sysctls that `weft0` needs. A write to `conf/all` can also change them. */
 function settingsOf({ device, address6 }: Uplink): Sysctls {
   return {
     [`net/ipv4/conf/${device}/forwarding`]: '1',
@@ -382,10 +343,7 @@ function settingsOf({ device, address6 }: Uplink): Sysctls {
   };
 }
 
-/**
- * Returns the published UDP ports whose DNAT destination or restriction has changed. Returns undefined if the
- * previously published ports are unknown.
- */
+/** Returns the UDP ports with a new destination or restriction. Undefined without `before`. */
 function changedUdpPorts(
   before: readonly PublishedPort[] | undefined,
   now: readonly PublishedPort[],

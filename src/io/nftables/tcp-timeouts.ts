@@ -8,10 +8,7 @@ import { baseChain, block, chain, HEADING, renderTableParts } from './nft-syntax
  */
 const HALF_CLOSED_S = 3_600;
 
-/**
- * TCP states of nft(8)'s timeout policies, each with the matching sysctl of the host (Linux
- * nf_conntrack-sysctl).
- */
+/** TCP states of nft(8)'s timeout policies, with their sysctls (Linux nf_conntrack-sysctl). */
 const STATES: readonly (readonly [state: string, setting: string])[] = [
   ['syn_sent', 'timeout_syn_sent'],
   ['syn_recv', 'timeout_syn_recv'],
@@ -25,15 +22,11 @@ const STATES: readonly (readonly [state: string, setting: string])[] = [
   ['unack', 'timeout_unacknowledged'],
 ];
 
-/** Name of the nftables table that holds weft's conntrack timeout policies. */
 export const TCP_TIMEOUTS_TABLE = 'weft-timeouts';
 
 /**
- * Renders the nftables ruleset that extends the conntrack timeout of half-closed TCP connections
- * through `device`. The ruleset uses a separate table that is never replaced. Deleting a timeout
- * policy would remove it from all existing connections.
- *
- * @param device - Name of the host interface.
+ * Extends the conntrack timeout of half-closed TCP connections through `device`. The table is
+ * separate and never replaced, because deleting a policy removes it from all connections.
  */
 export function renderTcpTimeouts(device: string, settings: TcpSettings = readSettings()): string {
   const policy = STATES.flatMap(([state, setting]) => {
@@ -66,15 +59,10 @@ export function renderTcpTimeouts(device: string, settings: TcpSettings = readSe
   ].join('');
 }
 
-/**
- * Conntrack timeouts in seconds, keyed by the sysctl name without the prefix `nf_conntrack_tcp_`.
- */
+/** Timeouts in seconds, by the sysctl's name without the prefix `nf_conntrack_tcp_`. */
 export type TcpSettings = Readonly<Record<string, number>>;
 
-/**
- * Reads this host's conntrack TCP timeouts. An nftables timeout policy overrides all timeouts, so
- * weft's policy must repeat the host's values.
- */
+/** A policy overrides all timeouts, so weft's must repeat the host's values. */
 function readSettings(): TcpSettings {
   const known = STATES.flatMap(([, setting]) => {
     const value = Number(readOwnSysctl(`net/netfilter/nf_conntrack_tcp_${setting}`));

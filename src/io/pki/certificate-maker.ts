@@ -6,17 +6,10 @@ import { derParts } from './der.ts';
 import { requireStrongKey } from './key-rules.ts';
 import { readCertificates } from './pem.ts';
 
-/**
- * Pattern that matches OpenSSL's names of the permitted certificate signature algorithms: those
- * with SHA-256, SHA-384 or SHA-512.
- */
+/** OpenSSL's names of the permitted signature algorithms. */
 const STRONG_SIGNATURE = /sha(256|384|512)/i;
 
-/**
- * Returns a {@link CertificateMaker} that issues and parses X.509 certificates.
- *
- * @param idleMs - Idle timeout of the signing thread, in milliseconds.
- */
+/** @param idleMs - Idle timeout of the signing thread. */
 export function certificateMaker(idleMs?: number): CertificateMaker {
   const thread = new CertificateThread(idleMs);
   return {
@@ -52,10 +45,7 @@ function readFacts(pem: string): CertificateFacts {
   };
 }
 
-/**
- * Validates a root CA's certificate and key. The error messages match swarmkit's
- * `ca/certificates.go`, except for the date format.
- */
+/** The error messages match swarmkit's `ca/certificates.go`, except for the date format. */
 function checkAuthority({ certificate: pem, key }: RootAuthority): void {
   const certificate = onlyCertificate(pem);
   const { signatureAlgorithm = '', validFromDate, validToDate } = certificate;

@@ -43,20 +43,13 @@ const CURVES: Readonly<Record<string, { readonly namedCurve: string; readonly ha
 };
 
 const SPKI = { type: 'spki', format: 'der' } as const;
-/**
- * OIDs of the subject and authority key identifier extensions (RFC 5280 4.2.1). Each certificate
- * gets new values for both.
- */
+/** OIDs of the subject and authority key identifiers (RFC 5280 4.2.1), new in each certificate. */
 const KEY_IDENTIFIERS: readonly string[] = ['2.5.29.14', '2.5.29.35'];
 
-/** Name and public key of a certificate's subject or issuer. */
 interface Party {
   readonly name: Name | JsonName;
   readonly publicKey: PublicKey;
-  /**
-   * X.509 key identifier in hexadecimal. All of weft's root CAs have the same name, so only this
-   * identifier distinguishes their certificate chains.
-   */
+  /** Hexadecimal. All of weft's root CAs have the same name, so only this tells them apart. */
   readonly keyId: string;
 }
 
@@ -107,10 +100,7 @@ export async function issue(order: CertificateOrder, issuer: RootAuthority): Pro
   return sign(statement, signer, createPrivateKey(issuer.key));
 }
 
-/**
- * Cross-signs a root CA, keeping its subject, validity and extensions. See
- * {@link CertificateMaker.crossSign}.
- */
+/** Keeps the subject, validity and extensions. See {@link CertificateMaker.crossSign}. */
 export async function crossSign(root: RootAuthority, by: RootAuthority): Promise<string> {
   const next = authorityIn(root.certificate);
   const signer = authorityIn(by.certificate);
@@ -128,22 +118,14 @@ export async function crossSign(root: RootAuthority, by: RootAuthority): Promise
   return sign(statement, await ownerOf(signer), createPrivateKey(by.key));
 }
 
-/**
- * Parses the first certificate of a CA's PEM text.
- *
- * @throws {Error} if `pem` contains no certificate
- */
+/** Parses the first certificate of a CA's PEM text. Throws if there is none. */
 function authorityIn(pem: string): X509Certificate {
   const [certificate] = readCertificates(pem);
   if (certificate === undefined) throw new Error('Cannot sign: the authority has no certificate');
   return new X509Certificate(certificate.raw);
 }
 
-/**
- * Verifies a PKCS #10 request and returns its public key.
- *
- * @throws {Error} if the request is malformed, has a weak key, or is not signed by that key
- */
+/** Returns the key of a PKCS #10 request. Throws if it is malformed, weak or wrongly signed. */
 async function requestedKey(request: string): Promise<KeyObject> {
   const { parsed, key } = readRequest(request);
   requireStrongKey(key);
@@ -151,11 +133,7 @@ async function requestedKey(request: string): Promise<KeyObject> {
   throw new Error('Cannot issue a certificate: the request is not signed by its own key');
 }
 
-/**
- * Parses a PKCS #10 request without verifying its signature.
- *
- * @throws {Error} if the request is malformed
- */
+/** Parses a PKCS #10 request without verifying its signature. Throws if it is malformed. */
 export function readRequest(request: string): {
   readonly parsed: Pkcs10CertificateRequest;
   readonly key: KeyObject;
@@ -174,10 +152,7 @@ async function partyOf(name: JsonName, key: KeyObject): Promise<Party> {
   return { name, publicKey, keyId: await keyIdOf(publicKey) };
 }
 
-/**
- * Returns a certificate's subject. The name keeps its encoding, because some verifiers compare
- * names byte by byte.
- */
+/** Returns the subject in its encoding, because some verifiers compare names byte by byte. */
 async function ownerOf(certificate: X509Certificate): Promise<Party> {
   const { subjectName: name, publicKey } = certificate;
   const stated = certificate.getExtension(SubjectKeyIdentifierExtension);
@@ -213,10 +188,7 @@ async function sign(statement: Statement, by: Party, key: KeyObject): Promise<st
   return `${certificate.toString('pem')}\n`;
 }
 
-/**
- * Returns a random serial number for a certificate. Its first two bits are 01, so the number is
- * positive and always 16 bytes long.
- */
+/** The first two bits are 01, so the random number is positive and always 16 bytes long. */
 function newSerial(): string {
   const bytes = randomBytes(SERIAL_BYTES);
   bytes[0] = ((bytes[0] ?? 0) & 0x3f) | 0x40;

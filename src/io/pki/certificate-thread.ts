@@ -6,10 +6,7 @@ import type {
   IssuedCertificate,
 } from './certificate-worker.ts';
 
-/**
- * Idle timeout of the thread that signs certificates. Nodes often join in small groups, so the
- * thread lingers to serve the next join.
- */
+/** Idle timeout of the thread. Nodes often join in small groups, which reuse it. */
 const IDLE_MS = 5_000;
 
 /**
@@ -28,11 +25,7 @@ export class CertificateThread {
     );
   }
 
-  /**
-   * Creates and signs a certificate on the worker thread.
-   *
-   * @throws {Error} if the certificate cannot be issued
-   */
+  /** @throws {Error} if the certificate cannot be issued */
   async perform(task: CertificateTask): Promise<IssuedCertificate> {
     const answer = await this.#thread.ask(task);
     if ('made' in answer) return answer.made;

@@ -3,19 +3,12 @@ import type { CertificateOrder, RootAuthority } from '../../pki/authority.ts';
 import { serveRequests } from '../threads/serve-requests.ts';
 import { crossSign, issue, newRoot } from './certificate-signing.ts';
 
-/**
- * Operation for the certificate signing thread: create a root CA, issue a node certificate, or
- * cross-sign a root CA.
- */
 export type CertificateTask =
   | { readonly kind: 'root'; readonly nowMs: number }
   | { readonly kind: 'issue'; readonly order: CertificateOrder; readonly issuer: RootAuthority }
   | { readonly kind: 'cross-sign'; readonly root: RootAuthority; readonly by: RootAuthority };
 
-/**
- * Result of a certificate signing operation: the certificate in PEM, plus the private key if the
- * operation created a root CA.
- */
+/** Certificate in PEM, plus the private key of a new root CA. */
 export interface IssuedCertificate {
   readonly certificate: string;
   readonly key?: string;

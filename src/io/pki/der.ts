@@ -1,9 +1,6 @@
-// Minimal DER (X.690) encoding and parsing, for the cases that Node's X509Certificate does not
-// cover.
+// Minimal DER (X.690), for the cases that Node's X509Certificate does not cover.
 
-/**
- * ASN.1 tag bytes: SEQUENCE, INTEGER, BIT STRING, and the context-specific tag [0] (X.690 8.1.2).
- */
+/** ASN.1 tags: SEQUENCE, INTEGER, BIT STRING, and the context-specific [0] (X.690 8.1.2). */
 export const DER_SEQUENCE = 0x30;
 export const DER_INTEGER = 0x02;
 export const DER_BIT_STRING = 0x03;
@@ -21,10 +18,8 @@ export function encodeDer(tag: number, ...contents: readonly Uint8Array[]): Buff
 }
 
 /**
- * Splits a constructed DER value into its elements, each with its tag and length.
- *
- * @param der - Value that OpenSSL has already parsed, so that its lengths are valid.
- * @throws {Error} if the value uses BER's indefinite length
+ * Splits a constructed value into its elements, each with its tag and length. OpenSSL must have
+ * parsed `der`, so that its lengths are valid. Throws for BER's indefinite length.
  */
 export function derParts(der: Uint8Array): Uint8Array[] {
   const parts: Uint8Array[] = [];

@@ -4,11 +4,7 @@ import type { KeyObject } from 'node:crypto';
 const CURVES: readonly (string | undefined)[] = ['prime256v1', 'secp384r1', 'secp521r1'];
 const RSA_BITS_MIN = 2_048;
 
-/**
- * Checks that a public key is strong enough for a certificate.
- *
- * @throws {Error} with swarmkit's message (`ca/certificates.go`) if the key is weak or unsupported
- */
+/** Throws swarmkit's message (`ca/certificates.go`) if the key is weak or unsupported. */
 export function requireStrongKey(key: KeyObject): void {
   const { modulusLength = 0, publicExponent, namedCurve } = key.asymmetricKeyDetails ?? {};
   if (key.asymmetricKeyType === 'rsa') {

@@ -51,19 +51,13 @@ export async function newCertificateRequest(): Promise<CertificateRequest> {
   };
 }
 
-/**
- * Subject and public key of a certificate's issuer, both as base64-encoded DER (Docker `TLSInfo`).
- */
+/** Subject and public key, both as base64-encoded DER (Docker `TLSInfo`). */
 export interface Issuer {
   readonly subject: string;
   readonly publicKey: string;
 }
 
-/**
- * Returns the issuer of a host's own certificate.
- *
- * @throws {Error} if the issuer is neither in the host's chain nor among its trusted roots
- */
+/** Throws if the issuer of a host's certificate is neither in its chain nor among its roots. */
 export function issuerOf({
   certificate,
   trust,

@@ -13,19 +13,14 @@ export function toPem(label: string, der: Uint8Array): string {
   return `-----BEGIN ${label}-----\n${lines.join('\n')}\n-----END ${label}-----\n`;
 }
 
-/**
- * Parses all certificates in a PEM text, in order.
- *
- * @throws {Error} if a certificate is malformed
- */
+/** Parses all certificates in a PEM text, in order. Throws if one is malformed. */
 export function readCertificates(pem: string): X509Certificate[] {
   return Array.from(pem.matchAll(CERTIFICATE_PATTERN), ([text]) => readCertificate(text));
 }
 
 function readCertificate(pem: string): X509Certificate {
   const certificate = new X509Certificate(pem);
-  // Reject an invalid validity date, for which Node.js would return a date built from uninitialized
-  // memory.
+  // For an invalid date, Node.js would return one built from uninitialized memory.
   if ([certificate.validFrom, certificate.validTo].includes(MALFORMED_TIME)) {
     throw new Error('Cannot read a certificate: its dates are malformed');
   }

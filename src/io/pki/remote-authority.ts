@@ -6,7 +6,6 @@ import { ROLE_UNITS } from '../../pki/node-identity.ts';
 import { HttpError, reasonOf } from '../http-client.ts';
 import { sha256 } from '../system.ts';
 
-/** Timeout for opening the TCP connection to a manager. */
 const CONNECT_TIMEOUT_MS = 10_000;
 /** Timeout for the TLS handshake. A reachable manager may be slow while many hosts are joining. */
 const TIMEOUT_MS = 60_000;
@@ -46,11 +45,8 @@ export async function remoteAuthority(
 }
 
 /**
- * Builds an error message for a TLS handshake that failed because a manager's certificate is
- * expired or not yet valid. The certificate is read without verification, but only for its dates in
- * the message.
- *
- * @returns undefined if `error` has another cause, or the manager no longer responds
+ * Explains a handshake that failed on the dates of a manager's certificate, which it reads without
+ * verification. Undefined if `error` has another cause, or the manager is silent.
  */
 export async function explainDates(
   error: HttpError,
@@ -119,10 +115,7 @@ function handshake(socket: TLSSocket, name: string, timeoutMs: number): Promise<
   });
 }
 
-/**
- * Returns all certificates that the peer sent, in order. Node does not check that they form a
- * chain.
- */
+/** Returns the peer's certificates, in order. Node does not check that they form a chain. */
 function shownBy(socket: TLSSocket): X509Certificate[] {
   const certificates: X509Certificate[] = []; // The certificates are BOUNDED by OpenSSL's 100 KB chain limit.
   let certificate = socket.getPeerX509Certificate();

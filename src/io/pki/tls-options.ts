@@ -46,10 +46,8 @@ export function tlsServerOptions({ certificate, key, trust }: TlsIdentity): TlsO
 }
 
 /**
- * Returns the TLS options for connecting to a manager. The server must present a manager
- * certificate from a trusted root, whatever its address.
- *
- * @param identity - This host's identity. A host without a certificate presents none.
+ * The server must present a manager certificate from a trusted root, whatever its address. A host
+ * without a certificate presents none.
  */
 export function tlsClientOptions(
   identity: TlsIdentity | Pick<TlsIdentity, 'trust'>,

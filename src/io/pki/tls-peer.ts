@@ -15,12 +15,7 @@ const INTERMEDIATES_MAX = 3;
  */
 const ROOT_HAS_ISSUER = 'UNABLE_TO_GET_ISSUER_CERT';
 
-/**
- * Identifies a TLS client by its certificate, after the handshake. The server must use
- * `tlsServerOptions`.
- *
- * @param trust - The server's trusted roots in PEM.
- */
+/** Identifies the client of a server with `tlsServerOptions`. `trust` has its roots in PEM. */
 export function peerOf(socket: TLSSocket, trust: string): Peer {
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined) return { kind: 'none' };
@@ -47,10 +42,7 @@ function untrustedReason(certificate: X509Certificate): string {
   return `the certificate is signed by an unknown authority: ${nameText(certificate.issuer)}`;
 }
 
-/**
- * Returns the reason why a certificate is outside its validity period, or undefined if the dates
- * are valid.
- */
+/** Returns the reason why a certificate is outside its validity period, if it is. */
 function dateReason({ validFromDate, validToDate }: X509Certificate): string | undefined {
   const now = new Date();
   if (now > validToDate) return `the certificate has expired: ${validToDate.toISOString()}`;
@@ -59,10 +51,7 @@ function dateReason({ validFromDate, validToDate }: X509Certificate): string | u
   return undefined;
 }
 
-/**
- * Checks whether a certificate chains to a trusted root through the presented intermediates,
- * ignoring validity dates.
- */
+/** Follows the presented intermediates to a trusted root, and ignores validity dates. */
 function chainsToRoot(certificate: X509Certificate, trust: string): boolean {
   const roots = readCertificates(trust);
   let last = certificate;
@@ -87,10 +76,7 @@ function nameText(name: string | undefined): string {
   return name === undefined || name === '' ? 'nobody' : name.replaceAll('\n', ', ');
 }
 
-/**
- * Cached result of verifying a TLS client's certificate. The result holds until the certificate
- * expires or the trusted roots change.
- */
+/** Result of a verification. It holds until the certificate expires or the roots change. */
 interface Verified {
   readonly peer: Peer;
   readonly trust: string;
@@ -117,11 +103,8 @@ export class ConnectionPeers {
   }
 
   /**
-   * Checks whether a TLS connection may carry another HTTP request. The first request is always
-   * allowed.
-   *
-   * @returns false if the trusted roots have changed or the client's certificate has expired, so
-   *   that the client must reconnect
+   * Checks whether a connection may carry another request; the first is always allowed. After a
+   * change of the roots or the expiry of its certificate, the client must reconnect.
    */
   admit(socket: TLSSocket): boolean {
     const verified = this.#verify(socket);

@@ -26,7 +26,6 @@ const NUMBERS_MAX = 50_000;
  */
 const GATEWAY_PRIORITY = ANSWER_TABLE - 1;
 
-/** Configured interface of a container. */
 export interface AttachmentRouting {
   readonly device: string;
   readonly index: number;
@@ -47,8 +46,6 @@ export function routingNumberOf(index: number): number {
 /**
  * Makes all packets from an interface's addresses leave through that interface. Also adds the
  * default routes and the nftables table.
- *
- * @throws {Error} if the kernel refuses
  */
 export async function addRouting(netnsPath: string, routing: AttachmentRouting): Promise<void> {
   const { device, index, families, hasDefaultRoutes } = routing;

@@ -66,20 +66,13 @@ export interface FlowEnds {
 export interface TrackedFlow {
   /** Conntrack tuple of the client's packets before NAT. */
   readonly original: FlowEnds;
-  /**
-   * Conntrack tuple of the expected replies. Its source is the destination of the client's packets
-   * after NAT.
-   */
+  /** Tuple of the expected replies. Its source is the client's destination after NAT. */
   readonly reply: FlowEnds;
 }
 
 /**
- * Deletes conntrack entries of UDP flows, so that the NAT rules apply again to their next packet.
- *
- * @param ports - Original destination ports to consider. Undefined selects all ports.
- * @param isStale - Selects the entries to delete among the flows to these ports.
- * @returns the number of deleted entries
- * @throws {SyscallError} if the kernel refuses to list entries
+ * Deletes the stale entries of UDP flows, so that NAT applies again, and returns their number.
+ * `ports` are the original destination ports to consider; undefined selects all.
  */
 export async function forgetUdpFlows(
   ports: ReadonlySet<number> | undefined,
@@ -98,12 +91,7 @@ export async function forgetUdpFlows(
   });
 }
 
-/**
- * Deletes conntrack entries of TCP connections to `destinations`.
- *
- * @param select - Gets all these connections, and resolves to those whose entries to delete.
- * @throws {SyscallError} if the kernel refuses to list entries
- */
+/** Passes all TCP connections to `destinations` to `select`, and deletes those it returns. */
 export async function forgetTcpFlows(
   destinations: ReadonlySet<Ip>,
   select: (flows: readonly TrackedFlow[]) => Promise<readonly TrackedFlow[]>,
@@ -199,10 +187,7 @@ function listFlows(
   });
 }
 
-/**
- * Parses a conntrack entry. Returns undefined if the flow is not UDP, or its destination port is
- * outside the optional `ports`.
- */
+/** Returns undefined if the flow is not UDP, or its destination port is outside `ports`. */
 export function parseUdpFlow(
   body: Uint8Array,
   ports?: ReadonlySet<number>,
@@ -214,10 +199,7 @@ export function parseUdpFlow(
   return reply === undefined ? undefined : { original, reply };
 }
 
-/**
- * Builds a conntrack dump filter that selects one protocol. Kernels before Linux 5.8 ignore the
- * filter.
- */
+/** Builds a dump filter that selects one protocol. Kernels before Linux 5.8 ignore it. */
 function protocolFilter(number: number): readonly Uint8Array[] {
   const protocol = nested(CTA_TUPLE_PROTO, [attribute(CTA_PROTO_NUM, Uint8Array.of(number))]);
   const flags = [
@@ -227,10 +209,7 @@ function protocolFilter(number: number): readonly Uint8Array[] {
   return [nested(CTA_TUPLE_ORIG, [protocol]), nested(CTA_FILTER, flags)];
 }
 
-/**
- * Returns the netlink attributes that identify one conntrack entry. A delete request without a
- * tuple would flush the whole conntrack table.
- */
+/** Returns the attributes that identify an entry. A delete without them would flush the table. */
 function identityOf({ body }: NetlinkMessage): readonly Uint8Array[] {
   const attributes = attributesOf(body, NFGENMSG_BYTES);
   const tuple = attributes.get(CTA_TUPLE_ORIG);
@@ -247,10 +226,7 @@ function header(family: number): Uint8Array {
   return new Uint8Array([family, 0, 0, 0]);
 }
 
-/**
- * Parses the conntrack tuple of a flow. Returns undefined for another protocol, or a destination port outside
- * `ports`, before parsing the addresses.
- */
+/** Returns undefined for another protocol or a port outside `ports`, before parsing addresses. */
 function endsOf(
   tuple: Uint8Array | undefined,
   number: number,

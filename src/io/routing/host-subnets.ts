@@ -23,10 +23,8 @@ const ROUTES_MAX = 4_096;
 const LINK_LOCAL6 = parseIpCidr('fe80::/10');
 
 /**
- * Reads this host's connected subnets, gateways, resolvers and routed subnets, in that order.
- *
- * @param ownDevice - weft's host interface, whose addresses and routes belong to the overlay.
- * @throws {SyscallError} if the kernel refuses
+ * Reads the connected subnets, gateways, resolvers and routed subnets, in that order. Those of
+ * `ownDevice`, weft's host interface, belong to the overlay.
  */
 export async function readHostSubnets(ownDevice: string): Promise<readonly HostSubnet[]> {
   let count = 0;

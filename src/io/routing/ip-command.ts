@@ -9,7 +9,6 @@ const scanRoutes: ScanRoutes = async (family, take) =>
 export interface InterfaceAddress {
   /** IP address as text: `a.b.c.d`, or IPv6 in the form of RFC 5952. */
   readonly address: string;
-  /** Prefix length in bits. */
   readonly prefix: number;
 }
 
@@ -29,43 +28,27 @@ export interface RefusedCommand {
   readonly reason: string;
 }
 
-/**
- * Wrapper for iproute2's `ip` command. Failures throw a `CommandError` that contains the error
- * output.
- */
+/** Wrapper for iproute2's `ip`. Failures throw a `CommandError` with the error output. */
 export class IpCommand {
   /** Reader of this namespace's routes. Uses netlink, because the output of `ip route` has no bound. */
   readonly scanRoutes: ScanRoutes;
   readonly #run: RunCommand;
 
-  /**
-   * @param run - Function that runs the `ip` program. To work in another namespace, pass a function
-   *   that prepends `nsenter`.
-   */
+  /** @param run - Runs `ip`. To work in another namespace, it prepends `nsenter`. */
   constructor(run: RunCommand = runCommand, scan: ScanRoutes = scanRoutes) {
     this.#run = run;
     this.scanRoutes = scan;
   }
 
-  /**
-   * Runs one `ip` command.
-   *
-   * @param args - Arguments of `ip`.
-   * @returns the standard output
-   * @throws {CommandError} if `ip` is missing or fails
-   */
+  /** Runs one `ip` command, and returns its standard output. */
   command(args: readonly string[]): Promise<string> {
     return this.#run(['ip', ...args]);
   }
 
   /**
-   * Runs several `ip` commands in one process, in order, and stops at the first failure. Earlier
-   * commands are not rolled back, so use idempotent verbs (`replace`, `set`).
-   *
-   * @param netns - Name or path of the network namespace. Undefined selects the current namespace.
-   * @param lines - One command per line, as for `ip -batch`. Arguments must not contain spaces.
-   * @param family - Address family, for commands that do not imply a family.
-   * @throws {CommandError} naming the line that failed (`Command failed -:2`)
+   * Runs `ip -batch` in the namespace with this name or path, or else in the current one. Stops at
+   * the first failure and names its line (`Command failed -:2`). Nothing is rolled back, so use
+   * idempotent verbs (`replace`, `set`). Arguments must not contain spaces.
    */
   async batch(netns: string | undefined, lines: readonly string[], family?: 4 | 6): Promise<void> {
     const input = lines.map((line) => `${line}\n`).join('');
@@ -73,14 +56,7 @@ export class IpCommand {
     await this.#run([...ipIn(netns), ...option, '-batch', '-'], { input });
   }
 
-  /**
-   * Runs several `ip` commands in one process, in order, and continues after failures.
-   *
-   * @param lines - See {@link IpCommand.batch}.
-   * @param family - Address family, for commands that do not imply a family.
-   * @returns the failed commands, with their error messages
-   * @throws {CommandError} if `ip` is missing
-   */
+  /** Runs commands as {@link batch} does, but continues after failures, and returns them. */
   async batchAll(lines: readonly string[], family: 4 | 6): Promise<readonly RefusedCommand[]> {
     const input = lines.map((line) => `${line}\n`).join('');
     try {
@@ -96,10 +72,8 @@ export class IpCommand {
   }
 
   /**
-   * Lists interfaces with their stable addresses. Omits deprecated addresses, and link-local and
-   * temporary IPv6 addresses.
-   *
-   * @param netns - Name or path of the network namespace. Undefined selects the current namespace.
+   * Lists the interfaces of this or another namespace with their stable addresses. Omits deprecated
+   * addresses, and link-local and temporary IPv6 addresses.
    */
   async interfaces(netns?: string): Promise<readonly InterfaceState[]> {
     const text = await this.#run([...ipIn(netns), '-j', 'addr', 'show']);
@@ -107,10 +81,7 @@ export class IpCommand {
   }
 }
 
-/**
- * Parses the lines `REASON` and `Command failed -:NUMBER` that `ip -force` prints for each failed
- * command.
- */
+/** Parses the lines `REASON` and `Command failed -:NUMBER` that `ip -force` prints. */
 function refusedCommands(lines: readonly string[], text: string): readonly RefusedCommand[] {
   return Array.from(
     text.matchAll(/([^\n]*)\nCommand failed -:(\d+)/g),
@@ -121,19 +92,13 @@ function refusedCommands(lines: readonly string[], text: string): readonly Refus
   );
 }
 
-/**
- * Returns the command prefix that runs `ip` in a namespace: `ip -n` for a name, `nsenter` for a
- * path.
- */
+/** Returns the command that runs `ip` in a namespace: `ip -n` for a name, else `nsenter`. */
 function ipIn(netns: string | undefined): readonly string[] {
   if (netns === undefined) return ['ip'];
   return netns.includes('/') ? ['nsenter', `--net=${netns}`, '--', 'ip'] : ['ip', '-n', netns];
 }
 
-/**
- * Fields of one interface in the output of `ip -j addr show` (iproute2's `print_linkinfo`), limited
- * to those that weft reads.
- */
+/** Fields that weft reads from `ip -j addr show` (iproute2's `print_linkinfo`). */
 interface IpAddrJson {
   readonly ifname: string;
   readonly address?: string;
@@ -150,11 +115,7 @@ interface IpAddrJson {
   }[];
 }
 
-/**
- * Parses the output of `ip -j addr show`.
- *
- * @throws {SyntaxError} if the output is not JSON
- */
+/** Parses the output of `ip -j addr show`. Throws a SyntaxError if it is not JSON. */
 export function parseInterfaces(text: string): readonly InterfaceState[] {
   // `ip -j` prints nothing at all, not `[]`, when there is nothing to show.
   const links = JSON.parse(text.trim() || '[]') as readonly IpAddrJson[];

@@ -59,11 +59,7 @@ export class IpForwarding {
     this.#guard = new NftTable(GUARD_TABLE, options.rulesetFile, run);
   }
 
-  /**
-   * Loads the guard, and then enables forwarding. Idempotent.
-   *
-   * @throws {CommandError} if the kernel refuses the guard or a setting
-   */
+  /** Loads the guard, and then enables forwarding. Idempotent. */
   async enable(): Promise<void> {
     const known = this.#record ?? (await this.#recall());
     const isNewBoot = known.bootId !== (await readBootId());

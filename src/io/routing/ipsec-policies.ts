@@ -29,8 +29,6 @@ const AT = {
 /**
  * Checks whether an IPsec policy may encrypt or block unmarked UDP datagrams from `source` to
  * `port`, for any destination. Returns false on a kernel without IPsec.
- *
- * @throws {SyscallError} if the kernel refuses to list its policies
  */
 export async function hasIpsecPolicy(source: Ip, port: number): Promise<boolean> {
   const request = { what: 'list IPsec policies', type: XFRM_MSG_GETPOLICY, isDump: true, body: [] };

@@ -10,21 +10,12 @@ const ROUTING = Object.values(ROUTE_GROUPS).reduce((all, bit) => all | bit, 0) &
 const NFNLGRP_NFTABLES = 7;
 /** Offset of the port id in `nlmsghdr`. */
 const PORT_ID_OFFSET = 12;
-/**
- * Size of the netlink socket's receive buffer. A small buffer suffices, because weft only needs to
- * know that an event occurred.
- */
+/** A small buffer suffices, because weft only needs to know that an event occurred. */
 const RECEIVE_BYTES = 4_096;
-/**
- * Maximum number of reads per netlink socket in one check for kernel changes
- * ({@link KernelChanges.take}).
- */
+/** Maximum number of reads per socket in one {@link KernelChanges.take}. */
 const READS_MAX = 256;
 
-/**
- * Kernel subsystem that sends netlink events. `route` covers interfaces, addresses, routes and
- * routing rules.
- */
+/** Source of netlink events. `route` covers interfaces, addresses, routes and routing rules. */
 export type KernelSubsystem = 'route' | 'nftables';
 
 /** Netlink socket that receives the events of one kernel subsystem: routing or nftables. */
@@ -44,10 +35,7 @@ export class KernelChanges {
     this.#sockets = sockets;
   }
 
-  /**
-   * Subscribes to netlink events for routing and nftables. If the kernel refuses a subscription,
-   * changes of that subsystem go undetected.
-   */
+  /** If the kernel refuses a subscription, changes of that subsystem go undetected. */
   static open(log: Log): KernelChanges {
     const groups = [
       ['route', NETLINK_ROUTE, ROUTING],
@@ -66,10 +54,7 @@ export class KernelChanges {
     );
   }
 
-  /**
-   * Returns the kernel subsystems (routing, nftables) that have changed since the last call.
-   * Ignores this process's own changes to nftables set elements.
-   */
+  /** Returns what has changed since the last call, apart from this process's set elements. */
   take(): ReadonlySet<KernelSubsystem> {
     const changed = new Set<KernelSubsystem>();
     for (const { subsystem, events } of this.#sockets) {

@@ -31,10 +31,7 @@ interface Waiting {
  */
 export class LinkEvents {
   readonly #log: Log;
-  /**
-   * Callers that wait for a network interface to change. The set is BOUNDED by the number of
-   * endpoints that are being set up.
-   */
+  /** The set is BOUNDED by the number of endpoints that are being set up. */
   readonly #waiting = new Set<Waiting>();
   #events: NetlinkSubscription | undefined;
 
@@ -43,10 +40,8 @@ export class LinkEvents {
   }
 
   /**
-   * Waits for an interface change that satisfies `matches`. Sees every change that happens after
-   * the call.
-   *
-   * @returns false if the signal is aborted first, or the netlink socket fails
+   * Waits for a matching change, and sees every change after the call. Returns false if `signal` is
+   * aborted first, or the socket fails.
    */
   wait(matches: (link: LinkChange) => boolean, signal: AbortSignal): Promise<boolean> {
     return new Promise((resolve) => {

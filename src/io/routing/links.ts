@@ -200,14 +200,12 @@ export async function getLink(
   return (await askRoute(request, netnsPath).catch(ignoring('ENODEV'))).map(parseLink)[0];
 }
 
-/** Reads an interface that must exist. */
 export async function requireLink(name: string): Promise<Link> {
   const link = await getLink(name);
   if (link === undefined) throw new Error(`Cannot configure ${name}: the interface was deleted`);
   return link;
 }
 
-/** Lists all interfaces. */
 export async function listLinks(): Promise<readonly Link[]> {
   const body = [...encodeLink(0, {}), attribute32(IFLA_EXT_MASK, RTEXT_FILTER_SKIP_STATS)];
   const request = { what: 'list interfaces', type: RTM_GETLINK, isDump: true, body };

@@ -7,11 +7,7 @@ export function loopbackForwarding(like: Ip): string {
   return `net/${isIpv6(like) ? 'ipv6' : 'ipv4'}/conf/lo/forwarding`;
 }
 
-/**
- * Enables forwarding on `lo` alone, without starting a process.
- *
- * @throws {Error} if the kernel refuses the setting
- */
+/** Enables forwarding on `lo` alone, without starting a process. */
 export function enableLoopbackForwarding(like: Ip): void {
   const setting = loopbackForwarding(like);
   if (readOwnSysctl(setting) === '1') return;

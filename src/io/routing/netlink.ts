@@ -20,9 +20,7 @@ const NLMSG_ERROR = 2;
 const NLMSG_DONE = 3;
 const MESSAGE_HEADER_BYTES = 16;
 const ATTRIBUTE_HEADER_BYTES = 4;
-/**
- * Mask that removes the flags for nesting and network byte order from a netlink attribute's type.
- */
+/** Removes the flags for nesting and network byte order from an attribute's type. */
 const ATTRIBUTE_TYPE_MASK = 0x3fff;
 const NLA_F_NESTED = 0x8000;
 
@@ -44,27 +42,16 @@ export const OWN_CHANGES_PORT_ID: number = 2 ** 30 + process.pid;
 
 /** Size of a netlink read buffer. The kernel returns at most 32 KiB per read of a dump. */
 const BUFFER_BYTES = 64 * 1024;
-/**
- * Timeout of a netlink read. The kernel normally responds during the system call that sends the
- * request.
- */
+/** The kernel normally responds during the system call that sends the request. */
 const READ_TIMEOUT_S = 5;
-/**
- * Maximum number of attempts at a netlink dump, if concurrent changes keep interrupting the dump
- * (`NLM_F_DUMP_INTR`).
- */
+/** Attempts at a dump that concurrent changes keep interrupting (`NLM_F_DUMP_INTR`). */
 const DUMP_ATTEMPTS_MAX = 5;
-/**
- * Maximum number of synchronous reads per netlink response, enough for a short response and its
- * final message. Further reads run in the Node.js thread pool.
- */
+/** Synchronous reads: enough for a short response and its end. The rest use the thread pool. */
 const DIRECT_READS_MAX = 2;
 
 const read = promisify(readCallback);
 const write = promisify(writeCallback);
-/**
- * Shared buffer for synchronous netlink reads. The data is copied out immediately after each read.
- */
+/** Shared buffer for synchronous reads. The data is copied out right after each read. */
 const directBuffer = new Uint8Array(BUFFER_BYTES);
 
 /** Type, flags and payload of one netlink message. */
@@ -74,7 +61,6 @@ export interface NetlinkMessage {
   readonly body: Uint8Array;
 }
 
-/** Netlink request to the kernel. */
 export interface NetlinkRequest {
   /** Description of the operation, which completes the error message "Cannot …". */
   readonly what: string;
@@ -92,16 +78,10 @@ export interface NetlinkRequest {
   readonly body: readonly Uint8Array[];
 }
 
-/**
- * A netlink(7) socket in the network namespace of the calling thread. The socket supports one
- * request at a time.
- */
+/** A netlink(7) socket in the calling thread's network namespace, for one request at a time. */
 export class NetlinkSocket {
   readonly #fd: number;
-  /**
-   * Buffer for asynchronous reads of long netlink responses. Allocated on demand, because long
-   * responses are rare.
-   */
+  /** Buffer for asynchronous reads. Allocated on demand, because long responses are rare. */
   #poolBuffer: Uint8Array | undefined;
   #sequence = 1;
 
@@ -109,12 +89,7 @@ export class NetlinkSocket {
     this.#fd = fd;
   }
 
-  /**
-   * Opens a netlink socket.
-   *
-   * @param family - {@link NETLINK_ROUTE} or {@link NETLINK_NETFILTER}.
-   * @throws {SyscallError} if the kernel refuses
-   */
+  /** @param family - {@link NETLINK_ROUTE} or {@link NETLINK_NETFILTER}. */
   static open(family: number): NetlinkSocket {
     const fd = openNetlink(family, { isBlocking: true }, (fd) => {
       const timeout = new Uint8Array(16);
@@ -124,18 +99,13 @@ export class NetlinkSocket {
         'setsockopt',
         'limit the time of netlink answers',
       );
-      // With this option, Linux 4.20 and later filter netlink dumps in the kernel. Older kernels
-      // send all entries.
+      // With this option, Linux 4.20 and later filter dumps. Older kernels send all entries.
       setsockopt(fd, SOL_NETLINK, NETLINK_GET_STRICT_CHK, new Uint8Array([1, 0, 0, 0]), 4);
     });
     return new NetlinkSocket(fd);
   }
 
-  /**
-   * Sends a netlink request and returns the messages of the kernel's response.
-   *
-   * @throws {SyscallError} with the kernel's errno if the request fails
-   */
+  /** Returns the messages of the response, or throws a `SyscallError` with the errno. */
   async ask(
     request: NetlinkRequest,
     keeps: (message: NetlinkMessage) => boolean = () => true,
@@ -157,12 +127,7 @@ export class NetlinkSocket {
     close(this.#fd);
   }
 
-  /**
-   * Sends a netlink request and calls `take` for each message of the response, without keeping the
-   * messages. Does not repeat a dump that a concurrent change has interrupted.
-   *
-   * @throws {SyscallError} with the kernel's errno if the request fails
-   */
+  /** Like {@link ask}, but keeps no message, and does not repeat an interrupted dump. */
   async each(request: NetlinkRequest, take: (message: NetlinkMessage) => void): Promise<void> {
     const { what, type, isDump, body } = request;
     this.#sequence += 1;
@@ -193,11 +158,7 @@ export class NetlinkSocket {
   }
 }
 
-/**
- * Opens a netlink socket, lets `configure` set its options, and binds it.
- *
- * @throws {SyscallError} if the kernel refuses
- */
+/** Opens a netlink socket, lets `configure` set its options, and binds it. */
 export function openNetlink(
   family: number,
   { isBlocking = false, groups = 0, what = 'open netlink' },
@@ -216,11 +177,7 @@ export function openNetlink(
   }
 }
 
-/**
- * Opens a netlink socket, runs `work` with it, and closes the socket.
- *
- * @throws {SyscallError} if the kernel refuses a request
- */
+/** Opens a netlink socket, runs `work` with it, and closes it. */
 export async function withNetlink<Result>(
   family: number,
   work: (socket: NetlinkSocket) => Promise<Result>,
@@ -236,10 +193,8 @@ export async function withNetlink<Result>(
 }
 
 /**
- * Sends one rtnetlink request on a socket of its own, without blocking the calling thread.
- *
- * @param netnsPath - Network namespace of the request. The default is that of the calling thread.
- * @throws {SyscallError} if the kernel refuses
+ * Sends one rtnetlink request on a socket of its own, without blocking the calling thread. The
+ * default namespace is that of the thread.
  */
 export async function askRoute(
   request: NetlinkRequest,
@@ -276,7 +231,6 @@ export function attribute(type: number, value: Uint8Array): Uint8Array {
   return bytes;
 }
 
-/** Encodes a nested netlink attribute. */
 export function nested(type: number, attributes: readonly Uint8Array[]): Uint8Array {
   return attribute(type | NLA_F_NESTED, Buffer.concat(attributes));
 }
@@ -293,10 +247,7 @@ export function attributeText(type: number, text: string): Uint8Array {
   return attribute(type, new TextEncoder().encode(`${text}\0`));
 }
 
-/**
- * Calls `take` for each netlink attribute, starting at offset `first`. Stops at a malformed
- * attribute.
- */
+/** Calls `take` for each attribute from offset `first`. Stops at a malformed one. */
 export function eachAttribute(
   bytes: Uint8Array,
   first: number,
@@ -313,20 +264,14 @@ export function eachAttribute(
   }
 }
 
-/**
- * Parses the netlink attributes that start at offset `first`. Returns their values, keyed by
- * attribute type.
- */
+/** Returns the values of the attributes from offset `first`, by type. */
 export function attributesOf(bytes: Uint8Array, first = 0): ReadonlyMap<number, Uint8Array> {
   const found = new Map<number, Uint8Array>();
   eachAttribute(bytes, first, (type, value) => found.set(type, value));
   return found;
 }
 
-/**
- * Decodes a 32-bit netlink attribute in host byte order. Returns undefined if the attribute is
- * absent or too short.
- */
+/** Decodes an attribute in host byte order. Returns undefined if it is absent or too short. */
 export function number32(value: Uint8Array | undefined): number | undefined {
   if (value === undefined || value.length < 4) return undefined;
   return new DataView(value.buffer, value.byteOffset, 4).getUint32(0, true);
@@ -337,10 +282,7 @@ export function textOf(value: Uint8Array | undefined): string {
   return value === undefined ? '' : new TextDecoder().decode(value).replace(/\0.*$/s, '');
 }
 
-/**
- * Decodes the IPv4 or IPv6 address in a netlink attribute. Returns undefined if the attribute is
- * absent or has another length.
- */
+/** Decodes an IPv4 or IPv6 address. Returns undefined if it is absent or has another length. */
 export function ipIn(value: Uint8Array | undefined): Ip | undefined {
   if (value === undefined) return undefined;
   const view = new DataView(value.buffer, value.byteOffset, value.byteLength);
@@ -349,19 +291,12 @@ export function ipIn(value: Uint8Array | undefined): Ip | undefined {
   return ipFromWords(view.getInt32(0), view.getInt32(4), view.getInt32(8), view.getInt32(12));
 }
 
-/**
- * Formats the MAC address in a netlink attribute as `aa:bb:cc:dd:ee:ff`. Returns an empty string if
- * the attribute is absent.
- */
+/** Returns `aa:bb:cc:dd:ee:ff`, or an empty string if the attribute is absent. */
 export function macIn(value: Uint8Array | undefined): string {
   return Array.from(value ?? [], (byte) => byte.toString(16).padStart(2, '0')).join(':');
 }
 
-/**
- * Splits the data of one read into netlink messages.
- *
- * @param sequence - If given, only messages with this sequence number are returned.
- */
+/** Splits the data of one read into messages. With `sequence`, omits those with another one. */
 export function parseMessages(bytes: Uint8Array, sequence?: number): readonly NetlinkMessage[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const messages: NetlinkMessage[] = [];

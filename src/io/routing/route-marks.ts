@@ -17,7 +17,6 @@ export const UPLINK_SHIFT = 24;
 /** Statement that sets {@link OVERLAY_MARK}. */
 export const MARK_OVERLAY: string = `meta mark set meta mark | ${hex(OVERLAY_MARK)}`;
 
-/** Inputs of {@link renderRouteMarks}. */
 export interface RouteMarks {
   /** Name of the host interface. */
   readonly device: string;

@@ -31,7 +31,6 @@ const NEXT_HOP_BYTES = 8;
 const RTNH_F_DEAD = 1;
 const RTNH_F_LINKDOWN = 16;
 
-/** Route of the main table. */
 export interface MainRoute {
   /** Decodes the first address of the destination, which is slow for IPv6. */
   readonly address: () => Ip;
@@ -43,14 +42,11 @@ export interface MainRoute {
   readonly mtuBytes: number | undefined;
 }
 
-/** Function with the contract of {@link scanRoutes}. */
 export type ScanRoutes = typeof scanRoutes;
 
 /**
  * Calls `take` for each route of the main table, and keeps none. Among routes to one subnet, the
  * lowest metric comes first. Other work gets a turn after each read of 32 KiB.
- *
- * @throws {SyscallError} if the kernel refuses
  */
 export async function scanRoutes(family: 4 | 6, take: (route: MainRoute) => void): Promise<void> {
   const names = await withNetlink(NETLINK_ROUTE, interfaceNames);

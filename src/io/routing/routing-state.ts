@@ -16,8 +16,7 @@ import {
 } from './netlink.ts';
 import { routedInterface } from './route-changes.ts';
 
-// Constants from linux/rtnetlink.h, if_link.h, if_addr.h, neighbour.h, fib_rules.h, if.h and
-// sys/socket.h.
+// Constants from linux/{rtnetlink,if_link,if_addr,neighbour,fib_rules,if}.h and sys/socket.h.
 const RTM_GETLINK = 18;
 const RTM_GETADDR = 22;
 const RTM_GETROUTE = 26;
@@ -67,10 +66,7 @@ const AF_INET = 2;
 const AF_INET6 = 10;
 const FAMILIES = [AF_INET, AF_INET6] as const;
 
-/**
- * Number of the main routing table, which applies unless a rule selects another table
- * (RT_TABLE_MAIN).
- */
+/** Routing table that applies unless a rule selects another (RT_TABLE_MAIN). */
 export const MAIN_TABLE = 254;
 const LOOPBACK6 = parseIpv6('::1');
 const LINK_LOCAL = /^(fe80|ff00):/i;
@@ -79,10 +75,7 @@ const LINK_LOCAL = /^(fe80|ff00):/i;
 export interface RouteState {
   readonly subnet: IpCidr;
   readonly table: number;
-  /**
-   * Outgoing interface of the route. Absent for a route with no next hop, with several, or with one
-   * of the other address family.
-   */
+  /** Absent for a route with no next hop, with several, or with one of the other family. */
   readonly device?: string;
   readonly via?: Ip;
   /** Preferred source address of the route, used if the sender has not bound an address. */
@@ -114,7 +107,6 @@ export interface InterfaceAddress {
   readonly subnet: IpCidr;
 }
 
-/** A network interface. */
 export interface LinkState {
   readonly device: string;
   readonly mtuBytes: number;
@@ -136,25 +128,17 @@ export interface RoutingState {
   readonly links: readonly LinkState[];
   /** Addresses of all interfaces, except IPv6 link-local addresses. */
   readonly addresses: readonly InterfaceAddress[];
-  /**
-   * Unicast routes of all routing tables, except local routes and IPv6 link-local and multicast
-   * prefixes.
-   */
+  /** Unicast routes of all tables, except local ones and IPv6 link-local and multicast ones. */
   readonly routes: readonly RouteState[];
   readonly rules: readonly RoutingRule[];
   readonly neighbours: readonly PermanentNeighbor[];
-  /**
-   * Interfaces with a local route to ::1, on which replies to an IPv6 loopback client can arrive.
-   */
+  /** Interfaces with a local route to ::1, where replies to a loopback client can arrive. */
   readonly loopbacks6: readonly string[];
 }
 
 /**
- * Reads interfaces, addresses, routes, rules and neighbors through rtnetlink(7).
- *
- * @param device - If given, limits the result to this interface. A host may have a million routes.
- * @param keeps - Selects routes by their destination and interface, while the kernel sends them.
- * @throws {SyscallError} if the kernel refuses
+ * Reads the state of one `device` or of all through rtnetlink(7). A host may have a million routes,
+ * so `keeps` selects them while the kernel sends them.
  */
 export async function readRoutingState(
   device?: string,
@@ -188,13 +172,7 @@ export const NOTHING: RoutingState = {
   loopbacks6: [],
 };
 
-/**
- * Reads the permanent neighbor entries of an interface. The cost does not depend on the number of
- * routes.
- *
- * @returns undefined if there is no such interface
- * @throws {SyscallError} if the kernel refuses
- */
+/** Reads the permanent entries, or undefined without the interface. Reads no routes. */
 export async function readNeighbours(
   device: string,
 ): Promise<readonly PermanentNeighbor[] | undefined> {
@@ -205,11 +183,7 @@ export async function readNeighbours(
   });
 }
 
-/**
- * Finds the index of the interface that has an address. Reads no interfaces and no routes.
- *
- * @throws {SyscallError} if the kernel refuses
- */
+/** Finds the index of the interface that has an address. Reads no interfaces and no routes. */
 export async function interfaceIndexWith(address: Ip): Promise<number | undefined> {
   const entries = await withNetlink(NETLINK_ROUTE, (socket) =>
     dumpFamilies(socket, RTM_GETADDR, (family) => [headerOf(ADDRESS_BYTES, family)]),
@@ -218,12 +192,7 @@ export async function interfaceIndexWith(address: Ip): Promise<number | undefine
   return found && viewOf(found.body).getUint32(4, true);
 }
 
-/**
- * Asks the kernel whether a program of this host would send through `device`, as `ip route get` does.
- *
- * @returns the answer for each destination
- * @throws {SyscallError} if the kernel refuses
- */
+/** Asks for each destination whether this host sends through `device`, like `ip route get`. */
 export async function routesThrough(
   device: string,
   destinations: readonly Ip[],
@@ -239,18 +208,13 @@ function addressIn(body: Uint8Array): Ip | undefined {
   return ipIn(attributes.get(IFA_LOCAL) ?? attributes.get(IFA_ADDRESS));
 }
 
-/**
- * Reader of the kernel's address, route and neighbor tables, for one interface or all interfaces.
- */
+/** Reader of the kernel's address, route and neighbor tables, for one interface or all. */
 class TableReader {
   readonly #socket: NetlinkSocket;
   readonly #names: ReadonlyMap<number, string>;
   readonly #only: number | undefined;
 
-  /**
-   * @param names - Interface names, keyed by index.
-   * @param only - Index of the only interface to read. Undefined selects all interfaces.
-   */
+  /** `names` are the interfaces by index. `only` selects one index; undefined selects all. */
   constructor(socket: NetlinkSocket, names: ReadonlyMap<number, string>, only: number | undefined) {
     this.#socket = socket;
     this.#names = names;
@@ -321,10 +285,7 @@ class TableReader {
     return this.#only === undefined ? [] : [attribute32(attribute, this.#only)];
   }
 
-  /**
-   * Returns the name of the interface with this index, or undefined if the caller did not request
-   * that interface. Older kernels include all interfaces in a netlink dump.
-   */
+  /** Undefined for an interface that was not requested. Older kernels dump all of them. */
   #nameOf(index: number | undefined): string | undefined {
     return index === undefined ? undefined : this.#names.get(index);
   }
@@ -334,10 +295,7 @@ class TableReader {
   }
 }
 
-/**
- * Reads the network interfaces through rtnetlink, keyed by interface index. If `device` is given,
- * reads only that interface.
- */
+/** Reads the interfaces by index: all, or only `device`. */
 async function readLinks(
   socket: NetlinkSocket,
   device: string | undefined,
@@ -395,10 +353,7 @@ async function readRules(socket: NetlinkSocket): Promise<RoutingRule[]> {
   });
 }
 
-/**
- * Requests a netlink dump for IPv4 and for IPv6. Filters each response by address family, because a
- * kernel without IPv6 returns entries of other families.
- */
+/** Dumps IPv4 and IPv6. Filters each response, because a kernel without IPv6 returns others. */
 async function dumpFamilies(
   socket: NetlinkSocket,
   type: number,

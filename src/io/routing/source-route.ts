@@ -17,9 +17,6 @@ export interface SourceRoute {
 /**
  * Routes packets from an address through the gateway of its own network, regardless of the default
  * route. Replies must leave through the network of their source address. Idempotent.
- *
- * @param netns - Name or path of the interface's namespace.
- * @throws {CommandError} if `ip` fails
  */
 export async function setSourceRoute(
   netns: string,

@@ -1,6 +1,5 @@
 import { newerFormat } from '../../core/migration.ts';
 
-/** Reason why a backup cannot be restored. */
 export type BackupErrorDetail =
   /** The backup file is missing, or the operating system refuses to read the file. */
   | { readonly code: 'BACKUP_UNREADABLE'; readonly path: string; readonly reason: string }

@@ -19,12 +19,8 @@ import { unwrapKey, wrapKey } from './wrapped-key.ts';
 /** Approximate number of characters to buffer for each write of a backup. */
 const CHUNK_CHARS = 64 * 1024;
 
-/** Inputs for creating a backup. */
 export interface BackupSource {
-  /**
-   * Cluster store to back up, without its decrypting wrapper ({@link SealedStore}). The values go
-   * into the backup still encrypted.
-   */
+  /** Store without its {@link SealedStore}. The values go into the backup still encrypted. */
   readonly store: Store;
   /** 32-byte key that decrypts the values of the cluster store. */
   readonly stateKey: Uint8Array;
@@ -69,13 +65,7 @@ export async function* formatBackup(source: BackupSource): AsyncGenerator<string
   yield chunk + formatTrailer(digest.finish(), stateKey);
 }
 
-/**
- * Writes a backup atomically to a file that only its owner can read. The file is complete and
- * durable when the promise resolves.
- *
- * @throws {StoreError} if {@link formatBackup} cannot produce the backup
- * @throws {Error} if a file operation fails
- */
+/** Writes {@link formatBackup} atomically and durably to a file that only its owner can read. */
 export async function writeBackup(path: string, source: BackupSource): Promise<void> {
   await replaceFile(path, formatBackup(source));
 }
@@ -104,8 +94,7 @@ export async function readBackup(path: string, secret?: string): Promise<Backup>
   for await (const line of readBackupLines(path)) {
     if (line.kind === 'header') header = line.header;
     if (line.kind !== 'end' || header === undefined) continue;
-    // The backup's hash has ruled out file damage, so a decryption failure must mean a wrong unlock
-    // key or passphrase.
+    // The hash has ruled out damage, so a failure must mean a wrong unlock key or passphrase.
     const stateKey = await openKey(path, header, secret);
     if (line.line !== formatTrailer(line.sum, stateKey)) {
       const reason = 'it was modified without its state key';
@@ -127,17 +116,10 @@ export async function readBackup(path: string, secret?: string): Promise<Backup>
   throw new BackupError({ code: 'BACKUP_FOREIGN', path });
 }
 
-/** Destination of a restore. */
 export interface RestoreTarget {
-  /**
-   * Empty cluster store that receives the backup's entries, without its encrypting wrapper
-   * ({@link SealedStore}).
-   */
+  /** Empty store without its {@link SealedStore}. */
   readonly store: Store;
-  /**
-   * File that receives the store's encryption key from the backup. If the cluster used autolock,
-   * the unlock key encrypts that key.
-   */
+  /** Receives the backup's state key. With autolock, the unlock key encrypts it. */
   readonly stateKeyFile: StateKeyFile;
 }
 
@@ -152,8 +134,7 @@ export interface RestoreTarget {
 export async function restoreBackup(backup: Backup, target: RestoreTarget): Promise<void> {
   const { stateKey: key, unlockKey } = backup;
   const entries = async function* (): AsyncGenerator<CopiedEntry> {
-    // Save the backup's encryption key only now that the destination store is known to be empty.
-    // Existing entries could have needed a different key.
+    // Save the key only now that the store is known to be empty. Its entries could need another.
     await target.stateKeyFile.create({ key, ...(unlockKey !== undefined && { unlockKey }) });
     yield* readEntries(backup);
   };

@@ -8,17 +8,11 @@ import { encodeValue } from './transaction.ts';
  */
 const UNFINISHED_KEY = 'unfinished-copy';
 
-/**
- * Maximum operations and bytes per transaction. etcd refuses requests above 1.5 MiB
- * (`--max-request-bytes`).
- */
+/** Limits per transaction. etcd refuses requests above 1.5 MiB (`--max-request-bytes`). */
 const OPS_MAX = 500;
 const BYTES_MAX = 512 * 1024;
 
-/**
- * Key and value to copy between cluster stores. Revisions are omitted, because each store assigns
- * its own.
- */
+/** Revisions are omitted, because each store assigns its own. */
 export type CopiedEntry = Pick<StoreEntry, 'key' | 'value'>;
 
 /**
@@ -60,23 +54,13 @@ export async function fillStore(
   await transactOrThrow(store, [mark], [{ kind: 'delete', key: UNFINISHED_KEY }]);
 }
 
-/**
- * Checks that no copy or restore into the store was interrupted. Call before loading the cluster
- * state.
- *
- * @throws {StoreError} STORE_UNFINISHED if the store is incomplete
- */
+/** Throws STORE_UNFINISHED after an interrupted copy or restore. Call it before loading state. */
 export async function checkFinished(store: Store): Promise<void> {
   const { entries } = await store.list(UNFINISHED_KEY);
   if (entries.some(isMark)) throw new StoreError({ code: 'STORE_UNFINISHED' });
 }
 
-/**
- * Checks that the cluster store is empty, as a new cluster requires.
- *
- * @throws {StoreError} STORE_NOT_EMPTY if the store has entries
- * @throws {StoreError} STORE_UNFINISHED if a copy or restore into the store is incomplete
- */
+/** Throws STORE_NOT_EMPTY or STORE_UNFINISHED unless the store can take a new cluster. */
 export async function checkEmpty(store: Store): Promise<void> {
   await checkFinished(store);
   const [first] = (await store.list('')).entries;
@@ -84,10 +68,8 @@ export async function checkEmpty(store: Store): Promise<void> {
 }
 
 /**
- * Marks the destination store of a copy or restore as unfinished. Deletes the entries that an
- * interrupted earlier attempt left there.
- *
- * @returns a transaction condition that fails if another copy or restore starts on the same store
+ * Marks the store as unfinished, and deletes the entries of an interrupted attempt. The returned
+ * condition fails if another copy or restore starts on the same store.
  */
 async function markUnfinished(store: Store): Promise<StoreCondition> {
   const { entries } = await store.list('');
@@ -112,10 +94,7 @@ async function markUnfinished(store: Store): Promise<StoreCondition> {
 class Batch {
   readonly #store: Store;
   readonly #condition: StoreCondition;
-  /**
-   * Writes for the next transaction of the cluster store. The list is BOUNDED by OPS_MAX and
-   * BYTES_MAX, although a single write may exceed BYTES_MAX.
-   */
+  /** Next transaction, BOUNDED by OPS_MAX and BYTES_MAX. A single write may be larger. */
   #ops: StoreOp[] = [];
   #bytes = 0;
 

@@ -4,35 +4,24 @@ import { EtcdError, type EtcdRefusal } from '../etcd/etcd-error.ts';
 import type { KeyValue, RangeResponse, UnaryMethods } from '../etcd/etcd-protocol.ts';
 import { type EtcdLayout, type Head, toHead } from './etcd-layout.ts';
 
-/**
- * Minimum value of etcd's `--max-txn-ops` that the cluster store requires. etcd's default is 128.
- */
+/** Minimum of etcd's `--max-txn-ops` that the store requires. etcd's default is 128. */
 export const ETCD_TXN_OPS = 10_240;
 
 /** Number of keys per page of an etcd range request. */
 const PAGE_ENTRIES = 1_000;
 
-/**
- * Record of the cluster store's last transaction, as read from etcd. `atRevision` is etcd's
- * revision at the time of the read.
- */
+/** Record of the last transaction. `atRevision` is etcd's revision at the time of the read. */
 export interface HeadReading {
   readonly head: Head;
   readonly atRevision: number;
 }
 
-/**
- * Entries of the cluster store and the record of its last transaction, read at one etcd revision.
- * Entries are sorted by key.
- */
+/** Entries, sorted by key, and the record of the last transaction, at one etcd revision. */
 export interface Listing extends HeadReading {
   readonly kvs: readonly KeyValue[];
 }
 
-/**
- * Wrapper of the etcd client for one cluster store. The wrapper converts etcd's errors to
- * `StoreError`.
- */
+/** The etcd client of one cluster store. It converts etcd's errors to `StoreError`. */
 export class EtcdAccess {
   readonly client: EtcdClient;
   readonly layout: EtcdLayout;
@@ -42,14 +31,7 @@ export class EtcdAccess {
     this.layout = layout;
   }
 
-  /**
-   * Calls a gRPC method of etcd with {@link EtcdClient.call}, and converts etcd's errors to
-   * `StoreError`.
-   *
-   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
-   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
-   * @throws {StoreError} STORE_UNAVAILABLE if etcd refuses the request
-   */
+  /** Throws as {@link EtcdClient.call} does, but STORE_UNAVAILABLE if etcd refuses. */
   async call<M extends keyof UnaryMethods>(
     method: M,
     request: UnaryMethods[M]['request'],
@@ -68,24 +50,15 @@ export class EtcdAccess {
   }
 
   /**
-   * Reads the etcd key that records the cluster store's last transaction (the head key). The read
-   * is linearizable.
-   *
-   * @param revision - Revision of etcd at which to read. Defaults to the latest.
-   * @returns undefined if the store has not been created yet
-   * @throws {StoreError} if the etcd call fails; see {@link EtcdAccess.call}
+   * Reads the head key linearizably, by default at the latest revision. Returns undefined if the
+   * store has not been created yet.
    */
   async readHead(revision = 0): Promise<HeadReading | undefined> {
     const { kvs, header } = await this.call('KV/Range', { key: this.layout.head, revision });
     return kvs[0] && { head: toHead(kvs[0]), atRevision: Number(header.revision) };
   }
 
-  /**
-   * Reads from etcd the store entries whose keys start with `prefix`. The read is linearizable, and
-   * all result pages have the same revision.
-   *
-   * @throws {StoreError} if an etcd call fails; see {@link EtcdAccess.call}
-   */
+  /** Reads the entries under `prefix` linearizably. All pages have the same revision. */
   async list(prefix: string): Promise<Listing> {
     const { key, rangeEnd } = this.layout.range(prefix);
     for (;;) {
@@ -106,10 +79,7 @@ export class EtcdAccess {
     }
   }
 
-  /**
-   * Reads the remaining pages of an etcd range request, and returns the entries of all pages.
-   * Returns undefined if etcd has compacted `revision` meanwhile.
-   */
+  /** Returns the entries of all pages, or undefined if etcd has compacted `revision` meanwhile. */
   async #readOn(
     first: RangeResponse,
     rangeEnd: Buffer,

@@ -13,26 +13,18 @@ const RESYNC_PAUSE_MS = 500;
 export interface FollowerDeps {
   readonly access: EtcdAccess;
   readonly log: Log;
-  /**
-   * Constant offset between revision numbers: etcd's revision minus the cluster store's revision.
-   */
+  /** Constant difference: etcd's revision minus the cluster store's revision. */
   readonly offset: number;
 }
 
 /** Transaction of the cluster store, as received from the etcd watch. */
 interface Change {
-  /**
-   * Revision of the transaction in etcd's numbering, which differs from the cluster store's
-   * numbering.
-   */
+  /** Revision in etcd's numbering, which differs from that of the cluster store. */
   readonly revision: number;
   readonly events: readonly StoreEvent[];
 }
 
-/**
- * Starting revision of a watch on the cluster store. The revision is known only after all writes
- * issued before the watch have finished.
- */
+/** Starting revision of a watch. It is known only after all earlier writes have finished. */
 interface Start {
   readonly afterWrite: number;
   revision: number;
@@ -58,31 +50,19 @@ export class EtcdFollower {
   #endWatch: () => void = () => {};
   /** Revision in etcd of the last store transaction that the watch has received. */
   #received: number;
-  /**
-   * Changes received from etcd but not yet delivered to the cluster store's watchers. The list is
-   * BOUNDED by the changes that arrive while one write is pending.
-   */
+  /** Undelivered changes, BOUNDED by those that arrive while one write is pending. */
   #changes: Change[] = [];
   #delivered: number;
-  /**
-   * Highest etcd revision that cannot come from an unfinished write of this manager. Changes up to
-   * this revision are safe to deliver to the cluster store's watchers.
-   */
+  /** Highest revision that cannot come from an unfinished own write, and so is safe to deliver. */
   #settled: number;
   #writesCalled = 0;
   #writesDone = 0;
-  /**
-   * Watches of the cluster store that are waiting for earlier writes to finish before they start.
-   * The list is BOUNDED by the number of watches that callers request.
-   */
+  /** Watches that wait for earlier writes. The list is BOUNDED by the callers' watches. */
   #starts: Start[] = [];
   #waiting: { readonly revision: number; readonly resolve: () => void }[] = [];
   #isClosed = false;
 
-  /**
-   * @param listing - All entries of the cluster store, read at the revision at which the etcd watch
-   *   starts.
-   */
+  /** @param listing - All entries, read at the revision at which the etcd watch starts. */
   constructor(deps: FollowerDeps, listing: Listing) {
     const { head, atRevision } = listing;
     this.#deps = deps;
@@ -123,20 +103,12 @@ export class EtcdFollower {
     });
   }
 
-  /**
-   * Registers a pending write to etcd, whose outcome must later be passed to {@link settle}. Writes
-   * run one at a time.
-   */
+  /** Registers a write, whose outcome must later go to {@link settle}. Writes run in turn. */
   expect(): void {
     this.#writesCalled += 1;
   }
 
-  /**
-   * Records that the oldest pending write to etcd has finished, and delivers the watch events that
-   * waited for the write.
-   *
-   * @param revision - Revision of etcd when the write finished, or 0 if unknown.
-   */
+  /** Ends the oldest write at etcd's `revision` (0 if unknown), and delivers the held events. */
   settle(revision: number): void {
     this.#settled = Math.max(this.#settled, revision);
     this.#writesDone += 1;
@@ -146,18 +118,13 @@ export class EtcdFollower {
     this.#deliver();
   }
 
-  /**
-   * Resolves when the store's watchers have received the transaction with etcd revision `revision`.
-   */
+  /** Resolves when the watchers have received the transaction with this etcd revision. */
   reached(revision: number): Promise<void> {
     if (this.#delivered >= revision) return Promise.resolve();
     return new Promise((resolve) => this.#waiting.push({ revision, resolve }));
   }
 
-  /**
-   * Cancels all store watches, and resolves the {@link reached} calls that still wait for a
-   * revision.
-   */
+  /** Cancels all watches, and resolves the pending calls of {@link reached}. */
   close(): void {
     this.#isClosed = true;
     this.#endWatch();
@@ -185,8 +152,7 @@ export class EtcdFollower {
   #receive(revision: number, raw: readonly WatchEvent[]): void {
     const { layout } = this.#deps.access;
     const head = raw.find(({ kv }) => layout.isHead(kv.key));
-    // Each store transaction records the revision of its predecessor in etcd, so a mismatch means
-    // that the watch missed changes.
+    // Each transaction records the revision of its predecessor, so a mismatch means a gap.
     if (head === undefined || toHead(head.kv).value.after !== this.#received) {
       void this.#resync();
       return;
@@ -211,10 +177,7 @@ export class EtcdFollower {
     return previous === undefined ? [] : [{ kind: 'delete', key, revision, previous }];
   }
 
-  /**
-   * Delivers queued etcd changes to the store's watchers. Stops at a change that might come from a
-   * still pending write.
-   */
+  /** Delivers queued changes. Stops at one that might come from a pending write. */
   #deliver(): void {
     const isWriting = (): boolean => this.#writesDone < this.#writesCalled;
     for (let next = this.#changes[0]; next !== undefined; next = this.#changes[0]) {
@@ -246,10 +209,7 @@ export class EtcdFollower {
     else await this.#resync();
   }
 
-  /**
-   * Reloads the whole cluster store after the etcd watch missed changes, and notifies the watchers
-   * of the gap. Never rejects.
-   */
+  /** Reloads the store after missed changes, and reports the gap to watchers. Never rejects. */
   async #resync(): Promise<void> {
     this.#endWatch();
     let listing: Listing | undefined;

@@ -9,10 +9,7 @@ import type { StoredEntry } from './transaction.ts';
 const HEAD = 'head';
 const ENTRIES = 'keys/';
 
-/**
- * Record of the cluster store's last transaction. Every transaction writes this record to one fixed
- * etcd key, the head key.
- */
+/** Record of the last transaction. Every transaction writes it to one etcd key, the head key. */
 export interface HeadValue {
   /** Initial revision of the cluster store, before its first transaction in etcd. */
   readonly base: number;
@@ -22,10 +19,7 @@ export interface HeadValue {
   readonly after: number;
 }
 
-/**
- * Value and revisions of the etcd key that records the cluster store's last transaction (the head
- * key).
- */
+/** Value and revisions of the head key. */
 export interface Head {
   readonly value: HeadValue;
   /** Revision in etcd of the cluster store's last transaction. */
@@ -65,8 +59,7 @@ export class EtcdLayout {
 
   /** Returns the etcd key range of the store entries whose keys start with `prefix`. */
   range(prefix: string): KeyRange {
-    // The key range always has an end, because the prefix contains a slash, which can be
-    // incremented.
+    // The range always has an end, because the prefix contains a slash, which can be incremented.
     const end = prefixEnd(this.#entries + prefix) as string;
     return { key: this.key(prefix), rangeEnd: Buffer.from(end) };
   }
@@ -75,11 +68,7 @@ export class EtcdLayout {
     return key.equals(this.head);
   }
 
-  /**
-   * Converts an etcd key-value pair to a store entry.
-   *
-   * @param offset - Difference between etcd's revisions and the store's revisions.
-   */
+  /** @param offset - Difference between etcd's revisions and the store's revisions. */
   entry(kv: KeyValue, offset: number): StoredEntry {
     return {
       key: kv.key.toString('utf8', this.#entriesBytes),

@@ -25,9 +25,7 @@ const OPERATION_MS = 1;
 export interface WriterDeps {
   readonly access: EtcdAccess;
   readonly follower: EtcdFollower;
-  /**
-   * Constant offset between revision numbers: etcd's revision minus the cluster store's revision.
-   */
+  /** Constant difference: etcd's revision minus the cluster store's revision. */
   readonly offset: number;
   /** Initial revision of the cluster store, before its first transaction in etcd. */
   readonly base: number;
@@ -40,16 +38,11 @@ interface Write {
   readonly conditions: readonly StoreCondition[];
   readonly fence: Term | undefined;
   readonly ops: readonly RequestOp[];
-  /**
-   * Keys to delete, if the transaction only deletes keys that may not exist. Such a transaction may
-   * change nothing.
-   */
+  /** Keys of a transaction that only deletes. It changes nothing if none of them exists. */
   readonly doubtful: readonly Buffer[];
 }
 
-/**
- * State of the etcd keys that decide whether a store transaction can commit, read at one revision.
- */
+/** State of the keys that decide whether a transaction can commit, read at one revision. */
 interface Situation {
   readonly head: Head;
   /** Revision of etcd at which the transaction's keys were read. */
@@ -57,10 +50,7 @@ interface Situation {
   readonly isFenced: boolean;
   /** First key whose transaction condition fails. Undefined if all conditions hold. */
   readonly conflict: string | undefined;
-  /**
-   * True if a delete-only transaction would change the store, because at least one of its keys
-   * exists.
-   */
+  /** True if at least one key of a delete-only transaction exists. */
   readonly isChange: boolean;
 }
 
@@ -146,10 +136,7 @@ export class EtcdWriter {
     }
   }
 
-  /**
-   * Completes a store transaction that changes nothing, using only etcd reads. Returns undefined if
-   * a write is necessary.
-   */
+  /** Completes a transaction that changes nothing by reading. Undefined if it needs a write. */
   async #withoutChange(write: Write): Promise<Outcome | undefined> {
     if (write.ops.length > write.doubtful.length) return undefined;
     const request = { compare: [], success: this.#reads(write), failure: [] };
@@ -187,11 +174,8 @@ export class EtcdWriter {
   }
 
   /**
-   * Returns a conflict result if a condition of the store transaction has failed, or undefined if
-   * all conditions hold.
-   *
-   * @throws {StoreError} STORE_FENCED if this manager has lost the leadership since it issued the
-   *   transaction
+   * Returns a conflict if a condition has failed. Throws STORE_FENCED if this manager has lost the
+   * leadership since it issued the transaction.
    */
   #refusal(write: Write, { head, atRevision, isFenced, conflict }: Situation): Outcome | undefined {
     this.#head = head.modRevision;
@@ -229,10 +213,7 @@ export class EtcdWriter {
     };
   }
 
-  /**
-   * Builds the etcd reads that show whether a transaction's conditions and leadership term still
-   * hold. {@link EtcdWriter.#read} interprets the responses.
-   */
+  /** Builds the reads that show whether the conditions and the term hold. See {@link #read}. */
   #reads({ conditions, fence, doubtful }: Write): RequestOp[] {
     const { layout } = this.#deps.access;
     const keys = [

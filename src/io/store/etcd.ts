@@ -27,10 +27,7 @@ export interface EtcdStoreOptions {
    */
   readonly prefix: string;
   readonly log: Log;
-  /**
-   * Initial revision of a newly created cluster store: 0, or the last revision of the store that it
-   * replaces.
-   */
+  /** Initial revision of a new store: 0, or the last revision of the store that it replaces. */
   readonly baseRevision?: number;
 }
 
@@ -50,10 +47,8 @@ export class EtcdStore implements Store {
   #isClosed = false;
 
   /**
-   * Opens the cluster store in etcd, and creates the store if it does not exist.
-   *
-   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
-   * @throws {StoreError} STORE_UNAVAILABLE if etcd is unsuitable; the message includes advice
+   * Creates the store if it does not exist. Throws STORE_NO_QUORUM if no member answers in time,
+   * and STORE_UNAVAILABLE with advice if etcd is unsuitable.
    */
   static async open(options: EtcdStoreOptions): Promise<EtcdStore> {
     const { client, prefix, log, baseRevision = 0 } = options;
@@ -159,10 +154,7 @@ async function checkTransactionSize(access: EtcdAccess): Promise<void> {
   }
 }
 
-/**
- * Creates the etcd key that records the cluster store's last transaction, unless another manager
- * has already created the key.
- */
+/** Creates the head key, unless another manager has already done so. */
 async function makeHead(access: EtcdAccess, base: number): Promise<void> {
   const { head } = access.layout;
   const value: HeadValue = { base, id: randomUUID(), after: 0 };

@@ -2,12 +2,7 @@ const SURROGATE_FIRST = 0xd800;
 const SURROGATE_LAST = 0xdfff;
 const CODE_POINT_MAX = 0x10_ffff;
 
-/**
- * Rejects store keys without a unique UTF-8 encoding, because the cluster store compares keys by
- * their bytes.
- *
- * @throws {RangeError} if `key` is empty or has a lone surrogate
- */
+/** Keys are compared as UTF-8, so an empty one or a lone surrogate throws a RangeError. */
 export function checkKey(key: string): void {
   if (key === '' || !key.isWellFormed()) {
     throw new RangeError(
@@ -16,26 +11,20 @@ export function checkKey(key: string): void {
   }
 }
 
-/**
- * Compares keys by their UTF-8 bytes, for `sort()`. JavaScript's `<` compares UTF-16 units, which
- * puts U+10000 before U+FFFF.
- */
+/** Compares by UTF-8 bytes. `<` compares UTF-16 units, which puts U+10000 before U+FFFF. */
 export function compareKeys(a: string, b: string): number {
   const length = Math.min(a.length, b.length);
   for (let at = 0; at < length; at += 1) {
     if (a.charCodeAt(at) === b.charCodeAt(at)) continue;
-    // If two strings first differ in a UTF-16 low surrogate, those surrogates sort like the full
-    // code points.
+    // If the strings first differ in a low surrogate, those sort like the full code points.
     return codePointAt(a, at) - codePointAt(b, at);
   }
   return a.length - b.length;
 }
 
 /**
- * Returns the smallest string that sorts after all strings with `prefix`, in UTF-8 byte order.
- * Increments the last code point of `prefix`.
- *
- * @returns undefined if no such string exists, so the range has no upper bound
+ * Returns the smallest string after all strings with `prefix`, in UTF-8 byte order. Returns
+ * undefined if there is none, so that the range has no upper bound.
  */
 export function prefixEnd(prefix: string): string | undefined {
   const codePoints = Array.from(prefix, (char) => codePointAt(char, 0));

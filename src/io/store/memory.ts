@@ -14,10 +14,7 @@ import { Watchers } from './watchers.ts';
 
 /** In-memory cluster store for tests and simulations. */
 export class MemoryStore implements Store {
-  /**
-   * Entries of the in-memory cluster store, in no particular order. The map is BOUNDED by the
-   * number of keys that the caller writes.
-   */
+  /** Entries in no particular order. The map is BOUNDED by the keys that the caller writes. */
   readonly #entries = new Map<string, StoredEntry>();
   readonly #watchers: Watchers;
   #revision = 0;

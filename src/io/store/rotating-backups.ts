@@ -9,14 +9,10 @@ export interface BackupSchedule {
   readonly keep: number;
   /** Maximum interval between automatic backups. */
   readonly intervalMs: number;
-  /**
-   * Interval between a cluster's first two backups. Later intervals double, up to `intervalMs`.
-   * Defaults to `intervalMs`.
-   */
+  /** Interval between the first two backups. It doubles up to `intervalMs`, its default. */
   readonly firstIntervalMs?: number;
 }
 
-/** Fields encoded in the file name of a backup. */
 export interface BackupName {
   readonly clusterId: string;
   readonly atMs: number;
@@ -32,22 +28,15 @@ export interface BackupPlan {
 }
 
 const SUFFIX = '.weft-backup';
-/**
- * Pattern of backup names such as `q1w2e3-20260102T030405Z-7.weft-backup`. A cluster's backups sort
- * chronologically by name.
- */
+/** Names such as `q1w2e3-20260102T030405Z-7.weft-backup`. Those of a cluster sort by time. */
 const NAME = /^(?<id>.+)-(?<date>\d{8})T(?<time>\d{6})Z-(?<revision>\d+)\.weft-backup$/;
 
-/** Formats the file name of a backup. */
 export function formatBackupName({ clusterId, atMs, revision }: BackupName): string {
   const time = new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '');
   return `${clusterId}-${time}-${revision}${SUFFIX}`;
 }
 
-/**
- * Parses the file name of a backup, whose time has one-second precision. Returns undefined for
- * other file names.
- */
+/** The time has a precision of one second. Returns undefined for other file names. */
 export function parseBackupName(name: string): BackupName | undefined {
   const { id = '', date = '', time = '', revision } = NAME.exec(name)?.groups ?? {};
   const atMs = Date.parse(
@@ -69,8 +58,7 @@ export function planBackup(
   now: BackupName,
   names: readonly string[],
 ): BackupPlan {
-  // A backup dated in the future means that the clock was set back. Treat that backup as the
-  // oldest.
+  // A backup from the future means that the clock was set back. Treat it as the oldest.
   const order = ({ atMs }: BackupName): number => (atMs <= now.atMs ? atMs : 0);
   const existing = names
     .flatMap((name) => {
@@ -117,8 +105,7 @@ export class RotatingBackups {
     const plan = planBackup(this.#schedule, { clusterId, atMs, revision }, names);
     const path = plan.write && join(this.#directory, plan.write);
     if (path !== undefined) await writeBackup(path, source);
-    // Remove partial backups left by a crash. Backup file names are unique, so no later backup
-    // would overwrite those files.
+    // Remove the partial backups of a crash. Names are unique, so nothing would overwrite them.
     const unfinished = names.filter((name) => isUnfinished(name, clusterId));
     for (const name of [...plan.remove, ...unfinished]) await rm(join(this.#directory, name));
     return path;

@@ -13,17 +13,9 @@ import { StoreError } from '../../core/store-error.ts';
 import { XaesGcm } from '../xaes-gcm.ts';
 import { encodeValue } from './transaction.ts';
 
-/**
- * Versioned format of the cluster store's values. The implementation reads every known format
- * version and writes the latest.
- */
+/** Versioned format of the store's values. It reads every known version and writes the latest. */
 export interface ValueFormats {
-  /**
-   * Decodes a value of the cluster store from its versioned format.
-   *
-   * @throws {NewerFormatError} if the value has a format version that this weft release does not
-   *   know
-   */
+  /** @throws {NewerFormatError} if this release does not know the value's version */
   read(key: string, value: Json): Json;
   write(key: string, value: Json): Json;
 }
@@ -42,34 +34,20 @@ export class SealedStore implements Store {
   readonly #sealing: ValueSealing;
   readonly #formats: ValueFormats;
 
-  /**
-   * @param store - Underlying store, which closes with this store. No other writer may put values
-   *   into it.
-   * @param stateKey - 32-byte encryption key.
-   */
+  /** `store` closes with this one, and must have no other writer. `stateKey` has 32 bytes. */
   constructor(store: Store, stateKey: Uint8Array, formats: ValueFormats = PLAIN_VALUES) {
     this.#store = store;
     this.#formats = formats;
     this.#sealing = new ValueSealing(stateKey);
   }
 
-  /**
-   * Reads and decrypts an entry of the cluster store.
-   *
-   * @throws {StoreError} STORE_SEALED if the entry cannot be decrypted
-   * @throws {StoreError} RECORD_VERSION if the entry has the format of a newer weft version
-   */
+  /** Throws STORE_SEALED if decryption fails, and RECORD_VERSION for a newer format. */
   async get(key: string): Promise<StoreEntry | undefined> {
     const entry = await this.#store.get(key);
     return entry && this.#open(entry);
   }
 
-  /**
-   * Lists and decrypts the cluster store's entries whose keys start with `prefix`.
-   *
-   * @throws {StoreError} STORE_SEALED if an entry cannot be decrypted
-   * @throws {StoreError} RECORD_VERSION if an entry has the format of a newer weft version
-   */
+  /** Throws as {@link get} does. */
   async list(prefix: string): Promise<{ entries: StoreEntry[]; revision: number }> {
     const { entries, revision } = await this.#store.list(prefix);
     return { entries: entries.map((entry) => this.#open(entry)), revision };
@@ -114,10 +92,7 @@ export class SealedStore implements Store {
     return this.#store.close();
   }
 
-  /**
-   * Decrypts the values in store watch events. If `mayFail` is true, returns undefined instead of
-   * throwing a `StoreError`.
-   */
+  /** With `mayFail`, returns undefined instead of throwing a `StoreError`. */
   #openEvents(events: readonly StoreEvent[], mayFail: boolean): StoreEvent[] | undefined {
     try {
       return events.map((event) => this.#openEvent(event));
@@ -154,10 +129,7 @@ export class SealedStore implements Store {
     return this.#sealing.seal(key, this.#formats.write(key, value));
   }
 
-  /**
-   * Returns a store entry whose value is decrypted on first access, because most callers never read
-   * the value.
-   */
+  /** Decrypts the value on first access, because most callers never read it. */
   #openLater(entry: StoreEntry): StoreEntry {
     const { key, revision, createRevision } = entry;
     const open = (): StoreEntry => this.#open(entry);
@@ -174,10 +146,7 @@ export class SealedStore implements Store {
   }
 }
 
-/**
- * Encryption of store values with XAES-256-GCM, encoded in base64. The name of the store entry is
- * the associated data.
- */
+/** XAES-256-GCM for store values, in base64. The entry's name is the associated data. */
 export class ValueSealing {
   readonly #cipher: XaesGcm;
 
@@ -186,30 +155,18 @@ export class ValueSealing {
     this.#cipher = new XaesGcm(stateKey);
   }
 
-  /**
-   * Encrypts a value for the store entry named `key`.
-   *
-   * @throws {TypeError} if `value` cannot be serialized as JSON
-   */
+  /** @throws {TypeError} if `value` cannot be serialized as JSON */
   seal(key: string, value: Json): string {
     const plaintext = Buffer.from(encodeValue(key, value));
     return this.#cipher.seal(plaintext, Buffer.from(key)).toString('base64');
   }
 
-  /**
-   * Decrypts the value of the store entry named `key`.
-   *
-   * @throws {StoreError} STORE_SEALED if `sealed` is not a result of {@link seal} for `key`
-   */
+  /** @throws {StoreError} STORE_SEALED if `sealed` is not a result of `seal` for `key` */
   open(key: string, sealed: Json): Json {
     return parseExactJson(this.#decrypt(key, sealed).toString()) as Json;
   }
 
-  /**
-   * Verifies that an encrypted store value can be decrypted, and returns the value still encrypted.
-   *
-   * @throws {StoreError} STORE_SEALED if decryption fails
-   */
+  /** Returns the value still encrypted. Throws STORE_SEALED if it cannot be decrypted. */
   check(key: string, sealed: Json): string {
     this.#decrypt(key, sealed);
     return sealed as string; // The cast is safe: decryption throws for a non-string.

@@ -16,17 +16,11 @@ import { diskFault } from '../file-error.ts';
 
 /** SQLite application ID that marks a file as a weft store: `weft` in ASCII. */
 const APPLICATION_ID = 0x77_65_66_74;
-/**
- * Schema migrations in order. The first entry upgrades version 1 to 2. A new store runs
- * {@link SCHEMA} and then all migrations.
- */
+/** The first entry upgrades version 1 to 2. A new store runs {@link SCHEMA} and all of these. */
 const MIGRATIONS: readonly string[] = [];
 const SCHEMA_VERSION = MIGRATIONS.length + 1;
 
-/**
- * File permissions that restrict the SQLite store to root. The store holds the only copy of the
- * cluster state, including join tokens.
- */
+/** Only for root: the store holds the only copy of the cluster state, with its join tokens. */
 const DIRECTORY_MODE = 0o700;
 const FILE_MODE = 0o600;
 
@@ -52,13 +46,9 @@ const SCHEMA = `
 const SQLITE_BUSY = 5;
 const SQLITE_CORRUPT = 11;
 const SQLITE_NOTADB = 26;
-/**
- * SQLite result codes for an unavailable database file: PERM, NOMEM, READONLY, IOERR, FULL,
- * CANTOPEN, PROTOCOL, NOLFS, AUTH.
- */
+/** Result codes PERM, NOMEM, READONLY, IOERR, FULL, CANTOPEN, PROTOCOL, NOLFS and AUTH. */
 const SQLITE_UNAVAILABLE: ReadonlySet<number> = new Set([3, 7, 8, 10, 13, 14, 15, 22, 23]);
 
-/** Options for opening the SQLite file of the cluster store. */
 export interface StoreFileOptions {
   /** Path of the database file. Missing directories are created. */
   readonly path: string;
@@ -69,10 +59,8 @@ export interface StoreFileOptions {
 }
 
 /**
- * Opens the cluster store's SQLite database with an exclusive lock. Does not modify a file that is
- * corrupt, from another program or from a newer weft version.
- *
- * @throws {StoreError} if the file is unusable; the error code gives the reason
+ * Opens the database with an exclusive lock. Throws a `StoreError` for an unusable file, and does
+ * not modify one that is corrupt, foreign or from a newer weft.
  */
 export function openStoreFile({ path, busyTimeoutMs, mustExist }: StoreFileOptions): DatabaseSync {
   if (!mustExist) makeFile(path);
@@ -80,8 +68,7 @@ export function openStoreFile({ path, busyTimeoutMs, mustExist }: StoreFileOptio
   return withStoreErrors(path, () => {
     const database = new DatabaseSync(path, { timeout: busyTimeoutMs });
     try {
-      // Lock the SQLite file exclusively, because the store's watchers would miss writes from
-      // another process.
+      // Lock exclusively, because the watchers would miss the writes of another process.
       database.exec('PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = FULL');
       prepareSchema(path, database, mustExist);
       database.exec('PRAGMA journal_mode = WAL');
@@ -98,12 +85,7 @@ export function openStoreFile({ path, busyTimeoutMs, mustExist }: StoreFileOptio
   });
 }
 
-/**
- * Runs `work`, and converts its SQLite and system errors to a `StoreError` that names the database
- * at `path`.
- *
- * @throws {StoreError} for each failure that is not a bug
- */
+/** Converts the SQLite and system errors of `work` to a `StoreError` that names `path`. */
 export function withStoreErrors<T>(path: string, work: () => T): T {
   try {
     return work();
@@ -118,8 +100,7 @@ function makeFile(path: string): void {
     const directory = dirname(resolve(path));
     const firstMade = mkdirSync(directory, { recursive: true, mode: DIRECTORY_MODE });
     closeSync(openSync(path, 'a', FILE_MODE));
-    // SQLite syncs only the directory that contains the database, so sync the newly created
-    // ancestor directories here.
+    // SQLite syncs only the database's own directory, so sync its new ancestors here.
     const top = firstMade === undefined ? directory : dirname(firstMade);
     for (let made = directory; made !== top; made = dirname(made)) syncDirectory(dirname(made));
   });
@@ -134,10 +115,7 @@ function syncDirectory(path: string): void {
   }
 }
 
-/**
- * Creates or migrates the SQLite schema under an exclusive lock. Refuses a database from another
- * program or a newer weft version.
- */
+/** Creates or migrates the schema under an exclusive lock. Refuses a foreign or newer one. */
 function prepareSchema(path: string, database: DatabaseSync, mustExist: boolean): void {
   database.exec('BEGIN EXCLUSIVE');
   try {
@@ -168,20 +146,14 @@ function prepareSchema(path: string, database: DatabaseSync, mustExist: boolean)
   }
 }
 
-/**
- * Applies the schema migrations after `version`. Runs in the SQLite transaction that read the
- * version, so a crash leaves the old schema intact.
- */
+/** Runs in the transaction that read `version`, so a crash leaves the old schema intact. */
 function migrateSchema(database: DatabaseSync, version: number): void {
   if (version === SCHEMA_VERSION) return;
   for (const step of MIGRATIONS.slice(version - 1)) database.exec(step);
   database.exec(`PRAGMA user_version = ${SCHEMA_VERSION}`);
 }
 
-/**
- * Checks every page of the SQLite database, so that corruption is found at startup and not during a
- * failover.
- */
+/** Checks every page, so that corruption is found at startup and not during a failover. */
 function checkIntegrity(path: string, database: DatabaseSync): void {
   const row = database.prepare('PRAGMA quick_check(1)').get();
   const outcome = String(row?.quick_check);
@@ -192,10 +164,7 @@ function readNumber(database: DatabaseSync, query: string): number {
   return Number(database.prepare(query).get()?.value);
 }
 
-/**
- * Converts an SQLite or system error to a {@link StoreError}. Returns other errors, which are bugs,
- * unchanged.
- */
+/** Converts an SQLite or system error. Returns other errors, which are bugs, unchanged. */
 export function toStoreError(path: string, error: unknown): unknown {
   if (!(error instanceof Error) || error instanceof StoreError) return error;
   const reason = error.message;
@@ -225,10 +194,7 @@ export function toStoreError(path: string, error: unknown): unknown {
   return new StoreError(detail, options);
 }
 
-/**
- * Returns the reason why the database's directory is not writable, or undefined if it is writable.
- * SQLite reports a read-only filesystem only as an I/O error.
- */
+/** Explains an unwritable directory. SQLite reports a read-only filesystem as an I/O error. */
 function readOnlyFault(path: string): string | undefined {
   try {
     accessSync(dirname(path), constants.W_OK);

@@ -22,19 +22,13 @@ import {
 } from './transaction.ts';
 import { Watchers } from './watchers.ts';
 
-/**
- * Timeout for the previous agent to unlock the SQLite file. The wait blocks the thread, but only at
- * startup.
- */
+/** Timeout for the previous agent to unlock the file. It blocks the thread, only at startup. */
 const BUSY_TIMEOUT_MS_DEFAULT = 5_000;
 
 const COLUMNS = 'key, value AS text, revision, create_revision AS createRevision';
 
 export interface SqliteStoreOptions {
-  /**
-   * Path of the database, created with its directories unless `mustExist` is set. SQLite keeps a
-   * `-wal` file beside it.
-   */
+  /** Created with its directories unless `mustExist`. SQLite keeps a `-wal` file beside it. */
   readonly path: string;
   readonly log: Log;
   readonly busyTimeoutMs?: number;
@@ -74,14 +68,8 @@ export class SqliteStore implements Store {
   #isClosed = false;
 
   /**
-   * Opens the cluster store in the SQLite file at `options.path`.
-   *
-   * @throws {StoreError} STORE_MISSING if `mustExist` is set and the store does not exist
-   * @throws {StoreError} STORE_CORRUPT if the file is damaged
-   * @throws {StoreError} STORE_FOREIGN if the file is not a weft store
-   * @throws {StoreError} STORE_VERSION if a newer weft version wrote the file
-   * @throws {StoreError} STORE_BUSY if another process has the file open
-   * @throws {StoreError} STORE_UNAVAILABLE if the file cannot be read or written
+   * Throws a {@link StoreError} if the file is missing despite `mustExist`, damaged, foreign,
+   * newer, open in another process, or inaccessible.
    */
   static open(options: SqliteStoreOptions): SqliteStore {
     const { path, busyTimeoutMs = BUSY_TIMEOUT_MS_DEFAULT, mustExist = false } = options;
@@ -146,10 +134,7 @@ export class SqliteStore implements Store {
     this.#database.close();
   }
 
-  /**
-   * Waits until all earlier SQLite commits are on disk. `isWritten` is true if the caller has just
-   * committed a change.
-   */
+  /** Waits until all commits are on disk. `isWritten` is true if the caller has just made one. */
   async #durable(isWritten = false): Promise<void> {
     if (!isWritten && this.#sync.isSettled) return;
     try {
@@ -162,8 +147,7 @@ export class SqliteStore implements Store {
   #commit(conditions: readonly StoreCondition[], ops: readonly StoreOp[]): TransactionPlan {
     this.#database.exec('BEGIN IMMEDIATE');
     try {
-      // Cache the SQLite reads, because most keys that a transaction writes also appear in one of
-      // its conditions.
+      // Cache the reads, because most keys that a transaction writes are also in its conditions.
       const known = new Map<string, StoredEntry | undefined>();
       const snapshot = {
         revision: this.#revision(),
@@ -206,9 +190,7 @@ export class SqliteStore implements Store {
   }
 }
 
-/**
- * Prepares the store's SQL statements. SQLite orders TEXT by its UTF-8 bytes (collation BINARY).
- */
+/** SQLite orders TEXT by its UTF-8 bytes (collation BINARY). */
 function prepareStatements(database: DatabaseSync): Statements {
   return {
     get: database.prepare(`SELECT ${COLUMNS} FROM entries WHERE key = ?`),
@@ -234,18 +216,12 @@ function prepareStatements(database: DatabaseSync): Statements {
 export class GroupSync {
   readonly #path: string;
   #descriptor: number | undefined;
-  /**
-   * Callers that wait for the next fdatasync. The list is BOUNDED by the pending calls of
-   * {@link GroupSync.sync}.
-   */
+  /** Callers that wait for the next fdatasync, BOUNDED by the pending calls of {@link sync}. */
   #waiting: Waiter[] = [];
   #loop: Promise<void> | undefined;
   #failure: { readonly reason: unknown } | undefined;
 
-  /**
-   * @param path - Path of the file to sync. The file must exist by the first fdatasync and must
-   *   never be replaced.
-   */
+  /** @param path - File that must exist by the first fdatasync, and must never be replaced. */
   constructor(path: string) {
     this.#path = path;
   }
@@ -255,11 +231,7 @@ export class GroupSync {
     return this.#loop === undefined && this.#failure === undefined;
   }
 
-  /**
-   * Resolves when all earlier writes to the file are on disk. Calls resolve in order.
-   *
-   * @throws {Error} the system's error, if this sync or an earlier sync failed
-   */
+  /** Resolves, in call order, when all earlier writes are on disk. Throws after any failure. */
   sync(): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure.reason);
     const { promise, resolve, reject } = Promise.withResolvers<void>();
@@ -275,10 +247,7 @@ export class GroupSync {
     this.#descriptor = undefined;
   }
 
-  /**
-   * Calls fdatasync repeatedly until no caller waits. Passes failures to the waiting callers, and
-   * never rejects.
-   */
+  /** Syncs until no caller waits. Passes failures to the callers, and never rejects. */
   async #run(): Promise<void> {
     while (this.#waiting.length > 0) {
       const group = this.#waiting;

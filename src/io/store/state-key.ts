@@ -22,10 +22,7 @@ export type StateKey =
   /** The store's encryption key is itself encrypted, and only the unlock key decrypts it. */
   | { readonly kind: 'locked' };
 
-/**
- * Schema of the file that holds the store's encryption key, in format version 1, which has no
- * version field.
- */
+/** Schema of the key file in format version 1, which has no version field. */
 const fileSchema = z.strictObject({ stateKey: wrappedKeySchema, sha256: z.string() });
 
 const versionSchema = z.object({ version: z.int() });
@@ -41,10 +38,7 @@ const versionSchema = z.object({ version: z.int() });
  */
 export class StateKeyFile {
   readonly #path: string;
-  /**
-   * Plaintext of the store's encryption key, cached so that autolock can be changed without the
-   * previous unlock key.
-   */
+  /** Plaintext key, cached so that autolock can be changed without the previous unlock key. */
   #key: Uint8Array | undefined;
   readonly #writes = new Serial();
 
@@ -75,16 +69,12 @@ export class StateKeyFile {
   }
 
   /**
-   * Reads the file that holds the cluster store's encryption key.
-   *
-   * @returns undefined if the file does not exist
-   * @throws {StoreError} STATE_KEY_UNUSABLE if the file is damaged or not a key file
-   * @throws {StoreError} STORE_VERSION if a newer weft version wrote the file
+   * Returns undefined if the file does not exist. Throws STATE_KEY_UNUSABLE if it is damaged or no
+   * key file, and STORE_VERSION if a newer weft wrote it.
    */
   async read(): Promise<StateKey | undefined> {
     await this.#writes.idle;
-    // A crash while disabling autolock may have left the store's encryption key in plaintext in a
-    // temporary file.
+    // A crash while disabling autolock may have left the plaintext key in a temporary file.
     await removeUnfinished(this.#path);
     const wrapped = await this.#readFile();
     if (wrapped === undefined) return undefined;
@@ -119,11 +109,7 @@ export class StateKeyFile {
     await this.#write(this.#opened(), unlockKey);
   }
 
-  /**
-   * Writes the store's encryption key to its file in plaintext, so that no unlock key is needed.
-   *
-   * @throws {StoreError} STORE_LOCKED if the state key has not been loaded
-   */
+  /** Writes the key in plaintext. Throws STORE_LOCKED if it has not been loaded. */
   async removeLock(): Promise<void> {
     await this.#write(this.#opened());
   }
@@ -151,9 +137,7 @@ export class StateKeyFile {
     return this.#key;
   }
 
-  /**
-   * Writes the store's encryption key to its file. Writes run in call order, so the last call wins.
-   */
+  /** Writes run in call order, so the last call wins. */
   async #write(key: Uint8Array, unlockKey?: string): Promise<void> {
     if (unlockKey !== undefined) parseUnlockKey(unlockKey); // Reject a malformed unlock key.
     await this.#writes.run(async () => {
@@ -193,10 +177,7 @@ async function isWrapped(wrapped: WrappedKey, key: Uint8Array, secret?: string):
   return found !== undefined && timingSafeEqual(found, key);
 }
 
-/**
- * Returns the checksum of the encryption key as stored on disk. Without a checksum, a corrupted
- * plaintext key would look valid.
- */
+/** Without a checksum, a corrupted plaintext key would look valid. */
 function digestOf(stateKey: WrappedKey): string {
   return createHash('sha256').update(JSON.stringify(stateKey)).digest('hex');
 }

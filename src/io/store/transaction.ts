@@ -9,10 +9,7 @@ import type {
 } from '../../core/store.ts';
 import { checkKey } from './keys.ts';
 
-/**
- * Entry of the cluster store in its stored form. The value is JSON text, so callers that later
- * mutate their objects cannot affect the store.
- */
+/** Entry whose value is JSON text, so that callers who mutate their objects cannot affect it. */
 export interface StoredEntry {
   readonly key: string;
   /** Value as JSON text. */
@@ -21,20 +18,14 @@ export interface StoredEntry {
   readonly createRevision: number;
 }
 
-/**
- * Contents of the cluster store against which a transaction is evaluated. The contents must not
- * change until the transaction's writes are applied.
- */
+/** Contents that a transaction sees. They must not change until its writes are applied. */
 export interface Snapshot {
   /** Revision of the cluster store's last transaction; 0 before the first transaction. */
   readonly revision: number;
   readonly read: (key: string) => StoredEntry | undefined;
 }
 
-/**
- * Write to one key of the cluster store: saves the entry `stored`, or deletes the key if `stored`
- * is undefined.
- */
+/** Write to one key. It deletes the key if `stored` is undefined. */
 export interface PlannedWrite {
   readonly key: string;
   readonly stored: StoredEntry | undefined;
@@ -56,10 +47,7 @@ export function decodeEntry(stored: StoredEntry): StoreEntry {
   return { key, value: parseExactJson(text) as Json, revision, createRevision };
 }
 
-/**
- * Decodes a stored entry lazily. The JSON is parsed on first access to `value`, which most callers
- * never read.
- */
+/** Parses the JSON on first access to `value`, which most callers never read. */
 export function decodeLater(stored: StoredEntry): StoreEntry {
   const { key, revision, createRevision } = stored;
   let decoded: StoreEntry | undefined;
@@ -115,11 +103,7 @@ export function planTransaction(
   return { result: { ok: true, revision: reached }, writes, events };
 }
 
-/**
- * Validates the keys that a store transaction compares or writes.
- *
- * @throws {RangeError} if a key is invalid or is written twice
- */
+/** @throws {RangeError} if a key is invalid or is written twice */
 export function checkTransaction(
   conditions: readonly StoreCondition[],
   ops: readonly StoreOp[],
@@ -137,11 +121,7 @@ export function checkTransaction(
   }
 }
 
-/**
- * Serializes a value as JSON.
- *
- * @throws {TypeError} naming `key`, if the value cannot be serialized
- */
+/** @throws {TypeError} naming `key`, if the value cannot be serialized as JSON */
 export function encodeValue(key: string, value: Json): string {
   const text: string | undefined = JSON.stringify(value);
   if (text === undefined) {

@@ -3,10 +3,7 @@ import type { StoreEvent } from '../../core/store.ts';
 
 interface Watcher {
   readonly prefix: string;
-  /**
-   * Revision of the cluster store at which the watch started. The watcher receives only later
-   * transactions.
-   */
+  /** The watcher receives only the transactions after this revision. */
   readonly afterRevision: number;
   readonly onEvents: (events: readonly StoreEvent[]) => void;
   readonly onGap?: (() => void) | undefined;
@@ -20,15 +17,9 @@ interface Transaction {
 /** Watchers of one cluster store. They receive transactions one at a time, in order. */
 export class Watchers {
   readonly #log: Log;
-  /**
-   * Active watchers of the cluster store. Their number is BOUNDED by the callers, which each cancel
-   * their own watches.
-   */
+  /** The set is BOUNDED by the callers, which each cancel their own watches. */
   readonly #watchers = new Set<Watcher>();
-  /**
-   * Transactions of the cluster store that are not yet delivered to watchers. The queue is BOUNDED
-   * by the writes that watchers issue from their callbacks.
-   */
+  /** Undelivered transactions, BOUNDED by the writes that watchers issue from callbacks. */
   readonly #queue: Transaction[] = [];
   #isDelivering = false;
 
@@ -36,12 +27,7 @@ export class Watchers {
     this.#log = log;
   }
 
-  /**
-   * Starts a watch of the cluster store.
-   *
-   * @param watcher - Watcher whose `afterRevision` is the store's current revision.
-   * @returns a function that cancels the watch
-   */
+  /** The watcher's `afterRevision` is the store's current revision. The result cancels it. */
   add(watcher: Watcher): () => void {
     this.#watchers.add(watcher);
     return () => this.#watchers.delete(watcher);
@@ -63,15 +49,11 @@ export class Watchers {
     this.#isDelivering = false;
   }
 
-  /** Cancels all watches of the cluster store. */
   clear(): void {
     this.#watchers.clear();
   }
 
-  /**
-   * Cancels all watches and calls each watcher's `onGap` to report missed changes. The callbacks
-   * may start new watches.
-   */
+  /** Cancels all watches and calls each `onGap`. The callbacks may start new watches. */
   gap(): void {
     const watchers = [...this.#watchers];
     this.#watchers.clear();
@@ -80,8 +62,7 @@ export class Watchers {
   }
 
   #deliver(transaction: Transaction): void {
-    // Iterate over a copy, because watchers added during delivery must not receive this
-    // transaction.
+    // Iterate over a copy: watchers added during delivery must not receive this transaction.
     for (const watcher of [...this.#watchers]) {
       if (!this.#watchers.has(watcher) || transaction.revision <= watcher.afterRevision) continue;
       const events = transaction.events.filter((event) => keyOf(event).startsWith(watcher.prefix));
