@@ -25,11 +25,7 @@ const LIST_PATHS: Readonly<Partial<Record<ObjectKind, string>>> = {
   pool: '/weft/address-pools',
 };
 
-/**
- * Returns the function that defines `weft completion`.
- *
- * @param load - Function that defines the flags and subcommands of a top-level command.
- */
+/** `load` defines the flags and subcommands of a top-level command. */
 export function completionCommand(
   program: WeftCommand,
   load: CompletionSources['load'],

@@ -75,7 +75,6 @@ end
 complete -c weft -f -a '(__weft_complete)'
 `;
 
-/** Completion scripts by the name of the shell. */
 export const COMPLETION_SCRIPTS: Readonly<Record<string, string>> = {
   bash: BASH,
   zsh: ZSH,

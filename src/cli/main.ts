@@ -11,25 +11,16 @@ import {
 } from './common/terminal.ts';
 import type { RunAgent } from './host/agent-command.ts';
 
-/** Function that defines a CLI command's flags, subcommands and action. */
 type Fill = (command: WeftCommand, cli: Cli) => void;
 
-/**
- * Top-level CLI command, such as `weft service`. Its module is loaded only when the user runs the
- * command.
- */
+/** Top-level command, such as `weft service`. Its module loads only when the user runs it. */
 interface Family {
   readonly name: string;
   readonly description: string;
   readonly load: () => Promise<Fill>;
 }
 
-/**
- * Runs this process's command line and sets the exit code.
- *
- * @param argv - Arguments without the interpreter and the script.
- * @param env - Environment variables of the process.
- */
+/** Runs `argv`, which lacks the interpreter and the script, and sets the exit code. */
 export async function runProcess(
   argv: readonly string[],
   env: Readonly<Record<string, string | undefined>>,
@@ -38,12 +29,8 @@ export async function runProcess(
 }
 
 /**
- * Runs one command line to completion.
- *
- * @param argv - Arguments without the interpreter and the script.
- * @param runAgent - Function that `weft agent` calls.
- * @returns the exit code: 0, or 1 after printing the reason to standard error
- * @throws if an unexpected error occurs, which indicates a bug in weft
+ * Runs `argv`, which lacks the interpreter and the script. Returns the exit code: 0, or 1 after
+ * printing the reason to standard error. Throws only for a bug in weft.
  */
 export async function main(
   argv: readonly string[],
@@ -70,9 +57,7 @@ export async function main(
   }
 }
 
-/**
- * Loads the agent's modules and runs the agent. Loading on demand keeps the other commands fast.
- */
+/** Loads the agent's modules on demand, which keeps the other commands fast. */
 async function runRealAgent(...parameters: Parameters<RunAgent>): Promise<void> {
   const agent = await import('../agent.ts');
   await agent.runAgent(...parameters);

@@ -57,7 +57,6 @@ const ADD_FLAGS = [
 ];
 type CreateOptions = Parsed<typeof ADD_FLAGS>;
 
-/** Defines `weft address` and its subcommands. */
 export function fillAddress(command: WeftCommand, cli: Cli): void {
   command
     .command('add')

@@ -10,7 +10,6 @@ import type { Terminal } from '../common/terminal.ts';
 import { nonEmpty } from '../common/values.ts';
 import { CERT_EXPIRY, EXTERNAL_CA, withSettings } from './cluster-settings.ts';
 
-/** Interval between polls of the nodes during a root CA rotation. */
 const POLL_MS = 250;
 
 const CA_FLAGS = [
@@ -28,7 +27,6 @@ const CA_FLAGS = [
 ];
 type CaOptions = Parsed<typeof CA_FLAGS>;
 
-/** Defines `weft ca`. */
 export function fillCa(command: WeftCommand, cli: Cli): void {
   command
     .addFlags(CA_FLAGS)
@@ -62,10 +60,7 @@ async function rotateRoot({ terminal, client }: Cli, options: CaOptions): Promis
   if (options.detach !== true) await waitForNodes(agent, terminal, options.quiet === true);
 }
 
-/**
- * Reads the root CA from `--ca-cert` and `--ca-key`. Returns undefined if the user gave neither
- * flag.
- */
+/** Reads the root CA from `--ca-cert` and `--ca-key`. Undefined if neither is given. */
 async function givenRoot(
   terminal: Terminal,
   { caCert, caKey }: CaOptions,
@@ -80,10 +75,7 @@ async function givenRoot(
   throw usageError('Cannot use only one of --ca-cert and --ca-key: expected both, or none');
 }
 
-/**
- * Waits until all nodes use the new root CA, then prints its certificate. Ctrl-C stops waiting; the
- * rotation continues.
- */
+/** Waits until all nodes use the new root CA, and prints it. Ctrl-C stops only the wait. */
 async function waitForNodes(agent: AgentClient, terminal: Terminal, quiet: boolean): Promise<void> {
   const interrupt = new AbortController();
   const restore = terminal.onInterrupt(() => interrupt.abort());
@@ -109,10 +101,7 @@ async function waitForNodes(agent: AgentClient, terminal: Terminal, quiet: boole
   }
 }
 
-/**
- * Formats a progress line: the number of nodes with a certificate from the new root CA. The total
- * includes nodes that are down.
- */
+/** Formats how many nodes have a certificate of the new CA. The total includes those down. */
 function describe({ TLSInfo: desired }: Swarm, nodes: readonly Node[]): string {
   const others = nodes.filter(
     ({ Description: node }) => node?.TLSInfo?.CertIssuerPublicKey !== desired?.CertIssuerPublicKey,

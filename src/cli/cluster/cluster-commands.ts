@@ -64,7 +64,6 @@ const AUTOLOCK = choice(
   .argParser(trueOrFalse)
   .preset('true');
 
-/** Defines `weft update`. */
 export function fillUpdate(command: WeftCommand, cli: Cli): void {
   command
     .addFlags(SWARM_FLAGS, AUTOLOCK, CERT_EXPIRY, SWITCH_FLAGS)
@@ -93,7 +92,6 @@ async function updateCluster(cli: Cli, settings: ClusterSettings): Promise<void>
   }
 }
 
-/** Defines `weft join`. */
 export function fillJoin(command: WeftCommand, cli: Cli): void {
   command
     .argument('<host:port>', `Address of a manager (default port: ${MANAGER_PORT})`, managerAddress)
@@ -101,7 +99,6 @@ export function fillJoin(command: WeftCommand, cli: Cli): void {
     .action((address: string, options: JoinOptions) => joinCluster(cli, address, options));
 }
 
-/** Defines `weft leave`. */
 export function fillLeave(command: WeftCommand, cli: Cli): void {
   command
     .option(
@@ -120,7 +117,6 @@ const TOKEN_FLAGS = [
 ];
 type TokenOptions = Parsed<typeof TOKEN_FLAGS>;
 
-/** Defines `weft join-token`. */
 export function fillJoinToken(command: WeftCommand, cli: Cli): void {
   command
     .addArgument(new Argument('<role>', 'Role of the new node').choices(['worker', 'manager']))
@@ -167,9 +163,7 @@ async function showJoinToken(
   terminal.write(`To add a ${role} to this cluster, run the following command:\n\n    ${join}\n\n`);
 }
 
-/**
- * Builds the `weft join` command line that joins another host to the cluster through this manager.
- */
+/** Builds the `weft join` command that joins another host through this manager. */
 export async function joinCommand(cli: Cli, role: 'worker' | 'manager'): Promise<string> {
   const token = await joinToken(cli, role);
   const { Swarm: swarm } = await cli.client().info();

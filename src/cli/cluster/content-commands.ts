@@ -25,10 +25,7 @@ import {
 import { prettyContent } from '../output/pretty-objects.ts';
 import { warnAboutLabels } from './label-warnings.ts';
 
-/**
- * Maximum size of the input file for a secret or config (docker/cli `secret/create.go`). This limit
- * exceeds the agent's limit, so the user normally sees the agent's error.
- */
+/** Limit of docker/cli `secret/create.go`. The agent's is lower, so users mostly see its error. */
 const BYTES_MAX = 2 * 1_000 * 1_024;
 
 /** Columns of `secret ls` and `config ls`, as in Docker. IDs are not truncated. */
@@ -48,12 +45,10 @@ const COLUMNS: Readonly<Record<ContentKind, readonly Column[]>> = {
   ],
 };
 
-/** Defines `weft secret` and its subcommands. */
 export function fillSecret(command: WeftCommand, cli: Cli): void {
   fill('secret', command, cli);
 }
 
-/** Defines `weft config` and its subcommands. */
 export function fillConfig(command: WeftCommand, cli: Cli): void {
   fill('config', command, cli);
 }

@@ -18,7 +18,6 @@ const MEMBER_COLUMNS: readonly Column[] = [
   ['TAGS', 'Tags'],
 ];
 
-/** Defines `weft gossip` and its subcommands. */
 export function fillGossip(gossip: WeftCommand, cli: Cli): void {
   gossip
     .command('members')

@@ -8,7 +8,6 @@ import type { Terminal } from '../common/terminal.ts';
 import { gossipKey, nonEmpty } from '../common/values.ts';
 import { type Column, listFormat, ONLY_IDS, printList, type Row } from '../output/output.ts';
 
-/** Interval between polls of the agent while the CLI waits for a gossip key change. */
 const POLL_MS = 250;
 
 const KEY_COLUMNS: readonly Column[] = [
@@ -93,10 +92,7 @@ async function listKeys(cli: Cli, options: KeyListOptions): Promise<void> {
   if (keys.changing === true) terminal.writeError(`Key change in progress: ${missing(keys)}\n`);
 }
 
-/**
- * Requests a change of the gossip keys and, unless `--detach` is set, waits until all nodes have
- * applied it.
- */
+/** Requests a change of the keys. Without `--detach`, waits until all nodes have applied it. */
 async function change(
   cli: Cli,
   options: ChangeOptions,
@@ -109,11 +105,7 @@ async function change(
   if (options.detach !== true) await waitForKeys(client, terminal);
 }
 
-/**
- * Waits until a change of the gossip keys has finished. Ctrl-C stops waiting; the change continues.
- *
- * @throws {CliError} with the names of the nodes that did not confirm the change
- */
+/** Throws with the nodes that did not confirm the change. Ctrl-C stops only the wait. */
 async function waitForKeys(client: AgentClient, terminal: Terminal): Promise<void> {
   const interrupt = new AbortController();
   const restore = terminal.onInterrupt(() => interrupt.abort());

@@ -25,10 +25,7 @@ import {
 import { STATE_FLAGS, stateRequest } from './state-flags.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 
-/**
- * Maximum prefix length of an overlay subnet, as in the Engine API. A smaller subnet cannot hold a
- * gateway, a VIP and a task.
- */
+/** As in the Engine API. A smaller subnet cannot hold a gateway, a VIP and a task. */
 const SUBNET_PREFIX_MAX = 29;
 
 const INIT_FLAGS = [
@@ -83,7 +80,6 @@ const INIT_FLAGS = [
 ];
 type InitOptions = Parsed<typeof INIT_FLAGS>;
 
-/** Defines `weft init`. */
 export function fillInit(command: WeftCommand, cli: Cli): void {
   command.addFlags(INIT_FLAGS).action((options: InitOptions) => initCluster(cli, command, options));
 }

@@ -95,7 +95,6 @@ const PRUNE_FLAGS = [
 ];
 type PruneOptions = Parsed<typeof PRUNE_FLAGS>;
 
-/** Defines `weft network` and its subcommands. */
 export function fillNetwork(network: WeftCommand, cli: Cli): void {
   addCreateCommand(network, cli);
   addUpdateCommand(network, cli);
@@ -231,10 +230,7 @@ function toNetworkRequest(name: string, options: CreateOptions): NetworkCreateRe
   };
 }
 
-/**
- * Builds one IPAM config per subnet. Assigns each gateway, range and auxiliary address to the
- * subnet that contains it.
- */
+/** Builds one config per subnet, with the gateway, range and auxiliary addresses inside it. */
 function toIpamConfigs(options: CreateOptions): IpamConfig[] {
   const configs: IpamConfig[] = options.subnet.map((text) => ({ Subnet: text }));
   const subnet6 = options.subnet.find((text) => isIpv6Cidr(parseIpCidr(text)));

@@ -57,7 +57,6 @@ const UPDATE_FLAGS = [
 ];
 type UpdateOptions = Parsed<typeof UPDATE_FLAGS>;
 
-/** Defines `weft node` and its subcommands. */
 export function fillNode(node: WeftCommand, cli: Cli): void {
   node
     .command('ls')
@@ -262,8 +261,7 @@ export async function findNodeForRole(
     if (!hasWords(error, ' is ambiguous (')) throw error;
     const named = (await client.nodes()).filter((node) => node.Description?.Hostname === reference);
     const changeable = named.filter((node) => node.Spec?.Role !== role);
-    // If all nodes with this hostname already have the requested role, return the first. The
-    // promotion or demotion then changes nothing.
+    // If all nodes with this hostname already have the role, take the first. Nothing changes then.
     if (changeable.length === 0 && named[0] !== undefined) return named[0];
     const state = role === 'manager' ? 'ready' : 'down';
     const [only, other] = changeable.filter((node) => node.Status?.State === state);
@@ -272,10 +270,7 @@ export async function findNodeForRole(
   }
 }
 
-/**
- * Rewrites the API's refusal to remove a node. The new message uses the name that the user typed
- * and suggests a command.
- */
+/** Rewords the API's refusal with the name that the user typed, and suggests a command. */
 export function explainRemoval(error: unknown, name: string): unknown {
   const wait = 'if its host is lost, wait until "weft node ls" shows Down';
   const force = `weft node rm --force ${name}`;

@@ -6,7 +6,6 @@ import { askFor, readPem } from '../common/input-file.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { nonEmpty } from '../common/values.ts';
 
-/** Flags that select where the cluster state is stored. */
 export const STATE_FLAGS = [
   flag(
     '--ha',
@@ -65,11 +64,7 @@ export async function stateRequest(
   };
 }
 
-/**
- * Validates the combination of `--ha` and the `--etcd` flags.
- *
- * @throws {CliError} if the flags contradict each other
- */
+/** @throws {CliError} if `--ha` and the `--etcd` flags contradict each other */
 function checkState(options: StateOptions): void {
   const { ha, etcd, etcdCacert, etcdCert, etcdKey, etcdPrefix, etcdUser } = options;
   if (ha === true && etcd.length > 0) {
@@ -97,10 +92,7 @@ function checkState(options: StateOptions): void {
   }
 }
 
-/**
- * Parses `--etcd-user name[:password]`, where the password may contain colons. Prompts for a
- * missing password, as etcdctl does.
- */
+/** Parses `name[:password]`; the password may have colons. Prompts if absent, as etcdctl does. */
 async function credentials(
   terminal: Terminal,
   user: string,

@@ -15,7 +15,6 @@ const KINDS: Readonly<Record<string, string>> = {
   etcd: 'external etcd',
 };
 
-/** Defines `weft store` and its subcommands. */
 export function fillStore(store: WeftCommand, cli: Cli): void {
   store
     .command('status')

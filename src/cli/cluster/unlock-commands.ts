@@ -3,7 +3,6 @@ import type { Cli, WeftCommand } from '../common/command.ts';
 import { flag, type Parsed } from '../common/flags.ts';
 import { askFor } from '../common/input-file.ts';
 
-/** Defines `weft unlock`. */
 export function fillUnlock(command: WeftCommand, cli: Cli): void {
   command.action(async () => {
     const client = cli.client();
@@ -25,7 +24,6 @@ const KEY_FLAGS = [
 ];
 type UnlockKeyOptions = Parsed<typeof KEY_FLAGS>;
 
-/** Defines `weft unlock-key`. */
 export function fillUnlockKey(command: WeftCommand, cli: Cli): void {
   command.addFlags(KEY_FLAGS).action((options: UnlockKeyOptions) => showUnlockKey(cli, options));
 }

@@ -195,11 +195,7 @@ function keyOf({ cniNetwork, containerId, ifName }: AttachmentKey): AttachmentKe
   return { cniNetwork, containerId, ifName };
 }
 
-/**
- * Runs an action, and turns its {@link CniError} into a warning.
- *
- * @returns true if the action succeeded
- */
+/** Turns the {@link CniError} of an action into a warning. Returns true if it succeeded. */
 async function tolerate(warn: Warn, action: () => Promise<unknown>): Promise<boolean> {
   try {
     await action();

@@ -14,7 +14,6 @@ import { errorText } from '../../core/error-text.ts';
 import { runNetavarkPlugin } from './netavark-plugin.ts';
 import { PLUGIN_COMMANDS, type Warn } from './plugin-commands.ts';
 
-/** Output of one run of the plugin. */
 export interface PluginOutcome {
   readonly exitCode: 0 | 1;
   /** Result or error for the standard output. */

@@ -34,16 +34,12 @@ import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
 
 /** Timeout for waiting until a starting agent serves its API. */
 const START_TIMEOUT_MS = 60_000;
-/**
- * Timeout of the API requests of `weft init` and `weft join`. The agent's own timeouts are shorter,
- * so the user sees the agent's error.
- */
+/** The agent's own timeouts are shorter, so the user sees the agent's error. */
 const INIT_JOIN_TIMEOUT_MS = 240_000;
 
 /** Join token or unlock key that a cluster update can rotate, by its name in the Docker API. */
 export type RotatedSecret = 'WorkerToken' | 'ManagerToken' | 'ManagerUnlockKey';
 
-/** Parameters of a request for the logs of a service or task. */
 export interface LogsQuery {
   readonly follow: boolean;
   readonly timestamps: boolean;
@@ -66,10 +62,7 @@ type Answer<Request extends keyof Api> = Loose<Output<Api[Request]>>;
 export class AgentClient {
   readonly #http: HttpClient;
 
-  /**
-   * @param onWait - Called while a request waits for an agent that is starting.
-   * @param localSocket - Path of the socket of this host's agent.
-   */
+  /** `onWait` is called while an agent is starting. `localSocket` is that of this host's agent. */
   constructor(address: HttpAddress, onWait: () => void, localSocket: string) {
     this.#http = new HttpClient(address, {
       peerName: 'the weft agent',
@@ -231,11 +224,7 @@ export class AgentClient {
     return this.#object(path('services', reference), { insertDefaults: 'true' });
   }
 
-  /**
-   * Creates a service. Returns the service's ID and any warnings.
-   *
-   * @param registryAuth - Registry credentials, encoded for the `X-Registry-Auth` header.
-   */
+  /** @param registryAuth - Registry credentials, encoded for the `X-Registry-Auth` header. */
   async createService(
     spec: ServiceSpec,
     registryAuth?: string,
@@ -244,10 +233,7 @@ export class AgentClient {
     return asObject(await this.#http.json('POST', '/services/create', options));
   }
 
-  /**
-   * Replaces the spec of a service, unless another writer has changed the spec since `service` was
-   * read.
-   */
+  /** Replaces the spec, unless another writer has changed it since `service` was read. */
   async updateService(
     service: Service,
     spec: ServiceSpec,
@@ -313,10 +299,7 @@ export class AgentClient {
     return this.#object(path('tasks', reference));
   }
 
-  /**
-   * Streams the multiplexed log of a service or task. Each line includes the IDs of its task and
-   * node.
-   */
+  /** Streams a multiplexed log. Each line includes the IDs of its task and node. */
   logs(
     kind: 'services' | 'tasks',
     id: string,
@@ -335,12 +318,7 @@ export class AgentClient {
     });
   }
 
-  /**
-   * Sends an update of the API object at `url`.
-   *
-   * @param seen - Object as the caller last read it.
-   * @throws {CliError} CONFLICT if another client has changed the object's spec since then
-   */
+  /** Throws CONFLICT if another client has changed the spec since the caller read `seen`. */
   #update(
     subject: string,
     url: string,
@@ -379,13 +357,7 @@ export class AgentClient {
   }
 }
 
-/**
- * Creates a client for the agent at `--host`, or else at `WEFT_HOST`, or else at
- * `localSocket`.
- *
- * @param localSocket - Path of the socket of this host's agent.
- * @throws {CliError} if the address is invalid
- */
+/** Uses `--host`, or else `WEFT_HOST`, or else `localSocket`. Throws for an invalid address. */
 export function connect(
   host: string | undefined,
   env: Readonly<Record<string, string | undefined>>,
@@ -395,11 +367,7 @@ export function connect(
   return new AgentClient(agentAddress(host, env, localSocket), onWait, localSocket);
 }
 
-/**
- * Returns the address that {@link connect} uses.
- *
- * @throws {CliError} if the address is invalid
- */
+/** Returns the address that {@link connect} uses. Throws a `CliError` if it is invalid. */
 export function agentAddress(
   host: string | undefined,
   env: Readonly<Record<string, string | undefined>>,
@@ -428,7 +396,6 @@ function parseAgentHost(text: string): HttpAddress | undefined {
   return tcp === undefined ? undefined : { kind: 'tcp', ...tcp };
 }
 
-/** Checks whether the agent responded that the object does not exist. */
 export function isNotFound(error: unknown): boolean {
   return hasStatus(error, 404);
 }
@@ -438,12 +405,10 @@ export function isUnavailable(error: unknown): boolean {
   return hasStatus(error, 503);
 }
 
-/** Checks whether the agent responded that an object with that name already exists. */
 export function isNameTaken(error: unknown): boolean {
   return hasStatus(error, 409);
 }
 
-/** Checks whether the agent responded that the request body is too large. */
 export function isTooLarge(error: unknown): boolean {
   return hasStatus(error, 413);
 }
@@ -479,10 +444,7 @@ function authHeader(registryAuth: string | undefined) {
   return registryAuth === undefined ? {} : { headers: { 'x-registry-auth': registryAuth } };
 }
 
-/**
- * Casts the JSON body of an API response to `T`. Non-object values become `{}`, which is valid
- * because all fields of `T` are optional.
- */
+/** A non-object becomes `{}`, which is valid because all fields of `T` are optional. */
 function asObject<T extends object>(answer: unknown): T {
   return (typeof answer === 'object' && answer !== null ? answer : {}) as T;
 }

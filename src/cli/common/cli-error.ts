@@ -1,18 +1,11 @@
-/** Reason why a CLI command failed. */
 export type CliErrorDetail =
   /** The command line is invalid. The user should read the help of `command`. */
   | { readonly code: 'USAGE'; readonly command?: string }
-  /**
-   * The command's target, such as a service or node, does not exist, or its state forbids the
-   * operation.
-   */
+  /** The target, such as a service, does not exist, or its state forbids the operation. */
   | { readonly code: 'REFUSED' }
   /** Another client changed an API object between the CLI's read and the CLI's update. */
   | { readonly code: 'CONFLICT' }
-  /**
-   * The CLI command failed for several of the objects that it names. The error message has one line
-   * per failure.
-   */
+  /** The command failed for several of its objects. The message has one line per failure. */
   | { readonly code: 'TARGETS' };
 
 /** Failure that the user can act on. The CLI prints the message without a stack trace. */
@@ -26,11 +19,7 @@ export class CliError extends Error {
   }
 }
 
-/**
- * Creates the error for an invalid command line.
- *
- * @param message - Text that names the flag, the given value and the expected value.
- */
+/** @param message - Text that names the flag, the given value and the expected value. */
 export function usageError(message: string): CliError {
   return new CliError({ code: 'USAGE' }, message);
 }
@@ -43,18 +32,10 @@ export function refused(message: string, options?: ErrorOptions): CliError {
 /** Pattern of the gRPC prefix that the Docker Engine API adds to some error messages. */
 const GRPC_PREFIX = /rpc error: code = \w+ desc = /g;
 
-/**
- * Pattern that finds `docker swarm` commands in API error messages, so that the CLI can substitute
- * the `weft` equivalent.
- */
+/** `docker swarm` commands in the API's errors, for which the CLI substitutes its own. */
 const DOCKER_COMMAND = /\bdocker swarm(?= (?:init|join|leave|unlock)\b)/g;
 
-/**
- * Formats a failure for standard error: the message, followed by advice on what to do next.
- *
- * @param running - Full name of the running command. Undefined if parsing failed before any command
- *   ran.
- */
+/** Formats a message with advice. `running` is the command's full name, if parsing got so far. */
 export function describeFailure(error: ExpectedError, running: string | undefined): string {
   const message = error.message.replaceAll(GRPC_PREFIX, '').replaceAll(DOCKER_COMMAND, 'weft');
   const lines = `${message}${adviceFor(error)}`.split('\n').map((line) => `weft: ${line}`);
@@ -64,10 +45,7 @@ export function describeFailure(error: ExpectedError, running: string | undefine
   return lines.map((line) => `${line}\n`).join('');
 }
 
-/**
- * Returns advice for an unreachable agent. Checks the error's name, because importing `HttpError`
- * would slow down every `--help`.
- */
+/** Checks the error's name, because importing `HttpError` would slow down every `--help`. */
 function adviceFor(error: ExpectedError): string {
   if (error.name !== 'HttpError' || error.detail.code !== 'UNREACHABLE') return '';
   return error.detail.systemCode === 'EACCES' || error.detail.systemCode === 'EPERM'
@@ -84,10 +62,7 @@ export type ExpectedError = Error & {
   };
 };
 
-/**
- * Checks whether the user can act on `error`. All such errors have a `detail.code`. Other errors
- * are bugs and print a stack trace.
- */
+/** An error that the user can act on has a `detail.code`. Others are bugs, and print a trace. */
 export function isExpected(error: unknown): error is ExpectedError {
   if (!(error instanceof Error) || !('detail' in error)) return false;
   const { detail } = error;

@@ -8,18 +8,11 @@ import type { Terminal } from './terminal.ts';
 /** Context that every CLI command receives: the terminal and access to the agent's API. */
 export interface Cli {
   readonly terminal: Terminal;
-  /**
-   * Returns a client for the agent at `--host` or `WEFT_HOST`.
-   *
-   * @throws {CliError} if the address is invalid
-   */
+  /** Returns a client for `--host` or `WEFT_HOST`. Throws a `CliError` if that is invalid. */
   client(): AgentClient;
 }
 
-/**
- * Equivalent weft commands to suggest when the user types a command known from Docker, Swarm or
- * systemd.
- */
+/** Commands of weft to suggest for those known from Docker, Swarm or systemd. */
 const SUGGESTIONS: Readonly<Record<string, string>> = {
   backup: 'store backup',
   demote: 'node demote',
@@ -45,10 +38,7 @@ const SUGGESTIONS: Readonly<Record<string, string>> = {
   top: 'status',
 };
 
-/**
- * CLI command (commander library) that throws a {@link CliError} for an invalid command line
- * instead of exiting.
- */
+/** Command that throws a {@link CliError} for an invalid command line instead of exiting. */
 export class WeftCommand extends Command {
   #isPassingThrough = false;
 
@@ -101,12 +91,7 @@ export class WeftCommand extends Command {
     return Object.assign(new WeftHelp(), this.configureHelp());
   }
 
-  /**
-   * Reports an invalid command line. Rewords the flag parser's message in weft's style, and may
-   * suggest a flag or command.
-   *
-   * @throws {CliError} on every call
-   */
+  /** Throws commander's message in weft's style, and may suggest a flag or command. */
   override error(message: string): never {
     const sentence = message
       .replace(/^error: /, '')
@@ -132,10 +117,7 @@ export class WeftCommand extends Command {
   }
 }
 
-/**
- * Help formatter that lists subcommands by name only and omits the empty default of repeatable
- * flags.
- */
+/** Help that lists subcommands by name only, and omits the empty default of repeatable flags. */
 class WeftHelp extends Help {
   override subcommandTerm(command: Command): string {
     return command.name();
@@ -145,8 +127,7 @@ class WeftHelp extends Help {
     const { defaultValue } = option;
     const isEmptyList = Array.isArray(defaultValue) && defaultValue.length === 0;
     const text = isEmptyList ? option.description : super.optionDescription(option);
-    // Merge adjacent notes in a flag's help into one pair of parentheses: (default: vip; choices:
-    // …).
+    // Merge adjacent notes into one pair of parentheses: (default: vip; choices: …).
     return text.replaceAll(/\) \((?=choices|repeatable)/g, '; ');
   }
 }
@@ -157,11 +138,7 @@ export function fullName(command: Command): string {
   return parent + command.name();
 }
 
-/**
- * Calls `act` for each object named on the command line, in order, and continues after a failure.
- *
- * @throws {CliError} if any call failed; the error lists all failures
- */
+/** Calls `act` for each target in order, also after a failure. Then throws all failures. */
 export async function forEachTarget(
   targets: readonly string[],
   act: (target: string) => Promise<void>,
@@ -183,11 +160,7 @@ export async function forEachTarget(
   throw new CliError({ code: 'TARGETS' }, message, { cause: first });
 }
 
-/**
- * Looks up each object named on the command line, and calls `act` once if any of them exist.
- *
- * @throws {CliError} after `act`, if a lookup failed
- */
+/** Looks up each target, and calls `act` once if any exist. Then throws the failed lookups. */
 export async function withFound<T>(
   targets: readonly string[],
   find: (target: string) => Promise<T>,

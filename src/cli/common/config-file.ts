@@ -6,7 +6,6 @@ import type { Terminal } from './terminal.ts';
 /** Maximum size of the configuration file. Real files have a few kilobytes. */
 const CONFIG_BYTES_MAX = 1024 * 1024;
 
-/** Configuration file of the agent. */
 export interface ConfigFile {
   readonly path: string;
   /** Content without a byte order mark. Lines end with a line feed. */

@@ -36,11 +36,7 @@ const QUOTE_ADVICE = 'put quotes around a value such as "[::]:2377" or "fd00::"'
 /** Pattern of YAML's spellings of null (YAML 1.2.2, section 10.3.2). */
 const NULL = /^(~|null|Null|NULL|)$/;
 
-/**
- * Parses the configuration file.
- *
- * @throws {CliError} if the file is not one YAML map with distinct keys
- */
+/** @throws {CliError} if the file is not one YAML map with distinct keys */
 export function parseConfig({ path, text }: ConfigFile): readonly ConfigEntry[] {
   const lineCounter = new LineCounter();
   const document = parseDocument(text, { schema: 'failsafe', prettyErrors: false, lineCounter });

@@ -1,11 +1,7 @@
 import { InvalidArgumentError } from 'commander';
 import { splitCsv } from '../../core/csv.ts';
 
-/**
- * Splits `key=value,key=value` as Docker does: a field in double quotes may contain commas.
- *
- * @throws {InvalidArgumentError} if a quote is not closed
- */
+/** Splits `key=value,key=value` as Docker does: a quoted field may contain commas. */
 export function csvFields(text: string): string[] {
   const fields = splitCsv(text);
   if (fields === undefined) throw new InvalidArgumentError('expected every quote to be closed');

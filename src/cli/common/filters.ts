@@ -3,17 +3,10 @@ import { SuggestingOption } from './flag-words.ts';
 import type { Flag } from './flags.ts';
 import { collect, type Pair, type Parse, pair } from './values.ts';
 
-/**
- * Filters of a Docker API list request. For every filter key, a listed object must match at least
- * one value.
- */
+/** Filters of a list request. For every key, an object must match at least one value. */
 export type Filters = Readonly<Record<string, readonly string[]>>;
 
-/**
- * Creates the `--filter` flag of a command.
- *
- * @param keys - Filter keys that the command's API request supports.
- */
+/** Creates a `--filter` flag for the `keys` that the command's request supports. */
 export function filterOption(
   keys: readonly string[],
   flags = '-f, --filter <key=value>',

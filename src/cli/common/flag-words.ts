@@ -10,7 +10,6 @@ export class SuggestingOption extends Option {
   }
 }
 
-/** One flag or argument of a command line. */
 export type Word =
   /** `value` is undefined for a boolean flag without `=`, and for a flag that lacks its value. */
   | { readonly kind: 'flag'; readonly option: Option; readonly value: string | undefined }

@@ -6,12 +6,10 @@ export const DEFAULT_INDEX = 'index.docker.io';
 /** Pattern of an image ID. An ID names no repository, so no registry can resolve an ID. */
 const IMAGE_ID = /^(?:sha256:)?[0-9a-f]{64}$/;
 
-/** Checks whether an image reference is the ID of a local image. */
 export function isImageId(image: string): boolean {
   return IMAGE_ID.test(image);
 }
 
-/** Returns the registry of an image. */
 export function registryOf(image: string): string {
   return splitRegistry(image).registry;
 }

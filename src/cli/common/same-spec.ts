@@ -1,10 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { withoutZeros } from '../../core/engine-spec.ts';
 
-/**
- * Checks whether two specs are equivalent. Empty objects count as omitted, and so do the zero values
- * that the API omits.
- */
+/** Empty objects count as omitted, and so do the zero values that the API omits. */
 export function isSameSpec(a: unknown, b: unknown): boolean {
   const reduced = (spec: unknown) => withoutEmptyObjects('', withoutZeros({ spec }));
   return isDeepStrictEqual(reduced(a), reduced(b));

@@ -4,10 +4,7 @@ import { escapeControlsInLines } from '../../core/control-characters.ts';
 import { readBounded, readBoundedFile } from '../../io/bounded-file.ts';
 import { promptSecret } from '../../io/secret-prompt.ts';
 
-/**
- * Input, output, environment and clock of the CLI process. CLI commands receive this interface as
- * an argument, so tests can replace it.
- */
+/** Input, output, environment and clock of the process. Tests replace it. */
 export interface ProcessTerminal {
   /** Writes `text` to standard output unchanged. */
   write(text: string): void;
@@ -20,24 +17,15 @@ export interface ProcessTerminal {
   /** True if standard output is a terminal, where lines can be redrawn. */
   readonly isInteractive: boolean;
   readonly env: Readonly<Record<string, string | undefined>>;
-  /** Hostname of the host on which the CLI runs. */
   readonly hostname: string;
   /** Absolute path of the working directory. */
   readonly directory: string;
   /**
-   * Reads a file of at most `bytesMax` bytes, or all of standard input for `-`.
-   *
-   * @param path - Absolute path, or `-`.
-   * @returns undefined if the file does not exist
-   * @throws {Error} if the file is unreadable or too large
+   * Reads an absolute path, or standard input for `-`. Returns undefined if the file does not
+   * exist. Throws if it is unreadable or too large.
    */
   readFile(path: string, bytesMax: number): Promise<Uint8Array | undefined>;
-  /**
-   * Prompts for a secret without echoing it. If standard input is not a terminal, reads the first
-   * line of standard input instead.
-   *
-   * @returns an empty string if there is no input
-   */
+  /** Prompts without echo, or reads the first line of a pipe. Returns '' without input. */
   readSecret(prompt: string): Promise<string>;
   /** Prompts for one line of standard input. Returns an empty string if there is no input. */
   readLine(prompt: string): Promise<string>;
@@ -45,17 +33,11 @@ export interface ProcessTerminal {
   epochMs(): number;
   /** Sleeps for `ms`, or until `signal` is aborted. */
   sleep(ms: number, signal: AbortSignal): Promise<void>;
-  /**
-   * Makes Ctrl-C call `listener` instead of ending the process. Returns a function that removes the
-   * listener.
-   */
+  /** Makes Ctrl-C call `listener` instead of ending the process, until the result is called. */
   onInterrupt(listener: () => void): () => void;
 }
 
-/**
- * Terminal that escapes control characters by default, so that text from the cluster cannot inject
- * escape sequences.
- */
+/** Terminal that escapes control characters, so that the cluster's text cannot control it. */
 export interface Terminal extends ProcessTerminal {
   /** Writes `text` to standard output, with control characters escaped. */
   write(text: string): void;
@@ -81,13 +63,7 @@ export function escapingTerminal(terminal: ProcessTerminal): Terminal {
 /** Maximum size of a secret on standard input. Real keys and passphrases are much shorter. */
 const SECRET_BYTES_MAX = 64 * 1024;
 
-/**
- * Creates the {@link ProcessTerminal} that uses the real standard streams, files and clock of this
- * process.
- *
- * @param env - Environment variables of the process.
- * @param hostname - Hostname of this host.
- */
+/** Creates the terminal with the real standard streams, files and clock of this process. */
 export function processTerminal(
   env: Readonly<Record<string, string | undefined>>,
   hostname: string,

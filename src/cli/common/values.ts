@@ -5,25 +5,17 @@ import { formatHostPort, formatIp, isIpAddress, parseIp } from '../../core/net/i
 import { parseDurationNs, parseNanoCpus, parseSizeBytes } from '../../core/units.ts';
 import { usageError } from './cli-error.ts';
 
-/**
- * Parser for the value of one command-line flag.
- *
- * @throws {InvalidArgumentError} if the value is invalid; the message gives the expected syntax
- */
+/** Parser of a flag's value. It throws an `InvalidArgumentError` with the expected syntax. */
 export type Parse<T> = (text: string) => T;
 
 /** Maximum port number (16 bits; RFC 9293, RFC 768). */
 export const PORT_MAX = 65_535;
 
-/**
- * Returns a flag parser that appends each occurrence of the flag to a list. The flag's default must
- * be a list.
- */
+/** Returns a parser that appends each occurrence to a list. The flag's default must be a list. */
 export function collect<T>(parse: Parse<T>): (text: string, previous: readonly T[]) => T[] {
   return (text, previous) => [...previous, parse(text)];
 }
 
-/** Validates that a flag's value or an argument is not empty. */
 export function nonEmpty(text: string): string {
   if (text === '') throw new InvalidArgumentError('expected a value that is not empty');
   return text;
@@ -41,7 +33,6 @@ export function integer(min: number, max: number = Number.MAX_SAFE_INTEGER): Par
   };
 }
 
-/** Parser for a port number from 1 to 65535. */
 export const port: Parse<number> = integer(1, PORT_MAX);
 
 /** Parses a Go duration, such as `1m30s`, and returns nanoseconds. */
@@ -78,10 +69,7 @@ export function ratio(text: string): number {
   return value;
 }
 
-/**
- * Parses a placement preference, such as `spread=node.labels.zone`, and returns the label to spread
- * over.
- */
+/** Parses a preference such as `spread=node.labels.zone`, and returns the label. */
 export function spread(text: string): string {
   const [, descriptor] = /^spread=([^\s=]+)$/.exec(text) ?? [];
   if (descriptor === undefined) {
@@ -146,11 +134,7 @@ export function constraint(text: string): string {
 
 const HOST_AND_PORT = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:/[\]]+)):(\d{1,5})$/;
 
-/**
- * Parses `host:port`. An IPv6 address must be in brackets.
- *
- * @returns undefined if the text is invalid
- */
+/** Parses `host:port`, with IPv6 in brackets. Returns undefined if the text is invalid. */
 export function parseHostAndPort(
   text: string,
 ): { readonly host: string; readonly port: number } | undefined {
@@ -177,10 +161,7 @@ export function hostAndPort(text: string): string {
 /** Default port of managers, the same as in Docker Swarm. */
 export const MANAGER_PORT = 2_377;
 
-/**
- * Parses a manager's address and adds the default port if needed. An IPv6 address without a port
- * needs no brackets.
- */
+/** Adds the default port if needed. An IPv6 address without a port needs no brackets. */
 export function managerAddress(text: string): string {
   if (parseHostAndPort(text) !== undefined) return text;
   const host = /^\[[^\]]*\]$/.test(text) ? text.slice(1, -1) : text;
@@ -202,11 +183,8 @@ const GOSSIP_KEY_BYTES: readonly number[] = [16, 24, 32];
 const GOSSIP_LABEL_BYTES_MAX = 255;
 
 /**
- * Validates a gossip key. Do not use this function as a flag parser: the commander library would
- * print the key in its error.
- *
- * @param what - Name of the flag or argument, for the error message.
- * @throws {CliError} if the key is invalid
+ * Throws a `CliError` that names `what` for an invalid key. Do not use it as a flag parser:
+ * commander would print the key in its error.
  */
 export function gossipKey(text: string, what: string): string {
   const bytes = parseBase64(text);

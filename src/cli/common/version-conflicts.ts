@@ -2,10 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { HttpError } from '../../io/http-client.ts';
 import { CliError } from './cli-error.ts';
 
-/**
- * Maximum number of attempts to update an API object despite version conflicts. Each conflict means
- * that another client's update succeeded.
- */
+/** Attempts despite version conflicts. Each conflict means that another update succeeded. */
 const ATTEMPTS_MAX = 20;
 
 /** API object with a version for optimistic locking. */
@@ -15,14 +12,10 @@ export interface Updatable {
   readonly PreviousSpec?: unknown;
 }
 
-/** Callbacks that read and update one versioned API object. */
 export interface Update<T extends Updatable, Result> {
   /** Name of the API object in error messages, such as `service web`. */
   readonly subject: string;
-  /**
-   * Rereads the API object after a version conflict. Uses the ID, because the name may now belong
-   * to another object.
-   */
+  /** Rereads the object by ID, because its name may now belong to another object. */
   readonly read: () => Promise<T>;
   /** Sends the update to the API, with the version index of `current` for optimistic locking. */
   readonly write: (current: T) => Promise<Result>;
@@ -62,10 +55,8 @@ export interface Change<T extends Updatable, Spec, Result> {
 }
 
 /**
- * Changes an API object's spec, and reapplies the change if another client updated the object
- * first.
- *
- * @throws {CliError} CONFLICT if the change would overwrite a value that the other client set
+ * Changes a spec, and reapplies the change if another client was first. Throws CONFLICT if that
+ * would overwrite a value that the other client set.
  */
 export async function changeSpec<T extends Updatable, Spec, Result>(
   seen: T,
@@ -91,9 +82,7 @@ function conflict(subject: string, cause: unknown): CliError {
   return new CliError({ code: 'CONFLICT' }, message, { cause });
 }
 
-/**
- * Recognizes a version conflict by swarmkit's message, because the API has no error code for it.
- */
+/** Recognizes a conflict by swarmkit's message, because the API has no error code for it. */
 function isOutOfSequence(error: unknown): boolean {
   return error instanceof HttpError && error.message.endsWith('update out of sequence');
 }
@@ -102,19 +91,13 @@ function hasSameSpecs(a: Updatable, b: Updatable): boolean {
   return isDeepStrictEqual([a.Spec, a.PreviousSpec], [b.Spec, b.PreviousSpec]);
 }
 
-/**
- * Checks whether writing the spec `ours` would drop a value that another writer added. `base` is
- * the original spec, and `theirs` is the other writer's spec.
- */
+/** Checks whether writing `ours` would drop a value that `theirs` added to `base`. */
 function overwrites(base: unknown, theirs: unknown, ours: unknown): boolean {
   const known = new Set([...leavesOf(base, ''), ...leavesOf(ours, '')]);
   return leavesOf(theirs, '').some((leaf) => !known.has(leaf));
 }
 
-/**
- * Flattens a spec into `path=value` strings for comparison. Paths omit array indexes, so the order
- * of array items is ignored.
- */
+/** Flattens a spec into `path=value` strings. Paths omit array indexes, so order is ignored. */
 function leavesOf(value: unknown, path: string): string[] {
   if (typeof value !== 'object' || value === null) return [`${path}=${JSON.stringify(value)}`];
   if (Array.isArray(value)) return value.map((item) => JSON.stringify(leavesOf(item, path).sort()));

@@ -2,10 +2,8 @@ import { InvalidArgumentError } from 'commander';
 import { shellWords } from '../../stack/command-words.ts';
 
 /**
- * Splits a command line into words, with a shell's rules for quotes and backslashes. Performs no
- * expansion.
- *
- * @throws {InvalidArgumentError} if a quote is not closed
+ * Splits by a shell's rules for quotes and backslashes, without expansion. Throws an
+ * `InvalidArgumentError` if a quote is not closed.
  */
 export function splitWords(text: string): string[] {
   const words = shellWords(text);

@@ -1,5 +1,4 @@
-// Block types and option codes of pcapng that the CLI reads. The agent writes pcapng in
-// little-endian byte order.
+// Block types and option codes of pcapng. The agent writes it in little-endian byte order.
 const SECTION_HEADER = 0x0a0d_0d0a;
 const ENHANCED_PACKET = 6;
 const INTERFACE_STATISTICS = 5;
@@ -7,10 +6,7 @@ const OPTION_COMMENT = 1;
 const ISB_IFDROP = 5;
 /** Size of the type and length fields that begin a pcapng block. */
 const BLOCK_HEADER_BYTES = 8;
-/**
- * Offset of the options in a pcapng statistics block, after the block header, interface ID and
- * timestamp.
- */
+/** Offset of the options in a statistics block, after the header, interface ID and timestamp. */
 const STATISTICS_OPTIONS = 20;
 /** Offset of the options in a section header, after the byte order, version and length. */
 const SECTION_OPTIONS = 24;
@@ -23,16 +19,11 @@ const OPTION_HEADER_BYTES = 4;
 export class CaptureBlocks {
   /** Number of captured Ethernet frames in the pcapng blocks received so far. */
   frames = 0;
-  /**
-   * Number of frames missing from the capture because the agent's buffer was full. The agent
-   * reports the number when the capture ends.
-   */
+  /** Frames lost because the agent's buffer was full. It reports them when the capture ends. */
   dropped = 0;
   /** Comments about the whole file. The list is BOUNDED by a few comments per node. */
   readonly notes: string[] = [];
-  /**
-   * Buffer for the incomplete last pcapng block. The buffer is BOUNDED by the size of one block.
-   */
+  /** Incomplete last block. The buffer is BOUNDED by the size of one block. */
   #rest = new Uint8Array(0);
 
   /** Appends a chunk of the pcapng stream and returns the pcapng blocks that are now complete. */

@@ -15,7 +15,6 @@ import { CaptureBlocks } from './capture-blocks.ts';
 /** Minimum and maximum number of bytes to capture per frame. The minimum is one Ethernet header. */
 const SNAPLEN_MIN = 14;
 const SNAPLEN_MAX = 262_144;
-/** Maximum value of `--since`. */
 const SINCE_MS_MAX = 600_000;
 
 const CAPTURE_FLAGS = [
@@ -53,7 +52,6 @@ Examples:
   weft capture --failed web.1 -w web1.pcapng   the last minute of a failed task
 `;
 
-/** Defines `weft capture`. */
 export function fillCapture(command: WeftCommand, cli: Cli): void {
   command
     .argument('[network]', 'Network name or ID; optional with --since')

@@ -7,7 +7,6 @@ import type { Cli, WeftCommand } from '../common/command.ts';
 /** Loopback address for each address that stands for all interfaces. */
 const LOOPBACK_OF: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::': '::1' };
 
-/** Defines `weft dashboard`. */
 export function fillDashboard(command: WeftCommand, { client, terminal }: Cli): void {
   command
     .option('-q, --quiet', 'Only print the URL')

@@ -26,7 +26,6 @@ const DOCTOR_FLAGS = [
 ];
 type DoctorOptions = Parsed<typeof DOCTOR_FLAGS>;
 
-/** Defines `weft doctor`. */
 export function fillDoctor(command: WeftCommand, cli: Cli): void {
   command
     .addFlags(DOCTOR_FLAGS)

@@ -60,7 +60,6 @@ export interface SharedFlags {
   readonly format?: string | undefined;
 }
 
-/** Adds the {@link RecordFlags} to a command. */
 export function addRecordFlags(command: WeftCommand): void {
   command
     .optionsGroup('Options that query the records of the whole cluster:')
@@ -77,7 +76,6 @@ export function addRecordFlags(command: WeftCommand): void {
   for (const outcome of OUTCOME_TERMS) command.option(`--${outcome}`, OUTCOME_FLAGS[outcome]);
 }
 
-/** Checks whether any of the {@link RecordFlags} is given. */
 export function wantsRecords(flags: RecordFlags): boolean {
   const names = ['history', 'follow', ...OUTCOME_TERMS, ...VALUE_TERMS] as const;
   return names.some((name) => name !== 'network' && Boolean(flags[name]));

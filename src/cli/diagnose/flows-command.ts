@@ -12,7 +12,6 @@ import { listFormat, printRecords, shortId } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
 import { addRecordFlags, type RecordFlags, showRecords, wantsRecords } from './flow-records.ts';
 
-/** Default number of flows that `weft flows` shows (`--limit`). */
 const LIMIT_DEFAULT = 1_000;
 /** Maximum number of flows in one response of the agent. */
 const PAGE_MAX = 1_000;
@@ -42,7 +41,6 @@ const FLOWS_FLAGS = [
 ];
 type FlowsOptions = Parsed<typeof FLOWS_FLAGS> & RecordFlags;
 
-/** Defines `weft flows`. */
 export function fillFlows(command: WeftCommand, cli: Cli): void {
   command
     .addFlags(FLOWS_FLAGS)
@@ -71,10 +69,7 @@ async function showFlows(cli: Cli, options: FlowsOptions): Promise<void> {
   }
 }
 
-/**
- * Reads the agent's flow table page by page. Reads one flow more than `--limit`, so the caller can
- * detect truncation.
- */
+/** Reads the table by pages, and one flow more than `--limit`, which reveals a truncation. */
 async function readFlows(
   cli: Cli,
   options: FlowsOptions,

@@ -16,7 +16,6 @@ interface Flags {
   readonly format?: string;
 }
 
-/** Defines `weft rules`. */
 export function fillRules(command: WeftCommand, cli: Cli): void {
   command
     .command('ls')

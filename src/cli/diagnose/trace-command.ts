@@ -25,7 +25,6 @@ const TRACE_FLAGS = [
 ];
 type TraceOptions = Parsed<typeof TRACE_FLAGS>;
 
-/** Defines `weft trace`. */
 export function fillTrace(command: WeftCommand, cli: Cli): void {
   command
     .argument(

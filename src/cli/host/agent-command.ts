@@ -7,15 +7,9 @@ import { commaList, flag, repeatable } from '../common/flags.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { managerAddress, nonEmpty, pair, subnet } from '../common/values.ts';
 
-/** Function that runs an agent until the agent is stopped. */
 export type RunAgent = (options: AgentOptions) => Promise<void>;
 
-/**
- * Returns the function that defines the `weft agent` command. The flag validation module loads only
- * when the command runs, which keeps `--help` fast.
- *
- * @param runAgent - Function that runs the agent with the validated options.
- */
+/** Defines `weft agent`. The validation loads only when it runs, which keeps `--help` fast. */
 export function agentCommand(runAgent: RunAgent): (command: WeftCommand, cli: Cli) => void {
   return (command, { terminal }) => {
     addAgentFlags(command, terminal.hostname);
@@ -28,12 +22,7 @@ export function agentCommand(runAgent: RunAgent): (command: WeftCommand, cli: Cl
   };
 }
 
-/**
- * Returns the options with which `weft agent` would run on this host.
- *
- * @param flags - Flags of `weft agent`, such as `['--config', path]`.
- * @throws {CliError} if a flag or the configuration file is invalid
- */
+/** Returns the options of `weft agent` with these flags. Throws if they or the file are wrong. */
 export async function configuredAgentOptions(
   terminal: Terminal,
   flags: readonly string[] = [],

@@ -15,7 +15,6 @@ import { isMistypedIpv4, type Pair, PORT_MAX, parseHostAndPort } from '../common
 
 /** Maximum length of a socket path: `sun_path` of unix(7) without the terminating zero. */
 const SOCKET_PATH_BYTES_MAX = 107;
-/** Default socket of the Docker Engine. */
 const ENGINE_SOCKET_PATH = '/var/run/docker.sock';
 /** Pattern of one hostname label: letters, digits and hyphens (RFC 1123, section 2.1). */
 const HOSTNAME_LABEL = '[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?';
@@ -35,10 +34,7 @@ const NETNS_PREFIX = /^weft-[a-z0-9-]{0,20}$/;
 
 /** Pattern of the kind or name of a generic resource, such as NVIDIA-GPU or GPU-4be8. */
 const RESOURCE_WORD = /^[A-Za-z0-9][A-Za-z0-9_.:-]{0,127}$/;
-/**
- * Maximum number of `--label` flags, and of `--generic-resource` flags. The limit keeps small the
- * node description that the agent sends to the manager.
- */
+/** Maximum of `--label` and of `--generic-resource`, which keeps the node's description small. */
 const LABELS_MAX = 256;
 
 const pair: z.ZodType<Pair> = z.tuple([z.string(), z.string()]);

@@ -18,7 +18,6 @@ const FALSE = /^(false|no|off)$/i;
 /** Pattern of a text with a second `name=` after a comma. */
 const SEVERAL_PAIRS = /,\s*[^\s=,]+=/;
 
-/** Result of combining the flags with the configuration file. */
 export interface EffectiveSettings {
   readonly options: AgentOptions;
   /** File and line, by camel-case flag name, of the values that come from the file. */

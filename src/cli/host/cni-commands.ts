@@ -43,7 +43,6 @@ const UNINSTALL_FLAGS = [
 ];
 type UninstallOptions = Parsed<typeof UNINSTALL_FLAGS>;
 
-/** Defines `weft cni` and its subcommands. */
 export function fillCni(cni: WeftCommand, { terminal }: Cli): void {
   cni
     .command('install')

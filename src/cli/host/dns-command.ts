@@ -18,7 +18,6 @@ const DNS_FLAGS = [
 ];
 type DnsFlags = Parsed<typeof DNS_FLAGS>;
 
-/** Defines `weft dns`. */
 export function fillDns(command: WeftCommand, cli: Cli): void {
   command
     .argument(
@@ -92,12 +91,7 @@ interface Stub {
   readonly port: number;
 }
 
-/**
- * Returns instructions that make the host resolve weft names, tailored to the DNS software on the
- * host.
- *
- * @param report - Response of `GET /weft/names`.
- */
+/** Returns instructions that make the host resolve weft's names, tailored to its DNS software. */
 export function dnsGuide({ addresses = [], host = {} }: NamesReport): string {
   const own = addresses.find(({ network }) => network === undefined);
   const stub = parseHostAndPort(own?.address ?? '');

@@ -19,7 +19,6 @@ const CREATE_FLAGS = [
 ];
 type CreateOptions = Parsed<typeof CREATE_FLAGS>;
 
-/** Defines `weft docker-plugin` and its subcommands. */
 export function fillDockerPlugin(plugin: WeftCommand, cli: Cli): void {
   plugin
     .command('create')

@@ -21,7 +21,6 @@ type EndpointsOptions = Parsed<typeof ENDPOINTS_FLAGS>;
 /** Text in the NETWORK column of `weft endpoints --digest` for the row that covers all networks. */
 const ALL = '(all)';
 
-/** Defines `weft endpoints`. */
 export function fillEndpoints(command: WeftCommand, cli: Cli): void {
   command
     .addFlags(ENDPOINTS_FLAGS)

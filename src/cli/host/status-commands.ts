@@ -15,7 +15,6 @@ interface FormatOptions {
   readonly format?: string;
 }
 
-/** Defines `weft status`. */
 export function fillStatus(command: WeftCommand, cli: Cli): void {
   command
     .addFlags(formatOption(['json'], 'json', SHORT_FORMAT))
@@ -26,7 +25,6 @@ export function fillStatus(command: WeftCommand, cli: Cli): void {
     });
 }
 
-/** Defines `weft version`. */
 export function fillVersion(command: WeftCommand, cli: Cli): void {
   command
     .addFlags(formatOption(['json'], 'json', SHORT_FORMAT))
@@ -151,10 +149,7 @@ function dataPlaneSection({ dataPlane }: AgentStatus): string {
   ]);
 }
 
-/**
- * Returns the `weft status` rows for kernel offloads: one for all enabled offloads, and one per
- * disabled offload.
- */
+/** Returns one row for all enabled offloads, and one per disabled offload. */
 function offloadRows(
   offloads: NonNullable<AgentStatus['dataPlane']>['offloads'] = [],
 ): [label: string, value: string | undefined][] {
@@ -226,10 +221,7 @@ function blockedPortsSection({ paths = [], peers = [] }: AgentStatus): string {
   return `${heading}\n${formatTable(['PEER', 'VTEP', 'PORT', 'ADVICE'], rows)}`;
 }
 
-/**
- * Formats the `weft status` table of encrypted channels to other nodes. Omits idle channels,
- * because most peers need none.
- */
+/** Formats the encrypted channels. Omits idle ones, because most peers need none. */
 function sessionsSection({ sessions = [] }: AgentStatus): string {
   const rows = sessions
     .filter(({ state }) => state !== 'idle')
@@ -277,10 +269,7 @@ function tasksSection({ tasks = [] }: AgentStatus): string {
   return `Tasks\n${formatTable(['ID', 'NAME', 'STATE', 'PID', 'ERROR'], rows)}`;
 }
 
-/**
- * Formats the containers that have `weft.*` labels, with any problems that keep them from joining
- * their services.
- */
+/** Formats the containers with `weft.*` labels, and what keeps them out of their services. */
 function discoveredSection({ labelled = [] }: AgentStatus): string {
   if (labelled.length === 0) return '';
   const rows = labelled.map(({ id = '', name = '', problems = [], ...where }) => [
@@ -331,10 +320,7 @@ function repairsSection({ failedRepairs = [] }: AgentStatus): string {
   return `${heading}\n${formatTable(['PART', 'ATTEMPTS', 'ERROR'], rows)}`;
 }
 
-/**
- * Formats the addresses on which the DNS server cannot listen, for example because another process
- * uses them.
- */
+/** Formats the addresses on which the DNS server cannot listen. */
 function namesSection({ names = [] }: AgentStatus): string {
   const rows = names.flatMap(({ address = '', network = '(this host)', failure }) =>
     failure === undefined ? [] : [[address, network, failure]],
@@ -353,10 +339,7 @@ function section(
   return known.length === 0 ? '' : `${heading}\n${formatPairs(known)}`;
 }
 
-/**
- * Formats the data plane's nonzero counters for `weft status`. There are too many counters to show
- * them all.
- */
+/** Formats only the nonzero counters, because there are too many to show them all. */
 function formatCounts(counts: Readonly<Record<string, number>> | undefined): string | undefined {
   if (counts === undefined) return undefined;
   const parts = Object.entries(counts)
@@ -365,10 +348,7 @@ function formatCounts(counts: Readonly<Record<string, number>> | undefined): str
   return parts.length === 0 ? 'none' : parts.join(', ');
 }
 
-/**
- * Prints the versions of the client and the agent. If the agent is unreachable, prints the client's
- * version and then throws.
- */
+/** If the agent is unreachable, prints the client's version and then throws. */
 async function showVersion(cli: Cli, format: string | undefined): Promise<void> {
   const client = { Version: packageVersion() };
   try {
@@ -384,10 +364,7 @@ async function showVersion(cli: Cli, format: string | undefined): Promise<void> 
   }
 }
 
-/**
- * Reads the agent's version. Only managers serve `/version`, so workers fall back to
- * `/weft/status`.
- */
+/** Only managers serve `/version`, so workers fall back to `/weft/status`. */
 async function serverVersion(cli: Cli): Promise<SystemVersion> {
   try {
     return await cli.client().version();

@@ -11,10 +11,7 @@ import type { Flag } from '../common/flags.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { formatTable } from './table.ts';
 
-/**
- * Definition of the `--format` flag that also accepts `-f`. As in Docker, only commands without
- * `--filter` use this short form.
- */
+/** As in Docker, only commands without `--filter` accept `-f` for `--format`. */
 export const SHORT_FORMAT = '-f, --format <format>';
 /** Prefix of a `--format` template that prints a table. */
 const TABLE = /^table(?=\s|\{\{)/;
@@ -22,10 +19,7 @@ const TABLE = /^table(?=\s|\{\{)/;
 /** Key of a row's labels. The key is a symbol, so `--format json` does not print the labels twice. */
 export const LABELS: unique symbol = Symbol('labels');
 
-/**
- * One row of a listing such as `service ls`. Maps Docker's field names to cell texts, as `--format
- * json` prints them.
- */
+/** Row of a listing: cell texts by Docker's field names, as `--format json` prints them. */
 export type Row = Readonly<Record<string, string | boolean>> & {
   readonly ID?: string;
   readonly [LABELS]?: Labels;
@@ -37,10 +31,8 @@ export function isTable(format: string | undefined): boolean {
 }
 
 /**
- * Creates the `--format` flag of a command.
- *
- * @param words - Named formats that the command supports besides templates, such as `json`.
- * @param flags - Names of the flag. Include `-f` if the equivalent Docker command does.
+ * Creates a `--format` flag that takes templates and `words`, such as `json`. `flags` includes `-f`
+ * if the equivalent Docker command does.
  */
 export function formatOption(
   words: readonly string[],
@@ -104,20 +96,15 @@ export function writeRows(
   });
 }
 
-/**
- * Returns the `.Label "name"` method, with which a `--format` template reads one label of a row, as
- * in Docker.
- */
+/** Returns the method `.Label "name"`, with which a template reads one label, as in Docker. */
 function methodsOf({ [LABELS]: labels }: Row): object {
   if (labels === undefined) return {};
   return { Label: (name: string) => (Object.hasOwn(labels, name) ? labels[name] : '') };
 }
 
 /**
- * Prints API objects with the Go template from `--format`. A field that an object omits prints as
- * empty.
- *
- * @throws {CliError} if the template uses a field that no type in the API has
+ * Prints API objects with a Go template. An omitted field prints as empty, but one that no type in
+ * the API has throws a `CliError`.
  */
 export async function writeObjects(
   terminal: Terminal,
@@ -157,11 +144,7 @@ function makeTemplate(format: string, options: TemplateOptions): GoTemplate {
   return new GoTemplate(templateOf(format), options);
 }
 
-/**
- * Executes the Go template from `--format` on one row or API object.
- *
- * @throws {CliError} if the data does not fit the template
- */
+/** @throws {CliError} if the data does not fit the template */
 function execute(template: GoTemplate, data: unknown): string {
   try {
     return template.execute(data);
@@ -195,10 +178,7 @@ export function writeData(terminal: Terminal, text: string): void {
   else terminal.writeRaw(text);
 }
 
-/**
- * Builds the heading line for `--format table`. Executes the row template with each field set to
- * its column heading.
- */
+/** Builds the heading line: executes the row's template with each field set to its heading. */
 function headingOf(format: string, headings: ReadonlyMap<string, string>): string {
   const template = new GoTemplate(templateOf(format), {
     functions: HEADING_FUNCTIONS,
@@ -212,10 +192,7 @@ function headingOf(format: string, headings: ReadonlyMap<string, string>): strin
 /** Pattern of the start of a word inside a field name, as in `CreatedAt` and `TLSStatus`. */
 const WORD_START = /(?<=[a-z\d])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z]{2})/g;
 
-/**
- * Go template functions for the heading line of `--format table`. Each function except `pad`
- * returns its first argument unchanged.
- */
+/** Template functions for the heading line. All but `pad` return their first argument. */
 const HEADING_FUNCTIONS: TemplateFunctions = Object.fromEntries(
   Object.entries(DOCKER_FUNCTIONS).map(([name, own]) => [
     name,

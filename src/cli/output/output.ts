@@ -17,19 +17,16 @@ import {
 } from './format-flag.ts';
 import { formatTable } from './table.ts';
 
-/** Output flags of a command that prints a list. */
 export interface ListOptions {
   /** Output format: `table`, `json` or a Go template. */
   readonly format?: string;
   readonly quiet?: boolean;
 }
 
-/** Flags of a command that prints a list and has `--filter`. */
 export interface FilteredListOptions extends ListOptions {
   readonly filter: readonly Pair[];
 }
 
-/** Output flags of an `inspect` command. */
 export interface InspectOptions {
   /** Output format: `json`, `pretty` or a Go template. */
   readonly format?: string;
@@ -70,10 +67,7 @@ export function printList(
   }
 }
 
-/**
- * Prints API objects as an indented JSON array (like `docker inspect`), as JSON lines, or with a Go
- * template.
- */
+/** Prints an indented JSON array (like `docker inspect`), JSON lines, or a Go template. */
 export async function printObjects(
   terminal: Terminal,
   objects: readonly unknown[],
@@ -95,11 +89,7 @@ interface Inspected<T> {
   readonly toPretty?: (object: T) => string | Promise<string>;
 }
 
-/**
- * Reads and prints the API objects whose names or IDs the user gave to an `inspect` command.
- *
- * @throws {CliError} after printing, if some objects do not exist
- */
+/** Reads and prints the objects of an `inspect` command. Then throws if some do not exist. */
 export async function inspectEach<T>(
   terminal: Terminal,
   references: readonly string[],
@@ -121,12 +111,7 @@ export async function inspectEach<T>(
   }
 }
 
-/**
- * Prints flows, endpoints or similar items from the agent as JSON lines, with a Go template, or as
- * a table.
- *
- * @param format - Output format: `table`, `json` or a Go template.
- */
+/** Prints flows, endpoints or similar items as a `table`, as `json` lines or with a template. */
 export async function printRecords<T>(
   terminal: Terminal,
   records: readonly T[],
@@ -179,7 +164,6 @@ export function shortId(id: string): string {
   return id.slice(0, SHORT_ID_LENGTH);
 }
 
-/** Converts the first letter to upper case. */
 export function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }

@@ -13,10 +13,7 @@ interface PortRange {
   readonly published: number;
   readonly target: number;
   readonly length: number;
-  /**
-   * Increment of the target port across a range of published ports: 0 or 1. Undefined for a range
-   * of one port.
-   */
+  /** Increment of the target port across the range: 0 or 1. Undefined for a single port. */
   readonly step: number | undefined;
   /** Restriction of the ports, as fields of `--publish`. Empty for open ports. */
   readonly limits: string;

@@ -13,7 +13,6 @@ import { capitalize } from './output.ts';
 /** Lines of a `--pretty` text. A line that is false or undefined is left out. */
 export type Lines = readonly (string | false | undefined | Lines)[];
 
-/** Joins lines into a text, with a newline after each. */
 export function joinLines(lines: Lines): string {
   return lines
     .map((line) => (typeof line === 'string' ? `${line}\n` : joinLines(line || [])))

@@ -12,11 +12,7 @@ import { binarySize, goDuration } from './go-values.ts';
 import { age, capitalize } from './output.ts';
 import { entryLines, joinLines, type Lines, lineIfSet, section } from './pretty-objects.ts';
 
-/**
- * Formats a service as `docker service inspect --pretty` does.
- *
- * @param networkNames - Names of the cluster's networks by ID.
- */
+/** Formats a service as `docker service inspect --pretty` does. `networkNames` is by ID. */
 export function prettyService(
   service: Service & { readonly Autoscaling?: ScalingStatus },
   networkNames: ReadonlyMap<string | undefined, string | undefined>,

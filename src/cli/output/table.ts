@@ -6,11 +6,8 @@ const CELL_WIDTH_MIN = 10;
 const CELL_GAP = 3;
 
 /**
- * Formats a table as Docker does. Each column is as wide as its longest cell plus a gap. The table
- * has no borders and no trailing spaces.
- *
- * @param rows - Rows with one cell per header.
- * @returns the lines, each ending with a newline
+ * Formats a table as Docker does: each column is as wide as its longest cell plus a gap. It has no
+ * borders and no trailing spaces, and each line ends with a newline.
  */
 export function formatTable(
   headers: readonly string[],
@@ -29,11 +26,7 @@ export function formatTable(
     .join('');
 }
 
-/**
- * Formats `name: value` pairs, one per line, with the values aligned.
- *
- * @param indent - Prefix of every line.
- */
+/** Formats `name: value` pairs, one per line, with the values aligned. */
 export function formatPairs(
   pairs: readonly (readonly [name: string, value: string])[],
   indent = ' ',

@@ -7,10 +7,8 @@ import type { Service, Task } from '../common/docker-types.ts';
 import { assessConvergence, type Convergence } from './convergence.ts';
 
 /**
- * Computes the progress of the canary tasks, and of the old tasks that scaling has added. Skips
- * failing old tasks, which the update may be meant to repair.
- *
- * @param upToDate - Tasks with the new spec.
+ * Computes the progress of the canary tasks (`upToDate`), and of the old tasks that scaling has
+ * added. Skips failing old tasks, which the update may be meant to repair.
  */
 export function assessCanary(
   service: Service,
@@ -35,11 +33,7 @@ export function marked(name: string): string {
   return `${name} (canary)`;
 }
 
-/**
- * Stops the wait for a canary that has failed and waits for a decision.
- *
- * @throws {CliError} if a canary task has exited, and no replacement runs
- */
+/** Ends the wait with a `CliError` if a canary task has exited, and no replacement runs. */
 export function refuseFailedCanary({ Spec, UpdateStatus }: Service, { slots }: Convergence): void {
   if (UpdateStatus?.State !== 'paused') return;
   const failed = slots.find(({ isDone, ended }) => !isDone && ended.length > 0);
@@ -50,10 +44,7 @@ export function refuseFailedCanary({ Spec, UpdateStatus }: Service, { slots }: C
   );
 }
 
-/**
- * Refuses `--canary none` during a canary. The flag would continue the update, but a user could
- * mean the opposite.
- */
+/** Refuses `--canary none`, which would continue the update. A user could mean the opposite. */
 export function refuseRunningCanary({ Spec, UpdateStatus }: Service): void {
   if (UpdateStatus?.Canary === undefined) return;
   throw refused(

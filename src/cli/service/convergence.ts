@@ -8,27 +8,17 @@ export interface SlotProgress {
   /** Task slot number, or node ID for a global service. */
   readonly name: string;
   readonly state: string;
-  /**
-   * Error message of the latest failed or blocked task in this service slot. Empty if there is
-   * none.
-   */
+  /** Error of the slot's latest failed or blocked task. Empty if there is none. */
   readonly error: string;
   /** True if the slot's task has the service's current spec. */
   readonly isUpToDate: boolean;
   readonly isDone: boolean;
-  /**
-   * True if the task in this service slot failed and has no replacement. This is briefly true after
-   * every task failure.
-   */
+  /** True if the task failed and has no replacement, as is briefly so after every failure. */
   readonly isLost: boolean;
-  /**
-   * IDs of this slot's failed, rejected or completed tasks. Tasks with an older service spec are
-   * excluded.
-   */
+  /** IDs of the slot's failed, rejected or completed tasks that have the current spec. */
   readonly ended: readonly string[];
 }
 
-/** Progress of a service's tasks toward its desired state. */
 export interface Convergence {
   readonly desired: number;
   readonly done: number;
@@ -78,10 +68,7 @@ export function assessConvergence(
   return { desired, done, isConverged: done === desired && (desired > 0 || !isGlobalMode), slots };
 }
 
-/**
- * Checks whether a task belongs to the job's current iteration. An update starts a new iteration,
- * so earlier completions do not count.
- */
+/** An update starts a new iteration of a job, so earlier completions do not count. */
 function isOfThisRun(service: Service, task: Task): boolean {
   const desired = service.JobStatus?.JobIteration?.Index ?? 0;
   return (task.JobIteration?.Index ?? 0) === desired;
@@ -138,10 +125,7 @@ function slotProgress(
   };
 }
 
-/**
- * Checks whether a task has the service's current spec. A running task with an older spec still
- * awaits replacement.
- */
+/** A running task with an older spec still awaits replacement. */
 function hasSpecOf(service: Service, task: Task): boolean {
   if (task.Spec === undefined) return true;
   const [actual, desired] = [task.Spec, service.Spec?.TaskTemplate].map((spec) => ({

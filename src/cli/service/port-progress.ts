@@ -4,35 +4,20 @@ import { mapInBatches } from '../common/batches.ts';
 import type { Service } from '../common/docker-types.ts';
 import { isGlobal, isJob, replicasOf } from '../spec/service-mode.ts';
 
-/**
- * Interval between polls while the CLI waits for a service's tasks to listen on the published
- * ports.
- */
+/** Interval between polls while the CLI waits for tasks to listen on the published ports. */
 const POLL_MS = 250;
-/**
- * Maximum number of polls (15 s in total) to wait for a service's tasks to listen on the published
- * ports.
- */
+/** Maximum number of polls (15 s) until a port accepts connections. */
 const FIRST_POLLS = 60;
-/**
- * Maximum number of polls (3 s in total) to wait for a service's other published ports once one
- * accepts connections.
- */
+/** Maximum number of polls (3 s) for the other ports after that. */
 const REST_POLLS = 12;
 
-/**
- * Describes the published ports on which a task does not listen. Returns an empty string if there
- * are none.
- */
+/** Describes the published ports on which a task does not listen, or returns ''. */
 export function closedPortsText(ports: readonly string[] = []): string {
   if (ports.length === 0) return '';
   return `no listener on port ${ports.join(', ')}/tcp`;
 }
 
-/**
- * Returns, by task ID, the published ports on which each task of the given services does not
- * listen.
- */
+/** Returns, by task ID, the published ports on which the services' tasks do not listen. */
 export async function readClosedPorts(
   client: AgentClient,
   services: readonly string[],
@@ -90,10 +75,7 @@ function isClosed({ closedPorts = [] }: Endpoint, port: number): boolean {
   });
 }
 
-/**
- * Reads the network endpoints of a service's tasks. Returns undefined if the agent cannot report
- * them.
- */
+/** Returns undefined if the agent cannot report the endpoints. */
 async function readEndpoints(
   client: AgentClient,
   service: string,
@@ -103,10 +85,7 @@ async function readEndpoints(
   return answer?.endpoints;
 }
 
-/**
- * Ignores HTTP status 404 and 503 from the agent, and rethrows other errors. An older agent may
- * lack the endpoints API, and any agent may not know the service yet.
- */
+/** Ignores 404 and 503: an older agent lacks the route, and any may not know the service yet. */
 function ignoreAbsence(error: unknown): undefined {
   if (isNotFound(error) || isUnavailable(error)) return undefined;
   throw error;

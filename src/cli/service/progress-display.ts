@@ -2,16 +2,10 @@ import type { Service } from '../common/docker-types.ts';
 import type { Terminal } from '../common/terminal.ts';
 import type { Convergence } from './convergence.ts';
 
-/**
- * Maximum number of per-task progress lines. Larger services show only the total (Docker's
- * `maxProgressBars`).
- */
+/** Services with more tasks show only the total (Docker's `maxProgressBars`). */
 const TASK_LINES_MAX = 20;
 
-/**
- * Display of a service's convergence progress. Redraws in place on a terminal, and otherwise prints
- * one line per change.
- */
+/** Redraws a service's progress in place on a terminal, or else prints one line per change. */
 export class ProgressDisplay {
   readonly #terminal: Terminal;
   readonly #isQuiet: boolean;
@@ -30,10 +24,7 @@ export class ProgressDisplay {
     else this.#append(progress);
   }
 
-  /**
-   * Reports that a failed update is being rolled back, with the wording of Docker's client
-   * (`progress.go`).
-   */
+  /** Reports the rollback of a failed update, in the words of Docker's client (`progress.go`). */
   noteRollback({ UpdateStatus }: Service): void {
     const { State = '', Message = '' } = UpdateStatus ?? {};
     const message = State.startsWith('rollback_')

@@ -3,7 +3,6 @@ import { type AgentClient, isNotFound } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Terminal } from '../common/terminal.ts';
 
-/** Interval between polls of the nodes' confirmations. */
 const POLL_MS = 100;
 /** Default timeout of the confirmations. It covers an agent's restart on a busy host. */
 const CONFIRM_TIMEOUT_MS = 30_000;

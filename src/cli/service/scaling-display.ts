@@ -30,11 +30,7 @@ export async function withScaling(
   }
 }
 
-/**
- * Returns the spec of a service whose number of replicas users may set.
- *
- * @throws {CliError} if the service has a range of replicas
- */
+/** Returns `spec`, or throws a `CliError` if the service has a range of replicas. */
 export function refuseAutoscaled(spec: ServiceSpec): ServiceSpec {
   const range = readPolicies(spec.Labels).replicas;
   if (range === undefined) return spec;

@@ -64,7 +64,6 @@ const LIST_FLAGS = [
 ];
 type ServiceListOptions = Parsed<typeof LIST_FLAGS>;
 
-/** Defines `weft service` and its subcommands. */
 export function fillService(service: WeftCommand, cli: Cli): void {
   addCreateCommand(service, cli);
   addListCommands(service, cli);
@@ -149,8 +148,7 @@ export async function showServices(
   options: ListOptions & { readonly trunc: boolean },
 ): Promise<void> {
   const client = cli.client();
-  // Before Engine API 1.41, managers report no task counts, so the CLI counts each service's tasks
-  // itself.
+  // Before Engine API 1.41, managers report no task counts, so the CLI counts the tasks itself.
   const isCounted = services.every((service) => service.ServiceStatus !== undefined);
   const tasks = isCounted ? [] : await client.tasks({ 'desired-state': ['running'] });
   const rows = services
@@ -203,10 +201,7 @@ function formatReplicas(service: Service, status: ServiceStatus): string {
   return max > 0 ? `${count} (max ${max} per node)` : count;
 }
 
-/**
- * Prints a table of the given services' tasks. Reports unknown service names as errors after the
- * table.
- */
+/** Prints a table of the services' tasks. Reports unknown services as errors after it. */
 async function listTasks(
   cli: Cli,
   references: readonly string[],

@@ -10,7 +10,6 @@ import { withNetworks } from '../spec/network-flags.ts';
 import { withRules } from '../spec/rule-flags.ts';
 import { waitForService } from './service-progress.ts';
 
-/** Defines `weft service create`. */
 export function addCreateCommand(service: WeftCommand, cli: Cli): void {
   service
     .command('create')

@@ -26,7 +26,6 @@ const LOGS_FLAGS = [
 ];
 type LogsOptions = Parsed<typeof LOGS_FLAGS>;
 
-/** Defines `weft service logs`. */
 export function addLogsCommand(service: WeftCommand, cli: Cli): void {
   service
     .command('logs')
@@ -87,10 +86,7 @@ class LinePrefixes {
   readonly #client: AgentClient;
   readonly #names: Names;
   readonly #options: LogsOptions;
-  /**
-   * Cache of log line prefixes by task ID. The cache is BOUNDED by the tasks that appear in the
-   * log.
-   */
+  /** Prefixes by task ID. The cache is BOUNDED by the tasks that appear in the log. */
   readonly #prefixes = new Map<string, string>();
 
   constructor(client: AgentClient, names: Names, options: LogsOptions) {
@@ -129,10 +125,7 @@ class LinePrefixes {
     return this.#options.taskIds ? `${name}.${id}` : name;
   }
 
-  /**
-   * Reads a task from the API. Returns undefined if the task no longer exists, so that its log
-   * lines are still shown.
-   */
+  /** Returns undefined if the task no longer exists, so that its lines are still shown. */
   async #task(taskId: string): Promise<Task | undefined> {
     try {
       return await this.#client.task(taskId);
@@ -148,10 +141,7 @@ class LinePrefixes {
  * holds the stream type, three zero bytes, and the big-endian payload length.
  */
 const FRAME_HEADER_BYTES = 8;
-/**
- * Maximum payload of a frame in Docker's multiplexed log stream. Docker sends at most 16 KiB per
- * frame, so a far larger length indicates another format.
- */
+/** Docker sends at most 16 KiB per frame, so a far larger length indicates another format. */
 const FRAME_PAYLOAD_BYTES_MAX = 4 * 1024 * 1024;
 const STREAMS: ReadonlyMap<number, LogStream> = new Map([
   [0, 'stdout'],
@@ -161,36 +151,24 @@ const STREAMS: ReadonlyMap<number, LogStream> = new Map([
 
 export type LogStream = 'stdout' | 'stderr';
 
-/**
- * One frame of Docker's multiplexed log stream, with text that a task wrote to stdout or stderr.
- */
+/** One frame of Docker's multiplexed log stream. */
 export interface LogFrame {
   readonly stream: LogStream;
   readonly text: string;
 }
 
-/** Error for a log stream that is not in Docker's multiplexed format. */
 export class LogFrameError extends Error {
   override readonly name = 'LogFrameError';
   readonly detail: { readonly code: 'BAD_LOG_FRAME' } = { code: 'BAD_LOG_FRAME' };
 }
 
-/**
- * Parser that extracts frames from Docker's multiplexed log stream, regardless of chunk boundaries.
- */
+/** Extracts the frames of a multiplexed log stream, regardless of chunk boundaries. */
 export class LogDemultiplexer {
-  /**
-   * Buffer for the incomplete last log frame. The buffer is BOUNDED by one frame plus one chunk.
-   */
+  /** Incomplete last frame. The buffer is BOUNDED by one frame plus one chunk. */
   #pending: Uint8Array = new Uint8Array();
   readonly #decoder = new TextDecoder();
 
-  /**
-   * Appends the next chunk of Docker's multiplexed log stream.
-   *
-   * @returns the log frames that the chunk completes, in order
-   * @throws {LogFrameError} if a frame header is invalid
-   */
+  /** Returns the frames that `chunk` completes. An invalid header throws a `LogFrameError`. */
   push(chunk: Uint8Array): LogFrame[] {
     const bytes = concat(this.#pending, chunk);
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
@@ -215,11 +193,7 @@ export class LogDemultiplexer {
     return frames;
   }
 
-  /**
-   * Checks that the log stream ended on a frame boundary.
-   *
-   * @throws {LogFrameError} if the stream ended in the middle of a frame
-   */
+  /** @throws {LogFrameError} if the stream ended in the middle of a frame */
   end(): void {
     if (this.#pending.length > 0) {
       throw new LogFrameError('Cannot read the log: it ended in the middle of a frame');
@@ -235,7 +209,6 @@ function concat(first: Uint8Array, second: Uint8Array): Uint8Array {
   return bytes;
 }
 
-/** Parsed line of a service's log. */
 export interface LogLine {
   /** Timestamp of the log line in RFC 3339 format. Empty without `--timestamps`. */
   readonly timestamp: string;
@@ -246,12 +219,7 @@ export interface LogLine {
   readonly message: string;
 }
 
-/**
- * Parses a log line in the format of Docker's `details` option: `[timestamp ]key=value,key=value
- * message`.
- *
- * @returns undefined if the line has no task ID
- */
+/** Parses Docker's `[timestamp ]key=value,key=value message`. Undefined without a task ID. */
 export function parseLogLine(text: string, hasTimestamp: boolean): LogLine | undefined {
   const timestampLength = hasTimestamp ? text.indexOf(' ') : 0;
   const timestamp = text.slice(0, Math.max(0, timestampLength));
@@ -274,10 +242,7 @@ export function parseLogLine(text: string, hasTimestamp: boolean): LogLine | und
   return { timestamp, taskId, nodeId, attributes, message: rest.slice(split + 1) };
 }
 
-/**
- * Decodes a URL-escaped key or value from a log line's details, as Docker's client does
- * (`ParseLogDetails`).
- */
+/** Decodes a URL-escaped key or value, as Docker's client does (`ParseLogDetails`). */
 function decode(text: string): string {
   try {
     return decodeURIComponent(text.replaceAll('+', ' '));

@@ -12,12 +12,8 @@ import { ProgressDisplay } from './progress-display.ts';
 import { waitForRules } from './rule-progress.ts';
 import { STALL_TIMEOUT_MS, StallDetector } from './stall-detector.ts';
 
-/** Interval between polls of a service's tasks. */
 const POLL_MS = 250;
-/**
- * Minimum number of consecutive polls (about a second) that must find a service converged before
- * the CLI reports success.
- */
+/** Number of polls in a row (about a second) that must find a service converged. */
 const STABLE_POLLS = 4;
 /** Maximum number of polls (2 s) to wait for the replacement of a failed task. */
 const LOST_POLLS = 8;
@@ -33,7 +29,6 @@ const NS_PER_MS = 1e6;
 /** Scheduling error of a container task if no node has an engine. */
 const NO_ENGINE = /no suitable node \(runtime "docker" not available on \d+ nodes?\)/;
 
-/** Service or network to wait for. */
 export interface WaitTarget {
   readonly id: string;
   /** Heading of the service's progress output. */
@@ -81,7 +76,6 @@ export function waitForService(
   return waitForServices(client, terminal, [{ id }], flags);
 }
 
-/** State of a service at one poll. */
 interface Poll {
   readonly service: Service;
   readonly tasks: readonly Task[];
@@ -251,11 +245,7 @@ function notConverged(id: string, reason: string, timeout?: string): Error {
   return refused(lines.join('\n'));
 }
 
-/**
- * Stops the wait if the service's update or rollback is paused (docker/cli `progress.go`).
- *
- * @throws {CliError} if the update or rollback is paused
- */
+/** Throws a `CliError` if an update or rollback is paused (docker/cli `progress.go`). */
 function refuseIfPaused({ service, tasks }: Poll): void {
   const { State: state, Message: message = '' } = service.UpdateStatus ?? {};
   if (state !== 'paused' && state !== 'rollback_paused') return;

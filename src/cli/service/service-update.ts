@@ -35,7 +35,6 @@ const UPDATE_FLAGS = [
 ];
 type UpdateOptions = Parsed<typeof UPDATE_FLAGS> & ChangeFlags;
 
-/** Defines `weft service update`, `weft service scale` and `weft service rollback`. */
 export function addUpdateCommands(service: WeftCommand, cli: Cli): void {
   addUpdateCommand(service, cli);
   service
@@ -110,10 +109,7 @@ interface Scale {
   readonly replicas: number;
 }
 
-/**
- * Parses one `service=replicas` argument of `service scale` and appends it to the earlier
- * arguments. `previous` is undefined for the first argument.
- */
+/** Appends one `service=replicas` to the earlier arguments, which are undefined at first. */
 function collectScales(text: string, previous: readonly Scale[] | undefined): Scale[] {
   const split = text.lastIndexOf('=');
   const replicas = integer(0)(split < 1 ? '' : text.slice(split + 1));

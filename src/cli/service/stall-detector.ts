@@ -2,10 +2,7 @@ import type { ServiceSpec } from '../common/docker-types.ts';
 import { isGlobal, isJob } from '../spec/service-mode.ts';
 import type { Convergence, SlotProgress } from './convergence.ts';
 
-/**
- * Timeout for a service that makes no progress. Tasks that exit until a slow database is ready need
- * this time.
- */
+/** Timeout without progress. Tasks that exit until a slow database is ready need this time. */
 export const STALL_TIMEOUT_MS = 300_000;
 /**
  * Timeout for a slot's first task to pull its image or to pass its health check. The API does not
@@ -24,7 +21,6 @@ const STEPS: readonly string[] = [
   ...['running', 'complete'],
 ];
 
-/** History of one slot during a wait. */
 interface SlotHistory {
   /** Index in {@link STEPS} of the furthest state that a task of the slot has reached. */
   step: number;
@@ -52,10 +48,8 @@ export class StallDetector {
   }
 
   /**
-   * Records one poll of a service's tasks.
-   *
-   * @param passedMs - Time since the previous poll.
-   * @returns true if the service has made no progress for longer than its spec explains
+   * Records a poll, `passedMs` after the previous one. Returns true if the service has made no
+   * progress for longer than its spec explains.
    */
   record(spec: ServiceSpec, { slots }: Convergence, passedMs: number): boolean {
     const isFirst = this.#earlier === undefined;

@@ -62,10 +62,7 @@ export async function readTasks(client: AgentClient, filters: Filters): Promise<
   return await client.tasks({ ...filters, node });
 }
 
-/**
- * Resolves `self` to the ID of the agent's node, as Docker does. Returns other references
- * unchanged.
- */
+/** Resolves `self` to the ID of the agent's node, as Docker does. Other references stay. */
 export async function resolveSelf(client: AgentClient, reference: string): Promise<string> {
   if (reference !== 'self') return reference;
   const id = (await client.info()).Swarm?.NodeID;
@@ -94,10 +91,7 @@ interface TaskRowOptions {
   readonly closedPorts?: ReadonlyMap<string, readonly string[]>;
 }
 
-/**
- * Lookup of node and service names by ID. Falls back to the ID for a removed object or with
- * `--no-resolve`.
- */
+/** Names by ID. Falls back to the ID for a removed object or with `--no-resolve`. */
 export interface Names {
   node(id: string): string;
   service(id: string): string;
@@ -107,9 +101,7 @@ export interface Names {
   readonly canaries?: ReadonlySet<string>;
 }
 
-/**
- * Reads the names of all nodes and services for a task listing, with one API request for each kind.
- */
+/** Reads the names of all nodes and services, with one request for each kind. */
 export async function readNames(client: AgentClient, resolve: boolean): Promise<Names> {
   if (!resolve) return { node: (id) => id, service: (id) => id };
   const [nodes, services] = await Promise.all([client.nodes(), client.services()]);
@@ -123,19 +115,13 @@ export async function readNames(client: AgentClient, resolve: boolean): Promise<
   };
 }
 
-/**
- * Returns a task's name, such as `web.3`. A task of a global service has the node ID instead of the
- * slot.
- */
+/** Returns a name such as `web.3`. A global service has the node ID instead of the slot. */
 export function taskName(task: Task, names: Names): string {
   const place = (task.Slot ?? 0) > 0 ? String(task.Slot) : (task.NodeID ?? '');
   return `${names.service(task.ServiceID ?? '')}.${place}`;
 }
 
-/**
- * Builds the table rows for tasks in Docker's order: by name, then newest first. A table indents
- * the older tasks of a slot below the newest.
- */
+/** Orders as Docker does: by name, then newest first. A table indents a slot's older tasks. */
 function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions): Row[] {
   const named = tasks
     .map((task) => ({ task, name: taskName(task, names) }))
@@ -171,19 +157,15 @@ function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions)
   });
 }
 
-/**
- * Returns the `ClosedPorts` field of a task's table row. Omits the field if the task listens on all
- * its published ports.
- */
+/** Omits the field if the task listens on all its published ports. */
 function closedPortsOf(task: Task, { closedPorts }: TaskRowOptions): { ClosedPorts?: string } {
   const text = closedPortsText(closedPorts?.get(task.ID ?? ''));
   return text === '' ? {} : { ClosedPorts: text };
 }
 
 /**
- * Returns a task's image, or the program of a process task, which has no image.
- *
- * @param trunc - True to omit the default registry and the digest of an image that has a tag.
+ * Returns the image, or the program of a process task. `trunc` omits the default registry, and the
+ * digest of an image that has a tag.
  */
 export function imageOf(
   spec: NonNullable<Service['Spec']>['TaskTemplate'],

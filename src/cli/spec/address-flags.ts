@@ -33,11 +33,7 @@ export function addressSource(text: string): string {
   return rangeChecked(() => parseAddressSource(text), 'whole');
 }
 
-/**
- * Returns a service spec with the flags for floating addresses applied.
- *
- * @throws {CliError} if the label lacks a value of `--address-rm`
- */
+/** @throws {CliError} if the label lacks a value of `--address-rm` */
 export function withAddresses(spec: ServiceSpec, flags: AddressFlags): ServiceSpec {
   const { address = [], addressAdd = [], addressRm = [] } = flags;
   if (address.length + addressAdd.length + addressRm.length === 0) return spec;

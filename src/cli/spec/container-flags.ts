@@ -37,10 +37,7 @@ function oomScore(text: string): number {
   throw new InvalidArgumentError('expected a whole number from -1000 to 1000');
 }
 
-/**
- * Creates a hidden flag for a Windows-only Docker option. The flag accepts only `default` or an
- * empty value.
- */
+/** Creates a hidden flag for a Windows-only option. It accepts only `default` or ''. */
 function windowsOnly(flags: string): Flag {
   return new Option(flags).hideHelp().argParser((text) => {
     if (text === '' || text === 'default') return text;
@@ -50,10 +47,7 @@ function windowsOnly(flags: string): Flag {
   });
 }
 
-/**
- * Returns a container spec with flags such as `--user` and `--cap-add` applied. The caller applies
- * `--entrypoint`.
- */
+/** Applies flags such as `--user` and `--cap-add`. The caller applies `--entrypoint`. */
 export function withContainerFlags(container: ContainerSpec, flags: ContainerFlags): ContainerSpec {
   const { capAdd, capDrop } = flags;
   return {
@@ -73,12 +67,7 @@ export function withContainerFlags(container: ContainerSpec, flags: ContainerFla
   };
 }
 
-/**
- * Returns a task spec with `--log-driver` applied. The `--log-opt` values replace all previous
- * options.
- *
- * @throws {CliError} if `--log-opt` is given without `--log-driver`
- */
+/** The `--log-opt` values replace all previous options, and are refused without `--log-driver`. */
 export function withLogDriver(template: TaskSpec, flags: ContainerFlags): TaskSpec {
   const { logDriver: name, logOpt: options } = flags;
   if (!name) {
@@ -89,10 +78,7 @@ export function withLogDriver(template: TaskSpec, flags: ContainerFlags): TaskSp
 }
 
 const ALL = 'ALL';
-/**
- * Special value of `--cap-add` or `--cap-drop` that clears the service's list of added or dropped
- * capabilities, respectively.
- */
+/** Value of `--cap-add` or `--cap-drop` that clears the service's respective list. */
 const RESET = 'RESET';
 
 /**

@@ -9,10 +9,7 @@ import { ipAddress, label, nonEmpty, type Pair, type Parse, pair } from '../comm
 import { hostValue } from './host-flags.ts';
 import { mountFlag } from './mount-flag.ts';
 
-/**
- * Item type of each list in a container spec (mounts, hosts, ulimits, …), keyed by the flag's
- * camel-case name.
- */
+/** Item type of each list in a container spec, by the flag's camel-case name. */
 interface Lists {
   readonly containerLabel: Pair;
   readonly mount: Mount;
@@ -26,10 +23,7 @@ interface Lists {
 }
 type ListName = keyof Lists;
 
-/**
- * Parsed flags that edit a container spec's lists, such as `--mount`, `--mount-add` and
- * `--mount-rm`.
- */
+/** Flags that edit these lists, such as `--mount`, `--mount-add` and `--mount-rm`. */
 export type ContainerListFlags = {
   readonly [Name in ListName as Name | `${Name}Add`]?: readonly Lists[Name][];
 } & { readonly [Name in `${ListName}Rm`]?: readonly string[] };
@@ -145,10 +139,8 @@ function hostEntry(text: string): string {
 }
 
 /**
- * Returns a container spec with repeatable flags such as `--mount-add` and `--mount-rm` applied. An
- * item that is both removed and added is replaced.
- *
- * @param directory - Absolute base directory for relative bind mount sources.
+ * Applies flags such as `--mount-add` and `--mount-rm`. An item that is both removed and added is
+ * replaced. Relative bind mount sources start at the absolute `directory`.
  */
 export function withContainerLists(
   container: ContainerSpec,
@@ -185,16 +177,12 @@ function additions<Name extends ListName>(
   flags: ContainerListFlags,
   name: Name,
 ): readonly Lists[Name][] {
-  // The cast is needed because TypeScript cannot infer property names that depend on the type
-  // parameter `Name`.
+  // TypeScript cannot infer property names that depend on the type parameter `Name`.
   const lists = flags as Readonly<Record<string, readonly Lists[Name][] | undefined>>;
   return [...(lists[name] ?? []), ...(lists[`${name}Add`] ?? [])];
 }
 
-/**
- * Applies the `-add` and `-rm` flags to one list of a container spec. Returns undefined if no flag
- * changes the list.
- */
+/** Applies the `-add` and `-rm` flags to one list. Returns undefined if no flag changes it. */
 function changed<Name extends ListName>(
   current: readonly Lists[Name][] | undefined,
   flags: ContainerListFlags,

@@ -15,10 +15,7 @@ import { toMode } from './service-mode.ts';
 
 /** Inputs other than flags that the CLI needs to build a service spec. */
 export interface SpecContext {
-  /**
-   * Positional arguments: `IMAGE [COMMAND] [ARG...]`, or only the command line with `--runtime
-   * process`.
-   */
+  /** `IMAGE [COMMAND] [ARG...]`, or only the command line with `--runtime process`. */
   readonly argv: readonly string[];
   /** Environment that supplies the value for `--env NAME` without a value. */
   readonly environment: Readonly<Record<string, string | undefined>>;
@@ -26,21 +23,13 @@ export interface SpecContext {
   readonly directory: string;
 }
 
-/**
- * Checks whether a new service runs plain processes instead of containers. Such a service has no
- * image, and the positional arguments are its command.
- */
+/** A service of plain processes has no image, and the positional arguments are its command. */
 export function isProcessRuntime(flags: Pick<CreateFlags, 'runtime' | 'label'>): boolean {
   if (flags.runtime !== undefined) return flags.runtime === 'process';
   return flags.label.some(([name, value]) => name === RUNTIME_LABEL && value === 'process');
 }
 
-/**
- * Builds the spec of a new service. The spec omits what the user did not set, so the cluster's
- * defaults apply.
- *
- * @throws {CliError} if flags contradict each other
- */
+/** Omits what the user did not set, so the cluster's defaults apply. Throws for a contradiction. */
 export function toServiceSpec(flags: CreateFlags, context: SpecContext): ServiceSpec {
   checkFlags(flags);
   const labels = new Map(flags.label);

@@ -10,7 +10,6 @@ const EXPECTED = 'expected NAME=value, or NAME';
 /** Maximum size of an `--env-file`. Linux limits a program's environment to less. */
 const FILE_BYTES_MAX = 8 * 1024 * 1024;
 
-/** Validates the value of `--env`. */
 export function environmentVariable(text: string): string {
   if (!VARIABLE.test(text)) throw new InvalidArgumentError(EXPECTED);
   return text;
@@ -41,7 +40,6 @@ export async function readEnvironmentFiles(
   return variables;
 }
 
-/** Changes of a service's environment variables. */
 interface EnvironmentChanges {
   readonly add: readonly string[];
   readonly remove?: readonly string[];

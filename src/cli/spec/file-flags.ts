@@ -7,10 +7,7 @@ import type { ContainerSpec } from '../common/docker-types.ts';
 import { nonEmpty } from '../common/values.ts';
 import { shortId } from '../output/output.ts';
 
-/**
- * Parsed `--secret` or `--config`: the name of the secret or config, and its file's path, owner and
- * mode.
- */
+/** Parsed `--secret` or `--config`: its name, and its file's path, owner and mode. */
 export interface FileFlag {
   readonly name: string;
   readonly target: string;
@@ -70,12 +67,7 @@ function toMode(text: string | undefined): number {
   );
 }
 
-/**
- * Returns a container spec with secrets and configs added and removed. Resolves names to IDs, so an
- * unknown name fails before anything is created.
- *
- * @throws {CliError} if a secret or config does not exist
- */
+/** Adds and removes secrets and configs. An unknown name throws before anything is created. */
 export async function withFiles(
   client: AgentClient,
   container: ContainerSpec,

@@ -35,11 +35,7 @@ export const HEALTH_FLAGS = [
 ];
 export type HealthFlags = Parsed<typeof HEALTH_FLAGS>;
 
-/**
- * Returns a container spec with the health check flags applied.
- *
- * @throws {CliError} if `--no-healthcheck` is combined with another health check flag
- */
+/** @throws {CliError} if `--no-healthcheck` is combined with another health check flag */
 export function withHealth(container: ContainerSpec, flags: HealthFlags): ContainerSpec {
   const changes = definedFields<Required<HealthConfig>>({
     Test: toTest(flags.healthCmd),

@@ -71,11 +71,8 @@ export function hostValue<T>(parse: Parse<T>): Parse<T> {
 }
 
 /**
- * Returns a container spec with the flags for host options applied. The labels of other host
- * options keep their text.
- *
- * @throws {CliError} if the cluster does not allow host options, or if a label or a seccomp profile
- *   is invalid
+ * Applies the flags for host options; the labels of the others keep their text. Throws if the
+ * cluster does not allow host options, or if a label or a seccomp profile is invalid.
  */
 export async function withHostOptions(
   cli: Cli,

@@ -8,7 +8,6 @@ import { isImageId, normalizeImage, registryOf, withoutDigest } from '../common/
 import type { Terminal } from '../common/terminal.ts';
 import { readRegistryAuth } from './registry-auth.ts';
 
-/** Values of `--resolve-image`. */
 export const RESOLVE_MODES = ['always', 'changed', 'never'] as const;
 export type ResolveMode = (typeof RESOLVE_MODES)[number];
 
@@ -73,10 +72,8 @@ export class ImageResolver {
   }
 
   /**
-   * Returns the `X-Registry-Auth` header for a service. Returns undefined without
-   * `--with-registry-auth`, and for a service of processes.
-   *
-   * @throws {CliError} if the credentials are unreadable
+   * Returns the `X-Registry-Auth` header, but only with `--with-registry-auth`, and not for a
+   * service of processes. Throws a `CliError` if the credentials are unreadable.
    */
   async registryAuth(spec: ServiceSpec): Promise<string | undefined> {
     const image = imageOf(spec);
@@ -195,10 +192,7 @@ function toPlatforms(listed: NonNullable<DistributionInspect['Platforms']>): Pla
   return [...new Map(platforms.map((platform) => [JSON.stringify(platform), platform])).values()];
 }
 
-/**
- * Checks whether the agent has no engine that could ask a registry. A 404 is then about the route,
- * and not about the image.
- */
+/** Without an engine to ask a registry, a 404 is about the route, and not about the image. */
 function hasNoEngine({ detail, message }: HttpError): boolean {
   if (detail.code !== 'STATUS') return false;
   const isAboutRoute = /page not found|\/distribution\//.test(message);

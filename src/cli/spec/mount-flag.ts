@@ -71,11 +71,7 @@ const SWITCHES: readonly string[] = [
   'bind-create-src',
 ];
 
-/**
- * Parses one `--mount` in Docker's syntax.
- *
- * @throws {InvalidArgumentError} if the value is invalid
- */
+/** Parses one `--mount` in Docker's syntax, or throws an `InvalidArgumentError`. */
 export function mountFlag(text: string): Mount {
   let mount: Mount = { Type: 'volume' };
   for (const field of csvFields(text)) {

@@ -5,10 +5,7 @@ import { csvFields, keyAndValue } from '../common/csv-fields.ts';
 import type { TaskSpec } from '../common/docker-types.ts';
 import { nonEmpty, type Pair, pair } from '../common/values.ts';
 
-/**
- * Parsed `--network`: the network's name or ID, the service's aliases on that network, and driver
- * options.
- */
+/** Parsed `--network`: its name or ID, the service's aliases there, and driver options. */
 export interface NetworkFlag {
   readonly target: string;
   readonly aliases: readonly string[];
@@ -36,11 +33,8 @@ export function networkFlag(text: string): NetworkFlag {
 }
 
 /**
- * Returns a task spec with networks added and removed. Resolves names to IDs, so an unknown network
- * fails before anything is created.
- *
- * @param remove - Names or IDs of the networks to remove.
- * @throws {CliError} if the service is already attached to an added network
+ * Adds and removes networks by name or ID. An unknown one fails before anything is created. Throws
+ * a `CliError` if the service is already attached to an added network.
  */
 export async function withNetworks(
   client: AgentClient,

@@ -47,11 +47,7 @@ function checked(row: Policy, text: string): string {
   return text;
 }
 
-/**
- * Returns a service spec with the flags for policies applied. A number of replicas ends autoscaling.
- *
- * @throws {CliError} if a flag would have no effect
- */
+/** A number of replicas ends autoscaling. Throws a `CliError` if a flag would have no effect. */
 export function withPolicies(spec: ServiceSpec, flags: PolicyFlags): ServiceSpec {
   const labels = new Map(Object.entries(spec.Labels ?? {}));
   for (const row of POLICY_ROWS) {

@@ -26,18 +26,14 @@ const EXPECTED =
   'expected [published:]target[/tcp|udp] such as 8080:80, an address before that such as 127.0.0.1:8080:80, ' +
   'or target=80,published=8080,protocol=tcp,mode=ingress';
 
-/** Published port from a flag. */
 export interface PortFlag extends PortConfig {
   /** Absent if the flag has no address, `from` or `on`. Empty for `from=any`. */
   readonly restriction?: PortRestriction;
 }
 
 /**
- * Parses one `--publish` in Docker's short or long syntax, with the optional fields `from` and `on`.
- * Without a published port, the cluster assigns one.
- *
- * @returns one entry per port of a range
- * @throws {InvalidArgumentError} if the value is invalid
+ * Parses one `--publish` in Docker's short or long syntax, with the optional fields `from` and
+ * `on`, into one entry per port. Without a published port, the cluster assigns one.
  */
 export function publishedPorts(text: string): PortFlag[] {
   return parsePorts(text, PORTS_MAX);
@@ -170,24 +166,16 @@ function toProtocol(text: string): 'tcp' | 'udp' {
  */
 export interface PortRemoval {
   readonly ports: readonly PortConfig[];
-  /**
-   * True if the `--publish-rm` value is more than a bare port number. Only port mappings with the
-   * same protocol and publish mode are then removed.
-   */
+  /** True for more than a bare number. Protocol and publish mode must then match too. */
   readonly isExact: boolean;
 }
 
-/**
- * Parses one `--publish-rm`, such as `80`, `53/udp` or `8080:80`. The published port is ignored.
- */
+/** Parses `--publish-rm`, such as `80`, `53/udp` or `8080:80`. The published port is ignored. */
 export function removedPorts(text: string): PortRemoval {
   return { ports: parsePorts(text, PORT_MAX), isExact: /[/:=]/.test(text) };
 }
 
-/**
- * Adds and removes a service's published ports. An added port replaces only the mapping with the
- * same published port and protocol.
- */
+/** An added port replaces only the mapping with the same published port and protocol. */
 export function changePorts(
   current: readonly PortConfig[],
   added: readonly PortConfig[],
@@ -198,8 +186,7 @@ export function changePorts(
       (other) =>
         (other.Protocol ?? 'tcp') === (port.Protocol ?? 'tcp') &&
         (other.PublishedPort ?? 0) === (port.PublishedPort ?? 0) &&
-        // Published port 0 means that the cluster assigns the port. Two port mappings with port 0
-        // match only if their target ports are equal.
+        // With port 0, which the cluster assigns, the target ports must be equal too.
         (other.PublishedPort !== 0 || isSameTarget(other, port)),
     );
   const gone = new Set(removed.flatMap((removal) => findRemoved(current, removal)));

@@ -77,11 +77,7 @@ function fromLogin({ auth, identitytoken }: Login): Credentials | undefined {
   };
 }
 
-/**
- * Asks a credential helper for the credentials of a registry.
- *
- * @param saved - Credentials from `config.json`, which apply if the helper returns none.
- */
+/** The `saved` credentials from `config.json` apply if the helper returns none. */
 async function fromHelper(
   { env }: Terminal,
   helper: string,
@@ -106,16 +102,12 @@ function parseConfig(file: string, data: Uint8Array | undefined): DockerConfig {
     const config: unknown = JSON.parse(new TextDecoder().decode(data));
     if (typeof config === 'object' && config !== null) return config;
   } catch {
-    // Discard the JSON parser's error, because it quotes Docker's config.json and could reveal a
-    // password.
+    // Discard the parser's error, because it quotes config.json and could reveal a password.
   }
   throw refused(`Cannot read ${file}: expected a JSON object`);
 }
 
-/**
- * Extracts the host from a registry URL in Docker's `config.json`:
- * `https://registry.example.com/v1/` yields `registry.example.com`.
- */
+/** Extracts the host from a key of `config.json`, such as `https://registry.example.com/v1/`. */
 function hostOf(key: string): string {
   return key.replace(/^https?:\/\//, '').replace(/\/.*$/, '');
 }

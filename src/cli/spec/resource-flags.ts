@@ -66,11 +66,7 @@ function genericResource(text: string): GenericResourceSpec {
   return { DiscreteResourceSpec: { Kind: kind, Value: Number(count) } };
 }
 
-/**
- * Returns a task spec with the resource flags applied.
- *
- * @throws {CliError} if the service does not reserve a generic resource that the flags remove
- */
+/** @throws {CliError} if the service does not reserve a generic resource that the flags remove */
 export function withResources(template: TaskSpec, flags: ResourceFlags): TaskSpec {
   const { Resources: current = {} } = template;
   const limits = definedFields<Limits>({
@@ -92,10 +88,7 @@ export function withResources(template: TaskSpec, flags: ResourceFlags): TaskSpe
   return changes === undefined ? template : { ...template, Resources: { ...current, ...changes } };
 }
 
-/**
- * Applies the `--generic-resource` flags to a service's resource reservations. Returns undefined if
- * no such flag is set.
- */
+/** Applies the `--generic-resource` flags to the reservations. Undefined if none is set. */
 function changedKinds(
   current: readonly GenericResourceSpec[] | undefined,
   flags: ResourceFlags,
@@ -103,8 +96,7 @@ function changedKinds(
   const { genericResourceRm: removed = [] } = flags;
   const added = [...(flags.genericResource ?? []), ...(flags.genericResourceAdd ?? [])];
   if (added.length + removed.length === 0) return undefined;
-  // The map is BOUNDED by the service's current generic resources plus the resources that flags
-  // add.
+  // The map is BOUNDED by the current resources plus those that flags add.
   const kinds = new Map((current ?? []).map((resource) => [kindOf(resource), resource]));
   for (const kind of removed) {
     if (!kinds.delete(kind)) {

@@ -5,10 +5,7 @@ import type { ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { choice, type Flag, flag, type Parsed } from '../common/flags.ts';
 import { duration, integer, ratio } from '../common/values.ts';
 
-/**
- * Name of a service's update or rollback policy. The name is also the prefix of flags such as
- * `--update-delay`.
- */
+/** Name of a policy, and the prefix of its flags, such as `--update-delay`. */
 type RolloutKind = 'update' | 'rollback';
 
 /** Parsed update and rollback flags, such as `updateParallelism`. Durations are in nanoseconds. */
@@ -69,7 +66,6 @@ function policyFlags(kind: RolloutKind, noun: string, actions: readonly string[]
   ];
 }
 
-/** Returns a service spec with the update and rollback flags applied. */
 export function withRollout(spec: ServiceSpec, flags: RolloutFlags): ServiceSpec {
   const update = policyOf(spec.UpdateConfig, {
     Parallelism: flags.updateParallelism,
@@ -122,13 +118,9 @@ export const RESTART_FLAGS = [
 ];
 export type RestartFlags = Parsed<typeof RESTART_FLAGS>;
 
-/**
- * Default restart policy, which supplies the fields that the flags leave unset (swarmkit
- * `api/defaults/service.go`).
- */
+/** Supplies the fields that the flags leave unset (swarmkit `api/defaults/service.go`). */
 const RESTART_DEFAULTS: RestartPolicy = { Condition: 'any', Delay: 5e9, MaxAttempts: 0 };
 
-/** Returns a task spec with the restart flags applied. */
 export function withRestart(template: TaskSpec, flags: RestartFlags): TaskSpec {
   const changes = definedFields<Required<RestartPolicy>>({
     Condition: flags.restartCondition,

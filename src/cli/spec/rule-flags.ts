@@ -80,11 +80,7 @@ function rulesFlag<S extends string>(syntax: S, help: string): Flag<NameOf<S>, R
   );
 }
 
-/**
- * Returns a service spec with the flags for rules applied.
- *
- * @throws {CliError} if a flag has nothing to act on, or contradicts a label
- */
+/** @throws {CliError} if a flag has nothing to act on, or contradicts a label */
 export async function withRules(
   client: Pick<AgentClient, 'services' | 'networks'>,
   spec: ServiceSpec,

@@ -99,12 +99,7 @@ function withoutDefault<T extends Option>(option: T): T {
   return Object.assign(new Option(option.flags), option, { description });
 }
 
-/**
- * Returns a service spec with the flags of `service update` applied. Fields that no flag sets keep
- * their value.
- *
- * @throws {CliError} if a flag does not apply to this service
- */
+/** Fields that no flag sets keep their value. Throws if a flag does not apply to this service. */
 export function changeServiceSpec(
   spec: ServiceSpec,
   flags: ChangeFlags,

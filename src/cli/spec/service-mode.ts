@@ -6,7 +6,6 @@ import { fewestReplicas } from './policy-flags.ts';
 export const SERVICE_MODES = ['replicated', 'global', 'replicated-job', 'global-job'] as const;
 export type ServiceMode = (typeof SERVICE_MODES)[number];
 
-/** Parsed flags of `service create` that determine the service's mode. */
 export interface ModeFlags {
   readonly mode?: ServiceMode;
   /** Number of tasks, or a range such as `0..10`. */
@@ -23,31 +22,22 @@ export function modeOf(spec: ServiceSpec | undefined): ServiceMode {
   return Global === undefined ? 'replicated' : 'global';
 }
 
-/** Checks whether a service runs one task on every node. */
 export function isGlobal(spec: ServiceSpec | undefined): boolean {
   return modeOf(spec).startsWith('global');
 }
 
-/** Checks whether a service is a job, whose tasks run to completion. */
 export function isJob(spec: ServiceSpec | undefined): boolean {
   return modeOf(spec).endsWith('-job');
 }
 
-/**
- * Returns the desired number of tasks of a replicated service, or the total completions of a
- * replicated job.
- */
+/** Returns the desired tasks of a replicated service, or the completions of a replicated job. */
 export function replicasOf(spec: ServiceSpec | undefined): number {
   const job = spec?.Mode?.ReplicatedJob;
   if (job !== undefined) return job.TotalCompletions ?? job.MaxConcurrent ?? 1;
   return spec?.Mode?.Replicated?.Replicas ?? 1;
 }
 
-/**
- * Builds the `Mode` field of a service spec from the flags.
- *
- * @throws {CliError} if the flags contradict each other
- */
+/** @throws {CliError} if the flags contradict each other */
 export function toMode(flags: ModeFlags): NonNullable<ServiceSpec['Mode']> {
   const { mode = 'replicated', replicas, maxConcurrent } = flags;
   if (mode.startsWith('global')) {
@@ -74,11 +64,7 @@ export function toMode(flags: ModeFlags): NonNullable<ServiceSpec['Mode']> {
   return { ReplicatedJob: { MaxConcurrent: maxConcurrent ?? count, TotalCompletions: count } };
 }
 
-/**
- * Returns a service spec with the given number of replicas.
- *
- * @throws {CliError} if the service is global
- */
+/** @throws {CliError} if the service is global */
 export function withReplicas(spec: ServiceSpec, replicas: number): ServiceSpec {
   if (isGlobal(spec)) {
     throw refused(

@@ -34,7 +34,6 @@ Run this command on a manager of the Swarm. It needs no agent, and changes nothi
 ${STEPS_FILE} lists what was not converted, and the commands that move each service and its ports.
 `;
 
-/** Defines `weft import` and its subcommands. */
 export function fillImport(command: WeftCommand, cli: Cli): void {
   command
     .command('swarm')

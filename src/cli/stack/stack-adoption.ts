@@ -54,11 +54,7 @@ export function adoptExisting(plan: StackPlan, found: Found): Adoption {
   return { plan: adopted, warnings };
 }
 
-/**
- * Returns the stored list if it is equivalent to the planned list, and otherwise the planned list.
- *
- * @param meaning - Reduces a list to what affects a task.
- */
+/** Prefers the stored list if it is equivalent. `meaning` reduces a list to what affects a task. */
 function prefer<T>(
   planned: readonly T[] = [],
   stored: readonly T[] | undefined,

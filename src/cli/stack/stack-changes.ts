@@ -53,11 +53,7 @@ export function existingIds({ networks, secrets, configs }: Found): ObjectIds {
   };
 }
 
-/**
- * Lists the changes that deploy a stack, in the order of their execution.
- *
- * @param pruned - Services to remove.
- */
+/** Lists the changes that deploy a stack and remove `pruned`, in the order of their execution. */
 export function listChanges(
   plan: StackPlan,
   found: Found,

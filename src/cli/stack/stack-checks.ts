@@ -58,10 +58,8 @@ export function outdatedServices(plan: StackPlan, found: Found): Service[] {
 }
 
 /**
- * Checks a stack for conflicts and missing dependencies before any of its objects is created.
- *
- * @throws {StackError} if an object that is declared `external` does not exist, or an object
- *   outside the stack has one of the stack's names
+ * Throws a `StackError`, before anything is created, if an `external` object does not exist, or an
+ * object outside the stack has one of the stack's names.
  */
 export function checkStack(plan: StackPlan, found: Found): void {
   const { external } = plan;
@@ -88,10 +86,7 @@ function missing(
     }));
 }
 
-/**
- * Finds the stack's services and networks whose names objects outside the stack have. A deployment
- * must not change such objects.
- */
+/** Finds names that objects outside the stack have. A deployment must not change those. */
 function foreignNames(plan: StackPlan, found: Found): Problem[] {
   const services = plan.services
     .flatMap(({ spec }) => found.services.get(spec.Name)?.Spec ?? [])

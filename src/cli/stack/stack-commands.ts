@@ -26,7 +26,6 @@ const DEPLOY_FLAGS = [
 ];
 type DeployOptions = Parsed<typeof DEPLOY_FLAGS>;
 
-/** Defines `weft stack` and its subcommands. */
 export function fillStack(stack: WeftCommand, cli: Cli): void {
   stack
     .command('config')

@@ -23,7 +23,6 @@ import { tryChanges } from './stack-dry-run.ts';
 import { showWarnings } from './stack-files.ts';
 import { removeStack } from './stack-remove.ts';
 
-/** Result of creating or updating one service of a stack. */
 export interface Deployed {
   readonly id: string;
   readonly name: string;
@@ -34,10 +33,7 @@ export interface Deployed {
   readonly isExpectedToRun: boolean;
 }
 
-/**
- * One run of `stack deploy`. Objects that already match the Compose files stay unchanged, so a
- * second run changes nothing.
- */
+/** One run of `stack deploy`. Matching objects stay unchanged, so a second run does nothing. */
 export class StackDeployment {
   readonly #client: AgentClient;
   readonly #terminal: Terminal;
@@ -120,10 +116,7 @@ export class StackDeployment {
     return deployed;
   }
 
-  /**
-   * Removes a partly created stack after the manager refused one of its objects. A retry with the
-   * same Compose files would fail again.
-   */
+  /** Removes a partly created stack after a refusal, which a retry would only repeat. */
   async #removeAfter(error: unknown): Promise<void> {
     if (!isExpected(error) || error.detail.code === 'UNREACHABLE') return;
     try {

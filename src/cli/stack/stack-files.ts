@@ -52,10 +52,7 @@ class StackFiles {
    * between reads. The cache is BOUNDED by the stack's input files.
    */
   readonly #contents = new Map<string, Promise<Uint8Array | undefined>>();
-  /**
-   * Pseudo-path that `--compose-file -` resolves to: the working directory plus `/-`. Reading this
-   * path reads standard input.
-   */
+  /** Path that stands for standard input: the working directory plus `/-`. */
   readonly #inputPath: string;
 
   constructor(terminal: Terminal) {
@@ -117,7 +114,6 @@ class StackFiles {
   }
 }
 
-/** Prints the warnings about the Compose files to standard error. */
 export function showWarnings(terminal: Terminal, warnings: readonly Problem[]): void {
   for (const warning of warnings) terminal.writeError(`Warning: ${formatProblem(warning)}\n`);
 }

@@ -26,7 +26,6 @@ const STACK_COLUMNS: readonly Column[] = [
   ['SERVICES', 'Services'],
 ];
 
-/** Defines `weft stack ls`, `weft stack ps` and `weft stack services`. */
 export function addStackLists(stack: WeftCommand, cli: Cli, stackName: Parse<string>): void {
   stack
     .command('ls')
@@ -48,10 +47,7 @@ export function addStackLists(stack: WeftCommand, cli: Cli, stackName: Parse<str
     .action((name: string, options: FilteredListOptions) => listServices(cli, name, options));
 }
 
-/**
- * Prints the stacks with their numbers of services. The number is a string, as in Docker's JSON
- * output.
- */
+/** The number of services is a string, as in Docker's JSON output. */
 async function listStacks(cli: Cli, options: ListOptions): Promise<void> {
   const services = await cli.client().services({ label: [NAMESPACE_LABEL] });
   const stacks = Map.groupBy(services, ({ Spec }) => Spec?.Labels?.[NAMESPACE_LABEL] ?? '');

@@ -5,7 +5,6 @@ import { refused } from '../common/cli-error.ts';
 import { forEachTarget } from '../common/command.ts';
 import type { Terminal } from '../common/terminal.ts';
 
-/** Interval between polls while waiting for a stack's tasks to exit. */
 const POLL_MS = 250;
 
 /**
@@ -71,10 +70,7 @@ async function removeEach(terminal: Terminal, steps: readonly Step[]): Promise<v
   });
 }
 
-/**
- * Orders a stack's objects for removal. Services come first, because they use the secrets and
- * configs.
- */
+/** Services are removed first, because they use the secrets and configs. */
 function compareKinds(a: string, b: string): number {
   const rank = (label: string) => (label.startsWith('service ') ? 0 : 1);
   return rank(a) - rank(b) || compareNames(a, b);

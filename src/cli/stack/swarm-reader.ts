@@ -6,10 +6,8 @@ import { refused } from '../common/cli-error.ts';
 const UNAVAILABLE = 503;
 
 /**
- * Reads the objects of a Docker Swarm. Paths without an API version get the engine's newest fields.
- *
- * @param path - Socket of the engine of a Swarm manager.
- * @throws {CliError} if the engine is unreachable or no manager
+ * Reads a Docker Swarm through a manager's socket. Paths without an API version get the engine's
+ * newest fields. Throws a `CliError` if the engine is unreachable or no manager.
  */
 export async function readSwarm(path: string): Promise<SwarmState> {
   const engine = new HttpClient({ kind: 'unix', path }, { peerName: 'the Docker Engine' });
