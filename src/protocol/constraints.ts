@@ -19,14 +19,10 @@ export interface Constraint {
   readonly value: string;
 }
 
-/** Maximum length of a placement constraint. */
 const CONSTRAINT_LENGTH_MAX = 512;
 const OPERATOR_LENGTH = 2;
 const ATTRIBUTE_PATTERN = /^[a-z_][a-z0-9\-_.]+$/i;
-/**
- * Pattern of the value in a placement constraint. swarmkit reserves all other characters for future
- * operators (`manager/constraint`).
- */
+/** swarmkit reserves all other characters for future operators (`manager/constraint`). */
 const VALUE_PATTERN = /^[a-z0-9:\-_\s.*()?+[\]\\^$|/]+$/i;
 const ATTRIBUTES = [
   'node.id',
@@ -38,16 +34,12 @@ const ATTRIBUTES = [
 ] as const;
 const LABEL_PREFIXES = ['node.labels.', 'engine.labels.'] as const;
 
-/**
- * Parses a placement constraint (swarmkit `manager/constraint`). Returns undefined if `text` is
- * invalid.
- */
+/** Parses a constraint (swarmkit `manager/constraint`). Returns undefined if it is invalid. */
 export function parseConstraint(text: string): Constraint | undefined {
   const parts = split(text);
   return parts === undefined || problemOf(parts) !== undefined ? undefined : parts;
 }
 
-/** Reason why a placement constraint is invalid. */
 export interface ConstraintProblem {
   /** Error message that swarmkit returns for this invalid placement constraint. */
   readonly words: string;
@@ -55,10 +47,7 @@ export interface ConstraintProblem {
   readonly expected: string;
 }
 
-/**
- * Returns the reason why `text` is not a valid placement constraint, or undefined if `text` is
- * valid.
- */
+/** Returns undefined if `text` is a valid constraint. */
 export function constraintProblem(text: string): ConstraintProblem | undefined {
   const parts = split(text);
   if (parts !== undefined) return problemOf(parts);
@@ -101,13 +90,9 @@ function hasPrefix(attribute: string, prefix: string): boolean {
   return attribute.length > prefix.length && attribute.toLowerCase().startsWith(prefix);
 }
 
-/**
- * Cache of the parsed constraints of each `Placement` object. These objects are immutable, and the
- * scheduler checks each of them many times.
- */
+/** Cache: a `Placement` is immutable, and the scheduler checks it many times. */
 const PARSED = new WeakMap<Placement, readonly Constraint[]>();
 
-/** Checks whether `node` meets the constraints of a placement. */
 export function meetsPlacement(node: NodeAttributes, placement: Placement | undefined): boolean {
   if (placement?.Constraints === undefined) return true;
   let constraints = PARSED.get(placement);
@@ -130,10 +115,7 @@ export function meetsConstraints(
   });
 }
 
-/**
- * Returns a node's attribute, such as `node.labels.zone`, or undefined for a missing label. Only
- * label names are case-sensitive.
- */
+/** Returns an attribute such as `node.labels.zone`. Only label names are case-sensitive. */
 export function attributeOf(node: NodeAttributes, attribute: string): string | undefined {
   if (hasPrefix(attribute, 'node.labels.')) return label(node.labels, attribute, 'node.labels.');
   if (hasPrefix(attribute, 'engine.labels.')) {

@@ -113,7 +113,6 @@ export interface TaskRow extends Omit<ReportedTask, 'service' | 'changedAtMs'> {
   readonly changedAtMs?: number;
 }
 
-/** A service. */
 export interface ServiceRow {
   readonly name: string;
   readonly running: number;

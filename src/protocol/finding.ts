@@ -10,6 +10,5 @@ export interface Finding {
   readonly command?: string;
   /** Host name of the affected node. */
   readonly node?: string;
-  /** Name of the affected service. */
   readonly service?: string;
 }

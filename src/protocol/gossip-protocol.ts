@@ -1,27 +1,16 @@
-/**
- * Gossip settings and keys that the leader sends to nodes, as part of the messages in
- * session-protocol.ts.
- */
+/** Gossip settings and keys, as part of the messages in session-protocol.ts. */
 
-/**
- * Timing profiles of memberlist and serf. A profile trades failure detection time against packet
- * rate.
- */
+/** Timing profiles of memberlist and serf, which trade detection time against packet rate. */
 export const GOSSIP_PROFILES = ['lan', 'wan', 'local'] as const;
 export type GossipProfile = (typeof GOSSIP_PROFILES)[number];
 
-/**
- * Gossip settings of a cluster. They are chosen at cluster creation and are the same on every node.
- */
+/** Settings that are chosen at a cluster's creation, and are the same on every node. */
 export interface GossipSettings {
   /** True if a node must not gossip until it has an encryption key. */
   readonly encryption: boolean;
   readonly profile: GossipProfile;
   readonly compression: boolean;
-  /**
-   * memberlist label that prefixes every gossip packet and stream: 1 to 255 bytes of UTF-8. Absent
-   * for no label.
-   */
+  /** memberlist label before every packet and stream: 1 to 255 bytes of UTF-8, or absent. */
   readonly label?: string;
 }
 

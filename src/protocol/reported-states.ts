@@ -16,9 +16,6 @@ export const TASK_STATES = [
   'orphaned',
 ] as const;
 
-/**
- * States of the manager role on a node. `none`: the node runs no manager. `unreachable`: the
- * manager cannot reach the cluster store.
- */
+/** With `none`, a node runs no manager. With `unreachable`, its manager cannot reach the store. */
 export const MANAGER_STATES = ['none', 'starting', 'locked', 'reachable', 'unreachable'] as const;
 export type ReportedManagerState = (typeof MANAGER_STATES)[number];

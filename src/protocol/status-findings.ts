@@ -29,9 +29,8 @@ export function isStatusCommand(command: string): boolean {
 }
 
 /**
- * Lists the problems in the status of one agent. Each command must run on that agent's host.
- *
- * @param now - Current time in the format of `toISOString`. Without it, no certificate counts as expired.
+ * Lists the problems in the status of one agent. Each command must run on that agent's host. `now`
+ * is from `toISOString`. Without it, no certificate counts as expired.
  */
 export function statusFindings(status: StatusFacts, now = ''): Finding[] {
   const node = status.node?.hostname ?? 'this host';

@@ -14,10 +14,7 @@ export interface EngineRefusal {
   readonly code: 'MALFORMED' | 'INVALID' | 'UNCODED';
 }
 
-/**
- * Creates a schema that accepts only the strings in `texts`. `words` builds the Docker Engine's
- * error message for any other value.
- */
+/** Accepts only `texts`. `words` builds the Docker Engine's message for any other value. */
 export function oneOf<T extends string>(
   texts: readonly T[],
   words: (given: string) => string,
@@ -30,10 +27,7 @@ export function oneOf<T extends string>(
   });
 }
 
-/**
- * Returns the Zod `params` that make a failed schema check report the Docker Engine's error message
- * and code.
- */
+/** Returns the Zod `params` that make a failed check report the engine's message and code. */
 export function refusedAs(
   code: EngineRefusal['code'],
   words: EngineRefusal['words'],
@@ -41,10 +35,7 @@ export function refusedAs(
   return { engine: { code, words } };
 }
 
-/**
- * Returns the Docker Engine's error for a failed schema check, or undefined if Docker has no
- * equivalent error.
- */
+/** Returns the Docker Engine's error for a failed check, if Docker has an equivalent. */
 export function engineRefusalOf(issue: z.core.$ZodIssue): EngineRefusal | undefined {
   if (issue.code !== 'custom') return undefined;
   return (issue.params as Partial<ReturnType<typeof refusedAs>> | undefined)?.engine;

@@ -24,30 +24,18 @@ const TRANSIENT_CODES: ReadonlySet<StoreErrorDetail['code']> = new Set([
   'STORE_UNAVAILABLE',
   'STORE_CLOSED',
 ]);
-/**
- * Response header that marks a request as failed because the manager had lost leadership. The
- * request had no effect.
- */
+/** Marks a request that failed without effect, because the manager had lost leadership. */
 export const FENCED_HEADER = 'weft-fenced';
-/**
- * Maximum length of an error message. Truncation keeps the message's end, which states the expected
- * value.
- */
+/** Truncation keeps the end of a message, which states the expected value. */
 const MESSAGE_LENGTH_MAX = 800;
 const MESSAGE_END_LENGTH = 200;
 /** Pattern of weft's own API paths, which the Docker Engine API does not have. */
 const OWN_PATH = /^\/weft\//;
 
-/**
- * Formats an error message as the Docker Engine would, including the `rpc error:` prefix where
- * Docker adds it.
- *
- * @param path - Path of the request.
- */
+/** Formats an error as the engine would for a request to `path`, with any `rpc error:` prefix. */
 export function engineMessage({ detail, message }: ManagerError, path: string): string {
   const grpcCode = GRPC_CODES[detail.code];
-  // The Docker Engine detects a duplicate network name before calling swarmkit, so that error has
-  // no gRPC prefix.
+  // The engine detects a duplicate network name before swarmkit, so that has no gRPC prefix.
   const isOfEngine = detail.code === 'NAME_CONFLICT' && detail.kind === 'network';
   if (grpcCode === undefined || isOfEngine || OWN_PATH.test(path)) return message;
   return `rpc error: code = ${grpcCode} desc = ${message}`;
@@ -60,10 +48,7 @@ export function boundedMessage(message: string): string {
   return `${start}…${message.slice(-MESSAGE_END_LENGTH)}`;
 }
 
-/**
- * Installs handlers that report refusals, internal errors and unknown paths in Docker's format:
- * `{"message": …}`.
- */
+/** Reports refusals, internal errors and unknown paths in Docker's format: `{"message": …}`. */
 export function answerErrors<E extends Env>(app: Hono<E>, log: Log): void {
   app.onError((error, context) => {
     if (error instanceof ManagerError) {
@@ -81,11 +66,7 @@ export function answerErrors<E extends Env>(app: Hono<E>, log: Log): void {
   app.notFound((context) => context.json({ message: 'page not found' }, 404));
 }
 
-/**
- * Returns middleware that refuses request bodies larger than `bytesMax`.
- *
- * @param exceptions - Paths that have a different limit.
- */
+/** Refuses bodies larger than `bytesMax`. `exceptions` are paths with another limit. */
 export function limitBody(
   bytesMax: number,
   ...exceptions: readonly { readonly path: RegExp; readonly bytesMax: number }[]

@@ -11,10 +11,7 @@ export type ManagerErrorDetail =
   | { readonly code: 'AMBIGUOUS'; readonly kind: ObjectKind; readonly matches: number }
   /** An object of the same kind already has the requested name. */
   | { readonly code: 'NAME_CONFLICT'; readonly kind: ObjectKind; readonly name: string }
-  /**
-   * An object with the requested name exists, but the setting named in `field` differs from the
-   * request.
-   */
+  /** An object with this name exists, but its setting `field` differs from the request. */
   | { readonly code: 'MISMATCH'; readonly kind: ObjectKind; readonly field: string }
   /** The request creates an ingress network, but the cluster already has one. */
   | { readonly code: 'INGRESS_EXISTS' }
@@ -50,7 +47,6 @@ export type ObjectKind =
   | 'log request'
   | 'gossip key';
 
-/** HTTP status of a refused request. */
 export type RefusalStatus = 400 | 401 | 403 | 404 | 409 | 501 | 503;
 
 /** HTTP status for each error code, following Docker's mapping (moby `api/server/httpstatus`). */
@@ -75,10 +71,7 @@ const HTTP_STATUS: Readonly<Record<ManagerErrorDetail['code'], RefusalStatus>> =
   LOG_UNAVAILABLE: 503,
 };
 
-/**
- * Error for a request that the manager refuses, which callers should handle. Match on
- * `detail.code`, never on `message`.
- */
+/** Refusal of a request by the manager. Match on `detail.code`, never on `message`. */
 export class ManagerError extends Error {
   override readonly name = 'ManagerError';
   readonly detail: ManagerErrorDetail;
@@ -89,32 +82,20 @@ export class ManagerError extends Error {
   }
 }
 
-/** Returns the HTTP status for a request that the manager refuses. */
 export function httpStatusOf(detail: ManagerErrorDetail): RefusalStatus {
   return HTTP_STATUS[detail.code];
 }
 
-/**
- * Creates an INVALID error for a request with an invalid value.
- *
- * @param field - Path of the field, such as `IPAM.Config`. Undefined if the whole request is at
- *   fault.
- * @param cause - Underlying error, if any.
- */
+/** `field` is a path such as `IPAM.Config`, or undefined if the whole request is at fault. */
 export function invalid(message: string, field?: string, cause?: unknown): ManagerError {
   return refusal('INVALID', message, field, cause);
 }
 
-/** Creates a MALFORMED error for a request that cannot be parsed. */
 export function malformed(message: string, field?: string, cause?: unknown): ManagerError {
   return refusal('MALFORMED', message, field, cause);
 }
 
-/**
- * Creates the error for an invalid or malformed field of an API request.
- *
- * @param field - Path of the field. Undefined if the whole request is at fault.
- */
+/** `field` is undefined if the whole request is at fault. */
 export function refusal(
   code: 'INVALID' | 'MALFORMED' | 'UNCODED',
   message: string,

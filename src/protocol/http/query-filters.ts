@@ -1,18 +1,12 @@
 import { errorText } from '../../core/error-text.ts';
 import { malformed } from './manager-error.ts';
 
-/**
- * Filters of a Docker API list request: the accepted values by filter name. A listed object must
- * match one value of each filter.
- */
+/** Accepted values by filter name. A listed object must match one value of each filter. */
 export type Filters = ReadonlyMap<string, readonly string[]>;
 
 /**
- * Parses the `filters` parameter: `{"name":["web"]}`, or the docker CLI's form
- * `{"name":{"web":true}}`.
- *
- * @param allowed - Filter keys that the endpoint supports.
- * @throws {ManagerError} MALFORMED if the parameter is malformed or has an unknown key
+ * Parses `{"name":["web"]}`, or the docker CLI's form `{"name":{"web":true}}`. Throws MALFORMED if
+ * the text is malformed, or has a key that is not `allowed`.
  */
 export function parseFilters(text: string | undefined, allowed: readonly string[]): Filters {
   if (text === undefined || text === '') return new Map();
@@ -47,19 +41,13 @@ function valuesOf(key: string, value: unknown): readonly string[] {
   throw malformed(`invalid filter '${key}': expected a list of strings`, 'filters');
 }
 
-/**
- * Checks whether an object matches any value of the Docker list filter named `key`. An absent or
- * empty filter always passes.
- */
+/** Checks whether any value of the filter `key` fits. An absent or empty filter passes. */
 export function passes(filters: Filters, key: string, fits: (wanted: string) => boolean): boolean {
   const wanted = filters.get(key);
   return wanted === undefined || wanted.length === 0 || wanted.some(fits);
 }
 
-/**
- * Checks whether an object matches at least one of the Docker list filters named in `fits`. Passes
- * if all these filters are absent or empty.
- */
+/** Checks whether any of the filters in `fits` matches. Passes if all are absent or empty. */
 export function passesAny(
   filters: Filters,
   fits: Readonly<Record<string, (wanted: string) => boolean>>,
@@ -85,10 +73,7 @@ export function matchesPattern(pattern: string, text: string): boolean {
   return toEnd ? text.endsWith(wanted) : text.includes(wanted);
 }
 
-/**
- * Checks whether an object's labels match every `name` or `name=value` in the Docker list filter
- * named `key`.
- */
+/** Checks whether `labels` match every `name` or `name=value` of the filter `key`. */
 export function passesLabels(
   filters: Filters,
   key: string,
@@ -124,11 +109,7 @@ export function withKeywords(filters: Filters, key: string): Filters {
   return new Map(filters).set(key, keywords);
 }
 
-/**
- * Validates the values of the Docker list filter named `key`.
- *
- * @throws {ManagerError} MALFORMED if a value is not in `expected`
- */
+/** @throws {ManagerError} MALFORMED if a value of the filter `key` is not in `expected` */
 export function requireValues(filters: Filters, key: string, expected: readonly string[]): void {
   for (const value of filters.get(key) ?? []) {
     if (expected.includes(value)) continue;

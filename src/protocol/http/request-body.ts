@@ -11,21 +11,14 @@ import { malformed, refusal } from './manager-error.ts';
 const DEPTH_MAX = 32;
 /** Maximum length of an invalid value quoted in an error message. */
 const SHOWN_LENGTH_MAX = 80;
-/**
- * Maximum length of a JSON field's path in an error message. Map keys that the client chooses can
- * make a path arbitrarily long.
- */
+/** Limit of a field's path in an error. The client's map keys can make it arbitrarily long. */
 const PATH_LENGTH_MAX = 200;
 /** Maximum number of unknown fields that the log lists for one request. */
 const LOGGED_FIELDS_MAX = 20;
 
-/**
- * Formatter that quotes an invalid value for an error message. `joint` is the separator before the
- * quote.
- */
+/** Quotes an invalid value for an error message. `joint` is the separator before the quote. */
 type Show = (joint: string, value: unknown) => string;
 
-/** Location of a field in a request body. */
 type Path = readonly PropertyKey[];
 
 /**
@@ -64,12 +57,7 @@ export function parseBody<S extends z.ZodType>(
   return parseValue(schema, readJson(text, isSecret), isSecret ? () => '' : wasGiven);
 }
 
-/**
- * Validates an already parsed JSON value against `schema`, with the unknown-field rules of
- * {@link parseBody}.
- *
- * @param show - Formatter that quotes an invalid value in error messages.
- */
+/** Validates a parsed JSON value, with the rules of {@link parseBody} for unknown fields. */
 export function parseValue<S extends z.ZodType>(
   schema: S,
   given: unknown,
@@ -88,8 +76,7 @@ function readJson(text: string, isSecret: boolean): unknown {
   try {
     body = text.trim() === '' ? {} : parseExactJson(text);
   } catch (cause) {
-    // The JSON parser's error quotes the request body. If the body holds a secret, do not return
-    // that error.
+    // The parser's error quotes the body, which may hold a secret.
     if (isSecret) throw malformed('Cannot read the request body as JSON');
     throw malformed(`Cannot read the request body as JSON: ${errorText(cause)}`);
   }
@@ -175,12 +162,7 @@ function valueAt(value: unknown, path: readonly PropertyKey[]): unknown {
   return at;
 }
 
-/**
- * Removes null fields from `value` recursively.
- *
- * @param path - Location of `value` in the request body.
- * @throws {ManagerError} MALFORMED if `value` is nested too deeply or has a `__proto__` key
- */
+/** Removes nulls at every depth. Throws MALFORMED for too deep nesting or a `__proto__` key. */
 function withoutNulls(value: unknown, path: readonly PropertyKey[]): unknown {
   if (path.length > DEPTH_MAX) {
     const field = formatPath(path);
