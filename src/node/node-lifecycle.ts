@@ -2,7 +2,7 @@ import type { Scope } from '../core/scope.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { FdStore } from '../io/linux/fd-store.ts';
 import { canHaveIpv6 } from '../io/linux/netns.ts';
-import { LEGACY_GOSSIP_SETTINGS } from '../protocol/release-f6d55af.ts';
+import { LEGACY_GOSSIP_SETTINGS } from '../protocol/release-f6d55af-gossip.ts';
 import type { AssignmentSet } from '../protocol/session-protocol.ts';
 import { NewestOnly } from './common/newest-only.ts';
 import type { Feature } from './feature.ts';

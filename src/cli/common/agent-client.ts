@@ -28,7 +28,7 @@ import type {
   Task,
 } from './docker-types.ts';
 import type { Filters } from './filters.ts';
-import { respell } from './release-f6d55af.ts';
+import { respell } from './release-f6d55af-spelling.ts';
 import { parseHostAndPort } from './values.ts';
 import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
 

@@ -11,7 +11,7 @@ import { compareTexts, type Problem } from '../../stack/stack-error.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';
 import { isSameSpec } from '../common/same-spec.ts';
 import { mountsOf } from './normal-mounts.ts';
-import { withOlderDefaults } from './release-f6d55af.ts';
+import { withOlderDefaults } from './release-f6d55af-stacks.ts';
 import { existingIds, type ObjectIds } from './stack-changes.ts';
 import type { Found } from './stack-checks.ts';
 

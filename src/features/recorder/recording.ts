@@ -4,8 +4,8 @@
 import { z } from 'zod';
 import { type Infer, lazyObject } from '../../core/schemas.ts';
 import { LAYOUT } from '../../fast-path/bytecode.ts';
-import { recordedText, timeUs } from '../../protocol/messages/recorder-messages.ts';
 import { byteLines, chunksOf, hasNewline } from '../../io/byte-lines.ts';
+import { recordedText, timeUs } from '../../protocol/messages/recorder-messages.ts';
 
 const LINE_BYTES_MAX = 16 * 1024;
 

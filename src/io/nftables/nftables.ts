@@ -4,7 +4,7 @@ import { FAST_PATH_GROUP } from '../routing/links.ts';
 import { MARK_OVERLAY } from '../routing/route-marks.ts';
 import { renderClientBindings } from './bridge-client-rules.ts';
 import { floatingSets, renderFloatingChains, renderFloatingJumps } from './floating-rules.ts';
-import { baseChain, chain, renderTable } from './nft-syntax.ts';
+import { baseChain, renderTable } from './nft-syntax.ts';
 import { ADMIT_RULE, renderRestrictions, restrictedGroups } from './port-restriction-rules.ts';
 import {
   elementSets,

@@ -11,7 +11,7 @@ import { GLOBAL_ID_BYTES, uniqueLocalPrefix } from '../../ipam/unique-local.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
 import type { GossipSettings } from '../../protocol/gossip-protocol.ts';
 import { invalid, malformed, preconditionFailed } from '../../protocol/http/manager-error.ts';
-import { LEGACY_GOSSIP_SETTINGS } from '../../protocol/release-f6d55af.ts';
+import { LEGACY_GOSSIP_SETTINGS } from '../../protocol/release-f6d55af-gossip.ts';
 import {
   type ClusterSpec,
   type ClusterSpecRequest,

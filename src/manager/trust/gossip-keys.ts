@@ -1,8 +1,8 @@
 import { parseBase64, toBase64 } from '../../core/base64.ts';
 import type { Random } from '../../core/capabilities.ts';
-import { type GossipKeysAssignment, type GossipSettings } from '../../protocol/gossip-protocol.ts';
+import type { GossipKeysAssignment, GossipSettings } from '../../protocol/gossip-protocol.ts';
 import { invalid, notFound, preconditionFailed } from '../../protocol/http/manager-error.ts';
-import { LEGACY_GOSSIP_SETTINGS } from '../../protocol/release-f6d55af.ts';
+import { LEGACY_GOSSIP_SETTINGS } from '../../protocol/release-f6d55af-gossip.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { toHex } from '../state/ids.ts';
 import type { Notice } from '../state/manager-context.ts';

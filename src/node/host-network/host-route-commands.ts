@@ -7,7 +7,7 @@ import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
 import { OVERLAY_MARK, UPLINK_MASK, UPLINK_SHIFT } from '../../io/routing/route-marks.ts';
 import type { RouteState, RoutingRule, RoutingState } from '../../io/routing/routing-state.ts';
 import { TASK_PORT_SUBNET } from '../forwarding/task-port-address.ts';
-import { ingressInMainTable, OLD_REACH_PRIORITY } from './release-da68d879.ts';
+import { ingressInMainTable, OLD_REACH_PRIORITY } from './release-da68d879-routes.ts';
 import type { Uplink } from './uplinks.ts';
 
 /** Routing table for replies from a network's gateway address to tasks. Has every network. */
