@@ -1,4 +1,6 @@
+// Bodies of libnetwork's requests (libnetwork `drivers/remote/api`, `ipams/remote/api`).
 import { z } from 'zod';
+import { type Infer, lazyObject } from '../core/schemas.ts';
 
 /** Optional string. Go encodes nil values as null, and absent strings as empty strings. */
 const text = z
@@ -12,87 +14,51 @@ const optionsSchema = z
   .nullish()
   .transform((value) => value ?? {});
 
-/** Pool that libnetwork obtained from an IPAM driver (libnetwork `driverapi/ipamdata.go`). */
-export interface IpamData {
-  readonly AddressSpace: string;
-  /** Subnet in CIDR notation. {@link Gateway} uses the same notation. */
-  readonly Pool: string;
-  readonly Gateway: string;
-}
-
+/** Pool from an IPAM driver (libnetwork `driverapi/ipamdata.go`), in CIDR notation. */
+export type IpamData = Infer<typeof ipamData>[number];
 const ipamData = z
   .array(z.object({ AddressSpace: text, Pool: text, Gateway: text }))
   .nullish()
-  .transform((value): readonly IpamData[] => value ?? []);
+  .transform((value) => value ?? []);
 
-/**
- * Base type of libnetwork's request bodies (libnetwork `drivers/remote/api`, `ipams/remote/api`).
- * Absent strings are empty.
- */
-export interface NetworkRequestBody {
-  readonly NetworkID: string;
-}
-export interface CreateNetworkRequest extends NetworkRequestBody {
-  readonly Options: Readonly<Record<string, unknown>>;
-  readonly IPv4Data: readonly IpamData[];
-  readonly IPv6Data: readonly IpamData[];
-}
-export interface EndpointRequest extends NetworkRequestBody {
-  readonly EndpointID: string;
-}
-export interface CreateEndpointRequest extends EndpointRequest {
-  readonly Interface: {
-    /** IPv4 address with its prefix length. `AddressIPv6` also has a prefix length. */
-    readonly Address: string;
-    readonly AddressIPv6: string;
-    readonly MacAddress: string;
-  };
-}
-export interface JoinRequest extends EndpointRequest {
-  /** Path of the network namespace as dockerd sees it. The namespace may not exist yet. */
-  readonly SandboxKey: string;
-}
-export interface RequestPoolRequest {
-  readonly Pool: string;
-  readonly SubPool: string;
-  readonly Options: Readonly<Record<string, unknown>>;
-  readonly V6: boolean;
-}
-export interface PoolRequest {
-  readonly PoolID: string;
-}
-export interface ReleaseAddressRequest extends PoolRequest {
-  readonly Address: string;
-}
-export interface RequestAddressRequest extends ReleaseAddressRequest {
-  readonly Options: Readonly<Record<string, unknown>>;
-}
-
-export const createNetworkSchema: z.ZodType<CreateNetworkRequest> = z.object({
+export type CreateNetworkRequest = Infer<typeof createNetworkSchema>;
+export const createNetworkSchema = lazyObject(() => ({
   NetworkID: id,
   Options: optionsSchema,
   IPv4Data: ipamData,
   IPv6Data: ipamData,
-});
-export const networkIdSchema: z.ZodType<NetworkRequestBody> = z.object({ NetworkID: id });
-export const endpointIdSchema: z.ZodType<EndpointRequest> = z.object({
+}));
+
+export type NetworkRequestBody = Infer<typeof networkIdSchema>;
+export const networkIdSchema = lazyObject(() => ({ NetworkID: id }));
+
+export type EndpointRequest = Infer<typeof endpointIdSchema>;
+export const endpointIdSchema = lazyObject(() => ({
   NetworkID: id,
   EndpointID: id,
-});
-export const createEndpointSchema: z.ZodType<CreateEndpointRequest> = z.object({
+}));
+
+export type CreateEndpointRequest = Infer<typeof createEndpointSchema>;
+export const createEndpointSchema = lazyObject(() => ({
   NetworkID: id,
   EndpointID: id,
+  /** Both addresses have a prefix length. */
   Interface: z
     .object({ Address: text, AddressIPv6: text, MacAddress: text })
     .nullish()
     .transform((value) => value ?? { Address: '', AddressIPv6: '', MacAddress: '' }),
-});
-export const joinSchema: z.ZodType<JoinRequest> = z.object({
+}));
+
+export type JoinRequest = Infer<typeof joinSchema>;
+export const joinSchema = lazyObject(() => ({
   NetworkID: id,
   EndpointID: id,
+  /** Path of the network namespace as dockerd sees it. The namespace may not exist yet. */
   SandboxKey: text,
-});
-export const requestPoolSchema: z.ZodType<RequestPoolRequest> = z.object({
+}));
+
+export type RequestPoolRequest = Infer<typeof requestPoolSchema>;
+export const requestPoolSchema = lazyObject(() => ({
   Pool: text,
   SubPool: text,
   Options: optionsSchema,
@@ -100,17 +66,23 @@ export const requestPoolSchema: z.ZodType<RequestPoolRequest> = z.object({
     .boolean()
     .nullish()
     .transform((value) => value ?? false),
-});
-export const poolIdSchema: z.ZodType<PoolRequest> = z.object({ PoolID: id });
-export const requestAddressSchema: z.ZodType<RequestAddressRequest> = z.object({
+}));
+
+export type PoolRequest = Infer<typeof poolIdSchema>;
+export const poolIdSchema = lazyObject(() => ({ PoolID: id }));
+
+export type RequestAddressRequest = Infer<typeof requestAddressSchema>;
+export const requestAddressSchema = lazyObject(() => ({
   PoolID: id,
   Address: text,
   Options: optionsSchema,
-});
-export const releaseAddressSchema: z.ZodType<ReleaseAddressRequest> = z.object({
+}));
+
+export type ReleaseAddressRequest = Infer<typeof releaseAddressSchema>;
+export const releaseAddressSchema = lazyObject(() => ({
   PoolID: id,
   Address: text,
-});
+}));
 
 /** Keys in the `Options` field of libnetwork's requests (libnetwork `netlabel`, `ipamapi`). */
 export const DRIVER_OPTIONS = 'com.docker.network.generic';

@@ -4,7 +4,7 @@ import { INT64_MAX, isIntegerIn, UINT64_MAX } from '../core/int64.ts';
 import { refusedAs } from './http/engine-messages.ts';
 
 /** Schema of labels and other string-to-string maps. */
-export const labelsSchema: z.ZodRecord<z.ZodString, z.ZodString> = z.record(
+export const labelsSchema = z.record(
   z.string('expected a label name'),
   z.string('expected a string'),
 );
@@ -17,7 +17,7 @@ const DNS_NAME = /^[a-zA-Z0-9](?:[a-zA-Z0-9_-]*[a-zA-Z0-9])?$/;
  * Schema of a service or network name, which must be a valid DNS label (swarmkit
  * `validateAnnotations`).
  */
-export const nameSchema: z.ZodString = z
+export const nameSchema = z
   .string('expected a string')
   .refine((name) => name.length <= NAME_LENGTH_MAX, {
     error: 'expected a shorter name',
@@ -36,7 +36,7 @@ const ALIAS_LENGTH_MAX = 253;
  * Schema of a service's DNS alias on a network. An alias may have dots, as in `web.example.com`.
  * The `.weft` domain is reserved for nodes and networks.
  */
-export const aliasSchema: z.ZodString = z
+export const aliasSchema = z
   .string('expected a string')
   .refine(
     (alias) =>
@@ -54,7 +54,7 @@ export const aliasSchema: z.ZodString = z
   });
 
 /** Schema of a string without NUL characters, which is safe to pass to the kernel. */
-export const cStringSchema: z.ZodString = z
+export const cStringSchema = z
   .string('expected a string')
   .regex(/^[^\0]*$/, 'expected a string without NUL characters');
 
@@ -71,18 +71,16 @@ export function inAnyCase<T extends string>(schema: z.ZodType<T>, standard = '')
 }
 
 /** Schema of a boolean. */
-export const flagSchema: z.ZodBoolean = z.boolean('expected true or false');
+export const flagSchema = z.boolean('expected true or false');
 
 /** Schema of a non-negative integer. */
-export const countSchema: z.ZodNumber = z
+export const countSchema = z
   .number('expected a whole number of 0 or more')
   .int('expected a whole number')
   .min(0, 'expected 0 or more');
 
 /** Schema of a signed integer. */
-export const integerSchema: z.ZodNumber = z
-  .number('expected a whole number')
-  .int('expected a whole number');
+export const integerSchema = z.number('expected a whole number').int('expected a whole number');
 
 /**
  * Creates the schema of a Go `int64` of at least `min`. The value stays exact: see core/int64.ts.
@@ -94,10 +92,10 @@ export function int64Schema(min: number, noun = 'a whole number'): z.ZodType<num
 }
 
 /** Schema of a Go `uint64`. The value stays exact: see core/int64.ts. */
-export const uint64Schema: z.ZodType<number> = rangeSchema(0n, UINT64_MAX, 'a whole number');
+export const uint64Schema = rangeSchema(0n, UINT64_MAX, 'a whole number');
 
 /** Schema of a non-negative Go duration, in nanoseconds. */
-export const nanosecondsSchema: z.ZodType<number> = int64Schema(0, 'a duration in nanoseconds');
+export const nanosecondsSchema = int64Schema(0, 'a duration in nanoseconds');
 
 function rangeSchema(min: bigint, max: bigint, noun: string): z.ZodType<number> {
   const error = `expected ${noun} from ${min} to ${max}`;

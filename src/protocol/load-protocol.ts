@@ -4,37 +4,44 @@
  * keeps the reports in memory. An older leader never asks for reports.
  */
 
-import type { ConnectionCounts } from '../core/backend-results.ts';
+import { z } from 'zod';
+import { type Infer, lazyObject } from '../core/schemas.ts';
 
 /** Interval between a node's measurements, and between its reports while it sees any load. */
 export const LOAD_INTERVAL_MS = 2_000;
 /** Interval between the reports of a node that sees no load. */
 export const IDLE_INTERVAL_MS = 6_000;
 
-/** Load that a node has measured since its previous report. */
-export interface LoadReport {
-  /** All services that the node measures, including the idle services. */
-  readonly services: readonly ServiceLoad[];
-  /** IDs of the node's tasks that arrive by rebalancing and now accept connections. */
-  readonly serving: readonly string[];
-  /** IDs of the node's canary tasks that do not accept connections on every port of the other tasks. */
-  readonly deaf?: readonly string[];
-}
+/** Maximum of a count in a report, far above the capacity of a node's flow table. */
+const COUNT_MAX = 1e9;
 
-export interface ServiceLoad {
-  readonly serviceId: string;
-  /** Average number of open TCP connections and UDP flows. */
-  readonly connections: number;
-  /** True if any connection or flow was open, however briefly. */
-  readonly isUsed: boolean;
-  /** True if a client has found no task, so that the client waits or will try again. */
-  readonly isAwaited: boolean;
-  /** Tasks with a count above zero. */
-  readonly tasks: readonly TaskLoad[];
-}
+const id = z.string().max(64);
+const count = z.number().min(0).max(COUNT_MAX);
 
 /** Open connections of a task. During a canary update, also the results since the last report. */
-export interface TaskLoad extends ConnectionCounts {
-  readonly taskId: string;
-  readonly open: number;
-}
+export type TaskLoad = Infer<typeof taskSchema>;
+const taskSchema = lazyObject(() => ({ taskId: id, open: count, good: count, failed: count }));
+
+export type ServiceLoad = Infer<typeof serviceSchema>;
+const serviceSchema = lazyObject(() => ({
+  serviceId: id,
+  /** Average number of open TCP connections and UDP flows. */
+  connections: count,
+  /** True if any connection or flow was open, however briefly. */
+  isUsed: z.boolean(),
+  /** True if a client has found no task, so that the client waits or will try again. */
+  isAwaited: z.boolean(),
+  /** Tasks with a count above zero. */
+  tasks: z.array(taskSchema),
+}));
+
+/** Load since a node's previous report. The limit on the request's size bounds the lists. */
+export type LoadReport = Infer<typeof loadReportSchema>;
+export const loadReportSchema = lazyObject(() => ({
+  /** All services that the node measures, including the idle services. */
+  services: z.array(serviceSchema),
+  /** IDs of the node's tasks that arrive by rebalancing and now accept connections. */
+  serving: z.array(id),
+  /** IDs of the node's canary tasks that lack a listener on a port of the other tasks. */
+  deaf: z.array(id).exactOptional(),
+}));

@@ -43,8 +43,6 @@
  */
 
 import type { HealthConfig, Mount, Privileges } from '../core/container-spec.ts';
-import type { TaskState } from '../core/docker-api.ts';
-import type { HostSubnet } from '../core/net/host-subnet.ts';
 import type { GraceTimes } from '../core/options/cluster-labels.ts';
 import type { HostConfig } from '../core/options/host-config-labels.ts';
 import type { MulticastSettings } from '../core/options/network-options.ts';
@@ -52,94 +50,30 @@ import type { PortRestriction } from '../core/options/port-restrictions.ts';
 import type { RuntimeKind } from '../core/options/runtimes.ts';
 import type { Migration } from '../core/options/swarm-migration.ts';
 import type { DenyByDefault, ServiceRules } from '../core/options/traffic-rules.ts';
+import type { Infer } from '../core/schemas.ts';
 import type { BalancingAssignment } from './balancing-protocol.ts';
 import type { FloatingAssignment } from './floating-protocol.ts';
-import type { GossipKeysAssignment, GossipKeysReport, GossipSettings } from './gossip-protocol.ts';
+import type { GossipKeysAssignment, GossipSettings } from './gossip-protocol.ts';
+import type * as Schemas from './messages/session-schemas.ts';
 import type { Recovery } from './recovery.ts';
-import type { ReportedManagerState } from './reported-states.ts';
-
-/** Maximum timestamp in a message: the latest time that a Date can hold (ECMA-262, time values). */
-export const TIMESTAMP_MS_MAX = 8_640_000_000_000_000;
 
 /** Hostname, platform, resources and capabilities that a node reports about itself. */
-export interface NodeDescription {
-  readonly hostname: string;
-  readonly platform: { readonly architecture: string; readonly os: string };
-  readonly resources: { readonly nanoCpus: number; readonly memoryBytes: number };
-  /** Version of weft on the node. */
-  readonly agentVersion: string;
-  /** `NODE_FEATURES` of that version. A newer agent may list names that are unknown here. */
-  readonly features?: readonly string[];
-  /**
-   * X25519 public key for the node's encrypted channels: 32 bytes in base64. The private key never
-   * leaves the node.
-   */
-  readonly publicKey?: string;
-  /** Node labels that `engine.labels.*` placement constraints match. */
-  readonly labels?: Readonly<Record<string, string>>;
-  /**
-   * Task runtimes that the node supports: `process` or `docker`. Absent from older agents, which
-   * only run processes.
-   */
-  readonly runtimes?: readonly RuntimeKind[];
-  /** The node's Docker Engine. Absent while the engine is unreachable. */
-  readonly engine?: {
-    readonly version: string;
-    /** `Log`, `Network` and `Volume` plugins installed in the node's Docker Engine. */
-    readonly plugins: readonly { readonly type: string; readonly name: string }[];
-  };
-  /** Presence of the devices in {@link ServiceAssignment.devices} on the node, by name. */
-  readonly devices?: Readonly<Record<string, boolean>>;
-  /** Names of the host's interfaces, without those of guests. Absent if they are unknown. */
-  readonly interfaces?: readonly string[];
-  /** Resources other than CPU and memory, as configured by the operator (`gpu`: 2). */
-  readonly genericResources?: readonly GenericResource[];
-  /** Subnets that the node's host needs outside the overlay. Absent from older agents. */
-  readonly hostSubnets?: readonly HostSubnet[];
-  /** Trusted root and certificate issuer of the node. Absent in a join request. */
-  readonly tls?: NodeTls;
-}
+export type NodeDescription = Infer<typeof Schemas.descriptionSchema>;
 
 /** Trusted root and certificate issuer of a node (Docker `TLSInfo`). */
-export interface NodeTls {
-  /** Root certificate that the node trusts, in PEM. */
-  readonly trustRoot: string;
-  /** Subject and public key of the CA that issued the node's certificate, each as DER in base64. */
-  readonly issuerSubject: string;
-  readonly issuerPublicKey: string;
-}
+export type NodeTls = Infer<typeof Schemas.tlsSchema>;
 
 /**
  * A resource that tasks can reserve: either a count or a single named item (Docker
  * `GenericResources`).
  */
-export type GenericResource =
-  | { readonly kind: string; readonly count: number }
-  | { readonly kind: string; readonly name: string };
+export type GenericResource = NonNullable<NodeDescription['genericResources']>[number];
 
 /** Request of a host to join the cluster as a node. */
-export interface JoinRequest {
-  /** Join token: `SWMTKN-1-<digest>-<secret>`. */
-  readonly token: string;
-  readonly description: NodeDescription;
-  /** IP address at which other nodes reach this node, for VXLAN and gossip. */
-  readonly advertiseAddress: string;
-  readonly gossipPort: number;
-  /** TCP port on which the node accepts connections from other nodes while it is a manager. */
-  readonly managerPort: number;
-  readonly availability: 'active' | 'pause' | 'drain';
-  /**
-   * Certificate signing request (PKCS #10, PEM). The leader refuses a key that another node already
-   * uses.
-   */
-  readonly certificateRequest: string;
-}
+export type JoinRequest = Infer<typeof Schemas.joinSchema>;
 
 /** Request of a node to renew its certificate. */
-export interface CertificateRequest {
-  /** Certificate signing request (PKCS #10, PEM). */
-  readonly certificateRequest: string;
-}
+export type CertificateRequest = Infer<typeof Schemas.certificateSchema>;
 
 /** A node's certificate and the root certificate that the node must trust. */
 export interface CertificateResponse {
@@ -620,98 +554,22 @@ export type LogSessionMessage =
   | { readonly kind: 'endLogs'; readonly requestId: string };
 
 /** One line of a task's output, or part of a line. */
-export interface LogRecord {
-  /** Time of the log line, in milliseconds since the Unix epoch. */
-  readonly timestampMs: number;
-  readonly stream: 'stdout' | 'stderr';
-  /** Text of the log line, without the trailing newline. */
-  readonly line: string;
-}
+export type LogRecord = Infer<typeof Schemas.logRecordSchema>;
 
 /** Reason why a node refuses to send a task's log, or stops sending the log early. */
-export interface LogRefusal {
-  /**
-   * Reason why the task's log is unavailable, such as `it does not have the log of this task`.
-   * Users see it after the node's name.
-   */
-  readonly message: string;
-}
+export type LogRefusal = Infer<typeof Schemas.logRefusalSchema>;
 
 /** Observed state of one task, as its node reports it. */
-export interface TaskStatusReport {
-  readonly taskId: string;
-  readonly state: TaskState;
-  readonly message: string;
-  /** Reason for the task's failure or rejection. */
-  readonly error?: string;
-  readonly pid?: number;
-  readonly exitCode?: number;
-  /** Engine's ID of the task's container. Absent if the task has no container. */
-  readonly containerId?: string;
-  /**
-   * Host-mode ports of the task, with the port numbers that the node chose. Absent if there are
-   * none.
-   */
-  readonly ports?: readonly PortAssignment[];
-  /** Time of the task status, in milliseconds since the Unix epoch. */
-  readonly timestampMs: number;
-}
+export type TaskStatusReport = Infer<typeof Schemas.taskStatusSchema>;
 
 /** Confirmation of the traffic rules, port restrictions and network defaults. */
-export interface RulesReport {
-  /** `rulesRevision` of the last assignments that the node has both saved and applied. */
-  readonly revision: number;
-  /** Reason why later assignments are not saved or not applied. */
-  readonly fault?: string;
-}
+export type RulesReport = Infer<typeof Schemas.rulesSchema>;
 
 /**
  * Status report from a node to the leader, with the changes since the last report. A report without
  * changes is a plain heartbeat.
  */
-export interface StatusReport {
-  /**
-   * State of the manager role on the reporting node. Agents of older weft versions omit the field.
-   */
-  readonly managerState?: ReportedManagerState;
-  /** The node's clock minus the leader's, in milliseconds; absent while the two agree. */
-  readonly clockOffsetMs?: number;
-  /**
-   * Task statuses that changed since the last report. The first report of a session includes all
-   * tasks.
-   */
-  readonly tasks: readonly TaskStatusReport[];
-  /**
-   * Hostname, platform and resources of the node. Present in the first status report of a session
-   * and after each change.
-   */
-  readonly description?: NodeDescription;
-  /** The node's address for other nodes, in the first report of a session; absent from older agents. */
-  readonly advertised?: AdvertisedAddress;
-  /**
-   * Published ports that this node cannot serve, each with a description of what occupies the port.
-   */
-  readonly portConflicts: readonly {
-    readonly protocol: 'tcp' | 'udp';
-    readonly port: number;
-    readonly holder: string;
-  }[];
-  /** Gossip keys that this node uses. Agents that do not support gossip keys omit the field. */
-  readonly gossipKeys?: GossipKeysReport;
-  /** Rules that are in force on this node. Older agents omit the field. */
-  readonly rules?: RulesReport;
-  /**
-   * IDs of all address leases that the node holds or has requested. Sent in the first status report
-   * of a session. The leader releases the node's other leases, except those requested during this
-   * session. Agents that do not support leases omit the field.
-   */
-  readonly leases?: readonly string[];
-  /**
-   * All containers on the node that join a service by their `weft.*` labels. Sent in the first
-   * status report of a session and after each change. Absent if nothing changed.
-   */
-  readonly labelled?: readonly DiscoveredContainer[];
-}
+export type StatusReport = Infer<typeof Schemas.reportSchema>;
 
 /** Confirmation that the leader has stored a status report. */
 export interface StatusResponse {
@@ -727,43 +585,13 @@ export interface StatusResponse {
 }
 
 /** Announcement that a node's agent exits and will return. The node's tasks keep running. */
-export interface RestartNotice {
-  /** Address at which the node will return. Absent if the address stays. */
-  readonly advertised?: AdvertisedAddress;
-}
+export type RestartNotice = Infer<typeof Schemas.restartSchema>;
 
 /** The address at which other nodes reach a node. */
-export interface AdvertisedAddress {
-  /** IP address without port. */
-  readonly address: string;
-  /**
-   * True if no interface of the node has the advertised address, so that other nodes cannot reach
-   * the node.
-   */
-  readonly isMissing: boolean;
-}
+export type AdvertisedAddress = Infer<typeof Schemas.advertisedSchema>;
 
 /** A container that weft did not start, and the service that its labels name. */
-export interface DiscoveredContainer {
-  readonly id: string;
-  /** Name of the container in the Docker Engine, for display. */
-  readonly name: string;
-  /** Service name from the `weft.service` label. */
-  readonly service: string;
-  /** Network name from the `weft.network` label. */
-  readonly network: string;
-  /**
-   * Ports from the `weft.port` label. A `publishedPort` of 0 means that the port is not published.
-   */
-  readonly ports: readonly PortAssignment[];
-  /** Labels for traffic rules and port restrictions, such as `weft.allow-from`. Absent if none. */
-  readonly access?: Readonly<Record<string, string>>;
-  /**
-   * True if the container may get new flows: it is running, not paused, and passes its health
-   * check, if any.
-   */
-  readonly serves: boolean;
-}
+export type DiscoveredContainer = Infer<typeof Schemas.discoveredContainerSchema>;
 
 /**
  * Notice that the leader refused a service, network or port named in a container's `weft.*` labels.
@@ -780,44 +608,10 @@ export interface LabelRefusal {
  * node releases it, leaves or is removed, even while the node is unreachable. A node may send this
  * request before it has a session.
  */
-export interface AddressRequest {
-  readonly claims: readonly LeaseClaim[];
-  /** IDs of the address leases to release. The leader ignores IDs that the node does not hold. */
-  readonly releases: readonly string[];
-}
+export type AddressRequest = Infer<typeof Schemas.addressRequestSchema>;
 
 /** Request to lease one IP address, or an IPv4 and an IPv6 address on a dual-stack network. */
-export interface LeaseClaim {
-  /**
-   * Random 128-bit ID of the address lease in hexadecimal, chosen by the node. Repeating a request
-   * with the same ID returns the same addresses. If the leader has lost the lease, a repeated
-   * request that names its addresses succeeds while they are free.
-   */
-  readonly leaseId: string;
-  /**
-   * ID of the network on which to lease an address. The network must be attachable, or be used by
-   * the service named in `service`.
-   */
-  readonly networkId: string;
-  /**
-   * Specific IPv4 address to lease. If absent, any address fits. On a dual-stack network, the IPv4
-   * and IPv6 addresses determine each other.
-   */
-  readonly address?: string;
-  readonly address6?: string;
-  /**
-   * Name or description of the container that uses the leased address. Absent for a spare lease,
-   * which a node requests in advance. Spare leases do not block a network's removal, and are
-   * refused when few addresses are free. When a container takes a spare lease, the node repeats the
-   * request with the container's name.
-   */
-  readonly container?: string;
-  /**
-   * Name of the service that the container joins by its labels. The container may attach to that
-   * service's networks.
-   */
-  readonly service?: string;
-}
+export type LeaseClaim = Infer<typeof Schemas.claimSchema>;
 
 /** Result for each requested address lease, in the order of the request. */
 export interface AddressResponse {
@@ -829,32 +623,10 @@ export interface AddressResponse {
 }
 
 /** Request for a network by name, optionally creating the network if it does not exist. */
-export interface NetworkRequest {
-  readonly name: string;
-  /** Settings for creating the network. If absent, the network must already exist. */
-  readonly create?: NetworkChoice;
-}
+export type NetworkRequest = Infer<typeof Schemas.networkRequestSchema>;
 
 /**
  * Settings that a node requires of a network that it joins or creates. An absent field matches any
  * value.
  */
-export interface NetworkChoice {
-  readonly subnet?: string;
-  readonly gateway?: string;
-  readonly ipRange?: string;
-  /**
-   * Addresses to exclude from allocation in a new network. Ignored if the network already exists.
-   */
-  readonly apart?: readonly string[];
-  /** True if the network must have IPv6. If false, an existing network may have IPv6 or not. */
-  readonly ipv6: boolean;
-  readonly subnet6?: string;
-  readonly gateway6?: string;
-  readonly apart6?: readonly string[];
-  readonly internal: boolean;
-  /** Driver options, as in `docker network create -d overlay`. */
-  readonly options: Readonly<Record<string, string>>;
-  /** Labels for a new network. An existing network keeps its own labels. */
-  readonly labels: Readonly<Record<string, string>>;
-}
+export type NetworkChoice = Infer<typeof Schemas.choiceSchema>;

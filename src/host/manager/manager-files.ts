@@ -1,7 +1,7 @@
 import { mkdir, readdir, rename, rm } from 'node:fs/promises';
 import { z } from 'zod';
+import type { Infer } from '../../core/schemas.ts';
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
-import type { EtcdTls } from '../../io/etcd/etcd-endpoint.ts';
 import { FileError } from '../../io/file-error.ts';
 import { readBackupLines } from '../../io/store/backup-format.ts';
 import { parseBackupName } from '../../io/store/rotating-backups.ts';
@@ -18,6 +18,8 @@ const INCOMPLETE = 'incomplete';
 
 /** Schema of `managers.json`, format 1. It is a bare list, so it has no version field. */
 const peersSchema = z.array(z.object({ nodeId: z.string(), address: z.string() }));
+/** A manager, with the `host:port` of its manager port. */
+export type ManagerPeer = Infer<typeof peersSchema>[number];
 
 /** Codes of store errors that only restoring a backup can fix. */
 const DAMAGES: ReadonlySet<StoreErrorDetail['code']> = new Set([
@@ -29,8 +31,13 @@ const DAMAGES: ReadonlySet<StoreErrorDetail['code']> = new Set([
   'STATE_KEY_UNUSABLE',
 ]);
 
-export const stateSettingsSchema: z.ZodType<StateSettings> = z.discriminatedUnion('kind', [
+/** Type and location of the cluster store. May hold credentials, so keep the value secret. */
+export type StateSettings = Infer<typeof stateSettingsSchema>;
+export type EtcdSettings = Omit<Extract<StateSettings, { kind: 'etcd' }>, 'kind'>;
+export const stateSettingsSchema = z.discriminatedUnion('kind', [
+  // SQLite, for a cluster with one manager.
   z.object({ kind: z.literal('file') }),
+  // etcd that weft runs, with one member on each manager.
   z.object({ kind: z.literal('members') }),
   z.object({
     kind: z.literal('etcd'),
@@ -46,28 +53,6 @@ export const stateSettingsSchema: z.ZodType<StateSettings> = z.discriminatedUnio
     credentials: z.object({ user: z.string(), password: z.string() }).optional(),
   }),
 ]);
-
-export interface EtcdSettings {
-  readonly endpoints: readonly string[];
-  readonly prefix: string;
-  readonly tls?: EtcdTls | undefined;
-  readonly credentials?: { readonly user: string; readonly password: string } | undefined;
-}
-
-/** Type and location of the cluster store. May hold credentials, so keep the value secret. */
-export type StateSettings =
-  /** Cluster store in a SQLite file, for a cluster with one manager. */
-  | { readonly kind: 'file' }
-  /** Cluster store in an etcd that weft runs, with one member on each manager. */
-  | { readonly kind: 'members' }
-  /** Cluster store in an external etcd that the operator runs. */
-  | ({ readonly kind: 'etcd' } & EtcdSettings);
-
-export interface ManagerPeer {
-  readonly nodeId: string;
-  /** Address of the manager port, as `host:port`. */
-  readonly address: string;
-}
 
 /** Files of a manager in the state directory. */
 export class ManagerFiles {

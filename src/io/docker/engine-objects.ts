@@ -235,7 +235,7 @@ export const containerSchema: z.ZodType<EngineContainer> = z
   }));
 
 /** Schema of the labels in the response to `GET /images/{id}/json`. */
-export const imageLabelsSchema: z.ZodType<Readonly<Record<string, string>>> = z
+export const imageLabelsSchema = z
   .object({ Config: z.object({ Labels: map }).nullish() })
   .transform(({ Config }) => Config?.Labels ?? {});
 

@@ -1,21 +1,17 @@
 import { z } from 'zod';
+import type { Infer } from '../../core/schemas.ts';
 import type { PendingWrites } from '../pending-writes.ts';
 import { VersionedFile } from '../versioned-file.ts';
 
 /** A host's certificate, private key and trusted roots, all in PEM. The key is secret. */
-export interface TlsIdentity {
+export type TlsIdentity = Infer<typeof identitySchema>;
+const identitySchema = z.object({
   /**
    * The host's certificate, followed by any intermediates that lead to a root trusted by its peers.
    */
-  readonly certificate: string;
-  readonly key: string;
-  /** One or more trusted root certificates. */
-  readonly trust: string;
-}
-
-const identitySchema: z.ZodType<TlsIdentity> = z.object({
   certificate: z.string().min(1),
   key: z.string().min(1),
+  /** One or more trusted root certificates. */
   trust: z.string().min(1),
 });
 

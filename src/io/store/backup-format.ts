@@ -3,9 +3,10 @@ import { createReadStream } from 'node:fs';
 import { z } from 'zod';
 import { parseExactJson } from '../../core/int64.ts';
 import { invariant } from '../../core/invariant.ts';
+import { type Infer, lazyObject } from '../../core/schemas.ts';
 import { byteLines, hasNewline } from '../byte-lines.ts';
 import { BackupError } from './backup-error.ts';
-import { type WrappedKey, wrappedKeySchema } from './wrapped-key.ts';
+import { wrappedKeySchema } from './wrapped-key.ts';
 
 // A backup consists of newline-terminated JSON lines:
 //
@@ -32,33 +33,19 @@ const LINE_BYTES_MAX = 16 * 1024 * 1024;
 const READ_BYTES = 256 * 1024;
 const MAC_KEY_BYTES = 32;
 
-/** First line of a backup, as stored in the file. */
-interface HeaderLine extends BackupHeader {
-  readonly format: typeof FORMAT;
-  readonly version: typeof BACKUP_VERSION;
-}
-
-const headerSchema: z.ZodType<HeaderLine> = z.object({
+/** Metadata at the start of a backup. */
+export type BackupHeader = Omit<Infer<typeof headerSchema>, 'format' | 'version'>;
+const headerSchema = lazyObject(() => ({
   format: z.literal(FORMAT),
   version: z.literal(BACKUP_VERSION),
   time: z.iso.datetime(),
   clusterId: z.string(),
   revision: z.int().nonnegative(),
   stateKey: wrappedKeySchema,
-});
+}));
 const anyHeaderSchema = z.object({ format: z.literal(FORMAT), version: z.int() });
 const entrySchema = z.tuple([z.string(), z.string()]);
 const trailerSchema = z.object({ entries: z.int(), sha256: z.string(), mac: z.string() });
-
-/** Metadata at the start of a backup. */
-export interface BackupHeader {
-  /** Creation time of the backup, in ISO 8601 format. */
-  readonly time: string;
-  readonly clusterId: string;
-  /** Revision of the cluster store at the time of the backup. */
-  readonly revision: number;
-  readonly stateKey: WrappedKey;
-}
 
 /** Formats the first line of a backup. */
 export function formatHeader(header: BackupHeader): string {

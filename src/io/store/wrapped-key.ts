@@ -2,6 +2,7 @@ import { randomBytes, type ScryptOptions, scrypt } from 'node:crypto';
 import { promisify } from 'node:util';
 import { z } from 'zod';
 import { invariant } from '../../core/invariant.ts';
+import type { Infer } from '../../core/schemas.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { XAES_KEY_BYTES, XAES_OVERHEAD_BYTES, XaesGcm } from '../xaes-gcm.ts';
 
@@ -37,13 +38,8 @@ const PREFIX = 'SWMKEY-1-';
  * Stored form of the cluster store's encryption key, in base64: plaintext, or encrypted with an
  * unlock key or a passphrase.
  */
-export type WrappedKey =
-  | { readonly lock: 'none'; readonly key: string }
-  | { readonly lock: 'unlock-key'; readonly key: string }
-  | { readonly lock: 'passphrase'; readonly key: string; readonly salt: string };
-
-/** Schema of a {@link WrappedKey}. */
-export const wrappedKeySchema: z.ZodType<WrappedKey> = z.discriminatedUnion('lock', [
+export type WrappedKey = Infer<typeof wrappedKeySchema>;
+export const wrappedKeySchema = z.discriminatedUnion('lock', [
   z.strictObject({ lock: z.literal('none'), key: plainSchema }),
   z.strictObject({ lock: z.literal('unlock-key'), key: sealedSchema }),
   z.strictObject({

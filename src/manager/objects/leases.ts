@@ -1,6 +1,7 @@
 import { formatIp, parseIp } from '../../core/net/ip.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { nodeRemoved } from '../../protocol/http/manager-error.ts';
+import { LEASES_PER_NODE_MAX } from '../../protocol/messages/session-schemas.ts';
 import type {
   AddressRequest,
   AddressResponse,
@@ -13,8 +14,6 @@ import type { LeaseRecord, NetworkRecord, NodeRecord } from '../state/records.ts
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, poolUsage, releaseAddresses } from './addresses.ts';
 
-/** Maximum number of leases per node. Exceeds the number of containers that fit on a host. */
-export const LEASES_PER_NODE_MAX = 4_096;
 /** Share of a network that nodes cannot lease in advance, kept for starting containers. */
 const RESERVED_SHARE = 1 / 4;
 

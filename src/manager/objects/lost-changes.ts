@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { type Infer, lazyObject } from '../../core/schemas.ts';
 import { type Recovery, recoverySchema } from '../../protocol/recovery.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
@@ -9,23 +10,14 @@ import { recoveriesOf } from './recover-cluster.ts';
 const TABLES = ['services', 'networks', 'secrets', 'configs'] as const;
 
 /** Summary of a recovered cluster, by which a manager of the original finds its losses. */
-export interface Inventory {
-  readonly recoveries: readonly Recovery[];
-  /** Services, networks, secrets and configs that were created before the last recovery. */
-  readonly objects: readonly {
-    readonly table: NamedTable;
-    readonly id: string;
-    readonly name: string;
-    readonly createdAtMs: number;
-  }[];
-}
-
-export const inventorySchema: z.ZodType<Inventory> = z.object({
+export type Inventory = Infer<typeof inventorySchema>;
+export const inventorySchema = lazyObject(() => ({
   recoveries: z.array(recoverySchema),
+  /** Services, networks, secrets and configs that were created before the last recovery. */
   objects: z.array(
     z.object({ table: z.enum(TABLES), id: z.string(), name: z.string(), createdAtMs: z.number() }),
   ),
-});
+}));
 
 /** Lists the cluster's recoveries, and the objects that predate the last one. */
 export function inventoryOf(view: StateView): Inventory {

@@ -1,4 +1,3 @@
-import { z } from 'zod';
 import type { ConnectionCounts } from '../../core/backend-results.ts';
 import type { StoreEvent } from '../../core/store.ts';
 import type { LoadReport, ServiceLoad } from '../../protocol/load-protocol.ts';
@@ -8,27 +7,6 @@ import type { NodeRecord, ServiceRecord } from '../state/records.ts';
 
 /** Timeout after which a node's report counts as missing. An idle node may thus lose one report. */
 const REPORT_TIMEOUT_MS = 15_000;
-/** Maximum of a count in a report, far above the capacity of a node's flow table. */
-const COUNT_MAX = 1e9;
-
-const id = z.string().max(64);
-const count = z.number().min(0).max(COUNT_MAX);
-const taskSchema = z.object({ taskId: id, open: count, good: count, failed: count });
-
-/** Schema of a load report. The limit on the request's size bounds the lists. */
-export const loadReportSchema: z.ZodType<LoadReport> = z.object({
-  services: z.array(
-    z.object({
-      serviceId: id,
-      connections: count,
-      isUsed: z.boolean(),
-      isAwaited: z.boolean(),
-      tasks: z.array(taskSchema),
-    }),
-  ),
-  serving: z.array(id),
-  deaf: z.array(id).exactOptional(),
-});
 
 export interface ServiceUsage {
   readonly connections: number;

@@ -1,41 +1,6 @@
-import { z } from 'zod';
 import type { AddressRequest, AddressResponse } from '../../protocol/session-protocol.ts';
-import { applyAddressRequest, LEASES_PER_NODE_MAX } from '../objects/leases.ts';
+import { applyAddressRequest } from '../objects/leases.ts';
 import type { ManagerContext } from '../state/manager-context.ts';
-
-/** Maximum number of address leases that a node may ask for in one request. */
-const CLAIMS_MAX = 256;
-const RELEASES_MAX = LEASES_PER_NODE_MAX;
-
-/** Schema of a lease's ID, which cannot collide with the IDs of other objects. */
-export const leaseIdSchema: z.ZodString = z
-  .string('expected a string')
-  .regex(/^[0-9a-f]{32}$/, 'expected 32 hexadecimal digits');
-
-const addressSchema = z
-  .string('expected an address')
-  .max(64, 'expected an address')
-  .exactOptional();
-
-export const addressRequestSchema: z.ZodType<AddressRequest> = z.object({
-  claims: z
-    .array(
-      z.object({
-        leaseId: leaseIdSchema,
-        networkId: z.string('expected the id of a network').max(64, 'expected the id of a network'),
-        address: addressSchema,
-        address6: addressSchema,
-        // The name is only for display, so a long one is truncated and not refused.
-        container: z
-          .string('expected a string')
-          .transform((name) => name.slice(0, 256))
-          .exactOptional(),
-        service: z.string('expected the name of a service').max(64).exactOptional(),
-      }),
-    )
-    .max(CLAIMS_MAX, `expected ${CLAIMS_MAX} claims at most`),
-  releases: z.array(leaseIdSchema).max(RELEASES_MAX, `expected ${RELEASES_MAX} at most`),
-});
 
 const NONE: ReadonlySet<string> = new Set();
 

@@ -4,12 +4,8 @@ import { errorText } from '../../core/error-text.ts';
 import { readLines } from '../../core/json-lines.ts';
 import type { Scope } from '../../core/scope.ts';
 import { logUnavailable, type ManagerError, notFound } from '../../protocol/http/manager-error.ts';
-import {
-  type LogRecord,
-  type LogRefusal,
-  type LogSessionMessage,
-  TIMESTAMP_MS_MAX,
-} from '../../protocol/session-protocol.ts';
+import { logRecordSchema, logRefusalSchema } from '../../protocol/messages/session-schemas.ts';
+import type { LogRecord, LogRefusal, LogSessionMessage } from '../../protocol/session-protocol.ts';
 import { newSecret } from '../state/ids.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { TaskLogOptions } from './log-stream.ts';
@@ -21,17 +17,7 @@ const LOGS_MAX = 500;
 /** Maximum length of a line in JSON. Agents send 16 KiB, which escaping can grow sixfold. */
 const LINE_CHARS_MAX = 128 * 1024;
 
-const recordSchema: z.ZodType<LogRecord> = z.object({
-  timestampMs: z.number().min(0).max(TIMESTAMP_MS_MAX),
-  stream: z.enum(['stdout', 'stderr']),
-  line: z.string(),
-});
-
-/** Schema of a node's refusal to send a log, which can also end an upload. */
-export const logRefusalSchema: z.ZodType<LogRefusal> = z.object({
-  message: z.string('expected a string').max(1_024, 'expected 1024 characters at most'),
-});
-const lineSchema = z.union([recordSchema, logRefusalSchema]);
+const lineSchema = z.union([logRecordSchema, logRefusalSchema]);
 
 /** Sends a message on a node's session. Returns false if the message cannot be sent now. */
 type SendLogMessage = (nodeId: string, message: LogSessionMessage) => boolean;

@@ -11,35 +11,6 @@ import { CLUSTER_KEY, nameKey } from '../state/record-keys.ts';
 import { networkAssignment } from './assignments.ts';
 
 const text = z.string('expected a string').max(256, 'expected 256 characters at most');
-/** Driver options or labels. The rules of `POST /networks/create` check them later. */
-const texts = z.record(z.string(), z.string('expected a string'));
-
-/** Maximum number of addresses per subnet that a request may exclude from allocation. */
-const EXCLUDED_ADDRESSES_MAX = 256;
-const apart = z
-  .array(text)
-  .max(EXCLUDED_ADDRESSES_MAX, `expected ${EXCLUDED_ADDRESSES_MAX} addresses at most`)
-  .exactOptional();
-
-/** Checks only the structure, not the addresses or options. */
-export const networkRequestSchema: z.ZodType<NetworkRequest> = z.object({
-  name: text.min(1, 'expected the name of a network'),
-  create: z
-    .object({
-      subnet: text.exactOptional(),
-      gateway: text.exactOptional(),
-      ipRange: text.exactOptional(),
-      apart,
-      ipv6: z.boolean('expected true or false'),
-      subnet6: text.exactOptional(),
-      gateway6: text.exactOptional(),
-      apart6: apart,
-      internal: z.boolean('expected true or false'),
-      options: texts,
-      labels: texts,
-    })
-    .exactOptional(),
-});
 
 /**
  * Schema of the option names in a node's request. A network driver cannot warn its user, so an

@@ -1,56 +1,9 @@
 import { z } from 'zod';
+import type { Infer } from '../../core/schemas.ts';
 import type { PendingWrites } from '../../io/pending-writes.ts';
 import { VersionedFile } from '../../io/versioned-file.ts';
-import { GOSSIP_PROFILES, type GossipSettings } from '../../protocol/gossip-protocol.ts';
-import { type RecoveredSide, recoveredSideSchema } from '../../protocol/recovery.ts';
-
-/** Record of how the advertised address was chosen, and of its interface. */
-export interface AddressChoice {
-  /** Address or interface that the operator chose. Absent if the agent chose. */
-  readonly wanted?: string;
-  /** Value of the agent's `--advertise-addr` flag when the advertised address was chosen. */
-  readonly flag?: string;
-  /** Name of the network interface that last had the advertised address. */
-  readonly device: string;
-  readonly mtuBytes: number;
-  /** Time of the last change of the advertised address, since the Unix epoch. */
-  readonly movedAtMs?: number;
-}
-
-/** Identity and addresses of this node, saved in the state directory. */
-export interface Identity {
-  readonly clusterId: string;
-  readonly nodeId: string;
-  readonly role: 'worker' | 'manager';
-  /** IP address, without a port, at which other nodes reach this node. */
-  readonly advertiseAddress: string;
-  /** Absent in the files of older agents. */
-  readonly addressChoice?: AddressChoice;
-  /** UDP port of VXLAN, the same on every node of the cluster. */
-  readonly dataPathPort: number;
-  readonly gossipPort: number;
-  /** `host:port` on which this node accepts other nodes while it is a manager. */
-  readonly listenAddress: string;
-  /** Addresses (`host:port`) of the managers that were known when the node joined. */
-  readonly managers: readonly string[];
-  /** Highest gossip generation (restart counter) used. The next start needs a higher one. */
-  readonly generation: number;
-  /** Settings of the join response. Absent if the node joined under an older weft. */
-  readonly gossip?: GossipSettings | undefined;
-  /** Last recovery that this node accepted, with the recovered cluster's managers. */
-  readonly recovered?: RecoveredSide;
-  readonly losses?: RecoveryLosses;
-}
-
-/** Work that a host lost when it rejoined its cluster after a recovery. */
-export interface RecoveryLosses {
-  /** Names of the tasks that this host stopped when it rejoined the recovered cluster. */
-  readonly tasks?: readonly string[];
-  /** Changes in this host's former cluster state that the recovered cluster lacks. */
-  readonly changes?: readonly string[];
-  /** Path of the backup of this host's cluster state from before the recovery. */
-  readonly backup?: string;
-}
+import { GOSSIP_PROFILES } from '../../protocol/gossip-protocol.ts';
+import { recoveredSideSchema } from '../../protocol/recovery.ts';
 
 const gossipSchema = z.object({
   encryption: z.boolean(),
@@ -58,33 +11,56 @@ const gossipSchema = z.object({
   compression: z.boolean(),
   label: z.string().exactOptional(),
 });
-const addressChoiceSchema: z.ZodType<AddressChoice> = z.object({
+
+/** Record of how the advertised address was chosen, and of its interface. */
+export type AddressChoice = Infer<typeof addressChoiceSchema>;
+const addressChoiceSchema = z.object({
+  /** Address or interface that the operator chose. Absent if the agent chose. */
   wanted: z.string().min(1).exactOptional(),
+  /** Value of the agent's `--advertise-addr` flag when the advertised address was chosen. */
   flag: z.string().min(1).exactOptional(),
+  /** Name of the network interface that last had the advertised address. */
   device: z.string(),
   mtuBytes: z.number().int().positive(),
+  /** Time of the last change of the advertised address, since the Unix epoch. */
   movedAtMs: z.number().int().min(0).exactOptional(),
 });
-const identitySchema: z.ZodType<Identity> = z.object({
+
+/** Work that a host lost when it rejoined its cluster after a recovery. */
+export type RecoveryLosses = Infer<typeof lossesSchema>;
+const lossesSchema = z.object({
+  /** Names of the tasks that this host stopped when it rejoined the recovered cluster. */
+  tasks: z.array(z.string()).exactOptional(),
+  /** Changes in this host's former cluster state that the recovered cluster lacks. */
+  changes: z.array(z.string()).exactOptional(),
+  /** Path of the backup of this host's cluster state from before the recovery. */
+  backup: z.string().exactOptional(),
+});
+
+/** Identity and addresses of this node, saved in the state directory. */
+export type Identity = Infer<typeof identitySchema>;
+const identitySchema = z.object({
   clusterId: z.string().min(1),
   nodeId: z.string().min(1),
   role: z.enum(['worker', 'manager']),
+  /** IP address, without a port, at which other nodes reach this node. */
   advertiseAddress: z.string().min(1),
+  /** Absent in the files of older agents. */
   addressChoice: addressChoiceSchema.exactOptional(),
+  /** UDP port of VXLAN, the same on every node of the cluster. */
   dataPathPort: z.number().int(),
   gossipPort: z.number().int(),
+  /** `host:port` on which this node accepts other nodes while it is a manager. */
   listenAddress: z.string().min(1),
+  /** Addresses (`host:port`) of the managers that were known when the node joined. */
   managers: z.array(z.string()),
+  /** Highest gossip generation (restart counter) used. The next start needs a higher one. */
   generation: z.number().int(),
+  /** Settings of the join response. Absent if the node joined under an older weft. */
   gossip: gossipSchema.optional(),
+  /** Last recovery that this node accepted, with the recovered cluster's managers. */
   recovered: recoveredSideSchema.exactOptional(),
-  losses: z
-    .object({
-      tasks: z.array(z.string()).exactOptional(),
-      changes: z.array(z.string()).exactOptional(),
-      backup: z.string().exactOptional(),
-    })
-    .exactOptional(),
+  losses: lossesSchema.exactOptional(),
 });
 
 /** A host without this file is in no cluster. */
