@@ -8,10 +8,7 @@ const { O_CREAT, O_EXCL, O_SYNC, O_TRUNC, O_WRONLY } = constants;
 type Chunk = string | Uint8Array;
 export type FileContent = Chunk | Iterable<Chunk> | AsyncIterable<Chunk>;
 
-/**
- * What a power failure after the write leaves: the new file, either the old or the new file, or
- * anything, which suits a tmpfs.
- */
+/** State after a power failure: the new file, either file, or anything, which suits a tmpfs. */
 type Durability = 'new' | 'oldOrNew' | 'none';
 
 export interface AtomicWrite {

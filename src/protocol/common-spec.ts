@@ -13,10 +13,7 @@ export const labelsSchema = z.record(
 const NAME_LENGTH_MAX = 63;
 const DNS_NAME = /^[a-zA-Z0-9](?:[a-zA-Z0-9_-]*[a-zA-Z0-9])?$/;
 
-/**
- * Schema of a service or network name, which must be a valid DNS label (swarmkit
- * `validateAnnotations`).
- */
+/** A service or network name must be a valid DNS label (swarmkit `validateAnnotations`). */
 export const nameSchema = z
   .string('expected a string')
   .refine((name) => name.length <= NAME_LENGTH_MAX, {
@@ -58,11 +55,7 @@ export const cStringSchema = z
   .string('expected a string')
   .regex(/^[^\0]*$/, 'expected a string without NUL characters');
 
-/**
- * Wraps the schema of a keyword that the Docker Engine accepts in any letter case.
- *
- * @param standard - Keyword that an empty string selects.
- */
+/** Accepts a keyword in any letter case, as the engine does. '' selects `standard`. */
 export function inAnyCase<T extends string>(schema: z.ZodType<T>, standard = ''): z.ZodType<T> {
   return z.preprocess(
     (given) => (typeof given === 'string' ? given.toLowerCase() || standard : given),
@@ -70,23 +63,16 @@ export function inAnyCase<T extends string>(schema: z.ZodType<T>, standard = '')
   );
 }
 
-/** Schema of a boolean. */
 export const flagSchema = z.boolean('expected true or false');
 
-/** Schema of a non-negative integer. */
 export const countSchema = z
   .number('expected a whole number of 0 or more')
   .int('expected a whole number')
   .min(0, 'expected 0 or more');
 
-/** Schema of a signed integer. */
 export const integerSchema = z.number('expected a whole number').int('expected a whole number');
 
-/**
- * Creates the schema of a Go `int64` of at least `min`. The value stays exact: see core/int64.ts.
- *
- * @param noun - Kind of value that the error message expects.
- */
+/** Schema of an exact Go `int64` (core/int64.ts). The error message expects `noun`. */
 export function int64Schema(min: number, noun = 'a whole number'): z.ZodType<number> {
   return rangeSchema(BigInt(min), INT64_MAX, noun);
 }
@@ -102,17 +88,12 @@ function rangeSchema(min: bigint, max: bigint, noun: string): z.ZodType<number> 
   return z.custom<number>((value) => isIntegerIn(value, min, max), error);
 }
 
-/**
- * Converts nanoseconds to milliseconds. Rounds up, so that a short duration does not become zero.
- */
+/** Rounds up, so that a short duration does not become zero. */
 export function millisecondsOf(nanoseconds: number): number {
   return Math.ceil(nanoseconds / NANOSECONDS_PER_MS);
 }
 
-/**
- * Checks whether a JSON value contains only Go zero values, such as 0, false and "". Go clients
- * send zero values for unset fields.
- */
+/** Checks for only zero values, such as 0, false and "", which Go sends for unset fields. */
 export function isZeroValue(value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0;
   if (typeof value === 'object' && value !== null) return Object.values(value).every(isZeroValue);

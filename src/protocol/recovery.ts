@@ -13,10 +13,7 @@ const MANAGERS_MAX = 64;
  */
 export type Recovery = Infer<typeof recoverySchema>;
 export const recoverySchema = lazyObject(() => ({
-  /**
-   * Time of the cluster recovery, in milliseconds since the Unix epoch. Always later than every
-   * earlier recovery known to the recovering host.
-   */
+  /** Time since the Unix epoch. Always later than every recovery that the host knew. */
   atMs: z.int().min(1).max(TIME_MS_MAX),
   /** Random ID that distinguishes two cluster recoveries with the same timestamp. */
   id: z.string().regex(/^[0-9a-z]{1,64}$/),
@@ -37,28 +34,20 @@ export type ClusterSide = Infer<typeof clusterSideSchema>;
 export const clusterSideSchema = lazyObject(() => ({
   /** Last `--force-new-cluster` or `--restore` of the cluster. Absent if there was none. */
   recovery: recoverySchema.exactOptional(),
-  /**
-   * True if the requesting node belonged to the cluster at a `--force-new-cluster` or `--restore`,
-   * and has been removed since.
-   */
+  /** True if the requesting node belonged to the cluster at a recovery, and was removed since. */
   isRemoved: z.literal(true).exactOptional(),
   /** `host:port` of the managers. */
   managers: managersSchema,
 }));
 
-/**
- * Managers and last recovery of a cluster that has undergone `--force-new-cluster` or `--restore`.
- */
+/** Managers and last recovery of a cluster that has been recovered. */
 export type RecoveredSide = Infer<typeof recoveredSideSchema>;
 export const recoveredSideSchema = lazyObject(() => ({
   recovery: recoverySchema,
   managers: managersSchema,
 }));
 
-/**
- * Checks whether one cluster recovery happened before another. Undefined stands for a cluster that
- * was never recovered, and precedes every recovery.
- */
+/** Undefined stands for a cluster that was never recovered, and precedes every recovery. */
 export function isBefore(recovery: Recovery | undefined, other: Recovery | undefined): boolean {
   if (other === undefined) return false;
   if (recovery === undefined) return true;

@@ -63,10 +63,7 @@ export type NodeDescription = Infer<typeof Schemas.descriptionSchema>;
 /** Trusted root and certificate issuer of a node (Docker `TLSInfo`). */
 export type NodeTls = Infer<typeof Schemas.tlsSchema>;
 
-/**
- * A resource that tasks can reserve: either a count or a single named item (Docker
- * `GenericResources`).
- */
+/** Resource that tasks can reserve: a count or one named item (Docker `GenericResources`). */
 export type GenericResource = NonNullable<NodeDescription['genericResources']>[number];
 
 /** Request of a host to join the cluster as a node. */
@@ -83,9 +80,7 @@ export interface CertificateResponse {
   readonly trust: string;
 }
 
-/**
- * Response to a join request: the new node's ID, role and certificate, and the cluster's settings.
- */
+/** The new node's ID, role and certificate, and the cluster's settings. */
 export interface JoinResponse extends CertificateResponse {
   readonly clusterId: string;
   readonly nodeId: string;
@@ -94,10 +89,7 @@ export interface JoinResponse extends CertificateResponse {
   readonly dataPathPort: number;
   /** Gossip settings of the cluster. Managers of older weft versions omit the field. */
   readonly gossip?: GossipSettings;
-  /**
-   * Gossip keys that a joining node needs before it sends its first gossip packet. Absent while the
-   * cluster has no keys.
-   */
+  /** Keys that the node needs before its first gossip packet. Absent if the cluster has none. */
   readonly gossipKeys?: GossipKeysAssignment;
 }
 
@@ -119,10 +111,7 @@ export interface NetworkAssignment {
   readonly encrypted?: boolean;
   /** True if the network gives its containers no route out of the cluster (Docker `Internal`). */
   readonly internal?: boolean;
-  /**
-   * True if hosts can reach the network's endpoints by address and name. Older managers omit the
-   * field, which means false.
-   */
+  /** True if hosts can reach the endpoints by address and name. Older managers omit it: false. */
   readonly hostReach?: boolean;
   /** False if all packets of the network must take the userspace path. */
   readonly fastPath?: false;
@@ -168,14 +157,10 @@ export interface AddressAssignment {
   readonly address6?: string;
 }
 
-/** A published port. */
 export interface PortAssignment {
   readonly protocol: 'tcp' | 'udp';
   readonly targetPort: number;
-  /**
-   * Published port number that clients connect to. For a host-mode port, 0 lets the node choose the
-   * number.
-   */
+  /** Port that clients connect to. For a host-mode port, 0 lets the node choose it. */
   readonly publishedPort: number;
   /** Clients that may use the port. Absent if all may. */
   readonly restriction?: PortRestriction;
@@ -205,10 +190,7 @@ export interface ServiceAssignment {
    * other lists are then empty, so an older agent publishes nothing.
    */
   readonly floatingPorts?: readonly PortAssignment[];
-  /**
-   * DNS names of the service on each of its networks, including networks without a VIP. Absent from
-   * older managers.
-   */
+  /** DNS names on each network, including those without a VIP. Absent from older managers. */
   readonly names?: readonly ServiceNames[];
   /** Link to the service's predecessor in a Docker Swarm. Absent unless the service migrates. */
   readonly migration?: Migration;
@@ -232,10 +214,7 @@ export interface ServiceNames {
  * healthy. The leader sends none for a service that disables its health check.
  */
 export interface HealthCheckAssignment {
-  /**
-   * Command and arguments of the health check. A `CMD-SHELL` command is already wrapped in a shell
-   * call.
-   */
+  /** A `CMD-SHELL` command is already wrapped in a shell call. */
   readonly argv: readonly string[];
   readonly intervalMs: number;
   /** Timeout after which a running health check counts as failed. */
@@ -267,7 +246,6 @@ export interface FileAssignment {
   readonly path: string;
   readonly uid: number;
   readonly gid: number;
-  /** Permission bits of the file. */
   readonly mode: number;
 }
 
@@ -298,10 +276,7 @@ export interface ResolverAssignment {
   readonly options: readonly string[];
 }
 
-/**
- * A task for this node, with everything that the node needs to run it while no manager is
- * reachable.
- */
+/** A task with everything that its node needs to run it while no manager is reachable. */
 export interface TaskAssignment {
   readonly id: string;
   readonly serviceId: string;
@@ -313,10 +288,7 @@ export interface TaskAssignment {
   /** Part of the task in a move by rebalancing. The node reports when an arriving task serves. */
   readonly move?: 'arriving' | 'leaving';
   readonly runtime: RuntimeKind;
-  /**
-   * Command and arguments of the task. May be empty only for a container, which then runs the
-   * image's command.
-   */
+  /** May be empty only for a container, which then runs the image's command. */
   readonly argv: readonly string[];
   /** Environment variables, as `NAME=value`. */
   readonly env: readonly string[];
@@ -324,10 +296,7 @@ export interface TaskAssignment {
   /** User that the task runs as: a name or `uid[:gid]`. */
   readonly user?: string;
   readonly hostname?: string;
-  /**
-   * Stop signal, such as SIGTERM. A container may use its image's signal instead: see
-   * {@link ContainerAssignment}.
-   */
+  /** Signal such as SIGTERM. A container may use its image's: see {@link ContainerAssignment}. */
   readonly stopSignal: string;
   readonly stopGraceMs: number;
   /** Addresses of the task on each of its networks. The first network becomes the task's `eth0`. */
@@ -343,10 +312,7 @@ export interface TaskAssignment {
   readonly ulimits?: readonly UlimitAssignment[];
   /** Secrets and configs of the task. Absent if there are none. */
   readonly files?: readonly FileAssignment[];
-  /**
-   * DNS resolver configuration of a task that runs as a host process, if its service sets one. For
-   * containers, see {@link ContainerAssignment}.
-   */
+  /** Resolver of a host process, if its service sets one. Containers have it in `container`. */
   readonly dns?: ResolverAssignment;
   /** Container settings. Present if `runtime` is `docker`. */
   readonly container?: ContainerAssignment;
@@ -360,19 +326,14 @@ export interface TaskAssignment {
 export interface ContainerAssignment {
   /** Image reference from the service spec, with a digest if the client resolved one. */
   readonly image: string;
-  /**
-   * ID of the registry credentials (`X-Registry-Auth`) for pulling the image. See
-   * {@link ContentAssignment}. Absent without credentials.
-   */
+  /** ID of the {@link ContentAssignment} with `X-Registry-Auth`. Absent without credentials. */
   readonly registryAuthId?: string;
   /** Entry point of the container, which overrides the image's entry point. */
   readonly command?: readonly string[];
   readonly args?: readonly string[];
   /** Signal that stops the container, such as SIGTERM. */
   readonly stopSignal?: string;
-  /**
-   * Container labels from the spec. The runtime adds the labels that identify the service and task.
-   */
+  /** Labels from the spec. The runtime adds those that identify the service and task. */
   readonly labels: Readonly<Record<string, string>>;
   /** Health check from the service spec. The engine runs the check. */
   readonly healthCheck?: HealthConfig;
@@ -398,16 +359,12 @@ export interface ContainerAssignment {
     readonly name: string;
     readonly options: Readonly<Record<string, string>>;
   };
-  /** Memory reservation, in bytes. */
   readonly reservedMemoryBytes?: number;
   readonly swapBytes?: number;
   readonly memorySwappiness?: number;
 }
 
-/**
- * Complete set of tasks, networks, services and secrets that the leader sends to a node. Replaces
- * everything that the leader sent earlier.
- */
+/** All tasks, networks, services and secrets of a node. Replaces everything sent earlier. */
 export interface AssignmentSet {
   /** `NODE_FEATURES` of the leader. Older leaders omit the field. */
   readonly leaderFeatures?: readonly string[];
@@ -431,10 +388,7 @@ export interface AssignmentSet {
   readonly nodes: readonly NodeAssignment[];
   /** `host:port` of every manager. */
   readonly managers: readonly string[];
-  /**
-   * Role, issuer and trusted root that the node's certificate must have. The node renews a
-   * mismatching certificate at once.
-   */
+  /** The node renews a certificate at once if its role, issuer or root differs. */
   readonly certificate: CertificateAssignment;
   /** `host:port` of the members through which the node joins gossip. */
   readonly gossipSeeds: readonly string[];
@@ -475,19 +429,13 @@ export interface CertificateAssignment {
   readonly trust: string;
 }
 
-/**
- * Incremental update of a node's tasks, networks, services and secrets. Lists the new or changed
- * objects, and the IDs of removed objects.
- */
+/** Incremental update: the new or changed objects, and the IDs of removed ones. */
 export interface AssignmentChange {
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
   readonly tasks: readonly TaskAssignment[];
   readonly nodes: readonly NodeAssignment[];
-  /**
-   * New secrets, configs and credentials. Removals are not sent: the node discards data that no
-   * task uses.
-   */
+  /** New contents. Removals are not sent: the node discards data that no task uses. */
   readonly contents?: readonly ContentAssignment[];
   readonly removedNetworks: readonly string[];
   readonly removedServices: readonly string[];
@@ -498,10 +446,7 @@ export interface AssignmentChange {
   readonly managers: readonly string[];
   readonly certificate: CertificateAssignment;
   readonly gossipSeeds: readonly string[];
-  /**
-   * Gossip settings of the cluster. An incremental update includes `gossip`, `gossipKeys` and
-   * `recovery` only if they changed.
-   */
+  /** An update includes `gossip`, `gossipKeys` and `recovery` only if they changed. */
   readonly gossip?: GossipSettings;
   readonly gossipKeys?: GossipKeysAssignment;
   readonly recovery?: Recovery;
@@ -520,22 +465,13 @@ export type SessionMessage =
   | { readonly kind: 'change'; readonly sequence: number; readonly change: AssignmentChange }
   /** Keepalive, sent every few seconds so that the node detects a dead connection. */
   | { readonly kind: 'ping'; readonly sequence: number }
-  /**
-   * Notice that the same node has opened a newer session with the leader. The agent of the newer
-   * session now represents the node.
-   */
+  /** The same node has opened a newer session, whose agent now represents it. */
   | { readonly kind: 'superseded'; readonly sequence: number }
-  /**
-   * Notice that the node was removed from the cluster. The agent must stop all tasks and forget the
-   * cluster.
-   */
+  /** The node was removed. The agent must stop all tasks and forget the cluster. */
   | { readonly kind: 'removed'; readonly sequence: number }
   | (LogSessionMessage & { readonly sequence: number });
 
-/**
- * Messages with which the leader requests a task's log from a node, or cancels the request. A
- * request ends when the node's session ends.
- */
+/** The leader's request for a task's log, or its cancellation. It ends with the session. */
 export type LogSessionMessage =
   | {
       readonly kind: 'logs';
@@ -544,10 +480,7 @@ export type LogSessionMessage =
       readonly taskId: string;
       /** True to keep streaming new output until the task exits. */
       readonly follow: boolean;
-      /**
-       * Number of the task's most recent log lines to send first. If absent, the node sends the
-       * whole log.
-       */
+      /** Number of the most recent lines to send first. If absent, the node sends the whole log. */
       readonly tail?: number;
     }
   /** Request to stop uploading a task's log, because no client reads the log any more. */
@@ -565,10 +498,7 @@ export type TaskStatusReport = Infer<typeof Schemas.taskStatusSchema>;
 /** Confirmation of the traffic rules, port restrictions and network defaults. */
 export type RulesReport = Infer<typeof Schemas.rulesSchema>;
 
-/**
- * Status report from a node to the leader, with the changes since the last report. A report without
- * changes is a plain heartbeat.
- */
+/** Changes since a node's last report. A report without changes is a plain heartbeat. */
 export type StatusReport = Infer<typeof Schemas.reportSchema>;
 
 /** Confirmation that the leader has stored a status report. */
@@ -577,10 +507,7 @@ export interface StatusResponse {
   readonly nowMs?: number;
   /** Maximum delay until the node's next report, in milliseconds. */
   readonly heartbeatMs: number;
-  /**
-   * Reasons why the last reconciliation could not apply `weft.*` labels of this node's containers.
-   * Absent if there are none.
-   */
+  /** Reasons why the last reconciliation could not apply `weft.*` labels. Absent if none. */
   readonly labelRefusals?: readonly LabelRefusal[];
 }
 
@@ -625,8 +552,5 @@ export interface AddressResponse {
 /** Request for a network by name, optionally creating the network if it does not exist. */
 export type NetworkRequest = Infer<typeof Schemas.networkRequestSchema>;
 
-/**
- * Settings that a node requires of a network that it joins or creates. An absent field matches any
- * value.
- */
+/** Settings that a node requires of a network. An absent field matches any value. */
 export type NetworkChoice = Infer<typeof Schemas.choiceSchema>;

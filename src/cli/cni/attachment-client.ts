@@ -38,9 +38,7 @@ export class AttachmentClient {
     this.#deadline = AbortSignal.timeout(options.timeoutMs);
   }
 
-  /**
-   * @throws {CniError} if the agent refuses the request, or does not serve it in time
-   */
+  /** @throws {CniError} if the agent refuses the request, or does not serve it in time */
   async send<Request extends keyof Api>(
     request: Request,
     sent: Sent<Api[Request]>,

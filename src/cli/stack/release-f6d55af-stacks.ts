@@ -20,11 +20,7 @@ const OLDER_DEFAULTS = [
   { field: 'Env', message: KEEPS_VARIABLES, isOlder: omitsBareVariables },
 ] as const;
 
-/**
- * Keeps the stored values of {@link OLDER_DEFAULTS}.
- *
- * @returns undefined unless these values are the only reason to replace the tasks
- */
+/** Keeps the stored {@link OLDER_DEFAULTS}, if they are the only reason to replace the tasks. */
 export function withOlderDefaults(spec: ServiceSpec, stored: ServiceSpec, ids: ObjectIds) {
   const { ContainerSpec: planned } = spec.TaskTemplate;
   const { ContainerSpec: before } = stored.TaskTemplate;

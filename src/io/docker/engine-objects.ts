@@ -3,36 +3,25 @@ import { z } from 'zod';
 
 /** A container's endpoint on a network, as the engine reports it (Docker `EndpointSettings`). */
 export interface EngineEndpoint {
-  /** Name of the network in the local Docker Engine. */
   readonly networkName: string;
   /** ID of the network. Empty before the container's first start. */
   readonly networkId: string;
   /** ID of the endpoint. Empty while the container is not running. */
   readonly endpointId: string;
-  /**
-   * IPv4 address of the container's endpoint, or an empty string. The IPv6 and MAC fields are
-   * likewise empty when absent.
-   */
+  /** IPv4 address. This field, the IPv6 field and the MAC field are empty if absent. */
   readonly address: string;
   readonly address6: string;
   readonly mac: string;
-  /**
-   * Network aliases of the container. Docker adds the container's short ID as an alias, and omits
-   * all aliases from container lists.
-   */
+  /** Docker adds the container's short ID, and omits all aliases from container lists. */
   readonly aliases: readonly string[];
 }
 
-/** Entry of the engine's container list. */
 export interface ListedContainer {
   readonly id: string;
   /** Container name without the leading slash. */
   readonly name: string;
   readonly labels: Readonly<Record<string, string>>;
-  /**
-   * State of the container: `created`, `running`, `paused`, `restarting`, `removing`, `exited` or
-   * `dead`.
-   */
+  /** `created`, `running`, `paused`, `restarting`, `removing`, `exited` or `dead`. */
   readonly state: string;
   readonly endpoints: readonly EngineEndpoint[];
 }
@@ -44,46 +33,29 @@ export interface EngineContainer extends ListedContainer {
   readonly hostname: string;
   readonly isRunning: boolean;
   readonly isPaused: boolean;
-  /**
-   * PID of the container's first process, in the engine's PID namespace. The PID is 0 if the
-   * container is not running.
-   */
+  /** First process, in the engine's PID namespace. 0 if the container is not running. */
   readonly pid: number;
   /** Health status: `starting`, `healthy` or `unhealthy`. Undefined without a health check. */
   readonly health: string | undefined;
-  /**
-   * Network mode: `bridge`, `host`, `none`, `container:<id>`, or the first network's name or ID.
-   */
+  /** `bridge`, `host`, `none`, `container:<id>`, or the first network's name or ID. */
   readonly networkMode: string;
   /** Number of the signal that `docker stop` sends. */
   readonly stopSignal: number;
-  /**
-   * Path of the container's network namespace, within the engine's mount namespace. Empty if the
-   * container is not running.
-   */
+  /** Path of the network namespace, as the engine sees it. Empty unless the container runs. */
   readonly sandboxKey: string;
-  /**
-   * DNS servers configured for the container. Empty if the container uses the engine's defaults.
-   */
+  /** Configured DNS servers. Empty if the container uses the engine's defaults. */
   readonly dns: readonly string[];
 }
 
-/**
- * Endpoint as `docker network inspect` lists it. The engine lists endpoints of starting, running
- * and stopping containers.
- */
+/** Endpoint of a starting, running or stopping container in `docker network inspect`. */
 export interface NetworkEndpoint {
   readonly id: string;
-  /**
-   * ID of the endpoint's container. Undefined until Docker has attached the endpoint to the
-   * container.
-   */
+  /** Undefined until Docker has attached the endpoint to its container. */
   readonly containerId: string | undefined;
   /** Name of the container. */
   readonly name: string;
 }
 
-/** Network in the local Docker Engine. */
 export interface EngineNetwork {
   readonly id: string;
   readonly name: string;
@@ -98,10 +70,7 @@ export interface EngineNetwork {
     readonly options: Readonly<Record<string, string>>;
     readonly subnets: readonly string[];
   };
-  /**
-   * Container endpoints on the network. Docker returns them when a single network is inspected, but
-   * not in network lists.
-   */
+  /** Docker returns endpoints when one network is inspected, but not in network lists. */
   readonly endpoints: readonly NetworkEndpoint[];
 }
 
@@ -122,18 +91,14 @@ export interface EngineEvent {
   readonly action: string;
   /** ID of the container or network that the Docker event concerns. */
   readonly id: string;
-  /**
-   * Attributes of the Docker event. Network events have `name` and `type`. Their `connect` and
-   * `disconnect` actions also have `container`.
-   */
+  /** Network events have `name` and `type`; `connect` and `disconnect` also have `container`. */
   readonly attributes: Readonly<Record<string, string>>;
 }
 
 /** Numbers of the first and last real-time signal under glibc (signal(7)). */
 const SIGNALS_REAL_TIME = { RTMIN: 34, RTMAX: 64 } as const;
 
-// Schemas that accept missing values. The engine sends null for empty lists and maps, and some
-// versions omit fields.
+// The engine sends null for empty lists and maps, and some versions omit fields.
 const text = z
   .string()
   .nullish()
@@ -191,8 +156,7 @@ export const listedContainerSchema: z.ZodType<ListedContainer> = z
   })
   .transform(({ Id, Names, Labels, State, NetworkSettings }) => ({
     id: Id,
-    // Skip names with a second slash, such as `/web/db`. Those are aliases from another container's
-    // legacy `--link`.
+    // A name with a second slash, such as `/web/db`, is an alias from a legacy `--link`.
     name: bare(Names.find((name) => name.lastIndexOf('/') === 0) ?? ''),
     labels: Labels,
     state: State,
@@ -281,10 +245,7 @@ export const networkSchema: z.ZodType<EngineNetwork> = z
     })),
   }));
 
-/**
- * Schema of one line of `GET /events`. Events about other objects than containers and networks
- * parse to undefined.
- */
+/** Schema of one line of `GET /events`. Undefined unless it is about a container or network. */
 export const eventSchema: z.ZodType<EngineEvent | undefined> = z
   .object({
     Type: z.string(),
@@ -324,10 +285,7 @@ function bare(name: string): string {
   return name.startsWith('/') ? name.slice(1) : name;
 }
 
-/**
- * Converts a signal such as `SIGQUIT`, `quit`, `3` or `RTMIN+3` to its number. An empty or unknown
- * name means SIGTERM.
- */
+/** Converts `SIGQUIT`, `quit`, `3` or `RTMIN+3`. An empty or unknown name means SIGTERM. */
 function signalNumber(name: string): number {
   if (/^[0-9]+$/.test(name)) return Number(name);
   const bare = name.toUpperCase().replace(/^SIG/, '');

@@ -6,9 +6,7 @@ import { VersionedFile } from '../versioned-file.ts';
 /** A host's certificate, private key and trusted roots, all in PEM. The key is secret. */
 export type TlsIdentity = Infer<typeof identitySchema>;
 const identitySchema = z.object({
-  /**
-   * The host's certificate, followed by any intermediates that lead to a root trusted by its peers.
-   */
+  /** The host's certificate, followed by any intermediates up to a root that its peers trust. */
   certificate: z.string().min(1),
   key: z.string().min(1),
   /** One or more trusted root certificates. */

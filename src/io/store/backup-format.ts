@@ -19,16 +19,10 @@ import { wrappedKeySchema } from './wrapped-key.ts';
 // the state key.
 
 const FORMAT = 'weft backup';
-/**
- * Version of the backup format. Increment it with every change that older weft versions cannot
- * read.
- */
+/** Increment it with every change that older versions of weft cannot read. */
 const BACKUP_VERSION = 1;
 
-/**
- * Maximum length of a line in a backup, larger than any stored value. The limit stops a file
- * without newlines from exhausting memory.
- */
+/** Larger than any stored value. It stops a file without newlines from exhausting memory. */
 const LINE_BYTES_MAX = 16 * 1024 * 1024;
 const READ_BYTES = 256 * 1024;
 const MAC_KEY_BYTES = 32;
@@ -47,7 +41,6 @@ const anyHeaderSchema = z.object({ format: z.literal(FORMAT), version: z.int() }
 const entrySchema = z.tuple([z.string(), z.string()]);
 const trailerSchema = z.object({ entries: z.int(), sha256: z.string(), mac: z.string() });
 
-/** Formats the first line of a backup. */
 export function formatHeader(header: BackupHeader): string {
   return toLine({ format: FORMAT, version: BACKUP_VERSION, ...header });
 }
@@ -67,7 +60,6 @@ export interface BackupSum {
   readonly sha256: string;
 }
 
-/** Accumulator that computes a backup's entry count and hash, line by line. */
 export class BackupDigest {
   readonly #hash: Hash = createHash('sha256');
   #entries = -1; // The backup's header line does not count as an entry.
@@ -83,18 +75,13 @@ export class BackupDigest {
   }
 }
 
-/** Formats a key and value of the cluster store as one line of a backup. */
 export function formatEntry(key: string, value: string): string {
   const line = toLine([key, value]);
   invariant(line.length <= LINE_BYTES_MAX, 'values are shorter than a line of a backup may be');
   return line;
 }
 
-/**
- * Parses a line of a backup into a key and value of the cluster store.
- *
- * @throws {BackupError} BACKUP_DAMAGED if the line is not an entry
- */
+/** @throws {BackupError} BACKUP_DAMAGED if the line is not an entry */
 export function parseEntry(path: string, json: Buffer): { key: string; value: string } {
   const entry = entrySchema.safeParse(parseJson(json)).data;
   if (entry !== undefined) return { key: entry[0], value: entry[1] };
@@ -109,10 +96,7 @@ export function formatTrailer(sum: BackupSum, stateKey: Uint8Array): string {
   return toLine({ ...sum, mac });
 }
 
-/**
- * Parsed line of a backup. The kind `end` marks the last line, and means that all earlier lines
- * match the backup's hash.
- */
+/** The kind `end` marks the last line, and means that all earlier lines match the hash. */
 export type BackupLine =
   | { readonly kind: 'header'; readonly header: BackupHeader }
   | { readonly kind: 'entry'; readonly json: Buffer }
@@ -161,11 +145,7 @@ const READ_FAULTS: Readonly<Record<string, string>> = {
   EACCES: 'the agent may not read it',
 };
 
-/**
- * Reads a file in chunks.
- *
- * @throws {BackupError} BACKUP_UNREADABLE if the file cannot be opened or read
- */
+/** @throws {BackupError} BACKUP_UNREADABLE if the file cannot be opened or read */
 async function* readChunks(path: string): AsyncGenerator<Buffer> {
   try {
     yield* createReadStream(path, { highWaterMark: READ_BYTES });
@@ -180,7 +160,6 @@ function toLine(value: unknown): string {
   return `${JSON.stringify(value)}\n`;
 }
 
-/** Parses a line as JSON. Returns undefined for invalid JSON. */
 function parseJson(line: Buffer): unknown {
   try {
     return parseExactJson(line.toString());

@@ -13,10 +13,7 @@ const deriveKey: (
   options: ScryptOptions,
 ) => Promise<Buffer> = promisify(scrypt);
 
-/**
- * Cost parameters of scrypt: 32 MiB and about 0.3 s per guess (RFC 7914; OWASP Password Storage
- * Cheat Sheet).
- */
+/** 32 MiB and about 0.3 s per guess (RFC 7914; OWASP Password Storage Cheat Sheet). */
 const SCRYPT = { N: 2 ** 15, r: 8, p: 3, maxmem: 64 * 1024 * 1024 };
 const SALT_BYTES = 16;
 
@@ -34,10 +31,7 @@ const sealedSchema = base64Schema(XAES_KEY_BYTES + XAES_OVERHEAD_BYTES);
 /** Prefix before the base64 text of an unlock key (swarmkit `manager/encryption/encryption.go`). */
 const PREFIX = 'SWMKEY-1-';
 
-/**
- * Stored form of the cluster store's encryption key, in base64: plaintext, or encrypted with an
- * unlock key or a passphrase.
- */
+/** Stored state key in base64: plaintext, or encrypted with an unlock key or a passphrase. */
 export type WrappedKey = Infer<typeof wrappedKeySchema>;
 export const wrappedKeySchema = z.discriminatedUnion('lock', [
   z.strictObject({ lock: z.literal('none'), key: plainSchema }),
@@ -112,17 +106,11 @@ export function createUnlockKey(): string {
   return PREFIX + randomBytes(XAES_KEY_BYTES).toString('base64').replace(/=+$/, '');
 }
 
-/** Checks whether `text` has the prefix of an unlock key. */
 function isUnlockKey(text: string): boolean {
   return text.startsWith(PREFIX);
 }
 
-/**
- * Parses an unlock key. Accepts only the exact format that {@link createUnlockKey} produces.
- *
- * @returns the 32 key bytes
- * @throws {StoreError} UNLOCK_KEY_MALFORMED if `text` is not a valid unlock key
- */
+/** Returns the 32 bytes of a {@link createUnlockKey}, or throws UNLOCK_KEY_MALFORMED. */
 export function parseUnlockKey(text: string): Uint8Array {
   const digits = text.slice(PREFIX.length);
   const bytes = Buffer.from(digits, 'base64');

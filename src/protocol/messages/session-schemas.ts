@@ -62,20 +62,14 @@ export const descriptionSchema = lazyObject(() => ({
   agentVersion: text(64),
   /** `NODE_FEATURES` of that version. A newer agent may list names that are unknown here. */
   features: z.array(text(64)).max(256).exactOptional(),
-  /**
-   * X25519 public key for the node's encrypted channels: 32 bytes in base64. The private key never
-   * leaves the node.
-   */
+  /** X25519 key for encrypted channels: 32 bytes in base64. The private key stays on the node. */
   publicKey: z
     .string()
     .regex(/^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/, 'expected 32 bytes in base64')
     .exactOptional(),
   /** Node labels that `engine.labels.*` placement constraints match. */
   labels: z.record(z.string(), text(4_096)).exactOptional(),
-  /**
-   * Task runtimes that the node supports: `process` or `docker`. Absent from older agents, which
-   * only run processes.
-   */
+  /** Absent from older agents, which only run processes. */
   runtimes: z
     .array(z.enum(['process', 'docker']))
     .max(2)
@@ -133,10 +127,7 @@ export const joinSchema = lazyObject(() => ({
   /** TCP port on which the node accepts connections from other nodes while it is a manager. */
   managerPort: port,
   availability: z.enum(['active', 'pause', 'drain']),
-  /**
-   * Certificate signing request (PKCS #10, PEM). The leader refuses a key that another node already
-   * uses.
-   */
+  /** PKCS #10 in PEM. The leader refuses a key that another node already uses. */
   certificateRequest,
 }));
 
@@ -158,10 +149,7 @@ export const claimSchema = lazyObject(() => ({
    * request that names its addresses succeeds while they are free.
    */
   leaseId: leaseIdSchema,
-  /**
-   * ID of the network on which to lease an address. The network must be attachable, or be used by
-   * the service named in `service`.
-   */
+  /** The network must be attachable, or be used by the service named in `service`. */
   networkId: z.string('expected the id of a network').max(64, 'expected the id of a network'),
   /**
    * Specific IPv4 address to lease. If absent, any address fits. On a dual-stack network, the IPv4
@@ -176,10 +164,7 @@ export const claimSchema = lazyObject(() => ({
    * request with the container's name.
    */
   container: cutText(256).exactOptional(),
-  /**
-   * Name of the service that the container joins by its labels. The container may attach to that
-   * service's networks.
-   */
+  /** Service that the container joins by its labels, and whose networks it may attach to. */
   service: z.string('expected the name of a service').max(64).exactOptional(),
 }));
 
@@ -201,10 +186,7 @@ export const taskStatusSchema = lazyObject(() => ({
   exitCode: z.int().exactOptional(),
   /** Engine's ID of the task's container. Absent if the task has no container. */
   containerId: text(128).exactOptional(),
-  /**
-   * Host-mode ports of the task, with the port numbers that the node chose. Absent if there are
-   * none.
-   */
+  /** Host-mode ports, with the numbers that the node chose. Absent if there are none. */
   ports: z
     .array(z.object({ protocol: z.enum(['tcp', 'udp']), targetPort: port, publishedPort: port }))
     .max(TASK_PORTS_MAX)
@@ -221,9 +203,7 @@ export const discoveredContainerSchema = lazyObject(() => ({
   service: cutText(255),
   /** Network name from the `weft.network` label. */
   network: cutText(255),
-  /**
-   * Ports from the `weft.port` label. A `publishedPort` of 0 means that the port is not published.
-   */
+  /** Ports from the `weft.port` label. A `publishedPort` of 0 means not published. */
   ports: z
     .array(
       z.object({
@@ -238,20 +218,14 @@ export const discoveredContainerSchema = lazyObject(() => ({
     .record(z.string(), z.string())
     .transform((labels) => accessLabelsOf(labels))
     .exactOptional(),
-  /**
-   * True if the container may get new flows: it is running, not paused, and passes its health
-   * check, if any.
-   */
+  /** True if it may get new flows: it runs, is not paused, and passes any health check. */
   serves: z.boolean('expected true or false'),
 }));
 
 export const advertisedSchema = lazyObject(() => ({
   /** IP address without port. */
   address: text(64).refine(isIpAddress, 'expected an IP address'),
-  /**
-   * True if no interface of the node has the advertised address, so that other nodes cannot reach
-   * the node.
-   */
+  /** True if no interface has the address, so that other nodes cannot reach the node. */
   isMissing: z.boolean('expected true or false'),
 }));
 
@@ -268,27 +242,17 @@ export const rulesSchema = lazyObject(() => ({
 }));
 
 export const reportSchema = lazyObject(() => ({
-  /**
-   * Task statuses that changed since the last report. The first report of a session includes all
-   * tasks.
-   */
+  /** Statuses that have changed. The first report of a session includes all tasks. */
   tasks: z.array(taskStatusSchema).max(TASKS_MAX),
-  /**
-   * State of the manager role on the reporting node. Agents of older weft versions omit the field.
-   */
+  /** Older agents omit the field. */
   managerState: z.enum(MANAGER_STATES).exactOptional(),
   /** The node's clock minus the leader's, in milliseconds; absent while the two agree. */
   clockOffsetMs: z.int().exactOptional(),
-  /**
-   * Hostname, platform and resources of the node. Present in the first status report of a session
-   * and after each change.
-   */
+  /** Present in the first report of a session and after each change. */
   description: descriptionSchema.exactOptional(),
   /** The node's address for other nodes, in the first report of a session; absent from older agents. */
   advertised: advertisedSchema.exactOptional(),
-  /**
-   * Published ports that this node cannot serve, each with a description of what occupies the port.
-   */
+  /** Published ports that this node cannot serve, each with what occupies it. */
   portConflicts: z
     .array(z.object({ protocol: z.enum(['tcp', 'udp']), port, holder: cutText(256) }))
     .transform((conflicts) => conflicts.slice(0, PORT_CONFLICTS_MAX)),
@@ -348,9 +312,7 @@ export const choiceSchema = lazyObject(() => ({
   subnet: text(256).exactOptional(),
   gateway: text(256).exactOptional(),
   ipRange: text(256).exactOptional(),
-  /**
-   * Addresses to exclude from allocation in a new network. Ignored if the network already exists.
-   */
+  /** Addresses that a new network must not allocate. Ignored if the network already exists. */
   apart,
   /** True if the network must have IPv6. If false, an existing network may have IPv6 or not. */
   ipv6: z.boolean('expected true or false'),
