@@ -66,6 +66,7 @@ export class FlowHistory {
   readonly #row = new FlowRow();
   #followedUntilMs = Number.NEGATIVE_INFINITY;
   #prunedAtMs = 0;
+  #hasRun = false;
   #sampling: Promise<readonly Pair[]> | undefined;
   /** Followers that wait for new records. BOUNDED by the open requests. */
   readonly #waiting = new Set<() => void>();
@@ -82,8 +83,11 @@ export class FlowHistory {
 
   /** Reads the data plane's events until `signal` is aborted. Sleeps while there are none. */
   async run(signal: AbortSignal): Promise<void> {
+    const isRetry = this.#hasRun;
+    this.#hasRun = true;
     try {
-      await this.#adoptOpenFlows();
+      // A second adoption would subtract the bytes of the open flows again.
+      if (!isRetry) await this.#adoptOpenFlows();
       while (!signal.aborted) {
         await abortable(this.#deps.source.wait(), signal);
         this.read();
