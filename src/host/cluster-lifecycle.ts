@@ -113,8 +113,8 @@ export class ClusterLifecycle {
     const room = flowFileProblem(this.#options.runDirectory);
     const { warnings = [], problems = [] } = this.manager ?? {};
     const own = [this.#obstacle, this.#files.problem, room].filter((one) => one !== undefined);
-    const loops = this.#deps.scope.problems;
-    return [...own, ...(this.node?.problems ?? []), ...warnings, ...problems, ...loops];
+    // A node's problems include the failing loops of the whole agent.
+    return [...own, ...(this.node ?? this.#deps.scope).problems, ...warnings, ...problems];
   }
 
   /** Reason why this host is in no cluster, although it still has the files of one. */

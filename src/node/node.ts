@@ -147,6 +147,7 @@ export class Node {
       ...(hasPorts ? closedInterfaceProblems() : []),
       this.ipv6Problem,
       ...this.features.all.flatMap((one) => one.problems?.() ?? []),
+      ...this.scope.problems,
     ].filter((problem) => problem !== undefined);
   }
 
