@@ -127,7 +127,9 @@ export class Metrics {
         for (const sample of typeof result === 'object' ? result : [[result]]) {
           const value = sample.at(-1);
           const named = Object.fromEntries(labels.map((label, at) => [label, `${sample[at]}`]));
-          if (value !== undefined) metric.inc(named, Number(value));
+          if (value === undefined) continue;
+          if (metric instanceof Gauge) metric.set(named, Number(value));
+          else metric.inc(named, Number(value));
         }
       },
     });

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { collectDefaultMetrics, Registry } from 'prom-client';
 import { test } from 'tap';
 import { Histogram } from '../../src/core/histogram.ts';
-import { EventLoopLag, Metrics } from '../../src/io/metrics.ts';
+import { EventLoopLag, Metrics, type Sample } from '../../src/io/metrics.ts';
 import { eventually } from '../support/lab/cluster.ts';
 
 /** Returns the output lines of one metric. */
@@ -41,6 +41,20 @@ test('the Prometheus exporter omits a gauge without a value instead of reporting
     const lines = line === undefined ? head : [...head, `weft_test_seconds ${line}`];
     t.same(await linesOf(metrics, 'weft_test'), lines);
   }
+});
+
+test('the Prometheus exporter adds up counters with the same labels, but not gauges', async (t) => {
+  const metrics = new Metrics();
+  const read = (): Sample[] => [
+    ['web', 1],
+    ['web', 1],
+  ];
+  const source = { help: 'Of a test.', read };
+  metrics.add({ 'weft_test_ejected{service}': source, 'weft_test_total{service}': source });
+  t.same(await linesOf(metrics, '{service="web"}'), [
+    'weft_test_ejected{service="web"} 1',
+    'weft_test_total{service="web"} 2',
+  ]);
 });
 
 test("the Prometheus exporter reports a value for each of prom-client's event loop metrics", async (t) => {
