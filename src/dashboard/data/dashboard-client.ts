@@ -90,7 +90,8 @@ export class DashboardClient {
       for (let chunk = await reader?.read(); chunk?.value; chunk = await reader?.read()) {
         expectData();
         const lines = [...splitter.take(chunk.value)];
-        if (lines.length === 0) continue;
+        // The first call announces the connection, even if no message follows.
+        if (lines.length === 0 && !isFirst) continue;
         listener.onMessages(lines.map(parse<Message>), isFirst);
         isFirst = false;
       }
