@@ -1,15 +1,12 @@
-/** Kinds of clients and servers of a flow. */
-export const PARTY_KINDS = ['task', 'container', 'host', 'outside', 'unknown'] as const;
-
 /**
- * Kind of a flow's client or server:
+ * Kinds of a flow's client or server:
  * - `task`: a member of a service, which includes discovered containers
  * - `container`: an endpoint without a service
  * - `host`: the host of a node
  * - `outside`: an address outside the cluster
  * - `unknown`: an overlay address that no endpoint has
  */
-export type PartyKind = (typeof PARTY_KINDS)[number];
+export const PARTY_KINDS = ['task', 'container', 'host', 'outside', 'unknown'] as const;
 
 /** Ways in which a flow ends, after `open` for a flow that has not ended. */
 export const FLOW_ENDS = [

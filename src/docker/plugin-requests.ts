@@ -29,7 +29,6 @@ export const createNetworkSchema = lazyObject(() => ({
   IPv6Data: ipamData,
 }));
 
-export type NetworkRequestBody = Infer<typeof networkIdSchema>;
 export const networkIdSchema = lazyObject(() => ({ NetworkID: id }));
 
 export type EndpointRequest = Infer<typeof endpointIdSchema>;
@@ -68,7 +67,6 @@ export const requestPoolSchema = lazyObject(() => ({
     .transform((value) => value ?? false),
 }));
 
-export type PoolRequest = Infer<typeof poolIdSchema>;
 export const poolIdSchema = lazyObject(() => ({ PoolID: id }));
 
 export type RequestAddressRequest = Infer<typeof requestAddressSchema>;
@@ -78,7 +76,6 @@ export const requestAddressSchema = lazyObject(() => ({
   Options: optionsSchema,
 }));
 
-export type ReleaseAddressRequest = Infer<typeof releaseAddressSchema>;
 export const releaseAddressSchema = lazyObject(() => ({
   PoolID: id,
   Address: text,

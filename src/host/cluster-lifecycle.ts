@@ -15,6 +15,7 @@ import { NodeFiles } from '../node/files/node-files.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 import type { Node } from '../node/node.ts';
 import { ManagerError } from '../protocol/http/manager-error.ts';
+import type { BackupRequest, InitState, StoreReport } from '../protocol/messages/host-messages.ts';
 import { TaskStore } from '../runtime/task-store.ts';
 import {
   AddressWatch,
@@ -33,7 +34,6 @@ import { leavingManager, promotionText } from './manager-promotion.ts';
 import type { RecoveryReport } from './node-recovery.ts';
 import type { OrphanedState } from './orphaned-state.ts';
 import { RequestGate } from './request-gate.ts';
-import type { BackupRequest, InitState, StoreReport } from '../protocol/messages/host-messages.ts';
 
 export interface ClusterLifecycleDeps
   extends Pick<ClusterMemberDeps, 'scope' | 'engine' | 'reconciler' | 'onFailure'> {

@@ -144,9 +144,6 @@ const attachRequestSchema = lazy(() =>
     .meta({ id: 'AttachRequest' }),
 );
 
-export type AttachedAddress = Attachment['addresses'][number];
-export type AttachedRoute = Attachment['routes'][number];
-export type AttachedDns = NonNullable<Attachment['dns']>;
 /** Interface of a container on a weft network. */
 export type Attachment = Infer<typeof attachmentSchema>;
 const attachmentSchema = component('Attachment', () => ({

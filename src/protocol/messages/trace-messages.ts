@@ -58,7 +58,6 @@ const ownStepSchema = lazyObject(() => ({
 
 /** Action of one node on the traced packet or on its reply. */
 export type TraceStep = Trace['steps'][number];
-export type TraceOutcome = Trace['outcome'];
 export type Trace = Infer<typeof traceSchema>;
 const traceSchema = lazyObject(() => ({
   source: text,
