@@ -14,7 +14,9 @@ function* endless(): Generator<number> {
 function rig(isClosed = false) {
   const seen = { nowMs: 0, sent: 0, excess: 0 };
   const clock = { nowMs: () => seen.nowMs };
-  const pause = async (ms: number) => void (seen.nowMs += ms);
+  const pause = async (ms: number) => {
+    seen.nowMs += ms;
+  };
   const pacer = new ProbePacer<number>({ clock, isClosed, pause } as Scope, ({ length }) => {
     seen.sent += length;
     seen.excess = Math.max(seen.excess, seen.sent - (seen.nowMs * PROBES_PER_SECOND) / 1_000);
