@@ -98,7 +98,7 @@ export function metricNames(folder: string): string[] {
   return readdirSync(folder, { recursive: true, encoding: 'utf8' })
     .filter((path) => /\.(?:ts|m?js)$/.test(path))
     .flatMap((path) => [
-      ...readFileSync(join(folder, path), 'utf8').matchAll(/["'`](weft_[a-z_\d]+)["'`]/g),
+      ...readFileSync(join(folder, path), 'utf8').matchAll(/["'` ](weft_[a-z_\d]+)["'`{:]/g),
     ])
     .map(([, name]) => `metric-name ${name}`);
 }

@@ -50,9 +50,10 @@ class Observer {
   constructor(t: Test) {
     const view = new EndpointIndex(SELF);
     const scope = timerScope();
+    // Before `testdir`, or tap would remove the directory while the cache still writes.
+    t.teardown(() => scope.close());
     const deps = { scope, view, graceTimes: () => undefined, onChanged: () => this.#apply() };
     this.cache = new EndpointCache(deps, { path: join(t.testdir(), 'endpoints.jsonl') });
-    t.teardown(() => scope.close());
     this.#desired = new DesiredTables(view, (vteps) => vteps.map((one) => ({ ...one, slot: 0 })));
     const networks = [{ ...NETWORK, ingress: false }];
     this.#desired.define({ networks, services: [SERVICE], taskPorts: [] });
