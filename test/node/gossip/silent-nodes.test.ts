@@ -4,8 +4,10 @@
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { TCP_ACK, TCP_SYN } from '../../../src/core/net/packet.ts';
 import { graceTimesOf } from '../../../src/core/options/cluster-labels.ts';
+import { Scope } from '../../../src/core/scope.ts';
 import type { GossipEvent } from '../../../src/gossip/effects.ts';
 import { DesiredTables } from '../../../src/node/forwarding/desired-tables.ts';
 import { EndpointCache } from '../../../src/node/gossip/endpoint-cache.ts';
@@ -15,7 +17,7 @@ import { Mesh } from '../../../src/routing-mesh/mesh.ts';
 import { Verdict, VtepOrigin } from '../../../src/routing-mesh/verdict.ts';
 import { frame, parsed } from '../../routing-mesh/packets.ts';
 import { TASK } from '../../support/samples/endpoint-value.ts';
-import { timerScope } from '../../support/scopes.ts';
+import { STOPPED_CLOCK } from '../../support/scopes.ts';
 import { GossipSim } from '../../support/sim/gossip-sim.ts';
 
 const SEED = Number(process.env.GOSSIP_SEED ?? 1);
@@ -49,7 +51,8 @@ class Observer {
 
   constructor(t: Test) {
     const view = new EndpointIndex(SELF);
-    const scope = timerScope();
+    // Time is simulated. A real timer would write the file while the test's directory is removed.
+    const scope = new Scope({ clock: STOPPED_CLOCK, schedule: () => () => {}, log: SILENT_LOG });
     // Before `testdir`, or tap would remove the directory while the cache still writes.
     t.teardown(() => scope.close());
     const deps = { scope, view, graceTimes: () => undefined, onChanged: () => this.#apply() };
