@@ -94,6 +94,8 @@ const optionsSchema = z
         .string('expected a VXLAN network identifier as a string')
         .regex(/^(?:\d{1,8}(?:,\d{1,8})*)?$/, 'expected a VXLAN network identifier, such as "4100"')
         .exactOptional(),
+      // Only a listed name matches in any letter case.
+      [ENCRYPTED_OPTION]: z.string('expected a string').exactOptional(),
       ...Object.fromEntries(
         NETWORK_OPTION_ROWS.flatMap(({ label, choices, expected }) =>
           choices ? [[label, z.enum(choices, `expected ${expected}`).exactOptional()]] : [],

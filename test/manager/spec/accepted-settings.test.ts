@@ -135,6 +135,12 @@ test('a network stores options without effect, and the response warns about each
   );
 });
 
+test('the option encrypted matches in any letter case', async (t) => {
+  const lab = await startLab(t);
+  await lab.post('/networks/create', { Name: 'a', Options: { Encrypted: '' } });
+  t.same((await lab.get('/networks/a')).body.Options, { encrypted: '', [VNI_OPTION]: '4097' });
+});
+
 test('a network gets the first VNI of its list, and any VNI for 0', async (t) => {
   const lab = await startLab(t);
   const create = (Name: string, vnis: string) =>
