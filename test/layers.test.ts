@@ -202,6 +202,14 @@ test('no files import each other in a cycle', (t) => {
   t.end();
 });
 
+test('zod is imported as a namespace, so that the bundle omits its unused parts', (t) => {
+  const named = files.filter((file) =>
+    /^import \{.*\} from 'zod'/m.test(readFileSync(file, 'utf8')),
+  );
+  t.same(named, []);
+  t.end();
+});
+
 test('no two source files have the same name', (t) => {
   const byName = Map.groupBy(files, (file) => basename(file));
   t.same(

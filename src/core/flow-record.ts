@@ -1,5 +1,5 @@
 // The record of a flow. Other nodes send records too, so every text has a bound.
-import { z } from 'zod';
+import * as z from 'zod';
 import { ejectionSchema } from './ejection.ts';
 import { FLOW_ENDS, PARTY_KINDS } from './recorded-flow.ts';
 import { component, flag, type Infer, integer, optional, text } from './schemas.ts';

@@ -1,5 +1,5 @@
 // Building blocks of the schemas from which types, validation and api/weft.json derive.
-import { z } from 'zod';
+import * as z from 'zod';
 
 type Frozen<T> = T extends string | number
   ? T

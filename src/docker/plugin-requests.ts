@@ -1,5 +1,5 @@
 // Bodies of libnetwork's requests (libnetwork `drivers/remote/api`, `ipams/remote/api`).
-import { z } from 'zod';
+import * as z from 'zod';
 import { type Infer, lazyObject } from '../core/schemas.ts';
 
 /** Optional string. Go encodes nil values as null, and absent strings as empty strings. */

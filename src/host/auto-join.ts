@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { z } from 'zod';
+import * as z from 'zod';
 import { type Backoff, backoffMs } from '../core/backoff.ts';
 import { errorText } from '../core/error-text.ts';
 import { formatIp, isIpAddress, parseIp } from '../core/net/ip.ts';

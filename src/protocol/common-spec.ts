@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { NANOSECONDS_PER_MS } from '../core/durations.ts';
 import { INT64_MAX, isIntegerIn, UINT64_MAX } from '../core/int64.ts';
 import { refusedAs } from './http/engine-messages.ts';

@@ -4,7 +4,7 @@
  * keeps the reports in memory. An older leader never asks for reports.
  */
 
-import { z } from 'zod';
+import * as z from 'zod';
 import { type Infer, lazyObject } from '../core/schemas.ts';
 
 /** Interval between a node's measurements, and between its reports while it sees any load. */

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { type Infer, lazyObject } from '../core/schemas.ts';
 
 /** Maximum time that a `Date` can hold. */

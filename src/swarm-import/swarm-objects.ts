@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Labels } from '../core/docker-api.ts';
 import type { PortConfig, ServiceSpec } from '../core/service-spec.ts';
 import { IMAGE_LABEL, NAMESPACE_LABEL } from '../stack/namespace.ts';

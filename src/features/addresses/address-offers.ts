@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { type IpCidr, ipCidrContains, parseIpCidr } from '../../core/net/cidr.ts';
 import { parseIp } from '../../core/net/ip.ts';
 import type { Json } from '../../core/store.ts';

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { TASK_NETWORK_LABEL } from '../../core/options/network-options.ts';
 import { isOurDriver } from '../../docker/engine-follower.ts';
 import { type Engine, EngineError, type EngineRequest } from '../../io/engine.ts';

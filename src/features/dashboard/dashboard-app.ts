@@ -1,5 +1,5 @@
 import { type Context, Hono } from 'hono';
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Clock, Log } from '../../core/capabilities.ts';
 import { type FlowTerms, parseFlowTerms } from '../../core/flow-terms.ts';
 import type { PageFile } from '../../io/dashboard-page.ts';

@@ -1,5 +1,5 @@
 import { randomBytes, timingSafeEqual } from 'node:crypto';
-import { z } from 'zod';
+import * as z from 'zod';
 import { errorText } from '../../core/error-text.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { AddressWords } from '../../core/net/address-words.ts';
 import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
 import type { Json } from '../../core/store.ts';

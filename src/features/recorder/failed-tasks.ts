@@ -1,5 +1,5 @@
 import { readdir, rm } from 'node:fs/promises';
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Scope } from '../../core/scope.ts';
 import type { Serial } from '../../core/serial.ts';
 import { removeFile } from '../../io/json-file.ts';

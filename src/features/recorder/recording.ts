@@ -1,7 +1,7 @@
 // Format in which a node hands its recorded packets to another node: JSON lines, with a head and
 // then the packets in the order of their times. Times are on the wall clock of the recording node.
 
-import { z } from 'zod';
+import * as z from 'zod';
 import { type Infer, lazyObject } from '../../core/schemas.ts';
 import { LAYOUT } from '../../fast-path/bytecode.ts';
 import { byteLines, chunksOf, hasNewline } from '../../io/byte-lines.ts';

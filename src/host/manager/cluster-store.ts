@@ -1,5 +1,5 @@
 import type { Duplex } from 'node:stream';
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Json } from '../../core/store.ts';
 import { StoreError } from '../../core/store-error.ts';
 import type { MemberStart } from '../../io/etcd/member-flags.ts';

@@ -1,5 +1,5 @@
 import { mkdir, readdir, rename, rm } from 'node:fs/promises';
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Infer } from '../../core/schemas.ts';
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
 import { FileError } from '../../io/file-error.ts';

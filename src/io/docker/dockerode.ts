@@ -3,7 +3,7 @@
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import type Docker from 'dockerode';
-import { z } from 'zod';
+import * as z from 'zod';
 import { abortable } from '../../core/abortable.ts';
 import { LineSplitter } from '../../core/json-lines.ts';
 import { type Engine, EngineError } from '../engine.ts';

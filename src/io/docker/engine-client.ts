@@ -1,5 +1,5 @@
 import type Docker from 'dockerode';
-import { z } from 'zod';
+import * as z from 'zod';
 import { EngineError } from '../engine.ts';
 import {
   callEngine,

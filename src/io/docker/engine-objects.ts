@@ -1,5 +1,5 @@
 import { constants } from 'node:os';
-import { z } from 'zod';
+import * as z from 'zod';
 
 /** A container's endpoint on a network, as the engine reports it (Docker `EndpointSettings`). */
 export interface EngineEndpoint {

@@ -1,5 +1,5 @@
 import type Docker from 'dockerode';
-import { z } from 'zod';
+import * as z from 'zod';
 import { abortable } from '../../core/abortable.ts';
 import { TIMER_MS_MAX } from '../system.ts';
 import { isApiVersion } from './api-version.ts';

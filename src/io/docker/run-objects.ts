@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { HealthConfig, Mount } from '../../core/container-spec.ts';
 
 /** Requested endpoint of a container on a network (Docker `EndpointSettings`). */

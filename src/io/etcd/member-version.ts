@@ -1,6 +1,6 @@
 import { createReadStream } from 'node:fs';
 import { join } from 'node:path';
-import { z } from 'zod';
+import * as z from 'zod';
 import { readJsonFile, writeJsonFile } from '../json-file.ts';
 import { findExecutable, runCommand, SYSTEM_PATH } from '../process.ts';
 

@@ -1,5 +1,5 @@
 import { readdirSync } from 'node:fs';
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Log } from '../../core/capabilities.ts';
 import { readJsonFile, removeFile, writeJsonFile } from '../json-file.ts';
 import { readOwnSysctl, type Sysctls, writeSysctls } from '../linux/netns.ts';

@@ -1,6 +1,6 @@
 import { createHash, createHmac, type Hash, hkdfSync } from 'node:crypto';
 import { createReadStream } from 'node:fs';
-import { z } from 'zod';
+import * as z from 'zod';
 import { parseExactJson } from '../../core/int64.ts';
 import { invariant } from '../../core/invariant.ts';
 import { type Infer, lazyObject } from '../../core/schemas.ts';

@@ -1,6 +1,6 @@
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
 import { readFile, rm } from 'node:fs/promises';
-import { z } from 'zod';
+import * as z from 'zod';
 import { Serial } from '../../core/serial.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { removeUnfinished, replaceFile } from '../replace-file.ts';

@@ -1,6 +1,6 @@
 import { randomBytes, type ScryptOptions, scrypt } from 'node:crypto';
 import { promisify } from 'node:util';
-import { z } from 'zod';
+import * as z from 'zod';
 import { invariant } from '../../core/invariant.ts';
 import type { Infer } from '../../core/schemas.ts';
 import { StoreError } from '../../core/store-error.ts';

@@ -1,5 +1,5 @@
 import type { Hono } from 'hono';
-import { z } from 'zod';
+import * as z from 'zod';
 import { labelsSchema } from '../../protocol/common-spec.ts';
 import { malformed } from '../../protocol/http/manager-error.ts';
 import {

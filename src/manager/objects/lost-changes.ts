@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { type Infer, lazyObject } from '../../core/schemas.ts';
 import { type Recovery, recoverySchema } from '../../protocol/recovery.ts';
 import { clusterOf } from '../state/cluster.ts';

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { CancelSchedule, Random } from '../../core/capabilities.ts';
 import { errorText } from '../../core/error-text.ts';
 import { readLines } from '../../core/json-lines.ts';

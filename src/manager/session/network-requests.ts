@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { MTU_OPTION, NETWORK_OPTIONS } from '../../core/options/network-options.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import { closedObject } from '../../protocol/http/closed-object.ts';

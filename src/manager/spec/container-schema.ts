@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { ContainerSpec } from '../../core/container-spec.ts';
 import {
   countSchema,

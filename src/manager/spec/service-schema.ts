@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { ServiceSpec } from '../../core/service-spec.ts';
 import {
   aliasSchema,

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Infer } from '../../core/schemas.ts';
 import { clusterSpecSchema } from '../../manager/spec/cluster-spec.ts';
 import { flagSchema } from '../../protocol/common-spec.ts';

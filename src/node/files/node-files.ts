@@ -1,5 +1,5 @@
 import { chmod, readFile, stat } from 'node:fs/promises';
-import { z } from 'zod';
+import * as z from 'zod';
 import { parseBase64 } from '../../core/base64.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { diskFault, FileError } from '../../io/file-error.ts';

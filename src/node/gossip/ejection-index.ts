@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { EJECTION_REASONS, type EjectionReason } from '../../core/ejection.ts';
 import type { Json } from '../../core/store.ts';
 import type { MeshService } from '../../routing-mesh/service-table.ts';

@@ -1,5 +1,5 @@
 import { existsSync, writeFileSync } from 'node:fs';
-import { z } from 'zod';
+import * as z from 'zod';
 import { type GraceTimes, graceTimesOf } from '../../core/options/cluster-labels.ts';
 import type { Loop, Scope } from '../../core/scope.ts';
 import { Serial } from '../../core/serial.ts';

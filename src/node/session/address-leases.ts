@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Log, Random } from '../../core/capabilities.ts';
 import { Serial } from '../../core/serial.ts';
 import { DriverError, type LeasedAddress, type Leases } from '../../docker/driver-deps.ts';

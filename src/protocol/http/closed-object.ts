@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 
 /**
  * Creates a JSON object schema that refuses every unknown field, even one with an empty value. Use

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 
 /**
  * Error that the Docker Engine returns for an invalid request value. weft's error starts with the

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Log } from '../../core/capabilities.ts';
 import { errorText } from '../../core/error-text.ts';
 import { isLargeInteger, parseExactJson } from '../../core/int64.ts';

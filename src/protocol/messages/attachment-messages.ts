@@ -1,5 +1,5 @@
 // Routes through which the CNI plugin attaches containers to networks. All are idempotent.
-import { z } from 'zod';
+import * as z from 'zod';
 import { isUnspecified } from '../../core/net/cidr.ts';
 import { formatIp, isIpAddress, isIpv6, parseIp } from '../../core/net/ip.ts';
 import {

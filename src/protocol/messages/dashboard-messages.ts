@@ -1,6 +1,6 @@
 // Queries of the dashboard. Another node's answer is untrusted, so every text and list has a bound.
 // Times are by the clock of the answering node.
-import { z } from 'zod';
+import * as z from 'zod';
 import { PARTY_KINDS } from '../../core/recorded-flow.ts';
 import { cutText, flag, type Infer, lazyObject } from '../../core/schemas.ts';
 import { TASK_STATES } from '../reported-states.ts';

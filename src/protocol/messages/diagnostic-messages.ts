@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { ejectedBackendSchema } from '../../core/ejection.ts';
 import {
   component,

@@ -1,6 +1,6 @@
 // Facts that a node gathers for `weft doctor`. Facts of other nodes are untrusted, so their size has
 // bounds, and the diagnosis builds each command itself.
-import { z } from 'zod';
+import * as z from 'zod';
 import { cutText, flag, type Infer, lazyObject } from '../../core/schemas.ts';
 import { MANAGER_STATES } from '../reported-states.ts';
 

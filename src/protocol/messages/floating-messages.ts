@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { isIpAddress } from '../../core/net/ip.ts';
 import { POOL_NAME } from '../../core/options/floating-addresses.ts';
 import { isInterfaceName } from '../../core/options/port-restrictions.ts';

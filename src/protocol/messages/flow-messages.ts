@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { recordedFlowSchema } from '../../core/flow-record.ts';
 import { parseFlowTerms } from '../../core/flow-terms.ts';
 import { FLOWS_LIMIT_MAX } from '../../core/recorded-flow.ts';

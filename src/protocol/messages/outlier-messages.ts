@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { EJECTION_REASONS } from '../../core/ejection.ts';
 import { flag, lazyObject, port, text } from '../../core/schemas.ts';
 import type { Routes } from '../route.ts';

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { optional, text } from '../../core/schemas.ts';
 
 const NAME_EXPECTED = 'expected a name or an id';

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { type Infer, integer, lazyObject, text } from '../../core/schemas.ts';
 import type { ApiRoutes, Output, Routes } from '../route.ts';
 import { filterParameter, integerParameter, nameParameter } from './query-parameters.ts';

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { DENY_BY_DEFAULT_SYNTAX } from '../../core/options/network-options.ts';
 import { flag, type Infer, lazy, lazyObject, optional, text, texts } from '../../core/schemas.ts';
 import { closedObject } from '../http/closed-object.ts';

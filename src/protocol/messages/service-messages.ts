@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { DRY_RUN_CHANGES_MAX } from '../../core/dry-run-types.ts';
 import {
   component,

@@ -1,6 +1,6 @@
 // Requests from nodes to managers. session-protocol.ts lists the routes, and names the types.
 // A status report cuts long texts and lists, because a node whose reports fail appears to be down.
-import { z } from 'zod';
+import * as z from 'zod';
 import { parseIpCidr } from '../../core/net/cidr.ts';
 import { HOST_SUBNETS_MAX } from '../../core/net/host-subnet.ts';
 import { isIpAddress } from '../../core/net/ip.ts';

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { escapeControls } from '../../core/control-characters.ts';
 import { isIpAddress } from '../../core/net/ip.ts';
 import {
