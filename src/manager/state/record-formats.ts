@@ -1,7 +1,7 @@
 import { latestVersion, type Migration, migrate } from '../../core/migration.ts';
 import type { Json } from '../../core/store.ts';
-import { fromStored, toStored } from './f6d55af-records.ts';
 import { type TableName, tableOfKey } from './record-keys.ts';
+import { fromStored, toStored } from './release-f6d55af-records.ts';
 
 /** Property with a record's format version. Version 1 has none. */
 const VERSION_FIELD = 'formatVersion';
