@@ -1,3 +1,5 @@
+import { type Feature } from '../../src/node/feature.ts';
+import { FEATURES } from '../../src/host/features.ts';
 import { test } from 'tap';
 import { parseIpv4 } from '../../src/core/net/address.ts';
 import { PROTO_TCP, PROTO_UDP, TCP_SYN } from '../../src/core/net/packet.ts';
@@ -84,4 +86,21 @@ test('features work together on two nodes', async (t) => {
   });
 
   t.strictSame([...one.errors, ...two.errors], []);
+});
+
+test("the doctor reports the failed check of another node's feature", async (t) => {
+  const failed = { severity: 'fault', code: 'cable', text: 'the cable is loose' } as const;
+  const cable: Feature = {
+    name: 'cable',
+    create: ({ view }) => ({
+      api: undefined,
+      check: async () => (view.self === 'node2' ? [failed] : []),
+    }),
+  };
+  const [one] = await localNodes(t, 2, {}, [...FEATURES, cable]);
+  const { findings } = await json(one!, '/weft/doctor');
+  t.match(
+    findings.filter(({ code }: { code: string }) => code === 'cable'),
+    [{ severity: 'fault', nodes: ['node2'], text: 'On node2, the cable is loose.' }],
+  );
 });

@@ -157,7 +157,9 @@ async function memberFacts(deps: DoctorDeps, options: NodeOptions): Promise<Memb
   const hasIpsec = await hasIpsecPolicy(parseIp(advertiseAddress), dataPathPort).catch(() => false);
   const isWanted = options.fastPath !== 'off' && !(isActive && hasIpsec);
   const hasPorts = publishedExchanges(deps.node).length > 0;
+  const checks = await Promise.all(deps.node.features.all.map((one) => one.check?.() ?? []));
   return {
+    checks: checks.flat().slice(0, ITEMS_MAX),
     managerState: deps.managerState(),
     sessionFailure: session.failure,
     unknownInterfaces: deps.unknownInterfaces().slice(0, ITEMS_MAX),

@@ -105,7 +105,8 @@ export function memberProblems(host: InspectedHost, member: MemberFacts): HostPr
     const command = shellCommand(['ip', 'link', 'show', host.underlay?.device ?? 'up']);
     problems.push({ severity: 'warning', code: 'ipv6-mtu', text: member.ipv6Problem, command });
   }
-  return [...problems, ...lookupProblems(host, member)];
+  const checks = (member.checks ?? []).map((check) => ({ ...check, command: 'weft status' }));
+  return [...problems, ...lookupProblems(host, member), ...checks];
 }
 
 /** Describes the unanswered lookups that no other finding explains. */

@@ -1,3 +1,4 @@
+import { type FailedCheck } from '../../protocol/messages/doctor-examination.ts';
 import { invariant } from '../../core/invariant.ts';
 import type { MemberChange } from '../../gossip/effects.ts';
 import type { MemberView } from '../../gossip/member.ts';
@@ -64,6 +65,8 @@ export interface Hooks {
   status?(): Partial<WeftStatus>;
   /** Returns findings for `weft status` and the dashboard. Each names its remedy. */
   problems?(): readonly string[];
+  /** Runs checks for `weft doctor`. The text of a failed check completes "On HOST, …". */
+  check?(): Promise<readonly FailedCheck[]>;
 }
 
 /** Feature of a running node. `api` serves the feature's routes, the host and later features. */

@@ -77,6 +77,13 @@ const hostSchema = lazyObject(() => ({
 export type Lookup = Infer<typeof lookupSchema>;
 const lookupSchema = lazyObject(() => ({ network: text, gateway: z.ipv4(), client: z.ipv4() }));
 
+export type FailedCheck = Infer<typeof checkSchema>;
+const checkSchema = lazyObject(() => ({
+  severity: z.enum(['fault', 'warning']),
+  code: z.string().regex(/^[a-z\d-]{1,40}$/),
+  text,
+}));
+
 /** Facts that only a node of a cluster has. */
 export type MemberFacts = Infer<typeof memberSchema>;
 const memberSchema = lazyObject(() => ({
@@ -107,6 +114,8 @@ const memberSchema = lazyObject(() => ({
   names: list(z.object({ address: text, failure: text })),
   /** These drops are not among the host's, because an earlier release would reject their role. */
   lookups: z.object({ unanswered: list(lookupSchema), drops: list(dropSchema) }).optional(),
+  /** Failed checks of the features. */
+  checks: list(checkSchema).optional(),
   /** Description of what has no IPv6, because the overlay's MTU is too small. */
   ipv6Problem: text.optional(),
 }));
