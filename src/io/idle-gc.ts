@@ -3,7 +3,7 @@ import type { EventLoopUtilization } from 'node:perf_hooks';
 import { getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { mallocTrim, mallopt } from './linux/ffi.ts';
-import { IdlePages, processUsage, releaseProgramPages } from './linux/program-pages.ts';
+import { releaseProgramPages } from './linux/program-pages.ts';
 
 /** Interval between checks of a thread's utilization and heap size. */
 const CHECK_INTERVAL_MS = 2_000;
@@ -17,8 +17,6 @@ const GROWTH_SHARE_MIN = 0.1;
 const CHECKS_BETWEEN = 3;
 /** Idle checks in a row before a later collection. Work comes in bursts, with short pauses. */
 const IDLE_CHECKS_MIN = 10;
-/** Periodic checks between looks at the binary's resident pages. A release costs about 8 ms. */
-const CHECKS_PER_PAGE_LOOK = 25;
 /** Parameter of mallopt(3) that sets how much free memory glibc keeps at the end of an arena. */
 const M_TRIM_THRESHOLD = -1;
 /** Free memory that glibc may keep at the end of an arena. This is its initial threshold. */
@@ -83,31 +81,25 @@ export function limitFreeMemory(): void {
 
 /**
  * Makes the agent's main thread collect garbage whenever the thread is idle. Each collection also
- * saves the Node.js compile cache, so that a restart is fast even after SIGKILL. Releases the
- * resident pages of the Node.js binary after each collection, and when they have grown.
+ * saves the Node.js compile cache, so that a restart is fast even after SIGKILL. Finally, each
+ * collection releases the resident pages of the Node.js binary.
  */
 export function collectWhenIdle(): void {
-  let pages = new IdlePages(processUsage());
-  let checks = 0;
-  collectGarbageWhenIdle((hasCollected) => {
-    checks += 1;
-    if (hasCollected) flushCompileCache();
-    if (hasCollected || (checks % CHECKS_PER_PAGE_LOOK === 0 && pages.look(processUsage()))) {
-      releaseProgramPages();
-      pages = new IdlePages(processUsage());
-    }
+  collectGarbageWhenIdle(() => {
+    flushCompileCache();
+    releaseProgramPages();
   });
 }
 
 /** Collects the calling thread's garbage whenever it is idle and its heap has grown. */
-export function collectGarbageWhenIdle(onChecked: (hasCollected: boolean) => void): void {
+export function collectGarbageWhenIdle(onCollected: () => void): void {
   const heap = new IdleGc();
   let before: EventLoopUtilization = performance.eventLoopUtilization();
   const look = (): void => {
     const now = performance.eventLoopUtilization();
     const { utilization } = performance.eventLoopUtilization(now, before);
     before = now;
-    onChecked(collectIfDue(heap, utilization));
+    if (collectIfDue(heap, utilization)) onCollected();
   };
   setInterval(look, CHECK_INTERVAL_MS).unref();
 }

@@ -1,11 +1,6 @@
 import { readFileSync, readlinkSync } from 'node:fs';
 import { test } from 'tap';
-import {
-  IdlePages,
-  processUsage,
-  programMappings,
-  releaseProgramPages,
-} from '../../../src/io/linux/program-pages.ts';
+import { programMappings, releaseProgramPages } from '../../../src/io/linux/program-pages.ts';
 
 const PROGRAM = '/usr/bin/node';
 
@@ -57,24 +52,5 @@ test('releaseProgramPages() lowers resident memory, and the process keeps workin
   t.ok(after < before, `${after} kB of files after ${before} kB`);
   t.same(JSON.parse('{"still":["alive"]}'), { still: ['alive'] });
   t.match(new Intl.NumberFormat('de-DE').format(1_234.5), /1\.234,5/, 'tables come back');
-  t.end();
-});
-
-test('IdlePages releases pages that have grown, once the whole process is idle', (t) => {
-  const pages = new IdlePages({ elapsedMs: 0, cpuMs: 500, fileBytes: 40e6 });
-  for (const [elapsedMs, cpuMs, fileBytes, expected, why] of [
-    [1_000, 500, 56e6, false, 'the pages have grown little'],
-    [2_000, 600, 70e6, false, 'a thread was busy'],
-    [3_000, 600, 15e6, false, 'the pages have shrunk'],
-    [4_000, 699, 32e6, true, 'the pages have grown from their smallest size'],
-  ] as const) {
-    t.equal(pages.look({ elapsedMs, cpuMs, fileBytes }), expected, why);
-  }
-  t.end();
-});
-
-test('processUsage() reports the resident pages of files in bytes', (t) => {
-  const { fileBytes } = processUsage();
-  t.ok(fileBytes > 1e6 && fileBytes < process.memoryUsage.rss(), `${fileBytes} bytes`);
   t.end();
 });
