@@ -130,7 +130,9 @@ export class HostAgent {
     await mkdir(runDirectory, { recursive: true, mode: 0o755 });
     try {
       const engine = this.#engine;
-      const api = withEngine(this.#api(), engine, () => this.#swarmRole());
+      const settle = (id: string) =>
+        this.#membership.node?.features.use(CONTAINERS)?.networks?.resolver.settle(id);
+      const api = withEngine(this.#api(), engine, () => this.#swarmRole(), settle);
       const address = { kind: 'unix', path: socketPath } as const;
       this.#serveSocket(socketPath, await serveHttp(api, address, { engine, isForEngine }));
       this.#reconciler.start();
@@ -195,7 +197,7 @@ export class HostAgent {
   async #servePlugin(): Promise<void> {
     const path = this.#options.dockerPluginSocketPath;
     if (path === undefined || this.#options.engineSocketPath === undefined) return;
-    const driver = () => this.#membership.node?.features.use(CONTAINERS)?.driver;
+    const driver = () => this.#membership.node?.features.use(CONTAINERS)?.networks?.driver;
     try {
       const api = pluginApi({ log: this.#log, driver });
       this.#serveSocket(path, await serveHttp(api, { kind: 'unix', path }));

@@ -19,6 +19,7 @@ export class ContainerNetworks {
   /** Docker's embedded DNS servers in the containers attached to cluster networks. */
   readonly resolvers: ContainerResolvers;
   readonly driver: NetworkDriver;
+  readonly resolver: NetworkResolver;
   readonly forTasks: TaskNetworks;
   readonly #node: Node;
   readonly #engine: HostEngine;
@@ -76,6 +77,7 @@ export class ContainerNetworks {
         await saved.save();
       },
     });
+    this.resolver = resolver;
     const parts = { log, driverState, pools, resolver, saved, leases, ends: this.#endpoints };
     this.driver = new NetworkDriver({
       ...parts,

@@ -1,6 +1,5 @@
 import { invariant } from '../../core/invariant.ts';
 import type { Scope } from '../../core/scope.ts';
-import type { NetworkDriver } from '../../docker/network-driver.ts';
 import type { EngineInfo } from '../../io/docker/engine-objects.ts';
 import type { HostEngine } from '../../node/common/shared-deps.ts';
 import type { Node } from '../../node/node.ts';
@@ -41,9 +40,9 @@ export class DockerIntegration {
     this.#devices = new DeviceWatch({ scope, engine, services, onChanged });
   }
 
-  /** Serves the engine's requests. Undefined until {@link loadSaved}. */
-  get driver(): NetworkDriver | undefined {
-    return this.#networks?.driver;
+  /** Undefined until {@link loadSaved}. */
+  get networks(): Pick<ContainerNetworks, 'driver' | 'resolver'> | undefined {
+    return this.#networks;
   }
 
   /** Containers that join services by label. Undefined until {@link loadSaved}. */

@@ -30,6 +30,7 @@ const OUR_DRIVERS = ['overlay', 'weft'];
 const DEFAULT_DRIVER = 'bridge';
 
 const networkSchema = z.looseObject({
+  Id: z.string().optional(),
   Name: z.string().optional(),
   Scope: z.string().optional(),
   Driver: z.string().optional(),
@@ -62,13 +63,21 @@ type ForwardOptions = Pick<EngineRequest, 'body' | 'timeoutMs'>;
 
 type Forward = (request: Request, options?: ForwardOptions) => Promise<Response | EngineError>;
 
+/** Waits until an engine network of weft's driver has its cluster network, or has failed to. */
+type Settle = (engineNetworkId: string) => Promise<void> | undefined;
+
 /** Merges the responses of `weft` and the engine for {@link SHARED} and `/networks`. */
 export function withEngine(
   weft: FetchHandler,
   engine: EngineConnection,
   role: () => SwarmRole,
+  settle: Settle,
 ): FetchHandler {
-  const networks = engineNetworks(weft, (request, options) => forward(engine, request, options));
+  const networks = engineNetworks(
+    weft,
+    (request, options) => forward(engine, request, options),
+    settle,
+  );
   return async (request) => {
     const hops = request.headers.get('via')?.split(',') ?? [];
     if (engine.hasSent(hops)) return circular(engine);
@@ -211,13 +220,15 @@ function compareVersions(a: string, b: string): number {
 function engineNetworks(
   weft: FetchHandler,
   forward: Forward,
+  settle: Settle,
 ): (request: Request) => Promise<Response | undefined> {
   return async (request) => {
     const path = withoutVersion(new URL(request.url).pathname);
     if (path === '/networks') return await list(weft, forward, request);
     if (path === '/networks/create') return await create(weft, forward, request);
     if (path === '/networks/prune') return await prune(weft, forward, request);
-    if (/^\/networks\/[^/]+$/.test(path)) return await inspectOrDelete(weft, forward, request);
+    if (/^\/networks\/[^/]+$/.test(path))
+      return await inspectOrDelete(weft, forward, settle, request);
     return undefined;
   };
 }
@@ -255,16 +266,24 @@ function isMadeForTasks({ Driver = '', Labels }: z.infer<typeof networkSchema>):
   return isOurDriver(Driver) && Labels?.[TASK_NETWORK_LABEL] !== undefined;
 }
 
-/**
- * Checks whether the engine has found a network for tasks by its name. Such a network outlives its
- * cluster network while the tasks stop. Containers refer to it by ID, which still finds it.
- */
-async function isTaskNetworkName(theirs: Response, { method, url }: Request): Promise<boolean> {
-  if (method !== 'GET' || !theirs.ok) return false;
+/** Returns the cluster's answer, if a network that the engine has found must not stand in for it. */
+async function clusterAnswer(
+  weft: FetchHandler,
+  settle: Settle,
+  request: Request,
+  theirs: Response,
+): Promise<Response | undefined> {
   const { data } = networkSchema.safeParse(readJson(await theirs.clone().text()));
-  return (
-    data !== undefined && isMadeForTasks(data) && new URL(url).pathname.endsWith(`/${data.Name}`)
-  );
+  const isByName = new URL(request.url).pathname.endsWith(`/${data?.Name}`);
+  if (data === undefined || !isByName || !isOurDriver(data.Driver ?? '')) return undefined;
+  // A network for tasks outlives its cluster network while they stop. Its ID still finds it.
+  if (isMadeForTasks(data)) return await weft(request);
+  // `docker network create` returns before the driver learns the name and tells the cluster.
+  await settle(data.Id ?? '');
+  const ours = await weft(request);
+  if (ours.ok) return ours;
+  discard(ours);
+  return undefined;
 }
 
 /** Prunes the cluster and the engine. A failure of one does not stop the other. */
@@ -287,6 +306,7 @@ async function prune(weft: FetchHandler, forward: Forward, request: Request): Pr
 async function inspectOrDelete(
   weft: FetchHandler,
   forward: Forward,
+  settle: Settle,
   request: Request,
 ): Promise<Response> {
   const isLocal = new URL(request.url).searchParams.get('scope') === 'local';
@@ -294,12 +314,11 @@ async function inspectOrDelete(
   if (ours !== undefined && ours.status !== 404 && ours.status !== 503) return ours;
   const theirs = await forward(request);
   if (!(theirs instanceof EngineError)) {
-    if (ours?.status === 404 && (await isTaskNetworkName(theirs, request))) {
-      discard(theirs);
-      return ours;
-    }
     if (ours !== undefined) discard(ours);
-    return theirs;
+    const isOnlyLocal = ours?.status === 404 && request.method === 'GET' && theirs.ok;
+    const answer = isOnlyLocal ? await clusterAnswer(weft, settle, request, theirs) : undefined;
+    if (answer !== undefined) discard(theirs);
+    return answer ?? theirs;
   }
   if (ours !== undefined && theirs.detail.code === 'NO_ENGINE') return ours;
   return Response.json({ message: capitalize(theirs.message) }, { status: theirs.status });

@@ -29,6 +29,7 @@ function make(
   weft: Answers | 'worker',
   engine: Answers | EngineError = NO_ENGINE,
   role: SwarmRole = 'active/manager',
+  settle = async (_id: string) => {},
 ) {
   const requests: EngineRequest[] = [];
   const api = withEngine(
@@ -46,6 +47,7 @@ function make(
       },
     },
     () => role,
+    settle,
   );
   const send = async (method: string, path: string, body?: unknown, headers = {}) => {
     const init = { method, headers, ...(body === undefined ? {} : { body: JSON.stringify(body) }) };
@@ -300,4 +302,21 @@ test("a removed network's name is not found while its tasks stop", async (t) => 
   t.equal((await make({}, engine).json('GET', '/networks/mon')).status, 404);
   t.same((await make({}, engine).json('GET', '/networks/engine')).body, FOR_TASKS);
   t.same((await make('worker', engine).json('GET', '/networks/mon')).body, FOR_TASKS);
+});
+
+test('the name of a network that the engine has just created finds its cluster network', async (t) => {
+  const settled = new Set<string>();
+  const missing = () => Response.json({ message: 'not found' }, { status: 404 });
+  const local = (Name: string) => Response.json({ Id: `${Name}-local`, Name, Driver: 'weft' });
+  const { json } = make(
+    {
+      'GET /networks/shop': () =>
+        settled.has('shop-local') ? Response.json({ Id: 'shop-cluster' }) : missing(),
+    },
+    { 'GET /networks/shop': local('shop'), 'GET /networks/refused': local('refused') },
+    'active/manager',
+    async (id) => void settled.add(id),
+  );
+  t.equal((await json('GET', '/networks/shop')).body.Id, 'shop-cluster');
+  t.equal((await json('GET', '/networks/refused')).body.Id, 'refused-local');
 });
