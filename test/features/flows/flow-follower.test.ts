@@ -108,7 +108,9 @@ test('the route streams JSON lines, and stops following when its client leaves',
       return flows.follow(terms, options);
     },
   }));
-  const reader = (await api.request('/flows/records?follow=1&terms=refused')).body!.getReader();
+  const reader = (
+    await api.request('/weft/flows/records?follow=1&terms=refused')
+  ).body!.getReader();
   const line = new TextDecoder().decode((await reader.read()).value);
   t.equal(line, '{"flows":[],"hasMore":false,"notices":[]}\n');
   await reader.cancel();
