@@ -1,10 +1,10 @@
-import { type Feature } from '../../src/node/feature.ts';
-import { FEATURES } from '../../src/host/features.ts';
 import { test } from 'tap';
 import { parseIpv4 } from '../../src/core/net/address.ts';
 import { PROTO_TCP, PROTO_UDP, TCP_SYN } from '../../src/core/net/packet.ts';
 import { DASHBOARD } from '../../src/features/dashboard/dashboard-feature.ts';
 import { OUTLIERS } from '../../src/features/outliers/outliers-feature.ts';
+import { FEATURES } from '../../src/host/features.ts';
+import type { Feature } from '../../src/node/feature.ts';
 import { ejectionKey } from '../../src/node/gossip/ejection-index.ts';
 import { ethernetFrame } from '../dataplane/frames.ts';
 import { JOIN, report } from '../multicast/reports.ts';

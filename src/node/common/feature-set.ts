@@ -1,8 +1,8 @@
-import { type FailedCheck } from '../../protocol/messages/doctor-examination.ts';
 import { invariant } from '../../core/invariant.ts';
 import type { MemberChange } from '../../gossip/effects.ts';
 import type { MemberView } from '../../gossip/member.ts';
 import type { RefusedClient } from '../../io/nftables/published-port-table.ts';
+import type { FailedCheck } from '../../protocol/messages/doctor-examination.ts';
 import type { WeftStatus } from '../../protocol/messages/status-messages.ts';
 import type {
   AssignmentSet,
