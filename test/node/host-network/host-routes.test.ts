@@ -52,6 +52,8 @@ async function newHost(t: Test, before: readonly string[] = []) {
   await createNetns(netns);
   t.teardown(() => deleteNetns(netns));
   const ip = new IpCommand();
+  // Duplicate address detection would add a link-local address's route in the middle of a test.
+  await runInNetns(netns)(['sysctl', '-qw', 'net.ipv6.conf.default.accept_dad=0']);
   await ip.batch(netns, [
     'link add weft0 type veth peer name far0',
     'link add eth0 type veth peer name far1',
