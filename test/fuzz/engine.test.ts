@@ -43,7 +43,7 @@ function failureOf(run: () => unknown): FuzzFailure | undefined {
 test('coverage-guided fuzzing finds a bug that blind mutation misses', (t) => {
   const isOver = (runs: number): boolean => runs >= RUNS;
   const seeds = [bytesOf('seed')];
-  const coverage = new Coverage(/engine\.slow\.test\.ts$/);
+  const coverage = new Coverage(/engine\.test\.ts$/);
   t.teardown(() => coverage.close());
   const failure = failureOf(() => fuzz(target(deep), seeds, makeRandom(1), isOver, coverage));
   t.match(failure?.message, /planted: Error: the fault/);
@@ -88,7 +88,7 @@ test('the fuzzer minimizes a failing input, and drops redundant inputs from a co
     return { kind: String(input.length > 4), detail: '' };
   });
   t.equal(textOf(shrink(planted, bytesOf('all is well but the bad is in it'))), 'bad');
-  const coverage = new Coverage(/engine\.slow\.test\.ts$/);
+  const coverage = new Coverage(/engine\.test\.ts$/);
   t.teardown(() => coverage.close());
   const kept = distil(planted, ['a', 'longer', 'ab', 'longest'].map(bytesOf), coverage);
   t.same(kept.map(textOf), ['a', 'longer'], 'keeps the shortest input of each outcome kind');
