@@ -1,10 +1,10 @@
 import { test } from 'tap';
-import { SILENT_LOG } from '../../src/core/capabilities.ts';
-import { Scope } from '../../src/core/scope.ts';
-import type { ClusterStore } from '../../src/host/manager/cluster-store.ts';
-import type { RunningManager } from '../../src/host/manager/running-manager.ts';
-import { StoreMaintenance } from '../../src/host/manager/store-maintenance.ts';
-import { FakeTime } from '../support/manager/manager-lab.ts';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { Scope } from '../../../src/core/scope.ts';
+import type { ClusterStore } from '../../../src/host/manager/cluster-store.ts';
+import type { RunningManager } from '../../../src/host/manager/running-manager.ts';
+import { StoreMaintenance } from '../../../src/host/manager/store-maintenance.ts';
+import { FakeTime } from '../../support/manager/manager-lab.ts';
 
 function startMaintenance(backUpRegularly: () => Promise<void>) {
   const time = new FakeTime();
