@@ -119,6 +119,12 @@ test('a value that matches nothing gives a warning', async (t) => {
   t.same(nodeWarnings(lab.manager.state), []);
 });
 
+test('a preference for a missing label zone is not taken for a misspelled none', async (t) => {
+  const { create, update } = await start(t);
+  t.match((await create('--name web --prefer zone')).stderr, /no node has the label zone\n/);
+  t.match((await update('--prefer None')).stderr, 'did you mean none?');
+});
+
 test('a stored weight with == keeps its meaning', async (t) => {
   t.same(readPolicies({ 'weft.weight': 'node==a:0,slot=1:2' }).weights, [
     { kind: 'node', hostname: '=a', weight: 0 },

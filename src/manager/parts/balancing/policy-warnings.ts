@@ -39,7 +39,9 @@ function preferenceMiss(nodes: readonly NodeRecord[], prefer?: Preference): stri
   if (prefer?.kind !== 'label') return undefined;
   const names = nodes.flatMap(({ labels }) => Object.keys(labels));
   if (names.includes(prefer.name)) return undefined;
-  return `no node has the label ${withHint(prefer.name, [...names, 'same-node', NO_POLICY])}`;
+  // "zone" is one edit from "none", but is the usual label.
+  const keywords = prefer.name === 'zone' ? [] : ['same-node', NO_POLICY];
+  return `no node has the label ${withHint(prefer.name, [...names, ...keywords])}`;
 }
 
 function weightMiss(nodes: readonly NodeRecord[], rule: WeightRule): string | undefined {
