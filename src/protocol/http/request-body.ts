@@ -125,7 +125,13 @@ function describeIssue(issue: z.core.$ZodIssue | undefined, value: unknown, show
     const words = engine.words(cut(String(given), SHOWN_LENGTH_MAX));
     return refusal(engine.code, `${words}: ${deepest.message} in ${field}${shown}`, field);
   }
-  return malformed(`Invalid ${field}: ${deepest.message}${shown}`, field);
+  const subject = path.length === 0 ? 'request body' : field;
+  return malformed(`Invalid ${subject}: ${expectationOf(deepest)}${shown}`, field);
+}
+
+/** Returns an issue's message without the words of zod's default that the caller adds itself. */
+export function expectationOf({ message }: z.core.$ZodIssue): string {
+  return message.replace(/^Invalid (?:input|option): (expected .*?)(?:, received \w+)?$/, '$1');
 }
 
 /** Formats the path of a JSON field, such as `A.B[0].C`. */

@@ -2,7 +2,7 @@ import type { Context, Env, Hono } from 'hono';
 import type { z } from 'zod';
 import { type Output, type Received, type Route, type Routes, splitRequest } from '../route.ts';
 import { malformed } from './manager-error.ts';
-import { parseBody } from './request-body.ts';
+import { expectationOf, parseBody } from './request-body.ts';
 
 type Result<R> = R extends { stream: string }
   ? ReadableStream<Uint8Array> | NonNullable<Output<R>>
@@ -52,7 +52,7 @@ export function readQuery<Query>(
   const issue = parsed.error.issues[0];
   const field = issue?.path.join('.') ?? '';
   const given = query[field] === undefined ? 'nothing' : JSON.stringify(query[field]);
-  throw malformed(`Invalid ${field}: ${issue?.message}, received ${given}`, field);
+  throw malformed(`Invalid ${field}: ${issue && expectationOf(issue)}, received ${given}`, field);
 }
 
 function readBody({ isSecret, bodyError }: Route, schema: z.ZodType, text: string): unknown {
