@@ -14,12 +14,17 @@ interface ListedTask {
   readonly Status: { readonly Ejection?: TaskEjection };
 }
 
-/** Returns the reasons of the ejections that a node knows, by task ID. */
-async function ejectedOn({ api }: LabAgent): Promise<Record<string, string>> {
+async function ejectionsOn({ api }: LabAgent) {
   const page = (await api.json('GET', '/weft/flows', { query: { limit: '1' } })) as {
     readonly ejected?: readonly { readonly taskId: string; readonly ejection: TaskEjection }[];
   };
-  return Object.fromEntries(page.ejected?.map((one) => [one.taskId, one.ejection.Reason]) ?? []);
+  return page.ejected ?? [];
+}
+
+/** Returns the reasons of the ejections that a node knows, by task ID. */
+async function ejectedOn(agent: LabAgent): Promise<Record<string, string>> {
+  const ejections = await ejectionsOn(agent);
+  return Object.fromEntries(ejections.map((one) => [one.taskId, one.ejection.Reason]));
 }
 
 test('outlier detection', { skip: !canMakeLab() && 'needs root', timeout: 400_000 }, async (t) => {
@@ -101,7 +106,9 @@ test('outlier detection', { skip: !canMakeLab() && 'needs root', timeout: 400_00
   t.pass('the repaired tasks return on all nodes');
 
   for (const { pid } of [slow, frozen, refusing]) process.kill(pid, 'SIGUSR2');
-  const countOn = async (agent: LabAgent) => Object.keys(await ejectedOn(agent)).length;
+  // The list may have a third task, which one node avoids in place of one of these.
+  const countOn = async (agent: LabAgent) =>
+    (await ejectionsOn(agent)).filter(({ ejection }) => ejection.OnlyOn === undefined).length;
   await loadUntil('two of three refusing tasks are ejected', urls, async () =>
     (await Promise.all(agents.map(countOn))).every((count) => count >= 2),
   );

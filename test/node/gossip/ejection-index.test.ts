@@ -60,6 +60,16 @@ test('a node that is cut off keeps its own backend', async (t) => {
   t.same(avoided(2, 'n1', entries), ['t0']);
 });
 
+test("a node's own ejection displaces a shared one on that node alone", async (t) => {
+  const entries = [
+    ['n0', 't0'],
+    ['n1', 't1'],
+    ['n3', 't2'],
+  ];
+  t.same(avoided(4, 'n3', entries), ['t2', 't0']);
+  t.same(avoided(4, 'n0', entries), ['t0', 't1']);
+});
+
 test('simultaneous ejections leave half of the backends, in any order of arrival', async (t) => {
   const name = (prefix: string) => fc.nat(5).map((at) => `${prefix}${at}`);
   const entry = fc.tuple(name('n'), name('t'), fc.constantFrom(...EJECTION_REASONS));
