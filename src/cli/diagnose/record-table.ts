@@ -19,8 +19,12 @@ const COLUMNS: readonly Column[] = [
   ['END', 12, ({ end }) => end ?? '-'],
   ['SENT', 8, ({ sentBytes }) => binarySize(sentBytes)],
   ['RECEIVED', 8, ({ receivedBytes }) => binarySize(receivedBytes)],
-  ['CONNECT', 7, ({ connectMs }) => formatMs(connectMs)],
-  ['DURATION', 8, ({ end, durationMs }) => formatMs(end === undefined ? undefined : durationMs)],
+  ['CONNECT', 7, ({ connectMs }) => compactDuration(connectMs)],
+  [
+    'DURATION',
+    8,
+    ({ end, durationMs }) => compactDuration(end === undefined ? undefined : durationMs),
+  ],
   ['REASON', 0, formatReason],
 ];
 
@@ -69,7 +73,7 @@ function formatPort({ protocol, destination: { port }, via }: RecordedFlow): str
   return `${published}${port}/${protocol}`;
 }
 
-function formatMs(ms: number | undefined): string {
+function compactDuration(ms: number | undefined): string {
   if (ms === undefined) return '-';
   if (ms < 999.5) return `${Number(ms.toPrecision(3))}ms`;
   return ms < 60_000 ? `${Number((ms / 1_000).toPrecision(3))}s` : shortDuration(ms);

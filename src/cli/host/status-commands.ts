@@ -197,8 +197,8 @@ function pathsSection({ paths = [] }: AgentStatus): string {
     path.address ?? '',
     path.state ?? '',
     path.mtuBytes === undefined ? '' : String(path.mtuBytes),
-    formatMs(path.rttMs),
-    formatMs(path.rttMinMs),
+    formatRoundTrip(path.rttMs),
+    formatRoundTrip(path.rttMinMs),
     path.lossRatio === undefined ? '' : `${Math.round(path.lossRatio * 100)} %`,
     ...(path.fastPath === undefined ? [] : [path.fastPath.state ?? '']),
   ]);
@@ -235,7 +235,7 @@ function sessionsSection({ sessions = [] }: AgentStatus): string {
   return `Encrypted channels\n${formatTable(['NODE', 'ADDRESS', 'STATE', 'SESSION AGE'], rows)}`;
 }
 
-function formatMs(ms: number | undefined): string {
+function formatRoundTrip(ms: number | undefined): string {
   return ms === undefined ? '' : `${ms.toFixed(ms < 10 ? 2 : 0)} ms`;
 }
 

@@ -143,7 +143,7 @@ function serviceFinding(
   const [newest, ...earlier] = tasks
     .filter(({ error }) => error !== undefined)
     .sort((a, b) => (b.changedAtMs ?? 0) - (a.changedAtMs ?? 0));
-  const cause = newest && errorText(newest, nodes.get(newest.nodeId ?? '')?.name);
+  const cause = newest && describeTaskError(newest, nodes.get(newest.nodeId ?? '')?.name);
   if (running < desired) {
     const lost = tasks
       .map(({ nodeId = '' }) => nodes.get(nodeId))
@@ -164,7 +164,7 @@ function serviceFinding(
   return { severity: 'warning', code: 'task-failed', text: `${repeated}${cause}` };
 }
 
-function errorText({ name, state, error }: TaskRow, node: string | undefined): string {
+function describeTaskError({ name, state, error }: TaskRow, node: string | undefined): string {
   const verb = state === 'failed' ? 'failed' : 'cannot start';
   return `Task ${name} ${verb}${node === undefined ? '' : ` on ${node}`}: ${errorReason(error)}`;
 }
