@@ -1,3 +1,4 @@
+import { append } from '../core/collections.ts';
 import { cidrContains, type Ipv4Cidr } from '../core/net/address.ts';
 import { type Ipv6Cidr, ipCidrContains } from '../core/net/cidr.ts';
 import { type Ip, isIpv6 } from '../core/net/ip.ts';
@@ -169,7 +170,7 @@ export class NetworkIndex {
   #listService(service: ServiceEntry): void {
     for (const key of service.nameKeys()) this.#list(this.#byName, key, service);
     for (const key of service.aliasKeys()) this.#list(this.#byAlias, key, service);
-    for (const vip of service.head.vips) put(this.#byAddress, vip, service);
+    for (const vip of service.head.vips) append(this.#byAddress, vip, service);
   }
 
   #unlistService(service: ServiceEntry): void {
@@ -180,7 +181,7 @@ export class NetworkIndex {
 
   #listEndpoint(entry: EndpointEntry): void {
     for (const key of entry.keys()) this.#list(this.#byEndpoint, key, entry);
-    for (const address of entry.endpoint.addresses) put(this.#byAddress, address, entry);
+    for (const address of entry.endpoint.addresses) append(this.#byAddress, address, entry);
   }
 
   #unlistEndpoint(entry: EndpointEntry): void {
@@ -189,7 +190,7 @@ export class NetworkIndex {
   }
 
   #list<Entry>(map: Map<string, Entry[]>, key: string, entry: Entry): void {
-    put(map, key, entry);
+    append(map, key, entry);
     for (const parent of parentsOf(key)) {
       this.#parents.set(parent, (this.#parents.get(parent) ?? 0) + 1);
     }
@@ -203,12 +204,6 @@ export class NetworkIndex {
       else this.#parents.delete(parent);
     }
   }
-}
-
-function put<Key, Entry>(map: Map<Key, Entry[]>, key: Key, entry: Entry): void {
-  const entries = map.get(key);
-  if (entries === undefined) map.set(key, [entry]);
-  else entries.push(entry);
 }
 
 function take<Key, Entry>(map: Map<Key, Entry[]>, key: Key, entry: Entry): void {

@@ -1,3 +1,4 @@
+import { increment } from '../core/collections.ts';
 import type { NodeState, TaskState } from '../core/docker-api.ts';
 import { isJob } from '../core/service-spec.ts';
 import type { StoreEvent } from '../core/store.ts';
@@ -125,8 +126,4 @@ export function snapshotOf(state: ClusterState, nowMs: number): ManagerSnapshot 
   const primary = ring?.keys.find(({ id }) => id === ring.primaryId);
   const age = primary && { gossipKeyAgeMs: Math.max(0, nowMs - primary.createdAtMs) };
   return { tasksByState, nodesByState, services, pools, ...age };
-}
-
-function increment<K>(counts: Map<K, number>, key: K): void {
-  counts.set(key, (counts.get(key) ?? 0) + 1);
 }

@@ -1,3 +1,4 @@
+import { increment } from '../../core/collections.ts';
 import { portName } from '../objects/port-allocation.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import { isLive, occupiesNode, stateOrder } from '../state/task-states.ts';
@@ -71,8 +72,4 @@ export function occupy(candidate: Candidate, task: TaskRecord): void {
   if (!isLive(task)) return;
   candidate.tasks += 1;
   increment(candidate.tasksByService, task.serviceId);
-}
-
-function increment(counts: Map<string, number>, key: string): void {
-  counts.set(key, (counts.get(key) ?? 0) + 1);
 }

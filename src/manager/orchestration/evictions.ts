@@ -1,3 +1,4 @@
+import { append } from '../../core/collections.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
 import { isProtected } from '../objects/access-limits.ts';
 import { hasFeature } from '../objects/node-features.ts';
@@ -27,7 +28,7 @@ export function evictedTasks(
       evicted.add(task.id);
     if (node.availability !== 'active') continue;
     if (!mayStay(services.get(task.serviceId), task, node)) evicted.add(task.id);
-    else if (task.spec.Resources?.Reservations !== undefined) add(reserving, node.id, task);
+    else if (task.spec.Resources?.Reservations !== undefined) append(reserving, node.id, task);
   }
   for (const [nodeId, tasks] of reserving) {
     const node = nodes.get(nodeId);
@@ -61,10 +62,4 @@ function evictOverload(node: NodeRecord, tasks: readonly TaskRecord[], evicted: 
     memoryBytes -= MemoryBytes;
     generic = left;
   }
-}
-
-function add(tasks: Map<string, TaskRecord[]>, key: string, task: TaskRecord): void {
-  const known = tasks.get(key);
-  if (known === undefined) tasks.set(key, [task]);
-  else known.push(task);
 }
