@@ -9,6 +9,7 @@ import { findNamed, type Named, type NamedPort } from '../../node/common/find-na
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import type { CaptureRequest } from '../../protocol/messages/diagnostic-messages.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
+import type { NamedNetwork } from './address-owners.ts';
 
 /** Peer node that a packet capture can filter on. The peer's IP address also works as its name. */
 export interface NamedPeer extends Named {
@@ -18,7 +19,7 @@ export interface NamedPeer extends Named {
 }
 
 export interface CaptureNames {
-  readonly networks: readonly (Named & { readonly vni: number; readonly ingress: boolean })[];
+  readonly networks: readonly NamedNetwork[];
   readonly ports: readonly NamedPort[];
   /** Switch port id of the host interface, `weft0`. */
   readonly hostInterfacePortId?: number | undefined;

@@ -1,5 +1,5 @@
 import type { EjectedBackend } from '../../core/ejection.ts';
-import { formatIp, formatIpPort, type Ip, parseIp } from '../../core/net/ip.ts';
+import { formatIpPort, type Ip } from '../../core/net/ip.ts';
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../../core/net/packet.ts';
 import type { EntryRecord } from '../../fast-path/entry-table.ts';
 import { findNamed, type Named } from '../../node/common/find-named.ts';
@@ -11,36 +11,16 @@ import {
 } from '../../protocol/messages/diagnostic-messages.ts';
 import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
+import { AddressOwners, type ClusterNames, type Owner } from './address-owners.ts';
 import { EntryFlows, type ListedFlow } from './entry-flows.ts';
 
 /** Maximum number of slots scanned per page. This many free slots take about a millisecond. */
 const SLOTS_PER_PAGE = 65_536;
 
-export interface FlowEndpoint {
-  readonly networkId: string;
-  readonly address: Ip;
-  readonly address6?: Ip;
-  readonly taskId: string;
-  readonly serviceId: string;
-}
-
 /** Cluster objects that this node knows, for translating the addresses of flows to names. */
-export interface FlowNames {
-  readonly networks: readonly (Named & { readonly vni: number; readonly ingress: boolean })[];
-  readonly services: readonly (Named & {
-    readonly vips: readonly {
-      readonly networkId: string;
-      readonly address: string;
-      readonly address6?: string;
-    }[];
-    readonly ingressVip?: string;
-    readonly ingressVip6?: string;
-    /** Host-local VIPs through which this host forwards the service's host-mode published ports. */
-    readonly hostVips?: readonly string[];
-  })[];
+export interface FlowNames extends ClusterNames {
   /** Tasks whose names this node knows. The flow listing shows other tasks by id. */
   readonly tasks: readonly Named[];
-  readonly endpoints: readonly FlowEndpoint[];
 }
 
 /** Read access to the data plane's connection tracking table and to the fast path's entries. */
@@ -53,8 +33,8 @@ export interface FlowSource {
 
 type Matches = (flow: ListedFlow) => boolean;
 
-/** Placeholder VNI for a network that this node does not know. Matches no flow. */
-const NO_SCOPE = -1;
+const isTask = ({ kind }: Owner): boolean => kind === 'endpoint';
+const isVip = ({ kind }: Owner): boolean => kind === 'vip';
 
 const PROTOCOL_NAMES: ReadonlyMap<number, string> = new Map([
   [PROTO_TCP, 'tcp'],
@@ -76,8 +56,9 @@ export function flowPage(
   request: FlowRequest,
   nowMs: number,
 ): FlowPage {
-  const matches = flowFilter(request, names);
-  const describe = flowDescriber(names);
+  const owners = new AddressOwners(names);
+  const matches = flowFilter(request, names, owners);
+  const describe = flowDescriber(names, owners);
   const limit = Math.min(request.limit, FLOWS_PER_PAGE);
   const end = Math.min(table.capacity, request.cursor + SLOTS_PER_PAGE);
   const fastPath = new EntryFlows(table.entries?.(nowMs) ?? []);
@@ -91,8 +72,7 @@ export function flowPage(
   }
   if (slot < table.capacity) return { flows, next: slot };
 
-  const endpoints = endpointKeysOf(names, () => true);
-  const isEndpoint = (scope: number, address: Ip) => endpoints.has(addressKey(scope, address));
+  const isEndpoint = (scope: number, address: Ip) => owners.at(scope, address).some(isTask);
   for (const [entrySlot, flow] of fastPath.direct(slot - table.capacity, isEndpoint)) {
     if (!matches(flow)) continue;
     if (flows.length === limit) return { flows, next: table.capacity + entrySlot };
@@ -118,11 +98,15 @@ export function withEjected(
   return { ...page, flows, ...(cursor === 0 && { ejected }) };
 }
 
-function flowFilter({ network, task, service }: FlowRequest, names: FlowNames): Matches {
+function flowFilter(
+  { network, task, service }: FlowRequest,
+  names: FlowNames,
+  owners: AddressOwners,
+): Matches {
   const filters: Matches[] = [];
   if (network !== undefined) filters.push(ofNetwork(network, names));
-  if (task !== undefined) filters.push(ofTask(task, names));
-  if (service !== undefined) filters.push(ofService(service, names));
+  if (task !== undefined) filters.push(ofTask(task, names, owners));
+  if (service !== undefined) filters.push(ofService(service, names, owners));
   return (flow) => filters.every((matches) => matches(flow));
 }
 
@@ -132,43 +116,28 @@ function ofNetwork(reference: string, { networks }: FlowNames): Matches {
   return ({ scope, outScope }) => scopes.includes(scope) || scopes.includes(outScope || scope);
 }
 
-function ofTask(reference: string, names: FlowNames): Matches {
-  const known = new Map(
-    names.endpoints.map(({ taskId }) => [taskId, { id: taskId, name: taskId }]),
-  );
-  const tasks = [
-    ...new Map<string, Named>([
-      ...known,
-      ...names.tasks.map((one) => [one.id, one] as const),
-    ]).values(),
-  ];
-  const { id } = findNamed('tasks', reference, tasks);
-  const ends = endpointKeysOf(names, ({ taskId }) => taskId === id);
-  return (flow) => ends.has(clientKey(flow)) || ends.has(backendKey(flow));
-}
-
-function ofService(reference: string, names: FlowNames): Matches {
-  const { id } = findNamed('services', reference, names.services);
-  const vips = vipNames({ ...names, services: names.services.filter((one) => one.id === id) });
-  const ends = endpointKeysOf(names, ({ serviceId }) => serviceId === id);
+function ofTask(reference: string, names: FlowNames, owners: AddressOwners): Matches {
+  const unnamed = owners.tasks.map(({ id }) => ({ id, name: id }));
+  const tasks = new Map([...unnamed, ...names.tasks].map((task) => [task.id, task]));
+  const { id } = findNamed('tasks', reference, [...tasks.values()]);
+  const isWanted = ({ task }: Owner) => task?.id === id;
   return (flow) =>
-    flow.kind === 'return' || flow.isDirect
-      ? ends.has(backendKey(flow))
-      : serviceOf(flow, vips) !== undefined;
+    clientsOf(flow, owners).some(isWanted) || backendsOf(flow, owners).some(isWanted);
 }
 
-function flowDescriber(names: FlowNames): (flow: ListedFlow) => FlowView {
+function ofService(reference: string, names: FlowNames, owners: AddressOwners): Matches {
+  const { id } = findNamed('services', reference, names.services);
+  const isWanted = ({ service }: Owner) => service?.id === id;
+  return (flow) =>
+    (flow.kind === 'return' || flow.isDirect ? backendsOf : vipsOf)(flow, owners).some(isWanted);
+}
+
+function flowDescriber(names: FlowNames, owners: AddressOwners): (flow: ListedFlow) => FlowView {
   const networkNames = new Map(names.networks.map(({ vni, name }) => [vni, name]));
   const taskNames = new Map(names.tasks.map(({ id, name }) => [id, name]));
-  const services = vipNames(names);
-  const serviceNames = new Map(names.services.map(({ id, name }) => [id, name]));
-  const endpoints = new Map<string, FlowEndpoint>();
-  const vnis = vnisOf(names);
-  for (const end of names.endpoints) {
-    for (const key of keysOf(end, vnis)) endpoints.set(key, end);
-  }
   return (flow) => {
-    const { taskId, serviceId = '' } = endpoints.get(backendKey(flow)) ?? {};
+    const backend = backendsOf(flow, owners).at(-1);
+    const taskId = backend?.task?.id;
     const task = taskNames.get(taskId ?? '');
     const common = {
       protocol: PROTOCOL_NAMES.get(flow.protocol) ?? String(flow.protocol),
@@ -190,10 +159,10 @@ function flowDescriber(names: FlowNames): (flow: ListedFlow) => FlowView {
         ...common,
       };
     }
-    const service = flow.isDirect ? serviceNames.get(serviceId) : serviceOf(flow, services);
+    const service = (flow.isDirect ? backend : vipsOf(flow, owners).at(-1))?.service?.name;
     const hasVip = flow.destination !== flow.newDestination;
     return {
-      way: wayOf(flow, services),
+      way: wayOf(flow, owners),
       client: formatIpPort(flow.source, flow.sourcePort),
       ...(hasVip ? { vip: formatIpPort(flow.destination, flow.destinationPort) } : {}),
       backend: formatIpPort(flow.newDestination, flow.newDestinationPort),
@@ -203,74 +172,28 @@ function flowDescriber(names: FlowNames): (flow: ListedFlow) => FlowView {
   };
 }
 
-/** Returns service names by VIP and VNI, or by VIP and `HOST_SCOPE` for a published port. */
-function vipNames(names: FlowNames): ReadonlyMap<string, string> {
-  const vnis = vnisOf(names);
-  const found = new Map<string, string>();
-  const add = (scope: number, vips: readonly (string | undefined)[], name: string): void => {
-    for (const vip of vips) if (vip !== undefined) found.set(addressKey(scope, parseIp(vip)), name);
-  };
-  for (const { name, vips, ingressVip, ingressVip6, hostVips = [] } of names.services) {
-    for (const { networkId, address, address6 } of vips) {
-      add(vnis.get(networkId) ?? NO_SCOPE, [address, address6], name);
-    }
-    add(HOST_SCOPE, [ingressVip, ingressVip6, ...hostVips], name);
-  }
-  return found;
+function clientsOf(flow: ListedFlow, owners: AddressOwners): readonly Owner[] {
+  return owners.at(flow.scope, flow.kind === 'return' ? flow.destination : flow.source);
 }
 
-function endpointKeysOf(
-  names: FlowNames,
-  isWanted: (endpoint: FlowEndpoint) => boolean,
-): ReadonlySet<string> {
-  const vnis = vnisOf(names);
-  return new Set(names.endpoints.filter(isWanted).flatMap((endpoint) => keysOf(endpoint, vnis)));
+function backendsOf(flow: ListedFlow, owners: AddressOwners): Owner[] {
+  const { kind, scope, source, outScope, newDestination } = flow;
+  const all = kind === 'return' ? owners.at(scope, source) : owners.at(outScope, newDestination);
+  return all.filter(isTask);
 }
 
-function vnisOf({ networks }: FlowNames): ReadonlyMap<string, number> {
-  return new Map(networks.map(({ id, vni }) => [id, vni]));
-}
-
-/** Returns `VNI/address` for each address of an endpoint, unless its network is unknown. */
-function keysOf(
-  { networkId, address, address6 }: FlowEndpoint,
-  vnis: ReadonlyMap<string, number>,
-): string[] {
-  const vni = vnis.get(networkId);
-  if (vni === undefined) return [];
-  const addresses = address6 === undefined ? [address] : [address, address6];
-  return addresses.map((one) => addressKey(vni, one));
-}
-
-function clientKey(flow: ListedFlow): string {
-  return addressKey(flow.scope, flow.kind === 'return' ? flow.destination : flow.source);
-}
-
-function backendKey({ kind, scope, source, outScope, newDestination }: ListedFlow): string {
-  return kind === 'return' ? addressKey(scope, source) : addressKey(outScope, newDestination);
-}
-
-/** Names the service. For a flow from the host, published ports precede the network's VIPs. */
-function serviceOf(
-  { scope, outScope, destination }: ListedFlow,
-  services: ReadonlyMap<string, string>,
-): string | undefined {
-  const own = services.get(addressKey(scope, destination));
-  return (
-    own ?? (scope === HOST_SCOPE ? services.get(addressKey(outScope, destination)) : undefined)
-  );
+/** Lists the VIPs at the destination. The last one names the flow, so published ports come last. */
+function vipsOf({ scope, outScope, destination }: ListedFlow, owners: AddressOwners): Owner[] {
+  const scopes = scope === HOST_SCOPE ? [outScope, scope] : [scope];
+  return scopes.flatMap((one) => owners.at(one, destination)).filter(isVip);
 }
 
 function wayOf(
   { isDirect, scope, outScope, destination, newDestination }: ListedFlow,
-  services: ReadonlyMap<string, string>,
+  owners: AddressOwners,
 ): FlowView['way'] {
   if (isDirect) return 'direct';
   if (scope !== HOST_SCOPE) return 'vip';
-  const isOnNetwork = services.has(addressKey(outScope, destination));
+  const isOnNetwork = owners.at(outScope, destination).some(isVip);
   return isOnNetwork || destination === newDestination ? 'host' : 'published';
-}
-
-function addressKey(scope: number, address: Ip): string {
-  return `${scope}/${formatIp(address)}`;
 }

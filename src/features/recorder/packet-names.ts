@@ -1,13 +1,19 @@
 import { AddressWords } from '../../core/net/address-words.ts';
-import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
+import { formatIp, type Ip } from '../../core/net/ip.ts';
 import { ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6 } from '../../core/net/packet.ts';
 import { LAYOUT } from '../../fast-path/bytecode.ts';
 import type { PacketRecord } from '../../fast-path/record-rings.ts';
-import { type Named, namedTask } from '../../node/common/find-named.ts';
+import type { Named } from '../../node/common/find-named.ts';
 import type { EndpointRecord } from '../../node/gossip/announcements.ts';
 import { TEXT_CHARS_MAX } from '../../protocol/messages/recorder-messages.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
+import {
+  AddressOwners,
+  type NamedNetwork,
+  type OwnedKey,
+  type Owner,
+} from '../diagnostics/address-owners.ts';
 import { type RuleNames, verdictText } from '../diagnostics/capture-target.ts';
 import {
   FILTER_NAMES,
@@ -36,14 +42,6 @@ export interface PastEndpoint {
   readonly untilUs: number;
 }
 
-/** Owner of an address: a task, a VIP or a gateway. */
-interface Party {
-  readonly label: string;
-  readonly service?: Named | undefined;
-  readonly task?: Named;
-  readonly untilUs: number;
-}
-
 export interface PacketNamesSource {
   readonly assignments: Pick<AssignmentSet, 'networks' | 'services'> | undefined;
   /** Endpoints in the order of their ends. The current endpoints come last. */
@@ -54,43 +52,21 @@ export interface PacketNamesSource {
 /** Names of the networks and addresses in recorded packets, as they were at the packets' times. */
 export class PacketNames {
   readonly #ruleName: RuleNames;
-  /** Networks by VNI. The maps are BOUNDED by the assignments and the source's endpoints. */
-  readonly #networks = new Map<number, Named>();
-  /** Successive owners, by network ID and address or MAC. Ingress VIPs have an empty network ID. */
-  readonly #parties = new Map<string, Party[]>();
-  readonly #services: ReadonlyMap<string, Named>;
-  readonly #tasks: Named[] = [];
+  /** Networks by VNI. BOUNDED by the assignments. */
+  readonly #networks = new Map<number, NamedNetwork>();
+  readonly #services: readonly Named[];
+  readonly #owners: AddressOwners;
   readonly #address = new AddressWords();
 
-  constructor({ assignments, endpoints, ruleName }: PacketNamesSource) {
+  constructor({ assignments, endpoints: past, ruleName }: PacketNamesSource) {
     const { networks = [], services = [] } = assignments ?? {};
-    const untilUs = Number.POSITIVE_INFINITY;
+    const endpoints = Array.from(past, ({ record, untilUs }) => ({ ...record, untilUs }));
     this.#ruleName = ruleName;
-    this.#services = new Map(services.map((service) => [service.id, service]));
+    this.#services = services;
+    this.#owners = new AddressOwners({ networks, services, endpoints });
     for (const network of networks) {
       this.#networks.set(network.vni, network);
       if (network.ingress) this.#networks.set(HOST_SCOPE, network);
-      const gateways = parseAll(network.gateway, network.gateway6);
-      this.#add(network.id, gateways, { label: 'gateway', untilUs });
-    }
-    for (const service of services) {
-      const party = { label: `VIP of ${service.name}`, service, untilUs };
-      for (const { networkId, address, address6 } of service.vips) {
-        this.#add(networkId, parseAll(address, address6), party);
-      }
-      this.#add('', parseAll(service.ingressVip, service.ingressVip6), party);
-    }
-    for (const { record, untilUs } of endpoints) {
-      const { taskId: id, names = [], address, address6, mac } = record;
-      const task = namedTask({ id, name: names[0] ?? id });
-      const party = {
-        label: task.name,
-        service: this.#services.get(record.serviceId),
-        task,
-        untilUs,
-      };
-      this.#add(record.networkId, [address, address6, `mac ${mac}`], party);
-      this.#tasks.push(task);
     }
   }
 
@@ -98,8 +74,8 @@ export class PacketNames {
   unknown(filter: PacketFilter): FilterName[] {
     const known = {
       network: [...this.#networks.values()],
-      service: [...this.#services.values()],
-      task: this.#tasks,
+      service: this.#services,
+      task: this.#owners.tasks,
     };
     return FILTER_NAMES.filter(
       (name) =>
@@ -116,8 +92,8 @@ export class PacketNames {
     const { headers, timeUs, omitted } = record;
     const network = this.#networks.get(record.vni);
     if (!isNamed(network, filter.network)) return undefined;
-    const find = (key: Ip | string | undefined): Party | undefined =>
-      key === undefined ? undefined : this.#find(network?.id ?? '', key, timeUs);
+    const find = (key: OwnedKey | undefined): Owner | undefined =>
+      key === undefined ? undefined : this.#find(network?.vni ?? HOST_SCOPE, key, timeUs);
     const view = new DataView(headers.buffer, headers.byteOffset, headers.length);
     const [source, destination] = this.#addresses(view);
     const sourceMac = headers.length < 12 ? 0 : view.getUint16(6) * 2 ** 32 + view.getUint32(8);
@@ -129,8 +105,9 @@ export class PacketNames {
     if (!parties.some((party) => isNamed(party?.task, filter.task))) return undefined;
     if (!parties.some((party) => isNamed(party?.service, filter.service))) return undefined;
     const isAnswer = (record.sender & LAYOUT.fromSwitch) !== 0;
-    const path = [from?.label ?? textOf(source), to?.label ?? textOf(destination)];
-    if (receiver !== undefined && receiver.label !== to?.label) path.push(receiver.label);
+    const path = [labelOf(from) ?? textOf(source), labelOf(to) ?? textOf(destination)];
+    const backend = labelOf(receiver);
+    if (backend !== undefined && backend !== labelOf(to)) path.push(backend);
     const remarks = [
       path.join(' > '),
       isAnswer ? 'answer of weft' : undefined,
@@ -160,18 +137,11 @@ export class PacketNames {
     });
   }
 
-  /** Returns the owner of a key at a time, or else its last owner. */
-  #find(networkId: string, key: Ip | string, timeUs: number): Party | undefined {
-    const owners = this.#parties.get(`${networkId} ${key}`) ?? this.#parties.get(` ${key}`);
-    return owners?.find(({ untilUs }) => untilUs >= timeUs) ?? owners?.at(-1);
-  }
-
-  #add(networkId: string, keys: readonly (Ip | string | undefined)[], party: Party): void {
-    for (const key of keys) {
-      if (key === undefined) continue;
-      const name = `${networkId} ${key}`;
-      this.#parties.set(name, [...(this.#parties.get(name) ?? []), party]);
-    }
+  /** Returns the owner of a key at a time, or else its last owner. Any network has ingress VIPs. */
+  #find(scope: number, key: OwnedKey, timeUs: number): Owner | undefined {
+    const own = this.#owners.at(scope, key);
+    const owners = own.length > 0 ? own : this.#owners.at(HOST_SCOPE, key);
+    return owners.find(({ untilUs = timeUs }) => untilUs >= timeUs) ?? owners.at(-1);
   }
 }
 
@@ -183,8 +153,10 @@ export function isNamed(object: Named | undefined, reference: string | undefined
   return reference.length >= ID_PREFIX_MIN && id.startsWith(reference);
 }
 
-function parseAll(...addresses: readonly (string | undefined)[]): Ip[] {
-  return addresses.flatMap((address) => (address === undefined ? [] : parseIp(address)));
+function labelOf(owner: Owner | undefined): string | undefined {
+  return owner?.kind === 'vip'
+    ? `VIP of ${owner.service?.name}`
+    : (owner?.task?.name ?? owner?.kind);
 }
 
 function textOf(address: Ip | undefined): string {
