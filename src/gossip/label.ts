@@ -1,3 +1,4 @@
+import { concatBytes } from '../core/bytes.ts';
 import { bytesEqual, utf8Bytes } from './bytes.ts';
 import { MESSAGE_TYPE } from './messages.ts';
 
@@ -49,9 +50,5 @@ export function checkLabel(
 }
 
 export function withFront(front: Uint8Array, rest: Uint8Array): Uint8Array {
-  if (front.length === 0) return rest;
-  const joined = new Uint8Array(front.length + rest.length);
-  joined.set(front);
-  joined.set(rest, front.length);
-  return joined;
+  return front.length === 0 ? rest : concatBytes(front, rest);
 }

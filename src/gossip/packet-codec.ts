@@ -1,3 +1,4 @@
+import { viewOf } from '../core/bytes.ts';
 import { ByteWriter } from './bytes.ts';
 import { crc32 } from './checksums.ts';
 import { type CompressionDrop, decompress } from './compression.ts';
@@ -125,8 +126,4 @@ export function withChecksum(body: Uint8Array): Uint8Array {
 export function encodePacket(messages: readonly Uint8Array[], checksum: boolean): Uint8Array {
   const body = encodeCompound(messages);
   return checksum ? withChecksum(body) : body;
-}
-
-function viewOf(bytes: Uint8Array): DataView {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

@@ -1,7 +1,8 @@
 import { xchacha20poly1305 } from '@noble/ciphers/chacha.js';
+import { concatBytes } from '../core/bytes.ts';
 import type { Clock, Random } from '../core/capabilities.ts';
 import { COOKIE_MS } from './constants.ts';
-import { concatBytes, equalBytes, KEY_BYTES, labelBytes, type NoiseCrypto } from './crypto.ts';
+import { equalBytes, KEY_BYTES, labelBytes, type NoiseCrypto } from './crypto.ts';
 import { COOKIE_NONCE_BYTES, encodeCookieReply, MAC_BYTES } from './handshake-messages.ts';
 
 // WireGuard's denial-of-service defense (whitepaper section 5.4.7). mac1 proves that the sender

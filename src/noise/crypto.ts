@@ -44,22 +44,7 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   return difference === 0;
 }
 
-export function concatBytes(...parts: readonly Uint8Array[]): Uint8Array {
-  const joined = new Uint8Array(parts.reduce((length, part) => length + part.length, 0));
-  let offset = 0;
-  for (const part of parts) {
-    joined.set(part, offset);
-    offset += part.length;
-  }
-  return joined;
-}
-
 /** Encodes a constant string of the Noise handshake, such as the protocol name, as ASCII. */
 export function labelBytes(label: string): Uint8Array {
   return Uint8Array.from(label, (character) => character.charCodeAt(0));
-}
-
-/** Encodes `bytes` as lowercase hex, the form in which public keys are compared and displayed. */
-export function toHex(bytes: Uint8Array): string {
-  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
 }

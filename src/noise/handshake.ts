@@ -1,11 +1,5 @@
-import {
-  concatBytes,
-  KEY_BYTES,
-  type KeyPair,
-  labelBytes,
-  type NoiseCrypto,
-  TAG_BYTES,
-} from './crypto.ts';
+import { concatBytes } from '../core/bytes.ts';
+import { KEY_BYTES, type KeyPair, labelBytes, type NoiseCrypto, TAG_BYTES } from './crypto.ts';
 
 /** Protocol name (Noise specification, section 8), which is hashed into every transcript. */
 const NOISE_PROTOCOL = 'Noise_IK_25519_AESGCM_SHA256';

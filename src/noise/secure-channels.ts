@@ -1,3 +1,4 @@
+import { toHex } from '../core/bytes.ts';
 import type { Clock, Random } from '../core/capabilities.ts';
 import { formatIp, formatIpPort, type Ip } from '../core/net/ip.ts';
 import {
@@ -8,7 +9,7 @@ import {
   UNLOADED_MESSAGES_PER_SECOND,
 } from './constants.ts';
 import { CookieChecker } from './cookie.ts';
-import { equalBytes, KEY_BYTES, labelBytes, toHex } from './crypto.ts';
+import { equalBytes, KEY_BYTES, labelBytes } from './crypto.ts';
 import { type HandshakeIdentity, ResponderHandshake } from './handshake.ts';
 import {
   decodeHandshake,

@@ -1,3 +1,4 @@
+import { toHex } from '../core/bytes.ts';
 import type { Clock, Random } from '../core/capabilities.ts';
 import {
   CROSSING_MS,
@@ -11,7 +12,6 @@ import {
   REKEY_TIMEOUT_MS,
 } from './constants.ts';
 import { CookieJar } from './cookie.ts';
-import { toHex } from './crypto.ts';
 import {
   type HandshakeIdentity,
   InitiatorHandshake,

@@ -1,4 +1,6 @@
 // Block types and option codes of pcapng. The agent writes it in little-endian byte order.
+import { concatBytes } from '../../core/bytes.ts';
+
 const SECTION_HEADER = 0x0a0d_0d0a;
 const ENHANCED_PACKET = 6;
 const INTERFACE_STATISTICS = 5;
@@ -28,7 +30,7 @@ export class CaptureBlocks {
 
   /** Appends a chunk of the pcapng stream and returns the pcapng blocks that are now complete. */
   push(chunk: Uint8Array): Uint8Array {
-    const bytes = this.#rest.length === 0 ? chunk : concatenate(this.#rest, chunk);
+    const bytes = this.#rest.length === 0 ? chunk : concatBytes(this.#rest, chunk);
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
     let at = 0;
     while (at + BLOCK_HEADER_BYTES <= bytes.length) {
@@ -60,11 +62,4 @@ export class CaptureBlocks {
       option = value + ((bytes + 3) & ~3);
     }
   }
-}
-
-function concatenate(first: Uint8Array, second: Uint8Array): Uint8Array {
-  const both = new Uint8Array(first.length + second.length);
-  both.set(first);
-  both.set(second, first.length);
-  return both;
 }

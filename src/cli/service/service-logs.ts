@@ -1,3 +1,4 @@
+import { concatBytes } from '../../core/bytes.ts';
 import { escapeControls } from '../../core/control-characters.ts';
 import { type AgentClient, isNotFound } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
@@ -170,7 +171,7 @@ export class LogDemultiplexer {
 
   /** Returns the frames that `chunk` completes. An invalid header throws a `LogFrameError`. */
   push(chunk: Uint8Array): LogFrame[] {
-    const bytes = concat(this.#pending, chunk);
+    const bytes = this.#pending.length === 0 ? chunk : concatBytes(this.#pending, chunk);
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     const frames: LogFrame[] = [];
     let offset = 0;
@@ -199,14 +200,6 @@ export class LogDemultiplexer {
       throw new LogFrameError('Cannot read the log: it ended in the middle of a frame');
     }
   }
-}
-
-function concat(first: Uint8Array, second: Uint8Array): Uint8Array {
-  if (first.length === 0) return second;
-  const bytes = new Uint8Array(first.length + second.length);
-  bytes.set(first);
-  bytes.set(second, first.length);
-  return bytes;
 }
 
 export interface LogLine {

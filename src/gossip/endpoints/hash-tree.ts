@@ -1,3 +1,4 @@
+import { viewOf } from '../../core/bytes.ts';
 import { fnv1a } from '../checksums.ts';
 
 /** Number of branches, and of leaves per branch. 64 hashes of 64 bits fill half a packet. */
@@ -90,8 +91,4 @@ function encodeSums(words: Uint32Array): Uint8Array {
   const view = viewOf(bytes);
   for (const [index, word] of words.entries()) view.setUint32(index * 4, word);
   return bytes;
-}
-
-function viewOf(bytes: Uint8Array): DataView {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

@@ -1,3 +1,4 @@
+import { viewOf } from '../../core/bytes.ts';
 import { formatIp } from '../../core/net/ip.ts';
 import { SyscallError } from '../linux/ffi.ts';
 import {
@@ -225,10 +226,6 @@ function dataText(data: Uint8Array | undefined, type: string): string {
 
 function headerOf(family: NftFamily): Uint8Array {
   return new Uint8Array([FAMILIES[family], 0, 0, 0]);
-}
-
-function viewOf(bytes: Uint8Array): DataView {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
 
 function rawText(bytes: Uint8Array): string {

@@ -1,3 +1,4 @@
+import { viewOf } from '../../core/bytes.ts';
 import { cidrAround, type IpCidr } from '../../core/net/cidr.ts';
 import { type Ip, isIpv6, parseIpv6 } from '../../core/net/ip.ts';
 import { SyscallError } from '../linux/ffi.ts';
@@ -404,8 +405,4 @@ function headerOf(length: number, family: number): Uint8Array<ArrayBuffer> {
   const header = new Uint8Array(length);
   header[0] = family;
   return header;
-}
-
-function viewOf(bytes: Uint8Array): DataView {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
