@@ -1,3 +1,4 @@
+import { isSameJson } from '../core/json-values.ts';
 import { parseIp } from '../core/net/ip.ts';
 import {
   defaultRuleOf,
@@ -51,7 +52,7 @@ export class RuleCompiler {
         entry,
         isRelative: service.rules?.stack !== undefined,
       });
-      if (!isEqual(known?.entry, entry)) changed.push(entry);
+      if (!isSameJson(known?.entry, entry)) changed.push(entry);
     }
     const removedServices = [...before.keys()].filter((id) => !this.#sent.has(id));
     const networksPart = this.#changeNetworks(networks);
@@ -67,7 +68,7 @@ export class RuleCompiler {
     const before = this.#networks;
     this.#assignedNetworks = assigned;
     this.#networks = assigned.map((network) => this.#networkEntry(network));
-    return isEqual(before, this.#networks) ? {} : { networks: this.#networks };
+    return isSameJson(before, this.#networks) ? {} : { networks: this.#networks };
   }
 
   #serviceEntry(
@@ -117,9 +118,4 @@ export class RuleCompiler {
     );
     return new Set(rules.map(({ number }) => number));
   }
-}
-
-/** Compares two entries. The same code builds both, so the order of their fields matches. */
-function isEqual(a: unknown, b: unknown): boolean {
-  return a === b || JSON.stringify(a) === JSON.stringify(b);
 }

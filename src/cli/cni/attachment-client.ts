@@ -1,6 +1,7 @@
 import { CniError, type CniFailure } from '../../cni/cni-error.ts';
 import { valueAt } from '../../cni/json-fields.ts';
 import { type Backoff, backoffMs } from '../../core/backoff.ts';
+import { parseJson } from '../../core/json-values.ts';
 import { formatQuery, jsonHeaders, sendRequest } from '../../io/http-request.ts';
 import type { Api } from '../../protocol/api-routes.ts';
 import { type AnySent, type Output, type Sent, splitRequest } from '../../protocol/route.ts';
@@ -100,13 +101,5 @@ export class AttachmentClient {
         cause,
       });
     }
-  }
-}
-
-function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
   }
 }

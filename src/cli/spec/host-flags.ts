@@ -1,4 +1,5 @@
 import { InvalidArgumentError } from 'commander';
+import { parseJson } from '../../core/json-values.ts';
 import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/cluster-labels.ts';
 import {
   formatHostConfig,
@@ -11,7 +12,6 @@ import {
   HostConfigError,
   parseDevice,
   parseGpus,
-  parseJson,
   parseSecurityOption,
   seccompFileOf,
   seccompOption,

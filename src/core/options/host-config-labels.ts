@@ -1,5 +1,6 @@
 import type { Ulimit } from '../container-spec.ts';
 import type { Labels } from '../docker-api.ts';
+import { parseJson } from '../json-values.ts';
 import { parseSizeBytes } from '../units.ts';
 import {
   type Device,
@@ -11,7 +12,6 @@ import {
   parseBoolean,
   parseDevice,
   parseGpus,
-  parseJson,
   parseSecurityOption,
   parseUlimit,
   unexpected,

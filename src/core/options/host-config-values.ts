@@ -1,6 +1,7 @@
 import type { Ulimit } from '../container-spec.ts';
 import { joinCsv, splitCsv } from '../csv.ts';
 import { fromBigInt, INT64_MAX } from '../int64.ts';
+import { parseJson } from '../json-values.ts';
 
 export class HostConfigError extends Error {
   /** Name of the container label that holds the invalid value, if the value came from a label. */
@@ -220,14 +221,6 @@ function isSelinuxLabel(value: string): boolean {
 function isSeccompProfile(value: string): boolean {
   if (value === 'unconfined' || value === 'builtin') return true;
   return value.trimStart().startsWith('{') && parseJson(value) !== undefined;
-}
-
-export function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }
 
 /** Splits text at the first separator. The second part is empty if there is no separator. */

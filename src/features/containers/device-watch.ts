@@ -1,4 +1,5 @@
 import { abortable } from '../../core/abortable.ts';
+import { isSameJson } from '../../core/json-values.ts';
 import { DEVICES_MAX, gpuIdOf, hasGpu } from '../../core/options/host-config-devices.ts';
 import type { Loop, Scope } from '../../core/scope.ts';
 import { isDevicePath, readNvidiaGpus } from '../../io/docker/engine-devices.ts';
@@ -38,7 +39,7 @@ export class DeviceWatch {
   update(): void {
     const named = new Set([...this.#deps.services()].flatMap(({ devices = [] }) => devices));
     const wanted = [...named].slice(0, DEVICES_MAX).sort();
-    if (JSON.stringify(wanted) === JSON.stringify(this.#wanted)) return;
+    if (isSameJson(wanted, this.#wanted)) return;
     if (named.size > DEVICES_MAX) {
       this.#deps.scope.log.warn(
         { named: named.size, checked: DEVICES_MAX },
@@ -85,7 +86,7 @@ export class DeviceWatch {
   }
 
   #set(found: Readonly<Record<string, boolean>>): void {
-    if (JSON.stringify(found) === JSON.stringify(this.#found)) return;
+    if (isSameJson(found, this.#found)) return;
     this.#found = found;
     this.#deps.onChanged();
   }

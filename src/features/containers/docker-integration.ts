@@ -1,4 +1,5 @@
 import { invariant } from '../../core/invariant.ts';
+import { isSameJson } from '../../core/json-values.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { EngineInfo } from '../../io/docker/engine-objects.ts';
 import type { HostEngine } from '../../node/common/shared-deps.ts';
@@ -147,7 +148,7 @@ export class EngineFacts {
   }
 
   #set(info: EngineInfo | undefined): void {
-    if (JSON.stringify(info) === JSON.stringify(this.#info)) return;
+    if (isSameJson(info, this.#info)) return;
     this.#info = info;
     this.#onChanged();
   }

@@ -1,4 +1,5 @@
 import * as z from 'zod';
+import { parseJson } from '../../core/json-values.ts';
 import { TASK_NETWORK_LABEL } from '../../core/options/network-options.ts';
 import { isOurDriver } from '../../docker/engine-follower.ts';
 import { type Engine, EngineError, type EngineRequest } from '../../io/engine.ts';
@@ -273,7 +274,7 @@ async function clusterAnswer(
   request: Request,
   theirs: Response,
 ): Promise<Response | undefined> {
-  const { data } = networkSchema.safeParse(readJson(await theirs.clone().text()));
+  const { data } = networkSchema.safeParse(parseJson(await theirs.clone().text()));
   const isByName = new URL(request.url).pathname.endsWith(`/${data?.Name}`);
   if (data === undefined || !isByName || !isOurDriver(data.Driver ?? '')) return undefined;
   // A network for tasks outlives its cluster network while they stop. Its ID still finds it.
@@ -326,7 +327,7 @@ async function inspectOrDelete(
 
 async function create(weft: FetchHandler, forward: Forward, request: Request): Promise<Response> {
   const body = await request.clone().text();
-  const parsed = createSchema.safeParse(readJson(body));
+  const parsed = createSchema.safeParse(parseJson(body));
   const { Driver, Scope } = parsed.data ?? {};
   const driver = Driver || (Scope === 'swarm' ? 'overlay' : DEFAULT_DRIVER);
   // Send an invalid `/networks/create` body to weft, which validates the whole body and rejects it.
@@ -337,14 +338,6 @@ async function create(weft: FetchHandler, forward: Forward, request: Request): P
   const status = theirs.detail.code === 'NO_ENGINE' ? 404 : theirs.status;
   const message = `plugin ${JSON.stringify(driver)} not found: networks of this driver are the Docker engine's, and ${theirs.message}; use --driver overlay for a network of the cluster`;
   return Response.json({ message }, { status });
-}
-
-function readJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }
 
 function capitalize(text: string): string {

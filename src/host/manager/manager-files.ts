@@ -1,5 +1,6 @@
 import { mkdir, readdir, rename, rm } from 'node:fs/promises';
 import * as z from 'zod';
+import { isSameJson } from '../../core/json-values.ts';
 import type { Infer } from '../../core/schemas.ts';
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
 import { FileError } from '../../io/file-error.ts';
@@ -213,7 +214,7 @@ export class ManagerPeers {
 
   /** Replaces the list of managers in memory. {@link ManagerPeers.save} writes the list. */
   set(peers: readonly ManagerPeer[]): void {
-    if (JSON.stringify(peers) === JSON.stringify(this.#peers)) return;
+    if (isSameJson(peers, this.#peers)) return;
     this.#peers = peers;
     this.#isUnsaved = true;
   }

@@ -1,6 +1,7 @@
 import { type Backoff, backoffMs } from '../../core/backoff.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { errorText } from '../../core/error-text.ts';
+import { isSameJson } from '../../core/json-values.ts';
 import { formatIp, formatIpPort, type Ip, isIpv6 } from '../../core/net/ip.ts';
 import type { Scope } from '../../dns/zones.ts';
 import {
@@ -120,7 +121,7 @@ export class ListenSet {
       if (known === undefined) {
         return { id: ++this.#lastId, wanted: one, port: undefined, failure: undefined };
       }
-      if (known.port !== undefined && !isSameScope(known.wanted.scope, one.scope)) {
+      if (known.port !== undefined && !isSameJson(known.wanted.scope, one.scope)) {
         this.#send({ kind: 'rescope', id: known.id, scope: one.scope });
       }
       known.wanted = one;
@@ -176,10 +177,6 @@ export class ListenSet {
       listen.failure = failure;
     }
   }
-}
-
-function isSameScope(a: Scope, b: Scope): boolean {
-  return JSON.stringify(a) === JSON.stringify(b);
 }
 
 function keyOf({ address, port }: DnsListen): string {

@@ -1,6 +1,7 @@
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
 import { readFile, rm } from 'node:fs/promises';
 import * as z from 'zod';
+import { parseJson } from '../../core/json-values.ts';
 import { Serial } from '../../core/serial.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { removeUnfinished, replaceFile } from '../replace-file.ts';
@@ -180,12 +181,4 @@ async function isWrapped(wrapped: WrappedKey, key: Uint8Array, secret?: string):
 /** Without a checksum, a corrupted plaintext key would look valid. */
 function digestOf(stateKey: WrappedKey): string {
   return createHash('sha256').update(JSON.stringify(stateKey)).digest('hex');
-}
-
-function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }

@@ -1,6 +1,7 @@
 // Traffic rules and restricted ports of services. A mistake in their labels would leave a service
 // open, so the manager refuses every doubtful change.
 
+import { isSameJson } from '../../core/json-values.ts';
 import {
   ACCESS_WARNING,
   accessLabelsOf,
@@ -148,7 +149,7 @@ export function restrictTaskPorts(draft: Draft, service: ServiceRecord, before: 
       const now = current.get(restrictionKey(port));
       return now === undefined ? port : withRestriction(port, now.restriction);
     });
-    if (JSON.stringify(hostPorts) !== JSON.stringify(task.hostPorts)) {
+    if (!isSameJson(hostPorts, task.hostPorts)) {
       draft.save('tasks', { ...task, hostPorts });
     }
   }

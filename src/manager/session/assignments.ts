@@ -1,5 +1,6 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
+import { isSameJson } from '../../core/json-values.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
 import { graceTimesOf } from '../../core/options/cluster-labels.ts';
 import { multicastOf } from '../../core/options/network-options.ts';
@@ -397,9 +398,9 @@ export function changeBetween(
   before: Assignments,
   after: Assignments,
 ): AssignmentChange | undefined {
-  const gossip = isEqual(before.gossip, after.gossip) ? undefined : after.gossip;
-  const gossipKeys = isEqual(before.gossipKeys, after.gossipKeys) ? undefined : after.gossipKeys;
-  const recovery = isEqual(before.recovery, after.recovery) ? undefined : after.recovery;
+  const gossip = isSameJson(before.gossip, after.gossip) ? undefined : after.gossip;
+  const gossipKeys = isSameJson(before.gossipKeys, after.gossipKeys) ? undefined : after.gossipKeys;
+  const recovery = isSameJson(before.recovery, after.recovery) ? undefined : after.recovery;
   const contents = [...after.contents].flatMap(([id, content]) =>
     before.contents.has(id) ? [] : (content() ?? []),
   );
@@ -422,7 +423,7 @@ export function changeBetween(
     ...gossipPart(gossip, gossipKeys),
     ...(recovery === undefined ? {} : { recovery }),
     ...(before.addresses === after.addresses ? {} : { addresses: after.addresses }),
-    ...(isEqual(before.liveness, after.liveness) ? {} : { liveness: after.liveness }),
+    ...(isSameJson(before.liveness, after.liveness) ? {} : { liveness: after.liveness }),
   };
   const nothingMoved =
     change.networks.length + change.services.length + change.tasks.length === 0 &&
@@ -437,9 +438,9 @@ export function changeBetween(
     recovery === undefined &&
     change.addresses === undefined &&
     change.liveness === undefined &&
-    isEqual(before.managers, after.managers) &&
-    isEqual(before.certificate, after.certificate) &&
-    isEqual(before.gossipSeeds, after.gossipSeeds);
+    isSameJson(before.managers, after.managers) &&
+    isSameJson(before.certificate, after.certificate) &&
+    isSameJson(before.gossipSeeds, after.gossipSeeds);
   return isSame ? undefined : change;
 }
 
@@ -448,7 +449,7 @@ function changed<A>(before: ReadonlyMap<string, A>, after: ReadonlyMap<string, A
   if (before === after) return assignments;
   for (const [id, assignment] of after) {
     const known = before.get(id);
-    if (known !== assignment && !isEqual(known, assignment)) assignments.push(assignment);
+    if (known !== assignment && !isSameJson(known, assignment)) assignments.push(assignment);
   }
   return assignments;
 }
@@ -458,9 +459,4 @@ function removed(
   after: ReadonlyMap<string, unknown>,
 ): string[] {
   return before === after ? [] : [...before.keys()].filter((id) => !after.has(id));
-}
-
-/** Compares by JSON. The same code builds both values, so their field order matches. */
-function isEqual(a: unknown, b: unknown): boolean {
-  return a === b || JSON.stringify(a) === JSON.stringify(b);
 }

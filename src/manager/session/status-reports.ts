@@ -1,3 +1,4 @@
+import { isSameJson } from '../../core/json-values.ts';
 import { isSameFamily } from '../../core/net/cidr.ts';
 import { formatIp, parseIp } from '../../core/net/ip.ts';
 import type {
@@ -76,7 +77,7 @@ export function hasChanges(view: StateView, node: NodeRecord, report: StatusRepo
 function hasOtherContainers(view: StateView, nodeId: string, { labelled }: StatusReport): boolean {
   if (labelled === undefined) return false;
   const known = view.find('labelled', nodeId)?.containers ?? [];
-  return JSON.stringify(known) !== JSON.stringify(labelled);
+  return !isSameJson(known, labelled);
 }
 
 /** Ignores a change between IPv4 and IPv6, because all nodes must use one family. */
@@ -130,9 +131,9 @@ function changesNodeRecord(node: NodeRecord, report: StatusReport): boolean {
     report.clockOffsetMs !== node.clockOffsetMs ||
     advertiseAddress !== node.advertiseAddress ||
     isAddressMissing !== node.isAddressMissing ||
-    JSON.stringify(gossipKeys) !== JSON.stringify(node.gossipKeys) ||
-    JSON.stringify(descriptionOf(node, report)) !== JSON.stringify(node.description) ||
-    JSON.stringify(portConflicts) !== JSON.stringify(node.portConflicts)
+    !isSameJson(gossipKeys, node.gossipKeys) ||
+    !isSameJson(descriptionOf(node, report), node.description) ||
+    !isSameJson(portConflicts, node.portConflicts)
   );
 }
 
@@ -169,6 +170,6 @@ function advances(task: TaskRecord, report: TaskStatusReport): boolean {
     status.pid !== report.pid ||
     status.exitCode !== report.exitCode ||
     status.containerId !== report.containerId ||
-    JSON.stringify(status.ports) !== JSON.stringify(report.ports)
+    !isSameJson(status.ports, report.ports)
   );
 }

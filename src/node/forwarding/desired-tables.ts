@@ -1,3 +1,4 @@
+import { isSameJson } from '../../core/json-values.ts';
 import type { Ipv4 } from '../../core/net/address.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../core/net/ip.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
@@ -115,7 +116,7 @@ export class DesiredTables {
     }
     for (const [vni, set] of after) {
       // Comparing network definitions as JSON is cheap, because they are few and small.
-      if (JSON.stringify(before.get(vni)) !== JSON.stringify(set)) changes.set(set);
+      if (!isSameJson(before.get(vni), set)) changes.set(set);
     }
   }
 
@@ -316,8 +317,8 @@ function isSameService(a: MeshService, b: MeshService): boolean {
   return (
     a.gateway === b.gateway &&
     a.serviceId === b.serviceId &&
-    JSON.stringify(a.balancing) === JSON.stringify(b.balancing) &&
-    JSON.stringify(a.slots) === JSON.stringify(b.slots) &&
+    isSameJson(a.balancing, b.balancing) &&
+    isSameJson(a.slots, b.slots) &&
     a.backends.length === b.backends.length &&
     a.backends.every((backend, index) => isSameBackend(backend, b.backends[index]))
   );
@@ -334,7 +335,7 @@ function isSameBackend(a: MeshBackend, b: MeshBackend | undefined): boolean {
     a.canary === b.canary &&
     a.ejected === b.ejected &&
     a.preferred === b.preferred &&
-    JSON.stringify(a.closedPorts) === JSON.stringify(b.closedPorts)
+    isSameJson(a.closedPorts, b.closedPorts)
   );
 }
 

@@ -1,5 +1,6 @@
 import { parseBase64 } from '../../core/base64.ts';
 import type { Log } from '../../core/capabilities.ts';
+import { isSameJson } from '../../core/json-values.ts';
 import type {
   GossipKeysAssignment,
   GossipKeysReport,
@@ -95,7 +96,7 @@ export class NodeGossip {
   compareSettings(assigned: GossipSettings | undefined): void {
     const { encryption: _, ...used } = this.#settings;
     const { encryption: __, ...wanted } = assigned ?? this.#settings;
-    if (this.#hasWarned || JSON.stringify(wanted) === JSON.stringify(used)) return;
+    if (this.#hasWarned || isSameJson(wanted, used)) return;
     this.#hasWarned = true;
     const fields = { told: wanted, used };
     this.#deps.scope.log.warn(fields, 'gossip settings differ: restart the agent to use them');
@@ -139,7 +140,7 @@ export class GossipKeys {
    * keys survive a restart. If saving fails, the keys are still used and confirmed.
    */
   async take(assigned: GossipKeysAssignment): Promise<boolean> {
-    if (JSON.stringify(assigned) === JSON.stringify(this.#held)) return false;
+    if (isSameJson(assigned, this.#held)) return false;
     this.#use(assigned);
     await this.#deps.file.keep(assigned).catch((error: unknown) => {
       this.#deps.log.error({ error: String(error) }, 'cannot save the gossip keys');

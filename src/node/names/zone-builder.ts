@@ -1,3 +1,4 @@
+import { isSameJson } from '../../core/json-values.ts';
 import { formatIpv4, parseCidr } from '../../core/net/address.ts';
 import { parseIpv6Cidr } from '../../core/net/cidr.ts';
 import { type Ip, parseIp } from '../../core/net/ip.ts';
@@ -114,13 +115,14 @@ export class ZoneBuilder {
 
   /** Marks the services whose records a new definition of a network affects. */
   #compare(id: string, before: NetworkFrame | undefined, after: NetworkFrame | undefined): void {
-    const isSame = isEqual(before?.identity, after?.identity);
+    const isSame = isSameJson(before?.identity, after?.identity);
     const services = new Set([
       ...(before?.services.keys() ?? []),
       ...(after?.services.keys() ?? []),
     ]);
     for (const service of services) {
-      if (isSame && isEqual(before?.services.get(service), after?.services.get(service))) continue;
+      if (isSame && isSameJson(before?.services.get(service), after?.services.get(service)))
+        continue;
       this.#touch(id, service);
     }
     if (isSame && before?.isNameless === after?.isNameless) return;
@@ -137,7 +139,7 @@ export class ZoneBuilder {
       loose: new Map(),
     };
     this.#emitted.set(id, zone);
-    let isChanged = known === undefined || !isEqual(zone.identity, frame.identity);
+    let isChanged = known === undefined || !isSameJson(zone.identity, frame.identity);
     zone.identity = frame.identity;
     for (const serviceId of services) {
       const service = frame.services.get(serviceId);
@@ -247,15 +249,10 @@ function serviceFrame(service: ServiceAssignment, networkId: string): ServiceFra
 
 /** Sets or deletes an entry, but keeps an equal object. Returns true if the map changed. */
 function put<Value>(map: Map<string, Value>, key: string, value: Value | undefined): boolean {
-  if (isEqual(map.get(key), value)) return false;
+  if (isSameJson(map.get(key), value)) return false;
   if (value === undefined) map.delete(key);
   else map.set(key, value);
   return true;
-}
-
-/** Compares JSON, which is safe because this file always orders fields in the same way. */
-function isEqual(a: unknown, b: unknown): boolean {
-  return JSON.stringify(a) === JSON.stringify(b);
 }
 
 function byText(a: Ip, b: Ip): number {

@@ -1,3 +1,4 @@
+import { isSameJson } from '../../core/json-values.ts';
 import { formatIpv4, type Ipv4, type Mac } from '../../core/net/address.ts';
 import type { Ipv6 } from '../../core/net/ip.ts';
 import type { PortRange } from '../../core/net/port-ranges.ts';
@@ -245,7 +246,7 @@ export class EndpointPorts {
   closePorts(ownerId: string, closedPorts: readonly PortRange[]): void {
     const entry = this.#entries.get(ownerId);
     if (entry === undefined) return;
-    if (JSON.stringify(entry.closedPorts) === JSON.stringify(closedPorts)) return;
+    if (isSameJson(entry.closedPorts, closedPorts)) return;
     entry.closedPorts = closedPorts;
     this.#publish(entry);
   }
@@ -276,7 +277,7 @@ export class EndpointPorts {
   /** Updates names, service and weight of a known owner, but not its state. */
   describe(owner: EndpointOwner): void {
     const entry = this.#entries.get(owner.named.id);
-    if (entry === undefined || JSON.stringify(entry.owner) === JSON.stringify(owner)) return;
+    if (entry === undefined || isSameJson(entry.owner, owner)) return;
     entry.owner = owner;
     this.#publish(entry);
   }
@@ -284,7 +285,7 @@ export class EndpointPorts {
   /** Sets or ends a container's membership, also for later endpoints. Changes nothing else. */
   join(ownerId: string, membership: Membership | undefined): void {
     const known = this.#memberships.get(ownerId);
-    if (JSON.stringify(known) === JSON.stringify(membership)) return;
+    if (isSameJson(known, membership)) return;
     if (membership === undefined) this.#memberships.delete(ownerId);
     else this.#memberships.set(ownerId, membership);
     const entry = this.#entries.get(ownerId);

@@ -1,3 +1,4 @@
+import { isSameJson } from '../../../core/json-values.ts';
 import { LABELLED_LABEL } from '../../../core/options/discovery-labels.ts';
 import type { PortConfig, ServiceSpec } from '../../../core/service-spec.ts';
 import { nameSchema } from '../../../protocol/common-spec.ts';
@@ -164,7 +165,7 @@ function shapeService(
       notices.push({ message, fields: { service: name }, isWarning: false });
       return;
     }
-    const isAsBefore = JSON.stringify(spec) === JSON.stringify(service.spec);
+    const isAsBefore = isSameJson(spec, service.spec);
     if (isAsBefore && service.labelled?.emptySinceMs === undefined) return;
     reshapeService(draft, { ...service, labelled: {} }, spec, context);
   } catch (error) {
@@ -306,7 +307,7 @@ class LabelRefusals {
   save(draft: Draft): Notice[] {
     return [...draft.all('labelled')].flatMap((record) => {
       const refusals = this.#refusals.get(record.id) ?? [];
-      if (JSON.stringify(refusals) === JSON.stringify(record.refusals)) return [];
+      if (isSameJson(refusals, record.refusals)) return [];
       draft.save('labelled', { ...record, refusals });
       const known = new Set(record.refusals.map((refusal) => JSON.stringify(refusal)));
       const names = new Map(record.containers.map(({ id, name }) => [id, name]));

@@ -1,3 +1,4 @@
+import { isSameJson } from '../../../core/json-values.ts';
 import { ACCESS_WARNING } from '../../../core/options/access-labels.ts';
 import { isIngressPort } from '../../../core/service-spec.ts';
 import { meetsPlacement } from '../../../protocol/constraints.ts';
@@ -66,7 +67,7 @@ export class FloatingAssignments implements PartWork {
           .sort(),
       }))
       .sort((a, b) => (a.address < b.address ? -1 : 1));
-    if (JSON.stringify(next) !== JSON.stringify(this.#assignments)) this.#assignments = next;
+    if (!isSameJson(next, this.#assignments)) this.#assignments = next;
     this.#changedAt = changedAt;
     return { addresses: this.#assignments };
   }
