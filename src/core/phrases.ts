@@ -24,3 +24,12 @@ export function percentOf(share: number): string {
 export function describeFault({ Reason, Port }: Partial<TaskEjection>): string {
   return `${Reason} on port ${Port}/tcp`;
 }
+
+export function capitalize(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
+/** Truncates an ID as Docker's `stringid.TruncateID` does. */
+export function shortId(id: string): string {
+  return id.slice(0, 12);
+}

@@ -1,4 +1,5 @@
 import type { Log } from '../core/capabilities.ts';
+import { shortId } from '../core/phrases.ts';
 import type { EngineClient } from '../io/docker/engine-client.ts';
 import type { EngineContainer, EngineEvent, NetworkEndpoint } from '../io/docker/engine-objects.ts';
 import type { EngineListener } from '../io/docker/engine-watcher.ts';
@@ -33,9 +34,6 @@ export const DRIVER_NAME = 'weft';
 export function isOurDriver(name: string): boolean {
   return name === DRIVER_NAME || name.startsWith(`${DRIVER_NAME}:`);
 }
-
-/** Length of a short container ID. The engine adds the short ID to the container's aliases. */
-const SHORT_ID_CHARS = 12;
 
 /**
  * Listener that keeps the network driver's state consistent with the Docker Engine. Tracks the
@@ -211,13 +209,13 @@ type ContainerFacts = Pick<EngineContainer, 'id' | 'name' | 'hostname'> &
   Partial<Pick<EngineContainer, 'labels'>>;
 
 function ownerOf({ id, name, hostname, labels }: ContainerFacts): OwnerRecord {
-  const shortId = id.slice(0, SHORT_ID_CHARS);
-  const names = [name, shortId, hostname].filter((one) => one !== '');
+  // The engine adds the short ID to the container's aliases.
+  const names = [name, shortId(id), hostname].filter((one) => one !== '');
   const mayJoin =
     labels === undefined || 'membership' in (readContainerLabels(labels, labels) ?? {});
   return {
     id,
-    name: name || shortId,
+    name: name || shortId(id),
     aliases: [],
     serviceId: '',
     ...(mayJoin && { mayJoin }),

@@ -1,4 +1,5 @@
 import type { Log } from '../core/capabilities.ts';
+import { shortId } from '../core/phrases.ts';
 import type { EngineClient } from '../io/docker/engine-client.ts';
 import type { EngineContainer, EngineEvent } from '../io/docker/engine-objects.ts';
 import type { EngineListener } from '../io/docker/engine-watcher.ts';
@@ -11,7 +12,6 @@ const UNNAMED_NETWORKS: ReadonlySet<string> = new Set([
   'none',
   'docker_gwbridge',
 ]);
-const SHORT_ID_CHARS = 12;
 
 export interface EngineNamesDeps {
   readonly log: Log;
@@ -111,7 +111,7 @@ export class EngineNames implements EngineListener {
       if (container === undefined) return [];
       const { id, name, hostname, endpoints } = container;
       const endpoint = endpoints.find((one) => one.networkId === networkId);
-      return [name, id.slice(0, SHORT_ID_CHARS), hostname, ...(endpoint?.aliases ?? [])];
+      return [name, shortId(id), hostname, ...(endpoint?.aliases ?? [])];
     });
   }
 

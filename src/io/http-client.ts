@@ -2,6 +2,7 @@ import type { ClientRequest, IncomingMessage } from 'node:http';
 import { pipeline } from 'node:stream/promises';
 import { parseExactJson } from '../core/int64.ts';
 import { formatHostPort } from '../core/net/ip.ts';
+import { capitalize } from '../core/phrases.ts';
 import type { ConnectionPool } from './connection-pool.ts';
 import {
   formatQuery,
@@ -317,8 +318,4 @@ function messageOf(text: string): string | undefined {
   } catch {
     return undefined; // The caller shows a non-JSON body as plain text.
   }
-}
-
-function capitalize(text: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1);
 }

@@ -1,6 +1,7 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { ContentKind } from '../../core/docker-api.ts';
 import { compareNames } from '../../core/natural-order.ts';
+import { capitalize } from '../../core/phrases.ts';
 import { refused } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import type { Content } from '../common/docker-types.ts';
@@ -11,7 +12,6 @@ import { label, nonEmpty } from '../common/values.ts';
 import {
   age,
   type Column,
-  capitalize,
   type FilteredListOptions,
   type InspectOptions,
   inspectEach,

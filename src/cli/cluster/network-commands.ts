@@ -3,6 +3,7 @@ import { compareNames } from '../../core/natural-order.ts';
 import { ipCidrContains, isIpv6Cidr, parseIpCidr } from '../../core/net/cidr.ts';
 import { parseIp } from '../../core/net/ip.ts';
 import { DENY_BY_DEFAULT_OPTION } from '../../core/options/traffic-rules.ts';
+import { shortId } from '../../core/phrases.ts';
 import { isNotFound } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
@@ -22,7 +23,6 @@ import {
   ONLY_IDS,
   printList,
   type Row,
-  shortId,
 } from '../output/output.ts';
 import { waitForServices } from '../service/service-progress.ts';
 

@@ -1,5 +1,6 @@
 import type { TlsInfo } from '../../core/docker-api.ts';
 import { compareNames } from '../../core/natural-order.ts';
+import { capitalize } from '../../core/phrases.ts';
 import { HttpError } from '../../io/http-client.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
@@ -11,7 +12,6 @@ import { label, nonEmpty, type Pair } from '../common/values.ts';
 import { changeSpec } from '../common/version-conflicts.ts';
 import {
   type Column,
-  capitalize,
   type FilteredListOptions,
   type InspectOptions,
   inspectEach,

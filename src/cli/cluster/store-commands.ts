@@ -1,10 +1,11 @@
+import { capitalize } from '../../core/phrases.ts';
 import type { StoreStatus } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { choice } from '../common/flags.ts';
 import { absolutePath, secretOf } from '../common/input-file.ts';
 import { nonEmpty } from '../common/values.ts';
-import { capitalize, printObjects } from '../output/output.ts';
+import { printObjects } from '../output/output.ts';
 import { formatPairs, formatTable } from '../output/table.ts';
 import { STATE_FLAGS, type StateOptions, stateRequest } from './state-flags.ts';
 

@@ -1,5 +1,6 @@
 import { Command, Help, type Option, type ParseOptionsResult } from 'commander';
 import { parseBoolean } from '../../core/options/host-config-values.ts';
+import { capitalize } from '../../core/phrases.ts';
 import type { AgentClient } from './agent-client.ts';
 import { CliError, isExpected } from './cli-error.ts';
 import { isBoolean, readWords, type Word } from './flag-words.ts';
@@ -110,10 +111,7 @@ export class WeftCommand extends Command {
           ? `${start}, did you mean ${SUGGESTIONS[name]}?`
           : whole,
       );
-    throw new CliError(
-      { code: 'USAGE', command: fullName(this) },
-      sentence.charAt(0).toUpperCase() + sentence.slice(1),
-    );
+    throw new CliError({ code: 'USAGE', command: fullName(this) }, capitalize(sentence));
   }
 }
 

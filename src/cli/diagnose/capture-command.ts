@@ -1,14 +1,14 @@
 import { randomUUID } from 'node:crypto';
 import { stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
-import { missingSentence } from '../../core/phrases.ts';
+import { missingSentence, shortId } from '../../core/phrases.ts';
 import { replaceFile } from '../../io/replace-file.ts';
 import type { FailedTaskList } from '../common/api-types.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { flag, type Parsed } from '../common/flags.ts';
 import { duration, integer, nonEmpty } from '../common/values.ts';
-import { age, listFormat, printRecords, shortId } from '../output/output.ts';
+import { age, listFormat, printRecords } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
 import { CaptureBlocks } from './capture-blocks.ts';
 

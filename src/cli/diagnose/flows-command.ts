@@ -1,6 +1,7 @@
 import { escapeControls } from '../../core/control-characters.ts';
 import { shortDuration } from '../../core/durations.ts';
 import type { EjectedBackend } from '../../core/ejection.ts';
+import { shortId } from '../../core/phrases.ts';
 import type { FlowPage, FlowRequest } from '../../protocol/messages/diagnostic-messages.ts';
 import type { Flow, FlowTraffic } from '../common/api-types.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
@@ -8,7 +9,7 @@ import { flag, type Parsed } from '../common/flags.ts';
 import { integer, nonEmpty } from '../common/values.ts';
 import { describeEjection } from '../output/ejection-text.ts';
 import { binarySize } from '../output/go-values.ts';
-import { listFormat, printRecords, shortId } from '../output/output.ts';
+import { listFormat, printRecords } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
 import { addRecordFlags, type RecordFlags, showRecords, wantsRecords } from './flow-records.ts';
 

@@ -1,9 +1,10 @@
+import { shortId } from '../../core/phrases.ts';
 import type { Endpoint, EndpointDigest } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { flag, type Parsed } from '../common/flags.ts';
 import { nonEmpty } from '../common/values.ts';
-import { listFormat, printRecords, shortId } from '../output/output.ts';
+import { listFormat, printRecords } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
 
 const ENDPOINTS_FLAGS = [

@@ -1,3 +1,4 @@
+import { shortId } from '../../core/phrases.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import { BLOCKED_ADVICE } from '../../protocol/status-findings.ts';
 import { isUnavailable } from '../common/agent-client.ts';
@@ -6,7 +7,7 @@ import { isExpected } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import type { SystemVersion } from '../common/docker-types.ts';
 import { formatOption, SHORT_FORMAT } from '../output/format-flag.ts';
-import { printObjects, shortId } from '../output/output.ts';
+import { printObjects } from '../output/output.ts';
 import { formatPairs, formatTable } from '../output/table.ts';
 import { closedPortsText } from '../service/port-progress.ts';
 

@@ -155,15 +155,3 @@ export function age(timestamp: string | undefined, nowMs: number): string {
   const sinceMs = Date.parse(timestamp ?? '');
   return Number.isNaN(sinceMs) ? '' : `${humanDuration(Math.max(0, nowMs - sinceMs))} ago`;
 }
-
-/** Number of ID characters that tables show (Docker's `stringid.TruncateID`). */
-const SHORT_ID_LENGTH = 12;
-
-/** Truncates an ID to a prefix that is long enough to identify the object in a cluster. */
-export function shortId(id: string): string {
-  return id.slice(0, SHORT_ID_LENGTH);
-}
-
-export function capitalize(text: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1);
-}

@@ -6,9 +6,9 @@
 import { parseBase64 } from '../../core/base64.ts';
 import type { ContentKind } from '../../core/docker-api.ts';
 import { sortedEntries } from '../../core/go-template/format.ts';
+import { capitalize } from '../../core/phrases.ts';
 import type { Content, Node } from '../common/docker-types.ts';
 import { binarySize, goTime } from './go-values.ts';
-import { capitalize } from './output.ts';
 
 /** Lines of a `--pretty` text. A line that is false or undefined is left out. */
 export type Lines = readonly (string | false | undefined | Lines)[];

@@ -6,10 +6,11 @@
 import { restrictionFinder } from '../../core/options/port-restrictions.ts';
 import { POLICY_ROWS, readPolicy } from '../../core/options/service-policies.ts';
 import { serviceRulesOf } from '../../core/options/traffic-rules.ts';
+import { capitalize } from '../../core/phrases.ts';
 import type { ScalingStatus } from '../../protocol/messages/service-messages.ts';
 import type { ContainerSpec, Service, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { binarySize, goDuration } from './go-values.ts';
-import { age, capitalize } from './output.ts';
+import { age } from './output.ts';
 import { entryLines, joinLines, type Lines, lineIfSet, section } from './pretty-objects.ts';
 
 /** Formats a service as `docker service inspect --pretty` does. `networkNames` is by ID. */

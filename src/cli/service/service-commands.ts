@@ -1,7 +1,7 @@
 import { PREDEFINED_NETWORKS } from '../../core/engine-networks.ts';
 import { withGoType } from '../../core/go-template/go-types.ts';
 import { compareNames } from '../../core/natural-order.ts';
-import { percentOf } from '../../core/phrases.ts';
+import { percentOf, shortId } from '../../core/phrases.ts';
 import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
 import type { Service, ServiceStatus, Task } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
@@ -17,7 +17,6 @@ import {
   printList,
   type RawFields,
   type Row,
-  shortId,
 } from '../output/output.ts';
 import { formatPorts } from '../output/port-list.ts';
 import { prettyService } from '../output/pretty-service.ts';

@@ -1,5 +1,6 @@
 import { concatBytes } from '../../core/bytes.ts';
 import { escapeControls } from '../../core/control-characters.ts';
+import { shortId } from '../../core/phrases.ts';
 import { type AgentClient, isNotFound } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
@@ -7,7 +8,6 @@ import type { Task } from '../common/docker-types.ts';
 import { flag, type Parsed } from '../common/flags.ts';
 import { pastTime, toEpochMs } from '../common/past-time.ts';
 import { integer } from '../common/values.ts';
-import { shortId } from '../output/output.ts';
 import { type Names, readNames, taskName } from './task-table.ts';
 
 const LOGS_FLAGS = [

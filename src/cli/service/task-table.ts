@@ -1,4 +1,5 @@
 import { compareNames } from '../../core/natural-order.ts';
+import { capitalize, shortId } from '../../core/phrases.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli } from '../common/command.ts';
@@ -8,16 +9,7 @@ import { flag, type Parsed } from '../common/flags.ts';
 import { normalizeImage, withoutDigest } from '../common/image-reference.ts';
 import { describeEjection } from '../output/ejection-text.ts';
 import { isTable } from '../output/format-flag.ts';
-import {
-  age,
-  type Column,
-  capitalize,
-  listFormat,
-  ONLY_IDS,
-  printList,
-  type Row,
-  shortId,
-} from '../output/output.ts';
+import { age, type Column, listFormat, ONLY_IDS, printList, type Row } from '../output/output.ts';
 import { formatPorts } from '../output/port-list.ts';
 import { marked } from './canary-progress.ts';
 import { closedPortsText } from './port-progress.ts';

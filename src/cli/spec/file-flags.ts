@@ -1,11 +1,11 @@
 import { InvalidArgumentError } from 'commander';
 import type { FileTarget } from '../../core/container-spec.ts';
 import type { ContentKind } from '../../core/docker-api.ts';
+import { shortId } from '../../core/phrases.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { ContainerSpec } from '../common/docker-types.ts';
 import { nonEmpty } from '../common/values.ts';
-import { shortId } from '../output/output.ts';
 
 /** Parsed `--secret` or `--config`: its name, and its file's path, owner and mode. */
 export interface FileFlag {

@@ -1,6 +1,7 @@
 import { formatMac, macOfIpv4, parseIpv4 } from '../../core/net/address.ts';
 import { parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, isIpv6, parseIp } from '../../core/net/ip.ts';
+import { shortId } from '../../core/phrases.ts';
 import { type DiscoveredMembership, readContainerLabels } from '../../docker/container-labels.ts';
 import type { LeasedAddress } from '../../docker/driver-deps.ts';
 import type { InterfaceFamily } from '../../io/nftables/attachment-ruleset.ts';
@@ -15,7 +16,6 @@ import type {
   ContainerSelector,
 } from '../../protocol/messages/attachment-messages.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
-import { SHORT_ID_CHARS } from '../containers/discovered-endpoints.ts';
 
 /** State of an attachment, saved across agent restarts. */
 export interface AttachmentRecord extends LeasedAddress {
@@ -48,13 +48,13 @@ export function isSelected(request: AttachRequest, selector: AttachmentSelector)
 }
 
 export function containerNameOf({ name, containerId }: AttachRequest): string {
-  return name ?? containerId.slice(0, SHORT_ID_CHARS);
+  return name ?? shortId(containerId);
 }
 
 /** Returns the DNS names of a container on its network, excluding the service's name. */
 export function dnsNamesOf(request: AttachRequest): readonly string[] {
   const { containerId, aliases = [] } = request;
-  return [...new Set([containerNameOf(request), containerId.slice(0, SHORT_ID_CHARS), ...aliases])];
+  return [...new Set([containerNameOf(request), shortId(containerId), ...aliases])];
 }
 
 /** Returns the ID and the names to announce for an attachment's endpoint. */

@@ -1,4 +1,5 @@
 import { errorText } from '../../core/error-text.ts';
+import { shortId } from '../../core/phrases.ts';
 import type { Scope } from '../../core/scope.ts';
 import {
   type LabelPlacement,
@@ -75,9 +76,6 @@ export interface DiscoveredEndpointsDeps {
   /** Called when the manager needs a new report of the containers that join services by label. */
   readonly reported: () => void;
 }
-
-/** Length of a short container id, as Docker displays it. */
-export const SHORT_ID_CHARS = 12;
 
 interface DiscoveredEntry {
   /** Undefined once the container has stopped, or its labels no longer apply. */
@@ -429,7 +427,7 @@ function firstNotIn<Interface extends WantedInterface>(
 
 /** Returns the DNS names of a container on its network, excluding the service's name. */
 function namesOf({ id, name, hostname }: EngineContainer): readonly string[] {
-  return [...new Set([name, id.slice(0, SHORT_ID_CHARS), hostname])].filter((one) => one !== '');
+  return [...new Set([name, shortId(id), hostname])].filter((one) => one !== '');
 }
 
 function membershipOf(entry: DiscoveredEntry, placement: MemberPlacement): Membership {

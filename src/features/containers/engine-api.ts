@@ -1,6 +1,7 @@
 import * as z from 'zod';
 import { parseJson } from '../../core/json-values.ts';
 import { TASK_NETWORK_LABEL } from '../../core/options/network-options.ts';
+import { capitalize } from '../../core/phrases.ts';
 import { isOurDriver } from '../../docker/engine-follower.ts';
 import { type Engine, EngineError, type EngineRequest } from '../../io/engine.ts';
 import type { FetchHandler } from '../../io/http-server.ts';
@@ -338,10 +339,6 @@ async function create(weft: FetchHandler, forward: Forward, request: Request): P
   const status = theirs.detail.code === 'NO_ENGINE' ? 404 : theirs.status;
   const message = `plugin ${JSON.stringify(driver)} not found: networks of this driver are the Docker engine's, and ${theirs.message}; use --driver overlay for a network of the cluster`;
   return Response.json({ message }, { status });
-}
-
-function capitalize(text: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
 /** Cancels a response's body, which releases the connection. */

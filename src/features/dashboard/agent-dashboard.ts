@@ -1,5 +1,6 @@
 import type { FlowTerms } from '../../core/flow-terms.ts';
 import { formatIp } from '../../core/net/ip.ts';
+import { shortId } from '../../core/phrases.ts';
 import { loadDashboardPage } from '../../io/dashboard-page.ts';
 import type { FetchHandler } from '../../io/http-server.ts';
 import { namedTask } from '../../node/common/find-named.ts';
@@ -107,7 +108,7 @@ function announcedTasks({ peers, assignments }: DashboardNode): TaskRow[] {
     const service = services.get(first.record.serviceId);
     return {
       id,
-      name: namedTask({ id, name: first.record.names?.[0] ?? id.slice(0, 12) }).name,
+      name: namedTask({ id, name: first.record.names?.[0] ?? shortId(id) }).name,
       ...(service !== undefined && { service }),
       nodeId: first.node,
       state: service !== undefined && first.record.state === 'warm' ? 'starting' : 'running',

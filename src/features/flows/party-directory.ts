@@ -6,6 +6,7 @@ import type { AddressWords } from '../../core/net/address-words.ts';
 import { parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
 import { SubnetMap } from '../../core/net/subnet-map.ts';
+import { shortId } from '../../core/phrases.ts';
 import { namedTask } from '../../node/common/find-named.ts';
 import type { Announced, EndpointIndex } from '../../node/gossip/endpoint-index.ts';
 import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
@@ -21,8 +22,6 @@ import type {
 const DEPARTED_MAX = 1_024;
 /** Maximum time for which new flows to the unused address of a removed endpoint get its name. */
 const LINGER_MS = 60_000;
-/** Length of a short id, as in Docker. */
-const SHORT_ID_CHARS = 12;
 
 /** Side of the pairs in which a party counts. */
 export interface Side extends PairSide {
@@ -268,7 +267,7 @@ export class PartyDirectory {
   #describe(resident: Resident): Party {
     const { by, record } = resident.announced;
     const { serviceId, taskId, networkId } = record;
-    const name = record.names?.[0] ?? taskId.slice(0, SHORT_ID_CHARS);
+    const name = record.names?.[0] ?? shortId(taskId);
     const task = namedTask({ id: taskId, name }).name;
     const node = by.isSelf ? this.#deps.self.name : (resident.node ?? by.vtep?.hostname);
     const side = serviceId === '' ? this.#containers : this.#services.get(serviceId);
