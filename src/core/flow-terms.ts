@@ -4,7 +4,7 @@ import { NANOSECONDS_PER_MS } from './durations.ts';
 import type { FlowParty, PartyNames, RecordedFlow } from './flow-record.ts';
 import { nearestName } from './nearest-name.ts';
 import { AddressWords } from './net/address-words.ts';
-import { cidrAround, type IpCidr, parseIpCidr, widthOf } from './net/cidr.ts';
+import { type IpCidr, parseCidrOrIp } from './net/cidr.ts';
 import { parseIp } from './net/ip.ts';
 import { isInRanges, type PortRange } from './net/port-ranges.ts';
 import { SubnetMap } from './net/subnet-map.ts';
@@ -261,9 +261,7 @@ function isAddressLike(value: string): boolean {
 
 function subnetOf(value: string): IpCidr | undefined {
   try {
-    if (value.includes('/')) return parseIpCidr(value);
-    const address = parseIp(value);
-    return cidrAround(address, widthOf(address));
+    return parseCidrOrIp(value);
   } catch {
     return undefined;
   }

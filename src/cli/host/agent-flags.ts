@@ -7,7 +7,7 @@ import {
   LOG_LEVELS,
   type NodeResource,
 } from '../../agent-options.ts';
-import { parseIp } from '../../core/net/ip.ts';
+import { isIpAddress } from '../../core/net/ip.ts';
 import { parseSizeBytes } from '../../core/units.ts';
 import { socketIn } from '../common/agent-paths.ts';
 import { usageError } from '../common/cli-error.ts';
@@ -94,7 +94,7 @@ const agentFlags = z.object({
     }),
   advertiseAddr: z
     .string()
-    .refine((text) => isIp(text) || INTERFACE.test(text), {
+    .refine((text) => isIpAddress(text) || INTERFACE.test(text), {
       error: 'an IP address or the name of an interface',
     })
     .optional(),
@@ -164,7 +164,7 @@ const agentFlags = z.object({
   init: z.boolean().default(false),
   initNode: z
     .string()
-    .refine((text) => (HOSTNAME.test(text) && !isMistypedIpv4(text)) || isIp(text), {
+    .refine((text) => (HOSTNAME.test(text) && !isMistypedIpv4(text)) || isIpAddress(text), {
       error: 'a host name or an IP address',
     })
     .optional(),
@@ -178,18 +178,9 @@ type AgentFlags = z.output<typeof agentFlags>;
 type Refuse = (name: keyof AgentFlags, expected: string) => string;
 
 function parseDnsAddress(text: string): ListenAddress | undefined {
-  const isBare = isIp(text);
+  const isBare = isIpAddress(text);
   const address = isBare ? { host: text, port: DNS_PORT } : parseHostAndPort(text);
-  return address !== undefined && isIp(address.host) ? address : undefined;
-}
-
-function isIp(text: string): boolean {
-  try {
-    parseIp(text);
-    return true;
-  } catch {
-    return false;
-  }
+  return address !== undefined && isIpAddress(address.host) ? address : undefined;
 }
 
 function isResource(value: string): boolean {

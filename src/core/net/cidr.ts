@@ -1,6 +1,6 @@
 import { Address6 } from 'ip-address';
 import { formatCidr, type Ipv4Cidr, parseCidr } from './address.ts';
-import { formatIp, type Ip, type Ipv6, isIpv6, parseIpv6 } from './ip.ts';
+import { formatIp, type Ip, type Ipv6, isIpv6, parseIp, parseIpv6 } from './ip.ts';
 
 /** IPv6 subnet. The host bits of `address` are zero. */
 export interface Ipv6Cidr {
@@ -51,6 +51,16 @@ export function cidrAround(ip: Ip, prefix: number): IpCidr {
   const like = isIpv6(ip) ? { address: ip, prefix } : { address: ip, prefix };
   const hostBits = BigInt(hostBitsOf(like));
   return cidrOfBits((ipBits(ip) >> hostBits) << hostBits, prefix, like);
+}
+
+/** Returns the subnet that contains only `ip`. */
+export function cidrOfOne(ip: Ip): IpCidr {
+  return cidrAround(ip, widthOf(ip));
+}
+
+/** Parses a subnet, or an address as the subnet of only that address. Throws a `RangeError`. */
+export function parseCidrOrIp(text: string): IpCidr {
+  return text.includes('/') ? parseIpCidr(text) : cidrOfOne(parseIp(text));
 }
 
 export function hostBitsOf(cidr: IpCidr): number {

@@ -1,13 +1,6 @@
 // The language of traffic rules (docs/guide/rules.md), and the labels and options that store them.
 
-import {
-  cidrAround,
-  formatIpCidr,
-  hostBitsOf,
-  type IpCidr,
-  parseIpCidr,
-  widthOf,
-} from '../net/cidr.ts';
+import { cidrOfOne, formatIpCidr, hostBitsOf, type IpCidr, parseIpCidr } from '../net/cidr.ts';
 import { formatIp, parseIp } from '../net/ip.ts';
 import { formatPortRange, type PortRange } from '../net/port-ranges.ts';
 
@@ -151,7 +144,7 @@ function parseSubnet(text: string, rule: string): IpCidr {
   }
   if (text.includes('/')) return parseIpCidr(text);
   const address = parseIp(text);
-  return cidrAround(address, widthOf(address));
+  return cidrOfOne(address);
 }
 
 /**

@@ -1,4 +1,4 @@
-import { cidrAround, type IpCidr, ipCidrContains, widthOf } from '../../core/net/cidr.ts';
+import { cidrOfOne, ipCidrContains } from '../../core/net/cidr.ts';
 import { type Ip, isIpAddress, parseIp } from '../../core/net/ip.ts';
 import {
   formatRule,
@@ -111,7 +111,7 @@ function externalClient(kind: 'outside' | 'host', source: RuleSource, networks: 
 
 /** Describes a client whose address belongs to no announced endpoint. */
 function addressClient(book: RuleBook, address: Ip, networks: Networks): Client {
-  const source = { kind: 'address', subnet: single(address) } as const;
+  const source = { kind: 'address', subnet: cidrOfOne(address) } as const;
   const own = book.networks.find((network) =>
     subnetsOf(network).some((subnet) => ipCidrContains(subnet, address)),
   );
@@ -124,12 +124,12 @@ function addressClient(book: RuleBook, address: Ip, networks: Networks): Client 
 function endpointClient(book: RuleBook, record: EndpointRecord, networks: Networks): Client {
   const { networkId, address, address6, serviceId, memberOf = serviceId } = record;
   const service = book.services.find(({ id }) => id === memberOf);
-  const addresses = (address6 === undefined ? [address] : [address, address6]).map(single);
+  const addresses = (address6 === undefined ? [address] : [address, address6]).map(cidrOfOne);
   return {
     client: { kind: 'endpoint', addresses, ...(service && { service }) },
     source: service
       ? { kind: 'service', name: service.name }
-      : { kind: 'address', subnet: single(address) },
+      : { kind: 'address', subnet: cidrOfOne(address) },
     networks: networks.filter(({ id }) => id === networkId),
   };
 }
@@ -144,8 +144,4 @@ function isEndpoint(
     address6 === wanted ||
     names.some((name) => name === wanted || name === `${wanted}.${taskId}`)
   );
-}
-
-function single(address: Ip): IpCidr {
-  return cidrAround(address, widthOf(address));
 }

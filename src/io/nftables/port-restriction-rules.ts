@@ -1,14 +1,7 @@
 // nftables rules for restricted published ports. The rules are part of the table with the DNAT
 // rules, so one transaction opens a port and restricts it.
 
-import {
-  cidrAround,
-  formatIpCidr,
-  type IpCidr,
-  ipCidrContains,
-  parseIpCidr,
-  widthOf,
-} from '../../core/net/cidr.ts';
+import { formatIpCidr, type IpCidr, ipCidrContains, parseCidrOrIp } from '../../core/net/cidr.ts';
 import { formatIp, parseIp } from '../../core/net/ip.ts';
 import { formatPortRange, portRanges } from '../../core/net/port-ranges.ts';
 import {
@@ -174,7 +167,7 @@ function checks({ from, on }: PortRestriction, refuse: string): string[] {
   const loopback = ['saddr', 'daddr'].map(
     (field) => `ct direction original meta iif != 0 ct original ip ${field} 127.0.0.0/8 ${refuse}`,
   );
-  const subnets = outermost(from.map(subnetOf)).map(formatIpCidr);
+  const subnets = outermost(from.map(parseCidrOrIp)).map(formatIpCidr);
   const clients = FAMILIES.map(({ nfproto, header, has }) =>
     subnets.some(has)
       ? `ct original ${header} saddr != ${setOf(subnets.filter(has))} ${refuse}`
@@ -203,13 +196,6 @@ function places(on: readonly string[]): string[] {
     // A packet of the host's own programs has no input interface.
     ...(names.includes('lo') ? ['meta iif 0 return'] : []),
   ];
-}
-
-/** Parses a value of `from`, which is a subnet or one address. */
-export function subnetOf(text: string): IpCidr {
-  if (text.includes('/')) return parseIpCidr(text);
-  const address = parseIp(text);
-  return cidrAround(address, widthOf(address));
 }
 
 /** Omits the subnets inside other subnets, because nft may refuse overlapping intervals. */

@@ -2,7 +2,13 @@ import { networkInterfaces } from 'node:os';
 import { isDeepStrictEqual } from 'node:util';
 import type { Log } from '../../core/capabilities.ts';
 import { parseCidr } from '../../core/net/address.ts';
-import { type IpCidr, ipCidrContains, isSameFamily, isUnspecified } from '../../core/net/cidr.ts';
+import {
+  type IpCidr,
+  ipCidrContains,
+  isSameFamily,
+  isUnspecified,
+  parseCidrOrIp,
+} from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../core/net/ip.ts';
 import { formatRestriction } from '../../core/options/port-restrictions.ts';
 import { Serial } from '../../core/serial.ts';
@@ -23,7 +29,6 @@ import {
   REFUSED_SETS,
   type RestrictedGroup,
   restrictedGroups,
-  subnetOf,
 } from './port-restriction-rules.ts';
 import {
   type ElementSet,
@@ -410,7 +415,7 @@ export function staleFlowTest(
 function mayRefuse(port: PublishedPort | undefined, { source, destination }: FlowEnds): boolean {
   const { from = [], on = [] } = port?.restriction ?? {};
   if (on.length > 0 && !on.includes(formatIp(destination))) return true;
-  return from.length > 0 && !from.some((text) => ipCidrContains(subnetOf(text), source));
+  return from.length > 0 && !from.some((text) => ipCidrContains(parseCidrOrIp(text), source));
 }
 
 /** Selects the port that the DNAT rules apply to an address, among ports of one number. */

@@ -1,12 +1,11 @@
 // Lists the parts of the address space that this host needs, and that no overlay may take.
 
 import {
-  cidrAround,
+  cidrOfOne,
   formatIpCidr,
   type IpCidr,
   ipCidrContains,
   parseIpCidr,
-  widthOf,
 } from '../../core/net/cidr.ts';
 import {
   HOST_SUBNETS_MAX,
@@ -42,7 +41,7 @@ export function hostSubnetsOf(
   resolvers: readonly string[],
   ownDevice: string,
 ): HostSubnet[] {
-  const single = (holder: string) => (ip: Ip) => ({ subnet: cidrAround(ip, widthOf(ip)), holder });
+  const single = (holder: string) => (ip: Ip) => ({ subnet: cidrOfOne(ip), holder });
   const foreign = routes.filter(({ device }) => device !== ownDevice);
   const candidates: readonly { subnet: IpCidr; holder: string; isRouted?: true }[] = [
     ...addresses
