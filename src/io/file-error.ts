@@ -65,3 +65,9 @@ function describe(detail: FileErrorDetail): string {
       return `Cannot write ${detail.path}: ${detail.reason}`;
   }
 }
+
+/** Returns undefined for the error of a missing file, and rethrows any other error. */
+export function ignoreMissing(error: unknown): undefined {
+  if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
+  throw error;
+}

@@ -1,14 +1,11 @@
 import { readFile, rm } from 'node:fs/promises';
 import { parseExactJson } from '../core/int64.ts';
-import { FileError } from './file-error.ts';
+import { FileError, ignoreMissing } from './file-error.ts';
 import { replaceFile } from './replace-file.ts';
 
 /** Returns undefined for a missing file. Invalid JSON throws FILE_DAMAGED with `advice`. */
 export async function readJsonFile(path: string, advice?: string): Promise<unknown> {
-  const text = await readFile(path, 'utf8').catch((error: NodeJS.ErrnoException) => {
-    if (error.code === 'ENOENT') return undefined;
-    throw error;
-  });
+  const text = await readFile(path, 'utf8').catch(ignoreMissing);
   if (text === undefined) return undefined;
   try {
     return parseExactJson(text);

@@ -3,7 +3,7 @@ import * as z from 'zod';
 import { isSameJson } from '../../core/json-values.ts';
 import type { Infer } from '../../core/schemas.ts';
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
-import { FileError } from '../../io/file-error.ts';
+import { FileError, ignoreMissing } from '../../io/file-error.ts';
 import { readBackupLines } from '../../io/store/backup-format.ts';
 import { parseBackupName } from '../../io/store/rotating-backups.ts';
 import { StateKeyFile } from '../../io/store/state-key.ts';
@@ -167,17 +167,12 @@ export class ManagerFiles {
   }
 
   async #names(): Promise<readonly string[]> {
-    return await readdir(this.directory).catch((error: NodeJS.ErrnoException) => {
-      if (error.code === 'ENOENT') return [];
-      throw error;
-    });
+    return (await readdir(this.directory).catch(ignoreMissing)) ?? [];
   }
 
   async #move(from: string, to: string): Promise<void> {
     for (const name of [...STATE_FILES, ...SETTINGS_FILES]) {
-      await rename(`${from}/${name}`, `${to}/${name}`).catch((error: NodeJS.ErrnoException) => {
-        if (error.code !== 'ENOENT') throw error;
-      });
+      await rename(`${from}/${name}`, `${to}/${name}`).catch(ignoreMissing);
     }
   }
 }

@@ -1,8 +1,10 @@
 // Chains weft-cni after a cluster's own network plugin. Runtimes use the first file, by name, of
 // their configuration directory.
+
 import { readdir, realpath, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { InstallError, ignoreMissing } from './install-error.ts';
+import { ignoreMissing } from '../file-error.ts';
+import { InstallError } from './install-error.ts';
 import { entryIndex, parseList, toList, withEntry, withoutEntry } from './plugin-list.ts';
 import { publishFile, readText } from './publish-file.ts';
 

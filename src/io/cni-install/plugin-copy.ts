@@ -1,13 +1,15 @@
 // Keeps a self-contained weft-cni in a runtime's plugin directory. The file `weft-cni` is a shell
 // script that starts one of the copies in `.weft-cni/`. Replacing the script activates a copy.
+
 import { execFile } from 'node:child_process';
 import { createHash, randomUUID } from 'node:crypto';
 import { createReadStream, existsSync } from 'node:fs';
 import { copyFile, mkdir, readdir, rename, rm, stat, utimes } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
+import { ignoreMissing } from '../file-error.ts';
 import { syncToDisk } from '../replace-file.ts';
-import { InstallError, ignoreMissing } from './install-error.ts';
+import { InstallError } from './install-error.ts';
 import type { PluginFiles } from './plugin-files.ts';
 import { PLUGIN_NAME } from './plugin-list.ts';
 import { publishFile, readText } from './publish-file.ts';

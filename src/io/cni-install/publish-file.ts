@@ -1,8 +1,9 @@
 import { randomUUID } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { ignoreMissing } from '../file-error.ts';
 import { writeAtomically } from '../replace-file.ts';
-import { InstallError, ignoreMissing } from './install-error.ts';
+import { InstallError } from './install-error.ts';
 
 export interface PublishOptions {
   readonly mode: number;

@@ -2,7 +2,7 @@ import { chmod, readFile, stat } from 'node:fs/promises';
 import * as z from 'zod';
 import { parseBase64 } from '../../core/base64.ts';
 import type { Log } from '../../core/capabilities.ts';
-import { diskFault, FileError } from '../../io/file-error.ts';
+import { diskFault, FileError, ignoreMissing } from '../../io/file-error.ts';
 import { removeFile } from '../../io/json-file.ts';
 import { NODE_NOISE_CRYPTO } from '../../io/noise-crypto.ts';
 import { PendingWrites } from '../../io/pending-writes.ts';
@@ -89,10 +89,7 @@ export class EncryptionKeyFile {
    * @throws {FileError} FILE_DAMAGED, FILE_NEWER, or DISK_REFUSES if a new key cannot be saved
    */
   async load(): Promise<Uint8Array> {
-    const text = await readFile(this.#path, 'utf8').catch((error: NodeJS.ErrnoException) => {
-      if (error.code === 'ENOENT') return undefined;
-      throw error;
-    });
+    const text = await readFile(this.#path, 'utf8').catch(ignoreMissing);
     if (text === undefined) return await this.#make();
     await this.#makePrivate();
     if (text.startsWith('{')) migrateFile(this.#path, JSON.parse(text), []);
