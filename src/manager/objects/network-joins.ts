@@ -18,7 +18,7 @@ import { nameKey } from '../state/record-keys.ts';
 import type { NetworkRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { attachRefusal } from './leases.ts';
-import { createNetwork, type NetworkContext, refuseKinds } from './networks.ts';
+import { configsOrRefuse, createNetwork, type NetworkContext, refuseKinds } from './networks.ts';
 
 /**
  * Returns the named network for a node's own containers, or creates it with {@link createNetwork}.
@@ -36,7 +36,7 @@ export function joinNetwork(
   const network = id === undefined ? undefined : draft.find('networks', id);
   if (network === undefined) {
     if (spec === undefined) throw notFound('network', name);
-    configsOf(spec); // A network driver cannot warn about an unused subnet, so refuse one.
+    configsOrRefuse(spec); // A network driver cannot warn about an unused subnet, so refuse one.
     return createNetwork(draft, spec, context);
   }
   const refusal = attachRefusal(network);
@@ -60,7 +60,7 @@ function requireFit(draft: Draft, network: NetworkRecord, spec: NetworkCreate): 
 }
 
 function aspectsOf(network: NetworkRecord, spec: NetworkCreate): readonly Aspect[] {
-  const requested = configsOf(spec);
+  const requested = configsOrRefuse(spec);
   const { ipv4, ipv6 } = ipamConfigsOf(network.spec);
   const multicast = multicastOf(network.spec.Options);
   const isDual = network.subnet6 !== undefined;
@@ -87,15 +87,6 @@ function aspectsOf(network: NetworkRecord, spec: NetworkCreate): readonly Aspect
       multicast?.copiesPerSecond.toString(),
     ],
   ];
-}
-
-function configsOf(spec: NetworkCreate): ReturnType<typeof ipamConfigsOf> {
-  try {
-    return ipamConfigsOf(spec);
-  } catch (error) {
-    if (!(error instanceof RangeError)) throw error;
-    throw invalid(error.message, 'IPAM.Config', error);
-  }
 }
 
 function cidr(text: string | undefined): string | undefined {

@@ -214,7 +214,7 @@ function ingressConfig6(
   return requested ?? (pools.ipv6.length > 0 ? {} : undefined);
 }
 
-function configsOrRefuse(spec: NetworkCreate): ReturnType<typeof ipamConfigsOf> {
+export function configsOrRefuse(spec: NetworkCreate): ReturnType<typeof ipamConfigsOf> {
   try {
     return ipamConfigsOf(spec);
   } catch (error) {
