@@ -6,7 +6,7 @@ import type { Cli, WeftCommand } from '../common/command.ts';
 import type { Node, Swarm } from '../common/docker-types.ts';
 import { flag, type Parsed } from '../common/flags.ts';
 import { readPem } from '../common/input-file.ts';
-import type { Terminal } from '../common/terminal.ts';
+import { interruptible, type Terminal } from '../common/terminal.ts';
 import { nonEmpty } from '../common/values.ts';
 import { CERT_EXPIRY, EXTERNAL_CA, withSettings } from './cluster-settings.ts';
 
@@ -77,10 +77,8 @@ async function givenRoot(
 
 /** Waits until all nodes use the new root CA, and prints it. Ctrl-C stops only the wait. */
 async function waitForNodes(agent: AgentClient, terminal: Terminal, quiet: boolean): Promise<void> {
-  const interrupt = new AbortController();
-  const restore = terminal.onInterrupt(() => interrupt.abort());
-  let shown = '';
-  try {
+  await interruptible(terminal, async (interrupt) => {
+    let shown = '';
     for (;;) {
       const swarm = await agent.swarm();
       const line = describe(swarm, await agent.nodes());
@@ -90,15 +88,13 @@ async function waitForNodes(agent: AgentClient, terminal: Terminal, quiet: boole
         terminal.write(rootOf(swarm));
         return;
       }
-      await terminal.sleep(POLL_MS, interrupt.signal);
-      if (interrupt.signal.aborted) {
+      await terminal.sleep(POLL_MS, interrupt);
+      if (interrupt.aborted) {
         terminal.write('Operation continuing in background.\nUse `weft ca` to check progress.\n');
         return;
       }
     }
-  } finally {
-    restore();
-  }
+  });
 }
 
 /** Formats how many nodes have a certificate of the new CA. The total includes those down. */

@@ -4,7 +4,7 @@ import type { GossipKeys } from '../common/api-types.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { flag, type Parsed } from '../common/flags.ts';
-import type { Terminal } from '../common/terminal.ts';
+import { interruptible, type Terminal } from '../common/terminal.ts';
 import { gossipKey, nonEmpty } from '../common/values.ts';
 import { type Column, listFormat, ONLY_IDS, printList, type Row } from '../output/output.ts';
 
@@ -107,10 +107,8 @@ async function change(
 
 /** Throws with the nodes that did not confirm the change. Ctrl-C stops only the wait. */
 async function waitForKeys(client: AgentClient, terminal: Terminal): Promise<void> {
-  const interrupt = new AbortController();
-  const restore = terminal.onInterrupt(() => interrupt.abort());
-  let shown = '';
-  try {
+  await interruptible(terminal, async (interrupt) => {
+    let shown = '';
     for (;;) {
       const keys = await client.call('GET /weft/gossip/keys');
       const line = `overall progress: ${confirmed(keys)} out of ${keys.nodes ?? 0} nodes\n`;
@@ -120,17 +118,15 @@ async function waitForKeys(client: AgentClient, terminal: Terminal): Promise<voi
         finish(terminal, keys);
         return;
       }
-      await terminal.sleep(POLL_MS, interrupt.signal);
-      if (interrupt.signal.aborted) {
+      await terminal.sleep(POLL_MS, interrupt);
+      if (interrupt.aborted) {
         terminal.write(
           'Operation continuing in background.\nUse `weft gossip key list` to check progress.\n',
         );
         return;
       }
     }
-  } finally {
-    restore();
-  }
+  });
 }
 
 function finish(terminal: Terminal, keys: GossipKeys): void {

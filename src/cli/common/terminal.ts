@@ -110,3 +110,13 @@ export function processTerminal(
     },
   };
 }
+
+/** Runs `work` with a signal that Ctrl-C aborts, instead of ending the process. */
+export async function interruptible(
+  terminal: Terminal,
+  work: (interrupt: AbortSignal) => Promise<void>,
+): Promise<void> {
+  const interrupt = new AbortController();
+  const restore = terminal.onInterrupt(() => interrupt.abort());
+  await work(interrupt.signal).finally(restore);
+}

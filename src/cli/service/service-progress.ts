@@ -3,7 +3,7 @@ import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import { forEachTarget } from '../common/command.ts';
 import type { Service, Task } from '../common/docker-types.ts';
-import type { Terminal } from '../common/terminal.ts';
+import { interruptible, type Terminal } from '../common/terminal.ts';
 import type { WaitFlags } from '../common/wait-flags.ts';
 import { assessCanary, canaryNextSteps, refuseFailedCanary } from './canary-progress.ts';
 import { assessConvergence, type Convergence, latestFailure } from './convergence.ts';
@@ -52,18 +52,14 @@ export async function waitForServices(
   flags: WaitFlags,
 ): Promise<void> {
   if (flags.detach === true) return;
-  const interrupt = new AbortController();
-  const restore = terminal.onInterrupt(() => interrupt.abort());
-  const wait = new ServiceWait(client, terminal, flags, interrupt.signal);
-  const names = new Map(
-    targets.filter(({ only }) => only !== 'rules').map(({ id, name }) => [id, name]),
-  );
-  try {
+  await interruptible(terminal, async (interrupt) => {
+    const wait = new ServiceWait(client, terminal, flags, interrupt);
+    const names = new Map(
+      targets.filter(({ only }) => only !== 'rules').map(({ id, name }) => [id, name]),
+    );
     await forEachTarget([...names.keys()], (id) => wait.run(id, names.get(id)));
     await wait.confirm(targets.filter(({ only }) => only !== 'tasks'));
-  } finally {
-    restore();
-  }
+  });
 }
 
 /** Waits for one service, as {@link waitForServices} does. */

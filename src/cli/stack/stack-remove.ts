@@ -3,7 +3,7 @@ import { NAMESPACE_LABEL } from '../../stack/namespace.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import { forEachTarget } from '../common/command.ts';
-import type { Terminal } from '../common/terminal.ts';
+import { interruptible, type Terminal } from '../common/terminal.ts';
 
 const POLL_MS = 250;
 
@@ -77,20 +77,16 @@ function compareKinds(a: string, b: string): number {
 }
 
 async function waitForTasks(client: AgentClient, terminal: Terminal, stack: string): Promise<void> {
-  const interrupt = new AbortController();
-  const restore = terminal.onInterrupt(() => interrupt.abort());
-  try {
+  await interruptible(terminal, async (interrupt) => {
     const filters = { label: [`${NAMESPACE_LABEL}=${stack}`] };
     while ((await client.tasks(filters)).length > 0) {
-      if (interrupt.signal.aborted) {
+      if (interrupt.aborted) {
         throw refused(
           `Tasks of stack ${stack} have not exited yet, so its networks were not removed: ` +
             `run \`weft stack rm ${stack}\` again`,
         );
       }
-      await terminal.sleep(POLL_MS, interrupt.signal);
+      await terminal.sleep(POLL_MS, interrupt);
     }
-  } finally {
-    restore();
-  }
+  });
 }
