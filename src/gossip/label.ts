@@ -1,4 +1,4 @@
-import { concatBytes } from '../core/bytes.ts';
+import { concatBytes } from '../core/byte-arrays.ts';
 import { bytesEqual, utf8Bytes } from './bytes.ts';
 import { MESSAGE_TYPE } from './messages.ts';
 

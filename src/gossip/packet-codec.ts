@@ -1,4 +1,4 @@
-import { viewOf } from '../core/bytes.ts';
+import { viewOf } from '../core/byte-arrays.ts';
 import { ByteWriter } from './bytes.ts';
 import { crc32 } from './checksums.ts';
 import { type CompressionDrop, decompress } from './compression.ts';

@@ -1,5 +1,5 @@
 import { xchacha20poly1305 } from '@noble/ciphers/chacha.js';
-import { concatBytes } from '../core/bytes.ts';
+import { concatBytes } from '../core/byte-arrays.ts';
 import type { Clock, Random } from '../core/capabilities.ts';
 import { COOKIE_MS } from './constants.ts';
 import { equalBytes, KEY_BYTES, labelBytes, type NoiseCrypto } from './crypto.ts';

@@ -1,4 +1,4 @@
-import { concatBytes } from '../core/bytes.ts';
+import { concatBytes } from '../core/byte-arrays.ts';
 import { KEY_BYTES, type KeyPair, labelBytes, type NoiseCrypto, TAG_BYTES } from './crypto.ts';
 
 /** Protocol name (Noise specification, section 8), which is hashed into every transcript. */

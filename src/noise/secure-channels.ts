@@ -1,4 +1,4 @@
-import { toHex } from '../core/bytes.ts';
+import { toHex } from '../core/byte-arrays.ts';
 import type { Clock, Random } from '../core/capabilities.ts';
 import { formatIp, formatIpPort, type Ip } from '../core/net/ip.ts';
 import {

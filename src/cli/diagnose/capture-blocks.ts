@@ -1,5 +1,5 @@
 // Block types and option codes of pcapng. The agent writes it in little-endian byte order.
-import { concatBytes } from '../../core/bytes.ts';
+import { concatBytes } from '../../core/byte-arrays.ts';
 
 const SECTION_HEADER = 0x0a0d_0d0a;
 const ENHANCED_PACKET = 6;

@@ -1,4 +1,4 @@
-import { concatBytes } from '../../core/bytes.ts';
+import { concatBytes } from '../../core/byte-arrays.ts';
 import { escapeControls } from '../../core/control-characters.ts';
 import { shortId } from '../../core/phrases.ts';
 import { type AgentClient, isNotFound } from '../common/agent-client.ts';

@@ -1,4 +1,4 @@
-import { viewOf } from '../../core/bytes.ts';
+import { viewOf } from '../../core/byte-arrays.ts';
 import { fnv1a } from '../checksums.ts';
 
 /** Number of branches, and of leaves per branch. 64 hashes of 64 bits fill half a packet. */

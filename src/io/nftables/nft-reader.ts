@@ -1,4 +1,4 @@
-import { viewOf } from '../../core/bytes.ts';
+import { viewOf } from '../../core/byte-arrays.ts';
 import { formatIp } from '../../core/net/ip.ts';
 import { SyscallError } from '../linux/ffi.ts';
 import {

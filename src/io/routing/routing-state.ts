@@ -1,4 +1,4 @@
-import { viewOf } from '../../core/bytes.ts';
+import { viewOf } from '../../core/byte-arrays.ts';
 import { cidrAround, type IpCidr } from '../../core/net/cidr.ts';
 import { type Ip, isIpv6, parseIpv6 } from '../../core/net/ip.ts';
 import { SyscallError } from '../linux/ffi.ts';

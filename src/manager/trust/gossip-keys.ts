@@ -1,5 +1,5 @@
 import { parseBase64, toBase64 } from '../../core/base64.ts';
-import { toHex } from '../../core/bytes.ts';
+import { toHex } from '../../core/byte-arrays.ts';
 import type { Random } from '../../core/capabilities.ts';
 import type { GossipKeysAssignment, GossipSettings } from '../../protocol/gossip-protocol.ts';
 import { invalid, notFound, preconditionFailed } from '../../protocol/http/manager-error.ts';
