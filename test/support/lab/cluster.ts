@@ -5,7 +5,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { formatHostPort } from '../../../src/core/net/ip.ts';
 import { HttpClient } from '../../../src/io/http-client.ts';
-import { repeatedProbe, runInline, runsInline } from './inline-cli.ts';
+import { probing, runInline, runsInline } from './inline-cli.ts';
 import type { Lab, LabHost, Output } from './lab.ts';
 import { Lines } from './lines.ts';
 
@@ -293,9 +293,9 @@ export async function eventually<Value>(
 ): Promise<Value> {
   const beganMs = performance.now();
   const deadline = beganMs + timeoutMs;
-  for (let isRepeat = false; ; isRepeat = true) {
+  for (;;) {
     const startMs = performance.now();
-    const value = await (isRepeat ? repeatedProbe.run(true, probe) : probe());
+    const value = await probing.run(true, probe);
     if (value !== undefined) return value;
     if (performance.now() > deadline) throw new Error(`Timed out waiting until: ${what}`);
     // Probes take CPU time from the agents. The pause thus lasts at least as long as the probe, and

@@ -8,18 +8,19 @@ import type { ProcessTerminal } from '../../../src/cli/common/terminal.ts';
 import { readBoundedFile } from '../../../src/io/bounded-file.ts';
 import type { Output } from './lab.ts';
 
-/** Pattern of the commands with which tests set up a cluster. */
-const SETS_UP = /^(init|join|join-token|(network|service) create)( |$)/;
+/** Pattern of the commands that change a cluster through the agent's socket alone. */
+const CHANGES =
+  /^(init|join|join-token|leave|update|gossip key|stack (deploy|rm)|(network|node|service) (create|update|scale|rm))( |$)/;
 /** Pattern of the commands that only read from the agent's socket, and so need no lab host. */
 const ONLY_ASKS = /^(status|endpoints|flows|\w+ (ls|ps|inspect|logs|members|status))( |$)/;
 
-/** Set during each probe of a wait but the first. */
-export const repeatedProbe: AsyncLocalStorage<true> = new AsyncLocalStorage();
+/** Set during each probe of a wait. */
+export const probing: AsyncLocalStorage<true> = new AsyncLocalStorage();
 
-/** Checks whether a command runs inline. Each query runs as a process once, before any repeat. */
+/** Checks whether a command runs inline. A query outside a wait runs as a process. */
 export function runsInline(args: readonly string[]): boolean {
   const line = args.join(' ');
-  return SETS_UP.test(line) || (repeatedProbe.getStore() === true && ONLY_ASKS.test(line));
+  return CHANGES.test(line) || (probing.getStore() === true && ONLY_ASKS.test(line));
 }
 
 /**

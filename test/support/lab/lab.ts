@@ -152,7 +152,7 @@ export class Lab {
       readonly stdio?: 'pipe' | 'ignore' | 'inherit';
     } = {},
   ): ChildProcess {
-    const [file, ...args] = inNamespace(netns, command);
+    const [file, ...args] = inNamespace(netns, savingCompileCache(command));
     const child = spawn(file, args, {
       stdio: options.stdio ?? 'pipe',
       env: options.env ?? process.env,
@@ -252,6 +252,17 @@ export class Lab {
     const where = netns === undefined ? [] : ['-n', netns];
     execFileSync('ip', [...where, '-batch', file], { stdio: ['ignore', 'pipe', 'pipe'] });
   }
+}
+
+/**
+ * Makes a TypeScript program save Node's compile cache while it runs. Node does that only at a
+ * normal exit, but labs kill their programs, and stripping the types doubles each start.
+ */
+function savingCompileCache(command: readonly string[]): readonly string[] {
+  const [program, script = ''] = command;
+  if (program !== process.execPath || !script.endsWith('.ts')) return command;
+  const save = "setTimeout(process.getBuiltinModule('module').flushCompileCache,500).unref()";
+  return [program, `--import=data:text/javascript,${save}`, ...command.slice(1)];
 }
 
 /**
