@@ -2,6 +2,7 @@ import { type FileHandle, open, readdir, readFile, rm, truncate } from 'node:fs/
 import { join } from 'node:path';
 import type { Clock, Log } from '../core/capabilities.ts';
 import { Serial } from '../core/serial.ts';
+import { ignoreMissing } from '../io/file-error.ts';
 import type { RunCommand } from '../io/process.ts';
 import { OutputFile, type OutputLine } from './output-file.ts';
 import { DROPPED_LINE } from './supervisor.ts';
@@ -94,7 +95,7 @@ export class TaskLog {
   async recover(): Promise<void> {
     this.#segment = (await this.#segments()).at(-1) ?? 1;
     const path = this.#path(this.#segment);
-    const file = await open(path, 'r').catch(ifMissing);
+    const file = await open(path, 'r').catch(ignoreMissing);
     if (file === undefined) return;
     try {
       const { size } = await file.stat();
@@ -326,10 +327,6 @@ export class TaskLog {
     this.#followers = [];
     for (const wake of followers) wake();
   }
-}
-
-function ifMissing(error: NodeJS.ErrnoException): undefined {
-  if (error.code !== 'ENOENT') throw error;
 }
 
 /** Reads the complete lines in the next chunk of a file, and advances the position past them. */

@@ -16,6 +16,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { basename, dirname, join, normalize } from 'node:path';
+import { append } from '../../core/collections.ts';
 import { errorText } from '../../core/error-text.ts';
 import { chdir, check, chroot, close, open, SyscallError, setns, unshare } from './ffi.ts';
 import {
@@ -220,18 +221,12 @@ function placeAll(scratch: string, files: readonly SecretFile[]): Placement {
       if (known === undefined) {
         trees.set(at, tree);
         if (isCover) covers.push(tree);
-        else add(additions, directory, tree);
+        else append(additions, directory, tree);
       }
       write(join(tree.source, ...missing.slice(1)), tree.source, file);
     });
   }
   return { covers, additions };
-}
-
-function add(additions: Map<string, Tree[]>, directory: string, tree: Tree): void {
-  const trees = additions.get(directory);
-  if (trees === undefined) additions.set(directory, [tree]);
-  else trees.push(tree);
 }
 
 /**

@@ -3,13 +3,13 @@
 import { parseCidr, parseIpv4 } from '../../core/net/address.ts';
 import {
   cidrAround,
+  cidrOfOne,
   formatIpCidr,
   type IpCidr,
   ipBits,
   ipCidrContains,
   ipOfBits,
   parseIpv6Cidr,
-  widthOf,
 } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIpv6 } from '../../core/net/ip.ts';
 import { OVERLAY_MARK, UPLINK_MASK, UPLINK_SHIFT } from '../../io/routing/route-marks.ts';
@@ -97,7 +97,7 @@ export function planHostRoutes(
       if (hasNames) {
         gateways.add(gateway);
         routes.push({ ...route, table: REPLY_TABLE });
-        selectors.push({ family: familyOf(gateway), from: only(gateway), table: REPLY_TABLE });
+        selectors.push({ family: familyOf(gateway), from: cidrOfOne(gateway), table: REPLY_TABLE });
       }
       if (holder !== undefined) {
         const own = ownAddressLike(gateway, host);
@@ -138,8 +138,8 @@ function planPublished(
   const selectors: Selector[] = [
     ...sides.map(({ address }) => ({ family: familyOf(address), mark, table: PUBLISHED_TABLE })),
     // A new connection has no source address yet. A reply has one, and so follows the host's routes.
-    { family: 4, from: only(0), ...local },
-    { family: 4, from: only(host.address), ...local },
+    { family: 4, from: cidrOfOne(0), ...local },
+    { family: 4, from: cidrOfOne(host.address), ...local },
     // A program may bind another address, and DNAT rules such as kube-proxy's may lead into a network.
     { family: 4, mark, ...local },
     // No IPv6 rule can match a missing source address.
@@ -155,7 +155,7 @@ function planPublished(
       routes.push({ ...copy, subnet: cidrAround(own, 0), table, metric: ROUTE_METRIC });
     }
     // The host's own address answers a ping to a floating address.
-    for (const origin of [{ input: host.device }, { from: only(own) }]) {
+    for (const origin of [{ input: host.device }, { from: cidrOfOne(own) }]) {
       const selector = { family, ...origin, mark: { value, mask: UPLINK_MASK } };
       const suppressedPrefix = DEFAULT_ROUTE_PREFIX_MAX[family];
       if (isMain) selectors.push({ ...selector, table: MAIN_TABLE, suppressedPrefix });
@@ -190,10 +190,6 @@ function sampleOf({ address }: IpCidr, own: readonly Ip[]): Ip {
 
 function ownAddressLike(ip: Ip, { address, ipv6 }: InterfaceSettings): Ip {
   return isIpv6(ip) && ipv6 !== undefined ? ipv6.address : address;
-}
-
-function only(ip: Ip): IpCidr {
-  return cidrAround(ip, widthOf(ip));
 }
 
 function subnetsOf(

@@ -1,12 +1,11 @@
 // Finds the things outside weft that an overlay's subnet would take from this host.
 
 import {
-  cidrAround,
+  cidrOfOne,
   formatIpCidr,
   type IpCidr,
   ipCidrContains,
   ipCidrsOverlap,
-  widthOf,
 } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpAddress, isIpv6, parseIp } from '../../core/net/ip.ts';
 import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
@@ -84,7 +83,7 @@ export function holdersOf(state: RoutingState, needed: readonly NeededAddress[])
   const near = [
     ...state.addresses.map(({ subnet, device }) => ({ subnet, holder: device })),
     ...[...needed, ...gateways].map(({ address, holder }) => ({
-      subnet: cidrAround(address, widthOf(address)),
+      subnet: cidrOfOne(address),
       holder,
     })),
   ];
