@@ -5,8 +5,8 @@ import { readFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { formatIpv4 } from '../../../src/core/net/address.ts';
 import { PROTO_ICMP } from '../../../src/core/net/packet.ts';
-import { eventually, type LabAgent, startCluster, WEFT } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { eventually, type LabAgent, WEFT } from '../../support/lab/cluster.ts';
+import { canMakeLab, type Lab } from '../../support/lab/lab.ts';
 import {
   HTTP_PORT,
   type PlacedTask,
@@ -15,6 +15,7 @@ import {
   TestClient,
   vipOf,
 } from '../../support/lab/services.ts';
+import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 import {
   type CapturedPacket,
   type CaptureFile,
@@ -117,11 +118,8 @@ test('the CLI shows packets, flows and peer counters', {
   skip: !canMakeLab() && 'needs root',
   timeout: 240_000,
 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const outside = lab.addHost('client');
-  const cluster = await startCluster(lab, 2);
-  const { manager, agents } = cluster;
+  const cluster = await borrowCluster(t);
+  const { lab, manager, agents, outside } = cluster;
   const [, worker] = agents;
   for (const [name, port] of [
     ['app', PUBLISHED],

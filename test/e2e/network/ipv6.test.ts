@@ -1,5 +1,5 @@
 // Tests dual-stack networks over an IPv4 underlay and over an IPv6-only underlay.
-import { test } from 'tap';
+import { type Test, test } from 'tap';
 import { eventually, LabAgent, startCluster } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import {
@@ -14,6 +14,7 @@ import {
   UDP_PORT,
   vipOf,
 } from '../../support/lab/services.ts';
+import { borrowCluster, type ClusterWithClient } from '../../support/lab/shared-cluster.ts';
 
 const PUBLISHED = 8080;
 const PUBLISHED_UDP = 5300;
@@ -45,19 +46,23 @@ function taskNumbers(replies: readonly Reply[]): string[] {
   ).sort();
 }
 
-for (const [underlay, ipv4] of [
-  ['IPv4', true],
-  ['IPv6 alone', false],
+async function startWithoutIpv4(t: Test): Promise<ClusterWithClient> {
+  const lab = new Lab({ ipv4: false });
+  t.teardown(() => lab.close());
+  const outside = lab.addHost('client');
+  return { ...(await startCluster(lab, 2)), outside };
+}
+
+for (const [underlay, clusterFor] of [
+  ['IPv4', borrowCluster],
+  ['IPv6 alone', startWithoutIpv4],
 ] as const) {
   test(`a dual-stack service works over ${underlay}`, {
     skip: SKIP,
     timeout: 240_000,
   }, async (t) => {
-    const lab = new Lab({ ipv4 });
-    t.teardown(() => lab.close());
-    const outside = lab.addHost('client');
-    const cluster = await startCluster(lab, 2);
-    const { manager, agents } = cluster;
+    const cluster = await clusterFor(t);
+    const { lab, manager, agents, outside } = cluster;
     const client = await TestClient.start(lab, outside);
     const pings = (from: string | LabHost, address: string, bytes = 56) =>
       lab.exec(from, ['ping', '-c', '2', '-i', '0.2', '-W', '10', '-s', String(bytes), address]);

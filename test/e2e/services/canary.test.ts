@@ -2,9 +2,10 @@
 import { test } from 'tap';
 import type { Task } from '../../../src/core/docker-api.ts';
 import { DEBIAN_DOCKER, docker } from '../../support/docker/docker-command.ts';
-import { eventually, startCluster } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { eventually } from '../../support/lab/cluster.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
 import { runningTasks, TestClient, tasksOf } from '../../support/lab/services.ts';
+import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 import { createVersionedService } from '../../support/traffic/load.ts';
 
 const REQUESTS = 500;
@@ -13,13 +14,12 @@ test('a canary gets its share of the connections until it continues or rolls bac
   skip: !canMakeLab() && 'needs root',
   timeout: 240_000,
 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const host = lab.addHost('client');
-  const cluster = await startCluster(lab, 1);
-  const { manager } = cluster;
-  const urls = await createVersionedService(cluster, host, { port: 8080, replicas: 1 });
-  const client = await TestClient.start(lab, host);
+  const cluster = await borrowCluster(t);
+  const { lab, manager, outside } = cluster;
+  // One node runs the tasks and takes the requests, so no share depends on the delay of gossip.
+  const service = { port: 8080, replicas: 1, constraint: 'node.role==manager' };
+  const urls = await createVersionedService({ ...cluster, agents: [manager] }, outside, service);
+  const client = await TestClient.start(lab, outside);
   const taskIds = async (): Promise<string[]> =>
     (await tasksOf(cluster, 'web')).map(({ id }) => id);
   /** Sends requests, and returns the share that `version` has answered. */

@@ -1,8 +1,9 @@
 // Autoscaling and rebalancing on two hosts, under requests that must all succeed.
 import { type Test, test } from 'tap';
-import { type Cluster, eventually, startCluster } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { type Cluster, eventually } from '../../support/lab/cluster.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
 import { runningTasks, tasksOf, vipOf } from '../../support/lab/services.ts';
+import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 import { ConcurrentLoad, DELAYING_SERVER } from '../../support/traffic/concurrent-load.ts';
 
 const TIMEOUT_MS = 120_000;
@@ -92,9 +93,7 @@ async function moves(t: Test, cluster: Cluster): Promise<void> {
 }
 
 test('scaling', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const cluster = await startCluster(lab, 2);
+  const cluster = await borrowCluster(t);
   await cluster.manager.api.json('POST', '/networks/create', {
     body: { Name: 'back', Driver: 'overlay' },
   });

@@ -2,9 +2,10 @@
 // Tests the life cycle of a stack of process services on two hosts, from deployment to removal.
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { test } from 'tap';
-import { eventually, startCluster } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { eventually } from '../../support/lab/cluster.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
 import { HTTP_PORT, runningTasks, SERVER_COMMAND, TestClient } from '../../support/lab/services.ts';
+import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 
 const STACK = `
 x-weft-runtime: process
@@ -31,11 +32,8 @@ test('a stack is deployed, updated and removed', {
   skip: !canMakeLab() && 'needs root',
   timeout: 240_000,
 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const outside = lab.addHost('client');
-  const cluster = await startCluster(lab, 2);
-  const { manager, agents } = cluster;
+  const cluster = await borrowCluster(t);
+  const { lab, manager, agents, outside } = cluster;
   const client = await TestClient.start(lab, outside);
   const directory = `${lab.folder}/stack`;
   mkdirSync(directory);

@@ -92,13 +92,20 @@ export async function createVersionedService(
     port,
     replicas,
     network,
-  }: { readonly port: number; readonly replicas: number; readonly network?: string },
+    constraint,
+  }: {
+    readonly port: number;
+    readonly replicas: number;
+    readonly network?: string;
+    readonly constraint?: string;
+  },
 ): Promise<readonly string[]> {
   const { lab, manager, agents } = cluster;
   await manager.weft(
     ...['service', 'create', '--runtime', 'process', '--name', 'web', '--env', 'VERSION=v1'],
     ...['--replicas', String(replicas), '--publish', `${port}:${TARGET}`],
     ...(network === undefined ? [] : ['--network', network]),
+    ...(constraint === undefined ? [] : ['--constraint', constraint]),
     ...['--stop-grace-period', '40s'],
     ...['--update-monitor', '500ms', '--rollback-monitor', '500ms'],
     ...[process.execPath, SERVER, String(TARGET)],
