@@ -91,6 +91,7 @@ const SLOW_FILES = [
  * - `repeats`: patterns of other suites' files, which this suite runs again.
  * - `runs`: `always` for `npm test`, `matrix` for `--matrix`. Other suites run only on request.
  * - `stage`: a stage of `test-plan.mjs`. By default, one file runs at a time.
+ * - `together`: true to run all files in one process, in the order of their paths.
  * - `variants`: environment variables. Each file runs once per entry.
  * - `programs`, `install`: further Debian programs, and a function that installs anything else.
  * - `run`: replaces the runner. Takes the files and the remaining arguments; returns the exit status.
@@ -200,6 +201,13 @@ export const SUITES = {
     ],
     runs: 'always',
     stage: 'serial',
+  },
+  'shared-cluster': {
+    about: 'system tests without faults, which borrow one cluster in turn',
+    files: ['e2e/diagnostics/capture', 'e2e/network/ipv6', 'e2e/services/{canary,scaling,stack}'],
+    runs: 'always',
+    stage: 'parallel',
+    together: true,
   },
   system: {
     about: 'system tests with agents on several hosts',

@@ -95,10 +95,14 @@ export function planPool(suites, durations) {
   };
 }
 
-function ownJobs({ files, variants = [{}], timeoutSeconds }, durations) {
-  return files.flatMap((file) => {
-    const seconds = durations[file] ?? UNRECORDED_SECONDS.other;
-    return variants.map((env) => ({ files: [file], env, timeoutSeconds, seconds }));
+function ownJobs({ files, variants = [{}], timeoutSeconds, together }, durations) {
+  const groups = together && files.length > 0 ? [files] : files.map((file) => [file]);
+  return groups.flatMap((group) => {
+    const seconds = group.reduce(
+      (sum, file) => sum + (durations[file] ?? UNRECORDED_SECONDS.other),
+      0,
+    );
+    return variants.map((env) => ({ files: group, env, timeoutSeconds, seconds }));
   });
 }
 
