@@ -6,6 +6,7 @@ import { availableParallelism, cpus } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
 import { environment, PINNED_NODE, say } from './setup.mjs';
 import { readReport } from './tap-report.mjs';
+import { bundleTestLibraries } from './test-libraries.mjs';
 
 /** Timeout of one test process, in seconds. Only a hanging test reaches this limit. */
 const { TAP_TIMEOUT = '900' } = process.env;
@@ -14,6 +15,7 @@ const GRACE_MS = 30_000;
 /** Time over which the cores must be partly idle before a job starts on the spare lane. */
 const IDLE_WINDOW_MS = 3_000;
 const IDLE_CORES_MIN = 0.5;
+const NODE_FLAGS = [`--import=${import.meta.resolve('./test-preload.mjs')}`];
 
 /**
  * Runs a pool `{ lanes, jobs, stages }`. A job is one process: `{ files, env?, timeoutSeconds? }`.
@@ -25,6 +27,7 @@ const IDLE_CORES_MIN = 0.5;
  * @returns the report of each job
  */
 export async function runPool({ lanes, jobs, stages }) {
+  await bundleTestLibraries();
   const fillers = [...jobs];
   const total = [...stages.flatMap((stage) => stage.jobs), ...jobs].length;
   const reports = [];
@@ -73,7 +76,8 @@ async function runJob({ files, env = {}, timeoutSeconds = Number(TAP_TIMEOUT) },
   const { NODE_OPTIONS: _, ...inherited } = environment();
   const tap = { TAP: '1', TAP_CHILD_ID: '1', TAP_TIMEOUT: String(timeoutSeconds) };
   const startMs = performance.now();
-  const child = spawn(PINNED_NODE, [isSingle ? files[0] : 'scripts/import-tests.mjs'], {
+  const script = isSingle ? files[0] : 'scripts/import-tests.mjs';
+  const child = spawn(PINNED_NODE, [...NODE_FLAGS, script], {
     env: { ...inherited, ...tap, TEST_FILES: files.join(' '), ...env },
     stdio: ['ignore', 'pipe', 'inherit'],
   });

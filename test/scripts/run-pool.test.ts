@@ -77,6 +77,29 @@ test('the closing line counts tests, and every other failure of a file', async (
   }
 });
 
+test('an uncaught error fails the test that caused it, and the next test still runs', async (t) => {
+  const causes = {
+    timer: 'setTimeout(fail)',
+    file: "readFile('package.json', fail)",
+    rejection: 'void delay(0).then(fail)',
+  };
+  for (const [name, cause] of Object.entries(causes)) {
+    const folder = t.testdir({
+      'job.mjs': `
+        import { readFile } from 'node:fs';
+        import { setTimeout as delay } from 'node:timers/promises';
+        import { t } from 'tap';
+        const fail = () => { throw new Error('stray'); };
+        t.test('bad', (t) => { delay(0).then(() => { ${cause}; }); });
+        t.test('good', async (t) => t.pass());
+      `,
+    });
+    const pool = { lanes: 1, jobs: [{ files: [`${folder}/job.mjs`] }], stages: [] };
+    t.strictSame(run(pool, `${folder}/log`), [1, '1 passed, 1 failed'], name);
+    t.match(readFileSync(`${folder}/log`, 'utf8'), /job\.mjs > bad > stray\n/, name);
+  }
+});
+
 test('a file that hangs fails at its timeout', async (t) => {
   const folder = t.testdir({ 'job.mjs': 'setInterval(() => {}, 1_000);' });
   const jobs = [{ files: [`${folder}/job.mjs`], timeoutSeconds: 0.1 }];
