@@ -12,7 +12,10 @@ const folder = mkdtempSync(join(tmpdir(), 'weft-wasm-'));
 try {
   const out = join(folder, 'checksum.wasm');
   const flags = '-O3 --enable simd --runtime stub --importMemory --noExportMemory'.split(' ');
-  execFileSync('node_modules/.bin/asc', [source, ...flags, '-o', out], { stdio: 'inherit' });
+  // Optimizing the compiler's own WebAssembly takes longer than its run. Without source maps, asc
+  // starts itself again.
+  const asc = ['--liftoff-only', '--enable-source-maps', 'node_modules/.bin/asc'];
+  execFileSync(process.execPath, [...asc, source, ...flags, '-o', out], { stdio: 'inherit' });
   const base64 = readFileSync(out).toString('base64');
   const text = `// Made by \`npm run build:wasm\` from checksum-kernel.as.ts: do not edit.
 

@@ -3,6 +3,7 @@
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
 import { runQuickTests, runTests } from './run-tests.mjs';
 import {
   BENCH_PROGRAMS,
@@ -21,6 +22,9 @@ import {
 } from './setup.mjs';
 import { printHelp } from './task-help.mjs';
 import { changedFiles } from './test-plan.mjs';
+
+/** Default number of tsc's type checkers. */
+const CHECKERS_MAX = 4;
 
 const TASKS = {
   demo: (args) => {
@@ -60,8 +64,10 @@ const TASKS = {
  * @param linted - Files and folders to lint.
  */
 async function check(projects, linted) {
+  // Each checker resolves the shared types again, so more of them help only on idle cores.
+  const checkers = String(Math.min(Math.ceil(availableParallelism() / 2), CHECKERS_MAX));
   const commands = [
-    ...projects.map((project) => [`${BIN}/tsc`, '--noEmit', '--project', project]),
+    ...projects.map((project) => [`${BIN}/tsc`, '--noEmit', '--checkers', checkers, '-p', project]),
     [`${BIN}/biome`, 'check', '--error-on-warnings', '--no-errors-on-unmatched', ...linted],
     ['scripts/build-wasm.mjs', '--check'],
     ['scripts/build-bpf.mjs', '--check'],
