@@ -1,6 +1,8 @@
 interface Broadcast {
   readonly name: string;
   readonly bytes: Uint8Array;
+  /** Length of `bytes`. A search that reads it here touches half as much memory. */
+  readonly size: number;
   /** Sequence number of the broadcast, in order of queueing. */
   readonly id: number;
   transmits: number;
@@ -39,11 +41,15 @@ export class BroadcastQueue {
   /** Queues a broadcast. Replaces an older one with the same subject `name`, such as a member. */
   push(name: string, bytes: Uint8Array): void {
     const older = this.#byName.get(name);
-    if (older !== undefined) this.#remove(older);
-    this.#insert({ name, bytes, id: this.#nextId++, transmits: 0 });
+    if (older !== undefined) this.#leaveTier(older);
+    const broadcast = { name, bytes, size: bytes.length, id: this.#nextId++, transmits: 0 };
+    this.#enterTier(broadcast);
+    this.#byName.set(name, broadcast);
     if (this.#byName.size > this.#queueMax) {
       const last = this.#tiers.findLast(({ length }) => length > 0)?.at(-1);
-      if (last !== undefined) this.#remove(last);
+      if (last === undefined) return;
+      this.#leaveTier(last);
+      this.#byName.delete(last.name);
     }
   }
 
@@ -73,58 +79,43 @@ export class BroadcastQueue {
       for (let place = 0; place < tier.length && taken.length < countMax; place++) {
         const broadcast = tier[place];
         if (broadcast === undefined) break;
-        if (broadcast.bytes.length > free) {
-          place = firstOfAtMost(tier, free) - 1;
+        if (broadcast.size > free) {
+          place = placeOf(tier, free, Number.POSITIVE_INFINITY) - 1;
           continue;
         }
-        free -= broadcast.bytes.length + overheadBytes;
+        free -= broadcast.size + overheadBytes;
         taken.push(broadcast);
       }
     }
     for (const broadcast of taken) {
-      this.#remove(broadcast);
+      this.#leaveTier(broadcast);
       broadcast.transmits++;
-      if (broadcast.transmits < transmitsMax) this.#insert(broadcast);
+      if (broadcast.transmits < transmitsMax) this.#enterTier(broadcast);
+      else this.#byName.delete(broadcast.name);
     }
     return taken.map(({ bytes }) => bytes);
   }
 
-  #insert(broadcast: Broadcast): void {
+  #enterTier(broadcast: Broadcast): void {
     while (this.#tiers.length <= broadcast.transmits) this.#tiers.push([]);
     const tier = this.#tiers[broadcast.transmits];
-    tier?.splice(placeOf(tier, broadcast), 0, broadcast);
-    this.#byName.set(broadcast.name, broadcast);
+    tier?.splice(placeOf(tier, broadcast.size, broadcast.id), 0, broadcast);
   }
 
-  #remove(broadcast: Broadcast): void {
+  #leaveTier(broadcast: Broadcast): void {
     const tier = this.#tiers[broadcast.transmits];
-    tier?.splice(placeOf(tier, broadcast), 1);
-    this.#byName.delete(broadcast.name);
+    tier?.splice(placeOf(tier, broadcast.size, broadcast.id), 1);
   }
 }
 
-/** Returns the index at which a broadcast is, or belongs, in its sorted tier. */
-function placeOf(tier: readonly Broadcast[], { bytes, id }: Broadcast): number {
-  return firstThat(
-    tier,
-    (other) =>
-      other.bytes.length < bytes.length || (other.bytes.length === bytes.length && other.id <= id),
-  );
-}
-
-/** Returns the index of the first broadcast that fits in `bytes`, or the tier's length. */
-function firstOfAtMost(tier: readonly Broadcast[], bytes: number): number {
-  return firstThat(tier, (other) => other.bytes.length <= bytes);
-}
-
-/** Finds an index by binary search. `holds` must be false for a prefix and true for the rest. */
-function firstThat(tier: readonly Broadcast[], holds: (other: Broadcast) => boolean): number {
+/** Finds the index at which a broadcast is, or belongs, in its sorted tier. */
+function placeOf(tier: readonly Broadcast[], size: number, id: number): number {
   let low = 0;
   let high = tier.length;
   while (low < high) {
     const middle = (low + high) >> 1;
     const other = tier[middle];
-    if (other !== undefined && holds(other)) high = middle;
+    if (other && (other.size < size || (other.size === size && other.id <= id))) high = middle;
     else low = middle + 1;
   }
   return low;

@@ -348,11 +348,12 @@ export class Gossip {
     return encodeMessage({ kind: 'ack', sequence: ping.sequence });
   }
 
+  /** @param payload - View of the packet. Whatever outlives the call needs a copy. */
   #receiveUser(payload: Uint8Array, from: PeerAddress, now: number): void {
     if (payload[0] === ENDPOINT_MAGIC) this.#sync.receive(payload, from, now);
     else if (payload[0] === DIRECT_MAGIC) {
-      this.#outbox.event({ kind: 'direct', from, payload: payload.subarray(1) });
-    } else this.#serf.receive(payload, now);
+      this.#outbox.event({ kind: 'direct', from, payload: payload.slice(1) });
+    } else this.#serf.receive(payload.slice(), now);
   }
 
   /**

@@ -146,7 +146,8 @@ function sourceFields(source: PingSource | undefined): { [key: string]: MsgpackI
  * Decodes one memberlist message. packet-codec.ts handles compound, compressed and checksummed
  * messages.
  *
- * @param bytes - Message including its type byte. The result's `payload` and `meta` are copies.
+ * @param bytes - Message including its type byte. The result's `meta` is a copy, and a user
+ *   message's `payload` is a view.
  * @param defaultPort - Port for members listed without a port, as in memberlist protocol 1
  *   (`handleAlive`). Without a default, such messages are malformed.
  * @returns the message, or the reason for dropping it
@@ -154,7 +155,7 @@ function sourceFields(source: PingSource | undefined): { [key: string]: MsgpackI
 export function decodeMessage(bytes: Uint8Array, defaultPort = 0): Message | MessageDrop {
   const type = bytes[0];
   if (type === undefined) return 'empty';
-  if (type === MESSAGE_TYPE.user) return { kind: 'user', payload: bytes.slice(1) };
+  if (type === MESSAGE_TYPE.user) return { kind: 'user', payload: bytes.subarray(1) };
   const decode = DECODERS.get(type);
   if (decode === undefined) return MISPLACED.has(type) ? 'unexpected-type' : 'unknown-type';
   const result = decodeMsgpack(bytes, 1);

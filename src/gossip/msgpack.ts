@@ -1,4 +1,4 @@
-import { ByteWriter, utf8Bytes, utf8Text } from './bytes.ts';
+import { ByteWriter, isShortAscii, utf8Bytes, utf8Text } from './bytes.ts';
 
 /**
  * Decoded value in memberlist's MessagePack dialect (hashicorp/go-msgpack with `WriteExt` off). The
@@ -59,7 +59,7 @@ export function writeMsgpack(writer: ByteWriter, value: MsgpackInput): void {
   if (value === null) writer.uint8(0xc0);
   else if (typeof value === 'boolean') writer.uint8(value ? 0xc3 : 0xc2);
   else if (typeof value === 'number') writeNumber(writer, value);
-  else if (typeof value === 'string') writeRaw(writer, utf8Bytes(value));
+  else if (typeof value === 'string') writeText(writer, value);
   else if (value instanceof Uint8Array) writeRaw(writer, value);
   else if (isArray(value)) {
     writeLength(writer, value.length, { fixed: 0x90, fixedMax: 15, wide: 0xdc });
@@ -68,7 +68,7 @@ export function writeMsgpack(writer: ByteWriter, value: MsgpackInput): void {
     const entries = value instanceof Map ? [...value] : Object.entries(value);
     writeLength(writer, entries.length, { fixed: 0x80, fixedMax: 15, wide: 0xde });
     for (const [key, item] of entries) {
-      writeRaw(writer, utf8Bytes(key));
+      writeText(writer, key);
       writeMsgpack(writer, item);
     }
   }
@@ -85,8 +85,17 @@ function isArray(value: object): value is readonly MsgpackInput[] {
   return Array.isArray(value);
 }
 
+const RAW_TYPES = { fixed: 0xa0, fixedMax: 31, wide: 0xda } as const;
+
+function writeText(writer: ByteWriter, text: string): void {
+  if (isShortAscii(text)) {
+    writeLength(writer, text.length, RAW_TYPES);
+    writer.ascii(text);
+  } else writeRaw(writer, utf8Bytes(text));
+}
+
 function writeRaw(writer: ByteWriter, bytes: Uint8Array): void {
-  writeLength(writer, bytes.length, { fixed: 0xa0, fixedMax: 31, wide: 0xda });
+  writeLength(writer, bytes.length, RAW_TYPES);
   writer.bytes(bytes);
 }
 
@@ -138,12 +147,10 @@ class Reader {
   fault: MsgpackFault | undefined;
   offset: number;
   readonly #bytes: Uint8Array;
-  readonly #view: DataView;
   #valuesLeft = MSGPACK_VALUES_MAX;
 
   constructor(bytes: Uint8Array, offset: number) {
     this.#bytes = bytes;
-    this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     this.offset = offset;
   }
 
@@ -182,9 +189,9 @@ class Reader {
   #number(type: number): MsgpackValue {
     switch (type) {
       case 0xca:
-        return this.#at(4, (offset) => this.#view.getFloat32(offset));
+        return this.#at(4, (view) => view.getFloat32(0));
       case 0xcb:
-        return this.#at(8, (offset) => this.#view.getFloat64(offset));
+        return this.#at(8, (view) => view.getFloat64(0));
       case 0xcc:
         return this.#unsigned(1);
       case 0xcd:
@@ -192,15 +199,15 @@ class Reader {
       case 0xce:
         return this.#unsigned(4);
       case 0xcf:
-        return this.#safe(this.#at(8, (offset) => Number(this.#view.getBigUint64(offset))));
+        return this.#safe(this.#at(8, (view) => Number(view.getBigUint64(0))));
       case 0xd0:
-        return this.#at(1, (offset) => this.#view.getInt8(offset));
+        return this.#at(1, (view) => view.getInt8(0));
       case 0xd1:
-        return this.#at(2, (offset) => this.#view.getInt16(offset));
+        return this.#at(2, (view) => view.getInt16(0));
       case 0xd2:
-        return this.#at(4, (offset) => this.#view.getInt32(offset));
+        return this.#at(4, (view) => view.getInt32(0));
       case 0xd3:
-        return this.#safe(this.#at(8, (offset) => Number(this.#view.getBigInt64(offset))));
+        return this.#safe(this.#at(8, (view) => Number(view.getBigInt64(0))));
       default:
         return this.#fail('unsupported-type');
     }
@@ -228,30 +235,43 @@ class Reader {
     if (!this.#has(length * 2)) return this.#fail('truncated');
     const map = new Map<string, MsgpackValue>();
     for (let index = 0; index < length && this.fault === undefined; index++) {
-      const key = this.value(depth + 1);
-      if (this.fault !== undefined) return null;
-      const text = key instanceof Uint8Array ? utf8Text(key) : undefined;
+      const text = this.#key(depth + 1);
       if (text === undefined) return this.#fail('bad-map-key');
       map.set(text, this.value(depth + 1));
     }
     return map;
   }
 
-  #unsigned(size: 1 | 2 | 4): number {
-    return this.#at(size, (offset) => {
-      if (size === 1) return this.#view.getUint8(offset);
-      return size === 2 ? this.#view.getUint16(offset) : this.#view.getUint32(offset);
-    });
+  /** Reads a map's key. A short one needs no view of its bytes, which would cost an allocation. */
+  #key(depth: number): string | undefined {
+    const length = (this.#bytes[this.offset] ?? 0) - RAW_TYPES.fixed;
+    if (
+      length >= 0 &&
+      length <= RAW_TYPES.fixedMax &&
+      this.#valuesLeft > 0 &&
+      this.#has(1 + length)
+    ) {
+      this.#valuesLeft--;
+      this.offset += 1 + length;
+      return utf8Text(this.#bytes, this.offset - length, this.offset);
+    }
+    const key = this.value(depth);
+    return key instanceof Uint8Array ? utf8Text(key) : undefined;
   }
 
-  #at(size: number, read: (offset: number) => number): number {
-    const offset = this.offset;
-    if (!this.#has(size)) {
-      this.#fail('truncated');
-      return 0;
-    }
+  #unsigned(size: 1 | 2 | 4): number {
+    if (!this.#has(size)) return this.#fail('truncated') ?? 0;
+    let value = 0;
+    for (let left: number = size; left > 0; left--)
+      value = value * 256 + (this.#bytes[this.offset++] ?? 0);
+    return value;
+  }
+
+  #at(size: number, read: (view: DataView) => number): number {
+    if (!this.#has(size)) return this.#fail('truncated') ?? 0;
+    const view = new DataView(this.#bytes.buffer, this.#bytes.byteOffset + this.offset, size);
     this.offset += size;
-    return read(offset);
+    return read(view);
   }
 
   #safe(value: number): MsgpackValue {

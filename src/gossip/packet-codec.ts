@@ -1,5 +1,4 @@
 import { viewOf } from '../core/byte-arrays.ts';
-import { ByteWriter } from './bytes.ts';
 import { crc32 } from './checksums.ts';
 import { type CompressionDrop, decompress } from './compression.ts';
 import type { LabelDrop } from './label.ts';
@@ -107,10 +106,17 @@ class PacketDecoder implements DecodedPacket {
 export function encodeCompound(messages: readonly Uint8Array[]): Uint8Array {
   const [only] = messages;
   if (only !== undefined && messages.length === 1) return only;
-  const writer = new ByteWriter().uint8(MESSAGE_TYPE.compound).uint8(messages.length);
-  for (const message of messages) writer.uint16(message.length);
-  for (const message of messages) writer.bytes(message);
-  return writer.finish();
+  let offset = COMPOUND_HEADER_BYTES + messages.length * COMPOUND_ENTRY_BYTES;
+  const bytes = new Uint8Array(messages.reduce((sum, { length }) => sum + length, offset));
+  bytes[0] = MESSAGE_TYPE.compound;
+  bytes[1] = messages.length;
+  const view = viewOf(bytes);
+  for (const [index, message] of messages.entries()) {
+    view.setUint16(COMPOUND_HEADER_BYTES + index * COMPOUND_ENTRY_BYTES, message.length);
+    bytes.set(message, offset);
+    offset += message.length;
+  }
+  return bytes;
 }
 
 /** Prepends a CRC header, which receivers verify from memberlist protocol 5 on. */

@@ -186,6 +186,11 @@ export class EndpointRecord {
     if (this.#recent.length >= 2 * RECENT_MAX) this.#recent = this.#recent.slice(-RECENT_MAX);
   }
 
+  /** Checks whether a delta of the same generation certainly has nothing new. */
+  covers(delta: Delta): boolean {
+    return delta.version <= this.#version && !delta.full;
+  }
+
   /**
    * Merges received endpoint changes, which must have the same generation as this record. Changes
    * may arrive in any order, because each endpoint carries its version.
@@ -194,7 +199,7 @@ export class EndpointRecord {
    */
   apply(delta: Delta, nowMs: number, touched: Map<string, EntryContent>): ApplyResult {
     const known = this.version;
-    if (delta.version <= known && !delta.full) return 'stale';
+    if (this.covers(delta)) return 'stale';
     if (!this.#hasRoomFor(delta)) return 'full';
     for (const entry of delta.entries) {
       const held = this.#entries.get(entry.key);

@@ -143,6 +143,8 @@ export class EndpointTable {
     const known = this.#store.get(delta.node);
     if (known !== undefined && delta.generation < known.generation) return NOTHING_NEW;
     if (this.#store.bytes + deltaBytes(delta) > TABLE_BYTES_MAX) return NO_ROOM;
+    // Most broadcasts are repetitions.
+    if (delta.generation === known?.generation && known.covers(delta)) return NOTHING_NEW;
     const touched = new Map<string, EntryContent>();
     let record = known;
     if (known === undefined || delta.generation > known.generation) {

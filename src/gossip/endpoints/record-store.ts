@@ -71,7 +71,8 @@ export class RecordStore {
   /** Returns the records in the leaves [`first`, `last`), even those of non-live nodes. */
   inLeaves(first: number, last: number): EndpointRecord[] {
     const found: EndpointRecord[] = [];
-    for (const [slot, leaf] of this.#leaves.entries()) {
+    for (let slot = 0; slot < this.#leaves.length; slot++) {
+      const leaf = this.#leaves[slot] ?? -1;
       const record = leaf >= first && leaf < last ? this.#records[slot] : undefined;
       if (record !== undefined) found.push(record);
     }

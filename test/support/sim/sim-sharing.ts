@@ -44,9 +44,11 @@ function isSame(a: Member, b: Member): boolean {
 }
 
 function listOf<Item>(lists: Map<string, Item[]>, name: string): Item[] {
-  const known = lists.get(name) ?? [];
-  lists.set(name, known);
-  return known;
+  const known = lists.get(name);
+  if (known !== undefined) return known;
+  const created: Item[] = [];
+  lists.set(name, created);
+  return created;
 }
 
 function remember<Item>(list: Item[], item: Item): void {
