@@ -127,9 +127,10 @@ export function allocateSubnet(
       ? findSubnet(request.pools, occupied, space.subnetShare ?? 0)
       : checkSubnet(parseSubnet(request.subnet), occupied);
   const subnet = formatIpCidr(cidr);
-  const subnets = [...space.subnets, [subnet, request.networkId] as const].sort(([a], [b]) =>
-    compareIpCidrs(parseIpCidr(a), parseIpCidr(b)),
-  );
+  const subnets = [...space.subnets, [subnet, request.networkId] as const]
+    .map((entry) => ({ entry, cidr: parseIpCidr(entry[0]) }))
+    .sort((a, b) => compareIpCidrs(a.cidr, b.cidr))
+    .map(({ entry }) => entry);
   return { space: { ...space, subnets }, subnet };
 }
 

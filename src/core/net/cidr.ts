@@ -1,6 +1,14 @@
-import { Address6 } from 'ip-address';
 import { formatCidr, type Ipv4Cidr, parseCidr } from './address.ts';
-import { formatIp, type Ip, type Ipv6, isIpv6, parseIp, parseIpv6 } from './ip.ts';
+import {
+  formatIp,
+  type Ip,
+  type Ipv6,
+  ipv6Bits,
+  ipv6OfWords,
+  isIpv6,
+  parseIp,
+  parseIpv6,
+} from './ip.ts';
 
 /** IPv6 subnet. The host bits of `address` are zero. */
 export interface Ipv6Cidr {
@@ -27,7 +35,7 @@ export function widthOf(ip: Ip): 32 | 128 {
 
 /** Converts `ip` to an unsigned integer whose most significant byte is the first octet. */
 export function ipBits(ip: Ip): bigint {
-  return isIpv6(ip) ? new Address6(ip).bigInt() : BigInt(ip);
+  return isIpv6(ip) ? ipv6Bits(ip) : BigInt(ip);
 }
 
 /** Converts an integer to an address in the family of `like`, or throws a RangeError. */
@@ -36,7 +44,8 @@ export function ipOfBits(bits: bigint, like: Ip): Ip {
   if (bits < 0n || bits >> BigInt(widthOf(like)) !== 0n) {
     throw new RangeError(`Cannot make an address of ${bits}: expected ${widthOf(like)} bits`);
   }
-  return isIpv6(like) ? parseIpv6(Address6.fromBigInt(bits).correctForm()) : Number(bits);
+  if (!isIpv6(like)) return Number(bits);
+  return ipv6OfWords([96n, 64n, 32n, 0n].map((shift) => Number((bits >> shift) & 0xffff_ffffn)));
 }
 
 /** Builds a subnet from an integer base address, in the family of `like`. */
@@ -83,8 +92,10 @@ export function parseIpv6Cidr(text: string): Ipv6Cidr {
   }
   const address = parseIpv6(addressText);
   const hostBits = BigInt(128 - prefix);
-  const network = ipOfBits((ipBits(address) >> hostBits) << hostBits, address);
-  if (network !== address) {
+  const bits = ipBits(address);
+  const networkBits = (bits >> hostBits) << hostBits;
+  if (networkBits !== bits) {
+    const network = ipOfBits(networkBits, address);
     throw new RangeError(
       `Cannot use ${text} as a subnet: host bits are set, did you mean ${network}/${prefix}?`,
     );

@@ -29,6 +29,14 @@ export function parseIpv6(text: string): Ipv6 {
   );
 }
 
+/** Converts an address to an unsigned integer. The canonical form needs no validating parser. */
+export function ipv6Bits(ip: Ipv6): bigint {
+  const [head = '', tail = ''] = ip
+    .split('::')
+    .map((part) => part.split(':').reduce((hex, group) => hex + group.padStart(4, '0'), ''));
+  return BigInt(`0x${head}${tail.padStart(2 * IPV6_BYTES - head.length, '0')}`);
+}
+
 /** @throws {RangeError} if `text` is not an IP address */
 export function parseIp(text: string): Ip {
   return text.includes(':') ? parseIpv6(text) : parseIpv4(text);
@@ -64,7 +72,7 @@ export function formatHostPort(host: string, port: number): string {
  */
 export function ipWords(ip: Ip): readonly [number, number, number, number] {
   if (!isIpv6(ip)) return [0, 0, IPV4_MAPPED_WORD, ip | 0];
-  const bits = new Address6(ip).bigInt();
+  const bits = ipv6Bits(ip);
   const word = (shift: bigint): number => Number((bits >> shift) & 0xffff_ffffn) | 0;
   return [word(96n), word(64n), word(32n), word(0n)];
 }
@@ -72,8 +80,22 @@ export function ipWords(ip: Ip): readonly [number, number, number, number] {
 /** Builds an address from four 32-bit words. Reverses {@link ipWords}. */
 export function ipFromWords(w0: number, w1: number, w2: number, w3: number): Ip {
   if (w0 === 0 && w1 === 0 && w2 === IPV4_MAPPED_WORD) return w3 >>> 0;
-  const groups = [w0, w1, w2, w3].flatMap((word) => [word >>> 16, word & 0xffff]);
-  return parseIpv6(groups.map((group) => group.toString(16)).join(':'));
+  return ipv6OfWords([w0, w1, w2, w3]);
+}
+
+/** Formats four 32-bit words. The first of the longest runs of zeros becomes `::` (RFC 5952). */
+export function ipv6OfWords(words: readonly number[]): Ipv6 {
+  const groups: string[] = [];
+  for (const word of words) groups.push((word >>> 16).toString(16), (word & 0xffff).toString(16));
+  let run = 0;
+  let longest = 0;
+  let end = 0;
+  for (const [index, group] of groups.entries()) {
+    run = group === '0' ? run + 1 : 0;
+    if (run > longest) [longest, end] = [run, index + 1];
+  }
+  if (longest < 2) return groups.join(':') as Ipv6;
+  return `${groups.slice(0, end - longest).join(':')}::${groups.slice(end).join(':')}` as Ipv6;
 }
 
 /** Writes `ip` as 16 bytes at `offset`. An IPv4 address takes its IPv4-mapped form. */

@@ -5,6 +5,8 @@ import {
   formatIp,
   formatIpPort,
   ipFromWords,
+  ipv6Bits,
+  ipv6OfWords,
   ipWords,
   isIpv6,
   parseIp,
@@ -68,4 +70,17 @@ test('an IP address survives conversion to 32-bit words, bytes and text', async 
     }),
     { numRuns: 200 },
   );
+});
+
+test('words and bits give the canonical text of the parser, for every pattern of zeros', async (t) => {
+  const wrong: string[] = [];
+  for (let pattern = 0; pattern < 256; pattern++) {
+    const groups = [1, 0xffff, 0xa0, 0x8000, 0xf00, 0x10, 0xabcd, 7].map((group, at) =>
+      ((pattern >> at) & 1 ? group : 0).toString(16).padStart(4, '0'),
+    );
+    const ip = parseIpv6(groups.join(':'));
+    const isRight = ipv6Bits(ip) === BigInt(`0x${groups.join('')}`);
+    if (!isRight || ipv6OfWords(ipWords(ip)) !== ip) wrong.push(ip);
+  }
+  t.same(wrong, []);
 });
