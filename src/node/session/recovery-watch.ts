@@ -67,7 +67,8 @@ export class RecoveryWatch {
 
   /** Starts verifying an announcement. Undefined means that it or its node is gone. */
   receiveAnnouncement(nodeId: string, announced: Json | undefined): void {
-    const side = recoveredSideSchema.safeParse(announced).data;
+    const side =
+      announced === undefined ? undefined : recoveredSideSchema.safeParse(announced).data;
     if (side === undefined) this.#announced.delete(nodeId);
     else this.#announced.set(nodeId, side);
     if (!this.#isAsking) void this.#confirm();

@@ -218,8 +218,13 @@ export function withSchemaCase(schema: z.core.$ZodType, value: unknown): unknown
   return renameFields(def.shape as z.core.$ZodShape, value);
 }
 
+/** Field names of each shape, by their lower case. The map is BOUNDED by the schemas. */
+const NAMES: WeakMap<z.core.$ZodShape, ReadonlyMap<string, string>> = new WeakMap();
+
 function renameFields(shape: z.core.$ZodShape, value: object): unknown {
-  const names = new Map(Object.keys(shape).map((name) => [name.toLowerCase(), name]));
+  const names =
+    NAMES.get(shape) ?? new Map(Object.keys(shape).map((name) => [name.toLowerCase(), name]));
+  NAMES.set(shape, names);
   const renamed = new Map<string, unknown>(); // BOUNDED by the size of the request body.
   for (const [given, item] of Object.entries(value)) {
     const known = names.get(given.toLowerCase());
