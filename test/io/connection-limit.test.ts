@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import { connect as connectTls } from 'node:tls';
+import { connect as connectTls, createSecureContext } from 'node:tls';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { parseIpv4 } from '../../src/core/net/address.ts';
@@ -115,7 +115,9 @@ async function tlsPort(t: Test, of: 'manager' | 'gossip', isNode: boolean): Prom
   const port = of === 'manager' ? server.port : await gossipPort(t, acceptor.accept);
   t.teardown(() => Promise.all([server.close(), acceptor.close()]));
   const { certificate: cert, key } = await identityFrom(root);
-  const options = { host: HOST, port, rejectUnauthorized: false, ...(isNode && { cert, key }) };
+  // One context and a classical key exchange keep a thousand handshakes cheap.
+  const secureContext = createSecureContext({ ecdhCurve: 'X25519', ...(isNode && { cert, key }) });
+  const options = { host: HOST, port, rejectUnauthorized: false, secureContext };
   return async () => {
     const socket = await opened(connectTls(options), 'secureConnect');
     // Before its first request, a connection also has Node's timeout for headers, in real time.

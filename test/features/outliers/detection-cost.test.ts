@@ -60,6 +60,8 @@ interface Entry {
   readonly view: EndpointIndex;
   readonly outliers: Outliers;
   choice: BackendChoice;
+  /** Backends of `choice`, which differ from {@link BACKENDS} only by their ejection. */
+  backends: readonly { readonly id: string; readonly ejected?: boolean }[];
 }
 
 interface Request {
@@ -107,6 +109,7 @@ class Simulation {
       view,
       outliers: this.#startNode(view, isOn),
       choice,
+      backends: BACKENDS,
     }));
     this.#entries = nodes.slice(0, -1);
   }
@@ -168,7 +171,9 @@ class Simulation {
     const service = { scope: 1, vip: 2, gateway: 1, backends: BACKENDS };
     const { backends } = view.ejections.mark(service, 's', view.ofService('s'), view.self);
     if (backends.some(({ ejected }) => ejected)) this.avoidedMs = this.nowMs;
-    entry.choice = new BackendChoice(backends, [], 0, [entry.choice]);
+    const isSame = backends.every(({ ejected }, at) => ejected === entry.backends[at]?.ejected);
+    if (!isSame) entry.choice = new BackendChoice(backends, [], 0, [entry.choice]);
+    entry.backends = backends;
   }
 
   #condition(at: number): Condition {

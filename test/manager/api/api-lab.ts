@@ -187,6 +187,7 @@ export class ApiLab {
   /** Routes of the manager and the agent, in the form `GET /nodes/{id}`. */
   readonly routes: readonly string[];
   readonly #fetch: (request: Request) => Response | Promise<Response>;
+  #dump: { readonly revision: number; readonly text: string } | undefined;
 
   private constructor(
     document: ApiDocument,
@@ -253,8 +254,16 @@ export class ApiLab {
 
   /** Returns all keys and values of the cluster store as JSON. */
   async everything(): Promise<string> {
-    const { entries } = await this.lab.store.list('');
-    return JSON.stringify(entries.map(({ key, value }) => [key, value]));
+    // Every write raises the revision, which a list of no keys reports cheaply.
+    const { revision } = await this.lab.store.list('\0');
+    if (revision !== this.#dump?.revision) {
+      const { entries, revision } = await this.lab.store.list('');
+      this.#dump = {
+        revision,
+        text: JSON.stringify(entries.map(({ key, value }) => [key, value])),
+      };
+    }
+    return this.#dump.text;
   }
 
   stop(): void {

@@ -5,7 +5,7 @@
 import { setImmediate } from 'node:timers/promises';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import type { StoreEntry } from '../../../src/core/store.ts';
+import type { Json, StoreEntry } from '../../../src/core/store.ts';
 import { MemoryStore } from '../../../src/io/store/memory.ts';
 import { systemScope } from '../../../src/io/system.ts';
 import { claimAddress, claimNetwork } from '../../../src/manager/objects/addresses.ts';
@@ -86,6 +86,14 @@ class Side {
   }
 }
 
+const GOSSIPED = new WeakMap<object, Json>();
+
+/** Returns an immutable value as it arrives by gossip. */
+function gossiped(value: object): Json | undefined {
+  if (!GOSSIPED.has(value)) GOSSIPED.set(value, JSON.parse(JSON.stringify(value)));
+  return GOSSIPED.get(value);
+}
+
 /** Modeled host. `side` is the cluster that the host manages, if any. */
 interface Host {
   readonly id: string;
@@ -156,10 +164,7 @@ class Model {
         for (const other of this.hosts) {
           if (other === host) continue;
           const { followed } = this.#reaches(host, other) ? other.watch : {};
-          host.watch.receiveAnnouncement(
-            other.id,
-            followed && JSON.parse(JSON.stringify(followed)),
-          );
+          host.watch.receiveAnnouncement(other.id, followed && gossiped(followed));
         }
       }
       await setImmediate();

@@ -14,7 +14,7 @@ import type {
   TaskStatusReport,
 } from '../../../src/protocol/session-protocol.ts';
 import { fakeChain } from './fake-certificates.ts';
-import { type Answer, type ManagerLab, settle } from './manager-lab.ts';
+import { type Answer, jsonBody, type ManagerLab, settle } from './manager-lab.ts';
 
 /** Function that returns the states that a simulated agent reports for a newly assigned task. */
 export type Behaviour = (task: TaskAssignment) => readonly TaskState[];
@@ -121,7 +121,7 @@ export class FakeAgent {
   }
 
   async request(method: string, path: string, body?: unknown): Promise<Response> {
-    const init = body === undefined ? {} : { body: JSON.stringify(body) };
+    const init = jsonBody(body);
     const { peer } = this;
     return await this.lab.manager.sessionApi.request(path, { method, ...init }, { peer });
   }

@@ -62,6 +62,13 @@ export async function settle(): Promise<void> {
   for (let turn = 0; turn < 5; turn += 1) await setImmediate();
 }
 
+/** Returns a request's JSON body. As on the wire it has a length, which spares the server a copy. */
+export function jsonBody(value: unknown, headers: Record<string, string> = {}): RequestInit {
+  if (value === undefined) return {};
+  const body = JSON.stringify(value);
+  return { body, headers: { ...headers, 'content-length': String(Buffer.byteLength(body)) } };
+}
+
 /** Creates a seeded random generator (mulberry32). The same seed reproduces the same run. */
 export function seededRandom(seed: number): Random {
   let state = seed >>> 0;
@@ -188,8 +195,7 @@ export class ManagerLab {
   }
 
   async call(method: string, path: string, body?: unknown): Promise<Answer> {
-    const headers = { 'content-type': 'application/json' };
-    const init = body === undefined ? { method } : { method, headers, body: JSON.stringify(body) };
+    const init = { method, ...jsonBody(body, { 'content-type': 'application/json' }) };
     const response = await this.manager.api.request(path, init);
     const text = await response.text();
     return { status: response.status, body: text === '' ? undefined : JSON.parse(text) };

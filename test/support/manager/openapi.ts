@@ -59,6 +59,7 @@ export class ApiDocument {
   readonly #document: Schema;
   readonly #ajv: Ajv2020;
   readonly #validators: Map<Schema, ValidateFunction> = new Map();
+  readonly #resolved: WeakMap<Schema, Schema> = new WeakMap();
 
   private constructor(document: Schema) {
     this.#document = document;
@@ -84,6 +85,12 @@ export class ApiDocument {
 
   /** Resolves a schema's `$ref` and merges its `allOf` and `anyOf` parts into one schema. */
   resolve(schema: Schema): Schema {
+    const resolved = this.#resolved.get(schema) ?? this.#merge(schema);
+    this.#resolved.set(schema, resolved);
+    return resolved;
+  }
+
+  #merge(schema: Schema): Schema {
     if (typeof schema.$ref === 'string') {
       const { $ref, ...beside } = schema;
       return { ...this.resolve(this.#at($ref)), ...beside };
