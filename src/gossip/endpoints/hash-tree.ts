@@ -89,6 +89,6 @@ function addAt(sums: Uint32Array, index: number, high: number, low: number): voi
 function encodeSums(words: Uint32Array): Uint8Array {
   const bytes = new Uint8Array(words.length * 4);
   const view = viewOf(bytes);
-  for (const [index, word] of words.entries()) view.setUint32(index * 4, word);
+  for (let index = 0; index < words.length; index++) view.setUint32(index * 4, words[index] ?? 0);
   return bytes;
 }
