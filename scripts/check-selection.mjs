@@ -33,8 +33,8 @@ const unselected = FOLDERS.filter((folder) => existsSync(folder))
 const problems = unselected.map(
   (file) => `${file}: no suite runs this test: expected the name test/**/*.test.ts`,
 );
-for (const [name, { files = [], repeats = [] }] of Object.entries(SUITES)) {
-  for (const pattern of expand([...files, ...repeats])) {
+for (const [name, { files = [], repeats = [], shares = [] }] of Object.entries(SUITES)) {
+  for (const pattern of expand([...files, ...repeats, ...shares])) {
     if (matching(tests, [pattern]).length > 0) continue;
     problems.push(`scripts/suites.mjs: ${name} names ${pattern}: expected a matching test file`);
   }

@@ -1,9 +1,10 @@
 // Runs test files in parallel processes. Unlike the `tap` command, it loads no coverage or mock
 // modules, and can run several files in one process.
-import { spawn } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { availableParallelism, cpus } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
+import { pathToFileURL } from 'node:url';
 import { environment, PINNED_NODE, say } from './setup.mjs';
 import { readReport } from './tap-report.mjs';
 import { bundleTestLibraries } from './test-libraries.mjs';
@@ -15,6 +16,8 @@ const GRACE_MS = 30_000;
 /** Time over which the cores must be partly idle before a job starts on the spare lane. */
 const IDLE_WINDOW_MS = 3_000;
 const IDLE_CORES_MIN = 0.5;
+/** Number of jobs from which {@link precompile} saves more time than it takes. */
+const PRECOMPILED_JOBS_MIN = 50;
 const NODE_FLAGS = [`--import=${import.meta.resolve('./test-preload.mjs')}`];
 
 /**
@@ -29,7 +32,9 @@ const NODE_FLAGS = [`--import=${import.meta.resolve('./test-preload.mjs')}`];
 export async function runPool({ lanes, jobs, stages }) {
   await bundleTestLibraries();
   const fillers = [...jobs];
-  const total = [...stages.flatMap((stage) => stage.jobs), ...jobs].length;
+  const all = [...stages.flatMap((stage) => stage.jobs), ...jobs];
+  const total = all.length;
+  if (total >= PRECOMPILED_JOBS_MIN) precompile(all.flatMap(({ files }) => files));
   const reports = [];
   const running = new Set();
   const start = (job, ...sets) => {
@@ -55,6 +60,18 @@ export async function runPool({ lanes, jobs, stages }) {
   }
   await Promise.all(running);
   return reports;
+}
+
+/**
+ * Fills the compile cache, so that no job of a fresh checkout must load Node's type stripper. The
+ * import of a missing name makes Node stop after it has compiled all modules, and before it runs any.
+ */
+function precompile(files) {
+  const imports = files.map((file) => `import '${pathToFileURL(file)}';`);
+  spawnSync(PINNED_NODE, [...NODE_FLAGS, '--input-type=module'], {
+    input: ["import { missing } from 'node:os';", ...imports].join('\n'),
+    env: environment(),
+  });
 }
 
 /** Watches the cores for a while. Returns 1 if they have room for another job, and otherwise 0. */

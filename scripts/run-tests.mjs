@@ -18,7 +18,7 @@ export async function runTests(args) {
   if (!isRoot) say('not root: tests that need network namespaces are skipped');
   else if (!complete) return 1;
   const ready = suites.filter(install);
-  if (ready.some(({ stage }) => stage !== 'shared' && stage !== 'filler')) {
+  if (ready.some(({ stage }) => stage !== 'filler')) {
     process.env.WEFT_PROGRAM = await bundleWeft();
   }
   const custom = ready.find(({ run }) => run !== undefined);

@@ -89,6 +89,8 @@ const SLOW_FILES = [
  *
  * - `files`: patterns of the suite's own files. A file belongs to the first suite that matches.
  * - `repeats`: patterns of other suites' files, which this suite runs again.
+ * - `shares`: patterns of files that may share a process. They must leave no global state behind.
+ * - `sharedSeconds`: target duration of such a process, which loads and optimizes its modules once.
  * - `runs`: `always` for `npm test`, `matrix` for `--matrix`. Other suites run only on request.
  * - `stage`: a stage of `test-plan.mjs`. By default, one file runs at a time.
  * - `together`: true to run all files in one process, in the order of their paths.
@@ -218,14 +220,23 @@ export const SUITES = {
   slow: {
     about: 'unit tests that need root, their own process or more than about a second',
     files: SLOW_FILES,
+    shares: [
+      'cli/{access-paths,concurrent-changes,cluster/*,spec/*,stack/*}',
+      'cli/service/{canary,rule-progress,scaling-commands,service,service-wait}',
+      'manager/{events,api/api-swarm,objects/*,orchestration/*,scaling/*,spec/*}',
+      'stack/*',
+    ],
+    sharedSeconds: 60,
     runs: 'always',
     stage: 'filler',
   },
   quick: {
     about: 'all other unit tests; several files share a process',
     files: ['*'],
+    shares: ['*'],
+    sharedSeconds: 12,
     runs: 'always',
-    stage: 'shared',
+    stage: 'filler',
   },
 };
 

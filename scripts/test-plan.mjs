@@ -5,8 +5,6 @@ import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
 import { SUITES } from './suites.mjs';
 
-/** Target duration of a process that quick files share. Most of them are shorter than its start. */
-const SHARED_SECONDS = 12;
 /** Assumed duration of a file without a record. A new system test thus starts early. */
 const UNRECORDED_SECONDS = { shared: 0.5, other: 120 };
 /** Maximum number of cores in use. Each system test runs several agents, which need memory. */
@@ -76,14 +74,14 @@ export function changedFiles() {
  */
 export function planPool(suites, durations) {
   const cores = Math.min(availableParallelism(), CORES_MAX);
-  const jobsOf = (...stages) =>
+  const jobsOf = (stage) =>
     suites
-      .filter(({ stage }) => stages.includes(stage))
-      .flatMap((suite) => (suite.stage === 'shared' ? sharedJobs : ownJobs)(suite, durations))
+      .filter((suite) => suite.stage === stage)
+      .flatMap((suite) => [...ownJobs(suite, durations), ...sharedJobs(suite, durations)])
       .sort((a, b) => b.seconds - a.seconds);
   return {
     lanes: cores,
-    jobs: jobsOf('filler', 'shared'),
+    jobs: jobsOf('filler'),
     stages: [
       { concurrency: 1, lanes: cores, jobs: jobsOf('serial') },
       // System tests spend a third of their time waiting for agents.
@@ -95,8 +93,10 @@ export function planPool(suites, durations) {
   };
 }
 
-function ownJobs({ files, variants = [{}], timeoutSeconds, together }, durations) {
-  const groups = together && files.length > 0 ? [files] : files.map((file) => [file]);
+function ownJobs({ files, shares, variants = [{}], timeoutSeconds, together }, durations) {
+  const shared = matching(files, shares);
+  const own = files.filter((file) => !shared.includes(file));
+  const groups = together && own.length > 0 ? [own] : own.map((file) => [file]);
   return groups.flatMap((group) => {
     const seconds = group.reduce(
       (sum, file) => sum + (durations[file] ?? UNRECORDED_SECONDS.other),
@@ -107,10 +107,10 @@ function ownJobs({ files, variants = [{}], timeoutSeconds, together }, durations
 }
 
 /** Groups neighboring files, because they load the same modules. */
-function sharedJobs({ files }, durations) {
+function sharedJobs({ files, shares, sharedSeconds }, durations) {
   const jobs = [];
-  for (const file of files) {
-    if (!(jobs.at(-1)?.seconds < SHARED_SECONDS)) jobs.push({ files: [], seconds: 0 });
+  for (const file of matching(files, shares)) {
+    if (!(jobs.at(-1)?.seconds < sharedSeconds)) jobs.push({ files: [], seconds: 0 });
     jobs.at(-1).files.push(file);
     jobs.at(-1).seconds += durations[file] ?? UNRECORDED_SECONDS.shared;
   }
