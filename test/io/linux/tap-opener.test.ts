@@ -10,6 +10,8 @@ test('TapOpener’s single thread serves concurrent requests, exits when idle, a
   const watch = (worker: Worker) => void exits.push(once(worker, 'exit'));
   process.on('worker', watch);
   t.teardown(() => process.off('worker', watch));
+  const alive = setInterval(() => {}, 60_000); // An idle thread would not keep this process alive.
+  t.teardown(() => clearInterval(alive));
   const opener = new TapOpener(undefined, 1);
   t.teardown(() => opener.close());
   await Promise.all([
