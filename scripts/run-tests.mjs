@@ -18,7 +18,7 @@ export async function runTests(args) {
   if (!isRoot) say('not root: tests that need network namespaces are skipped');
   else if (!complete) return 1;
   const ready = suites.filter(install);
-  if (ready.some(({ stage }) => stage !== 'filler')) {
+  if (ready.some(({ name }) => name !== 'quick' && name !== 'slow')) {
     process.env.WEFT_PROGRAM = await bundleWeft();
   }
   const custom = ready.find(({ run }) => run !== undefined);
@@ -64,6 +64,10 @@ function selectSuites(args, isRoot) {
   });
   if (named.length === 1 && named[0].run !== undefined) return { suites: named, rest };
 
+  const flag = rest.find((arg) => arg.startsWith('-'));
+  if (flag !== undefined) {
+    throw new Error(`Cannot use ${flag}: expected --suite NAME, --matrix, --record or test files`);
+  }
   const files = rest.map((file) => relative('.', file));
   const isMatrix = isRoot && args.includes('--matrix');
   const isSelected = ({ name, runs, own }) => {

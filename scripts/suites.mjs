@@ -103,7 +103,7 @@ export const SUITES = {
     about: 'a smoke test of both packet paths under Linux 6.1, in a VM',
     files: ['e2e/network/kernels'],
     runs: 'matrix',
-    stage: 'machine',
+    stage: 'filler',
     timeoutSeconds: 3_600,
   },
   kernels: {

@@ -67,8 +67,8 @@ export function changedFiles() {
 }
 
 /**
- * Plans the run of suites. System tests form the stages, and unit tests fill the lanes that those
- * leave idle. Long jobs start first, so that each stage ends with short ones.
+ * Plans the run of suites. System tests form the stages, and the VM and unit tests fill the lanes that
+ * those leave idle. Long jobs start first, so that each stage ends with short ones.
  *
  * @param durations - Seconds by file.
  */
@@ -86,8 +86,6 @@ export function planPool(suites, durations) {
       { concurrency: 1, lanes: cores, jobs: jobsOf('serial') },
       // System tests spend a third of their time waiting for agents.
       { lanes: Math.ceil(cores * 1.5), jobs: jobsOf('parallel') },
-      // The VM leaves much of a core idle.
-      { concurrency: 1, lanes: 2, jobs: jobsOf('machine') },
       { concurrency: 1, lanes: 1, jobs: jobsOf(undefined) },
     ],
   };
