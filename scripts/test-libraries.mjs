@@ -2,6 +2,7 @@
 // longer to load than most test files take to run. `test-preload.mjs` redirects imports to them.
 import { mkdirSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { pathToFileURL } from 'node:url';
 
 const ROOT = dirname(import.meta.dirname);
 /** Output folder. tap omits the frames of any folder `node_modules/@tapjs` from a stack. */
@@ -20,6 +21,10 @@ const LEAN_TAP = {
     build.onResolve({ filter: /^(node:)?async_hooks$/ }, ({ importer }) =>
       /\/(@tapjs\/core|async-hook-domain)\//.test(importer) ? { path: ASYNC_HOOKS } : undefined,
     );
+    // `t.spawn` passes the child a loader that lies beside this module.
+    build.onLoad({ filter: /\/processinfo\/dist\/esm\/get-import-meta-url\.js$/ }, ({ path }) => ({
+      contents: `export const getImportMetaURL = (to) => new URL(to, "${pathToFileURL(path)}").href;`,
+    }));
     build.onLoad({ filter: /\/tcompare\/dist\/esm\/react-element-to-jsx-string\.js$/ }, () => ({
       contents:
         "export default (...args) => require('react-element-to-jsx-string').default(...args);",
