@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import {
   type Cluster,
@@ -30,6 +31,11 @@ const SETTLE_MS = 10_000;
  * log, so a late scan would miss lines.
  */
 const LOG_SCAN_INTERVAL_MS = 2_000;
+
+/** UDP echo server on port 7. Perl starts within milliseconds, which hardly adds to a figure. */
+const ECHO =
+  'use Socket; socket S, AF_INET, SOCK_DGRAM, 0; bind S, sockaddr_in 7, INADDR_ANY; send S, "!", 0, $_ while $_ = recv S, $data, 9, 0';
+const TASK_COMMANDS = { client: ['sleep', 'infinity'], probe: ['perl', '-e', ECHO] };
 
 /** Names of the rows that {@link gossipLabRows} yields. */
 export const gossipLabRowNames: readonly string[] = [
@@ -94,11 +100,11 @@ async function build(lab: Lab): Promise<Sides> {
   await untilAlive(weft);
   await weft.manager.weft('network', 'create', 'app');
   for (const { host } of weft.agents) {
-    for (const kind of ['client', 'probe']) {
+    for (const [kind, command] of Object.entries(TASK_COMMANDS)) {
       await weft.manager.weft(
         ...['service', 'create', '-d', '--name', `${kind}-${host.name}`, '--network', 'app'],
         ...['--runtime', 'process', '--restart-delay', '1s'],
-        ...['--constraint', `node.hostname==${host.name}`, 'sleep', 'infinity'],
+        ...['--constraint', `node.hostname==${host.name}`, ...command],
       );
     }
   }
@@ -202,6 +208,16 @@ async function partitionHeal(sides: Sides, { runs }: BenchOptions): Promise<Row[
   return [row(`partition-heal-${NODES}`, 'ms', ours, SERF, theirs)];
 }
 
+/** Waits for a node's probe task. The manager may still list the one that the last run killed. */
+function probePid(weft: Cluster, index: number): Promise<number> {
+  const service = `probe-${member(weft.agents, index).host.name}`;
+  const probe = async () =>
+    (await runningTasks(weft, service, 1, WAIT_MS))
+      .map(({ pid }) => pid)
+      .find((pid) => existsSync(`/proc/${pid}`));
+  return eventually(`${service} runs`, probe, WAIT_MS);
+}
+
 /**
  * Partitions each cluster into two and three nodes, kills a weft task in each partition, and heals
  * the partition.
@@ -211,14 +227,10 @@ async function partitionHeal(sides: Sides, { runs }: BenchOptions): Promise<Row[
 async function cutBoth({ lab, weft, serf }: Sides): Promise<[number, number]> {
   const isFar = (_: unknown, index: number): boolean => index >= 2;
   const far = [...weft.agents.filter(isFar), ...serf.filter(isFar)];
-  const probes = await Promise.all(
-    [0, NODES - 1].map((index) =>
-      runningTasks(weft, `probe-${member(weft.agents, index).host.name}`, 1, WAIT_MS),
-    ),
-  );
+  const probes = await Promise.all([0, NODES - 1].map((index) => probePid(weft, index)));
   lab.cut(far.map(({ host }) => host));
   await delay((CUT_SECONDS * 1_000) / 2);
-  for (const [task] of probes) if (task !== undefined) process.kill(task.pid, 'SIGKILL');
+  for (const pid of probes) process.kill(pid, 'SIGKILL');
   await delay((CUT_SECONDS * 1_000) / 2);
   await requireApart(weft);
   const mendedMs = Date.now();
