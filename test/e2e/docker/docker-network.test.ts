@@ -95,6 +95,8 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
   await t.test('containers get the requested IPv4, IPv6 and MAC addresses', async (t) => {
     const subnets = ['--subnet', '10.77.0.0/24', '--subnet', 'fd77::/64'];
     await docker(one, 'network', 'create', ...WEFT, '--ipv6', ...subnets, 'dual');
+    // The driver learns a network's name only after the command, and the first host decides on IPv6.
+    await one.agent.shows(/"EnableIPv6": true/, 'network', 'inspect', 'dual');
     await docker(two, 'network', 'create', ...WEFT, '--subnet', '10.77.0.0/24', 'dual');
     await start(one, 'd1', '--network', 'dual', '--ip', '10.77.0.50');
     await start(two, 'd2', '--network', 'dual', '--ip', '10.77.0.60');
