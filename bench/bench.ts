@@ -27,6 +27,7 @@ const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|d
   --peers PEER,…      compare only with these peers
   --packet-threads N  packet threads per agent (the agent's default)
   --long SECONDS      length of the memory load, the packet loss, or the idle period (60)
+  --open N            dataplane: connections of the rows vip-open-… (250000)
   --nodes N           cluster: number of agents (60)
   --joins N           cluster: number of hosts that join at a time (all)
   --duration SECONDS  cluster: period of service changes, rounded up to whole minutes (600)
@@ -70,6 +71,7 @@ const options: BenchOptions = {
   seconds: positive('--seconds', values.seconds),
   runs: positive('--runs', values.runs),
   longSeconds,
+  openConnections: positive('--open', values.open),
   nodes: positive('--nodes', values.nodes),
   joins: positive('--joins', values.joins ?? values.nodes),
   durationSeconds: positive('--duration', values.duration),
@@ -104,6 +106,7 @@ function parse() {
         peers: { type: 'string' },
         'packet-threads': { type: 'string' },
         long: { type: 'string', default: '60' },
+        open: { type: 'string', default: '250000' },
         nodes: { type: 'string', default: '60' },
         joins: { type: 'string' },
         duration: { type: 'string', default: '600' },

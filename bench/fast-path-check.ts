@@ -1,4 +1,5 @@
 import type { AgentStatus } from '../src/cli/common/api-types.ts';
+import { isHostTap } from '../src/node/tasks/veth-pair.ts';
 import type { Cluster, LabAgent } from '../test/support/lab/cluster.ts';
 import type { Lab, Output } from '../test/support/lab/lab.ts';
 
@@ -27,6 +28,7 @@ export function watchTask({ lab, agents }: Cluster, netns: string): WatchedTask 
 }
 
 interface Link {
+  readonly ifname: string;
   readonly linkinfo?: { readonly info_kind: string };
   readonly stats64: Readonly<Record<'rx' | 'tx', { readonly packets: number }>>;
 }
@@ -52,6 +54,18 @@ export async function onFastPath<Result>(
   );
 }
 
+/** Runs `traffic` between tasks on two nodes, and returns the share that bypassed the agents. */
+export async function fastPathShare(
+  task: WatchedTask,
+  traffic: () => Promise<void>,
+): Promise<number> {
+  // A packet on the userspace path crosses the TAP of each task once.
+  const before = await countPackets(task, isHostTap);
+  await traffic();
+  const after = await countPackets(task, isHostTap);
+  return 1 - (after.agents - before.agents) / (2 * (after.task - before.task));
+}
+
 /**
  * Waits until pings from the task to `address` take the fast path. A node probes the fast path port
  * of a peer before using that port.
@@ -70,19 +84,23 @@ export async function untilFastPath(task: WatchedTask, address: string): Promise
   }
 }
 
-async function countPackets(task: WatchedTask) {
+async function countPackets(task: WatchedTask, isCounted?: (tap: string) => boolean) {
   const hosts = await Promise.all(task.agents.map(({ host }) => task.lab.exec(host, LIST_LINKS)));
   return {
     task: packetsOf('veth', [await task.exec(LIST_LINKS)]),
-    agents: packetsOf('tun', hosts),
+    agents: packetsOf('tun', hosts, isCounted),
   };
 }
 
 /** Sums the received and sent packets of all interfaces of one kind. */
-function packetsOf(kind: string, listings: readonly Output[]): number {
+function packetsOf(
+  kind: string,
+  listings: readonly Output[],
+  isCounted = (_name: string) => true,
+): number {
   return listings
     .flatMap(({ stdout }) => JSON.parse(stdout) as Link[])
-    .filter(({ linkinfo }) => linkinfo?.info_kind === kind)
+    .filter(({ ifname, linkinfo }) => linkinfo?.info_kind === kind && isCounted(ifname))
     .reduce((sum, { stats64: { rx, tx } }) => sum + rx.packets + tx.packets, 0);
 }
 

@@ -1,5 +1,6 @@
 import { accessSync, constants } from 'node:fs';
 import { delimiter, join } from 'node:path';
+import type { LabAgent } from '../test/support/lab/cluster.ts';
 import type { Lab, LabHost } from '../test/support/lab/lab.ts';
 
 /** Network path under test, from a sender to a receiver. */
@@ -11,6 +12,8 @@ export interface Path {
   readonly address: string;
   /** TCP port of an HTTP server at `address`. */
   readonly port?: number;
+  /** Agents of the nodes that an HTTP client's packets can cross. */
+  readonly agents?: readonly LabAgent[];
   /** Path between two other tasks on the same two hosts. */
   readonly bystanders?: Path;
   /**

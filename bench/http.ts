@@ -2,6 +2,7 @@ import { mkdtempSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { eventually } from '../test/support/lab/cluster.ts';
 import type { Lab, LabHost } from '../test/support/lab/lab.ts';
+import { cpuMs } from './cluster/process-usage.ts';
 import type { Path } from './ground.ts';
 import type { Measurement } from './measurements.ts';
 import { startDaemon } from './peers/daemon.ts';
@@ -13,27 +14,61 @@ export const HTTP_PROGRAMS: Readonly<Record<string, string>> = {
   nginx: 'nginx-light',
   wrk: 'wrk',
   curl: 'curl',
+  gcc: 'gcc',
 };
 
 /** Number of server processes, and of client threads. Each side gets half of the CPUs. */
 const WORKERS = Math.max(1, Math.min(8, availableParallelism() >> 1));
 const CONNECTIONS = 64;
+const MANY_CLIENTS = ['-t', String(WORKERS), '-c', String(CONNECTIONS)];
+const CLOSE = ['-H', 'Connection: close'];
+/** Maximum number of connections of a server process, and of those that wait for it. */
+const SERVER_CONNECTIONS = 18_000;
 
 /** Rate of HTTP requests over connections that stay open. */
 export const REQUESTS: Measurement = {
   figures: [{ name: 'requests', unit: 'requests/s' }],
-  run: (lab, path, seconds) => requestRate(lab, path, seconds, []),
+  run: async (lab, path, seconds) => [await requestRate(lab, path, seconds, MANY_CLIENTS)],
 };
 
-/** Rate of HTTP requests with a new connection for each request. */
+/** Rate of HTTP requests with a new connection each, and the CPU time of all agents for one. */
 export const CONNECTIONS_PER_REQUEST: Measurement = {
-  figures: [{ name: 'connections', unit: 'requests/s' }],
+  figures: [
+    { name: 'connections', unit: 'requests/s' },
+    { name: 'connection-cpu', unit: 'ms', goal: 0.1 },
+  ],
   hasShortFlows: true,
-  run: (lab, path, seconds) => requestRate(lab, path, seconds, ['-H', 'Connection: close']),
+  run: async (lab, path, seconds) => {
+    const agentsMs = () => (path.agents ?? []).reduce((sum, { pid }) => sum + cpuMs(pid), 0);
+    const beforeMs = agentsMs();
+    const rate = await requestRate(lab, path, seconds, [...MANY_CLIENTS, ...CLOSE]);
+    return [rate, (agentsMs() - beforeMs) / (rate * seconds)];
+  },
+};
+
+/** Rate of HTTP requests of one client, which opens one connection after the other. */
+export const SERIAL_CONNECTIONS: Measurement = {
+  figures: [{ name: 'serial-connections', unit: 'requests/s' }],
+  hasShortFlows: true,
+  run: async (lab, path, seconds) => [
+    await requestRate(lab, path, seconds, ['-t', '1', '-c', '1', ...CLOSE]),
+  ],
 };
 
 /** Starts nginx in a network namespace. The server answers every request with a short text. */
-export async function startHttpServer(lab: Lab, netns: string | LabHost): Promise<void> {
+export async function startHttpServer(
+  lab: Lab,
+  netns: string | LabHost,
+  ports: readonly number[] = [SERVER_PORT],
+  workers: number = WORKERS,
+): Promise<void> {
+  const backlogs = ['core.somaxconn', 'ipv4.tcp_max_syn_backlog'];
+  await lab.exec(netns, [
+    'sysctl',
+    '-qw',
+    ...backlogs.map((key) => `net.${key}=${SERVER_CONNECTIONS}`),
+  ]);
+  const listeners = ports.map((port) => `listen ${port} reuseport backlog=${SERVER_CONNECTIONS};`);
   const folder = mkdtempSync(`${lab.folder}/nginx-`);
   const temporaryPaths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(
     (module) => `${module}_temp_path ${folder};`,
@@ -42,13 +77,14 @@ export async function startHttpServer(lab: Lab, netns: string | LabHost): Promis
     daemon off;
     pid ${folder}/pid;
     error_log stderr notice;
-    worker_processes ${WORKERS};
-    events { worker_connections 1000; }
+    worker_processes ${workers};
+    events { worker_connections ${SERVER_CONNECTIONS}; }
     http {
       ${temporaryPaths.join(' ')}
       access_log off;
       keepalive_requests 1000000000;
-      server { listen ${SERVER_PORT} reuseport; return 200 "hello\\n"; }
+      keepalive_timeout 1h;
+      server { ${listeners.join(' ')} return 200 "hello\\n"; }
     }`;
   writeFileSync(`${folder}/nginx.conf`, settings);
   const command = ['nginx', '-e', 'stderr', '-c', `${folder}/nginx.conf`];
@@ -73,15 +109,14 @@ async function requestRate(
   path: Path,
   seconds: number,
   flags: readonly string[],
-): Promise<readonly number[]> {
-  const load = ['-t', String(WORKERS), '-c', String(CONNECTIONS), '-d', String(seconds)];
-  const command = ['wrk', ...load, ...flags, urlOf(path)];
+): Promise<number> {
+  const command = ['wrk', '-d', String(seconds), ...flags, urlOf(path)];
   const { stdout } = await lab.exec(path.from, command, (seconds + 20) * 1_000);
   const [failures] = /(Socket errors|Non-2xx).*/.exec(stdout) ?? [];
   if (failures !== undefined) throw new Error(`wrk reports failed requests: ${failures}`);
   const rate = Number(/Requests\/sec:\s+([\d.]+)/.exec(stdout)?.[1]);
   if (!(rate > 0)) throw new Error(`wrk completed no request: ${stdout}`);
-  return [rate];
+  return rate;
 }
 
 function urlOf({ address, port = SERVER_PORT }: Path): string {

@@ -10,6 +10,8 @@ interface Figure {
   readonly unit: string;
   /** True if the row shows the sum of all runs. A median would hide rare events. */
   readonly isTotal?: true;
+  /** Value that the row compares with, because the peers have no such figure. */
+  readonly goal?: number;
 }
 
 /** Test that runs over a network path, with the names and units of its results. */

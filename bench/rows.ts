@@ -12,6 +12,8 @@ export interface BenchOptions {
    * idle period.
    */
   readonly longSeconds: number;
+  /** Number of connections that the data plane benchmark keeps open at its end. */
+  readonly openConnections: number;
   /** Number of agents in the cluster benchmark. */
   readonly nodes: number;
   /** Number of hosts that join concurrently in the cluster benchmark. */

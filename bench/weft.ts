@@ -30,14 +30,19 @@ const agentsV6 = (ground: Ground): Promise<Cluster> =>
   startPair(ground, 'weft6', ({ address6 }) => address6);
 
 /**
- * Starts a cluster for the published ports, and waits until both nodes use the fast path. In the
+ * Starts a cluster for published ports and VIPs, and waits until both nodes use the fast path. In the
  * shared cluster, the many short connections would distort the memory rows.
  */
-export const publishingAgents = async (ground: Ground): Promise<Cluster> => {
+export const publishingTasks = async (ground: Ground): Promise<Pair> => {
   const cluster = await startPair(ground, 'publishing', ({ address }) => address);
-  await fastPath(await createPair(cluster, 'plain', []));
-  return cluster;
+  const pair = await createPair(cluster, 'plain', []);
+  await fastPath(pair);
+  return pair;
 };
+
+/** Returns the cluster of {@link publishingTasks}. */
+export const publishingAgents = async (ground: Ground): Promise<Cluster> =>
+  (await ground.once(publishingTasks)).cluster;
 
 /** Flags of a network that never uses the fast path. */
 export const FAST_PATH_OFF: readonly string[] = ['--opt', 'fast-path=off'];

@@ -40,7 +40,7 @@ const PROGRAMS = {
   fish: { package: 'fish', for: 'tests' },
   'iptables-legacy': { package: 'iptables', for: 'tests' },
   faketime: { package: 'faketime', for: 'tests' },
-  gcc: { package: 'gcc', for: 'tests' },
+  gcc: { package: 'gcc', for: 'tests and bench' },
   gdb: { package: 'gdb', for: 'stacks of crashed agents in tests' },
   strip: { package: 'binutils', for: 'tests' },
   'musl-gcc': { package: 'musl-tools', for: 'tests' },

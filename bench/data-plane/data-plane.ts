@@ -1,6 +1,6 @@
 import { canMakeLab, Lab } from '../../test/support/lab/lab.ts';
 import { Ground, missingPackages, type Path, type Side } from '../ground.ts';
-import { CONNECTIONS_PER_REQUEST, REQUESTS } from '../http.ts';
+import { CONNECTIONS_PER_REQUEST, REQUESTS, SERIAL_CONNECTIONS } from '../http.ts';
 import { ALL_MEASUREMENTS, type Measurement, RTT, TCP_ONE, UDP_SMALL } from '../measurements.ts';
 import { kernelVxlan, kernelVxlanV6, kernelVxlanV6Underlay } from '../peers/kernel-vxlan.ts';
 import {
@@ -10,7 +10,7 @@ import {
 } from '../peers/kernel-vxlan-bridge.ts';
 import { nebula } from '../peers/nebula.ts';
 import { openvpn } from '../peers/openvpn.ts';
-import { haproxy, nftDnat } from '../peers/port-forwarders.ts';
+import { haproxy, nftDnat, plainServer } from '../peers/port-forwarders.ts';
 import { tinc } from '../peers/tinc.ts';
 import { veth, vethV6 } from '../peers/veth.ts';
 import { wireguardGo } from '../peers/wireguard-go.ts';
@@ -28,7 +28,8 @@ import {
 } from '../weft.ts';
 import { BYSTANDER_LOSS } from './bystanders.ts';
 import { memoryAfter, memoryAtRest } from './memory.ts';
-import { weftPublished } from './published-port.ts';
+import { manyOpenConnections, OPEN_ROWS, STORM } from './open-connections.ts';
+import { weftPublished, weftVip, weftVipUserspace } from './published-port.ts';
 
 /**
  * One configuration of weft and the peers to compare it with. `prefix` and `suffix` turn a figure's
@@ -41,6 +42,12 @@ export interface Suite {
   readonly peers: readonly Side[];
   readonly measurements: readonly Measurement[];
 }
+
+const REMOTE = { prefix: 'published-', suffix: '-remote', ours: weftPublished('remote') };
+const VIP = { prefix: 'vip-', ours: weftVip };
+const DNAT = { remote: nftDnat('remote'), vip: nftDnat('vip') };
+const REMOTE_PEERS = [DNAT.remote, haproxy('remote')];
+const SHORT_CONNECTIONS = [CONNECTIONS_PER_REQUEST, SERIAL_CONNECTIONS];
 
 const SUITES: readonly Suite[] = [
   {
@@ -77,19 +84,24 @@ const SUITES: readonly Suite[] = [
     peers: [vethV6, kernelVxlanV6Underlay, kernelVxlanBridgeV6Underlay, weftV6Underlay.userspace],
     measurements: [TCP_ONE, UDP_SMALL, RTT],
   },
-  {
-    prefix: 'published-',
-    suffix: '-remote',
-    ours: weftPublished('remote'),
-    peers: [nftDnat('remote'), haproxy('remote')],
-    measurements: [REQUESTS],
-  },
-  // This suite comes last, because its short connections leave many flows that must expire.
+  { ...REMOTE, peers: REMOTE_PEERS, measurements: [REQUESTS] },
+  // These suites come last, because their short connections leave many flows that must expire.
   {
     prefix: 'published-',
     ours: weftPublished('local'),
     peers: [nftDnat('local'), haproxy('local')],
     measurements: [REQUESTS, CONNECTIONS_PER_REQUEST],
+  },
+  { ...REMOTE, peers: REMOTE_PEERS, measurements: SHORT_CONNECTIONS },
+  { ...VIP, peers: [DNAT.vip], measurements: SHORT_CONNECTIONS },
+  { ...REMOTE, peers: [plainServer, DNAT.remote], measurements: [STORM] },
+  { ...VIP, peers: [plainServer, DNAT.vip], measurements: [STORM] },
+  {
+    ...VIP,
+    suffix: '-userspace',
+    ours: weftVipUserspace,
+    peers: [plainServer],
+    measurements: [STORM],
   },
 ];
 
@@ -124,7 +136,7 @@ export function dataPlaneRows({ longSeconds }: Pick<BenchOptions, 'longSeconds'>
   const figures = SUITES.flatMap((suite) =>
     suite.measurements.flatMap((measurement) => rowNames(suite, measurement)),
   );
-  return ['rss-at-rest', ...figures, ...longRows(longSeconds)];
+  return ['rss-at-rest', ...figures, ...longRows(longSeconds), ...OPEN_ROWS];
 }
 
 /** Lists the programs that the data plane benchmark compares weft with. */
@@ -167,10 +179,11 @@ export class Bench {
 
   async *rows(): AsyncGenerator<Row> {
     // Measure idle memory first, before the agents have forwarded any traffic.
-    yield* this.memory(['rss-at-rest'], () => memoryAtRest(this.#ground));
+    yield* this.measure(['rss-at-rest'], () => memoryAtRest(this.#ground));
     yield* this.compare(SUITES);
     const { longSeconds } = this.#options;
-    yield* this.memory(longRows(longSeconds), () => memoryAfter(this.#ground, longSeconds));
+    yield* this.measure(longRows(longSeconds), () => memoryAfter(this.#ground, longSeconds));
+    yield* this.measure(OPEN_ROWS, () => manyOpenConnections(this.#ground, this.#options));
   }
 
   /** Yields the wanted rows of all measurements of `suites`. */
@@ -181,7 +194,10 @@ export class Bench {
   }
 
   /** Runs `measure` if one of the rows `names` is wanted. */
-  async *memory(names: readonly string[], measure: () => AsyncGenerator<Row>): AsyncGenerator<Row> {
+  async *measure(
+    names: readonly string[],
+    measure: () => AsyncGenerator<Row>,
+  ): AsyncGenerator<Row> {
     if (!names.some((name) => this.#isWanted(name))) return;
     try {
       for await (const made of measure()) if (this.#isWanted(made.name)) yield made;
@@ -211,13 +227,14 @@ export class Bench {
     if (ours === undefined) return;
     for (const [index, name] of names.entries()) {
       if (!this.#isWanted(name)) continue;
-      const { unit = '', isTotal } = measurement.figures[index] ?? {};
+      const { unit = '', isTotal, goal } = measurement.figures[index] ?? {};
       const values = (of: readonly (readonly number[])[]): number[] => {
         const runs = of.map((sample) => sample[index] ?? Number.NaN);
         return isTotal ? [runs.reduce((sum, value) => sum + value, 0)] : runs;
       };
+      if (goal !== undefined) yield row(name, unit, values(ours), 'goal', [goal]);
       for (const [side, theirs] of samples) {
-        if (side === suite.ours) continue;
+        if (side === suite.ours || goal !== undefined) continue;
         yield row(name, unit, values(ours), side.name, values(theirs));
       }
     }

@@ -3,22 +3,15 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Cluster } from '../../test/support/lab/cluster.ts';
 import { Lab } from '../../test/support/lab/lab.ts';
-import { vipOf } from '../../test/support/lab/services.ts';
 import { Ground, type Path, type Side } from '../ground.ts';
-import {
-  CONNECTIONS_PER_REQUEST,
-  HTTP_PROGRAMS,
-  REQUESTS,
-  startHttpServer,
-  untilServed,
-} from '../http.ts';
+import { CONNECTIONS_PER_REQUEST, HTTP_PROGRAMS, REQUESTS } from '../http.ts';
 import { RTT, TCP_ONE, UDP_SMALL } from '../measurements.ts';
 import { buildCommit, buildPackage } from '../package.ts';
 import { type BenchOptions, type Row, row } from '../rows.ts';
 import { createPair, FAST_PATH_OFF, fastPath, type Pair, pathOf, startPair } from '../weft.ts';
 import { Bench, rowNames, type Suite } from './data-plane.ts';
 import { REST_SECONDS, residentMegabytes } from './memory.ts';
-import { weftPublished } from './published-port.ts';
+import { vipPath, weftPublished } from './published-port.ts';
 
 const BASELINE = 'baseline';
 
@@ -60,7 +53,7 @@ export async function* benchVisibility(
     const ground = new Ground(lab, options.packetThreads);
     const bench = new Bench(ground, options, complain);
     const memory = (name: string, restSeconds: number) =>
-      bench.memory([name], () => compareMemory(ground, name, [ours, theirs], restSeconds));
+      bench.measure([name], () => compareMemory(ground, name, [ours, theirs], restSeconds));
     yield* memory('rss-at-rest', REST_SECONDS);
     yield* bench.compare(suitesOf(ours, theirs));
     yield* memory('rss-after-load', 0);
@@ -126,14 +119,6 @@ function contender(name: string, build: (ground: Ground) => Promise<string>): Co
     userspace: sides('userspace', FAST_PATH_OFF, async (pair) => pathOf(pair)),
     published: weftPublished('local', name, publishing),
   };
-}
-
-async function vipPath(pair: Pair): Promise<Path> {
-  const { cluster, network, to } = pair;
-  await startHttpServer(cluster.lab, to.netns);
-  const path = { ...pathOf(pair), address: (await vipOf(cluster, `${network}-b`, network)).vip };
-  await untilServed(cluster.lab, path);
-  return path;
 }
 
 async function* compareMemory(

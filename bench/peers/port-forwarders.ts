@@ -10,10 +10,26 @@ import { addBridge, vxlanCommand } from './kernel-vxlan-bridge.ts';
 const PUBLISHED_PORT = 8080;
 /** Addresses on the link between the forwarding host and the server. */
 const [GATEWAY, SERVER] = ['10.10.0.1', '10.10.0.2'];
+/** Addresses on the link between the forwarding host and a client in a container there. */
+const [CLIENT_GATEWAY, CLIENT] = ['10.10.1.1', '10.10.1.2'];
 const VNI = 4104;
 
+/** Place of the server. With `vip`, it is remote, and the client runs on the forwarding host. */
+type Layout = Placement | 'vip';
+
+/** Server on a host of the underlay, with nothing in front. */
+export const plainServer: Side = {
+  name: 'plain-server',
+  programs: HTTP_PROGRAMS,
+  build: async (ground) => {
+    const to = ground.addHost('plain-server');
+    await startHttpServer(ground.lab, to);
+    return { from: await ground.once(outsideClient), to, address: to.address };
+  },
+};
+
 /** Returns a DNAT rule with connection tracking in front of the server, as Docker uses. */
-export function nftDnat(placement: Placement): Side {
+export function nftDnat(placement: Layout): Side {
   return forwarder('nft-dnat', placement, {}, async (lab, host) => {
     const rules = `table ip bench {
       chain tunnel-in { type filter hook prerouting priority raw; udp dport ${VXLAN_PORT} notrack; }
@@ -48,19 +64,20 @@ export function haproxy(placement: Placement): Side {
 /** Gives each forwarder its own host, so that connection tracking slows down no other program. */
 function forwarder(
   name: string,
-  placement: Placement,
+  placement: Layout,
   programs: Readonly<Record<string, string>>,
   start: (lab: Lab, host: LabHost) => Promise<void>,
 ): Side {
   const build = async (ground: Ground) => {
     const { lab } = ground;
     const host = ground.addHost(`${name}-${placement}`);
-    const to = placement === 'local' ? behindVeth(lab, host) : behindVxlan(ground, host);
+    const to =
+      placement === 'local' ? behindVeth(lab, host, 'server', SERVER) : behindVxlan(ground, host);
     lab.ip([`addr add ${GATEWAY}/24 dev server`, 'link set server up'], host);
     lab.ip([`route add default via ${GATEWAY}`], to);
     await startHttpServer(lab, to);
     await start(lab, host);
-    const from = await ground.once(outsideClient);
+    const from = placement === 'vip' ? addClient(lab, host) : await ground.once(outsideClient);
     const path = { from, to, address: host.address, port: PUBLISHED_PORT };
     await untilServed(lab, path);
     return path;
@@ -68,12 +85,19 @@ function forwarder(
   return { name, programs: { ...HTTP_PROGRAMS, ...programs }, build };
 }
 
-/** Creates the server's namespace on `host`, behind the veth `server`. */
-function behindVeth(lab: Lab, host: LabHost): string {
-  const netns = `${host.netns}-server`;
+function addClient(lab: Lab, host: LabHost): string {
+  const netns = behindVeth(lab, host, 'client', CLIENT);
+  lab.ip([`addr add ${CLIENT_GATEWAY}/24 dev client`, 'link set client up'], host);
+  lab.ip([`route add default via ${CLIENT_GATEWAY}`], netns);
+  return netns;
+}
+
+/** Creates a namespace with `address` on `host`, behind the veth `device`. */
+function behindVeth(lab: Lab, host: LabHost, device: string, address: string): string {
+  const netns = `${host.netns}-${device}`;
   lab.ip([`netns add ${netns}`]);
-  lab.ip([`link add server type veth peer name eth0 netns ${netns}`], host);
-  lab.ip(['link set eth0 up', `addr add ${SERVER}/24 dev eth0`], netns);
+  lab.ip([`link add ${device} type veth peer name eth0 netns ${netns}`], host);
+  lab.ip(['link set eth0 up', `addr add ${address}/24 dev eth0`], netns);
   return netns;
 }
 
