@@ -402,6 +402,26 @@ tests:
         exp_samples:
           - {labels: '{alertname="WeftPacketDrops", job="weft", reason="bad-auth"}', value: 1}
 
+  - name: one overflow of a queue fires, and a few drops or a restart with old counts do not
+    interval: 1m
+    input_series:
+      - *up
+      - *leader
+      - {series: 'weft_drops_total{job="weft", instance="a", reason="overflow-host"}', values: 0x10 15000x49}
+      - {series: 'weft_drops_total{job="weft", instance="a", reason="overflow-miss"}', values: 0+1x60}
+      - {series: 'weft_drops_total{job="weft", instance="b", reason="overflow-task"}', values: 9000x10 4000x49}
+      - {series: 'weft_drops_total{job="weft", instance="b", reason="overflow-underlay"}', values: 0x29 0+600x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - expr: *firing
+        eval_time: 13m
+        exp_samples:
+          - {labels: '{alertname="WeftQueueOverflow", job="weft", instance="a", reason="overflow-host"}', value: 1}
+      - expr: *firing
+        eval_time: 55m
+        exp_samples:
+          - {labels: '{alertname="WeftQueueOverflow", job="weft", instance="b", reason="overflow-underlay"}', value: 1}
+
   - name: lasting refusals are one alert per pair, and outside clients or one attempt are none
     interval: 1m
     input_series:

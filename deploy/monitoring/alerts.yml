@@ -192,17 +192,27 @@ groups:
           summary: The MTU is below 1400 bytes on {{ $value }} of the paths between nodes.
           runbook: Find the paths under "Peers" in the dashboard. Correct the MTU of the links or of the hosts.
 
-      # Applications cause the excluded drops in a healthy cluster.
+      # Applications cause the excluded drops in a healthy cluster. Overflows have their own alert.
       - alert: WeftPacketDrops
         expr: |
           sum by (cluster, job, reason) (
-            rate(weft_drops_total{reason!~"multicast|(arp|nd)-unknown|unsupported-.*|no-(route|backend|flow|members)|backend-gone|stale-syn"}[5m])
+            rate(weft_drops_total{reason!~"multicast|(arp|nd)-unknown|unsupported-.*|no-(route|backend|flow|members)|backend-gone|stale-syn|overflow-.*"}[5m])
           ) > 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: The cluster drops {{ $value | humanize }} packets per second as {{ $labels.reason }}.
           runbook: Find the node under "Traffic" in the dashboard, and the reason in docs/reference/metrics.md.
+
+      # One burst is enough. A restarted agent can resume with a lower count, which increase() would
+      # take for new drops.
+      - alert: WeftQueueOverflow
+        expr: delta(weft_drops_total{reason=~"overflow-.*"}[10m]) > 100
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A queue in front of the agent on {{ $labels.instance }} has dropped packets as {{ $labels.reason }}.
+          runbook: Look for a flood, a pause of the agent or a lack of CPU time. docs/reference/metrics.md names the queue.
 
       # Rules for published ports are meant to refuse outside clients.
       - alert: WeftTrafficRefused

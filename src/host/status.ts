@@ -35,7 +35,7 @@ export async function nodeStatus(
   if (node === undefined) return status;
   const { ports, vteps, networks, endpoints, services, flows, aead, offloads } =
     await node.dataPlane.status();
-  const drops = Object.entries(node.dataPlane.counters.drops()).filter(([, count]) => count > 0);
+  const drops = Object.entries(node.transport.drops()).filter(([, count]) => count > 0);
   return {
     ...status,
     dataPlane: {

@@ -71,8 +71,8 @@ function addTrafficMetrics(metrics: Metrics, node: CurrentNode): void {
       read: byThread('underlay-datagrams-in'),
     },
     'weft_drops_total{reason}': {
-      help: 'Frames and datagrams that the data plane dropped, by reason.',
-      read: () => Object.entries(node()?.dataPlane.counters.drops() ?? {}),
+      help: 'Frames and datagrams that the data plane or a queue in front of it dropped, by reason.',
+      read: () => Object.entries(node()?.transport.drops() ?? {}),
     },
     'weft_rule_refusals_total{rule,mode}': {
       help: 'Flows that a traffic rule refused or ended (enforced), or would refuse (trial).',

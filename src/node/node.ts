@@ -248,6 +248,7 @@ export class Node {
       dataPlane,
       fastPath,
       opener,
+      queueDrops: this.transport.queueDrops,
       log: scope.log,
       announce: (key, value) => slowStart.announce(key, value),
       nextPortId: () => this.#nextPortId++,

@@ -9,7 +9,7 @@ import { NodeJournal } from './node-journal.ts';
 export const DASHBOARD: Feature<DashboardNode> = {
   name: 'dashboard',
   create(node, scope) {
-    const { features, queries, peers, paths, fastPath, dataPlane, tasks } = node;
+    const { features, queries, peers, paths, fastPath, transport, tasks } = node;
     const journal = new NodeJournal(scope.clock);
     features.use(OUTLIERS).board.onChange = (...change) => journal.ejectionChanged(...change);
     return {
@@ -18,7 +18,7 @@ export const DASHBOARD: Feature<DashboardNode> = {
         peers,
         paths,
         fastPath,
-        dataPlane,
+        transport,
         journal,
         flows: features.use(FLOWS),
         diagnostics: features.use(DIAGNOSTICS),

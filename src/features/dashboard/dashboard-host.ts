@@ -1,11 +1,11 @@
 import type { Clock, Log } from '../../core/capabilities.ts';
-import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { Manager } from '../../manager/manager.ts';
 import type { Identity } from '../../node/files/identity.ts';
 import type { ClusterGossip } from '../../node/gossip/cluster-gossip.ts';
 import type { NodeQueries } from '../../node/queries/node-queries.ts';
 import type { FastPath } from '../../node/underlay/fast-path.ts';
 import type { PathMonitor } from '../../node/underlay/path-monitor.ts';
+import type { UnderlayTransport } from '../../node/underlay/underlay.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
 import type { StatusFacts } from '../../protocol/status-findings.ts';
 import type { TaskExecutor } from '../../runtime/task-executor.ts';
@@ -24,7 +24,7 @@ export interface DashboardNode {
   readonly peers: Pick<ClusterGossip, 'entries'>;
   readonly paths: Pick<PathMonitor, 'reports'>;
   readonly fastPath: Pick<FastPath, 'report'>;
-  readonly dataPlane: Pick<DataPlane, 'counters'>;
+  readonly transport: Pick<UnderlayTransport, 'drops'>;
   taskLogs(taskId: string, options: LogOptions): AsyncIterable<LogRecord> | undefined;
 }
 

@@ -69,7 +69,7 @@ export async function nodeReport(
 export function nodeDetails(node: DashboardNode): ReportedDetails {
   const names = new Map(node.queries.nodes().map(({ id, name }) => [id, name]));
   const { isActive, reason = 'the fast path is off' } = node.fastPath.report;
-  const drops = Object.entries(node.dataPlane.counters.drops());
+  const drops = Object.entries(node.transport.drops());
   return {
     packetPath: isActive ? 'fast path' : `userspace: ${reason}`,
     paths: node.paths.reports().map(({ node: id, state, mtuBytes, roundTrips, lossRatio }) => ({

@@ -6,6 +6,7 @@ import {
   closeTap,
   openTap,
   releaseTap,
+  sizeQueues,
   type TapOffloads,
   type TapQueues,
   tapName,
@@ -142,6 +143,7 @@ export class TapOpener {
   #opened(name: string, { fds, offloads }: TapQueues, isKept: boolean): OpenedTap {
     const [first] = fds;
     if (first !== undefined) this.#kept.set(first, name);
+    sizeQueues(fds);
     return { fds, offloads, isKept };
   }
 

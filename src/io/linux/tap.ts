@@ -8,10 +8,12 @@ import {
   ioctlNumber,
   open,
   SyscallError,
+  socket,
 } from './ffi.ts';
 import { runInNetns } from './run-in-netns.ts';
+import { AF_INET, option, SOCK_CLOEXEC, SOCK_DGRAM } from './udp-socket.ts';
 
-// Constants from linux/if_tun.h and asm-generic/fcntl.h.
+// Constants from linux/if_tun.h, linux/sockios.h and asm-generic/fcntl.h.
 const O_RDWR = 0x2;
 const O_NONBLOCK = 0x800;
 const O_CLOEXEC = 0x8_0000;
@@ -21,6 +23,7 @@ const TUNGETDEVNETNS = 0x54e3;
 const TUNSETPERSIST = 0x4004_54cb;
 const TUNSETOFFLOAD = 0x4004_54d0;
 const TUNSETVNETHDRSZ = 0x4004_54d8;
+const SIOCSIFTXQLEN = 0x8943;
 const IFF_TAP = 0x0002;
 const IFF_MULTI_QUEUE = 0x0100;
 const IFF_NO_PI = 0x1000;
@@ -32,6 +35,12 @@ const TUN_F_USO4 = 0x20;
 const TUN_F_USO6 = 0x40;
 const IFREQ_BYTES = 40;
 const IFNAME_BYTES_MAX = 15;
+
+/**
+ * Maximum number of unread frames in all queues of a TAP: the ACK and the request of 8,000 clients
+ * that connect at once. The kernel cannot limit the bytes, so superframes can take 1 GB.
+ */
+const QUEUED_FRAMES_MAX = 16_384;
 
 /** Size of the `struct virtio_net_hdr` in front of every frame of a TAP that weft opened. */
 export const VNET_HEADER_BYTES = 10;
@@ -189,6 +198,29 @@ export function tapName(fd: number): string | undefined {
 /** Opens the TAP's namespace (Linux 5.5), for the caller to close. Throws for a deleted TAP. */
 export function openTapNamespace(fd: number): number {
   return check(ioctlNumber(fd, TUNGETDEVNETNS, 0), 'TUNGETDEVNETNS', 'find the namespace of a TAP');
+}
+
+/** Runs `work` in a TAP's namespace, with its name there, unless the TAP is gone or just moving. */
+export function inTapNamespace(fd: number, work: (name: string) => void): void {
+  const [name, netnsFd] = [tapName(fd), ioctlNumber(fd, TUNGETDEVNETNS, 0)];
+  if (netnsFd < 0) return;
+  try {
+    if (name && name === tapName(fd)) runInNetns(`/proc/self/fd/${netnsFd}`, () => work(name));
+  } finally {
+    close(netnsFd);
+  }
+}
+
+/** Sets the length of a TAP's queues, which keep their frames. After a refusal, the old one stays. */
+export function sizeQueues(fds: readonly number[]): void {
+  inTapNamespace(fds[0] ?? -1, (name) => {
+    const ifreq = Buffer.alloc(IFREQ_BYTES);
+    ifreq.write(name);
+    ifreq.set(option(Math.ceil(QUEUED_FRAMES_MAX / fds.length)), 16);
+    const any = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    ioctlBuffer(any, SIOCSIFTXQLEN, ifreq);
+    close(any);
+  });
 }
 
 function readInterface(fd: number): { readonly name: string; readonly flags: number } | undefined {

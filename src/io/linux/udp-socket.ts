@@ -24,6 +24,7 @@ export const SOL_SOCKET = 1;
 const SO_REUSEPORT = 15;
 export const SO_SNDBUFFORCE = 32;
 export const SO_RCVBUFFORCE = 33;
+const SO_MEMINFO = 55;
 export const IPPROTO_IP = 0;
 const IP_MTU_DISCOVER = 10;
 const IP_MTU = 14;
@@ -172,6 +173,13 @@ export function udpPort(fd: number): number {
   const length = Uint8Array.of(SOCKADDR_IN6_BYTES, 0, 0, 0);
   check(getsockname(fd, name, length), 'getsockname', 'see the port of a UDP socket');
   return new DataView(name.buffer).getUint16(2);
+}
+
+/** Returns the number of drops at a socket's receive buffer: `SK_MEMINFO_DROPS`, the ninth field. */
+export function socketDrops(fd: number): number {
+  const fields = Buffer.alloc(9 * 4);
+  getsockopt(fd, SOL_SOCKET, SO_MEMINFO, fields, option(fields.length));
+  return fields.readUInt32LE(8 * 4);
 }
 
 /** Encodes a `struct sockaddr_in` or `sockaddr_in6`. */

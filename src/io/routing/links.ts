@@ -35,7 +35,6 @@ const IFLA_IFNAME = 3;
 const IFLA_MTU = 4;
 const IFLA_LINK = 5;
 const IFLA_QDISC = 6;
-const IFLA_TXQLEN = 13;
 const IFLA_LINKINFO = 18;
 const IFLA_GROUP = 27;
 const IFLA_NET_NS_FD = 28;
@@ -88,8 +87,6 @@ export interface LinkSettings {
   readonly hasArp?: boolean;
   readonly group?: number;
   readonly mtuBytes?: number;
-  /** Length of the transmit queue, in frames. For a TAP, the number of unread frames per queue. */
-  readonly queueLength?: number;
   /** Maximum size of a GSO packet from the network stack. */
   readonly gsoMaxBytes?: number;
 }
@@ -219,7 +216,7 @@ function select(link: number | string, settings: LinkSettings = {}): readonly Ui
 
 /** Encodes an `ifinfomsg` and the attributes of the settings. */
 function encodeLink(index: number, settings: LinkSettings): readonly Uint8Array[] {
-  const { isUp, hasArp, mtuBytes, queueLength, gsoMaxBytes, group } = settings;
+  const { isUp, hasArp, mtuBytes, gsoMaxBytes, group } = settings;
   const header = Buffer.alloc(LINK_HEADER_BYTES);
   header.writeInt32LE(index, 4);
   header.writeUInt32LE((isUp === true ? IFF_UP : 0) | (hasArp === false ? IFF_NOARP : 0), 8);
@@ -227,7 +224,6 @@ function encodeLink(index: number, settings: LinkSettings): readonly Uint8Array[
   header.writeUInt32LE(changed, 12);
   const parts: Uint8Array[] = [header];
   if (mtuBytes !== undefined) parts.push(attribute32(IFLA_MTU, mtuBytes));
-  if (queueLength !== undefined) parts.push(attribute32(IFLA_TXQLEN, queueLength));
   if (gsoMaxBytes !== undefined) parts.push(attribute32(IFLA_GSO_MAX_SIZE, gsoMaxBytes));
   if (group !== undefined) parts.push(attribute32(IFLA_GROUP, group));
   return parts;

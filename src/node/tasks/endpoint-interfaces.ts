@@ -11,6 +11,7 @@ import { deleteLink, getLink, type Link } from '../../io/routing/links.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { openPortTap, type PortTapDeps } from '../host-network/port-tap.ts';
 import type { FastPath } from '../underlay/fast-path.ts';
+import type { QueueDrops } from '../underlay/queue-drops.ts';
 import { EndpointVeths, type VethEvents } from './endpoint-veths.ts';
 import { createVeth, type VethNames, vethNamesOf } from './veth-pair.ts';
 
@@ -59,6 +60,7 @@ export interface EndpointInterface {
 
 export interface EndpointInterfacesDeps extends PortTapDeps {
   readonly fastPath: Pick<FastPath, 'programs' | 'serves'>;
+  readonly queueDrops: QueueDrops;
 }
 
 /** Makes a veth if the fast path serves the network, else a TAP. An interface keeps its kind. */
@@ -147,13 +149,17 @@ export class EndpointInterfaces {
 
   #ofTap(tap: OpenedTap, device: string): EndpointInterface {
     const [fd = -1] = tap.fds;
+    const unwatch = this.#deps.queueDrops.watchTap(fd);
     return {
       tap,
       isKept: tap.isKept,
       hasManyQueues: tap.fds.length > 1,
       find: async () => ({ netnsFd: openTapNamespace(fd), name: tapName(fd) ?? device }),
       release: () => releaseTap(fd),
-      close: () => this.#deps.opener.discard(tap.fds),
+      close: () => {
+        unwatch();
+        this.#deps.opener.discard(tap.fds);
+      },
       detach: () => closeTap(tap.fds),
     };
   }

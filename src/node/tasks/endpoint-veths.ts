@@ -6,6 +6,7 @@ import { watchInterfaces } from '../../io/routing/interface-watch.ts';
 import { deleteLinks, type Link, listLinks } from '../../io/routing/links.ts';
 import type { HostDifference, HostPart } from '../host-network/host-reconciler.ts';
 import type { FastPath } from '../underlay/fast-path.ts';
+import type { QueueDrops } from '../underlay/queue-drops.ts';
 import { hostEndOf, isHostTap, type VethNames, VethPair } from './veth-pair.ts';
 
 /** Interval that makes the reconciler check the changed interfaces at each of its polls. */
@@ -17,6 +18,7 @@ export interface EndpointVethsDeps {
   /** Number of queues of a TAP: one per packet thread. */
   readonly queues: number;
   readonly fastPath: Pick<FastPath, 'programs'>;
+  readonly queueDrops: QueueDrops;
 }
 
 /** Callbacks to the user of a veth. Each receives the index of the host's end. */
@@ -89,8 +91,10 @@ export class EndpointVeths implements HostPart {
     this.#batch = undefined;
     try {
       for (const pair of pairs) pair.unlink();
+      this.#deps.queueDrops.sampleHost();
       // Closing the last descriptor would also delete a TAP, but would block this thread.
       await deleteLinks([...indexes, ...pairs.map(({ tap }) => tap.index)]);
+      this.#deps.queueDrops.sampleHost(); // A successor may get the same names.
     } catch (error) {
       this.#deps.log.warn({ error: String(error) }, 'cannot delete the interfaces of endpoints');
     }

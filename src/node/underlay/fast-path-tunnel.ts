@@ -11,7 +11,6 @@ import {
   FAST_PATH_GROUP,
   getLink,
   type Link,
-  type LinkSettings,
   listLinks,
   requireLink,
   setLink,
@@ -35,8 +34,6 @@ import {
 export const VXLAN_DEVICE = 'weft-vxlan';
 /** Name of the TAP that passes received frames without an entry to the packet threads. */
 export const MISS_DEVICE = 'weft-miss';
-/** Maximum number of unread frames per queue of {@link MISS_DEVICE}, which all peers share. */
-const MISS_QUEUE_LENGTH = 4_096;
 
 /** Device, filter or sysctl of the fast path that another program has changed. */
 export interface FastPathDifference {
@@ -96,7 +93,7 @@ export class FastPathTunnel {
     const link = await requireLink(MISS_DEVICE);
     this.#miss &&= { ...this.#miss, ifindex: link.index };
     if (link.qdisc !== 'noqueue') await setNoqueue(link.index);
-    await this.#raise(link, 'from_task', { queueLength: MISS_QUEUE_LENGTH });
+    await this.#raise(link, 'from_task');
     return isKept;
   }
 
@@ -176,14 +173,10 @@ export class FastPathTunnel {
   }
 
   /** Brings a device up with its program, so that no frame reaches the host's network stack. */
-  async #raise(
-    link: Link,
-    name: 'from_task' | 'from_tunnel',
-    settings: LinkSettings = {},
-  ): Promise<void> {
+  async #raise(link: Link, name: 'from_task' | 'from_tunnel'): Promise<void> {
     await silenceLink(link.name);
     await attachFilter(link.index, 'ingress', { fd: this.#deps.programs.fd(name), name });
-    await setLink(link.index, { ...settings, isUp: true });
+    await setLink(link.index, { isUp: true });
   }
 
   async #deleteVxlan(): Promise<void> {

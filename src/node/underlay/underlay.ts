@@ -14,6 +14,7 @@ import { Encryption } from './encryption.ts';
 import { FastPath, type FastPathOptions } from './fast-path.ts';
 import { PathMonitor } from './path-monitor.ts';
 import { PeerSlots } from './peer-slots.ts';
+import { QueueDrops } from './queue-drops.ts';
 
 export interface UnderlayTransportDeps {
   readonly scope: Scope;
@@ -46,6 +47,7 @@ export class UnderlayTransport {
   readonly slots: PeerSlots;
   readonly paths: PathMonitor;
   readonly encryption: Encryption;
+  readonly queueDrops: QueueDrops;
   /** No child of the node's scope, because handshakes go on until the packet threads stop. */
   readonly #scope: Scope;
   readonly #underlayMtuBytes: number;
@@ -59,6 +61,7 @@ export class UnderlayTransport {
       fastPath,
       recorder,
     }: Pick<UnderlayTransport, 'dataPlane' | 'fastPath' | 'recorder'>,
+    sockets: readonly number[],
   ) {
     const { random } = deps;
     const scope = new Scope(deps.scope);
@@ -68,6 +71,7 @@ export class UnderlayTransport {
     this.fastPath = scope.own(fastPath);
     this.recorder = recorder && scope.own(recorder);
     this.dataPlane = scope.own(dataPlane);
+    this.queueDrops = new QueueDrops(sockets);
     this.#underlayMtuBytes = underlayMtuBytes;
     this.#ipv6 = isIpv6(parseIp(advertiseAddress));
     const apply = (commands: readonly DataPlaneCommand[]) => dataPlane.apply(commands);
@@ -123,6 +127,7 @@ export class UnderlayTransport {
     const advertised = parseIp(identity.advertiseAddress);
     // A missing address cannot be a socket's source, so let the kernel choose one.
     const vtepAddress = options.isAddressMissing ? anyAddress(advertised) : advertised;
+    const sockets = underlaySockets(fdStore, vtepAddress, identity.dataPathPort, packetThreads);
     let transport: UnderlayTransport | undefined;
     const dataPlane = await DataPlane.start(
       random,
@@ -137,7 +142,7 @@ export class UnderlayTransport {
         recorder: recorder?.place,
         onFailure,
         onPortGone,
-        sockets: underlaySockets(fdStore, vtepAddress, identity.dataPathPort, packetThreads),
+        sockets,
         onNoticeRefused: (error) =>
           deps.scope.log.error({ error }, 'the data plane refused table entries'),
         onPath: (event) => transport?.paths.handleEvent(event),
@@ -145,7 +150,7 @@ export class UnderlayTransport {
       },
       threads,
     );
-    transport = new UnderlayTransport(deps, options, { dataPlane, fastPath, recorder });
+    transport = new UnderlayTransport(deps, options, { dataPlane, fastPath, recorder }, sockets);
     await fastPath.connect(dataPlane);
     return transport;
   }
@@ -158,6 +163,11 @@ export class UnderlayTransport {
   /** Returns the underlay MTU minus a network's encapsulation overhead. */
   mtuBytesOn({ encrypted = false }: Pick<NetworkAssignment, 'encrypted'>): number {
     return innerMtuBytes(this.#underlayMtuBytes, { ipv6: this.#ipv6, encrypted });
+  }
+
+  /** Returns the drops of the packet threads, and of the queues in front of them, by reason. */
+  drops(): Record<string, number> {
+    return { ...this.dataPlane.counters.drops(), ...this.queueDrops.read() };
   }
 
   /** Stops the packet threads. Later packets queue in the kernel until the agent restarts. */
