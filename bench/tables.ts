@@ -1,6 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { connectionTableBytes } from '../src/connections/connection-table.ts';
 import { SILENT_LOG } from '../src/core/capabilities.ts';
 import { parseIpv4 } from '../src/core/net/address.ts';
 import type { DataPlaneCommand } from '../src/dataplane/commands.ts';
@@ -18,7 +19,6 @@ import {
   type PlacedVtep,
   type VisibleEntry,
 } from '../src/node/gossip/endpoint-index.ts';
-import { flowTableBytes } from '../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../src/routing-mesh/mesh.ts';
 import { makePacketMemory } from '../test/dataplane/frames.ts';
 import { secureSessions } from '../test/dataplane/secure.ts';
@@ -228,7 +228,7 @@ async function timed(
  * thread.
  */
 function packetThreadMegabytes(): number {
-  const flows = new Uint8Array(flowTableBytes(64));
+  const flows = new Uint8Array(connectionTableBytes(64));
   const mesh = new Mesh({ memory: flows, capacity: 64, hashKey: new Uint8Array(8) });
   const peers = new Peers();
   const decide = new Switch({

@@ -56,11 +56,14 @@
 # UDP segmentation offload: auto or off. "off" sends one datagram at a time.
 #udp-segmentation: auto
 
-# Forwarding of established flows in the kernel: auto or off. "off" sends every packet through the agent.
+# Forwarding of known flows in the kernel: auto or off. "off" sends every packet through the agent.
 #fast-path: auto
 
 # UDP port for VXLAN traffic of the fast path. The default is the cluster's data path port plus one. Example:
 #fast-path-port: 4790
+
+# Size of the connection table and of the fast path: 1024 to 4194304. Memory follows the use.
+#max-connections: 262144
 
 # Memory for the packet headers of the last minute: 1MiB to 64MiB, or off.
 #recorder: 4MiB

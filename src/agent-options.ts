@@ -67,6 +67,8 @@ export interface AgentOptions {
   readonly fastPathPort?: number;
   /** Size of the recorder of packet headers. 0 turns the recorder off. */
   readonly recorderBytes: number;
+  /** Number of slots of the connection table, a multiple of 32. */
+  readonly maxConnections?: number;
   /** Address that serves `/metrics`. Absent if metrics are off. */
   readonly metricsAddress?: ListenAddress;
   /** Address that serves the dashboard. Absent if the dashboard is off. */

@@ -10,9 +10,9 @@ const BELOW_NODE =
 const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boolean }>> = {
   core: { may: '', node: false },
   vxlan: { may: 'core', node: false },
-  'routing-mesh': { may: 'core', node: false },
-  'fast-path': { may: 'core vxlan routing-mesh', node: false },
-  connections: { may: 'core routing-mesh', node: false },
+  'routing-mesh': { may: 'core connections', node: false },
+  'fast-path': { may: 'core vxlan connections', node: false },
+  connections: { may: 'core', node: false },
   rules: { may: 'core vxlan connections protocol', node: false },
   multicast: { may: 'core', node: false },
   ipam: { may: 'core', node: false },

@@ -19,7 +19,7 @@ export const REST_SECONDS = 15;
 /** Duration of the first load, which grows the buffers to their full size. */
 const WARM_UP_SECONDS = 5;
 /**
- * Duration of the load in which short connections touch every page of the flow table. Any later
+ * Duration of the load in which short connections touch every page of the connection table. Any later
  * memory growth is a leak.
  */
 const FILL_SECONDS = 20;
@@ -47,7 +47,7 @@ export async function* memoryAtRest(ground: Ground): AsyncGenerator<Row> {
 
 /**
  * Delay until the memory of expired flows returns to the system. The release takes two sweeps of
- * the flow table, 8 s each.
+ * the connection table, and 10 s for each chunk of the fast path.
  */
 const RELEASE_SECONDS = 20;
 
@@ -56,7 +56,7 @@ const RELEASE_SECONDS = 20;
  * service's VIP.
  *
  * The load alternates between eight TCP streams and small datagrams, while short connections fill
- * the flow table. The benchmark counts flows after the load's flows should have expired, and then
+ * the connection table. The benchmark counts flows after the load's flows should have expired, and then
  * measures memory again. One connection stays open throughout.
  *
  * @throws {Error} if the long-lived connection broke, or if every short connection failed

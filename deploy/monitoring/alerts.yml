@@ -231,8 +231,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The flow table at {{ $labels.instance }} is full, and evicts flows.
-          runbook: Find the source with "weft flows". Reuse connections, or spread clients over more nodes.
+          summary: The connection table at {{ $labels.instance }} is full, and evicts flows.
+          runbook: Find the source with "weft flows". Raise max-connections, or spread clients over more nodes.
 
       - alert: WeftFastPathFull
         expr: rate(weft_fast_path_full_total[5m]) > 1

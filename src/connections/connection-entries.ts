@@ -1,6 +1,4 @@
 import type { AddressWords } from '../core/net/address-words.ts';
-import { type FlowKey, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
-import { TICK_MS, ticksBetween } from '../routing-mesh/ticks.ts';
 import {
   HAS_VIP,
   IS_FROM_HOST,
@@ -14,36 +12,61 @@ import {
 } from './connection-status.ts';
 import { type FlowEvent, NO_CONNECT_TIME } from './flow-event.ts';
 import type { FlowParties } from './flow-judge.ts';
+import { type FlowKey, packPorts, protocolOf, scopeOf } from './flow-key.ts';
+import { TICK_MS, ticksBetween } from './ticks.ts';
 
-/** Size of an entry. A change of the layout needs a new `CONNECTION_TABLE_VERSION`. */
-export const CONNECTION_BYTES = 128;
+/** Size of a record. A change of the layout needs a new `CONNECTION_TABLE_VERSION`. */
+export const CONNECTION_BYTES = 192;
 const WORDS = CONNECTION_BYTES / 4;
 const DOUBLES = CONNECTION_BYTES / 8;
 
 // Positions of the key, in 32-bit words. The key is that of the client's packets after NAT.
-const OWNER = 0;
-const PORTS = 1;
-const CLIENT = 2;
-const SERVER = 6;
+export const OWNER = 0;
+export const PORTS = 1;
+export const CLIENT = 2;
+export const SERVER = 6;
 // Positions of the other fields, in 32-bit words.
 export const STATUS = 10;
 /** Position of the version of the rules that judged the connection last. */
 export const JUDGED = 11;
 /** Position of the time of the last packet, in ticks. */
 export const LAST_SEEN = 12;
-/** Position of the next slot in the hash bucket. */
+/** Position of the next link in the hash bucket. */
 export const NEXT = 13;
 export const RULE = 14;
 export const TRIAL_RULE = 15;
-/** Position of the first packet's time in microseconds. The connect time replaces that time. */
+/** Position of the first packet's time in microseconds, or 0. The connect time replaces that time. */
 export const CONNECT = 26;
 /** Position of the client's port before NAT. */
-const CLIENT_PORT = 27;
-const VIP = 28;
+export const CLIENT_PORT = 27;
+export const VIP = 28;
+/** Number of words that describe a connection to the reader of its events. */
+export const DESCRIPTION_WORDS = 32;
+/** Position of the scope and protocol before NAT. */
+export const ORIGINAL_OWNER = 32;
+export const ORIGINAL_NEXT = 33;
+export const BUCKET = 34;
+export const ORIGINAL_BUCKET = 35;
+/** Position of the number of the fast path's entries, or 0. */
+export const ENTRY_PAIR = 36;
+/** Positions of times in ticks: the end, the choice of the backend, and a UDP client's claim. */
+export const CLOSED_AT = 37;
+export const MADE = 38;
+export const CLAIMED = 39;
+/** Positions of the number of backends tried before the current one, and of their bit set. */
+export const ATTEMPT = 40;
+export const TRIED = 41;
+/** Position of the six words of a `ClientSegment` with NAT, or of the entry node's VTEP without. */
+export const SEGMENT = 42;
+export const VTEP = 42;
+export const VTEP_PORT = 46;
 // Positions of doubles. The server's packets and bytes follow those of the client.
 const PACKETS = 8;
 const BYTES = 9;
 const START_MS = 12;
+
+/** Value of {@link JUDGED} in a record that the routing mesh has made, until the rules allow it. */
+export const NEVER_JUDGED = -2;
 
 /** Wall-clock time in two units. Passing milliseconds as a number would allocate. */
 export interface Moment {
@@ -51,7 +74,7 @@ export interface Moment {
   readonly nowTicks: number;
 }
 
-/** Accessors for an array of connections: the entries of the table, or their copies in events. */
+/** Accessors for an array of connections: the records of the table, or their copies in events. */
 export class ConnectionEntries {
   readonly #words: Int32Array;
   readonly #doubles: Float64Array;
@@ -100,6 +123,40 @@ export class ConnectionEntries {
     );
   }
 
+  /** Checks whether the client sends packets with `key` before NAT. */
+  hasOriginal(slot: number, key: FlowKey): boolean {
+    const words = this.#words;
+    const at = slot * WORDS;
+    const client = ((words[at + STATUS] ?? 0) & IS_HAIRPIN) === 0 ? CLIENT : SERVER;
+    return (
+      packPorts(words[at + CLIENT_PORT] ?? 0, (words[at + PORTS] ?? 0) & 0xffff) === key.ports &&
+      words[at + ORIGINAL_OWNER] === key.owner &&
+      this.hasAddress(slot, client, key.source) &&
+      this.hasAddress(slot, VIP, key.destination)
+    );
+  }
+
+  hasAddress(slot: number, field: number, { w0, w1, w2, w3 }: AddressWords): boolean {
+    const words = this.#words;
+    const at = slot * WORDS + field;
+    return words[at + 3] === w3 && words[at + 2] === w2 && words[at + 1] === w1 && words[at] === w0;
+  }
+
+  /** Checks whether NAT has only changed the source port of a task's direct flow. */
+  isBetweenTasks(slot: number): boolean {
+    return (this.get(slot, STATUS) & (HAS_VIP | IS_FROM_HOST)) === 0;
+  }
+
+  /** Checks whether NAT has changed the server's address or the client's port. */
+  isTranslated(slot: number): boolean {
+    const hasOtherPort = this.get(slot, CLIENT_PORT) !== this.get(slot, PORTS) >>> 16;
+    return hasOtherPort || (this.get(slot, STATUS) & HAS_VIP) !== 0;
+  }
+
+  packets(slot: number, isFromClient: boolean): number {
+    return this.#doubles[slot * DOUBLES + PACKETS + (isFromClient ? 0 : 2)] ?? 0;
+  }
+
   /** Accounts for one packet: does what {@link count} does, and notes the time. */
   touch(slot: number, isFromClient: boolean, bytes: number, nowTicks: number): void {
     const doubles = this.#doubles;
@@ -109,11 +166,13 @@ export class ConnectionEntries {
     this.#words[slot * WORDS + LAST_SEEN] = nowTicks;
   }
 
-  /** Starts an entry without traffic. `key` is that of the client's packets. */
+  /** Starts a record without traffic or NAT. `key` is that of the client's packets. */
   start(slot: number, key: FlowKey, time: Moment): void {
     const at = slot * WORDS;
     for (let field = STATUS; field < WORDS; field++) this.#words[at + field] = 0;
+    this.#words[at + JUDGED] = NEVER_JUDGED;
     this.setKey(slot, key);
+    this.setOriginal(slot, key);
     this.restart(slot, time);
   }
 
@@ -122,6 +181,7 @@ export class ConnectionEntries {
     const at = slot * DOUBLES;
     for (let field = PACKETS; field < START_MS; field++) this.#doubles[at + field] = 0;
     this.#doubles[at + START_MS] = nowMs;
+    this.#words[slot * WORDS + CONNECT] = 0;
     this.#words[slot * WORDS + LAST_SEEN] = nowTicks;
   }
 
@@ -129,14 +189,26 @@ export class ConnectionEntries {
     const at = slot * WORDS;
     this.#words[at + OWNER] = key.owner;
     this.#words[at + PORTS] = key.ports;
-    this.#writeAddress(at + CLIENT, key.source);
-    this.#writeAddress(at + SERVER, key.destination);
+    this.setAddress(slot, CLIENT, key.source);
+    this.setAddress(slot, SERVER, key.destination);
   }
 
-  /** Stores what NAT has removed from the key. */
-  setOriginal(slot: number, { clientPort, vip }: FlowParties): void {
-    this.set(slot, CLIENT_PORT, clientPort);
-    this.#writeAddress(slot * WORDS + VIP, vip);
+  /** Stores the key of the client's packets before NAT. {@link IS_HAIRPIN} tells its source. */
+  setOriginal(slot: number, { owner, destination, ports }: FlowKey): void {
+    this.set(slot, ORIGINAL_OWNER, owner);
+    this.set(slot, CLIENT_PORT, ports >>> 16);
+    this.setAddress(slot, VIP, destination);
+  }
+
+  readOriginal(slot: number, key: FlowKey): void {
+    key.owner = this.get(slot, ORIGINAL_OWNER);
+    key.ports = packPorts(this.get(slot, CLIENT_PORT), this.get(slot, PORTS) & 0xffff);
+    this.readAddress(
+      slot,
+      (this.get(slot, STATUS) & IS_HAIRPIN) === 0 ? CLIENT : SERVER,
+      key.source,
+    );
+    this.readAddress(slot, VIP, key.destination);
   }
 
   /** Adds traffic of one side. Two threads that count for the same side can lose an update. */
@@ -147,31 +219,31 @@ export class ConnectionEntries {
     doubles[at + BYTES] = (doubles[at + BYTES] ?? 0) + bytes;
   }
 
-  copyTo(slot: number, target: ConnectionEntries, targetSlot: number): void {
+  /** Copies the first `count` words of a record. */
+  copyTo(slot: number, target: ConnectionEntries, targetSlot: number, count: number): void {
     const from = slot * WORDS;
     const to = targetSlot * WORDS;
     const words = target.#words;
-    for (let field = 0; field < WORDS; field++) words[to + field] = this.#words[from + field] ?? 0;
+    for (let field = 0; field < count; field++) words[to + field] = this.#words[from + field] ?? 0;
   }
 
   /** Reads the key of the client's packets after NAT. */
   readKey(slot: number, key: FlowKey): void {
     key.owner = this.get(slot, OWNER);
     key.ports = this.get(slot, PORTS);
-    this.#readAddress(slot * WORDS + CLIENT, key.source);
-    this.#readAddress(slot * WORDS + SERVER, key.destination);
+    this.readAddress(slot, CLIENT, key.source);
+    this.readAddress(slot, SERVER, key.destination);
   }
 
   readParties(slot: number, flow: FlowParties): void {
-    const at = slot * WORDS;
     const status = this.get(slot, STATUS);
     flow.scope = scopeOf(this.get(slot, OWNER));
     flow.protocol = this.protocol(slot);
-    this.#readAddress(at + ((status & IS_HAIRPIN) === 0 ? CLIENT : SERVER), flow.client);
+    this.readAddress(slot, (status & IS_HAIRPIN) === 0 ? CLIENT : SERVER, flow.client);
     flow.clientPort = this.get(slot, CLIENT_PORT);
-    this.#readAddress(at + SERVER, flow.server);
+    this.readAddress(slot, SERVER, flow.server);
     flow.serverPort = this.get(slot, PORTS) & 0xffff;
-    this.#readAddress(at + VIP, flow.vip);
+    this.readAddress(slot, VIP, flow.vip);
     flow.hasVip = (status & HAS_VIP) !== 0;
     flow.isOrigin = (status & IS_ORIGIN) !== 0;
     flow.isFromHost = (status & IS_FROM_HOST) !== 0;
@@ -199,7 +271,8 @@ export class ConnectionEntries {
     event.isServerLocal = (status & IS_SERVER_LOCAL) !== 0;
   }
 
-  #writeAddress(at: number, { w0, w1, w2, w3 }: AddressWords): void {
+  setAddress(slot: number, field: number, { w0, w1, w2, w3 }: AddressWords): void {
+    const at = slot * WORDS + field;
     const words = this.#words;
     words[at] = w0;
     words[at + 1] = w1;
@@ -207,7 +280,8 @@ export class ConnectionEntries {
     words[at + 3] = w3;
   }
 
-  #readAddress(at: number, address: AddressWords): void {
+  readAddress(slot: number, field: number, address: AddressWords): void {
+    const at = slot * WORDS + field;
     const words = this.#words;
     address.set(words[at] ?? 0, words[at + 1] ?? 0, words[at + 2] ?? 0, words[at + 3] ?? 0);
   }

@@ -1,24 +1,30 @@
 import { PROTO_TCP } from '../core/net/packet.ts';
-import { FlowKey } from '../routing-mesh/flow-key.ts';
-import { JUDGED, STATUS } from './connection-entries.ts';
+import { JUDGED, LAST_SEEN, NEVER_JUDGED, STATUS } from './connection-entries.ts';
 import {
-  ANSWERED,
-  CLOSED,
+  crowdedIdleLimit,
   FORBIDDEN,
   IS_ORIGIN,
+  idleLimit,
   isLive,
+  isMapped,
+  isOpen,
   isUnconfirmed,
   NEEDS_ANSWER,
   NEW,
+  REFUSED,
   STATE_MASK,
 } from './connection-status.ts';
 import { type ConnectionTable, NO_CONNECTION } from './connection-table.ts';
 import type { ConnectionTracker } from './connection-tracker.ts';
 import { type FlowEnd, FlowEvent } from './flow-event.ts';
 import { type FlowJudge, FlowParties, Judgment } from './flow-judge.ts';
+import { FlowKey } from './flow-key.ts';
 
 /** Listener for a connection that the rules have ended. `key` is that of the client's packets. */
 export type ForbiddenListener = (flow: FlowParties, key: FlowKey) => void;
+
+/** Function that tells which endpoint a connection has lost, or returns `none`. */
+export type EndOfOrphan = (flow: FlowParties, hasMapping: boolean) => FlowEnd;
 
 /** Passes over all connections: for timeouts, for changed rules and for removed endpoints. */
 export class ConnectionReviews {
@@ -35,12 +41,9 @@ export class ConnectionReviews {
   sweep(): void {
     const { table, log } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
-      const hasExpired = log.hasExpired(slot);
-      if (!hasExpired && !log.isOverdue(slot)) continue;
-      if (hasExpired) this.#tracker.leaveFastPath(slot);
+      if (!this.#hasExpired(slot) && !log.isOverdue(slot) && !this.#isAbandoned(slot)) continue;
       table.lock();
-      if (table.isUsed(slot) && log.hasExpired(slot)) log.expire(slot);
-      else if (table.isUsed(slot) && log.isOverdue(slot)) log.overdue(slot);
+      if (table.isUsed(slot)) this.#review(slot);
       table.unlock();
     }
     table.releasePages();
@@ -50,7 +53,7 @@ export class ConnectionReviews {
   forgetJudgments(): void {
     const { table } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
-      table.entries.set(slot, JUDGED, -1);
+      table.entries.set(slot, JUDGED, Math.min(-1, table.entries.get(slot, JUDGED)));
     }
   }
 
@@ -65,21 +68,19 @@ export class ConnectionReviews {
     onForbidden: ForbiddenListener,
     isAffected?: (flow: FlowParties) => boolean,
   ): void {
-    const tracker = this.#tracker;
-    const { table } = tracker;
+    const { table, log, rulesVersion } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
       if (isAffected !== undefined) {
         table.entries.readParties(slot, this.#flow);
         if (!isAffected(this.#flow)) continue;
       }
       table.lock();
-      const isOutdated =
-        table.isUsed(slot) && table.entries.get(slot, JUDGED) < tracker.rulesVersion;
-      const mustEnd = isOutdated && this.#judge(slot, judge);
+      const version = table.isUsed(slot) ? table.entries.get(slot, JUDGED) : NEVER_JUDGED;
+      const isOutdated = version !== NEVER_JUDGED && version < rulesVersion;
+      const isEnded = isOutdated && this.#judge(slot, judge) && log.forbid(slot);
+      if (isEnded) table.entries.readKey(slot, this.#key);
       table.unlock();
-      if (mustEnd) this.#forbid(slot, onForbidden);
-      // Another thread may have added an entry of the fast path while the connection ended.
-      if (table.isUsed(slot) && this.#stateOf(slot) === FORBIDDEN) tracker.leaveFastPath(slot);
+      if (isEnded) onForbidden(this.#flow, this.#key);
     }
   }
 
@@ -88,68 +89,68 @@ export class ConnectionReviews {
    *
    * @param mayResume - Selects the connections that may become dormant.
    */
-  endOrphans(
-    endOf: (flow: FlowParties) => FlowEnd,
-    mayResume: (flow: FlowParties) => boolean,
-  ): void {
+  endOrphans(endOf: EndOfOrphan, mayResume: (flow: FlowParties) => boolean): void {
     const { table, log } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
-      const startMs = table.entries.startMs(slot);
-      table.entries.readParties(slot, this.#flow);
-      const end = endOf(this.#flow);
-      if (end === 'none') continue;
-      this.#tracker.leaveFastPath(slot);
+      if (this.#endOf(slot, endOf) === 'none') continue;
       table.lock();
-      if (table.isUsed(slot) && table.entries.startMs(slot) === startMs) {
-        if (mayResume(this.#flow)) log.orphan(slot, end);
-        else log.remove(slot, end);
-      }
+      const end = table.isUsed(slot) ? this.#endOf(slot, endOf) : 'none';
+      if (end !== 'none') log.orphan(slot, end, mayResume(this.#flow));
       table.unlock();
     }
   }
 
-  /** Judges one entry under the lock. Returns true for a connection that `#forbid` must end. */
+  #endOf(slot: number, endOf: EndOfOrphan): FlowEnd {
+    const { table, log } = this.#tracker;
+    table.entries.readParties(slot, this.#flow);
+    return endOf(this.#flow, isMapped(log.status(slot)));
+  }
+
+  #review(slot: number): void {
+    const { log } = this.#tracker;
+    if (log.hasEntries(slot)) log.fastPath?.collect(slot);
+    if (this.#hasExpired(slot)) log.expire(slot);
+    else if (this.#isAbandoned(slot)) log.evict(slot);
+    else if (log.isOverdue(slot)) log.overdue(slot);
+  }
+
+  #hasExpired(slot: number): boolean {
+    const { table, log } = this.#tracker;
+    const idleTicks = table.idleTicks(slot);
+    // Reset a future timestamp, which would keep a dead flow after the wall clock was set back.
+    if (idleTicks < 0) table.entries.set(slot, LAST_SEEN, table.nowTicks);
+    return idleTicks > idleLimit(log.status(slot));
+  }
+
+  /** Checks whether an idle connection must leave a crowded table. No flood of SYNs crowds it. */
+  #isAbandoned(slot: number): boolean {
+    const { table, log } = this.#tracker;
+    const status = log.status(slot);
+    return table.isCrowded && isOpen(status) && table.idleTicks(slot) > crowdedIdleLimit(status);
+  }
+
+  /** Judges one record under the lock. Returns true for a connection that must become forbidden. */
   #judge(slot: number, judge: FlowJudge): boolean {
     const { table, log, rulesVersion } = this.#tracker;
     const judgment = this.#judgment;
-    const state = this.#stateOf(slot);
-    const isOpen = isLive(state);
-    if (!isOpen && state !== CLOSED && state !== FORBIDDEN) return false;
+    const state = log.status(slot) & STATE_MASK;
+    if (state === REFUSED) return false;
     table.entries.set(slot, JUDGED, rulesVersion);
     table.entries.readParties(slot, this.#flow);
     judgment.reset();
-    judge.judge(this.#flow, judgment, isOpen);
+    judge.judge(this.#flow, judgment, isLive(state));
     if (judgment.isPending) return false;
-    if (isOpen || !judgment.isAllowed) log.judged(slot, judgment);
+    if (isLive(state) || !judgment.isAllowed) log.judged(slot, judgment);
     // A TCP connection that was reset stays ended, even if the rules allow the connection again.
     const mayResume = state === FORBIDDEN && this.#flow.protocol !== PROTO_TCP;
     if (judgment.isAllowed && mayResume) table.remove(slot);
     return state !== FORBIDDEN && !judgment.isAllowed;
   }
-
-  #forbid(slot: number, onForbidden: ForbiddenListener): void {
-    const { table, log } = this.#tracker;
-    const startMs = table.entries.startMs(slot);
-    this.#tracker.leaveFastPath(slot); // Collect the fast path's counts for the last event.
-    table.lock();
-    const isSame = table.isUsed(slot) && table.entries.startMs(slot) === startMs;
-    const isEnded = isSame && isLive(this.#stateOf(slot));
-    if (isEnded) log.forbid(slot);
-    table.entries.readKey(slot, this.#key);
-    // A closed connection still passes packets. Another thread may have closed it just now.
-    if (isSame && this.#stateOf(slot) === CLOSED) log.forbidClosed(slot);
-    table.unlock();
-    if (isEnded) onForbidden(this.#flow, this.#key);
-  }
-
-  #stateOf(slot: number): number {
-    return this.#tracker.table.entries.get(slot, STATUS) & STATE_MASK;
-  }
 }
 
 /**
- * Calls `visit` for each live connection that this node is the origin of. Takes no lock, and omits
- * a connection that is replaced while it is read. Also omits one that awaits its client's ACK.
+ * Calls `visit` for each open or unanswered connection that this node is the origin of. Takes no
+ * lock, and omits a connection that is replaced while it is read.
  */
 export function listConnections(
   table: ConnectionTable,
@@ -161,14 +162,14 @@ export function listConnections(
   flow.timeMs = nowMs;
   for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
     const status = entries.get(slot, STATUS);
-    if (!isLive(status) || (status & IS_ORIGIN) === 0 || isUnconfirmed(status)) continue;
-    if ((status & STATE_MASK) === ANSWERED && entries.protocol(slot) === PROTO_TCP) continue;
+    const isUnanswered = (status & (STATE_MASK | NEEDS_ANSWER)) === (NEW | NEEDS_ANSWER);
+    if (!isOpen(status) && !isUnanswered) continue;
+    if ((status & IS_ORIGIN) === 0 || isUnconfirmed(status)) continue;
     const startMs = entries.startMs(slot);
     entries.readEvent(slot, flow);
     if (!table.isUsed(slot) || entries.startMs(slot) !== startMs) continue;
     flow.id = slot;
-    flow.kind =
-      (status & (STATE_MASK | NEEDS_ANSWER)) === (NEW | NEEDS_ANSWER) ? 'unanswered' : 'open';
+    flow.kind = isUnanswered ? 'unanswered' : 'open';
     visit(flow);
   }
 }

@@ -1,116 +1,206 @@
-import { type FlowHashKey, keyedTupleHash } from '../routing-mesh/flow-hash.ts';
-import { FlowKey } from '../routing-mesh/flow-key.ts';
-import { FlowLock } from '../routing-mesh/flow-lock.ts';
-import type { FlowTableOptions } from '../routing-mesh/flow-table.ts';
-import { FreePages } from '../routing-mesh/free-pages.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
 import {
+  BUCKET,
   CONNECTION_BYTES,
   ConnectionEntries,
+  ENTRY_PAIR,
+  LAST_SEEN,
   type Moment,
   NEXT,
+  ORIGINAL_BUCKET,
+  ORIGINAL_NEXT,
   STATUS,
 } from './connection-entries.ts';
-import { FRAGMENTS, NEW, STATE_MASK } from './connection-status.ts';
+import {
+  FORBIDDEN,
+  HAS_NAT,
+  HAS_RETURN,
+  isExpendable,
+  isMapped,
+  NEW,
+  occupiesBackend,
+  STATE_MASK,
+} from './connection-status.ts';
+import { FlowKey, scopeOf } from './flow-key.ts';
+import { FlowLock } from './flow-lock.ts';
+import { BLOCK_BYTES, FreePages, type PagedMemory } from './free-pages.ts';
+import { type FlowHashKey, keyedTupleHash } from './keyed-hash.ts';
+import { SlotSet } from './slot-set.ts';
+import { TICK_MS, ticksBetween, toTicks } from './ticks.ts';
 
-// Memory layout: the header, the seqlock versions, one bit per used slot, the first slot of each
-// hash bucket, and the entries. Positions count 32-bit words.
+// Memory layout: the header, the used slots, the expendable slots, the first link of each hash
+// bucket, and the records. Positions count 32-bit words.
 const MAGIC = 0x77_66_63_74; // The magic number is "wfct" in ASCII.
 /** Version of the memory format. Increment it when the layout or a stored number changes. */
-const CONNECTION_TABLE_VERSION = 1;
+const CONNECTION_TABLE_VERSION = 2;
 const HEADER_MAGIC = 0;
 const HEADER_VERSION = 1;
 const HEADER_CAPACITY = 2;
 const HEADER_HASH_KEY = 3;
+const HEADER_SERVED = 5;
 const HEADER_LOCK = 16;
-/** Position of the index of the first word of the bitmap that can have a free slot. */
-const HEADER_FIRST_FREE = 17;
+/** Position of the number of records that are not expendable. */
+const HEADER_KEPT = 17;
+/** Position of the numbers of mappings, one per IP protocol. */
+const HEADER_MAPPINGS = 256;
 const VERSIONS = 512;
-/** Number of seqlock versions. A slot shares its version with every 512th slot. */
+/** Number of seqlock versions. A bucket shares its version with every 512th bucket. */
 const STRIPES = 512;
-const BITMAP = 1024;
+const SETS = 1024;
 const PAGE_BYTES = 4096;
-/** Number of lines in a thread's cache of recent lookups. */
-const CACHE_BITS = 12;
-/** Maximum steps of a lookup without the lock. A concurrent change can lead the lookup astray. */
-const STEPS_MAX = 32;
 
-/** Maximum number of connections on a node. */
-export const CONNECTION_CAPACITY = 131_072;
+/** Default number of slots. */
+export const CONNECTION_CAPACITY = 262_144;
+export const HASH_KEY_BYTES = 8;
 /** Result of a failed lookup. The slot with this number is never used, and serves as scratch. */
 export const NO_CONNECTION = 0;
 
-/** Returns the size of everything but the entries. */
-export function connectionHeaderBytes(capacity: number): number {
-  return Math.ceil(((BITMAP + capacity / 32 + capacity / 2) * 4) / PAGE_BYTES) * PAGE_BYTES;
-}
+/** Sender of a key's packets: the client as the server sees it, the server, or the client before NAT. */
+export const CLIENT_SIDE = 0;
+export const SERVER_SIDE = 1;
+export const BEFORE_NAT = 2;
 
-/** Returns the size of the header and the scratch slot, which must be allocated up front. */
+/** Returns the size of the header and the first records, which must be allocated up front. */
 export function connectionFixedBytes(capacity: number): number {
-  return connectionHeaderBytes(capacity) + PAGE_BYTES;
+  return headerBytesOf(capacity) + BLOCK_BYTES;
 }
 
 export function connectionTableBytes(capacity: number): number {
-  return connectionHeaderBytes(capacity) + capacity * CONNECTION_BYTES;
+  return headerBytesOf(capacity) + capacity * CONNECTION_BYTES;
 }
 
 /**
- * Hash table of all flows that pass a node, with one entry for both directions. A new entry takes
- * the lowest free slot, so the memory in use follows the number of connections.
- *
- * The table is BOUNDED by its capacity. Threads share the memory as they share the flow table. Only
- * the constructor allocates.
+ * Role of a thread in sharing a table:
+ * - `alone`: the only thread; takes no locks
+ * - `first`: first of several threads; initializes or adopts the memory
+ * - `further`: joins a table that the first thread has initialized, as a reader also does
  */
-export class ConnectionTable {
+export type Sharing = 'alone' | 'first' | 'further';
+
+/** Numbers of the connections that occupy each backend. */
+export interface BackendLoads {
+  add(scope: number, address: AddressWords, change: number, now: number): void;
+}
+
+export interface ConnectionTableOptions extends PagedMemory {
+  /** At least {@link connectionTableBytes}, 8-byte aligned. A table already in it is adopted. */
+  readonly memory: Uint8Array;
+  /** Number of slots, a multiple of 32. */
+  readonly capacity: number;
+  /** Random bytes for a new table. An adopted table keeps its key. */
+  readonly hashKey: Uint8Array;
+  /** Default `alone`. */
+  readonly sharing?: Sharing;
+  /** Loads for the table to maintain. They must start at zero. */
+  readonly openFlows?: BackendLoads;
+}
+
+/** Copy of a record, or of the part that its reader needs. */
+export interface Snapshot {
+  /** Copies a record, which is none for {@link NO_CONNECTION}. The copy may be torn and repeated. */
+  read(entries: ConnectionEntries, slot: number, side: number): void;
+}
+
+/**
+ * Hash table with one record per connection that passes a node. The keys of both directions lead to
+ * the record, and so does the client's key before NAT. A new record takes the lowest free slot, so
+ * the memory in use follows the number of connections. The table is BOUNDED by its capacity.
+ *
+ * Threads share the memory. Writers hold the lock, which only counts and timestamps do not need.
+ * Readers take none, and repeat a read if its bucket has changed. The next process resets the lock
+ * of a killed one. Only the constructor allocates.
+ */
+export class ConnectionTable implements Moment {
   readonly capacity: number;
   readonly entries: ConnectionEntries;
-  /** Status of the connection that the last lookup found. */
-  status = 0;
-  /** True if the key of the last lookup was that of the client's packets. */
-  isFromClient = true;
+  /** True if the memory held a table of the same version and capacity. */
+  readonly attached: boolean;
+  /** Wall-clock time of this thread's packet or sweep, from {@link setTime}. */
+  nowMs = 0;
+  nowTicks = 0;
+  /** Side whose key the last lookup had. */
+  side: number = CLIENT_SIDE;
   readonly #words: Int32Array;
+  readonly #used: SlotSet;
+  /** Slots that a full table may give to a new flow. */
+  readonly expendable: Pick<SlotSet, 'after'>;
+  readonly #expendable: SlotSet;
+  /** First link of each bucket. A link is twice a slot, plus 1 for the key before NAT. */
   readonly #buckets: Int32Array;
   readonly #hashKey: FlowHashKey;
   readonly #lock: FlowLock;
-  readonly #freePages: FreePages | undefined;
-  /** Recent results by a cheap hash of the key: twice the slot, plus 1 for the client's side. */
-  readonly #cache = new Int32Array(1 << CACHE_BITS);
+  readonly #freePages: FreePages;
+  readonly #loads: BackendLoads | undefined;
   readonly #key = new FlowKey();
 
   /**
-   * @param options - As for a flow table. The capacity is a power of two of at least 32, and the
-   *   memory has {@link connectionTableBytes}. A reader joins with the sharing `further`.
+   * @throws {RangeError} if the capacity, the memory or the hash key is unfit
    * @throws {Error} if this thread joins a table that the first thread has not initialized
    */
-  constructor(options: FlowTableOptions) {
-    const { memory, capacity, hashKey, sharing = 'alone', release } = options;
-    const { buffer, byteOffset } = memory;
-    const headerBytes = connectionHeaderBytes(capacity);
-    const words = new Int32Array(buffer, byteOffset, headerBytes / 4);
-    const bucketsAt = BITMAP + capacity / 32;
+  constructor(options: ConnectionTableOptions) {
+    checkOptions(options);
+    const { memory, capacity, hashKey, sharing = 'alone' } = options;
+    const start = headerBytesOf(capacity);
+    const words = new Int32Array(memory.buffer, memory.byteOffset, start / 4);
+    const setWords = SlotSet.wordsFor(capacity);
+    const bucketsAt = SETS + 2 * setWords;
     this.capacity = capacity;
     this.#words = words;
-    this.#buckets = words.subarray(bucketsAt, bucketsAt + capacity / 2);
-    this.entries = new ConnectionEntries(buffer, byteOffset + headerBytes, capacity);
-    if (!hasShape(words, capacity)) {
-      if (sharing === 'further') {
-        throw new Error('Cannot join a connection table: the first thread has not initialized it');
-      }
-      initialize(words, capacity, hashKey);
+    this.#used = new SlotSet(words.subarray(SETS, SETS + setWords));
+    this.#expendable = new SlotSet(words.subarray(SETS + setWords, bucketsAt));
+    this.expendable = this.#expendable;
+    this.#buckets = words.subarray(bucketsAt, bucketsAt + bucketsOf(capacity));
+    this.entries = new ConnectionEntries(memory.buffer, memory.byteOffset + start, capacity);
+    this.attached = hasShape(words, capacity);
+    if (!this.attached && sharing === 'further') {
+      throw new Error('Cannot join a connection table: the first thread has not initialized it');
     }
+    if (!this.attached) initialize(words, capacity, hashKey);
     this.#hashKey = { low: words[HEADER_HASH_KEY] ?? 0, high: words[HEADER_HASH_KEY + 1] ?? 0 };
     const isShared = sharing !== 'alone';
-    this.#lock = new FlowLock({
-      words,
-      lock: HEADER_LOCK,
-      versions: VERSIONS,
-      stride: 1,
-      isShared,
-    });
-    if (sharing !== 'further') this.#takeOver();
-    this.#freePages = release && new FreePages(this, headerBytes, CONNECTION_BYTES, options);
+    this.#lock = new FlowLock({ words, lock: HEADER_LOCK, versions: VERSIONS, isShared });
+    this.#freePages = new FreePages(this.#used, this.#lock, { ...options, start });
+    this.#loads = options.openFlows;
+    if (sharing === 'further') return;
+    // Only the records and the set of used slots are safe from a kill. The rest follows from them.
+    words.fill(0, HEADER_LOCK, SETS).fill(0, SETS + setWords - 1);
+    this.#used.delete(NO_CONNECTION);
+    for (let slot = this.usedAfter(0); slot !== NO_CONNECTION; slot = this.usedAfter(slot)) {
+      if (!this.#index(slot)) this.#used.delete(slot);
+    }
   }
 
-  /** Acquires the writer lock. Every change except of counts and timestamps needs the lock. */
+  /** Time in ticks at which an agent has last served packets, or 0 if none has noted it. */
+  get served(): number {
+    return this.#words[HEADER_SERVED] ?? 0;
+  }
+
+  set served(time: number) {
+    this.#words[HEADER_SERVED] = time;
+  }
+
+  /** True if open connections leave new ones at most one slot in 32. */
+  get isCrowded(): boolean {
+    return (this.#words[HEADER_KEPT] ?? 0) >= this.capacity - this.capacity / 32;
+  }
+
+  /** Returns the number of an IP protocol's records that have a mapping. */
+  mappings(protocol: number): number {
+    return this.#words[HEADER_MAPPINGS + protocol] ?? 0;
+  }
+
+  setTime(nowMs: number): void {
+    if (nowMs === this.nowMs) return;
+    this.nowMs = nowMs;
+    this.nowTicks = toTicks(nowMs);
+  }
+
+  /** Moves the time by whole milliseconds. Passing the resulting time would allocate. */
+  shiftTime(ms: number): void {
+    this.nowMs += ms;
+    this.nowTicks = (this.nowMs / TICK_MS) | 0;
+  }
+
   lock(): void {
     this.#lock.acquire();
   }
@@ -119,195 +209,242 @@ export class ConnectionTable {
     this.#lock.release();
   }
 
-  /**
-   * Returns the slot of the connection that has packets with `key`, or {@link NO_CONNECTION}. Sets
-   * `status` and `isFromClient`. Takes the lock only to confirm a miss.
-   */
-  find(key: FlowKey): number {
-    const line = lineOf(key);
-    const cached = this.#cache[line] ?? 0;
-    if (this.#matches(cached >> 1, key, (cached & 1) !== 0)) return cached >> 1;
-    return this.#findUncached(key, line);
-  }
-
-  #findUncached(key: FlowKey, line: number): number {
+  /** Copies the record that has packets with `key`. The caller must not hold the lock. */
+  read(key: FlowKey, copy: Snapshot): void {
     const bucket = this.#bucketOf(key);
-    let slot = this.#search(key, bucket, this.#lock.isShared ? STEPS_MAX : this.capacity);
-    if (slot === NO_CONNECTION && this.#lock.isShared) {
-      this.lock();
-      slot = this.#search(key, bucket, this.capacity);
-      this.unlock();
-    }
-    this.#cache[line] = slot * 2 + (this.isFromClient ? 1 : 0);
-    return slot;
+    let version: number;
+    do {
+      version = this.#lock.version(bucket % STRIPES);
+      copy.read(this.entries, this.#search(key, bucket, true), this.side);
+    } while (!this.#lock.isAt(bucket % STRIPES, version));
   }
 
-  /** Looks up a key as {@link find} does. The caller must hold the lock, and have changed nothing. */
-  findLocked(key: FlowKey): number {
-    const cached = this.#cache[lineOf(key)] ?? 0;
-    if (this.#matches(cached >> 1, key, (cached & 1) !== 0)) return cached >> 1;
-    return this.#search(key, this.#bucketOf(key), this.capacity);
+  /** Copies the record in a slot, like {@link read}. Returns false for a free slot. */
+  readSlot(slot: number, side: number, copy: Snapshot): boolean {
+    const { entries } = this;
+    while (this.isUsed(slot)) {
+      const stripe = entries.get(slot, BUCKET) % STRIPES;
+      const version = this.#lock.version(stripe);
+      const isSame = this.isUsed(slot) && entries.get(slot, BUCKET) % STRIPES === stripe;
+      if (isSame) copy.read(entries, slot, side);
+      if (isSame && this.#lock.isAt(stripe, version)) return true;
+    }
+    return false;
   }
 
   /**
-   * Adds the key of a client's packets, which must be new. Returns the slot, or {@link
-   * NO_CONNECTION} if the table is full. The caller must hold the lock.
+   * Returns the slot of the record that has packets with `key`, or {@link NO_CONNECTION}, and sets
+   * `side`. Needs the lock.
+   *
+   * @param isBeforeNat - False to ignore keys before NAT, which otherwise take precedence.
    */
-  insert(key: FlowKey, status: number, time: Moment): number {
-    const slot = this.#firstFree();
-    this.#freePages?.prepare(slot);
-    if (slot !== NO_CONNECTION) this.#lock.open(slot % STRIPES);
-    this.entries.start(slot, key, time);
+  find(key: FlowKey, isBeforeNat: boolean): number {
+    return this.#search(key, this.#bucketOf(key), isBeforeNat);
+  }
+
+  /** Returns the hash of a key, which is the same for both directions and differs between nodes. */
+  hash({ owner, source, destination, ports }: FlowKey): number {
+    const order = (ports >>> 16) - (ports & 0xffff);
+    const key = this.#hashKey;
+    const own = order < 0 ? 0 : keyedTupleHash(key, owner, source, destination, ports);
+    if (order > 0) return own;
+    return own ^ keyedTupleHash(key, owner, destination, source, (ports << 16) | (ports >>> 16));
+  }
+
+  /** Adds a record for a new key of a client. Returns {@link NO_CONNECTION} if the table is full. */
+  insert(key: FlowKey, status: number): number {
+    const slot = this.#used.firstFree();
+    this.#freePages.prepare(slot);
+    this.entries.start(slot, key, this);
     this.entries.set(slot, STATUS, status);
     if (slot === NO_CONNECTION) return slot;
-    this.#link(slot, key);
-    this.#setUsed(slot, true); // Mark the slot used only now, for crash safety.
+    this.#link(slot * 2, key);
+    this.#account(slot, 0, status);
+    this.#used.add(slot); // Mark the slot used only now, for crash safety.
     return slot;
   }
 
-  /** Frees a used slot. The caller must hold the lock. */
-  remove(slot: number): void {
-    this.#unlink(slot);
-    this.#setUsed(slot, false);
-    this.#words[HEADER_FIRST_FREE] = Math.min(this.#words[HEADER_FIRST_FREE] ?? 0, slot >> 5);
+  /** Copies a record of another table, unless this one is full or has the key. Call while alone. */
+  import(source: ConnectionEntries, from: number): void {
+    const slot = this.#used.firstFree();
+    if (slot === NO_CONNECTION) return;
+    this.#freePages.prepare(slot);
+    source.copyTo(from, this.entries, slot, CONNECTION_BYTES / 4);
+    this.entries.set(slot, ENTRY_PAIR, 0);
+    if (this.#index(slot)) this.#used.add(slot);
   }
 
-  /** Gives an entry a key that is not in the table. The caller must hold the lock. */
+  remove(slot: number): void {
+    const status = this.entries.get(slot, STATUS);
+    this.#unlink(slot * 2);
+    if ((status & HAS_NAT) !== 0) this.#unlink(slot * 2 + 1);
+    this.#account(slot, status, 0);
+    this.#used.delete(slot);
+  }
+
+  /** Gives a record a key that is not in the table. */
   move(slot: number, key: FlowKey): void {
-    this.#unlink(slot);
+    this.change(slot);
+    this.#unlink(slot * 2);
     this.entries.setKey(slot, key);
-    this.#link(slot, key);
+    this.#link(slot * 2, key);
+  }
+
+  /** Makes the readers of a record repeat their read. Call before a change of its mapping. */
+  change(slot: number): void {
+    const { entries } = this;
+    this.#lock.open(entries.get(slot, BUCKET) % STRIPES);
+    if ((entries.get(slot, STATUS) & HAS_NAT) === 0) return;
+    this.#lock.open(entries.get(slot, ORIGINAL_BUCKET) % STRIPES);
+  }
+
+  /** Changes a status, with all that depends on it. Store the key before NAT ahead of `HAS_NAT`. */
+  setStatus(slot: number, status: number): void {
+    const before = this.entries.get(slot, STATUS);
+    if (isMapped(before ^ status)) this.change(slot);
+    if ((before & ~status & HAS_NAT) !== 0) this.#unlink(slot * 2 + 1);
+    this.entries.set(slot, STATUS, status);
+    if ((status & ~before & HAS_NAT) !== 0) this.#linkOriginal(slot);
+    this.#account(slot, before, status);
   }
 
   isUsed(slot: number): boolean {
-    return ((this.#words[BITMAP + (slot >> 5)] ?? 0) & (1 << slot)) !== 0;
+    return this.#used.has(slot);
   }
 
   /** Returns the first used slot after `slot`, or {@link NO_CONNECTION}. */
   usedAfter(slot: number): number {
-    let next = slot + 1;
-    while (next < this.capacity) {
-      const bits = (this.#words[BITMAP + (next >> 5)] ?? 0) >> next;
-      if (bits !== 0) return next + lowestBit(bits);
-      next = (next | 31) + 1;
-    }
-    return NO_CONNECTION;
+    return this.#used.after(slot);
   }
 
-  /** Checks whether a range of slots is free. Both numbers are multiples of 32. */
-  areFree(first: number, count: number): boolean {
-    if (first === NO_CONNECTION) return false; // The scratch slot needs its page at all times.
-    for (let slot = first; slot < first + count; slot += 32) {
-      if (this.#words[BITMAP + (slot >> 5)] !== 0) return false;
-    }
-    return true;
+  /** Returns the time since a record's last packet. Negative if the clock was set back. */
+  idleTicks(slot: number): number {
+    return ticksBetween(this.entries.get(slot, LAST_SEEN), this.nowTicks);
   }
 
   /** Releases the pages that stayed empty since the last call. The caller must not hold the lock. */
   releasePages(): void {
-    this.#freePages?.scan(0, this.capacity);
+    this.#freePages.scan();
   }
 
-  /** Compares a slot with a key, and sets `status` and `isFromClient` if the two match. */
-  #matches(slot: number, key: FlowKey, isFromClient: boolean): boolean {
-    const lock = this.#lock;
-    const version = lock.isShared ? lock.version(slot % STRIPES) : 0;
-    // Check the bitmap first, because reading a free slot would allocate its page.
-    if (!this.isUsed(slot) || !this.entries.matches(slot, key, isFromClient)) return false;
-    this.status = this.entries.get(slot, STATUS);
-    this.isFromClient = isFromClient;
-    return !lock.isShared || lock.isAt(slot % STRIPES, version);
-  }
-
-  #search(key: FlowKey, bucket: number, steps: number): number {
-    let slot = this.#buckets[bucket] ?? NO_CONNECTION;
-    for (let step = 0; step < steps && slot !== NO_CONNECTION; step++) {
-      if (this.#matches(slot, key, true) || this.#matches(slot, key, false)) return slot;
-      slot = this.entries.get(slot, NEXT);
-    }
-    return NO_CONNECTION;
-  }
-
-  /** Returns the hash bucket of a key, which is the same for both directions. */
-  #bucketOf({ owner, source, destination, ports }: FlowKey): number {
-    const sourcePort = ports >>> 16;
-    const destinationPort = ports & 0xffff;
-    const swapped = (destinationPort << 16) | sourcePort;
-    let hash = 0;
-    if (sourcePort >= destinationPort) {
-      hash = keyedTupleHash(this.#hashKey, owner, source, destination, ports);
-    }
-    if (sourcePort <= destinationPort) {
-      hash ^= keyedTupleHash(this.#hashKey, owner, destination, source, swapped);
-    }
-    return hash & (this.#buckets.length - 1);
-  }
-
-  #link(slot: number, key: FlowKey): void {
-    const bucket = this.#bucketOf(key);
-    this.entries.set(slot, NEXT, this.#buckets[bucket] ?? NO_CONNECTION);
-    this.#buckets[bucket] = slot;
-  }
-
-  #unlink(slot: number): void {
+  /** Walks a bucket. A concurrent change can lead the walk astray, but not for ever. */
+  #search(key: FlowKey, bucket: number, isBeforeNat: boolean): number {
     const { entries } = this;
-    this.#lock.open(slot % STRIPES);
-    entries.readKey(slot, this.#key);
-    const bucket = this.#bucketOf(this.#key);
-    const next = entries.get(slot, NEXT);
-    let before = this.#buckets[bucket] ?? NO_CONNECTION;
-    if (before === slot) this.#buckets[bucket] = next;
+    let found = NO_CONNECTION;
+    let link = this.#buckets[bucket] ?? 0;
+    // Check that a slot is used, because reading a free slot would allocate its page.
+    for (let steps = 2 * this.capacity; steps > 0 && this.isUsed(link >> 1); steps--) {
+      const slot = link >> 1;
+      if ((link & 1) !== 0) {
+        if (isBeforeNat && entries.hasOriginal(slot, key)) return this.#found(slot, BEFORE_NAT);
+      } else if (entries.matches(slot, key, true)) found = this.#found(slot, CLIENT_SIDE);
+      else if (entries.matches(slot, key, false)) found = this.#found(slot, SERVER_SIDE);
+      link = this.#after(link);
+    }
+    return found;
+  }
+
+  #found(slot: number, side: number): number {
+    this.side = side;
+    return slot;
+  }
+
+  #bucketOf(key: FlowKey): number {
+    return this.hash(key) & (this.#buckets.length - 1);
+  }
+
+  #after(link: number): number {
+    return this.entries.get(link >> 1, (link & 1) === 0 ? NEXT : ORIGINAL_NEXT);
+  }
+
+  #setAfter(link: number, next: number): void {
+    this.entries.set(link >> 1, (link & 1) === 0 ? NEXT : ORIGINAL_NEXT, next);
+  }
+
+  #link(link: number, key: FlowKey): void {
+    const bucket = this.#bucketOf(key);
+    this.#lock.open(bucket % STRIPES);
+    this.entries.set(link >> 1, (link & 1) === 0 ? BUCKET : ORIGINAL_BUCKET, bucket);
+    this.#setAfter(link, this.#buckets[bucket] ?? 0);
+    this.#buckets[bucket] = link;
+  }
+
+  #linkOriginal(slot: number): void {
+    this.entries.readOriginal(slot, this.#key);
+    this.#link(slot * 2 + 1, this.#key);
+  }
+
+  #unlink(link: number): void {
+    const bucket = this.entries.get(link >> 1, (link & 1) === 0 ? BUCKET : ORIGINAL_BUCKET);
+    this.#lock.open(bucket % STRIPES);
+    let before = this.#buckets[bucket] ?? 0;
+    if (before === link) this.#buckets[bucket] = this.#after(link);
     else {
-      while (before !== NO_CONNECTION && entries.get(before, NEXT) !== slot) {
-        before = entries.get(before, NEXT);
-      }
-      entries.set(before, NEXT, next);
+      while (before !== 0 && this.#after(before) !== link) before = this.#after(before);
+      this.#setAfter(before, this.#after(link));
     }
   }
 
-  #firstFree(): number {
+  /** Updates the counts for a change of a status. The status 0 stands for no record. */
+  #account(slot: number, before: number, status: number): void {
+    const { entries } = this;
     const words = this.#words;
-    const end = this.capacity / 32;
-    for (let index = words[HEADER_FIRST_FREE] ?? 0; index < end; index++) {
-      const free = ~(words[BITMAP + index] ?? 0) & (index === 0 ? ~1 : ~0);
-      if (free === 0) continue;
-      words[HEADER_FIRST_FREE] = index;
-      return index * 32 + lowestBit(free);
-    }
-    words[HEADER_FIRST_FREE] = end;
-    return NO_CONNECTION;
+    const mappings = HEADER_MAPPINGS + entries.protocol(slot);
+    words[mappings] = (words[mappings] ?? 0) + Number(isMapped(status)) - Number(isMapped(before));
+    const kept = Number(!isExpendable(status)) - Number(!isExpendable(before));
+    words[HEADER_KEPT] = (words[HEADER_KEPT] ?? 0) + kept;
+    if (status !== 0 && isExpendable(status)) this.#expendable.add(slot);
+    else this.#expendable.delete(slot);
+    const load = Number(occupiesBackend(status)) - Number(occupiesBackend(before));
+    if (load === 0 || entries.isBetweenTasks(slot)) return;
+    entries.readKey(slot, this.#key);
+    this.#loads?.add(scopeOf(this.#key.owner), this.#key.destination, load, this.nowTicks);
   }
 
-  #setUsed(slot: number, isUsed: boolean): void {
-    const at = BITMAP + (slot >> 5);
-    const bits = this.#words[at] ?? 0;
-    this.#words[at] = isUsed ? bits | (1 << slot) : bits & ~(1 << slot);
-  }
-
-  /** Recovers the table from a killed process: resets the locks, and rebuilds the hash buckets. */
-  #takeOver(): void {
-    const key = new FlowKey();
-    this.#lock.reset(STRIPES);
-    this.#words[HEADER_FIRST_FREE] = 0;
-    this.#buckets.fill(NO_CONNECTION);
-    this.#setUsed(NO_CONNECTION, false);
-    for (let slot = this.usedAfter(0); slot !== NO_CONNECTION; slot = this.usedAfter(slot)) {
-      const state = this.entries.get(slot, STATUS) & STATE_MASK;
-      this.entries.readKey(slot, key);
-      const isValid = state >= NEW && state <= FRAGMENTS && this.findLocked(key) === NO_CONNECTION;
-      if (isValid) this.#link(slot, key);
-      else this.#setUsed(slot, false);
-    }
+  /** Links and counts a record that another table or process wrote. Returns false if it is damaged. */
+  #index(slot: number): boolean {
+    const { entries } = this;
+    const key = this.#key;
+    const status = entries.get(slot, STATUS);
+    const hasNat = (status & HAS_NAT) !== 0;
+    if ((status & STATE_MASK) < NEW || (status & STATE_MASK) > FORBIDDEN) return false;
+    entries.readOriginal(slot, key);
+    if (
+      hasNat &&
+      ((status & HAS_RETURN) !== 0 ||
+        (this.find(key, true) !== NO_CONNECTION && this.side === BEFORE_NAT))
+    )
+      return false;
+    entries.readKey(slot, key);
+    if (this.find(key, false) !== NO_CONNECTION) return false;
+    this.lock();
+    this.#link(slot * 2, key);
+    if (hasNat) this.#linkOriginal(slot);
+    this.#account(slot, 0, status);
+    this.unlock();
+    return true;
   }
 }
 
-/** Returns the cache line of a key. A collision only costs a lookup, so the hash needs no secret. */
-function lineOf({ ports, source, destination }: FlowKey): number {
-  return Math.imul(ports ^ source.w3 ^ (destination.w3 << 8), 0x9e37_79b1) >>> (32 - CACHE_BITS);
+function bucketsOf(capacity: number): number {
+  return 2 ** Math.ceil(Math.log2(capacity));
 }
 
-function lowestBit(bits: number): number {
-  return 31 - Math.clz32(bits & -bits);
+function headerBytesOf(capacity: number): number {
+  const words = SETS + 2 * SlotSet.wordsFor(capacity) + bucketsOf(capacity);
+  return Math.ceil((words * 4) / PAGE_BYTES) * PAGE_BYTES;
+}
+
+function checkOptions({ memory, capacity, hashKey }: ConnectionTableOptions): void {
+  const refuse = (what: string, expected: string): never => {
+    throw new RangeError(`Cannot create a connection table ${what}: expected ${expected}`);
+  };
+  if (capacity % 32 !== 0 || capacity < 32) refuse(`of ${capacity} slots`, 'a multiple of 32');
+  const bytes = connectionTableBytes(capacity);
+  if (memory.length < bytes) refuse(`in ${memory.length} bytes`, `at least ${bytes}`);
+  if (memory.byteOffset % 8 !== 0) refuse(`at offset ${memory.byteOffset}`, 'a multiple of 8');
+  if (hashKey.length === HASH_KEY_BYTES) return;
+  refuse(`with a hash key of ${hashKey.length} bytes`, `${HASH_KEY_BYTES}`);
 }
 
 function hasShape(words: Int32Array, capacity: number): boolean {

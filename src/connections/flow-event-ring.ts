@@ -1,8 +1,9 @@
-// Ring of flow events in shared memory. An event is a copy of the connection's entry. The lock of
+// Ring of flow events in shared memory. An event is a copy of the connection's record. The lock of
 // the connection table admits one writer at a time, and the control thread is the only reader.
 import {
   CONNECTION_BYTES,
   ConnectionEntries,
+  DESCRIPTION_WORDS,
   JUDGED,
   type Moment,
   NEXT,
@@ -59,7 +60,7 @@ export class FlowEventRing {
       return;
     }
     const index = position & (FLOW_EVENTS_MAX - 1);
-    entries.copyTo(slot, this.#copies, index);
+    entries.copyTo(slot, this.#copies, index, DESCRIPTION_WORDS);
     this.#copies.set(index, ID, slot);
     this.#copies.set(index, KIND_AND_REASON, code);
     this.#times[index] = nowMs;

@@ -92,6 +92,8 @@ export class FlowEvent extends FlowParties {
 
 /** The control thread's access to the flows of this node. */
 export interface FlowSource {
+  /** Upper bound of the flows' IDs. */
+  readonly capacity: number;
   /** Copies the oldest unread event into `event`. Returns false if no event is waiting. */
   next(event: FlowEvent): boolean;
   /**

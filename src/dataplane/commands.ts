@@ -11,6 +11,7 @@ import type { Release } from '../routing-mesh/verdict.ts';
 import type { RuleChange } from '../rules/rule-table.ts';
 import type { CaptureFilter } from './capture/capture-hooks.ts';
 import type { RecorderPlace } from './capture/capture-memory.ts';
+import type { EntryPlace } from './fast-path/entry-maps.ts';
 import type { HoldEvent } from './held-syns.ts';
 import type { OffloadFacts, OffloadReport } from './offload-report.ts';
 import type { TableName } from './table-files.ts';
@@ -248,6 +249,8 @@ export type DataPlaneEvent =
   | { readonly kind: 'noticeRefused'; readonly message: string }
   /** The TAP of a switch port is gone, for example because its network namespace was deleted. */
   | { readonly kind: 'portGone'; readonly id: number }
+  /** The fast path needs another chunk of entries, or has emptied one. */
+  | { readonly kind: 'resizeEntries' }
   | MembershipEvent
   | { readonly kind: 'hold'; readonly event: HoldEvent }
   | PathEvent
@@ -315,6 +318,8 @@ export interface DataPlaneWorkerData {
   readonly counters: SharedArrayBuffer;
   readonly peerCounters: SharedArrayBuffer;
   readonly hashKey: Uint8Array;
+  /** Number of slots of the connection table. */
+  readonly capacity: number;
   /** Mapped tables that all threads share, and that survive an agent restart. */
   readonly tables: Readonly<Record<TableName, TableFilePlace>>;
   /** Shared memory of the ring of flow events. */
@@ -323,8 +328,8 @@ export interface DataPlaneWorkerData {
   readonly fragments: SharedArrayBuffer;
   /** Shared memory for the counts of open flows per backend. */
   readonly openFlows: SharedArrayBuffer;
-  /** Memory address of the fast path's mapped entry table. Absent without a fast path. */
-  readonly entriesAddress?: number;
+  /** Mapped entries of the fast path. Undefined without a fast path. */
+  readonly entries?: EntryPlace | undefined;
   /** Rings of the recorder. Undefined if the recorder is off. */
   readonly recorder?: RecorderPlace | undefined;
 }

@@ -1,21 +1,48 @@
+import { ENTRY_PAIR } from '../connections/connection-entries.ts';
 import { listConnections } from '../connections/connection-reviews.ts';
-import { CONNECTION_CAPACITY, ConnectionTable } from '../connections/connection-table.ts';
+import { ConnectionTable, type ConnectionTableOptions } from '../connections/connection-table.ts';
 import type { FlowEvent, FlowSource } from '../connections/flow-event.ts';
 import { FlowEventRing } from '../connections/flow-event-ring.ts';
+import { EntryCounts, type EntryTable, PROBE_ENTRY } from '../fast-path/entry-table.ts';
+import { FlowReader } from '../routing-mesh/flow-reader.ts';
+
+/** Traffic of a connection on the fast path. A direction without an entry is absent. */
+export interface RecordTraffic {
+  readonly toBackend?: EntryCounts;
+  readonly toClient?: EntryCounts;
+  readonly isBusy: boolean;
+}
 
 /** The control thread's reader of the flow events and of the connection table. */
 export class ConnectionReader implements FlowSource {
   readonly #events: FlowEventRing;
-  readonly #memory: Uint8Array;
+  readonly #options: ConnectionTableOptions;
+  readonly #entries: EntryTable | undefined;
   readonly #collect: () => Promise<unknown>;
+  readonly #counts = new EntryCounts();
   #isClosed = false;
   #table: ConnectionTable | undefined;
 
-  /** @param collect - Makes the packet threads add the fast path's counts to the table. */
-  constructor(events: SharedArrayBuffer, memory: Uint8Array, collect: () => Promise<unknown>) {
+  /** @param collect - Makes the packet threads add the fast path's news to the table. */
+  constructor(
+    events: SharedArrayBuffer,
+    { memory, capacity, hashKey }: Pick<ConnectionTableOptions, 'memory' | 'capacity' | 'hashKey'>,
+    entries: EntryTable | undefined,
+    collect: () => Promise<unknown>,
+  ) {
     this.#events = new FlowEventRing(events);
-    this.#memory = memory;
+    this.#options = { memory, capacity, hashKey, sharing: 'further' };
+    this.#entries = entries;
     this.#collect = collect;
+  }
+
+  get capacity(): number {
+    return this.#options.capacity;
+  }
+
+  /** Reader of the live records. The table is empty once the data plane has closed. */
+  get records(): FlowReader {
+    return new FlowReader(this.#join());
   }
 
   get lost(): number {
@@ -38,15 +65,31 @@ export class ConnectionReader implements FlowSource {
   }
 
   /**
-   * Copies the entry of the flow with an event's `id` into `flow`. Returns false for a free slot.
-   * Takes no lock, so the caller must compare the flow's start. Counts of the fast path lag.
+   * Copies the record of the flow with an event's `id` into `flow`. Returns false for a free slot.
+   * Takes no lock, so the caller must compare the flow's start.
    */
   peek(id: number, flow: FlowEvent): boolean {
     if (this.#isClosed) return false;
     const table = this.#join();
     if (!table.isUsed(id)) return false;
     table.entries.readEvent(id, flow);
+    const number = this.#entryOf(id) + 1;
+    if (number === PROBE_ENTRY) return true;
+    // The server's first data shows that it works, long before the next sweep.
+    this.#entries?.peekCounts(number, this.#counts);
+    flow.serverPackets += this.#counts.packets;
+    flow.serverBytes += this.#counts.bytes;
     return true;
+  }
+
+  /** Returns the traffic of the entries of the record in `slot`, and whether some of it is new. */
+  fastPathOf(slot: number): RecordTraffic | undefined {
+    const number = this.#entryOf(slot);
+    const entries = this.#entries;
+    if (number === 0 || entries === undefined) return undefined;
+    const [toBackend, toClient] = [entries.traffic(number), entries.traffic(number + 1)];
+    const isBusy = entries.unreported(number) !== 0 || entries.unreported(number + 1) !== 0;
+    return { isBusy, ...(toBackend && { toBackend }), ...(toClient && { toClient }) };
   }
 
   /** Makes later listings empty. */
@@ -56,8 +99,13 @@ export class ConnectionReader implements FlowSource {
 
   /** Joins the table, which the first packet thread has initialized by the first call. */
   #join(): ConnectionTable {
-    const options = { capacity: CONNECTION_CAPACITY, hashKey: new Uint8Array(0) };
-    this.#table ??= new ConnectionTable({ ...options, memory: this.#memory, sharing: 'further' });
+    this.#table ??= new ConnectionTable(this.#options);
     return this.#table;
+  }
+
+  /** Returns the number of the entry for a record's client, or 0. */
+  #entryOf(slot: number): number {
+    const pair = this.#join().entries.get(slot, ENTRY_PAIR);
+    return this.#entries?.ownerOf(pair) === slot ? pair * 2 : 0;
   }
 }

@@ -53,6 +53,8 @@ export const DROP_REASONS = [
   'hold-limited',
   // Reason for dropping a SYN that has waited in a queue too long, or with its retransmissions.
   'stale-syn',
+  // Reason for dropping a packet that needs NAT while open connections fill the table.
+  'table-full',
 ] as const;
 export type DropReason = (typeof DROP_REASONS)[number];
 

@@ -1,18 +1,17 @@
 import { release } from 'node:os';
+import { CONNECTION_CAPACITY, HASH_KEY_BYTES } from '../connections/connection-table.ts';
 import { makeFlowEventMemory } from '../connections/flow-event-ring.ts';
 import type { Random } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
 import type { Ip } from '../core/net/ip.ts';
 import { Serial } from '../core/serial.ts';
-import { ENTRY_TABLE_BYTES, EntryTable } from '../fast-path/entry-table.ts';
+import type { EntryTable } from '../fast-path/entry-table.ts';
 import type { SpareStore } from '../io/linux/fd-store.ts';
-import { addressOf, close } from '../io/linux/ffi.ts';
-import { mapDescriptor, releaseMapping } from '../io/linux/mapped-file.ts';
+import { close } from '../io/linux/ffi.ts';
 import type { TableFile } from '../io/linux/table-file.ts';
 import type { MembershipEvent } from '../multicast/multicast-commands.ts';
-import { FlowTableReader } from '../routing-mesh/flow-table-reader.ts';
 import { FRAGMENT_TABLE_BYTES } from '../routing-mesh/fragment-table.ts';
-import { OPEN_FLOWS_BYTES, OpenFlows } from '../routing-mesh/open-flows.ts';
+import { OPEN_FLOWS_BYTES } from '../routing-mesh/open-flows.ts';
 import { type CaptureFilter, ringBytesFor } from './capture/capture-hooks.ts';
 import type { RecorderPlace } from './capture/capture-memory.ts';
 import { MergedCapture } from './capture/capture-merge.ts';
@@ -26,11 +25,12 @@ import type {
 } from './commands.ts';
 import { ConnectionReader } from './connection-reader.ts';
 import { Counters, makeCounterMemory } from './counters.ts';
+import type { EntryMaps } from './fast-path/entry-maps.ts';
 import { reportOffloads } from './offload-report.ts';
 import { PacketThread } from './packet-thread.ts';
 import { makePeerCounterMemory, PeerCounters } from './peer-counters.ts';
 import { SynHolder } from './syn-holder.ts';
-import { FLOW_CAPACITY, openTableFiles, type TableName } from './table-files.ts';
+import { openTableFiles, type TableName } from './table-files.ts';
 
 export interface DataPlaneOptions {
   /** This node's underlay address: the source and destination of its VXLAN traffic. */
@@ -50,8 +50,12 @@ export interface DataPlaneOptions {
   readonly flowFile: string;
   /** Store that keeps the tables for the next agent if their file system is full. */
   readonly fdStore?: SpareStore;
-  /** Descriptor of the BPF map with the fast path's entries. Absent without a fast path. */
-  readonly fastPathEntriesFd?: number | undefined;
+  /** Number of slots of the connection table, a multiple of 32. */
+  readonly capacity?: number | undefined;
+  /** Entries of the fast path, which must outlive the data plane. Absent without a fast path. */
+  readonly entries?: EntryMaps | undefined;
+  /** Called when the kernel refuses more entries. Further flows stay on the userspace path. */
+  readonly onResizeFailure?: (error: unknown) => void;
   /** Rings of the recorder, which must outlive the data plane. Absent if the recorder is off. */
   readonly recorder?: RecorderPlace | undefined;
   /** Called when the TAP of a switch port has disappeared. */
@@ -75,13 +79,11 @@ export interface RunningCapture {
 
 /** The control thread's handle for the packet threads, which have identical forwarding tables. */
 export class DataPlane {
-  /** Numbers of the open flows that this node has led to each backend. */
-  readonly openFlows: OpenFlows;
   /** Counters summed over all packet threads. */
   readonly counters: Counters;
   readonly peerCounters: PeerCounters;
   /** Entries of the fast path, for reading only. Undefined without a fast path. */
-  readonly fastPathEntries: Pick<EntryTable, 'size' | 'capacity' | 'list'> | undefined;
+  readonly fastPathEntries: Pick<EntryTable, 'size' | 'capacity'> | undefined;
   readonly flows: ConnectionReader;
   /** Called with each event about the multicast groups of a switch port. */
   onMembership: (event: MembershipEvent) => void = () => {};
@@ -89,9 +91,7 @@ export class DataPlane {
   readonly waiting: SynHolder = new SynHolder((commands) => {
     void this.#updates.run(() => this.#threads[0]?.notify({ kind: 'notice', commands }));
   });
-  readonly #entryMemory: Uint8Array | undefined;
   readonly #files: Readonly<Record<TableName, TableFile>>;
-  #flowTable: FlowTableReader | undefined;
   readonly #options: DataPlaneOptions;
   readonly #threads: readonly PacketThread[];
   #nextCapture = 1;
@@ -117,13 +117,13 @@ export class DataPlane {
     this.#isServing = options.held !== true;
     this.counters = new Counters(shared.counters);
     this.peerCounters = new PeerCounters(shared.peerCounters);
-    this.flows = new ConnectionReader(shared.flowEvents, files.connections.memory, async () =>
-      threads[0]?.request({ kind: 'status' }),
+    this.flows = new ConnectionReader(
+      shared.flowEvents,
+      { ...shared, memory: files.connections.memory },
+      options.entries?.table,
+      async () => threads[0]?.request({ kind: 'status' }),
     );
-    const { fastPathEntriesFd: fd } = options;
-    this.#entryMemory = fd === undefined ? undefined : mapDescriptor(fd, ENTRY_TABLE_BYTES);
-    this.openFlows = new OpenFlows(shared.openFlows);
-    this.fastPathEntries = this.#entryMemory && new EntryTable(this.#entryMemory);
+    this.fastPathEntries = options.entries?.table;
   }
 
   /**
@@ -138,10 +138,11 @@ export class DataPlane {
     options: DataPlaneOptions,
     threads: readonly PacketThread[] = options.sockets.map(() => new PacketThread()),
   ): Promise<DataPlane> {
-    const { vtepAddress, linkMtuBytes, sockets, flowFile, held = false } = options;
-    const { udpSegmentation = true } = options;
-    const files = openTableFiles(flowFile, options.fdStore);
-    const { flows, connections, clients } = files;
+    const { vtepAddress, linkMtuBytes, sockets, held = false } = options;
+    const { udpSegmentation = true, capacity = CONNECTION_CAPACITY } = options;
+    const hashKey = random.bytes(HASH_KEY_BYTES);
+    const files = openTableFiles({ ...options, capacity, hashKey });
+    const { connections, clients } = files;
     const shared: SharedData = {
       vtepAddress,
       held,
@@ -149,8 +150,10 @@ export class DataPlane {
       udpSegmentation,
       counters: makeCounterMemory(sockets.length),
       peerCounters: makePeerCounterMemory(sockets.length),
-      hashKey: random.bytes(8),
-      tables: { flows: flows.place, connections: connections.place, clients: clients.place },
+      hashKey,
+      capacity,
+      entries: options.entries?.place,
+      tables: { connections: connections.place, clients: clients.place },
       recorder: options.recorder,
       flowEvents: makeFlowEventMemory(),
       fragments: new SharedArrayBuffer(FRAGMENT_TABLE_BYTES),
@@ -164,12 +167,6 @@ export class DataPlane {
       await dataPlane.close();
       throw error;
     }
-  }
-
-  /** Reader of the live flow table. The table is empty after {@link close}. */
-  get flowTable(): FlowTableReader {
-    invariant(this.#flowTable !== undefined, 'the data plane has started');
-    return this.#flowTable;
   }
 
   get threads(): number {
@@ -224,7 +221,7 @@ export class DataPlane {
       this.#threads.map((thread) => thread.request({ kind: 'status' })),
     );
     const threads = answers.filter((status) => status !== undefined);
-    // One thread's sizes suffice: all have identical forwarding tables and share the flow table.
+    // One thread's sizes suffice: all have identical forwarding tables and share the connection table.
     const [first] = threads;
     if (first === undefined) throw new Error('The packet threads returned no status');
     const facts = threads.map(({ offloads }) => offloads);
@@ -254,7 +251,6 @@ export class DataPlane {
     await Promise.all(this.#threads.map((thread) => thread.stop()));
     this.#closeSockets();
     for (const file of Object.values(this.#files)) file.close();
-    if (this.#entryMemory !== undefined) releaseMapping(this.#entryMemory);
   }
 
   /** Starts the first thread, which initializes the shared tables, and then the others. */
@@ -273,7 +269,9 @@ export class DataPlane {
     };
     const onMembership = (event: MembershipEvent): void => this.onMembership(event);
     const onHold = this.waiting.receive.bind(this.waiting);
+    const { entries, onResizeFailure = () => {} } = this.#options;
     const events = {
+      onResizeEntries: () => void entries?.resize().catch(onResizeFailure),
       onHold,
       onMembership,
       onPortGone,
@@ -282,14 +280,12 @@ export class DataPlane {
       onNoticeRefused,
       onFailure,
     };
-    const entries = this.#entryMemory && { entriesAddress: addressOf(this.#entryMemory) };
     for (const [index, thread] of this.#threads.entries()) {
       const place = { index, count: sockets.length };
-      thread.start(events, { ...shared, ...entries, place, socket: sockets[index] ?? -1 });
+      thread.start(events, { ...shared, place, socket: sockets[index] ?? -1 });
       if (index === 0) await thread.request({ kind: 'status' });
     }
     await this.status();
-    this.#flowTable = new FlowTableReader(this.#files.flows.memory, FLOW_CAPACITY);
     this.#started = true;
   }
 

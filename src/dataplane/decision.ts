@@ -34,8 +34,6 @@ export class Decision {
   /** Offset and length of the reply, which may be in another buffer than the received frame. */
   answerStart = 0;
   answerBytes = 0;
-  /** True if the routing mesh has seen the frame, so that its `key` is the frame's flow key. */
-  hasFlowKey = false;
   /** True if the frame is subject to connection tracking, and no rule has stopped the frame. */
   isTracked = false;
   /** Reason for which the frame's flow is refused. The action is then `drop`, or a reset. */
@@ -51,7 +49,6 @@ export class Decision {
 
   /** Forgets what is known about the previous frame's flow. */
   begin(): void {
-    this.hasFlowKey = false;
     this.isTracked = false;
     this.refusal = 'none';
     this.rule = NO_RULE;

@@ -1,5 +1,5 @@
 import {
-  HAS_OTHER_PORT,
+  firstStatus,
   HAS_VIP,
   IS_FROM_HOST,
   IS_GUESSED,
@@ -9,12 +9,21 @@ import {
   IS_ROUTED,
   IS_SERVER_FIRST,
   IS_SERVER_LOCAL,
+  isMapped,
+  mayOpenFlow,
   NEEDS_ANSWER,
+  opensConnection,
+  opensFlow,
 } from '../connections/connection-status.ts';
-import { type ConnectionTracker, NewFlow, pingPorts } from '../connections/connection-tracker.ts';
+import { CLIENT_SIDE, NO_CONNECTION } from '../connections/connection-table.ts';
+import {
+  type ConnectionTracker,
+  type Following,
+  NewFlow,
+} from '../connections/connection-tracker.ts';
 import { FLOW_REFUSALS, type FlowRefusal } from '../connections/flow-event.ts';
 import { EPHEMERAL_PORT_MIN, type FlowJudge } from '../connections/flow-judge.ts';
-import { PROTO_IPV6_FRAGMENT } from '../core/net/ipv6-headers.ts';
+import { FlowKey, packOwner, packPorts, scopeOf } from '../connections/flow-key.ts';
 import {
   isEchoReply,
   isEchoRequest,
@@ -22,13 +31,11 @@ import {
   PROTO_TCP,
   TCP_FIN,
   TCP_RST,
-  TCP_SYN,
 } from '../core/net/packet.ts';
-import { ACTION_REVERSE } from '../routing-mesh/flow-entry.ts';
-import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
+import { ACTION_REVERSE, Flow } from '../routing-mesh/flow.ts';
+import { FATE_REFUSED, FATE_UNKNOWN } from '../routing-mesh/fragment-table.ts';
 import { isIcmpError, QuotedPacket, readQuotedPacket } from '../routing-mesh/icmp-error.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
-import { mayOpenFlow, opensConnection } from '../routing-mesh/tcp-tracking.ts';
 import { PORT_UNREACHABLE, PORT_UNREACHABLE_6 } from '../routing-mesh/too-big.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { DROP_REASONS, dropIndex } from './counters.ts';
@@ -36,7 +43,6 @@ import type { FlowRefuser } from './flow-refuser.ts';
 import type { Port } from './port.ts';
 import type { Switch } from './switch.ts';
 
-const TCP_EVENTS = TCP_SYN | TCP_FIN | TCP_RST;
 const STALE_SYN = dropIndex('stale-syn');
 /** Refusals by the index of a drop reason. Other drops concern single packets, not flows. */
 const REFUSAL_OF_DROP: readonly (FlowRefusal | undefined)[] = DROP_REASONS.map((reason) =>
@@ -47,14 +53,14 @@ export interface FlowHookDeps {
   readonly view: DataView;
   readonly decide: Switch;
   readonly mesh: Mesh;
-  readonly tracker: ConnectionTracker;
   readonly refuser: FlowRefuser;
   readonly judge: FlowJudge;
 }
 
 /**
- * Hook that sees the switch's decision for every IP packet between endpoints. Finds the packet's
- * connection, has new flows judged, and overrules the decision for refused flows. Allocates nothing.
+ * Hook that sees the switch's decision for every IP packet between endpoints. Follows the
+ * connections that have no mapping, has new flows judged, and overrules the decision for refused
+ * flows. Allocates nothing.
  *
  * A connection's key has the addresses and ports that the server sees, and so is the same on both
  * nodes.
@@ -67,70 +73,85 @@ export class FlowHook {
   readonly #flow = new NewFlow();
   readonly #ownKey = new FlowKey();
   readonly #otherKey = new FlowKey();
+  readonly #found = new Flow();
   readonly #quoted = new QuotedPacket();
   /** Switch port that sent the current packet. Undefined for a packet from a peer. */
   #sender: Port | undefined = undefined;
 
   constructor(deps: FlowHookDeps) {
     this.#deps = deps;
-    this.#tracker = deps.tracker;
+    this.#tracker = deps.mesh.tracker;
     this.#decide = deps.decide;
     this.#packet = deps.decide.packet;
   }
 
   /** Checks the switch's current decision, and replaces it if the flow is refused. */
-  check(sender: Port | undefined, nowMs: number): void {
+  check(sender: Port | undefined): void {
     const packet = this.#packet;
-    const tracker = this.#tracker;
     const { action } = this.#decide.decision;
-    tracker.log.setTime(nowMs);
-    if (this.#deps.judge.hasRules && this.#isMisdirected()) {
-      this.#deps.refuser.postpone();
-      return;
-    }
-    const isOrdinary = (packet.tcpFlags & TCP_EVENTS) === 0 && !packet.isIcmp && !packet.isFragment;
-    const isForwarded = action === 'port' || action === 'vtep';
-    const isQuick = isOrdinary && isForwarded;
-    if (isQuick && tracker.followQuickly(this.#key(), packet.length, this.#mayOpenDirect())) return;
     this.#sender = sender;
-    if (!isForwarded) this.#checkUnforwarded();
+    if (this.#deps.judge.hasRules && this.#isMisdirected()) this.#deps.refuser.postpone();
+    else if (action !== 'port' && action !== 'vtep') this.#checkUnforwarded();
     else if (packet.isLaterFragment) this.#checkLaterFragment();
     else if (packet.isIcmp && isIcmpError(packet)) this.#checkError();
-    else this.#checkPacket();
+    else this.#checkPacket(this.#deps.mesh.key, this.#deps.mesh.flow);
   }
 
-  /** Follows the current packet, which a peer returned, to the source port that NAT has just given it. */
-  portChanged(): void {
-    const { key } = this.#deps.mesh;
-    const ports = packPorts(this.#packet.sourcePort, this.#packet.destinationPort);
-    this.#ownKey.set(key.owner, key.source, key.destination, ports);
-    this.#tracker.move(key, this.#ownKey);
-  }
-
-  #checkPacket(): void {
+  /** Checks a packet whose `key` has led to `found`. */
+  #checkPacket(key: FlowKey, found: Flow): void {
+    const { mesh, refuser } = this.#deps;
     const packet = this.#packet;
     const tracker = this.#tracker;
     const { decision } = this.#decide;
-    const key = this.#key();
-    if (this.#mayOpenDirect()) tracker.yieldToDirect(key);
-    const following = tracker.follow(key, packet.tcpFlags, opensFlow(packet), packet.length);
-    if (following === 'unknown') this.#admit(key, !isStray(packet));
-    else if (following === 'forbidden') this.#deps.refuser.cut(this.#sender, tracker.judgment.rule);
+    const hasMapping = tracker.following !== undefined;
+    // A packet that has only the key of another flow's mapping must not change that flow.
+    const isForeign = !hasMapping && isMapped(found.status);
+    const following = tracker.following ?? (isForeign ? 'unknown' : this.#follow(key, found));
+    if (following === 'known' && !opensFlow(packet) && !packet.isFragment && !packet.isIcmp) return;
+    tracker.recallRules();
+    if (following === 'unknown')
+      this.#admit(this.#key(), hasMapping || !(isForeign || isStray(packet)));
+    else if (following === 'forbidden') refuser.cut(this.#sender, tracker.judgment.rule);
     else if (following === 'duplicate') decision.toNowhere(STALE_SYN);
     if (decision.refusal === 'none') {
       decision.allowRule = tracker.judgment.rule;
       decision.trialRule = tracker.judgment.trialRule;
     }
-    if (packet.isFragment) tracker.noteFragments(this.#datagramKey(), decision.isTracked);
+    if (!packet.isFragment) return;
+    const fate = decision.isTracked
+      ? tracker.slot * 2 + Number(tracker.isFromClient)
+      : FATE_REFUSED;
+    mesh.fragments.judged(packet, mesh.key, fate, tracker.judgment.rule);
+  }
+
+  /** Follows a packet without a mapping. A direct flow replaces a record whose NAT has gone. */
+  #follow(key: FlowKey, found: Flow): Following {
+    const tracker = this.#tracker;
+    const isDirect = found.side === CLIENT_SIDE && mayOpenFlow(this.#packet);
+    if (
+      !isDirect ||
+      found.slot === NO_CONNECTION ||
+      !tracker.table.entries.isTranslated(found.slot)
+    ) {
+      return tracker.follow(key, found, this.#packet);
+    }
+    tracker.slot = found.slot;
+    return 'unknown';
   }
 
   /** Checks a fragment without ports by the fate of the datagram's first fragment. */
   #checkLaterFragment(): void {
-    const tracker = this.#tracker;
-    const following = tracker.followFragment(this.#datagramKey(), this.#packet.length);
-    if (following === 'forbidden') this.#deps.refuser.refuse(this.#sender, tracker.judgment.rule);
-    // The routing mesh forwards a later fragment only after a first fragment.
-    else if (following === 'unknown' && !this.#isMeshed()) this.#admit(this.#key(), false);
+    const { mesh, refuser } = this.#deps;
+    const { fate, rule } = mesh.fragments;
+    if (fate === FATE_UNKNOWN) {
+      // The routing mesh forwards a later fragment only after a first fragment.
+      if (!this.#isMeshed()) this.#admit(this.#key(), false);
+    } else if (
+      fate === FATE_REFUSED ||
+      !this.#tracker.followFragment(fate >> 1, (fate & 1) !== 0, this.#packet.length)
+    ) {
+      refuser.refuse(this.#sender, rule);
+    }
   }
 
   /** Lets an ICMP error pass if the error quotes a packet that its receiver sent in a known flow. */
@@ -142,11 +163,8 @@ export class FlowHook {
     if (isMeshed) key.copy(mesh.quotedKey);
     else if (readQuotedPacket(view, this.#packet, quoted)) {
       const owner = packOwner(scopeOf(mesh.key.owner), quoted.protocol);
-      const ports = packPorts(quoted.destinationPort, quoted.sourcePort);
-      key.set(owner, quoted.destination, mesh.key.destination, ports);
+      key.set(owner, quoted.destination, mesh.key.destination, mesh.quotedKey.ports);
     } else key.copy(mesh.key);
-    if (protocolOf(key.owner) === this.#packet.protocol)
-      key.ports = pingPorts(key.ports >>> 16, false);
     const isRelated = this.#tracker.followError(key, isPortUnreachable(view, this.#packet));
     if (!isRelated && !isMeshed) this.#admit(this.#key(), false);
   }
@@ -157,9 +175,8 @@ export class FlowHook {
     if (this.#sender === undefined) return;
     if (verdict.followUp !== 'none' && this.#checkHeld()) return;
     if (verdict.kind === 'echo') this.#checkVipPing();
-    else if (verdict.dropReason === 'backend-gone') {
-      this.#tracker.close(this.#translatedKey(), 'server-gone');
-    } else if (opensFlow(this.#packet) || this.#isDatagram()) {
+    else if (verdict.dropReason === 'backend-gone') return;
+    else if (opensFlow(this.#packet) || this.#isDatagram()) {
       const isReset = decision.action === 'back';
       const reason = isReset ? resetReason(verdict.dropReason) : REFUSAL_OF_DROP[decision.drop];
       if (reason === undefined || this.#isReply()) return;
@@ -189,10 +206,10 @@ export class FlowHook {
       this.#checkLaterFragment();
       return;
     }
-    this.#checkPacket();
-    if (!this.#decide.decision.isTracked) return;
-    this.#otherKey.setReplyTo(this.#key());
-    this.#tracker.follow(this.#otherKey, 0, false, packet.length);
+    const tracker = this.#tracker;
+    tracker.read(this.#key(), this.#found);
+    this.#checkPacket(this.#key(), this.#found);
+    if (this.#decide.decision.isTracked) tracker.answerPing(this.#key(), packet.length);
   }
 
   /** Has a new flow judged. `needsEntry` is false for a packet that starts no lasting flow. */
@@ -229,20 +246,21 @@ export class FlowHook {
     const clientPort = isServerFirst ? receiver : this.#sender;
     if (isServerFirst) flow.key.setReplyTo(key);
     else flow.key.copy(key);
-    flow.setEnds(flow.key);
+    flow.setEnds();
     flow.isOrigin = clientPort !== undefined;
     flow.isFromHost = clientPort?.scope === HOST_SCOPE;
     flow.isRouted = isRouted || verdict.kind === 'viaVtep';
     flow.bytes = packet.length;
-    flow.flags =
+    flow.status =
+      firstStatus(packet.protocol, packet.tcpFlags) |
       (flow.isOrigin ? IS_ORIGIN : 0) |
       (flow.isFromHost ? IS_FROM_HOST : 0) |
       (flow.isRouted ? IS_ROUTED : 0) |
       (flow.isGuessed ? IS_GUESSED : 0) |
       (isServerFirst ? IS_SERVER_FIRST : 0) |
-      (isServerFirst || isMidStream ? IS_PICKED_UP : 0) |
-      (isTcp || isEchoRequest(packet) ? NEEDS_ANSWER : 0) |
+      (isServerFirst ? IS_PICKED_UP : 0) |
       ((isServerFirst ? this.#sender : receiver) === undefined ? 0 : IS_SERVER_LOCAL);
+    if (packet.isIcmp && !isEchoRequest(packet)) flow.status &= ~NEEDS_ANSWER;
     if (verdict.changed) this.#describeNat(isReply);
   }
 
@@ -252,13 +270,14 @@ export class FlowHook {
     const { rewrite } = entry;
     const flow = this.#flow;
     const client = isReply ? rewrite.destination : key.source;
-    if (!client.equals(flow.client)) flow.flags |= IS_HAIRPIN;
+    if (!client.equals(flow.client)) flow.status |= IS_HAIRPIN;
     flow.client.copy(client);
     flow.clientPort = isReply ? rewrite.destinationPort : key.ports >>> 16;
-    if (flow.clientPort !== flow.key.ports >>> 16) flow.flags |= HAS_OTHER_PORT;
     flow.vip.copy(isReply ? rewrite.source : key.destination);
+    flow.original.ports = packPorts(flow.clientPort, flow.serverPort);
+    flow.original.destination.copy(flow.vip);
     flow.hasVip = !flow.vip.equals(flow.server);
-    if (flow.hasVip) flow.flags |= HAS_VIP;
+    if (flow.hasVip) flow.status |= HAS_VIP;
   }
 
   #addVipWithoutBackend(): void {
@@ -267,37 +286,26 @@ export class FlowHook {
     flow.hasVip =
       mesh.isVip(flow.scope, flow.server) || mesh.isVip(scopeOf(mesh.key.owner), flow.server);
     flow.vip.copy(flow.server);
-    if (flow.hasVip) flow.flags |= HAS_VIP;
+    if (flow.hasVip) flow.status |= HAS_VIP;
   }
 
   /** Returns the current packet's key on the server's side of NAT. */
   #key(): FlowKey {
     const { verdict, reachedScope } = this.#decide;
     const { key, flow } = this.#deps.mesh;
-    const packet = this.#packet;
+    const { protocol } = this.#packet;
     const own = this.#ownKey;
-    if (verdict.changed && flow.action !== ACTION_REVERSE) this.#translatedKey();
-    else if (!packet.isIcmp && scopeOf(key.owner) !== HOST_SCOPE) return key;
-    else own.set(packOwner(reachedScope, packet.protocol), key.source, key.destination, key.ports);
-    if (packet.isIcmp) own.ports = pingPorts(packet.sourcePort, isEchoRequest(packet));
+    if (verdict.changed && flow.action !== ACTION_REVERSE) {
+      const { source, destination, sourcePort, destinationPort } = flow.rewrite;
+      own.set(
+        packOwner(flow.outScope, protocol),
+        source,
+        destination,
+        packPorts(sourcePort, destinationPort),
+      );
+    } else if (scopeOf(key.owner) !== HOST_SCOPE) return key;
+    else own.set(packOwner(reachedScope, protocol), key.source, key.destination, key.ports);
     return own;
-  }
-
-  /** Returns the key that NAT gives the packets of the current packet's client. */
-  #translatedKey(): FlowKey {
-    const { rewrite, outScope } = this.#deps.mesh.flow;
-    const ports = packPorts(rewrite.sourcePort, rewrite.destinationPort);
-    const owner = packOwner(outScope, this.#packet.protocol);
-    this.#ownKey.set(owner, rewrite.source, rewrite.destination, ports);
-    return this.#ownKey;
-  }
-
-  /** Returns the key that all fragments of the current datagram have before NAT. */
-  #datagramKey(): FlowKey {
-    const { owner, source, destination } = this.#deps.mesh.key;
-    const fragments = packOwner(scopeOf(owner), PROTO_IPV6_FRAGMENT);
-    this.#otherKey.set(fragments, source, destination, this.#packet.identification);
-    return this.#otherKey;
   }
 
   /** Checks whether the frame's MAC leads to another endpoint than the address that rules judge. */
@@ -305,11 +313,6 @@ export class FlowHook {
     const { decision, verdict } = this.#decide;
     if (decision.action !== 'port' || verdict.kind !== 'pass') return false;
     return decision.port?.has(this.#deps.mesh.key.destination) === false;
-  }
-
-  /** Checks whether the current packet is a SYN or datagram that the routing mesh has left alone. */
-  #mayOpenDirect(): boolean {
-    return mayOpenFlow(this.#packet) && this.#decide.verdict.kind === 'pass';
   }
 
   /** Checks whether a flow of the routing mesh has decided the current packet. */
@@ -328,11 +331,6 @@ export class FlowHook {
     const { protocol, isIcmp, isLaterFragment } = this.#packet;
     return protocol !== PROTO_TCP && !isIcmp && !isLaterFragment;
   }
-}
-
-/** Checks whether only a client sends such a packet. */
-function opensFlow(packet: Packet): boolean {
-  return packet.isIcmp ? isEchoRequest(packet) : opensConnection(packet.tcpFlags);
 }
 
 /** Checks whether a packet without a connection is a leftover, which starts no flow. */

@@ -1,4 +1,5 @@
 import type { FlowParties } from '../connections/flow-judge.ts';
+import { FlowKey, packPorts, scopeOf } from '../connections/flow-key.ts';
 import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
 import {
@@ -10,7 +11,6 @@ import {
   TCP_SYN,
   writeMacWords,
 } from '../core/net/packet.ts';
-import { FlowKey, packPorts, scopeOf } from '../routing-mesh/flow-key.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { Rewrite, rewritePacket } from '../routing-mesh/nat.ts';
 import { writeEmptySegment, writeTcpReset } from '../routing-mesh/replies.ts';
@@ -142,7 +142,7 @@ export class FlowRefuser {
     if (verdict.kind === 'viaVtep') mesh.removeFlow();
     else if (verdict.kind === 'pass' && sender === undefined && origin.routed) {
       this.#key.setReplyTo(mesh.key);
-      mesh.endFlow(this.#key);
+      mesh.removeFlow('rule', this.#key);
     }
   }
 

@@ -1,4 +1,4 @@
-import type { FlowKey } from '../routing-mesh/flow-key.ts';
+import type { FlowKey } from '../connections/flow-key.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import type { FlowRefuser } from './flow-refuser.ts';
 
@@ -25,7 +25,7 @@ export class GoneFlowProbes {
   #passesLeft = 0;
   /** Time of the first removal that the passes cover. Flows that closed earlier had a reset. */
   #sinceMs = 0;
-  /** Flow table slot at which the current pass continues. */
+  /** Slot at which the current pass continues. */
   #slot = 0;
 
   constructor(deps: GoneFlowProbesDeps) {
@@ -49,7 +49,7 @@ export class GoneFlowProbes {
       if (idleMs >= IN_FLIGHT_MS) refuser.provokeClient(key);
       return ++found < PROBES_MAX;
     };
-    this.#slot = mesh.visitGone(first, nowMs, visit);
+    this.#slot = mesh.visitGone(first, visit);
     if (this.#slot > 0) return;
     this.#passesLeft = first === 0 && found === 0 ? 0 : this.#passesLeft - 1;
   }

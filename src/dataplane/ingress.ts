@@ -69,7 +69,7 @@ export interface IngressDeps {
 /** Receive path of the underlay: validates, decrypts, coalesces, and writes to switch ports. */
 export class Ingress {
   /** Observer of the switch's decisions. Undefined without a fast path. */
-  fastPath: Pick<FastPathFlows, 'removeIfClosing'> | undefined = undefined;
+  fastPath: Pick<FastPathFlows, 'arriving' | 'fromPeer'> | undefined = undefined;
   readonly #deps: IngressDeps;
   readonly #offload = new Offload();
   readonly #coalescer: Coalescer;
@@ -284,6 +284,7 @@ export class Ingress {
     const partialStart = isSuperframe
       ? joined.checksumStart
       : partialChecksumStart(arena.view, this.#deps.checksum, frame, frameBytes);
+    this.fastPath?.arriving(frame);
     const decision = decide.fromVtep(network, frame, frameBytes, partialStart !== 0, nowMs);
     hooks.decided(decision);
     if (decision.action === 'drop') {
@@ -301,10 +302,10 @@ export class Ingress {
         const isEncrypted = secure.encryptedVnis.has(vni);
         const mtuBytes = peer.innerMtuBytes - (isEncrypted ? DATA_OVERHEAD_BYTES : 0);
         clampMss(arena.view, packet, mtuBytes, partialStart !== 0);
+        this.fastPath?.fromPeer(peer);
       }
       if (isSuperframe) this.#deps.ports.writeJoined(decision.port, packet, joined);
       else this.#writeFrame(decision.port, frame, frameBytes, partialStart);
-      this.fastPath?.removeIfClosing();
     }
     return joined.segments;
   }

@@ -113,7 +113,7 @@ export class Neighbors {
   /**
    * Returns the MAC for the target address of an ARP request or Neighbor Solicitation. On the
    * ingress network, an unknown address may belong to a host that connects to a published port.
-   * Such addresses resolve to the gateway, and the flow table routes the packets. Duplicate address
+   * Such addresses resolve to the gateway, and a return flow routes the packets. Duplicate address
    * probes for them get no reply.
    */
   #ownerFor(scope: number, isProbe: boolean): MacWords | undefined {

@@ -1,6 +1,8 @@
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
-import { CONNECTION_CAPACITY, ConnectionTable } from '../connections/connection-table.ts';
+import { SYN_RETRY_TICKS } from '../connections/connection-status.ts';
+import type { Sharing } from '../connections/connection-table.ts';
 import { FlowEventRing } from '../connections/flow-event-ring.ts';
+import { toTicks } from '../connections/ticks.ts';
 import type { Clock } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
 import { loadChecksumKernel } from '../core/net/checksum.ts';
@@ -16,12 +18,10 @@ import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import { VxlanReceiver } from '../io/linux/vxlan-socket.ts';
 import { isMulticastCommand } from '../multicast/multicast-commands.ts';
 import { ClientTable } from '../routing-mesh/client-table.ts';
-import type { FlowSharing } from '../routing-mesh/flow-table.ts';
 import { Mesh } from '../routing-mesh/mesh.ts';
 import { OpenFlows } from '../routing-mesh/open-flows.ts';
-import { SYN_RETRY_TICKS } from '../routing-mesh/tcp-tracking.ts';
-import { toTicks } from '../routing-mesh/ticks.ts';
 import { CaptureHooks, CROSSING_PORT_IN } from './capture/capture-hooks.ts';
+import { monotonicMs } from './capture/capture-memory.ts';
 import { openRecorder } from './capture/capture-recorder.ts';
 import type {
   DataPlaneCommand,
@@ -47,7 +47,6 @@ import { LAG_TICKS_MAX, QueueLag } from './queue-lag.ts';
 import { isSecureCommand, SecureControl } from './secure/secure-control.ts';
 import { SecureSessions } from './secure/secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
-import { FLOW_CAPACITY } from './table-files.ts';
 import { type PortListener, Tables } from './tables.ts';
 import { ThreadMulticast } from './thread-multicast.ts';
 import { RETRY_QUEUE_BYTES, ThreadRetries } from './thread-retries.ts';
@@ -67,12 +66,12 @@ const HEADROOM_BYTES = 34;
 const FRAME_ALIGNMENT = 64;
 /** Timeout of `epoll_wait`, and interval between sweeps for expired flows. */
 const IDLE_MS = 1_000;
+/** Timeout of `epoll_wait` after new connections, whose next segments only the programs see. */
+const NEWS_MS = 50;
 /** Maximum epoll events per second of an idle loop. Probes and commands cause a few. */
 const IDLE_EVENTS_MAX = 20;
 /** Interval between retries of a refused `UDP_SEGMENT`. Routes and devices can change. */
 const SEGMENT_RETRY_MS = 600_000;
-/** Number of flow table slots that one sweep checks for expiry. */
-const SWEEP_ENTRIES = 32_768;
 /** Maximum consecutive reads from one file descriptor before the loop serves the others. */
 const BURST_MAX = 64;
 /** Maximum bytes read from one TAP per turn, so that superframes cannot starve other sources. */
@@ -80,7 +79,8 @@ const BURST_BYTES_MAX = 256 * 1024;
 
 /** Monotonic clock and wall clock of a packet thread. */
 const CLOCK: Clock = { nowMs: () => performance.now(), epochMs: () => Date.now() };
-const TIME_ORIGIN_MS = performance.timeOrigin;
+/** Time on CLOCK_MONOTONIC at which `performance.now` began. */
+const TIME_ORIGIN_MS = monotonicMs() - performance.now();
 
 const TOKEN_WAKE_UP = 0;
 const TOKEN_UNDERLAY = 1;
@@ -101,7 +101,7 @@ const SEND_FAILED = dropIndex('send-failed');
  * Main loop of a packet thread. Blocks in `epoll_wait`, reads its TAP queues and underlay socket,
  * and forwards the frames.
  * The loop never returns to Node's event loop. It fetches messages when the control thread wakes
- * it. Each thread has its own forwarding tables, but all threads share the flow table.
+ * it. Each thread has its own forwarding tables, but all threads share the connection table.
  */
 export class PacketLoop {
   readonly #place: ThreadPlace;
@@ -172,7 +172,7 @@ export class PacketLoop {
     this.#frame = this.#frames;
     this.#scratch = arena.allocate(ANSWER_BYTES_MAX + 64) + HEADROOM_BYTES;
     this.#mesh = makeMesh(data);
-    this.#servedBefore = this.#mesh.served;
+    this.#servedBefore = this.#mesh.table.served;
     this.#probes = new PathProbes({
       arena,
       peers,
@@ -231,7 +231,7 @@ export class PacketLoop {
     });
   }
 
-  #makeTracking({ tables, flowEvents, hashKey, place }: DataPlaneWorkerData): ThreadTracking {
+  #makeTracking({ place }: DataPlaneWorkerData): ThreadTracking {
     const { view } = this.#arena;
     const deps = {
       view,
@@ -240,14 +240,6 @@ export class PacketLoop {
       scratch: this.#scratch,
       outlet: makeFrameOutlet(view, this.#ports, this.#egress),
       judge: this.#tables.rules,
-      table: new ConnectionTable({
-        ...new TableFile(tables.connections),
-        capacity: CONNECTION_CAPACITY,
-        hashKey,
-        sharing: sharingOf(place),
-      }),
-      events: new FlowEventRing(flowEvents),
-      nowUs: () => ((TIME_ORIGIN_MS + performance.now()) * 1000) | 0,
     };
     return new ThreadTracking(deps, place.index === 0);
   }
@@ -283,15 +275,15 @@ export class PacketLoop {
     });
   }
 
-  #makeFastPath({ entriesAddress, place }: DataPlaneWorkerData): ThreadFastPath | undefined {
-    if (entriesAddress === undefined) return undefined;
+  #makeFastPath({ entries, place }: DataPlaneWorkerData): ThreadFastPath | undefined {
+    if (entries === undefined) return undefined;
     const fastPath = new ThreadFastPath(
       {
         arena: this.#arena,
         counters: this.#counters,
         decide: this.#switch,
         mesh: this.#mesh,
-        tracker: this.#tracking.tracker,
+        onResize: () => this.#post({ kind: 'resizeEntries' }),
         ports: this.#ports,
         peers: this.#peers,
         hooks: this.#hooks,
@@ -300,7 +292,7 @@ export class PacketLoop {
         encryptedVnis: this.#secure.encryptedVnis,
         epoll: this.#epoll,
       },
-      { place, entriesAddress, token: TOKEN_MISSES },
+      { place, entries, token: TOKEN_MISSES },
     );
     this.#probes.fastPath = fastPath;
     this.#ingress.fastPath = fastPath.flows;
@@ -336,8 +328,10 @@ export class PacketLoop {
   /** Forwards packets until a `stop` request arrives. */
   run(): void {
     while (this.#running) {
-      const ready = this.#epoll.wait(this.#lag.isChecking ? 0 : IDLE_MS);
+      const idleMs = this.#fastPath?.expectsNews === true ? NEWS_MS : IDLE_MS;
+      const ready = this.#epoll.wait(this.#lag.isChecking ? 0 : idleMs);
       const nowMs = Date.now();
+      this.#fastPath?.collectNews(nowMs);
       this.#setLag(this.#lag.turn(toTicks(nowMs), ready > 0));
       this.#counters.add(WAKEUPS, 1);
       this.#events += ready;
@@ -352,8 +346,7 @@ export class PacketLoop {
   }
 
   #setLag(lagTicks: number): void {
-    this.#mesh.setSynRetryTicks(SYN_RETRY_TICKS + lagTicks);
-    this.#tracking.tracker.synRetryTicks = SYN_RETRY_TICKS + lagTicks;
+    this.#mesh.tracker.synRetryTicks = SYN_RETRY_TICKS + lagTicks;
     this.#switch.dropsSyns = lagTicks > LAG_TICKS_MAX;
   }
 
@@ -453,7 +446,7 @@ export class PacketLoop {
     flows?.arriving(frame);
     const decision = this.#switch.fromPort(port, frame, length, offload.needsChecksum, nowMs);
     this.#hooks.decided(decision);
-    flows?.fromPort(port, nowMs);
+    flows?.fromPort(port);
     switch (decision.action) {
       case 'port':
         if (decision.port !== undefined) {
@@ -552,7 +545,7 @@ export class PacketLoop {
         this.#post({ kind: 'done', sequence });
         return;
       case 'status':
-        this.#fastPath?.sweep(Date.now()); // Callers read the counters next.
+        this.#fastPath?.collect(Date.now()); // Callers read the counters next.
         this.#post({ kind: 'done', sequence, status: this.#tables.status() });
         return;
       case 'apply':
@@ -599,12 +592,11 @@ export class PacketLoop {
   #sweep(nowMs: number): void {
     this.#nextSweepMs = nowMs + IDLE_MS;
     this.#fastPath?.sweep(nowMs); // Refresh the flows of the fast path before they can expire.
-    if (this.#isServing) this.#mesh.served = toTicks(nowMs);
-    if (this.#place.index === 0) this.#mesh.sweep(SWEEP_ENTRIES, nowMs);
+    if (this.#isServing) this.#mesh.table.served = toTicks(nowMs);
     this.#tracking.sweep(nowMs);
     this.#multicast.snooping.sweep(nowMs);
-    this.#counters.set(UNTRACKED, this.#tracking.tracker.untracked);
-    this.#counters.set(EVICTED, this.#mesh.evictions);
+    this.#counters.set(UNTRACKED, this.#mesh.tracker.untracked);
+    this.#counters.set(EVICTED, this.#mesh.tracker.log.evictions);
     this.#secure.sweep();
     if (nowMs >= this.#nextSegmentRetryMs) {
       this.#nextSegmentRetryMs = nowMs + SEGMENT_RETRY_MS;
@@ -620,17 +612,17 @@ export class PacketLoop {
   }
 }
 
-function makeMesh({ tables, hashKey, place, fragments, openFlows }: DataPlaneWorkerData): Mesh {
-  const { memory, reserve, release } = new TableFile(tables.flows);
+function makeMesh(data: DataPlaneWorkerData): Mesh {
+  const { tables, hashKey, place, fragments, openFlows } = data;
   const clients = new TableFile(tables.clients);
   return new Mesh({
-    memory,
-    capacity: FLOW_CAPACITY,
+    ...new TableFile(tables.connections),
+    capacity: data.capacity,
     hashKey,
-    reserve,
-    release,
     sharing: sharingOf(place),
-    fragments: new Uint8Array(fragments),
+    events: new FlowEventRing(data.flowEvents),
+    nowUs: () => ((TIME_ORIGIN_MS + performance.now()) * 1000) | 0,
+    fragments,
     openFlows: new OpenFlows(openFlows),
     clients: new ClientTable(clients.memory, hashKey, () =>
       clients.reserve(0, tables.clients.bytes),
@@ -638,8 +630,8 @@ function makeMesh({ tables, hashKey, place, fragments, openFlows }: DataPlaneWor
   });
 }
 
-/** Returns a thread's role in sharing the flow table. The first thread initializes the table. */
-function sharingOf({ index, count }: ThreadPlace): FlowSharing {
+/** Returns a thread's role in sharing the connection table. The first thread initializes the table. */
+function sharingOf({ index, count }: ThreadPlace): Sharing {
   if (count === 1) return 'alone';
   return index === 0 ? 'first' : 'further';
 }

@@ -29,6 +29,7 @@ export type DataPlaneRequestBody = DataPlaneRequest extends infer Each
 
 export interface PacketThreadEvents {
   readonly onPortGone: (portId: number) => void;
+  readonly onResizeEntries: () => void;
   readonly onHold: (event: HoldEvent) => void;
   readonly onPath: (event: PathEvent) => void;
   readonly onSecureEvent: (event: SecureEvent) => void;
@@ -124,6 +125,10 @@ export class PacketThread {
     }
     if (event.kind === 'membershipReport' || event.kind === 'membershipsEnded') {
       events.onMembership(event);
+      return;
+    }
+    if (event.kind === 'resizeEntries') {
+      events.onResizeEntries();
       return;
     }
     if (event.kind === 'hold') {

@@ -1,3 +1,4 @@
+import { opensConnection } from '../connections/connection-status.ts';
 import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
 import { AddressWords } from '../core/net/address-words.ts';
 import {
@@ -12,7 +13,6 @@ import {
 } from '../core/net/packet.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { writeEchoReply, writeTcpReset } from '../routing-mesh/replies.ts';
-import { opensConnection } from '../routing-mesh/tcp-tracking.ts';
 import {
   TOO_BIG_FRAME_BYTES_MAX,
   writePortUnreachable,
@@ -63,6 +63,7 @@ const MESH_DROPS: Readonly<Record<MeshDrop, number>> = {
   'unsupported-protocol': dropIndex('unsupported-protocol'),
   'no-flow': NO_FLOW,
   'no-port': dropIndex('no-port'),
+  'table-full': dropIndex('table-full'),
 };
 
 /** Maximum size of a reply frame that {@link Switch} generates. */
@@ -70,8 +71,7 @@ export const ANSWER_BYTES_MAX: number = TOO_BIG_FRAME_BYTES_MAX;
 
 /** Observer of the decisions for IP packets, except those to the gateway. See `FlowHook`. */
 export interface SwitchHook {
-  check(sender: Port | undefined, nowMs: number): void;
-  portChanged(): void;
+  check(sender: Port | undefined): void;
 }
 
 /** Decider about frames to a group MAC, and source of their receivers. See `ThreadMulticast`. */
@@ -205,7 +205,6 @@ export class Switch {
 
   /** Notes that the routing mesh sees the current frame. */
   #enterMesh(reachedScope: number, needsChecksum: boolean): void {
-    this.decision.hasFlowKey = true;
     this.decision.isTracked = true;
     this.reachedScope = reachedScope;
     this.needsChecksum = needsChecksum;
@@ -252,7 +251,7 @@ export class Switch {
   }
 
   #track(sender: Port | undefined, nowMs: number): void {
-    this.hook?.check(sender, nowMs);
+    this.hook?.check(sender);
     if (this.verdict.followUp === 'none' || !this.decision.isTracked) return;
     this.retries?.follow(sender, nowMs);
   }
@@ -430,7 +429,6 @@ export class Switch {
   /** Resends a routed packet that a peer has returned, with another source port. */
   #changePort(): Decision {
     if (!this.#deps.mesh.changePort()) return this.decision.toNowhere(NOT_LOCAL);
-    this.hook?.portChanged();
     return this.#sendBack();
   }
 

@@ -158,9 +158,9 @@ export class Tables {
       vteps: this.#peers.size,
       services: this.#mesh.size,
       flows: {
-        tcp: this.#mesh.activeFlows(PROTO_TCP),
-        udp: this.#mesh.activeFlows(PROTO_UDP),
-        icmp: this.#mesh.activeFlows(PROTO_ICMP) + this.#mesh.activeFlows(PROTO_ICMPV6),
+        tcp: this.#mesh.table.mappings(PROTO_TCP),
+        udp: this.#mesh.table.mappings(PROTO_UDP),
+        icmp: this.#mesh.table.mappings(PROTO_ICMP) + this.#mesh.table.mappings(PROTO_ICMPV6),
       },
       aead: this.#secure.aeadName,
       offloads: this.#offloads(),

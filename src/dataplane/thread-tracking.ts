@@ -1,18 +1,13 @@
 import { ConnectionReviews, type ForbiddenListener } from '../connections/connection-reviews.ts';
-import {
-  ConnectionTracker,
-  type ConnectionTrackerDeps,
-} from '../connections/connection-tracker.ts';
-import type { FlowEnd } from '../connections/flow-event.ts';
+import type { ConnectionTracker } from '../connections/connection-tracker.ts';
 import type { FlowJudge, FlowParties } from '../connections/flow-judge.ts';
+import { FlowKey, packOwner, packPorts } from '../connections/flow-key.ts';
 import { AddressWords } from '../core/net/address-words.ts';
 import { PROTO_TCP } from '../core/net/packet.ts';
 import type { TableChanges } from '../fast-path/table-changes.ts';
 import type { FlowEnds } from '../io/routing/conntrack.ts';
-import { Flow } from '../routing-mesh/flow-entry.ts';
-import { FlowKey, packOwner, packPorts } from '../routing-mesh/flow-key.ts';
+import { ACTION_FORWARD, Flow } from '../routing-mesh/flow.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
-import type { IsGone } from '../routing-mesh/orphan-flows.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import type { Endpoint } from '../vxlan/fdb.ts';
 import { FlowHook } from './flow-hook.ts';
@@ -25,13 +20,21 @@ import type { Switch } from './switch.ts';
 /** Time after the start by which gossip has announced all endpoints that still exist. */
 const ADOPTION_MS = 30_000;
 
-export interface ThreadTrackingDeps extends ConnectionTrackerDeps, FlowRefuserDeps {
+/** Function that checks whether an end of a connection has gone. */
+type IsGone = (
+  scope: number,
+  address: AddressWords,
+  hasMapping: boolean,
+  protocol: number,
+) => boolean;
+
+export interface ThreadTrackingDeps extends FlowRefuserDeps {
   readonly judge: FlowJudge;
 }
 
 /** A packet thread's part of connection tracking. Installs the hook in the switch. */
 export class ThreadTracking {
-  readonly tracker: ConnectionTracker;
+  readonly #tracker: ConnectionTracker;
   readonly #judge: FlowJudge;
   readonly #mesh: Mesh;
   readonly #networks: Switch['networks'];
@@ -46,9 +49,9 @@ export class ThreadTracking {
 
   /** @param isFirst - True for the thread that has adopted the table, before the others start. */
   constructor(deps: ThreadTrackingDeps, isFirst: boolean) {
-    const tracker = new ConnectionTracker(deps);
+    const { tracker } = deps.mesh;
     const refuser = new FlowRefuser(deps);
-    this.tracker = tracker;
+    this.#tracker = tracker;
     this.#judge = deps.judge;
     this.#generation = deps.judge.generation;
     this.#mesh = deps.mesh;
@@ -58,15 +61,14 @@ export class ThreadTracking {
     this.#goneFlows = new GoneFlowProbes({ mesh: deps.mesh, refuser });
     this.#isFirst = isFirst;
     if (isFirst) this.#reviews.forgetJudgments();
-    deps.mesh.avoid(tracker);
-    deps.decide.hook = new FlowHook({ ...deps, tracker, refuser });
+    deps.decide.hook = new FlowHook({ ...deps, refuser });
   }
 
   /** Judges the connections of the previous agent. Call before the first packet. */
   serve(nowMs: number): void {
     this.#isServing = true;
     this.#adoptionEndMs = nowMs + ADOPTION_MS;
-    this.tracker.log.setTime(nowMs);
+    this.#tracker.table.setTime(nowMs);
     this.#judgeAgain();
   }
 
@@ -74,17 +76,15 @@ export class ThreadTracking {
   follow({ departed, arrived }: TableChanges, nowMs: number): void {
     const hasNewRules = this.#judge.generation !== this.#generation;
     this.#generation = this.#judge.generation;
-    if (hasNewRules || !arrived.isEmpty) this.tracker.rulesVersion += 1;
+    if (hasNewRules || !arrived.isEmpty) this.#tracker.rulesVersion += 1;
     if (!this.#isServing) return;
-    this.tracker.log.setTime(nowMs);
+    this.#tracker.table.setTime(nowMs);
     if (!departed.isEmpty) {
-      this.#endOrphans(({ scope, client, server }) =>
-        endOf(departed.has(scope, client), departed.has(scope, server)),
+      // An endpoint that gets a new TAP leaves and returns in one batch, and keeps its mappings.
+      this.#endOrphans(
+        (scope, address, hasMapping) =>
+          departed.has(scope, address) && !(hasMapping && this.#find(scope, address) !== undefined),
       );
-      // An endpoint that gets a new TAP leaves and returns in one batch.
-      const isGone: IsGone = (scope, address) =>
-        departed.has(scope, address) && this.#find(scope, address) === undefined;
-      this.#mesh.endOrphans(isGone, nowMs);
       this.#goneFlows.start(nowMs);
     }
     if (hasNewRules) this.#judgeAgain();
@@ -105,8 +105,8 @@ export class ThreadTracking {
    */
   endHostFlows(flows: readonly FlowEnds[], nowMs: number): void {
     if (!this.#isFirst) return;
-    this.tracker.log.setTime(nowMs);
-    const [key, translated, flow] = [new FlowKey(), new FlowKey(), new Flow()];
+    this.#tracker.table.setTime(nowMs);
+    const [key, flow] = [new FlowKey(), new Flow()];
     for (const { source, sourcePort, destination, destinationPort } of flows) {
       const [client, vip] = [AddressWords.of(source), AddressWords.of(destination)];
       key.set(
@@ -115,33 +115,37 @@ export class ThreadTracking {
         vip,
         packPorts(sourcePort, destinationPort),
       );
-      if (!this.#mesh.readFlow(key, flow)) continue;
-      const { outScope, rewrite } = flow;
-      if (this.#find(outScope, rewrite.destination)?.port !== undefined) continue;
-      const ports = packPorts(rewrite.sourcePort, rewrite.destinationPort);
-      translated.set(packOwner(outScope, PROTO_TCP), rewrite.source, rewrite.destination, ports);
-      this.tracker.close(translated, 'client-gone');
-      this.#mesh.endFlow(key);
+      this.#tracker.read(key, flow);
+      if (flow.action !== ACTION_FORWARD) continue;
+      const isLocal = this.#find(flow.outScope, flow.rewrite.destination)?.port !== undefined;
+      if (!isLocal) this.#mesh.removeFlow('client-gone', key);
     }
   }
 
   /** Reports unanswered flows, and removes idle ones. */
   sweep(nowMs: number): void {
-    this.tracker.log.setTime(nowMs);
+    this.#tracker.table.setTime(nowMs);
     if (!this.#isFirst || !this.#isServing) return;
     this.#reviews.sweep();
     this.#goneFlows.sweep(nowMs);
     if (nowMs < this.#adoptionEndMs) return;
     this.#adoptionEndMs = Number.POSITIVE_INFINITY;
-    this.#endOrphans((flow) => this.#endOfAdopted(flow));
-    this.#mesh.endOrphans((scope, address) => this.#find(scope, address) === undefined, nowMs);
+    // Other flows without a mapping time out.
+    this.#endOrphans(
+      (scope, address, hasMapping, protocol) =>
+        (hasMapping || protocol === PROTO_TCP) && this.#find(scope, address) === undefined,
+    );
     this.#goneFlows.start(nowMs);
   }
 
   /** Ends connections. Only those of a remaining local task wait for the return of the other end. */
-  #endOrphans(endOfFlow: (flow: FlowParties) => FlowEnd): void {
+  #endOrphans(isGone: IsGone): void {
     this.#reviews.endOrphans(
-      endOfFlow,
+      ({ scope, protocol, client, server, isFromHost, isRouted }, hasMapping) => {
+        if (!isFromHost && !isRouted && isGone(scope, client, hasMapping, protocol))
+          return 'client-gone';
+        return isGone(scope, server, hasMapping, protocol) ? 'server-gone' : 'none';
+      },
       ({ scope, client, server }) =>
         (this.#find(scope, client)?.port ?? this.#find(scope, server)?.port) !== undefined,
     );
@@ -151,22 +155,8 @@ export class ThreadTracking {
     return this.#networks.get(scope)?.find(address);
   }
 
-  /** Finds the endpoint that a TCP connection has lost while no agent ran. Other flows time out. */
-  #endOfAdopted(flow: FlowParties): FlowEnd {
-    if (flow.protocol !== PROTO_TCP) return 'none';
-    const network = this.#networks.get(flow.scope);
-    const isClientTask = !flow.isFromHost && !flow.isRouted;
-    const isClientGone = isClientTask && network?.find(flow.client) === undefined;
-    return endOf(isClientGone, network?.find(flow.server) === undefined);
-  }
-
   #judgeAgain(isAffected?: (flow: FlowParties) => boolean): void {
     const provoke: ForbiddenListener = (flow, key) => this.#refuser.provoke(flow, key);
     this.#reviews.judgeAgain(this.#judge, provoke, isAffected);
   }
-}
-
-function endOf(isClientGone: boolean, isServerGone: boolean): FlowEnd {
-  if (isServerGone) return 'server-gone';
-  return isClientGone ? 'client-gone' : 'none';
 }

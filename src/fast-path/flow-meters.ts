@@ -45,6 +45,11 @@ export class FlowMeters {
     return this.#credit === 0;
   }
 
+  /** Takes the credit for the meters that a new connection needs after its SYN. */
+  takeConnection(): void {
+    this.#credit = Math.max(0, this.#credit - 3);
+  }
+
   /** Counts a packet as omitted, without looking for its flow. */
   skip(): void {
     this.#current = UNMETERED;

@@ -2,6 +2,7 @@
 // the BPF program sends only IP. The path probe is therefore the payload of an inner UDP datagram.
 // The datagram travels on VNI 0, which no network has, and never enters an IP stack.
 
+import { packOwner } from '../connections/flow-key.ts';
 import type { Random } from '../core/capabilities.ts';
 import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
 import {
@@ -12,8 +13,7 @@ import {
   UDP_HEADER_BYTES,
   writeMacWords,
 } from '../core/net/packet.ts';
-import { packOwner } from '../routing-mesh/flow-key.ts';
-import { Entry, portsForHash, TO_VTEP } from './entry-table.ts';
+import { Entry, portsForHash, TO_VTEP } from './entry.ts';
 
 /** VNI of the probes of the fast path port. */
 export const PROBE_VNI = 0;
@@ -35,8 +35,7 @@ export function drawSourcePorts(random: Random, count: number): number[] {
 
 /**
  * Sets the inner ports of a probe frame and of its entry, so that the BPF program sends the frame
- * from `sourcePort`. The program takes that port from the lower bits of the flow's hash. The upper
- * bits stay zero, so probes displace entries in only one set of the table.
+ * from `sourcePort`. The program takes that port from the lower bits of the flow's hash.
  */
 export function steerProbe(view: DataView, start: number, entry: Entry, sourcePort: number): void {
   const ports = portsForHash(entry.from.key, sourcePort);

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: BSD-2-Clause OR GPL-2.0-only
 //
 // tc programs of the fast path. The programs decide nothing: they repeat a decision that the agent
-// stored in an entry. Every other packet reaches the agent unchanged.
+// stored in an entry, and note the segments that change a connection's state. Every other packet
+// reaches the agent unchanged.
 //
 // Run `npm run build:bpf` after a change. Linux grants bpf_fib_lookup only to GPL-compatible code.
 
@@ -21,8 +22,14 @@
 #define IP_FRAGMENT 0x3fff // More Fragments flag and fragment offset.
 #define IP_BYTES_MAX 0xffff
 #define OUTER_TTL 64
+#define TCP_FIN 0x01
+#define TCP_SYN 0x02
+#define TCP_RST 0x04
 #define TCP_ACK 0x10
-#define TCP_EVENTS 0x27 // FIN, SYN, RST and URG.
+#define TCP_URG 0x20
+#define TCP_HEADER_BYTES 20
+#define OPTION_MSS 0x0204 // Kind and length.
+#define SYN_DATA_BYTES_MAX 0xffff
 #define VXLAN_HAS_VNI 0x08000000
 #define NS_PER_SECOND 1000000000
 #define SOURCE_PORT_MIN 49152 // RFC 7348, section 5.
@@ -61,7 +68,9 @@ struct frame {
 	struct match match;
 	struct action action;
 	__u32 hash;
-	__u32 way; // Position of the entry in its set.
+	__u32 number;    // Number of the entry. An odd one is for the server's packets.
+	__u32 state;     // State of the entry before this frame.
+	__u32 tcp_flags; // Without PSH and ECN. Other protocols count as a plain ACK.
 	__u32 ip_bytes;
 	__u32 header_bytes; // IP and transport headers.
 };
@@ -176,7 +185,6 @@ INLINE bool parse_ip(struct __sk_buff *skb, __u32 at, struct frame *frame)
 	return be16(ip->payload_len) + sizeof(*ip) == frame->ip_bytes;
 }
 
-// Parses the transport header. Refuses TCP segments that change the connection's state.
 INLINE bool parse_transport(struct __sk_buff *skb, __u32 at, struct frame *frame)
 {
 	__u32 available = skb->len - at;
@@ -192,14 +200,15 @@ INLINE bool parse_transport(struct __sk_buff *skb, __u32 at, struct frame *frame
 		ports[0] = tcp->ports[0];
 		ports[1] = tcp->ports[1];
 		frame->header_bytes += bytes;
-		return (tcp->flags & (TCP_EVENTS | TCP_ACK)) == TCP_ACK && bytes >= 20 &&
-		       bytes <= available;
+		frame->tcp_flags = tcp->flags & (TCP_FIN | TCP_SYN | TCP_RST | TCP_ACK | TCP_URG);
+		return frame->tcp_flags != TCP_SYN && bytes >= TCP_HEADER_BYTES && bytes <= available;
 	}
 	const struct udphdr *udp = pull(skb, at, sizeof(*udp));
 
 	if (!udp)
 		return false;
 	frame->header_bytes += sizeof(*udp);
+	frame->tcp_flags = TCP_ACK;
 	if (frame->match.protocol == IPPROTO_UDP) {
 		ports[0] = udp->source;
 		ports[1] = udp->dest;
@@ -237,39 +246,116 @@ INLINE __u32 hash_of(const struct tuple *tuple, __u32 protocol)
 	return hash;
 }
 
-INLINE struct set *set_of(__u32 hash)
+INLINE __u32 *index_word(__u32 position)
 {
-	return bpf_map_lookup_elem(&entries, &(__u32){hash >> (32 - SET_BITS)});
+	__u32 *line = bpf_map_lookup_elem(&lines, &(__u32){position / LINE_WORDS});
+
+	return line ? line + position % LINE_WORDS : NULL;
 }
 
-INLINE bool is_tag_of(__u32 tag, __u32 hash)
+INLINE struct entry *entry_of(__u32 number)
 {
-	return (tag & ~TAG_SEQUENCE) == (hash << 8 | TAG_USED);
+	void *chunk = bpf_map_lookup_elem(&chunks, &(__u32){number >> CHUNK_BITS});
+
+	return chunk ? bpf_map_lookup_elem(chunk, &(__u32){number % (1 << CHUNK_BITS)}) : NULL;
 }
 
 // Finds the frame's entry and copies the action into the frame. The agent writes without a lock, so
-// the tag works as a seqlock. Its atomic reads are memory barriers.
+// the state works as a seqlock. Its atomic reads are memory barriers.
 INLINE struct entry *find(struct frame *frame)
 {
-	frame->hash = hash_of(&frame->match.tuple, frame->match.protocol);
-	struct set *set = set_of(frame->hash);
+	const __u32 *header = index_word(0);
 
-	if (!set)
+	if (!header)
 		return NULL;
-#pragma nounroll
-	for (__u32 way = 0; way < WAYS; way++) {
-		struct entry *entry = &set->entries[way];
-		__u32 tag = set->tags[way];
+	frame->hash = hash_of(&frame->match.tuple, frame->match.protocol);
+	const __u32 *link =
+		index_word(header[INDEX_BUCKETS_AT] + (frame->hash >> 8 & header[INDEX_BUCKET_MASK]));
 
-		if (!is_tag_of(tag, frame->hash) || __sync_fetch_and_add(&set->tags[way], 0) != tag)
-			continue;
-		if (!are_equal(&entry->match, &frame->match, sizeof(frame->match)))
-			continue;
-		frame->action = entry->action;
-		frame->way = way;
-		return __sync_fetch_and_add(&set->tags[way], 0) == tag ? entry : NULL;
+	if (!link)
+		return NULL;
+	frame->number = *link;
+#pragma nounroll
+	for (__u32 step = 0; step < CHAIN_MAX && frame->number; step++) {
+		struct entry *entry = entry_of(frame->number);
+
+		if (!entry)
+			return NULL;
+		if (are_equal(entry->match.tuple.ports, frame->match.tuple.ports, 4)) {
+			__u32 state = __sync_fetch_and_add(&entry->state, 0);
+
+			if (state & STATE_USED && are_equal(&entry->match, &frame->match, sizeof(frame->match))) {
+				frame->action = entry->action;
+				frame->state = __sync_fetch_and_add(&entry->state, 0);
+				return (frame->state ^ state) & ~NOTES ? NULL : entry;
+			}
+		}
+		frame->number = entry->next;
 	}
 	return NULL;
+}
+
+// Returns the notes for a TCP segment, or 0 if the agent must see it. That is any segment outside
+// the order of a handshake, such as a reset that refuses the SYN, and a SYN-ACK that needs a clamp.
+INLINE __u32 notes_for(struct __sk_buff *skb, const struct frame *frame, struct entry *entry)
+{
+	__u32 flags = frame->tcp_flags;
+	__u32 notes = NOTE_ACK | (flags & TCP_FIN ? NOTE_FIN : 0) | (flags & TCP_RST ? NOTE_RST : 0);
+	__u32 ip_header = has_ipv4(frame) ? sizeof(struct iphdr) : sizeof(struct ipv6hdr);
+	__u32 at = skb->len - frame->ip_bytes + ip_header;
+	bool is_server = frame->number & 1;
+	__be32 words[TCP_HEADER_BYTES / 4 + 1];
+
+	if (flags == (TCP_SYN | TCP_ACK)) {
+		if (!is_server || frame->state & NOTES || frame->header_bytes == ip_header + TCP_HEADER_BYTES ||
+		    bpf_skb_load_bytes(skb, at, words, sizeof(words)))
+			return 0;
+		__u32 option = be32(words[TCP_HEADER_BYTES / 4]);
+
+		if (option >> 16 != OPTION_MSS || (__u16)option + ip_header + TCP_HEADER_BYTES > frame->action.mtu)
+			return 0;
+		entry->sequence = be32(words[1]);
+		return NOTE_SYN_ACK;
+	}
+	if (flags & (TCP_SYN | TCP_URG) || !(flags & (TCP_ACK | TCP_RST)))
+		return 0;
+	if (frame->state & NOTE_ACK)
+		return notes;
+	struct entry *other = entry_of(frame->number ^ 1);
+	__u32 needed = STATE_USED | (is_server ? NOTE_ACK : NOTE_SYN_ACK);
+
+	if (!other || (__sync_fetch_and_add(&other->state, 0) & needed) != needed)
+		return 0;
+	if (is_server)
+		return notes;
+	if (flags & TCP_RST || bpf_skb_load_bytes(skb, at, words, TCP_HEADER_BYTES))
+		return 0;
+	return be32(words[2]) - other->sequence - 1 <= SYN_DATA_BYTES_MAX ? notes : 0;
+}
+
+// Checks whether the frame may use its entry, and notes what the frame means for the connection. The
+// exchange fails if the agent has removed the entry, so the agent gets either the note or the frame.
+INLINE bool follow(struct __sk_buff *skb, const struct frame *frame, struct entry *entry)
+{
+	if (frame->tcp_flags == TCP_ACK && frame->state & NOTE_ACK)
+		return true;
+	__u32 notes = notes_for(skb, frame, entry);
+
+	if (!(notes & ~frame->state))
+		return notes;
+	entry->noted_us = bpf_ktime_get_ns() / 1000;
+	if (notes == NOTE_SYN_ACK)
+		entry->answered_us = entry->noted_us;
+	if (__sync_val_compare_and_swap(&entry->state, frame->state, frame->state | notes) != frame->state)
+		return false;
+	__u32 pair = frame->number / 2;
+	__u32 *news = index_word(INDEX_NEWS + pair / 32), *has_news = index_word(INDEX_HAS_NEWS);
+
+	if (news && has_news) {
+		__sync_fetch_and_or(news, 1 << pair % 32);
+		__sync_lock_test_and_set(has_news, 1);
+	}
+	return true;
 }
 
 INLINE void count(struct __sk_buff *skb, const struct frame *frame, struct entry *entry)
@@ -305,6 +391,8 @@ INLINE struct record *claim_record(__u32 index, __u32 tick)
 		return NULL;
 	struct ring *ring = &recorder->rings[RING_QUIET];
 
+	if (index == RING_CONTROL)
+		ring = &recorder->rings[RING_CONTROL];
 	if (index == RING_BURST)
 		ring = &recorder->rings[RING_BURST];
 	if (index == RING_SAMPLE) {
@@ -330,19 +418,21 @@ _Static_assert(RECORD_MORE_BYTES_MAX == 62, "the room must be a mask");
 
 // Records the headers of the packet whose IP header is at the offset `at`. Call this function before
 // NAT and before `count`. Most packets of a heavy flow only update the flow's meter.
-INLINE void record(struct __sk_buff *skb, __u32 at, const struct frame *frame,
-		   const struct entry *entry)
+INLINE void record(struct __sk_buff *skb, __u32 at, const struct frame *frame, struct entry *entry)
 {
-	__u32 slot = (frame->hash >> (32 - SET_BITS)) * WAYS + frame->way;
-	struct meter *meter = bpf_map_lookup_elem(&meters, &slot);
+	struct meter *meter = &entry->meter;
 	__u32 scope = entry->scope ?: entry->out_scope;
 
-	if (!meter || !scope) // Only the probes of the fast path port have no network.
+	if (!scope) // Only the probes of the fast path port have no network.
 		return;
-	if (!entry->packets)
-		*meter = (struct meter){};
+	if (entry->packets < entry->muted) {
+		meter->omitted++;
+		return;
+	}
 	__u32 tick = bpf_ktime_get_coarse_ns() >> TICK_BITS;
-	__u32 ring = choose_ring(meter, tick);
+	bool is_control = frame->tcp_flags != TCP_ACK && !(frame->state & NOTE_RST) &&
+			  !(frame->tcp_flags & TCP_FIN && frame->state & NOTE_FIN);
+	__u32 ring = is_control ? RING_CONTROL : choose_ring(meter, tick);
 	struct record *record = ring == RINGS ? NULL : claim_record(ring, tick);
 
 	if (!record) {
@@ -545,7 +635,7 @@ INLINE const struct route *route_to_vtep(struct __sk_buff *skb, const struct fra
 }
 
 // Encapsulates the frame and sends it to a VTEP. The agent handles packets above the path MTU.
-INLINE int to_vtep(struct __sk_buff *skb, const struct frame *frame, const struct entry *entry)
+INLINE int to_vtep(struct __sk_buff *skb, const struct frame *frame, struct entry *entry)
 {
 	const struct action *action = &frame->action;
 	const struct settings *own = read_settings();
@@ -592,7 +682,7 @@ INLINE int from_port(struct __sk_buff *skb, bool is_ingress)
 	struct frame frame = {.match.ifindex = skb->ifindex};
 	struct entry *entry = parse(skb, 0, &frame) ? find(&frame) : NULL;
 
-	if (!entry)
+	if (!entry || !follow(skb, &frame, entry))
 		return MISS;
 	entry->action.is_from_socket = skb->sk != NULL;
 	if (frame.action.target != TO_VTEP)
@@ -658,7 +748,7 @@ PROGRAM(from_tunnel)
 	frame.match.vni = key.tunnel_id;
 	struct entry *entry = parse(skb, 0, &frame) ? find(&frame) : NULL;
 
-	if (entry) {
+	if (entry && follow(skb, &frame, entry)) {
 		record(skb, ETH_HLEN, &frame, entry);
 		count(skb, &frame, entry);
 		return to_port(skb, &frame, true);
@@ -701,22 +791,10 @@ INLINE __u32 parse_outer(struct __sk_buff *skb, const struct settings *own, stru
 // Checks whether a socket behind the receiving switch port sends the flow's opposite direction.
 INLINE bool ends_at_socket(const struct frame *frame)
 {
-	const struct tuple *to = &frame->action.tuple;
-	struct tuple reply = {to->destination, to->source, {to->ports[1], to->ports[0]}};
-	__u32 hash = hash_of(&reply, frame->match.protocol);
-	const struct set *set = set_of(hash);
+	const struct entry *other = entry_of(frame->number ^ 1);
 
-	if (!set)
-		return false;
-#pragma nounroll
-	for (__u32 way = 0; way < WAYS; way++) {
-		const struct entry *entry = &set->entries[way];
-
-		if (is_tag_of(set->tags[way], hash) && entry->match.ifindex == frame->action.id &&
-		    are_equal(&entry->match.tuple, &reply, sizeof(reply)))
-			return entry->action.is_from_socket;
-	}
-	return false;
+	return other && other->state & STATE_USED && other->match.ifindex == frame->action.id &&
+	       other->action.is_from_socket;
 }
 
 // Checks whether a packet may bypass the VXLAN device. Only the device can remove the tunnel's GSO
@@ -725,7 +803,7 @@ INLINE bool ends_at_socket(const struct frame *frame)
 INLINE bool may_bypass_device(struct __sk_buff *skb, const struct frame *frame, struct entry *entry)
 {
 	if (frame->match.protocol == IPPROTO_TCP)
-		return ends_at_socket(frame);
+		return frame->tcp_flags & TCP_SYN ? !skb->gso_size : ends_at_socket(frame);
 	if (skb->gso_size)
 		entry->action.has_superframes = true;
 	return !entry->action.has_superframes;
@@ -740,7 +818,7 @@ PROGRAM(from_underlay)
 	__u32 inner = own ? parse_outer(skb, own, &frame.match) : 0;
 	struct entry *entry = inner && parse(skb, inner, &frame) ? find(&frame) : NULL;
 
-	if (!entry || !may_bypass_device(skb, &frame, entry))
+	if (!entry || !may_bypass_device(skb, &frame, entry) || !follow(skb, &frame, entry))
 		return MISS;
 	__u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO | (has_ipv4(&frame) ? DECAP_TO_IPV4 : DECAP_TO_IPV6);
 

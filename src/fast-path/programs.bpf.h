@@ -15,15 +15,28 @@
 
 // Version of the maps. The maps outlive the agent, so increase the version with every change of a
 // layout, of a stored number's meaning, or of the hash function.
-#define MAPS_VERSION 1
+#define MAPS_VERSION 2
 
-// Number of sets in the entry table, as a power of two, and number of entries per set.
-#define SET_BITS 12
-#define WAYS 8
+// Entries lie in chunks, which the agent adds and removes. This is log2 of a chunk's entries.
+#define CHUNK_BITS 14
+// Maximum number of entries in a hash bucket.
+#define CHAIN_MAX 12
 
-// A tag has 24 bits of the flow's hash, 7 bits that change with every write, and this bit.
-#define TAG_USED 1
-#define TAG_SEQUENCE 0xfe
+// Positions of 32-bit words in the index. The agent places the hash buckets behind the news.
+#define INDEX_BUCKET_MASK 0
+#define INDEX_BUCKETS_AT 1
+#define INDEX_HAS_NEWS 16 // 1 after a change of the news.
+#define INDEX_NEWS 48     // One bit per pair of entries that has a new note.
+#define LINE_WORDS 16
+
+// An entry's state has notes of the TCP segments that have passed, a bit that is set while the entry
+// is in use, and a version that changes with every write of the agent.
+#define NOTE_SYN_ACK 1
+#define NOTE_ACK 2 // The handshake is complete. Other protocols have this note from the start.
+#define NOTE_FIN 4
+#define NOTE_RST 8
+#define NOTES 15
+#define STATE_USED 16
 
 // IP address in network byte order. IPv4 has its IPv4-mapped form.
 struct address {
@@ -55,7 +68,7 @@ struct action {
 	__u8 macs[2 * ETH_ALEN];
 	__u8 target;
 	__u8 has_nat;
-	__u16 mtu;          // Maximum size of an inner IP packet to the VTEP.
+	__u16 mtu;          // Maximum size of an inner IP packet to or from a VTEP.
 	__u32 id;           // Interface index of the receiving switch port, or VNI for the VTEP.
 	struct tuple tuple; // Addresses and ports after NAT.
 	struct address vtep;
@@ -65,25 +78,35 @@ struct action {
 	__u8 has_superframes; // The underlay has delivered a GSO packet.
 };
 
-// One direction of a flow. The agent changes the match and the action only while the tag is unused.
+// Recent traffic of one entry, for the recorder.
+struct meter {
+	__u16 tick;
+	__u16 load;
+	__u32 omitted; // Packets since the last recorded packet.
+};
+
+// One direction of a flow. The entries 2N and 2N + 1 are a pair, for the client's and the server's
+// packets. The agent changes the match and the action only while the entry is unused.
 struct entry {
 	struct match match;
+	__u32 next; // Next entry of the hash bucket, or 0.
+	__u32 state;
 	struct action action;
 	// The programs count each segment of a superframe, with its headers.
 	__u64 packets;
 	__u64 bytes;
-	// Only the agent writes these fields.
-	double reported_bytes;
-	__u32 reported_packets;
+	struct meter meter;
+	__u32 muted; // Number of first packets that the recorder omits.
 	__u32 scope;
 	__u32 out_scope;
-	__u32 last_used;
-};
-
-// Element of the entry table. The tags fill one cache line, so a miss reads no entry.
-struct set {
-	__u32 tags[WAYS];
-	struct entry entries[WAYS] __attribute__((aligned(64)));
+	// Times of the last note and of the SYN-ACK on CLOCK_MONOTONIC, and that segment's number.
+	__u32 noted_us;
+	__u32 answered_us;
+	__u32 sequence;
+	// Only the agent uses these fields.
+	double reported_bytes;
+	__u32 reported_packets;
+	__u32 connection;
 };
 
 struct settings {
@@ -124,13 +147,6 @@ enum ring_index { RING_QUIET, RING_BURST, RING_SAMPLE, RING_CONTROL, RING_DROP, 
 #define LOAD_BURST 128
 #define LOAD_MAX (LOAD_BURST + 3 * LOAD_LEAK)
 
-// Recent traffic of one entry.
-struct meter {
-	__u16 tick;
-	__u16 load;
-	__u32 omitted; // Packets since the last recorded packet.
-};
-
 // Sender of a recorded packet. FROM_SWITCH marks an answer of the agent to such a sender.
 enum sender { FROM_TASK, FROM_HOST, FROM_PEER, FROM_SWITCH = 4 };
 
@@ -168,9 +184,9 @@ struct recorder {
 };
 
 // The loader replaces these symbols with descriptors of maps.
-extern char entries;  // Array of struct set, which the agent maps into its memory.
+extern char chunks;   // Array of arrays of struct entry, which the agent maps into its memory.
+extern char lines;    // Index of the entries, in elements of LINE_WORDS. The agent maps it too.
 extern char links;    // Hash table from an interface index to the interface that gets its misses.
-extern char meters;   // Array of struct meter, one per entry.
 extern char records;  // Array of a struct recorder and many struct record, which the agent maps.
 extern char routes;   // Per-CPU array of struct route.
 extern char settings; // Array of one struct settings.
@@ -179,15 +195,21 @@ extern char settings; // Array of one struct settings.
 #define EXPORT(name, value) const __u32 export_##name __attribute__((section("exports"), used)) = value
 
 EXPORT(mapsVersion, MAPS_VERSION);
-EXPORT(setBits, SET_BITS);
-EXPORT(ways, WAYS);
-EXPORT(tagUsed, TAG_USED);
-EXPORT(tagSequence, TAG_SEQUENCE);
+EXPORT(chunkBits, CHUNK_BITS);
+EXPORT(chainMax, CHAIN_MAX);
+EXPORT(indexBucketMask, INDEX_BUCKET_MASK);
+EXPORT(indexBucketsAt, INDEX_BUCKETS_AT);
+EXPORT(indexHasNews, INDEX_HAS_NEWS);
+EXPORT(indexNews, INDEX_NEWS);
+EXPORT(lineWords, LINE_WORDS);
+EXPORT(noteSynAck, NOTE_SYN_ACK);
+EXPORT(noteAck, NOTE_ACK);
+EXPORT(noteFin, NOTE_FIN);
+EXPORT(noteRst, NOTE_RST);
+EXPORT(stateUsed, STATE_USED);
 EXPORT(toTask, TO_TASK);
 EXPORT(toHost, TO_HOST);
 EXPORT(toVtep, TO_VTEP);
-EXPORT(setBytes, sizeof(struct set));
-EXPORT(setEntries, offsetof(struct set, entries));
 EXPORT(entryBytes, sizeof(struct entry));
 EXPORT(matchIfindex, offsetof(struct entry, match.ifindex));
 EXPORT(matchVni, offsetof(struct entry, match.vni));
@@ -212,7 +234,13 @@ EXPORT(reportedPackets, offsetof(struct entry, reported_packets));
 EXPORT(reportedBytes, offsetof(struct entry, reported_bytes));
 EXPORT(scope, offsetof(struct entry, scope));
 EXPORT(outScope, offsetof(struct entry, out_scope));
-EXPORT(lastUsed, offsetof(struct entry, last_used));
+EXPORT(next, offsetof(struct entry, next));
+EXPORT(state, offsetof(struct entry, state));
+EXPORT(muted, offsetof(struct entry, muted));
+EXPORT(notedUs, offsetof(struct entry, noted_us));
+EXPORT(answeredUs, offsetof(struct entry, answered_us));
+EXPORT(sequence, offsetof(struct entry, sequence));
+EXPORT(connection, offsetof(struct entry, connection));
 EXPORT(tupleDestination, offsetof(struct tuple, destination));
 EXPORT(tuplePorts, offsetof(struct tuple, ports));
 EXPORT(settingsBytes, sizeof(struct settings));
@@ -232,7 +260,6 @@ EXPORT(loadLeak, LOAD_LEAK);
 EXPORT(loadQuiet, LOAD_QUIET);
 EXPORT(loadBurst, LOAD_BURST);
 EXPORT(loadMax, LOAD_MAX);
-EXPORT(meterBytes, sizeof(struct meter));
 EXPORT(fromTask, FROM_TASK);
 EXPORT(fromHost, FROM_HOST);
 EXPORT(fromPeer, FROM_PEER);

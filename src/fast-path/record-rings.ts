@@ -1,9 +1,6 @@
 import { fenceBeforeWrites, loadAfterReads } from '../core/memory-order.ts';
 import { LAYOUT } from './bytecode.ts';
-import { ENTRY_SETS } from './entry-table.ts';
 
-/** Number of meters of the BPF programs: one per entry. */
-export const METERS: number = ENTRY_SETS * LAYOUT.ways;
 /** Time for which the recorder tries to keep packets. */
 export const RECORDED_MS = 60_000;
 /** Length of a tick, in which a heavy flow gets at most one sample. */
@@ -27,10 +24,9 @@ const RECORD_WORDS = LAYOUT.recordBytes / 4;
 const STAMP_USED = LAYOUT.stampUsed | 0;
 const SENDER_SHIFT = 24;
 
-/** Returns the number of elements of the rings' memory. The meters count toward `recorderBytes`. */
+/** Returns the number of elements of the rings' memory. */
 export function recordSlots(recorderBytes: number): number {
-  const bytes = recorderBytes - METERS * LAYOUT.meterBytes;
-  return Math.max(1, Math.floor(bytes / LAYOUT.recordBytes));
+  return Math.max(1, Math.floor(recorderBytes / LAYOUT.recordBytes));
 }
 
 /** Returns the `place` field of a record. `sender` is one of the layout's `from…` constants. */

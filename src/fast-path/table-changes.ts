@@ -1,9 +1,9 @@
+import { scopeOf } from '../connections/flow-key.ts';
 import type { MacWords } from '../core/net/address.ts';
 import { AddressMap } from '../core/net/address-map.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
-import { scopeOf } from '../routing-mesh/flow-key.ts';
 import type { EndpointNames } from '../vxlan/fdb.ts';
-import type { Entry, EntrySide } from './entry-table.ts';
+import type { Entry, EntrySide } from './entry.ts';
 
 /** Addresses of some endpoints. The set is BOUNDED by the size of a batch of commands. */
 class EndpointAddresses {

@@ -50,6 +50,8 @@ export interface NodeSettings {
   readonly fastPathPort?: number;
   /** Size of the recorder of packet headers. 0 turns the recorder off. */
   readonly recorderBytes: number;
+  /** Number of slots of the connection table, a multiple of 32. */
+  readonly maxConnections?: number;
   readonly netnsPrefix: string;
   /** DNS options. Absent if the node serves no DNS. */
   readonly dns?: NamesOptions;

@@ -12,7 +12,7 @@ export const LOAD_INTERVAL_MS = 2_000;
 /** Interval between the reports of a node that sees no load. */
 export const IDLE_INTERVAL_MS = 6_000;
 
-/** Maximum of a count in a report, far above the capacity of a node's flow table. */
+/** Maximum of a count in a report, far above the capacity of a node's connection table. */
 const COUNT_MAX = 1e9;
 
 const id = z.string().max(64);

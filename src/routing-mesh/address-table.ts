@@ -1,6 +1,6 @@
+import { type FlowHashKey, keyedFlowHash } from '../connections/keyed-hash.ts';
+import { ticksBetween } from '../connections/ticks.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
-import { type FlowHashKey, keyedFlowHash } from './flow-hash.ts';
-import { ticksBetween } from './ticks.ts';
 
 // Fields of an entry, in 32-bit words. An entry with the value 0 is free.
 const VALUE = 0;
@@ -17,7 +17,7 @@ export const ADDRESS_ENTRY_BYTES: number = ENTRY_WORDS * 4;
 
 /**
  * Hash table from a tag and an IP address to a non-zero 32-bit value, in memory that packet threads
- * share. Writers hold the flow table's lock. Allocates nothing.
+ * share. Writers hold the connection table's lock. Allocates nothing.
  *
  * The table is BOUNDED by its memory: a full bucket evicts the entry that was written longest ago.
  */

@@ -1,9 +1,9 @@
+import { ticksBetween } from '../connections/ticks.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
 import { isInRanges, type PortRange } from '../core/net/port-ranges.ts';
 import { rehash } from './flow-hash.ts';
 import { MaglevTable } from './maglev.ts';
 import type { OpenFlows } from './open-flows.ts';
-import { ticksBetween } from './ticks.ts';
 
 /** Result of a choice among no backends. */
 export const NO_BACKEND = -1;

@@ -1,5 +1,6 @@
+import { type ConnectionEntries, SEGMENT } from '../connections/connection-entries.ts';
+import type { FlowKey } from '../connections/flow-key.ts';
 import { type Packet, TCP_ACK, TCP_HEADER_BYTES_MIN, TCP_SYN } from '../core/net/packet.ts';
-import type { FlowKey } from './flow-key.ts';
 import { beginSegmentOf, finishSegment, TCP_RESET_FRAME_BYTES_MAX } from './replies.ts';
 import {
   nextOption,
@@ -21,7 +22,7 @@ const PADDING: number = OPTION_NONE * 0x0101_0101;
 /** Maximum size of a frame from {@link ClientSegment.write}. */
 export const CLIENT_SEGMENT_BYTES_MAX: number = TCP_RESET_FRAME_BYTES_MAX + OPTIONS_BYTES;
 
-// Bits of `ClientSegment.traits`. The flow table stores these numbers: never renumber them.
+// Bits of `ClientSegment.traits`. The connection table stores these numbers: never renumber them.
 const SCALE_BITS = 0x0f;
 const HAS_SCALE = 0x10;
 const HAS_SACK = 0x20;
@@ -40,8 +41,14 @@ const KEEPALIVE_LAG_BYTES = 2 ** 20;
 /** Maximum amount of data in flight. The numbers of a connection's two ends differ by less. */
 const FLIGHT_BYTES_MAX = 2 ** 27;
 
+/** Replaces the SYN in a record with NAT by the SYN-ACK that has this sequence number. */
+export function saveAnswer(entries: ConnectionEntries, slot: number, sequence: number): void {
+  entries.set(slot, SEGMENT, sequence);
+  entries.set(slot, SEGMENT + 3, 0);
+}
+
 /**
- * Summary of the TCP segment that opened a flow, small enough for the flow's entry. Any packet
+ * Summary of the TCP segment that opened a flow, small enough for the flow's record. Any packet
  * thread can thus repeat the segment to another backend. The backend's SYN-ACK replaces a SYN.
  * The object is reused.
  *
@@ -61,6 +68,25 @@ export class ClientSegment {
 
   get hasAckStamps(): boolean {
     return (this.traits & (IS_SYN | HAS_TIMESTAMP)) === HAS_TIMESTAMP;
+  }
+
+  /** Stores the segment in a record with NAT. */
+  save(entries: ConnectionEntries, slot: number): void {
+    entries.set(slot, SEGMENT, this.sequence);
+    entries.set(slot, SEGMENT + 1, this.stamp);
+    entries.set(slot, SEGMENT + 2, this.sizes);
+    entries.set(slot, SEGMENT + 3, this.traits);
+    entries.set(slot, SEGMENT + 4, this.ackStamp);
+    entries.set(slot, SEGMENT + 5, this.ackEcho);
+  }
+
+  load(entries: ConnectionEntries, slot: number): void {
+    this.sequence = entries.get(slot, SEGMENT);
+    this.stamp = entries.get(slot, SEGMENT + 1);
+    this.sizes = entries.get(slot, SEGMENT + 2);
+    this.traits = entries.get(slot, SEGMENT + 3);
+    this.ackStamp = entries.get(slot, SEGMENT + 4);
+    this.ackEcho = entries.get(slot, SEGMENT + 5);
   }
 
   /** Summarizes a TCP packet. */

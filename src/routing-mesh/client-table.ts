@@ -23,7 +23,7 @@ export const CLIENT_TABLE_BYTES: number = clientTableBytes(65_536);
  * remembers the slot's task, because the hash alone would move clients to each new slot. Only a task
  * that has lost its slot is forgotten. Any other obstacle diverts a flow, and changes no entry.
  *
- * Packet threads share the table under the flow table's lock, and the table outlives the agent.
+ * Packet threads share the table under the connection table's lock, and the table outlives the agent.
  */
 export class ClientTable {
   readonly #table: AddressTable;

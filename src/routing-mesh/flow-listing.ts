@@ -1,82 +1,96 @@
-import type { Ip } from '../core/net/ip.ts';
-import { ACTION_RETURN, FLOW_ACTION_NAMES, Flow, type FlowActionName } from './flow-entry.ts';
-import { FlowKey, protocolOf, scopeOf } from './flow-key.ts';
-import type { FlowTable } from './flow-table.ts';
+import { MADE } from '../connections/connection-entries.ts';
 import {
-  FLOW_ESTABLISHED,
-  FLOW_STATE_NAMES,
-  type FlowStateName,
-  isUnconfirmed,
-  MARK_GONE,
-} from './tcp-tracking.ts';
-import { TICK_MS, ticksBetween } from './ticks.ts';
+  HAS_RETURN,
+  IS_GONE,
+  IS_SEARCHING,
+  IS_TCP,
+  isClosing,
+  isHalfOpen,
+  isMapped,
+  isPing,
+} from '../connections/connection-status.ts';
+import { CLIENT_SIDE, type ConnectionTable, SERVER_SIDE } from '../connections/connection-table.ts';
+import { FlowKey, protocolOf, scopeOf } from '../connections/flow-key.ts';
+import { TICK_MS, ticksBetween } from '../connections/ticks.ts';
+import type { Ip } from '../core/net/ip.ts';
+import { Flow } from './flow.ts';
 
-/** Copy of an entry, for listings. A load-balanced flow has a `forward` and a `reverse` entry. */
+export type FlowStateName = 'syn-sent' | 'established' | 'closing' | 'datagram' | 'icmp';
+
+/** Copy of a connection's record, for listings. A ping has its identifier in all ports. */
 export interface FlowRecord {
-  readonly kind: FlowActionName;
+  readonly slot: number;
+  /** Mapping of the connection: NAT on this node, a return flow, or none. */
+  readonly kind: 'forward' | 'return' | 'direct';
   readonly state: FlowStateName;
   /** True if the flow's backend has left the service. */
   readonly gone: boolean;
-  /** VNI (or HOST_SCOPE) and 5-tuple of the flow's packets before NAT. */
+  /** VNI (or HOST_SCOPE) and 5-tuple of the client's packets before NAT. */
   readonly scope: number;
   readonly protocol: number;
   readonly source: Ip;
   readonly destination: Ip;
   readonly sourcePort: number;
   readonly destinationPort: number;
-  /** VNI (or HOST_SCOPE), addresses and ports after NAT. Unused for the kind `return`. */
+  /** VNI, addresses and source port of the same packets as the server gets them. */
   readonly outScope: number;
   readonly newSource: Ip;
   readonly newDestination: Ip;
   readonly newSourcePort: number;
-  readonly newDestinationPort: number;
   /** VTEP to which replies to an external client are sent; 0 unless the flow's kind is `return`. */
   readonly vtep: Ip;
   readonly vtepPort: number;
   /** Number of backends that the load balancer tried for this flow before the current backend. */
   readonly attempt: number;
-  /** Time since the flow was created and its backend picked, in milliseconds. */
+  /** Time since the flow's backend was picked, or since its start without a mapping. */
   readonly ageMs: number;
-  /** Time since the flow's last packet in either direction, in milliseconds. */
+  /** Time since the flow's last packet in either direction. */
   readonly idleMs: number;
 }
 
-/** Yields copies of all entries in slot order. May miss entries that change concurrently. */
-export function* listFlows(table: FlowTable): Generator<FlowRecord> {
-  for (let slot = 0; slot < table.capacity; slot++) {
-    const flow = readFlow(table, slot);
-    if (flow !== undefined) yield flow;
-  }
+/** Returns a copy of the record in `slot`, or undefined if the slot is free. */
+export function readFlow(table: ConnectionTable, slot: number): FlowRecord | undefined {
+  let record: FlowRecord | undefined;
+  const read = (): void => {
+    record = recordOf(table, slot);
+  };
+  return table.readSlot(slot, CLIENT_SIDE, { read }) ? record : undefined;
 }
 
-/** Returns a copy of the flow table entry in `slot`, or undefined if the slot is free. */
-export function readFlow(table: FlowTable, slot: number): FlowRecord | undefined {
-  if (!table.isUsed(slot)) return undefined;
-  const key = new FlowKey();
-  const flow = new Flow();
-  if (!table.readSlot(slot, key, flow)) return undefined;
-  const { action, status, rewrite } = flow;
-  const isAwaitingAck = (status & 0xff) === FLOW_ESTABLISHED && isUnconfirmed(status);
-  const isReturn = action === ACTION_RETURN;
+function recordOf(table: ConnectionTable, slot: number): FlowRecord {
+  const { entries, nowMs, nowTicks } = table;
+  const [key, original, flow] = [new FlowKey(), new FlowKey(), new Flow()];
+  entries.readKey(slot, key);
+  entries.readOriginal(slot, original);
+  flow.read(entries, slot, SERVER_SIDE);
+  const { status } = flow;
+  const isReturn = (status & HAS_RETURN) !== 0;
+  const sinceMapping = ticksBetween(entries.get(slot, MADE), nowTicks) * TICK_MS;
   return {
-    kind: FLOW_ACTION_NAMES[action] ?? 'none',
-    state: isAwaitingAck ? 'syn-sent' : (FLOW_STATE_NAMES[status & 0xff] ?? 'free'),
-    gone: ((status >>> 8) & MARK_GONE) !== 0,
-    scope: scopeOf(key.owner),
+    slot,
+    kind: isReturn ? 'return' : isMapped(status) ? 'forward' : 'direct',
+    state: stateNameOf(status),
+    gone: (status & IS_GONE) !== 0,
+    scope: scopeOf(original.owner),
     protocol: protocolOf(key.owner),
-    source: key.source.toIp(),
-    destination: key.destination.toIp(),
-    sourcePort: key.ports >>> 16,
-    destinationPort: key.ports & 0xffff,
-    outScope: flow.outScope,
-    newSource: rewrite.source.toIp(),
-    newDestination: rewrite.destination.toIp(),
-    newSourcePort: rewrite.sourcePort,
-    newDestinationPort: rewrite.destinationPort,
+    source: original.source.toIp(),
+    destination: original.destination.toIp(),
+    sourcePort: original.ports >>> 16,
+    destinationPort: isPing(status) ? key.ports >>> 16 : key.ports & 0xffff,
+    outScope: scopeOf(key.owner),
+    newSource: key.source.toIp(),
+    newDestination: key.destination.toIp(),
+    newSourcePort: key.ports >>> 16,
     vtep: isReturn ? flow.vtep.toIp() : 0,
     vtepPort: isReturn ? flow.vtepPort : 0,
     attempt: flow.attempt,
-    ageMs: ticksBetween(flow.made, table.now) * TICK_MS,
+    ageMs: isMapped(status) ? sinceMapping : nowMs - entries.startMs(slot),
     idleMs: table.idleTicks(slot) * TICK_MS,
   };
+}
+
+function stateNameOf(status: number): FlowStateName {
+  if ((status & IS_TCP) === 0) return isPing(status) ? 'icmp' : 'datagram';
+  if (isClosing(status)) return 'closing';
+  return isHalfOpen(status) || (status & IS_SEARCHING) !== 0 ? 'syn-sent' : 'established';
 }

@@ -1,18 +1,24 @@
-import type { AddressWords } from '../core/net/address-words.ts';
-import { ACTION_FORWARD, Flow } from './flow-entry.ts';
-import { FlowKey } from './flow-key.ts';
-import type { FlowTable } from './flow-table.ts';
-import { isOpenStatus } from './open-flows.ts';
+import { CLOSED_AT, LAST_SEEN } from '../connections/connection-entries.ts';
 import {
-  FLOW_DATAGRAM,
-  FLOW_ESTABLISHED,
-  FLOW_ICMP,
-  isUnconfirmed,
-  MARK_GONE,
-} from './tcp-tracking.ts';
-import { ticksBetween, toTicks } from './ticks.ts';
+  IS_GONE,
+  IS_SEARCHING,
+  IS_TCP,
+  isClosing,
+  isHalfOpen,
+  isOpen,
+  isPing,
+  occupiesBackend,
+} from '../connections/connection-status.ts';
+import {
+  BEFORE_NAT,
+  type ConnectionTable,
+  NO_CONNECTION,
+} from '../connections/connection-table.ts';
+import { ticksBetween, toTicks } from '../connections/ticks.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
+import { ACTION_FORWARD, Flow } from './flow.ts';
 
-/** Time after its last packet for which a UDP flow counts as open. */
+/** Time after its last packet for which a UDP flow counts as load. */
 const DATAGRAM_OPEN_TICKS = toTicks(10_000);
 /** Margin for a flow that a packet thread wrote with an earlier time, just after the last scan. */
 const LATE_TICKS = toTicks(1_000);
@@ -43,29 +49,38 @@ export interface UsageScan {
  * shorter than a tick counts as one tick or none, which is correct on average. An unconfirmed
  * connection only marks its backend as used.
  */
-export function addFlowUsage(table: FlowTable, first: number, end: number, scan: UsageScan): void {
-  const key = new FlowKey();
+export function addFlowUsage(
+  table: ConnectionTable,
+  first: number,
+  end: number,
+  scan: UsageScan,
+): void {
+  const { entries, nowTicks } = table;
   const flow = new Flow();
-  for (let slot = table.nextUsed(first); slot < end; slot = table.nextUsed(slot + 1)) {
-    if (table.entries.action(slot) !== ACTION_FORWARD || !table.readSlot(slot, key, flow)) continue;
-    const state = flow.status & 0xff;
-    const isGone = ((flow.status >>> 8) & MARK_GONE) !== 0;
-    if (flow.action !== ACTION_FORWARD || state === FLOW_ICMP || isGone) continue;
-    if (flow.isBetweenTasks(key)) continue;
+  for (
+    let slot = table.usedAfter(first - 1);
+    slot !== NO_CONNECTION && slot < end;
+    slot = table.usedAfter(slot)
+  ) {
+    if (!table.readSlot(slot, BEFORE_NAT, flow) || flow.action !== ACTION_FORWARD) continue;
+    const { status } = flow;
+    if (isPing(status) || (status & IS_GONE) !== 0 || entries.isBetweenTasks(slot)) continue;
     const usage = scan.usageOf(flow.outScope, flow.rewrite.destination);
     if (usage === undefined) continue;
-    const isComplete = !isUnconfirmed(flow.status);
-    const isConnected = state === FLOW_ESTABLISHED && isOpenStatus(flow.status) && isComplete;
-    const closedTicks = isConnected ? 0 : closedTicksOf(table, slot, state);
-    const ageTicks = Math.min(ticksBetween(flow.made, table.now), scan.periodTicks);
+    const isComplete = !isHalfOpen(status) && (status & IS_SEARCHING) === 0;
+    const isBusy = isOpen(status) && occupiesBackend(status);
+    const closedTicks = isBusy && (status & IS_TCP) !== 0 ? 0 : closedTicksOf(table, slot, status);
+    const ageTicks = Math.min(ticksBetween(flow.made, nowTicks), scan.periodTicks);
     const fromTicks = ageTicks < -SCAN_TICKS_MAX ? scan.periodTicks : ageTicks;
     if (isComplete) usage.average += Math.max(0, fromTicks - closedTicks) / scan.periodTicks;
-    if (isConnected || (state === FLOW_DATAGRAM && closedTicks === 0)) usage.open += 1;
+    if (isBusy && closedTicks === 0) usage.open += 1;
     if (closedTicks <= scan.periodTicks + LATE_TICKS) usage.isUsed = true;
   }
 }
 
 /** Returns the time since the end of a flow that is not an open TCP connection. */
-function closedTicksOf(table: FlowTable, slot: number, state: number): number {
-  return Math.max(0, table.idleTicks(slot) - (state === FLOW_DATAGRAM ? DATAGRAM_OPEN_TICKS : 0));
+function closedTicksOf(table: ConnectionTable, slot: number, status: number): number {
+  const endedAt = table.entries.get(slot, isClosing(status) ? CLOSED_AT : LAST_SEEN);
+  const ticks = ticksBetween(endedAt, table.nowTicks);
+  return Math.max(0, (status & IS_TCP) === 0 ? ticks - DATAGRAM_OPEN_TICKS : ticks);
 }

@@ -1,76 +1,137 @@
+import {
+  CONNECTION_BYTES,
+  ConnectionEntries,
+  LAST_SEEN,
+  OWNER,
+  RULE,
+  VTEP_PORT,
+} from '../connections/connection-entries.ts';
+import {
+  CLIENT_SIDE,
+  type ConnectionTable,
+  NO_CONNECTION,
+} from '../connections/connection-table.ts';
+import { FlowKey, packOwner, scopeOf } from '../connections/flow-key.ts';
+import { ticksBetween, toTicks } from '../connections/ticks.ts';
 import { PROTO_IPV6_FRAGMENT } from '../core/net/ipv6-headers.ts';
 import type { Packet } from '../core/net/packet.ts';
-import { ACTION_FORWARD, ACTION_RETURN, type Flow, NO_SLOT } from './flow-entry.ts';
-import { FlowKey, packOwner, scopeOf } from './flow-key.ts';
-import { FlowTable, type FlowTableOptions, flowTableBytes } from './flow-table.ts';
+import { ACTION_FORWARD, ACTION_NONE, ACTION_RETURN, type Flow } from './flow.ts';
 import type { Rewrite } from './nat.ts';
-import { FLOW_FRAGMENTS } from './tcp-tracking.ts';
 import type { Verdict } from './verdict.ts';
 
-/** Maximum number of fragmented datagrams tracked at once. */
-const DATAGRAMS_MAX = 1024;
-/** Memory size of a {@link FragmentTable}, in bytes. The memory of a new table must be zeroed. */
-export const FRAGMENT_TABLE_BYTES: number = flowTableBytes(DATAGRAMS_MAX);
+/** Maximum number of fragmented datagrams tracked at once, and their number per hash bucket. */
+const DATAGRAMS_MAX = 2048;
+const WAYS = 8;
+/** Timeout of a fragmented datagram, equal to Linux's reassembly timeout `ipfrag_time`. */
+const TIMEOUT_TICKS = toTicks(30_000);
+/** Memory size of a {@link FragmentTable}. The memory of a new table must be zeroed. */
+export const FRAGMENT_TABLE_BYTES: number = DATAGRAMS_MAX * CONNECTION_BYTES;
+
+// An entry has the format of a connection's record, with the IP identification as the ports. These
+// positions are its own.
+const ACTION = 32;
+const OUT_SCOPE = 33;
+const FATE = 34;
+const NEW_SOURCE = 36;
+/** Position of the address after NAT, or of the VTEP of a return flow. */
+const NEW_DESTINATION = 40;
+
+/** Fates of a first fragment. Any other fate is twice its connection's slot, plus 1 for the client. */
+export const FATE_UNKNOWN = -1;
+export const FATE_REFUSED = -2;
 
 /**
- * Cache of the NAT and forwarding decision for each first IP fragment. Later fragments carry no
- * ports and reuse that decision. The cache is a flow table keyed by IP identification instead of
- * ports.
+ * Decisions about first IP fragments. Later fragments carry no ports, and share the decision.
  *
- * The cache is BOUNDED by {@link DATAGRAMS_MAX}: a full hash bucket evicts the datagram that has
- * been idle longest. Threads can share the cache. It does not survive an agent restart. Only the
- * constructor allocates.
+ * The table is BOUNDED by {@link DATAGRAMS_MAX}: a full hash bucket evicts its oldest datagram.
+ * Threads share it under the connection table's lock. Only the constructor allocates.
  */
 export class FragmentTable {
-  readonly #table: FlowTable;
+  /** Fate of the datagram that {@link read} has looked up, and the rule that decided it. */
+  fate: number = FATE_UNKNOWN;
+  rule = 0;
+  readonly #connections: ConnectionTable;
+  readonly #entries: ConnectionEntries;
   readonly #key = new FlowKey();
 
-  /** @param options - Options with {@link FRAGMENT_TABLE_BYTES} of memory. */
-  constructor(options: Omit<FlowTableOptions, 'capacity'>) {
-    this.#table = new FlowTable({ ...options, capacity: DATAGRAMS_MAX });
+  constructor(
+    connections: ConnectionTable,
+    memory: ArrayBufferLike = new ArrayBuffer(FRAGMENT_TABLE_BYTES),
+  ) {
+    this.#connections = connections;
+    this.#entries = new ConnectionEntries(memory, 0, DATAGRAMS_MAX);
+  }
+
+  /** Copies the decision about the first fragment into `flow`, for a later fragment with `key`. */
+  read(packet: Packet, key: FlowKey, flow: Flow): void {
+    const entries = this.#entries;
+    const slot = this.#lockAndFind(packet, key);
+    const isKnown = entries.matches(slot, this.#key, true) && this.#ageOf(slot) <= TIMEOUT_TICKS;
+    flow.read(entries, NO_CONNECTION, CLIENT_SIDE);
+    this.fate = isKnown ? entries.get(slot, FATE) : FATE_UNKNOWN;
+    this.rule = entries.get(slot, RULE);
+    if (isKnown) flow.action = entries.get(slot, ACTION);
+    flow.outScope = entries.get(slot, OUT_SCOPE);
+    flow.vtepPort = entries.get(slot, VTEP_PORT);
+    entries.readAddress(slot, NEW_SOURCE, flow.rewrite.source);
+    entries.readAddress(slot, NEW_DESTINATION, flow.rewrite.destination);
+    flow.vtep.copy(flow.rewrite.destination);
+    this.#connections.unlock();
+  }
+
+  /** Saves the verdict for a first fragment with `key`, and the NAT that `rewrite` has applied. */
+  remember(packet: Packet, key: FlowKey, rewrite: Rewrite, verdict: Verdict): void {
+    const entries = this.#entries;
+    const slot = this.#lockAndFind(packet, key);
+    const isReturn = verdict.kind === 'viaVtep';
+    entries.start(slot, this.#key, this.#connections);
+    entries.set(
+      slot,
+      ACTION,
+      isReturn ? ACTION_RETURN : verdict.changed ? ACTION_FORWARD : ACTION_NONE,
+    );
+    entries.set(slot, OUT_SCOPE, verdict.outScope);
+    entries.set(slot, FATE, FATE_UNKNOWN);
+    entries.set(slot, VTEP_PORT, verdict.vtepPort);
+    entries.setAddress(slot, NEW_SOURCE, rewrite.source);
+    entries.setAddress(slot, NEW_DESTINATION, isReturn ? verdict.vtep : rewrite.destination);
+    this.#connections.unlock();
+  }
+
+  /** Adds the result of the rules to a first fragment that {@link remember} has saved. */
+  judged(packet: Packet, key: FlowKey, fate: number, rule: number): void {
+    const slot = this.#lockAndFind(packet, key);
+    if (this.#entries.matches(slot, this.#key, true)) {
+      this.#entries.set(slot, FATE, fate);
+      this.#entries.set(slot, RULE, rule);
+    }
+    this.#connections.unlock();
   }
 
   /**
-   * Copies the decision for a datagram's first fragment into `flow`. Returns false if that fragment
-   * was not seen. `key` is that of the later fragment, and `now` is in ticks.
+   * Returns the entry of a fragment's datagram, or else the oldest entry of its bucket. IPv6
+   * identifies a datagram by addresses and identification only (RFC 8200 section 4.5).
    */
-  read(packet: Packet, key: FlowKey, now: number, flow: Flow): boolean {
-    this.#table.now = now;
-    this.#setKey(packet, key);
-    return this.#table.read(this.#key, flow);
-  }
-
-  /**
-   * Saves the decision for a first IP fragment, if the fragment was translated or sent to a VTEP.
-   *
-   * @param packet - The fragment after NAT.
-   * @param key - Flow key of the fragment before NAT.
-   * @param rewritten - Translation that was applied. Used only for a `forward` verdict.
-   * @param now - Current time in ticks.
-   */
-  remember(packet: Packet, key: FlowKey, rewritten: Rewrite, verdict: Verdict, now: number): void {
-    if (verdict.kind !== 'forward' && verdict.kind !== 'viaVtep') return;
-    const table = this.#table;
-    table.now = now;
-    this.#setKey(packet, key);
-    table.lock();
-    const known = table.find(this.#key);
-    if (known !== NO_SLOT) table.remove(known);
-    const action = verdict.kind === 'forward' ? ACTION_FORWARD : ACTION_RETURN;
-    const slot = table.insert(this.#key, action, NO_SLOT);
-    table.entries.setStatus(slot, FLOW_FRAGMENTS);
-    if (action === ACTION_FORWARD) table.entries.setRewrite(slot, rewritten, verdict.outScope);
-    else table.entries.setVtep(slot, verdict.vtep, verdict.vtepPort);
-    table.unlock();
-  }
-
-  /**
-   * Builds the lookup key that all fragments of a datagram share. IPv6 identifies a datagram by
-   * addresses and identification only (RFC 8200 section 4.5).
-   */
-  #setKey(packet: Packet, key: FlowKey): void {
+  #lockAndFind(packet: Packet, { owner, source, destination }: FlowKey): number {
     const protocol = packet.family === 6 ? PROTO_IPV6_FRAGMENT : packet.protocol;
-    const owner = packOwner(scopeOf(key.owner), protocol);
-    this.#key.set(owner, key.source, key.destination, packet.identification);
+    this.#key.set(
+      packOwner(scopeOf(owner), protocol),
+      source,
+      destination,
+      packet.identification | 0,
+    );
+    const first = (this.#connections.hash(this.#key) & (DATAGRAMS_MAX / WAYS - 1)) * WAYS;
+    let oldest = first;
+    this.#connections.lock();
+    for (let slot = first; slot < first + WAYS; slot++) {
+      if (this.#entries.matches(slot, this.#key, true)) return slot;
+      if (this.#ageOf(slot) > this.#ageOf(oldest)) oldest = slot;
+    }
+    return oldest;
+  }
+
+  #ageOf(slot: number): number {
+    if (this.#entries.get(slot, OWNER) === 0) return TIMEOUT_TICKS + 1;
+    return Math.abs(ticksBetween(this.#entries.get(slot, LAST_SEEN), this.#connections.nowTicks));
   }
 }

@@ -1,14 +1,24 @@
+import { STATUS } from '../connections/connection-entries.ts';
+import type { ConnectionLogDeps } from '../connections/connection-log.ts';
+import { IS_GONE, isClosing, SERVER_FIN } from '../connections/connection-status.ts';
+import {
+  BEFORE_NAT,
+  ConnectionTable,
+  type ConnectionTableOptions,
+  NO_CONNECTION,
+} from '../connections/connection-table.ts';
+import { ConnectionTracker } from '../connections/connection-tracker.ts';
+import type { FlowEnd } from '../connections/flow-event.ts';
+import { FlowKey, scopeOf } from '../connections/flow-key.ts';
+import { TICK_MS } from '../connections/ticks.ts';
 import { AddressMap } from '../core/net/address-map.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
 import type { Ip } from '../core/net/ip.ts';
 import type { Packet } from '../core/net/packet.ts';
-import type { DirectFlows } from './balancer.ts';
-import { ACTION_FORWARD, Flow, NO_SLOT } from './flow-entry.ts';
-import { FlowKey, scopeOf } from './flow-key.ts';
-import { type FlowRecord, listFlows } from './flow-listing.ts';
-import { FlowTable, type FlowTableOptions } from './flow-table.ts';
-import { FRAGMENT_TABLE_BYTES, FragmentTable } from './fragment-table.ts';
-import { endOrphanFlows, type IsGone } from './orphan-flows.ts';
+import type { ClientTable } from './client-table.ts';
+import { ACTION_FORWARD, Flow } from './flow.ts';
+import { FragmentTable } from './fragment-table.ts';
+import type { OpenFlows } from './open-flows.ts';
 import { PacketPath } from './packet-path.ts';
 import {
   type BackendStatus,
@@ -16,8 +26,6 @@ import {
   type MeshService,
   ServiceTable,
 } from './service-table.ts';
-import { FLOW_CLOSING, MARK_GONE, MARK_SERVER_FIN } from './tcp-tracking.ts';
-import { TICK_MS, toTicks } from './ticks.ts';
 import {
   HOST_SCOPE,
   type HostTarget,
@@ -29,9 +37,11 @@ import {
 /** Backend addresses of a service, by VNI. */
 type BackendAddresses = ReadonlyMap<number, AddressMap<true>>;
 
-export interface MeshOptions extends FlowTableOptions {
-  /** Zeroed {@link FRAGMENT_TABLE_BYTES}, shared like the flow table. Private memory if absent. */
-  readonly fragments?: Uint8Array;
+export interface MeshOptions extends ConnectionTableOptions, ConnectionLogDeps {
+  readonly openFlows?: OpenFlows;
+  readonly clients?: ClientTable;
+  /** Zeroed {@link FRAGMENT_TABLE_BYTES} that all threads share. Private memory if absent. */
+  readonly fragments?: ArrayBufferLike;
 }
 
 /**
@@ -41,8 +51,10 @@ export interface MeshOptions extends FlowTableOptions {
  * mesh never sends or blocks, and never throws or allocates per packet.
  */
 export class Mesh {
+  readonly table: ConnectionTable;
+  readonly tracker: ConnectionTracker;
+  readonly fragments: FragmentTable;
   readonly #services = new ServiceTable();
-  readonly #flows: FlowTable;
   readonly #path: PacketPath;
   /**
    * Changed VIPs whose flows must still be checked for removed backends, by VNI or HOST_SCOPE. The
@@ -50,27 +62,22 @@ export class Mesh {
    */
   #unmarked = new Map<number, AddressMap<BackendAddresses>>();
   #isBatch = false;
-  readonly #replyKey = new FlowKey();
 
   /**
-   * @param options - Memory of the flow table. Flows from an earlier run are kept. Each thread that
-   *   shares the memory has its own routing mesh, services and counters.
-   * @throws {RangeError} if the flow table's capacity, memory size, alignment or hash key length is
-   *   invalid
-   * @throws {Error} if this thread joins a shared table that the first thread has not initialized
+   * @param options - Memory of the connection table. Connections of an earlier run are kept. Each
+   *   thread that shares the memory has its own routing mesh, services and counters.
+   * @throws {Error} as {@link ConnectionTable} does
    */
   constructor(options: MeshOptions) {
-    this.#flows = new FlowTable(options);
-    const { fragments: memory, hashKey, sharing } = options;
-    const fragments =
-      memory === undefined
-        ? new FragmentTable({ memory: new Uint8Array(FRAGMENT_TABLE_BYTES), hashKey })
-        : new FragmentTable({ memory, hashKey, ...(sharing && { sharing }) });
-    this.#path = new PacketPath(this.#services, this.#flows, fragments);
+    this.table = new ConnectionTable(options);
+    this.tracker = new ConnectionTracker(this.table, options);
+    this.fragments = new FragmentTable(this.table, options.fragments);
+    const { tracker, fragments } = this;
+    this.#path = new PacketPath({ ...options, services: this.#services, tracker, fragments });
   }
 
   /**
-   * Adds or replaces a service. Scans the flow table if the backend addresses changed.
+   * Adds or replaces a service. Scans the connection table if the backend addresses changed.
    *
    * Flows to a removed backend are marked. The client's next TCP packet gets a reset, and its next
    * UDP packet gets another backend. If the backend returns before that packet, it keeps its flows.
@@ -84,12 +91,12 @@ export class Mesh {
     if (before === undefined || !service.hasSameAddresses(before)) this.#changed(scope, vip);
   }
 
-  /** Removes a service, as if all its backends were removed. Scans the flow table. */
+  /** Removes a service, as if all its backends were removed. Scans the connection table. */
   removeService(scope: number, vip: Ip): void {
     if (this.#services.delete(scope, vip)) this.#changed(scope, vip);
   }
 
-  /** Runs `change` as one batch of updates, and scans the flow table only once at the end. */
+  /** Runs `change` as one batch of updates, and scans the connection table only once at the end. */
   together(change: () => void): void {
     this.#isBatch = true;
     try {
@@ -123,42 +130,6 @@ export class Mesh {
     for (const { scope, vip, gateway, backends, balancing } of this.#services.values()) {
       yield { scope, vip, gateway, backends, ...(balancing && { balancing }) };
     }
-  }
-
-  /** True if the flow table and its flows were kept from an earlier run of the agent. */
-  get attached(): boolean {
-    return this.#flows.attached;
-  }
-
-  /** See {@link FlowTable.evictions}. */
-  get evictions(): number {
-    return this.#flows.evictions;
-  }
-
-  /** See {@link FlowTable.served}. */
-  get served(): number {
-    return this.#flows.served;
-  }
-
-  set served(time: number) {
-    this.#flows.served = time;
-  }
-
-  /** Counts the flows of an IP protocol in all threads. The two directions count once. */
-  activeFlows(protocol: number): number {
-    return this.#flows.activeFlows(protocol);
-  }
-
-  /** Yields copies of all flow table entries. Allocates, so the packet loop must not call it. */
-  flows(nowMs: number): Generator<FlowRecord> {
-    this.#flows.now = toTicks(nowMs);
-    return listFlows(this.#flows);
-  }
-
-  /** See {@link FlowTable.sweep}. `nowMs` is wall-clock time. */
-  sweep(budget: number, nowMs: number): number {
-    this.#flows.now = toTicks(nowMs);
-    return this.#flows.sweep(budget);
   }
 
   /**
@@ -230,19 +201,9 @@ export class Mesh {
     return this.#path.changePort();
   }
 
-  /** Keeps new NAT flows from the source ports that direct flows to the same backend use. */
-  avoid(directFlows: DirectFlows): void {
-    this.#path.avoid(directFlows);
-  }
-
   /** Marks the following packets as held SYNs that the control thread has released. */
   setRelease(release: Release): void {
     this.#path.release = release;
-  }
-
-  /** Sets the minimum time after which a repeated SYN leaves a silent backend. */
-  setSynRetryTicks(ticks: number): void {
-    this.#path.synRetryTicks = ticks;
   }
 
   /** Flow key, before NAT, of the packet that the mesh handled last. */
@@ -250,94 +211,48 @@ export class Mesh {
     return this.#path.key;
   }
 
-  /**
-   * Copy of the entry that decided the last packet. Valid after the verdicts `forward` and
-   * `viaVtep`, and after the reason `backend-gone`.
-   */
+  /** Copy of the record that the last packet matched, or of its datagram's mapping. */
   get flow(): Flow {
     return this.#path.flow;
   }
 
-  /** Key of the entry that the last packet matched, if that packet was an ICMP error. */
+  /** Key of the record that the last packet matched, if that packet was an ICMP error. */
   get quotedKey(): FlowKey {
     return this.#path.quotedKey;
   }
 
-  /** Removes the flow of the last packet, which the caller has refused. Takes the lock. */
-  removeFlow(): void {
-    this.#path.removeFlow();
-  }
-
-  /** Copies the entry with `key` into `flow`. Returns false without an entry. May take the lock. */
-  readFlow(key: FlowKey, flow: Flow): boolean {
-    return this.#flows.read(key, flow);
-  }
-
-  /** Removes both directions of the flow with `key`, if there is one. Takes the lock. */
-  endFlow(key: FlowKey): void {
-    this.#flows.lock();
-    const slot = this.#flows.find(key);
-    if (slot !== NO_SLOT) this.#flows.remove(slot);
-    this.#flows.unlock();
-  }
-
-  /** Ends the NAT flows and return flows of endpoints that have gone. Scans the flow table. */
-  endOrphans(isGone: IsGone, nowMs: number): void {
-    this.#flows.now = toTicks(nowMs);
-    endOrphanFlows(this.#flows, isGone);
-  }
-
-  /** Acquires the lock of the flow table, which all packet threads share. */
-  lock(): void {
-    this.#flows.lock();
-  }
-
-  unlock(): void {
-    this.#flows.unlock();
+  /** Removes the mapping for packets with `key`, by default the last packet's. Takes the lock. */
+  removeFlow(end?: FlowEnd, key?: FlowKey): void {
+    this.#path.removeFlow(end, key);
   }
 
   /**
-   * Checks whether further packets like the last one would get the same verdict and change no flow.
-   * The answer holds until {@link watchFlows} reports the key or its reply key. The caller must
-   * hold the lock, because another thread may have changed the flow since the verdict.
+   * Checks whether the fast path may repeat the verdict for the last packet: for the following
+   * packets of that side, and after a SYN for the handshake. The answer holds until the record loses
+   * its entries. Needs the lock, because another thread may have changed the record.
    */
   isSettled(): boolean {
     return this.#path.isSettled();
   }
 
-  /** Calls `onChange`, under the lock, for each key whose verdict this thread changes. */
-  watchFlows(onChange: (key: FlowKey) => void): void {
-    this.#flows.onChange = onChange;
-  }
-
-  /** Keeps a flow whose packets bypass the mesh from expiring. The caller must hold the lock. */
-  refresh(key: FlowKey, nowMs: number): void {
-    this.#flows.now = toTicks(nowMs);
-    if (this.#flows.refresh(key)) return;
-    this.#replyKey.setReplyTo(key); // A return flow has only the key of the replies.
-    this.#flows.refresh(this.#replyKey);
-  }
-
   /**
    * Visits the closed TCP flows of removed backends from slot `first` on, until `visit` returns false.
-   * Omits a flow whose backend has sent a FIN. See {@link endOrphans}.
+   * Omits a flow whose backend has sent a FIN.
    *
-   * @returns the slot at which to continue, or 0 at the end of the flow table
+   * @returns the slot at which to continue, or 0 at the end of the table
    */
-  visitGone(
-    first: number,
-    nowMs: number,
-    visit: (key: FlowKey, idleMs: number) => boolean,
-  ): number {
-    const flows = this.#flows;
-    flows.now = toTicks(nowMs);
-    if (flows.isEmpty) return 0;
-    const [key, flow] = [new FlowKey(), new Flow()];
-    for (let slot = flows.nextUsed(first); slot < flows.capacity; slot = flows.nextUsed(slot + 1)) {
-      if (!flows.readSlot(slot, key, flow) || flow.action !== ACTION_FORWARD) continue;
-      const marks = (flow.status >>> 8) & (MARK_GONE | MARK_SERVER_FIN);
-      if ((flow.status & 0xff) !== FLOW_CLOSING || marks !== MARK_GONE) continue;
-      if (!visit(key, flows.idleTicks(slot) * TICK_MS)) return slot + 1;
+  visitGone(first: number, visit: (key: FlowKey, idleMs: number) => boolean): number {
+    const { table } = this;
+    const key = new FlowKey();
+    for (
+      let slot = table.usedAfter(first - 1);
+      slot !== NO_CONNECTION;
+      slot = table.usedAfter(slot)
+    ) {
+      const status = table.entries.get(slot, STATUS);
+      if (!isClosing(status) || (status & (IS_GONE | SERVER_FIN)) !== IS_GONE) continue;
+      table.entries.readOriginal(slot, key);
+      if (!visit(key, table.idleTicks(slot) * TICK_MS)) return slot + 1;
     }
     return 0;
   }
@@ -354,17 +269,21 @@ export class Mesh {
     const changed = this.#unmarked;
     if (changed.size === 0) return;
     this.#unmarked = new Map();
-    const flows = this.#flows;
-    if (flows.isEmpty) return;
-    const key = new FlowKey();
-    const flow = new Flow();
-    for (let slot = flows.nextUsed(0); slot < flows.capacity; slot = flows.nextUsed(slot + 1)) {
-      if (!flows.readSlot(slot, key, flow) || flow.action !== ACTION_FORWARD) continue;
+    const { table, log } = this.tracker;
+    const [key, flow] = [new FlowKey(), new Flow()];
+    const isWrong = (slot: number): boolean => {
+      flow.read(table.entries, table.isUsed(slot) ? slot : NO_CONNECTION, BEFORE_NAT);
+      if (flow.action !== ACTION_FORWARD) return false;
+      table.entries.readOriginal(slot, key);
       const listed = backendsOf(changed, key, flow);
-      if (listed === undefined) continue;
-      const isListed = listed.get(flow.outScope)?.find(flow.rewrite.destination) === true;
-      const isMarked = ((flow.status >>> 8) & MARK_GONE) !== 0;
-      if (isListed === isMarked) flows.mark(key, slot, MARK_GONE, !isListed);
+      const isListed = listed?.get(flow.outScope)?.find(flow.rewrite.destination) === true;
+      return listed !== undefined && isListed === ((flow.status & IS_GONE) !== 0);
+    };
+    for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
+      if (!isWrong(slot)) continue;
+      table.lock();
+      if (isWrong(slot)) log.mark(slot, IS_GONE, (flow.status & IS_GONE) === 0);
+      table.unlock();
     }
   }
 }

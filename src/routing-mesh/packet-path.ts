@@ -1,3 +1,35 @@
+import { ATTEMPT } from '../connections/connection-entries.ts';
+import type { ConnectionLog } from '../connections/connection-log.ts';
+import {
+  HAS_NAT,
+  IS_GONE,
+  IS_HELD,
+  IS_REJECTED,
+  IS_SEARCHING,
+  IS_SLOW,
+  IS_TRYING,
+  isClosing,
+  isHalfOpen,
+  isLive,
+  isMapped,
+  isOpen,
+  mayOpenFlow,
+  NEW,
+  ON_TRIAL,
+  opensConnection,
+  STALE_TICKS,
+  STATE_MASK,
+} from '../connections/connection-status.ts';
+import {
+  BEFORE_NAT,
+  CLIENT_SIDE,
+  type ConnectionTable,
+  NO_CONNECTION,
+} from '../connections/connection-table.ts';
+import type { ConnectionTracker } from '../connections/connection-tracker.ts';
+import type { FlowEnd } from '../connections/flow-event.ts';
+import { FlowKey, packOwner, packPorts, pingPorts } from '../connections/flow-key.ts';
+import { ticksBetween } from '../connections/ticks.ts';
 import {
   isEchoRequest,
   Packet,
@@ -9,33 +41,21 @@ import {
   TCP_SYN,
 } from '../core/net/packet.ts';
 import { BackendTrials, backendAfter, decidesTrial, hasUntried } from './backend-trials.ts';
-import { Balancer, type DirectFlows, OPEN_NO_BACKEND, OPEN_OVERTAKEN } from './balancer.ts';
+import {
+  Balancer,
+  type BalancerDeps,
+  OPEN_NO_BACKEND,
+  OPEN_NO_ROOM,
+  OPEN_OVERTAKEN,
+} from './balancer.ts';
 import type { ClientSegment } from './client-segment.ts';
-import { ACTION_FORWARD, ACTION_RETURN, ACTION_REVERSE, Flow, NO_SLOT } from './flow-entry.ts';
-import { FlowKey, packOwner, packPorts } from './flow-key.ts';
-import type { FlowTable } from './flow-table.ts';
+import { ACTION_FORWARD, ACTION_NONE, ACTION_RETURN, ACTION_REVERSE, Flow } from './flow.ts';
 import type { FragmentTable } from './fragment-table.ts';
 import { isIcmpError, QuotedPacket, readQuotedPacket, rewriteIcmpError } from './icmp-error.ts';
 import { rewritePacket } from './nat.ts';
 import { ReturnFlows } from './return-flows.ts';
 import type { BackendTarget, Service, ServiceTable } from './service-table.ts';
-import {
-  FLOW_CLOSING,
-  FLOW_STALE_TICKS,
-  FLOW_SYN_SENT,
-  isHalfOpen,
-  isSettledStatus,
-  MARK_CLIENT_FIN,
-  MARK_GONE,
-  MARK_GUESSED,
-  MARK_HELD,
-  MARK_REFUSED,
-  MARK_UNANSWERED,
-  mayOpenFlow,
-  opensConnection,
-  SYN_RETRY_TICKS,
-} from './tcp-tracking.ts';
-import { ticksBetween, toTicks } from './ticks.ts';
+import { renewClaim } from './udp-claims.ts';
 import {
   HOST_SCOPE,
   type HostTarget,
@@ -48,23 +68,30 @@ import {
 /** Value returned instead of a retry count when a flow keeps its current backend. */
 const KEEP_BACKEND = -1;
 
+export interface PacketPathDeps extends Omit<BalancerDeps, 'log'> {
+  readonly services: ServiceTable;
+  readonly tracker: ConnectionTracker;
+  readonly fragments: FragmentTable;
+}
+
 /**
  * Per-packet logic of the routing mesh. Fields hold the current packet, so the methods need not
- * pass six arguments along. Only the service, flow and fragment tables carry state between packets.
+ * pass six arguments along. Only the service, connection and fragment tables carry state between packets.
  */
 export class PacketPath {
   /** Reason for which the current packet, a held SYN, is here again. See `Mesh.setRelease`. */
   release: Release = 'none';
-  synRetryTicks: number = SYN_RETRY_TICKS;
   readonly #services: ServiceTable;
-  readonly #flows: FlowTable;
+  readonly #tracker: ConnectionTracker;
+  readonly #log: ConnectionLog;
+  readonly #table: ConnectionTable;
   readonly #fragments: FragmentTable;
   readonly #balancer: Balancer;
   readonly #returns: ReturnFlows;
   readonly #trials: BackendTrials;
   /** Flow key of the current packet before NAT. */
   readonly #key = new FlowKey();
-  /** Snapshot of the flow table entry that matches the current packet. */
+  /** Copy of the record that matches the current packet. */
   readonly #flow = new Flow();
   readonly #currentFlow = new Flow();
   readonly #quoted = new QuotedPacket();
@@ -84,18 +111,17 @@ export class PacketPath {
   #origin: VtepOrigin = new VtepOrigin();
   #verdict: Verdict = new Verdict();
 
-  constructor(services: ServiceTable, flows: FlowTable, fragments: FragmentTable) {
+  constructor(deps: PacketPathDeps) {
+    const { services, tracker } = deps;
+    const { log } = tracker;
     this.#services = services;
-    this.#flows = flows;
-    this.#fragments = fragments;
-    this.#balancer = new Balancer(flows, (slot) => this.#isOvertaken(slot));
-    this.#returns = new ReturnFlows(flows);
-    this.#trials = new BackendTrials(services, flows);
-  }
-
-  /** Keeps new flows from the source ports of direct flows. See `Mesh.avoid`. */
-  avoid(directFlows: DirectFlows): void {
-    this.#balancer.directFlows = directFlows;
+    this.#tracker = tracker;
+    this.#log = log;
+    this.#table = tracker.table;
+    this.#fragments = deps.fragments;
+    this.#balancer = new Balancer({ ...deps, log }, (slot) => this.#isOvertaken(slot));
+    this.#returns = new ReturnFlows(tracker);
+    this.#trials = new BackendTrials(services, log);
   }
 
   /** See `Mesh.fromLocal`. */
@@ -139,7 +165,7 @@ export class PacketPath {
       const service = this.#targetService();
       if (service !== undefined) this.#handleVip(service);
       else if (this.#isDirect) this.#handleEndpoint();
-      else if (!this.#avoidNatFlow()) return;
+      else this.#avoidNatFlow();
     }
     if (packet.isFragment) this.#rememberFragment();
   }
@@ -147,28 +173,19 @@ export class PacketPath {
   /**
    * Gives a task's direct flow another source port if an open NAT flow would take its replies. A
    * client may use one port for a VIP and for the backend's own address.
-   *
-   * @returns false if the packet passes unchanged
    */
-  #avoidNatFlow(): boolean {
-    if (!mayOpenFlow(this.#packet)) return false;
+  #avoidNatFlow(): void {
+    if ((this.#flow.status & HAS_NAT) === 0 || !mayOpenFlow(this.#packet)) return;
     const { tcpFlags } = this.#packet;
-    const flows = this.#flows;
-    const replies = this.#repliesKey;
-    const other = this.#currentFlow;
-    replies.setReplyTo(this.#key);
-    if (!flows.read(replies, other) || other.action !== ACTION_REVERSE) return false;
-    flows.lock();
-    if (this.#balancer.vacate(replies, tcpFlags)) {
-      flows.unlock();
-      return false;
-    }
+    const balancer = this.#balancer;
+    this.#table.lock();
     // Another thread may have created the flow since this thread's lookup.
-    const known = flows.find(this.#key);
-    this.#opened(
-      known === NO_SLOT ? this.#balancer.openDirect(this.#key, tcpFlags, this.#scope) : known,
-    );
-    return true;
+    const known = balancer.find(this.#key);
+    if (known !== NO_CONNECTION) this.#opened(known);
+    else if (balancer.vacate(this.#key, tcpFlags)) {
+      this.#flow.read(this.#table.entries, this.#log.find(this.#key, true), this.#table.side);
+      this.#table.unlock();
+    } else this.#opened(balancer.openDirect(this.#key, tcpFlags, this.#scope));
   }
 
   /**
@@ -177,15 +194,19 @@ export class PacketPath {
    */
   #settleReleased(): boolean {
     const flow = this.#flow;
-    const hasFlow = this.#flows.read(this.#key, flow);
-    const isAnswered = hasFlow && (flow.status & 0xff) !== FLOW_SYN_SENT;
+    this.#tracker.read(this.#key, flow);
+    const hasFlow = flow.action === ACTION_FORWARD;
+    const isAnswered = hasFlow && (flow.status & IS_TRYING) === 0;
     if (this.release === 'expired' && !isAnswered) {
       this.removeFlow();
       this.#refuse('no-backend');
       return true;
     }
     if (!hasFlow) return false;
-    if (!isAnswered) this.#flows.mark(this.#key, flow.slot, MARK_HELD, true);
+    this.#table.lock();
+    if (!isAnswered && this.#balancer.find(this.#key) === flow.slot)
+      this.#log.mark(flow.slot, IS_HELD, true);
+    this.#table.unlock();
     // Like a retransmission, the SYN leaves a backend that is silent or gone.
     if (!isAnswered && this.#nextAttempt() !== KEEP_BACKEND) return false;
     this.#drop('none');
@@ -212,7 +233,7 @@ export class PacketPath {
     this.#setKey(origin.scope);
     const isFollowed = this.#follow();
     if (!isFollowed && origin.routed && !origin.isStray && !packet.isLaterFragment) {
-      const isRecorded = this.#returns.record(packet, this.#key, origin);
+      const isRecorded = this.#returns.record(packet, this.#key, this.#flow, origin);
       if (!isRecorded) verdict.kind = 'port-taken';
     }
     if (packet.isFragment) this.#rememberFragment();
@@ -221,23 +242,23 @@ export class PacketPath {
   /** See `Mesh.changePort`. */
   changePort(): boolean {
     if (!mayOpenFlow(this.#packet)) return false;
-    this.#repliesKey.setReplyTo(this.#key);
     const flow = this.#flow;
-    this.#flows.lock();
-    const slot = this.#balancer.changePort(this.#repliesKey);
-    if (slot >= 0) this.#flows.entries.read(slot, flow);
-    this.#flows.unlock();
+    this.#table.lock();
+    const slot = this.#balancer.changePort(this.#key);
+    if (slot >= 0) flow.read(this.#table.entries, slot, BEFORE_NAT);
+    this.#table.unlock();
     if (slot < 0) return false;
     // Stop trying ports once the client is due to retransmit. That SYN goes to another backend.
-    const isLate = ticksBetween(flow.made, this.#flows.now) >= this.synRetryTicks;
+    const isLate = ticksBetween(flow.made, this.#table.nowTicks) >= this.#tracker.synRetryTicks;
     if (isLate && this.#packet.protocol === PROTO_TCP) return false;
     rewritePacket(this.#view, this.#packet, flow.rewrite, this.#partialChecksum);
     return true;
   }
 
-  removeFlow(): void {
-    this.#lockAndRemoveFlow();
-    this.#flows.unlock();
+  /** Removes the mapping that applies to packets with `key`, by default the current packet's. */
+  removeFlow(end: FlowEnd = 'replaced', key: FlowKey = this.#key): void {
+    this.#lockAndRemoveFlow(end, key);
+    this.#table.unlock();
   }
 
   /** Flow key of the current packet before NAT. */
@@ -245,7 +266,7 @@ export class PacketPath {
     return this.#key;
   }
 
-  /** Entry that the current packet matched. See `Mesh.flow`. */
+  /** Record that the current packet matched. See `Mesh.flow`. */
   get flow(): Flow {
     return this.#flow;
   }
@@ -257,23 +278,22 @@ export class PacketPath {
 
   /** Checks whether further packets of the current packet's flow get its verdict. See `Mesh`. */
   isSettled(): boolean {
-    const slot = this.#flows.find(this.#key);
-    if (this.#verdict.kind === 'pass') {
-      if (slot !== NO_SLOT) return false;
-      if (this.#mayLeave) return !this.#isShadowed();
-      return !this.#origin.routed || this.#returns.isSettled(this.#key, this.#origin);
-    }
-    if (slot === NO_SLOT) return false;
+    const { slot } = this.#tracker;
     const current = this.#currentFlow;
-    this.#flows.entries.read(slot, current);
-    return isSettledStatus(current.status) && current.hasSameEffect(this.#flow);
-  }
-
-  /** Checks whether a NAT flow takes the replies to the current packet. Needs the lock. */
-  #isShadowed(): boolean {
-    this.#repliesKey.setReplyTo(this.#key);
-    const slot = this.#flows.find(this.#repliesKey);
-    return slot !== NO_SLOT && this.#flows.entries.action(slot) === ACTION_REVERSE;
+    current.read(this.#table.entries, this.#log.find(this.#key, true), this.#table.side);
+    const { status } = current;
+    if (slot === NO_CONNECTION || current.slot !== slot || !isLive(status)) return false;
+    if ((status & (IS_GONE | ON_TRIAL)) !== 0 || !current.hasSameEffect(this.#flow)) return false;
+    if (isMapped(status) && this.#verdict.kind === 'pass') {
+      if (this.#mayLeave || current.side !== CLIENT_SIDE || !current.leadsTo(this.#origin))
+        return false;
+    }
+    const state = status & STATE_MASK;
+    if ((this.#packet.tcpFlags & TCP_SYN) === 0) {
+      // Only one direction of a connection between tasks may pass this node.
+      return isOpen(status) || (state === NEW && !isMapped(status));
+    }
+    return opensConnection(this.#packet.tcpFlags) && (status & IS_TRYING) !== 0;
   }
 
   #begin(
@@ -286,7 +306,7 @@ export class PacketPath {
     this.#packet = packet;
     this.#view = view;
     this.#partialChecksum = partialChecksum;
-    this.#flows.now = toTicks(nowMs);
+    this.#tracker.begin(nowMs);
     this.#verdict = verdict;
     verdict.kind = 'pass';
     verdict.dropReason = 'none';
@@ -298,27 +318,30 @@ export class PacketPath {
   }
 
   #setKey(scope: number): void {
-    const { family, protocol, sourceStart, destinationStart, sourcePort, destinationPort } =
-      this.#packet;
+    const packet = this.#packet;
+    const { family, protocol, sourceStart, destinationStart, sourcePort, destinationPort } = packet;
     const key = this.#key;
     this.#scope = scope;
     key.owner = packOwner(scope, protocol);
     key.source.read(this.#view, sourceStart, family);
     key.destination.read(this.#view, destinationStart, family);
-    key.ports = packPorts(sourcePort, destinationPort);
+    key.ports = packet.isIcmp
+      ? pingPorts(sourcePort, isEchoRequest(packet))
+      : packPorts(sourcePort, destinationPort);
   }
 
-  /** Applies the packet's entry in the flow or fragment table. Returns false if none matches. */
+  /** Applies the mapping of the packet's connection or datagram. Returns false without one. */
   #follow(): boolean {
     if (this.#packet.isLaterFragment) return this.#followFragment();
     if (isIcmpError(this.#packet)) return this.#followIcmpError();
     const flow = this.#flow;
-    if (!this.#flows.read(this.#key, flow)) return this.#dropAbandonedAnswer();
+    this.#tracker.read(this.#key, flow);
+    if (flow.action === ACTION_NONE) return this.#dropAbandonedAnswer();
     if (flow.action === ACTION_FORWARD) {
       this.#followForward();
     } else {
       if (flow.action === ACTION_REVERSE) this.#observeBackend();
-      else if (this.#mayLeave) this.#flows.observe(this.#key, flow, this.#packet, false);
+      else if (this.#mayLeave) this.#tracker.follow(this.#key, flow, this.#packet);
       this.#applyFlow();
     }
     return true;
@@ -336,8 +359,9 @@ export class PacketPath {
     const client = this.#repliesKey;
     const direct = this.#currentFlow;
     client.setReplyTo(this.#key);
-    if (!this.#flows.read(client, direct) || direct.action !== ACTION_FORWARD) return false;
-    if (!direct.isBetweenTasks(client)) return false;
+    this.#table.read(client, direct);
+    if (direct.action !== ACTION_FORWARD || !this.#table.entries.isBetweenTasks(direct.slot))
+      return false;
     this.#drop('no-flow');
     return true;
   }
@@ -348,35 +372,38 @@ export class PacketPath {
     const verdict = this.#verdict;
     if (decidesTrial(this.#flow.status, packet.tcpFlags)) {
       verdict.followUp = this.#trials.judge(this.#key, this.#view, packet, verdict.client);
-      if (verdict.followUp !== 'none' && verdict.followUp !== 'accepted') return;
     }
-    this.#flows.observe(this.#key, this.#flow, packet, false);
+    const isHidden = verdict.followUp !== 'none' && verdict.followUp !== 'accepted';
+    if (isHidden) this.#tracker.skip(this.#flow, packet.length);
+    else this.#tracker.follow(this.#key, this.#flow, packet);
   }
 
   #followForward(): void {
     const flow = this.#flow;
-    const marks = flow.status >>> 8;
-    const isGone = (marks & MARK_GONE) !== 0;
-    const isLost = isGone && (marks & MARK_GUESSED) !== 0;
+    const { status } = flow;
+    const isGone = (status & IS_GONE) !== 0;
+    const isLost = isGone && (status & IS_SEARCHING) !== 0;
     if ((isLost || this.#hasOtherHandshake()) && this.#guessAgain()) return;
-    if ((marks & MARK_REFUSED) !== 0 && this.#followRefused()) return;
+    if ((status & IS_REJECTED) !== 0 && this.#followRefused()) return;
     const attempt = this.#nextAttempt();
     // A ping never gets a backend, even if a VIP has taken over the address of its endpoint.
     const needsBackend = attempt !== KEEP_BACKEND && !this.#packet.isIcmp;
     const service = needsBackend ? this.#targetService() : undefined;
     if (service !== undefined) {
-      const held = (flow.status & 0xff) === FLOW_SYN_SENT ? marks & MARK_HELD : 0;
-      this.#openFlow(service, attempt, attempt === 0 ? held : held | MARK_UNANSWERED);
+      const held = (status & IS_TRYING) === 0 ? 0 : status & IS_HELD;
+      this.#openFlow(service, attempt, attempt === 0 ? held : held | IS_SLOW);
     } else if (attempt === 0 && this.#isDirect) {
       this.#openDirect();
-    } else if (attempt === 0 && flow.isBetweenTasks(this.#key)) {
+    } else if (attempt === 0 && this.#table.entries.isBetweenTasks(flow.slot)) {
       this.removeFlow();
+      this.#tracker.read(this.#key, flow);
       this.#avoidNatFlow();
     } else if (isGone) {
-      this.removeFlow();
+      this.removeFlow('server-gone');
       this.#refuse('backend-gone');
     } else {
-      this.#flows.observe(this.#key, flow, this.#packet, true);
+      if (this.#packet.protocol === PROTO_UDP) renewClaim(this.#table, flow.slot);
+      this.#tracker.follow(this.#key, flow, this.#packet);
       this.#applyFlow();
     }
   }
@@ -389,13 +416,13 @@ export class PacketPath {
     const { status } = this.#flow;
     const { tcpFlags } = this.#packet;
     if (this.#scope !== HOST_SCOPE || !isHalfOpen(status) || !isMidStream(tcpFlags)) return false;
-    if ((status & 0xff) === FLOW_SYN_SENT) return true;
+    if ((status & IS_TRYING) !== 0) return true;
     return !this.#savedSegment().isCoveredBy(this.#acknowledged());
   }
 
   #savedSegment(): ClientSegment {
     const { segment } = this.#verdict.client;
-    this.#flows.entries.readSegment(this.#flow.slot, segment);
+    segment.load(this.#table.entries, this.#flow.slot);
     return segment;
   }
 
@@ -422,15 +449,15 @@ export class PacketPath {
     const { status, attempt } = this.#flow;
     const { tcpFlags } = this.#packet;
     const service = this.#targetService();
-    const state = status & 0xff;
-    const isAborted = state === FLOW_CLOSING && ((status >>> 8) & MARK_GUESSED) === 0;
+    const isTrying = (status & IS_TRYING) !== 0;
+    const isAborted = !isTrying && (status & IS_SEARCHING) === 0;
     if (service === undefined || isAborted) return false;
     if (opensConnection(tcpFlags)) {
-      if (state === FLOW_SYN_SENT) this.#retry(service);
+      if (isTrying) this.#retry(service);
       else this.#openFlow(service, 0, 0);
       return true;
     }
-    if (state === FLOW_SYN_SENT || !isMidStream(tcpFlags)) return false;
+    if (isTrying || !isMidStream(tcpFlags)) return false;
     // Another thread can see the refusal before this thread has sent its keepalive.
     if (this.#savedSegment().isOfKeepalive(this.#acknowledged())) return false;
     this.#guess(service, backendAfter(service, this.#flow), attempt + 1);
@@ -440,12 +467,12 @@ export class PacketPath {
   /** Passes a refused SYN to the next backend, unless all have refused the SYN. */
   #retry(service: Service): void {
     const { status, attempt } = this.#flow;
-    const marks = (status >>> 8) & (MARK_HELD | MARK_UNANSWERED);
+    const marks = status & (IS_HELD | IS_SLOW);
     if (hasUntried(service, attempt + 1, this.#packet.destinationPort)) {
       this.#openFlow(service, attempt + 1, marks);
-    } else if ((marks & MARK_UNANSWERED) !== 0) {
+    } else if ((marks & IS_SLOW) !== 0) {
       // A backend that was only slow has not refused, so a second round begins.
-      this.#openFlow(service, 0, marks & MARK_HELD);
+      this.#openFlow(service, 0, marks & IS_HELD);
     } else {
       this.removeFlow();
       this.#holdOrRefuse(service, marks, true);
@@ -463,15 +490,13 @@ export class PacketPath {
   /** Returns the number of backends tried if the flow needs a new one, else KEEP_BACKEND. */
   #nextAttempt(): number {
     const { status, slot, made, attempt } = this.#flow;
-    const isGone = ((status >>> 8) & MARK_GONE) !== 0;
+    const isGone = (status & IS_GONE) !== 0;
     if (this.#packet.protocol !== PROTO_TCP) return isGone ? 0 : KEEP_BACKEND;
     if (!opensConnection(this.#packet.tcpFlags)) return KEEP_BACKEND;
-    const state = status & 0xff;
-    if (isGone || state === FLOW_CLOSING || this.#flows.idleTicks(slot) >= FLOW_STALE_TICKS)
-      return 0;
-    if (state !== FLOW_SYN_SENT) return KEEP_BACKEND;
-    const waited = ticksBetween(made, this.#flows.now);
-    return waited >= this.synRetryTicks ? (attempt + 1) & 0xff : KEEP_BACKEND;
+    if (isGone || isClosing(status) || this.#table.idleTicks(slot) >= STALE_TICKS) return 0;
+    if ((status & IS_TRYING) === 0) return KEEP_BACKEND;
+    const waited = ticksBetween(made, this.#table.nowTicks);
+    return waited >= this.#tracker.synRetryTicks ? (attempt + 1) & 0xff : KEEP_BACKEND;
   }
 
   /** Handles a packet that is addressed to a VIP and matches no existing flow. */
@@ -486,7 +511,7 @@ export class PacketPath {
     } else if (isLaterFragment) {
       this.#drop('fragment-without-first');
     } else {
-      this.#openFlow(service, 0, this.release === 'try' ? MARK_HELD : 0);
+      this.#openFlow(service, 0, this.release === 'try' ? IS_HELD : 0);
     }
   }
 
@@ -503,10 +528,10 @@ export class PacketPath {
   /**
    * Picks a backend and creates the packet's flow, replacing any existing flow.
    *
-   * @param marks - `MARK_` flags that a TCP flow keeps from its earlier attempts.
+   * @param marks - Flags that a TCP flow keeps from its earlier attempts.
    */
   #openFlow(service: Service, attempt: number, marks: number): void {
-    this.#flows.lock();
+    this.#table.lock();
     const { tcpFlags } = this.#packet;
     const slot = this.#balancer.open(this.#key, tcpFlags, service, attempt);
     if (slot === OPEN_OVERTAKEN) {
@@ -518,7 +543,7 @@ export class PacketPath {
       this.#opened(slot);
       return;
     }
-    this.#flows.unlock();
+    this.#table.unlock();
     // The connection of a mid-stream segment may be on a draining backend.
     if (isMidStream(tcpFlags)) this.#guess(service, backendAfter(service), 0);
     else this.#holdOrRefuse(service, marks, false);
@@ -526,16 +551,16 @@ export class PacketPath {
 
   /**
    * Checks whether another thread has created, replaced or confirmed the packet's flow since this
-   * thread's lookup. Leaves the entry in `#currentFlow`. Needs the lock.
+   * thread's lookup. Leaves the record in `#currentFlow`. Needs the lock.
    */
   #isOvertaken(slot: number): boolean {
     const seen = this.#flow;
     const current = this.#currentFlow;
-    this.#flows.entries.read(slot, current);
-    const state = current.status & 0xff;
-    if (current.action !== ACTION_FORWARD || state === FLOW_CLOSING) return false;
-    if (seen.slot === NO_SLOT || state !== (seen.status & 0xff)) return true;
-    if ((seen.status & ~current.status & (MARK_REFUSED << 8)) !== 0) return true;
+    current.read(this.#table.entries, slot, BEFORE_NAT);
+    if (isClosing(current.status)) return false;
+    if (seen.action !== ACTION_FORWARD || isClosing(seen.status)) return true;
+    if (((seen.status ^ current.status) & IS_TRYING) !== 0) return true;
+    if ((seen.status & ~current.status & IS_REJECTED) !== 0) return true;
     return (
       current.made !== seen.made || current.attempt !== seen.attempt || !current.hasSameEffect(seen)
     );
@@ -545,10 +570,7 @@ export class PacketPath {
   #joinCurrent(marks: number): void {
     const { slot, status } = this.#currentFlow;
     // The backend's answer must still release the other held SYNs.
-    if ((status & 0xff) === FLOW_SYN_SENT)
-      this.#flows.setStatus(slot, status | ((marks & MARK_HELD) << 8));
-    if (this.#packet.protocol === PROTO_TCP)
-      this.#flows.follow(this.#key, slot, this.#packet, true);
+    if ((status & IS_TRYING) !== 0 && (marks & IS_HELD) !== 0) this.#log.mark(slot, IS_HELD, true);
     this.#opened(slot);
   }
 
@@ -560,7 +582,7 @@ export class PacketPath {
       target === undefined
         ? OPEN_NO_BACKEND
         : this.#balancer.openTo(this.#key, tcpFlags, service, target);
-    if (slot >= 0) this.#flows.entries.setAttempt(slot, attempt);
+    if (slot >= 0) this.#table.entries.set(slot, ATTEMPT, attempt);
     this.#startTrial(slot, 0);
     this.#opened(slot);
   }
@@ -572,17 +594,15 @@ export class PacketPath {
   #startTrial(slot: number, kept: number): void {
     const packet = this.#packet;
     if (slot < 0 || packet.protocol !== PROTO_TCP) return;
-    const { entries } = this.#flows;
     const { key, segment } = this.#verdict.client;
     segment.read(this.#view, packet);
-    entries.setSegment(slot, segment);
+    segment.save(this.#table.entries, slot);
     if (isBareAck(packet)) {
       this.#verdict.followUp = 'confirm';
       key.copy(this.#key);
     }
-    const finished = (packet.tcpFlags & TCP_FIN) === 0 ? 0 : MARK_CLIENT_FIN;
-    const marks = kept | (isMidStream(packet.tcpFlags) ? MARK_GUESSED | finished : 0);
-    if (marks !== 0) this.#flows.setStatus(slot, entries.status(slot) | (marks << 8));
+    const marks = kept | (isMidStream(packet.tcpFlags) ? IS_SEARCHING : 0);
+    if (marks !== 0) this.#log.mark(slot, marks, true);
   }
 
   /** Handles a packet that no backend can take. A SYN or datagram may wait for a backend. */
@@ -594,7 +614,7 @@ export class PacketPath {
       return;
     }
     this.#drop('no-backend');
-    this.#verdict.followUp = (marks & MARK_HELD) === 0 ? 'hold' : 'hold-again';
+    this.#verdict.followUp = (marks & IS_HELD) === 0 ? 'hold' : 'hold-again';
     const { client } = this.#verdict;
     client.key.copy(this.#key);
     if (isTcp) client.segment.read(this.#view, packet);
@@ -610,26 +630,29 @@ export class PacketPath {
     this.#opened(this.#balancer.openDirect(this.#key, tcpFlags, this.#reachedScope));
   }
 
-  /** Takes the lock and removes the packet's flow. The caller must release the lock. */
-  #lockAndRemoveFlow(): void {
-    const flows = this.#flows;
-    flows.lock();
-    const known = flows.find(this.#key);
-    if (known !== NO_SLOT) flows.remove(known);
+  /** Takes the lock and removes a flow's mapping. The caller must release the lock. */
+  #lockAndRemoveFlow(end: FlowEnd = 'replaced', key: FlowKey = this.#key): void {
+    const table = this.#table;
+    table.lock();
+    this.#currentFlow.read(table.entries, this.#log.find(key, true), table.side);
+    const { action, slot } = this.#currentFlow;
+    if (action !== ACTION_NONE) this.#log.unmap(slot, end);
   }
 
   /** Releases the lock and applies the new flow. A negative `slot` is a code for a rejection. */
   #opened(slot: number): void {
-    const flows = this.#flows;
-    if (slot >= 0) flows.entries.read(slot, this.#flow);
-    flows.unlock();
-    if (slot >= 0) this.#applyFlow();
+    if (slot >= 0) this.#flow.read(this.#table.entries, slot, BEFORE_NAT);
+    this.#table.unlock();
+    if (slot >= 0) {
+      this.#tracker.follow(this.#key, this.#flow, this.#packet);
+      this.#applyFlow();
+    } else if (slot === OPEN_NO_ROOM) this.#drop('table-full');
     else this.#refuse(slot === OPEN_NO_BACKEND ? 'no-backend' : 'no-port');
   }
 
   #followFragment(): boolean {
-    const { now } = this.#flows;
-    if (!this.#fragments.read(this.#packet, this.#key, now, this.#flow)) return false;
+    this.#fragments.read(this.#packet, this.#key, this.#flow);
+    if (this.#flow.action === ACTION_NONE) return false;
     this.#applyFlow();
     return true;
   }
@@ -637,12 +660,17 @@ export class PacketPath {
   /** Treats an ICMP error like a reply in the flow of the packet that it quotes. */
   #followIcmpError(): boolean {
     const quoted = this.#quoted;
+    const flow = this.#flow;
+    flow.read(this.#table.entries, NO_CONNECTION, CLIENT_SIDE);
     if (!readQuotedPacket(this.#view, this.#packet, quoted)) return false;
     const { protocol, source, destination, sourcePort, destinationPort } = quoted;
-    const ports = packPorts(destinationPort, sourcePort);
+    const isPingQuoted = protocol === this.#packet.protocol;
+    const ports = isPingQuoted
+      ? pingPorts(sourcePort, false)
+      : packPorts(destinationPort, sourcePort);
     this.#quotedKey.set(packOwner(this.#scope, protocol), destination, source, ports);
-    const flow = this.#flow;
-    if (!this.#flows.read(this.#quotedKey, flow)) return false;
+    this.#table.read(this.#quotedKey, flow);
+    if (flow.action === ACTION_NONE) return false;
     if (flow.action === ACTION_RETURN) {
       this.#applyFlow();
       return true;
@@ -669,8 +697,7 @@ export class PacketPath {
   /** Saves the forwarding decision of a first IP fragment for the datagram's later fragments. */
   #rememberFragment(): void {
     if (this.#packet.isLaterFragment) return;
-    const { rewrite } = this.#flow;
-    this.#fragments.remember(this.#packet, this.#key, rewrite, this.#verdict, this.#flows.now);
+    this.#fragments.remember(this.#packet, this.#key, this.#flow.rewrite, this.#verdict);
   }
 
   #setForward(outScope: number): void {

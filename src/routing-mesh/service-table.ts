@@ -1,3 +1,4 @@
+import { toTicks } from '../connections/ticks.ts';
 import { AddressMap } from '../core/net/address-map.ts';
 import { AddressWords } from '../core/net/address-words.ts';
 import { formatIp, type Ip, isIpv6 } from '../core/net/ip.ts';
@@ -5,7 +6,6 @@ import { BackendChoice, type BackendTraits, NO_BACKEND } from './backend-choice.
 import { ClientSlots, type MeshSlot } from './client-slots.ts';
 import { hashString } from './flow-hash.ts';
 import { MAGLEV_NONE } from './maglev.ts';
-import { toTicks } from './ticks.ts';
 
 /** One endpoint behind a VIP. */
 export interface MeshBackend extends BackendTraits {

@@ -1,6 +1,6 @@
+import { FlowKey } from '../connections/flow-key.ts';
 import { AddressWords } from '../core/net/address-words.ts';
 import { ClientSegment } from './client-segment.ts';
-import { FlowKey } from './flow-key.ts';
 
 /** Pseudo-VNI of the host interface, for published ports and the host's own traffic. */
 export const HOST_SCOPE = 0;
@@ -26,6 +26,7 @@ export type VerdictKind = 'pass' | 'forward' | 'viaVtep' | 'echo' | 'port-taken'
  * - `unsupported-protocol`: the packet is not TCP, UDP or an echo request
  * - `no-flow`: an ICMP error matches no flow, or a SYN-ACK answers a flow that has moved
  * - `no-port`: every source port tried conflicts with another flow
+ * - `table-full`: open connections fill the connection table
  */
 export type MeshDrop =
   | 'none'
@@ -34,7 +35,8 @@ export type MeshDrop =
   | 'fragment-without-first'
   | 'unsupported-protocol'
   | 'no-flow'
-  | 'no-port';
+  | 'no-port'
+  | 'table-full';
 
 /**
  * Work that remains once the rules have allowed a packet:

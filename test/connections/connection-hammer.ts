@@ -1,11 +1,12 @@
 // Worker thread that opens, uses and closes connections in a shared table.
+
 import { isMainThread, parentPort, workerData } from 'node:worker_threads';
 import { IS_ORIGIN, NEEDS_ANSWER } from '../../src/connections/connection-status.ts';
 import { ConnectionTable } from '../../src/connections/connection-table.ts';
 import { ConnectionTracker, NewFlow } from '../../src/connections/connection-tracker.ts';
 import { FlowEventRing } from '../../src/connections/flow-event-ring.ts';
+import { FlowKey, packOwner, packPorts } from '../../src/connections/flow-key.ts';
 import { PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
-import { FlowKey, packOwner, packPorts } from '../../src/routing-mesh/flow-key.ts';
 
 export interface HammerTask {
   readonly memory: SharedArrayBuffer;

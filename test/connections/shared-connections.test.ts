@@ -17,7 +17,7 @@ import {
   FlowEventRing,
   makeFlowEventMemory,
 } from '../../src/connections/flow-event-ring.ts';
-import { FlowKey } from '../../src/routing-mesh/flow-key.ts';
+import { FlowKey } from '../../src/connections/flow-key.ts';
 import { hammer } from './connection-hammer.ts';
 
 function makeTable(capacity: number, release: (offset: number, bytes: number) => void = () => {}) {

@@ -1,5 +1,6 @@
 // Checks the atomic operations that the seqlocks issue on arm64. This file needs a process of its
 // own, because it changes `process.arch` before the modules load.
+
 import { mock } from 'node:test';
 import { test } from 'tap';
 

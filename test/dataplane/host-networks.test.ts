@@ -1,9 +1,11 @@
 // Tests of traffic between the host interface and overlay networks: DNS and host-reachable
 // networks.
+
 import { type Test, test } from 'tap';
 import { GATEWAY_MAC } from '../../src/core/net/address.ts';
 import { parseIp } from '../../src/core/net/ip.ts';
 import { PROTO_ICMP, PROTO_UDP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
+import { flowsOf } from '../routing-mesh/meshes.ts';
 import { wrongChecksums } from '../routing-mesh/packets.ts';
 import { type FrameSpec, macOf } from './frames.ts';
 import { BLUE, FAMILIES, type Family, GATEWAY, inFamily, RED, VIPS, World } from './world.ts';
@@ -252,8 +254,8 @@ eachFamily('a new connection reuses the ports of a closed connection', (t, famil
   send(TCP_SYN);
   send(TCP_RST);
   t.match(send(TCP_SYN), 'port bob');
-  const states = [...world.mesh.flows(0)].map(({ state }) => state);
-  t.same(states, ['syn-sent', 'syn-sent']);
+  const states = flowsOf(world.mesh, 0).map(({ state }) => state);
+  t.same(states, ['syn-sent']);
   t.end();
 });
 

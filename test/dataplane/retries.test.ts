@@ -6,6 +6,7 @@ import type { HoldEvent, UnservedSyn } from '../../src/dataplane/held-syns.ts';
 import { RETRY_QUEUE_BYTES, ThreadRetries } from '../../src/dataplane/thread-retries.ts';
 import type { MeshBackend } from '../../src/routing-mesh/service-table.ts';
 import type { Release } from '../../src/routing-mesh/verdict.ts';
+import { flowsOf, sweep } from '../routing-mesh/meshes.ts';
 import { wrongChecksums } from '../routing-mesh/packets.ts';
 import { ethernetFrame, type FrameSpec, parsedAt } from './frames.ts';
 import { refusing, TestTracking } from './test-tracking.ts';
@@ -113,7 +114,7 @@ class Thread {
 
   /** Returns the states of the clients' flows. */
   states(): string[] {
-    const flows = [...this.world.mesh.flows(this.nowMs)];
+    const flows = flowsOf(this.world.mesh, this.nowMs);
     return flows.filter(({ kind }) => kind === 'forward').map(({ state }) => state);
   }
 
@@ -280,9 +281,9 @@ test('a guess stays off the fast path until its backend answers', async (t) => {
 test('a guess that its backend never confirms expires like a SYN', async (t) => {
   const thread = new Thread(4, ['active']);
   thread.send(thread.frame(ACK));
-  thread.world.mesh.sweep(1 << 20, NOW_MS + 59_000);
+  sweep(thread.world.mesh, NOW_MS + 59_000);
   t.same(thread.states(), ['syn-sent']);
-  thread.world.mesh.sweep(1 << 20, NOW_MS + 61_000);
+  sweep(thread.world.mesh, NOW_MS + 61_000);
   t.same(thread.states(), []);
 });
 

@@ -1,5 +1,6 @@
 // Model test: clients use two local ports for VIPs, tasks' addresses and the published port of all
 // nodes, while handshakes fail and tasks end. NAT_SEED sets the first seed, NAT_RUNS their number.
+
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import { test } from 'tap';
 import { NO_CONNECTION } from '../../src/connections/connection-table.ts';
@@ -12,6 +13,7 @@ import {
   TCP_RST,
   TCP_SYN,
 } from '../../src/core/net/packet.ts';
+import { flowsOf } from '../routing-mesh/meshes.ts';
 import { makeRandom } from './frames.ts';
 import { type Arrival, type Place, SwitchedCluster } from './switched-cluster.ts';
 import { BLUE, FAMILIES, type Family } from './world.ts';
@@ -92,16 +94,15 @@ class Model {
     this.#setServices();
     if (this.#random(2) === 0) for (const task of tasks) cluster.removeTask(task);
     else cluster.applyAll(() => [{ kind: 'removeNetwork', vni: BLUE }]);
-    for (const { mesh, tracking } of cluster.nodes) {
-      const flows = [...mesh.flows(cluster.nowMs)];
+    for (const { mesh, reader } of cluster.nodes) {
+      const flows = [...reader.select(0, mesh.table.capacity, cluster.nowMs, () => true)];
       deepEqual(
-        flows.filter(({ state }) => state !== 'closing'),
+        flows.filter(({ kind, state }) => kind !== 'forward' || state !== 'closing'),
         [],
       );
-      equal(tracking.thread.tracker.table.usedAfter(0), NO_CONNECTION);
     }
     this.#wait(121_000);
-    for (const { mesh } of cluster.nodes) deepEqual([...mesh.flows(cluster.nowMs)], []);
+    for (const { mesh } of cluster.nodes) equal(mesh.table.usedAfter(0), NO_CONNECTION);
   }
 
   #pick<Item>(items: readonly Item[]): Item {
@@ -245,7 +246,7 @@ class Model {
       const loads = this.#servers.map(({ address }) =>
         node.openFlows.of(BLUE, AddressWords.of(this.#cluster.ip(address))),
       );
-      const flows = [...node.mesh.flows(nowMs)].filter(({ state }) => state === 'established');
+      const flows = flowsOf(node.mesh, nowMs).filter(({ state }) => state === 'established');
       deepEqual(
         {
           listed: node.tracking.open(nowMs).filter((line) => line.startsWith('open')).length,

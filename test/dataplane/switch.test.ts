@@ -3,6 +3,7 @@ import { GATEWAY_MAC } from '../../src/core/net/address.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { parseIp } from '../../src/core/net/ip.ts';
 import { PROTO_ICMP, PROTO_UDP, TCP_SYN } from '../../src/core/net/packet.ts';
+import { sweep } from '../routing-mesh/meshes.ts';
 import { endpoint, parsed, wrongChecksums } from '../routing-mesh/packets.ts';
 import { writeMac } from '../support/samples/macs.ts';
 import { type SolicitationSpec, solicitation } from '../vxlan/solicitation.ts';
@@ -801,7 +802,7 @@ eachFamily(
       'drop not-local',
       'a SYN that this node never sent',
     );
-    ingress.mesh.sweep(4096, NOW_MS + 3_600_000);
+    sweep(ingress.mesh, NOW_MS + 3_600_000);
     ingress.send('host', there, family);
     const answer = ingress.send(BLUE, returned, family);
     const [, port = ''] =

@@ -1,3 +1,4 @@
+import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import {
   formatIpv4,
   GATEWAY_MAC,
@@ -11,13 +12,12 @@ import type { SecureSessions } from '../../src/dataplane/secure/secure-sessions.
 import { Switch } from '../../src/dataplane/switch.ts';
 import { type TableCommand, Tables } from '../../src/dataplane/tables.ts';
 import { Arena } from '../../src/io/linux/arena.ts';
-import { flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
-import { FlowTableReader } from '../../src/routing-mesh/flow-table-reader.ts';
+import { FlowReader } from '../../src/routing-mesh/flow-reader.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import { OPEN_FLOWS_BYTES, OpenFlows } from '../../src/routing-mesh/open-flows.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
 import { ethernetFrame, type FrameSpec, macOf, parsedAt } from './frames.ts';
-import { TestTracking } from './test-tracking.ts';
+import { TestTracking, TRACKED } from './test-tracking.ts';
 import { BLUE, type Family, frameIn, GATEWAY, NOW_MS, toIpv6 } from './world.ts';
 
 const CAPACITY = 4096;
@@ -56,24 +56,30 @@ export class SwitchedNode {
   readonly host: Place;
   readonly openFlows: OpenFlows = new OpenFlows(new ArrayBuffer(OPEN_FLOWS_BYTES));
   readonly mesh: Mesh;
-  readonly reader: FlowTableReader;
+  readonly reader: FlowReader;
   readonly decide: Switch;
   readonly tables: Tables;
   readonly tracking: TestTracking;
 
   constructor(number: number) {
     const { view } = arena;
-    const memory = new Uint8Array(flowTableBytes(CAPACITY));
+    const memory = new Uint8Array(connectionTableBytes(CAPACITY));
     const hashKey = new Uint8Array(8).fill(number);
-    const mesh = new Mesh({ memory, capacity: CAPACITY, hashKey, openFlows: this.openFlows });
+    const mesh = new Mesh({
+      ...TRACKED,
+      memory,
+      capacity: CAPACITY,
+      hashKey,
+      openFlows: this.openFlows,
+    });
     const peers = new Peers();
     const decide = new Switch({ view, mesh, peers, scratch: SCRATCH });
     this.vtep = parseIpv4(`198.51.100.${number}`);
     this.host = { node: this, portId: HOST_PORT, address: `240.255.0.${number}` };
     this.mesh = mesh;
-    this.reader = new FlowTableReader(memory, CAPACITY);
+    this.reader = new FlowReader(mesh.table);
     this.decide = decide;
-    this.tracking = new TestTracking({ view, decide, mesh, scratch: SCRATCH }, 1024);
+    this.tracking = new TestTracking({ view, decide, mesh, scratch: SCRATCH });
     this.tracking.thread.serve(NOW_MS);
     this.tables = new Tables({
       decide,
@@ -163,8 +169,7 @@ export class SwitchedCluster {
   /** Advances the clock, and runs the periodic sweeps. */
   wait(ms: number): void {
     this.nowMs += ms;
-    for (const { mesh, tracking } of this.nodes) {
-      mesh.sweep(CAPACITY, this.nowMs);
+    for (const { tracking } of this.nodes) {
       tracking.thread.sweep(this.nowMs);
       tracking.events();
     }

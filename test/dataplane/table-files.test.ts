@@ -1,16 +1,19 @@
 // A hole that a table touches without a reservation kills this process with SIGBUS.
+
 import { openSync, statSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { NEW } from '../../src/connections/connection-status.ts';
-import { CONNECTION_CAPACITY, ConnectionTable } from '../../src/connections/connection-table.ts';
+import {
+  CONNECTION_CAPACITY,
+  ConnectionTable,
+  NO_CONNECTION,
+} from '../../src/connections/connection-table.ts';
+import { FlowKey } from '../../src/connections/flow-key.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { FLOW_CAPACITY, openTableFiles } from '../../src/dataplane/table-files.ts';
 import type { SpareStore } from '../../src/io/linux/fd-store.ts';
 import { TableFile } from '../../src/io/linux/table-file.ts';
-import { ACTION_RETURN, NO_SLOT } from '../../src/routing-mesh/flow-entry.ts';
-import { FlowKey } from '../../src/routing-mesh/flow-key.ts';
-import { FlowTable } from '../../src/routing-mesh/flow-table.ts';
-import { FLOW_SYN_SENT } from '../../src/routing-mesh/tcp-tracking.ts';
+import { ACTION_RETURN } from '../../src/routing-mesh/flow.ts';
 import { fill, makeRoom, tmpfsDirectory } from '../support/lab/full-directory.ts';
 
 const NEEDS_ROOT = { skip: process.getuid?.() !== 0 && 'needs root' };
@@ -47,7 +50,7 @@ function startAgent(t: Test, directory: string, store: SpareStore) {
   const add = (first: number): void => {
     for (let number = first; number < first + FLOWS; number++) {
       flows.lock();
-      flows.setStatus(flows.insert(keyOf(number), ACTION_RETURN, NO_SLOT), FLOW_SYN_SENT);
+      flows.setStatus(flows.insert(keyOf(number), ACTION_RETURN, NO_CONNECTION), FLOW_SYN_SENT);
       flows.unlock();
       connections.lock();
       connections.insert(keyOf(number), NEW, MOMENT);
@@ -56,7 +59,7 @@ function startAgent(t: Test, directory: string, store: SpareStore) {
   };
   const count = (): number =>
     Array.from({ length: 3 * FLOWS }, (_, number) => keyOf(number)).filter(
-      (key) => reader.find(key) !== NO_SLOT && connections.find(key) !== 0,
+      (key) => reader.find(key) !== NO_CONNECTION && connections.find(key) !== 0,
     ).length;
   return { flows, add, count };
 }

@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
+import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import {
   GATEWAY_MAC,
   macOfIpv4,
@@ -24,7 +25,6 @@ import { Peers } from '../../src/dataplane/peers.ts';
 import { type Port, shareOfPort } from '../../src/dataplane/port.ts';
 import { Switch } from '../../src/dataplane/switch.ts';
 import { type TableCommand, Tables } from '../../src/dataplane/tables.ts';
-import { flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import { ethernetFrame, makePacketMemory } from './frames.ts';
 import { secureSessions } from './secure.ts';
@@ -35,7 +35,7 @@ const VTEP_B = parseIpv4('198.51.100.2');
 const VTEP_C = parseIpv4('198.51.100.3');
 
 function makeTables(thread: ThreadPlace = { index: 0, count: 1 }, segmentation = true) {
-  const memory = new Uint8Array(flowTableBytes(64));
+  const memory = new Uint8Array(connectionTableBytes(64));
   const mesh = new Mesh({ memory, capacity: 64, hashKey: new Uint8Array(8) });
   const view = new DataView(new ArrayBuffer(2048));
   const peers = new Peers();
@@ -328,7 +328,7 @@ test('forwarding tables: the reported sizes follow added and removed VTEPs, serv
   const port = tables.port(1);
   t.ok(port);
   if (port !== undefined) decide.fromPort(port, 98, frame.length, false, NOW_MS);
-  t.equal(mesh.activeFlows(PROTO_TCP), 1);
+  t.equal(mesh.table.mappings(PROTO_TCP), 1);
   t.strictSame(tables.status(), {
     ports: 1,
     networks: 2,

@@ -1,5 +1,5 @@
 import { listConnections } from '../../src/connections/connection-reviews.ts';
-import { ConnectionTable, connectionTableBytes } from '../../src/connections/connection-table.ts';
+import type { ConnectionTracker } from '../../src/connections/connection-tracker.ts';
 import { FlowEvent } from '../../src/connections/flow-event.ts';
 import { FlowEventRing, makeFlowEventMemory } from '../../src/connections/flow-event-ring.ts';
 import type { FlowJudge, FlowParties, Judgment } from '../../src/connections/flow-judge.ts';
@@ -12,6 +12,11 @@ import { endpointText, wrongChecksums } from '../routing-mesh/packets.ts';
 
 /** Ring that all test threads share. A test reads its events before the next test starts. */
 const EVENTS = makeFlowEventMemory();
+
+/** Monotonic clock of all test threads. */
+export const CLOCK = { nowUs: 1 };
+/** Options for a mesh whose events and clock belong to {@link TestTracking}. */
+export const TRACKED = { events: new FlowEventRing(EVENTS), nowUs: () => CLOCK.nowUs };
 
 /** Judge whose rules are a function. */
 export class TestJudge implements FlowJudge {
@@ -30,33 +35,22 @@ export class TestJudge implements FlowJudge {
 /** Connection tracking of a packet thread without I/O, with its output as lines of text. */
 export class TestTracking {
   readonly judge: TestJudge = new TestJudge();
-  readonly memory: Uint8Array;
+  readonly tracker: ConnectionTracker;
   readonly thread: ThreadTracking;
   readonly ring: FlowEventRing = new FlowEventRing(EVENTS);
   /** Segments that tracking has sent beside the switch's decisions. */
   readonly sent: string[] = [];
-  nowUs = 0;
 
-  constructor(
-    deps: Omit<FlowRefuserDeps, 'outlet'>,
-    capacity = 256,
-    memory: Uint8Array = new Uint8Array(connectionTableBytes(capacity)),
-  ) {
+  constructor(deps: Omit<FlowRefuserDeps, 'outlet'>) {
     const note = (to: string, start: number, bytes: number): void => {
       this.sent.push(`${to}: ${segmentText(deps.view, start, bytes)}`);
     };
-    this.memory = memory;
-    const own = {
-      table: new ConnectionTable({ memory, capacity, hashKey: new Uint8Array(8) }),
-      events: this.ring,
-      judge: this.judge,
-      nowUs: () => this.nowUs,
-    };
+    this.tracker = deps.mesh.tracker;
     const outlet: FlowRefuserDeps['outlet'] = {
       toPort: (port, start, bytes) => note(`port ${port.id}`, start, bytes),
       toPeer: (vni, _peer, start, bytes) => note(`vtep/${vni}`, start, bytes),
     };
-    this.thread = new ThreadTracking({ ...deps, ...own, outlet }, true);
+    this.thread = new ThreadTracking({ ...deps, judge: this.judge, outlet }, true);
     this.events();
   }
 
@@ -84,7 +78,7 @@ export class TestTracking {
   /** Lists the open flows with the bytes of client and server. */
   open(nowMs: number): string[] {
     const lines: string[] = [];
-    listConnections(this.thread.tracker.table, nowMs, (flow) => {
+    listConnections(this.tracker.table, nowMs, (flow) => {
       lines.push(`${eventText(flow)} ${flow.clientBytes}/${flow.serverBytes}`);
     });
     return lines;

@@ -13,9 +13,10 @@ import {
   TCP_SYN,
 } from '../../src/core/net/packet.ts';
 import { TableChanges } from '../../src/fast-path/table-changes.ts';
+import { flowsOf } from '../routing-mesh/meshes.ts';
 import { endpoint } from '../routing-mesh/packets.ts';
 import { ethernetFrame, type FrameSpec } from './frames.ts';
-import { refusing, TestTracking } from './test-tracking.ts';
+import { CLOCK, refusing, TestTracking } from './test-tracking.ts';
 import {
   BLUE,
   FAMILIES,
@@ -49,14 +50,15 @@ type Extra = Omit<FrameSpec, 'from' | 'to'>;
 
 /** A switch with connection tracking, a clock, and packets in one address family. */
 class Node {
-  readonly world = new World();
+  readonly world: World;
   readonly family: Family;
   tracking: TestTracking;
   nowMs = NOW_MS;
 
   constructor(family: Family, capacity?: number) {
     this.family = family;
-    this.tracking = new TestTracking(this.world, capacity);
+    this.world = new World(undefined, undefined, undefined, undefined, capacity);
+    this.tracking = new TestTracking(this.world);
     this.tracking.thread.serve(this.nowMs);
   }
 
@@ -131,7 +133,7 @@ inBothFamilies('a connection has a connect time, counts and an end', (t, node) =
   const vip = `${VIPS.remote}:80`;
   const frameBytes = node.family === 4 ? 54 : 74;
   node.send('alice', ALICE, vip, SYN);
-  node.tracking.nowUs += 340;
+  CLOCK.nowUs += 340;
   node.send(BLUE, REMOTE, ALICE, SYN_ACK);
   node.send('alice', ALICE, vip, { ...ACK, payload: new Uint8Array(100) });
   t.match(node.tracking.events(), [{ kind: 'open', connectUs: 340, isServerLocal: false }]);
@@ -206,7 +208,7 @@ inBothFamilies('a thread that is far behind its queues drops only SYNs', (t, nod
   node.world.decide.dropsSyns = true;
   t.equal(node.send('alice', ALICE, `${VIPS.remote}:80`, SYN), 'drop stale-syn');
   t.equal(node.send(BLUE, REMOTE_CLIENT, BOB, SYN), 'drop stale-syn');
-  t.equal(node.world.mesh.activeFlows(PROTO_TCP), 0);
+  t.equal(node.world.mesh.table.mappings(PROTO_TCP), 0);
   t.equal(node.send('alice', ALICE, BOB, ACK), 'port bob');
   t.equal(node.send('alice', ALICE, BOB, UDP), 'port bob');
 });
@@ -218,11 +220,11 @@ inBothFamilies('a rule that ends a routed connection removes its return flow', (
     node.send(BLUE, client, BOB, { ...SYN, ...ROUTED });
     node.send('bob', BOB, client, SYN_ACK);
     node.send(BLUE, client, BOB, { ...ACK, ...ROUTED });
-    t.equal(node.world.mesh.activeFlows(PROTO_TCP), 1);
+    t.equal(node.world.mesh.table.mappings(PROTO_TCP), 1);
     node.setRules(refusing(7));
     if (sender === 'bob') node.send('bob', BOB, client, ACK);
     else node.send(BLUE, client, BOB, { ...ACK, ...ROUTED });
-    t.equal(node.world.mesh.activeFlows(PROTO_TCP), 0);
+    t.equal(node.world.mesh.table.mappings(PROTO_TCP), 0);
   }
 });
 
@@ -233,12 +235,12 @@ inBothFamilies(
     const changes = new TableChanges();
     changes.departed.add(BLUE, namesOf('alice'));
     node.tracking.thread.follow(changes, node.nowMs);
-    t.equal(node.world.mesh.activeFlows(PROTO_TCP), 1);
+    t.equal(node.world.mesh.table.mappings(PROTO_TCP), 1);
     node.world.decide.networks.get(BLUE)?.delete(namesOf('alice').address);
-    node.tracking = new TestTracking(node.world, undefined, node.tracking.memory);
+    node.tracking = new TestTracking(node.world);
     node.tracking.thread.serve(node.nowMs);
     node.wait(31_000);
-    t.equal(node.world.mesh.activeFlows(PROTO_TCP), 0, 'also if it went while no agent ran');
+    t.equal(node.world.mesh.table.mappings(PROTO_TCP), 0, 'also if it went while no agent ran');
   },
 );
 
@@ -357,7 +359,7 @@ inBothFamilies('a moved client loses its flow, unless its task is local', (t, no
   t.same(node.lines(), [
     `end client-gone ${OUTSIDE}>${REMOTE} via ${VIPS.publishedRemote} from-host`,
   ]);
-  t.equal(node.world.mesh.activeFlows(PROTO_TCP), 1);
+  t.equal(node.world.mesh.table.mappings(PROTO_TCP), 1);
   t.equal(node.send('bob', BOB, OUTSIDE, ACK), 'port host');
   t.match(node.send(BLUE, REMOTE, OUTSIDE, { ...ACK, ...ROUTED }), /^drop/, 'with no reset');
   t.same(node.tracking.sent, []);
@@ -400,7 +402,7 @@ inBothFamilies('a refused flow is reported once, and leaves no NAT flow', (t, no
     `refused rule ${REMOTE_CLIENT}>${BOB} rule 7`,
     /^refused rule 240.0.1.11.*>240.0.1.100 via/,
   ]);
-  t.same([...node.world.mesh.flows(node.nowMs)], []);
+  t.same(flowsOf(node.world.mesh, node.nowMs), []);
   node.setRules(undefined);
   t.equal(node.send('alice', ALICE, `${VIPS.bob}:80`, UDP), 'port bob', 'a refusal does not stick');
 });
@@ -474,7 +476,7 @@ inBothFamilies('a new rule resets a TCP connection at both ends', (t, node) => {
   t.same(sent.splice(0), [`port 2: probe ${ALICE}>${BOB}`, `port 1: probe ${vip}>${ALICE}`]);
   t.equal(node.send('bob', BOB, ALICE, { ...ACK, sequence: 99 }), 'reset');
   t.same(sent.splice(0), [`port 1: reset 99 ${vip}>${ALICE}`]);
-  t.same([...node.world.mesh.flows(node.nowMs)], []);
+  t.same(flowsOf(node.world.mesh, node.nowMs), []);
   t.equal(node.send('bob', BOB, ALICE, { ...RST, payload: new Uint8Array(9) }), 'drop rule');
   node.setRules(undefined);
   t.equal(node.send('alice', ALICE, vip, ACK), 'reset', 'the connection stays ended');
@@ -532,7 +534,7 @@ inBothFamilies('a trial rule only reports, and a pending judgment only delays', 
   });
   t.equal(node.send('alice', ALICE, BOB, ACK), 'port bob');
   t.equal(node.send('alice', ALICE, `${VIPS.remote}:80`, SYN), 'drop rule-pending');
-  t.same([node.lines(), node.world.mesh.activeFlows(PROTO_TCP)], [[], 0]);
+  t.same([node.lines(), node.world.mesh.table.mappings(PROTO_TCP)], [[], 0]);
 });
 
 inBothFamilies(
@@ -540,7 +542,7 @@ inBothFamilies(
   (t, node) => {
     node.connect(BOB);
     node.connect(REMOTE, BLUE, REMOTE);
-    node.tracking = new TestTracking(node.world, undefined, node.tracking.memory);
+    node.tracking = new TestTracking(node.world);
     node.setRules(refusing(7, ({ server }) => server.w3 !== (namesOf('bob').address | 0)));
     t.same(node.lines(), [], 'the tables are incomplete until the thread serves');
     node.tracking.thread.serve(node.nowMs);
@@ -565,7 +567,7 @@ inBothFamilies(
     t.equal(node.tracking.open(node.nowMs).length, 31);
     t.equal(node.send('alice', '240.0.1.11:3000', BOB, SYN), 'port bob', 'a full table forwards');
     t.equal(node.send('alice', '240.0.1.11:3000', '240.0.1.12:81', SYN), 'reset', 'and refuses');
-    t.ok(node.tracking.thread.tracker.untracked > 0);
+    t.ok(node.tracking.tracker.untracked > 0);
   },
   32,
 );
@@ -618,7 +620,7 @@ inBothFamilies('a connection continues when its unreachable server returns', (t,
 inBothFamilies('the next agent ends the connections of endpoints that have gone', (t, node) => {
   node.connect(BOB);
   node.connect(REMOTE, BLUE, REMOTE);
-  node.tracking = new TestTracking(node.world, undefined, node.tracking.memory);
+  node.tracking = new TestTracking(node.world);
   node.world.decide.networks.get(BLUE)?.delete(namesOf('remote').address);
   node.tracking.thread.serve(node.nowMs);
   t.same(node.wait(5_000), [], 'gossip may still announce the endpoint');

@@ -1,7 +1,9 @@
 // The datagrams of one client socket reach a task through several nodes.
+
 import { type Test, test } from 'tap';
 import { GATEWAY_MAC, parseIpv4 } from '../../src/core/net/address.ts';
 import { PROTO_TCP, PROTO_UDP, TCP_ACK } from '../../src/core/net/packet.ts';
+import { flowsOf } from '../routing-mesh/meshes.ts';
 import { ethernetFrame } from './frames.ts';
 import { BLUE, FAMILIES, type Family, frameIn, NOW_MS, namesOf, VIPS, World } from './world.ts';
 
@@ -135,7 +137,7 @@ for (const family of FAMILIES) {
     t.equal(node.send(BLUE, returned), resent);
     const reply = { from: REMOTE, to: client, fromMac: GATEWAY_MAC, toMac: GATEWAY_MAC };
     t.equal(node.send(BLUE, reply), `port host: gateway>host ${vip}>${CLIENT}`);
-    t.equal(node.world.mesh.activeFlows(PROTO_UDP), 1);
+    t.equal(node.world.mesh.table.mappings(PROTO_UDP), 1);
   });
 
   test(`IPv${family}: a routed packet that reaches no local task leaves no flow`, async (t) => {
@@ -146,6 +148,6 @@ for (const family of FAMILIES) {
     for (const to of [REMOTE, '240.0.1.99:53']) {
       t.equal(node.send(BLUE, { ...segment, from: CLIENT, to }), 'drop not-local');
     }
-    t.strictSame([...node.world.mesh.flows(node.nowMs)], []);
+    t.strictSame(flowsOf(node.world.mesh, node.nowMs), []);
   });
 }

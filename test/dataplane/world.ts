@@ -1,3 +1,4 @@
+import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import {
   formatIpv4,
   GATEWAY_MAC,
@@ -14,7 +15,6 @@ import { PeerCounters } from '../../src/dataplane/peer-counters.ts';
 import { type Peer, Peers } from '../../src/dataplane/peers.ts';
 import { Port } from '../../src/dataplane/port.ts';
 import { Switch } from '../../src/dataplane/switch.ts';
-import { flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import {
   Endpoint,
@@ -25,6 +25,7 @@ import {
 import { endpoint, endpointText } from '../routing-mesh/packets.ts';
 import { readMac, writeMac } from '../support/samples/macs.ts';
 import { ethernetFrame, type FrameSpec, parsedAt } from './frames.ts';
+import { TRACKED } from './test-tracking.ts';
 
 export const NOW_MS = 1_790_000_000_000;
 export const BLUE = 4096;
@@ -126,7 +127,7 @@ export class World {
   readonly mesh: Mesh;
   readonly peerCounters: PeerCounters = new PeerCounters();
   readonly peers: Peers = new Peers(undefined, this.peerCounters);
-  /** The flow table's memory. */
+  /** The connection table's memory. */
   readonly flows: Uint8Array;
   readonly ports: Readonly<Record<'alice' | 'bob' | 'carol' | 'host', Port>>;
   /** Offsets of the input frame and of the buffer for generated replies. */
@@ -146,15 +147,16 @@ export class World {
     base = 0,
     frameAt = 146,
     macs: Macs = MACS,
+    capacity = 4096,
   ) {
     this.view = view;
     this.#macs = macs;
     this.scratch = base + 34;
     this.start = base + frameAt;
     this.bytes = new Uint8Array(view.buffer);
-    const capacity = 4096;
-    this.flows = new Uint8Array(flowTableBytes(capacity));
+    this.flows = new Uint8Array(connectionTableBytes(capacity));
     this.mesh = new Mesh({
+      ...TRACKED,
       memory: this.flows,
       capacity,
       hashKey: Uint8Array.of(1, 9, 2, 8, 3, 7, 4, 6),

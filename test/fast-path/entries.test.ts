@@ -3,6 +3,8 @@
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import fc from 'fast-check';
 import { test } from 'tap';
+import { NO_CONNECTION } from '../../src/connections/connection-table.ts';
+import { protocolOf, scopeOf } from '../../src/connections/flow-key.ts';
 import { parseIpv4 } from '../../src/core/net/address.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
@@ -10,17 +12,14 @@ import { makeCaptureRing } from '../../src/dataplane/capture/capture-ring.ts';
 import type { TableCommand } from '../../src/dataplane/tables.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';
 import {
-  ENTRY_TABLE_BYTES,
   Entry,
   type EntrySide,
-  EntryTable,
   hashOf,
   TO_HOST,
   TO_TASK,
   TO_VTEP,
-} from '../../src/fast-path/entry-table.ts';
-import { NO_SLOT } from '../../src/routing-mesh/flow-entry.ts';
-import { protocolOf, scopeOf } from '../../src/routing-mesh/flow-key.ts';
+} from '../../src/fast-path/entry.ts';
+import { EntryTable } from '../../src/fast-path/entry-table.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
 import { ethernetFrame } from '../dataplane/frames.ts';
 import { refusing } from '../dataplane/test-tracking.ts';
@@ -73,7 +72,8 @@ function kindOf(route: string, protocol: FlowKind['protocol'] = 'tcp'): FlowKind
 
 function slots(): number[] {
   const used: number[] = [];
-  for (let slot = table.next(0); slot !== NO_SLOT; slot = table.next(slot + 1)) used.push(slot);
+  for (let slot = table.next(0); slot !== NO_CONNECTION; slot = table.next(slot + 1))
+    used.push(slot);
   return used;
 }
 
@@ -95,7 +95,7 @@ function frameOn({ key, macs }: EntrySide, icmpType: number): Uint8Array {
 
 /** Lists the flows without their times. */
 function flowsOf({ mesh, nowMs }: TestThread): string {
-  return JSON.stringify([...mesh.flows(nowMs)], (key, value) => (key.endsWith('Ms') ? 0 : value));
+  return JSON.stringify(flowsOf(mesh, nowMs), (key, value) => (key.endsWith('Ms') ? 0 : value));
 }
 
 /**
@@ -388,7 +388,7 @@ test('traffic in one direction keeps a flow from expiring', (t) => {
     for (const side of [0, 1]) {
       const thread = start();
       establish(thread, kind);
-      const slot = slots()[side] ?? NO_SLOT;
+      const slot = slots()[side] ?? NO_CONNECTION;
       const flows = flowsOf(thread);
       for (let seconds = 0; seconds < 400; seconds += 20) {
         countHits(memory, slot, 1, 100);
@@ -406,7 +406,7 @@ test('traffic in one direction keeps a flow from expiring', (t) => {
 test('traffic is counted once, also if its entry is removed before the sweep', (t) => {
   const thread = start();
   warmUp(thread, request(kindOf('task to remote task')));
-  const [slot = NO_SLOT] = slots();
+  const [slot = NO_CONNECTION] = slots();
   countHits(memory, slot, 2, 3_000);
   thread.wait(1_000);
   thread.wait(1_000);
@@ -462,7 +462,7 @@ test('the next agent keeps the flows that the entries served, and counts only ne
   next.nowMs = old.nowMs;
   next.nowMs += 600_000;
   next.entries.sweep(next.nowMs);
-  next.mesh.sweep(4096, next.nowMs);
+  sweep(next.mesh, next.nowMs);
   next.entries.removeOutdated();
   t.equal(table.size, 0);
   t.equal(next.counters.traffic()['fast-path-packets'], 2);

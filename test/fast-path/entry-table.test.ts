@@ -1,19 +1,12 @@
 import { test } from 'tap';
+import { NO_CONNECTION } from '../../src/connections/connection-table.ts';
+import { packOwner, packPorts } from '../../src/connections/flow-key.ts';
+import { TICK_MS } from '../../src/connections/ticks.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { parseIp } from '../../src/core/net/ip.ts';
 import { PROTO_TCP } from '../../src/core/net/packet.ts';
-import {
-  ENTRY_TABLE_BYTES,
-  Entry,
-  EntryCounts,
-  EntryTable,
-  hashOf,
-  portsForHash,
-  TO_VTEP,
-} from '../../src/fast-path/entry-table.ts';
-import { NO_SLOT } from '../../src/routing-mesh/flow-entry.ts';
-import { packOwner, packPorts } from '../../src/routing-mesh/flow-key.ts';
-import { TICK_MS } from '../../src/routing-mesh/ticks.ts';
+import { Entry, hashOf, portsForHash, TO_VTEP } from '../../src/fast-path/entry.ts';
+import { EntryCounts, EntryTable } from '../../src/fast-path/entry-table.ts';
 import { countHits } from './thread.ts';
 
 const words = (text: string): AddressWords => AddressWords.of(parseIp(text));
@@ -51,7 +44,7 @@ test('an entry is found and read until it is removed', (t) => {
   t.equal(table.find(entry.from.key), slot);
   t.equal(table.slotFor(entry.from.key, 100), slot);
   table.remove(slot);
-  t.strictSame([table.find(entry.from.key), table.size], [NO_SLOT, 0]);
+  t.strictSame([table.find(entry.from.key), table.size], [NO_CONNECTION, 0]);
   t.notOk(table.holds(slot, entry));
   t.end();
 });
@@ -59,7 +52,7 @@ test('an entry is found and read until it is removed', (t) => {
 test('networks with the same addresses have separate entries', (t) => {
   const { table, entry, slot } = makeTable();
   const other = makeEntry(4097);
-  t.equal(table.find(other.from.key), NO_SLOT);
+  t.equal(table.find(other.from.key), NO_CONNECTION);
   table.add(table.slotFor(other.from.key, 100), other, 100);
   t.strictSame([table.find(entry.from.key), table.size], [slot, 2]);
   table.clear();

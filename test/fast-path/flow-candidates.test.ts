@@ -1,7 +1,6 @@
 import { test } from 'tap';
+import { FlowKey, packOwner } from '../../src/connections/flow-key.ts';
 import { PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
-import { FlowCandidates } from '../../src/fast-path/flow-candidates.ts';
-import { FlowKey, packOwner } from '../../src/routing-mesh/flow-key.ts';
 
 function keyOf(protocol: number, ports = 1): FlowKey {
   return Object.assign(new FlowKey(), { owner: packOwner(4096, protocol), ports });

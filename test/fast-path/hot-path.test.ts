@@ -1,6 +1,6 @@
 import { test } from 'tap';
 import { TCP_ACK, TCP_FIN, TCP_SYN } from '../../src/core/net/packet.ts';
-import { ENTRY_TABLE_BYTES, EntryTable } from '../../src/fast-path/entry-table.ts';
+import { EntryTable } from '../../src/fast-path/entry-table.ts';
 import { FAMILIES, NOW_MS } from '../dataplane/world.ts';
 import { bytesPerCall, NOISE_BYTES } from '../support/allocation.ts';
 import { cluster, OTHER_VIP, PORTS, setService, TestThread } from './thread.ts';

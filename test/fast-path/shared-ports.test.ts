@@ -1,8 +1,9 @@
 // A client uses one local port for a VIP and for the address of the VIP's backend.
+
 import { type Test, test } from 'tap';
+import { NO_CONNECTION } from '../../src/connections/connection-table.ts';
 import { TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
-import { ENTRY_TABLE_BYTES, EntryTable } from '../../src/fast-path/entry-table.ts';
-import { NO_SLOT } from '../../src/routing-mesh/flow-entry.ts';
+import { EntryTable } from '../../src/fast-path/entry-table.ts';
 import { refusing } from '../dataplane/test-tracking.ts';
 import { FAMILIES, VIPS } from '../dataplane/world.ts';
 import { endpoint } from '../routing-mesh/packets.ts';
@@ -176,7 +177,7 @@ eachPair('each flow gets its own counts and loses its own entries', (t, direct, 
   const thread = start();
   const flows = [vip, direct].map((kind) => new Exchange(thread, kind));
   for (const flow of flows) flow.check(t, kindText(direct));
-  for (let slot = table.next(0); slot !== NO_SLOT; slot = table.next(slot + 1)) {
+  for (let slot = table.next(0); slot !== NO_CONNECTION; slot = table.next(slot + 1)) {
     countHits(memory, slot, 1, 1_000_000);
   }
   thread.wait(1_000);

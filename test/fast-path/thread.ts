@@ -1,3 +1,4 @@
+import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import { parseCidr, parseIpv4 } from '../../src/core/net/address.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { formatIp, type Ip, parseIp } from '../../src/core/net/ip.ts';
@@ -12,12 +13,12 @@ import { type TableCommand, Tables } from '../../src/dataplane/tables.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';
 import type { EntryTable } from '../../src/fast-path/entry-table.ts';
 import { Arena } from '../../src/io/linux/arena.ts';
-import { flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import type { MeshBackend } from '../../src/routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
 import { TestTracking } from '../dataplane/test-tracking.ts';
 import { BLUE, type Family, GATEWAY, NOW_MS, namesOf, toIpv6, VIPS } from '../dataplane/world.ts';
+import { sweep } from '../routing-mesh/meshes.ts';
 
 export const FAST_PATH_PORT = 4790;
 export const PATH_MTU_BYTES = 1400;
@@ -93,7 +94,7 @@ export class TestThread {
     table: EntryTable,
     {
       capacity = 64,
-      flowMemory = new Uint8Array(flowTableBytes(capacity)),
+      flowMemory = new Uint8Array(connectionTableBytes(capacity)),
       hasFastPath = true,
     }: { capacity?: number; flowMemory?: Uint8Array; hasFastPath?: boolean } = {},
   ) {
@@ -142,7 +143,7 @@ export class TestThread {
   wait(ms: number): void {
     this.nowMs += ms;
     this.entries.sweep(this.nowMs);
-    this.mesh.sweep(4096, this.nowMs);
+    sweep(this.mesh, this.nowMs);
     this.tracking.thread.sweep(this.nowMs);
   }
 

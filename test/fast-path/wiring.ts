@@ -11,7 +11,7 @@ import {
 } from '../../src/dataplane/fast-path/fast-path-programs.ts';
 import { moveHeaderForward, Offload, readOffload } from '../../src/dataplane/offload.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';
-import { ENTRY_TABLE_BYTES, EntryTable } from '../../src/fast-path/entry-table.ts';
+import { EntryTable } from '../../src/fast-path/entry-table.ts';
 import { Arena } from '../../src/io/linux/arena.ts';
 import { BpfAttributes } from '../../src/io/linux/bpf.ts';
 import { Epoll } from '../../src/io/linux/epoll.ts';

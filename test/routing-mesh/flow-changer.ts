@@ -1,12 +1,12 @@
 // Worker thread that inserts and evicts flows as fast as possible. All fields of a flow derive from
 // one number, so readers can detect torn reads.
+
 import { workerData } from 'node:worker_threads';
+import { NO_CONNECTION } from '../../src/connections/connection-table.ts';
+import { FlowKey, packPorts } from '../../src/connections/flow-key.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
-import { ACTION_RETURN, NO_SLOT } from '../../src/routing-mesh/flow-entry.ts';
-import { FlowKey, packPorts } from '../../src/routing-mesh/flow-key.ts';
-import { FlowTable, type FlowTableOptions } from '../../src/routing-mesh/flow-table.ts';
+import { ACTION_RETURN } from '../../src/routing-mesh/flow.ts';
 import { Rewrite } from '../../src/routing-mesh/nat.ts';
-import { FLOW_DATAGRAM } from '../../src/routing-mesh/tcp-tracking.ts';
 
 const { memory, capacity, sharing, stop } = workerData as {
   readonly memory: SharedArrayBuffer;
@@ -32,7 +32,7 @@ for (let number = 1; Atomics.load(stop, 0) === 0; number = (number % 0xffff) + 1
   rewrite.sourcePort = number;
   rewrite.destinationPort = number;
   table.lock();
-  const slot = table.insert(key, ACTION_RETURN, NO_SLOT);
+  const slot = table.insert(key, ACTION_RETURN, NO_CONNECTION);
   table.entries.setRewrite(slot, rewrite, number);
   table.entries.setVtep(slot, address, number);
   table.entries.setStatus(slot, FLOW_DATAGRAM);

@@ -2,15 +2,13 @@ import { once } from 'node:events';
 import { setImmediate as turn } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { type Test, test } from 'tap';
+import { connectionTableBytes, NO_CONNECTION } from '../../src/connections/connection-table.ts';
+import { FlowKey } from '../../src/connections/flow-key.ts';
+import { toTicks } from '../../src/connections/ticks.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { type Ip, ipFromWords, parseIp } from '../../src/core/net/ip.ts';
-import { ACTION_FORWARD, ACTION_REVERSE, NO_SLOT } from '../../src/routing-mesh/flow-entry.ts';
-import { FlowKey } from '../../src/routing-mesh/flow-key.ts';
-import { type FlowRecord, listFlows } from '../../src/routing-mesh/flow-listing.ts';
-import { FlowTable, flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
-import { FlowTableReader } from '../../src/routing-mesh/flow-table-reader.ts';
-import { FLOW_DATAGRAM } from '../../src/routing-mesh/tcp-tracking.ts';
-import { toTicks } from '../../src/routing-mesh/ticks.ts';
+import { ACTION_FORWARD, ACTION_REVERSE } from '../../src/routing-mesh/flow.ts';
+import type { FlowRecord } from '../../src/routing-mesh/flow-listing.ts';
 
 const CAPACITY = 64;
 /** Capacity small enough to fill at once, so that each new flow evicts another. */
@@ -19,7 +17,7 @@ const HASH_KEY = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 const NOW_MS = 1_790_000_000_000;
 
 test('a flow table reader returns all entries without modifying the table', (t) => {
-  const memory = new Uint8Array(flowTableBytes(CAPACITY));
+  const memory = new Uint8Array(connectionTableBytes(CAPACITY));
   t.throws(() => new FlowTableReader(memory, CAPACITY), { message: /^Cannot join a flow table/ });
   const table = new FlowTable({ memory, capacity: CAPACITY, hashKey: HASH_KEY });
   const reader = new FlowTableReader(memory, CAPACITY);
@@ -29,7 +27,7 @@ test('a flow table reader returns all entries without modifying the table', (t) 
   for (let number = 0; number < 20; number++) {
     table.now = toTicks(NOW_MS - number * 1_000);
     key.set(number, server, client, 3);
-    const reverse = table.insert(key, ACTION_REVERSE, NO_SLOT);
+    const reverse = table.insert(key, ACTION_REVERSE, NO_CONNECTION);
     key.set(number, client, server, 3);
     const forward = table.insert(key, ACTION_FORWARD, reverse);
     table.entries.link(forward, reverse);
@@ -86,7 +84,7 @@ async function readWhileChanged(
   sharing: 'alone' | 'first',
   isRight: (flow: FlowRecord) => boolean,
 ): Promise<void> {
-  const memory = new SharedArrayBuffer(flowTableBytes(SHARED_CAPACITY));
+  const memory = new SharedArrayBuffer(connectionTableBytes(SHARED_CAPACITY));
   // Initialize the table first, so the reader need not wait for the writer thread.
   new FlowTable({ memory: new Uint8Array(memory), capacity: SHARED_CAPACITY, hashKey: HASH_KEY });
   const stop = new Int32Array(new SharedArrayBuffer(4));

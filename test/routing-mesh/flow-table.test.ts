@@ -1,5 +1,8 @@
 import fc from 'fast-check';
 import { test } from 'tap';
+import { connectionTableBytes, NO_CONNECTION } from '../../src/connections/connection-table.ts';
+import { FlowKey, packOwner, packPorts } from '../../src/connections/flow-key.ts';
+import { TICK_MS, toTicks } from '../../src/connections/ticks.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { formatIp, ipFromWords, parseIp } from '../../src/core/net/ip.ts';
 import {
@@ -17,30 +20,15 @@ import {
   ACTION_RETURN,
   ACTION_REVERSE,
   Flow,
-  NO_SLOT,
-} from '../../src/routing-mesh/flow-entry.ts';
-import { FlowKey, packOwner, packPorts } from '../../src/routing-mesh/flow-key.ts';
-import { type FlowRecord, listFlows } from '../../src/routing-mesh/flow-listing.ts';
-import { FLOW_WAYS, FlowTable, flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
-import {
-  FLOW_CLOSING,
-  FLOW_DATAGRAM,
-  FLOW_ESTABLISHED,
-  FLOW_ICMP,
-  FLOW_STATE_NAMES,
-  FLOW_SYN_SENT,
-  type FlowStateName,
-  flowIdleLimit,
-  nextTcpStatus,
-} from '../../src/routing-mesh/tcp-tracking.ts';
-import { TICK_MS, toTicks } from '../../src/routing-mesh/ticks.ts';
+} from '../../src/routing-mesh/flow.ts';
+import type { FlowRecord, FlowStateName } from '../../src/routing-mesh/flow-listing.ts';
 
 const HASH_KEY = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 const START_MS = 1_790_000_000_000;
 
 function makeTable(
   capacity: number,
-  memory: Uint8Array = new Uint8Array(flowTableBytes(capacity)),
+  memory: Uint8Array = new Uint8Array(connectionTableBytes(capacity)),
 ): FlowTable {
   const table = new FlowTable({ memory, capacity, hashKey: HASH_KEY });
   table.now = toTicks(START_MS);
@@ -138,7 +126,8 @@ function insert(
 ): number {
   const evicted = table.evictions;
   const slot = table.insert(keyOf(number), action, keep);
-  if (keep !== NO_SLOT && !table.isUsed(keep)) throw new Error('The half that was to stay is gone');
+  if (keep !== NO_CONNECTION && !table.isUsed(keep))
+    throw new Error('The half that was to stay is gone');
   const gone = missing(table, model);
   const shortest = Math.min(...[...model.flows.values()].map((flow) => model.remainingMs(flow)));
   for (const flow of gone) {
@@ -177,7 +166,7 @@ function run(table: FlowTable, model: Model, command: Command): void {
       if (one === other || model.find(one) || model.find(other)) return;
       table.find(keyOf(one));
       table.find(keyOf(other));
-      const reverse = insert(table, model, one, NO_SLOT, ACTION_REVERSE);
+      const reverse = insert(table, model, one, NO_CONNECTION, ACTION_REVERSE);
       const forward = insert(table, model, other, reverse, ACTION_FORWARD);
       table.entries.link(forward, reverse);
       table.entries.setStatus(forward, command.state);
@@ -188,7 +177,7 @@ function run(table: FlowTable, model: Model, command: Command): void {
     case 'return': {
       if (model.find(command.key)) return;
       table.find(keyOf(command.key));
-      const slot = insert(table, model, command.key, NO_SLOT, ACTION_RETURN);
+      const slot = insert(table, model, command.key, NO_CONNECTION, ACTION_RETURN);
       table.entries.setStatus(slot, command.state);
       model.flows.set(command.key, {
         keys: [command.key],
@@ -200,7 +189,8 @@ function run(table: FlowTable, model: Model, command: Command): void {
     case 'touch': {
       const slot = table.find(keyOf(command.key));
       const flow = model.find(command.key);
-      if ((slot === NO_SLOT) !== (flow === undefined)) throw new Error(`find(${command.key})`);
+      if ((slot === NO_CONNECTION) !== (flow === undefined))
+        throw new Error(`find(${command.key})`);
       if (flow === undefined) return;
       table.touch(slot);
       flow.lastSeenMs = model.nowMs;
@@ -232,7 +222,8 @@ function checkSame(table: FlowTable, model: Model): void {
   for (let number = 0; number < KEYS; number++) {
     const slot = table.find(keyOf(number));
     const flow = model.find(number);
-    if ((slot === NO_SLOT) !== (flow === undefined)) throw new Error(`Flow ${number} differs`);
+    if ((slot === NO_CONNECTION) !== (flow === undefined))
+      throw new Error(`Flow ${number} differs`);
     if (flow === undefined) continue;
     if (table.entries.status(slot) !== flow.state) throw new Error(`State of ${number} differs`);
     if (table.idleTicks(slot) * TICK_MS !== model.nowMs - flow.lastSeenMs)
@@ -256,7 +247,7 @@ function protocolOf(number: number): number {
  * them.
  */
 function makeReleasingTable(capacity: number): FlowTable {
-  const memory = new Uint8Array(flowTableBytes(capacity));
+  const memory = new Uint8Array(connectionTableBytes(capacity));
   const release = (offset: number, bytes: number): void => {
     memory.fill(0xee, offset, offset + bytes);
   };
@@ -299,10 +290,10 @@ for (const [name, quietS, isThere] of [
   test(`a flow in state ${name} ${isThere ? 'survives' : 'does not survive'} ${quietS} idle seconds`, (t) => {
     for (const how of ['find', 'sweep']) {
       const table = makeTable(64);
-      const slot = table.insert(keyOf(1), ACTION_RETURN, NO_SLOT);
+      const slot = table.insert(keyOf(1), ACTION_RETURN, NO_CONNECTION);
       table.entries.setStatus(slot, FLOW_STATE_NAMES.indexOf(name));
       table.now += toTicks(quietS * 1000);
-      if (how === 'find') t.equal(table.find(keyOf(1)) !== NO_SLOT, isThere);
+      if (how === 'find') t.equal(table.find(keyOf(1)) !== NO_CONNECTION, isThere);
       else t.equal(table.sweep(64), isThere ? 0 : 1);
       t.equal(table.isUsed(slot), isThere);
     }
@@ -315,7 +306,7 @@ test('nextUsed() finds every used flow table slot, and no free slot', (t) => {
   fc.assert(
     fc.property(fc.uniqueArray(fc.nat(40)), (numbers) => {
       for (let slot = 0; slot < 64; slot++) if (table.isUsed(slot)) table.remove(slot);
-      for (const number of numbers) table.insert(keyOf(number), ACTION_RETURN, NO_SLOT);
+      for (const number of numbers) table.insert(keyOf(number), ACTION_RETURN, NO_CONNECTION);
       const found: number[] = [];
       for (let slot = table.nextUsed(0); slot < 64; slot = table.nextUsed(slot + 1)) {
         found.push(slot);
@@ -329,21 +320,21 @@ test('nextUsed() finds every used flow table slot, and no free slot', (t) => {
 
 test('a flood of half-open flows does not evict an idle established one', (t) => {
   const table = makeTable(64);
-  const established = table.insert(keyOf(0), ACTION_RETURN, NO_SLOT);
+  const established = table.insert(keyOf(0), ACTION_RETURN, NO_CONNECTION);
   table.entries.setStatus(established, FLOW_ESTABLISHED);
   table.now += toTicks(4 * 86_400_000);
   for (let number = 1; number < 5000; number++) {
-    const slot = table.insert(keyOf(number), ACTION_RETURN, NO_SLOT);
+    const slot = table.insert(keyOf(number), ACTION_RETURN, NO_CONNECTION);
     table.entries.setStatus(slot, FLOW_SYN_SENT);
   }
-  t.not(table.find(keyOf(0)), NO_SLOT);
+  t.not(table.find(keyOf(0)), NO_CONNECTION);
   t.equal(table.evictions, 5000 - 64);
   t.end();
 });
 
 test('flows still expire after the wall clock is set back', (t) => {
   const table = makeTable(64);
-  const slot = table.insert(keyOf(0), ACTION_RETURN, NO_SLOT);
+  const slot = table.insert(keyOf(0), ACTION_RETURN, NO_CONNECTION);
   table.entries.setStatus(slot, FLOW_DATAGRAM);
   table.now -= toTicks(200 * 86_400_000);
   t.equal(table.sweep(64), 0);
@@ -409,13 +400,13 @@ function tagAt(slot: number): number {
  * Returns the memory that a stopped agent leaves: a table with one paired flow and one return flow.
  */
 function leftBehind(): { memory: Uint8Array; slots: number[] } {
-  const memory = new Uint8Array(flowTableBytes(64));
+  const memory = new Uint8Array(connectionTableBytes(64));
   const table = makeTable(64, memory);
-  const reverse = table.insert(keyOf(0), ACTION_REVERSE, NO_SLOT);
+  const reverse = table.insert(keyOf(0), ACTION_REVERSE, NO_CONNECTION);
   const forward = table.insert(keyOf(2), ACTION_FORWARD, reverse);
   table.entries.link(forward, reverse);
   table.entries.setStatus(forward, FLOW_ESTABLISHED);
-  const back = table.insert(keyOf(3), ACTION_RETURN, NO_SLOT);
+  const back = table.insert(keyOf(3), ACTION_RETURN, NO_CONNECTION);
   table.entries.setStatus(back, FLOW_DATAGRAM);
   const packet = new Packet();
   packet.protocol = PROTO_TCP;
@@ -511,7 +502,7 @@ test('reopening a flow table drops both directions of a flow if one entry is cor
 
 test('traffic in one direction keeps both directions of a flow from expiring', (t) => {
   const table = makeTable(64);
-  const reverse = table.insert(keyOf(1), ACTION_REVERSE, NO_SLOT);
+  const reverse = table.insert(keyOf(1), ACTION_REVERSE, NO_CONNECTION);
   const forward = table.insert(keyOf(3), ACTION_FORWARD, reverse);
   table.entries.link(forward, reverse);
   table.entries.setStatus(forward, FLOW_DATAGRAM);
@@ -522,7 +513,7 @@ test('traffic in one direction keeps both directions of a flow from expiring', (
     table.now += toTicks(170_000);
     table.touch(seen);
     table.now += toTicks(170_000);
-    t.not(table.find(keyOf(quiet)), NO_SLOT);
+    t.not(table.find(keyOf(quiet)), NO_CONNECTION);
     table.touch(seen);
   }
   t.end();
@@ -541,7 +532,11 @@ for (const [what, options, message] of [
   ['a short hash key', { hashKey: new Uint8Array(7) }, /hash key of 7 bytes: expected 8/],
 ] as const) {
   test(`a flow table refuses ${what}`, (t) => {
-    const good = { memory: new Uint8Array(flowTableBytes(64)), capacity: 64, hashKey: HASH_KEY };
+    const good = {
+      memory: new Uint8Array(connectionTableBytes(64)),
+      capacity: 64,
+      hashKey: HASH_KEY,
+    };
     t.throws(() => new FlowTable({ ...good, ...options }), { message });
     t.end();
   });

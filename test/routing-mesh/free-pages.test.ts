@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { FreePages } from '../../src/routing-mesh/free-pages.ts';
+import { FreePages } from '../../src/connections/free-pages.ts';
 
 const PAGE = 4096;
 const ENTRY = 128;

@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import { connectionTableBytes, type Sharing } from '../../src/connections/connection-table.ts';
 import { parseIpv4 } from '../../src/core/net/address.ts';
 import { formatIpPort, parseIp } from '../../src/core/net/ip.ts';
 import {
@@ -9,7 +10,6 @@ import {
   parseFrame,
   TCP_SYN,
 } from '../../src/core/net/packet.ts';
-import { type FlowSharing, flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import {
   TCP_RESET_FRAME_BYTES_MAX,
@@ -18,6 +18,7 @@ import {
 } from '../../src/routing-mesh/replies.ts';
 import { Verdict, VtepOrigin } from '../../src/routing-mesh/verdict.ts';
 import { bytesPerCall, NOISE_BYTES } from '../support/allocation.ts';
+import { sweep } from './meshes.ts';
 import { frame, type PacketSpec, parsed } from './packets.ts';
 
 const NET = 4096;
@@ -32,8 +33,8 @@ const SERVICES = [
   [0, 'fdff:ffff::ff:9', 'fdff:ffff::1:1', 'fdff:ffff::1:1'],
 ] as const;
 
-function makeMesh(capacity = 4096, sharing: FlowSharing = 'alone'): Mesh {
-  const memory = new Uint8Array(flowTableBytes(capacity));
+function makeMesh(capacity = 4096, sharing: Sharing = 'alone'): Mesh {
+  const memory = new Uint8Array(connectionTableBytes(capacity));
   const mesh = new Mesh({ memory, capacity, hashKey: HASH_KEY, sharing });
   for (const [scope, vip, gateway, network] of SERVICES) {
     const backends = [11, 12, 13].map((last) => ({
@@ -253,7 +254,7 @@ test('the routing mesh stays within its buffers for 100,000 mutated packets', (t
     if (!guard.every((byte, at) => arena[length + at] === byte))
       t.fail(`Packet ${number} wrote behind its end`);
     if (number % 5000 === 0) {
-      mesh.sweep(64, nowMs);
+      sweep(mesh, nowMs);
       for (const { ingressVip, vip, backend } of FAMILIES) {
         const backends = number % 10_000 === 0 ? [] : mesh.backends(NET, parseIp(vip));
         const gateway = parseIp(backend);

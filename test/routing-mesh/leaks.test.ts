@@ -1,5 +1,7 @@
 // Leak tests: half an hour of flows in virtual time must leave no expired entries behind.
+
 import { test } from 'tap';
+import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import { parseIp } from '../../src/core/net/ip.ts';
 import {
   Packet,
@@ -12,9 +14,9 @@ import {
   TCP_RST,
   TCP_SYN,
 } from '../../src/core/net/packet.ts';
-import { flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import { Verdict } from '../../src/routing-mesh/verdict.ts';
+import { flowsOf, sweep } from './meshes.ts';
 import { frame, type PacketSpec } from './packets.ts';
 
 const SCOPE = 4096;
@@ -33,7 +35,7 @@ const VIP6 = 'fd01::100';
 /** Test fixture: a mesh with one IPv4 and one IPv6 service, and their clients. */
 class Clients {
   readonly mesh = new Mesh({
-    memory: new Uint8Array(flowTableBytes(CAPACITY)),
+    memory: new Uint8Array(connectionTableBytes(CAPACITY)),
     capacity: CAPACITY,
     hashKey: Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8),
   });
@@ -59,8 +61,8 @@ class Clients {
 
   /** Number of table entries, followed by the TCP, UDP and ICMP flow counts. */
   get size(): readonly [entries: number, ...flows: number[]] {
-    const counted = [PROTO_TCP, PROTO_UDP, PROTO_ICMP].map((one) => this.mesh.activeFlows(one));
-    return [[...this.mesh.flows(this.nowMs)].length, ...counted];
+    const counted = [PROTO_TCP, PROTO_UDP, PROTO_ICMP].map((one) => this.mesh.table.mappings(one));
+    return [flowsOf(this.mesh, this.nowMs).length, ...counted];
   }
 
   /** Passes a packet to the mesh and returns the verdict kind or drop reason. */
@@ -83,7 +85,7 @@ class Clients {
   /** Advances time by one second and sweeps the table, as the packet loop does. */
   tick(): void {
     this.nowMs += SECOND_MS;
-    this.mesh.sweep(CAPACITY, this.nowMs);
+    sweep(this.mesh, this.nowMs);
   }
 }
 
@@ -117,7 +119,7 @@ test('the flow table’s size stays constant under a steady rate of short flows'
     clients.tick();
     if (second % 300 === 0) sizes.push(clients.size[0]);
   }
-  t.equal(clients.mesh.evictions, 0, 'no flow was evicted');
+  t.equal(clients.mesh.tracker.log.evictions, 0, 'no flow was evicted');
   const [first = 0] = sizes;
   t.ok(first > 1_000, `${first} entries after five minutes`);
   t.same(new Set(sizes), new Set([first]), 'the size stays constant');

@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { Address6 } from 'ip-address';
 import { type Test, test } from 'tap';
+import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import {
   formatIp,
@@ -21,10 +22,10 @@ import {
   TCP_RST,
   TCP_SYN,
 } from '../../src/core/net/packet.ts';
-import { flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import type { MeshBackend, MeshService } from '../../src/routing-mesh/service-table.ts';
 import { HOST_SCOPE, Verdict, VtepOrigin } from '../../src/routing-mesh/verdict.ts';
+import { flowsOf, sweep } from './meshes.ts';
 import {
   endpoint,
   endpointText,
@@ -133,9 +134,14 @@ class Node {
 
   constructor(family: Family, services: readonly MeshService[], memory?: Uint8Array) {
     this.#family = family;
-    this.memory = memory ?? new Uint8Array(flowTableBytes(CAPACITY));
+    this.memory = memory ?? new Uint8Array(connectionTableBytes(CAPACITY));
     this.mesh = new Mesh({ memory: this.memory, capacity: CAPACITY, hashKey: HASH_KEY });
     for (const spec of services) this.mesh.setService(spec);
+  }
+
+  wait(ms: number): void {
+    this.nowMs += ms;
+    sweep(this.mesh, this.nowMs);
   }
 
   /**
@@ -147,7 +153,7 @@ class Node {
    */
   send(line: string, change: Partial<PacketSpec> = {}): string {
     const family = this.#family;
-    const { icmpType = 8 } = change;
+    const { icmpType = line.includes(' reply ') ? 0 : 8 } = change;
     const type = family === 4 ? icmpType : ICMPV6_TYPES[icmpType];
     const spec = { ...read(inFamily(family, line)), ...change };
     const view = frame({ ...spec, ...(type === undefined ? {} : { icmpType: type }) });
@@ -185,12 +191,11 @@ class Node {
   }
 
   /**
-   * Summarizes the flow table by kind and state, such as `1 forward established, 1 reverse
-   * established`.
+   * Summarizes the flow table by kind and state, such as `1 forward established`.
    */
   flows(): string {
     const counts = new Map<string, number>();
-    for (const { kind, state, gone } of this.mesh.flows(this.nowMs)) {
+    for (const { kind, state, gone } of flowsOf(this.mesh, this.nowMs)) {
       const name = `${kind} ${state}${gone ? ' gone' : ''}`;
       counts.set(name, (counts.get(name) ?? 0) + 1);
     }
@@ -250,7 +255,7 @@ const SCENARIOS: Record<string, Scenario> = {
       ['4096 tcp SA 10.0.1.11:80 > 10.0.1.5:5000', '4096 10.0.1.254:80 > 10.0.1.5:5000'],
       ['4096 tcp A 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
     ],
-    flows: '1 forward established, 1 reverse established',
+    flows: '1 forward established',
   },
   'the reply may come from another node': {
     services: ONE,
@@ -261,7 +266,7 @@ const SCENARIOS: Record<string, Scenario> = {
         '4096 10.0.1.254:53 > 10.0.1.5:5000',
       ],
     ],
-    flows: '1 forward datagram, 1 reverse datagram',
+    flows: '1 forward datagram',
   },
   'packets that match no VIP or flow pass unchanged': {
     services: ONE,
@@ -282,7 +287,7 @@ const SCENARIOS: Record<string, Scenario> = {
       ['4096 tcp SA 10.0.1.11:80 > 10.0.1.1:5000', '4096 10.0.1.254:80 > 10.0.1.11:5000'],
       ['4096 tcp A 10.0.1.11:5000 > 10.0.1.254:80', '4096 10.0.1.1:5000 > 10.0.1.11:80'],
     ],
-    flows: '1 forward established, 1 reverse established',
+    flows: '1 forward established',
   },
   'a published port preserves the client address and replies through the host interface': {
     services: ({ service, ingress }) => [service(ingress)],
@@ -295,7 +300,7 @@ const SCENARIOS: Record<string, Scenario> = {
       ],
       ['host tcp A 192.0.2.7:5000 > 10.255.0.9:80', '4096 192.0.2.7:5000 > 10.0.1.11:80'],
     ],
-    flows: '1 forward established, 1 reverse established',
+    flows: '1 forward established',
   },
   'the reply to a routed packet returns to the node that routed it': {
     steps: [
@@ -308,7 +313,7 @@ const SCENARIOS: Record<string, Scenario> = {
       // Never sent back to the underlay.
       ['4096 via 172.16.0.3 tcp A 10.0.1.11:80 > 192.0.2.7:5000', 'pass'],
       ['4096 routed 172.16.0.2:4789 icmp 192.0.2.7:77 > 10.0.1.11', 'pass'],
-      ['4096 icmp 10.0.1.11:77 > 192.0.2.7', 'viaVtep 4096 172.16.0.2:4789'],
+      ['4096 icmp reply 10.0.1.11:77 > 192.0.2.7', 'viaVtep 4096 172.16.0.2:4789'],
     ],
     flows: '1 return established, 1 return icmp',
   },
@@ -352,7 +357,7 @@ const SCENARIOS: Record<string, Scenario> = {
       ['host tcp A 192.0.2.7:5000 > 10.255.0.9:80', '4096 192.0.2.7:5000 > 10.0.1.11:80'],
       ['4096 tcp A 10.0.1.11:80 > 192.0.2.7:5000', 'host 10.255.0.9:80 > 192.0.2.7:5000'],
     ],
-    flows: '1 forward established, 1 reverse established',
+    flows: '1 forward established',
   },
   'a client that moves away from this node leaves a return flow': {
     services: ({ service, ingress }) => [service(ingress)],
@@ -373,7 +378,7 @@ const SCENARIOS: Record<string, Scenario> = {
       ['4096 tcp R 10.0.1.11:80 > 192.0.2.7:5000', 'host 10.255.0.9:80 > 192.0.2.7:5000'],
       ['4096 routed 172.16.0.2:4789 tcp S 192.0.2.7:5000 > 10.0.1.11:80', 'port-taken'],
     ],
-    flows: '1 forward closing, 1 reverse closing',
+    flows: '1 forward closing',
   },
   'a TCP packet in mid-stream is picked up': {
     services: ONE,
@@ -381,12 +386,12 @@ const SCENARIOS: Record<string, Scenario> = {
       ['4096 tcp A 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
       ['4096 tcp A 10.0.1.11:80 > 10.0.1.5:5000', '4096 10.0.1.254:80 > 10.0.1.5:5000'],
     ],
-    flows: '1 forward established, 1 reverse established',
+    flows: '1 forward established',
   },
   'a reset without a flow is forwarded and creates a closing flow': {
     services: ONE,
     steps: [['4096 tcp R 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80']],
-    flows: '1 forward closing, 1 reverse closing',
+    flows: '1 forward closing',
   },
   'a service without eligible backends resets TCP and drops UDP': {
     services: ({ service, backend, ip }) => [
@@ -411,7 +416,7 @@ const SCENARIOS: Record<string, Scenario> = {
       ['4096 tcp F 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
       ['4096 tcp S 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
     ],
-    flows: '1 forward syn-sent, 1 reverse syn-sent',
+    flows: '1 forward syn-sent',
   },
   'a SYN on a live connection keeps its backend': {
     services: ONE,
@@ -421,7 +426,7 @@ const SCENARIOS: Record<string, Scenario> = {
       [119_990],
       ['4096 tcp S 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
     ],
-    flows: '1 forward established, 1 reverse established',
+    flows: '1 forward established',
   },
   'a SYN after two idle minutes starts a new flow': {
     services: ONE,
@@ -430,7 +435,7 @@ const SCENARIOS: Record<string, Scenario> = {
       [120_000],
       ['4096 tcp S 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
     ],
-    flows: '1 forward syn-sent, 1 reverse syn-sent',
+    flows: '1 forward syn-sent',
   },
   'replies alone keep a flow alive': {
     services: ONE,
@@ -455,7 +460,7 @@ const SCENARIOS: Record<string, Scenario> = {
       [4 * 86_400_000],
       ['4096 tcp A 10.0.1.11:80 > 10.0.1.5:5000', '4096 10.0.1.254:80 > 10.0.1.5:5000'],
     ],
-    flows: '1 forward established, 1 reverse established',
+    flows: '1 forward established',
   },
   'a handshake that the client never completes expires after a minute': {
     services: ONE,
@@ -481,7 +486,7 @@ for (const [name, { services, steps, flows }] of Object.entries(SCENARIOS)) {
   eachFamily(name, (t, parts) => {
     const node = parts.make(services?.(parts) ?? []);
     for (const [what, outcome] of steps) {
-      if (typeof what === 'number') node.nowMs += what;
+      if (typeof what === 'number') node.wait(what);
       else t.equal(node.send(what), outcome, what);
     }
     t.equal(node.flows(), flows);
@@ -508,7 +513,7 @@ eachFamily(
     const counts = node.mesh.backendStatus(NET, three.vip).map(({ newFlows }) => newFlows);
     t.ok(Math.min(...counts) > 75, `${counts}`);
     t.equal(counts[0]! + counts[1]! + counts[2]!, 300);
-    t.equal(node.mesh.activeFlows(PROTO_TCP), 300);
+    t.equal(node.mesh.table.mappings(PROTO_TCP), 300);
     node.mesh.setService({ ...three, backends: [backend(12), backend(13), backend(14)] });
     t.same(
       node.mesh.backendStatus(NET, three.vip).map(({ id, newFlows }) => [id, newFlows]),
@@ -559,7 +564,7 @@ eachFamily(
         'a retransmitted SYN keeps a backend that has replied',
       );
     }
-    t.equal(node.flows(), '50 forward syn-sent, 50 reverse syn-sent');
+    t.equal(node.flows(), '50 forward syn-sent');
     t.end();
   },
 );
@@ -725,7 +730,7 @@ eachFamily(
     t.equal(node.send(`4096 tcp A 10.0.1.5:8000 > ${VIP}:80`), 'reset backend-gone');
     t.equal(node.send(`4096 tcp A 10.0.1.5:8000 > ${VIP}:80`), 'pass');
     t.equal(node.send(`4096 udp 10.0.1.5:8000 > ${VIP}:53`), 'drop backend-gone');
-    t.equal(node.flows(), '1 forward syn-sent, 1 reverse syn-sent');
+    t.equal(node.flows(), '1 forward syn-sent');
     t.end();
   },
 );
@@ -799,10 +804,7 @@ eachFamily(
     node.send(`4096 udp 10.0.1.5:5000 > ${VIP}:53`);
     node.send(`4097 udp 10.0.1.5:5000 > ${VIP}:53`);
     node.mesh.removeService(4097, twin.vip);
-    t.equal(
-      node.flows(),
-      '1 forward datagram, 1 forward datagram gone, 1 reverse datagram, 1 reverse datagram gone',
-    );
+    t.equal(node.flows(), '1 forward datagram, 1 forward datagram gone');
     t.equal(node.send(`4096 udp 10.0.1.5:5000 > ${VIP}:53`), '4096 10.0.1.5:5000 > 10.0.1.11:53');
     t.end();
   },
@@ -979,16 +981,16 @@ eachFamily(
     }
     const after = make([], before.memory);
     after.nowMs = before.nowMs + 3_600_000;
-    t.equal(after.mesh.attached, true);
-    t.equal(before.mesh.attached, false);
-    t.equal(after.mesh.activeFlows(PROTO_TCP), 40);
+    t.equal(after.mesh.table.attached, true);
+    t.equal(before.mesh.table.attached, false);
+    t.equal(after.mesh.table.mappings(PROTO_TCP), 40);
     for (const withService of [false, true]) {
       if (withService) after.mesh.setService(three);
       for (const [index, port] of ports.entries()) {
         t.equal(after.send(`4096 tcp A 10.0.1.5:${port} > ${VIP}:80`), picked[index]);
       }
     }
-    t.equal(after.flows(), '40 forward established, 40 reverse established');
+    t.equal(after.flows(), '40 forward established');
     t.end();
   },
 );
@@ -998,13 +1000,10 @@ eachFamily('a full flow table evicts old flows and accepts new ones', (t, { make
   const picked = new Set<string>();
   for (let port = 10_000; port < 20_000; port++) picked.add(pickedBy(node.send(syn(port))));
   t.same([...picked], ['10.0.1.11']);
-  t.ok(node.mesh.evictions > 5000);
-  t.ok(node.mesh.activeFlows(PROTO_TCP) <= CAPACITY / 2);
-  node.nowMs += 61_000;
-  let removed = 0;
-  for (let round = 0; round < CAPACITY / 64; round++) removed += node.mesh.sweep(64, node.nowMs);
-  t.ok(removed > 2000);
-  t.equal(node.mesh.activeFlows(PROTO_TCP), 0);
+  t.ok(node.mesh.tracker.log.evictions > 5000);
+  t.equal(node.mesh.table.mappings(PROTO_TCP), CAPACITY - 1);
+  node.wait(61_000);
+  t.equal(node.mesh.table.mappings(PROTO_TCP), 0);
   t.equal(node.flows(), '');
   t.end();
 });
@@ -1045,7 +1044,9 @@ test('IPv4 and IPv6 flows coexist, and replies may return through a VTEP of the 
     t.equal(formatIp(node.verdict.vtep.toIp()), vtep);
   }
   t.equal(node.flows(), '2 return established');
-  const vteps = [...node.mesh.flows(START_MS)].map(({ vtep }) => formatIp(vtep)).sort();
+  const vteps = flowsOf(node.mesh, START_MS)
+    .map(({ vtep }) => formatIp(vtep))
+    .sort();
   t.same(vteps, ['172.16.0.2', 'fd00:5::2']);
   t.end();
 });

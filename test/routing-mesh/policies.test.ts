@@ -2,6 +2,9 @@
 // randomness in the shares, so every run measures the same shares.
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
+import { connectionTableBytes } from '../../src/connections/connection-table.ts';
+import { FlowKey, packOwner, packPorts } from '../../src/connections/flow-key.ts';
+import { toTicks } from '../../src/connections/ticks.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { formatIp, formatIpPort, type Ip, parseIp } from '../../src/core/net/ip.ts';
 import {
@@ -14,18 +17,15 @@ import {
 } from '../../src/core/net/packet.ts';
 import { Balancer } from '../../src/routing-mesh/balancer.ts';
 import { ClientTable, clientTableBytes } from '../../src/routing-mesh/client-table.ts';
-import { ACTION_FORWARD, Flow } from '../../src/routing-mesh/flow-entry.ts';
-import { FlowKey, packOwner, packPorts } from '../../src/routing-mesh/flow-key.ts';
-import { FlowTable, flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
+import { ACTION_FORWARD, Flow } from '../../src/routing-mesh/flow.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
-import { isOpenStatus, OPEN_FLOWS_BYTES, OpenFlows } from '../../src/routing-mesh/open-flows.ts';
+import { OPEN_FLOWS_BYTES, OpenFlows } from '../../src/routing-mesh/open-flows.ts';
 import {
   type MeshBackend,
   type MeshBalancing,
   type MeshService,
   Service,
 } from '../../src/routing-mesh/service-table.ts';
-import { toTicks } from '../../src/routing-mesh/ticks.ts';
 import { Verdict } from '../../src/routing-mesh/verdict.ts';
 import { bytesPerCall, NOISE_BYTES } from '../support/allocation.ts';
 import { frame, parsed } from './packets.ts';
@@ -82,7 +82,11 @@ class Node {
     { family = 4 as 4 | 6, clients = new Uint8Array(clientTableBytes(16_384)) } = {},
   ) {
     this.flows = new FlowTable({
-      ...{ memory: new Uint8Array(flowTableBytes(16_384)), capacity: 16_384, hashKey: HASH_KEY },
+      ...{
+        memory: new Uint8Array(connectionTableBytes(16_384)),
+        capacity: 16_384,
+        hashKey: HASH_KEY,
+      },
       openFlows: new OpenFlows(new ArrayBuffer(OPEN_FLOWS_BYTES)),
       clients: new ClientTable(clients, HASH_KEY),
     });
@@ -360,7 +364,7 @@ test('a full client table forgets the client that has been idle longest', (t) =>
 
 /** Two packet threads with a small shared flow table. */
 class Threads {
-  readonly #memory = new Uint8Array(new SharedArrayBuffer(flowTableBytes(16)));
+  readonly #memory = new Uint8Array(new SharedArrayBuffer(connectionTableBytes(16)));
   readonly #family: 4 | 6;
   #meshes: Mesh[] = [];
   #counts = new OpenFlows(new ArrayBuffer(OPEN_FLOWS_BYTES));

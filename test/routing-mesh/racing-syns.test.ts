@@ -1,7 +1,7 @@
 import { test } from 'tap';
+import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import { parseIp } from '../../src/core/net/ip.ts';
 import { TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
-import { FlowTable, flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { FRAGMENT_TABLE_BYTES, FragmentTable } from '../../src/routing-mesh/fragment-table.ts';
 import { PacketPath } from '../../src/routing-mesh/packet-path.ts';
 import { ServiceTable } from '../../src/routing-mesh/service-table.ts';
@@ -30,7 +30,7 @@ class RacedTable extends FlowTable {
 /** Returns a table, and two threads that each pass a segment and return its new destination. */
 function rig() {
   const hashKey = new Uint8Array(8);
-  const memory = new Uint8Array(flowTableBytes(CAPACITY));
+  const memory = new Uint8Array(connectionTableBytes(CAPACITY));
   const flows = new RacedTable({ memory, capacity: CAPACITY, hashKey });
   const fragments = new FragmentTable({ memory: new Uint8Array(FRAGMENT_TABLE_BYTES), hashKey });
   const services = new ServiceTable();

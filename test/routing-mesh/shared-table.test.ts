@@ -1,12 +1,11 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { type Test, test } from 'tap';
+import { connectionTableBytes } from '../../src/connections/connection-table.ts';
+import { FlowKey } from '../../src/connections/flow-key.ts';
+import { FlowLock } from '../../src/connections/flow-lock.ts';
 import { PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
-import { Flow } from '../../src/routing-mesh/flow-entry.ts';
-import { FlowKey } from '../../src/routing-mesh/flow-key.ts';
-import { listFlows } from '../../src/routing-mesh/flow-listing.ts';
-import { FlowLock } from '../../src/routing-mesh/flow-lock.ts';
-import { FlowTable, flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
+import { Flow } from '../../src/routing-mesh/flow.ts';
 import type { HammerResult, HammerTask } from './shared-table.ts';
 
 const HASH_KEY = new Uint8Array(8);
@@ -24,7 +23,7 @@ async function fight(
   how: Omit<HammerTask, 'memory' | 'sharing' | 'seed'>,
 ): Promise<readonly HammerResult[]> {
   const { capacity } = how;
-  const memory = new SharedArrayBuffer(flowTableBytes(capacity));
+  const memory = new SharedArrayBuffer(connectionTableBytes(capacity));
   const options = { memory: new Uint8Array(memory), capacity, hashKey: HASH_KEY };
   const first = new FlowTable({ ...options, sharing: 'first' });
   const task = { ...how, memory, sharing: 'further' } as const;
@@ -62,7 +61,11 @@ test('each thread finds its own flows while other threads add and remove flows',
 });
 
 test('a second thread cannot use a shared flow table before the first thread has initialized it', (t) => {
-  const options = { memory: new Uint8Array(flowTableBytes(64)), capacity: 64, hashKey: HASH_KEY };
+  const options = {
+    memory: new Uint8Array(connectionTableBytes(64)),
+    capacity: 64,
+    hashKey: HASH_KEY,
+  };
   t.throws(() => new FlowTable({ ...options, sharing: 'further' }), /Cannot join a flow table/);
   new FlowTable({ ...options, sharing: 'first' });
   t.equal(new FlowTable({ ...options, sharing: 'further' }).attached, true);
@@ -70,7 +73,11 @@ test('a second thread cannot use a shared flow table before the first thread has
 });
 
 test('reopening a flow table resets the locks that a killed process left', (t) => {
-  const options = { memory: new Uint8Array(flowTableBytes(64)), capacity: 64, hashKey: HASH_KEY };
+  const options = {
+    memory: new Uint8Array(connectionTableBytes(64)),
+    capacity: 64,
+    hashKey: HASH_KEY,
+  };
   const killed = new FlowTable({ ...options, sharing: 'first' });
   killed.lock();
   for (let slot = 0; slot < 64; slot++) killed.change(slot);

@@ -1,22 +1,16 @@
+import { NO_CONNECTION, type Sharing } from '../../src/connections/connection-table.ts';
+import { FlowKey, packOwner, packPorts } from '../../src/connections/flow-key.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { ipFromWords } from '../../src/core/net/ip.ts';
 import { PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
-import {
-  ACTION_FORWARD,
-  ACTION_REVERSE,
-  Flow,
-  NO_SLOT,
-} from '../../src/routing-mesh/flow-entry.ts';
-import { FlowKey, packOwner, packPorts } from '../../src/routing-mesh/flow-key.ts';
-import { type FlowSharing, FlowTable } from '../../src/routing-mesh/flow-table.ts';
+import { ACTION_FORWARD, ACTION_REVERSE, Flow } from '../../src/routing-mesh/flow.ts';
 import { Rewrite } from '../../src/routing-mesh/nat.ts';
-import { FLOW_DATAGRAM } from '../../src/routing-mesh/tcp-tracking.ts';
 
 /** Parameters of one stress test thread. */
 export interface HammerTask {
   readonly memory: SharedArrayBuffer;
   readonly capacity: number;
-  readonly sharing: FlowSharing;
+  readonly sharing: Sharing;
   /** Random seed, different for each thread. */
   readonly seed: number;
   readonly rounds: number;
@@ -81,9 +75,9 @@ function make(table: FlowTable, flow: number, rewrite: Rewrite): boolean {
   const { entries } = table;
   const forwardKey = keyOf(flow, ACTION_FORWARD);
   table.lock();
-  const isNew = table.find(forwardKey) === NO_SLOT;
+  const isNew = table.find(forwardKey) === NO_CONNECTION;
   if (isNew) {
-    const reverse = table.insert(keyOf(flow, ACTION_REVERSE), ACTION_REVERSE, NO_SLOT);
+    const reverse = table.insert(keyOf(flow, ACTION_REVERSE), ACTION_REVERSE, NO_CONNECTION);
     const forward = table.insert(forwardKey, ACTION_FORWARD, reverse);
     entries.link(forward, reverse);
     entries.setStatus(forward, FLOW_DATAGRAM);
@@ -99,7 +93,7 @@ function make(table: FlowTable, flow: number, rewrite: Rewrite): boolean {
 function remove(table: FlowTable, key: FlowKey): void {
   table.lock();
   const slot = table.find(key);
-  if (slot !== NO_SLOT) table.remove(slot);
+  if (slot !== NO_CONNECTION) table.remove(slot);
   table.unlock();
 }
 

@@ -46,7 +46,7 @@ const OUTCOME_FLAGS: Readonly<Record<OutcomeTerm, string>> = {
   trial: 'Show flows that a rule on trial would refuse',
 };
 
-/** Flags that select the records of the cluster instead of this node's flow table. */
+/** Flags that select the records of the cluster instead of this node's connections. */
 export type RecordFlags = { readonly [Term in FlagTerm]?: readonly string[] } & {
   readonly [Name in OutcomeTerm | 'history' | 'follow']?: boolean;
 } & { readonly since?: string };

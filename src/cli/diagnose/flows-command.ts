@@ -18,7 +18,7 @@ const LIMIT_DEFAULT = 1_000;
 const PAGE_MAX = 1_000;
 
 const HELP = `
-Without an option of the second group, lists the flow table of this node: its
+Without an option of the second group, lists the connections of this node: its
 open load-balanced and fast path flows. With such an option, merges the flow
 records of all nodes: accepted and refused flows, open or ended. --limit then
 selects the newest records: by default 100, 5000 with --since, and otherwise

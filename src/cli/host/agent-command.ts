@@ -87,12 +87,15 @@ const NETWORK_FLAGS = [
   ).default('auto'),
   new SuggestingOption(
     '--fast-path <auto|off>',
-    'Forward established flows in the kernel; "off" sends every packet through the agent',
+    'Forward known flows in the kernel; "off" sends every packet through the agent',
     ['auto', 'off'],
   ).default('auto'),
   flag(
     '--fast-path-port <port>',
     "UDP port for VXLAN traffic of the fast path (default: the cluster's data path port plus one)",
+  ),
+  flag('--max-connections <n>', 'Size of the connection table and of the fast path').default(
+    '262144',
   ),
   flag('--recorder <size|off>', 'Memory for the packet headers of the last minute').default('4MiB'),
   flag(

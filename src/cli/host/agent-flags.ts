@@ -118,6 +118,13 @@ const agentFlags = z.object({
   udpSegmentation: z.enum(['auto', 'off'], { error: 'auto or off' }),
   fastPath: z.enum(['auto', 'off'], { error: 'auto or off' }),
   fastPathPort: portNumber.optional(),
+  maxConnections: z
+    .string()
+    .transform((text) => (/^\d+$/.test(text) ? Number(text) : Number.NaN))
+    .refine((count) => count >= 2 ** 10 && count <= 2 ** 22, {
+      error: 'a number from 1024 to 4194304',
+    })
+    .transform((count) => Math.ceil(count / 64) * 64),
   recorder: z
     .string()
     .transform((text) => (text === 'off' ? 0 : parseSizeBytes(text) || Number.NaN))
@@ -239,6 +246,7 @@ export function toAgentOptions(
     udpSegmentation: data.udpSegmentation === 'auto',
     fastPath: data.fastPath,
     recorderBytes: data.recorder,
+    maxConnections: data.maxConnections,
     ...(data.fastPathPort === undefined ? {} : { fastPathPort: data.fastPathPort }),
     ...(data.metricsAddr === undefined ? {} : { metricsAddress: data.metricsAddr }),
     ...(data.dashboardAddr === undefined ? {} : { dashboardAddress: data.dashboardAddr }),

@@ -161,6 +161,11 @@ export class CaptureHooks {
     }
   }
 
+  /** See {@link PacketRecorder.admitsConnection}. */
+  admitsConnection(): boolean {
+    return this.#recorder?.admitsConnection() === true;
+  }
+
   /**
    * Tells the recorder that the frame was dropped after the switch's decision.
    *

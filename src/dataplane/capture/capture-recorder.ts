@@ -1,3 +1,4 @@
+import { TICK_MS } from '../../connections/ticks.ts';
 import {
   ETHERNET_HEADER_BYTES,
   ETHERTYPE_ARP,
@@ -10,7 +11,7 @@ import {
 } from '../../core/net/packet.ts';
 import { LAYOUT } from '../../fast-path/bytecode.ts';
 import { FlowMeters } from '../../fast-path/flow-meters.ts';
-import { NOT_RECORDED, placeOf, RecordRings, TICK_MS } from '../../fast-path/record-rings.ts';
+import { NOT_RECORDED, placeOf, RecordRings } from '../../fast-path/record-rings.ts';
 import { addressOf, clockGettime, viewAt } from '../../io/linux/ffi.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { isNeighborDiscovery } from '../../vxlan/nd.ts';
@@ -133,6 +134,12 @@ export class PacketRecorder {
     }
     this.#store(action === 'drop' ? decision.drop + 1 : 0, rule);
     if (action === 'back') this.#storeAnswer(decision);
+  }
+
+  /** Checks whether the fast path may record the rest of the current SYN's handshake. */
+  admitsConnection(): boolean {
+    this.#meters.takeConnection();
+    return !this.#isSkipped;
   }
 
   /** Moves the current frame to the ring of the drops. A superframe counts once. */

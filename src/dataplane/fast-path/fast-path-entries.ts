@@ -1,34 +1,36 @@
-import { type ConnectionTracker, pingPorts } from '../../connections/connection-tracker.ts';
+import { ENTRY_PAIR, LAST_SEEN } from '../../connections/connection-entries.ts';
+import type { ConnectionLog, RecordEntries } from '../../connections/connection-log.ts';
 import {
-  ICMP_ECHO_REQUEST,
-  ICMPV6_ECHO_REQUEST,
-  PROTO_TCP,
-  PROTO_UDP,
-} from '../../core/net/packet.ts';
+  HAS_NAT,
+  IS_DOUBTED,
+  IS_TCP,
+  IS_TRYING,
+  isLive,
+  USED_FAST_PATH,
+} from '../../connections/connection-status.ts';
+import { type ConnectionTable, NO_CONNECTION } from '../../connections/connection-table.ts';
+import { ticksBetween, toTicks } from '../../connections/ticks.ts';
+import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../core/net/packet.ts';
+import { LAYOUT } from '../../fast-path/bytecode.ts';
+import { Entry, type EntrySide } from '../../fast-path/entry.ts';
 import {
-  Entry,
+  CHUNK_PAIRS,
   EntryCounts,
-  type EntrySide,
   type EntryTable,
-  TO_HOST,
+  NO_PAIR,
+  PROBE_ENTRY,
 } from '../../fast-path/entry-table.ts';
 import type { TableChanges } from '../../fast-path/table-changes.ts';
-import { NO_SLOT } from '../../routing-mesh/flow-entry.ts';
-import { FlowKey, protocolOf } from '../../routing-mesh/flow-key.ts';
-import type { Mesh } from '../../routing-mesh/mesh.ts';
-import { toTicks } from '../../routing-mesh/ticks.ts';
+import { saveAnswer } from '../../routing-mesh/client-segment.ts';
 import { VXLAN_HEADER_BYTES } from '../../vxlan/header.ts';
 import { type Counters, trafficIndex } from '../counters.ts';
-import { DNS_PORT } from '../host-networks.ts';
 import { peerCounterIndex } from '../peer-counters.ts';
 import type { Peers } from '../peers.ts';
 
-/** Timeout of an idle TCP entry. A later packet of the connection takes the userspace path. */
-const TCP_IDLE_TICKS: number = toTicks(300_000);
-/** Timeout of an idle entry of UDP or ping. */
-const DATAGRAM_IDLE_TICKS: number = toTicks(30_000);
-/** Minimum idle time of an entry that gives way to a new one. Busy flows would displace each other. */
-const REPLACEABLE_TICKS: number = toTicks(2_000);
+/** Time for which a closed connection keeps its entries, for its last segments. */
+const LINGER_TICKS: number = toTicks(1_000);
+/** Time for which the table keeps a chunk that it no longer needs. */
+const SURPLUS_TICKS: number = toTicks(10_000);
 
 const PACKETS = trafficIndex('fast-path-packets');
 const BYTES = trafficIndex('fast-path-bytes');
@@ -49,158 +51,250 @@ const OUTBOUND = sideCounters('out');
 
 export interface FastPathEntriesDeps {
   readonly table: EntryTable;
-  readonly mesh: Mesh;
+  readonly log: ConnectionLog;
   readonly peers: Peers;
   readonly counters: Counters;
-  /** Connection tracking, which gets the entries' traffic and can remove entries. */
-  readonly tracker: ConnectionTracker;
+  /** Asks the control thread to add or release chunks. */
+  readonly onResize: () => void;
 }
 
 /**
- * A packet thread's access to the entries of the fast path. Adds, expires and removes entries, and
- * passes their traffic on to the counters and the flow table.
- *
- * The flow table's lock also guards the entries. A flow and its entries therefore change in one
- * step for all packet threads.
+ * A packet thread's access to the entries of the fast path. Entries belong to a connection's record.
+ * Their notes pass the record's state machine as the packets themselves would, and their traffic
+ * joins its counts. The connection table's lock also guards the entries.
  */
-export class FastPathEntries {
+export class FastPathEntries implements RecordEntries {
   readonly #deps: FastPathEntriesDeps;
+  readonly #table: EntryTable;
+  readonly #log: ConnectionLog;
+  readonly #connections: ConnectionTable;
   readonly #entry = new Entry();
   readonly #counts = new EntryCounts();
-  readonly #connectionKey = new FlowKey();
-  readonly #replyKey = new FlowKey();
+  /** Number of chunks at which this thread has asked for another, since the last sweep. */
+  #askedAt = -1;
+  /** Time at which the table last needed all its chunks. */
+  #neededAt = 0;
 
   constructor(deps: FastPathEntriesDeps) {
     this.#deps = deps;
-    deps.tracker.fastPath = this;
+    this.#table = deps.table;
+    this.#log = deps.log;
+    this.#connections = deps.log.table;
+    deps.log.fastPath = this;
   }
 
-  /** Does what {@link removeFlow} does, and takes the flow table's lock for that. */
-  lockAndRemove(key: FlowKey): void {
-    this.#deps.mesh.lock();
-    this.removeFlow(key);
-    this.#deps.mesh.unlock();
-  }
-
-  /**
-   * Adds the entry for the packet that the mesh handled last. Does nothing if the packet's flow is
-   * not established, or has changed since.
-   *
-   * @param isTracked - False for a flow that has no connection, such as DNS to the gateway.
-   */
-  add(entry: Entry, isTracked: boolean, nowMs: number): void {
-    const { table, mesh, counters, tracker } = this.#deps;
-    const now = toTicks(nowMs);
-    mesh.lock();
-    if (mesh.isSettled()) {
-      const slot = table.slotFor(entry.from.key, now);
-      const isOthers = table.isUsed(slot) && table.find(entry.from.key) !== slot;
-      if (isOthers && table.idleTicks(slot, now) < REPLACEABLE_TICKS) counters.add(FULL, 1);
-      else if (!table.holds(slot, entry) && (!isTracked || tracker.enterFastPath())) {
-        this.#remove(slot);
-        table.add(slot, entry, now);
-      }
+  /** Gives one side of the record in `slot` an entry, in place of any other. Needs the lock. */
+  add(slot: number, isFromClient: boolean, entry: Entry): void {
+    const table = this.#table;
+    const pair = this.#pairOf(slot) || this.#claim(slot);
+    const number = pair * 2 + (isFromClient ? 0 : 1);
+    if (pair !== NO_PAIR && table.isUsed(number)) {
+      if (table.holds(number, entry)) return;
+      table.remove(number);
+      this.#collect(pair, slot);
     }
-    mesh.unlock();
+    if (pair === NO_PAIR || !table.add(number, entry)) this.#deps.counters.add(FULL, 1);
   }
 
-  /** Runs `send` while an entry exists. The entry's traffic is not counted. */
-  withEntry(entry: Entry, nowMs: number, send: () => void): void {
-    const { table, mesh } = this.#deps;
-    const now = toTicks(nowMs);
-    mesh.lock();
-    const slot = table.slotFor(entry.from.key, now);
-    this.#remove(slot);
-    table.add(slot, entry, now);
-    mesh.unlock();
+  /** Runs `send` while an entry exists that belongs to no connection. Its traffic is not counted. */
+  withEntry(entry: Entry, send: () => void): void {
+    this.#connections.lock();
+    this.#table.remove(PROBE_ENTRY);
+    this.#table.add(PROBE_ENTRY, entry);
+    this.#connections.unlock();
     send();
-    mesh.lock();
-    if (table.holds(slot, entry)) table.remove(slot);
-    mesh.unlock();
+    this.#connections.lock();
+    this.#table.remove(PROBE_ENTRY);
+    this.#connections.unlock();
   }
 
-  /** Removes the entries for `key` and for its replies. Needs the flow table's lock. */
-  removeFlow(key: FlowKey): void {
-    const { table } = this.#deps;
-    this.#replyKey.setReplyTo(key);
-    this.#remove(table.find(key));
-    this.#remove(table.find(this.#replyKey));
+  collect(slot: number): void {
+    const pair = this.#pairOf(slot);
+    if (pair !== NO_PAIR) this.#collect(pair, slot);
+  }
+
+  remove(slot: number): void {
+    const pair = this.#pairOf(slot);
+    if (pair !== NO_PAIR) this.#remove(pair);
+    this.#connections.entries.set(slot, ENTRY_PAIR, NO_PAIR);
+  }
+
+  /** Passes the programs' new notes on to their records. Takes the lock. */
+  collectNews(nowMs: number): void {
+    this.#connections.setTime(nowMs);
+    this.#table.takeNews(this.#visit);
   }
 
   /** Removes the entries that `changes` affect, or all entries without `changes`. */
-  removeOutdated(changes?: TableChanges): void {
-    const { table, mesh } = this.#deps;
-    for (let slot = table.next(0); slot !== NO_SLOT; slot = table.next(slot + 1)) {
-      mesh.lock();
-      table.read(slot, this.#entry);
-      if (changes?.affect(this.#entry) !== false) this.#remove(slot);
-      mesh.unlock();
+  removeOutdated(nowMs: number, changes?: TableChanges): void {
+    const table = this.#table;
+    this.#connections.setTime(nowMs);
+    for (let pair = table.pairAfter(0); pair !== NO_PAIR; pair = table.pairAfter(pair)) {
+      this.#connections.lock();
+      const isOutdated =
+        changes === undefined ||
+        this.#isAffected(pair * 2, changes) ||
+        this.#isAffected(pair * 2 + 1, changes);
+      if (isOutdated) this.#remove(pair);
+      this.#connections.unlock();
     }
   }
 
-  /**
-   * Counts the traffic of all entries, keeps their flows from expiring, and removes idle entries.
-   * Only one packet thread needs to call this.
-   *
-   * @param isServing - False while the previous agent's entries must go on forwarding.
-   */
-  sweep(nowMs: number, isServing = true): void {
-    const { table, mesh } = this.#deps;
-    const { key } = this.#entry.from;
-    const now = toTicks(nowMs);
-    this.#deps.tracker.log.setTime(nowMs);
-    for (let slot = table.next(0); slot !== NO_SLOT; slot = table.next(slot + 1)) {
-      mesh.lock();
-      if (table.isUsed(slot)) {
-        const hadTraffic = this.#collect(slot, now);
-        if (hadTraffic) mesh.refresh(key, nowMs);
-        // Changed rules would not find an entry without a connection.
-        if (hadTraffic && !this.#countForConnection() && isServing) table.remove(slot);
-        const limit = protocolOf(key.owner) === PROTO_TCP ? TCP_IDLE_TICKS : DATAGRAM_IDLE_TICKS;
-        if (table.idleTicks(slot, now) > limit) table.remove(slot);
+  /** Collects all traffic, and frees the entries of closed connections. One thread calls this. */
+  sweep(nowMs: number): void {
+    const table = this.#table;
+    let pairs = 0;
+    this.collectNews(nowMs);
+    for (let pair = table.pairAfter(0); pair !== NO_PAIR; pair = table.pairAfter(pair)) {
+      if (table.unreported(pair * 2) !== 0 || table.unreported(pair * 2 + 1) !== 0)
+        this.#visit(pair);
+      if (!this.#hasEnded(pair)) pairs += 1;
+      else {
+        this.#connections.lock();
+        if (this.#hasEnded(pair)) this.#remove(pair);
+        this.#connections.unlock();
       }
-      mesh.unlock();
+    }
+    this.#askedAt = -1;
+    const now = this.#connections.nowTicks;
+    if (!table.hasSurplus(pairs)) this.#neededAt = now;
+    else if (Math.abs(ticksBetween(this.#neededAt, now)) >= SURPLUS_TICKS) this.#shrink();
+  }
+
+  /** Empties the last chunk. Its connections get other entries with their next packets. */
+  #shrink(): void {
+    const table = this.#table;
+    const { chunks } = table;
+    this.#connections.lock();
+    const first = (chunks - 1) * CHUNK_PAIRS;
+    for (let pair = table.pairAfter(first - 1); pair !== NO_PAIR; pair = table.pairAfter(pair)) {
+      this.#remove(pair);
+    }
+    table.resize(chunks, chunks - 1);
+    this.#connections.unlock();
+    this.#deps.onResize();
+  }
+
+  readonly #visit = (pair: number): void => {
+    this.#connections.lock();
+    if (this.#table.ownerOf(pair) !== NO_CONNECTION) this.#collect(pair, this.#slotOf(pair));
+    this.#connections.unlock();
+  };
+
+  #claim(slot: number): number {
+    const table = this.#table;
+    const pair = table.claim(slot);
+    this.#connections.entries.set(slot, ENTRY_PAIR, pair);
+    if (pair !== NO_PAIR)
+      this.#connections.setStatus(slot, this.#log.status(slot) | USED_FAST_PATH);
+    if (table.needsChunk && this.#askedAt !== table.chunks) {
+      this.#askedAt = table.chunks;
+      this.#deps.onResize();
+    }
+    return pair;
+  }
+
+  /** Returns a record's pair. Both must name each other, because only one may survive a restart. */
+  #pairOf(slot: number): number {
+    const pair = this.#connections.entries.get(slot, ENTRY_PAIR);
+    return this.#table.ownerOf(pair) === slot ? pair : NO_PAIR;
+  }
+
+  #slotOf(pair: number): number {
+    const slot = this.#table.ownerOf(pair);
+    return this.#connections.isUsed(slot) && this.#pairOf(slot) === pair ? slot : NO_CONNECTION;
+  }
+
+  #hasEnded(pair: number): boolean {
+    const slot = this.#slotOf(pair);
+    if (slot === NO_CONNECTION || isLive(this.#log.status(slot))) return false;
+    return this.#log.closedTicks(slot) >= LINGER_TICKS;
+  }
+
+  #isAffected(number: number, changes: TableChanges): boolean {
+    if (!this.#table.isUsed(number)) return false;
+    this.#table.read(number, this.#entry);
+    return changes.affect(this.#entry);
+  }
+
+  #remove(pair: number): void {
+    const table = this.#table;
+    if (table.ownerOf(pair) === NO_CONNECTION) return;
+    const slot = this.#slotOf(pair);
+    table.remove(pair * 2);
+    table.remove(pair * 2 + 1);
+    if (slot !== NO_CONNECTION) this.#connections.entries.set(slot, ENTRY_PAIR, NO_PAIR);
+    this.#collect(pair, slot);
+    table.forget(pair * 2);
+    table.forget(pair * 2 + 1);
+    table.release(pair);
+  }
+
+  /** Counts a pair's new traffic, and advances its record, if `slot` is one. */
+  #collect(pair: number, slot: number): void {
+    // Read the notes before the counts, which then include the noted segments.
+    const client = this.#table.notes(pair * 2);
+    const server = this.#table.notes(pair * 2 + 1);
+    const hasClientSent = this.#collectTraffic(pair * 2, slot);
+    const hasServerSent = this.#collectTraffic(pair * 2 + 1, slot);
+    const status = this.#log.status(slot);
+    if (slot === NO_CONNECTION || !isLive(status)) return;
+    if ((status & IS_TCP) !== 0) this.#replay(pair, slot, client, server);
+    else {
+      if (hasServerSent) this.#log.advance(slot, 0, false);
+      if (hasClientSent) this.#log.advance(slot, 0, true);
     }
   }
 
-  #remove(slot: number): void {
-    const { table } = this.#deps;
-    if (slot === NO_SLOT || !table.isUsed(slot)) return;
-    table.remove(slot);
-    if (this.#collect(slot, 0)) this.#countForConnection();
-  }
-
-  /** Adds the collected traffic to the entry's connection. Returns false if that is missing. */
-  #countForConnection(): boolean {
-    const { from, to, target } = this.#entry;
-    // DNS queries to the gateway are not tracked.
-    if (target === TO_HOST && (from.key.ports & 0xffff) === DNS_PORT) return true;
-    // A connection has the key of the server's side, which is behind NAT for the client's packets.
-    return this.#countFor(to.key, true) || this.#countFor(from.key, false);
-  }
-
-  #countFor(side: FlowKey, isClientOnly: boolean): boolean {
-    const { icmpType } = this.#entry;
-    const key = this.#connectionKey;
-    const protocol = protocolOf(side.owner);
-    key.copy(side);
-    if (protocol !== PROTO_TCP && protocol !== PROTO_UDP) {
-      const isRequest = icmpType === ICMP_ECHO_REQUEST || icmpType === ICMPV6_ECHO_REQUEST;
-      key.ports = pingPorts(side.ports >>> 16, isRequest);
+  /** Passes the noted segments to the state machine. Those that it has seen change nothing. */
+  #replay(pair: number, slot: number, client: number, server: number): void {
+    const table = this.#table;
+    const log = this.#log;
+    const number = pair * 2 + 1;
+    const status = log.status(slot);
+    if ((server & LAYOUT.noteSynAck) !== 0 && (status & (IS_TRYING | IS_DOUBTED)) === IS_TRYING) {
+      if ((status & HAS_NAT) !== 0)
+        saveAnswer(log.table.entries, slot, table.get(number, LAYOUT.sequence));
+      log.advance(slot, TCP_SYN | TCP_ACK, false, table.get(number, LAYOUT.answeredUs));
     }
-    return this.#deps.tracker.countFast(key, this.#counts, isClientOnly);
+    if ((client & LAYOUT.noteAck) !== 0) log.advance(slot, TCP_ACK, true);
+    if ((server & LAYOUT.noteAck) !== 0) log.advance(slot, TCP_ACK, false);
+    if (((client | server) & (LAYOUT.noteFin | LAYOUT.noteRst)) === 0) return;
+    // The end has the time of the last note.
+    const nowUs = log.nowUs();
+    const clientMs = this.#ageOf(pair * 2, client, nowUs);
+    const serverMs = this.#ageOf(number, server, nowUs);
+    const lifeMs = Math.max(0, log.table.nowMs - log.table.entries.startMs(slot));
+    const ageMs = Math.min(clientMs, serverMs, lifeMs) | 0;
+    log.table.shiftTime(-ageMs);
+    if ((client & LAYOUT.noteFin) !== 0) log.advance(slot, TCP_FIN | TCP_ACK, true);
+    if ((server & LAYOUT.noteFin) !== 0) log.advance(slot, TCP_FIN | TCP_ACK, false);
+    const isByClient =
+      (client & LAYOUT.noteRst) !== 0 && ((server & LAYOUT.noteRst) === 0 || clientMs >= serverMs);
+    if (((client | server) & LAYOUT.noteRst) !== 0) log.advance(slot, TCP_RST, isByClient);
+    log.table.shiftTime(ageMs);
   }
 
-  /** Reads an entry into `#entry`, and counts its new traffic. Returns false without traffic. */
-  #collect(slot: number, now: number): boolean {
-    const { table, counters } = this.#deps;
-    const entry = this.#entry;
-    table.read(slot, entry);
-    if (!table.takeCounts(slot, now, this.#counts)) return false;
-    counters.add(PACKETS, this.#counts.packets);
-    counters.add(BYTES, this.#counts.bytes);
-    this.#count(entry.from, INBOUND);
-    this.#count(entry.to, OUTBOUND);
+  /** Returns the milliseconds since an entry's FIN or reset, or more than any such time. */
+  #ageOf(number: number, notes: number, nowUs: number): number {
+    if ((notes & (LAYOUT.noteFin | LAYOUT.noteRst)) === 0) return 0x3fff_ffff;
+    return (Math.max(0, (nowUs - this.#table.get(number, LAYOUT.notedUs)) | 0) / 1_000) | 0;
+  }
+
+  /** Adds an entry's new traffic to the counters and to its record. Returns false without traffic. */
+  #collectTraffic(number: number, slot: number): boolean {
+    const { counters } = this.#deps;
+    const counts = this.#counts;
+    if (this.#table.unreported(number) === 0) return false;
+    this.#table.takeCounts(number, counts);
+    this.#table.read(number, this.#entry);
+    counters.add(PACKETS, counts.packets);
+    counters.add(BYTES, counts.bytes);
+    this.#count(this.#entry.from, INBOUND);
+    this.#count(this.#entry.to, OUTBOUND);
+    const { entries, nowTicks } = this.#connections;
+    entries.count(slot, (number & 1) === 0, counts.packets, counts.bytes);
+    entries.set(slot, LAST_SEEN, nowTicks);
     return true;
   }
 

@@ -1,4 +1,7 @@
-import type { ConnectionTracker } from '../../connections/connection-tracker.ts';
+import { opensConnection } from '../../connections/connection-status.ts';
+import { NO_CONNECTION } from '../../connections/connection-table.ts';
+import { packOwner, packPorts, scopeOf } from '../../connections/flow-key.ts';
+import { GATEWAY_MAC_WORDS } from '../../core/net/address.ts';
 import { IPV6_HEADER_BYTES } from '../../core/net/ipv6-headers.ts';
 import {
   IPV4_HEADER_BYTES_MIN,
@@ -8,15 +11,12 @@ import {
   PROTO_TCP,
   PROTO_UDP,
   TCP_ACK,
-  TCP_FIN,
   TCP_RST,
   TCP_SYN,
+  writeMacWords,
 } from '../../core/net/packet.ts';
-import { Entry, TO_HOST, TO_TASK, TO_VTEP } from '../../fast-path/entry-table.ts';
-import { FlowCandidates } from '../../fast-path/flow-candidates.ts';
-import { packOwner, packPorts, scopeOf } from '../../routing-mesh/flow-key.ts';
+import { Entry, TO_HOST, TO_TASK, TO_VTEP } from '../../fast-path/entry.ts';
 import type { Mesh } from '../../routing-mesh/mesh.ts';
-import { toTicks } from '../../routing-mesh/ticks.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import type { CaptureHooks } from '../capture/capture-hooks.ts';
 import type { Peer } from '../peers.ts';
@@ -24,118 +24,148 @@ import type { Port } from '../port.ts';
 import type { Switch } from '../switch.ts';
 import type { FastPathEntries } from './fast-path-entries.ts';
 
-const TCP_CLOSING = TCP_FIN | TCP_RST;
+/**
+ * Number of datagrams and minimum age that earn an entry. A DNS query should not cost one. The first
+ * packets of the fast path can overtake those of the userspace path, so neither should a burst.
+ */
+const DATAGRAM_PACKETS = 8;
+const DATAGRAM_AGE_MS = 20;
+/** Number of first packets per side that the recorder omits in a flood of new connections. */
+const MUTED_PACKETS = 8;
+const ANY_MTU_BYTES = 0xffff;
 
 export interface FastPathFlowsDeps {
   readonly view: DataView;
   readonly decide: Switch;
   readonly mesh: Mesh;
-  readonly hooks: Pick<CaptureHooks, 'covers'>;
+  readonly hooks: Pick<CaptureHooks, 'covers' | 'admitsConnection'>;
   readonly entries: FastPathEntries;
-  readonly tracker: Pick<ConnectionTracker, 'stayedInUserspace'>;
 }
 
 /**
  * Observer of the switch that moves flows to the fast path. An entry records the headers of a frame
- * before and after the switch, so the BPF programs repeat exactly what the switch did. Allocates
- * nothing.
+ * before and after the switch, so the BPF programs repeat exactly what the switch did. A SYN also
+ * gets the entry for its replies, so observe a frame before it leaves. Allocates nothing.
  */
 export class FastPathFlows {
+  /** Number of SYNs that have got entries. */
+  handshakes = 0;
   readonly #deps: FastPathFlowsDeps;
-  readonly #candidates = new FlowCandidates();
   readonly #entry = new Entry();
+  readonly #reply = new Entry();
 
   constructor(deps: FastPathFlowsDeps) {
     this.#deps = deps;
   }
 
-  /** Saves the MACs of the frame that the switch handles next. */
+  /** Saves the MACs of the frame that the switch handles next. The other methods need them. */
   arriving(start: number): void {
     this.#entry.from.readMacs(this.#deps.view, start);
   }
 
-  /** Observes the decision for a frame from a port with a BPF program. Needs {@link arriving}. */
-  fromPort(port: Port, nowMs: number): void {
-    if (this.removeIfClosing() || !this.#mayHaveEntry()) return;
-    if (!this.#candidates.count(this.#deps.mesh.key, toTicks(nowMs))) return;
-    this.#entry.from.ifindex = port.ifindex;
-    this.#add(nowMs);
+  /** Observes the decision for a frame from a port with a BPF program. */
+  fromPort(port: Port): void {
+    if (this.#mayHaveEntry() && this.#deservesEntry()) this.#add(port, undefined);
   }
 
   /**
-   * Observes the switch's decision for a frame that reached the fast path port. The peer has an
-   * entry for the flow, so this node adds its own at once. Needs {@link arriving}.
+   * Observes the decision for a peer's SYN, or for a frame that reached the fast path port. The peer
+   * has an entry for the flow, so this node adds its own at once.
    */
-  fromPeer(peer: Peer, nowMs: number): void {
-    if (this.removeIfClosing() || !this.#mayHaveEntry()) return;
-    this.#entry.from.ifindex = 0;
-    this.#entry.from.vtep.copy(peer.words);
-    this.#add(nowMs);
-  }
-
-  /** Removes both entries, and returns true, if the switch has just forwarded a FIN or reset. */
-  removeIfClosing(): boolean {
-    const { decide, mesh, entries, tracker } = this.#deps;
-    if ((decide.packet.tcpFlags & TCP_CLOSING) === 0 || !this.#isForwarded()) return false;
-    this.#candidates.forget(mesh.key);
-    // Most short connections never get an entry, and each of the four lookups misses the CPU's cache.
-    if (decide.decision.isTracked && tracker.stayedInUserspace()) return true;
-    this.#readLeavingKey();
-    mesh.lock();
-    entries.removeFlow(mesh.key);
-    entries.removeFlow(this.#entry.to.key);
-    mesh.unlock();
-    return true;
-  }
-
-  #isForwarded(): boolean {
-    const { action, hasFlowKey } = this.#deps.decide.decision;
-    return hasFlowKey && (action === 'port' || action === 'vtep');
+  fromPeer(peer: Peer): void {
+    if (this.#mayHaveEntry()) this.#add(undefined, peer);
   }
 
   /** Checks whether the programs can parse the current frame and reach its receiver. */
   #mayHaveEntry(): boolean {
-    const { decision, packet } = this.#deps.decide;
-    if (!this.#isForwarded()) return false;
-    const { action, port, peer } = decision;
+    const { decide, mesh } = this.#deps;
+    const { action, port, peer, vni, isTracked } = decide.decision;
+    if (!isTracked || mesh.tracker.slot === NO_CONNECTION) return false;
     const isReachable =
-      action === 'port' ? port?.ifindex !== 0 : peer?.isKnown === true && peer.fastPathPort !== 0;
-    return isReachable && isPlain(packet);
+      action === 'port' ? port?.ifindex !== 0 : action === 'vtep' && hasFastPathPort(peer);
+    if (!isReachable || !isPlain(decide.packet)) return false;
+    return (
+      this.#allows(scopeOf(mesh.key.owner)) &&
+      this.#allows(action === 'port' ? (port?.scope ?? 0) : vni)
+    );
   }
 
-  #add(nowMs: number): void {
-    const { view, decide, mesh, entries } = this.#deps;
+  #deservesEntry(): boolean {
+    const { table, slot, isFromClient } = this.#deps.mesh.tracker;
+    if (this.#deps.decide.packet.protocol === PROTO_TCP) return true;
+    if (table.entries.packets(slot, isFromClient) < DATAGRAM_PACKETS) return false;
+    return Math.abs(table.nowMs - table.entries.startMs(slot)) >= DATAGRAM_AGE_MS;
+  }
+
+  /** Adds the entry for the current frame, which a switch port or a peer has sent. */
+  #add(port: Port | undefined, peer: Peer | undefined): void {
+    const { view, decide, mesh, entries, hooks } = this.#deps;
     const { decision, packet } = decide;
-    const { port, peer } = decision;
+    const { table, slot, isFromClient } = mesh.tracker;
     const entry = this.#entry;
-    const { owner, source, destination, ports } = mesh.key;
-    entry.from.key.set(owner, source, destination, ports);
-    this.#readLeavingKey();
-    if (!this.#allows(scopeOf(owner)) || !this.#allows(scopeOf(entry.to.key.owner))) return;
-    entry.to.readMacs(view, packet.start);
+    const { from, to } = entry;
+    const isToPort = decision.action === 'port';
+    const isSyn = (packet.tcpFlags & TCP_SYN) !== 0;
+    to.key.owner = packOwner(
+      isToPort ? (decision.port?.scope ?? 0) : decision.vni,
+      packet.protocol,
+    );
+    to.key.source.read(view, packet.sourceStart, packet.family);
+    to.key.destination.read(view, packet.destinationStart, packet.family);
+    to.key.ports = packPorts(packet.sourcePort, packet.destinationPort);
+    to.readMacs(view, packet.start);
+    from.key.copy(mesh.key);
+    if (packet.isIcmp) from.key.ports = to.key.ports;
+    setSender(entry, port, peer);
+    setReceiver(entry, isToPort ? decision.port : undefined, isToPort ? undefined : decision.peer);
     entry.icmpType = packet.isIcmp ? packet.icmpType : 0;
-    if (decision.action === 'port' && port !== undefined) {
-      entry.target = port.scope === HOST_SCOPE ? TO_HOST : TO_TASK;
-      entry.to.ifindex = port.ifindex;
-    } else if (peer !== undefined) {
-      entry.target = TO_VTEP;
-      entry.to.vtep.copy(peer.words);
-      entry.vtepPort = peer.fastPathPort;
-      entry.mtuBytes = peer.innerMtuBytes;
+    entry.isOpen = !isSyn;
+    entry.mutedPackets = isSyn && !hooks.admitsConnection() ? MUTED_PACKETS : 0;
+    const hasReply = isSyn && this.#foreseeReply(port, peer);
+    table.lock();
+    if (mesh.isSettled()) {
+      entries.add(slot, isFromClient, entry);
+      if (hasReply) entries.add(slot, false, this.#reply);
+      if (isSyn) this.handshakes = (this.handshakes + 1) & 0xffff;
     }
-    entries.add(entry, decision.isTracked, nowMs);
+    table.unlock();
   }
 
-  /** Sets the entry's key after NAT from the rewritten frame. */
-  #readLeavingKey(): void {
-    const { view, decide } = this.#deps;
-    const { decision, packet } = decide;
-    const { key } = this.#entry.to;
-    const scope = decision.action === 'port' ? (decision.port?.scope ?? 0) : decision.vni;
-    key.owner = packOwner(scope, packet.protocol);
-    key.source.read(view, packet.sourceStart, packet.family);
-    key.destination.read(view, packet.destinationStart, packet.family);
-    key.ports = packPorts(packet.sourcePort, packet.destinationPort);
+  /**
+   * Fills `#reply` with what the switch would do with the answer to the current SYN. An answer with
+   * other MACs finds no entry, and so reaches the switch.
+   *
+   * @returns false if the answer needs the userspace path
+   */
+  #foreseeReply(port: Port | undefined, peer: Peer | undefined): boolean {
+    const { decide } = this.#deps;
+    const { decision, origin } = decide;
+    const { from, to } = this.#entry;
+    const reply = this.#reply;
+    const network = decide.networks.get(scopeOf(to.key.owner));
+    const server = network?.find(to.key.destination);
+    const isLocal = decision.action === 'port';
+    if (network === undefined || server === undefined) return false;
+    if (isLocal ? server.port !== decision.port : server.peer !== decision.peer) return false;
+    if (peer !== undefined && !hasFastPathPort(peer)) return false;
+    const isRouted = peer === undefined ? port?.scope === HOST_SCOPE : origin.routed;
+    const client = isRouted ? undefined : network.find(from.key.source);
+    const isBehindSender = client !== undefined && client.port === port && client.peer === peer;
+    if (!isRouted && (!isBehindSender || this.#deps.mesh.isVip(network.vni, from.key.source)))
+      return false;
+    const isReturned = isRouted && !isLocal;
+    const neighbor = isReturned ? undefined : network.find(to.key.source);
+    writeMacWords(reply.from.macs, 0, neighbor ?? GATEWAY_MAC_WORDS);
+    writeMacWords(reply.from.macs, 6, isReturned ? GATEWAY_MAC_WORDS : server);
+    writeMacWords(reply.to.macs, 0, client ?? port ?? GATEWAY_MAC_WORDS);
+    writeMacWords(reply.to.macs, 6, isRouted ? GATEWAY_MAC_WORDS : server);
+    reply.from.key.setReplyTo(to.key);
+    reply.to.key.setReplyTo(from.key);
+    setSender(reply, server.port, server.peer);
+    setReceiver(reply, port, peer);
+    reply.isOpen = false;
+    reply.mutedPackets = this.#entry.mutedPackets;
+    return true;
   }
 
   /** Checks whether the flows of a VNI or of HOST_SCOPE may leave the userspace path. */
@@ -146,11 +176,36 @@ export class FastPathFlows {
   }
 }
 
-/** Checks whether a packet is TCP after the handshake, UDP or ping, with a minimal IP header. */
+function setSender(entry: Entry, port: Port | undefined, peer: Peer | undefined): void {
+  entry.from.ifindex = port?.ifindex ?? 0;
+  entry.mtuBytes = peer?.innerMtuBytes ?? ANY_MTU_BYTES;
+  if (peer !== undefined) entry.from.vtep.copy(peer.words);
+}
+
+/** Sets an entry's receiver. Call after {@link setSender}. */
+function setReceiver(entry: Entry, port: Port | undefined, peer: Peer | undefined): void {
+  entry.to.ifindex = port?.ifindex ?? 0;
+  if (peer === undefined) {
+    entry.target = port?.scope === HOST_SCOPE ? TO_HOST : TO_TASK;
+    return;
+  }
+  entry.target = TO_VTEP;
+  entry.to.vtep.copy(peer.words);
+  entry.vtepPort = peer.fastPathPort;
+  entry.mtuBytes = peer.innerMtuBytes;
+}
+
+function hasFastPathPort(peer: Peer | undefined): boolean {
+  return peer?.isKnown === true && peer.fastPathPort !== 0;
+}
+
+/** Checks whether a packet is a SYN, an ordinary TCP segment, UDP or ping, with a minimal IP header. */
 function isPlain(packet: Packet): boolean {
-  const isIpv4 = packet.family === 4;
-  const headerBytes = isIpv4 ? IPV4_HEADER_BYTES_MIN : IPV6_HEADER_BYTES;
+  const { tcpFlags } = packet;
+  const headerBytes = packet.family === 4 ? IPV4_HEADER_BYTES_MIN : IPV6_HEADER_BYTES;
   if (packet.isFragment || packet.ipHeaderBytes !== headerBytes) return false;
-  if (packet.protocol === PROTO_TCP) return (packet.tcpFlags & (TCP_SYN | TCP_ACK)) === TCP_ACK;
-  return packet.protocol === PROTO_UDP || isEchoRequest(packet) || isEchoReply(packet);
+  if (packet.protocol !== PROTO_TCP) {
+    return packet.protocol === PROTO_UDP || isEchoRequest(packet) || isEchoReply(packet);
+  }
+  return opensConnection(tcpFlags) || (tcpFlags & (TCP_SYN | TCP_ACK | TCP_RST)) === TCP_ACK;
 }

@@ -116,8 +116,8 @@ export class FastPathMisses {
       if ((packet.tcpFlags & TCP_SYN) !== 0) {
         clampMss(arena.view, packet, peer.innerMtuBytes, offload.needsChecksum);
       }
+      flows.fromPeer(peer);
       ports.forward(decision.port, packet, offload);
-      flows.fromPeer(peer, nowMs);
     }
   }
 

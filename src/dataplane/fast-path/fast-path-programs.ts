@@ -1,8 +1,8 @@
 import { release } from 'node:os';
+import { CONNECTION_CAPACITY } from '../../connections/connection-table.ts';
 import { type Ip, ipWords } from '../../core/net/ip.ts';
 import { BYTECODE, LAYOUT } from '../../fast-path/bytecode.ts';
-import { ENTRY_SETS, ENTRY_TABLE_BYTES, EntryTable } from '../../fast-path/entry-table.ts';
-import { METERS, recordSlots } from '../../fast-path/record-rings.ts';
+import { recordSlots } from '../../fast-path/record-rings.ts';
 import {
   BPF_F_MMAPABLE,
   BPF_F_NO_PREALLOC,
@@ -14,10 +14,10 @@ import {
   setElement,
   word,
 } from '../../io/linux/bpf.ts';
-import type { FdStore } from '../../io/linux/fd-store.ts';
 import { close } from '../../io/linux/ffi.ts';
-import { mapDescriptor, releaseMapping } from '../../io/linux/mapped-file.ts';
 import { recordsFormat } from '../capture/capture-memory.ts';
+import { clearOldEntries } from '../release-da68d879-tables.ts';
+import { EntryMaps, type MapStore, openMap } from './entry-maps.ts';
 
 /** Name of a BPF program. programs.bpf.c describes where each program runs. */
 export type ProgramName = keyof typeof BYTECODE;
@@ -28,21 +28,22 @@ const LINKS_MAX = 32_768;
 const LICENSE = 'Dual BSD/GPL';
 
 const MAPS = {
-  entries: {
-    type: 'array',
-    valueBytes: LAYOUT.setBytes,
-    elements: ENTRY_SETS,
-    flags: BPF_F_MMAPABLE,
-  },
   links: { type: 'hash', valueBytes: 4, elements: LINKS_MAX, flags: BPF_F_NO_PREALLOC },
-  meters: { type: 'array', valueBytes: LAYOUT.meterBytes, elements: METERS },
   records: { type: 'array', valueBytes: LAYOUT.recordBytes, elements: 1, flags: BPF_F_MMAPABLE },
   routes: { type: 'per-cpu-array', valueBytes: LAYOUT.routeBytes, elements: LAYOUT.routes },
   settings: { type: 'array', valueBytes: LAYOUT.settingsBytes, elements: 1 },
 } as const satisfies Record<string, Omit<MapDefinition, 'name' | 'keyBytes'>>;
 
 type MapName = keyof typeof MAPS;
-type MapStore = Pick<FdStore, 'take' | 'keep'>;
+
+export interface ProgramOptions {
+  /** Maximum number of connections with entries. */
+  readonly maxConnections?: number | undefined;
+  /** Size of the recorder. Default 0, which records nothing. */
+  readonly recorderBytes?: number | undefined;
+  /** False to behave as on a kernel without direct delivery. */
+  readonly isDirect?: boolean;
+}
 
 /**
  * Checks whether a kernel can deliver straight into a task's namespace. Linux before 6.7 omits such
@@ -66,10 +67,12 @@ function isAtLeast(kernel: string, major: number, minor: number): boolean {
 export class FastPathPrograms {
   /** True if the programs bypass the veth's queue and may bypass the VXLAN device. */
   readonly hasDirectDelivery: boolean;
+  readonly entries: EntryMaps;
   /** Descriptors of the maps and programs. The map is BOUNDED by their fixed number. */
   readonly #fds = new Map<MapName | ProgramName, number>();
 
-  private constructor(isDirect: boolean) {
+  private constructor(entries: EntryMaps, isDirect: boolean) {
+    this.entries = entries;
     this.hasDirectDelivery = isDirect;
   }
 
@@ -77,35 +80,31 @@ export class FastPathPrograms {
    * Loads the programs. Reuses the maps of the previous agent, whose attached programs share them.
    *
    * @param store - Store that keeps the maps for the next agent.
-   * @param recorderBytes - Size of the recorder, or 0 to record nothing.
-   * @param isDirect - False to behave as on a kernel without direct delivery.
    * @throws {Error} if the kernel refuses a map or a program; the message says why
    */
-  static load(
-    store: MapStore | undefined,
-    recorderBytes = 0,
-    isDirect: boolean = hasDirectDelivery(release()),
-  ): FastPathPrograms {
-    const programs = new FastPathPrograms(isDirect);
+  static load(store: MapStore | undefined, options: ProgramOptions = {}): FastPathPrograms {
+    const {
+      maxConnections = CONNECTION_CAPACITY,
+      recorderBytes = 0,
+      isDirect = hasDirectDelivery(release()),
+    } = options;
+    let programs: FastPathPrograms | undefined;
     try {
+      programs = new FastPathPrograms(new EntryMaps(store, maxConnections), isDirect);
       for (const name of Object.keys(MAPS) as MapName[])
         programs.#openMap(name, store, recorderBytes);
       for (const name of Object.keys(BYTECODE) as ProgramName[]) programs.#loadProgram(name);
       return programs;
     } catch (error) {
       // The previous agent's programs stay attached, and nobody would update their entries.
-      if (programs.#fds.has('entries')) programs.clear();
-      programs.close();
+      clearOldEntries(store);
+      programs?.entries.table.clear();
+      programs?.close();
       // An older kernel gets its try, because distributions backport BPF features.
       if (isAtLeast(release(), 5, 15)) throw error;
       const message = `Cannot use BPF on Linux ${release()}: expected 5.15 or later`;
       throw new Error(message, { cause: error });
     }
-  }
-
-  /** Descriptor of the map that holds the {@link EntryTable}. */
-  get entriesFd(): number {
-    return this.#fdOf('entries');
   }
 
   /** Descriptor of the map that holds the recorder's rings. */
@@ -148,14 +147,8 @@ export class FastPathPrograms {
     setElement(this.#fdOf('settings'), 0, settings);
   }
 
-  /** Removes all entries. No packet thread may use the entries at that time. */
-  clear(): void {
-    const memory = mapDescriptor(this.entriesFd, ENTRY_TABLE_BYTES);
-    new EntryTable(memory).clear();
-    releaseMapping(memory);
-  }
-
   close(): void {
+    this.entries.close();
     for (const fd of this.#fds.values()) close(fd);
     this.#fds.clear();
   }
@@ -168,11 +161,9 @@ export class FastPathPrograms {
     const isSized = name === 'records';
     const format = isSized ? recordsFormat(recorderBytes) : `version ${LAYOUT.mapsVersion}`;
     const elements = isSized ? recordSlots(recorderBytes) : MAPS[name].elements;
-    const keptAs = `bpf map ${name}, ${format}`;
-    const kept = store?.take(keptAs);
-    const fd = kept ?? createMap({ name: `weft_${name}`, keyBytes: 4, ...MAPS[name], elements });
-    this.#fds.set(name, fd);
-    if (kept === undefined) store?.keep(keptAs, fd);
+    const create = (): number =>
+      createMap({ name: `weft_${name}`, keyBytes: 4, ...MAPS[name], elements });
+    this.#fds.set(name, openMap(store, `${name}, ${format}`, create));
   }
 
   #loadProgram(name: ProgramName): void {
@@ -181,7 +172,10 @@ export class FastPathPrograms {
       name,
       code: Buffer.from(code, 'base64'),
       license: LICENSE,
-      maps: maps.map(([offset, map]) => [offset, this.#fdOf(map)]),
+      maps: maps.map(([offset, map]) => [
+        offset,
+        map === 'lines' || map === 'chunks' ? this.entries.fds[map] : this.#fdOf(map),
+      ]),
     });
     this.#fds.set(name, fd);
   }

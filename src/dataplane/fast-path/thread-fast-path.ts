@@ -1,15 +1,14 @@
-import type { ConnectionTracker } from '../../connections/connection-tracker.ts';
-import { ENTRY_TABLE_BYTES, EntryTable } from '../../fast-path/entry-table.ts';
 import { probeEntry, steerProbe } from '../../fast-path/probe-frame.ts';
 import type { TableChanges } from '../../fast-path/table-changes.ts';
 import type { Destination } from '../../io/linux/datagram-queue.ts';
 import type { Epoll } from '../../io/linux/epoll.ts';
-import { EAGAIN, errno, viewAt, writeAt } from '../../io/linux/ffi.ts';
+import { EAGAIN, errno, writeAt } from '../../io/linux/ffi.ts';
 import { VNET_HEADER_BYTES } from '../../io/linux/tap.ts';
 import type { Mesh } from '../../routing-mesh/mesh.ts';
 import type { MissTap, ThreadPlace } from '../commands.ts';
 import { writePlain } from '../offload.ts';
 import { shareOfPort } from '../port.ts';
+import { type EntryPlace, joinEntries } from './entry-maps.ts';
 import { FastPathEntries } from './fast-path-entries.ts';
 import { FastPathFlows } from './fast-path-flows.ts';
 import { FastPathMisses, type FastPathMissesDeps } from './fast-path-misses.ts';
@@ -19,14 +18,13 @@ const MISSES_PER_TURN = 16;
 
 export interface ThreadFastPathDeps extends Omit<FastPathMissesDeps, 'flows'> {
   readonly mesh: Mesh;
-  readonly tracker: ConnectionTracker;
+  readonly onResize: () => void;
   readonly epoll: Pick<Epoll, 'add' | 'remove'>;
 }
 
 export interface ThreadFastPathOptions {
   readonly place: ThreadPlace;
-  /** Memory address of the mapped entry table. */
-  readonly entriesAddress: number;
+  readonly entries: EntryPlace;
   /** Epoll token of the TAP of the misses. */
   readonly token: number;
 }
@@ -43,16 +41,18 @@ export class ThreadFastPath {
   /** This thread's queue of the TAP of the misses. */
   #tap: { readonly fd: number; readonly isRead: boolean; readonly ifindex: number } | undefined;
   #isServing = false;
+  /** Numbers of handshakes at the last sweep, and at the one before. */
+  #sweptHandshakes = 0;
+  #earlierHandshakes = 0;
 
   constructor(deps: ThreadFastPathDeps, options: ThreadFastPathOptions) {
     this.#deps = deps;
     this.#options = options;
-    const table = new EntryTable(viewAt(options.entriesAddress, ENTRY_TABLE_BYTES));
-    const entries = new FastPathEntries({ ...deps, table });
+    const table = joinEntries(options.entries);
+    const entries = new FastPathEntries({ ...deps, table, log: deps.mesh.tracker.log });
     this.#entries = entries;
     this.flows = new FastPathFlows({ ...deps, view: deps.arena.view, entries });
     this.#misses = new FastPathMisses({ ...deps, flows: this.flows });
-    deps.mesh.watchFlows((key) => entries.removeFlow(key));
   }
 
   /**
@@ -61,19 +61,35 @@ export class ThreadFastPath {
    */
   serve(nowMs: number): void {
     this.#isServing = true;
-    this.#entries.sweep(nowMs);
-    this.#entries.removeOutdated();
+    this.#entries.removeOutdated(nowMs);
     this.#watchTap();
   }
 
   /** Removes the entries that changes of the forwarding tables affect. */
   follow(changes: TableChanges): void {
-    if (this.#isServing && !changes.isEmpty) this.#entries.removeOutdated(changes);
+    if (this.#isServing && !changes.isEmpty) this.#entries.removeOutdated(Date.now(), changes);
   }
 
-  /** Passes the entries' traffic on to the counters and the flow table, and expires entries. */
+  /** True if the programs have lately got handshakes to follow, whose news should not wait. */
+  get expectsNews(): boolean {
+    return this.flows.handshakes !== this.#earlierHandshakes;
+  }
+
+  /** Passes the programs' notes on to the connections. Call before a turn's first packet. */
+  collectNews(nowMs: number): void {
+    this.#entries.collectNews(nowMs);
+  }
+
+  /** Passes the entries' traffic on to the counters and the connections. */
+  collect(nowMs: number): void {
+    if (this.#options.place.index === 0) this.#entries.sweep(nowMs);
+  }
+
+  /** Does the periodic work. Call once per second. */
   sweep(nowMs: number): void {
-    if (this.#options.place.index === 0) this.#entries.sweep(nowMs, this.#isServing);
+    this.#earlierHandshakes = this.#sweptHandshakes;
+    this.#sweptHandshakes = this.flows.handshakes;
+    this.collect(nowMs);
   }
 
   setTap(tap: MissTap | undefined): void {
@@ -113,7 +129,7 @@ export class ThreadFastPath {
     const start = frame - VNET_HEADER_BYTES;
     writePlain(arena.view, start);
     // The kernel runs the program within the write.
-    this.#entries.withEntry(this.#probe, Date.now(), () => {
+    this.#entries.withEntry(this.#probe, () => {
       writeAt(tap.fd, arena.base + start, VNET_HEADER_BYTES + bytes);
     });
   }

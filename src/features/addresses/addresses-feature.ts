@@ -11,7 +11,7 @@ export const ADDRESSES: Feature<NodeAddresses> = {
         peers,
         queries,
         known,
-        flowTable: dataPlane.flowTable,
+        flowTable: dataPlane.flows.records,
         apply: (commands) => dataPlane.apply(commands),
         forwarded: () => publishedPorts.floating,
       },

@@ -1,7 +1,16 @@
 import { setImmediate as endOfTurn } from 'node:timers/promises';
+import {
+  HAS_NAT,
+  HAS_RETURN,
+  IS_FROM_HOST,
+  IS_TCP,
+  isHalfOpen,
+  isLive,
+} from '../../connections/connection-status.ts';
+import { FlowKey, packPorts } from '../../connections/flow-key.ts';
 import { AddressWords } from '../../core/net/address-words.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../core/net/ip.ts';
-import { ETHERNET_HEADER_BYTES, PROTO_TCP, TCP_ACK } from '../../core/net/packet.ts';
+import { ETHERNET_HEADER_BYTES, TCP_ACK } from '../../core/net/packet.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { sendIpPackets } from '../../io/linux/raw-ip.ts';
@@ -22,13 +31,10 @@ import {
   FLOATING_QUERIES,
   HOLDERS_MAX,
 } from '../../protocol/messages/floating-messages.ts';
-import { ACTION_FORWARD, ACTION_RETURN, type Flow } from '../../routing-mesh/flow-entry.ts';
-import { FlowKey, packOwner, packPorts } from '../../routing-mesh/flow-key.ts';
+import type { Flow } from '../../routing-mesh/flow.ts';
 import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
-import type { FlowTableReader } from '../../routing-mesh/flow-table-reader.ts';
+import type { FlowReader } from '../../routing-mesh/flow-reader.ts';
 import { TCP_RESET_FRAME_BYTES_MAX, writeEmptySegment } from '../../routing-mesh/replies.ts';
-import { FLOW_ESTABLISHED, isHalfOpen } from '../../routing-mesh/tcp-tracking.ts';
-import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { localClientTest } from './local-clients.ts';
 import { type ProbeBudget, ProbePacer } from './probe-pacer.ts';
 
@@ -40,7 +46,7 @@ const PROBES_MAX = 131_072;
 const FORGET_MS = 5_000;
 const QUERY_TIMEOUT_MS = 3_000;
 const QUERIES_MAX = 16;
-/** Numbers of flow table slots to read, and of connections to end, before other work gets a turn. */
+/** Numbers of connection table slots to read, and of connections to end, before other work gets a turn. */
 const SLOTS_PER_TURN = 8_192;
 const CONNECTIONS_PER_TURN = 512;
 
@@ -49,7 +55,7 @@ export interface MovedConnectionsDeps {
   readonly queries: Pick<NodeQueries, 'serve' | 'json'>;
   readonly known: Pick<AssignmentCache, 'current'>;
   readonly view: Pick<EndpointIndex, 'ofService'>;
-  readonly flowTable: FlowTableReader;
+  readonly flowTable: FlowReader;
   readonly holds: (address: string) => boolean;
   readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
 }
@@ -146,9 +152,9 @@ export class MovedConnections {
         { kind: 'endHostFlows', flows: ends.slice(start, start + CONNECTIONS_PER_TURN) },
       ]);
     }
-    const kept = new Set<string>(); // The set is BOUNDED by the flow table.
-    const isFromHost = ({ owner }: FlowKey, { action }: Flow): boolean =>
-      action === ACTION_FORWARD && owner === packOwner(HOST_SCOPE, PROTO_TCP);
+    const kept = new Set<string>(); // The set is BOUNDED by the connection table.
+    const isFromHost = ({ status }: Flow): boolean =>
+      (status & (HAS_NAT | IS_FROM_HOST | IS_TCP)) === (HAS_NAT | IS_FROM_HOST | IS_TCP);
     for await (const flow of this.#flows(isFromHost)) kept.add(nameOf(flow));
     return kept;
   }
@@ -199,22 +205,21 @@ export class MovedConnections {
   /** Lists the open TCP connections to local backends whose replies go to one of `vteps`. */
   async #returningTo(vteps: readonly string[]): Promise<Connection[]> {
     const wanted = vteps.map((vtep) => AddressWords.of(parseIp(vtep)));
-    const isReturning = (_: FlowKey, { action, status, vtep }: Flow): boolean =>
-      action === ACTION_RETURN &&
-      (status & 0xff) === FLOW_ESTABLISHED &&
+    const isReturning = ({ status, vtep }: Flow): boolean =>
+      (status & (HAS_RETURN | IS_TCP)) === (HAS_RETURN | IS_TCP) &&
+      isLive(status) &&
       !isHalfOpen(status) &&
       wanted.some((one) => one.equals(vtep));
     const found: Connection[] = [];
     for await (const flow of this.#flows(isReturning)) {
-      // The key of a return flow is that of the replies.
       const { destination, destinationPort, source, sourcePort } = flow;
-      found.push([formatIp(destination), destinationPort, formatIp(source), sourcePort]);
+      found.push([formatIp(source), sourcePort, formatIp(destination), destinationPort]);
       if (found.length === CONNECTIONS_MAX) break;
     }
     return found;
   }
 
-  async *#flows(isWanted: (key: FlowKey, flow: Flow) => boolean): AsyncGenerator<FlowRecord> {
+  async *#flows(isWanted: (flow: Flow) => boolean): AsyncGenerator<FlowRecord> {
     const { flowTable, scope } = this.#deps;
     for (let first = 0; first < flowTable.capacity; first += SLOTS_PER_TURN) {
       await endOfTurn();

@@ -24,7 +24,7 @@ import type { FastPathStatus, PeerReport } from '../../protocol/messages/status-
 import type { CaptureNames } from './capture-target.ts';
 import { Captures } from './captures.ts';
 import { announcingNodes, digestReports, endpointReports } from './endpoint-report.ts';
-import { type FlowNames, type FlowSource, flowPage, withEjected } from './flow-report.ts';
+import { type FlowNames, flowPage, withEjected } from './flow-report.ts';
 import { lookUp, namesReport } from './name-lookup.ts';
 import { memberReports, type PlacedPeer, peerName, peerReports } from './peer-report.ts';
 import { checkRules, listRules } from './rule-report.ts';
@@ -87,16 +87,15 @@ export class Diagnostics {
     };
   }
 
-  /** Reads the mapped flow table and fast path without a packet thread. See {@link flowPage}. */
+  /** Reads the mapped connection table and fast path without a packet thread. See {@link flowPage}. */
   flows(request: FlowRequest): FlowPage {
-    const table = this.#node.dataPlane.flowTable;
-    const source: FlowSource = {
-      capacity: table.capacity,
-      read: (slot, nowMs) => table.read(slot, nowMs),
-      entries: (nowMs) => this.#node.dataPlane.fastPathEntries?.list(nowMs) ?? [],
-    };
     const names = this.#flowNames();
-    const page = flowPage(source, names, request, this.#node.scope.clock.epochMs());
+    const page = flowPage(
+      this.#node.dataPlane.flows,
+      names,
+      request,
+      this.#node.scope.clock.epochMs(),
+    );
     return withEjected(page, this.#ejected(), names, request);
   }
 

@@ -1,7 +1,8 @@
+import { isMapped, isOpen } from '../../connections/connection-status.ts';
 import type { EjectedBackend } from '../../core/ejection.ts';
-import { formatIpPort, type Ip } from '../../core/net/ip.ts';
+import { formatIpPort } from '../../core/net/ip.ts';
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../../core/net/packet.ts';
-import type { EntryRecord } from '../../fast-path/entry-table.ts';
+import type { RecordTraffic } from '../../dataplane/connection-reader.ts';
 import { findNamed, type Named } from '../../node/common/find-named.ts';
 import {
   FLOWS_PER_PAGE,
@@ -9,10 +10,11 @@ import {
   type FlowRequest,
   type FlowView,
 } from '../../protocol/messages/diagnostic-messages.ts';
+import type { Flow } from '../../routing-mesh/flow.ts';
 import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
+import type { FlowReader } from '../../routing-mesh/flow-reader.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { AddressOwners, type ClusterNames, type Owner } from './address-owners.ts';
-import { EntryFlows, type ListedFlow } from './entry-flows.ts';
 
 /** Maximum number of slots scanned per page. This many free slots take about a millisecond. */
 const SLOTS_PER_PAGE = 65_536;
@@ -23,15 +25,13 @@ export interface FlowNames extends ClusterNames {
   readonly tasks: readonly Named[];
 }
 
-/** Read access to the data plane's connection tracking table and to the fast path's entries. */
+/** Read access to the connection table and to the fast path's entries. */
 export interface FlowSource {
-  readonly capacity: number;
-  read(slot: number, nowMs: number): FlowRecord | undefined;
-  /** Lists the fast path's entries in the order of their slots. Absent without a fast path. */
-  entries?(nowMs: number): readonly EntryRecord[];
+  readonly records: Pick<FlowReader, 'capacity' | 'select'>;
+  fastPathOf(slot: number): RecordTraffic | undefined;
 }
 
-type Matches = (flow: ListedFlow) => boolean;
+type Matches = (flow: FlowRecord) => boolean;
 
 const isTask = ({ kind }: Owner): boolean => kind === 'endpoint';
 const isVip = ({ kind }: Owner): boolean => kind === 'vip';
@@ -45,7 +45,7 @@ const PROTOCOL_NAMES: ReadonlyMap<number, string> = new Map([
 
 /**
  * Returns the next page of matching flows. The scan is bounded, so even an empty page may have a
- * next one. A cursor beyond the flow table selects a fast path slot, for direct flows.
+ * next one.
  *
  * @param nowMs - Time since the Unix epoch.
  * @throws {LocalApiError} for an unknown network, task or service, with the known names
@@ -60,25 +60,17 @@ export function flowPage(
   const matches = flowFilter(request, names, owners);
   const describe = flowDescriber(names, owners);
   const limit = Math.min(request.limit, FLOWS_PER_PAGE);
-  const end = Math.min(table.capacity, request.cursor + SLOTS_PER_PAGE);
-  const fastPath = new EntryFlows(table.entries?.(nowMs) ?? []);
+  const end = request.cursor + SLOTS_PER_PAGE;
+  // A flow without a mapping appears only once it is open, and on the fast path.
+  const isListed = ({ slot, status }: Flow): boolean =>
+    isMapped(status) || (isOpen(status) && table.fastPathOf(slot) !== undefined);
   const flows: FlowView[] = [];
-  let slot = request.cursor;
-  for (; slot < end && flows.length < limit; slot++) {
-    const flow = table.read(slot, nowMs);
-    // A load-balanced flow has two entries, one per direction. Skip the reverse entry.
-    if (flow === undefined || flow.kind === 'reverse' || !matches(flow)) continue;
-    flows.push(describe(fastPath.complete(flow)));
-  }
-  if (slot < table.capacity) return { flows, next: slot };
-
-  const isEndpoint = (scope: number, address: Ip) => owners.at(scope, address).some(isTask);
-  for (const [entrySlot, flow] of fastPath.direct(slot - table.capacity, isEndpoint)) {
+  for (const flow of table.records.select(request.cursor, end, nowMs, isListed)) {
     if (!matches(flow)) continue;
-    if (flows.length === limit) return { flows, next: table.capacity + entrySlot };
-    flows.push(describe(flow));
+    if (flows.length === limit) return { flows, next: flow.slot };
+    flows.push(describe(flow, table.fastPathOf(flow.slot)));
   }
-  return { flows };
+  return end < table.records.capacity ? { flows, next: end } : { flows };
 }
 
 /** Marks the flows of ejected backends on a page, and lists those backends on the first page. */
@@ -113,7 +105,7 @@ function flowFilter(
 function ofNetwork(reference: string, { networks }: FlowNames): Matches {
   const { vni, ingress } = findNamed('networks', reference, networks);
   const scopes = ingress ? [vni, HOST_SCOPE] : [vni];
-  return ({ scope, outScope }) => scopes.includes(scope) || scopes.includes(outScope || scope);
+  return ({ scope, outScope }) => scopes.includes(scope) || scopes.includes(outScope);
 }
 
 function ofTask(reference: string, names: FlowNames, owners: AddressOwners): Matches {
@@ -128,71 +120,72 @@ function ofTask(reference: string, names: FlowNames, owners: AddressOwners): Mat
 function ofService(reference: string, names: FlowNames, owners: AddressOwners): Matches {
   const { id } = findNamed('services', reference, names.services);
   const isWanted = ({ service }: Owner) => service?.id === id;
-  return (flow) =>
-    (flow.kind === 'return' || flow.isDirect ? backendsOf : vipsOf)(flow, owners).some(isWanted);
+  return (flow) => (flow.kind === 'forward' ? vipsOf : backendsOf)(flow, owners).some(isWanted);
 }
 
-function flowDescriber(names: FlowNames, owners: AddressOwners): (flow: ListedFlow) => FlowView {
+function flowDescriber(
+  names: FlowNames,
+  owners: AddressOwners,
+): (flow: FlowRecord, traffic?: RecordTraffic) => FlowView {
   const networkNames = new Map(names.networks.map(({ vni, name }) => [vni, name]));
   const taskNames = new Map(names.tasks.map(({ id, name }) => [id, name]));
-  return (flow) => {
+  return (flow, traffic) => {
+    const { isBusy = false, ...fastPath } = traffic ?? {};
     const backend = backendsOf(flow, owners).at(-1);
     const taskId = backend?.task?.id;
     const task = taskNames.get(taskId ?? '');
     const common = {
       protocol: PROTOCOL_NAMES.get(flow.protocol) ?? String(flow.protocol),
-      network: networkNames.get(flow.outScope || flow.scope) ?? String(flow.outScope || flow.scope),
+      network: networkNames.get(flow.outScope) ?? String(flow.outScope),
       ...(taskId === undefined ? {} : { taskId }),
       ...(task === undefined ? {} : { task }),
       state: flow.state,
       gone: flow.gone,
       ageMs: flow.ageMs,
-      idleMs: flow.idleMs,
-      ...(flow.fastPath && { fastPath: flow.fastPath }),
+      idleMs: isBusy ? 0 : flow.idleMs,
+      ...(traffic && { fastPath }),
     };
     if (flow.kind === 'return') {
       return {
         way: 'return',
-        client: formatIpPort(flow.destination, flow.destinationPort),
-        backend: formatIpPort(flow.source, flow.sourcePort),
+        client: formatIpPort(flow.source, flow.sourcePort),
+        backend: formatIpPort(flow.destination, flow.destinationPort),
         via: formatIpPort(flow.vtep, flow.vtepPort),
         ...common,
       };
     }
-    const service = (flow.isDirect ? backend : vipsOf(flow, owners).at(-1))?.service?.name;
+    const service = (flow.kind === 'direct' ? backend : vipsOf(flow, owners).at(-1))?.service?.name;
     const hasVip = flow.destination !== flow.newDestination;
     return {
       way: wayOf(flow, owners),
       client: formatIpPort(flow.source, flow.sourcePort),
       ...(hasVip ? { vip: formatIpPort(flow.destination, flow.destinationPort) } : {}),
-      backend: formatIpPort(flow.newDestination, flow.newDestinationPort),
+      backend: formatIpPort(flow.newDestination, flow.destinationPort),
       ...(service === undefined ? {} : { service }),
       ...common,
     };
   };
 }
 
-function clientsOf(flow: ListedFlow, owners: AddressOwners): readonly Owner[] {
-  return owners.at(flow.scope, flow.kind === 'return' ? flow.destination : flow.source);
+function clientsOf(flow: FlowRecord, owners: AddressOwners): readonly Owner[] {
+  return owners.at(flow.scope, flow.source);
 }
 
-function backendsOf(flow: ListedFlow, owners: AddressOwners): Owner[] {
-  const { kind, scope, source, outScope, newDestination } = flow;
-  const all = kind === 'return' ? owners.at(scope, source) : owners.at(outScope, newDestination);
-  return all.filter(isTask);
+function backendsOf(flow: FlowRecord, owners: AddressOwners): Owner[] {
+  return owners.at(flow.outScope, flow.newDestination).filter(isTask);
 }
 
 /** Lists the VIPs at the destination. The last one names the flow, so published ports come last. */
-function vipsOf({ scope, outScope, destination }: ListedFlow, owners: AddressOwners): Owner[] {
+function vipsOf({ scope, outScope, destination }: FlowRecord, owners: AddressOwners): Owner[] {
   const scopes = scope === HOST_SCOPE ? [outScope, scope] : [scope];
   return scopes.flatMap((one) => owners.at(one, destination)).filter(isVip);
 }
 
 function wayOf(
-  { isDirect, scope, outScope, destination, newDestination }: ListedFlow,
+  { kind, scope, outScope, destination, newDestination }: FlowRecord,
   owners: AddressOwners,
 ): FlowView['way'] {
-  if (isDirect) return 'direct';
+  if (kind === 'direct') return 'direct';
   if (scope !== HOST_SCOPE) return 'vip';
   const isOnNetwork = owners.at(outScope, destination).some(isVip);
   return isOnNetwork || destination === newDestination ? 'host' : 'published';

@@ -1,4 +1,3 @@
-import { CONNECTION_CAPACITY } from '../../connections/connection-table.ts';
 import { FLOW_REFUSALS, FlowEvent, type FlowSource } from '../../connections/flow-event.ts';
 import { NO_RULE } from '../../connections/flow-judge.ts';
 import { abortable } from '../../core/abortable.ts';
@@ -61,7 +60,7 @@ export class FlowHistory {
   readonly #rings = [this.#refused, this.#troubled, this.#ordinary];
   readonly #pairs = new PairTable();
   /** Marks of the open flows, by slot. */
-  readonly #marks = new Uint16Array(CONNECTION_CAPACITY);
+  readonly #marks: Uint16Array;
   readonly #event = new FlowEvent();
   readonly #row = new FlowRow();
   #followedUntilMs = Number.NEGATIVE_INFINITY;
@@ -73,6 +72,7 @@ export class FlowHistory {
 
   constructor(deps: FlowHistoryDeps) {
     this.#deps = deps;
+    this.#marks = new Uint16Array(deps.source.capacity);
     this.#run = Math.floor(deps.random.next() * 2 ** 32);
   }
 

@@ -1,23 +1,23 @@
 import { setImmediate } from 'node:timers/promises';
+import { toTicks } from '../../connections/ticks.ts';
 import { AddressMap } from '../../core/net/address-map.ts';
 import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
 import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
-import type { FlowTableReader } from '../../routing-mesh/flow-table-reader.ts';
+import type { FlowReader } from '../../routing-mesh/flow-reader.ts';
 import type { BackendUsage } from '../../routing-mesh/flow-usage.ts';
-import { toTicks } from '../../routing-mesh/ticks.ts';
 
-/** Maximum number of flow table slots to scan in one turn of the event loop. */
+/** Maximum number of connection table slots to scan in one turn of the event loop. */
 const SLOTS_PER_TURN = 32_768;
 
 export interface LoadMeterDeps {
   readonly view: Pick<EndpointIndex, 'ofService'>;
   readonly known: Pick<AssignmentCache, 'network'>;
-  readonly flowTable: () => Pick<FlowTableReader, 'capacity' | 'addUsage'>;
+  readonly flowTable: () => Pick<FlowReader, 'capacity' | 'addUsage'>;
 }
 
 /**
  * Measures by service and task ID the connections that this node has balanced, in a `period` of
- * epoch milliseconds that ends now. Reads the flow table, so the packet threads count nothing.
+ * epoch milliseconds that ends now. Reads the connection table, so the packet threads count nothing.
  */
 export async function measureLoad(
   { view, known, flowTable }: LoadMeterDeps,

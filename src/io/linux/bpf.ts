@@ -1,4 +1,4 @@
-import { addressOf, bpf, check, EAGAIN, errno, SyscallError } from './ffi.ts';
+import { addressOf, bpf, bpfInBackground, check, EAGAIN, errno, SyscallError } from './ffi.ts';
 
 // Constants from linux/bpf.h.
 const BPF_MAP_CREATE = 0;
@@ -8,7 +8,7 @@ const BPF_MAP_GET_NEXT_KEY = 4;
 const BPF_PROG_LOAD = 5;
 const BPF_PROG_TYPE_SCHED_CLS = 3;
 const BPF_PSEUDO_MAP_FD = 1;
-const MAP_TYPES = { hash: 1, array: 2, 'per-cpu-array': 6 } as const;
+const MAP_TYPES = { hash: 1, array: 2, 'per-cpu-array': 6, 'array-of-maps': 12 } as const;
 const NAME_BYTES_MAX = 15;
 const INSTRUCTION_BYTES = 8;
 
@@ -32,6 +32,8 @@ export interface MapDefinition {
   readonly valueBytes: number;
   readonly elements: number;
   readonly flags?: number;
+  /** Descriptor of a map like those that an array of maps will hold. */
+  readonly inner?: number;
 }
 
 /** Instructions of a tc program, and the maps that the instructions refer to. */
@@ -92,13 +94,17 @@ export class BpfAttributes {
       if (result >= 0 || this.#calls.errno() !== EAGAIN || attempt === ATTEMPTS_MAX) return result;
     }
   }
+
+  callInBackground(command: number): Promise<boolean> {
+    return bpfInBackground(command, this.#bytes);
+  }
 }
 
 /** Returns the descriptor of the new map. */
 export function createMap(map: MapDefinition): number {
-  const { name, type, keyBytes, valueBytes, elements, flags = 0 } = map;
+  const { name, type, keyBytes, valueBytes, elements, flags = 0, inner = 0 } = map;
   const attributes = new BpfAttributes()
-    .numbers(0, MAP_TYPES[type], keyBytes, valueBytes, elements, flags)
+    .numbers(0, MAP_TYPES[type], keyBytes, valueBytes, elements, flags, inner)
     .name(28, name);
   return check(attributes.call(BPF_MAP_CREATE), 'bpf', `create the BPF map ${name}`);
 }
@@ -107,6 +113,15 @@ export function createMap(map: MapDefinition): number {
 export function setElement(map: number, key: number, value: Uint8Array): void {
   const attributes = elementOf(map, key).pointer(16, value);
   check(attributes.call(BPF_MAP_UPDATE_ELEM), 'bpf', 'update a BPF map');
+}
+
+/** Sets or deletes an element of an array of maps. The kernel first waits for all running programs. */
+export async function setInnerMap(map: number, key: number, inner?: number): Promise<void> {
+  const attributes = elementOf(map, key);
+  if (inner === undefined) await attributes.callInBackground(BPF_MAP_DELETE_ELEM);
+  else if (!(await attributes.pointer(16, word(inner)).callInBackground(BPF_MAP_UPDATE_ELEM))) {
+    throw new Error('Cannot update an array of BPF maps');
+  }
 }
 
 /** Deletes an element of a hash map with 32-bit keys. Does nothing if the element is missing. */

@@ -1,3 +1,4 @@
+import { promisify } from 'node:util';
 import koffi from 'koffi';
 
 /**
@@ -180,6 +181,12 @@ const syscallWithBuffer: Syscall<[number: number, a: number, b: Uint8Array, c: n
 /** Calls bpf(2). `attributes` is a `union bpf_attr`, and stays referenced during the call. */
 export function bpf(command: number, attributes: Uint8Array): number {
   return syscallWithBuffer(SYS_BPF, command, attributes, attributes.length);
+}
+
+/** Calls bpf(2) on a thread of the pool. Resolves to false on failure, without an error number. */
+export async function bpfInBackground(command: number, attributes: Uint8Array): Promise<boolean> {
+  const { async: start } = syscallWithBuffer as unknown as ReturnType<typeof libc.func>;
+  return (await promisify(start)(SYS_BPF, command, attributes, attributes.length)) >= 0;
 }
 
 /** Stores a clock's time as a `struct timespec`, with clock_gettime(2). */

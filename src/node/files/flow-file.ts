@@ -1,7 +1,7 @@
 import { existsSync, statfsSync, statSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import type { Scope } from '../../core/scope.ts';
-import { TABLE_FILES } from '../../dataplane/table-files.ts';
+import { listTableFiles } from '../../dataplane/table-files.ts';
 import { removeFile } from '../../io/json-file.ts';
 import { replaceFile } from '../../io/replace-file.ts';
 
@@ -14,21 +14,21 @@ export function flowFileIn(runDirectory: string): string {
   return `${runDirectory}/flows`;
 }
 
-/** Deletes the flow table, the connection table and the client table. */
+/** Deletes the connection table and the client table. */
 export async function removeFlowFiles(runDirectory: string): Promise<void> {
   for (const { path } of tablesIn(runDirectory)) await removeFile(path);
 }
 
 /** Describes the problem and its remedy if the tables lack room for their full size. */
 export function flowFileProblem(runDirectory: string): string | undefined {
-  const path = flowFileIn(runDirectory);
-  if (!existsSync(path)) return undefined; // A host outside a cluster has no flow table.
+  const tables = tablesIn(runDirectory);
+  if (tables.length === 0) return undefined; // A host outside a cluster has no tables.
   const { blocks, bavail, bsize } = statfsSync(runDirectory);
   const isUnlimited = blocks === 0; // A tmpfs with size=0 has no limit.
-  const neededBytes = tablesIn(runDirectory).reduce((sum, table) => sum + missingBytes(table), 0);
+  const neededBytes = tables.reduce((sum, table) => sum + missingBytes(table), 0);
   if (isUnlimited || bavail * bsize >= neededBytes) return undefined;
   const [free, needed] = [bavail * bsize, neededBytes].map((bytes) => Math.ceil(bytes / MIB));
-  return `The file system of ${runDirectory} is almost full: ${free} MiB are free, and ${path} can need ${needed} MiB more. Free some space, or new containers may fail to start`;
+  return `The file system of ${runDirectory} is almost full: ${free} MiB are free, and ${flowFileIn(runDirectory)} can need ${needed} MiB more. Free some space, or new containers may fail to start`;
 }
 
 /** Warns when the run directory begins to lack room, and when it is full. */
@@ -56,14 +56,13 @@ function hasMovedTable(runDirectory: string): boolean {
 }
 
 function tablesIn(runDirectory: string): readonly { path: string; bytes: number }[] {
-  const path = flowFileIn(runDirectory);
-  return Object.values(TABLE_FILES).map(({ suffix, bytes }) => ({ path: path + suffix, bytes }));
+  return existsSync(runDirectory) ? listTableFiles(flowFileIn(runDirectory)) : [];
 }
 
 /** Returns the bytes that a sparse file can still allocate. 0 if the file does not exist. */
 function missingBytes({ path, bytes }: { path: string; bytes: number }): number {
   const file = statSync(path, { throwIfNoEntry: false });
-  return file === undefined ? 0 : bytes - file.blocks * BLOCK_BYTES;
+  return file === undefined ? 0 : Math.max(0, bytes - file.blocks * BLOCK_BYTES);
 }
 
 /**

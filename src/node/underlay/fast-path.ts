@@ -5,7 +5,11 @@ import { type Ip, parseIp } from '../../core/net/ip.ts';
 import { Serial } from '../../core/serial.ts';
 import type { PortName } from '../../core/service-spec.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
-import { FastPathPrograms } from '../../dataplane/fast-path/fast-path-programs.ts';
+import type { EntryMaps } from '../../dataplane/fast-path/entry-maps.ts';
+import {
+  FastPathPrograms,
+  type ProgramOptions,
+} from '../../dataplane/fast-path/fast-path-programs.ts';
 import type { FdStore } from '../../io/linux/fd-store.ts';
 import { SyscallError } from '../../io/linux/ffi.ts';
 import { TapOpener } from '../../io/linux/tap-opener.ts';
@@ -59,15 +63,13 @@ export interface FastPathDeps {
   readonly fdStore: FdStore;
 }
 
-export interface FastPathOptions {
+export interface FastPathOptions extends ProgramOptions {
   readonly identity: Pick<Identity, 'advertiseAddress' | 'dataPathPort' | 'gossipPort'>;
   readonly fastPath: 'auto' | 'off';
   /** Fast path port. Defaults to the data path port plus one. */
   readonly fastPathPort?: number;
   readonly isAddressMissing: boolean;
   readonly packetThreads: number;
-  /** Size of the recorder. Defaults to 0, which records nothing. */
-  readonly recorderBytes?: number;
 }
 
 /**
@@ -133,9 +135,9 @@ export class FastPath {
     return this.#programs;
   }
 
-  /** Descriptor of the map to which the packet threads may add entries. */
-  get entriesFd(): number | undefined {
-    return this.#report.isActive ? this.#programs?.entriesFd : undefined;
+  /** Maps to which the packet threads may add entries. */
+  get entries(): EntryMaps | undefined {
+    return this.#report.isActive ? this.#programs?.entries : undefined;
   }
 
   /** Address and port on which the fast path receives, for firewall rules. */
@@ -250,7 +252,7 @@ export class FastPath {
 
   async #activate(): Promise<void> {
     const { log, fdStore } = this.#deps;
-    const programs = FastPathPrograms.load(fdStore, this.#options.recorderBytes);
+    const programs = FastPathPrograms.load(fdStore, this.#options);
     this.#programs = programs;
     this.#tunnel = new FastPathTunnel(
       {
@@ -271,7 +273,7 @@ export class FastPath {
     const { log, fdStore } = this.#deps;
     try {
       const hasVeths = (await ownLinks()).some(({ kind }) => kind === 'veth');
-      if (hasVeths) this.#programs = FastPathPrograms.load(fdStore, this.#options.recorderBytes);
+      if (hasVeths) this.#programs = FastPathPrograms.load(fdStore, this.#options);
     } catch (error) {
       log.warn({ error: String(error) }, 'cannot load the BPF programs for existing veths');
     }
@@ -284,7 +286,7 @@ export class FastPath {
     try {
       await this.#discardTunnel();
       await removeSharedParts();
-      this.#programs?.clear();
+      this.#programs?.entries.table.clear();
       this.#programs?.setVtep(this.#address, 0);
     } catch (error) {
       this.#warnLeftovers(error);

@@ -92,7 +92,7 @@ export class UnderlayTransport {
    * Opens the VTEP and starts the threads. Packets queue until {@link DataPlane.serve}.
    *
    * @param threads - Preloaded threads. Their number must equal `packetThreads`.
-   * @throws {Error} if the VXLAN port is in use, or the flow table cannot be mapped
+   * @throws {Error} if the VXLAN port is in use, or the connection table cannot be mapped
    */
   static async open(
     deps: UnderlayTransportDeps,
@@ -138,7 +138,10 @@ export class UnderlayTransport {
         fdStore,
         linkMtuBytes,
         udpSegmentation,
-        fastPathEntriesFd: fastPath.entriesFd,
+        capacity: options.maxConnections,
+        entries: fastPath.entries,
+        onResizeFailure: (error) =>
+          deps.scope.log.warn({ error: String(error) }, 'cannot resize the fast path'),
         recorder: recorder?.place,
         onFailure,
         onPortGone,

@@ -1,4 +1,5 @@
 // Tests the life cycle of the tasks' veths: creation, repair, agent restarts and removal.
+
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { type Test, test } from 'tap';

@@ -1,7 +1,6 @@
 import { test } from 'tap';
 import { parseIp } from '../../../src/core/net/ip.ts';
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../../../src/core/net/packet.ts';
-import type { EntryRecord } from '../../../src/fast-path/entry-table.ts';
 import { type FlowNames, flowPage } from '../../../src/features/diagnostics/flow-report.ts';
 import type { FlowRequest, FlowView } from '../../../src/protocol/messages/diagnostic-messages.ts';
 import type { FlowRecord } from '../../../src/routing-mesh/flow-listing.ts';

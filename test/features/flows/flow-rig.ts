@@ -1,4 +1,5 @@
 // Simulates nodes with flow records: real histories and queries, and scripted data planes.
+
 import { Hono } from 'hono';
 import { FlowEvent, type FlowSource } from '../../../src/connections/flow-event.ts';
 import { abortable } from '../../../src/core/abortable.ts';

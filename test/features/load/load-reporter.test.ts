@@ -1,22 +1,14 @@
 import { test } from 'tap';
+import { connectionTableBytes, NO_CONNECTION } from '../../../src/connections/connection-table.ts';
+import { FlowKey, packOwner, packPorts } from '../../../src/connections/flow-key.ts';
+import { toTicks } from '../../../src/connections/ticks.ts';
 import { AddressWords } from '../../../src/core/net/address-words.ts';
 import { parseIp } from '../../../src/core/net/ip.ts';
 import { PROTO_TCP, PROTO_UDP } from '../../../src/core/net/packet.ts';
 import { LoadReporter, type LoadReporterDeps } from '../../../src/features/load/load-reporter.ts';
 import type { LoadReport } from '../../../src/protocol/load-protocol.ts';
-import { ACTION_FORWARD, ACTION_RETURN, NO_SLOT } from '../../../src/routing-mesh/flow-entry.ts';
-import { FlowKey, packOwner, packPorts } from '../../../src/routing-mesh/flow-key.ts';
-import { FlowTable, flowTableBytes } from '../../../src/routing-mesh/flow-table.ts';
-import { FlowTableReader } from '../../../src/routing-mesh/flow-table-reader.ts';
+import { ACTION_FORWARD, ACTION_RETURN } from '../../../src/routing-mesh/flow.ts';
 import { Rewrite } from '../../../src/routing-mesh/nat.ts';
-import {
-  FLOW_CLOSING,
-  FLOW_DATAGRAM,
-  FLOW_ESTABLISHED,
-  MARK_GONE,
-  MARK_SERVER_FIN,
-} from '../../../src/routing-mesh/tcp-tracking.ts';
-import { toTicks } from '../../../src/routing-mesh/ticks.ts';
 import { timerScope } from '../../support/scopes.ts';
 
 const VNI = 4_097;
@@ -41,7 +33,7 @@ type Sample = readonly [
 ];
 
 function tableOf(flows: readonly Sample[]): FlowTableReader {
-  const memory = new Uint8Array(flowTableBytes(CAPACITY));
+  const memory = new Uint8Array(connectionTableBytes(CAPACITY));
   const table = new FlowTable({ memory, capacity: CAPACITY, hashKey: new Uint8Array(8).fill(7) });
   for (const [port, flow] of flows.entries()) {
     const [status, firstMs, lastMs, to = '10.0.0.5', action = ACTION_FORWARD] = flow;
@@ -50,7 +42,7 @@ function tableOf(flows: readonly Sample[]): FlowTableReader {
     const protocol = status === FLOW_DATAGRAM ? PROTO_UDP : PROTO_TCP;
     key.set(packOwner(VNI, protocol), address, VIP, packPorts(port, 80));
     table.now = toTicks(NOW_MS - firstMs);
-    const slot = table.insert(key, action, NO_SLOT);
+    const slot = table.insert(key, action, NO_CONNECTION);
     const rewrite = new Rewrite();
     rewrite.destination.copy(address);
     table.entries.setRewrite(slot, rewrite, VNI);

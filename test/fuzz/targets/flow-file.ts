@@ -1,9 +1,10 @@
+import { connectionTableBytes } from '../../../src/connections/connection-table.ts';
 import { GATEWAY_MAC, parseIpv4 } from '../../../src/core/net/address.ts';
 import { Packet, PROTO_TCP, PROTO_UDP, parseFrame, TCP_SYN } from '../../../src/core/net/packet.ts';
-import { flowTableBytes } from '../../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../../src/routing-mesh/mesh.ts';
 import { Verdict } from '../../../src/routing-mesh/verdict.ts';
 import { ethernetFrame } from '../../dataplane/frames.ts';
+import { flowsOf, sweep } from '../../routing-mesh/meshes.ts';
 import { type FuzzTarget, require } from '../target.ts';
 
 const SCOPE = 4096;
@@ -60,7 +61,7 @@ function traffic(mesh: Mesh, nowMs: number): string {
 
 /** Builds a valid flow table with some flows, as a killed agent would leave it in the file. */
 function validTable(): Uint8Array {
-  const memory = new Uint8Array(flowTableBytes(CAPACITY));
+  const memory = new Uint8Array(connectionTableBytes(CAPACITY));
   traffic(meshOver(memory), NOW_MS);
   return memory;
 }
@@ -92,16 +93,19 @@ export const flowFile: FuzzTarget = {
     }
     const mesh = meshOver(memory);
     const first = traffic(mesh, NOW_MS + 1_000);
-    mesh.sweep(CAPACITY, NOW_MS + 2_000);
-    const listed = [...mesh.flows(NOW_MS + 2_000)].length;
-    const active = mesh.activeFlows(PROTO_TCP) + mesh.activeFlows(PROTO_UDP);
+    sweep(mesh, NOW_MS + 2_000);
+    const listed = flowsOf(mesh, NOW_MS + 2_000).length;
+    const active = mesh.table.mappings(PROTO_TCP) + mesh.table.mappings(PROTO_UDP);
     require(listed <= CAPACITY && active <= CAPACITY, 'the flow count is within the capacity');
     const second = traffic(mesh, NOW_MS + 3_000);
     const muchLaterMs = NOW_MS + LONGEST_IDLE_MS;
-    mesh.sweep(CAPACITY, muchLaterMs);
-    require([...mesh.flows(muchLaterMs)].length === 0, 'all flows expire');
-    require(mesh.activeFlows(PROTO_TCP) + mesh.activeFlows(PROTO_UDP) ===
+    sweep(mesh, muchLaterMs);
+    require(flowsOf(mesh, muchLaterMs).length === 0, 'all flows expire');
+    require(mesh.table.mappings(PROTO_TCP) + mesh.table.mappings(PROTO_UDP) ===
       0, 'no flow is counted after expiry');
-    return { kind: `${mesh.attached} ${first === second}`, detail: `${first} ${second} ${listed}` };
+    return {
+      kind: `${mesh.table.attached} ${first === second}`,
+      detail: `${first} ${second} ${listed}`,
+    };
   },
 };

@@ -1,5 +1,6 @@
 // Fuzz targets for the frames and datagrams that the data plane receives from tasks and from the
 // underlay.
+
 import { GATEWAY_MAC, macOfIpv4, macWords, parseIpv4 } from '../../../src/core/net/address.ts';
 import { writeIp16 } from '../../../src/core/net/ip.ts';
 import {

@@ -1,6 +1,9 @@
 // Model test of the policy `client`: a real leader, and the tables and balancers of several nodes.
 // Tasks start and stop in random steps, while each node has its own suspicions and delays.
+
 import { type Test, test } from 'tap';
+import { connectionTableBytes } from '../../../src/connections/connection-table.ts';
+import { FlowKey, packOwner, packPorts } from '../../../src/connections/flow-key.ts';
 import { macOfIpv4, parseIpv4 } from '../../../src/core/net/address.ts';
 import { AddressWords } from '../../../src/core/net/address-words.ts';
 import { PROTO_TCP, TCP_SYN } from '../../../src/core/net/packet.ts';
@@ -15,10 +18,8 @@ import {
   clientHash,
   clientTableBytes,
 } from '../../../src/routing-mesh/client-table.ts';
-import { Flow } from '../../../src/routing-mesh/flow-entry.ts';
+import { Flow } from '../../../src/routing-mesh/flow.ts';
 import { rehash } from '../../../src/routing-mesh/flow-hash.ts';
-import { FlowKey, packOwner, packPorts } from '../../../src/routing-mesh/flow-key.ts';
-import { FlowTable, flowTableBytes } from '../../../src/routing-mesh/flow-table.ts';
 import { Service } from '../../../src/routing-mesh/service-table.ts';
 import { type Cluster, change, cluster, replicas } from '../../support/manager/manager-cluster.ts';
 import { serviceSpec } from '../../support/manager/manager-lab.ts';
@@ -49,7 +50,7 @@ interface View {
 /** Node at which the clients enter. */
 class Entry {
   readonly #flows = new FlowTable({
-    ...{ memory: new Uint8Array(flowTableBytes(16)), capacity: 16, hashKey: HASH_KEY },
+    ...{ memory: new Uint8Array(connectionTableBytes(16)), capacity: 16, hashKey: HASH_KEY },
     clients: new ClientTable(new Uint8Array(clientTableBytes(4_096)), HASH_KEY),
   });
   service: Service | undefined;

@@ -7,15 +7,14 @@ const OPEN_SETS_MAX = 64;
 export interface FlowLockLayout {
   readonly words: Int32Array;
   readonly lock: number;
-  /** Position of the first bucket's seqlock counter, and the distance between counters. */
+  /** Position of the first seqlock counter. */
   readonly versions: number;
-  readonly stride: number;
-  /** True if other threads share the flow table. If false, locking is a no-op. */
+  /** True if other threads share the table. If false, locking is a no-op. */
   readonly isShared: boolean;
 }
 
 /**
- * Synchronization of a shared flow table: one spinlock for writers, and a seqlock per hash bucket
+ * Synchronization of a shared table: one spinlock for writers, and a seqlock per hash bucket
  * (set) for readers. A bucket's seqlock version is odd during a change. Spinning is acceptable,
  * because a change takes about a microsecond and a packet thread has no other work. Allocates
  * nothing.
@@ -25,16 +24,14 @@ export class FlowLock {
   readonly #words: Int32Array;
   readonly #lock: number;
   readonly #versions: number;
-  readonly #stride: number;
   /** Buckets that this thread is changing, as positions of their seqlock counters. */
   readonly #open = new Int32Array(OPEN_SETS_MAX);
   #openCount = 0;
 
-  constructor({ words, lock, versions, stride, isShared }: FlowLockLayout) {
+  constructor({ words, lock, versions, isShared }: FlowLockLayout) {
     this.#words = words;
     this.#lock = lock;
     this.#versions = versions;
-    this.#stride = stride;
     this.isShared = isShared;
   }
 
@@ -48,7 +45,7 @@ export class FlowLock {
   /** Marks a bucket as being changed, so that readers retry. The caller must hold the lock. */
   open(set: number): void {
     if (!this.isShared) return;
-    const word = this.#versions + set * this.#stride;
+    const word = this.#versions + set;
     if ((Atomics.load(this.#words, word) & 1) !== 0) return;
     Atomics.add(this.#words, word, 1);
     fenceBeforeWrites();
@@ -69,7 +66,7 @@ export class FlowLock {
   /** Returns a bucket's seqlock version, spinning while a writer changes the bucket. */
   version(set: number): number {
     if (!this.isShared) return 0;
-    const word = this.#versions + set * this.#stride;
+    const word = this.#versions + set;
     let version = Atomics.load(this.#words, word);
     while ((version & 1) !== 0) version = Atomics.load(this.#words, word);
     return version;
@@ -78,12 +75,6 @@ export class FlowLock {
   /** Checks whether a bucket is unchanged since {@link FlowLock.version} returned `version`. */
   isAt(set: number, version: number): boolean {
     if (!this.isShared) return true;
-    return loadAfterReads(this.#words, this.#versions + set * this.#stride) === version;
-  }
-
-  /** Resets the lock, even if it is held, and all versions. Call before other threads start. */
-  reset(sets: number): void {
-    this.#words[this.#lock] = 0;
-    for (let set = 0; set < sets; set++) this.#words[this.#versions + set * this.#stride] = 0;
+    return loadAfterReads(this.#words, this.#versions + set) === version;
   }
 }

@@ -17,6 +17,14 @@ export function packPorts(source: number, destination: number): number {
   return (source << 16) | destination;
 }
 
+/**
+ * Returns the ports of a ping. The identifier is the client's port, and the server has port 0. Two
+ * tasks can thus ping each other with the same identifier.
+ */
+export function pingPorts(identifier: number, isRequest: boolean): number {
+  return isRequest ? packPorts(identifier, 0) : identifier;
+}
+
 /** Key for one direction of a flow: VNI (or HOST_SCOPE) and 5-tuple. The object is reused. */
 export class FlowKey {
   /** VNI or HOST_SCOPE of the flow in the low 24 bits, IP protocol in the high 8 bits. */
@@ -24,7 +32,7 @@ export class FlowKey {
   /** Source and destination address, both of the same family. */
   readonly source: AddressWords = new AddressWords();
   readonly destination: AddressWords = new AddressWords();
-  /** Source port in the high 16 bits, destination in the low. ICMP echo has its ID in both. */
+  /** Source port in the high 16 bits, destination in the low. See {@link pingPorts}. */
   ports = 0;
 
   /** Sets all fields of the flow key, copying both IP addresses. */

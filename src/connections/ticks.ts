@@ -1,10 +1,10 @@
 /**
- * Length of one tick of the flow table's clock. Times are tick counts modulo 2^32, stored as signed
+ * Length of one tick of the connection table's clock. Times are tick counts modulo 2^32, stored as signed
  * integers because V8 boxes doubles across calls. Differences are correct up to 248 days.
  */
 export const TICK_MS = 10;
 
-/** Converts a time or duration from milliseconds to the flow table's 10 ms ticks. */
+/** Converts a time or duration from milliseconds to the connection table's 10 ms ticks. */
 export function toTicks(ms: number): number {
   return (ms / TICK_MS) | 0;
 }

@@ -1,0 +1,180 @@
+// Reads the flow table of the releases f6d55af and da68d879, and the connection table that da68d879
+// kept beside it. Offsets count bytes.
+
+import {
+  CLOSED_AT,
+  CONNECTION_BYTES,
+  ConnectionEntries,
+  JUDGED,
+  LAST_SEEN,
+  MADE,
+  ORIGINAL_OWNER,
+  STATUS,
+  VIP,
+  VTEP,
+  VTEP_PORT,
+} from '../connections/connection-entries.ts';
+import {
+  CLIENT_FIN,
+  CLOSED,
+  ESTABLISHED,
+  FORBIDDEN,
+  firstStatus,
+  HAS_RETURN,
+  HAS_VIP,
+  IS_GONE,
+  IS_ORIGIN,
+  IS_PICKED_UP,
+  IS_REJECTED,
+  IS_ROUTED,
+  IS_SEARCHING,
+  IS_TCP,
+  IS_TRYING,
+  isMapped,
+  isPing,
+  MAPPING,
+  NEW,
+  SAID_OPEN,
+  STATE_MASK,
+  withState,
+} from '../connections/connection-status.ts';
+import {
+  CLIENT_SIDE,
+  type ConnectionTable,
+  NO_CONNECTION,
+} from '../connections/connection-table.ts';
+import {
+  FlowKey,
+  packOwner,
+  packPorts,
+  pingPorts,
+  protocolOf,
+  scopeOf,
+} from '../connections/flow-key.ts';
+import { ticksBetween } from '../connections/ticks.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
+import { PROTO_TCP, TCP_ACK } from '../core/net/packet.ts';
+import type { FdStore } from '../io/linux/fd-store.ts';
+import { close } from '../io/linux/ffi.ts';
+import { mapDescriptor, releaseMapping } from '../io/linux/mapped-file.ts';
+import { withNat } from '../routing-mesh/balancer.ts';
+import { ACTION_FORWARD, ACTION_RETURN } from '../routing-mesh/flow.ts';
+
+const ENTRY_BYTES = 128;
+/** Size of the map of the fast path's entries. */
+const ENTRY_MAP_BYTES = 4_096 * 1_600;
+
+/** Stores the connections of a version 1 table. Their records began as today's do. */
+export function importConnections(file: DataView, table: ConnectionTable): void {
+  const capacity = capacityOf(file, 0x77_66_63_74, 1);
+  const start = Math.ceil((4_096 + capacity / 8 + capacity * 2) / 4_096) * 4_096;
+  if (file.byteLength < start + capacity * ENTRY_BYTES) return;
+  const record = new ConnectionEntries(new ArrayBuffer(CONNECTION_BYTES), 0, 1);
+  const key = new FlowKey();
+  for (let slot = 1; slot < capacity; slot++) {
+    if ((file.getUint8(4_096 + (slot >> 3)) & (1 << (slot & 7))) === 0) continue;
+    for (let word = 0; word < ENTRY_BYTES / 4; word++) {
+      record.set(0, word, file.getInt32(start + slot * ENTRY_BYTES + word * 4, true));
+    }
+    const status = record.get(0, STATUS) & (IS_REJECTED - 1) & ~(MAPPING | IS_TRYING);
+    const isSyn = (status & (STATE_MASK | IS_PICKED_UP)) === NEW;
+    record.readKey(0, key);
+    if (record.protocol(0) === PROTO_TCP)
+      record.set(0, STATUS, status | IS_TCP | (isSyn ? IS_TRYING : 0));
+    else record.set(0, STATUS, status);
+    record.set(0, ORIGINAL_OWNER, key.owner);
+    record.set(0, CLOSED_AT, record.get(0, LAST_SEEN));
+    if ((status & HAS_VIP) === 0) record.setAddress(0, VIP, key.destination);
+    table.import(record, 0);
+  }
+}
+
+/** Adds the NAT and return flows of a version 2 flow table to their connections. */
+export function importFlows(file: DataView, table: ConnectionTable): void {
+  const capacity = capacityOf(file, 0x77_65_66_74, 2);
+  const start = 2_048 + capacity * 2;
+  if (file.byteLength < start + capacity * ENTRY_BYTES) return;
+  for (let slot = 0; slot < capacity; slot++) {
+    const at = start + slot * ENTRY_BYTES;
+    const isUsed = file.getUint8(2_048 + (slot >> 3) * 16 + 8 + (slot & 7)) !== 0;
+    const action = file.getUint8(at + 18);
+    if (!isUsed || (action !== ACTION_FORWARD && action !== ACTION_RETURN)) continue;
+    const pair = file.getUint32(at + 44, true);
+    importFlow(file, at, pair < capacity ? start + pair * ENTRY_BYTES : at, table);
+  }
+}
+
+/** Empties the entries that the programs of da68d879 use, if this agent cannot replace those. */
+export function clearOldEntries(store: Pick<FdStore, 'take'> | undefined): void {
+  const fd = store?.take('bpf map entries, version 1');
+  if (fd === undefined) return;
+  releaseMapping(mapDescriptor(fd, ENTRY_MAP_BYTES).fill(0));
+  close(fd);
+}
+
+/** Returns a table's number of slots, or 0 for another format. */
+function capacityOf(file: DataView, magic: number, version: number): number {
+  if (file.byteLength < 12 || file.getUint32(0, true) !== magic) return 0;
+  return file.getUint32(4, true) === version ? file.getUint32(8, true) : 0;
+}
+
+/** Imports the forward entry or return flow at `at`, whose other direction is at `pairAt`. */
+function importFlow(file: DataView, at: number, pairAt: number, table: ConnectionTable): void {
+  const { entries } = table;
+  const word = (offset: number): number => file.getInt32(at + offset, true);
+  const address = (
+    to: AddressWords,
+    low: number,
+    upper: number,
+    isFull = file.getUint8(at + 42) === 6,
+  ): void => {
+    if (isFull) to.set(word(upper), word(upper + 4), word(upper + 8), word(low));
+    else to.setIpv4(word(low));
+  };
+  const [original, key] = [new FlowKey(), new FlowKey()];
+  const isNat = file.getUint8(at + 18) === ACTION_FORWARD;
+  const protocol = protocolOf(word(0));
+  original.owner = word(0);
+  original.ports = word(12);
+  address(original.source, 4, 64);
+  address(original.destination, 8, 76);
+  if (isNat) {
+    key.owner = packOwner(scopeOf(word(20)), protocol);
+    key.ports = packPorts(word(32) & 0xffff, original.ports & 0xffff);
+    address(key.source, 24, 88);
+    address(key.destination, 28, 100);
+  } else {
+    key.setReplyTo(original); // A return flow had the key of the replies.
+    original.copy(key);
+  }
+  const first = firstStatus(protocol, TCP_ACK) & ~IS_PICKED_UP;
+  if (isPing(first)) original.ports = key.ports = pingPorts(key.ports >>> 16, true);
+  let slot = table.find(key, false);
+  if (slot !== NO_CONNECTION && (table.side !== CLIENT_SIDE || isMapped(entries.get(slot, STATUS))))
+    return;
+  slot ||= table.insert(key, withState(first, ESTABLISHED) | SAID_OPEN | (isNat ? IS_ORIGIN : 0));
+  if (slot === NO_CONNECTION) return;
+  const [seen, pairSeen] = [word(48), file.getInt32(pairAt + 48, true)];
+  for (const field of [LAST_SEEN, CLOSED_AT])
+    entries.set(slot, field, ticksBetween(seen, pairSeen) > 0 ? pairSeen : seen);
+  entries.set(slot, JUDGED, -1);
+  entries.set(slot, MADE, word(52));
+  entries.setOriginal(slot, original);
+  const status = statusWith(entries.get(slot, STATUS), file.getUint16(at + 16, true));
+  table.setStatus(slot, isNat ? withNat(status, key, original) : status | HAS_RETURN | IS_ROUTED);
+  if (isNat) return;
+  address(key.source, 36, 112, true);
+  entries.setAddress(slot, VTEP, key.source);
+  entries.set(slot, VTEP_PORT, word(40) & 0xffff);
+}
+
+/** Merges a flow's state and marks into its connection's status. For TCP, the flow's state wins. */
+function statusWith(status: number, old: number): number {
+  const marks = old >> 8;
+  const gone = (marks & 4) === 0 ? 0 : IS_GONE;
+  if ((status & IS_TCP) === 0 || (status & STATE_MASK) === FORBIDDEN) return status | gone;
+  const flags = (status & ~(STATE_MASK | IS_TRYING)) | gone | ((marks & 3) * CLIENT_FIN);
+  if ((old & 0xff) === 1) return (flags & ~IS_PICKED_UP) | NEW | IS_TRYING;
+  if ((old & 0xff) !== 2) return flags | CLOSED;
+  return (marks & 16) === 0 ? flags | ESTABLISHED : flags | NEW | IS_PICKED_UP | IS_SEARCHING;
+}

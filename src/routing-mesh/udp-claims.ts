@@ -1,0 +1,24 @@
+// A datagram does not show whether its client uses a second node or has moved. A UDP flow therefore
+// claims its ports for a while when it begins, resumes or moves.
+import { CLAIMED } from '../connections/connection-entries.ts';
+import type { ConnectionTable } from '../connections/connection-table.ts';
+import { ticksBetween, toTicks } from '../connections/ticks.ts';
+import { PROTO_UDP } from '../core/net/packet.ts';
+
+/** Length of a claim. It exceeds the interval at which the fast path's traffic is collected. */
+const CLAIM_TICKS = toTicks(2_000);
+
+/** Checks whether a datagram with a flow's ports, through another node, is a second flow. */
+export function isClaimed({ entries, nowTicks }: ConnectionTable, slot: number): boolean {
+  if (entries.protocol(slot) !== PROTO_UDP) return false;
+  return Math.abs(ticksBetween(entries.get(slot, CLAIMED), nowTicks)) < CLAIM_TICKS;
+}
+
+export function restartClaim({ entries, nowTicks }: ConnectionTable, slot: number): void {
+  entries.set(slot, CLAIMED, nowTicks);
+}
+
+/** Restarts the claim if the client's next packet ends a pause. */
+export function renewClaim(table: ConnectionTable, slot: number): void {
+  if (table.idleTicks(slot) >= CLAIM_TICKS) restartClaim(table, slot);
+}
