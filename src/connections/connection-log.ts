@@ -340,7 +340,7 @@ export class ConnectionLog {
     let victim = NO_CONNECTION;
     for (let step = 0; step < EVICTION_STEPS; step++) {
       const slot = table.expendable.after(this.#evictionHand) || table.expendable.after(0);
-      if (slot === NO_CONNECTION) break;
+      if (slot === NO_CONNECTION || slot === victim) break;
       this.#evictionHand = slot;
       if (this.hasEntries(slot)) this.fastPath?.collect(slot);
       const status = this.status(slot);

@@ -53,8 +53,8 @@ export class FreePages {
       if (scans[block] !== EMPTY_SCANS) continue;
       this.#lock.acquire();
       // Another thread may have added a record since the check.
-      if (this.#isEmpty(block))
-        this.#memory.release?.(this.#start + block * BLOCK_BYTES, BLOCK_BYTES);
+      if (!this.#isEmpty(block)) scans[block] = EMPTY_SCANS - 1;
+      else this.#memory.release?.(this.#start + block * BLOCK_BYTES, BLOCK_BYTES);
       this.#lock.release();
     }
   }

@@ -161,11 +161,13 @@ function importFlow(file: DataView, at: number, pairAt: number, table: Connectio
   entries.set(slot, MADE, word(52));
   entries.setOriginal(slot, original);
   const status = statusWith(entries.get(slot, STATUS), file.getUint16(at + 16, true));
+  // Write the mapping's flag last, because the next agent repeats an interrupted conversion.
+  if (!isNat) {
+    address(key.source, 36, 112, true);
+    entries.setAddress(slot, VTEP, key.source);
+    entries.set(slot, VTEP_PORT, word(40) & 0xffff);
+  }
   table.setStatus(slot, isNat ? withNat(status, key, original) : status | HAS_RETURN | IS_ROUTED);
-  if (isNat) return;
-  address(key.source, 36, 112, true);
-  entries.setAddress(slot, VTEP, key.source);
-  entries.set(slot, VTEP_PORT, word(40) & 0xffff);
 }
 
 /** Merges a flow's state and marks into its connection's status. For TCP, the flow's state wins. */
@@ -176,5 +178,5 @@ function statusWith(status: number, old: number): number {
   const flags = (status & ~(STATE_MASK | IS_TRYING)) | gone | ((marks & 3) * CLIENT_FIN);
   if ((old & 0xff) === 1) return (flags & ~IS_PICKED_UP) | NEW | IS_TRYING;
   if ((old & 0xff) !== 2) return flags | CLOSED;
-  return (marks & 16) === 0 ? flags | ESTABLISHED : flags | NEW | IS_PICKED_UP | IS_SEARCHING;
+  return flags | ((marks & 16) === 0 ? ESTABLISHED | SAID_OPEN : NEW | IS_PICKED_UP | IS_SEARCHING);
 }

@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync, rmSync } from 'node:fs';
+import { ftruncateSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { STATUS } from '../connections/connection-entries.ts';
 import { isExpendable } from '../connections/connection-status.ts';
@@ -6,7 +6,6 @@ import {
   ConnectionTable,
   connectionFixedBytes,
   connectionTableBytes,
-  HASH_KEY_BYTES,
   NO_CONNECTION,
 } from '../connections/connection-table.ts';
 import { openSpare, type SpareStore } from '../io/linux/fd-store.ts';
@@ -27,19 +26,24 @@ export interface TableFileOptions {
   readonly fdStore?: SpareStore | undefined;
 }
 
-/** Lists the files of the tables, with their full sizes. Those of earlier releases have the size 0. */
-export function listTableFiles(
-  flowFile: string,
-): { readonly path: string; readonly bytes: number }[] {
-  const directory = dirname(flowFile);
+/** File of a table. That of an earlier release has the size 0. */
+interface ListedFile {
+  readonly path: string;
+  /** Full size of the table. */
+  readonly bytes: number;
+  /** Number of slots of a connection table of this release, or 0. */
+  readonly capacity: number;
+}
+
+export function listTableFiles(flowFile: string): ListedFile[] {
+  const [directory, stem] = [dirname(flowFile), basename(flowFile)];
   return readdirSync(directory).flatMap((name) => {
-    const path = join(directory, name);
-    const suffix = name.slice(basename(flowFile).length);
-    if (!name.startsWith(basename(flowFile)) || !/^(\.(\d+|clients|connections))?$/.test(suffix))
-      return [];
-    const capacity = Number(suffix.slice(1));
-    if (capacity > 0) return { path, bytes: connectionTableBytes(capacity) };
-    return { path, bytes: suffix === '.clients' ? CLIENT_TABLE_BYTES : 0 };
+    const match = /^(?:\.([1-9]\d{1,6})|\.clients|\.connections)?$/.exec(name.slice(stem.length));
+    const capacity = Number(match?.[1] ?? 0);
+    if (!name.startsWith(stem) || match === null || capacity % 32 !== 0) return [];
+    const others = name.endsWith('.clients') ? CLIENT_TABLE_BYTES : 0;
+    const bytes = capacity > 0 ? connectionTableBytes(capacity) : others;
+    return { path: join(directory, name), bytes, capacity };
   });
 }
 
@@ -50,51 +54,62 @@ export function listTableFiles(
  * @throws {Error} if a file cannot be opened or mapped
  */
 export function openTableFiles(options: TableFileOptions): Record<TableName, TableFile> {
-  const { flowFile, capacity, fdStore } = options;
-  const open = (suffix: string, bytes: number, fixedBytes: number): TableFile => {
-    const file = TableFile.open(`${flowFile}.${suffix}`, bytes, openSpare(fdStore, suffix));
-    file.reserve(0, fixedBytes); // Other pages take memory only with entries.
-    return file;
-  };
-  const clients = open('clients', CLIENT_TABLE_BYTES, clientTableBytes(0));
-  const connections = open(
-    `${capacity}`,
-    connectionTableBytes(capacity),
-    connectionFixedBytes(capacity),
-  );
-  // `flows` sorts behind `flows.connections`, whose records it completes.
+  const { flowFile, capacity } = options;
+  const clients = open(options, 'clients', CLIENT_TABLE_BYTES, clientTableBytes(0));
+  const connections = openConnections(options);
+  // `flows` comes last, because it completes the records of `flows.connections`.
   const earlier = listTableFiles(flowFile)
-    .map(({ path }) => path)
-    .filter((path) => !path.endsWith('.clients') && !path.endsWith(`.${capacity}`))
-    .sort()
-    .reverse();
+    .filter((file) => !file.path.endsWith('.clients') && file.capacity !== capacity)
+    .sort((a, b) => b.path.length - a.path.length);
   if (earlier.length > 0) {
     const table = new ConnectionTable({ ...options, ...connections });
     table.setTime(Date.now());
-    for (const path of earlier) importFile(path, table);
-    for (const path of earlier) rmSync(path);
+    for (const { path, capacity } of earlier) {
+      const read = path.endsWith('.connections') ? importConnections : importFlows;
+      if (capacity > 0) importTable({ ...options, capacity }, table);
+      else read(new DataView(new Uint8Array(readFileSync(path)).buffer), table);
+      rmSync(path, { force: true });
+    }
   }
   return { connections, clients };
 }
 
-function importFile(path: string, table: ConnectionTable): void {
-  const memory = new Uint8Array(readFileSync(path));
-  const capacity = Number(/\.(\d+)$/.exec(path)?.[1] ?? 0);
-  if (capacity === 0) {
-    (path.endsWith('.connections') ? importConnections : importFlows)(
-      new DataView(memory.buffer),
-      table,
-    );
-    return;
-  }
-  if (capacity % 32 !== 0 || memory.length !== connectionTableBytes(capacity)) return;
-  const other = new ConnectionTable({ memory, capacity, hashKey: new Uint8Array(HASH_KEY_BYTES) });
-  table.served = other.served;
-  // A smaller table gets the open connections first.
+function open(
+  options: TableFileOptions,
+  suffix: string,
+  bytes: number,
+  fixedBytes: number,
+): TableFile {
+  const file = TableFile.open(
+    `${options.flowFile}.${suffix}`,
+    bytes,
+    openSpare(options.fdStore, suffix),
+  );
+  file.reserve(0, fixedBytes); // Other pages take memory only with entries.
+  return file;
+}
+
+function openConnections(options: TableFileOptions): TableFile {
+  const { capacity } = options;
+  return open(
+    options,
+    `${capacity}`,
+    connectionTableBytes(capacity),
+    connectionFixedBytes(capacity),
+  );
+}
+
+/** Empties a table of another size into `table`, which gets the open connections first. */
+function importTable(options: TableFileOptions, table: ConnectionTable): void {
+  const file = openConnections(options);
+  const other = new ConnectionTable({ ...options, ...file });
+  table.served ||= other.served;
   for (const wanted of [false, true]) {
     for (let slot = other.usedAfter(0); slot !== NO_CONNECTION; slot = other.usedAfter(slot)) {
       if (isExpendable(other.entries.get(slot, STATUS)) === wanted)
         table.import(other.entries, slot);
     }
   }
+  ftruncateSync(file.place.spareFd, 0);
+  file.close();
 }
