@@ -228,8 +228,8 @@ async function timed(
  * thread.
  */
 function packetThreadMegabytes(): number {
-  const flows = new Uint8Array(connectionTableBytes(64));
-  const mesh = new Mesh({ memory: flows, capacity: 64, hashKey: new Uint8Array(8) });
+  const memory = new Uint8Array(connectionTableBytes(64));
+  const mesh = new Mesh({ memory, capacity: 64, hashKey: new Uint8Array(8) });
   const peers = new Peers();
   const decide = new Switch({
     view: new DataView(new ArrayBuffer(2_048)),

@@ -1,7 +1,9 @@
 // Tests holding with PostgreSQL, and the search for a connection's backend, on both
 // packet paths.
+
 import { chmodSync, chownSync, existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { test } from 'tap';
+import { CONNECTION_CAPACITY } from '../../src/connections/connection-table.ts';
 import { HoldingLab } from '../support/lab/holding.ts';
 import { canMakeLab, Lab } from '../support/lab/lab.ts';
 import { ECHO_PORT, runningTasks, SERVER_COMMAND, TestClient } from '../support/lab/services.ts';
@@ -74,7 +76,7 @@ for (const fastPath of ['auto', 'off']) {
       const before = await answers();
       t.notOk(before.includes(null));
       await manager.kill();
-      rmSync(`${manager.runDirectory}/flows`);
+      rmSync(`${manager.runDirectory}/flows.${CONNECTION_CAPACITY}`);
       await manager.start(flags);
       t.same(await answers(), before, 'each connection reaches its task again');
       t.ok(await holding.metric(manager, 'weft_connection_probes_total'), 'Maglev guessed wrong');

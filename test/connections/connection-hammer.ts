@@ -1,12 +1,17 @@
 // Worker thread that opens, uses and closes connections in a shared table.
 
 import { isMainThread, parentPort, workerData } from 'node:worker_threads';
-import { IS_ORIGIN, NEEDS_ANSWER } from '../../src/connections/connection-status.ts';
+import { firstStatus, IS_ORIGIN } from '../../src/connections/connection-status.ts';
 import { ConnectionTable } from '../../src/connections/connection-table.ts';
-import { ConnectionTracker, NewFlow } from '../../src/connections/connection-tracker.ts';
+import {
+  ConnectionTracker,
+  type Following,
+  NewFlow,
+} from '../../src/connections/connection-tracker.ts';
 import { FlowEventRing } from '../../src/connections/flow-event-ring.ts';
 import { FlowKey, packOwner, packPorts } from '../../src/connections/flow-key.ts';
-import { PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
+import { Packet, PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
+import { Flow } from '../../src/routing-mesh/flow.ts';
 
 export interface HammerTask {
   readonly memory: SharedArrayBuffer;
@@ -30,8 +35,7 @@ export function hammer(task: HammerTask): number {
     hashKey: new Uint8Array(8),
     sharing: 'further',
   });
-  const tracker = new ConnectionTracker({
-    table,
+  const tracker = new ConnectionTracker(table, {
     events: new FlowEventRing(task.events),
     nowUs: () => 0,
   });
@@ -42,18 +46,24 @@ export function hammer(task: HammerTask): number {
     flow.key.source.setIpv4(client);
     flow.key.destination.setIpv4(99);
     flow.key.ports = packPorts(index & 0xffff, 80);
-    flow.setEnds(flow.key);
+    flow.setEnds();
     reply.setReplyTo(flow.key);
   };
   let missed = 0;
-  const send = (key: FlowKey, tcpFlags: number): void => {
-    if (tracker.follow(key, tcpFlags, false, 10) !== 'known') missed += 1;
+  const [found, packet] = [new Flow(), new Packet()];
+  const follow = (key: FlowKey, tcpFlags: number): Following => {
+    Object.assign(packet, { protocol: PROTO_TCP, tcpFlags, length: 10 });
+    tracker.read(key, found);
+    return tracker.follow(key, found, packet);
   };
-  flow.flags = IS_ORIGIN | NEEDS_ANSWER;
+  const send = (key: FlowKey, tcpFlags: number): void => {
+    if (follow(key, tcpFlags) !== 'known') missed += 1;
+  };
+  flow.status = firstStatus(PROTO_TCP, TCP_SYN) | IS_ORIGIN;
   for (let index = 0; index < connections + OPEN_AT_ONCE; index++) {
     if (index < connections) {
       select(index);
-      tracker.follow(flow.key, TCP_SYN, true, 0);
+      follow(flow.key, TCP_SYN);
       tracker.open(flow);
       send(reply, TCP_SYN | TCP_ACK);
       send(flow.key, TCP_ACK);

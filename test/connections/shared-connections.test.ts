@@ -2,15 +2,12 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { test } from 'tap';
 import { CONNECTION_BYTES, STATUS } from '../../src/connections/connection-entries.ts';
-import { ConnectionReviews } from '../../src/connections/connection-reviews.ts';
 import {
   CONNECTION_CAPACITY,
   ConnectionTable,
   connectionFixedBytes,
   connectionTableBytes,
-  NO_CONNECTION,
 } from '../../src/connections/connection-table.ts';
-import { ConnectionTracker } from '../../src/connections/connection-tracker.ts';
 import { FlowEvent } from '../../src/connections/flow-event.ts';
 import {
   FLOW_EVENTS_MAX,
@@ -19,6 +16,7 @@ import {
 } from '../../src/connections/flow-event-ring.ts';
 import { FlowKey } from '../../src/connections/flow-key.ts';
 import { hammer } from './connection-hammer.ts';
+import { sweepTable, usedSlots } from './records.ts';
 
 function makeTable(capacity: number, release: (offset: number, bytes: number) => void = () => {}) {
   const memory = new SharedArrayBuffer(connectionTableBytes(capacity));
@@ -31,14 +29,6 @@ function makeTable(capacity: number, release: (offset: number, bytes: number) =>
     ring: new FlowEventRing(events),
     task: { memory, events, capacity },
   };
-}
-
-function usedSlots(table: ConnectionTable): number[] {
-  const slots: number[] = [];
-  for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
-    slots.push(slot);
-  }
-  return slots;
 }
 
 test('threads that share the table lose no connection and no event', async (t) => {
@@ -70,15 +60,14 @@ test('short connections take little memory, and give it back', (t) => {
   hammer({ ...task, client: 1, connections: 50_000 });
   t.equal(ring.lost, 100_000 - FLOW_EVENTS_MAX, 'a full ring counts the lost events');
   t.ok(Math.max(...usedSlots(table)) * CONNECTION_BYTES < 300_000);
-  const tracker = new ConnectionTracker({ table, events: ring, nowUs: () => 0 });
-  tracker.log.setTime(11_000);
-  for (let count = 0; count < 2; count++) new ConnectionReviews(tracker).sweep();
+  table.setTime(11_000);
+  for (let count = 0; count < 2; count++) sweepTable(table);
   t.same(usedSlots(table), []);
   t.equal(released[0], connectionFixedBytes(CONNECTION_CAPACITY));
   t.end();
 });
 
-test('the next agent releases the lock of a killed agent, and drops damaged entries', (t) => {
+test('the next agent releases the lock of a killed agent, and drops damaged records', (t) => {
   const { table, adopt, task } = makeTable(64);
   hammer({ ...task, client: 1, connections: 10 });
   const key = new FlowKey();
@@ -89,7 +78,7 @@ test('the next agent releases the lock of a killed agent, and drops damaged entr
   table.entries.setKey(4, key);
   const next = adopt();
   t.same(usedSlots(next), [3, 5, 6, 7, 8, 9, 10]);
-  t.equal(next.find(key), 3);
+  t.equal(next.find(key, false), 3);
   t.equal(hammer({ ...task, client: 2, connections: 10 }), 0);
   t.end();
 });

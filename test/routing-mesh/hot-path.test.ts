@@ -181,7 +181,7 @@ const KINDS = {
 const CALLS = 10_000;
 
 for (const sharing of ['alone', 'first'] as const) {
-  test(`the routing mesh allocates no memory per packet with flow table sharing mode ${sharing}`, (t) => {
+  test(`the routing mesh allocates no memory per packet with the table’s sharing mode ${sharing}`, (t) => {
     const mesh = makeMesh(4096, sharing);
     for (const [name, spec] of Object.entries(CASES)) {
       const { round, verdict } = looper(mesh, spec);

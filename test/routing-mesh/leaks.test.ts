@@ -1,4 +1,4 @@
-// Leak tests: half an hour of flows in virtual time must leave no expired entries behind.
+// Leak tests: half an hour of flows in virtual time must leave no expired records behind.
 
 import { test } from 'tap';
 import { connectionTableBytes } from '../../src/connections/connection-table.ts';
@@ -23,7 +23,7 @@ const SCOPE = 4096;
 const START_MS = 1_790_000_000_000;
 const SECOND_MS = 1_000;
 const MINUTES = 30;
-/** Table capacity: ten times the number of live entries, so that no set ever fills. */
+/** Table capacity: far above the number of live records. */
 const CAPACITY = 32_768;
 /** Number of concurrent fragmented datagrams, well below the fragment table's capacity. */
 const DATAGRAMS = 200;
@@ -59,8 +59,8 @@ class Clients {
     }
   }
 
-  /** Number of table entries, followed by the TCP, UDP and ICMP flow counts. */
-  get size(): readonly [entries: number, ...flows: number[]] {
+  /** Number of records, followed by the TCP, UDP and ICMP flow counts. */
+  get size(): readonly [records: number, ...flows: number[]] {
     const counted = [PROTO_TCP, PROTO_UDP, PROTO_ICMP].map((one) => this.mesh.table.mappings(one));
     return [flowsOf(this.mesh, this.nowMs).length, ...counted];
   }
@@ -109,7 +109,7 @@ function oneOfEach(clients: Clients): void {
   }
 }
 
-test('the flow table’s size stays constant under a steady rate of short flows', (t) => {
+test('the connection table’s size stays constant under a steady rate of short flows', (t) => {
   const clients = new Clients();
   const empty = clients.size;
   t.same(empty, [0, 0, 0, 0]);
@@ -121,7 +121,7 @@ test('the flow table’s size stays constant under a steady rate of short flows'
   }
   t.equal(clients.mesh.tracker.log.evictions, 0, 'no flow was evicted');
   const [first = 0] = sizes;
-  t.ok(first > 1_000, `${first} entries after five minutes`);
+  t.ok(first > 500, `${first} records after five minutes`);
   t.same(new Set(sizes), new Set([first]), 'the size stays constant');
   clients.nowMs += 181 * SECOND_MS;
   clients.tick();
@@ -129,7 +129,7 @@ test('the flow table’s size stays constant under a steady rate of short flows'
   t.end();
 });
 
-test('connections that are never closed eventually expire from the flow table', (t) => {
+test('connections that are never closed eventually expire from the connection table', (t) => {
   const clients = new Clients();
   for (let flow = 0; flow < 1_000; flow += 1) {
     const client = clients.client();
@@ -139,7 +139,7 @@ test('connections that are never closed eventually expire from the flow table', 
   }
   clients.nowMs += 600 * SECOND_MS;
   clients.tick();
-  t.same(clients.size, [2_000, 1_000, 0, 0], 'they are idle, and stay');
+  t.same(clients.size, [1_000, 1_000, 0, 0], 'they are idle, and stay');
   clients.nowMs += LONGEST_IDLE_MS;
   clients.tick();
   t.same(clients.size, [0, 0, 0, 0]);

@@ -2,9 +2,15 @@
 // randomness in the shares, so every run measures the same shares.
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { connectionTableBytes } from '../../src/connections/connection-table.ts';
+import { ConnectionLog } from '../../src/connections/connection-log.ts';
+import { occupiesBackend } from '../../src/connections/connection-status.ts';
+import {
+  BEFORE_NAT,
+  type ConnectionTable,
+  connectionTableBytes,
+} from '../../src/connections/connection-table.ts';
 import { FlowKey, packOwner, packPorts } from '../../src/connections/flow-key.ts';
-import { toTicks } from '../../src/connections/ticks.ts';
+import { TICK_MS } from '../../src/connections/ticks.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { formatIp, formatIpPort, type Ip, parseIp } from '../../src/core/net/ip.ts';
 import {
@@ -17,7 +23,7 @@ import {
 } from '../../src/core/net/packet.ts';
 import { Balancer } from '../../src/routing-mesh/balancer.ts';
 import { ClientTable, clientTableBytes } from '../../src/routing-mesh/client-table.ts';
-import { ACTION_FORWARD, Flow } from '../../src/routing-mesh/flow.ts';
+import { Flow } from '../../src/routing-mesh/flow.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import { OPEN_FLOWS_BYTES, OpenFlows } from '../../src/routing-mesh/open-flows.ts';
 import {
@@ -27,11 +33,12 @@ import {
   Service,
 } from '../../src/routing-mesh/service-table.ts';
 import { Verdict } from '../../src/routing-mesh/verdict.ts';
+import { makeTable, START_MS, usedSlots } from '../connections/records.ts';
 import { bytesPerCall, NOISE_BYTES } from '../support/allocation.ts';
+import { sweep } from './meshes.ts';
 import { frame, parsed } from './packets.ts';
 
 const NET = 4096;
-const START_MS = 1_790_000_000_000;
 const HASH_KEY = Uint8Array.of(3, 1, 4, 1, 5, 9, 2, 6);
 const SAMPLES = 4_000;
 const POLICIES = [{}, { policy: 'least-connections' }, { policy: 'client' }] as const;
@@ -68,7 +75,7 @@ const plain = (count: number): Traits[] => Array.from({ length: count }, () => (
 
 /** Balancer of one node, with one service. */
 class Node {
-  readonly flows: FlowTable;
+  readonly flows: ConnectionTable;
   readonly #balancer: Balancer;
   readonly #family: 4 | 6;
   readonly #key = new FlowKey();
@@ -81,17 +88,13 @@ class Node {
     balancing: MeshBalancing,
     { family = 4 as 4 | 6, clients = new Uint8Array(clientTableBytes(16_384)) } = {},
   ) {
-    this.flows = new FlowTable({
-      ...{
-        memory: new Uint8Array(connectionTableBytes(16_384)),
-        capacity: 16_384,
-        hashKey: HASH_KEY,
-      },
-      openFlows: new OpenFlows(new ArrayBuffer(OPEN_FLOWS_BYTES)),
+    const openFlows = new OpenFlows(new ArrayBuffer(OPEN_FLOWS_BYTES));
+    this.flows = makeTable(16_384, { hashKey: HASH_KEY, openFlows });
+    this.#balancer = new Balancer({
+      log: new ConnectionLog(this.flows),
+      openFlows,
       clients: new ClientTable(clients, HASH_KEY),
     });
-    this.flows.now = toTicks(START_MS);
-    this.#balancer = new Balancer(this.flows);
     this.#family = family;
     this.service = new Service(specOf(traits, balancing, family), undefined);
   }
@@ -106,10 +109,8 @@ class Node {
     const source = AddressWords.of(addressOf(this.#family, 2, client));
     const ports = packPorts(1024 + this.#sequence, port);
     this.#key.set(packOwner(NET, PROTO_TCP), source, AddressWords.of(this.service.vip), ports);
-    this.flows.entries.read(
-      this.#balancer.open(this.#key, flags, this.service, attempt),
-      this.#flow,
-    );
+    const slot = this.#balancer.open(this.#key, flags, this.service, attempt);
+    this.#flow.read(this.flows.entries, slot, BEFORE_NAT);
     const { destination } = this.#flow.rewrite;
     return this.service.targets.findIndex(({ address }) => address.equals(destination));
   }
@@ -251,7 +252,7 @@ test('least-connections keeps open flows in proportion to the weights', (t) => {
 test('least-connections avoids the busy backend that has stood still longest', (t) => {
   const node = new Node(plain(2), LEAST);
   const hanging = node.open(0);
-  node.flows.now = toTicks(START_MS + 100);
+  node.flows.shiftTime(100);
   node.open(1);
   t.notOk(node.visits(100).includes(hanging));
   t.end();
@@ -283,19 +284,19 @@ for (const family of [4, 6] as const) {
     node = new Node(plain(6), balancing, { family, clients });
     t.same(node.visits(300), first, 'after a restart with more backends');
     for (const round of [1, 2]) {
-      node.flows.now += toTicks(59_000);
+      node.flows.shiftTime(59_000);
       t.same(node.visits(300), first, `while it keeps connecting (${round})`);
     }
     for (const end of [{ state: 'draining' }, { weight: 0 }, { ejected }] as const) {
       const other = new Node([end, ...plain(5)], balancing, { family, clients: clients.slice() });
-      other.flows.now = node.flows.now;
+      other.flows.setTime(node.flows.nowMs);
       const moved = other.visits(300);
       t.ok(first.every((was, at) => (was === 0 ? moved[at] !== 0 : moved[at] === was)));
       other.update(plain(6), balancing);
       if ('ejected' in end) t.same(other.visits(300), first, 'and returns after an ejection');
       else t.same(other.visits(300), moved, 'and then keeps the next backend');
     }
-    node.flows.now += toTicks(61_000);
+    node.flows.shiftTime(61_000);
     t.same(node.visits(300), new Node(plain(6), balancing, { family }).visits(300), 'timeout');
     t.end();
   });
@@ -351,7 +352,7 @@ test('a full client table forgets the client that has been idle longest', (t) =>
   const clients = new Uint8Array(clientTableBytes(8));
   const node = new Node(plain(1), CLIENT, { clients });
   for (const client of [0, 1, 2, 3, 4, 5, 6, 7, 0, 8]) {
-    node.flows.now += 1;
+    node.flows.shiftTime(TICK_MS);
     node.visit(client);
   }
   node.update([{}, { weight: 65_535 }], CLIENT);
@@ -362,9 +363,9 @@ test('a full client table forgets the client that has been idle longest', (t) =>
   t.end();
 });
 
-/** Two packet threads with a small shared flow table. */
+/** Two packet threads with a small shared connection table. */
 class Threads {
-  readonly #memory = new Uint8Array(new SharedArrayBuffer(connectionTableBytes(16)));
+  readonly #memory = new Uint8Array(new SharedArrayBuffer(connectionTableBytes(32)));
   readonly #family: 4 | 6;
   #meshes: Mesh[] = [];
   #counts = new OpenFlows(new ArrayBuffer(OPEN_FLOWS_BYTES));
@@ -380,7 +381,7 @@ class Threads {
   restart(): void {
     const shared = new SharedArrayBuffer(OPEN_FLOWS_BYTES);
     this.#counts = new OpenFlows(shared);
-    const table = { memory: this.#memory, capacity: 16, hashKey: HASH_KEY };
+    const table = { memory: this.#memory, capacity: 32, hashKey: HASH_KEY };
     this.#meshes = (['first', 'further'] as const).map(
       (sharing) => new Mesh({ ...table, sharing, openFlows: new OpenFlows(shared) }),
     );
@@ -392,7 +393,7 @@ class Threads {
   }
 
   sweep(): void {
-    this.#meshes[0]!.sweep(16, this.nowMs);
+    sweep(this.#meshes[0]!, this.nowMs);
   }
 
   /** Sends a packet of a client, or of its backend. Every fourth client uses UDP. */
@@ -418,15 +419,14 @@ class Threads {
     return this.#backends.map((address) => this.#counts.of(NET, AddressWords.of(address)));
   }
 
-  /** Open flows by backend, from a scan of the flow table. */
+  /** Open flows by backend, from a scan of the connection table. */
   get scanned(): number[] {
-    const options = { memory: this.#memory, capacity: 16, hashKey: HASH_KEY };
-    const table = new FlowTable({ ...options, sharing: 'further' });
+    const table = makeTable(32, { memory: this.#memory, sharing: 'further' });
     const open: string[] = [];
     const flow = new Flow();
-    for (let slot = 0; slot < 16; slot++) {
-      if (!table.readSlot(slot, new FlowKey(), flow) || flow.action !== ACTION_FORWARD) continue;
-      if (isOpenStatus(flow.status)) open.push(formatIp(flow.rewrite.destination.toIp()));
+    for (const slot of usedSlots(table)) {
+      table.readSlot(slot, BEFORE_NAT, flow);
+      if (occupiesBackend(flow.status)) open.push(formatIp(flow.rewrite.destination.toIp()));
     }
     return this.#backends.map((one) => open.filter((text) => text === formatIp(one)).length);
   }
@@ -454,7 +454,7 @@ test('a flow counts from its first packet until the backend closes it or the flo
   t.end();
 });
 
-test('the counts of open flows equal a scan of the flow table after every event', (t) => {
+test('the counts of open flows equal a scan of the connection table after every event', (t) => {
   const flags = [
     TCP_SYN,
     TCP_SYN,
@@ -464,7 +464,7 @@ test('the counts of open flows equal a scan of the flow table after every event'
     TCP_RST | TCP_ACK,
   ];
   const send = fc
-    .tuple(fc.nat(15), fc.constantFrom(...flags), fc.boolean())
+    .tuple(fc.oneof(fc.nat(15), fc.nat(99)), fc.constantFrom(...flags), fc.boolean())
     .map((packet) => (threads: Threads) => threads.send(...packet));
   const other = fc.oneof(
     fc.nat(3).map((count) => (threads: Threads) => threads.scale(count)),

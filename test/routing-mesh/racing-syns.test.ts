@@ -1,8 +1,9 @@
 import { test } from 'tap';
-import { connectionTableBytes } from '../../src/connections/connection-table.ts';
+import { ConnectionTable, connectionTableBytes } from '../../src/connections/connection-table.ts';
+import { ConnectionTracker } from '../../src/connections/connection-tracker.ts';
 import { parseIp } from '../../src/core/net/ip.ts';
 import { TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
-import { FRAGMENT_TABLE_BYTES, FragmentTable } from '../../src/routing-mesh/fragment-table.ts';
+import { FragmentTable } from '../../src/routing-mesh/fragment-table.ts';
 import { PacketPath } from '../../src/routing-mesh/packet-path.ts';
 import { ServiceTable } from '../../src/routing-mesh/service-table.ts';
 import { Verdict } from '../../src/routing-mesh/verdict.ts';
@@ -15,8 +16,8 @@ const CLIENT = '10.0.0.9:40000';
 const SYN = { from: CLIENT, to: '10.0.0.100:80', tcpFlags: TCP_SYN, sequence: 1 };
 const REFUSAL = { to: CLIENT, tcpFlags: TCP_RST | TCP_ACK, acknowledgment: 2 };
 
-/** Flow table at whose lock another thread can get ahead. */
-class RacedTable extends FlowTable {
+/** Table at whose lock another thread can get ahead. */
+class RacedTable extends ConnectionTable {
   overtake: (() => void) | undefined;
 
   override lock(): void {
@@ -32,7 +33,7 @@ function rig() {
   const hashKey = new Uint8Array(8);
   const memory = new Uint8Array(connectionTableBytes(CAPACITY));
   const flows = new RacedTable({ memory, capacity: CAPACITY, hashKey });
-  const fragments = new FragmentTable({ memory: new Uint8Array(FRAGMENT_TABLE_BYTES), hashKey });
+  const fragments = new FragmentTable(flows);
   const services = new ServiceTable();
   const backends = ['10.0.0.2', '10.0.0.3', '10.0.0.4'].map(
     (id) => ({ id, address: parseIp(id), scope: SCOPE, weight: 1, state: 'active' }) as const,
@@ -40,7 +41,7 @@ function rig() {
   const [vip, gateway] = [parseIp('10.0.0.100'), parseIp('10.0.0.1')];
   services.set({ scope: SCOPE, vip, gateway, backends });
   const thread = () => {
-    const path = new PacketPath(services, flows, fragments);
+    const path = new PacketPath({ services, tracker: new ConnectionTracker(flows), fragments });
     return (spec: FrameSpec, nowMs = 0): string => {
       const view = new DataView(ethernetFrame(spec).slice().buffer);
       const packet = parsed(view);

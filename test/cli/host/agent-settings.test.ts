@@ -75,6 +75,7 @@ test('a setting has the effect of its flag, and no value changes its type', asyn
   for (const [text, flags] of [
     ['dns: off\nfast-path: off\nhostname: no', '--dns=off --fast-path=off --hostname=no'],
     ['dns: no\nfast-path: false\nrecorder: False', '--dns=off --fast-path=off --recorder=off'],
+    ['max-connections: 1000000', '--max-connections=1000000'],
     ['dns: true\nlabel: ["a=1,b=2"]', '--dns=on --label=a=1,b=2'],
     ['hostname: 1.10\ngossip-port: 0123', '--hostname=1.10 --gossip-port=123'],
     ['advertise-addr: ::1\nlisten-addr: "[::]:1"', '--advertise-addr=::1 --listen-addr=[::]:1'],

@@ -48,6 +48,7 @@ const NAMES: FlowNames = {
 
 function flow(fields: Partial<FlowRecord>): FlowRecord {
   return {
+    slot: 0,
     kind: 'forward',
     state: 'established',
     gone: false,
@@ -61,7 +62,6 @@ function flow(fields: Partial<FlowRecord>): FlowRecord {
     newSource: 0,
     newDestination: 0,
     newSourcePort: 0,
-    newDestinationPort: 0,
     vtep: 0,
     vtepPort: 0,
     attempt: 0,
@@ -78,7 +78,6 @@ const VIP_FLOW = flow({
   destinationPort: 80,
   outScope: WEB,
   newDestination: 0x0a00_0106,
-  newDestinationPort: 8080,
 });
 const PUBLISHED_FLOW = flow({
   protocol: PROTO_UDP,
@@ -89,7 +88,6 @@ const PUBLISHED_FLOW = flow({
   destinationPort: 53,
   outScope: WEB,
   newDestination: 0x0a00_0105,
-  newDestinationPort: 53,
   gone: true,
   state: 'datagram',
 });
@@ -97,9 +95,11 @@ const RETURN_FLOW = flow({
   kind: 'return',
   protocol: PROTO_ICMP,
   scope: WEB,
-  source: 0x0a00_0105,
+  source: 0xc633_6402,
   sourcePort: 7,
-  destination: 0xc633_6402,
+  destination: 0x0a00_0105,
+  outScope: WEB,
+  newDestination: 0x0a00_0105,
   destinationPort: 7,
   vtep: 0xc000_0202,
   vtepPort: 4789,
@@ -113,19 +113,17 @@ const DB_FLOW = flow({
   newDestination: 0x0a00_0105,
 });
 
-/** Creates a flow table with `flows` in its first slots. */
+/** Creates a table with `flows` in its first slots. */
 function tableOf(flows: readonly (FlowRecord | undefined)[], capacity = 262_144): FlowSource {
-  return { capacity, read: (slot) => flows[slot] };
+  const select = function* (first: number, end: number) {
+    for (const [slot, one] of flows.entries()) {
+      if (one !== undefined && slot >= first && slot < end) yield { ...one, slot };
+    }
+  };
+  return { records: { capacity, select }, fastPathOf: () => undefined };
 }
 
-const TABLE = tableOf([
-  VIP_FLOW,
-  undefined,
-  { ...VIP_FLOW, kind: 'reverse' },
-  PUBLISHED_FLOW,
-  RETURN_FLOW,
-  DB_FLOW,
-]);
+const TABLE = tableOf([VIP_FLOW, undefined, PUBLISHED_FLOW, RETURN_FLOW, DB_FLOW]);
 
 function pageOf(request: Partial<FlowRequest>, table = TABLE) {
   return flowPage(table, NAMES, { limit: FLOWS_PER_PAGE, cursor: 0, ...request }, NOW_MS);
@@ -139,7 +137,7 @@ test('the flow report lists each flow once, with network, service and task names
       client: '10.0.1.5:40000',
       vip: '10.0.1.2:80',
       service: 'web',
-      backend: '10.0.1.6:8080',
+      backend: '10.0.1.6:80',
       taskId: 'task-b',
       network: 'web',
       state: 'established',
@@ -181,7 +179,7 @@ test('the flow report lists each flow once, with network, service and task names
 });
 
 test('flows from the host show the VIP or task to which the host connected', (t) => {
-  const backend = { outScope: WEB, newDestination: parseIp('10.0.1.5'), newDestinationPort: 80 };
+  const backend = { outScope: WEB, newDestination: parseIp('10.0.1.5'), destinationPort: 80 };
   const common = { scope: 0, source: parseIp('10.255.0.2'), sourcePort: 7, ...backend };
   const toVip = flow({ ...common, destination: parseIp('10.0.1.2'), destinationPort: 80 });
   const toTask = flow({ ...common, destination: parseIp('10.0.1.5'), destinationPort: 80 });
@@ -194,7 +192,7 @@ test('flows from the host show the VIP or task to which the host connected', (t)
 });
 
 test('IPv6 flows get the same service and task names as IPv4 flows', (t) => {
-  const backend = { outScope: WEB, newDestination: parseIp('fd00:1::6'), newDestinationPort: 80 };
+  const backend = { outScope: WEB, newDestination: parseIp('fd00:1::6'), destinationPort: 80 };
   const source = parseIp('2001:db8::1');
   const inside = flow({ source, destination: parseIp('fd00:1::2'), ...backend });
   const published = flow({ scope: 0, source, destination: parseIp('fd00:f::9'), ...backend });
@@ -250,7 +248,7 @@ test('an unknown name in a flow filter is rejected with a list of the known name
   t.end();
 });
 
-test('paging through the flow table returns every flow exactly once for any page size', (t) => {
+test('paging through the table returns every flow exactly once for any page size', (t) => {
   const flows = Array.from({ length: 3_000 }, (_, slot) =>
     slot % 3 === 0 ? undefined : flow({ source: slot }),
   );

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { FLOW_REFUSALS } from '../../../src/connections/flow-event.ts';
+import { FLOW_ENDS, FLOW_REFUSALS } from '../../../src/connections/flow-event.ts';
 import { PROTO_ICMPV6, PROTO_UDP } from '../../../src/core/net/packet.ts';
 import { FLOW_ENDS as RECORDED_ENDS } from '../../../src/core/recorded-flow.ts';
 import { addPairMetrics } from '../../../src/features/flows/pair-metrics.ts';

@@ -1,6 +1,7 @@
 // Simulates nodes with flow records: real histories and queries, and scripted data planes.
 
 import { Hono } from 'hono';
+import { CONNECTION_CAPACITY } from '../../../src/connections/connection-table.ts';
 import { FlowEvent, type FlowSource } from '../../../src/connections/flow-event.ts';
 import { abortable } from '../../../src/core/abortable.ts';
 import type { Clock } from '../../../src/core/capabilities.ts';
@@ -51,6 +52,7 @@ export type EventWish = Partial<Omit<FlowEvent, 'client' | 'server' | 'vip'>> & 
 
 /** Data plane that reports the events of a test. */
 export class ScriptedSource implements FlowSource {
+  readonly capacity: number = CONNECTION_CAPACITY;
   lost = 0;
   open: FlowEvent[] = [];
   readonly #events: FlowEvent[] = [];

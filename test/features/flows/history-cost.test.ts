@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import { CONNECTION_CAPACITY } from '../../../src/connections/connection-table.ts';
 import type { FlowEvent, FlowSource } from '../../../src/connections/flow-event.ts';
 import { bytesPerCall, NOISE_BYTES } from '../../support/allocation.ts';
 import { DB_VIP, FlowRig, INGRESS_VIP, RULE } from './flow-rig.ts';
@@ -17,6 +18,7 @@ test('recording a flow allocates nothing', async (t) => {
   ];
   let left = 0;
   const source: FlowSource = {
+    capacity: CONNECTION_CAPACITY,
     lost: 0,
     next: (event) => left > 0 && copy(events[left-- % events.length]!, event),
     wait: async () => {},

@@ -1,21 +1,30 @@
 import { test } from 'tap';
-import { connectionTableBytes, NO_CONNECTION } from '../../../src/connections/connection-table.ts';
-import { FlowKey, packOwner, packPorts } from '../../../src/connections/flow-key.ts';
+import { CLOSED_AT, LAST_SEEN } from '../../../src/connections/connection-entries.ts';
+import {
+  CLOSED,
+  ESTABLISHED,
+  HAS_RETURN,
+  IS_GONE,
+  IS_TCP,
+  isMapped,
+  SERVER_FIN,
+} from '../../../src/connections/connection-status.ts';
 import { toTicks } from '../../../src/connections/ticks.ts';
-import { AddressWords } from '../../../src/core/net/address-words.ts';
 import { parseIp } from '../../../src/core/net/ip.ts';
 import { PROTO_TCP, PROTO_UDP } from '../../../src/core/net/packet.ts';
 import { LoadReporter, type LoadReporterDeps } from '../../../src/features/load/load-reporter.ts';
 import type { LoadReport } from '../../../src/protocol/load-protocol.ts';
-import { ACTION_FORWARD, ACTION_RETURN } from '../../../src/routing-mesh/flow.ts';
-import { Rewrite } from '../../../src/routing-mesh/nat.ts';
+import { FlowReader } from '../../../src/routing-mesh/flow-reader.ts';
+import { addRecord, makeTable, parseKey } from '../../connections/records.ts';
 import { timerScope } from '../../support/scopes.ts';
 
 const VNI = 4_097;
 const NOW_MS = Date.UTC(2026, 0, 1);
 const CAPACITY = 1_024;
-const SERVER_CLOSED = FLOW_ESTABLISHED | (MARK_SERVER_FIN << 8);
-const VIP = AddressWords.of(parseIp('10.0.0.2'));
+const OPEN = IS_TCP | ESTABLISHED;
+const ENDED = IS_TCP | CLOSED;
+const DATAGRAMS = ESTABLISHED;
+const SERVER_CLOSED = OPEN | SERVER_FIN;
 const TASK = {
   taskId: 't',
   networkId: 'n',
@@ -24,32 +33,20 @@ const TASK = {
 };
 
 /** Flow whose first and last packet passed some milliseconds ago. */
-type Sample = readonly [
-  status: number,
-  firstMs: number,
-  lastMs: number,
-  to?: string,
-  action?: number,
-];
+type Sample = readonly [status: number, firstMs: number, lastMs: number, to?: string];
 
-function tableOf(flows: readonly Sample[]): FlowTableReader {
-  const memory = new Uint8Array(connectionTableBytes(CAPACITY));
-  const table = new FlowTable({ memory, capacity: CAPACITY, hashKey: new Uint8Array(8).fill(7) });
-  for (const [port, flow] of flows.entries()) {
-    const [status, firstMs, lastMs, to = '10.0.0.5', action = ACTION_FORWARD] = flow;
-    const address = AddressWords.of(parseIp(to));
-    const key = new FlowKey();
-    const protocol = status === FLOW_DATAGRAM ? PROTO_UDP : PROTO_TCP;
-    key.set(packOwner(VNI, protocol), address, VIP, packPorts(port, 80));
-    table.now = toTicks(NOW_MS - firstMs);
-    const slot = table.insert(key, action, NO_CONNECTION);
-    const rewrite = new Rewrite();
-    rewrite.destination.copy(address);
-    table.entries.setRewrite(slot, rewrite, VNI);
-    table.entries.setStatus(slot, status);
-    table.entries.setLastSeen(slot, toTicks(NOW_MS - lastMs));
+function tableOf(flows: readonly Sample[]): FlowReader {
+  const table = makeTable(CAPACITY);
+  for (const [port, [status, firstMs, lastMs, to = '10.0.0.5']] of flows.entries()) {
+    const [client, vip] = to.includes(':') ? ['fd00::9', 'fd00::2'] : ['10.0.0.9', '10.0.0.2'];
+    const protocol = status === DATAGRAMS ? PROTO_UDP : PROTO_TCP;
+    const keyTo = (server: string) => parseKey(VNI, protocol, `${client} ${port} ${server} 80`);
+    table.setTime(NOW_MS - firstMs);
+    const slot = addRecord(table, keyTo(to), status, isMapped(status) ? undefined : keyTo(vip));
+    for (const field of [LAST_SEEN, CLOSED_AT])
+      table.entries.set(slot, field, toTicks(NOW_MS - lastMs));
   }
-  return new FlowTableReader(memory, CAPACITY);
+  return new FlowReader(table);
 }
 
 /** Runs a reporter for one service. A client begins to wait after each report. */
@@ -106,21 +103,21 @@ async function reports(
 
 test('reports the average number of open flows in the last two seconds', async (t) => {
   const cases: readonly [string, Sample[], connections: number, isUsed: boolean][] = [
-    ['an old, silent connection', [[FLOW_ESTABLISHED, 1e7, 1e6]], 1, true],
-    ['a new connection over IPv6', [[FLOW_ESTABLISHED, 500, 0, 'fd00::5']], 0.25, true],
-    ['a connection that began during the scan', [[FLOW_ESTABLISHED, -3_000, -3_000]], 0, true],
-    ['a connection before the clock went back', [[FLOW_ESTABLISHED, -1e6, 0]], 1, true],
-    ['connections between two scans', Array(30).fill([FLOW_CLOSING, 900, 700]), 3, true],
-    ['a connection that ended in the period', [[FLOW_CLOSING, 9_000, 1_000]], 0.5, true],
-    ['a connection shorter than a tick', [[FLOW_CLOSING, 500, 500]], 0, true],
-    ['a connection that ended earlier', [[FLOW_CLOSING, 9_000, 5_000]], 0, false],
+    ['an old, silent connection', [[OPEN, 1e7, 1e6]], 1, true],
+    ['a new connection over IPv6', [[OPEN, 500, 0, 'fd00::5']], 0.25, true],
+    ['a connection that began during the scan', [[OPEN, -3_000, -3_000]], 0, true],
+    ['a connection before the clock went back', [[OPEN, -1e6, 0]], 1, true],
+    ['connections between two scans', Array(30).fill([ENDED, 900, 700]), 3, true],
+    ['a connection that ended in the period', [[ENDED, 9_000, 1_000]], 0.5, true],
+    ['a connection shorter than a tick', [[ENDED, 500, 500]], 0, true],
+    ['a connection that ended earlier', [[ENDED, 9_000, 5_000]], 0, false],
     ['a FIN that a vanished client never answered', [[SERVER_CLOSED, 1e7, 1e6]], 0, false],
     ['an upload after the FIN of the server', [[SERVER_CLOSED, 1e7, 0]], 1, true],
-    ['a recent UDP flow', [[FLOW_DATAGRAM, 5_000, 5_000]], 1, true],
-    ['an idle UDP flow', [[FLOW_DATAGRAM, 60_000, 20_000]], 0, false],
-    ['a flow to an earlier holder', [[FLOW_ESTABLISHED | (MARK_GONE << 8), 900, 0]], 0, false],
-    ['a flow to another service', [[FLOW_ESTABLISHED, 900, 0, '10.0.0.6']], 0, false],
-    ["another node's flow", [[FLOW_ESTABLISHED, 900, 0, '10.0.0.5', ACTION_RETURN]], 0, false],
+    ['a recent UDP flow', [[DATAGRAMS, 5_000, 5_000]], 1, true],
+    ['an idle UDP flow', [[DATAGRAMS, 60_000, 20_000]], 0, false],
+    ['a flow to an earlier holder', [[OPEN | IS_GONE, 900, 0]], 0, false],
+    ['a flow to another service', [[OPEN, 900, 0, '10.0.0.6']], 0, false],
+    ["another node's flow", [[OPEN | HAS_RETURN, 900, 0]], 0, false],
   ];
   for (const [name, flows, connections, isUsed] of cases) {
     const [report] = await reports(1, { flows });

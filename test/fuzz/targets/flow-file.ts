@@ -59,7 +59,7 @@ function traffic(mesh: Mesh, nowMs: number): string {
   }).join();
 }
 
-/** Builds a valid flow table with some flows, as a killed agent would leave it in the file. */
+/** Builds a valid connection table with some flows, as a killed agent would leave it in the file. */
 function validTable(): Uint8Array {
   const memory = new Uint8Array(connectionTableBytes(CAPACITY));
   traffic(meshOver(memory), NOW_MS);
@@ -69,7 +69,7 @@ function validTable(): Uint8Array {
 const VALID_TABLE = validTable();
 
 /**
- * Target for a corrupted flow table file. The data plane must load the table, keep handling
+ * Target for a corrupted connection table file. The data plane must load the table, keep handling
  * packets, and expire every flow.
  */
 export const flowFile: FuzzTarget = {

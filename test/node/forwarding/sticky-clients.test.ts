@@ -2,7 +2,8 @@
 // Tasks start and stop in random steps, while each node has its own suspicions and delays.
 
 import { type Test, test } from 'tap';
-import { connectionTableBytes } from '../../../src/connections/connection-table.ts';
+import { ConnectionLog } from '../../../src/connections/connection-log.ts';
+import { BEFORE_NAT } from '../../../src/connections/connection-table.ts';
 import { FlowKey, packOwner, packPorts } from '../../../src/connections/flow-key.ts';
 import { macOfIpv4, parseIpv4 } from '../../../src/core/net/address.ts';
 import { AddressWords } from '../../../src/core/net/address-words.ts';
@@ -21,6 +22,7 @@ import {
 import { Flow } from '../../../src/routing-mesh/flow.ts';
 import { rehash } from '../../../src/routing-mesh/flow-hash.ts';
 import { Service } from '../../../src/routing-mesh/service-table.ts';
+import { makeTable } from '../../connections/records.ts';
 import { type Cluster, change, cluster, replicas } from '../../support/manager/manager-cluster.ts';
 import { serviceSpec } from '../../support/manager/manager-lab.ts';
 
@@ -49,8 +51,9 @@ interface View {
 
 /** Node at which the clients enter. */
 class Entry {
-  readonly #flows = new FlowTable({
-    ...{ memory: new Uint8Array(connectionTableBytes(16)), capacity: 16, hashKey: HASH_KEY },
+  readonly #table = makeTable(32);
+  readonly #balancer = new Balancer({
+    log: new ConnectionLog(this.#table),
     clients: new ClientTable(new Uint8Array(clientTableBytes(4_096)), HASH_KEY),
   });
   service: Service | undefined;
@@ -76,13 +79,13 @@ class Entry {
     );
     const service = new Service({ ...spec, backends }, this.service);
     this.service = service;
-    const [balancer, key, flow] = [new Balancer(this.#flows), new FlowKey(), new Flow()];
+    const [key, flow] = [new FlowKey(), new Flow()];
     return CLIENTS.map((client) => {
       key.set(packOwner(VNI, PROTO_TCP), client, AddressWords.of(VIP), packPorts(5_000, 80));
-      const slot = balancer.open(key, TCP_SYN, service, 0);
+      const slot = this.#balancer.open(key, TCP_SYN, service, 0);
       if (slot < 0) return undefined;
-      this.#flows.entries.read(slot, flow);
-      this.#flows.remove(slot);
+      flow.read(this.#table.entries, slot, BEFORE_NAT);
+      this.#table.remove(slot);
       return service.targets.find(({ address }) => address.equals(flow.rewrite.destination))?.id;
     });
   }

@@ -1,10 +1,20 @@
-import { NO_CONNECTION, type Sharing } from '../../src/connections/connection-table.ts';
-import { FlowKey, packOwner, packPorts } from '../../src/connections/flow-key.ts';
+import { ATTEMPT } from '../../src/connections/connection-entries.ts';
+import { NEW } from '../../src/connections/connection-status.ts';
+import {
+  BEFORE_NAT,
+  CLIENT_SIDE,
+  type ConnectionTable,
+  NO_CONNECTION,
+  SERVER_SIDE,
+  type Sharing,
+} from '../../src/connections/connection-table.ts';
+import { FlowKey, packOwner, packPorts, scopeOf } from '../../src/connections/flow-key.ts';
+import { TICK_MS } from '../../src/connections/ticks.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { ipFromWords } from '../../src/core/net/ip.ts';
 import { PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
-import { ACTION_FORWARD, ACTION_REVERSE, Flow } from '../../src/routing-mesh/flow.ts';
-import { Rewrite } from '../../src/routing-mesh/nat.ts';
+import { Flow } from '../../src/routing-mesh/flow.ts';
+import { addRecord, makeTable, replyTo, sweepTable } from './records.ts';
 
 /** Parameters of one stress test thread. */
 export interface HammerTask {
@@ -38,61 +48,57 @@ export interface HammerResult {
  */
 const OWN_FLOWS = 1_000;
 
-/**
- * Returns the key for direction `action` of flow number `flow`. All fields derive from that number.
- */
-function keyOf(flow: number, action: number): FlowKey {
+/** Returns the key of one side of flow number `flow`. All fields derive from that number. */
+function keyOf(flow: number, side: number): FlowKey {
+  if (side === SERVER_SIDE) return replyTo(keyOf(flow, CLIENT_SIDE));
   const key = new FlowKey();
   const protocol = flow % 2 === 0 ? PROTO_TCP : PROTO_UDP;
   const source = AddressWords.of(flow % 4 < 2 ? flow : ipFromWords(flow, flow, 1, flow));
   const destination = new AddressWords();
   destination.copy(source);
-  destination.w3 = flow + 1000;
-  key.set(packOwner(4096 + action, protocol), source, destination, packPorts(flow, flow + 1));
+  destination.w3 = flow + 10_000 * (side + 1);
+  key.set(
+    packOwner(flow + side + 1, protocol),
+    source,
+    destination,
+    packPorts(flow + side, flow + 1),
+  );
   return key;
 }
 
-function rewriteOf(flow: number): Rewrite {
-  const rewrite = new Rewrite();
-  rewrite.source.copy(keyOf(flow, ACTION_FORWARD).destination);
-  rewrite.destination.copy(keyOf(flow, ACTION_FORWARD).source);
-  return Object.assign(rewrite, { sourcePort: flow, destinationPort: flow + 7 });
-}
-
-function isOf(flow: number, copy: Flow, rewrite: Rewrite): boolean {
+/** Checks whether `copy` translates the packets of one side of `flow`. */
+function isOf(flow: number, side: number, { attempt, outScope, rewrite }: Flow): boolean {
+  const out = side === BEFORE_NAT ? keyOf(flow, CLIENT_SIDE) : replyTo(keyOf(flow, BEFORE_NAT));
   return (
-    copy.outScope === flow &&
-    copy.attempt === flow % 251 &&
-    copy.rewrite.sourcePort === rewrite.sourcePort &&
-    copy.rewrite.destinationPort === rewrite.destinationPort &&
-    copy.rewrite.source.equals(rewrite.source) &&
-    copy.rewrite.destination.equals(rewrite.destination)
+    attempt === flow % 251 &&
+    outScope === scopeOf(out.owner) &&
+    packPorts(rewrite.sourcePort, rewrite.destinationPort) === out.ports &&
+    rewrite.source.equals(out.source) &&
+    rewrite.destination.equals(out.destination)
   );
 }
 
-/** Inserts both directions of `flow`, as the balancer does. Returns false if the flow exists. */
-function make(table: FlowTable, flow: number, rewrite: Rewrite): boolean {
-  const { entries } = table;
-  const forwardKey = keyOf(flow, ACTION_FORWARD);
+/** Inserts `flow` with its NAT, and evicts another if needed. Returns false if the flow exists. */
+function make(table: ConnectionTable, flow: number): boolean {
+  const key = keyOf(flow, CLIENT_SIDE);
   table.lock();
-  const isNew = table.find(forwardKey) === NO_CONNECTION;
+  const isNew = table.find(key, false) === NO_CONNECTION;
   if (isNew) {
-    const reverse = table.insert(keyOf(flow, ACTION_REVERSE), ACTION_REVERSE, NO_CONNECTION);
-    const forward = table.insert(forwardKey, ACTION_FORWARD, reverse);
-    entries.link(forward, reverse);
-    entries.setStatus(forward, FLOW_DATAGRAM);
-    for (const slot of [forward, reverse]) {
-      entries.setAttempt(slot, flow % 251);
-      entries.setRewrite(slot, rewrite, flow);
+    const add = () => addRecord(table, key, NEW, keyOf(flow, BEFORE_NAT));
+    let slot = add();
+    if (slot === NO_CONNECTION) {
+      table.remove(1 + (flow % (table.capacity - 1)));
+      slot = add();
     }
+    table.entries.set(slot, ATTEMPT, flow % 251);
   }
   table.unlock();
   return isNew;
 }
 
-function remove(table: FlowTable, key: FlowKey): void {
+function remove(table: ConnectionTable, key: FlowKey): void {
   table.lock();
-  const slot = table.find(key);
+  const slot = table.find(key, true);
   if (slot !== NO_CONNECTION) table.remove(slot);
   table.unlock();
 }
@@ -100,7 +106,7 @@ function remove(table: FlowTable, key: FlowKey): void {
 /** Stress test thread: performs random operations on a shared table and verifies every read. */
 class Hammer {
   readonly #task: HammerTask;
-  readonly #table: FlowTable;
+  readonly #table: ConnectionTable;
   readonly #copy = new Flow();
   readonly #own = new Set<number>();
   #found = 0;
@@ -113,7 +119,7 @@ class Hammer {
     this.#task = task;
     const { memory, capacity, sharing } = task;
     const bytes = new Uint8Array(memory);
-    this.#table = new FlowTable({ memory: bytes, capacity, hashKey: new Uint8Array(8), sharing });
+    this.#table = makeTable(capacity, { memory: bytes, sharing });
   }
 
   run(): HammerResult {
@@ -121,12 +127,12 @@ class Hammer {
     let state = seed;
     for (let round = 0; round < rounds; round++) {
       state = Math.imul(state ^ (state >>> 15), 0x2c1b_3c6d) + round;
-      this.#table.now += ticksPerRound;
+      this.#table.shiftTime(ticksPerRound * TICK_MS);
       const number = state >>> 4;
-      const action = (state >>> 3) & 1 ? ACTION_FORWARD : ACTION_REVERSE;
-      if ((state & 7) === 7) this.#table.sweep(16);
-      else if (ownFlows > 0 && (state & 7) > 4) this.#useOwn(number % ownFlows, action);
-      else this.#use(number % flows, action, (state & 7) === 0);
+      const side = (state >>> 3) & 1 ? BEFORE_NAT : SERVER_SIDE;
+      if ((state & 63) === 7) sweepTable(this.#table);
+      else if (ownFlows > 0 && (state & 7) > 4) this.#useOwn(number % ownFlows, side);
+      else this.#use(number % flows, side, (state & 7) === 0);
     }
     return {
       found: this.#found,
@@ -137,10 +143,10 @@ class Hammer {
     };
   }
 
-  #use(flow: number, action: number, removes: boolean): void {
-    const key = keyOf(flow, action);
-    if (!this.#read(flow, key)) {
-      if (make(this.#table, flow, rewriteOf(flow))) this.#made += 1;
+  #use(flow: number, side: number, removes: boolean): void {
+    const key = keyOf(flow, side);
+    if (!this.#read(flow, side)) {
+      if (make(this.#table, flow)) this.#made += 1;
     } else if (removes) {
       remove(this.#table, key);
       this.#removed += 1;
@@ -151,24 +157,25 @@ class Hammer {
    * Toggles a private flow, and checks that the flow exists exactly between its creation and
    * removal.
    */
-  #useOwn(number: number, action: number): void {
+  #useOwn(number: number, side: number): void {
     const flow = this.#task.seed * OWN_FLOWS + number;
-    const key = keyOf(flow, action);
-    if (this.#read(flow, key) !== this.#own.has(flow)) this.#wrong += 1;
+    const key = keyOf(flow, side);
+    if (this.#read(flow, side) !== this.#own.has(flow)) this.#wrong += 1;
     if (this.#own.delete(flow)) {
       remove(this.#table, key);
     } else {
       this.#own.add(flow);
-      make(this.#table, flow, rewriteOf(flow));
+      make(this.#table, flow);
     }
   }
 
-  #read(flow: number, key: FlowKey): boolean {
+  #read(flow: number, side: number): boolean {
     const copy = this.#copy;
-    if (!this.#table.read(key, copy)) return false;
+    this.#table.read(keyOf(flow, side), copy);
+    if (copy.slot === NO_CONNECTION) return false;
     this.#found += 1;
-    if (!isOf(flow, copy, rewriteOf(flow))) this.#torn += 1;
-    this.#table.touch(copy.slot);
+    if (!isOf(flow, side, copy)) this.#torn += 1;
+    this.#table.entries.touch(copy.slot, true, 1, this.#table.nowTicks);
     return true;
   }
 }

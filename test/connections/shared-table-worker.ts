@@ -1,4 +1,4 @@
-// Worker thread that stresses a shared flow table for shared-table.test.ts.
+// Worker thread that stresses a shared connection table for shared-table.test.ts.
 import { parentPort, workerData } from 'node:worker_threads';
 import { hammer } from './shared-table.ts';
 

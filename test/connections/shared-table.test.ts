@@ -1,11 +1,18 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { type Test, test } from 'tap';
-import { connectionTableBytes } from '../../src/connections/connection-table.ts';
+import { NEW } from '../../src/connections/connection-status.ts';
+import {
+  CLIENT_SIDE,
+  ConnectionTable,
+  connectionTableBytes,
+} from '../../src/connections/connection-table.ts';
 import { FlowKey } from '../../src/connections/flow-key.ts';
 import { FlowLock } from '../../src/connections/flow-lock.ts';
 import { PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
 import { Flow } from '../../src/routing-mesh/flow.ts';
+import { readFlow } from '../../src/routing-mesh/flow-listing.ts';
+import { usedSlots } from './records.ts';
 import type { HammerResult, HammerTask } from './shared-table.ts';
 
 const HASH_KEY = new Uint8Array(8);
@@ -17,7 +24,7 @@ async function runThread(task: HammerTask): Promise<HammerResult> {
   return result;
 }
 
-/** Runs three threads on one flow table, checks the table, and returns each thread's results. */
+/** Runs three threads on one table, checks the table, and returns each thread's results. */
 async function fight(
   t: Test,
   how: Omit<HammerTask, 'memory' | 'sharing' | 'seed'>,
@@ -25,24 +32,28 @@ async function fight(
   const { capacity } = how;
   const memory = new SharedArrayBuffer(connectionTableBytes(capacity));
   const options = { memory: new Uint8Array(memory), capacity, hashKey: HASH_KEY };
-  const first = new FlowTable({ ...options, sharing: 'first' });
+  const first = new ConnectionTable({ ...options, sharing: 'first' });
   const task = { ...how, memory, sharing: 'further' } as const;
   const results = await Promise.all([1, 2, 3].map((seed) => runThread({ ...task, seed })));
-  const counts = [PROTO_TCP, PROTO_UDP].map((protocol) => first.activeFlows(protocol));
-  const keys = [...listFlows(first)].map(({ idleMs, ageMs, ...flow }) => JSON.stringify(flow));
+  const counts = [PROTO_TCP, PROTO_UDP].map((protocol) => first.mappings(protocol));
+  const keys = usedSlots(first).map((slot) => readFlow(first, slot)?.scope);
   t.equal(new Set(keys).size, keys.length, 'no flow is there twice');
-  t.equal(keys.length, 2 * counts.reduce((sum, count) => sum + count, 0), 'in pairs');
-  // Adopting the table validates every entry, so equal counts show that nothing is corrupt.
-  const next = new FlowTable({ ...options, sharing: 'first' });
-  t.same([...listFlows(next)].length, keys.length);
+  t.equal(
+    keys.length,
+    counts.reduce((sum, count) => sum + count, 0),
+    'each counts once',
+  );
+  // Adopting the table validates every record, so equal counts show that nothing is corrupt.
+  const next = new ConnectionTable({ ...options, sharing: 'first' });
+  t.same(usedSlots(next).length, keys.length);
   t.same(
-    [PROTO_TCP, PROTO_UDP].map((protocol) => next.activeFlows(protocol)),
+    [PROTO_TCP, PROTO_UDP].map((protocol) => next.mappings(protocol)),
     counts,
   );
   return results;
 }
 
-test('threads that share a small flow table see no half-written flows and count each flow once', async (t) => {
+test('threads that share a small table see no half-written flows and count each flow once', async (t) => {
   const how = { capacity: 64, rounds: 30_000, flows: 400, ownFlows: 0 };
   for (const ticksPerRound of [0, 100]) {
     for (const { found, made, removed, torn } of await fight(t, { ...how, ticksPerRound })) {
@@ -60,37 +71,40 @@ test('each thread finds its own flows while other threads add and remove flows',
   }
 });
 
-test('a second thread cannot use a shared flow table before the first thread has initialized it', (t) => {
+test('a second thread cannot use a shared table before the first thread has initialized it', (t) => {
   const options = {
     memory: new Uint8Array(connectionTableBytes(64)),
     capacity: 64,
     hashKey: HASH_KEY,
   };
-  t.throws(() => new FlowTable({ ...options, sharing: 'further' }), /Cannot join a flow table/);
-  new FlowTable({ ...options, sharing: 'first' });
-  t.equal(new FlowTable({ ...options, sharing: 'further' }).attached, true);
+  t.throws(
+    () => new ConnectionTable({ ...options, sharing: 'further' }),
+    /Cannot join a connection table/,
+  );
+  new ConnectionTable({ ...options, sharing: 'first' });
+  t.equal(new ConnectionTable({ ...options, sharing: 'further' }).attached, true);
   t.end();
 });
 
-test('reopening a flow table resets the locks that a killed process left', (t) => {
+test('reopening a table resets the locks that a killed process left', (t) => {
   const options = {
     memory: new Uint8Array(connectionTableBytes(64)),
     capacity: 64,
     hashKey: HASH_KEY,
   };
-  const killed = new FlowTable({ ...options, sharing: 'first' });
+  const killed = new ConnectionTable({ ...options, sharing: 'first' });
   killed.lock();
-  for (let slot = 0; slot < 64; slot++) killed.change(slot);
-  const next = new FlowTable({ ...options, sharing: 'first' });
+  const slot = killed.insert(new FlowKey(), NEW);
+  const next = new ConnectionTable({ ...options, sharing: 'first' });
   next.lock();
   next.unlock();
-  t.equal(next.readSlot(0, new FlowKey(), new Flow()), false, 'the read does not spin forever');
+  t.equal(next.readSlot(slot, CLIENT_SIDE, new Flow()), true, 'the read does not spin forever');
   t.end();
 });
 
-test('a flow table write changes only the seqlock version of the hash bucket being written', (t) => {
+test('a table write changes only the seqlock version of the hash bucket being written', (t) => {
   const words = new Int32Array(16);
-  const place = { words, lock: 0, versions: 4, stride: 2 };
+  const place = { words, lock: 0, versions: 4 };
   const writer = new FlowLock({ ...place, isShared: true });
   const reader = new FlowLock({ ...place, isShared: true });
   const before = [0, 1].map((set) => reader.version(set));
