@@ -101,6 +101,11 @@ export class ConnectionEntries {
     return this.#doubles[slot * DOUBLES + START_MS] ?? 0;
   }
 
+  /** Returns the time since a record's start, as a small integer. Returning a double would allocate. */
+  ageMs(slot: number, { nowMs }: Moment): number {
+    return Math.min(nowMs - (this.#doubles[slot * DOUBLES + START_MS] ?? 0), 2 ** 30) | 0;
+  }
+
   /** Checks whether the client, or the server, of a connection sends packets with `key`. */
   matches(slot: number, key: FlowKey, isFromClient: boolean): boolean {
     const words = this.#words;
@@ -203,11 +208,8 @@ export class ConnectionEntries {
   readOriginal(slot: number, key: FlowKey): void {
     key.owner = this.get(slot, ORIGINAL_OWNER);
     key.ports = packPorts(this.get(slot, CLIENT_PORT), this.get(slot, PORTS) & 0xffff);
-    this.readAddress(
-      slot,
-      (this.get(slot, STATUS) & IS_HAIRPIN) === 0 ? CLIENT : SERVER,
-      key.source,
-    );
+    const client = (this.get(slot, STATUS) & IS_HAIRPIN) === 0 ? CLIENT : SERVER;
+    this.readAddress(slot, client, key.source);
     this.readAddress(slot, VIP, key.destination);
   }
 

@@ -32,6 +32,7 @@ import {
   isClosing,
   isDormant,
   isExpendable,
+  isFinished,
   isLive,
   isMapped,
   isPing,
@@ -64,6 +65,8 @@ import { type Judgment, NO_RULE } from './flow-judge.ts';
 import { type FlowKey, protocolOf } from './flow-key.ts';
 import { ticksBetween } from './ticks.ts';
 
+/** Number of later ends after which a finished record goes, so that short flows take little memory. */
+const LINGERING_MAX = 2048;
 /** Maximum number of records that one new flow examines for eviction. */
 const EVICTION_STEPS = 32;
 /** Time without a reply before a flow is reported. The first repeated SYN is due after 1 s. */
@@ -103,6 +106,9 @@ export class ConnectionLog {
   evictions = 0;
   readonly #entries: ConnectionEntries;
   readonly #events: FlowEventRing | undefined;
+  /** Ring of the slots whose flows this thread has last ended or refused. */
+  readonly #lingering = new Int32Array(LINGERING_MAX);
+  #oldest = 0;
   #evictionHand = 0;
 
   constructor(table: ConnectionTable, { events, nowUs = () => 0 }: ConnectionLogDeps = {}) {
@@ -136,6 +142,9 @@ export class ConnectionLog {
 
   /** Adds a record for a new key. Returns {@link NO_CONNECTION} if no record can make room. */
   insert(key: FlowKey, status: number): number {
+    const oldest = this.#lingering[this.#oldest] ?? NO_CONNECTION;
+    if (this.table.isUsed(oldest) && isFinished(this.status(oldest))) this.evict(oldest);
+    this.#lingering[this.#oldest] = NO_CONNECTION;
     const slot = this.table.insert(key, status);
     return slot === NO_CONNECTION && this.#evict() ? this.table.insert(key, status) : slot;
   }
@@ -229,6 +238,7 @@ export class ConnectionLog {
 
   refused(slot: number, reason: FlowRefusal): void {
     const code = REFUSAL | (FLOW_REFUSALS.indexOf(reason) << 8);
+    this.#linger(slot);
     this.#events?.write(this.#entries, slot, code, this.table);
   }
 
@@ -301,7 +311,7 @@ export class ConnectionLog {
   isOverdue(slot: number): boolean {
     const watched = STATE_MASK | IS_PICKED_UP | SAID_OPEN | SAID_UNANSWERED;
     if ((this.status(slot) & watched) !== NEW) return false;
-    return this.table.nowMs - this.#entries.startMs(slot) >= UNANSWERED_MS;
+    return this.#entries.ageMs(slot, this.table) >= UNANSWERED_MS;
   }
 
   /** Reports a flow for which {@link ConnectionLog.isOverdue} holds. */
@@ -359,7 +369,7 @@ export class ConnectionLog {
     const startUs = entries.get(slot, CONNECT);
     if (startUs === 0) return;
     const connectUs = Math.max(0, ((atUs || this.nowUs()) - startUs) | 0);
-    if (connectUs / 1_000 > this.table.nowMs - entries.startMs(slot) + CLOCK_SLACK_MS) return;
+    if (connectUs / 1_000 > entries.ageMs(slot, this.table) + CLOCK_SLACK_MS) return;
     entries.set(slot, CONNECT, connectUs);
     this.#addFlag(slot, IS_TIMED);
   }
@@ -367,8 +377,14 @@ export class ConnectionLog {
   #end(slot: number, end: FlowEnd): void {
     const status = this.status(slot);
     this.#entries.set(slot, CLOSED_AT, this.table.nowTicks);
+    this.#linger(slot);
     if (isDormant(status) || (isUnconfirmed(status) && end !== 'rule')) return;
     this.#sayAtOrigin(slot, END | (FLOW_ENDS.indexOf(end) << 8));
+  }
+
+  #linger(slot: number): void {
+    this.#lingering[this.#oldest] = slot;
+    this.#oldest = (this.#oldest + 1) % LINGERING_MAX;
   }
 
   #sayAtOrigin(slot: number, code: number): void {

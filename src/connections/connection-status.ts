@@ -242,6 +242,12 @@ export function isExpendable(status: number): boolean {
   return (status & (IS_TCP | USED_FAST_PATH)) !== USED_FAST_PATH;
 }
 
+/** Checks whether a record may go before its timeout. A reset does not count, as it may be forged. */
+export function isFinished(status: number): boolean {
+  const isClosedByBoth = (status & (STATE_MASK | BOTH_FINS)) === (CLOSED | BOTH_FINS);
+  return !isMapped(status) && (isClosedByBoth || (status & STATE_MASK) === REFUSED);
+}
+
 /** Returns the idle time after which a connection ends, or an ended one is forgotten. */
 export function idleLimit(status: number): number {
   const state = status & STATE_MASK;

@@ -120,11 +120,10 @@ export class ConnectionTable implements Moment {
   nowTicks = 0;
   /** Side whose key the last lookup had. */
   side: number = CLIENT_SIDE;
+  /** Slots that a full table may give to a new flow. Only the table changes the set. */
+  readonly expendable: SlotSet;
   readonly #words: Int32Array;
   readonly #used: SlotSet;
-  /** Slots that a full table may give to a new flow. */
-  readonly expendable: Pick<SlotSet, 'after'>;
-  readonly #expendable: SlotSet;
   /** First link of each bucket. A link is twice a slot, plus 1 for the key before NAT. */
   readonly #buckets: Int32Array;
   readonly #hashKey: FlowHashKey;
@@ -147,8 +146,7 @@ export class ConnectionTable implements Moment {
     this.capacity = capacity;
     this.#words = words;
     this.#used = new SlotSet(words.subarray(SETS, SETS + setWords));
-    this.#expendable = new SlotSet(words.subarray(SETS + setWords, bucketsAt));
-    this.expendable = this.#expendable;
+    this.expendable = new SlotSet(words.subarray(SETS + setWords, bucketsAt));
     this.#buckets = words.subarray(bucketsAt, bucketsAt + bucketsOf(capacity));
     this.entries = new ConnectionEntries(memory.buffer, memory.byteOffset + start, capacity);
     this.attached = hasShape(words, capacity);
@@ -393,8 +391,8 @@ export class ConnectionTable implements Moment {
     words[mappings] = (words[mappings] ?? 0) + Number(isMapped(status)) - Number(isMapped(before));
     const kept = Number(!isExpendable(status)) - Number(!isExpendable(before));
     words[HEADER_KEPT] = (words[HEADER_KEPT] ?? 0) + kept;
-    if (status !== 0 && isExpendable(status)) this.#expendable.add(slot);
-    else this.#expendable.delete(slot);
+    if (status !== 0 && isExpendable(status)) this.expendable.add(slot);
+    else this.expendable.delete(slot);
     const load = Number(occupiesBackend(status)) - Number(occupiesBackend(before));
     if (load === 0 || entries.isBetweenTasks(slot)) return;
     entries.readKey(slot, this.#key);
@@ -409,12 +407,8 @@ export class ConnectionTable implements Moment {
     const hasNat = (status & HAS_NAT) !== 0;
     if ((status & STATE_MASK) < NEW || (status & STATE_MASK) > FORBIDDEN) return false;
     entries.readOriginal(slot, key);
-    if (
-      hasNat &&
-      ((status & HAS_RETURN) !== 0 ||
-        (this.find(key, true) !== NO_CONNECTION && this.side === BEFORE_NAT))
-    )
-      return false;
+    const isTaken = this.find(key, true) !== NO_CONNECTION && this.side === BEFORE_NAT;
+    if (hasNat && (isTaken || (status & HAS_RETURN) !== 0)) return false;
     entries.readKey(slot, key);
     if (this.find(key, false) !== NO_CONNECTION) return false;
     this.lock();

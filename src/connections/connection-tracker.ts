@@ -1,4 +1,4 @@
-import type { Packet } from '../core/net/packet.ts';
+import { type Packet, TCP_SYN } from '../core/net/packet.ts';
 import {
   CONNECT,
   JUDGED,
@@ -188,10 +188,8 @@ export class ConnectionTracker {
     table.lock();
     let known = log.find(flow.key, false);
     const state = log.status(known) & STATE_MASK;
-    if (
-      known !== NO_CONNECTION &&
-      (state === CLOSED || entries.get(known, JUDGED) === NEVER_JUDGED)
-    ) {
+    const isUnjudged = entries.get(known, JUDGED) === NEVER_JUDGED;
+    if (known !== NO_CONNECTION && (state === CLOSED || isUnjudged)) {
       log.remove(known, 'replaced');
       known = NO_CONNECTION;
     }
@@ -254,7 +252,8 @@ export class ConnectionTracker {
     const mayReopen = state === CLOSED && isFromClient && (status & IS_TCP) === 0;
     if (mayReopen && log.closedTicks(slot) >= REOPEN_TICKS) return 'unknown';
     table.entries.touch(slot, isFromClient, packet.length, table.nowTicks);
-    const isQuiet = state !== CLOSED && (status & IS_DOUBTED) === 0;
+    const mayRenew = (status & IS_DOUBTED) !== 0 && (tcpFlags & TCP_SYN) !== 0;
+    const isQuiet = state !== CLOSED && !mayRenew;
     if (isQuiet && nextStatus(status, tcpFlags, isFromClient) === status) return 'known';
     table.lock();
     if (log.find(key, true) === slot) log.advance(slot, tcpFlags, isFromClient);

@@ -128,13 +128,9 @@ export class FlowHook {
   #follow(key: FlowKey, found: Flow): Following {
     const tracker = this.#tracker;
     const isDirect = found.side === CLIENT_SIDE && mayOpenFlow(this.#packet);
-    if (
-      !isDirect ||
-      found.slot === NO_CONNECTION ||
-      !tracker.table.entries.isTranslated(found.slot)
-    ) {
-      return tracker.follow(key, found, this.#packet);
-    }
+    const isReplaced =
+      isDirect && found.slot !== NO_CONNECTION && tracker.table.entries.isTranslated(found.slot);
+    if (!isReplaced) return tracker.follow(key, found, this.#packet);
     tracker.slot = found.slot;
     return 'unknown';
   }
@@ -212,8 +208,8 @@ export class FlowHook {
     if (this.#decide.decision.isTracked) tracker.answerPing(this.#key(), packet.length);
   }
 
-  /** Has a new flow judged. `needsEntry` is false for a packet that starts no lasting flow. */
-  #admit(key: FlowKey, needsEntry: boolean): void {
+  /** Has a new flow judged. `needsRecord` is false for a packet that starts no lasting flow. */
+  #admit(key: FlowKey, needsRecord: boolean): void {
     const { judge, refuser } = this.#deps;
     const tracker = this.#tracker;
     const { judgment } = tracker;
@@ -227,7 +223,7 @@ export class FlowHook {
     else if (!judgment.isAllowed) {
       tracker.refuse(flow, 'rule');
       refuser.refuse(this.#sender, judgment.rule);
-    } else if (needsEntry) tracker.open(flow);
+    } else if (needsRecord) tracker.open(flow);
   }
 
   /** Fills `#flow` from the current packet, which has `key`. */
@@ -257,8 +253,7 @@ export class FlowHook {
       (flow.isFromHost ? IS_FROM_HOST : 0) |
       (flow.isRouted ? IS_ROUTED : 0) |
       (flow.isGuessed ? IS_GUESSED : 0) |
-      (isServerFirst ? IS_SERVER_FIRST : 0) |
-      (isServerFirst ? IS_PICKED_UP : 0) |
+      (isServerFirst ? IS_SERVER_FIRST | IS_PICKED_UP : 0) |
       ((isServerFirst ? this.#sender : receiver) === undefined ? 0 : IS_SERVER_LOCAL);
     if (packet.isIcmp && !isEchoRequest(packet)) flow.status &= ~NEEDS_ANSWER;
     if (verdict.changed) this.#describeNat(isReply);
@@ -266,8 +261,8 @@ export class FlowHook {
 
   /** Adds what the client sees of a translated flow to `#flow`. */
   #describeNat(isReply: boolean): void {
-    const { key, flow: entry } = this.#deps.mesh;
-    const { rewrite } = entry;
+    const { key, flow: found } = this.#deps.mesh;
+    const { rewrite } = found;
     const flow = this.#flow;
     const client = isReply ? rewrite.destination : key.source;
     if (!client.equals(flow.client)) flow.status |= IS_HAIRPIN;

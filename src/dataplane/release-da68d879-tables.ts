@@ -79,9 +79,8 @@ export function importConnections(file: DataView, table: ConnectionTable): void 
     const status = record.get(0, STATUS) & (IS_REJECTED - 1) & ~(MAPPING | IS_TRYING);
     const isSyn = (status & (STATE_MASK | IS_PICKED_UP)) === NEW;
     record.readKey(0, key);
-    if (record.protocol(0) === PROTO_TCP)
-      record.set(0, STATUS, status | IS_TCP | (isSyn ? IS_TRYING : 0));
-    else record.set(0, STATUS, status);
+    const tcpFlags = IS_TCP | (isSyn ? IS_TRYING : 0);
+    record.set(0, STATUS, status | (record.protocol(0) === PROTO_TCP ? tcpFlags : 0));
     record.set(0, ORIGINAL_OWNER, key.owner);
     record.set(0, CLOSED_AT, record.get(0, LAST_SEEN));
     if ((status & HAS_VIP) === 0) record.setAddress(0, VIP, key.destination);
@@ -176,7 +175,7 @@ function statusWith(status: number, old: number): number {
   const gone = (marks & 4) === 0 ? 0 : IS_GONE;
   if ((status & IS_TCP) === 0 || (status & STATE_MASK) === FORBIDDEN) return status | gone;
   const flags = (status & ~(STATE_MASK | IS_TRYING)) | gone | ((marks & 3) * CLIENT_FIN);
-  if ((old & 0xff) === 1) return (flags & ~IS_PICKED_UP) | NEW | IS_TRYING;
+  if ((old & 0xff) === 1) return (flags & ~(IS_PICKED_UP | SAID_OPEN)) | NEW | IS_TRYING;
   if ((old & 0xff) !== 2) return flags | CLOSED;
   return flags | ((marks & 16) === 0 ? ESTABLISHED | SAID_OPEN : NEW | IS_PICKED_UP | IS_SEARCHING);
 }

@@ -109,12 +109,8 @@ export class ThreadTracking {
     const [key, flow] = [new FlowKey(), new Flow()];
     for (const { source, sourcePort, destination, destinationPort } of flows) {
       const [client, vip] = [AddressWords.of(source), AddressWords.of(destination)];
-      key.set(
-        packOwner(HOST_SCOPE, PROTO_TCP),
-        client,
-        vip,
-        packPorts(sourcePort, destinationPort),
-      );
+      const ports = packPorts(sourcePort, destinationPort);
+      key.set(packOwner(HOST_SCOPE, PROTO_TCP), client, vip, ports);
       this.#tracker.read(key, flow);
       if (flow.action !== ACTION_FORWARD) continue;
       const isLocal = this.#find(flow.outScope, flow.rewrite.destination)?.port !== undefined;

@@ -102,13 +102,8 @@ export class Balancer {
     const index = this.#choose(client, tcpFlags, service, tried);
     const target = service.take(index);
     if (target === undefined) return OPEN_NO_BACKEND;
-    const slot = this.openTo(
-      client,
-      tcpFlags,
-      service,
-      target,
-      this.#portOfSuccessor(client, target),
-    );
+    const port = this.#portOfSuccessor(client, target);
+    const slot = this.openTo(client, tcpFlags, service, target, port);
     if (slot < 0) return slot;
     entries.set(slot, ATTEMPT, attempt);
     entries.set(slot, TRIED, withTried(tried, index));

@@ -1,8 +1,4 @@
-import {
-  CLIENT_SIDE,
-  type ConnectionTable,
-  NO_CONNECTION,
-} from '../connections/connection-table.ts';
+import { CLIENT_SIDE, type ConnectionTable } from '../connections/connection-table.ts';
 import { Flow } from './flow.ts';
 import { type FlowRecord, readFlow } from './flow-listing.ts';
 import { addFlowUsage, type UsageScan } from './flow-usage.ts';
@@ -37,7 +33,7 @@ export class FlowReader {
     table.setTime(nowMs);
     for (
       let slot = table.usedAfter(first - 1);
-      slot !== NO_CONNECTION && slot < end;
+      slot > 0 && slot < end;
       slot = table.usedAfter(slot)
     ) {
       const record = table.readSlot(slot, CLIENT_SIDE, flow) && isWanted(flow) && this.#read(slot);

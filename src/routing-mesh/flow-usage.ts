@@ -9,11 +9,7 @@ import {
   isPing,
   occupiesBackend,
 } from '../connections/connection-status.ts';
-import {
-  BEFORE_NAT,
-  type ConnectionTable,
-  NO_CONNECTION,
-} from '../connections/connection-table.ts';
+import { BEFORE_NAT, type ConnectionTable } from '../connections/connection-table.ts';
 import { ticksBetween, toTicks } from '../connections/ticks.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
 import { ACTION_FORWARD, Flow } from './flow.ts';
@@ -59,7 +55,7 @@ export function addFlowUsage(
   const flow = new Flow();
   for (
     let slot = table.usedAfter(first - 1);
-    slot !== NO_CONNECTION && slot < end;
+    slot > 0 && slot < end;
     slot = table.usedAfter(slot)
   ) {
     if (!table.readSlot(slot, BEFORE_NAT, flow) || flow.action !== ACTION_FORWARD) continue;

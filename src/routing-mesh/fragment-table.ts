@@ -85,11 +85,8 @@ export class FragmentTable {
     const slot = this.#lockAndFind(packet, key);
     const isReturn = verdict.kind === 'viaVtep';
     entries.start(slot, this.#key, this.#connections);
-    entries.set(
-      slot,
-      ACTION,
-      isReturn ? ACTION_RETURN : verdict.changed ? ACTION_FORWARD : ACTION_NONE,
-    );
+    const action = verdict.changed ? ACTION_FORWARD : ACTION_NONE;
+    entries.set(slot, ACTION, isReturn ? ACTION_RETURN : action);
     entries.set(slot, OUT_SCOPE, verdict.outScope);
     entries.set(slot, FATE, FATE_UNKNOWN);
     entries.set(slot, VTEP_PORT, verdict.vtepPort);
@@ -114,12 +111,8 @@ export class FragmentTable {
    */
   #lockAndFind(packet: Packet, { owner, source, destination }: FlowKey): number {
     const protocol = packet.family === 6 ? PROTO_IPV6_FRAGMENT : packet.protocol;
-    this.#key.set(
-      packOwner(scopeOf(owner), protocol),
-      source,
-      destination,
-      packet.identification | 0,
-    );
+    const own = packOwner(scopeOf(owner), protocol);
+    this.#key.set(own, source, destination, packet.identification | 0);
     const first = (this.#connections.hash(this.#key) & (DATAGRAMS_MAX / WAYS - 1)) * WAYS;
     let oldest = first;
     this.#connections.lock();

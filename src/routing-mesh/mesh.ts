@@ -244,11 +244,7 @@ export class Mesh {
   visitGone(first: number, visit: (key: FlowKey, idleMs: number) => boolean): number {
     const { table } = this;
     const key = new FlowKey();
-    for (
-      let slot = table.usedAfter(first - 1);
-      slot !== NO_CONNECTION;
-      slot = table.usedAfter(slot)
-    ) {
+    for (let slot = table.usedAfter(first - 1); slot > 0; slot = table.usedAfter(slot)) {
       const status = table.entries.get(slot, STATUS);
       if (!isClosing(status) || (status & (IS_GONE | SERVER_FIN)) !== IS_GONE) continue;
       table.entries.readOriginal(slot, key);

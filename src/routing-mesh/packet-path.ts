@@ -233,8 +233,9 @@ export class PacketPath {
     this.#setKey(origin.scope);
     const isFollowed = this.#follow();
     if (!isFollowed && origin.routed && !origin.isStray && !packet.isLaterFragment) {
-      const isRecorded = this.#returns.record(packet, this.#key, this.#flow, origin);
-      if (!isRecorded) verdict.kind = 'port-taken';
+      const fate = this.#returns.record(packet, this.#key, this.#flow, origin);
+      if (fate === 'table-full') this.#drop(fate);
+      else verdict.kind = fate;
     }
     if (packet.isFragment) this.#rememberFragment();
   }

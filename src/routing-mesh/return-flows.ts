@@ -30,12 +30,17 @@ export class ReturnFlows {
    * Records that replies to a packet must go back through the peer that routed it (a return flow).
    *
    * @param flow - Result of the lookup of the packet's `key`, which this method updates.
-   * @returns false for a SYN or datagram whose 4-tuple belongs to a flow through another node
+   * @returns `port-taken` for a SYN or datagram whose 4-tuple belongs to a flow through another node
    */
-  record(packet: Packet, key: FlowKey, flow: Flow, origin: VtepOrigin): boolean {
+  record(
+    packet: Packet,
+    key: FlowKey,
+    flow: Flow,
+    origin: VtepOrigin,
+  ): 'pass' | 'port-taken' | 'table-full' {
     const tracker = this.#tracker;
     const { table, log } = tracker;
-    if (packet.isIcmp && !isEchoRequest(packet)) return true;
+    if (packet.isIcmp && !isEchoRequest(packet)) return 'pass';
     if (!flow.leadsTo(origin) || opensConnection(packet.tcpFlags)) {
       table.lock();
       flow.read(table.entries, log.find(key, false), table.side);
@@ -44,12 +49,13 @@ export class ReturnFlows {
       // The peer gives this port up. Its datagrams that are still under way must not move the flow.
       else restartClaim(table, flow.slot);
       table.unlock();
-      if (!isFree) return false;
+      if (!isFree) return 'port-taken';
     }
-    if ((flow.status & HAS_RETURN) === 0) return true;
+    if ((flow.status & HAS_RETURN) === 0)
+      return (packet.tcpFlags & TCP_RST) === 0 ? 'table-full' : 'pass';
     if (packet.protocol === PROTO_UDP) renewClaim(table, flow.slot);
     tracker.follow(key, flow, packet);
-    return true;
+    return 'pass';
   }
 
   /**

@@ -139,7 +139,7 @@ export class Service {
   /** Checks whether both services have the same backend addresses, including draining backends. */
   hasSameAddresses(other: Service): boolean {
     if (this.backends.length !== other.backends.length) return false;
-    // Reordered addresses count as a change, which only causes an unnecessary flow table scan.
+    // Reordered addresses count as a change, which only causes an unnecessary scan of the flows.
     return this.backends.every(({ scope, address }, index) => {
       const before = other.backends[index];
       return before?.scope === scope && before.address === address;
