@@ -10,7 +10,14 @@ import {
 } from '../../src/connections/connection-tracker.ts';
 import { FlowEventRing } from '../../src/connections/flow-event-ring.ts';
 import { FlowKey, packOwner, packPorts } from '../../src/connections/flow-key.ts';
-import { Packet, PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
+import {
+  Packet,
+  PROTO_TCP,
+  TCP_ACK,
+  TCP_FIN,
+  TCP_RST,
+  TCP_SYN,
+} from '../../src/core/net/packet.ts';
 import { Flow } from '../../src/routing-mesh/flow.ts';
 
 export interface HammerTask {
@@ -20,6 +27,8 @@ export interface HammerTask {
   /** Number of the thread, which is also the address of its client. */
   readonly client: number;
   readonly connections: number;
+  /** True if a reset ends each connection, and not two FINs. */
+  readonly resets?: boolean;
 }
 
 /** Number of connections that one thread keeps open. */
@@ -70,7 +79,8 @@ export function hammer(task: HammerTask): number {
     }
     if (index < OPEN_AT_ONCE) continue;
     select(index - OPEN_AT_ONCE);
-    send(reply, TCP_RST);
+    if (!task.resets) send(flow.key, TCP_FIN | TCP_ACK);
+    send(reply, task.resets ? TCP_RST : TCP_FIN | TCP_ACK);
   }
   return missed;
 }

@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
+import { CLOSED_AT } from '../../src/connections/connection-entries.ts';
 import { ConnectionLog } from '../../src/connections/connection-log.ts';
 import {
   ANSWERED,
@@ -84,6 +85,7 @@ for (const [before, packet, side, after] of [
     const table = makeTable(32);
     const slot = addRecord(table, parseKey(1, PROTO_TCP, '::1 1 ::2 2'), bitsOf(before));
     const log = new ConnectionLog(table);
+    table.entries.set(slot, CLOSED_AT, table.nowTicks);
     log.advance(slot, bitsOf(packet), side === 'client');
     t.equal(log.status(slot) & ~SAID_OPEN, bitsOf(after));
   });

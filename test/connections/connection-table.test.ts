@@ -16,6 +16,8 @@ import {
   isMapped,
   NEEDS_ANSWER,
   NEW,
+  REFUSED,
+  SERVER_FIN,
   withState,
 } from '../../src/connections/connection-status.ts';
 import {
@@ -27,7 +29,14 @@ import {
   SERVER_SIDE,
 } from '../../src/connections/connection-table.ts';
 import { type FlowKey, protocolOf } from '../../src/connections/flow-key.ts';
-import { PROTO_ICMP, PROTO_TCP, PROTO_UDP, TCP_SYN } from '../../src/core/net/packet.ts';
+import {
+  PROTO_ICMP,
+  PROTO_TCP,
+  PROTO_UDP,
+  TCP_FIN,
+  TCP_RST,
+  TCP_SYN,
+} from '../../src/core/net/packet.ts';
 import { Flow } from '../../src/routing-mesh/flow.ts';
 import { readFlow } from '../../src/routing-mesh/flow-listing.ts';
 import {
@@ -207,6 +216,21 @@ test('an eviction examines a lone candidate once', async (t) => {
   const searches = t.capture(table.expendable, 'after', table.expendable.after);
   t.equal(log.insert(keyOf(0), TRYING), 31);
   t.ok(searches().length <= 3, 'each search can cross the whole table');
+});
+
+test('a flood of refusals takes little memory, and removes no record that may be needed', async (t) => {
+  const table = makeTable(8_192);
+  const log = new ConnectionLog(table);
+  log.advance(addRecord(table, keyOf(0), OPEN), TCP_RST, true);
+  log.advance(addRecord(table, keyOf(2), OPEN | SERVER_FIN, keyOf(2, true)), TCP_FIN, true);
+  log.forbid(addRecord(table, keyOf(4), OPEN));
+  for (let number = 5; number < 6_000; number++)
+    log.refused(log.insert(keyOf(number), REFUSED), 'rule');
+  t.ok(usedSlots(table).length < 2_100);
+  t.same(
+    [0, 2, 4].map((number) => table.find(keyOf(number), false)),
+    [1, 2, 3],
+  );
 });
 
 test('records still expire after the wall clock is set back', async (t) => {

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { test } from 'tap';
-import { CONNECTION_BYTES, STATUS } from '../../src/connections/connection-entries.ts';
+import { STATUS } from '../../src/connections/connection-entries.ts';
 import {
   CONNECTION_CAPACITY,
   ConnectionTable,
@@ -35,7 +35,7 @@ test('threads that share the table lose no connection and no event', async (t) =
   const { ring, task } = makeTable(8192);
   const connections = 20_000;
   const results = [1, 2, 3].map(async (client) => {
-    const workerData = { ...task, client, connections };
+    const workerData = { ...task, client, connections, resets: true };
     const worker = new Worker(new URL('./connection-hammer.ts', import.meta.url), { workerData });
     return (await once(worker, 'message'))[0];
   });
@@ -59,7 +59,7 @@ test('short connections take little memory, and give it back', (t) => {
   const { table, ring, task } = makeTable(CONNECTION_CAPACITY, (offset) => released.push(offset));
   hammer({ ...task, client: 1, connections: 50_000 });
   t.equal(ring.lost, 100_000 - FLOW_EVENTS_MAX, 'a full ring counts the lost events');
-  t.ok(Math.max(...usedSlots(table)) * CONNECTION_BYTES < 300_000);
+  t.ok(Math.max(...usedSlots(table)) < 2_100);
   table.setTime(11_000);
   for (let count = 0; count < 2; count++) sweepTable(table);
   t.same(usedSlots(table), []);

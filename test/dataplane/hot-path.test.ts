@@ -251,6 +251,29 @@ test('tracking short connections allocates no memory', (t) => {
   t.end();
 });
 
+test('short connections with NAT allocate no memory, also in a full table', (t) => {
+  const world = new World(undefined, undefined, undefined, undefined, 64);
+  const { ring } = new TestTracking(world);
+  const event = new FlowEvent();
+  const request = { from: ALICE, to: `${VIPS.bob}:80`, toMac: GATEWAY_MAC };
+  const steps = [TCP_SYN, TCP_SYN | TCP_ACK, TCP_FIN | TCP_ACK, TCP_FIN | TCP_ACK].map(
+    (tcpFlags, index) =>
+      ethernetFrame({ ...(index % 2 === 0 ? request : { from: BOB, to: ALICE }), tcpFlags }),
+  );
+  const bytes = bytesPerCall(CALLS, (calls) => {
+    for (let call = 0; call < calls; call++) {
+      const frame = steps[call % steps.length]!;
+      world.bytes.set(frame, world.start);
+      world.view.setUint16(world.start + 34 + 2 * (call % 2), 1_024 + ((call >> 2) % 1_000));
+      decideOnce(world, call % 2 === 0 ? 'alice' : 'bob', frame.length, NOW_MS);
+      ring.next(event);
+    }
+  });
+  t.ok(bytes < NOISE_BYTES, `${bytes.toFixed(2)} bytes per packet`);
+  t.same([event.end, event.hasVip, world.mesh.table.mappings(PROTO_TCP)], ['fin', true, 63]);
+  t.end();
+});
+
 test('coalescing segments (software GRO) allocates no memory', (t) => {
   const { arena, checksum } = makePacketMemory();
   const coalescer = new Coalescer(arena, checksum);

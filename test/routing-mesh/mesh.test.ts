@@ -191,7 +191,7 @@ class Node {
   }
 
   /**
-   * Summarizes the flow table by kind and state, such as `1 forward established`.
+   * Summarizes the connection table by kind and state, such as `1 forward established`.
    */
   flows(): string {
     const counts = new Map<string, number>();
@@ -240,7 +240,7 @@ function originOf(line: string, scope: number): VtepOrigin | undefined {
 
 type Step = readonly [line: string, outcome: string] | readonly [waitMs: number];
 
-/** Scenario for one node: input packets with their expected results, and the final flow table. */
+/** Scenario for one node: input packets with their expected results, and the final connection table. */
 interface Scenario {
   readonly services?: (parts: Parts) => MeshService[];
   readonly steps: Step[];
@@ -995,7 +995,7 @@ eachFamily(
   },
 );
 
-eachFamily('a full flow table evicts old flows and accepts new ones', (t, { make, service }) => {
+eachFamily('a full connection table evicts old flows and accepts new ones', (t, { make, service }) => {
   const node = make([service()]);
   const picked = new Set<string>();
   for (let port = 10_000; port < 20_000; port++) picked.add(pickedBy(node.send(syn(port))));

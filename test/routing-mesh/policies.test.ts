@@ -76,7 +76,7 @@ const plain = (count: number): Traits[] => Array.from({ length: count }, () => (
 /** Balancer of one node, with one service. */
 class Node {
   readonly flows: ConnectionTable;
-  readonly #balancer: Balancer;
+  readonly balancer: Balancer;
   readonly #family: 4 | 6;
   readonly #key = new FlowKey();
   readonly #flow = new Flow();
@@ -90,7 +90,7 @@ class Node {
   ) {
     const openFlows = new OpenFlows(new ArrayBuffer(OPEN_FLOWS_BYTES));
     this.flows = makeTable(16_384, { hashKey: HASH_KEY, openFlows });
-    this.#balancer = new Balancer({
+    this.balancer = new Balancer({
       log: new ConnectionLog(this.flows),
       openFlows,
       clients: new ClientTable(clients, HASH_KEY),
@@ -109,7 +109,7 @@ class Node {
     const source = AddressWords.of(addressOf(this.#family, 2, client));
     const ports = packPorts(1024 + this.#sequence, port);
     this.#key.set(packOwner(NET, PROTO_TCP), source, AddressWords.of(this.service.vip), ports);
-    const slot = this.#balancer.open(this.#key, flags, this.service, attempt);
+    const slot = this.balancer.open(this.#key, flags, this.service, attempt);
     this.#flow.read(this.flows.entries, slot, BEFORE_NAT);
     const { destination } = this.#flow.rewrite;
     return this.service.targets.findIndex(({ address }) => address.equals(destination));
@@ -197,8 +197,7 @@ for (const policy of POLICIES) {
   test(`${name} allocates nothing`, (t) => {
     for (const count of [4, 24]) {
       const traits = [{ canary }, { ejected }, { ramp: 20, closedPorts }, ...plain(count - 3)];
-      const { flows, service } = new Node(traits, { ...policy, canaryShare: 0.1 });
-      const balancer = new Balancer(flows);
+      const { balancer, service } = new Node(traits, { ...policy, canaryShare: 0.1 });
       const key = new FlowKey();
       key.owner = packOwner(NET, PROTO_TCP);
       key.ports = packPorts(50_000, 80);

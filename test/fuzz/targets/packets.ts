@@ -295,7 +295,7 @@ const newFlows = world.flows.slice();
  */
 const BETWEEN_SCENARIOS_MS = 40_000;
 /**
- * Maximum number of scenarios before the simulated clock restarts. Timestamps in the flow table
+ * Maximum number of scenarios before the simulated clock restarts. Timestamps in the connection table
  * wrap after 248 days.
  */
 const SCENARIOS_MAX = 500_000;

@@ -1,0 +1,232 @@
+// Conversion of the tables that earlier releases wrote. test/releases/record-tables.ts records them.
+
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { brotliDecompressSync } from 'node:zlib';
+import fc from 'fast-check';
+import { type Test, test } from 'tap';
+import { ConnectionEntries } from '../../src/connections/connection-entries.ts';
+import {
+  type ConnectionTable,
+  connectionTableBytes,
+} from '../../src/connections/connection-table.ts';
+import { formatIp, isIpv6 } from '../../src/core/net/ip.ts';
+import { PROTO_TCP } from '../../src/core/net/packet.ts';
+import { importConnections, importFlows } from '../../src/dataplane/release-da68d879-tables.ts';
+import { openTableFiles } from '../../src/dataplane/table-files.ts';
+import { type FlowRecord, readFlow } from '../../src/routing-mesh/flow-listing.ts';
+import { makeTable, sweepTable, usedSlots } from '../connections/records.ts';
+import { prepareWorld, type RecordedTables } from '../releases/record-tables.ts';
+import { flowsOf } from '../routing-mesh/meshes.ts';
+import { ethernetFrame } from './frames.ts';
+import { refusing, TestTracking } from './test-tracking.ts';
+import { NOW_MS, VTEP, VTEP_PORT, World } from './world.ts';
+
+const CAPACITY = 4096;
+/** Listing of each family's flows: the client's port, the kind, the state and the changes of NAT. */
+const LISTED = [
+  '40001 forward established vip',
+  '40001 forward established vip port',
+  '40002 forward established vip',
+  '40003 forward established vip hairpin',
+  '40004 forward established vip host',
+  '40005 return established',
+  '40007 forward established host',
+  '40008 forward datagram vip',
+  '40009 return datagram',
+  '40010 forward icmp host',
+  '40011 return icmp',
+  '40012 forward syn-sent vip',
+  '40013 forward established vip',
+  '40014 forward closing vip',
+];
+
+type Files = Readonly<Record<string, Uint8Array>>;
+
+function load(release: string): { files: Files; packets: RecordedTables['packets'] } {
+  const packed = readFileSync(new URL(`../fixtures/tables/${release}.json.br`, import.meta.url));
+  const { files, packets }: RecordedTables = JSON.parse(brotliDecompressSync(packed).toString());
+  const entries = Object.entries(files).map(([name, text]) => [
+    name,
+    new Uint8Array(Buffer.from(text, 'base64')),
+  ]);
+  return { files: Object.fromEntries(entries), packets };
+}
+
+/** Starts an agent in a run directory with `files`. */
+function upgrade(t: Test, files: Files, prepare?: (tracking: TestTracking) => void) {
+  const directory = t.testdir();
+  for (const [name, bytes] of Object.entries(files)) writeFileSync(`${directory}/${name}`, bytes);
+  const flowFile = `${directory}/flows`;
+  const opened = openTableFiles({ flowFile, capacity: CAPACITY, hashKey: new Uint8Array(8) });
+  const source = makeTable(CAPACITY, { memory: opened.connections.memory });
+  const world = new World();
+  prepareWorld(world);
+  for (const slot of usedSlots(source)) world.mesh.table.import(source.entries, slot);
+  for (const file of Object.values(opened)) file.close();
+  const tracking = new TestTracking(world);
+  prepare?.(tracking);
+  tracking.thread.serve(NOW_MS);
+  return { world, tracking, left: readdirSync(directory).sort() };
+}
+
+function describe(flow: FlowRecord): string {
+  return [
+    `${flow.sourcePort} ${flow.kind} ${flow.state}`,
+    flow.destination !== flow.newDestination && 'vip',
+    flow.source !== flow.newSource && 'hairpin',
+    flow.sourcePort !== flow.newSourcePort && 'port',
+    flow.scope !== flow.outScope && 'host',
+  ]
+    .filter(Boolean)
+    .join(' ');
+}
+
+function convert(files: Files, table: ConnectionTable): void {
+  const viewOf = (name: string) => new DataView(files[name]?.buffer ?? new ArrayBuffer(0));
+  importConnections(viewOf('flows.connections'), table);
+  importFlows(viewOf('flows'), table);
+}
+
+for (const release of ['f6d55af', 'da68d87']) {
+  const { files, packets } = load(release);
+  const hasConnections = 'flows.connections' in files;
+  const decisions = packets.map(({ flow, decision }) => `${flow}: ${decision}`);
+  const decide = (world: World): string[] =>
+    packets.map(
+      ({ flow, sender, spec }) => `${flow}: ${world.sendBytes(sender, ethernetFrame(spec))}`,
+    );
+
+  test(`the flows of ${release} are listed, and forward as before`, async (t) => {
+    const { world, tracking, left } = upgrade(t, files);
+    t.same(left, ['flows.4096', 'flows.clients']);
+    const flows = flowsOf(world.mesh, NOW_MS + 5_000);
+    for (const isV6 of [false, true]) {
+      const own = flows.filter(({ source }) => isIpv6(source) === isV6);
+      t.same(own.map(describe).sort(), LISTED);
+    }
+    t.same(new Set(flows.map(({ ageMs, idleMs }) => `${ageMs} ${idleMs}`)), new Set(['5000 5000']));
+    const vteps = flows.flatMap(({ kind, vtep, vtepPort }) =>
+      kind === 'return' ? `${formatIp(vtep)} ${vtepPort}` : [],
+    );
+    t.same(new Set(vteps), new Set([`${formatIp(VTEP)} ${VTEP_PORT}`]));
+    t.equal(
+      usedSlots(world.mesh.table).length,
+      2 * (LISTED.length + Number(hasConnections)),
+      'one record each',
+    );
+    t.same(decide(world), decisions);
+    const news = tracking.events().map(({ kind, clientPort }) => `${kind} ${clientPort}`);
+    const opened = hasConnections ? ['open 40012'] : ['open 40006', 'open 40012'];
+    t.same(news, [...opened, ...opened], 'no known connection opens or ends again');
+  });
+
+  test(`the connections of ${release} stay open while they are idle`, async (t) => {
+    const { world, tracking } = upgrade(t, files);
+    tracking.thread.sweep(NOW_MS + 86_400_000);
+    const left = flowsOf(world.mesh, NOW_MS).map(describe).sort();
+    t.same(
+      left,
+      LISTED.filter((line) => line.includes('established')).flatMap((line) => [line, line]),
+    );
+    t.equal(tracking.open(NOW_MS).length, hasConnections ? 16 : 14, 'all but the return flows');
+  });
+
+  test(`the flows of ${release} obey the rules from the first packet on`, async (t) => {
+    const all = upgrade(t, files, (tracking) => tracking.setRules(refusing(7), NOW_MS));
+    t.same(
+      decide(all.world).filter((line) => /: (port|vtep) /.test(line)),
+      [],
+    );
+    const { world, tracking } = upgrade(t, files, (one) =>
+      one.setRules(
+        refusing(7, ({ clientPort }) => clientPort === 40_003),
+        NOW_MS,
+      ),
+    );
+    const end = 'end rule 240.0.1.12:40003>240.0.1.12:80 via 240.0.1.100 rule 7';
+    t.same(tracking.lines(), [end, end]);
+    const others = (lines: string[]) => lines.filter((line) => !line.startsWith('hairpin'));
+    t.same(others(decide(world)), others(decisions));
+  });
+
+  test(`a conversion from ${release} that is killed at any write can be repeated`, async (t) => {
+    const listing = (table: ConnectionTable) =>
+      usedSlots(table).map((slot) => readFlow(table, slot));
+    const whole = makeTable(64);
+    convert(files, whole);
+    const wrong: number[] = [];
+    let isKilled = true;
+    for (let writes = 0; isKilled; writes++) {
+      const memory = new Uint8Array(connectionTableBytes(64));
+      const killed = makeTable(64, { memory });
+      let left = writes;
+      killed.entries.set = (...field) => {
+        if (left-- === 0) throw new RangeError('Killed');
+        ConnectionEntries.prototype.set.apply(killed.entries, field);
+      };
+      try {
+        convert(files, killed);
+        isKilled = false;
+      } catch (error) {
+        if (!(error instanceof RangeError && error.message === 'Killed')) throw error;
+      }
+      const next = makeTable(64, { memory });
+      convert(files, next);
+      if (JSON.stringify(listing(next)) !== JSON.stringify(listing(whole))) wrong.push(writes);
+    }
+    t.same(wrong, []);
+  });
+
+  test(`an agent continues the conversion from ${release} with the files that are left`, async (t) => {
+    const memory = new Uint8Array(connectionTableBytes(CAPACITY));
+    convert({ ...files, flows: new Uint8Array() }, makeTable(CAPACITY, { memory }));
+    for (const rest of [files, { flows: files.flows! }]) {
+      t.same(decide(upgrade(t, { ...rest, [`flows.${CAPACITY}`]: memory }).world), decisions);
+    }
+  });
+
+  test(`a cut or foreign file of ${release} is deleted, and the other one is used`, async (t) => {
+    for (const [name, bytes] of Object.entries(files)) {
+      const huge = Uint8Array.from(bytes).fill(0xff, 8, 12);
+      const newer = Uint8Array.from(bytes).fill(9, 4, 5);
+      for (const damaged of [
+        bytes.slice(0, 0),
+        bytes.slice(0, 11),
+        bytes.slice(0, -1),
+        huge,
+        newer,
+      ]) {
+        const { world, left } = upgrade(t, { ...files, [name]: damaged });
+        t.same(left, ['flows.4096', 'flows.clients']);
+        if (name === 'flows') t.same(flowsOf(world.mesh, NOW_MS), []);
+        else t.same(decide(world), decisions);
+      }
+    }
+  });
+
+  test(`damaged records of ${release} leave a table whose records all expire`, async (t) => {
+    const places = Object.entries(files).flatMap(([name, bytes]) =>
+      Array.from(bytes.keys()).flatMap((at) => (bytes[at] === 0 ? [] : { name, at })),
+    );
+    const damage = fc.tuple(fc.nat(places.length - 1), fc.nat(7), fc.nat(255));
+    const property = fc.property(fc.array(damage, { maxLength: 200, size: 'max' }), (list) => {
+      const damaged = structuredClone(files);
+      for (const [index, behind, byte] of list)
+        damaged[places[index]!.name]![places[index]!.at + behind] = byte;
+      const world = new World();
+      const { table } = world.mesh;
+      table.setTime(NOW_MS);
+      convert(damaged, table);
+      const tracking = new TestTracking(world);
+      tracking.thread.serve(NOW_MS);
+      decide(world);
+      flowsOf(world.mesh, NOW_MS);
+      for (let week = 0; week < 3; week++) {
+        sweepTable(table);
+        table.shiftTime(7 * 86_400_000);
+      }
+      return usedSlots(table).length === 0 && table.mappings(PROTO_TCP) === 0;
+    });
+    t.doesNotThrow(() => fc.assert(property, { numRuns: 40 }));
+  });
+}
