@@ -1,8 +1,9 @@
+import { CONNECTION_BYTES, STATUS } from '../../../src/connections/connection-entries.ts';
+import { Mesh } from '../../../src/routing-mesh/mesh.ts';
+import { PROTO_TCP, PROTO_UDP, Packet, TCP_SYN, parseFrame } from '../../../src/core/net/packet.ts';
+import { Verdict } from '../../../src/routing-mesh/verdict.ts';
 import { connectionTableBytes } from '../../../src/connections/connection-table.ts';
 import { GATEWAY_MAC, parseIpv4 } from '../../../src/core/net/address.ts';
-import { Packet, PROTO_TCP, PROTO_UDP, parseFrame, TCP_SYN } from '../../../src/core/net/packet.ts';
-import { Mesh } from '../../../src/routing-mesh/mesh.ts';
-import { Verdict } from '../../../src/routing-mesh/verdict.ts';
 import { ethernetFrame } from '../../dataplane/frames.ts';
 import { flowsOf, sweep } from '../../routing-mesh/meshes.ts';
 import { type FuzzTarget, require } from '../target.ts';
@@ -81,6 +82,9 @@ export const flowFile: FuzzTarget = {
     new Uint8Array(),
     Uint8Array.of(0, 0, 4, 1, 2, 3, 4),
     Uint8Array.of(0, 40, 1, 255, 1, 0, 2, 255, 255),
+    // Damage to the set of used slots, and to the status of the first record.
+    Uint8Array.of(0x10, 0, 4, 255, 255, 255, 255),
+    Uint8Array.of(0x20, CONNECTION_BYTES + 4 * STATUS, 4, 0x3b, 255, 255, 255),
   ],
   run(input) {
     const memory = Uint8Array.from(VALID_TABLE);
