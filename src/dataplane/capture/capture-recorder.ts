@@ -1,4 +1,3 @@
-import { TICK_MS } from '../../connections/ticks.ts';
 import {
   ETHERNET_HEADER_BYTES,
   ETHERTYPE_ARP,
@@ -11,7 +10,7 @@ import {
 } from '../../core/net/packet.ts';
 import { LAYOUT } from '../../fast-path/bytecode.ts';
 import { FlowMeters } from '../../fast-path/flow-meters.ts';
-import { NOT_RECORDED, placeOf, RecordRings } from '../../fast-path/record-rings.ts';
+import { NOT_RECORDED, placeOf, RecordRings, TICK_MS } from '../../fast-path/record-rings.ts';
 import { addressOf, clockGettime, viewAt } from '../../io/linux/ffi.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { isNeighborDiscovery } from '../../vxlan/nd.ts';
