@@ -121,13 +121,10 @@ function capacityOf(file: DataView, magic: number, version: number): number {
 function importFlow(file: DataView, at: number, pairAt: number, table: ConnectionTable): void {
   const { entries } = table;
   const word = (offset: number): number => file.getInt32(at + offset, true);
-  const address = (
-    to: AddressWords,
-    low: number,
-    upper: number,
-    isFull = file.getUint8(at + 42) === 6,
-  ): void => {
-    if (isFull) to.set(word(upper), word(upper + 4), word(upper + 8), word(low));
+  // A VTEP always has its upper words.
+  const address = (to: AddressWords, low: number, upper: number): void => {
+    if (file.getUint8(at + 42) === 6 || low === 36)
+      to.set(word(upper), word(upper + 4), word(upper + 8), word(low));
     else to.setIpv4(word(low));
   };
   const [original, key] = [new FlowKey(), new FlowKey()];
@@ -154,15 +151,15 @@ function importFlow(file: DataView, at: number, pairAt: number, table: Connectio
   slot ||= table.insert(key, withState(first, ESTABLISHED) | SAID_OPEN | (isNat ? IS_ORIGIN : 0));
   if (slot === NO_CONNECTION) return;
   const [seen, pairSeen] = [word(48), file.getInt32(pairAt + 48, true)];
-  for (const field of [LAST_SEEN, CLOSED_AT])
-    entries.set(slot, field, ticksBetween(seen, pairSeen) > 0 ? pairSeen : seen);
+  const last = ticksBetween(seen, pairSeen) > 0 ? pairSeen : seen;
+  for (const field of [LAST_SEEN, CLOSED_AT]) entries.set(slot, field, last);
   entries.set(slot, JUDGED, -1);
   entries.set(slot, MADE, word(52));
   entries.setOriginal(slot, original);
   const status = statusWith(entries.get(slot, STATUS), file.getUint16(at + 16, true));
   // Write the mapping's flag last, because the next agent repeats an interrupted conversion.
   if (!isNat) {
-    address(key.source, 36, 112, true);
+    address(key.source, 36, 112);
     entries.setAddress(slot, VTEP, key.source);
     entries.set(slot, VTEP_PORT, word(40) & 0xffff);
   }

@@ -74,29 +74,16 @@ export function openTableFiles(options: TableFileOptions): Record<TableName, Tab
   return { connections, clients };
 }
 
-function open(
-  options: TableFileOptions,
-  suffix: string,
-  bytes: number,
-  fixedBytes: number,
-): TableFile {
-  const file = TableFile.open(
-    `${options.flowFile}.${suffix}`,
-    bytes,
-    openSpare(options.fdStore, suffix),
-  );
+function open(at: TableFileOptions, suffix: string, bytes: number, fixedBytes: number): TableFile {
+  const file = TableFile.open(`${at.flowFile}.${suffix}`, bytes, openSpare(at.fdStore, suffix));
   file.reserve(0, fixedBytes); // Other pages take memory only with entries.
   return file;
 }
 
 function openConnections(options: TableFileOptions): TableFile {
   const { capacity } = options;
-  return open(
-    options,
-    `${capacity}`,
-    connectionTableBytes(capacity),
-    connectionFixedBytes(capacity),
-  );
+  const fixedBytes = connectionFixedBytes(capacity);
+  return open(options, `${capacity}`, connectionTableBytes(capacity), fixedBytes);
 }
 
 /** Empties a table of another size into `table`, which gets the open connections first. */

@@ -1,9 +1,9 @@
 import { CONNECTION_BYTES, STATUS } from '../../../src/connections/connection-entries.ts';
-import { Mesh } from '../../../src/routing-mesh/mesh.ts';
-import { PROTO_TCP, PROTO_UDP, Packet, TCP_SYN, parseFrame } from '../../../src/core/net/packet.ts';
-import { Verdict } from '../../../src/routing-mesh/verdict.ts';
 import { connectionTableBytes } from '../../../src/connections/connection-table.ts';
 import { GATEWAY_MAC, parseIpv4 } from '../../../src/core/net/address.ts';
+import { Packet, PROTO_TCP, PROTO_UDP, parseFrame, TCP_SYN } from '../../../src/core/net/packet.ts';
+import { Mesh } from '../../../src/routing-mesh/mesh.ts';
+import { Verdict } from '../../../src/routing-mesh/verdict.ts';
 import { ethernetFrame } from '../../dataplane/frames.ts';
 import { flowsOf, sweep } from '../../routing-mesh/meshes.ts';
 import { type FuzzTarget, require } from '../target.ts';
