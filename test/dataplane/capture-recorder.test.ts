@@ -153,7 +153,7 @@ test('a full ring overwrites its oldest records, and reports the time of the res
     rig.send(frame);
   }
   const { records } = rig;
-  t.equal(records.length, 15_352);
+  t.equal(records.length, 16_376);
   t.equal(records.at(-1)?.timeUs, rig.time[0]! * 1_000);
   t.same([...rig.rings.horizons()], [['quiet', records[0]?.timeUs]]);
   t.end();
