@@ -112,10 +112,13 @@ export class EntryTable {
     Atomics.compareExchange(this.#index, INDEX_CHUNKS, from, to);
   }
 
-  /** Returns a pair without entries for the record in `slot`, or {@link NO_PAIR}. */
+  /** Returns a pair without entries or notes for the record in `slot`, or {@link NO_PAIR}. */
   claim(slot: number): number {
     const pair = this.#pairs.firstFree();
     if (pair === NO_PAIR || pair >= this.chunks * CHUNK_PAIRS) return NO_PAIR;
+    for (let number = pair * 2; number < pair * 2 + 2; number++) {
+      Atomics.and(this.#words, stateAt(number), -VERSION_STEP);
+    }
     this.#set(pair * 2, LAYOUT.connection, slot);
     this.#pairs.add(pair);
     return pair;
@@ -150,10 +153,9 @@ export class EntryTable {
     return Atomics.load(this.#words, stateAt(number)) & NOTES;
   }
 
-  /** Checks whether an entry is in use with this decision, and lets at least the same packets pass. */
+  /** Checks whether an entry is in use with this decision, and has left the handshake behind. */
   holds(number: number, entry: Entry): boolean {
-    if (!this.isUsed(number) || (entry.isOpen && (this.notes(number) & LAYOUT.noteAck) === 0))
-      return false;
+    if (!this.isUsed(number) || (this.notes(number) & LAYOUT.noteAck) === 0) return false;
     encodeEntry(entry, this.#encoded);
     const at = number * LAYOUT.entryBytes;
     for (let offset = 0; offset < LAYOUT.isFromSocket; offset += 2) {
@@ -194,7 +196,7 @@ export class EntryTable {
 
   /**
    * Removes an entry, even one that a killed agent left half added or half removed. Its notes are
-   * then final, and remain with its counts until {@link forget}.
+   * then final, and remain with its counts until the next {@link claim}.
    */
   remove(number: number): void {
     Atomics.and(this.#words, stateAt(number), ~LAYOUT.stateUsed);
@@ -210,16 +212,10 @@ export class EntryTable {
     }
   }
 
-  /** Discards the notes of a removed entry. */
-  forget(number: number): void {
-    Atomics.and(this.#words, stateAt(number), ~NOTES);
-  }
-
   /** Removes all entries without their news. No packet thread may use the table at that time. */
   clear(): void {
     this.#buckets.fill(0);
     for (let pair = this.pairAfter(0); pair !== NO_PAIR; pair = this.pairAfter(pair)) {
-      for (const number of [pair * 2, pair * 2 + 1]) this.#set(number, LAYOUT.state, 0);
       this.release(pair);
     }
   }

@@ -297,6 +297,7 @@ INLINE struct entry *find(struct frame *frame)
 
 // Returns the notes for a TCP segment, or 0 if the agent must see it. That is any segment outside
 // the order of a handshake, such as a reset that refuses the SYN, and a SYN-ACK that needs a clamp.
+// Notes have no order, so none may follow a reset.
 INLINE __u32 notes_for(struct __sk_buff *skb, const struct frame *frame, struct entry *entry)
 {
 	__u32 flags = frame->tcp_flags;
@@ -317,18 +318,22 @@ INLINE __u32 notes_for(struct __sk_buff *skb, const struct frame *frame, struct 
 		entry->sequence = be32(words[1]);
 		return NOTE_SYN_ACK;
 	}
-	if (flags & (TCP_SYN | TCP_URG) || !(flags & (TCP_ACK | TCP_RST)))
+	if ((flags & ~TCP_FIN) != TCP_ACK && (flags & ~TCP_ACK) != TCP_RST)
 		return 0;
-	if (frame->state & NOTE_ACK)
+	if (!(notes & ~frame->state))
 		return notes;
 	struct entry *other = entry_of(frame->number ^ 1);
-	__u32 needed = STATE_USED | (is_server ? NOTE_ACK : NOTE_SYN_ACK);
 
-	if (!other || (__sync_fetch_and_add(&other->state, 0) & needed) != needed)
+	if (!other)
 		return 0;
-	if (is_server)
+	__u32 others = __sync_fetch_and_add(&other->state, 0);
+
+	if ((frame->state | others) & NOTE_RST)
+		return 0;
+	if ((frame->state | others) & NOTE_ACK)
 		return notes;
-	if (flags & TCP_RST || bpf_skb_load_bytes(skb, at, words, TCP_HEADER_BYTES))
+	if (is_server || !(others & NOTE_SYN_ACK) || flags & TCP_RST ||
+	    bpf_skb_load_bytes(skb, at, words, TCP_HEADER_BYTES))
 		return 0;
 	return be32(words[2]) - other->sequence - 1 <= SYN_DATA_BYTES_MAX ? notes : 0;
 }

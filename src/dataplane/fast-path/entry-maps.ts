@@ -7,7 +7,14 @@ import {
   EntryTable,
   indexBytesOf,
 } from '../../fast-path/entry-table.ts';
-import { BPF_F_MMAPABLE, createMap, setElement, setInnerMap, word } from '../../io/linux/bpf.ts';
+import {
+  BPF_F_MMAPABLE,
+  createMap,
+  type MapDefinition,
+  setElement,
+  setInnerMap,
+  word,
+} from '../../io/linux/bpf.ts';
 import type { FdStore } from '../../io/linux/fd-store.ts';
 import { addressOf, close, viewAt } from '../../io/linux/ffi.ts';
 import {
@@ -80,16 +87,18 @@ export class EntryMaps {
     const [valueBytes, indexBytes] = [LAYOUT.lineWords * 4, indexBytesOf(capacity)];
     this.#store = store;
     this.#format = format;
-    const lines = openMap(store, `lines, ${format}`, () =>
-      createMap({ ...CHUNK, name: 'weft_lines', valueBytes, elements: indexBytes / valueBytes }),
-    );
-    const first = this.#openChunk(0);
-    const chunks = openMap(store, `chunks, ${format}`, () => {
-      const shape = { keyBytes: 4, valueBytes: 4, elements: chunksOf(capacity), inner: first };
-      const fd = createMap({ name: 'weft_chunks', type: 'array-of-maps', ...shape });
-      setElement(fd, 0, word(first));
-      return fd;
-    });
+    let isWhole = true;
+    const open = (name: string, definition: MapDefinition): number =>
+      openMap(store, `${name}, ${format}`, () => {
+        isWhole = false;
+        return createMap(definition);
+      });
+    const elements = indexBytes / valueBytes;
+    const lines = open('lines', { ...CHUNK, name: 'weft_lines', valueBytes, elements });
+    const first = open('chunk 0', CHUNK);
+    const shape = { keyBytes: 4, valueBytes: 4, elements: chunksOf(capacity), inner: first };
+    const chunks = open('chunks', { name: 'weft_chunks', type: 'array-of-maps', ...shape });
+    setElement(chunks, 0, word(first));
     this.fds = { lines, chunks };
     const index = mapDescriptor(lines, indexBytes);
     const entries = reserveMapping(chunksOf(capacity) * CHUNK_BYTES);
@@ -105,8 +114,9 @@ export class EntryMaps {
       this.#map(fd);
     }
     const known = this.table.chunks;
-    if (known > this.#chunks) this.table.clear(); // The fd store has lost a chunk.
-    if (known === 0 || known > this.#chunks) this.table.resize(known, 1);
+    if (isWhole && known > 0 && known <= this.#chunks) return;
+    this.table.clear(); // The maps are new, or the fd store has lost one.
+    this.table.resize(known, 1);
   }
 
   /** Adds or releases chunks, as the table needs them. Rejects if the kernel refuses. */
@@ -131,7 +141,7 @@ export class EntryMaps {
 
   async #add(): Promise<void> {
     const chunk = this.#chunks;
-    const fd = this.#openChunk(chunk);
+    const fd = openMap(this.#store, this.#nameOf(chunk), () => createMap(CHUNK));
     await setInnerMap(this.fds.chunks, chunk, fd).finally(() => this.#map(fd));
     this.table.resize(chunk, chunk + 1);
   }
@@ -141,10 +151,6 @@ export class EntryMaps {
     releaseMapping(this.#memoryOf(chunk));
     this.#store?.drop(new Set([`bpf map ${this.#nameOf(chunk)}`]));
     await setInnerMap(this.fds.chunks, chunk, undefined);
-  }
-
-  #openChunk(chunk: number): number {
-    return openMap(this.#store, this.#nameOf(chunk), () => createMap(CHUNK));
   }
 
   /** Maps the next chunk, and closes its descriptor. */

@@ -70,8 +70,8 @@ export class FastPathEntries implements RecordEntries {
   readonly #connections: ConnectionTable;
   readonly #entry = new Entry();
   readonly #counts = new EntryCounts();
-  /** Number of chunks at which this thread has asked for another, since the last sweep. */
-  #askedAt = -1;
+  /** Time and number of chunks of this thread's last request for another chunk. */
+  #request = -1;
   /** Time at which the table last needed all its chunks. */
   #neededAt = 0;
 
@@ -83,17 +83,20 @@ export class FastPathEntries implements RecordEntries {
     deps.log.fastPath = this;
   }
 
-  /** Gives one side of the record in `slot` an entry, in place of any other. Needs the lock. */
+  /**
+   * Gives one side of the record in `slot` an entry. If that side has another one, both sides lose
+   * theirs, because the programs read the notes of a pair together. Needs the lock.
+   */
   add(slot: number, isFromClient: boolean, entry: Entry): void {
     const table = this.#table;
-    const pair = this.#pairOf(slot) || this.#claim(slot);
-    const number = pair * 2 + (isFromClient ? 0 : 1);
-    if (pair !== NO_PAIR && table.isUsed(number)) {
-      if (table.holds(number, entry)) return;
-      table.remove(number);
-      this.#collect(pair, slot);
+    const side = isFromClient ? 0 : 1;
+    const known = this.#pairOf(slot);
+    if (known !== NO_PAIR && table.isUsed(known * 2 + side)) {
+      if (entry.isOpen && table.holds(known * 2 + side, entry)) return;
+      this.#remove(known);
     }
-    if (pair === NO_PAIR || !table.add(number, entry)) this.#deps.counters.add(FULL, 1);
+    const pair = this.#pairOf(slot) || this.#claim(slot);
+    if (pair === NO_PAIR || !table.add(pair * 2 + side, entry)) this.#deps.counters.add(FULL, 1);
   }
 
   /** Runs `send` while an entry exists that belongs to no connection. Its traffic is not counted. */
@@ -114,8 +117,7 @@ export class FastPathEntries implements RecordEntries {
   }
 
   remove(slot: number): void {
-    const pair = this.#pairOf(slot);
-    if (pair !== NO_PAIR) this.#remove(pair);
+    this.#remove(this.#pairOf(slot));
     this.#connections.entries.set(slot, ENTRY_PAIR, NO_PAIR);
   }
 
@@ -155,7 +157,6 @@ export class FastPathEntries implements RecordEntries {
         this.#connections.unlock();
       }
     }
-    this.#askedAt = -1;
     const now = this.#connections.nowTicks;
     if (!table.hasSurplus(pairs)) this.#neededAt = now;
     else if (Math.abs(ticksBetween(this.#neededAt, now)) >= SURPLUS_TICKS) this.#shrink();
@@ -187,8 +188,10 @@ export class FastPathEntries implements RecordEntries {
     this.#connections.entries.set(slot, ENTRY_PAIR, pair);
     if (pair !== NO_PAIR)
       this.#connections.setStatus(slot, this.#log.status(slot) | USED_FAST_PATH);
-    if (table.needsChunk && this.#askedAt !== table.chunks) {
-      this.#askedAt = table.chunks;
+    // Repeat a request about once per second, because the kernel may have refused.
+    const request = (this.#connections.nowTicks & ~127) ^ table.chunks;
+    if (table.needsChunk && this.#request !== request) {
+      this.#request = request;
       this.#deps.onResize();
     }
     return pair;
@@ -223,18 +226,20 @@ export class FastPathEntries implements RecordEntries {
     const slot = this.#slotOf(pair);
     table.remove(pair * 2);
     table.remove(pair * 2 + 1);
-    if (slot !== NO_CONNECTION) this.#connections.entries.set(slot, ENTRY_PAIR, NO_PAIR);
     this.#collect(pair, slot);
-    table.forget(pair * 2);
-    table.forget(pair * 2 + 1);
-    table.release(pair);
+    table.release(pair); // Until here, the next agent would find the notes.
+    this.#connections.entries.set(slot, ENTRY_PAIR, NO_PAIR);
   }
 
   /** Counts a pair's new traffic, and advances its record, if `slot` is one. */
   #collect(pair: number, slot: number): void {
-    // Read the notes before the counts, which then include the noted segments.
-    const client = this.#table.notes(pair * 2);
-    const server = this.#table.notes(pair * 2 + 1);
+    // Each side's notes depend on earlier ones of the other, so both must be of one moment.
+    let client: number;
+    let server: number;
+    do {
+      client = this.#table.notes(pair * 2);
+      server = this.#table.notes(pair * 2 + 1);
+    } while (client !== this.#table.notes(pair * 2));
     const hasClientSent = this.#collectTraffic(pair * 2, slot);
     const hasServerSent = this.#collectTraffic(pair * 2 + 1, slot);
     const status = this.#log.status(slot);
@@ -258,7 +263,6 @@ export class FastPathEntries implements RecordEntries {
       log.advance(slot, TCP_SYN | TCP_ACK, false, table.get(number, LAYOUT.answeredUs));
     }
     if ((client & LAYOUT.noteAck) !== 0) log.advance(slot, TCP_ACK, true);
-    if ((server & LAYOUT.noteAck) !== 0) log.advance(slot, TCP_ACK, false);
     if (((client | server) & (LAYOUT.noteFin | LAYOUT.noteRst)) === 0) return;
     // The end has the time of the last note.
     const nowUs = log.nowUs();
@@ -269,9 +273,8 @@ export class FastPathEntries implements RecordEntries {
     log.table.shiftTime(-ageMs);
     if ((client & LAYOUT.noteFin) !== 0) log.advance(slot, TCP_FIN | TCP_ACK, true);
     if ((server & LAYOUT.noteFin) !== 0) log.advance(slot, TCP_FIN | TCP_ACK, false);
-    const isByClient =
-      (client & LAYOUT.noteRst) !== 0 && ((server & LAYOUT.noteRst) === 0 || clientMs >= serverMs);
-    if (((client | server) & LAYOUT.noteRst) !== 0) log.advance(slot, TCP_RST, isByClient);
+    if ((client & LAYOUT.noteRst) !== 0) log.advance(slot, TCP_RST, true);
+    if ((server & LAYOUT.noteRst) !== 0) log.advance(slot, TCP_RST, false);
     log.table.shiftTime(ageMs);
   }
 

@@ -123,7 +123,7 @@ export class FastPathFlows {
     entry.mutedPackets = isSyn && !hooks.admitsConnection() ? MUTED_PACKETS : 0;
     const hasReply = isSyn && this.#foreseeReply(port, peer);
     table.lock();
-    if (mesh.isSettled()) {
+    if ((isFromClient || !isSyn) && mesh.isSettled()) {
       entries.add(slot, isFromClient, entry);
       if (hasReply) entries.add(slot, false, this.#reply);
       if (isSyn) this.handshakes = (this.handshakes + 1) & 0xffff;
