@@ -133,6 +133,7 @@ export class ConnectionReviews {
   #judge(slot: number, judge: FlowJudge): boolean {
     const { table, log, rulesVersion } = this.#tracker;
     const judgment = this.#judgment;
+    if (log.hasEntries(slot)) log.fastPath?.collect(slot);
     const state = log.status(slot) & STATE_MASK;
     if (state === REFUSED) return false;
     table.entries.set(slot, JUDGED, rulesVersion);

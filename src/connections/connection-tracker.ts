@@ -256,7 +256,11 @@ export class ConnectionTracker {
     const isQuiet = state !== CLOSED && !mayRenew;
     if (isQuiet && nextStatus(status, tcpFlags, isFromClient) === status) return 'known';
     table.lock();
-    if (log.find(key, true) === slot) log.advance(slot, tcpFlags, isFromClient);
+    if (log.find(key, true) === slot) {
+      // The programs can follow a handshake only if they see all of it.
+      if (state < ESTABLISHED && (status & IS_TCP) !== 0) log.leaveFastPath(slot);
+      log.advance(slot, tcpFlags, isFromClient);
+    }
     table.unlock();
     return 'known';
   }
