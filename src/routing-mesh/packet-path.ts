@@ -2,6 +2,7 @@ import { ATTEMPT } from '../connections/connection-entries.ts';
 import type { ConnectionLog } from '../connections/connection-log.ts';
 import {
   HAS_NAT,
+  IS_DOUBTED,
   IS_GONE,
   IS_HELD,
   IS_REJECTED,
@@ -294,7 +295,8 @@ export class PacketPath {
       // Only one direction of a connection between tasks may pass this node.
       return isOpen(status) || (state === NEW && !isMapped(status));
     }
-    return opensConnection(this.#packet.tcpFlags) && (status & IS_TRYING) !== 0;
+    const isTrying = (status & (IS_TRYING | IS_DOUBTED)) === IS_TRYING;
+    return isTrying && opensConnection(this.#packet.tcpFlags);
   }
 
   #begin(
