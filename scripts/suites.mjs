@@ -26,7 +26,7 @@ const SLOW_FILES = [
   'deploy/alert-rules',
   'dns/{forwarder,zone-model}',
   'docker/container-labels',
-  'fast-path/{entries,hot-path,programs,recording,shared-ports}',
+  'fast-path/{both-paths,chunks,entries,hot-path,programs,recording,shared-ports}',
   'features/on-local-nodes',
   'features/addresses/address-link-rules',
   'features/containers/merged-lines',

@@ -6,9 +6,12 @@ import { test } from 'tap';
 
 Object.defineProperty(process, 'arch', { value: 'arm64' });
 const { LAYOUT } = await import('../../src/fast-path/bytecode.ts');
-const { ENTRY_TABLE_BYTES, Entry, EntryTable } = await import('../../src/fast-path/entry-table.ts');
+const { Entry } = await import('../../src/fast-path/entry.ts');
+const { CHUNK_BYTES, EntryTable, indexBytesOf } = await import(
+  '../../src/fast-path/entry-table.ts'
+);
 const { RecordRings, recordSlots } = await import('../../src/fast-path/record-rings.ts');
-const { FlowLock } = await import('../../src/routing-mesh/flow-lock.ts');
+const { FlowLock } = await import('../../src/connections/flow-lock.ts');
 
 /** Lists the atomic operations of `work`. Those outside `memory` are in parentheses. */
 function atomicsOf(memory: ArrayBufferView, work: () => unknown): string {
@@ -25,9 +28,9 @@ function atomicsOf(memory: ArrayBufferView, work: () => unknown): string {
   return calls.join(' ');
 }
 
-test('the lock of the flow and connection tables has both barriers', (t) => {
+test('the lock of the connection table has both barriers', (t) => {
   const words = new Int32Array(2);
-  const lock = new FlowLock({ words, lock: 0, versions: 1, stride: 1, isShared: true });
+  const lock = new FlowLock({ words, lock: 0, versions: 1, isShared: true });
   t.equal(
     atomicsOf(words, () => lock.isAt(0, lock.version(0))),
     'load (store) load',
@@ -39,16 +42,18 @@ test('the lock of the flow and connection tables has both barriers', (t) => {
   t.end();
 });
 
-test('the entries of the fast path have both barriers', (t) => {
-  const memory = new Uint8Array(ENTRY_TABLE_BYTES);
-  const table = new EntryTable(memory);
+test('the entries of the fast path change between atomic writes of their state', (t) => {
+  const memory = new Uint8Array(indexBytesOf(1) + CHUNK_BYTES);
+  const [index, entries] = [memory.subarray(CHUNK_BYTES), memory.subarray(0, CHUNK_BYTES)];
+  const table = new EntryTable({ capacity: 1, index, entries });
   t.equal(
-    atomicsOf(memory, () => table.add(0, new Entry(), 0)),
-    'and (load) store',
+    atomicsOf(memory, () => table.add(2, new Entry())),
+    'store (load) store store',
   );
-  t.match(
-    atomicsOf(memory, () => table.list(0)),
-    /^load .*\(store\) load$/,
+  t.equal(
+    atomicsOf(memory, () => [table.remove(2), table.notes(2)]),
+    'and load',
+    'the last notes are read after the removal',
   );
   t.end();
 });

@@ -3,34 +3,28 @@
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import fc from 'fast-check';
 import { test } from 'tap';
+import { ENTRY_PAIR } from '../../src/connections/connection-entries.ts';
+import { ESTABLISHED, IS_TCP } from '../../src/connections/connection-status.ts';
 import { NO_CONNECTION } from '../../src/connections/connection-table.ts';
-import { protocolOf, scopeOf } from '../../src/connections/flow-key.ts';
+import { FlowKey, protocolOf, scopeOf } from '../../src/connections/flow-key.ts';
 import { parseIpv4 } from '../../src/core/net/address.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
 import { makeCaptureRing } from '../../src/dataplane/capture/capture-ring.ts';
 import type { TableCommand } from '../../src/dataplane/tables.ts';
-import { LAYOUT } from '../../src/fast-path/bytecode.ts';
-import {
-  Entry,
-  type EntrySide,
-  hashOf,
-  TO_HOST,
-  TO_TASK,
-  TO_VTEP,
-} from '../../src/fast-path/entry.ts';
-import { EntryTable } from '../../src/fast-path/entry-table.ts';
+import { type EntrySide, TO_HOST, TO_TASK, TO_VTEP } from '../../src/fast-path/entry.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
 import { ethernetFrame } from '../dataplane/frames.ts';
 import { refusing } from '../dataplane/test-tracking.ts';
 import { BLUE, namesOf, RED, toIpv6, VIPS } from '../dataplane/world.ts';
+import { flowsOf, sweep } from '../routing-mesh/meshes.ts';
 import { endpointText } from '../routing-mesh/packets.ts';
 import { readMac } from '../support/samples/macs.ts';
+import { entryOf, numbersOf, PlainTable, requestEntries } from './plain-table.ts';
 import {
   addPort,
   addVtep,
   cluster,
-  countHits,
   deliveryText,
   PORT_NAMES,
   PORTS,
@@ -58,8 +52,7 @@ import {
 const RUNS = Number(process.env.FAST_PATH_MODEL_RUNS ?? 100);
 const { peer: PEER, third: THIRD } = VTEPS[4];
 const RING = makeCaptureRing(1 << 17);
-const memory = new Uint8Array(ENTRY_TABLE_BYTES);
-const table = new EntryTable(memory);
+const table = new PlainTable();
 
 function start(): TestThread {
   table.clear();
@@ -70,19 +63,12 @@ function kindOf(route: string, protocol: FlowKind['protocol'] = 'tcp'): FlowKind
   return { route, protocol, family: 4, underlay: 4 };
 }
 
-function slots(): number[] {
-  const used: number[] = [];
-  for (let slot = table.next(0); slot !== NO_CONNECTION; slot = table.next(slot + 1))
-    used.push(slot);
-  return used;
-}
-
 function sideOf({ ifindex, vtep, key }: EntrySide): Side {
   const name = PORT_NAMES.find((one) => PORTS[one] === ifindex);
   return name ?? { vtep: vtep.toIp(), vni: scopeOf(key.owner) };
 }
 
-function frameOn({ key, macs }: EntrySide, icmpType: number): Uint8Array {
+function frameOn({ key, macs }: EntrySide, icmpType: number, tcpFlags: number): Uint8Array {
   return ethernetFrame({
     from: endpointText(key.source.toIp(), key.ports >>> 16),
     to: endpointText(key.destination.toIp(), key.ports & 0xffff),
@@ -90,30 +76,48 @@ function frameOn({ key, macs }: EntrySide, icmpType: number): Uint8Array {
     fromMac: readMac(macs, 6),
     protocol: protocolOf(key.owner),
     icmpType,
+    tcpFlags,
+    sequence: 0,
+    acknowledgment: 1,
   });
 }
 
 /** Lists the flows without their times. */
-function flowsOf({ mesh, nowMs }: TestThread): string {
+function flowText({ mesh, nowMs }: TestThread): string {
   return JSON.stringify(flowsOf(mesh, nowMs), (key, value) => (key.endsWith('Ms') ? 0 : value));
 }
 
+/** Returns the flags of the segment that an entry expects next, or undefined if it must wait. */
+function expectedFlags(number: number): number | undefined {
+  const notes = table.notes(number) | table.notes(number ^ 1);
+  if (notes !== 0) return TCP_ACK;
+  return number % 2 === 0 ? undefined : TCP_SYN | TCP_ACK;
+}
+
 /**
- * Checks that the switch would do what an entry does, without a change of a flow.
+ * Checks that the switch would do what an entry does. Only a handshake may change a flow.
  *
  * @param oracle - Thread without a fast path that has got the same commands.
  */
-function checkEntry(entry: Entry, thread: TestThread, oracle: TestThread): void {
+function checkEntry(number: number, thread: TestThread, oracle: TestThread): void {
+  const entry = entryOf(table, number);
   const { from, to, icmpType, target } = entry;
   oracle.flowMemory.set(thread.flowMemory);
   oracle.nowMs = thread.nowMs;
-  const before = flowsOf(oracle);
+  const before = flowText(oracle);
   const receiver = sideOf(to);
+  const flags = expectedFlags(number) ?? TCP_ACK;
+  if (expectedFlags(number) === undefined) {
+    if (!table.isUsed(number + 1)) return; // No packet can use the entry.
+    const reply = entryOf(table, number + 1).from;
+    oracle.send(sideOf(reply), frameOn(reply, 0, TCP_SYN | TCP_ACK));
+  }
   equal(
-    deliveryText({ to: receiver, frame: frameOn(to, icmpType) }),
-    deliveryText(oracle.send(sideOf(from), frameOn(from, icmpType))),
+    deliveryText({ to: receiver, frame: frameOn(to, icmpType, flags) }),
+    deliveryText(oracle.send(sideOf(from), frameOn(from, icmpType, flags))),
   );
-  equal(flowsOf(oracle), before, 'the packet changes no flow');
+  if (expectedFlags(number) === TCP_ACK)
+    equal(flowText(oracle), before, 'the packet changes no flow');
   for (const { key, ifindex } of [from, to]) {
     const scope = scopeOf(key.owner);
     ok(!oracle.hooks.covers(scope), 'no capture runs');
@@ -205,6 +209,7 @@ function stepsOf({ protocol, family }: FlowKind) {
   const flags = fc.constantFrom(TCP_ACK, TCP_SYN, TCP_SYN | TCP_ACK, TCP_FIN | TCP_ACK, TCP_RST);
   const step = fc.oneof(
     { weight: 5, arbitrary: fc.record({ talk: fc.record(flow) }) },
+    { weight: 3, arbitrary: fc.record({ syn: fc.record(flow) }) },
     {
       weight: 3,
       arbitrary: fc.record({ packet: fc.record({ ...flow, flags, isReply: fc.boolean() }) }),
@@ -233,14 +238,18 @@ class Model {
     this.oracle = new TestThread(table, { capacity, hasFastPath: false }).apply(cluster(4));
   }
 
+  /** Leaves seven slots of a table of 32 to the steps, so that their flows evict each other. */
+  crowd(): void {
+    const { table: connections } = this.thread.mesh;
+    const key = new FlowKey();
+    connections.setTime(this.thread.nowMs);
+    for (key.ports = 1; key.ports <= 24; key.ports++) connections.insert(key, ESTABLISHED | IS_TCP);
+  }
+
   /** Checks all entries, and returns their number. */
   check(): number {
-    const entry = new Entry();
-    const used = slots();
-    for (const slot of used) {
-      table.read(slot, entry);
-      checkEntry(entry, this.thread, this.oracle);
-    }
+    const used = numbersOf(table);
+    for (const number of used) checkEntry(number, this.thread, this.oracle);
     return used.length;
   }
 
@@ -249,11 +258,16 @@ class Model {
     if ('commands' in step) for (const one of [thread, this.oracle]) one.apply(step.commands);
     else if ('waitMs' in step) thread.wait(step.waitMs);
     else if ('hitEvery' in step) {
-      for (const slot of slots().filter((one) => one % step.hitEvery === 0)) {
-        countHits(memory, slot, 1, 100);
+      for (const slot of numbersOf(table).filter((one) => one % step.hitEvery === 0)) {
+        table.countHits(slot, 1, 100);
         this.hits += 1;
       }
       thread.wait(0);
+    } else if ('syn' in step) {
+      const { kind, port } = step.syn;
+      const direction = request(kind, port);
+      const delivery = thread.send(direction.sender, frameOf(direction, { tcpFlags: TCP_SYN }));
+      if (delivery !== undefined) this.#replies.set(kind.route + port, replyTo(delivery));
     } else if ('talk' in step) {
       const { kind, port } = step.talk;
       confirm(thread, request(kind, port));
@@ -274,8 +288,11 @@ test('no entry of any route contradicts the switch after any single change', (t)
   const failures: string[] = [];
   for (const batch of CHANGES.flat()) {
     const model = new Model(256);
-    for (const [index, kind] of kinds.entries()) model.take({ talk: { kind, port: 1 + index } });
-    equal(table.size, 2 * kinds.length);
+    for (const [index, kind] of kinds.entries()) {
+      model.take({ talk: { kind, port: 1 + index } });
+      model.take({ syn: { kind, port: 101 + index } });
+    }
+    equal(table.size, 4 * kinds.length);
     model.take({ commands: batch });
     try {
       model.check();
@@ -290,8 +307,9 @@ test('no entry of any route contradicts the switch after any single change', (t)
 test('no entry contradicts the switch after any sequence of packets and commands', (t) => {
   let checked = 0;
   const steps = fc.constantFrom(...allKinds(4)).chain(stepsOf);
-  const property = fc.property(steps, fc.constantFrom(8, 64), (sequence, capacity) => {
+  const property = fc.property(steps, fc.constantFrom(32, 64), (sequence, capacity) => {
     const model = new Model(capacity);
+    if (capacity === 32) model.crowd();
     for (const step of sequence) {
       model.take(step);
       checked += model.check();
@@ -307,7 +325,7 @@ test('a change keeps the entries of unrelated flows', (t) => {
   const thread = start();
   establish(thread, kindOf('VIP of remote task'));
   establish(thread, kindOf('published remote task'));
-  const before = slots();
+  const before = numbersOf(table);
   t.equal(before.length, 4);
   const stranger = { address: parseIpv4('240.0.1.77'), mac: STALE_MAC };
   thread.apply([
@@ -320,7 +338,7 @@ test('a change keeps the entries of unrelated flows', (t) => {
     ...setService(VIPS.bob, []),
     capture(RED),
   ]);
-  t.strictSame(slots(), before);
+  t.strictSame(numbersOf(table), before);
   t.end();
 });
 
@@ -328,7 +346,7 @@ test('a draining backend keeps its entries until it leaves the service', (t) => 
   const thread = start();
   const kind = kindOf('VIP of remote task');
   const [forward] = establish(thread, kind);
-  const toBackend = () => table.list(thread.nowMs).filter((one) => one.destinationPort === 80);
+  const toBackend = () => requestEntries(table);
   thread.apply(setService(VIPS.remote, ['remote'], 'draining'));
   t.equal(toBackend().length, 1);
   thread.apply(setService(VIPS.remote, []));
@@ -338,20 +356,57 @@ test('a draining backend keeps its entries until it leaves the service', (t) => 
   t.end();
 });
 
-test('a FIN or a reset from either side removes the entries of both directions', (t) => {
-  const kept: string[] = [];
+test('a closed connection keeps its entries for a second, and a half-closed one for good', (t) => {
+  const wrong: string[] = [];
+  const fin = TCP_FIN | TCP_ACK;
   for (const kind of allKinds(4).filter(({ protocol }) => protocol === 'tcp')) {
-    for (const tcpFlags of [TCP_FIN | TCP_ACK, TCP_RST]) {
-      for (const side of [0, 1] as const) {
+    for (const flags of [[TCP_RST], [fin], [fin, fin]]) {
+      for (const side of [0, 1]) {
         const thread = start();
-        const direction = establish(thread, kind)[side];
-        const before = table.size;
-        thread.send(direction.sender, frameOf(direction, { tcpFlags }));
-        if (before !== 2 || table.size !== 0) kept.push(`${kind.route} ${tcpFlags} ${side}`);
+        const directions = establish(thread, kind);
+        for (const [index, tcpFlags] of flags.entries()) {
+          const direction = directions[side ^ index]!;
+          thread.send(direction.sender, frameOf(direction, { tcpFlags }));
+        }
+        const pair = thread.mesh.table.entries.get(thread.mesh.tracker.slot, ENTRY_PAIR);
+        const sizes = [0, 990, 10].map((ms) => {
+          thread.wait(ms);
+          return numbersOf(table).filter((number) => number >> 1 === pair).length;
+        });
+        const expected = flags.join() === `${fin}` ? '2,2,2' : '2,2,0';
+        if (sizes.join() !== expected) wrong.push(`${kind.route} ${flags} ${side}: ${sizes}`);
       }
     }
   }
-  t.strictSame(kept, []);
+  t.strictSame(wrong, []);
+  t.end();
+});
+
+test('datagrams earn an entry only if they are many and not one burst', (t) => {
+  const thread = start();
+  const sizeAfter = (port: number, packets: number): number => {
+    const direction = request(kindOf('task to local task', 'udp'), port);
+    for (let count = 0; count < packets; count++) thread.send(direction.sender, frameOf(direction));
+    return table.size;
+  };
+  t.strictSame([sizeAfter(1, 100), sizeAfter(2, 1)], [0, 0]);
+  thread.nowMs += 20;
+  t.strictSame([sizeAfter(2, 6), sizeAfter(1, 1), sizeAfter(2, 1)], [0, 1, 2]);
+  t.end();
+});
+
+test('a thousand flows that alternate all earn an entry', (t) => {
+  table.clear();
+  const thread = new TestThread(table, { capacity: 1_024 }).apply(cluster(4));
+  const flows = Array.from({ length: 1_000 }, (_, index) =>
+    frameOf(request(kindOf('task to local task', 'udp'), index + 1)),
+  );
+  const sizes = Array.from({ length: 8 }, () => {
+    thread.nowMs += 20;
+    for (const frame of flows) thread.send('alice', frame);
+    return table.size;
+  });
+  t.strictSame(sizes, [0, 0, 0, 0, 0, 0, 0, flows.length]);
   t.end();
 });
 
@@ -368,14 +423,29 @@ test('a running ping gets no entry with NAT when its destination becomes a VIP',
   t.end();
 });
 
-test('a half-open or closed connection gets no entry', (t) => {
+test('a half-open connection gets only entries for its handshake, and a closed one none', (t) => {
   const thread = start();
   const forward = request(kindOf('VIP of local task'));
-  warmUp(thread, { ...forward, spec: { ...forward.spec, tcpFlags: TCP_SYN } });
-  t.equal(table.size, 0);
+  thread.send(forward.sender, frameOf(forward, { tcpFlags: TCP_SYN }));
+  warmUp(thread, forward);
+  t.strictSame(
+    numbersOf(table).map((number) => table.notes(number)),
+    [0, 0],
+  );
   thread.send(forward.sender, frameOf(forward, { tcpFlags: TCP_RST }));
   warmUp(thread, forward);
   t.equal(table.size, 0);
+  t.end();
+});
+
+test("a server's SYN changes no entry of its client's handshake", (t) => {
+  const thread = start();
+  const forward = request(kindOf('client through peer'));
+  const reply = replyTo(thread.send(forward.sender, frameOf(forward, { tcpFlags: TCP_SYN }))!);
+  const keys = () => numbersOf(table).map((number) => entryOf(table, number).from.key.ports);
+  const before = keys();
+  thread.send(reply.sender, frameOf(reply, { tcpFlags: TCP_SYN }));
+  t.strictSame(keys(), before);
   t.end();
 });
 
@@ -388,15 +458,16 @@ test('traffic in one direction keeps a flow from expiring', (t) => {
     for (const side of [0, 1]) {
       const thread = start();
       establish(thread, kind);
-      const slot = slots()[side] ?? NO_CONNECTION;
-      const flows = flowsOf(thread);
+      const slot = numbersOf(table)[side] ?? NO_CONNECTION;
+      const flows = flowText(thread);
       for (let seconds = 0; seconds < 400; seconds += 20) {
-        countHits(memory, slot, 1, 100);
+        table.countHits(slot, 1, 100);
         thread.wait(20_000);
       }
-      const isKept = flowsOf(thread) === flows && slots().join() === `${slot}`;
+      const isKept = flowText(thread) === flows && table.size === 2;
       thread.wait(181_000);
-      if (!isKept || flowsOf(thread) !== '[]' || table.size > 0) expired.push(JSON.stringify(kind));
+      if (!isKept || flowText(thread) !== '[]' || table.size > 0)
+        expired.push(JSON.stringify(kind));
     }
   }
   t.strictSame(expired, []);
@@ -406,11 +477,11 @@ test('traffic in one direction keeps a flow from expiring', (t) => {
 test('traffic is counted once, also if its entry is removed before the sweep', (t) => {
   const thread = start();
   warmUp(thread, request(kindOf('task to remote task')));
-  const [slot = NO_CONNECTION] = slots();
-  countHits(memory, slot, 2, 3_000);
+  const [slot = NO_CONNECTION] = numbersOf(table);
+  table.countHits(slot, 2, 3_000);
   thread.wait(1_000);
   thread.wait(1_000);
-  countHits(memory, slot, 1, 2 ** 32);
+  table.countHits(slot, 1, 2 ** 32);
   thread.apply([{ kind: 'removeVtep', address: PEER }]).wait(1_000);
   const bytes = 3_000 + 2 ** 32;
   t.strictSame(
@@ -427,43 +498,18 @@ test('traffic is counted once, also if its entry is removed before the sweep', (
   t.end();
 });
 
-test('a full set replaces only an idle entry', (t) => {
-  const thread = start();
-  const kind = kindOf('task to local task');
-  const first = request(kind, 1);
-  thread.send(first.sender, frameOf(first));
-  const { key } = thread.mesh;
-  const setOf = (sourcePort: number): number => {
-    key.ports = (sourcePort << 16) | 80;
-    return hashOf(key) >>> (32 - LAYOUT.setBits);
-  };
-  const sets = Map.groupBy(new Uint16Array(65_535).keys(), (index) => setOf(index + 1));
-  const indexes = [...sets.values()].find((one) => one.length > LAYOUT.ways) ?? [];
-  const [late = 0, idle = 0, ...busy] = indexes.slice(0, LAYOUT.ways + 1).map((index) => index + 1);
-  const sourcePorts = () => new Set(table.list(thread.nowMs).map((one) => one.sourcePort));
-  for (const port of [...busy, idle, late]) warmUp(thread, request(kind, port));
-  t.strictSame(sourcePorts(), new Set([...busy, idle]));
-  t.ok(thread.counters.traffic()['fast-path-full'] > 0);
-  thread.wait(3_000);
-  for (const slot of slots().slice(0, -1)) countHits(memory, slot, 1, 100);
-  warmUp(thread, request(kind, late));
-  t.strictSame(sourcePorts(), new Set([...busy, late]));
-  t.end();
-});
-
 test('the next agent keeps the flows that the entries served, and counts only new traffic', (t) => {
   const old = start();
   const [forward] = establish(old, kindOf('second VIP of local task', 'udp'));
   const delivery = deliveryText(old.send(forward.sender, frameOf(forward)));
-  for (const slot of slots()) countHits(memory, slot, 5, 500);
+  for (const slot of numbersOf(table)) table.countHits(slot, 5, 500);
   old.wait(1_000);
-  for (const slot of slots()) countHits(memory, slot, 1, 100);
+  for (const slot of numbersOf(table)) table.countHits(slot, 1, 100);
   const next = new TestThread(table, { flowMemory: old.flowMemory });
   next.nowMs = old.nowMs;
   next.nowMs += 600_000;
-  next.entries.sweep(next.nowMs);
+  next.entries?.removeOutdated(next.nowMs);
   sweep(next.mesh, next.nowMs);
-  next.entries.removeOutdated();
   t.equal(table.size, 0);
   t.equal(next.counters.traffic()['fast-path-packets'], 2);
   next.apply(cluster(4));
@@ -482,7 +528,7 @@ test("an entry's traffic counts for its connection, also just before a reset", (
     };
     const before = bytes();
     if (before.length === 0) continue; // The client is on another node.
-    for (const slot of slots()) countHits(memory, slot, 5, 5_000);
+    for (const slot of numbersOf(table)) table.countHits(slot, 5, 5_000);
     thread.wait(1_000);
     t.strictSame(
       bytes(),
@@ -490,7 +536,7 @@ test("an entry's traffic counts for its connection, also just before a reset", (
       kindText(kind),
     );
     if (kind.protocol !== 'tcp') continue;
-    for (const slot of slots()) countHits(memory, slot, 1, 70_000);
+    for (const slot of numbersOf(table)) table.countHits(slot, 1, 70_000);
     thread.send(forward.sender, frameOf(forward, { tcpFlags: TCP_RST }));
     const serverBytes = (before[1] ?? 0) + 75_000;
     t.match(thread.tracking.events().at(-1), {

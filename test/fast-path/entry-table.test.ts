@@ -1,13 +1,13 @@
 import { test } from 'tap';
 import { NO_CONNECTION } from '../../src/connections/connection-table.ts';
 import { packOwner, packPorts } from '../../src/connections/flow-key.ts';
-import { TICK_MS } from '../../src/connections/ticks.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { parseIp } from '../../src/core/net/ip.ts';
 import { PROTO_TCP } from '../../src/core/net/packet.ts';
+import { LAYOUT } from '../../src/fast-path/bytecode.ts';
 import { Entry, hashOf, portsForHash, TO_VTEP } from '../../src/fast-path/entry.ts';
-import { EntryCounts, EntryTable } from '../../src/fast-path/entry-table.ts';
-import { countHits } from './thread.ts';
+import { EntryCounts } from '../../src/fast-path/entry-table.ts';
+import { entryOf, numbersOf, PlainTable } from './plain-table.ts';
 
 const words = (text: string): AddressWords => AddressWords.of(parseIp(text));
 
@@ -26,66 +26,77 @@ function makeEntry(scope = 0): Entry {
 }
 
 function makeTable() {
-  const memory = new Uint8Array(ENTRY_TABLE_BYTES);
-  const table = new EntryTable(memory);
+  const table = new PlainTable();
   const entry = makeEntry();
-  const slot = table.slotFor(entry.from.key, 100);
-  table.add(slot, entry, 100);
-  return { memory, table, entry, slot };
+  const pair = table.claim(7);
+  table.add(pair * 2, entry);
+  return { table, entry, pair, number: pair * 2 };
 }
 
 test('an entry is found and read until it is removed', (t) => {
-  const { table, entry, slot } = makeTable();
-  const copy = new Entry();
-  table.read(slot, copy);
+  const { table, entry, pair, number } = makeTable();
+  const copy = entryOf(table, number);
   t.strictSame(copy, entry);
-  t.ok(table.holds(slot, copy));
-  t.notOk(table.holds(slot, Object.assign(copy, { mtuBytes: 1449 })));
-  t.equal(table.find(entry.from.key), slot);
-  t.equal(table.slotFor(entry.from.key, 100), slot);
-  table.remove(slot);
-  t.strictSame([table.find(entry.from.key), table.size], [NO_CONNECTION, 0]);
-  t.notOk(table.holds(slot, entry));
+  t.ok(table.holds(number, copy));
+  t.notOk(table.holds(number, Object.assign(copy, { mtuBytes: 1449 })));
+  t.equal(table.ownerOf(pair), 7);
+  table.remove(number);
+  t.equal(table.size, 0);
+  t.notOk(table.holds(number, entry));
+  table.release(pair);
+  t.equal(table.ownerOf(pair), NO_CONNECTION);
   t.end();
 });
 
 test('networks with the same addresses have separate entries', (t) => {
-  const { table, entry, slot } = makeTable();
+  const { table, entry } = makeTable();
   const other = makeEntry(4097);
-  t.equal(table.find(other.from.key), NO_CONNECTION);
-  table.add(table.slotFor(other.from.key, 100), other, 100);
-  t.strictSame([table.find(entry.from.key), table.size], [slot, 2]);
+  table.add(table.claim(8) * 2, other);
+  t.strictSame(
+    numbersOf(table).map((one) => entryOf(table, one)),
+    [entry, other],
+  );
   table.clear();
   t.equal(table.size, 0);
   t.end();
 });
 
 test('counts are taken once, also across the wrap of 32 bits', (t) => {
-  const { memory, table, slot } = makeTable();
+  const { table, number } = makeTable();
   const counts = new EntryCounts();
   for (let round = 0; round < 3; round++) {
-    countHits(memory, slot, 2 ** 31 + 1, 2 ** 40);
-    t.ok(table.takeCounts(slot, 200, counts));
+    table.countHits(number, 2 ** 31 + 1, 2 ** 40);
+    t.not(table.unreported(number), 0);
+    table.takeCounts(number, counts);
     t.same({ ...counts }, { packets: 2 ** 31 + 1, bytes: 2 ** 40 });
-    t.notOk(table.takeCounts(slot, 300, counts));
+    table.takeCounts(number, counts);
+    t.same({ ...counts }, { packets: 0, bytes: 0 });
   }
-  t.equal(table.idleTicks(slot, 350), 150, 'only traffic sets the time of last use');
-  t.equal(table.idleTicks(slot, 50), 150, 'an entry ages after the clock was set back');
   t.end();
 });
 
-test('a listing shows both sides, the totals and the idle time', (t) => {
-  const { memory, table, entry, slot } = makeTable();
-  countHits(memory, slot, 3, 4_000);
-  table.takeCounts(slot, 200, new EntryCounts());
-  const arriving = { scope: 0, source: 'fd00::1', sourcePort: 50_000, destinationPort: 80 };
-  const leaving = { outScope: 4096, newSourcePort: 50_001, newDestination: parseIp('fd00::2') };
-  const traffic = { packets: 3, bytes: 4_000, idleMs: 50 * TICK_MS };
-  t.hasStrict(table.list(250 * TICK_MS), [
-    { ...arriving, source: parseIp(arriving.source), ...leaving, ...traffic },
-  ]);
-  table.add(slot, entry, 250);
-  t.hasStrict(table.list(250 * TICK_MS), [{ packets: 0, bytes: 0, idleMs: 0 }]);
+test('the totals of an entry include the taken counts, and start again with the entry', (t) => {
+  const { table, entry, number } = makeTable();
+  table.countHits(number, 3, 4_000);
+  table.takeCounts(number, new EntryCounts());
+  t.same(table.traffic(number), { packets: 3, bytes: 4_000 });
+  table.remove(number);
+  t.equal(table.traffic(number), undefined);
+  table.add(number, entry);
+  t.same(table.traffic(number), { packets: 0, bytes: 0 });
+  t.end();
+});
+
+test('notes are news once, and outlast the entry until its pair is claimed again', (t) => {
+  const { table, pair, number } = makeTable();
+  const news: number[] = [];
+  table.note(number, LAYOUT.noteFin);
+  for (let round = 0; round < 2; round++) table.takeNews((one) => news.push(one));
+  t.strictSame(news, [pair]);
+  table.remove(number);
+  table.release(pair);
+  t.equal(table.notes(number), LAYOUT.noteAck | LAYOUT.noteFin);
+  t.strictSame([table.claim(8), table.notes(number)], [pair, 0]);
   t.end();
 });
 

@@ -1,34 +1,67 @@
 import { test } from 'tap';
-import { TCP_ACK, TCP_FIN, TCP_SYN } from '../../src/core/net/packet.ts';
-import { EntryTable } from '../../src/fast-path/entry-table.ts';
+import { ENTRY_PAIR } from '../../src/connections/connection-entries.ts';
+import { isClosing, isOpen } from '../../src/connections/connection-status.ts';
+import { FlowEvent } from '../../src/connections/flow-event.ts';
+import { TCP_SYN } from '../../src/core/net/packet.ts';
+import { LAYOUT } from '../../src/fast-path/bytecode.ts';
 import { FAMILIES, NOW_MS } from '../dataplane/world.ts';
 import { bytesPerCall, NOISE_BYTES } from '../support/allocation.ts';
+import { PlainTable } from './plain-table.ts';
 import { cluster, OTHER_VIP, PORTS, setService, TestThread } from './thread.ts';
 import { establish, frameOf, request } from './traffic.ts';
 
+const { noteSynAck, noteAck, noteFin, noteRst } = LAYOUT;
+
 for (const family of FAMILIES) {
-  test(`adding and removing the entries of an IPv${family} flow allocates nothing`, (t) => {
-    const table = new EntryTable(new Uint8Array(ENTRY_TABLE_BYTES));
-    // The underlay is IPv6, because this test would box the number of an IPv4 VTEP.
+  // The underlay is IPv6, because these tests would box the number of an IPv4 VTEP.
+  const kindOf = (route: string) => ({ route, protocol: 'tcp', family, underlay: 6 }) as const;
+
+  for (const route of ['VIP of remote task', 'client through peer', 'task to local task']) {
+    test(`a short IPv${family} connection allocates nothing: ${route}`, (t) => {
+      const table = new PlainTable();
+      const thread = new TestThread(table).apply(cluster(6));
+      const { entries, mesh, tracking } = thread;
+      const forward = request(kindOf(route));
+      const syn = frameOf(forward, { tcpFlags: TCP_SYN });
+      const event = new FlowEvent();
+      const seen = { rounds: 0, opened: 0, closed: 0 };
+      const bytes = bytesPerCall(5_000, (calls) => {
+        for (let call = 0; call < calls; call++) {
+          thread.switchFrame(forward.sender, syn, false, NOW_MS);
+          const { slot, log } = mesh.tracker;
+          const client = mesh.table.entries.get(slot, ENTRY_PAIR) * 2;
+          table.note(client + 1, noteSynAck);
+          table.note(client, noteAck);
+          entries?.collectNews(NOW_MS);
+          if (isOpen(log.status(slot))) seen.opened += 1;
+          table.note(client, noteFin);
+          table.note(client + 1, noteAck | (call % 2 === 0 ? noteFin : noteRst));
+          entries?.sweep(NOW_MS);
+          if (isClosing(log.status(slot))) seen.closed += 1;
+          while (tracking.ring.next(event));
+          seen.rounds += 1;
+        }
+      });
+      t.ok(bytes < NOISE_BYTES, `${bytes} bytes per round`);
+      t.strictSame(new Set(Object.values(seen)), new Set([seen.rounds]), JSON.stringify(seen));
+      t.end();
+    });
+  }
+
+  test(`adding and removing the entries of an open IPv${family} flow allocates nothing`, (t) => {
+    const table = new PlainTable();
     const thread = new TestThread(table).apply(cluster(6));
-    const kind = {
-      route: 'VIP of remote task',
-      protocol: 'tcp',
-      family,
-      underlay: 6,
-    } as const;
-    const [forward, reply] = establish(thread, kind);
+    const [forward, reply] = establish(thread, kindOf('VIP of remote task'));
     const [segment, answer] = [frameOf(forward), frameOf(reply)];
-    const fin = frameOf(forward, { tcpFlags: TCP_FIN | TCP_ACK });
     const talk = (): void => {
-      for (let packet = 0; packet < 4; packet++)
+      for (let packet = 0; packet < 2; packet++)
         thread.switchFrame(forward.sender, segment, false, NOW_MS);
       thread.switchFrame(reply.sender, answer, false, NOW_MS);
     };
     const bytes = bytesPerCall(10_000, (calls) => {
       for (let call = 0; call < calls; call++) {
         talk();
-        thread.switchFrame(forward.sender, fin, false, NOW_MS);
+        thread.entries?.removeOutdated(NOW_MS);
       }
     });
     t.ok(bytes < NOISE_BYTES, `${bytes} bytes per round`);
@@ -41,7 +74,7 @@ for (const family of FAMILIES) {
 
 for (const family of FAMILIES) {
   test(`conflicts of IPv${family} source ports and refused datagrams allocate nothing`, (t) => {
-    const thread = new TestThread(new EntryTable(new Uint8Array(ENTRY_TABLE_BYTES)));
+    const thread = new TestThread(new PlainTable());
     thread.apply([...cluster(6), ...setService(OTHER_VIP, [])]);
     const { decide, mesh } = thread;
     const packetOf = (route: string, protocol: 'tcp' | 'udp', changes = {}) => {

@@ -4,6 +4,7 @@
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
+import { isLive } from '../../src/connections/connection-status.ts';
 import { PROTO_TCP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
 import { GSO_TCPV4, GSO_TCPV6, GSO_UDP_L4, writeSuperframe } from '../../src/dataplane/offload.ts';
 import { VNET_HEADER_BYTES } from '../../src/io/linux/tap.ts';
@@ -172,9 +173,11 @@ function forbidden({ protocol, family }: FlowKind, direction: Direction) {
     'source port or ICMP type': flipped(frame, l4),
   };
   if (protocol === 'tcp') {
-    for (const flag of [TCP_SYN, TCP_FIN, TCP_RST, TCP_URG]) {
+    for (const flag of [TCP_SYN, TCP_FIN | TCP_RST, TCP_SYN | TCP_FIN, TCP_URG]) {
       variants[`TCP flag ${flag}`] = changed({ tcpFlags: TCP_ACK | flag });
     }
+    variants.SYN = changed({ tcpFlags: TCP_SYN });
+    variants['FIN without ACK'] = changed({ tcpFlags: TCP_FIN });
     variants['no ACK'] = changed({ tcpFlags: 0 });
     variants['short TCP header'] = frame.with(l4 + 12, 4 << 4);
     variants['long TCP header'] = frame.with(l4 + 12, 14 << 4);
@@ -288,12 +291,16 @@ function checkDrops(wiring: Wiring, kind: FlowKind): void {
 }
 
 function checkFlips(wiring: Wiring, kind: FlowKind): void {
-  const flow = open(wiring, kind);
   const flips = fc.array(fc.tuple(fc.nat(77), fc.integer({ min: 1, max: 255 })), {
     minLength: 1,
     maxLength: 2,
   });
+  let flow = open(wiring, kind);
   const property = fc.property(flips, (changes) => {
+    // A damaged flag can have ended the connection.
+    if (!isLive(flow.thread.mesh.tracker.log.status(flow.thread.mesh.tracker.slot))) {
+      flow = open(wiring, kind);
+    }
     for (const direction of flow.directions) {
       let frame = frameOf(direction, { payload: randomBytes(40, 3) });
       for (const [at, bits] of changes) frame = patched(frame, at, (byte) => byte ^ bits);

@@ -1,13 +1,12 @@
 // A client uses one local port for a VIP and for the address of the VIP's backend.
 
 import { type Test, test } from 'tap';
-import { NO_CONNECTION } from '../../src/connections/connection-table.ts';
 import { TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
-import { EntryTable } from '../../src/fast-path/entry-table.ts';
 import { refusing } from '../dataplane/test-tracking.ts';
 import { FAMILIES, VIPS } from '../dataplane/world.ts';
 import { endpoint } from '../routing-mesh/packets.ts';
-import { cluster, countHits, type Delivery, setService, TestThread } from './thread.ts';
+import { numbersOf, PlainTable, requestEntries } from './plain-table.ts';
+import { cluster, type Delivery, setService, TestThread } from './thread.ts';
 import {
   type Direction,
   type FlowKind,
@@ -19,8 +18,7 @@ import {
 } from './traffic.ts';
 
 const PORT = 40_000;
-const memory = new Uint8Array(ENTRY_TABLE_BYTES);
-const table = new EntryTable(memory);
+const table = new PlainTable();
 
 function start(): TestThread {
   table.clear();
@@ -177,9 +175,7 @@ eachPair('each flow gets its own counts and loses its own entries', (t, direct, 
   const thread = start();
   const flows = [vip, direct].map((kind) => new Exchange(thread, kind));
   for (const flow of flows) flow.check(t, kindText(direct));
-  for (let slot = table.next(0); slot !== NO_CONNECTION; slot = table.next(slot + 1)) {
-    countHits(memory, slot, 1, 1_000_000);
-  }
+  for (const number of numbersOf(table)) table.countHits(number, 1, 1_000_000);
   thread.wait(1_000);
   const lines = thread.tracking.open(thread.nowMs);
   t.equal(lines.filter((line) => / 100\d{4}\/100\d{4}$/.test(line)).length, 2, lines.join());
@@ -188,9 +184,6 @@ eachPair('each flow gets its own counts and loses its own entries', (t, direct, 
     thread.nowMs,
   );
   const forbidden = endpoint(request(direct).spec.to).address;
-  const toServer = table.list(thread.nowMs).filter(({ destinationPort }) => destinationPort === 80);
-  t.notOk(
-    toServer.some(({ destination }) => destination === forbidden),
-    kindText(direct),
-  );
+  const toServer = requestEntries(table).map(({ from }) => from.key.destination.toIp());
+  t.notOk(toServer.includes(forbidden), kindText(direct));
 });

@@ -3,6 +3,7 @@ import { parseCidr, parseIpv4 } from '../../src/core/net/address.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { formatIp, type Ip, parseIp } from '../../src/core/net/ip.ts';
 import { CaptureHooks } from '../../src/dataplane/capture/capture-hooks.ts';
+import { monotonicMs } from '../../src/dataplane/capture/capture-memory.ts';
 import { Counters } from '../../src/dataplane/counters.ts';
 import { FastPathEntries } from '../../src/dataplane/fast-path/fast-path-entries.ts';
 import { FastPathFlows } from '../../src/dataplane/fast-path/fast-path-flows.ts';
@@ -10,15 +11,16 @@ import { Peers } from '../../src/dataplane/peers.ts';
 import type { SecureSessions } from '../../src/dataplane/secure/secure-sessions.ts';
 import { Switch } from '../../src/dataplane/switch.ts';
 import { type TableCommand, Tables } from '../../src/dataplane/tables.ts';
-import { LAYOUT } from '../../src/fast-path/bytecode.ts';
+import { RETRY_QUEUE_BYTES, ThreadRetries } from '../../src/dataplane/thread-retries.ts';
 import type { EntryTable } from '../../src/fast-path/entry-table.ts';
 import { Arena } from '../../src/io/linux/arena.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
+import { clampMss } from '../../src/routing-mesh/mss-clamp.ts';
+import { OPEN_FLOWS_BYTES, OpenFlows } from '../../src/routing-mesh/open-flows.ts';
 import type { MeshBackend } from '../../src/routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
-import { TestTracking } from '../dataplane/test-tracking.ts';
+import { TestTracking, TRACKED } from '../dataplane/test-tracking.ts';
 import { BLUE, type Family, GATEWAY, NOW_MS, namesOf, toIpv6, VIPS } from '../dataplane/world.ts';
-import { sweep } from '../routing-mesh/meshes.ts';
 
 export const FAST_PATH_PORT = 4790;
 export const PATH_MTU_BYTES = 1400;
@@ -63,15 +65,26 @@ export function deliveryText(delivery: Delivery | undefined): string {
 }
 
 /** Memory that all test threads share. A thread uses the memory only during a call. */
-const arena = new Arena(128 * 1024);
+const arena = new Arena(256 * 1024);
 const SCRATCH = 64;
 const FRAME = 2048;
+const RETRY_QUEUE = 192 * 1024 - RETRY_QUEUE_BYTES;
 
 /** Words of the addresses in {@link VTEPS}. A conversion per packet would allocate. */
 const VTEP_WORDS = new Map(
   [VTEPS[4], VTEPS[6]].flatMap(Object.values).map((vtep: Ip) => [vtep, AddressWords.of(vtep)]),
 );
 const NO_VTEP = new AddressWords();
+
+export interface TestThreadOptions {
+  /** Size and memory of the connection table. */
+  readonly capacity?: number;
+  readonly flowMemory?: Uint8Array;
+  /** False for a thread that leaves the entries alone. */
+  readonly hasFastPath?: boolean;
+  /** True to time connections with the programs' clock, to repeat refused SYNs and to count loads. */
+  readonly isComplete?: boolean;
+}
 
 /** Switch, tables and fast path of a packet thread, connected as in the packet loop, without I/O. */
 export class TestThread {
@@ -81,36 +94,38 @@ export class TestThread {
   readonly peers: Peers = new Peers(PATH_MTU_BYTES);
   readonly hooks: CaptureHooks = new CaptureHooks(arena, { nowMs: () => 0, epochMs: () => 0 });
   readonly encryptedVnis: Set<number> = new Set();
+  readonly loads: OpenFlows | undefined;
   readonly mesh: Mesh;
   readonly decide: Switch;
   readonly tables: Tables;
-  readonly entries: FastPathEntries;
+  readonly entries: FastPathEntries | undefined;
   readonly tracking: TestTracking;
-  /** Observer of the switch. Undefined if the thread must leave the entries alone. */
   readonly #flows: FastPathFlows | undefined;
+  readonly #retries: ThreadRetries | undefined;
   nowMs: number = NOW_MS;
+  /** Number of requests to add or release chunks. */
+  resizes = 0;
 
-  constructor(
-    table: EntryTable,
-    {
-      capacity = 64,
-      flowMemory = new Uint8Array(connectionTableBytes(capacity)),
-      hasFastPath = true,
-    }: { capacity?: number; flowMemory?: Uint8Array; hasFastPath?: boolean } = {},
-  ) {
+  constructor(table: EntryTable, options: TestThreadOptions = {}) {
+    const { capacity = 64, hasFastPath = true, isComplete = false } = options;
+    const { flowMemory = new Uint8Array(connectionTableBytes(capacity)) } = options;
     const { view } = arena;
     const { counters, peers, hooks } = this;
-    const mesh = new Mesh({ memory: flowMemory, capacity, hashKey: new Uint8Array(8) });
+    this.loads = isComplete ? new OpenFlows(new ArrayBuffer(OPEN_FLOWS_BYTES)) : undefined;
+    const mesh = new Mesh({
+      ...TRACKED,
+      ...(this.loads && { openFlows: this.loads, nowUs: () => (monotonicMs() * 1_000) | 0 }),
+      memory: flowMemory,
+      capacity,
+      hashKey: new Uint8Array(8),
+    });
     const decide = new Switch({ view, mesh, peers, scratch: SCRATCH });
     this.tracking = new TestTracking({ view, decide, mesh, scratch: SCRATCH });
-    const { tracker } = this.tracking.thread;
     this.tracking.thread.serve(this.nowMs);
-    const entries = new FastPathEntries({ table, mesh, peers, counters, tracker });
     this.table = table;
     this.flowMemory = flowMemory;
     this.mesh = mesh;
     this.decide = decide;
-    this.entries = entries;
     this.tables = new Tables({
       decide,
       mesh,
@@ -122,9 +137,12 @@ export class TestThread {
       place: { index: 0, count: 1 },
       underlay: { segmentation: true, gro: true },
     });
+    const retryDeps = { view, queue: RETRY_QUEUE, decide, counters, post: () => {} };
+    if (isComplete) this.#retries = new ThreadRetries(retryDeps);
     if (!hasFastPath) return;
-    this.#flows = new FastPathFlows({ tracker, view, decide, mesh, hooks, entries });
-    mesh.watchFlows((key) => entries.removeFlow(key));
+    const onResize = (): void => void this.resizes++;
+    this.entries = new FastPathEntries({ table, log: mesh.tracker.log, peers, counters, onResize });
+    this.#flows = new FastPathFlows({ view, decide, mesh, hooks, entries: this.entries });
   }
 
   /** Applies one batch of commands. */
@@ -133,7 +151,7 @@ export class TestThread {
     this.mesh.together(() => {
       for (const command of commands) this.tables.apply(command);
     });
-    if (this.#flows !== undefined && !changes.isEmpty) this.entries.removeOutdated(changes);
+    if (!changes.isEmpty) this.entries?.removeOutdated(this.nowMs, changes);
     this.tracking.thread.follow(changes, this.nowMs);
     changes.clear();
     return this;
@@ -142,8 +160,7 @@ export class TestThread {
   /** Advances the clock, and runs the periodic sweep. */
   wait(ms: number): void {
     this.nowMs += ms;
-    this.entries.sweep(this.nowMs);
-    sweep(this.mesh, this.nowMs);
+    this.entries?.sweep(this.nowMs);
     this.tracking.thread.sweep(this.nowMs);
   }
 
@@ -155,9 +172,32 @@ export class TestThread {
   send(from: Side, frame: Uint8Array, needsChecksum = false): Delivery | undefined {
     if (!this.switchFrame(from, frame, needsChecksum, this.nowMs)) return undefined;
     const { action, port, peer, vni } = this.decide.decision;
-    const name = action === 'port' ? PORT_NAMES.find((one) => PORTS[one] === port?.id) : undefined;
+    const name = action === 'port' ? nameOf(port?.id) : undefined;
     const to = action === 'vtep' && peer?.isKnown ? { vtep: peer.address, vni } : name;
+    const sender = typeof from === 'string' ? undefined : this.peers.find(this.decide.origin.vtep);
+    const tunnel = action === 'vtep' ? peer : sender;
+    if (to && tunnel) clampMss(arena.view, this.decide.packet, tunnel.innerMtuBytes, needsChecksum);
     return to && { to, frame: arena.bytes.slice(FRAME, FRAME + frame.length) };
+  }
+
+  /** Works like {@link send}, but also returns the switch's answer and the segments that it repeats. */
+  handle(from: Side, frame: Uint8Array): Delivery[] {
+    this.decide.decision.toNowhere(0);
+    const delivery = this.send(from, frame);
+    const deliveries = delivery === undefined ? [] : [delivery];
+    const { action, answerStart, answerBytes } = this.decide.decision;
+    if (action === 'back') {
+      deliveries.push({
+        to: from,
+        frame: arena.bytes.slice(answerStart, answerStart + answerBytes),
+      });
+    }
+    while (this.#retries?.isEmpty === false) {
+      const client = nameOf(this.#retries.nextPortId);
+      const repeated = arena.bytes.slice(FRAME, FRAME + this.#retries.take(FRAME));
+      if (client !== undefined) deliveries.push(...this.handle(client, repeated));
+    }
+    return deliveries;
   }
 
   /**
@@ -174,7 +214,7 @@ export class TestThread {
       const port = this.tables.port(PORTS[from]);
       if (port === undefined) return false;
       decide.fromPort(port, FRAME, frame.length, needsChecksum, nowMs);
-      if (port.ifindex !== 0) this.#flows?.fromPort(port, nowMs);
+      if (port.ifindex !== 0) this.#flows?.fromPort(port);
       return true;
     }
     const peer = this.peers.find(VTEP_WORDS.get(from.vtep) ?? NO_VTEP);
@@ -183,18 +223,13 @@ export class TestThread {
     decide.origin.vtep.copy(peer.words);
     decide.origin.vtepPort = peer.port;
     decide.fromVtep(network, FRAME, frame.length, needsChecksum, nowMs);
-    this.#flows?.fromPeer(peer, nowMs);
+    if (decide.decision.action === 'port') this.#flows?.fromPeer(peer);
     return true;
   }
 }
 
-/** Counts packets in an entry, as the programs do. `memory` holds the entry table. */
-export function countHits(memory: Uint8Array, slot: number, packets: number, bytes: number): void {
-  const set = Math.floor(slot / LAYOUT.ways) * LAYOUT.setBytes;
-  const at = set + LAYOUT.setEntries + (slot % LAYOUT.ways) * LAYOUT.entryBytes;
-  const counters = new BigUint64Array(memory.buffer, memory.byteOffset);
-  Atomics.add(counters, (at + LAYOUT.packets) / 8, BigInt(packets));
-  Atomics.add(counters, (at + LAYOUT.bytes) / 8, BigInt(bytes));
+function nameOf(portId: number | undefined): PortName | undefined {
+  return PORT_NAMES.find((name) => PORTS[name] === portId);
 }
 
 type Command<Kind> = Extract<TableCommand, { kind: Kind }>;

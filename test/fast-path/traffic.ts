@@ -1,8 +1,8 @@
-import { formatIpv4, GATEWAY_MAC } from '../../src/core/net/address.ts';
+import { formatIpv4, GATEWAY_MAC, parseIpv4 } from '../../src/core/net/address.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { PROTO_ICMP, PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
 import { ethernetFrame, type FrameSpec, parsedAt } from '../dataplane/frames.ts';
-import { BLUE, type Family, frameIn, namesOf, VIPS } from '../dataplane/world.ts';
+import { BLUE, type Family, frameIn, GATEWAY, namesOf, VIPS } from '../dataplane/world.ts';
 import { endpointText } from '../routing-mesh/packets.ts';
 import { readMac } from '../support/samples/macs.ts';
 import { type Delivery, OTHER_VIP, type Side, type TestThread, VTEPS } from './thread.ts';
@@ -103,7 +103,10 @@ export function replyTo({ to, frame }: Delivery): Direction {
     words.read(view, at, packet.family);
     return endpointText(words.toIp(), port);
   };
-  const toMac = readMac(view, 6);
+  const source = new AddressWords();
+  source.read(view, packet.sourceStart, packet.family);
+  // A task resolves the gateway's address, which is the source of a hairpin.
+  const toMac = source.w3 >>> 0 === parseIpv4(GATEWAY) ? GATEWAY_MAC : readMac(view, 6);
   // A peer routes the reply to a routed packet.
   const isRouted = typeof to !== 'string' && toMac === GATEWAY_MAC;
   const spec = {
@@ -134,6 +137,11 @@ export function confirm(thread: TestThread, forward: Direction): void {
   const delivery = thread.send(forward.sender, frameOf(forward));
   const reply = delivery && replyTo(delivery);
   if (reply !== undefined) thread.send(reply.sender, frameOf(reply));
+}
+
+/** Returns the TCP option that announces an MSS. */
+export function mssOption(bytes: number): Uint8Array {
+  return Uint8Array.of(2, 4, bytes >> 8, bytes & 0xff);
 }
 
 /** Sends traffic in both directions of a flow, and returns the two directions. */

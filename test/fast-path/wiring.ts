@@ -11,7 +11,7 @@ import {
 } from '../../src/dataplane/fast-path/fast-path-programs.ts';
 import { moveHeaderForward, Offload, readOffload } from '../../src/dataplane/offload.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';
-import { EntryTable } from '../../src/fast-path/entry-table.ts';
+import { CHUNK_PAIRS, type EntryTable } from '../../src/fast-path/entry-table.ts';
 import { Arena } from '../../src/io/linux/arena.ts';
 import { BpfAttributes } from '../../src/io/linux/bpf.ts';
 import { Epoll } from '../../src/io/linux/epoll.ts';
@@ -24,7 +24,6 @@ import {
   socket,
   writeBuffer,
 } from '../../src/io/linux/ffi.ts';
-import { mapDescriptor, releaseMapping } from '../../src/io/linux/mapped-file.ts';
 import { netnsPath } from '../../src/io/linux/netns.ts';
 import { runInNetns } from '../../src/io/linux/run-in-netns.ts';
 import { openTap, VNET_HEADER_BYTES } from '../../src/io/linux/tap.ts';
@@ -36,6 +35,7 @@ import { wrongChecksums } from '../routing-mesh/packets.ts';
 import { Lab } from '../support/lab/lab.ts';
 import { enterNetns } from '../support/lab/own-netns.ts';
 import { readMac } from '../support/samples/macs.ts';
+import { KeptMaps } from './kept-maps.ts';
 import { type Delivery, FAST_PATH_PORT, PORTS, type Side, VTEPS } from './thread.ts';
 
 // Constants from linux/bpf.h, pkt_cls.h and if_packet.h.
@@ -51,6 +51,8 @@ const PACKET_VNET_HDR = 15;
 const ALL_PROTOCOLS = 0x0300;
 
 export const RECORDER_BYTES: number = 1024 * 1024;
+export const CONNECTIONS_MAX: number = 3 * CHUNK_PAIRS;
+const OPTIONS = { recorderBytes: RECORDER_BYTES, maxConnections: CONNECTIONS_MAX };
 const OWN_MAC = 0x0200_0000_0001;
 const ROUTER_MAC = 0x0200_0000_0002;
 const READ_BYTES = 66_000;
@@ -115,9 +117,9 @@ function addressAt(view: DataView, at: number, family: Family): Ip {
  * tasks, the host, the agent and the underlay, through packet sockets and TAPs.
  */
 export class Wiring {
-  readonly programs: FastPathPrograms = FastPathPrograms.load(undefined, RECORDER_BYTES);
-  readonly #memory = mapDescriptor(this.programs.entriesFd, ENTRY_TABLE_BYTES);
-  readonly table: EntryTable = new EntryTable(this.#memory);
+  readonly store: KeptMaps = new KeptMaps();
+  readonly programs: FastPathPrograms = FastPathPrograms.load(this.store, OPTIONS);
+  readonly table: EntryTable = this.programs.entries.table;
   /** True if the kernel accepts UDP superframes from user space. */
   hasUdpSuperframes = false;
   readonly #arena = new Arena(128 * 1024);
@@ -329,8 +331,8 @@ export class Wiring {
   #close(): void {
     this.#epoll.close();
     for (const fd of this.#fds.values()) close(fd);
-    releaseMapping(this.#memory);
     this.programs.close();
+    this.store.close();
   }
 }
 
