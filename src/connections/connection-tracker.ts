@@ -1,4 +1,4 @@
-import { type Packet, TCP_SYN } from '../core/net/packet.ts';
+import { type Packet, TCP_RST, TCP_SYN } from '../core/net/packet.ts';
 import {
   CONNECT,
   JUDGED,
@@ -257,8 +257,9 @@ export class ConnectionTracker {
     if (isQuiet && nextStatus(status, tcpFlags, isFromClient) === status) return 'known';
     table.lock();
     if (log.find(key, true) === slot) {
-      // The programs can follow a handshake only if they see all of it.
-      if (state < ESTABLISHED && (status & IS_TCP) !== 0) log.leaveFastPath(slot);
+      // The programs can follow a handshake only if they see all of it, and must know of a reset.
+      const isHandshake = state < ESTABLISHED && (status & IS_TCP) !== 0;
+      if (isHandshake || (tcpFlags & TCP_RST) !== 0) log.leaveFastPath(slot);
       log.advance(slot, tcpFlags, isFromClient);
     }
     table.unlock();
