@@ -268,7 +268,7 @@ export class FastPathEntries implements RecordEntries {
     const nowUs = log.nowUs();
     const clientMs = this.#ageOf(pair * 2, client, nowUs);
     const serverMs = this.#ageOf(number, server, nowUs);
-    const lifeMs = Math.max(0, log.table.nowMs - log.table.entries.startMs(slot));
+    const lifeMs = Math.max(0, log.table.entries.ageMs(slot, log.table));
     const ageMs = Math.min(clientMs, serverMs, lifeMs) | 0;
     log.table.shiftTime(-ageMs);
     if ((client & LAYOUT.noteFin) !== 0) log.advance(slot, TCP_FIN | TCP_ACK, true);

@@ -94,7 +94,7 @@ export class FastPathFlows {
     const { table, slot, isFromClient } = this.#deps.mesh.tracker;
     if (this.#deps.decide.packet.protocol === PROTO_TCP) return true;
     if (table.entries.packets(slot, isFromClient) < DATAGRAM_PACKETS) return false;
-    return Math.abs(table.nowMs - table.entries.startMs(slot)) >= DATAGRAM_AGE_MS;
+    return Math.abs(table.entries.ageMs(slot, table)) >= DATAGRAM_AGE_MS;
   }
 
   /** Adds the entry for the current frame, which a switch port or a peer has sent. */
