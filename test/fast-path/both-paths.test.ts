@@ -256,7 +256,7 @@ test('both paths', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, as
   };
   checkShort('a short connection costs the agent one packet');
 
-  await t.test('agree on unusual orders of segments', async () => {
+  await t.test('agree on unusual orders of segments', async (t) => {
     const sequences: Segment[][] = [
       ['syn', 'ack', 'syn-ack'],
       ['syn', 'ack', 'refusal'],
@@ -265,9 +265,14 @@ test('both paths', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, as
       [...HANDSHAKE, 'client fin', 'client reset', 'server fin'],
       [...HANDSHAKE, 'server reset', 'client reset'],
       [...HANDSHAKE, 'client fin', 'fin with reset'],
+      [...HANDSHAKE, 'fin with reset', 'client fin'],
+      ['client abort', 'client fin', 'server syn', 'syn', 'syn-ack'],
     ];
-    for (const kind of KINDS.filter(({ family, underlay }) => family === 4 && underlay === 4)) {
-      for (const one of sequences) compare(wiring, [kind], [{ segments: one, flow: 0 }]);
+    const kinds = KINDS.filter(({ family, underlay }) => family === 4 && underlay === 4);
+    for (const one of sequences) {
+      t.doesNotThrow(() => {
+        for (const kind of kinds) compare(wiring, [kind], [{ segments: one, flow: 0 }]);
+      }, one.join(', '));
     }
   });
 

@@ -356,7 +356,7 @@ test('a draining backend keeps its entries until it leaves the service', (t) => 
   t.end();
 });
 
-test('a closed connection keeps its entries for a second, and a half-closed one for good', (t) => {
+test('the entries of both directions end with a reset, or a second after both FINs', (t) => {
   const wrong: string[] = [];
   const fin = TCP_FIN | TCP_ACK;
   for (const kind of allKinds(4).filter(({ protocol }) => protocol === 'tcp')) {
@@ -373,7 +373,7 @@ test('a closed connection keeps its entries for a second, and a half-closed one 
           thread.wait(ms);
           return numbersOf(table).filter((number) => number >> 1 === pair).length;
         });
-        const expected = flags.join() === `${fin}` ? '2,2,2' : '2,2,0';
+        const expected = flags[0] === TCP_RST ? '0,0,0' : flags.length === 1 ? '2,2,2' : '2,2,0';
         if (sizes.join() !== expected) wrong.push(`${kind.route} ${flags} ${side}: ${sizes}`);
       }
     }
