@@ -269,8 +269,8 @@ export class FastPathEntries implements RecordEntries {
     const clientMs = this.#ageOf(pair * 2, client, nowUs);
     const serverMs = this.#ageOf(number, server, nowUs);
     const lifeMs = Math.max(0, log.table.entries.ageMs(slot, log.table));
-    const ageMs = Math.min(clientMs, serverMs, lifeMs) | 0;
-    log.table.shiftTime(-ageMs);
+    const ageMs = Math.min(clientMs, serverMs, lifeMs);
+    log.table.shiftTime(-ageMs | 0); // V8 would box a negative zero.
     if ((client & LAYOUT.noteFin) !== 0) log.advance(slot, TCP_FIN | TCP_ACK, true);
     if ((server & LAYOUT.noteFin) !== 0) log.advance(slot, TCP_FIN | TCP_ACK, false);
     if ((client & LAYOUT.noteRst) !== 0) log.advance(slot, TCP_RST, true);
