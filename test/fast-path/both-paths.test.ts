@@ -276,7 +276,7 @@ test('both paths', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, as
     }
   });
 
-  await t.test('agree on generated sequences', async (t) => {
+  await t.test('agree on generated sequences', { timeout: 600_000 }, async (t) => {
     let hits = 0;
     for (const kind of KINDS) {
       const others = KINDS.filter(

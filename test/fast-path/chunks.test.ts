@@ -190,7 +190,7 @@ test('the maps of the entries', {
     t.ok(flows.every((flow) => node.hits(flow)));
   });
 
-  await t.test('survive a kill between any two writes', async (t) => {
+  await t.test('survive a kill between any two writes', { timeout: 600_000 }, async (t) => {
     let writes = 0;
     while (checkKill(wiring, writes)) writes += 1;
     t.ok(writes > LAYOUT.entryBytes / 2, `${writes} writes`);

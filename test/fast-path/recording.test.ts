@@ -2,13 +2,15 @@
 
 import { test } from 'tap';
 import { TICK_MS } from '../../src/connections/ticks.ts';
+import { TCP_ACK, TCP_FIN, TCP_SYN } from '../../src/core/net/packet.ts';
 import { monotonicMs, RecorderMemory } from '../../src/dataplane/capture/capture-memory.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';
 import type { PacketRecord } from '../../src/fast-path/record-rings.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
 import { canMakeLab } from '../support/lab/lab.ts';
+import { NodeUnderTest } from './node-under-test.ts';
 import { cluster, TestThread } from './thread.ts';
-import { allKinds, establish, frameOf, kindText } from './traffic.ts';
+import { allKinds, establish, frameOf, kindText, request } from './traffic.ts';
 import { RECORDER_BYTES, Wiring } from './wiring.ts';
 
 const BATCH = 1_000;
@@ -66,6 +68,23 @@ test('the BPF programs', { skip: !canMakeLab() && 'needs root', timeout: 300_000
       }
     }
     t.same(actual, expected);
+  });
+
+  await t.test('record a handshake and a close, except in a flood of connections', async (t) => {
+    for (const isAdmitted of [true, false]) {
+      wiring.reset(4);
+      const node = new NodeUnderTest(new TestThread(wiring.table).apply(cluster(4)), wiring);
+      node.thread.hooks.admitsConnection = () => isAdmitted;
+      const forward = request(kinds[0]!);
+      const records = recordsOf(() => {
+        for (const one of [node.connect(forward), forward]) node.hits(one, TCP_FIN | TCP_ACK);
+      });
+      const all = [TCP_SYN | TCP_ACK, TCP_ACK, TCP_FIN | TCP_ACK, TCP_FIN | TCP_ACK];
+      t.strictSame(
+        records.map(({ headers }) => headers[47]),
+        isAdmitted ? all : [],
+      );
+    }
   });
 
   await t.test('sample a heavy flow, and count the omitted packets', async (t) => {
