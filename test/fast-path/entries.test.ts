@@ -440,7 +440,7 @@ test('a half-open connection gets only entries for its handshake, and a closed o
 
 test("a server's SYN changes no entry of its client's handshake", (t) => {
   const thread = start();
-  const forward = request(kindOf('client through peer'));
+  const forward = request(kindOf('VIP of local task'));
   const reply = replyTo(thread.send(forward.sender, frameOf(forward, { tcpFlags: TCP_SYN }))!);
   const keys = () => numbersOf(table).map((number) => entryOf(table, number).from.key.ports);
   const before = keys();
