@@ -73,9 +73,8 @@ export class EntryTable {
     this.capacity = 2 * capacity;
     this.#chunksMax = chunksOf(capacity);
     this.#index = words;
-    this.#pairs = new SlotSet(
-      words.subarray(at - SlotSet.wordsFor(this.#chunksMax * CHUNK_PAIRS), at),
-    );
+    const pairWords = SlotSet.wordsFor(this.#chunksMax * CHUNK_PAIRS);
+    this.#pairs = new SlotSet(words.subarray(at - pairWords, at));
     this.#buckets = words.subarray(at, at + buckets);
     this.#view = new DataView(entries.buffer, entries.byteOffset, entries.length);
     this.#words = new Int32Array(entries.buffer, entries.byteOffset, entries.length / 4);
@@ -186,11 +185,8 @@ export class EntryTable {
     for (let word = 0; word < ENTRY_WORDS; word++)
       words[number * ENTRY_WORDS + word] = encoded[word] ?? 0;
     Atomics.store(this.#buckets, bucket, number);
-    Atomics.store(
-      words,
-      stateAt(number),
-      state | LAYOUT.stateUsed | (entry.isOpen ? LAYOUT.noteAck : 0),
-    );
+    const notes = entry.isOpen ? LAYOUT.noteAck : 0;
+    Atomics.store(words, stateAt(number), state | LAYOUT.stateUsed | notes);
     return true;
   }
 
@@ -253,11 +249,8 @@ export class EntryTable {
   takeCounts(number: number, counts: EntryCounts): void {
     const bytesAt = number * LAYOUT.entryBytes + LAYOUT.reportedBytes;
     this.peekCounts(number, counts);
-    this.#set(
-      number,
-      LAYOUT.reportedPackets,
-      this.get(number, LAYOUT.reportedPackets) + counts.packets,
-    );
+    const reported = this.get(number, LAYOUT.reportedPackets);
+    this.#set(number, LAYOUT.reportedPackets, reported + counts.packets);
     this.#view.setFloat64(bytesAt, this.#view.getFloat64(bytesAt, true) + counts.bytes, true);
   }
 

@@ -45,11 +45,8 @@ const CHUNK = {
 /** Opens the entries on a packet thread. */
 export function joinEntries({ capacity, indexAddress, entriesAddress }: EntryPlace): EntryTable {
   const index = viewAt(indexAddress, indexBytesOf(capacity));
-  return new EntryTable({
-    capacity,
-    index,
-    entries: viewAt(entriesAddress, chunksOf(capacity) * CHUNK_BYTES),
-  });
+  const entries = viewAt(entriesAddress, chunksOf(capacity) * CHUNK_BYTES);
+  return new EntryTable({ capacity, index, entries });
 }
 
 /** Returns the previous agent's map with this name, or creates one and keeps it for the next agent. */
@@ -106,13 +103,8 @@ export class EntryMaps {
     this.#entries = entries;
     this.place = { capacity, indexAddress: addressOf(index), entriesAddress: addressOf(entries) };
     this.table = new EntryTable({ capacity, index, entries });
-    for (
-      let fd: number | undefined = first;
-      fd !== undefined;
-      fd = store?.take(`bpf map ${this.#nameOf(this.#chunks)}`)
-    ) {
-      this.#map(fd);
-    }
+    const next = (): number | undefined => store?.take(`bpf map ${this.#nameOf(this.#chunks)}`);
+    for (let fd: number | undefined = first; fd !== undefined; fd = next()) this.#map(fd);
     const known = this.table.chunks;
     if (isWhole && known > 0 && known <= this.#chunks) return;
     this.table.clear(); // The maps are new, or the fd store has lost one.

@@ -32,6 +32,7 @@ const LINGER_TICKS: number = toTicks(1_000);
 /** Time for which the table keeps a chunk that it no longer needs. */
 const SURPLUS_TICKS: number = toTicks(10_000);
 
+const END_NOTES = LAYOUT.noteFin | LAYOUT.noteRst;
 const PACKETS = trafficIndex('fast-path-packets');
 const BYTES = trafficIndex('fast-path-bytes');
 const FULL = trafficIndex('fast-path-full');
@@ -263,13 +264,11 @@ export class FastPathEntries implements RecordEntries {
       log.advance(slot, TCP_SYN | TCP_ACK, false, table.get(number, LAYOUT.answeredUs));
     }
     if ((client & LAYOUT.noteAck) !== 0) log.advance(slot, TCP_ACK, true);
-    if (((client | server) & (LAYOUT.noteFin | LAYOUT.noteRst)) === 0) return;
+    if (((client | server) & END_NOTES) === 0) return;
     // The end has the time of the last note.
-    const nowUs = log.nowUs();
-    const clientMs = this.#ageOf(pair * 2, client, nowUs);
-    const serverMs = this.#ageOf(number, server, nowUs);
-    const lifeMs = Math.max(0, log.table.entries.ageMs(slot, log.table));
-    const ageMs = Math.min(clientMs, serverMs, lifeMs);
+    let ageMs = Math.max(0, log.table.entries.ageMs(slot, log.table));
+    if ((client & END_NOTES) !== 0) ageMs = Math.min(ageMs, this.#noteAgeMs(pair * 2));
+    if ((server & END_NOTES) !== 0) ageMs = Math.min(ageMs, this.#noteAgeMs(number));
     log.table.shiftTime(-ageMs | 0); // V8 would box a negative zero.
     if ((client & LAYOUT.noteFin) !== 0) log.advance(slot, TCP_FIN | TCP_ACK, true);
     if ((server & LAYOUT.noteFin) !== 0) log.advance(slot, TCP_FIN | TCP_ACK, false);
@@ -278,10 +277,9 @@ export class FastPathEntries implements RecordEntries {
     log.table.shiftTime(ageMs);
   }
 
-  /** Returns the milliseconds since an entry's FIN or reset, or more than any such time. */
-  #ageOf(number: number, notes: number, nowUs: number): number {
-    if ((notes & (LAYOUT.noteFin | LAYOUT.noteRst)) === 0) return 0x3fff_ffff;
-    return (Math.max(0, (nowUs - this.#table.get(number, LAYOUT.notedUs)) | 0) / 1_000) | 0;
+  #noteAgeMs(number: number): number {
+    const ageUs = (this.#log.nowUs() - this.#table.get(number, LAYOUT.notedUs)) | 0;
+    return (Math.max(0, ageUs) / 1_000) | 0;
   }
 
   /** Adds an entry's new traffic to the counters and to its record. Returns false without traffic. */

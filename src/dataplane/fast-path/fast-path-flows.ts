@@ -19,6 +19,7 @@ import { Entry, TO_HOST, TO_TASK, TO_VTEP } from '../../fast-path/entry.ts';
 import type { Mesh } from '../../routing-mesh/mesh.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import type { CaptureHooks } from '../capture/capture-hooks.ts';
+import type { Decision } from '../decision.ts';
 import type { Peer } from '../peers.ts';
 import type { Port } from '../port.ts';
 import type { Switch } from '../switch.ts';
@@ -79,15 +80,12 @@ export class FastPathFlows {
   /** Checks whether the programs can parse the current frame and reach its receiver. */
   #mayHaveEntry(): boolean {
     const { decide, mesh } = this.#deps;
-    const { action, port, peer, vni, isTracked } = decide.decision;
+    const { action, port, peer, isTracked } = decide.decision;
     if (!isTracked || mesh.tracker.slot === NO_CONNECTION) return false;
     const isReachable =
       action === 'port' ? port?.ifindex !== 0 : action === 'vtep' && hasFastPathPort(peer);
     if (!isReachable || !isPlain(decide.packet)) return false;
-    return (
-      this.#allows(scopeOf(mesh.key.owner)) &&
-      this.#allows(action === 'port' ? (port?.scope ?? 0) : vni)
-    );
+    return this.#allows(scopeOf(mesh.key.owner)) && this.#allows(outScopeOf(decide.decision));
   }
 
   #deservesEntry(): boolean {
@@ -106,10 +104,7 @@ export class FastPathFlows {
     const { from, to } = entry;
     const isToPort = decision.action === 'port';
     const isSyn = (packet.tcpFlags & TCP_SYN) !== 0;
-    to.key.owner = packOwner(
-      isToPort ? (decision.port?.scope ?? 0) : decision.vni,
-      packet.protocol,
-    );
+    to.key.owner = packOwner(outScopeOf(decision), packet.protocol);
     to.key.source.read(view, packet.sourceStart, packet.family);
     to.key.destination.read(view, packet.destinationStart, packet.family);
     to.key.ports = packPorts(packet.sourcePort, packet.destinationPort);
@@ -174,6 +169,10 @@ export class FastPathFlows {
     if (hooks.covers(scope)) return false;
     return scope === HOST_SCOPE || decide.networks.get(scope)?.hasFastPath === true;
   }
+}
+
+function outScopeOf({ action, port, vni }: Decision): number {
+  return action === 'port' ? (port?.scope ?? 0) : vni;
 }
 
 function setSender(entry: Entry, port: Port | undefined, peer: Peer | undefined): void {
