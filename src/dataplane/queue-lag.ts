@@ -2,7 +2,7 @@ import { ticksBetween, toTicks } from '../connections/ticks.ts';
 
 /** Interval between two checks whether the queues are empty. */
 const CHECK_TICKS: number = toTicks(100);
-/** Number of turns of the packet loop that read a whole queue, even if it never becomes empty. */
+/** Number of turns of the packet loop that read a whole queue of small frames, even under load. */
 const QUEUE_TURNS = 512;
 /**
  * Lag from which a thread drops every SYN. The handshake's ACK would wait behind the other old

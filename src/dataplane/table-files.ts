@@ -1,4 +1,4 @@
-import { ftruncateSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, ftruncateSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { STATUS } from '../connections/connection-entries.ts';
 import { isExpendable } from '../connections/connection-status.ts';
@@ -55,6 +55,10 @@ export function listTableFiles(flowFile: string): ListedFile[] {
  */
 export function openTableFiles(options: TableFileOptions): Record<TableName, TableFile> {
   const { flowFile, capacity } = options;
+  // An earlier release ran last, so any table of this one predates a rollback.
+  if (existsSync(flowFile)) {
+    for (const file of listTableFiles(flowFile)) if (file.capacity > 0) rmSync(file.path);
+  }
   const clients = open(options, 'clients', CLIENT_TABLE_BYTES, clientTableBytes(0));
   const connections = openConnections(options);
   // `flows` comes last, because it completes the records of `flows.connections`.
@@ -68,8 +72,8 @@ export function openTableFiles(options: TableFileOptions): Record<TableName, Tab
       const read = path.endsWith('.connections') ? importConnections : importFlows;
       if (capacity > 0) importTable({ ...options, capacity }, table);
       else read(new DataView(new Uint8Array(readFileSync(path)).buffer), table);
-      rmSync(path, { force: true });
     }
+    for (const { path } of earlier.toReversed()) rmSync(path, { force: true });
   }
   return { connections, clients };
 }

@@ -179,10 +179,18 @@ for (const release of ['f6d55af', 'da68d87']) {
 
   test(`an agent continues the conversion from ${release} with the files that are left`, async (t) => {
     const memory = new Uint8Array(connectionTableBytes(CAPACITY));
-    convert({ ...files, flows: new Uint8Array() }, makeTable(CAPACITY, { memory }));
-    for (const rest of [files, { flows: files.flows! }]) {
+    const { flows: _, ...withoutFlows } = files;
+    convert(files, makeTable(CAPACITY, { memory }));
+    for (const rest of [files, withoutFlows]) {
       t.same(decide(upgrade(t, { ...rest, [`flows.${CAPACITY}`]: memory }).world), decisions);
     }
+  });
+
+  test(`a table from before a rollback to ${release} is discarded`, async (t) => {
+    const memory = new Uint8Array(connectionTableBytes(CAPACITY));
+    convert(files, makeTable(CAPACITY, { memory }));
+    const { world } = upgrade(t, { 'flows.4096': memory, flows: new Uint8Array(0) });
+    t.same(usedSlots(world.mesh.table), []);
   });
 
   test(`a cut or foreign file of ${release} is deleted, and the other one is used`, async (t) => {
