@@ -95,7 +95,7 @@ export class EntryMaps {
     const first = open('chunk 0', CHUNK);
     const shape = { keyBytes: 4, valueBytes: 4, elements: chunksOf(capacity), inner: first };
     const chunks = open('chunks', { name: 'weft_chunks', type: 'array-of-maps', ...shape });
-    setElement(chunks, 0, word(first));
+    if (!isWhole) setElement(chunks, 0, word(first)); // The call waits for all running programs.
     this.fds = { lines, chunks };
     const index = mapDescriptor(lines, indexBytes);
     const entries = reserveMapping(chunksOf(capacity) * CHUNK_BYTES);

@@ -14,7 +14,7 @@ import { FastPathFlows } from './fast-path-flows.ts';
 import { FastPathMisses, type FastPathMissesDeps } from './fast-path-misses.ts';
 
 /** Maximum consecutive reads of misses before the packet loop serves other descriptors. */
-const MISSES_PER_TURN = 16;
+const MISSES_PER_TURN = 64;
 
 export interface ThreadFastPathDeps extends Omit<FastPathMissesDeps, 'flows'> {
   readonly mesh: Mesh;
