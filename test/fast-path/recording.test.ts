@@ -1,11 +1,11 @@
 // Tests the recorder in the BPF programs.
 
 import { test } from 'tap';
-import { TICK_MS } from '../../src/connections/ticks.ts';
+
 import { TCP_ACK, TCP_FIN, TCP_SYN } from '../../src/core/net/packet.ts';
 import { monotonicMs, RecorderMemory } from '../../src/dataplane/capture/capture-memory.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';
-import type { PacketRecord } from '../../src/fast-path/record-rings.ts';
+import { type PacketRecord, TICK_MS } from '../../src/fast-path/record-rings.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
 import { canMakeLab } from '../support/lab/lab.ts';
 import { NodeUnderTest } from './node-under-test.ts';
