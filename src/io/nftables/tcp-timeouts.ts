@@ -1,5 +1,6 @@
 import { readOwnSysctl } from '../linux/netns.ts';
-import { baseChain, block, chain, HEADING, renderTableParts } from './nft-syntax.ts';
+import { baseChain, block, HEADING, renderTableParts } from './nft-syntax.ts';
+import { renderOldChainRemoval } from './release-da68d879-timeouts.ts';
 
 /**
  * Timeout for half-closed TCP connections in conntrack, in seconds. With the kernel's default of
@@ -7,6 +8,8 @@ import { baseChain, block, chain, HEADING, renderTableParts } from './nft-syntax
  * connections, because connections to dead hosts linger in this state.
  */
 const HALF_CLOSED_S = 3_600;
+/** Lowest priority of a NAT chain. The kernel skips the chains after one that has translated. */
+const FIRST_PRIORITY = -199;
 
 /** TCP states of nft(8)'s timeout policies, with their sysctls (Linux nf_conntrack-sysctl). */
 const STATES: readonly (readonly [state: string, setting: string])[] = [
@@ -47,15 +50,14 @@ export function renderTcpTimeouts(device: string, settings: TcpSettings = readSe
     (family) =>
       `oifname "${device}" meta nfproto ${protocols[family]} meta l4proto tcp ct timeout set "tcp-${family}"`,
   );
-  const hook = baseChain('postrouting', 'filter hook postrouting priority filter', []);
+  // Only a connection's first packet can take a policy, and only that packet passes a NAT chain.
+  const hook = baseChain('first-packets', `nat hook postrouting priority ${FIRST_PRIORITY}`, rules);
   return [
     HEADING,
-    renderTableParts(TCP_TIMEOUTS_TABLE, [...objects, hook]),
-    `flush chain inet ${TCP_TIMEOUTS_TABLE} postrouting\n`,
-    // Only a connection's first packet can take a policy, so later packets skip these rules.
-    renderTableParts(TCP_TIMEOUTS_TABLE, [
-      chain('postrouting', ['ct status confirmed accept', ...rules]),
-    ]),
+    renderTableParts(TCP_TIMEOUTS_TABLE, objects),
+    `flush table inet ${TCP_TIMEOUTS_TABLE}\n`,
+    renderOldChainRemoval(TCP_TIMEOUTS_TABLE),
+    renderTableParts(TCP_TIMEOUTS_TABLE, [hook]),
   ].join('');
 }
 

@@ -368,7 +368,7 @@ test('PublishedPortTable detects and repairs external changes to its nftables ta
     ['insert rule inet weft forward accept', [`${weft} changed`]],
     ['delete element inet weft tcp-ports { 8080 }', [`${weft} changed`]],
     ['add element inet weft gateways { 10.0.9.1 }', [`${weft} changed`]],
-    ['flush chain inet weft-timeouts postrouting', ['table inet weft-timeouts is changed']],
+    ['flush chain inet weft-timeouts first-packets', ['table inet weft-timeouts is changed']],
   ] as const) {
     await nft(change);
     const before = run.count;
@@ -381,6 +381,20 @@ test('PublishedPortTable detects and repairs external changes to its nftables ta
   // Reload the saved ruleset, as a restart of Debian's nftables.service does.
   await nft(`flush ruleset; ${right}`);
   t.same(await table.tableDifferences(), [], 'the same rules with other handles');
+  t.same(warnings, []);
+});
+
+test('the timeouts leave no chain that every packet passes, also after an upgrade', async (t) => {
+  const { table, run, warnings } = await newTable(t);
+  const list = () => run(['nft', 'list', 'table', 'inet', 'weft-timeouts']);
+  await table.extendTimeouts();
+  const fresh = await list();
+  t.notMatch(fresh, 'type filter');
+  const hook = 'type filter hook postrouting priority filter';
+  const rule = 'meta nfproto ipv4 meta l4proto tcp ct timeout set "tcp-ip"';
+  await run(['nft', `table inet weft-timeouts { chain postrouting { ${hook}; ${rule}; }; }`]);
+  await table.extendTimeouts();
+  t.equal(await list(), fresh);
   t.same(warnings, []);
 });
 
