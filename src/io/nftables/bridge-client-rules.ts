@@ -14,17 +14,18 @@ const FLIPS = ['ip daddr set ip daddr ^ 128.0.0.0', 'ip6 daddr set ip6 daddr ^ 8
 
 /**
  * Renders the rules that bind a forwarded connection's source before another program masquerades
- * it. A masqueraded client would have the host's address, and thus the rights of `hosts`.
+ * it. A masqueraded client would have the host's address, and thus the rights of `hosts`. The rules
+ * must end a chain that passes only connections into the host interface.
  *
  * Every node's `docker_gwbridge` has the same subnet, and the tasks are on it. A task could not
  * answer an address of that subnet through the overlay, so these clients share another address.
  */
-export function renderClientBindings(device: string, hasIpv6: boolean): string[] {
-  const forwarded = `oifname "${device}" meta iif != 0`;
+export function renderClientBindings(hasIpv6: boolean): string[] {
   return [
-    `${forwarded} iifname "docker_gwbridge" snat ip to ${GATEWAY_BRIDGE_CLIENT}`,
-    `${forwarded} snat ip to ip saddr`,
-    ...(hasIpv6 ? [`${forwarded} snat ip6 to ip6 saddr`] : []),
+    'meta iif 0 return',
+    `iifname "docker_gwbridge" snat ip to ${GATEWAY_BRIDGE_CLIENT}`,
+    'snat ip to ip saddr',
+    ...(hasIpv6 ? ['snat ip6 to ip6 saddr'] : []),
   ];
 }
 

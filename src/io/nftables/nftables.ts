@@ -5,7 +5,7 @@ import { MARK_OVERLAY } from '../routing/route-marks.ts';
 import { renderClientBindings } from './bridge-client-rules.ts';
 import { floatingSets, renderFloatingChains, renderFloatingJumps } from './floating-rules.ts';
 import { baseChain, renderTable } from './nft-syntax.ts';
-import { ADMIT_RULE, renderRestrictions, restrictedGroups } from './port-restriction-rules.ts';
+import { renderRestrictions, restrictedGroups } from './port-restriction-rules.ts';
 import {
   elementSets,
   type PortMap,
@@ -95,17 +95,18 @@ export function renderPublishedPorts(
   }
   const hasIpv6 = address6 !== undefined;
   const restricted = restrictedGroups(ports);
-  const admit = restricted.length === 0 ? [] : [ADMIT_RULE];
+  const admit = restricted.length === 0 ? [] : ['jump admit'];
   const floating = floatingSets(uplink.floating ?? []);
   const maps = portMaps(hasIpv6);
   const dnat = [
     ...renderExempt(uplink),
     ...renderFloatingJumps(floating),
+    'fib daddr type != local return',
     ...admit,
-    ...maps.map((map) => `fib daddr type local ${renderDnat(map)}`),
+    ...maps.map(renderDnat),
   ];
   const floatingChains = renderFloatingChains(floating, uplink, [
-    ...(restricted.length === 0 ? [] : ['jump admit']),
+    ...admit,
     ...maps.filter((map) => map.isByAddress).map(renderDnat),
   ]);
   const dropForeign = `iifname != { "lo", "${device}" } drop`;
@@ -117,9 +118,10 @@ export function renderPublishedPorts(
     baseChain('prerouting', `nat hook prerouting priority ${DSTNAT_PRIORITY}`, dnat),
     baseChain('output', `nat hook output priority ${DSTNAT_PRIORITY}`, dnat),
     baseChain('postrouting', `nat hook postrouting priority ${SRCNAT_PRIORITY}`, [
-      `oifname "${device}" ip saddr 127.0.0.0/8 snat ip to ${formatIpv4(address)}`,
-      ...(hasIpv6 ? [`oifname "${device}" ip6 saddr ::1 snat ip6 to ${address6}`] : []),
-      ...renderClientBindings(device, hasIpv6),
+      `oifname != "${device}" return`,
+      `ip saddr 127.0.0.0/8 snat ip to ${formatIpv4(address)}`,
+      ...(hasIpv6 ? [`ip6 saddr ::1 snat ip6 to ${address6}`] : []),
+      ...renderClientBindings(hasIpv6),
     ]),
     baseChain('tunnel-in', 'filter hook prerouting priority raw - 10', [
       `iifgroup ${FAST_PATH_GROUP} drop`,

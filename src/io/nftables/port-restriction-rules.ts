@@ -28,9 +28,6 @@ export interface RestrictedGroup {
   readonly floating?: readonly string[];
 }
 
-/** Rule of the DNAT chains that checks a new connection before its DNAT. */
-export const ADMIT_RULE = 'fib daddr type local jump admit';
-
 const FAMILIES = [
   { nfproto: 'ipv4', header: 'ip', has: (text: string) => !text.includes(':') },
   { nfproto: 'ipv6', header: 'ip6', has: (text: string) => text.includes(':') },

@@ -1,5 +1,6 @@
 // The nftables table whose marks select weft's routing rules.
 
+import { netmask } from '../../core/net/address.ts';
 import { formatIpCidr, type IpCidr, isIpv6Cidr } from '../../core/net/cidr.ts';
 import { STAND_IN_OCTET } from '../../core/net/client-stand-in.ts';
 import { formatIp, type Ip } from '../../core/net/ip.ts';
@@ -59,9 +60,6 @@ export function renderRouteMarks(marks: RouteMarks): string {
   const restore = uplinks.map(
     ([, mark]) => `ct mark & ${hex(UPLINK_MASK)} == ${hex(mark)} ${withUplink('meta', mark)}`,
   );
-  const toTargets = targets.map(
-    (one) => `${isIpv6Cidr(one) ? 'ip6' : 'ip'} daddr ${formatIpCidr(one)}`,
-  );
   const impostors = targets.filter(isIpv6Cidr).map((one) => `ip6 saddr ${formatIpCidr(one)} drop`);
   const reached = marks.reached.filter((one) => !one.includes(':'));
   const isBound = `ip saddr != ${formatIp(address)} ip daddr { ${reached.join(', ')} }`;
@@ -77,9 +75,9 @@ export function renderRouteMarks(marks: RouteMarks): string {
   return renderTable(ROUTE_MARKS_TABLE, [
     baseChain('prerouting', 'filter hook prerouting priority dstnat + 10', [
       `iifname "${device}" goto from-overlay`,
-      ...toTargets.map((to) => `${to} ct status dnat ct direction original goto to-overlay`),
+      ...targets.map((one) => `${isTo(one)} ct status dnat ct direction original goto to-overlay`),
     ]),
-    chain('from-overlay', [...restore, `ip daddr ${ingress} return`, MARK_OVERLAY]),
+    chain('from-overlay', [...restore, `${isTo(subnet)} return`, MARK_OVERLAY]),
     chain('to-overlay', [...impostors, ...save, ...restore, MARK_OVERLAY]),
     baseChain('before-nat', 'filter hook output priority -110', [`${mayGetNat} ${MARK_OVERLAY}`]),
     baseChain('after-nat', 'filter hook output priority -95', [
@@ -101,6 +99,12 @@ export function renderRouteMarks(marks: RouteMarks): string {
       ...[`ip saddr ${ingress}`, ...onLink].map((match) => `${match} ${standIn}`),
     ]),
   ]);
+}
+
+/** Renders a match of the destination. For a /24, nft would load three bytes, which is slow. */
+function isTo(subnet: IpCidr): string {
+  if (isIpv6Cidr(subnet)) return `ip6 daddr ${formatIpCidr(subnet)}`;
+  return `ip daddr & ${formatIp(netmask(subnet.prefix))} == ${formatIp(subnet.address)}`;
 }
 
 function hex(bits: number): string {
