@@ -137,6 +137,8 @@ export function renderPublishedPorts(
     baseChain('input', 'filter hook input priority filter', [
       `ip daddr @gateways ${dropForeign}`,
       ...(hasIpv6 ? [`ip6 daddr @gateways6 ${dropForeign}`] : []),
+      // With `accept_local`, the kernel omits this check.
+      `iifname "${device}" meta nfproto ipv4 fib saddr type local drop`,
     ]),
     baseChain('forward', 'filter hook forward priority filter', [
       `iifname "${device}" oifname "${device}" drop`,

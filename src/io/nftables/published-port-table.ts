@@ -338,12 +338,16 @@ export class PublishedPortTable {
 
 /** Returns the sysctls that `weft0` needs. A write to `conf/all` can also change them. */
 function settingsOf({ device, address6 }: Uplink): Sysctls {
+  // The kernel uses the higher value, so only the loose filter can override a strict one of `all`.
+  const isFiltered = readOwnSysctl('net/ipv4/conf/all/rp_filter') !== '0';
   return {
     [`net/ipv4/conf/${device}/forwarding`]: '1',
     [`net/ipv4/conf/${device}/route_localnet`]: '1',
-    // Only a packet's mark leads back to the overlay. The data plane checks source addresses itself.
+    // Only a packet's mark leads back to the overlay.
     [`net/ipv4/conf/${device}/src_valid_mark`]: '1',
-    [`net/ipv4/conf/${device}/rp_filter`]: '2',
+    // The data plane checks source addresses itself. These two save a route lookup per packet.
+    [`net/ipv4/conf/${device}/rp_filter`]: isFiltered ? '2' : '0',
+    [`net/ipv4/conf/${device}/accept_local`]: '1',
     ...(address6 !== undefined && { [`net/ipv6/conf/${device}/disable_ipv6`]: '0' }),
   };
 }

@@ -398,6 +398,21 @@ test('the timeouts leave no chain that every packet passes, also after an upgrad
   t.same(warnings, []);
 });
 
+test('weft0 has a loose reverse path filter only while the host filters everywhere', async (t) => {
+  const { netns, table } = await newTable(t);
+  const setting = 'net/ipv4/conf/weft0/rp_filter';
+  await table.enableForwarding();
+  for (const [all, before, after] of [
+    ['1', '0', '2'],
+    ['0', '2', '0'],
+  ] as const) {
+    await writeSysctls({ 'net/ipv4/conf/all/rp_filter': all }, runInNetns(netns));
+    t.same(table.settingDifferences(), [{ setting, value: before }]);
+    await table.enableForwarding();
+    t.equal(await readSysctl(setting, runInNetns(netns)), after);
+  }
+});
+
 async function seesMissingRules(t: Test, variant: string, family: string): Promise<void> {
   const tool = `${family}tables`;
   enterNetns(t, await newNetns(t));
@@ -619,4 +634,17 @@ test('a published port preserves the client’s source address', async (t) => {
   const find = 'until grep "CLOSE_WAIT .* dport=8081 " /proc/net/nf_conntrack; do :; done';
   const [, seconds] = / tcp +6 (\d+) /.exec(await runInNetns(node)(['sh', '-c', find])) ?? [];
   t.ok(Number(seconds) > 3_000, `the answer may take ${seconds} s`);
+
+  const counters = ['prerouting', 'input'].map(
+    (hook) => `chain ${hook} { type filter hook ${hook} priority 10; udp dport 9 counter; };`,
+  );
+  await runInNetns(node)(['nft', `table inet count { ${counters.join(' ')} }`]);
+  await ip.batch(backend, ['addr add 192.168.7.1/32 dev lo']);
+  for (const source of [WEB.vip, '192.168.7.1']) {
+    const send = `const udp = require('dgram').createSocket('udp4').bind(0, '${source}');
+      udp.send('hello', 9, '10.255.0.2', () => udp.close())`;
+    await runInNetns(backend)([process.execPath, '-e', send]);
+  }
+  const counted = await runInNetns(node)(['nft', 'list', 'table', 'inet', 'count']);
+  t.same(counted.match(/(?<=packets )\d+/g), ['2', '1'], 'weft0 admits no address of the host');
 });
