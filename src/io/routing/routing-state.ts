@@ -54,6 +54,7 @@ const NUD_PERMANENT = 0x80;
 const RULE_BYTES = 12;
 const FRA_SRC = 2;
 const FRA_IIFNAME = 3;
+const FRA_GOTO = 4;
 const FRA_PRIORITY = 6;
 const FRA_FWMARK = 10;
 const FRA_SUPPRESS_PREFIXLEN = 14;
@@ -92,7 +93,10 @@ export interface RoutingRule {
   readonly mark?: { readonly value: number; readonly mask: number };
   /** Incoming interface that the routing rule matches. `lo` matches locally generated packets. */
   readonly input?: string;
+  /** Zero for a rule without a lookup. */
   readonly table: number;
+  /** Priority of the rule at which a `goto` continues. */
+  readonly target?: number;
   /** Longest prefix of the table's routes that the rule ignores. */
   readonly suppressedPrefix?: number;
   readonly priority: number;
@@ -337,6 +341,7 @@ async function readRules(socket: NetlinkSocket): Promise<RoutingRule[]> {
     const from = ipIn(attributes.get(FRA_SRC));
     const mask = number32(attributes.get(FRA_FWMASK));
     const suppressedPrefix = number32(attributes.get(FRA_SUPPRESS_PREFIXLEN)) ?? NOT_SUPPRESSED;
+    const target = number32(attributes.get(FRA_GOTO));
     const isInverted = (viewOf(body).getUint32(8, true) & FIB_RULE_INVERT) !== 0;
     const selectors = {
       ...(from !== undefined && { from: cidrAround(from, sourcePrefix) }),
@@ -347,6 +352,7 @@ async function readRules(socket: NetlinkSocket): Promise<RoutingRule[]> {
       family: family === AF_INET6 ? 6 : 4,
       ...(!isInverted && selectors),
       table: number32(attributes.get(FRA_TABLE)) ?? table,
+      ...(target && { target }),
       ...(suppressedPrefix !== NOT_SUPPRESSED && { suppressedPrefix }),
       priority: number32(attributes.get(FRA_PRIORITY)) ?? 0,
       isKernel: attributes.get(FRA_PROTOCOL)?.[0] === RTPROT_KERNEL,

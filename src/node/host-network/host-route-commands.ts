@@ -190,7 +190,8 @@ function ruleCommand(verb: 'add' | 'del', rule: RoutingRule): Command {
 
 /** Formats a rule as its address family, followed by the rule in `ip rule` syntax. */
 export function ruleTextOf(rule: RoutingRule): string {
-  const { family, from, mark, input, table, suppressedPrefix, priority, isKernel } = rule;
+  const { family, from, mark, input, table, target, suppressedPrefix, priority, isKernel } = rule;
+  const jump = target === undefined ? 'nop' : `goto ${target}`;
   return [
     `${family}`,
     ...(from === undefined ? [] : [`from ${formatIpCidr(from)}`]),
@@ -198,15 +199,16 @@ export function ruleTextOf(rule: RoutingRule): string {
       ? []
       : [`fwmark 0x${mark.value.toString(16)}/0x${mark.mask.toString(16)}`]),
     ...(input === undefined ? [] : [`iif ${input}`]),
-    `lookup ${table}`,
+    table === 0 ? jump : `lookup ${table}`,
     ...(suppressedPrefix === undefined ? [] : [`suppress_prefixlength ${suppressedPrefix}`]),
     `priority ${priority}`,
     ...(isKernel ? ['protocol kernel'] : []),
   ].join(' ');
 }
 
-export function isOwnRule({ table, mark, priority, isKernel }: RoutingRule): boolean {
+export function isOwnRule({ table, mark, input, priority, isKernel }: RoutingRule): boolean {
   if (isKernel) {
+    if (table === 0) return input !== undefined && Math.abs(priority - RULE_PRIORITY) === 1;
     return (
       [REPLY_TABLE, REACH_TABLE, PUBLISHED_TABLE].includes(table) || mark?.mask === UPLINK_MASK
     );

@@ -113,7 +113,8 @@ export function planHostRoutes(
       }
     }
   }
-  const rules = [...selectors.map((selector) => placed(selector, foreign)), LAST_RULE];
+  const own = [...selectors.map((selector) => placed(selector, foreign)), LAST_RULE];
+  const rules = [...own, ...shortcuts(host, [...own, ...foreign.rules])];
   const wanted = {
     gateways,
     routes: new Map(routes.map((route) => [textOf(route), route])),
@@ -163,6 +164,27 @@ function planPublished(
     }
   }
   return { routes, selectors };
+}
+
+/**
+ * Plans the jump over weft's rules, whose number grows with the networks. The kernel passes them for
+ * each reply of a published port, and for the reverse path of each request.
+ */
+function shortcuts(host: InterfaceSettings, rules: readonly RoutingRule[]): RoutingRule[] {
+  const [first, target] = [RULE_PRIORITY - 1, RULE_PRIORITY + 1];
+  const isNeeded = (rule: RoutingRule): boolean =>
+    rule.priority >= first &&
+    rule.priority < target &&
+    (!isOwnRule(rule) || rule.input === host.device);
+  return (host.ipv6 === undefined ? ([4] as const) : ([4, 6] as const))
+    .filter((family) => !rules.some((rule) => rule.family === family && isNeeded(rule)))
+    .flatMap((family) => {
+      const rule = { family, input: host.device, table: 0, isKernel: true };
+      return [
+        { ...rule, priority: target },
+        { ...rule, priority: first, target },
+      ];
+    });
 }
 
 /** Places a rule before every rule that could send its packets to a default route. */

@@ -229,6 +229,8 @@ test('HostRoutes repairs external changes to its own addresses and routes and to
     'addr flush dev weft0',
     'neigh del 240.86.0.0 dev weft0',
     'rule del priority 4789',
+    'rule del priority 4788',
+    'rule del priority 4790',
     'link set weft0 address 02:00:00:00:00:09',
     '-6 rule del priority 4789',
     'link set weft0 down',
@@ -311,6 +313,35 @@ test('published ports keep their route when the host needs the ingress subnet', 
   t.match(routes.conflicts, [{ holder: 'eth0', hasNames: false, takenAddress: '10.255.0.2' }]);
   t.match(await host.way('10.255.0.7'), 'dev eth0');
   t.match(await host.way('10.255.0.7', ...MARKED), 'dev weft0');
+});
+
+test("packets from weft0 jump over weft's rules, and over no other rule", async (t) => {
+  const host = await newHost(t, [
+    'link add eth1 up type veth peer name far2',
+    'link set far2 up',
+    'route add 198.51.100.0/24 dev eth1 table 101',
+  ]);
+  await runCommand(['sysctl', '-qw', 'net.ipv4.ip_forward=1']);
+  const reply = () => host.way('198.51.100.7', 'from', '10.255.0.7', 'iif', 'weft0', ...MARKED);
+  const routes = host.newRoutes();
+  const networks = [dual(1), INGRESS];
+  await routes.follow(networks);
+  t.match(await reply(), 'dev eth0');
+  for (const priority of ['4787', '4788', '4789', '4790', '4791']) {
+    for (const family of ['-4', '-6']) t.match(await host.show(family, 'rule'), 'weft0 goto 4790');
+    await host.show('rule', 'add', 'lookup', '101', 'priority', priority);
+    const isInTheWay = ['4788', '4789'].includes(priority);
+    if (!isInTheWay) t.match(await reply(), 'dev eth1', `${priority} needs no agent`);
+    t.equal(await routes.isOutdated(networks), isInTheWay);
+    await routes.follow(networks);
+    t.match(await reply(), 'dev eth1', priority);
+    await host.show('rule', 'del', 'lookup', '101', 'priority', priority);
+    await routes.isOutdated(networks);
+    await routes.follow(networks);
+  }
+  await routes.remove();
+  for (const family of ['-4', '-6']) t.notMatch(await host.show(family, 'rule'), 'weft0');
+  t.same(host.errors, []);
 });
 
 test("weft's rules precede those of a VPN that starts later", async (t) => {
