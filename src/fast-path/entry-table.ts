@@ -223,13 +223,14 @@ export class EntryTable {
   /** Takes the news, and calls `visit` for each pair that may have a new note. Needs no lock. */
   takeNews(visit: (pair: number) => void): void {
     const index = this.#index;
-    if (Atomics.load(index, LAYOUT.indexHasNews) === 0) return;
-    Atomics.exchange(index, LAYOUT.indexHasNews, 0);
+    if (index[LAYOUT.indexHasNews] === 0) return;
     const words = (this.chunks * CHUNK_PAIRS) / 32;
-    for (let word = 0; word < words; word++) {
-      if (index[LAYOUT.indexNews + word] === 0) continue;
-      let bits = Atomics.exchange(index, LAYOUT.indexNews + word, 0);
-      for (; bits !== 0; bits &= bits - 1) visit(word * 32 + lowestBit(bits));
+    for (let all = Atomics.exchange(index, LAYOUT.indexHasNews, 0); all !== 0; all &= all - 1) {
+      for (let word = lowestBit(all); word < words; word += 32) {
+        if (index[LAYOUT.indexNews + word] === 0) continue;
+        let bits = Atomics.exchange(index, LAYOUT.indexNews + word, 0);
+        for (; bits !== 0; bits &= bits - 1) visit(word * 32 + lowestBit(bits));
+      }
     }
   }
 

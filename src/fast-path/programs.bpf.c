@@ -357,8 +357,9 @@ INLINE bool follow(struct __sk_buff *skb, const struct frame *frame, struct entr
 	__u32 *news = index_word(INDEX_NEWS + pair / 32), *has_news = index_word(INDEX_HAS_NEWS);
 
 	if (news && has_news) {
-		__sync_fetch_and_or(news, 1 << pair % 32);
-		__sync_lock_test_and_set(has_news, 1);
+		// Only an atomic operation whose result is used is a memory barrier.
+		asm volatile("" : : "r"(__sync_fetch_and_or(news, 1 << pair % 32)));
+		__sync_fetch_and_or(has_news, 1 << pair / 32 % 32);
 	}
 	return true;
 }

@@ -25,7 +25,7 @@
 // Positions of 32-bit words in the index. The agent places the hash buckets behind the news.
 #define INDEX_BUCKET_MASK 0
 #define INDEX_BUCKETS_AT 1
-#define INDEX_HAS_NEWS 16 // 1 after a change of the news.
+#define INDEX_HAS_NEWS 16 // Bit N stands for the news' words N, N + 32 and so on.
 #define INDEX_NEWS 48     // One bit per pair of entries that has a new note.
 #define LINE_WORDS 16
 

@@ -38,7 +38,7 @@ export class PlainTable extends EntryTable {
     Atomics.add(this.#words, at + LAYOUT.packets / 4, 1);
     Atomics.or(this.#words, at + LAYOUT.state / 4, notes);
     Atomics.or(this.#index, LAYOUT.indexNews + (number >> 6), 1 << (number >> 1));
-    Atomics.store(this.#index, LAYOUT.indexHasNews, 1);
+    Atomics.or(this.#index, LAYOUT.indexHasNews, 1 << (number >> 6));
   }
 }
 
