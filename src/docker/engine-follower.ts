@@ -76,7 +76,7 @@ export class EngineFollower implements EngineListener {
     if (type === 'network') {
       if (!isOurDriver(attributes.type ?? '')) return;
       if (action === 'create') await resolver.settle(id);
-      if (action === 'connect') await this.#connected(id);
+      if (action === 'connect') await this.#connected(id, attributes.container);
       return;
     }
     const isOurs = [...driverState.endpoints.values()].some(({ owner }) => owner?.id === id);
@@ -142,9 +142,12 @@ export class EngineFollower implements EngineListener {
   }
 
   /** Inspects a network after a `connect` event, which does not name the new endpoint. */
-  async #connected(networkId: string): Promise<void> {
-    const network = await this.#deps.client.network(networkId);
-    for (const endpoint of network?.endpoints ?? []) this.#setOwner(endpoint);
+  async #connected(networkId: string, containerId: string | undefined): Promise<void> {
+    const { client, driverState } = this.#deps;
+    for (const one of (await client.network(networkId))?.endpoints ?? []) {
+      const isOwned = driverState.endpoints.get(one.id)?.owner !== undefined;
+      if (one.containerId === containerId || !isOwned) this.#setOwner(one);
+    }
   }
 
   /** Records an endpoint's container, then inspects that for its host name and aliases. */

@@ -43,6 +43,7 @@ class World {
   readonly devices = new Set<string>();
   readonly names: string[] = [];
   readonly requested: string[] = [];
+  readonly inspected: string[] = [];
   /** Settings of the networks that the driver asked the cluster to create. */
   readonly made: unknown[] = [];
   readonly driverState = new DriverState([], []);
@@ -108,7 +109,10 @@ class World {
     const client = {
       networks: async () => [...this.engineNetworks.values()],
       network: async (id: string) => this.engineNetworks.get(id),
-      container: async (id: string) => this.containers.get(id),
+      container: async (id: string) => {
+        this.inspected.push(id);
+        return this.containers.get(id);
+      },
     };
     this.follower = new EngineFollower({ ...parts, ...both, client, driver: this.driver });
     this.#handle = pluginApi({ log: SILENT_LOG, driver: () => this.driver });
@@ -377,6 +381,24 @@ test("the Docker network driver records a container's name and short ID on the c
   await world.follower.event({ type: 'container', action: 'start', id, attributes: {} });
   await setImmediate();
   t.same(world.names, ['10.0.1.2 db'], 'the lease gets the container name');
+});
+
+test('a connect event inspects its own container and unknown ones, not the whole network', async (t) => {
+  const world = new World();
+  world.networks.set('k1', NET);
+  const pool = await world.create('n1', { 'weft.network': 'net' });
+  const endpoints: { id: string; containerId: string; name: string }[] = [];
+  world.engineNetworks.set('n1', engineNetwork('n1', 'net', { endpoints }));
+  for (const container of ['a', 'b', 'c', 'd']) {
+    const id = container.repeat(64);
+    await world.run('n1', pool, id);
+    endpoints.push({ id, containerId: container, name: container });
+    if (container === 'c') continue; // Its event is lost.
+    const attributes = { name: 'net', type: 'weft', container };
+    await world.follower.event({ type: 'network', action: 'connect', id: 'n1', attributes });
+    await setImmediate();
+  }
+  t.same(world.inspected, ['a', 'b', 'c', 'd']);
 });
 
 test('an endpoint has its interface before Join, unless its record cannot be saved', async (t) => {
