@@ -2,6 +2,7 @@
 // negotiates the API version and converts dockerode's errors.
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
+import { inspect } from 'node:util';
 import type Docker from 'dockerode';
 import * as z from 'zod';
 import { abortable } from '../../core/abortable.ts';
@@ -94,7 +95,8 @@ export async function callEngine<Result>(
   const limits = limitSocket(socket, call);
   try {
     const agent = new (process.getBuiltinModule('node:http').Agent)();
-    agent.createConnection = () => socket;
+    // docker-modem formats the agent in full depth for a debug line, even if it prints none.
+    Object.assign(agent, { createConnection: () => socket, [inspect.custom]: () => 'agent' });
     const options = { agent, headers: { host: 'docker', via: `1.1 ${engine.via}` } };
     const docker = await createDocker(engine.socketPath, call.apiVersion, options);
     limits.closed.throwIfAborted();
