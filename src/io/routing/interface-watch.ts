@@ -2,6 +2,8 @@ import { NetlinkSubscription, ROUTE_GROUPS } from './netlink-subscription.ts';
 
 /** Offset of the interface index in an event. `ifinfomsg`, `tcmsg` and `ifaddrmsg` agree on it. */
 const INDEX_OFFSET = 20;
+/** Time for which events gather. A wake-up for each would slow down the setup that causes them. */
+const GATHER_MS = 20;
 
 /**
  * Calls `onChanged` for each event about an interface of this network namespace: its settings, its
@@ -16,6 +18,6 @@ export function watchInterfaces(onChanged: (index: number | undefined) => void):
   const { links, tc, addresses6 } = ROUTE_GROUPS;
   const what = 'subscribe to interface changes';
   const events = new NetlinkSubscription(links | tc | addresses6, { what });
-  events.follow((event) => onChanged(event?.readInt32LE(INDEX_OFFSET)));
+  events.follow((event) => onChanged(event?.readInt32LE(INDEX_OFFSET)), GATHER_MS);
   return () => events.close();
 }

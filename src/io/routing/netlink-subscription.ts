@@ -56,12 +56,13 @@ export class NetlinkSubscription {
     this.#cancelWait = this.#fd < 0 ? undefined : onceReadable(this.#fd, onQueued);
   }
 
-  /** Passes each event to `listener` as it arrives. */
-  follow(listener: EventListener): void {
-    this.wait(() => {
+  /** Passes each event to `listener`, at most `delayMs` after its arrival. */
+  follow(listener: EventListener, delayMs = 0): void {
+    const pass = (): void => {
       this.take(listener);
-      this.follow(listener);
-    });
+      this.follow(listener, delayMs);
+    };
+    this.wait(delayMs === 0 ? pass : () => setTimeout(pass, delayMs).unref());
   }
 
   close(): void {
