@@ -175,9 +175,10 @@ async function wire(programs: Programs, end: Link, tap: Link): Promise<void> {
 async function activate(link: Link, program: TcProgram): Promise<void> {
   await attachFilter(link.index, 'ingress', program);
   if (link.isUp && !hasIpv6(link.name)) return;
-  await silenceLink(link.name);
-  if (link.qdisc !== 'noqueue') await setNoqueue(link.index);
-  await setLink(link.index, { mtuBytes: HOST_MTU_BYTES, isUp: true });
+  // A new veth gets `noqueue` when it comes up.
+  const qdisc = link.kind === 'veth' && link.qdisc === 'noop' ? 'noqueue' : link.qdisc;
+  if (qdisc !== 'noqueue') await setNoqueue(link.index);
+  await silenceLink(link.name, { mtuBytes: HOST_MTU_BYTES, isUp: true });
 }
 
 async function restoreName(link: Link, name: string): Promise<void> {
