@@ -80,10 +80,12 @@ const REFUSAL = FLOW_EVENT_KINDS.indexOf('refused');
 const WOULD_REFUSE = FLOW_EVENT_KINDS.indexOf('would-refuse');
 const END = FLOW_EVENT_KINDS.indexOf('end');
 
-/** Entries of the fast path, which belong to records. Both methods run under the lock. */
+/** Entries of the fast path, which belong to records. The methods run under the lock. */
 export interface RecordEntries {
   /** Adds the packets that a record's entries have forwarded to the record. */
   collect(slot: number): void;
+  /** Does that for all records whose entries have noted a change of state. */
+  collectNoted(): void;
   /** Collects and removes a record's entries. */
   remove(slot: number): void;
 }

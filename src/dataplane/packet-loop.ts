@@ -331,11 +331,11 @@ export class PacketLoop {
       const idleMs = this.#fastPath?.expectsNews === true ? NEWS_MS : IDLE_MS;
       const ready = this.#epoll.wait(this.#lag.isChecking ? 0 : idleMs);
       const nowMs = Date.now();
-      this.#fastPath?.collectNews(nowMs);
       this.#setLag(this.#lag.turn(toTicks(nowMs), ready > 0));
       this.#counters.add(WAKEUPS, 1);
       this.#events += ready;
       for (let index = 0; index < ready; index += 1) this.#serve(this.#epoll.token(index), nowMs);
+      this.#fastPath?.collectNews(nowMs); // No waiting SYN should pay for earlier connections.
       if (nowMs >= this.#nextSweepMs) this.#sweep(nowMs);
     }
     this.#epoll.close();

@@ -808,11 +808,11 @@ INLINE bool ends_at_socket(const struct frame *frame)
 // stable for a flow, because a bypassing packet overtakes the packets in the device's queue.
 INLINE bool may_bypass_device(struct __sk_buff *skb, const struct frame *frame, struct entry *entry)
 {
-	if (frame->match.protocol == IPPROTO_TCP)
-		return frame->tcp_flags & TCP_SYN ? !skb->gso_size : ends_at_socket(frame);
-	if (skb->gso_size)
+	if (skb->gso_size && !frame->action.has_superframes)
 		entry->action.has_superframes = true;
-	return !entry->action.has_superframes;
+	else if (!frame->action.has_superframes)
+		return true;
+	return frame->match.protocol == IPPROTO_TCP && ends_at_socket(frame);
 }
 
 // Runs at the ingress of the underlay interface, and saves the host's IP stack for packets that

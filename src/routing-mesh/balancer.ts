@@ -160,9 +160,11 @@ export class Balancer {
     }
     // The loads say nothing about the backend of a connection that is already open.
     const isNew = !isTcp || opensConnection(tcpFlags);
-    return policy === 'least-connections' && isNew && openFlows !== undefined
-      ? choice.byLoad(hashOf(client), tried, tcpPort, openFlows)
-      : choice.byHash(hashOf(client), tried, tcpPort);
+    if (policy !== 'least-connections' || !isNew || openFlows === undefined) {
+      return choice.byHash(hashOf(client), tried, tcpPort);
+    }
+    this.#log.fastPath?.collectNoted();
+    return choice.byLoad(hashOf(client), tried, tcpPort, openFlows);
   }
 
   /**

@@ -117,6 +117,10 @@ export class FastPathEntries implements RecordEntries {
     if (pair !== NO_PAIR) this.#collect(pair, slot);
   }
 
+  collectNoted(): void {
+    this.#table.takeNews(this.#collectPair);
+  }
+
   remove(slot: number): void {
     this.#remove(this.#pairOf(slot));
     this.#connections.entries.set(slot, ENTRY_PAIR, NO_PAIR);
@@ -179,8 +183,12 @@ export class FastPathEntries implements RecordEntries {
 
   readonly #visit = (pair: number): void => {
     this.#connections.lock();
-    if (this.#table.ownerOf(pair) !== NO_CONNECTION) this.#collect(pair, this.#slotOf(pair));
+    this.#collectPair(pair);
     this.#connections.unlock();
+  };
+
+  readonly #collectPair = (pair: number): void => {
+    if (this.#table.ownerOf(pair) !== NO_CONNECTION) this.#collect(pair, this.#slotOf(pair));
   };
 
   #claim(slot: number): number {

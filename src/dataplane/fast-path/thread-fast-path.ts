@@ -75,7 +75,7 @@ export class ThreadFastPath {
     return this.flows.handshakes !== this.#earlierHandshakes;
   }
 
-  /** Passes the programs' notes on to the connections. Call before a turn's first packet. */
+  /** Passes the programs' notes on to the connections. */
   collectNews(nowMs: number): void {
     this.#entries.collectNews(nowMs);
   }
