@@ -995,18 +995,21 @@ eachFamily(
   },
 );
 
-eachFamily('a full connection table evicts old flows and accepts new ones', (t, { make, service }) => {
-  const node = make([service()]);
-  const picked = new Set<string>();
-  for (let port = 10_000; port < 20_000; port++) picked.add(pickedBy(node.send(syn(port))));
-  t.same([...picked], ['10.0.1.11']);
-  t.ok(node.mesh.tracker.log.evictions > 5000);
-  t.equal(node.mesh.table.mappings(PROTO_TCP), CAPACITY - 1);
-  node.wait(61_000);
-  t.equal(node.mesh.table.mappings(PROTO_TCP), 0);
-  t.equal(node.flows(), '');
-  t.end();
-});
+eachFamily(
+  'a full connection table evicts old flows and accepts new ones',
+  (t, { make, service }) => {
+    const node = make([service()]);
+    const picked = new Set<string>();
+    for (let port = 10_000; port < 20_000; port++) picked.add(pickedBy(node.send(syn(port))));
+    t.same([...picked], ['10.0.1.11']);
+    t.ok(node.mesh.tracker.log.evictions > 5000);
+    t.equal(node.mesh.table.mappings(PROTO_TCP), CAPACITY - 1);
+    node.wait(61_000);
+    t.equal(node.mesh.table.mappings(PROTO_TCP), 0);
+    t.equal(node.flows(), '');
+    t.end();
+  },
+);
 
 eachFamily('frames that are not IP pass', (t, { make, service }) => {
   const node = make([service()]);

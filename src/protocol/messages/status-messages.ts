@@ -78,7 +78,9 @@ const dataPlaneSchema = lazyObject(() => ({
   networks: integer,
   endpoints: integer,
   services: integer,
-  flows: z.record(text, integer).describe('Number of flows with NAT or a return path, by protocol.'),
+  flows: z
+    .record(text, integer)
+    .describe('Number of flows with NAT or a return path, by protocol.'),
   mtuBytes: integer,
   aead: text.describe('Implementation that encrypts the datagrams of encrypted networks.'),
   offloads: z.array(offloadSchema),
