@@ -84,6 +84,9 @@ const CHANGES = {
   'local backend': ALL_VIPS.flatMap((vip) => setService(vip, ['bob'])),
   'remote backend': ALL_VIPS.flatMap((vip) => setService(vip, ['remote'])),
   draining: ALL_VIPS.flatMap((vip) => setService(vip, ['bob', 'remote'], 'draining')),
+  'least connections': ALL_VIPS.flatMap((vip) =>
+    setService(vip, ['bob', 'remote'], 'active', 'least-connections'),
+  ),
   'no backend': ALL_VIPS.flatMap((vip) => setService(vip, [])),
   'smaller MTU': FAMILIES.map((family) => ({
     kind: 'setPathMtu',
@@ -93,7 +96,7 @@ const CHANGES = {
 } satisfies Record<string, TableCommand[]>;
 
 type Step =
-  /** Segments of the first or the second flow. `isLate` makes an earlier backend send the replies. */
+  /** Segments of one flow. `isLate` makes an earlier backend send the replies. */
   | { segments: readonly Segment[]; flow: number; isLate?: boolean }
   | { change: keyof typeof CHANGES }
   | { forbids: boolean }
@@ -146,13 +149,14 @@ class Run {
   readonly states: unknown[] = [];
   readonly #flows: readonly Direction[];
   /** Directions of each flow's replies, by the latest receivers of its segments. */
-  readonly #replies: Direction[][] = [[], []];
+  readonly #replies: Direction[][];
 
   constructor(wiring: Wiring, kinds: readonly FlowKind[], hasFastPath: boolean) {
     const thread = new TestThread(wiring.table, { hasFastPath, isComplete: true });
     thread.apply(cluster(kinds[0]?.underlay ?? 4));
     this.node = new NodeUnderTest(thread, hasFastPath ? wiring : undefined);
     this.#flows = kinds.map((kind) => request(kind));
+    this.#replies = kinds.map(() => []);
   }
 
   take(steps: readonly Step[]): this {
@@ -273,6 +277,23 @@ test('both paths', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, as
       t.doesNotThrow(() => {
         for (const kind of kinds) compare(wiring, [kind], [{ segments: one, flow: 0 }]);
       }, one.join(', '));
+    }
+  });
+
+  await t.test('agree on the least connections before the news are collected', async (t) => {
+    const [first, ...others] = KINDS.filter(
+      ({ route, family, underlay }) => route.includes('VIP of') && family === 4 && underlay === 4,
+    );
+    if (first === undefined) throw new Error('Expected flows to VIPs');
+    for (const closed of [0, 1]) {
+      const steps: Step[] = [
+        { change: 'least connections' },
+        { segments: HANDSHAKE, flow: 0 },
+        { segments: HANDSHAKE, flow: 1 },
+        { segments: ['server fin', 'client fin'], flow: closed },
+        { segments: HANDSHAKE, flow: 2 },
+      ];
+      t.doesNotThrow(() => compare(wiring, [first, ...others], steps), `flow ${closed} closes`);
     }
   });
 

@@ -267,6 +267,7 @@ export function setService(
   vip: string,
   tasks: readonly ('alice' | 'bob' | 'remote')[],
   state: MeshBackend['state'] = 'active',
+  policy?: 'least-connections',
 ): TableCommand[] {
   return [(address: Ip): Ip => address, toIpv6].map((convert) => ({
     kind: 'setService',
@@ -274,6 +275,7 @@ export function setService(
       scope: scopeOfVip(vip),
       vip: convert(parseIpv4(vip)),
       gateway: convert(parseIpv4(GATEWAY)),
+      ...(policy && { balancing: { policy } }),
       backends: tasks.map((id) => {
         return { id, address: convert(namesOf(id).address), scope: BLUE, weight: 1, state };
       }),
