@@ -120,7 +120,7 @@ function checkEntry(number: number, thread: TestThread, oracle: TestThread): voi
     equal(flowText(oracle), before, 'the packet changes no flow');
   for (const { key, ifindex } of [from, to]) {
     const scope = scopeOf(key.owner);
-    ok(!oracle.hooks.covers(scope), 'no capture runs');
+    ok(!oracle.hooks.covers(scope, key.ports >>> 16), 'no capture runs');
     ok(
       scope === HOST_SCOPE || oracle.decide.networks.get(scope)?.hasFastPath,
       'the network allows',

@@ -40,7 +40,7 @@ export interface CaptureFilter {
   readonly peer?: number;
   /**
    * Port or echo identifier of the only flow to capture, together with ICMP errors about that flow.
-   * Such a capture leaves the fast path alone, and omits coalesced frames.
+   * Such a capture leaves other flows on the fast path, and omits coalesced frames.
    */
   readonly clientPort?: number;
   /** Maximum number of bytes to keep of each frame. */
@@ -131,11 +131,12 @@ export class CaptureHooks {
     this.active = this.#hooks.length > 0;
   }
 
-  /** Checks whether a capture may want frames of a VNI or of HOST_SCOPE. */
-  covers(scope: number): boolean {
+  /** Checks whether a capture may want frames from a port, in a VNI or in HOST_SCOPE. */
+  covers(scope: number, sourcePort: number): boolean {
     for (let index = 0; index < this.#hooks.length; index++) {
       const tap = this.#hooks[index];
-      if (tap?.clientPort === ANY && tap.scopes.includes(scope)) return true;
+      if (tap === undefined || !tap.scopes.includes(scope)) continue;
+      if (tap.clientPort === ANY || tap.clientPort === sourcePort) return true;
     }
     return false;
   }

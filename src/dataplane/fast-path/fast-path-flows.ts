@@ -166,7 +166,7 @@ export class FastPathFlows {
   /** Checks whether the flows of a VNI or of HOST_SCOPE may leave the userspace path. */
   #allows(scope: number): boolean {
     const { decide, hooks } = this.#deps;
-    if (hooks.covers(scope)) return false;
+    if (hooks.covers(scope, decide.packet.sourcePort)) return false;
     return scope === HOST_SCOPE || decide.networks.get(scope)?.hasFastPath === true;
   }
 }
