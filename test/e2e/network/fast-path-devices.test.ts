@@ -150,7 +150,7 @@ async function checkStart(t: Test, scene: Scene): Promise<void> {
   t.match(await two.hasPort(4790), { isActive: true });
   t.equal(await two.parts(), COMPLETE);
   t.match(await two.sh('ip -d link show weft-vxlan'), /NOARP.*external.*dstport 4790/s);
-  t.match(await two.sh('ip -d link show weft-miss'), /NOARP.*noqueue.*qlen 4096.*persist off/s);
+  t.match(await two.sh('ip -d link show weft-miss'), /NOARP.*noqueue.*qlen 16384.*persist off/s);
   t.equal(
     await two.sh('ip -o addr show dev weft-vxlan; ip -o addr show dev weft-miss'),
     '',
