@@ -4,7 +4,8 @@
 import { isIPv6 } from 'node:net';
 import { release } from 'node:os';
 import { type Test, test } from 'tap';
-import { type Cluster, eventually, startPacketCluster } from '../../support/lab/cluster.ts';
+import { LATEST_RELEASE, releaseProgram } from '../../releases/release.ts';
+import { type Cluster, eventually, startPacketCluster, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import {
   dropsOf,
@@ -132,14 +133,12 @@ async function exchangeWhole(
   t.same(more, [], 'no agent dropped a packet');
 }
 
-test(`packets pass between two agents on Linux ${release()}`, {
-  skip: !canMakeLab() && 'needs root',
-  timeout: 4 * STEP_MS,
-}, async (t) => {
+/** @param peer - Program of the second agent. */
+async function checkPacketPath(t: Test, peer: string): Promise<void> {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const outside = lab.addHost('client');
-  const cluster = await startPacketCluster(lab);
+  const cluster = await startPacketCluster(lab, {}, peer);
 
   const plain = await serviceOn(cluster, 'plain', []);
   await fastPathIsOpen(cluster, STEP_MS);
@@ -176,4 +175,14 @@ test(`packets pass between two agents on Linux ${release()}`, {
       datagrams: 10_000,
     });
   });
-});
+}
+
+const options = { skip: !canMakeLab() && 'needs root', timeout: 4 * STEP_MS };
+test(`packets pass between two agents on Linux ${release()}`, options, (t) =>
+  checkPacketPath(t, WEFT),
+);
+if (process.env.IS_EMULATED === undefined) {
+  test(`packets pass to and from an agent of ${LATEST_RELEASE}`, options, (t) =>
+    checkPacketPath(t, releaseProgram(LATEST_RELEASE)),
+  );
+}

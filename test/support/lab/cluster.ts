@@ -190,6 +190,7 @@ export interface Cluster {
  * @param init - Additional arguments for `weft init`.
  * @param program - Path of the `weft.mjs` to run.
  * @param flags - Additional agent flags, without leading dashes.
+ * @param workerProgram - Path of the `weft.mjs` of all hosts but the first.
  */
 export async function startCluster(
   lab: Lab,
@@ -197,9 +198,12 @@ export async function startCluster(
   init: readonly string[] = [],
   program: string = WEFT,
   flags: Readonly<Record<string, string>> = {},
+  workerProgram: string = program,
 ): Promise<Cluster> {
   const hosts = Array.from({ length: count }, (_, index) => lab.addHost(`host${index + 1}`));
-  const agents = hosts.map((host) => new LabAgent(lab, host, program));
+  const agents = hosts.map(
+    (host, index) => new LabAgent(lab, host, index === 0 ? program : workerProgram),
+  );
   await Promise.all(agents.map((agent) => agent.start(flags)));
   const [manager, ...workers] = agents;
   if (manager === undefined) throw new RangeError('Cannot start a cluster of no hosts');
@@ -250,9 +254,12 @@ export async function allowLongRestarts({ api }: LabAgent): Promise<void> {
 export async function startPacketCluster(
   lab: Lab,
   flags: Readonly<Record<string, string>> = {},
+  peer: string = WEFT,
 ): Promise<Cluster> {
-  if (process.env.IS_EMULATED === undefined) return await startCluster(lab, 2, [], WEFT, flags);
-  const cluster = await startCluster(lab, 2, ['--gossip-profile', 'wan'], WEFT, flags);
+  if (process.env.IS_EMULATED === undefined) {
+    return await startCluster(lab, 2, [], WEFT, flags, peer);
+  }
+  const cluster = await startCluster(lab, 2, ['--gossip-profile', 'wan'], WEFT, flags, peer);
   await allowLongRestarts(cluster.manager);
   return cluster;
 }
