@@ -8,7 +8,6 @@ import { Serial } from '../core/serial.ts';
 import type { EntryTable } from '../fast-path/entry-table.ts';
 import type { SpareStore } from '../io/linux/fd-store.ts';
 import { close } from '../io/linux/ffi.ts';
-import type { TableFile } from '../io/linux/table-file.ts';
 import type { MembershipEvent } from '../multicast/multicast-commands.ts';
 import { FRAGMENT_TABLE_BYTES } from '../routing-mesh/fragment-table.ts';
 import { OPEN_FLOWS_BYTES } from '../routing-mesh/open-flows.ts';
@@ -30,7 +29,7 @@ import { reportOffloads } from './offload-report.ts';
 import { PacketThread } from './packet-thread.ts';
 import { makePeerCounterMemory, PeerCounters } from './peer-counters.ts';
 import { SynHolder } from './syn-holder.ts';
-import { openTableFiles, type TableName } from './table-files.ts';
+import { openTableFiles, type TableFiles } from './table-files.ts';
 
 export interface DataPlaneOptions {
   /** This node's underlay address: the source and destination of its VXLAN traffic. */
@@ -91,7 +90,7 @@ export class DataPlane {
   readonly waiting: SynHolder = new SynHolder((commands) => {
     void this.#updates.run(() => this.#threads[0]?.notify({ kind: 'notice', commands }));
   });
-  readonly #files: Readonly<Record<TableName, TableFile>>;
+  readonly #files: TableFiles;
   readonly #options: DataPlaneOptions;
   readonly #threads: readonly PacketThread[];
   #nextCapture = 1;
@@ -108,7 +107,7 @@ export class DataPlane {
     options: DataPlaneOptions,
     shared: SharedData,
     threads: readonly PacketThread[],
-    files: Readonly<Record<TableName, TableFile>>,
+    files: TableFiles,
   ) {
     invariant(threads.length === options.sockets.length, 'each packet thread has a socket');
     this.#options = options;
@@ -250,7 +249,7 @@ export class DataPlane {
     await this.#updates.idle;
     await Promise.all(this.#threads.map((thread) => thread.stop()));
     this.#closeSockets();
-    for (const file of Object.values(this.#files)) file.close();
+    this.#files.close();
   }
 
   /** Starts the first thread, which initializes the shared tables, and then the others. */

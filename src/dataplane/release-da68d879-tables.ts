@@ -1,5 +1,5 @@
-// Reads the flow table of the releases f6d55af and da68d879, and the connection table that da68d879
-// kept beside it. Offsets count bytes.
+// Reads and writes the flow table of the releases f6d55af and da68d879, and reads the connection
+// table that da68d879 kept beside it. Offsets count bytes.
 
 import {
   CLOSED_AT,
@@ -39,9 +39,11 @@ import {
   withState,
 } from '../connections/connection-status.ts';
 import {
+  BEFORE_NAT,
   CLIENT_SIDE,
   type ConnectionTable,
   NO_CONNECTION,
+  SERVER_SIDE,
 } from '../connections/connection-table.ts';
 import {
   FlowKey,
@@ -51,6 +53,7 @@ import {
   protocolOf,
   scopeOf,
 } from '../connections/flow-key.ts';
+import { keyedTupleHash } from '../connections/keyed-hash.ts';
 import { ticksBetween } from '../connections/ticks.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
 import { PROTO_TCP, TCP_ACK } from '../core/net/packet.ts';
@@ -58,9 +61,15 @@ import type { FdStore } from '../io/linux/fd-store.ts';
 import { close } from '../io/linux/ffi.ts';
 import { mapDescriptor, releaseMapping } from '../io/linux/mapped-file.ts';
 import { withNat } from '../routing-mesh/balancer.ts';
-import { ACTION_FORWARD, ACTION_RETURN } from '../routing-mesh/flow.ts';
+import { ACTION_FORWARD, ACTION_RETURN, Flow } from '../routing-mesh/flow.ts';
+import { type FlowStateName, stateNameOf } from '../routing-mesh/flow-listing.ts';
 
 const ENTRY_BYTES = 128;
+const FLOWS_MAGIC = 0x77_65_66_74;
+/** Top byte of a count, which {@link exportFlows} sets. The releases count anew at their start. */
+const IS_EXPORTED = 131;
+/** States of the flows that a rollback keeps. */
+const EXPORTED_STATES: Partial<Record<FlowStateName, number>> = { established: 2, datagram: 4 };
 /** Size of the map of the fast path's entries. */
 const ENTRY_MAP_BYTES = 4_096 * 1_600;
 
@@ -88,19 +97,72 @@ export function importConnections(file: DataView, table: ConnectionTable): void 
   }
 }
 
+/** Returns the number of slots of a version 2 flow table that a release has used last, or 0. */
+export function usedFlowCapacity(file: DataView): number {
+  const capacity = capacityOf(file, FLOWS_MAGIC, 2);
+  const isWhole = file.byteLength >= flowAt(capacity, capacity);
+  return isWhole && file.getUint8(IS_EXPORTED) === 0 ? capacity : 0;
+}
+
 /** Adds the NAT and return flows of a version 2 flow table to their connections. */
 export function importFlows(file: DataView, table: ConnectionTable): void {
-  const capacity = capacityOf(file, 0x77_65_66_74, 2);
-  const start = 2_048 + capacity * 2;
-  if (file.byteLength < start + capacity * ENTRY_BYTES) return;
+  const capacity = usedFlowCapacity(file);
   for (let slot = 0; slot < capacity; slot++) {
-    const at = start + slot * ENTRY_BYTES;
-    const isUsed = file.getUint8(2_048 + (slot >> 3) * 16 + 8 + (slot & 7)) !== 0;
+    const at = flowAt(capacity, slot);
+    const isUsed = file.getUint8(tagAt(slot)) !== 0;
     const action = file.getUint8(at + 18);
     if (!isUsed || (action !== ACTION_FORWARD && action !== ACTION_RETURN)) continue;
     const pair = file.getUint32(at + 44, true);
-    importFlow(file, at, pair < capacity ? start + pair * ENTRY_BYTES : at, table);
+    importFlow(file, at, pair < capacity ? flowAt(capacity, pair) : at, table);
   }
+}
+
+/** Returns a version 2 flow table with the open connections that fit into `capacity` slots. */
+export function exportFlows(table: ConnectionTable, capacity: number, key: Uint8Array): Buffer {
+  const file = Buffer.alloc(flowAt(capacity, capacity));
+  file.set(new Uint8Array(Uint32Array.of(FLOWS_MAGIC, 2, capacity).buffer));
+  file.set(key, 12);
+  file[IS_EXPORTED] = 1;
+  const hashKey = { low: file.readInt32LE(12), high: file.readInt32LE(16) };
+  const { entries } = table;
+  const [original, reply, flow] = [new FlowKey(), new FlowKey(), new Flow()];
+
+  /** Writes `flow` for the packets with a key. Returns its slot, or -1 if its set is full. */
+  const write = ({ owner, source, destination, ports }: FlowKey, state: number): number => {
+    const hash = keyedTupleHash(hashKey, owner, source, destination, ports);
+    let slot = (hash & (capacity / 8 - 1)) * 8;
+    while (file[tagAt(slot)] !== 0) if (++slot % 8 === 0) return -1;
+    file[tagAt(slot)] = hash >>> 24 || 1;
+    const words = new Int32Array(file.buffer, flowAt(capacity, slot), ENTRY_BYTES / 4);
+    const { rewrite, vtep } = flow;
+    const addresses = [source, destination, rewrite.source, rewrite.destination, vtep];
+    words.set([
+      ...[owner, source.w3, destination.w3, ports, state | (flow.action << 16), flow.outScope],
+      ...[rewrite.source.w3, rewrite.destination.w3],
+      packPorts(rewrite.destinationPort, rewrite.sourcePort),
+      ...[vtep.w3, packPorts(source.isIpv4 ? 4 : 6, flow.vtepPort), -1],
+      ...[table.nowTicks, entries.get(flow.slot, MADE), 0, 0],
+      ...addresses.flatMap(({ w0, w1, w2 }) => [w0, w1, w2]),
+    ]);
+    return slot;
+  };
+
+  for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
+    flow.read(entries, slot, SERVER_SIDE);
+    const state = EXPORTED_STATES[stateNameOf(flow.status)];
+    if (state === undefined || !isMapped(flow.status) || (flow.status & IS_GONE) !== 0) continue;
+    entries.readKey(slot, original);
+    reply.setReplyTo(original);
+    const reverse = write(reply, state);
+    if (flow.action === ACTION_RETURN || reverse < 0) continue;
+    flow.read(entries, slot, BEFORE_NAT);
+    entries.readOriginal(slot, original);
+    const forward = write(original, state);
+    if (forward < 0) continue; // The releases drop an entry without a pair.
+    file.writeInt32LE(reverse, flowAt(capacity, forward) + 44);
+    file.writeInt32LE(forward, flowAt(capacity, reverse) + 44);
+  }
+  return file;
 }
 
 /** Empties the entries that the programs of da68d879 use, if this agent cannot replace those. */
@@ -109,6 +171,14 @@ export function clearOldEntries(store: Pick<FdStore, 'take'> | undefined): void 
   if (fd === undefined) return;
   releaseMapping(mapDescriptor(fd, ENTRY_MAP_BYTES).fill(0));
   close(fd);
+}
+
+function tagAt(slot: number): number {
+  return 2_048 + (slot >> 3) * 16 + 8 + (slot & 7);
+}
+
+function flowAt(capacity: number, slot: number): number {
+  return 2_048 + capacity * 2 + slot * ENTRY_BYTES;
 }
 
 /** Returns a table's number of slots, or 0 for another format. */

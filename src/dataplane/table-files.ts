@@ -1,4 +1,11 @@
-import { existsSync, ftruncateSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import {
+  existsSync,
+  ftruncateSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { STATUS } from '../connections/connection-entries.ts';
 import { isExpendable } from '../connections/connection-status.ts';
@@ -11,10 +18,23 @@ import {
 import { openSpare, type SpareStore } from '../io/linux/fd-store.ts';
 import { TableFile } from '../io/linux/table-file.ts';
 import { CLIENT_TABLE_BYTES, clientTableBytes } from '../routing-mesh/client-table.ts';
-import { importConnections, importFlows } from './release-da68d879-tables.ts';
+import {
+  exportFlows,
+  importConnections,
+  importFlows,
+  usedFlowCapacity,
+} from './release-da68d879-tables.ts';
 
 /** Tables that the packet threads share, and that outlive the agent. */
 export type TableName = 'connections' | 'clients';
+
+export interface TableFiles extends Readonly<Record<TableName, TableFile>> {
+  /**
+   * Closes the files, after all threads have stopped. An agent that took over from an earlier
+   * release leaves a table in that release's format, for a rollback.
+   */
+  close(): void;
+}
 
 export interface TableFileOptions {
   /** Start of the files' paths. Use a tmpfs, so that they survive a restart but not a reboot. */
@@ -53,29 +73,50 @@ export function listTableFiles(flowFile: string): ListedFile[] {
  *
  * @throws {Error} if a file cannot be opened or mapped
  */
-export function openTableFiles(options: TableFileOptions): Record<TableName, TableFile> {
-  const { flowFile, capacity } = options;
+export function openTableFiles(options: TableFileOptions): TableFiles {
+  const { flowFile, capacity, hashKey } = options;
+  const flows = viewOf(flowFile);
+  const flowCapacity = usedFlowCapacity(flows);
   // An earlier release ran last, so any table of this one predates a rollback.
-  if (existsSync(flowFile)) {
+  if (flowCapacity > 0) {
     for (const file of listTableFiles(flowFile)) if (file.capacity > 0) rmSync(file.path);
   }
   const clients = open(options, 'clients', CLIENT_TABLE_BYTES, clientTableBytes(0));
   const connections = openConnections(options);
-  // `flows` comes last, because it completes the records of `flows.connections`.
-  const earlier = listTableFiles(flowFile)
-    .filter((file) => !file.path.endsWith('.clients') && file.capacity !== capacity)
-    .sort((a, b) => b.path.length - a.path.length);
-  if (earlier.length > 0) {
+  const attach = (): ConnectionTable => {
     const table = new ConnectionTable({ ...options, ...connections });
     table.setTime(Date.now());
-    for (const { path, capacity } of earlier) {
-      const read = path.endsWith('.connections') ? importConnections : importFlows;
+    return table;
+  };
+  const earlier = listTableFiles(flowFile).filter(
+    (file) => !file.path.endsWith('.clients') && file.capacity !== capacity,
+  );
+  if (earlier.length > 0) {
+    const table = attach();
+    for (const { capacity } of earlier)
       if (capacity > 0) importTable({ ...options, capacity }, table);
-      else read(new DataView(new Uint8Array(readFileSync(path)).buffer), table);
-    }
-    for (const { path } of earlier.toReversed()) rmSync(path, { force: true });
+    importConnections(viewOf(`${flowFile}.connections`), table);
+    importFlows(flows, table);
+    // `flows` goes first: while it exists, the next agent starts the conversion anew.
+    for (const path of [flowFile, ...earlier.map(({ path }) => path)])
+      rmSync(path, { force: true });
   }
-  return { connections, clients };
+  const close = (): void => {
+    try {
+      if (flowCapacity > 0) writeFileSync(flowFile, exportFlows(attach(), flowCapacity, hashKey));
+    } catch {
+      rmSync(flowFile, { force: true }); // The file system is full, which must not fail the stop.
+    }
+    connections.close();
+    clients.close();
+  };
+  return { connections, clients, close };
+}
+
+/** Reads a file. One that does not exist is empty. */
+function viewOf(path: string): DataView {
+  const bytes = existsSync(path) ? readFileSync(path) : new Uint8Array();
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 }
 
 function open(at: TableFileOptions, suffix: string, bytes: number, fixedBytes: number): TableFile {

@@ -89,7 +89,7 @@ function recordOf(table: ConnectionTable, slot: number): FlowRecord {
   };
 }
 
-function stateNameOf(status: number): FlowStateName {
+export function stateNameOf(status: number): FlowStateName {
   if ((status & IS_TCP) === 0) return isPing(status) ? 'icmp' : 'datagram';
   if (isClosing(status)) return 'closing';
   return isHalfOpen(status) || (status & IS_SEARCHING) !== 0 ? 'syn-sent' : 'established';

@@ -11,7 +11,11 @@ import {
 } from '../../src/connections/connection-table.ts';
 import { formatIp, isIpv6 } from '../../src/core/net/ip.ts';
 import { PROTO_TCP } from '../../src/core/net/packet.ts';
-import { importConnections, importFlows } from '../../src/dataplane/release-da68d879-tables.ts';
+import {
+  exportFlows,
+  importConnections,
+  importFlows,
+} from '../../src/dataplane/release-da68d879-tables.ts';
 import { openTableFiles } from '../../src/dataplane/table-files.ts';
 import { type FlowRecord, readFlow } from '../../src/routing-mesh/flow-listing.ts';
 import { makeTable, sweepTable, usedSlots } from '../connections/records.ts';
@@ -62,11 +66,12 @@ function upgrade(t: Test, files: Files, prepare?: (tracking: TestTracking) => vo
   const world = new World();
   prepareWorld(world);
   for (const slot of usedSlots(source)) world.mesh.table.import(source.entries, slot);
-  for (const file of Object.values(opened)) file.close();
+  const left = readdirSync(directory).sort();
+  opened.close();
   const tracking = new TestTracking(world);
   prepare?.(tracking);
   tracking.thread.serve(NOW_MS);
-  return { world, tracking, left: readdirSync(directory).sort() };
+  return { world, tracking, left, directory };
 }
 
 function describe(flow: FlowRecord): string {
@@ -189,8 +194,51 @@ for (const release of ['f6d55af', 'da68d87']) {
   test(`a table from before a rollback to ${release} is discarded`, async (t) => {
     const memory = new Uint8Array(connectionTableBytes(CAPACITY));
     convert(files, makeTable(CAPACITY, { memory }));
-    const { world } = upgrade(t, { 'flows.4096': memory, flows: new Uint8Array(0) });
+    const { world } = upgrade(t, { 'flows.4096': memory, flows: files.flows!.slice().fill(0, 12) });
     t.same(usedSlots(world.mesh.table), []);
+  });
+
+  test(`the first stop after an upgrade from ${release} leaves a table for a rollback`, async (t) => {
+    const filesIn = (directory: string): Files =>
+      Object.fromEntries(
+        readdirSync(directory).map((name) => [name, readFileSync(`${directory}/${name}`)]),
+      );
+    const stopped = filesIn(upgrade(t, files).directory);
+
+    const restarted = upgrade(t, stopped);
+    t.same(decide(restarted.world), decisions, 'a restart keeps all connections');
+    t.same(Object.keys(filesIn(restarted.directory)), ['flows.4096', 'flows.clients']);
+
+    // The bytes of each open flow, without its marks, its place and its times.
+    const entriesOf = (flows: Uint8Array): string[] => {
+      const file = Buffer.from(flows);
+      const capacity = file.readUInt32LE(8);
+      const slots = Array.from({ length: capacity }, (_, slot) => slot);
+      const entry = (slot: number) => file.subarray(2_048 + capacity * 2 + slot * 128);
+      const used = slots.filter((slot) => file[2_056 + (slot >> 3) * 16 + (slot & 7)] !== 0);
+      return used.flatMap((slot) => {
+        const one = entry(slot);
+        const isReturn = one[18] === 3;
+        const forward = one[18] === 2 ? entry(one.readInt32LE(44)) : one;
+        if (forward[16] !== 2 && forward[16] !== 4) return [];
+        const isIpv6 = one[42] === 6;
+        const ranges = [
+          [0, 16],
+          [18, 19],
+          isReturn ? [36, 43] : [20, 36],
+          ...(isIpv6 ? [isReturn ? [64, 88] : [64, 112]] : []),
+          ...(isReturn ? [[112, 124]] : []),
+        ];
+        return [slot >> 3, ...ranges.map(([from, to]) => one.toString('hex', from, to))].join();
+      });
+    };
+    const own = entriesOf(files.flows!).sort();
+    t.ok(own.length > 30);
+    const table = makeTable(CAPACITY);
+    convert(files, table);
+    const capacity = Buffer.from(files.flows!).readUInt32LE(8);
+    const exported = exportFlows(table, capacity, files.flows!.subarray(12, 20));
+    t.same(entriesOf(exported).sort(), own, 'the entries are those of the release, in their sets');
   });
 
   test(`a cut or foreign file of ${release} is deleted, and the other one is used`, async (t) => {

@@ -51,7 +51,7 @@ function startAgent(
 ) {
   const common = { hashKey: new Uint8Array(8), capacity };
   const files = openTableFiles({ ...common, flowFile: `${directory}/flows`, fdStore });
-  t.teardown(() => Object.values(files).map((file) => file.close()));
+  t.teardown(() => files.close());
   const own = new TableFile(files.connections.place);
   const table = new ConnectionTable({ ...common, ...own, sharing: 'first' });
   const reader = new ConnectionTable({ ...common, ...files.connections, sharing: 'further' });
