@@ -11,7 +11,7 @@ export const ADDRESSES: Feature<NodeAddresses> = {
         peers,
         queries,
         known,
-        flowTable: dataPlane.flows.records,
+        connectionTable: dataPlane.flows.records,
         apply: (commands) => dataPlane.apply(commands),
         forwarded: () => publishedPorts.floating,
       },

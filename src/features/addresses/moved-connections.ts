@@ -55,7 +55,7 @@ export interface MovedConnectionsDeps {
   readonly queries: Pick<NodeQueries, 'serve' | 'json'>;
   readonly known: Pick<AssignmentCache, 'current'>;
   readonly view: Pick<EndpointIndex, 'ofService'>;
-  readonly flowTable: FlowReader;
+  readonly connectionTable: FlowReader;
   readonly holds: (address: string) => boolean;
   readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
 }
@@ -220,10 +220,10 @@ export class MovedConnections {
   }
 
   async *#flows(isWanted: (flow: Flow) => boolean): AsyncGenerator<FlowRecord> {
-    const { flowTable, scope } = this.#deps;
-    for (let first = 0; first < flowTable.capacity; first += SLOTS_PER_TURN) {
+    const { connectionTable, scope } = this.#deps;
+    for (let first = 0; first < connectionTable.capacity; first += SLOTS_PER_TURN) {
       await endOfTurn();
-      yield* flowTable.select(first, first + SLOTS_PER_TURN, scope.clock.epochMs(), isWanted);
+      yield* connectionTable.select(first, first + SLOTS_PER_TURN, scope.clock.epochMs(), isWanted);
     }
   }
 }

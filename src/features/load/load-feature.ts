@@ -14,7 +14,7 @@ export const LOAD: Feature<Node> = {
       known,
       waiting: dataPlane.waiting,
       results: node.features.use(OUTLIERS),
-      flowTable: () => dataPlane.flows.records,
+      connectionTable: () => dataPlane.flows.records,
       send: (report) => session.reportLoad(report),
     });
     return { api: node, defined: () => reporter.assignmentsChanged() };

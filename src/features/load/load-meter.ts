@@ -12,7 +12,7 @@ const SLOTS_PER_TURN = 32_768;
 export interface LoadMeterDeps {
   readonly view: Pick<EndpointIndex, 'ofService'>;
   readonly known: Pick<AssignmentCache, 'network'>;
-  readonly flowTable: () => Pick<FlowReader, 'capacity' | 'addUsage'>;
+  readonly connectionTable: () => Pick<FlowReader, 'capacity' | 'addUsage'>;
 }
 
 /**
@@ -20,7 +20,7 @@ export interface LoadMeterDeps {
  * epoch milliseconds that ends now. Reads the connection table, so the packet threads count nothing.
  */
 export async function measureLoad(
-  { view, known, flowTable }: LoadMeterDeps,
+  { view, known, connectionTable }: LoadMeterDeps,
   serviceIds: readonly string[],
   period: { readonly endMs: number; readonly lengthMs: number },
 ): Promise<ReadonlyMap<string, ReadonlyMap<string, BackendUsage>>> {
@@ -41,7 +41,7 @@ export async function measureLoad(
     }
   }
   if (byVni.size === 0) return services;
-  const table = flowTable();
+  const table = connectionTable();
   const periodTicks = Math.max(1, toTicks(period.lengthMs));
   for (let first = 0; first < table.capacity; first += SLOTS_PER_TURN) {
     table.addUsage(first, first + SLOTS_PER_TURN, period.endMs, {

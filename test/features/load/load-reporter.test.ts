@@ -79,7 +79,7 @@ async function reports(
       service: () => service,
       network: () => ({ vni: VNI }),
     },
-    flowTable: () => tableOf(flows),
+    connectionTable: () => tableOf(flows),
     waiting: {
       counts: () => new Map(),
       watch: (listener: typeof onWaiting) => {
