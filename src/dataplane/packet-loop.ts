@@ -79,8 +79,8 @@ const BURST_BYTES_MAX = 256 * 1024;
 
 /** Monotonic clock and wall clock of a packet thread. */
 const CLOCK: Clock = { nowMs: () => performance.now(), epochMs: () => Date.now() };
-/** Time on CLOCK_MONOTONIC at which `performance.now` began. */
-const TIME_ORIGIN_MS = monotonicMs() - performance.now();
+/** Time on CLOCK_MONOTONIC at which `performance.now` began. Its first use is slow, so it comes first. */
+const TIME_ORIGIN_MS = -performance.now() + monotonicMs();
 
 const TOKEN_WAKE_UP = 0;
 const TOKEN_UNDERLAY = 1;
