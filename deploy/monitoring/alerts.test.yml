@@ -461,6 +461,18 @@ tests:
           - {labels: '{alertname="WeftFlowTableFull", job="weft", instance="b"}', value: 1}
           - {labels: '{alertname="WeftFastPathFull", job="weft", instance="b"}', value: 1}
 
+  - name: a table that open connections fill is one alert
+    interval: 1m
+    input_series:
+      - *up
+      - *leader
+      - {series: 'weft_drops_total{job="weft", instance="b", reason="table-full"}', values: 0+6000x60}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="WeftFlowTableFull", job="weft", instance="b", reason="table-full"}', value: 1}
+
   - name: a failed resolver is one alert, and some failed queries are none
     interval: 1m
     input_series:

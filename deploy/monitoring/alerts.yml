@@ -196,7 +196,7 @@ groups:
       - alert: WeftPacketDrops
         expr: |
           sum by (cluster, job, reason) (
-            rate(weft_drops_total{reason!~"multicast|(arp|nd)-unknown|unsupported-.*|no-(route|backend|flow|members)|backend-gone|stale-syn|overflow-.*"}[5m])
+            rate(weft_drops_total{reason!~"multicast|(arp|nd)-unknown|unsupported-.*|no-(route|backend|flow|members)|backend-gone|stale-syn|table-full|overflow-.*"}[5m])
           ) > 1
         for: 15m
         labels: {severity: warning}
@@ -227,11 +227,13 @@ groups:
           runbook: See the reason with "weft flows --refused". Change the rule or the client.
 
       - alert: WeftFlowTableFull
-        expr: rate(weft_flow_evictions_total[5m]) > 1
+        expr: >-
+          rate(weft_flow_evictions_total[5m]) > 1
+          or ignoring (reason) rate(weft_drops_total{reason="table-full"}[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The connection table at {{ $labels.instance }} is full, and evicts flows.
+          summary: The connection table at {{ $labels.instance }} is full, and evicts or refuses flows.
           runbook: Find the source with "weft flows". Raise max-connections, or spread clients over more nodes.
 
       - alert: WeftFastPathFull
