@@ -262,14 +262,15 @@ export class ConnectionTable implements Moment {
     return slot;
   }
 
-  /** Copies a record of another table, unless this one is full or has the key. Call while alone. */
-  import(source: ConnectionEntries, from: number): void {
+  /** Copies a record of another table, unless this one has the key. False if full. Call while alone. */
+  import(source: ConnectionEntries, from: number): boolean {
     const slot = this.#used.firstFree();
-    if (slot === NO_CONNECTION) return;
+    if (slot === NO_CONNECTION) return false;
     this.#freePages.prepare(slot);
     source.copyTo(from, this.entries, slot, CONNECTION_BYTES / 4);
     this.entries.set(slot, ENTRY_PAIR, 0);
     if (this.#index(slot)) this.#used.add(slot);
+    return true;
   }
 
   remove(slot: number): void {

@@ -6,7 +6,6 @@ import { invariant } from '../core/invariant.ts';
 import type { Ip } from '../core/net/ip.ts';
 import { Serial } from '../core/serial.ts';
 import type { EntryTable } from '../fast-path/entry-table.ts';
-import type { SpareStore } from '../io/linux/fd-store.ts';
 import { close } from '../io/linux/ffi.ts';
 import type { MembershipEvent } from '../multicast/multicast-commands.ts';
 import { FRAGMENT_TABLE_BYTES } from '../routing-mesh/fragment-table.ts';
@@ -29,9 +28,9 @@ import { reportOffloads } from './offload-report.ts';
 import { PacketThread } from './packet-thread.ts';
 import { makePeerCounterMemory, PeerCounters } from './peer-counters.ts';
 import { SynHolder } from './syn-holder.ts';
-import { openTableFiles, type TableFiles } from './table-files.ts';
+import { openTableFiles, type TableFileOptions, type TableFiles } from './table-files.ts';
 
-export interface DataPlaneOptions {
+export interface DataPlaneOptions extends Omit<TableFileOptions, 'capacity' | 'hashKey'> {
   /** This node's underlay address: the source and destination of its VXLAN traffic. */
   readonly vtepAddress: Ip;
   /** Sockets from `openSharedPort`, one per thread, in the VTEP's family. Takes ownership. */
@@ -45,10 +44,6 @@ export interface DataPlaneOptions {
   readonly linkMtuBytes: number;
   /** False to disable UDP segmentation offload (GSO). Default true. */
   readonly udpSegmentation?: boolean;
-  /** Use a tmpfs, so that flows survive an agent restart but not a reboot. */
-  readonly flowFile: string;
-  /** Store that keeps the tables for the next agent if their file system is full. */
-  readonly fdStore?: SpareStore;
   /** Number of slots of the connection table, a multiple of 32. */
   readonly capacity?: number | undefined;
   /** Entries of the fast path, which must outlive the data plane. Absent without a fast path. */

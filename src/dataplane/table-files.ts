@@ -7,17 +7,23 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import { STATUS } from '../connections/connection-entries.ts';
-import { isExpendable } from '../connections/connection-status.ts';
+import { CLOSED_AT, ENTRY_PAIR, LAST_SEEN, STATUS } from '../connections/connection-entries.ts';
+import { isExpendable, isLive, nextStatus } from '../connections/connection-status.ts';
 import {
+  CLIENT_SIDE,
   ConnectionTable,
   connectionFixedBytes,
   connectionTableBytes,
   NO_CONNECTION,
+  SERVER_SIDE,
 } from '../connections/connection-table.ts';
-import { openSpare, type SpareStore } from '../io/linux/fd-store.ts';
+import { TCP_ACK, TCP_FIN, TCP_RST } from '../core/net/packet.ts';
+import { LAYOUT } from '../fast-path/bytecode.ts';
+import { type EntryTable, NO_PAIR } from '../fast-path/entry-table.ts';
+import { type FdStore, openSpare, type SpareStore } from '../io/linux/fd-store.ts';
 import { TableFile } from '../io/linux/table-file.ts';
 import { CLIENT_TABLE_BYTES, clientTableBytes } from '../routing-mesh/client-table.ts';
+import { EntryMaps } from './fast-path/entry-maps.ts';
 import {
   exportFlows,
   importConnections,
@@ -42,8 +48,10 @@ export interface TableFileOptions {
   /** Number of slots of the connection table. */
   readonly capacity: number;
   readonly hashKey: Uint8Array;
-  /** Store that keeps a table for the next agent if the file system is full. */
-  readonly fdStore?: SpareStore | undefined;
+  /** Store that has the fast path's entries, and keeps a table if the file system is full. */
+  readonly fdStore?: (SpareStore & Pick<FdStore, 'offers' | 'drop'>) | undefined;
+  /** Called with the number of open connections for which a smaller table had no room. */
+  readonly onConnectionsLost?: (count: number) => void;
 }
 
 /** File of a table. That of an earlier release has the size 0. */
@@ -135,13 +143,35 @@ function openConnections(options: TableFileOptions): TableFile {
 function importTable(options: TableFileOptions, table: ConnectionTable): void {
   const file = openConnections(options);
   const other = new ConnectionTable({ ...options, ...file });
+  const { fdStore, capacity } = options;
+  if (fdStore) EntryMaps.takeLast(fdStore, capacity, (entries) => applyEnds(entries, other));
   table.served ||= other.served;
+  let lost = 0;
   for (const wanted of [false, true]) {
     for (let slot = other.usedAfter(0); slot !== NO_CONNECTION; slot = other.usedAfter(slot)) {
-      if (isExpendable(other.entries.get(slot, STATUS)) === wanted)
-        table.import(other.entries, slot);
+      if (isExpendable(other.entries.get(slot, STATUS)) !== wanted) continue;
+      if (!table.import(other.entries, slot) && !wanted) lost += 1;
     }
   }
+  if (lost > 0) options.onConnectionsLost?.(lost);
   ftruncateSync(file.place.spareFd, 0);
   file.close();
+}
+
+/** Removes all entries, and applies the FINs and resets that they forwarded while no agent ran. */
+function applyEnds(entries: EntryTable, table: ConnectionTable): void {
+  for (let pair = entries.pairAfter(0); pair !== NO_PAIR; pair = entries.pairAfter(pair)) {
+    const slot = entries.ownerOf(pair);
+    for (const side of [CLIENT_SIDE, SERVER_SIDE]) {
+      entries.remove(pair * 2 + side);
+      const notes = entries.notes(pair * 2 + side);
+      const flags = (notes & LAYOUT.noteFin ? TCP_FIN : 0) | (notes & LAYOUT.noteRst ? TCP_RST : 0);
+      if (flags === 0 || !table.isUsed(slot) || table.entries.get(slot, ENTRY_PAIR) !== pair)
+        continue;
+      const status = table.entries.get(slot, STATUS);
+      if (!isLive(status)) continue;
+      table.entries.set(slot, CLOSED_AT, table.entries.get(slot, LAST_SEEN));
+      table.setStatus(slot, nextStatus(status, flags | TCP_ACK, side === CLIENT_SIDE));
+    }
+  }
 }

@@ -20,7 +20,6 @@ import { FlowKey } from '../../src/connections/flow-key.ts';
 import { BLOCK_BYTES } from '../../src/connections/free-pages.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { openTableFiles } from '../../src/dataplane/table-files.ts';
-import type { SpareStore } from '../../src/io/linux/fd-store.ts';
 import { TableFile } from '../../src/io/linux/table-file.ts';
 import { addRecord, sweepTable, usedSlots } from '../connections/records.ts';
 import { fill, makeRoom, tmpfsDirectory } from '../support/lab/full-directory.ts';
@@ -34,11 +33,14 @@ function keyOf(number: number, server = 1): FlowKey {
   return key;
 }
 
-function makeStore(): SpareStore {
+function makeStore() {
   const kept = new Map<string, string>();
   return {
-    take: (name) => (kept.has(name) ? openSync(kept.get(name)!, 'r+') : undefined),
-    keep: (name, fd) => Boolean(kept.set(name, `/dev/fd/${openSync(`/dev/fd/${fd}`, 'r+')}`)),
+    offers: (name: string) => kept.has(name),
+    drop: () => {},
+    take: (name: string) => (kept.has(name) ? openSync(kept.get(name)!, 'r+') : undefined),
+    keep: (name: string, fd: number) =>
+      Boolean(kept.set(name, `/dev/fd/${openSync(`/dev/fd/${fd}`, 'r+')}`)),
   };
 }
 
@@ -46,11 +48,18 @@ function makeStore(): SpareStore {
 function startAgent(
   t: Test,
   directory: string,
-  fdStore: SpareStore,
+  fdStore: ReturnType<typeof makeStore>,
   capacity: number = CONNECTION_CAPACITY,
 ) {
   const common = { hashKey: new Uint8Array(8), capacity };
-  const files = openTableFiles({ ...common, flowFile: `${directory}/flows`, fdStore });
+  const lost: number[] = [];
+  const onConnectionsLost = (count: number) => lost.push(count);
+  const files = openTableFiles({
+    ...common,
+    flowFile: `${directory}/flows`,
+    fdStore,
+    onConnectionsLost,
+  });
   t.teardown(() => files.close());
   const own = new TableFile(files.connections.place);
   const table = new ConnectionTable({ ...common, ...own, sharing: 'first' });
@@ -68,7 +77,7 @@ function startAgent(
       const slot = reader.find(keyOf(number), true);
       return slot !== NO_CONNECTION && reader.find(keyOf(number, 2), true) === slot;
     }).length;
-  return { table, add, count };
+  return { table, lost, add, count };
 }
 
 test('the tables keep and take entries on a full file system', NEEDS_ROOT, (t) => {
@@ -126,6 +135,11 @@ test('a change of the capacity keeps the connections, and the open ones first', 
   const smaller = start(2_048);
   t.same([smaller.count(), smaller.count(FLOWS)], [2_047, FLOWS]);
   t.same(readdirSync(directory).sort(), ['flows.2048', 'flows.clients']);
+  t.same(
+    [smaller.lost, start(1_024).lost],
+    [[], [FLOWS - 1_023]],
+    'open ones without room are reported',
+  );
 });
 
 test('an interrupted change of the capacity adds no connection twice', async (t) => {

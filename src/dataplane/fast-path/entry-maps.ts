@@ -80,7 +80,7 @@ export class EntryMaps {
    * @throws {SyscallError} if the kernel refuses
    */
   constructor(store: MapStore | undefined, capacity: number) {
-    const format = `version ${LAYOUT.mapsVersion}.${capacity}`;
+    const format = formatOf(capacity);
     const [valueBytes, indexBytes] = [LAYOUT.lineWords * 4, indexBytesOf(capacity)];
     this.#store = store;
     this.#format = format;
@@ -109,6 +109,21 @@ export class EntryMaps {
     if (isWhole && known > 0 && known <= this.#chunks) return;
     this.table.clear(); // The maps are new, or the fd store has lost one.
     this.table.resize(known, 1);
+  }
+
+  /** Passes the previous agent's entries for `capacity` to `use`, if they exist, and deletes them. */
+  static takeLast(
+    store: MapStore & Pick<FdStore, 'offers'>,
+    capacity: number,
+    use: (table: EntryTable) => void,
+  ): void {
+    const format = formatOf(capacity);
+    if (!store.offers(`bpf map lines, ${format}`)) return;
+    const maps = new EntryMaps(store, capacity);
+    use(maps.table);
+    const chunks = Array.from({ length: maps.#chunks }, (_, chunk) => `chunk ${chunk}`);
+    store.drop(new Set(['lines', 'chunks', ...chunks].map((name) => `bpf map ${name}, ${format}`)));
+    maps.close();
   }
 
   /** Adds or releases chunks, as the table needs them. Rejects if the kernel refuses. */
@@ -162,4 +177,8 @@ export class EntryMaps {
   #nameOf(chunk: number): string {
     return `chunk ${chunk}, ${this.#format}`;
   }
+}
+
+function formatOf(capacity: number): string {
+  return `version ${LAYOUT.mapsVersion}.${capacity}`;
 }

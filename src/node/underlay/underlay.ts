@@ -142,6 +142,8 @@ export class UnderlayTransport {
         entries: fastPath.entries,
         onResizeFailure: (error) =>
           deps.scope.log.warn({ error: String(error) }, 'cannot resize the fast path'),
+        onConnectionsLost: (count) =>
+          deps.scope.log.warn({ count }, 'max-connections leaves no room for open connections'),
         recorder: recorder?.place,
         onFailure,
         onPortGone,
