@@ -3,15 +3,13 @@ import { join } from 'node:path';
 import type { Log } from '../../core/capabilities.ts';
 import { peerSocket } from '../../io/etcd/peer-socket.ts';
 import { unfinishedPath } from '../../io/replace-file.ts';
+import { removeFlowFiles } from './flow-file.ts';
 
-/** Files that can outlast the node. */
+/** Files that can outlast the node, besides the tables. */
 const OWN_FILES: readonly string[] = [
   'agent.lock',
   'attachments.json',
   'endpoints.jsonl',
-  'flows',
-  'flows.clients',
-  'flows.connections',
   'generation',
   'keeper.pid',
   'labelled-containers.json',
@@ -27,6 +25,7 @@ const OWN_DIRECTORIES: readonly string[] = ['contents', 'task-files'];
 /** Keeps a directory that has other files, because `--run-dir` may name a shared one. */
 export async function removeRunDirectory(directory: string, log: Log): Promise<void> {
   try {
+    await removeFlowFiles(directory);
     for (const name of await readdir(directory)) {
       const path = join(directory, name);
       if (OWN_FILES.includes(name)) await rm(path);
