@@ -3,6 +3,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
+import { CONNECTION_CAPACITY } from '../../../src/connections/connection-table.ts';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { FastPathPrograms } from '../../../src/dataplane/fast-path/fast-path-programs.ts';
 import { LAYOUT } from '../../../src/fast-path/bytecode.ts';
@@ -150,7 +151,13 @@ async function restarts(t: Test, world: World): Promise<void> {
 
   await manager.kill();
   const store = await FdStore.open(SILENT_LOG, manager.runDirectory);
-  const maps = ['entries', 'links'].map((name) => `bpf map ${name}, version ${LAYOUT.mapsVersion}`);
+  const version = `version ${LAYOUT.mapsVersion}`;
+  const maps = [
+    `bpf map links, ${version}`,
+    ...['lines', 'chunks', 'chunk 0'].map(
+      (name) => `bpf map ${name}, ${version}.${CONNECTION_CAPACITY}`,
+    ),
+  ];
   t.ok(maps.every((name) => store.offers(name)));
   store.drop(new Set(maps));
   store.close();
