@@ -69,7 +69,7 @@ const SLOW_FILES = [
   'node/host-network/host-routes',
   'node/names/zone-model',
   'node/queries/cluster-queries',
-  'node/session/{manager-requests,recovery-model,session-logs}',
+  'node/session/{manager-requests,recovery-model,session-client,session-logs}',
   'node/tasks/{draining,readiness,task-listeners}',
   'noise/secure-channels',
   'packages/{manual-pages,purge}',

@@ -95,6 +95,8 @@ export class SessionClient {
   #joinedBy: readonly string[];
   #connected: ManagerClient | undefined;
   #reportedTo: ManagerClient | undefined;
+  /** Connection whose report has no answer yet. A second report could overtake that one. */
+  #reportingTo: ManagerClient | undefined;
   /** Current connection or attempt. */
   #attempt: { readonly manager: string; readonly end: AbortController } | undefined;
   #current: AssignmentSet | undefined;
@@ -367,7 +369,7 @@ export class SessionClient {
   }
 
   #reportIn(delayMs: number): void {
-    if (this.#connected === undefined) return;
+    if (this.#connected === undefined || this.#connected === this.#reportingTo) return;
     this.#cancelReport();
     this.#cancelReport = this.#scope.after(delayMs, () => void this.#report());
   }
@@ -411,6 +413,7 @@ export class SessionClient {
   async #report(): Promise<void> {
     const client = this.#connected;
     if (client === undefined) return;
+    this.#reportingTo = client;
     const full = this.#full;
     const describes = full || this.#hasNewDescription;
     const tasks = full ? this.#deps.allStatuses() : [...this.#changed.values()];
@@ -442,6 +445,8 @@ export class SessionClient {
       this.#full = true; // After a failed status report, the next report includes every task, so that no change is lost.
       this.#scope.log.warn({ error: String(error) }, 'status report failed');
     }
+    if (this.#connected !== client) return;
+    this.#reportingTo = undefined;
     if (this.#changed.size > 0 || this.#hasPendingChanges) this.#reportIn(REPORT_DELAY_MS);
     else this.#reportIn(this.#heartbeatMs);
   }

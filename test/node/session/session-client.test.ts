@@ -1,0 +1,97 @@
+import { once } from 'node:events';
+import type { ServerResponse } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { json } from 'node:stream/consumers';
+import { type Test, test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { Scope } from '../../../src/core/scope.ts';
+import { SessionClient } from '../../../src/node/session/session-client.ts';
+import type { NodeDescription, StatusReport } from '../../../src/protocol/session-protocol.ts';
+import { FakeTime } from '../../support/manager/manager-lab.ts';
+import { TestAuthority } from '../../support/manager/tls-manager.ts';
+
+const HEARTBEAT_MS = 5_000;
+
+/** Connects a node to a manager that answers a status report only when the test says so. */
+async function connect(t: Test) {
+  const authority = await TestAuthority.make();
+  const time = new FakeTime();
+  const sessions: ServerResponse[] = [];
+  const server = await authority.serve(
+    async (request, response) => {
+      if (request.url === '/weft/v1/session') {
+        sessions.push(response);
+        response.write('{"kind":"ping","sequence":1}\n');
+        return;
+      }
+      const { gossipKeys } = (await json(request)) as StatusReport;
+      server.emit('report', gossipKeys?.ids, () =>
+        response.end(JSON.stringify({ heartbeatMs: HEARTBEAT_MS })),
+      );
+    },
+    '127.0.0.1',
+    0,
+  );
+  const node = { keyIds: ['first'], composed: 0 };
+  const session = new SessionClient(
+    {
+      trust: () => ({ trust: authority.root.certificate }),
+      description: () => ({}) as NodeDescription,
+      scope: new Scope({ clock: time, schedule: time.schedule, log: SILENT_LOG }),
+      events: {
+        assigned: () => {},
+        connected: (manager) => manager && server.emit('session'),
+        removed: () => {},
+      },
+      allStatuses: () => [],
+      portConflicts: () => [],
+      gossipKeys: () => {
+        node.composed += 1;
+        return { mode: 'strict', ids: node.keyIds };
+      },
+      taskLog: () => undefined,
+    },
+    [`127.0.0.1:${(server.address() as AddressInfo).port}`],
+  );
+  t.teardown(async () => {
+    await session.close();
+    server.closeAllConnections();
+    server.close();
+  });
+  /** Lets time pass until the node sends a report. */
+  const nextReport = async () => {
+    const arrived = once(server, 'report');
+    const before = node.composed;
+    while (node.composed === before) await time.advance(1);
+    const [keyIds, answer] = await arrived;
+    return { keyIds, answer };
+  };
+  session.start();
+  await once(server, 'session');
+  return { time, node, session, sessions, server, nextReport };
+}
+
+test('a status report waits for the one before it, which could otherwise undo it', async (t) => {
+  const { time, node, session, nextReport } = await connect(t);
+  const first = await nextReport();
+  t.same(first.keyIds, ['first']);
+
+  for (const keyIds of [['second'], ['third']]) {
+    node.keyIds = keyIds;
+    session.stateChanged();
+    await time.advance(HEARTBEAT_MS);
+  }
+  t.equal(node.composed, 1, 'no report leaves while the first has no answer');
+
+  first.answer();
+  t.same((await nextReport()).keyIds, ['third'], 'the next one has the latest state');
+});
+
+test('an unanswered report does not delay the reports of the next session', async (t) => {
+  const { time, node, sessions, server, nextReport } = await connect(t);
+  await nextReport();
+  sessions[0]?.end();
+  await once(server, 'session');
+  await time.advance(0);
+  t.equal(node.composed, 2);
+});
