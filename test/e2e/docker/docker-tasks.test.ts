@@ -208,10 +208,11 @@ async function checkAgentsAndEngines(t: Test, all: World): Promise<void> {
   await eventually(
     'tasks that their engine stopped are replaced',
     async () => {
-      const now = await idsOf(all, 'web');
       const tasks = await tasksOf(all.cluster, 'web');
-      const isReplaced = now.some((id) => !before.includes(id));
-      return isReplaced && tasks.every(({ state }) => state === 'running') ? true : undefined;
+      // As in Swarm, a task has no `ContainerStatus` until its node has reported on it.
+      if (tasks.some(({ state }) => state !== 'running')) return undefined;
+      const now = await Promise.all(tasks.map((task) => all.containerOf(task)));
+      return now.some((id) => !before.includes(id)) || undefined;
     },
     SLOW_MS,
   );
