@@ -210,6 +210,16 @@ test('zod is imported as a namespace, so that the bundle omits its unused parts'
   t.end();
 });
 
+test('no file reads its own network namespace by a path that follows the main thread', (t) => {
+  const readers = files.filter((file) =>
+    /['`]\/proc\/(net|self\/(net|ns\/(net|\$)))/.test(
+      readFileSync(file, 'utf8').replaceAll(/\/\*.*?\*\//gs, ''),
+    ),
+  );
+  t.same(readers, ['src/io/linux/tap-opener.ts'], 'see runInNetns() and OWN_NETNS');
+  t.end();
+});
+
 test('no two source files have the same name', (t) => {
   const byName = Map.groupBy(files, (file) => basename(file));
   t.same(

@@ -1,11 +1,14 @@
 import { spawn } from 'node:child_process';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { netnsExists, processesInNetns } from '../../src/io/linux/netns.ts';
+import { runInNetns } from '../../src/io/linux/run-in-netns.ts';
 import { killProcess, runCommand } from '../../src/io/process.ts';
 import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
+import { enterNetns } from '../support/lab/own-netns.ts';
 import {
   logRecords,
   type Scratch,
@@ -154,6 +157,40 @@ test('release() kills child processes that outlive a task’s main process', asy
   t.match(await runtime.wait(task.id), { exitCode: 0 });
   await runtime.release(task.id);
   t.same(await processesInNetns(`${place.netnsPrefix}${task.id}`), []);
+});
+
+test('a task starts, is checked and stops while the agent keeps entering its namespace', async (t) => {
+  const { runtime, place } = await openRuntime(t);
+  const runs = join(place.directory, 'runs');
+  const times = { intervalMs: 1, timeoutMs: 30_000, startPeriodMs: 0, startIntervalMs: 1 };
+  const argv = ['sh', '-c', `printf x >>${runs}; test "$(cat ${runs})" != xxxxx`];
+  const task = shellTask('exec sleep infinity', { healthCheck: { argv, ...times, retries: 1 } });
+  const netns = await runtime.prepare(task);
+  let isOver = false;
+  const visits = (async () => {
+    const cell = new Int32Array(new SharedArrayBuffer(4));
+    for (; !isOver; await setImmediate()) runInNetns(netns, () => Atomics.wait(cell, 0, 0, 2));
+  })();
+
+  await runtime.start(task);
+  const unhealthy = await runtime.watchHealth(task, false)?.unhealthy;
+  t.same(
+    unhealthy?.results.map(({ exitCode }) => exitCode),
+    [0, 0, 0, 0, 1],
+  );
+  await runtime.stop(task);
+  t.match(await runtime.wait(task.id), { exitCode: 143 });
+  isOver = true;
+  await visits;
+});
+
+test('the agent is not among the processes that a stop kills, even inside the namespace', async (t) => {
+  const { runtime } = await openRuntime(t);
+  const task = shellTask('exec sleep infinity');
+  const netns = await runtime.prepare(task);
+  const pid = await runtime.start(task);
+  enterNetns(t, netns);
+  t.same(await processesInNetns(netns), [pid]);
 });
 
 test('a task’s invalid command, directory, user or signal is reported with its cause', async (t) => {

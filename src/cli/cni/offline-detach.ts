@@ -13,7 +13,7 @@ import { type InterfaceState, parseInterfaces } from '../../io/routing/ip-comman
  */
 export async function deleteInterfaces(netnsPath: string, names: readonly string[]): Promise<void> {
   const netns = await stat(netnsPath).catch(() => undefined);
-  const own = await stat('/proc/self/ns/net');
+  const own = await stat('/proc/thread-self/ns/net');
   // A path that is no longer a namespace lies on another device. The host has a `weft0` of its own.
   if (netns?.dev !== own.dev || netns.ino === own.ino) return;
   const run = withPrefix(runCommand, ['nsenter', `--net=${netnsPath}`, '--', 'ip']);

@@ -183,7 +183,7 @@ export async function portActivityIn(netnsPath: string, port: number): Promise<P
 
 /** Reads a table of /proc/net. A missing one, such as tcp6 without IPv6, is empty. */
 async function readSocketTable(name: string): Promise<string> {
-  return await readFile(`/proc/net/${name}`, 'utf8').catch(() => '');
+  return await readFile(`/proc/thread-self/net/${name}`, 'utf8').catch(() => '');
 }
 
 async function allListeners(

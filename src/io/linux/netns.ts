@@ -170,11 +170,14 @@ function requireOwnName(name: string): void {
   );
 }
 
-/** Lists the PIDs in a namespace, whatever their session. Empty if it does not exist. */
+/**
+ * Lists the PIDs in a namespace, whatever their session. Empty if it does not exist. Omits this
+ * process, which enters the namespaces of tasks for single system calls.
+ */
 export async function processesInNetns(name: string): Promise<readonly number[]> {
   if (!(await netnsExists(name))) return [];
   const wanted = await stat(netnsPath(name));
-  const pids = (await readdir('/proc')).filter((entry) => /^\d+$/.test(entry));
+  const pids = (await readdir('/proc')).map(Number).filter((pid) => pid > 0 && pid !== process.pid);
   const inside = await Promise.all(
     pids.map(async (pid) => {
       // A process may exit during the scan, and a zombie has no network namespace.
@@ -182,7 +185,7 @@ export async function processesInNetns(name: string): Promise<readonly number[]>
       return netns?.ino === wanted.ino && netns.dev === wanted.dev;
     }),
   );
-  return pids.filter((_, index) => inside[index]).map(Number);
+  return pids.filter((_, index) => inside[index]);
 }
 
 export interface InterfaceConfig {

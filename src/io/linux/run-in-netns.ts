@@ -20,6 +20,9 @@ const SO_MARK = 36;
 /**
  * Runs the synchronous `work` in a namespace such as `/proc/123/ns/net`, and switches back, so no
  * other code runs there. Throws a `SyscallError` if the namespace no longer exists.
+ *
+ * Meanwhile `/proc/self` and `/proc/net` show that namespace to all threads, including the thread
+ * pool, because they follow the main thread. Only `/proc/thread-self` reliably shows the host's.
  */
 export function runInNetns<Result>(netnsPath: string, work: () => Result): Result {
   const original = openNamespace('/proc/thread-self/ns/net');

@@ -18,7 +18,10 @@ type AdoptedTap = TapQueues & { readonly isSingle: boolean };
 /** Idle timeout of the thread. Tasks often start in bursts, which reuse it. */
 const IDLE_MS = 3_000;
 
-/** The agent's own namespace, in which TAPs are opened without the helper thread. */
+/**
+ * The agent's own namespace, in which TAPs are opened without the helper thread. The path is part
+ * of the names in the descriptor store. Only the control thread may open it, and only synchronously.
+ */
 export const OWN_NETNS = '/proc/self/ns/net';
 
 /** Returns the default name under which the descriptors of a TAP are stored for the next agent. */
@@ -36,9 +39,8 @@ export interface OpenedTap {
 }
 
 /**
- * Opener of TAPs in other network namespaces. It uses a dedicated thread, because `setns` moves the
- * whole thread, and the control and packet threads must never move. The thread takes about 10 MB,
- * so it starts on demand and exits when idle.
+ * Opener of TAPs in other network namespaces. It uses a dedicated thread, because the creation of a
+ * TAP blocks. The thread takes about 10 MB, so it starts on demand and exits when idle.
  *
  * A TAP that the previous agent left in the {@link FdStore} is adopted instead. That TAP never lost
  * its carrier and still holds the packets that its task sent.
