@@ -256,10 +256,13 @@ export class SessionClient {
     const silence = new AbortController();
     this.#attempt = { manager, end: silence };
     const signal = AbortSignal.any([this.#scope.signal, silence.signal]);
-    let watchdog: NodeJS.Timeout | undefined;
-    const listen = (): void => {
-      clearTimeout(watchdog);
-      watchdog = setTimeout(() => silence.abort(), SILENT_HEARTBEATS_MAX * this.#heartbeatMs);
+    let cancelWatch = (): void => {};
+    // The answer to a report can bring a longer interval, so an expired timer checks again.
+    const listen = (heardMs = this.#scope.clock.nowMs()): void => {
+      cancelWatch();
+      const dueMs = heardMs + SILENT_HEARTBEATS_MAX * this.#heartbeatMs;
+      if (dueMs <= this.#scope.clock.nowMs()) silence.abort();
+      else cancelWatch = this.#scope.at(dueMs, () => listen(heardMs));
     };
     listen();
     try {
@@ -270,7 +273,7 @@ export class SessionClient {
       }
     } finally {
       logAnswers.close();
-      clearTimeout(watchdog);
+      cancelWatch();
     }
   }
 

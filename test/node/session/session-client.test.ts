@@ -10,7 +10,8 @@ import type { NodeDescription, StatusReport } from '../../../src/protocol/sessio
 import { FakeTime } from '../../support/manager/manager-lab.ts';
 import { TestAuthority } from '../../support/manager/tls-manager.ts';
 
-const HEARTBEAT_MS = 5_000;
+/** Longer than the default, with which a node starts. */
+const HEARTBEAT_MS = 60_000;
 
 /** Connects a node to a manager that answers a status report only when the test says so. */
 async function connect(t: Test) {
@@ -40,7 +41,7 @@ async function connect(t: Test) {
       scope: new Scope({ clock: time, schedule: time.schedule, log: SILENT_LOG }),
       events: {
         assigned: () => {},
-        connected: (manager) => manager && server.emit('session'),
+        connected: (manager) => server.emit(manager === undefined ? 'ended' : 'session'),
         removed: () => {},
       },
       allStatuses: () => [],
@@ -79,7 +80,7 @@ test('a status report waits for the one before it, which could otherwise undo it
   for (const keyIds of [['second'], ['third']]) {
     node.keyIds = keyIds;
     session.stateChanged();
-    await time.advance(HEARTBEAT_MS);
+    await time.advance(1_000);
   }
   t.equal(node.composed, 1, 'no report leaves while the first has no answer');
 
@@ -94,4 +95,16 @@ test('an unanswered report does not delay the reports of the next session', asyn
   await once(server, 'session');
   await time.advance(0);
   t.equal(node.composed, 2);
+});
+
+test('a session ends after three of the leader’s intervals without a ping', async (t) => {
+  const { time, session, server, nextReport } = await connect(t);
+  (await nextReport()).answer();
+  while (!session.hasReported) await time.advance(0);
+  const ended = once(server, 'ended');
+  await time.advance(3 * HEARTBEAT_MS - 1_000);
+  t.ok(session.hasReported, 'the default interval no longer counts');
+  await time.advance(1_000);
+  await ended;
+  t.notOk(session.hasReported);
 });
