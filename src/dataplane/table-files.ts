@@ -50,6 +50,8 @@ export interface TableFileOptions {
   readonly hashKey: Uint8Array;
   /** Store that has the fast path's entries, and keeps a table if the file system is full. */
   readonly fdStore?: (SpareStore & Pick<FdStore, 'offers' | 'drop'>) | undefined;
+  /** Entries that the previous agent has left, and that no packet thread will take over. */
+  readonly abandonedEntries?: EntryTable | undefined;
   /** Called with the number of open connections for which a smaller table had no room. */
   readonly onConnectionsLost?: (count: number) => void;
 }
@@ -82,7 +84,7 @@ export function listTableFiles(flowFile: string): ListedFile[] {
  * @throws {Error} if a file cannot be opened or mapped
  */
 export function openTableFiles(options: TableFileOptions): TableFiles {
-  const { flowFile, capacity, hashKey } = options;
+  const { flowFile, capacity, hashKey, fdStore, abandonedEntries } = options;
   const flows = viewOf(flowFile);
   const flowCapacity = usedFlowCapacity(flows);
   // An earlier release ran last, so any table of this one predates a rollback.
@@ -96,6 +98,8 @@ export function openTableFiles(options: TableFileOptions): TableFiles {
     table.setTime(Date.now());
     return table;
   };
+  if (abandonedEntries) applyEnds(abandonedEntries, attach());
+  else if (fdStore) EntryMaps.takeLast(fdStore, capacity, (last) => applyEnds(last, attach()));
   const earlier = listTableFiles(flowFile).filter(
     (file) => !file.path.endsWith('.clients') && file.capacity !== capacity,
   );
@@ -174,4 +178,5 @@ function applyEnds(entries: EntryTable, table: ConnectionTable): void {
       table.setStatus(slot, nextStatus(status, flags | TCP_ACK, side === CLIENT_SIDE));
     }
   }
+  entries.clear();
 }

@@ -111,7 +111,7 @@ export class EntryMaps {
     this.table.resize(known, 1);
   }
 
-  /** Passes the previous agent's entries for `capacity` to `use`, if they exist, and deletes them. */
+  /** Passes the previous agent's unclaimed entries for `capacity` to `use`, and deletes them. */
   static takeLast(
     store: MapStore & Pick<FdStore, 'offers'>,
     capacity: number,

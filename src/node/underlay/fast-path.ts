@@ -10,6 +10,7 @@ import {
   FastPathPrograms,
   type ProgramOptions,
 } from '../../dataplane/fast-path/fast-path-programs.ts';
+import type { EntryTable } from '../../fast-path/entry-table.ts';
 import type { FdStore } from '../../io/linux/fd-store.ts';
 import { SyscallError } from '../../io/linux/ffi.ts';
 import { TapOpener } from '../../io/linux/tap-opener.ts';
@@ -138,6 +139,11 @@ export class FastPath {
   /** Maps to which the packet threads may add entries. */
   get entries(): EntryMaps | undefined {
     return this.#report.isActive ? this.#programs?.entries : undefined;
+  }
+
+  /** Entries of an inactive fast path, which forward until the data plane has emptied them. */
+  get abandonedEntries(): EntryTable | undefined {
+    return this.#report.isActive ? undefined : this.#programs?.entries.table;
   }
 
   /** Address and port on which the fast path receives, for firewall rules. */
@@ -286,7 +292,6 @@ export class FastPath {
     try {
       await this.#discardTunnel();
       await removeSharedParts();
-      this.#programs?.entries.table.clear();
       this.#programs?.setVtep(this.#address, 0);
     } catch (error) {
       this.#warnLeftovers(error);

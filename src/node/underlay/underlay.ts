@@ -140,6 +140,7 @@ export class UnderlayTransport {
         udpSegmentation,
         capacity: options.maxConnections,
         entries: fastPath.entries,
+        abandonedEntries: fastPath.abandonedEntries,
         onResizeFailure: (error) =>
           deps.scope.log.warn({ error: String(error) }, 'cannot resize the fast path'),
         onConnectionsLost: (count) =>
