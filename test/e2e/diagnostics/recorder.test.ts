@@ -11,6 +11,11 @@ import { fastPathIsOpen } from '../../support/traffic/established-flows.ts';
 
 const MARKER = 'SECRETPAYLOAD';
 const PINGS = 20;
+/**
+ * Transfer of 2 s. The recorder counts frames, and TCP merges the writes while an agent lags. Even
+ * as superframes of 64 KiB, these bytes are many times the recorder's burst.
+ */
+const BULK = ['-N', '-l', '8000', '-b', '256M', '-n', '64M'];
 const STEP_MS = 120_000;
 /** Time span of all captures. A slow machine needs more than a minute. */
 const SINCE = ['--since', '10m'];
@@ -96,7 +101,7 @@ test('the recorder', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, 
       await new Lines(lab.spawn(netns, ['iperf3', '-s', '-1', '--forceflush'])).until(/listening/);
       const count = ['-c', `${PINGS}`, '-i', '0.1', '-W', '30'];
       await Promise.all([
-        lab.exec(web.netns, ['iperf3', '-c', address6, '-N', '-l', '1000', '-b', '16M', '-t', '2']),
+        lab.exec(web.netns, ['iperf3', '-c', address6, ...BULK]),
         ping(address, ...count, '-s', '100'),
         ping(address6, ...count, '-s', '200'),
       ]);
