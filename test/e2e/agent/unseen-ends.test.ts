@@ -7,10 +7,10 @@ import {
   ECHO_PORT,
   runningTasks,
   SERVER_COMMAND,
-  statusOf,
   TestClient,
   vipOf,
 } from '../../support/lab/services.ts';
+import { fastPathIsOpen } from '../../support/traffic/established-flows.ts';
 
 const TASKS = 3;
 /** Number of connections per client and kind of end. */
@@ -81,12 +81,7 @@ test('an agent with other settings has exactly the connections that are still op
   await open('kept');
   const kept = (await openFlows(perKind)).map(({ id }) => id);
   for (const flags of SETTINGS) {
-    for (const agent of agents) {
-      await eventually(`${agent.host.name} reaches its peer by the fast path`, async () => {
-        const { paths } = await statusOf(agent);
-        return paths[0]?.fastPath.state === 'open' || undefined;
-      });
-    }
+    await fastPathIsOpen(cluster, 30_000);
     for (const how of ['fin', 'reset']) await open(how);
     const connectTimes = (await openFlows(3 * perKind)).map(({ connectMs }) => connectMs);
     t.ok(Math.max(...connectTimes) <= longestMs, "the connect times lie within the client's");
