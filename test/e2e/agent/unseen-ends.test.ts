@@ -63,13 +63,16 @@ test('an agent with other settings has exactly the connections that are still op
     for (const route of routes) for (let n = 0; n < EACH; n++) await act(route, `${kind}${n}`);
   };
   let longestMs = 0;
-  const open = (kind: string) =>
-    each(kind, async ([client, address, port], id) => {
-      const startMs = performance.now();
-      await client.open(id, address, port);
-      longestMs = Math.max(longestMs, performance.now() - startMs);
-      await client.say(id, 'hello');
-    });
+  const connect = async ([client, address, port]: (typeof routes)[number], id: string) => {
+    const startMs = performance.now();
+    await client.open(id, address, port);
+    longestMs = Math.max(longestMs, performance.now() - startMs);
+    await client.say(id, 'hello');
+  };
+  const checkConnectTimes = async (count: number) => {
+    const times = (await openFlows(count)).map(({ connectMs }) => connectMs);
+    t.ok(Math.max(...times) <= longestMs, `${count} connect times lie within the client's`);
+  };
   const perKind = routes.length * EACH;
 
   for (const [client, address, port] of routes) {
@@ -78,13 +81,19 @@ test('an agent with other settings has exactly the connections that are still op
     );
     await client.close('first', 'fin');
   }
-  await open('kept');
+  // The slowest of many connections would hide an error of a few milliseconds.
+  const timed = ['one', 'two', 'three'];
+  for (const id of timed) await connect(routes[0], id);
+  await checkConnectTimes(timed.length);
+  for (const id of timed) await routes[0][0].close(id, 'fin');
+  await openFlows(0);
+
+  await each('kept', connect);
   const kept = (await openFlows(perKind)).map(({ id }) => id);
   for (const flags of SETTINGS) {
-    await fastPathIsOpen(cluster, 30_000);
-    for (const how of ['fin', 'reset']) await open(how);
-    const connectTimes = (await openFlows(3 * perKind)).map(({ connectMs }) => connectMs);
-    t.ok(Math.max(...connectTimes) <= longestMs, "the connect times lie within the client's");
+    await fastPathIsOpen(cluster);
+    for (const how of ['fin', 'reset']) await each(how, connect);
+    await checkConnectTimes(3 * perKind);
 
     await Promise.all(agents.map((agent) => agent.kill()));
     for (const how of ['fin', 'reset'] as const) {
