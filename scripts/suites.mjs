@@ -192,6 +192,14 @@ export const SUITES = {
     variants: [{ WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
     install: installCurrentEngine,
   },
+  tools: {
+    about: 'the real Traefik from conda-forge, as a container on both engines',
+    files: ['e2e/tools/*'],
+    runs: 'matrix',
+    stage: 'parallel',
+    variants: [{}, { WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
+    install: installForTools,
+  },
   serial: {
     about: 'system tests with heavy traffic; no other system test runs beside them',
     files: [
@@ -266,4 +274,11 @@ function installForAnsible() {
   if (spawnSync('python3', ['-c', 'import ensurepip']).status !== 0) {
     installDebianPackages(['python3-venv']);
   }
+}
+
+function installForTools() {
+  installCurrentEngine();
+  // The files run side by side, and must not all install the program.
+  if (runNode('test/support/docker/traefik-image.ts') !== 0)
+    throw new Error('Cannot install Traefik');
 }

@@ -1,0 +1,43 @@
+// Traefik from conda-forge as an image. Run this file to install the program only.
+import { execFile } from 'node:child_process';
+import { rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { installFromCondaForge } from '../../../scripts/conda-forge.ts';
+import type { DockerEngine } from './docker-engine.ts';
+
+export const TRAEFIK_IMAGE = 'traefik';
+
+/** Start of the command line. The flags keep Traefik from calling its makers. */
+const ENTRYPOINT = [
+  '/traefik',
+  '--global.checkNewVersion=false',
+  '--global.sendAnonymousUsage=false',
+];
+/** Dynamic loader, which the program names although it needs no library. */
+const LOADER =
+  process.arch === 'arm64' ? 'lib/ld-linux-aarch64.so.1' : 'lib64/ld-linux-x86-64.so.2';
+const IMPORT_MS = 300_000;
+
+function installTraefik(): string {
+  return installFromCondaForge(['traefik=3.7.1']);
+}
+
+/**
+ * Imports Traefik into an engine. As with the official image, a service's command lists only flags.
+ * The program has 266 MB, so import it only where it runs.
+ *
+ * @throws {Error} without micromamba; a test that calls this belongs to the suite `tools`
+ */
+export async function importTraefik(engine: DockerEngine): Promise<void> {
+  const archive = join(engine.folder, 'traefik.tar');
+  const files = ['-C', join(installTraefik(), 'bin'), 'traefik', '-C', '/', LOADER];
+  await promisify(execFile)('tar', ['--dereference', '-cf', archive, ...files]);
+  const change = `ENTRYPOINT ${JSON.stringify(ENTRYPOINT)}`;
+  await engine.docker(['import', '--change', change, archive, TRAEFIK_IMAGE], {
+    timeoutMs: IMPORT_MS,
+  });
+  await rm(archive);
+}
+
+if (import.meta.filename === process.argv[1]) installTraefik();
