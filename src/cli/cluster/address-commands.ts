@@ -1,3 +1,4 @@
+import { PUBLISH_LABEL } from '../../core/options/port-restrictions.ts';
 import type {
   AddressRequest,
   FloatingAddress,
@@ -157,6 +158,7 @@ function addCommonCommands<T>(command: WeftCommand, cli: Cli, listing: Listing<T
 
 function addressRow(object: Partial<FloatingAddress>): Row {
   const { Address = '', Service, Ports = [], Pool = '', Node, Message = '' } = object;
+  const spec = { Labels: { [PUBLISH_LABEL]: object.Restrictions ?? '' }, EndpointSpec: { Ports } };
   return {
     Address,
     ID: Address,
@@ -164,7 +166,7 @@ function addressRow(object: Partial<FloatingAddress>): Row {
     Node: Node?.Hostname ?? '',
     Pool,
     // The address has its own column.
-    Ports: formatPorts(Ports, 'ingress').replaceAll('*:', ''),
+    Ports: formatPorts(Ports, 'ingress', spec).replaceAll('*:', ''),
     Service: Service?.Name ?? '(shared)',
   };
 }

@@ -64,6 +64,7 @@ const addressSchema = component('FloatingAddress', () => ({
   Ports: z
     .array(z.custom<PortConfig>().meta({ $ref: '#/components/schemas/EndpointPortConfig' }))
     .describe('Ingress ports that answer at the address.'),
+  Restrictions: optional(text, 'Restrictions of these ports, as in the label `weft.publish`.'),
   Node: optional(z.object({ ID: text, Hostname: text }), 'Node that announces the address.'),
   Message: optional(text, 'Reason why no node announces the address.'),
 }));

@@ -32,6 +32,22 @@ test('`weft address` adds, lists, inspects, completes and removes addresses and 
   t.equal((await output('address ls -q')) + (await output('address pool ls -q')), '');
 });
 
+test('an address lists only the ports that answer there, with their restrictions', async (t) => {
+  const { run, must } = await startRealManager(t);
+  await must('address add 198.51.100.1');
+  const ports = [
+    '127.0.0.1:5432:80',
+    '198.51.100.1:81:80',
+    'published=82,target=80,from=10.0.0.0/8',
+    'published=83,target=80,on=127.0.0.1,on=eth1',
+  ];
+  await must(`${CREATE} --name web ${ports.map((port) => `-p ${port}`).join(' ')} x`);
+  t.equal(
+    (await run('address ls --format {{.Ports}}')).stdout,
+    '81->80/tcp, 82->80/tcp (from=10.0.0.0/8), 83->80/tcp (on=eth1), 443->8443/tcp\n',
+  );
+});
+
 test('flags set, add and remove the addresses of a service', async (t) => {
   const { run, must } = await startRealManager(t);
   await must('address pool add public 198.51.100.16/28');

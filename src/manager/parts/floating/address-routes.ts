@@ -1,4 +1,6 @@
 import type { Hono } from 'hono';
+import { isIpAddress } from '../../../core/net/ip.ts';
+import { formatPortRestrictions, restrictionKey } from '../../../core/options/port-restrictions.ts';
 import { isIngressPort } from '../../../core/service-spec.ts';
 import { compareRanges, parseRange } from '../../../ipam/address-range.ts';
 import { type AddressHolder, VACANCY_REASONS } from '../../../protocol/address-holders.ts';
@@ -9,6 +11,7 @@ import {
   type FloatingPool,
 } from '../../../protocol/messages/floating-messages.ts';
 import type { ApiContext } from '../../api/api-context.ts';
+import { restrictionsOf } from '../../objects/access-limits.ts';
 import {
   constraintsOf,
   deviceOf,
@@ -18,6 +21,7 @@ import {
 } from '../../objects/floating-index.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import type { FloatingPoolRecord } from '../../state/floating-records.ts';
+import type { ServiceRecord } from '../../state/records.ts';
 import { candidatesOf } from './floating-assignments.ts';
 import {
   addAddress,
@@ -78,9 +82,28 @@ function addressObject(view: StateView, owned: OwnedAddress): FloatingAddress {
     ...(pool && { Pool: pool.id }),
     ...(device !== undefined && { Interface: device }),
     Constraints: constraintsOf(view, owned),
-    Ports: answering
-      .flatMap(({ ports }) => ports.filter(isIngressPort))
-      .sort((a, b) => a.PublishedPort - b.PublishedPort),
+    ...portsAt(address, answering),
+  };
+}
+
+/** Lists the ports that answer at an address, with what restricts them there. */
+function portsAt(
+  address: string,
+  services: readonly ServiceRecord[],
+): Pick<FloatingAddress, 'Ports' | 'Restrictions'> {
+  const open = services.flatMap((service) => {
+    const restrictionOf = restrictionsOf(service);
+    return service.ports.filter(isIngressPort).flatMap((port) => {
+      const { from = [], on = [] } = restrictionOf(port) ?? {};
+      const isEverywhere = on.length === 0 || on.includes(address);
+      const interfaces = isEverywhere ? [] : on.filter((place) => !isIpAddress(place));
+      return isEverywhere || interfaces.length > 0 ? [{ port, from, on: interfaces }] : [];
+    });
+  });
+  const text = formatPortRestrictions(new Map(open.map((one) => [restrictionKey(one.port), one])));
+  return {
+    Ports: open.map(({ port }) => port).sort((a, b) => a.PublishedPort - b.PublishedPort),
+    ...(text !== '' && { Restrictions: text }),
   };
 }
 
