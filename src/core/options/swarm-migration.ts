@@ -53,15 +53,14 @@ export function isEngineProcess(holder: string): boolean {
   return /^(dockerd|docker-proxy) \(pid \d+\)$/.test(holder);
 }
 
-/** Flags that move weft away from each port that Docker Swarm also uses by default. */
-const PORT_FLAGS: ReadonlyMap<number, string> = new Map([
-  [2377, '--listen-addr'],
-  [4789, 'weft init --data-path-port'],
-  [7946, 'weft agent --gossip-port'],
-]);
+/** Ports that weft and Docker Swarm both use by default. */
+const SWARM_PORTS: readonly number[] = [2377, 4789, 7946];
+
+/** Settings that move weft off all those ports. A cluster keeps its first data path port. */
+export const BESIDE_SWARM_ADVICE =
+  'beside Docker Swarm, give every agent the settings "listen-addr: 0.0.0.0:2378", "gossip-port: 7947" and "data-path-port: 4790" before you create the cluster (see guide/migration.md in the manual)';
 
 /** Returns advice to append to the error for a busy port. Empty unless Swarm uses the port, too. */
 export function swarmPortAdvice(port: number): string {
-  const flag = PORT_FLAGS.get(port);
-  return flag === undefined ? '' : `; beside Docker Swarm, choose another port with ${flag}`;
+  return SWARM_PORTS.includes(port) ? `; ${BESIDE_SWARM_ADVICE}` : '';
 }

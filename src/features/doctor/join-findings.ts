@@ -1,6 +1,7 @@
 // Findings about the ports of a host that has yet to join a cluster.
 
 import { formatHostPort } from '../../core/net/ip.ts';
+import { BESIDE_SWARM_ADVICE, isEngineProcess } from '../../core/options/swarm-migration.ts';
 import { shellCommand } from '../../core/shell-words.ts';
 import type { FirewallDrop } from '../../protocol/messages/doctor-examination.ts';
 import type { JoinFacts } from './doctor-facts.ts';
@@ -25,15 +26,23 @@ export function joinProblems(
   return [
     ...firewallProblems(shown, (same) => (same.some(isConfirmed) ? 'fault' : 'warning')),
     ...(manager === undefined || isExplained ? [] : managerProblems(manager)),
-    ...heldPorts.map(
-      ({ protocol, port, holder }): HostProblem => ({
-        severity: 'warning',
-        code: 'port-in-use',
-        text: `${holder} holds port ${port}/${protocol}, which weft needs`,
-        command: shellCommand(['ss', protocol === 'udp' ? '-ulpn' : '-tlpn', `sport = :${port}`]),
-      }),
-    ),
+    ...portProblems(heldPorts),
   ];
+}
+
+/** Describes the ports in use. A Swarm needs one change of settings, so it gets one finding. */
+function portProblems(heldPorts: JoinFacts['heldPorts']): HostProblem[] {
+  const finding = { severity: 'warning', code: 'port-in-use' } as const;
+  if (heldPorts.some(({ holder }) => isEngineProcess(holder))) {
+    const ports = listWords(heldPorts.map(({ protocol, port }) => `${port}/${protocol}`));
+    const text = `the host is in a Docker Swarm, and ${ports} are in use, so init and join fail; ${BESIDE_SWARM_ADVICE}`;
+    return [{ ...finding, text, command: 'editor /etc/weft/agent.yaml && systemctl restart weft' }];
+  }
+  return heldPorts.map(({ protocol, port, holder }) => ({
+    ...finding,
+    text: `${holder} holds port ${port}/${protocol}, which weft needs`,
+    command: shellCommand(['ss', protocol === 'udp' ? '-ulpn' : '-tlpn', `sport = :${port}`]),
+  }));
 }
 
 function managerProblems(manager: NonNullable<JoinFacts['manager']>): HostProblem[] {

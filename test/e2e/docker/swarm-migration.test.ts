@@ -114,7 +114,25 @@ test('a stack moves from Docker Swarm to weft, and no request needs more than on
   });
   const [first, second] = hosts;
   if (first === undefined || second === undefined) throw new Error('Expected two hosts');
-  await Promise.all([startSwarm(lab, first, second), startWeft(first, second)]);
+  await startSwarm(lab, first, second);
+  await t.test('with the default ports, the doctor and init name all settings', async (t) => {
+    const { agent } = first;
+    const advice = /listen-addr: 0.0.0.0:2378.*gossip-port: 7947.*data-path-port: 4790.*migration/;
+    await agent.stop();
+    await agent.start({
+      'listen-addr': '0.0.0.0:2377',
+      'gossip-port': '7946',
+      'data-path-port': '4789',
+    });
+    await t.rejects(agent.weft('doctor'), { code: 3, stdout: advice });
+    await t.rejects(agent.weft('init', '--advertise-addr', first.host.address), {
+      code: 1,
+      stderr: advice,
+    });
+    await agent.stop();
+    await agent.start();
+  });
+  await startWeft(first, second);
 
   const outside = lab.addHost('client');
   const urls = hosts.map(({ host }) => `http://${host.address}:8080/`);
