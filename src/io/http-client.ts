@@ -101,6 +101,7 @@ const REASONS: Readonly<Record<string, string>> = {
   EHOSTUNREACH: 'there is no route to the host',
   ENETUNREACH: 'there is no route to the network',
   ETIMEDOUT: 'the connection timed out',
+  ERR_TLS_CERT_ALTNAME_INVALID: 'the certificate at its address belongs to another node or name',
 };
 
 /**

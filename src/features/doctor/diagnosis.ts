@@ -3,7 +3,7 @@
 import type { InspectedHost } from '../../protocol/messages/doctor-examination.ts';
 import type { DoctorReport } from '../../protocol/messages/doctor-messages.ts';
 import { clockFindings } from './clock-findings.ts';
-import type { JoinFacts, Survey, SurveyedNode } from './doctor-facts.ts';
+import { type JoinFacts, type Survey, type SurveyedNode, withoutReplaced } from './doctor-facts.ts';
 import { type Draft, finish, type HostProblem, mergeProblems } from './finding-words.ts';
 import {
   hostProblems,
@@ -17,11 +17,11 @@ import { PathDiagnosis } from './path-findings.ts';
 import { type TestedPath, testedPaths } from './path-symptoms.ts';
 
 export function diagnose(survey: Survey): DoctorReport {
-  const { nodes } = survey;
+  const nodes = withoutReplaced(survey.nodes);
   const paths = testedPaths(nodes);
   const examined = nodes.flatMap((node) => (node.examination ? { ...node.examination, node } : []));
   const hosts = examined.filter(({ node, host }) => node.isSelected || isConntrackFull(host));
-  const addresses = addressFindings(nodes, paths);
+  const addresses = addressFindings(survey.nodes, paths);
   const clocks = clockFindings(survey, paths);
   const status = sharedStatusFindings(hosts);
   const between = new PathDiagnosis(nodes, paths);

@@ -28,6 +28,13 @@ export interface SurveyedNode extends QueriedNode {
   readonly isSelected: boolean;
 }
 
+/** Omits the nodes whose place a live node has taken, as after a restore onto fresh hosts. */
+export function withoutReplaced<Node extends QueriedNode>(nodes: readonly Node[]): Node[] {
+  const placeOf = ({ address, port }: Node): string => `${address} ${port}`;
+  const taken = new Set(nodes.filter(({ state }) => state === 'alive').map(placeOf));
+  return nodes.filter((node) => node.state === 'alive' || !taken.has(placeOf(node)));
+}
+
 export interface SurveyedEndpoint {
   readonly network: string;
   readonly address: string;

@@ -6,7 +6,7 @@ import { type NodeQueries, type QueriedNode, QueryError } from '../../node/queri
 import type { Examination } from '../../protocol/messages/doctor-examination.ts';
 import { DOCTOR_QUERIES, type Echo } from '../../protocol/messages/doctor-messages.ts';
 import type { DoctorDeps } from './doctor-deps.ts';
-import type { Survey, SurveyedNode } from './doctor-facts.ts';
+import { type Survey, type SurveyedNode, withoutReplaced } from './doctor-facts.ts';
 
 /** Maximum number of nodes that examine themselves at a time. */
 const NODES_AT_ONCE = 32;
@@ -36,7 +36,8 @@ export async function survey(
 ): Promise<Survey> {
   const { queries } = node;
   const { allPairs, signal } = request;
-  const nodes = await settledNodes(queries);
+  const known = await settledNodes(queries);
+  const nodes = withoutReplaced(known);
   const only = request.node === undefined ? undefined : findNamed('nodes', request.node, nodes).id;
   const ids = nodes.map(({ id }) => id);
   const peersOf = (id: string): readonly string[] => {
@@ -68,7 +69,10 @@ export async function survey(
   const endpoints = diagnostics
     .endpoints({})
     .flatMap((one) => [one, ...(one.address6 ? [{ ...one, address: one.address6 }] : [])]);
-  return { nowMs: clock.epochMs(), nodes: all, endpoints };
+  const replaced = known
+    .filter((one) => !nodes.includes(one))
+    .map((one) => ({ ...one, isSelected: false }));
+  return { nowMs: clock.epochMs(), nodes: [...all, ...replaced], endpoints };
 }
 
 /** Selects up to `count` neighbors in the ring of nodes, so both directions of a pair count. */
@@ -119,7 +123,7 @@ export function askForEcho(
 /** Returns the nodes. Waits a moment for the gossip of a node that has just joined. */
 async function settledNodes(queries: NodeQueries): Promise<readonly QueriedNode[]> {
   for (let check = 0; check < GOSSIP_CHECKS; check += 1) {
-    if (queries.nodes().every(({ state }) => state !== 'unknown')) break;
+    if (withoutReplaced(queries.nodes()).every(({ state }) => state !== 'unknown')) break;
     await delay(GOSSIP_INTERVAL_MS);
   }
   return queries.nodes();

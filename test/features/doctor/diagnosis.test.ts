@@ -378,6 +378,25 @@ test('another node can neither choose a command nor send control characters', (t
   t.end();
 });
 
+test('nodes that a restore has replaced count neither as missing nor in the paths', (t) => {
+  const survey = surveyOf(3);
+  const former = survey.nodes.map(({ examination: _, ...node }) => ({
+    ...node,
+    id: `former-${node.id}`,
+    isSelf: false,
+    isSelected: false,
+    state: 'unknown' as const,
+  }));
+  const report = diagnose({ ...survey, nodes: [...survey.nodes, ...former] });
+  t.match(report, { paths: { tested: 6, total: 6 } });
+  t.same(report.missing, []);
+  t.same(
+    report.findings.map(({ code }) => code),
+    ['stale-node', 'stale-node', 'stale-node'],
+  );
+  t.end();
+});
+
 test('outside a cluster, a certain drop is a warning', (t) => {
   const drops = [DROP, { ...DROP, port: '2377/tcp', when: 'likely' } as const];
   const host = { ...HEALTHY_HOST, drops };
