@@ -144,7 +144,10 @@ function addUpdateCommand(node: WeftCommand, cli: Cli): void {
     .addFlags(UPDATE_FLAGS)
     .action(async (reference: string, options: UpdateOptions) => {
       const client = cli.client();
-      const current = await readNode(client, reference);
+      const current =
+        options.role === undefined
+          ? await readNode(client, reference)
+          : await findNodeForRole(client, await resolveSelf(client, reference), options.role);
       await changeNode(client, current, (spec) => updateNodeSpec(spec, options));
       warnAboutLabels(cli.terminal, 'node', options.labelAdd);
       cli.terminal.write(`${reference}\n`);
@@ -209,8 +212,28 @@ function managerStatus({ ManagerStatus: status }: Node): string {
   return status.Leader === true ? 'Leader' : capitalize(status.State ?? status.Reachability ?? '');
 }
 
+/** Reads a node. A hostname that a replaced host also had means the node that is ready. */
 async function readNode(client: AgentClient, reference: string): Promise<Node> {
-  return await client.node(await resolveSelf(client, reference));
+  return await findNode(client, await resolveSelf(client, reference), (named) =>
+    named.filter((node) => node.Status?.State === 'ready'),
+  );
+}
+
+/** Finds a node. If several have the hostname, `choose` must leave exactly one. */
+async function findNode(
+  client: AgentClient,
+  reference: string,
+  choose: (named: readonly Node[]) => readonly Node[],
+): Promise<Node> {
+  try {
+    return await client.node(reference);
+  } catch (error) {
+    if (!hasWords(error, ' is ambiguous (')) throw error;
+    const named = (await client.nodes()).filter((node) => node.Description?.Hostname === reference);
+    const [only, other] = choose(named);
+    if (only === undefined || other !== undefined) throw error;
+    return only;
+  }
 }
 
 /** Prints a table of the given nodes' tasks. Reports unknown nodes as errors after the table. */
@@ -255,19 +278,13 @@ export async function findNodeForRole(
   reference: string,
   role: 'manager' | 'worker',
 ): Promise<Node> {
-  try {
-    return await client.node(reference);
-  } catch (error) {
-    if (!hasWords(error, ' is ambiguous (')) throw error;
-    const named = (await client.nodes()).filter((node) => node.Description?.Hostname === reference);
+  return await findNode(client, reference, (named) => {
     const changeable = named.filter((node) => node.Spec?.Role !== role);
     // If all nodes with this hostname already have the role, take the first. Nothing changes then.
-    if (changeable.length === 0 && named[0] !== undefined) return named[0];
+    if (changeable.length === 0) return named.slice(0, 1);
     const state = role === 'manager' ? 'ready' : 'down';
-    const [only, other] = changeable.filter((node) => node.Status?.State === state);
-    if (only === undefined || other !== undefined) throw error;
-    return only;
-  }
+    return changeable.filter((node) => node.Status?.State === state);
+  });
 }
 
 /** Rewords the API's refusal with the name that the user typed, and suggests a command. */

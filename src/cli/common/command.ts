@@ -154,7 +154,7 @@ export async function forEachTarget(
   const [first, ...more] = failures;
   if (first === undefined) return;
   if (more.length === 0) throw first;
-  const message = failures.map((failure) => failure.message).join('\n');
+  const message = [...new Set(failures.map((failure) => failure.message))].join('\n');
   throw new CliError({ code: 'TARGETS' }, message, { cause: first });
 }
 

@@ -46,6 +46,11 @@ test('`node rm` refuses a node that is not down and suggests the next command', 
   await must('node rm --force host');
 });
 
+test('an error that several nodes share is printed once', async (t) => {
+  const { run } = await startRealManager(t);
+  t.equal((await run('node promote gone gone')).stderr, 'weft: node gone not found\n');
+});
+
 test('an ambiguous hostname is rejected with the IDs of the matching nodes', async (t) => {
   const { lab, run } = await startRealManager(t);
   const worker = await FakeAgent.join(lab, 'host');
@@ -60,8 +65,16 @@ test('an ambiguous hostname is rejected with the IDs of the matching nodes', asy
   await isRefused('rm --force', 'ready', 'ready');
   worker.kill();
   await lab.time.advance(DOWN_MS);
-  for (const command of ['demote', 'promote', 'inspect']) await isRefused(command, 'down', 'ready');
+  for (const command of ['demote', 'promote', 'update --role worker']) {
+    await isRefused(command, 'down', 'ready');
+  }
+  t.equal((await run('node update --label-add disk=ssd host')).code, 0);
+  t.equal(
+    (await run('node inspect -f {{.ID}}={{.Spec.Labels.disk}} host')).stdout,
+    `${manager.id}=ssd\n`,
+    'other commands mean the node that is ready',
+  );
   manager.kill();
   await lab.time.advance(DOWN_MS);
-  await isRefused('rm', 'down', 'down');
+  for (const command of ['rm', 'inspect']) await isRefused(command, 'down', 'down');
 });
