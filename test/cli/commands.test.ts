@@ -472,7 +472,7 @@ test('`status` prints a section for each part of the agent’s status report', a
       { node: 'old', address: '[fd00::4]:4789', state: 'connecting' },
       { node: 'far', address: '192.0.2.5:4789', state: 'idle' },
     ],
-    gossip: { members: [{ name: 'host2', address: '192.0.2.1:7946', state: 'alive' }] },
+    gossip: { members: [{ name: NODE_ID, address: '192.0.2.1:7946', state: 'alive' }] },
     tasks: [{ id: 't1t1t1t1t1t1t1t1t1t1t1t1t', name: 'web.1', state: 'running', pid: 7 }],
     labelled: [
       {

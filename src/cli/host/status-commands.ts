@@ -191,10 +191,16 @@ function fastPathSection({ dataPlane }: AgentStatus): string {
   ]);
 }
 
-function pathsSection({ paths = [] }: AgentStatus): string {
+/** Returns the host name of a node, or its ID if the status has no name for it. */
+function nameOf({ node, peers = [] }: AgentStatus, id = ''): string {
+  return (id === node?.id ? node.hostname : peers.find((peer) => peer.id === id)?.name) ?? id;
+}
+
+function pathsSection(status: AgentStatus): string {
+  const { paths = [] } = status;
   if (paths.length === 0) return '';
   const rows = paths.map((path) => [
-    path.node ?? '',
+    nameOf(status, path.node),
     path.address ?? '',
     path.state ?? '',
     path.mtuBytes === undefined ? '' : String(path.mtuBytes),
@@ -223,11 +229,11 @@ function blockedPortsSection({ paths = [], peers = [] }: AgentStatus): string {
 }
 
 /** Formats the encrypted channels. Omits idle ones, because most peers need none. */
-function sessionsSection({ sessions = [] }: AgentStatus): string {
-  const rows = sessions
+function sessionsSection(status: AgentStatus): string {
+  const rows = (status.sessions ?? [])
     .filter(({ state }) => state !== 'idle')
-    .map(({ node = '', address = '', state = '', ageSeconds }) => [
-      node,
+    .map(({ node, address = '', state = '', ageSeconds }) => [
+      nameOf(status, node),
       address,
       state,
       ageSeconds === undefined ? '' : `${ageSeconds} s`,
@@ -240,10 +246,14 @@ function formatRoundTrip(ms: number | undefined): string {
   return ms === undefined ? '' : `${ms.toFixed(ms < 10 ? 2 : 0)} ms`;
 }
 
-function membersSection({ gossip }: AgentStatus): string {
-  const members = gossip?.members ?? [];
+function membersSection(status: AgentStatus): string {
+  const members = status.gossip?.members ?? [];
   if (members.length === 0) return '';
-  const rows = members.map(({ name = '', address = '', state = '' }) => [name, address, state]);
+  const rows = members.map(({ name, address = '', state = '' }) => [
+    nameOf(status, name),
+    address,
+    state,
+  ]);
   return `Members\n${formatTable(['NAME', 'ADDRESS', 'STATE'], rows)}`;
 }
 
