@@ -17,8 +17,13 @@ async function start(t: Test) {
 test('the flags for rules edit the enforced lists and the trial', async (t) => {
   const { must, run, access, create, update } = await start(t);
   await must('network create admin');
-  await create('--name web');
-  t.match(await create('--name db --allow-from web:5432,admin --allow-from wbe'), {
+  await create('--name web --network admin');
+  t.match(
+    (await create('--name lone -p 81:80 --allow-from web,outside')).stderr,
+    /^Warning: access: service web shares no network with service lone, [^\n]*\n$/,
+  );
+  await must('service rm lone');
+  t.match(await create('--name db --network admin --allow-from web:5432,admin --allow-from wbe'), {
     code: 0,
     stderr: /^Warning: access: there is no service wbe: [^\n]*\n$/,
   });

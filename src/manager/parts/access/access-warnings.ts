@@ -37,7 +37,7 @@ export function accessWarnings(
     ...(before === undefined
       ? []
       : [...openedPorts(service, before), ...lostRules(service, before)]),
-    ...(hasSameLabels ? [] : unknownNames(view, service)),
+    ...(hasSameLabels ? [] : [...unknownNames(view, service), ...distantClients(view, service)]),
     ...(hasSameLabels
       ? []
       : [
@@ -106,6 +106,23 @@ function unknownNames(view: StateView, service: ServiceRecord): string[] {
     return [`there is no ${kind} ${name}: the rule matches nothing until there is one${hint}`];
   });
   return [...new Set(warnings)];
+}
+
+/** Describes allowed services that cannot connect, because they are on other networks. */
+function distantClients(view: StateView, service: ServiceRecord): string[] {
+  // The services of a stack change one by one.
+  if (rulesOf(service)?.stack !== undefined) return [];
+  const names = sourcesOf(service, ['allowFrom']).flatMap((source) =>
+    source.kind === 'service' ? source.name : [],
+  );
+  const overlays = service.networkIds.filter((id) => view.find('networks', id)?.ingress !== true);
+  return [...view.all('services')]
+    .filter(({ id, spec }) => id !== service.id && names.includes(spec.Name ?? ''))
+    .filter(({ networkIds }) => !networkIds.some((id) => overlays.includes(id)))
+    .map(
+      ({ spec }) =>
+        `service ${spec.Name} shares no network with service ${service.spec.Name}, so the rule does not connect them: attach both to one network`,
+    );
 }
 
 /** Describes the loopback addresses in rules. Clients on loopback have the address of `weft0`. */
