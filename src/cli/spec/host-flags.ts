@@ -92,7 +92,7 @@ export async function withHostOptions(
       if (text === undefined) labels.delete(name);
       else labels.set(name, text);
     }
-    if (addsOption(flags)) await checkAllowed(cli);
+    if (addsPrivilege(flags)) await checkAllowed(cli);
     return { ...container, Labels: Object.fromEntries(labels) };
   } catch (error) {
     if (!(error instanceof HostConfigError)) throw error;
@@ -160,10 +160,10 @@ async function withProfile(terminal: Terminal, option: string): Promise<string> 
   return seccompOption(text);
 }
 
-function addsOption(flags: HostFlags): boolean {
+function addsPrivilege(flags: HostFlags): boolean {
   const { device, deviceAdd, securityOpt, securityOptAdd } = flags;
   const lists = [flags.gpus.flat(), device, deviceAdd, securityOpt, securityOptAdd];
-  return Boolean(flags.privileged || flags.shmSize) || lists.some((list) => list?.length);
+  return flags.privileged === true || lists.some((list) => list?.length);
 }
 
 /** Checks the cluster's setting, because a manager without host options would ignore their labels. */
@@ -171,7 +171,7 @@ async function checkAllowed(cli: Cli): Promise<void> {
   const { Spec } = await cli.client().swarm();
   if (Spec?.Labels?.[PRIVILEGED_SERVICES_LABEL] === 'on') return;
   throw refused(
-    'Cannot use --privileged, --device, --gpus, --shm-size or --security-opt: ' +
+    'Cannot use --privileged, --device, --gpus or --security-opt: ' +
       "the cluster does not allow them, see 'weft update --privileged-services on'",
   );
 }

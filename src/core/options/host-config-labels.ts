@@ -149,6 +149,11 @@ export function formatHostConfig(config: HostConfig): Record<string, string> {
   return labels;
 }
 
+/** Checks whether an option gives a task access to its host. `/dev/shm` is a private tmpfs. */
+export function isPrivilegedOption(key: string): boolean {
+  return key !== 'shmSizeBytes';
+}
+
 function formatChecked<Name extends Key>(key: Name, value: Values[Name]): string {
   const text = CODECS[key].format(value);
   CODECS[key].parse(text);

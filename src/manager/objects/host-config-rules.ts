@@ -3,6 +3,7 @@ import {
   HOST_CONFIG_LABELS,
   HOST_OPTIONS,
   type HostConfig,
+  isPrivilegedOption,
   parseHostConfig,
 } from '../../core/options/host-config-labels.ts';
 import { HostConfigError } from '../../core/options/host-config-values.ts';
@@ -38,13 +39,15 @@ export function admitHostOptions(view: StateView, spec: ServiceSpec, stored: Sto
   const isProcess = runtimeOf(spec.Labels) === 'process';
   const isInert = hasPlainLabels(spec, stored) && !(isAllowed && changesTasks && !isProcess);
   const config = isInert ? {} : parseLabels(spec);
-  const [label] = Object.keys(config).map((key) => HOST_OPTIONS[key as keyof HostConfig].label);
+  const labelOf = (key: string): string => HOST_OPTIONS[key as keyof HostConfig].label;
+  const [label] = Object.keys(config).map(labelOf);
+  const [privileged] = Object.keys(config).filter(isPrivilegedOption).map(labelOf);
   if (label !== undefined && isProcess) {
     throw refusal(label, 'only containers have host options, and this service runs processes');
   }
-  if (label !== undefined && changesTasks && !isAllowed) {
+  if (privileged !== undefined && changesTasks && !isAllowed) {
     throw refusal(
-      label,
+      privileged,
       'this cluster does not allow host options; allow them with "weft update --privileged-services on"',
     );
   }

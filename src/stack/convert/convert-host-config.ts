@@ -28,12 +28,27 @@ const KEYS = ['privileged', 'devices', 'gpus', 'shm_size', 'network_mode', 'secu
  */
 const NETWORK_MODES = ['host', 'none'] as const;
 
-/** Warns about each host option of a Compose service, and marks the option as handled. */
-export function ignoreHostConfig(service: Section, reason: string): void {
-  for (const key of KEYS) {
+/** Warns about host options of a Compose service, and marks them as handled. */
+export function ignoreHostConfig(
+  service: Section,
+  reason: string,
+  keys: readonly (typeof KEYS)[number][] = KEYS,
+): void {
+  for (const key of keys) {
     const isUsed = key === 'network_mode' ? networkModeOf(service) !== undefined : service.has(key);
     if (isUsed) service.ignore(key, reason);
   }
+}
+
+/** Converts `shm_size`, which needs no cluster setting, and warns about the other host options. */
+export function convertUnprivileged(service: Section): Record<string, string> {
+  const reason = 'the cluster does not allow it, expected weft update --privileged-services on';
+  ignoreHostConfig(
+    service,
+    reason,
+    KEYS.filter((key) => key !== 'shm_size'),
+  );
+  return labelsOf(service, { shm_size: readShmSize(service) });
 }
 
 /** Returns the `network_mode` of a Compose service, if the mode is a host option. */
@@ -48,21 +63,29 @@ export async function convertHostConfig(
 ): Promise<Record<string, string>> {
   const networkMode = networkModeOf(service);
   if (networkMode !== undefined) service.skip('network_mode');
-  const configs: Record<(typeof KEYS)[number], HostConfig> = {
+  return labelsOf(service, {
     privileged: present({ privileged: service.flag('privileged') }),
     devices: { devices: readDevices(service) },
     gpus: { gpus: readGpus(service) },
-    shm_size: present({ shmSizeBytes: service.size('shm_size') }),
+    shm_size: readShmSize(service),
     network_mode: present({ networkMode }),
     security_opt: { securityOpt: await readSecurityOptions(service, project) },
-  };
-  const labels = KEYS.flatMap((key) =>
+  });
+}
+
+/** Formats the options of each Compose key, and reports an invalid one at its key. */
+function labelsOf(service: Section, configs: Record<string, HostConfig>): Record<string, string> {
+  const labels = Object.entries(configs).flatMap(([key, config]) =>
     attempt(
-      () => formatHostConfig(configs[key]),
+      () => formatHostConfig(config),
       (message) => service.fail(key, message),
     ),
   );
   return Object.fromEntries(labels.flatMap(Object.entries));
+}
+
+function readShmSize(service: Section): HostConfig {
+  return present({ shmSizeBytes: service.size('shm_size') });
 }
 
 /** Runs a conversion. Returns its result in a list, or reports its error and returns no item. */

@@ -29,7 +29,12 @@ import {
   convertRestart,
   convertUpdate,
 } from './convert-deploy.ts';
-import { convertHostConfig, ignoreHostConfig, networkModeOf } from './convert-host-config.ts';
+import {
+  convertHostConfig,
+  convertUnprivileged,
+  ignoreHostConfig,
+  networkModeOf,
+} from './convert-host-config.ts';
 import { convertMounts, type VolumeDefinition } from './convert-mounts.ts';
 import { convertAttachments, type Networks } from './convert-networks.ts';
 import { convertAddresses, convertPolicies, convertRules } from './convert-options.ts';
@@ -160,13 +165,10 @@ async function hostLabels(
   runtime: RuntimeKind,
   { project, allowsHostConfig }: StackSettings,
 ): Promise<Labels> {
-  if (runtime === 'docker' && allowsHostConfig) return convertHostConfig(service, project);
-  ignoreHostConfig(
-    service,
-    runtime === 'process'
-      ? 'it is for containers, and the service runs as a process'
-      : 'the cluster does not allow it, expected weft update --privileged-services on',
-  );
+  if (runtime === 'docker') {
+    return allowsHostConfig ? convertHostConfig(service, project) : convertUnprivileged(service);
+  }
+  ignoreHostConfig(service, 'it is for containers, and the service runs as a process');
   return {};
 }
 

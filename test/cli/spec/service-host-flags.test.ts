@@ -86,3 +86,14 @@ test('a host option that is invalid or not allowed creates nothing', async (t) =
   }
   t.equal((await run('service ls -q')).stdout, '');
 });
+
+test('shared memory needs no cluster setting, and brings no other option with it', async (t) => {
+  const { run, labelsAfter } = await start(t);
+  t.same(await labelsAfter('service create -d --name web --shm-size 1g app'), {
+    'weft.shm-size': '1g',
+  });
+  t.match(await run('service update -d --container-label-add weft.devices=/dev/fuse web'), {
+    code: 1,
+    stderr: /weft.devices.* does not allow host options/,
+  });
+});

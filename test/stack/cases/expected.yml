@@ -221,11 +221,10 @@ host-options-not-allowed:
     - "host-options.yaml:4: services.shop.privileged is not honoured: the cluster does not allow it, expected weft update --privileged-services on"
     - "host-options.yaml:5: services.shop.devices is not honoured: the cluster"
     - "host-options.yaml:8: services.shop.gpus is not honoured: the cluster"
-    - "host-options.yaml:9: services.shop.shm_size is not honoured: the cluster"
     - "host-options.yaml:10: services.shop.security_opt is not honoured: the cluster"
     - "host-options.yaml:11: services.shop.network_mode is not honoured: the cluster"
   stored:
-    container.Labels: {com.docker.stack.namespace: st}
+    container.Labels: {com.docker.stack.namespace: st, weft.shm-size: 256m}
     container.Ulimits: [{Name: nofile, Soft: 4096, Hard: 4096}]
     attached: [st_default]
 host-gpus:
