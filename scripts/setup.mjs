@@ -54,6 +54,7 @@ const PROGRAMS = {
   dnsmasq: { package: 'dnsmasq-base', for: 'tests and bench' },
   'avahi-daemon': { package: 'avahi-daemon', for: 'tests' },
   'redis-server': { package: 'redis-server', for: 'tests' },
+  '/usr/lib/postgresql': { package: 'postgresql', for: 'tests' },
   ufw: { package: 'ufw', for: 'tests' },
   firewalld: { package: 'firewalld', for: 'tests' },
   'dbus-daemon': { package: 'dbus', for: 'tests' },

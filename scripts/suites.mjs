@@ -141,7 +141,6 @@ export const SUITES = {
   balancing: {
     about: 'long runs of balancing, scaling and failover',
     files: ['balancing/*'],
-    programs: { '/usr/lib/postgresql': { package: 'postgresql', for: 'long tests' } },
     timeoutSeconds: 3_000,
   },
   cni: {

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Lab, LabHost, Output } from '../lab/lab.ts';
 import { type DockerOptions, docker } from './docker-command.ts';
-import { BUSYBOX_IMAGE, imageFiles } from './docker-images.ts';
+import { BUSYBOX_IMAGE, imageFiles, imageSettings } from './docker-images.ts';
 import { childrenOf, EngineNamespaces } from './engine-namespaces.ts';
 
 /**
@@ -245,7 +245,8 @@ export class DockerEngine {
     const { stdout } = await this.docker(['image', 'ls', '--quiet', image]);
     if (stdout !== '') return;
     const input = await imageFiles(image);
-    await this.docker(['import', '--change', 'CMD ["sh"]', '-', image], { input });
+    const changes = imageSettings(image).flatMap((line) => ['--change', line]);
+    await this.docker(['import', ...changes, '-', image], { input });
   }
 }
 

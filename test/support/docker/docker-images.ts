@@ -3,6 +3,12 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import {
+  POSTGRES,
+  POSTGRES_ENTRYPOINT,
+  POSTGRES_IMAGE,
+  POSTGRES_SETTINGS,
+} from './postgres-image.ts';
 
 const run = promisify(execFile);
 
@@ -55,7 +61,13 @@ const TOOLS = `
 const SCRIPTS: Readonly<Record<string, string>> = {
   [BUSYBOX_IMAGE]: BUSYBOX,
   [TOOLS_IMAGE]: TOOLS,
+  [POSTGRES_IMAGE]: BUSYBOX + POSTGRES,
 };
+
+/** Returns the Dockerfile instructions of an image, for `docker import --change`. */
+export function imageSettings(image: string): readonly string[] {
+  return image === POSTGRES_IMAGE ? POSTGRES_SETTINGS : ['CMD ["sh"]'];
+}
 
 /**
  * Cache of image archives, because several engines of a test import the same image. BOUNDED by the
@@ -97,7 +109,7 @@ async function pack(image: string): Promise<Buffer> {
   const root = await mkdtemp(join(tmpdir(), 'weft-image-'));
   try {
     const all = `${PREPARE}\n${script}\ntar -C "$1" -c .`;
-    const env = { PATH: `${process.env.PATH}:/usr/sbin:/sbin`, SERVE, WHO };
+    const env = { PATH: `${process.env.PATH}:/usr/sbin:/sbin`, SERVE, WHO, POSTGRES_ENTRYPOINT };
     const options = { encoding: 'buffer', maxBuffer: TAR_BYTES_MAX, env } as const;
     return (await run('sh', ['-c', all, 'sh', root], options)).stdout;
   } finally {
