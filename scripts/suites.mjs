@@ -213,7 +213,11 @@ export const SUITES = {
   },
   'shared-cluster': {
     about: 'system tests without faults, which borrow one cluster in turn',
-    files: ['e2e/diagnostics/capture', 'e2e/network/ipv6', 'e2e/services/{canary,scaling,stack}'],
+    files: [
+      'e2e/diagnostics/capture',
+      'e2e/network/ipv6',
+      'e2e/services/{canary,scaling,service-run,stack}',
+    ],
     runs: 'always',
     stage: 'parallel',
     together: true,

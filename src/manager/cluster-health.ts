@@ -76,7 +76,7 @@ export class ClusterHealth {
     // The casts are safe: a key's prefix determines the type of its value.
     const task = change.entry.value as unknown as TaskRecord;
     const before = change.previous?.value as unknown as TaskRecord | undefined;
-    if (!hasFailed(task) || (before !== undefined && hasFailed(before))) return;
+    if (task.isOneOff || !hasFailed(task) || (before !== undefined && hasFailed(before))) return;
     if (this.#state.find('services', task.serviceId) === undefined) return;
     increment(this.#failures, task.serviceId);
   }

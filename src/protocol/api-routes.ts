@@ -8,6 +8,7 @@ import { GOSSIP_KEY_ROUTES } from './messages/gossip-key-messages.ts';
 import { HOST_ROUTES } from './messages/host-messages.ts';
 import { RECORDER_ROUTES } from './messages/recorder-messages.ts';
 import { CONFIRMATION_ROUTES, NETWORK_ROUTES, RULE_ROUTES } from './messages/rule-messages.ts';
+import { RUN_ROUTES } from './messages/run-messages.ts';
 import { CANARY_ROUTES, DRY_RUN_ROUTES, SCALING_ROUTES } from './messages/service-messages.ts';
 import { TRACE_ROUTES } from './messages/trace-messages.ts';
 
@@ -31,6 +32,7 @@ export const MANAGER_ROUTES = {
   ...FLOATING_ROUTES,
   ...GOSSIP_KEY_ROUTES,
   ...NETWORK_ROUTES,
+  ...RUN_ROUTES,
   ...SCALING_ROUTES,
 };
 

@@ -287,6 +287,8 @@ export interface TaskAssignment {
   readonly desiredState: 'running' | 'shutdown' | 'remove';
   /** Part of the task in a move by rebalancing. The node reports when an arriving task serves. */
   readonly move?: 'arriving' | 'leaving';
+  /** True for a task of `weft service run`. It has its service's rules, but is never a backend. */
+  readonly isOneOff?: true;
   readonly runtime: RuntimeKind;
   /** May be empty only for a container, which then runs the image's command. */
   readonly argv: readonly string[];

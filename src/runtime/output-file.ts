@@ -153,7 +153,7 @@ export class OutputFile {
     if (this.#rest.length === 0) return undefined;
     const line = this.#rest.toString();
     this.#rest = Buffer.alloc(0);
-    return [{ line, partial: false, endBytes: this.#readBytes }];
+    return [{ line, partial: true, endBytes: this.#readBytes }];
   }
 }
 

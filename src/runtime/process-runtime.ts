@@ -34,7 +34,7 @@ import {
 } from './task-confinement.ts';
 import { resolveTaskEnvironment } from './task-environment.ts';
 import { TaskLauncher } from './task-launcher.ts';
-import { DEFAULT_LOG_LIMITS, type LogLimits, TaskLog } from './task-log.ts';
+import { DEFAULT_LOG_LIMITS, type LogLimits, ONE_OFF_LOG_LIMITS, TaskLog } from './task-log.ts';
 import {
   type AdoptedTask,
   type FoundProcess,
@@ -146,8 +146,8 @@ export class ProcessRuntime implements TaskRuntime {
   async prepare(task: TaskAssignment): Promise<string> {
     await resolveTaskEnvironment(task, runCommand);
     // The state directory comes first. After a crash, it leads to the namespace and the cgroup.
-    const handle = await this.#open(task.id).catch((error: unknown) =>
-      this.#throwStateError(error),
+    const handle = await this.#open(task.id, task.isOneOff && ONE_OFF_LOG_LIMITS).catch(
+      (error: unknown) => this.#throwStateError(error),
     );
     await requireDiskSpace(handle.directory).catch((error: unknown) =>
       this.#throwStateError(error),
@@ -292,13 +292,13 @@ export class ProcessRuntime implements TaskRuntime {
     return `${this.#options.netnsPrefix ?? NETNS_PREFIX}${taskId}`;
   }
 
-  async #open(taskId: string): Promise<TaskHandle> {
+  async #open(taskId: string, logLimits = this.#options.logLimits): Promise<TaskHandle> {
     const known = this.#tasks.get(taskId);
     if (known !== undefined) return known;
     const directory = this.#directory(taskId);
     await mkdir(directory, { recursive: true, mode: 0o700 });
     const deps = { clock: this.#clock, log: this.#log, run: runCommand };
-    const log = new TaskLog(deps, directory, this.#options.logLimits ?? DEFAULT_LOG_LIMITS);
+    const log = new TaskLog(deps, directory, logLimits ?? DEFAULT_LOG_LIMITS);
     await log.recover();
     const handle: TaskHandle = {
       directory,

@@ -11,6 +11,9 @@ import type { LogOptions, LogRecord } from './task-runtime.ts';
 /** Default log limits: 20 MB per task. Docker's `local` driver allows five files of 20 MB. */
 export const DEFAULT_LOG_LIMITS: LogLimits = { segmentBytesMax: 10_000_000, segmentsMax: 2 };
 
+/** Log limits of a one-off task, whose client may read more slowly than the task writes. */
+export const ONE_OFF_LOG_LIMITS: LogLimits = { ...DEFAULT_LOG_LIMITS, segmentsMax: 100 };
+
 /** Delay before new output is read, so that a busy task causes at most 50 reads per second. */
 const PUMP_DELAY_MS = 20;
 

@@ -58,7 +58,7 @@ export interface LogRecord {
   readonly stream: 'stdout' | 'stderr';
   /** Text of the log line, without its newline. Invalid UTF-8 bytes become U+FFFD. */
   readonly line: string;
-  /** True for a piece of an overlong line, which the next record of the same stream continues. */
+  /** True if no newline follows, as after a piece of an overlong line, or after the last output. */
   readonly partial: boolean;
 }
 

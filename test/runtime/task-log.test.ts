@@ -87,7 +87,7 @@ test('task log lines carry a timestamp and stdout or stderr, and an unterminated
   await appendFile(join(path, 'stdout'), 'ished');
   t.same(await read(log), expected);
   await log.finish();
-  t.same((await read(log)).at(-1), { ...expected[0], line: 'unfinished' });
+  t.same((await read(log)).at(-1), { ...expected[0], line: 'unfinished', partial: true });
   t.same(await readdir(path), ['log.1.jsonl'], 'finish() deletes the output files');
 });
 

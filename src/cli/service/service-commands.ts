@@ -25,6 +25,7 @@ import { readClosedPorts } from './port-progress.ts';
 import { formatRange, withScaling } from './scaling-display.ts';
 import { addCreateCommand } from './service-create.ts';
 import { addLogsCommand } from './service-logs.ts';
+import { addRunCommand } from './service-run.ts';
 import { addUpdateCommands } from './service-update.ts';
 import {
   imageOf,
@@ -75,6 +76,7 @@ export function fillService(service: WeftCommand, cli: Cli): void {
       inspectServices(cli, references, options),
     );
   addUpdateCommands(service, cli);
+  addRunCommand(service, cli);
   addLogsCommand(service, cli);
   service
     .command('rm')

@@ -9,6 +9,7 @@ export const FEATURE_NAMES = {
   'host-options': 'host options and the networks host and bridge',
   'ingress-replacement': 'the replacement of the ingress network',
   multicast: 'multicast',
+  'one-off-tasks': 'the tasks of weft service run',
   'rule-confirmation': 'the confirmation of traffic rules',
   'swarm-migration': 'the migration from Docker Swarm',
   templates: 'template functions and drivers',

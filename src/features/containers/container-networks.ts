@@ -10,6 +10,7 @@ import { canHaveIpv6 } from '../../io/linux/netns.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
 import type { HostEngine } from '../../node/common/shared-deps.ts';
 import type { Node } from '../../node/node.ts';
+import { firstStateOf } from '../../node/tasks/attachments.ts';
 import { ContainerEndpoints } from './container-endpoints.ts';
 import { ContainerResolvers } from './container-resolvers.ts';
 import { EngineTaskNetworks, type TaskNetworks } from './container-tasks.ts';
@@ -47,7 +48,7 @@ export class ContainerNetworks {
       log,
       ports,
       mtuBytes: (network) => transport.mtuBytesOn(network),
-      taskState: (taskId) => (tasks.isRunning(taskId) ? 'active' : 'warm'),
+      taskState: (taskId) => firstStateOf(known.task(taskId), tasks.isRunning(taskId)),
       enginePath: (path) => this.enginePath(path),
       resolvers: this.resolvers,
     });

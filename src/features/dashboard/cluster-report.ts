@@ -101,6 +101,8 @@ export function dashboardEvents({ Type, Action, Actor, timeNano }: ClusterEvent)
   const verb = Action === 'create' ? 'created' : 'removed';
   const changes = (): Change[] => {
     if (Type === 'node') return nodeChanges(name, Action, Actor.Attributes);
+    if (Action === 'run')
+      return [{ severity: 'info', text: `A command was run with service ${name}`, service: name }];
     if (Type === 'service') {
       return Action === 'update'
         ? serviceUpdates(name, Actor.Attributes)

@@ -41,7 +41,8 @@ export async function logsResponse(
   return new Response(multiplexLogs(logs, request, abort, api.clock), { headers });
 }
 
-async function openLog(
+/** Opens a task's log on this host, or on its node. Throws LOG_UNAVAILABLE. */
+export async function openLog(
   { taskLogs, logRelay, state }: ApiContext,
   task: TaskRecord,
   nodeId: string,

@@ -75,7 +75,7 @@ function selectTasks(state: ClusterState, query: string | undefined): TaskRecord
   const isUpToDate = filters.get('_up-to-date')?.length ? upToDate(state) : () => true;
   const tasks =
     serviceIds.size === 0
-      ? [...state.all('tasks')]
+      ? [...state.all('tasks')].filter(({ isOneOff }) => !isOneOff) // Proxies and scrapers read this list.
       : [...serviceIds].flatMap((id) => [...state.tasksOfService(id)]);
   return tasks
     .filter(

@@ -1,4 +1,6 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
+import { argvOf } from '../../core/service-spec.ts';
+import { shellCommand } from '../../core/shell-words.ts';
 import type { StoreEvent } from '../../core/store.ts';
 import { canaryStateOf } from '../objects/canary-updates.ts';
 import { type TableName, tableOfKey } from '../state/record-keys.ts';
@@ -23,7 +25,7 @@ export type EventKind =
 /** Event that reports a change of a cluster object (Docker `EventMessage`). */
 export interface ClusterEvent {
   readonly Type: EventKind;
-  readonly Action: 'create' | 'update' | 'remove';
+  readonly Action: 'create' | 'update' | 'remove' | 'run';
   readonly Actor: {
     readonly ID: string;
     /** The object's name, and for an update its old and new values, such as `state.old`. */
@@ -43,6 +45,9 @@ export function clusterEvents(changes: readonly StoreEvent[], nowMs: number): Cl
   return changes.flatMap((change) => {
     const key = change.kind === 'put' ? change.entry.key : change.key;
     const table = tableOfKey(key);
+    if (table === 'tasks' && change.kind === 'put' && change.previous === undefined) {
+      return runEvents(change.entry.value as unknown as TaskRecord, nowMs);
+    }
     const mapper = table === undefined ? undefined : EVENT_MAPPERS[table];
     if (mapper === undefined) return [];
     // A key's prefix determines the type of its value, so no validation is needed.
@@ -63,6 +68,14 @@ export function clusterEvents(changes: readonly StoreEvent[], nowMs: number): Cl
       ),
     ];
   });
+}
+
+/** Lists the event of a new task, which only a task of `weft service run` has. */
+function runEvents(task: TaskRecord, nowMs: number): ClusterEvent[] {
+  if (!task.isOneOff) return [];
+  const command = shellCommand(argvOf(task.spec));
+  const attributes = { name: task.serviceName, task: task.id, command };
+  return [message('service', 'run', { id: task.serviceId, attributes }, nowMs)];
 }
 
 /** Lists the events of the floating addresses that a service has lost or gained. */

@@ -80,6 +80,7 @@ export function requireAbleToLead(view: StateView, description: NodeDescription)
   for (const { name, spec } of view.all('networks')) {
     checkOptions('network', spec.Options, `network ${name}`);
   }
+  if ([...view.all('tasks')].some(({ isOneOff }) => isOneOff)) check('one-off-tasks', 'a run');
   const limit = findAccessLimit(view);
   if (limit !== undefined) check('traffic-rules', limit);
   for (const { spec } of [...view.all('secrets'), ...view.all('configs')]) {

@@ -266,7 +266,8 @@ export function reshapeService(
 
 /** Releases a service's name, ports and VIPs at once, and marks its tasks for removal. */
 export function deleteService(draft: Draft, service: ServiceRecord, nowMs: number): void {
-  for (const task of [...draft.tasksOfService(service.id)]) {
+  // Unlike `tasksOfService`, this includes the one-off tasks.
+  for (const task of [...draft.all('tasks')].filter(({ serviceId }) => serviceId === service.id)) {
     retireTask(draft, task, 'remove', nowMs);
   }
   for (const vip of service.vips) releaseAddresses(draft, vip.networkId, service.id);

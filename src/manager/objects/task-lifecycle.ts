@@ -10,6 +10,8 @@ import { inheritedSlotId } from './slot-ids.ts';
 
 /** Service slot of a new task, and the task's relation to the task that it replaces. */
 export interface TaskPlace {
+  /** ID of the new task, if the caller must know it beforehand. */
+  readonly id?: string;
   /** 0 for a global service or global job, whose tasks have a `nodeId` instead. */
   readonly slot: number;
   readonly nodeId?: string;
@@ -45,7 +47,7 @@ export function createTask(
   const { slot, nodeId, startAtMs, replaces, round } = place;
   const waits = replaces !== undefined || (startAtMs !== undefined && startAtMs > pass.nowMs);
   const task: TaskRecord = {
-    id: newId(pass.random),
+    id: place.id ?? newId(pass.random),
     createdAtMs: pass.nowMs,
     updatedAtMs: pass.nowMs,
     serviceId: service.id,

@@ -55,7 +55,7 @@ export function candidateOf(
 
 function hasFailedSince(task: TaskRecord, sinceMs: number): boolean {
   const { state, timestampMs, appliedAtMs = timestampMs } = task.status;
-  return (state === 'failed' || state === 'rejected') && appliedAtMs >= sinceMs;
+  return (state === 'failed' || state === 'rejected') && !task.isOneOff && appliedAtMs >= sinceMs;
 }
 
 /** Takes a task's host ports and reservations from a node, and counts the task as load. */
@@ -71,5 +71,5 @@ export function occupy(candidate: Candidate, task: TaskRecord): void {
   // A stopping task keeps its host ports and reservations, but does not count as load.
   if (!isLive(task)) return;
   candidate.tasks += 1;
-  increment(candidate.tasksByService, task.serviceId);
+  if (!task.isOneOff) increment(candidate.tasksByService, task.serviceId);
 }

@@ -53,6 +53,11 @@ const FILTERS: readonly NodeFilter[] = [
     fits: ({ node }) => hasFeature(node.description, 'traffic-rules'),
     explain: (nodes) => `weft is too old for traffic rules or restricted ports on ${nodes}`,
   },
+  {
+    appliesTo: ({ isOneOff }) => isOneOff === true,
+    fits: ({ node }) => hasFeature(node.description, 'one-off-tasks'),
+    explain: (nodes) => `weft is too old for service run on ${nodes}`,
+  },
   { fits: hasPlatform, explain: (nodes) => `unsupported platform on ${nodes}` },
   {
     fits: ({ hostPorts }, task) => !task.hostPorts.some((port) => hostPorts.has(portName(port))),

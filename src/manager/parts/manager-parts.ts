@@ -14,6 +14,7 @@ import { addressRoutes } from './floating/address-routes.ts';
 import { FloatingAssignments, floatingWarnings } from './floating/floating-assignments.ts';
 import { rebalancingWarnings } from './rebalancing/movable-services.ts';
 import { Rebalancer } from './rebalancing/rebalancer.ts';
+import { runRoutes, ServiceRuns } from './runs/service-runs.ts';
 
 /** An optional part of the manager. The rules for its fields in the records are in `objects`. */
 interface ManagerPart<Work extends object> {
@@ -49,6 +50,7 @@ const PARTS = {
     warnings: autoscalingWarnings,
   }),
   rebalancing: part({ lead: (term) => new Rebalancer(term), warnings: rebalancingWarnings }),
+  runs: part({ lead: (term) => new ServiceRuns(term), routes: runRoutes }),
 };
 
 type PartName = keyof typeof PARTS;

@@ -48,6 +48,7 @@ export function taskAssignment(task: TaskRecord): TaskAssignment {
     slot: task.slot,
     name: taskName(task),
     desiredState: assignedState(task),
+    ...(task.isOneOff && { isOneOff: true }),
     ...(isArriving(task) && { move: 'arriving' }),
     ...(task.movedTo !== undefined && { move: 'leaving' }),
     runtime,

@@ -8,7 +8,7 @@ export interface StateView {
   find<N extends TableName>(table: N, id: string): Tables[N] | undefined;
   /** Lists a table in no particular order. */
   all<N extends TableName>(table: N): Iterable<Tables[N]>;
-  /** Lists the tasks of a service, in no particular order. Also works for a deleted service. */
+  /** Lists the tasks of a service, even a deleted one, in no particular order. Omits one-off tasks. */
   tasksOfService(serviceId: string): Iterable<TaskRecord>;
   /** Lists the tasks assigned to a node, in no particular order. */
   tasksOfNode(nodeId: string): Iterable<TaskRecord>;
@@ -210,7 +210,7 @@ export class ClusterState implements StateView {
   }
 
   #index(task: TaskRecord): void {
-    addTo(this.#tasksByService, task.serviceId, task);
+    if (!task.isOneOff) addTo(this.#tasksByService, task.serviceId, task);
     if (task.nodeId !== undefined) addTo(this.#tasksByNode, task.nodeId, task);
   }
 

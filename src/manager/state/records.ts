@@ -386,6 +386,8 @@ export interface TaskRecord extends ObjectRecord {
   readonly slotId?: string;
   /** True for tasks of replicated jobs, where 0 is a regular slot number. */
   readonly isNumbered?: true;
+  /** True for a task of `weft service run`, which is none of its service's tasks. */
+  readonly isOneOff?: true;
   readonly nodeId?: string;
   readonly desiredState: DesiredState;
   readonly status: TaskStatus;

@@ -68,7 +68,7 @@ export class Draft implements DraftBase {
 
   tasksOfService(serviceId: string): Iterable<TaskRecord> {
     const tasks = this.#base.tasksOfService(serviceId);
-    return this.#over('tasks', tasks, (task) => task.serviceId === serviceId);
+    return this.#over('tasks', tasks, (task) => task.serviceId === serviceId && !task.isOneOff);
   }
 
   tasksOfNode(nodeId: string): Iterable<TaskRecord> {

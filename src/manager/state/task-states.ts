@@ -26,8 +26,9 @@ export function isNodeBound(task: TaskRecord): boolean {
   return task.slot === 0 && task.isNumbered !== true;
 }
 
-/** Returns the node ID of a global task, and otherwise the slot number. */
+/** Returns the node ID of a global task, `run` for a one-off task, and otherwise the slot number. */
 export function slotKeyOf(task: TaskRecord): string {
+  if (task.isOneOff) return 'run';
   return isNodeBound(task) ? (task.nodeId ?? '') : String(task.slot);
 }
 

@@ -82,7 +82,9 @@ async function* linesOf(
   onFailure: (error: unknown) => void,
 ): AsyncGenerator<LogRecord | LogRefusal, void> {
   try {
-    for await (const { timestampMs, stream, line } of records) yield { timestampMs, stream, line };
+    for await (const { timestampMs, stream, line, partial } of records) {
+      yield { timestampMs, stream, line, ...(partial && { partial }) };
+    }
   } catch (error) {
     onFailure(error);
     yield { message: unreadable(error) };

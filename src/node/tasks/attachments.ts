@@ -81,7 +81,7 @@ export class Attachments implements TaskNetwork {
       await this.detach(task);
       throw error;
     }
-    this.announceState(task.id, this.#deps.isRunning(task.id) ? 'active' : 'warm');
+    this.announceState(task.id, firstStateOf(task, this.#deps.isRunning(task.id)));
     return claimed;
   }
 
@@ -103,11 +103,15 @@ export class Attachments implements TaskNetwork {
   }
 
   untilListening(task: TaskAssignment, processDirectory: string): Promise<unknown> | undefined {
-    return this.#tasks.has(task.id) ? this.#deps.untilListening(task, processDirectory) : undefined;
+    return this.#serves(task) ? this.#deps.untilListening(task, processDirectory) : undefined;
   }
 
   async drain(task: TaskAssignment): Promise<void> {
-    if (this.#tasks.has(task.id)) await this.#deps.drain(task);
+    if (this.#serves(task)) await this.#deps.drain(task);
+  }
+
+  #serves({ id, isOneOff }: TaskAssignment): boolean {
+    return this.#tasks.has(id) && !isOneOff;
   }
 
   /** Also releases the task's ports. Does nothing if the task is not attached. */
@@ -173,6 +177,12 @@ export class Attachments implements TaskNetwork {
       }
     });
   }
+}
+
+/** Returns the state of a task's new endpoint. No version of weft sends flows to a draining one. */
+export function firstStateOf(task: TaskAssignment | undefined, isRunning: boolean): EndpointState {
+  if (task?.isOneOff) return 'draining';
+  return isRunning ? 'active' : 'warm';
 }
 
 /** Makes packets from a further network's address leave there, not by the default route. */

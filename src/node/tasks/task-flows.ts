@@ -107,6 +107,7 @@ export class TaskFlows {
   begin(taskId: string): void {
     const { known, processDirectory, isRunning, announceState } = this.#deps;
     const task = known.task(taskId);
+    if (task?.isOneOff) return;
     const directory = processDirectory(taskId);
     const isFollowed = task !== undefined && directory !== undefined && this.#hasPorts(task);
     const waits = isFollowed && !this.#follow(task, directory).isReady;

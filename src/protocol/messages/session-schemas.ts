@@ -289,6 +289,8 @@ export const logRecordSchema = lazyObject(() => ({
   stream: z.enum(['stdout', 'stderr']),
   /** Text of the log line, without the trailing newline. */
   line: z.string(),
+  /** True if the line has no newline. Older agents omit this. */
+  partial: z.boolean().optional(),
 }));
 
 export const logRefusalSchema = lazyObject(() => ({

@@ -287,6 +287,18 @@ test('services run as containers on Docker engines', {
     await checkContainer(t, all);
   });
 
+  await t.test('service run starts a container beside the replicas, without traffic', async (t) => {
+    const script = `echo $COLOR; cat /run/secrets/password >&2; httpd -p 80 -h /scratch
+      for i in $(seq 40); do wget -qO- http://web/; done | grep -c ^web-
+      printf %040000d 0; exit 7`;
+    const result = await manager.weft('service', 'run', 'web', 'sh', '-c', script).catch((e) => e);
+    t.has(result, { stdout: `blue\n40\n${'0'.repeat(40_000)}`, stderr: 'hunter2', code: 7 });
+    t.match(await manager.refused('service', 'run', 'web', '/absent'), /\/absent/);
+    await eventually('only the replicas are left', async () =>
+      (await all.containers()).length === REPLICAS ? true : undefined,
+    );
+  });
+
   await t.test(
     'tasks survive agent restarts and live restores, and are replaced if the engine stops them',
     (t) => checkAgentsAndEngines(t, all),

@@ -1,0 +1,92 @@
+import { CommanderError } from 'commander';
+import { LineSplitter } from '../../core/json-lines.ts';
+import { HttpError } from '../../io/http-client.ts';
+import type { RunMessage } from '../../protocol/messages/run-messages.ts';
+import { refused } from '../common/cli-error.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import { definedFields } from '../common/defined-fields.ts';
+import { flag, type Parsed } from '../common/flags.ts';
+
+/** Time without a message after which the connection counts as lost: six missed heartbeats. */
+const SILENCE_MS = 60_000;
+/** Maximum length of a message, far above a log line of 16 KiB in JSON. */
+const MESSAGE_CHARS_MAX = 1024 * 1024;
+/** Exit code that shells give a command which SIGINT has ended. */
+const INTERRUPTED = 130;
+const LOST = 'the connection to the leader was lost, so the task is stopped';
+
+const RUN_FLAGS = [
+  flag('--entrypoint <program>', 'Replace the entry point of a container; "" for none', String),
+];
+type RunOptions = Parsed<typeof RUN_FLAGS>;
+
+export function addRunCommand(service: WeftCommand, cli: Cli): void {
+  service
+    .command('run')
+    .description('Run a command once in a new task of a service, which gets no traffic')
+    .argument('<service>', 'Name or ID')
+    .argument('<argv...>', 'Command and its arguments')
+    .passThroughOptions()
+    .addFlags(RUN_FLAGS)
+    .action((reference: string, argv: string[], options: RunOptions) =>
+      // The parser passes on a `--` that follows the service.
+      run(cli, reference, argv[0] === '--' ? argv.slice(1) : argv, options),
+    );
+}
+
+async function run(cli: Cli, id: string, argv: string[], options: RunOptions): Promise<void> {
+  const { terminal } = cli;
+  const client = cli.client();
+  const body = { Command: argv, ...definedFields({ Entrypoint: options.entrypoint }) };
+  const lost = new AbortController();
+  const request = { id, body, signal: lost.signal };
+  const chunks = await client.stream('POST /weft/services/:id/run', request);
+  let stopping: Promise<unknown> | undefined;
+  let restore = (): void => {};
+  let result: RunMessage = { Error: LOST };
+  try {
+    for await (const message of messagesOf(chunks, lost)) {
+      const { TaskID, Stdout, Stderr } = message;
+      if (TaskID !== undefined) {
+        restore = terminal.onInterrupt(() => {
+          restore(); // A second Ctrl-C ends the process, and the leader then removes the task.
+          const stopped = client.call('POST /weft/runs/:id/stop', { id: TaskID });
+          stopping = stopped.catch(() => lost.abort());
+        });
+      }
+      if (Stdout !== undefined) terminal.writeRaw(Stdout);
+      if (Stderr !== undefined) terminal.writeRawError(Stderr);
+      if ((message.ExitCode ?? message.Error) !== undefined) result = message;
+      await terminal.drained();
+    }
+  } finally {
+    restore();
+    await stopping;
+  }
+  if (stopping !== undefined) throw new CommanderError(INTERRUPTED, 'interrupted', '');
+  const { ExitCode: code, Error: reason } = result;
+  if (code === undefined) throw refused(`Cannot run ${argv[0]} with service ${id}: ${reason}`);
+  if (reason !== undefined) terminal.writeError(`weft: ${reason}\n`);
+  if (code !== 0) throw new CommanderError(code, 'exit code', '');
+}
+
+/** Yields the leader's messages until the connection ends, breaks or falls silent. */
+async function* messagesOf(
+  chunks: AsyncIterable<Uint8Array>,
+  lost: AbortController,
+): AsyncGenerator<RunMessage, void> {
+  const lines = new LineSplitter(MESSAGE_CHARS_MAX);
+  const awaitNext = () => setTimeout(() => lost.abort(), SILENCE_MS);
+  let timer = awaitNext();
+  try {
+    for await (const chunk of chunks) {
+      clearTimeout(timer); // A slow reader of the output is no silence.
+      for (const line of lines.take(chunk)) yield JSON.parse(line);
+      timer = awaitNext();
+    }
+  } catch (error) {
+    if (!(error instanceof HttpError) && !lost.signal.aborted) throw error;
+  } finally {
+    clearTimeout(timer);
+  }
+}

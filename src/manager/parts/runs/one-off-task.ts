@@ -1,0 +1,75 @@
+import type { ContainerSpec } from '../../../core/container-spec.ts';
+import { HOST_OPTIONS } from '../../../core/options/host-config-labels.ts';
+import { runtimeOf } from '../../../core/options/runtimes.ts';
+import { modeOf, type ServiceSpec, type TaskSpec } from '../../../core/service-spec.ts';
+import { preconditionFailed } from '../../../protocol/http/manager-error.ts';
+import type { RunRequest } from '../../../protocol/messages/run-messages.ts';
+import { requireManagerFeature } from '../../objects/node-features.ts';
+import { createTask } from '../../objects/task-lifecycle.ts';
+import type { ServiceRecord } from '../../state/records.ts';
+import type { Draft } from '../../state/state-writer.ts';
+
+/** Log of a container, which carries the output. The service's driver may keep too little, or none. */
+const LOG_DRIVER = {
+  Name: 'json-file',
+  Options: { mode: 'blocking', 'max-size': '500m', 'max-file': '2' },
+};
+
+const HOST_LABELS: readonly string[] = Object.values(HOST_OPTIONS).map(({ label }) => label);
+
+/**
+ * Creates the task of `weft service run`. It has the service's ID, and so its traffic rules, but
+ * belongs to no slot: nothing counts, updates or restarts it.
+ *
+ * @throws {ManagerError} PRECONDITION for a discovered service, or if a manager is too old
+ */
+export function createOneOffTask(
+  draft: Draft,
+  { job: _, ...service }: ServiceRecord,
+  request: RunRequest & { readonly id: string },
+  pass: Parameters<typeof createTask>[3],
+): void {
+  const action = `run a command with service ${service.spec.Name}`;
+  if (service.labelled !== undefined) {
+    throw preconditionFailed(
+      `Cannot ${action}: it stands for labeled containers, expected a service with tasks`,
+    );
+  }
+  requireManagerFeature(draft, 'one-off-tasks', action);
+  const spec = { ...service.spec, TaskTemplate: taskSpecOf(service.spec, request) };
+  // A template such as `data-{{.Task.Slot}}` must name a volume that the service has.
+  const place = { id: request.id, slot: modeOf(spec) === 'replicated' ? 1 : 0 };
+  const task = createTask(draft, { ...service, spec, ports: [] }, place, pass);
+  draft.save('tasks', { ...task, desiredState: 'complete', isNumbered: true, isOneOff: true });
+}
+
+/** Omits whatever draws traffic, needs input, or competes with the replicas for a node. */
+function taskSpecOf(spec: ServiceSpec, request: RunRequest): TaskSpec {
+  const { ContainerSpec: container, Placement, Resources } = spec.TaskTemplate;
+  const labels = Object.entries(container.Labels ?? {});
+  const { GenericResources = [] } = Resources?.Reservations ?? {};
+  return {
+    ...spec.TaskTemplate,
+    ContainerSpec: {
+      ...container,
+      ...commandOf(spec, request),
+      Labels: Object.fromEntries(labels.filter(([name]) => HOST_LABELS.includes(name))),
+      Healthcheck: { Test: ['NONE'] },
+      TTY: false,
+      OpenStdin: false,
+    },
+    RestartPolicy: { Condition: 'none' },
+    Placement: { ...Placement, MaxReplicas: 0 },
+    Resources: { ...Resources, Reservations: { GenericResources } },
+    LogDriver: LOG_DRIVER,
+  };
+}
+
+function commandOf(
+  { Labels }: ServiceSpec,
+  { Command, Entrypoint }: RunRequest,
+): Pick<ContainerSpec, 'Command' | 'Args'> {
+  if (Entrypoint) return { Command: [Entrypoint], Args: Command };
+  const keepsEntrypoint = Entrypoint === undefined && runtimeOf(Labels) === 'docker';
+  return keepsEntrypoint ? { Args: Command } : { Command, Args: [] };
+}
