@@ -33,6 +33,8 @@ export interface ProcessTerminal {
   epochMs(): number;
   /** Sleeps for `ms`, or until `signal` is aborted. */
   sleep(ms: number, signal: AbortSignal): Promise<void>;
+  /** Time for which a task must run to count as stable outside an update, if not the usual 5 s. */
+  readonly verifyMs?: number;
   /** Makes Ctrl-C call `listener` instead of ending the process, until the result is called. */
   onInterrupt(listener: () => void): () => void;
 }

@@ -10,7 +10,12 @@ export const WAIT_FLAGS = [
     duration,
   ),
 ];
-export type WaitFlags = Parsed<typeof WAIT_FLAGS>;
+/** Flag of the commands that can start a canary. */
+export const WAIT_CANARY_FLAG = flag(
+  '--wait-canary',
+  'Wait until a canary is continued or rolled back, and fail after a rollback',
+);
+export type WaitFlags = Parsed<typeof WAIT_FLAGS> & { readonly waitCanary?: boolean };
 
 /** Flags of a command that only changes traffic rules. */
 export const RULE_WAIT_FLAGS = [

@@ -33,15 +33,8 @@ export function marked(name: string): string {
   return `${name} (canary)`;
 }
 
-/** Ends the wait with a `CliError` if a canary task has exited, and no replacement runs. */
-export function refuseFailedCanary({ Spec, UpdateStatus }: Service, { slots }: Convergence): void {
-  if (UpdateStatus?.State !== 'paused') return;
-  const failed = slots.find(({ isDone, ended }) => !isDone && ended.length > 0);
-  if (failed === undefined || !failed.name.endsWith(marked(''))) return;
-  throw refused(
-    `Task ${Spec?.Name}.${failed.name} has failed: ${failed.error || 'it has exited'}\n` +
-      `The old tasks keep running; update the service again, or run 'weft service rollback ${Spec?.Name}'`,
-  );
+export function hasCanary(service: Service | undefined): boolean {
+  return service?.UpdateStatus?.Canary !== undefined;
 }
 
 /** Refuses `--canary none`, which would continue the update. A user could mean the opposite. */

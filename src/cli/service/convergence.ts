@@ -17,6 +17,10 @@ export interface SlotProgress {
   readonly isLost: boolean;
   /** IDs of the slot's failed, rejected or completed tasks that have the current spec. */
   readonly ended: readonly string[];
+  /** Task that fills the slot. */
+  readonly task?: Task | undefined;
+  /** Newest of the `ended` tasks. */
+  readonly lastEnded?: Task | undefined;
 }
 
 export interface Convergence {
@@ -90,10 +94,18 @@ function newestFirst(tasks: readonly Task[]): Task[] {
   return tasks.toSorted((a, b) => (b.CreatedAt ?? '').localeCompare(a.CreatedAt ?? ''));
 }
 
-/** Returns the error of the newest task that failed or was rejected. */
-export function latestFailure(tasks: readonly Task[]): string | undefined {
-  return newestFirst(tasks).find(({ Status }) => FAILED_STATES.has(Status?.State ?? ''))?.Status
-    ?.Err;
+/** Returns the newest task that has failed, was rejected, or has exited by itself. */
+export function latestExit(tasks: readonly Task[]): Task | undefined {
+  return newestFirst(tasks).find(hasEnded);
+}
+
+/** Checks whether a service's last change was a rollback, which may have finished. */
+export function isRollingBack({ UpdateStatus }: Service): boolean {
+  return UpdateStatus?.State?.startsWith('rollback_') ?? false;
+}
+
+function hasEnded({ Status }: Task): boolean {
+  return ENDED_STATES.has(Status?.State ?? '');
 }
 
 function isActive(task: Task): boolean {
@@ -119,9 +131,9 @@ function slotProgress(
     isUpToDate: isCurrent,
     isDone: isCurrent && (isRunning || state === 'complete'),
     isLost: isCurrent && FAILED_STATES.has(state),
-    ended: ofThisSpec
-      .filter((task) => ENDED_STATES.has(task.Status?.State ?? ''))
-      .map(({ ID = '' }) => ID),
+    ended: ofThisSpec.filter(hasEnded).map(({ ID = '' }) => ID),
+    task: current,
+    lastEnded: ofThisSpec.find(hasEnded),
   };
 }
 

@@ -1,78 +1,113 @@
+import { countOf } from '../../core/phrases.ts';
 import type { Service } from '../common/docker-types.ts';
 import type { Terminal } from '../common/terminal.ts';
-import type { Convergence } from './convergence.ts';
+import { type Convergence, isRollingBack } from './convergence.ts';
 
-/** Services with more tasks show only the total (Docker's `maxProgressBars`). */
-const TASK_LINES_MAX = 20;
+/** Maximum number of tasks or services that get a line each (Docker's `maxProgressBars`). */
+const LINES_MAX = 20;
 
-/** Redraws a service's progress in place on a terminal, or else prints one line per change. */
+/** State of one service at a poll. */
+export interface ServiceView {
+  readonly name: string;
+  readonly service: Service;
+  readonly progress: Convergence;
+  /** Time for which the running tasks must still run. */
+  readonly verifyMs: number;
+  readonly advice: string | undefined;
+}
+
+/** Redraws the progress in place on a terminal, or else prints one line per change. */
 export class ProgressDisplay {
   readonly #terminal: Terminal;
   readonly #isQuiet: boolean;
-  #shown = '';
-  #errors: ReadonlySet<string> = new Set();
-  #rollback = '';
+  readonly #isList: boolean;
+  /** Lines at the end of the terminal that the next poll replaces. */
+  #drawn = '';
+  /** Messages of the previous poll, which are not repeated. */
+  #messages: ReadonlySet<string> = new Set();
 
-  constructor(terminal: Terminal, isQuiet: boolean) {
+  /** @param isList - True to name the service in each line, and to omit the states of tasks. */
+  constructor(terminal: Terminal, isQuiet: boolean, isList: boolean) {
     this.#terminal = terminal;
     this.#isQuiet = isQuiet;
+    this.#isList = isList;
   }
 
-  show(progress: Convergence): void {
+  show(views: readonly ServiceView[]): void {
     if (this.#isQuiet) return;
-    if (this.#terminal.isInteractive) this.#redraw(progress);
-    else this.#append(progress);
+    const messages = new Set(views.flatMap((view) => this.#messagesOf(view)));
+    for (const message of messages) if (!this.#messages.has(message)) this.note(message);
+    this.#messages = messages;
+    if (this.#terminal.isInteractive) this.#draw(this.#linesOf(views));
   }
 
-  /** Reports the rollback of a failed update, in the words of Docker's client (`progress.go`). */
-  noteRollback({ UpdateStatus }: Service): void {
-    const { State = '', Message = '' } = UpdateStatus ?? {};
-    const message = State.startsWith('rollback_')
-      ? `rollback: ${Message || 'update rolled back'}`
-      : '';
-    if (message !== '' && message !== this.#rollback) {
-      this.note(message);
-      this.#shown = '';
-    }
-    this.#rollback = message;
-  }
-
+  /** Prints a line that stays. On a terminal, it takes the place of the progress. */
   note(text: string): void {
-    if (!this.#isQuiet) this.#terminal.write(`${text}\n`);
+    if (this.#isQuiet) return;
+    this.#draw([]);
+    this.#terminal.write(`${text}\n`);
   }
 
-  #overall({ done, desired }: Convergence): string {
-    const action = this.#rollback === '' ? '' : 'rolling back update: ';
-    return `overall progress: ${action}${done} out of ${desired} tasks`;
+  /** Leaves the last progress on the terminal. */
+  end(): void {
+    this.#drawn = '';
   }
 
-  #redraw(progress: Convergence): void {
-    const text = [this.#overall(progress), ...taskLines(progress)]
-      .map((line) => `${line}\n`)
-      .join('');
-    if (text === this.#shown) return;
-    const linesBefore = this.#shown.split('\n').length - 1;
+  /** Returns lasting lines, in the words of Docker's client (`progress.go`). */
+  #messagesOf(view: ServiceView): string[] {
+    const { name, service, progress, verifyMs, advice } = view;
+    const { isInteractive } = this.#terminal;
+    const [prefix, taskPrefix] = this.#isList ? [`${name}: `, `${name}.`] : ['', ''];
+    const rollback = `rollback: ${service.UpdateStatus?.Message || 'update rolled back'}`;
+    const errors = progress.slots
+      .filter(({ error, isDone }) => error !== '' && !isDone)
+      .map((slot) => `${taskPrefix}${slot.name}: ${slot.error}`);
+    const isVerifying = progress.isConverged && verifyMs > 0 && !isInteractive;
+    return [
+      ...(isRollingBack(service) ? [prefix + rollback] : []),
+      ...(isInteractive ? [] : [this.#overall(view)]),
+      ...(isInteractive && !this.#isList ? [] : errors),
+      ...(isVerifying ? [`${prefix}verify: Waiting to verify that tasks are stable...`] : []),
+      ...(advice === undefined ? [] : [prefix + advice]),
+    ];
+  }
+
+  #linesOf(views: readonly ServiceView[]): string[] {
+    const countdown = ({ progress, verifyMs }: ServiceView, before: string): string[] =>
+      progress.isConverged && verifyMs > 0
+        ? [`${before}Waiting ${countOf(Math.ceil(verifyMs / 1_000), 'second')} to verify`]
+        : [];
+    if (!this.#isList) {
+      return views.flatMap((view) => [
+        this.#overall(view),
+        ...taskLines(view.progress),
+        ...countdown(view, 'verify: ').map((line) => `${line} that tasks are stable...`),
+      ]);
+    }
+    const shown =
+      views.length > LINES_MAX ? views.filter(({ progress }) => !progress.isConverged) : views;
+    return shown
+      .slice(0, LINES_MAX)
+      .map((view) => [this.#overall(view), ...countdown(view, '. ')].join(''));
+  }
+
+  #overall({ name, service, progress: { done, desired } }: ServiceView): string {
+    const action = isRollingBack(service) ? 'rolling back update: ' : '';
+    return `${this.#isList ? name : 'overall progress'}: ${action}${done} out of ${desired} tasks`;
+  }
+
+  #draw(lines: readonly string[]): void {
+    const text = lines.map((line) => `${line}\n`).join('');
+    if (text === this.#drawn) return;
+    const linesBefore = this.#drawn.split('\n').length - 1;
     if (linesBefore > 0) this.#terminal.writeRaw(`\x1b[${linesBefore}A\x1b[J`);
     this.#terminal.write(text);
-    this.#shown = text;
-  }
-
-  #append(progress: Convergence): void {
-    const text = this.#overall(progress);
-    if (text !== this.#shown) this.#terminal.write(`${text}\n`);
-    this.#shown = text;
-    const errors = progress.slots
-      .filter((slot) => slot.error !== '' && !slot.isDone)
-      .map((slot) => `${slot.name}: ${slot.error}`);
-    for (const error of errors) {
-      if (!this.#errors.has(error)) this.#terminal.write(`${error}\n`);
-    }
-    this.#errors = new Set(errors);
+    this.#drawn = text;
   }
 }
 
 function taskLines(progress: Convergence): string[] {
-  if (progress.slots.length > TASK_LINES_MAX) return [];
+  if (progress.slots.length > LINES_MAX) return [];
   return progress.slots.map(
     ({ name, state, error, isDone }) => `${name}: ${isDone || error === '' ? state : error}`,
   );

@@ -8,7 +8,7 @@ import { withHostOptions } from '../spec/host-flags.ts';
 import { ImageResolver, toImageOptions } from '../spec/image-resolver.ts';
 import { withNetworks } from '../spec/network-flags.ts';
 import { withRules } from '../spec/rule-flags.ts';
-import { waitForService } from './service-progress.ts';
+import { waitForServices } from './service-progress.ts';
 
 export function addCreateCommand(service: WeftCommand, cli: Cli): void {
   service
@@ -58,5 +58,5 @@ async function createService(
   const { ID: id = '', Warnings: warnings } = await client.createService(whole, auth);
   for (const warning of warnings ?? []) cli.terminal.writeError(`Warning: ${warning}\n`);
   cli.terminal.write(`${id}\n`);
-  await waitForService(client, cli.terminal, id, options);
+  await waitForServices(client, cli.terminal, [{ id }], options);
 }

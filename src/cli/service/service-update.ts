@@ -6,7 +6,7 @@ import type { ServiceSpec } from '../common/docker-types.ts';
 import { flag, type Parsed, repeatable } from '../common/flags.ts';
 import { integer, nonEmpty } from '../common/values.ts';
 import { changeSpec } from '../common/version-conflicts.ts';
-import { WAIT_FLAGS, type WaitFlags } from '../common/wait-flags.ts';
+import { WAIT_CANARY_FLAG, WAIT_FLAGS, type WaitFlags } from '../common/wait-flags.ts';
 import { fileFlag, withFiles } from '../spec/file-flags.ts';
 import { HOST_CHANGE_FLAGS, withHostOptions } from '../spec/host-flags.ts';
 import { IMAGE_FLAGS, ImageResolver, toImageOptions } from '../spec/image-resolver.ts';
@@ -16,7 +16,7 @@ import { CHANGE_FLAGS, type ChangeFlags, changeServiceSpec } from '../spec/servi
 import { withReplicas } from '../spec/service-mode.ts';
 import { refuseRunningCanary } from './canary-progress.ts';
 import { refuseAutoscaled } from './scaling-display.ts';
-import { type WaitTarget, waitForService, waitForServices } from './service-progress.ts';
+import { type WaitTarget, waitForServices } from './service-progress.ts';
 
 const UPDATE_FLAGS = [
   repeatable('--network-add <network>', 'Attach the service to a network', networkFlag),
@@ -32,6 +32,7 @@ const UPDATE_FLAGS = [
   ...RULE_CHANGE_FLAGS,
   ...IMAGE_FLAGS,
   ...WAIT_FLAGS,
+  WAIT_CANARY_FLAG,
 ];
 type UpdateOptions = Parsed<typeof UPDATE_FLAGS> & ChangeFlags;
 
@@ -90,13 +91,13 @@ async function updateService(cli: Cli, reference: string, options: UpdateOptions
   };
   const id = await changeService(cli, reference, change, images);
   terminal.write(`${reference}\n`);
-  await waitForService(cli.client(), terminal, id, options);
+  await waitForServices(cli.client(), terminal, [{ id }], options);
 }
 
 function refuseOtherFlags(update: Command, name: 'rollback' | 'continue'): void {
   const other = update.options.find(
     (option) =>
-      ![name, 'detach', 'quiet', 'waitTimeout'].includes(option.attributeName()) &&
+      ![name, 'detach', 'quiet', 'waitTimeout', 'waitCanary'].includes(option.attributeName()) &&
       update.getOptionValueSource(option.attributeName()) === 'cli',
   );
   if (other !== undefined) {
@@ -183,7 +184,7 @@ async function continueUpdate(cli: Cli, reference: string, options: WaitFlags): 
   const service = await client.service(reference);
   await client.continueCanary(service);
   cli.terminal.write(`${reference}\n`);
-  await waitForService(client, cli.terminal, service.ID ?? reference, options);
+  await waitForServices(client, cli.terminal, [{ id: service.ID ?? reference }], options);
 }
 
 async function rollBack(cli: Cli, reference: string, options: WaitFlags): Promise<void> {
@@ -192,5 +193,6 @@ async function rollBack(cli: Cli, reference: string, options: WaitFlags): Promis
   const { Warnings: warnings } = await client.rollBackService(service);
   for (const warning of warnings ?? []) cli.terminal.writeError(`Warning: ${warning}\n`);
   cli.terminal.write(`${reference}\n`);
-  await waitForService(client, cli.terminal, service.ID ?? reference, options);
+  const target = { id: service.ID ?? reference, action: 'rollback' } as const;
+  await waitForServices(client, cli.terminal, [target], options);
 }

@@ -1,9 +1,9 @@
-import type { ServiceSpec } from '../common/docker-types.ts';
+import type { ServiceSpec, Task } from '../common/docker-types.ts';
 import { isGlobal, isJob } from '../spec/service-mode.ts';
 import type { Convergence, SlotProgress } from './convergence.ts';
 
-/** Timeout without progress. Tasks that exit until a slow database is ready need this time. */
-export const STALL_TIMEOUT_MS = 300_000;
+/** Timeout without progress. A task that waits for a rebooting node needs this time. */
+const STALL_TIMEOUT_MS = 300_000;
 /**
  * Timeout for a slot's first task to pull its image or to pass its health check. The API does not
  * show the progress of either step.
@@ -13,6 +13,8 @@ const START_TIMEOUT_MS = 1_800_000;
 const JOB_ATTEMPTS_MAX = 15;
 /** Minimum number of task exits in one slot that the CLI reports as a restart loop. */
 const LOOP_EXITS_MIN = 2;
+/** Number of equal exits in a row after which a slot is not expected to recover. */
+const EQUAL_EXITS_MAX = 3;
 const NS_PER_MS = 1e6;
 
 /** States that a task passes through, in order. */
@@ -29,6 +31,8 @@ interface SlotHistory {
    * restarts. The set is BOUNDED by the restarts during one wait.
    */
   readonly exits: Set<string>;
+  /** Error of the last exit, and the number of exits in a row that had it. */
+  streak: { readonly error: string; readonly count: number };
 }
 
 /**
@@ -36,15 +40,21 @@ interface SlotHistory {
  * before, so a task that restarts again and again makes none.
  */
 export class StallDetector {
-  #idleMs: number;
+  #idleMs = 0;
+  #isRepeating = false;
   /** IDs of the tasks that had exited before the wait began. */
   #earlier: ReadonlySet<string> | undefined;
   /** Histories by slot name. The map is BOUNDED by the slots of one service. */
   readonly #slots = new Map<string, SlotHistory>();
 
-  /** @param idleMs - Time without progress that has already passed. */
-  constructor(idleMs: number) {
-    this.#idleMs = idleMs;
+  /** True if the last poll found an exit that has happened several times in a row. */
+  get isRepeating(): boolean {
+    return this.#isRepeating;
+  }
+
+  /** True if a task has exited during the wait. */
+  get hasExits(): boolean {
+    return [...this.#slots.values()].some(({ exits }) => exits.size > 0);
   }
 
   /**
@@ -54,6 +64,7 @@ export class StallDetector {
   record(spec: ServiceSpec, { slots }: Convergence, passedMs: number): boolean {
     const isFirst = this.#earlier === undefined;
     this.#earlier ??= new Set(slots.flatMap(({ ended }) => ended));
+    this.#isRepeating = false;
     const advanced = slots.filter((slot) => this.#advance(slot, isJob(spec)));
     this.#idleMs = advanced.length > 0 && !isFirst ? 0 : this.#idleMs + passedMs;
     const isStarting = slots.some(
@@ -64,21 +75,25 @@ export class StallDetector {
   }
 
   /** Describes why a service has not converged, such as `task web.1 is pending: …`. */
-  explain(spec: ServiceSpec, { slots }: Convergence): string {
+  explain(spec: ServiceSpec, { slots }: Convergence): { reason: string; task?: Task | undefined } {
     const open = slots.filter(({ isDone }) => !isDone);
-    const looping = open.find((slot) => this.#history(slot).exits.size >= LOOP_EXITS_MIN);
+    const hasExited = (slot: SlotProgress, times = 1) => this.#history(slot).exits.size >= times;
+    const looping = [...open, ...slots].find((slot) => hasExited(slot, LOOP_EXITS_MIN));
     const slot =
       looping ??
       open.find(({ error }) => error !== '') ??
       open.find(({ isUpToDate }) => isUpToDate) ??
-      open[0];
+      open[0] ??
+      slots.find((one) => hasExited(one));
     if (slot === undefined) {
-      return isGlobal(spec)
+      const reason = isGlobal(spec)
         ? 'no active node meets its placement constraints'
         : 'the manager has not created all of its tasks';
+      return { reason };
     }
     const what = slot === looping ? 'exits after every start' : describeState(slot);
-    return `task ${spec.Name}.${slot.name} ${what}${slot.error === '' ? '' : `: ${slot.error}`}`;
+    const reason = `task ${spec.Name}.${slot.name} ${what}${slot.error && `: ${slot.error}`}`;
+    return { reason, task: slot.lastEnded ?? (slot.state === 'starting' ? slot.task : undefined) };
   }
 
   /** Updates a slot's history. Returns true if the slot has made progress. */
@@ -86,6 +101,12 @@ export class StallDetector {
     const history = this.#history(slot);
     const exitsBefore = history.exits.size;
     for (const id of slot.ended) if (!this.#earlier?.has(id)) history.exits.add(id);
+    if (history.exits.size > exitsBefore) {
+      const error = slot.lastEnded?.Status?.Err ?? '';
+      const before = error === history.streak.error ? history.streak.count : 0;
+      history.streak = { error, count: before + history.exits.size - exitsBefore };
+      this.#isRepeating ||= history.streak.count >= EQUAL_EXITS_MAX && slot.state !== 'complete';
+    }
     const stepBefore = history.step;
     // A rollback makes a slot outdated, and the slot then begins again.
     history.step = slot.isUpToDate ? Math.max(stepBefore, STEPS.indexOf(slot.state)) : -1;
@@ -96,7 +117,11 @@ export class StallDetector {
   }
 
   #history({ name }: SlotProgress): SlotHistory {
-    const history = this.#slots.get(name) ?? { step: -1, exits: new Set() };
+    const history = this.#slots.get(name) ?? {
+      step: -1,
+      exits: new Set(),
+      streak: { error: '', count: 0 },
+    };
     this.#slots.set(name, history);
     return history;
   }

@@ -5,8 +5,8 @@ import { planStack } from '../../stack/stack-plan.ts';
 import { writeYaml } from '../../stack/write-yaml.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import { choice, flag, type Parsed } from '../common/flags.ts';
-import { WAIT_FLAGS } from '../common/wait-flags.ts';
-import { type WaitTarget, waitForServices } from '../service/service-progress.ts';
+import { WAIT_CANARY_FLAG, WAIT_FLAGS } from '../common/wait-flags.ts';
+import { waitForServices } from '../service/service-progress.ts';
 import { ImageResolver, RESOLVE_MODES } from '../spec/image-resolver.ts';
 import { StackDeployment } from './stack-deploy.ts';
 import { FILE_FLAGS, type FileFlags, readStackFiles, showWarnings } from './stack-files.ts';
@@ -23,6 +23,7 @@ const DEPLOY_FLAGS = [
   ),
   flag('--with-registry-auth', 'Send registry credentials to the nodes'),
   ...WAIT_FLAGS,
+  WAIT_CANARY_FLAG,
 ];
 type DeployOptions = Parsed<typeof DEPLOY_FLAGS>;
 
@@ -78,8 +79,5 @@ async function deployStack(cli: Cli, name: string, options: DeployOptions): Prom
   const images = new ImageResolver(client, terminal, options);
   const deployment = new StackDeployment(client, terminal, images, plan);
   const deployed = await deployment.run(options.prune === true);
-  const waited = deployed.map(
-    (one): WaitTarget => (one.isExpectedToRun ? one : { ...one, only: 'rules' }),
-  );
-  await waitForServices(client, terminal, waited, options);
+  await waitForServices(client, terminal, deployed, options);
 }

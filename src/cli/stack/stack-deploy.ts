@@ -1,5 +1,3 @@
-import { ACCESS_WARNING, LABEL_WARNING } from '../../core/options/access-labels.ts';
-import { POLICY_WARNING } from '../../core/options/service-policies.ts';
 import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
 import type { ServicePlan } from '../../stack/convert/convert-service.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';
@@ -7,6 +5,7 @@ import { type AgentClient, isNameTaken } from '../common/agent-client.ts';
 import { mapInBatches } from '../common/batches.ts';
 import { isExpected, refused } from '../common/cli-error.ts';
 import type { Terminal } from '../common/terminal.ts';
+import type { WaitTarget } from '../service/service-progress.ts';
 import type { ImageResolver } from '../spec/image-resolver.ts';
 import { changedDefaults, unknownRuleNames, withLiftedRestrictions } from './stack-access.ts';
 import { adoptExisting } from './stack-adoption.ts';
@@ -22,16 +21,6 @@ import {
 import { tryChanges } from './stack-dry-run.ts';
 import { showWarnings } from './stack-files.ts';
 import { removeStack } from './stack-remove.ts';
-
-export interface Deployed {
-  readonly id: string;
-  readonly name: string;
-  /**
-   * False if the manager returned a warning for the service, except about access, labels or policies. Such a
-   * service may never converge, so `stack deploy` does not wait for it.
-   */
-  readonly isExpectedToRun: boolean;
-}
 
 /** One run of `stack deploy`. Matching objects stay unchanged, so a second run does nothing. */
 export class StackDeployment {
@@ -54,7 +43,7 @@ export class StackDeployment {
    * @throws {StackError} before any change, if the stack conflicts with the cluster's objects or
    *   the manager would refuse a part of it
    */
-  async run(prune: boolean): Promise<Deployed[]> {
+  async run(prune: boolean): Promise<WaitTarget[]> {
     const found = await findObjects(this.#client);
     checkStack(this.#plan, found);
     const lifted = withLiftedRestrictions(await this.#withImages(found), found);
@@ -97,8 +86,8 @@ export class StackDeployment {
     return { ...this.#plan, services };
   }
 
-  async #apply(changes: readonly StackChange[], ids: ObjectIds): Promise<Deployed[]> {
-    const deployed: Deployed[] = [];
+  async #apply(changes: readonly StackChange[], ids: ObjectIds): Promise<WaitTarget[]> {
+    const deployed: WaitTarget[] = [];
     for (const change of changes) {
       if (change.action === 'remove') {
         this.#print(`Removing service ${change.existing.Spec?.Name}`);
@@ -152,30 +141,29 @@ export class StackDeployment {
   async #deployService(
     change: Extract<StackChange, { kind: 'service' }>,
     spec: ServiceSpec,
-  ): Promise<Deployed> {
+  ): Promise<WaitTarget> {
     const name = spec.Name;
     const auth = await this.#images.registryAuth(spec);
     if (change.action === 'create') {
       this.#print(`Creating service ${name}`);
       const { ID: id = '', Warnings: warnings } = await this.#client.createService(spec, auth);
-      return { id, name, isExpectedToRun: this.#warnAll(warnings) };
+      this.#warnAll(warnings);
+      return { id, name };
     }
     const id = change.existing.ID ?? name;
     // The API never returns credentials, so only an update can tell whether they differ.
     if (change.action === 'keep' && auth === undefined) {
       this.#print(`Service ${name} is up to date (id: ${id})`);
-      return { id, name, isExpectedToRun: true };
+      return { id, name, action: 'keep' };
     }
     this.#print(`Updating service ${name} (id: ${id})`);
     const { Warnings: warnings } = await this.#client.updateService(change.existing, spec, auth);
-    return { id, name, isExpectedToRun: this.#warnAll(warnings) };
+    this.#warnAll(warnings);
+    return { id, name };
   }
 
-  /** Prints the given warnings. Returns true if all are only about access or labels. */
-  #warnAll(warnings: readonly string[] | null | undefined): boolean {
+  #warnAll(warnings: readonly string[] | null | undefined): void {
     for (const warning of warnings ?? []) this.#warn(warning);
-    const harmless = [ACCESS_WARNING, LABEL_WARNING, POLICY_WARNING];
-    return (warnings ?? []).every((one) => harmless.some((start) => one.startsWith(start)));
   }
 
   #print(text: string): void {

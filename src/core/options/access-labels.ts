@@ -62,9 +62,9 @@ function ruleList(list: RuleList): Omit<OptionRow, 'help' | 'flag'> & { composeK
   return { ...named(name), expected: `up to ${RULES_MAX} rules`, gate };
 }
 
-/** Start of the manager's warnings about access labels. Such a warning keeps no task from running. */
+/** Start of the manager's warnings about access labels. */
 export const ACCESS_WARNING = 'access: ';
-/** Start of the manager's warnings about unused labels, which keep no task from running either. */
+/** Start of the manager's warnings about unused labels. */
 export const LABEL_WARNING = 'label ';
 
 /** Returns the access labels among `labels`, in a fixed order. */

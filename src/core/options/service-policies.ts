@@ -47,7 +47,7 @@ interface PolicyDetails extends Pick<Policy, 'help' | 'default' | 'needs' | 'req
 
 /** Value of a policy's label that stands for the default. */
 export const NO_POLICY = 'none';
-/** Start of the manager's warnings about policies. Such a warning keeps no task from running. */
+/** Start of the manager's warnings about policies. */
 export const POLICY_WARNING = 'policy: ';
 
 /** Maximum number of weight rules of a service. */

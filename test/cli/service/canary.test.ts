@@ -29,7 +29,8 @@ test('the commands show a canary, return with the next steps, and end the canary
   );
   t.match(deployed, {
     code: 0,
-    stdout: /2 out of 2 tasks\nverify: Canary is running: 1 task with 25% .*\n.*your decision/,
+    stdout:
+      /2 out of 2 tasks\n.*\napp_web: verify: Canary is running: 1 task with 25% .*\n.*your decision/,
   });
   t.match((await weft('service ls')).stdout, /2\/1 \(canary 25%\)/);
   t.match((await weft('service ps app_web')).stdout, /app_web\.1 \(canary\) .*\n\w+ +app_web\.1 /);
@@ -41,17 +42,18 @@ test('the commands show a canary, return with the next steps, and end the canary
   });
   t.match(await weft('service update --continue app_web'), {
     code: 0,
-    stdout: /5 out of 5 tasks\nverify: Service converged/,
+    stdout: /5 out of 5 tasks\n.*\nverify: Service converged/,
   });
   t.match(await weft('service update --continue app_web'), { code: 1, stderr: /has no canary/ });
 
   t.match(await weft('service update --args bad app_web'), {
     code: 1,
-    stderr: /Task app_web\.1 \(canary\) has failed.*\n.*The old tasks keep running/,
+    stderr: /Task app_web\.1 \(canary\) has failed.*The old tasks keep running/s,
   });
   t.match(await weft('service update --rollback app_web'), { code: 0 });
   t.match(await weft('service update --args bad --canary-time 1h app_web'), {
     stdout: /rollback: .*canary failed: \d tasks? failed/,
-    stderr: /failed and was rolled back/,
+    code: 1,
+    stderr: /Service was rolled back: .*canary failed/,
   });
 });

@@ -63,6 +63,7 @@ function looping(state: TaskState, error: string): (poll: number) => State {
 }
 
 const NO_DOCKER = 'no suitable node (runtime "docker" not available on 3 nodes)';
+const HINT = "weft: See 'weft service ps --no-trunc web' and 'weft service logs web'";
 const always = (state: State) => () => state;
 
 test('--wait-timeout ends the wait and prints why the service has not converged', async (t) => {
@@ -97,7 +98,7 @@ test('--wait-timeout ends the wait and prints why the service has not converged'
       stderr: lines(
         `weft: Service did not converge: ${reason.join('\n')}`,
         'weft: Stopped waiting after 3.25s; the cluster keeps trying',
-        "weft: See 'weft service ps --no-trunc web' and 'weft service logs web'",
+        HINT,
       ),
     });
   }
@@ -125,10 +126,15 @@ test('all services of a command share its timeout, and each reports its own resu
   const result = await weft(agent, 'service scale --wait-timeout 2s a=1 b=1 c=1'.split(' '));
   t.match(result, {
     code: 1,
-    sleeps: 2 * SECOND + 3,
+    sleeps: 2 * SECOND,
     stderr: /task a.1 is pend.*task b.1 is pend/s,
   });
-  t.match(result.stdout, /c:\noverall progress: 1 out of 1 tasks\nverify: Service converged\n$/);
+  t.same(result.stdout.split('\n').slice(-4, -1), [
+    'verify: Service a did not converge: task a.1 is pending',
+    'verify: Service b did not converge: task b.1 is pending',
+    'verify: Service c converged',
+  ]);
+  t.match(result.stderr, /weft: 2 of 3 services failed: a, b\n$/);
 });
 
 test('by default, the wait ends after five minutes without progress', async (t) => {
@@ -148,25 +154,25 @@ test('a failure within the monitor period is reported as a rollback, also with -
     const tasks = [task(isDone ? 'running' : 'starting', '', { attempt: 1 })];
     return { service: status(isDone ? 'rollback_completed' : 'rollback_started'), tasks, outdated };
   };
-  const stderr = 'Warning: the update of service web failed and was rolled back: exit 7\n';
+  const stderr = lines('weft: Service was rolled back: rollback_started: exit 7', HINT);
   const loud = await update(t, '--force', stateAt);
-  t.match(loud, { code: 0, stderr, stdout: /verify: Service rolled back to its previous spec\n$/ });
+  t.match(loud, { code: 1, stderr, stdout: 'rollback: rollback_completed' });
   t.notMatch(loud.stdout, 'converged');
-  t.match(await update(t, '-q', stateAt), { stdout: /^web\n$/, stderr });
+  t.match(await update(t, '-q', stateAt), { code: 1, stdout: /^web\n$/, stderr });
 });
 
-test('a requested rollback and an earlier rollback are no failed updates', async (t) => {
-  const UpdateStatus = { State: 'rollback_completed' } as const;
-  for (const rest of [
-    { UpdateStatus, PreviousSpec: {} },
-    { UpdateStatus: { ...UpdateStatus, CompletedAt: secondsAgo(60) } },
-  ]) {
-    const state = { service: service({}, rest), tasks: [task('running')] };
-    t.match(await update(t, '--force', always(state)), {
-      stderr: /^$/,
-      stdout: 'Service converged',
-    });
-  }
+test('a rollback is a success only if the command asked for it', async (t) => {
+  const UpdateStatus = { State: 'rollback_completed', CompletedAt: secondsAgo(60) } as const;
+  const state = {
+    service: service({}, { UpdateStatus, PreviousSpec: {} }),
+    tasks: [task('running')],
+  };
+  t.match(await update(t, '--rollback', always(state)), {
+    code: 0,
+    stderr: /^$/,
+    stdout: 'Service converged',
+  });
+  t.match(await update(t, '--force', always(state)), { code: 1, stderr: 'was rolled back' });
 });
 
 test('a paused update names the error of the failed task', async (t) => {
@@ -176,5 +182,5 @@ test('a paused update names the error of the failed task', async (t) => {
     '-q',
     always({ service: paused, tasks: [task('failed', 'exit 7')] }),
   );
-  t.equal(result.stderr, 'weft: Service update paused: update paused: exit 7\n');
+  t.equal(result.stderr, lines('weft: Service update paused: update paused: exit 7', HINT));
 });

@@ -4,6 +4,7 @@ import type { TaskState } from '../../../src/core/docker-api.ts';
 import { lines, Refusal, startFakeAgent, weft } from '../fake-agent.ts';
 
 const ID = 'svcsvcsvcsvcsvcsvcsvcsvcs';
+const VERIFYING = 'verify: Waiting to verify that tasks are stable...';
 const NETWORKS = {
   'GET /networks/front': { Id: 'front-id', Name: 'front' },
   'GET /networks/back': { Id: 'back-id', Name: 'back' },
@@ -219,13 +220,15 @@ test('`service create` waits until the tasks run and keep running', async (t) =>
       '1: no suitable node',
       'overall progress: 1 out of 2 tasks',
       'overall progress: 2 out of 2 tasks',
+      VERIFYING,
       'overall progress: 1 out of 2 tasks',
       '2: exit 1',
       'overall progress: 2 out of 2 tasks',
+      VERIFYING,
       'verify: Service converged',
     ),
   );
-  t.equal(plain.sleeps, 8);
+  t.equal(plain.sleeps, 5 + 20, 'the last task has run for 5 s');
   t.same(agent.requests.at(-2)?.query, { filters: `{"service":["${ID}"]}` });
   t.same(agent.requests.at(-1), { request: 'GET /weft/rules/unconfirmed' });
 });
@@ -241,11 +244,16 @@ test('the CLI redraws service progress on a terminal, and hides the progress wit
       { slot: 2, state: 'running' },
     ],
   ]);
+  const running = 'overall progress: 2 out of 2 tasks\n1: running\n2: running\n';
   const drawn = await weft(await startFakeAgent(t, routes), CREATE, { isInteractive: true });
   t.equal(
     drawn.stdout,
     `${ID}\noverall progress: 1 out of 2 tasks\n1: running\n2: no suitable node\n` +
-      '\x1b[3A\x1b[Joverall progress: 2 out of 2 tasks\n1: running\n2: running\n' +
+      `\x1b[3A\x1b[J${running}` +
+      ['5 seconds', '4 seconds', '3 seconds', '2 seconds', '1 second']
+        .map((time) => `verify: Waiting ${time} to verify that tasks are stable...\n`)
+        .map((line) => `${line}\x1b[4A\x1b[J${running}`)
+        .join('') +
       'verify: Service converged\n',
   );
   const quiet = await weft(await startFakeAgent(t, routes), [
@@ -271,7 +279,7 @@ test('`service create` waits until all nodes serve the published ports', async (
   const agent = await startFakeAgent(t, routes);
   const { stdout, code } = await weft(agent, CREATE);
   t.equal(code, 0);
-  t.match(stdout, /1 out of 1 tasks\nverify: Service converged\n$/);
+  t.match(stdout, /1 out of 1 tasks\nverify: Waiting.*\nverify: Service converged\n$/);
   const sent = agent.requests.map(({ request }) => request);
   t.equal(sent.filter((request) => request === 'GET /weft/endpoints').length, 3);
   t.same(sent.slice(-2), ['POST /weft/endpoints/confirm', 'GET /weft/rules/unconfirmed']);
@@ -304,7 +312,7 @@ test('Ctrl-C stops waiting for convergence and leaves the service running', asyn
       ID,
       'overall progress: 0 out of 1 tasks',
       'Operation continuing in background.',
-      `Use \`weft service ps ${ID}\` to check progress.`,
+      'Use `weft service ps web` to check progress.',
     ),
   });
 });
@@ -349,13 +357,13 @@ for (const [what, polls, outcome] of [
       result.stderr,
       lines(
         `weft: Service did not converge: ${outcome}`,
-        `weft: See 'weft service ps --no-trunc ${ID}' and 'weft service logs ${ID}'`,
+        "weft: See 'weft service ps --no-trunc web' and 'weft service logs web'",
       ),
     );
   });
 }
 
-test('`service create` fails after five minutes if the tasks exit after every start', async (t) => {
+test('`service create` fails if the tasks exit after every start', async (t) => {
   const attempt = (at: number, state: TaskState, err?: string): readonly TaskSketch[] => [
     { slot: 1, state, desired: 'shutdown', at, ...(err === undefined ? {} : { err }) },
     { slot: 1, state: 'ready', desired: 'ready', at: at + 1 },
@@ -380,7 +388,7 @@ test('`service create` fails after five minutes if the tasks exit after every st
       result.stderr,
       `Service did not converge: task web.1 exits after every start${reason}\n`,
     );
-    t.ok(result.sleeps >= 1_199, 'a task may need some attempts');
+    t.equal(result.sleeps, 62, 'the first exit after 15 s ends the wait');
   }
   const job = { ...service(1), Spec: { ...service(1).Spec, Mode: { ReplicatedJob: {} } } };
   const failing = await startFakeAgent(t, polled(job, restartLoop('failed', 'exit 7')));
@@ -389,7 +397,7 @@ test('`service create` fails after five minutes if the tasks exit after every st
     stderr: 'task web.1 exits after every start: exit 7',
   });
   // Each attempt takes 25 s.
-  const slow = Array.from({ length: 1_400 }, (_, poll) => {
+  const slow = Array.from({ length: 300 }, (_, poll) => {
     const at = Math.floor(poll / 100);
     return attempt(at, 'failed', 'exit 7');
   });
@@ -398,7 +406,7 @@ test('`service create` fails after five minutes if the tasks exit after every st
     code: 0,
     stdout: 'verify: Service converged',
   });
-  const recovered = [...restartLoop('failed', 'exit 7').slice(0, 200), running(99)];
+  const recovered = [...restartLoop('failed', 'exit 7').slice(0, 60), running(99)];
   t.match(await weft(await startFakeAgent(t, polled(service(1), recovered)), CREATE), {
     code: 0,
     stdout: 'verify: Service converged',
@@ -435,6 +443,7 @@ test('the CLI reports a global service as converged once the task on every assig
       'overall progress: 0 out of 0 tasks',
       'overall progress: 1 out of 2 tasks',
       'overall progress: 2 out of 2 tasks',
+      VERIFYING,
       'verify: Service converged',
     ),
   );
@@ -452,9 +461,9 @@ test('`service scale` updates all named services, then waits for each to converg
     result.stdout,
     lines(
       'web scaled to 3',
-      'web:',
-      'overall progress: 3 out of 3 tasks',
-      'verify: Service converged',
+      'web: 3 out of 3 tasks',
+      `web: ${VERIFYING}`,
+      'verify: Service web converged',
     ),
   );
   t.equal(result.stderr, 'Warning: slow down\nweft: GET /services/gone not found\n');
@@ -466,7 +475,12 @@ test('`service scale` updates all named services, then waits for each to converg
   const waited = await weft(agent, ['service', 'scale', 'web=3']);
   t.equal(
     waited.stdout,
-    lines('web scaled to 3', 'overall progress: 3 out of 3 tasks', 'verify: Service converged'),
+    lines(
+      'web scaled to 3',
+      'overall progress: 3 out of 3 tasks',
+      VERIFYING,
+      'verify: Service converged',
+    ),
   );
   const global = { ...service(0), Spec: { Name: 'web', Mode: { Global: {} } } };
   const other = await startFakeAgent(t, { 'GET /services/web': global });
@@ -529,6 +543,7 @@ test('`service update` changes only the given fields and waits for tasks with th
       'web',
       'overall progress: 0 out of 1 tasks',
       'overall progress: 1 out of 1 tasks',
+      VERIFYING,
       'verify: Service converged',
     ),
   );

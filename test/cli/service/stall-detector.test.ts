@@ -21,7 +21,7 @@ function slot(state: string, rest: Partial<SlotProgress> = {}): SlotProgress {
 
 /** Polls once a minute for a day. Returns the minute at which the detector reports a stall. */
 function stallsAt(spec: ServiceSpec, slotsAt: (minute: number) => SlotProgress[]) {
-  const detector = new StallDetector(0);
+  const detector = new StallDetector();
   for (let minute = 0; minute < 24 * 60; minute += 1) {
     const progress = { desired: 1, done: 0, isConverged: false, slots: slotsAt(minute) };
     if (detector.record(spec, progress, minute === 0 ? 0 : 60_000)) return minute;

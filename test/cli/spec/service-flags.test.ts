@@ -311,7 +311,7 @@ test('`service update` reports that the update was rolled back', async (t) => {
     'GET /tasks': [],
   });
   const result = await weft(agent, ['service', 'update', '--force', 'web']);
-  t.equal(result.code, 0, result.stderr);
+  t.match(result, { code: 1, stderr: 'Service was rolled back: rollback completed' });
   t.match(
     result.stdout,
     /rollback: rollback completed\noverall progress: rolling back update: 0 out of 0 tasks\n/,

@@ -305,7 +305,7 @@ test('`stack deploy --prune` removes services that the Compose files no longer d
   t.equal(result.stdout, lines('Removing service st_web', 'Creating service st_other'));
 });
 
-test('`stack deploy` does not wait for a service to converge if creating the service returned a warning', async (t) => {
+test('`stack deploy` also waits for a service whose creation returned a warning', async (t) => {
   const service = {
     ID: 'svc1',
     Spec: { Name: 'st_a', Mode: { Replicated: { Replicas: 1 } } },
@@ -316,6 +316,7 @@ test('`stack deploy` does not wait for a service to converge if creating the ser
     'POST /services/create': (times: number) =>
       times === 1 ? { ID: 'svc1' } : { ID: 'svc2', Warnings: ['no node has it'] },
     'GET /services/svc1': service,
+    'GET /services/svc2': service,
     'GET /tasks': [
       { ServiceID: 'svc1', Slot: 1, DesiredState: 'running', Status: { State: 'running' } },
     ],
@@ -332,9 +333,12 @@ test('`stack deploy` does not wait for a service to converge if creating the ser
       'Creating network st_default',
       'Creating service st_a',
       'Creating service st_b',
-      'st_a:',
-      'overall progress: 1 out of 1 tasks',
-      'verify: Service converged',
+      'st_a: 1 out of 1 tasks',
+      'st_a: verify: Waiting to verify that tasks are stable...',
+      'st_b: 1 out of 1 tasks',
+      'st_b: verify: Waiting to verify that tasks are stable...',
+      'verify: Service st_a converged',
+      'verify: Service st_b converged',
     ),
   );
   t.equal(result.stderr, 'Warning: no node has it\n');

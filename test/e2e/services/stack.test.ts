@@ -80,7 +80,7 @@ test('a stack is deployed, updated and removed', {
   t.test('a deployed stack matches its Compose file', async (t) => {
     const { stdout, stderr } = await deploy();
     t.match(stdout, 'Creating service st_teller');
-    t.match(stdout, 'verify: Service converged');
+    t.match(stdout, 'verify: Service st_teller converged');
     t.match(stderr, 'services.web.build is not honoured');
     await runningTasks(cluster, 'st_web', 2);
     const urls = agents.map(({ host }) => `http://${host.address}:8080`);

@@ -65,6 +65,8 @@ function terminalOf(output: { stdout: string; stderr: string }, timeout: AbortSi
     readSecret: async () => '',
     readLine: async () => '',
     epochMs: Date.now,
+    // Hundreds of tests create services. A command that runs as a process verifies for 5 s.
+    verifyMs: 750,
     sleep: (ms, signal) =>
       timeout.aborted ? new Promise(() => {}) : delay(ms, undefined, { signal }).catch(() => {}),
     onInterrupt: () => () => {},
