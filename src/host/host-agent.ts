@@ -1,6 +1,7 @@
 import { mkdir } from 'node:fs/promises';
 import type { AgentOptions, ListenAddress } from '../agent-options.ts';
 import type { Log } from '../core/capabilities.ts';
+import { invariant } from '../core/invariant.ts';
 import type { Scope } from '../core/scope.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { pluginApi } from '../docker/plugin-api.ts';
@@ -21,6 +22,7 @@ import { waitForTurn } from '../io/linux/standby.ts';
 import { packageVersion } from '../io/package-version.ts';
 import { KernelChanges } from '../io/routing/kernel-changes.ts';
 import { SYSTEM_CLOCK, systemScope } from '../io/system.ts';
+import type { HostEngine } from '../node/common/shared-deps.ts';
 import { removeRunDirectory } from '../node/files/run-directory.ts';
 import { HostReconciler } from '../node/host-network/host-reconciler.ts';
 import type { Node } from '../node/node.ts';
@@ -55,6 +57,8 @@ export class HostAgent {
   readonly #dashboard: DashboardListener;
   readonly #scope: Scope;
   readonly #servers: Scope;
+  /** Server of the agent's socket. It starts before the node. */
+  #server: HttpServer | undefined;
 
   constructor(options: HostAgentOptions, log: Log, onFailure: (error: Error) => void) {
     this.#options = options;
@@ -65,10 +69,7 @@ export class HostAgent {
     this.#engine = new Engine(options.engineSocketPath, options.socketPath);
     const client = new EngineClient(this.#engine);
     this.#watcher = scope.own(new EngineWatcher({ client, clock: SYSTEM_CLOCK, log }));
-    const engine =
-      options.engineSocketPath === undefined
-        ? undefined
-        : { client, watcher: this.#watcher, allowsImageLabels: options.allowsImageLabels === true };
+    const engine = this.#hostEngine(client);
     const takeChanges = () => this.#changes?.take() ?? [];
     const reconciler = new HostReconciler({ scope, takeChanges });
     this.#reconciler = reconciler;
@@ -134,7 +135,8 @@ export class HostAgent {
         this.#membership.node?.features.use(CONTAINERS)?.networks?.resolver.settle(id);
       const api = withEngine(this.#api(), engine, () => this.#swarmRole(), settle);
       const address = { kind: 'unix', path: socketPath } as const;
-      this.#serveSocket(socketPath, await serveHttp(api, address, { engine, isForEngine }));
+      this.#server = await serveHttp(api, address, { engine, isForEngine });
+      this.#serveSocket(socketPath, this.#server);
       this.#reconciler.start();
       this.#watcher.start();
       await this.#membership.resume(threads);
@@ -163,7 +165,7 @@ export class HostAgent {
     try {
       // Serving the socket keeps agents away.
       const refuse = () => Response.json({ message: '"weft cleanup" is running' }, { status: 503 });
-      this.#servers.own(await serveHttp(refuse, { kind: 'unix', path }));
+      this.#server = this.#servers.own(await serveHttp(refuse, { kind: 'unix', path }));
       this.#watcher.start();
       await this.#servePlugin(); // The engine calls the driver when it removes a container.
       await this.#membership.cleanUp();
@@ -176,6 +178,21 @@ export class HostAgent {
   /** Tasks keep running, and their flows stay for the next agent. */
   async stop(): Promise<void> {
     await this.#scope.close();
+  }
+
+  #hostEngine(client: EngineClient): HostEngine | undefined {
+    const { engineSocketPath: enginePath, socketPath: agentPath } = this.#options;
+    if (enginePath === undefined) return undefined;
+    const serve = (fd: number): (() => void) => {
+      invariant(this.#server !== undefined, 'the API is served before a node starts');
+      return this.#server.alsoServe(fd);
+    };
+    return {
+      client,
+      watcher: this.#watcher,
+      sockets: { enginePath, agentPath, serve },
+      allowsImageLabels: this.#options.allowsImageLabels === true,
+    };
   }
 
   /** Owns a server, and recreates its socket file whenever that is deleted. */

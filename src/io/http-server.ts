@@ -27,8 +27,8 @@ const HEADERS_CHECK_MS = 2_000;
 /** Bounds of a plain TCP port, to which at least every local user can connect. */
 const TCP_BOUNDS: ConnectionBounds = { connectionsMax: 128, idleMs: HEADERS_TIMEOUT_MS };
 /**
- * Bounds of a unix socket, to which only root can connect. A log collector keeps one connection per
- * container, and a client behind `ssh` connects before it has its request.
+ * Bounds of a unix socket, whose clients have root's power. A log collector keeps one connection
+ * per container, and a client behind `ssh` connects before it has its request.
  */
 const UNIX_BOUNDS: ConnectionBounds = { connectionsMax: 4_096, idleMs: 60_000 };
 /** Bounds of the nodes' connections to a TLS server. The keep-alive timeout ends them earlier. */
@@ -59,6 +59,8 @@ export interface HttpServer {
   isFileMissing(): Promise<boolean>;
   /** Recreates a deleted socket file, or throws. Existing connections stay open. */
   restoreFile(): Promise<void>;
+  /** Also serves, and owns, the listening socket `fd`. Returns a function that closes it. */
+  alsoServe(fd: number): () => void;
   /** Also closes all connections, including those with streamed responses. */
   close(): Promise<void>;
 }
@@ -106,6 +108,7 @@ export async function serveHttp(
     if (address.kind === 'unix') await chmod(address.path, 0o600);
   };
   await open();
+  const closing = new AbortController();
   return {
     port: portOf(server),
     isFileMissing: async () => address.kind === 'unix' && (await isMissing(address.path)),
@@ -115,7 +118,16 @@ export async function serveHttp(
       await mkdir(dirname(address.path), { recursive: true, mode: 0o755 });
       await open();
     },
-    close: () => closeServer(server, connections),
+    alsoServe: (fd) => {
+      const accept = (socket: Socket) => server.emit('connection', socket);
+      const listener = createNetServer({ allowHalfOpen: true }, accept);
+      listener.listen({ fd, signal: closing.signal });
+      return () => void listener.close();
+    },
+    close: () => {
+      closing.abort();
+      return closeServer(server, connections);
+    },
   };
 }
 
@@ -248,7 +260,8 @@ async function isMissing(path: string): Promise<boolean> {
   );
 }
 
-async function removeStaleSocket(path: string): Promise<void> {
+/** Deletes the file at `path`. Throws if a process listens on it. */
+export async function removeStaleSocket(path: string): Promise<void> {
   await mkdir(dirname(path), { recursive: true, mode: 0o755 });
   const isServed = await new Promise<boolean>((resolve) => {
     const probe = createConnection(path);

@@ -55,6 +55,7 @@ export class Node {
   readonly features = new FeatureSet();
   /** Queue of the changes of assignments and published ports. */
   readonly work = new Serial();
+  readonly fdStore: FdStore;
   readonly known: AssignmentCache;
   readonly transport: UnderlayTransport;
   readonly gossip: NodeGossip;
@@ -78,7 +79,7 @@ export class Node {
     this.scope = scope;
     this.known = known;
     this.transport = transport;
-    scope.own(fdStore);
+    this.fdStore = scope.own(fdStore);
     const spareFd = openSpare(fdStore, 'endpoints');
     scope.defer(() => closeSync(spareFd));
     const opener = scope.own(new TapOpener(fdStore));
@@ -255,7 +256,7 @@ export class Node {
       onGone: ({ id, name }) => {
         if (this.features.all.some((one) => one.interfaceGone?.(id))) return;
         scope.log.warn({ task: name }, 'interface of a task is gone');
-        this.tasks.executor.cutOff(id);
+        this.tasks.executor.cutOff(id, 'task: a network interface of the task was deleted');
       },
     });
   }

@@ -1,5 +1,6 @@
 import { abortable } from '../core/abortable.ts';
 import type { Log } from '../core/capabilities.ts';
+import type { Mount } from '../core/container-spec.ts';
 import type { RunClient, VolumeRequest } from '../io/docker/run-client.ts';
 import type { ContainerAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
 import {
@@ -30,6 +31,8 @@ export interface ContainerCreatorDeps {
   readonly files: DockerFiles;
   readonly content: ReadContent;
   readonly tasks: DockerTasks;
+  /** Returns the mounts that a task's container gets on this node. */
+  readonly mountsOf: (container: ContainerAssignment) => readonly Mount[];
 }
 
 /** Creates the containers of tasks, along with their files, networks, volumes and images. */
@@ -64,7 +67,8 @@ export class ContainerCreator {
     await abortable(this.#images.fetch(container), signal);
     const takesAllNetworks = await client.takesAllNetworks();
     const place = { ...this.#owner, networks, filePaths, takesAllNetworks };
-    const request = containerRequest(assignment, container, place);
+    const mounts = this.#deps.mountsOf(container);
+    const request = containerRequest(assignment, { ...container, mounts }, place);
     const id = await client.create(assignment.name, request);
     task.containerId = id;
     if (networks.length > 0 && container.hostConfig?.networkMode === 'bridge') {

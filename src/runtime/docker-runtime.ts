@@ -5,7 +5,11 @@ import type { EngineWatcher } from '../io/docker/engine-watcher.ts';
 import type { RunClient } from '../io/docker/run-client.ts';
 import { EngineError } from '../io/engine.ts';
 import type { TaskAssignment } from '../protocol/session-protocol.ts';
-import { ContainerCreator, type EngineNetworks } from './container-creator.ts';
+import {
+  ContainerCreator,
+  type ContainerCreatorDeps,
+  type EngineNetworks,
+} from './container-creator.ts';
 import { graceSeconds } from './docker-container.ts';
 import type { DockerFiles } from './docker-files.ts';
 import { logRecords } from './docker-log.ts';
@@ -28,7 +32,7 @@ const ADOPT_TIMEOUT_MS = 2_000;
 /** Time after which a start fails without an engine, so that another node can replace the task. */
 const START_TIMEOUT_MS = 30_000;
 
-export interface DockerRuntimeDeps {
+export interface DockerRuntimeDeps extends Pick<ContainerCreatorDeps, 'mountsOf'> {
   readonly clock: Clock;
   readonly log: Log;
   readonly client: RunClient;

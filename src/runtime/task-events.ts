@@ -1,12 +1,13 @@
 import type { TaskExit, TaskHealth, TaskRuntime, UnhealthyTask } from './task-runtime.ts';
+import type { StatusChange } from './task-steps.ts';
 
 /** Event of a started task: its exit, a change of health, or the loss of a network interface. */
 export type TaskEvent =
   | { readonly kind: 'ended'; readonly exit: TaskExit }
   /** End of the start: the task is healthy, and listens on the ports of its service. */
   | { readonly kind: 'ready' }
-  /** Deletion of one of the task's network interfaces. */
-  | { readonly kind: 'cut-off' }
+  /** Deletion of a network interface or a socket of the task. */
+  | { readonly kind: 'cut-off'; readonly status: StatusChange }
   | { readonly kind: 'unhealthy'; readonly task: UnhealthyTask };
 
 /** Events of a started task: its exit, changes of health and the loss of an interface. */
@@ -54,9 +55,9 @@ export class TaskEvents {
     return await Promise.race(events);
   }
 
-  /** Reports that a network interface of the task was deleted. */
-  cutOff(): void {
-    this.#cutOff.resolve({ kind: 'cut-off' });
+  /** Reports that a network interface or a socket of the task was deleted. */
+  cutOff(error: string): void {
+    this.#cutOff.resolve({ kind: 'cut-off', status: { state: 'failed', error } });
   }
 
   /** Stops the task's health checks. */

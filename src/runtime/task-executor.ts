@@ -107,9 +107,9 @@ export class TaskExecutor {
     return pid === undefined || pid === 0 ? undefined : worker?.runtime?.processDirectory(pid);
   }
 
-  /** Fails a task that has lost an interface, so that it is replaced. Ignores an unknown task. */
-  cutOff(taskId: string): void {
-    this.#workers.get(taskId)?.cutOff();
+  /** Fails a task that has lost an interface or a socket, so that it is replaced. */
+  cutOff(taskId: string, error: string): void {
+    this.#workers.get(taskId)?.cutOff(error);
   }
 
   /** Stops managing all tasks and leaves them running. The caller must close the runtimes. */

@@ -31,12 +31,6 @@ const REMOVE_RETRY_MS = 5_000;
  */
 const CUT_OFF_MS = 3_000;
 
-/** Status of a task that was stopped because one of its network interfaces was deleted. */
-const CUT_OFF: StatusChange = {
-  state: 'failed',
-  error: 'task: a network interface of the task was deleted',
-};
-
 export interface TaskWorkerDeps {
   readonly clock: Clock;
   readonly log: Log;
@@ -107,10 +101,10 @@ export class TaskWorker {
     this.#wake();
   }
 
-  /** Fails a task that has lost an interface, unless it exits within {@link CUT_OFF_MS}. */
-  cutOff(): void {
+  /** Fails the task with `error`, unless it exits within {@link CUT_OFF_MS}. */
+  cutOff(error: string): void {
     const events = this.#events;
-    setTimeout(() => events?.cutOff(), CUT_OFF_MS).unref();
+    setTimeout(() => events?.cutOff(error), CUT_OFF_MS).unref();
   }
 
   /** Stops managing the task and leaves the task in its current state. */
@@ -257,7 +251,7 @@ export class TaskWorker {
     if (this.#isClosed || event === undefined) return;
     if (event.kind === 'ended') await this.#finish(event.exit);
     else if (event.kind === 'unhealthy') await this.#replaceUnhealthy(event.task);
-    else if (event.kind === 'cut-off') await this.#stopAndFail(() => CUT_OFF);
+    else if (event.kind === 'cut-off') await this.#stopAndFail(() => event.status);
     else await this.#become({ state: 'running' });
   }
 

@@ -82,6 +82,7 @@ export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerW
         },
         files,
         content,
+        mountsOf: ({ mounts = [] }) => mounts,
         procDirectory: () => '/proc',
       },
       OWNER,

@@ -8,6 +8,7 @@ import { NETWORK_OPTION_ROWS } from './network-options.ts';
 import type { Gate, OptionRow } from './option.ts';
 import { RUNTIME_OPTION } from './runtimes.ts';
 import { POLICY_ROWS } from './service-policies.ts';
+import { SOCKET_OPTION } from './socket-option.ts';
 import { MIGRATION_OPTIONS } from './swarm-migration.ts';
 
 /** Object that stores an option. A network has driver options; the other objects have labels. */
@@ -16,7 +17,7 @@ export type OptionHolder = 'cluster' | 'container' | 'network' | 'service';
 /** All options. Reserved labels, version gates, Compose keys and the reference derive from them. */
 export const OPTIONS: Readonly<Record<OptionHolder, readonly OptionRow[]>> = {
   cluster: CLUSTER_OPTIONS,
-  container: [...DISCOVERY_OPTIONS, ...Object.values(HOST_OPTIONS)],
+  container: [...DISCOVERY_OPTIONS, ...Object.values(HOST_OPTIONS), SOCKET_OPTION],
   network: NETWORK_OPTION_ROWS,
   service: [
     RUNTIME_OPTION,

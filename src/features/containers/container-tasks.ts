@@ -11,7 +11,7 @@ import { runCommand } from '../../io/process.ts';
 import type { HostEngine } from '../../node/common/shared-deps.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { DockerFiles } from '../../runtime/docker-files.ts';
-import { DockerRuntime } from '../../runtime/docker-runtime.ts';
+import { DockerRuntime, type DockerRuntimeDeps } from '../../runtime/docker-runtime.ts';
 import type { ReadContent } from '../../runtime/task-confinement.ts';
 
 /** Local Docker networks through which tasks attach to cluster networks. */
@@ -22,7 +22,7 @@ export interface TaskNetworks {
   release(networkId: string): Promise<void>;
 }
 
-export interface DockerTasksDeps {
+export interface DockerTasksDeps extends Pick<DockerRuntimeDeps, 'mountsOf'> {
   readonly clock: Clock;
   readonly log: Log;
   readonly engine: HostEngine;
@@ -70,6 +70,7 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
       },
       files: new DockerFiles({ log, run: runCommand, content, enginePid: pid }, filesDirectory),
       content,
+      mountsOf: deps.mountsOf,
       procDirectory: () => {
         try {
           return pathInEngine(pid(), '/proc');

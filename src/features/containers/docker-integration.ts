@@ -10,6 +10,7 @@ import { ContainerDiscovery } from './container-discovery.ts';
 import { ContainerNetworks } from './container-networks.ts';
 import { dockerRuntime } from './container-tasks.ts';
 import { DeviceWatch } from './device-watch.ts';
+import { ToolSocket } from './tool-socket.ts';
 
 /** Time for which a node that leaves its cluster waits for an unreachable engine. */
 const LEAVE_TIMEOUT_MS = 30_000;
@@ -19,6 +20,7 @@ const LEAVE_TIMEOUT_MS = 30_000;
  * network driver, discovery by label, and the engine's version and plugins.
  */
 export class DockerIntegration {
+  readonly toolSocket: ToolSocket;
   readonly #node: Node;
   readonly #engine: HostEngine;
   readonly #scope: Scope;
@@ -30,11 +32,16 @@ export class DockerIntegration {
 
   constructor(node: Node, engine: HostEngine, scope: Scope) {
     const onChanged = (): void => node.session.descriptionChanged();
-    const onConnected = () => node.publishedPorts.passEngine();
+    const onConnected = async (): Promise<void> => {
+      await Promise.all([this.toolSocket.prepare(), node.publishedPorts.passEngine()]);
+    };
     const services = () => node.known.services;
     this.#node = node;
     this.#engine = engine;
     this.#scope = scope;
+    this.toolSocket = scope.own(
+      new ToolSocket(node, scope, engine.sockets, () => this.#facts.info),
+    );
     this.#facts = scope.own(new EngineFacts(engine, { onChanged, onConnected }));
     const docker = scope.own(this.#makeDocker());
     node.tasks.useDocker(docker, () => docker.isAwayFor(LEAVE_TIMEOUT_MS));
@@ -57,6 +64,7 @@ export class DockerIntegration {
 
   /** @throws {Error} if a file of the network driver is damaged */
   async loadSaved(): Promise<void> {
+    await this.toolSocket.prepare();
     const networks = await ContainerNetworks.loadSaved(this.#node, this.#engine);
     this.#networks = this.#scope.own(networks);
     this.#discovery = this.#scope.own(new ContainerDiscovery(this.#node, this.#engine, networks));
@@ -68,6 +76,7 @@ export class DockerIntegration {
   }
 
   start(): void {
+    this.toolSocket.start();
     this.#devices.update();
     this.#networks?.start();
     this.#discovery?.start();
@@ -78,10 +87,11 @@ export class DockerIntegration {
     this.#discovery?.changed();
   }
 
-  /** Removes the overlay interfaces of all containers other than tasks. */
+  /** Removes the overlay interfaces of all containers other than tasks, and the tool socket. */
   async remove(): Promise<void> {
     await this.#discovery?.remove();
     await this.#networks?.remove();
+    await this.toolSocket.remove();
   }
 
   #makeDocker(): DockerRuntime {
@@ -103,6 +113,7 @@ export class DockerIntegration {
         },
         network: (id) => known.network(id),
         content: (id) => tasks.content(id),
+        mountsOf: (container) => this.toolSocket.mountsOf(container),
       },
       { clusterId, nodeId, filesDirectory: `${runDir}/task-files` },
     );
@@ -117,7 +128,7 @@ export class EngineFacts {
 
   /** @param deps.onConnected - Called after each connect to the engine. Must not reject. */
   constructor(
-    { client, watcher }: HostEngine,
+    { client, watcher }: Pick<HostEngine, 'client' | 'watcher'>,
     deps: { readonly onChanged: () => void; readonly onConnected: () => Promise<void> },
   ) {
     this.#onChanged = deps.onChanged;
@@ -129,6 +140,11 @@ export class EngineFacts {
       disconnected: () => this.#set(undefined),
       event: () => {},
     });
+  }
+
+  /** Undefined while the engine is unreachable. */
+  get info(): EngineInfo | undefined {
+    return this.#info;
   }
 
   /** Adds the facts of a reachable engine. The node's own labels override the engine's. */

@@ -82,6 +82,8 @@ export interface EngineInfo {
   readonly plugins: readonly { readonly type: string; readonly name: string }[];
   /** Names of the CDI devices that the engine has found. Engines before 28.2 list none. */
   readonly cdiDevices?: readonly string[];
+  /** Present if a plugin authorizes the engine's requests. */
+  readonly hasAuthorization?: true;
 }
 
 /** Container or network event from the engine. */
@@ -262,11 +264,14 @@ export const infoSchema: z.ZodType<EngineInfo> = z
   .object({
     ServerVersion: text,
     Labels: texts,
-    Plugins: z.object({ Volume: texts, Network: texts, Log: texts }).nullish(),
+    Plugins: z
+      .object({ Volume: texts, Network: texts, Log: texts, Authorization: texts })
+      .nullish(),
     DiscoveredDevices: z.array(z.object({ ID: text })).nullish(),
   })
   .transform(({ ServerVersion, Labels, DiscoveredDevices, Plugins }) => ({
     version: ServerVersion,
+    ...(Plugins?.Authorization.length ? { hasAuthorization: true as const } : {}),
     ...(DiscoveredDevices ? { cdiDevices: DiscoveredDevices.map(({ ID }) => ID) } : {}),
     labels: Object.fromEntries(
       Labels.map((line) => {

@@ -1,9 +1,7 @@
 import { EngineError } from '../engine.ts';
-import { check, close, connect, getsockopt, socket } from '../linux/ffi.ts';
+import { check, close, connect, getsockopt } from '../linux/ffi.ts';
+import { unixAddress, unixSocket } from '../linux/unix-socket.ts';
 
-const AF_UNIX = 1;
-const SOCK_STREAM = 1;
-const SOCK_CLOEXEC = 0x8_0000;
 const SOL_SOCKET = 1;
 const SO_PEERCRED = 17;
 /** Size of `struct ucred`, which holds pid, uid and gid (unix(7)). */
@@ -11,16 +9,9 @@ const UCRED_BYTES = 12;
 
 /** Returns the PID in this process's namespace. Throws a `SyscallError` if nobody listens. */
 export function listenerPid(socketPath: string): number {
-  const fd = check(
-    socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0),
-    'socket',
-    'find the listening process',
-  );
+  const fd = unixSocket('find the listening process');
   try {
-    const path = new TextEncoder().encode(socketPath);
-    const address = new Uint8Array(2 + path.length + 1);
-    new DataView(address.buffer).setUint16(0, AF_UNIX, true);
-    address.set(path, 2);
+    const address = unixAddress(socketPath);
     check(connect(fd, address, address.length), 'connect', `connect to ${socketPath}`);
     const credentials = new Uint8Array(UCRED_BYTES);
     const length = new Uint8Array(4);

@@ -10,6 +10,7 @@ import { HOST_OPTIONS } from '../../core/options/host-config-labels.ts';
 import { ENCRYPTED_OPTION, NETWORK_OPTIONS } from '../../core/options/network-options.ts';
 import { OPTIONS } from '../../core/options/option-tables.ts';
 import { isContainerWeight } from '../../core/options/service-policies.ts';
+import { SOCKET_OPTION } from '../../core/options/socket-option.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 import { checkMigrationLabel } from './migration-rules.ts';
 
@@ -37,6 +38,7 @@ const ALL_NAMES = [...Object.values(KNOWN_LABELS).flat(), ...NETWORK_OPTIONS];
  */
 export function checkReservedLabels(kind: Kind, requested: Labels = {}, stored: Labels = {}): void {
   if (kind === 'service') checkMigrationLabel(requested);
+  if (kind === 'container') checkSocketLabel(requested, stored);
   for (const name of Object.keys(requested)) {
     if (KNOWN_LABELS[kind]?.includes(name) || Object.hasOwn(stored, name)) continue;
     const meant = protectiveNameOf(name, PROTECTIVE_NAMES);
@@ -47,6 +49,17 @@ export function checkReservedLabels(kind: Kind, requested: Labels = {}, stored: 
       field,
     );
   }
+}
+
+function checkSocketLabel(requested: Labels, stored: Labels): void {
+  const { label, parse, expected } = SOCKET_OPTION;
+  const value = requested[label];
+  if (!value || value === stored[label] || parse(value) !== undefined) return;
+  const field = 'TaskTemplate.ContainerSpec.Labels';
+  throw invalid(
+    `Invalid ${field}["${label}"]: ${JSON.stringify(value)} was given, expected ${expected}`,
+    field,
+  );
 }
 
 /** Describes the new labels of an object that look like settings of weft, but have no effect. */

@@ -2,6 +2,7 @@ import { readdir, rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Log } from '../../core/capabilities.ts';
 import { peerSocket } from '../../io/etcd/peer-socket.ts';
+import { removeStaleSocket } from '../../io/http-server.ts';
 import { unfinishedPath } from '../../io/replace-file.ts';
 import { removeFlowFiles } from './flow-file.ts';
 
@@ -19,6 +20,8 @@ const OWN_FILES: readonly string[] = [
   'published-ports.nft.routes',
   'published-ports.nft.timeouts',
 ].flatMap((name) => [name, unfinishedPath(name)]);
+/** Names of the tool socket. One that a process serves is the engine's, and stays. */
+const TOOL_SOCKETS: readonly string[] = ['docker.sock', 'weft-docker.sock'];
 /** Directories with the secrets and configs of tasks. */
 const OWN_DIRECTORIES: readonly string[] = ['contents', 'task-files'];
 
@@ -30,6 +33,7 @@ export async function removeRunDirectory(directory: string, log: Log): Promise<v
       const path = join(directory, name);
       if (OWN_FILES.includes(name)) await rm(path);
       else if (OWN_DIRECTORIES.includes(name)) await rm(path, { recursive: true });
+      else if (TOOL_SOCKETS.includes(name)) await removeStaleSocket(path).catch(() => undefined);
       else if (name === 'etcd') await removeEtcdSockets(path);
     }
     await rmdir(directory);
