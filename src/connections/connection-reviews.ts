@@ -1,6 +1,7 @@
 import { PROTO_TCP } from '../core/net/packet.ts';
 import { JUDGED, LAST_SEEN, NEVER_JUDGED, STATUS } from './connection-entries.ts';
 import {
+  CLOSED,
   crowdedIdleLimit,
   FORBIDDEN,
   IS_ORIGIN,
@@ -12,6 +13,7 @@ import {
   NEEDS_ANSWER,
   NEW,
   REFUSED,
+  SAID_OPEN,
   STATE_MASK,
 } from './connection-status.ts';
 import { type ConnectionTable, NO_CONNECTION } from './connection-table.ts';
@@ -149,28 +151,42 @@ export class ConnectionReviews {
   }
 }
 
+/** Selects the open or unanswered connections that this node is the origin of. */
+export function isOwnAndOpen(status: number): boolean {
+  const isOwn = (status & IS_ORIGIN) !== 0 && !isUnconfirmed(status);
+  return isOwn && (isOpen(status) || isUnanswered(status));
+}
+
+/** Selects the connections that a server has answered, also after their end. */
+export function wasAnswered(status: number): boolean {
+  return (status & SAID_OPEN) !== 0 && (status & STATE_MASK) <= CLOSED;
+}
+
+function isUnanswered(status: number): boolean {
+  return (status & (STATE_MASK | NEEDS_ANSWER)) === (NEW | NEEDS_ANSWER);
+}
+
 /**
- * Calls `visit` for each open or unanswered connection that this node is the origin of. Takes no
- * lock, and omits a connection that is replaced while it is read.
+ * Calls `visit` for each connection whose status `isListed` selects. Takes no lock, and omits a
+ * connection that is replaced while it is read.
  */
 export function listConnections(
   table: ConnectionTable,
   nowMs: number,
   visit: (flow: FlowEvent) => void,
+  isListed: (status: number) => boolean = isOwnAndOpen,
 ): void {
   const { entries } = table;
   const flow = new FlowEvent();
   flow.timeMs = nowMs;
   for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
     const status = entries.get(slot, STATUS);
-    const isUnanswered = (status & (STATE_MASK | NEEDS_ANSWER)) === (NEW | NEEDS_ANSWER);
-    if (!isOpen(status) && !isUnanswered) continue;
-    if ((status & IS_ORIGIN) === 0 || isUnconfirmed(status)) continue;
+    if (!isListed(status)) continue;
     const startMs = entries.startMs(slot);
     entries.readEvent(slot, flow);
     if (!table.isUsed(slot) || entries.startMs(slot) !== startMs) continue;
     flow.id = slot;
-    flow.kind = isUnanswered ? 'unanswered' : 'open';
+    flow.kind = isUnanswered(status) ? 'unanswered' : 'open';
     visit(flow);
   }
 }

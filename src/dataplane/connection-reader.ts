@@ -1,5 +1,5 @@
 import { ENTRY_PAIR } from '../connections/connection-entries.ts';
-import { listConnections } from '../connections/connection-reviews.ts';
+import { isOwnAndOpen, listConnections, wasAnswered } from '../connections/connection-reviews.ts';
 import { ConnectionTable, type ConnectionTableOptions } from '../connections/connection-table.ts';
 import type { FlowEvent, FlowSource } from '../connections/flow-event.ts';
 import { FlowEventRing } from '../connections/flow-event-ring.ts';
@@ -57,11 +57,13 @@ export class ConnectionReader implements FlowSource {
     return this.#events.wait();
   }
 
-  async listOpen(visit: (flow: FlowEvent) => void): Promise<void> {
-    if (this.#isClosed) return;
-    await this.#collect();
-    if (this.#isClosed) return;
-    listConnections(this.#join(), Date.now(), visit);
+  listOpen(visit: (flow: FlowEvent) => void): Promise<void> {
+    return this.#list(visit, isOwnAndOpen);
+  }
+
+  /** Visits the answered flows of all origins. An ended flow usually stays for 10 s. */
+  listRecent(visit: (flow: FlowEvent) => void): Promise<void> {
+    return this.#list(visit, wasAnswered);
   }
 
   /**
@@ -95,6 +97,13 @@ export class ConnectionReader implements FlowSource {
   /** Makes later listings empty. */
   close(): void {
     this.#isClosed = true;
+  }
+
+  async #list(visit: (flow: FlowEvent) => void, isListed: typeof isOwnAndOpen): Promise<void> {
+    if (this.#isClosed) return;
+    await this.#collect();
+    if (this.#isClosed) return;
+    listConnections(this.#join(), Date.now(), visit, isListed);
   }
 
   /** Joins the table, which the first packet thread has initialized by the first call. */

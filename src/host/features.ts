@@ -8,6 +8,7 @@ import { FLOWS } from '../features/flows/flows-feature.ts';
 import { LOAD } from '../features/load/load-feature.ts';
 import { MULTICAST } from '../features/multicast/multicast-feature.ts';
 import { OUTLIERS } from '../features/outliers/outliers-feature.ts';
+import { PROXIES } from '../features/proxies/proxies-feature.ts';
 import { RECORDER } from '../features/recorder/recorder-feature.ts';
 import type { Feature } from '../node/feature.ts';
 
@@ -18,8 +19,9 @@ export const FEATURES: readonly Feature[] = [
   CONTAINERS,
   CNI,
   OUTLIERS,
-  LOAD,
   FLOWS,
+  PROXIES,
+  LOAD,
   DIAGNOSTICS,
   DOCTOR,
   RECORDER,

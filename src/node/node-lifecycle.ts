@@ -148,6 +148,7 @@ export class NodeLifecycle {
       ...features.map((one) => one.restore?.()),
       cached && publishedPorts.open(cached),
     ]);
+    tasks.endpointsRestored();
     await node.tables.balance();
     // The DNS sockets must be open before forwarding starts.
     if (cached !== undefined) await this.#defineNames(cached);

@@ -304,6 +304,7 @@ export class Node {
         view,
         hostPorts: this.publishedPorts,
         isLookedUp: (serviceId) => isLookedUp(this.peers.visible(), serviceId),
+        delayStop: (task) => this.features.delayStop(task),
         servesNames: this.names !== undefined,
         settled: (nodes) => this.settled(nodes),
         reported: (status) => {

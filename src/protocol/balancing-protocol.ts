@@ -20,6 +20,8 @@ export interface BalancingAssignment {
   readonly slowStartMs?: number;
   /** Maximum time for which a SYN waits for a backend. */
   readonly holdMs?: number;
+  /** Time for which a stopping task serves proxies, whether or not direct clients are known. */
+  readonly proxyDelayMs?: number;
   /** False if failing backends are never ejected. */
   readonly outlierDetection?: false;
   readonly canary?: CanaryAssignment;

@@ -31,6 +31,8 @@ const serviceSchema = lazyObject(() => ({
   isUsed: z.boolean(),
   /** True if a client has found no task, so that the client waits or will try again. */
   isAwaited: z.boolean(),
+  /** True if a client has connected to a task's own address during a canary update. */
+  isBypassed: z.boolean().exactOptional(),
   /** Tasks with a count above zero. */
   tasks: z.array(taskSchema),
 }));

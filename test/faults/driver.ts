@@ -7,7 +7,7 @@ import { type Event, nowMs } from './history.ts';
 import { findLeftovers, takeCensus } from './inspector.ts';
 import { judge, type Violation } from './judge.ts';
 import { inject } from './nemesis.ts';
-import { operate } from './operator.ts';
+import { operate, shortenProxyDelays } from './operator.ts';
 import type { Plan, Step } from './plan.ts';
 import { Testbed } from './testbed.ts';
 import { Workload } from './workload.ts';
@@ -49,7 +49,9 @@ async function execute(bed: Testbed): Promise<void> {
   await workload.deploy();
   workload.enter('running');
   await delay(WARM_UP_MS);
+  const firstOfNewAgents = bed.plan.steps.find(({ operation }) => operation?.kind !== 'upgrade');
   for (const step of bed.plan.steps) {
+    if (step === firstOfNewAgents) await shortenProxyDelays(bed);
     if (step.operation?.kind !== 'upgrade') workload.order({ sharesPorts: true });
     await takeStep(bed, workload, step);
     await delay(step.calmMs);

@@ -57,6 +57,19 @@ export async function operate(
   }
 }
 
+/**
+ * Keeps each stop as short as the plan assumes, although the clients of `tasks.SERVICE` never leave.
+ * The last release refuses the label.
+ */
+export async function shortenProxyDelays(bed: Testbed): Promise<void> {
+  for (const { name } of bed.plan.services) {
+    await editService(bed, name, (spec) => ({
+      ...spec,
+      Labels: { ...spec.Labels, 'weft.proxy-delay': '1s' },
+    }));
+  }
+}
+
 function editService(bed: Testbed, name: string, change: (spec: ServiceSpec) => ServiceSpec) {
   return bed.edit(`/services/${name}`, change);
 }

@@ -57,6 +57,8 @@ const REPLICAS_MAX = 10_000;
 const TARGET_CONNECTIONS_MAX = 1_000_000;
 /** Timeout of a SYN that starts the first task of a service, unless the service sets its own. */
 const FROM_ZERO_HOLD_MS = 30_000;
+/** Delay of a stop for direct clients. Traefik polls every 15 s, and applies a change within 2 s. */
+export const PROXY_DELAY_MS = 20_000;
 const NODE_LABEL = /^(?:node\.labels\.)?([\w./-]+)$/;
 const WEIGHT_RULE = /^(slot|node|node\.labels\.[\w./-]+)=(\S+):(\d+)$/;
 /** Pattern of a selector with the `==` of constraints. Stored rules keep `=` in their value. */
@@ -127,6 +129,12 @@ export const POLICIES = {
     help: 'Let a new connection wait this long for a starting task',
     needs: ['vip'],
     gate: 'balancing',
+  }),
+  proxyDelayMs: policy('proxy-delay', {
+    value: 'duration',
+    ...durationMs('0s', '10m'),
+    help: 'Keep a stopping task this long for proxies; if unset, 20s after direct connections',
+    gate: 'proxy-delay',
   }),
   replicas: policy('replicas', {
     value: 'n',
@@ -242,6 +250,11 @@ export function unusedPolicies(labels: Labels = {}): { row: Policy; hint: string
 /** Returns the time for which a SYN waits. A service that scales to zero holds SYNs by default. */
 export function holdMsOf({ holdMs, replicas }: ServicePolicies): number {
   return holdMs ?? (replicas?.min === 0 ? FROM_ZERO_HOLD_MS : 0);
+}
+
+/** Returns the longest wait of a stopping task whose direct clients never leave. */
+export function proxyDelayBoundMs(delayMs: number = PROXY_DELAY_MS): number {
+  return 2 * delayMs;
 }
 
 function parseInteger(text: string | undefined, min: number, max: number): number | undefined {

@@ -10,6 +10,7 @@ export const FEATURE_NAMES = {
   'ingress-replacement': 'the replacement of the ingress network',
   multicast: 'multicast',
   'one-off-tasks': 'the tasks of weft service run',
+  'proxy-delay': 'the delay of stopping tasks for proxies',
   'rule-confirmation': 'the confirmation of traffic rules',
   'swarm-migration': 'the migration from Docker Swarm',
   templates: 'template functions and drivers',

@@ -1,4 +1,5 @@
 import { setMaxListeners } from 'node:events';
+import type { FlowEvent } from '../../connections/flow-event.ts';
 import type { EjectionLookup } from '../../core/ejection.ts';
 import type { RecordedFlow } from '../../core/flow-record.ts';
 import { type FlowTerms, formatFlowTerms } from '../../core/flow-terms.ts';
@@ -41,13 +42,19 @@ export interface FlowQueryOptions {
 /** Flow records of this node, and queries for the records of the whole cluster. */
 export class Flows {
   readonly history: FlowHistory;
+  readonly directory: PartyDirectory;
   readonly #deps: FlowsDeps;
-  readonly #directory: PartyDirectory;
+  /** BOUNDED by the features. */
+  readonly #listeners: ((event: FlowEvent) => void)[];
 
   constructor(deps: FlowsDeps) {
     this.#deps = deps;
-    this.#directory = new PartyDirectory(deps);
-    this.history = new FlowHistory({ ...deps, directory: this.#directory });
+    this.directory = new PartyDirectory(deps);
+    this.#listeners = [deps.onEvent];
+    const onEvent = (event: FlowEvent): void => {
+      for (const listener of this.#listeners) listener(event);
+    };
+    this.history = new FlowHistory({ ...deps, directory: this.directory, onEvent });
     deps.queries.serve(FLOW_QUERIES, {
       newest: ({ body }) => this.history.newest(body.terms, body.limit, body.isFollower),
       after: ({ body }) => this.#nextBatch(body.terms, body.cursor),
@@ -58,11 +65,16 @@ export class Flows {
     await this.history.run(this.#deps.signal);
   }
 
+  /** Passes each event of the data plane on to a later feature. */
+  listen(listener: (event: FlowEvent) => void): void {
+    this.#listeners.push(listener);
+  }
+
   /** Records a client that a restricted published port has refused. */
   addRefusedClient(client: RefusedClient): void {
     const { publishedPort, service = '' } = client.port;
     const event = portRefusalEvent(client, this.#deps.clock.epochMs());
-    this.history.addPortRefusal(event, publishedPort, this.#directory.serviceNamed(service));
+    this.history.addPortRefusal(event, publishedPort, this.directory.serviceNamed(service));
   }
 
   /** Returns the current statistics of the flows that this node counts. */
@@ -129,7 +141,7 @@ export class Flows {
       }
     });
     const networks = assignments()?.networks ?? [];
-    requireKnownNames(terms, { parties: () => this.#directory.everyone(), networks, nodes, flows });
+    requireKnownNames(terms, { parties: () => this.directory.everyone(), networks, nodes, flows });
     notices.sort((a, b) => (a.node < b.node ? -1 : 1));
     return { result: { flows, hasMore, notices }, cursors };
   }

@@ -1,6 +1,7 @@
 import type { Feature } from '../../node/feature.ts';
 import type { Node } from '../../node/node.ts';
 import { OUTLIERS } from '../outliers/outliers-feature.ts';
+import { PROXIES } from '../proxies/proxies-feature.ts';
 import { LoadReporter } from './load-reporter.ts';
 
 /** Load reports for autoscaling, rebalancing and canaries, and the metrics of held connections. */
@@ -14,6 +15,7 @@ export const LOAD: Feature<Node> = {
       known,
       waiting: dataPlane.waiting,
       results: node.features.use(OUTLIERS),
+      directClients: node.features.use(PROXIES),
       connectionTable: () => dataPlane.flows.records,
       send: (report) => session.reportLoad(report),
     });

@@ -14,6 +14,7 @@ import {
 } from '../../protocol/load-protocol.ts';
 import type { ServiceAssignment, TaskAssignment } from '../../protocol/session-protocol.ts';
 import type { BackendUsage } from '../../routing-mesh/flow-usage.ts';
+import type { DirectClients } from '../proxies/direct-clients.ts';
 import { type LoadMeterDeps, measureLoad } from './load-meter.ts';
 
 /** Minimum time between two reports, however often clients begin to wait. */
@@ -25,6 +26,7 @@ export interface LoadReporterDeps extends LoadMeterDeps {
   readonly known: Pick<AssignmentCache, 'network' | 'service' | 'current'>;
   readonly waiting: WaitingClients;
   readonly results: BackendResults;
+  readonly directClients: Pick<DirectClients, 'connectedAtMs'>;
   /** Sends a report to the leader. Throws if the report may not have arrived. */
   readonly send: (report: LoadReport) => Promise<void>;
   readonly scope: Scope;
@@ -99,7 +101,7 @@ export class LoadReporter {
 
   /** Sends the load since the last accepted report, so that a lost report hides no connection. */
   async #report(): Promise<void> {
-    const { known, waiting, results, send } = this.#deps;
+    const { known, waiting, results, directClients, send } = this.#deps;
     const { clock } = this.#deps.scope;
     const services = this.#services();
     const nowMs = clock.nowMs();
@@ -121,10 +123,13 @@ export class LoadReporter {
     const deaf = (known.current?.tasks ?? []).filter(
       (task) => canaryIds.has(task.id) && !this.#isServing(task),
     );
+    const isBypassed = (id: string): boolean =>
+      counts.has(id) && directClients.connectedAtMs(id) >= this.#measuredAtMs;
     const report: LoadReport = {
       services: ids.map((serviceId) => ({
         serviceId,
         isAwaited: awaited.has(serviceId),
+        ...(isBypassed(serviceId) && { isBypassed: true }),
         ...loadOf(usages.get(serviceId), counts.get(serviceId), this.#sentCounts.get(serviceId)),
       })),
       serving: this.#arriving()
@@ -133,7 +138,7 @@ export class LoadReporter {
       ...(deaf.length > 0 && { deaf: deaf.map(({ id }) => id) }),
     };
     const text = JSON.stringify(report);
-    const isIdle = report.services.every((one) => !one.isUsed && !one.isAwaited);
+    const isIdle = report.services.every((one) => !one.isUsed && !one.isAwaited && !one.isBypassed);
     if (!isIdle || text !== this.#sent.text || nowMs - this.#sent.atMs >= IDLE_INTERVAL_MS) {
       await send(report);
       this.#sent = { text, atMs: nowMs };

@@ -27,6 +27,8 @@ interface ServiceEntry {
   /** Last report of each node. BOUNDED by the number of nodes. */
   readonly byNode: Map<string, NodeLoad>;
   usedAtMs: number;
+  /** Time of the last report of a direct connection during a canary update. */
+  bypassedAtMs?: number;
   /** Sums by task ID. BOUNDED by the service's tasks. */
   readonly results: Map<string, ConnectionCounts>;
 }
@@ -89,6 +91,11 @@ export class ClusterLoad {
     return this.#services.get(serviceId)?.results ?? new Map();
   }
 
+  /** Checks whether a node has reported a direct connection since a time of the monotonic clock. */
+  isBypassed(serviceId: string, sinceMs: number): boolean {
+    return (this.#services.get(serviceId)?.bypassedAtMs ?? Number.NEGATIVE_INFINITY) >= sinceMs;
+  }
+
   /** Checks whether a task that arrives by rebalancing accepts connections. */
   isServing(nodeId: string, taskId: string): boolean {
     return this.#listed.get(nodeId)?.serving.has(taskId) === true;
@@ -117,6 +124,7 @@ export class ClusterLoad {
     }
     entry.byNode.set(nodeId, { atMs: clock.nowMs(), connections: load.connections, open });
     if (load.isUsed || load.isAwaited) entry.usedAtMs = clock.nowMs();
+    if (load.isBypassed) entry.bypassedAtMs = clock.nowMs();
   }
 
   #forgetDeleted(changes: readonly StoreEvent[]): void {

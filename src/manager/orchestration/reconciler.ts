@@ -1,4 +1,5 @@
 import { Histogram } from '../../core/histogram.ts';
+import { POLICIES, proxyDelayBoundMs, readPolicy } from '../../core/options/service-policies.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { claimTaskAddresses } from '../objects/addresses.ts';
 import { dropRemovedNetworks } from '../objects/networks.ts';
@@ -181,7 +182,18 @@ function gateOpensAtMs(
   if (predecessor === undefined || isFinished(predecessor.status.state)) return delayEndsAtMs;
   const node = nodes.get(predecessor.nodeId ?? '');
   if (node === undefined || node.state === 'down') return delayEndsAtMs;
-  return Math.max(delayEndsAtMs, task.createdAtMs + PREDECESSOR_WAIT_MS);
+  const waitMs = PREDECESSOR_WAIT_MS + proxyWaitMs(draft, task.serviceId);
+  return Math.max(delayEndsAtMs, task.createdAtMs + waitMs);
+}
+
+/** Returns the time for which a stopping task may serve proxies. A service's last task does not. */
+function proxyWaitMs(draft: Draft, serviceId: string): number {
+  for (const task of draft.tasksOfService(serviceId)) {
+    if (!isLive(task) || task.status.state !== 'running') continue;
+    const labels = draft.find('services', serviceId)?.spec.Labels;
+    return proxyDelayBoundMs(readPolicy(POLICIES.proxyDelayMs, labels));
+  }
+  return 0;
 }
 
 /**

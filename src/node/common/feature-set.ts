@@ -9,6 +9,7 @@ import type {
   DiscoveredContainer,
   LabelRefusal,
   NodeDescription,
+  TaskAssignment,
   TaskStatusReport,
 } from '../../protocol/session-protocol.ts';
 
@@ -46,6 +47,8 @@ export interface Hooks {
   memberChanged?(change: MemberChange, member: MemberView): void;
   sessionChanged?(isOpen: boolean): void;
   taskChanged?(status: TaskStatusReport): void;
+  /** Keeps a drained task serving while others can replace it. Resolves to true if it has waited. */
+  delayStop?(task: TaskAssignment): Promise<boolean>;
   /** Learns of a client that a restricted port has refused. Packet threads never see it. */
   clientRefused?(client: RefusedClient): void;
   /** Handles the loss of an endpoint's interface. Returns false if the owner is not its own. */
@@ -88,6 +91,11 @@ export class FeatureSet {
 
   get labelled(): LabelledContainers[] {
     return this.#all.flatMap((one) => one.labelled?.() ?? []);
+  }
+
+  /** See {@link Hooks.delayStop}. */
+  async delayStop(task: TaskAssignment): Promise<boolean> {
+    return (await Promise.all(this.#all.map((one) => one.delayStop?.(task)))).includes(true);
   }
 
   add<Api>(feature: Key<Api>, running: Running<Api>): void {

@@ -23,7 +23,8 @@ import type { EndpointPorts } from './endpoint-ports.ts';
 import { TaskFlows, type TaskFlowsDeps } from './task-flows.ts';
 import { resolverText } from './task-resolver.ts';
 
-export interface NodeTasksDeps extends Pick<TaskFlowsDeps, 'view' | 'settled' | 'isLookedUp'> {
+export interface NodeTasksDeps
+  extends Pick<TaskFlowsDeps, 'view' | 'settled' | 'isLookedUp' | 'delayStop'> {
   readonly scope: Scope;
   readonly known: AssignmentCache;
   readonly transport: UnderlayTransport;
@@ -49,6 +50,7 @@ export class NodeTasks {
   readonly #attachments: Attachments;
   readonly #processes: ProcessRuntime;
   readonly #runtimes: { process: ProcessRuntime; docker?: DockerRuntime };
+  readonly #restored = Promise.withResolvers<void>();
   #whenDockerLost: (() => Promise<unknown>) | undefined;
 
   constructor(deps: NodeTasksDeps, { stateDir, runDir, netnsPrefix }: NodeTasksOptions) {
@@ -141,6 +143,11 @@ export class NodeTasks {
     this.executor.assign(tasks);
   }
 
+  /** Lets drains begin. A drain that an agent restart has interrupted must see all other tasks. */
+  endpointsRestored(): void {
+    this.#restored.resolve();
+  }
+
   viewChanged(): void {
     this.#flows.viewChanged();
   }
@@ -165,7 +172,7 @@ export class NodeTasks {
       mtuBytes: (network) => transport.mtuBytesOn(network),
       untilListening: (...started) => this.#flows.untilListening(...started),
       onDetach: (taskId) => this.#flows.forget(taskId),
-      drain: (task) => this.#flows.end(task),
+      drain: (task) => this.#restored.promise.then(() => this.#flows.end(task)),
       isRunning: (taskId) => this.isRunning(taskId),
       onConfigFailed: (device, error) => scope.failed(`settings of ${device}`, error),
     });
@@ -184,6 +191,7 @@ export class NodeTasks {
       closePorts: (...closed) => ports.closePorts(...closed),
       setListens: (...listens) => ports.setListens(...listens),
       isLookedUp: this.#deps.isLookedUp,
+      delayStop: this.#deps.delayStop,
       processDirectory: (taskId) => this.executor.processDirectory(taskId),
       isRunning: (taskId) => this.isRunning(taskId),
     });

@@ -31,6 +31,8 @@ export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly setListens: EndpointPorts['setListens'];
   /** Checks whether a node has recently answered a DNS query with the tasks of a service. */
   readonly isLookedUp: (serviceId: string) => boolean;
+  /** Waits until proxies have left a task. Resolves to false if its service needs no wait. */
+  readonly delayStop: (task: TaskAssignment) => Promise<boolean>;
   /** Returns the procfs directory of a task's main process, or undefined if no process is known. */
   readonly processDirectory: TaskExecutor['processDirectory'];
   readonly isRunning: (taskId: string) => boolean;
@@ -143,13 +145,12 @@ export class TaskFlows {
       boundMs: Math.max(minimumMs, task.stopGraceMs / 2),
       signal,
     };
-    const isInAnswers = () => reachable.length > 0 && this.#isInAnswers(task);
-    let left = isInAnswers() ? undefined : await waitUntilUnused(directory, options);
-    // The news of a service's first lookup may have arrived during the wait.
-    if (left === undefined || isInAnswers()) {
-      await pause(Math.max(0, answersEndMs - performance.now()), signal);
-      left = await waitUntilUnused(directory, options);
-    }
+    const outlastAddress = async () =>
+      reachable.length > 0 && (await this.#outlastAddress(task, answersEndMs));
+    const hasWaited = await outlastAddress();
+    let left = await waitUntilUnused(directory, options);
+    // The news of a service's first lookup or direct client may have arrived during the wait.
+    if (!hasWaited && (await outlastAddress())) left = await waitUntilUnused(directory, options);
     if (left > 0)
       log.info({ taskId: task.id, left }, 'stopping a task that still has open connections');
   }
@@ -194,11 +195,20 @@ export class TaskFlows {
   }
 
   /**
-   * Checks whether clients may hold a DNS answer with a task's address. Ignores the last backend,
-   * because a later stop would only prolong the service's outage.
+   * Waits while clients may still hold a task's address, from the API or from a DNS answer. Skips
+   * the last backend, because a later stop would only prolong the service's outage.
+   *
+   * @returns false if no such client is known
    */
-  #isInAnswers(task: TaskAssignment): boolean {
-    return this.#deps.isLookedUp(task.serviceId) && otherBackends(this.#deps.view, task).length > 0;
+  async #outlastAddress(task: TaskAssignment, answersEndMs: number): Promise<boolean> {
+    const { view, known, delayStop, isLookedUp, signal } = this.#deps;
+    if (otherBackends(view, task).length === 0) return false;
+    // The API lists a task that its own node stops, such as an unhealthy one, until the task ends.
+    const { desiredState = 'running' } = known.task(task.id) ?? {};
+    const wasDelayed = desiredState !== 'running' && (await delayStop(task));
+    if (!isLookedUp(task.serviceId)) return wasDelayed;
+    await pause(Math.max(0, answersEndMs - performance.now()), signal);
+    return true;
   }
 
   /** Checks for a VIP, a name or a host-mode port. A removed service has no VIP or name. */

@@ -90,6 +90,7 @@ test('a cluster of three hosts runs, scales and removes services', {
   await manager.weft(
     ...['service', 'create', '--name', 'web', '--runtime', 'process', '--network', 'app'],
     ...['--replicas', '3', '-p', `${PUBLISHED}:${HTTP_PORT}`],
+    ...['--proxy-delay', '0s'], // The requests to the tasks' addresses would delay each stop.
     ...['-p', `${PUBLISHED_UDP}:${UDP_PORT}/udp`, ...SERVER_COMMAND],
   );
   await manager.weft(

@@ -116,6 +116,7 @@ async function checkEntrances(t: Test, setup: Setup): Promise<void> {
     services.map(({ name, replicas, flags }) =>
       manager.weft(
         ...[...create, name, '--replicas', String(replicas), '--env', 'VERSION=v1', ...flags],
+        ...['--proxy-delay', '0s'], // The wait for DNS answers alone must protect `tasks.NAME`.
         ...['--constraint', 'node.role==worker', '--update-monitor', '500ms', ...LATE_SERVER],
       ),
     ),

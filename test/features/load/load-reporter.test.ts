@@ -58,9 +58,11 @@ async function reports(
     onSend?: (index: number) => void;
     /** Announcement of a local canary task. */
     canary?: object;
+    /** Time of the last direct connection. The first report is due at 10 s. */
+    directAtMs?: number;
   },
 ): Promise<LoadReport[]> {
-  const { flows = [], good = () => 0, onSend, canary } = parts;
+  const { flows = [], good = () => 0, onSend, canary, directAtMs = 0 } = parts;
   const ports = [{ protocol: 'tcp', publishedPort: 8080, targetPort: 80 }];
   const service = { id: 's', isAutoscaled: true, balancing: { canary: { taskIds: ['c'] } }, ports };
   const tasks = canary ? [{ id: 'c', serviceId: 's', attachments: [{}] }] : [];
@@ -79,6 +81,7 @@ async function reports(
       service: () => service,
       network: () => ({ vni: VNI }),
     },
+    directClients: { connectedAtMs: () => directAtMs },
     connectionTable: () => tableOf(flows),
     waiting: {
       counts: () => new Map(),
@@ -133,6 +136,11 @@ test('reports a canary that is not ready, or lacks a port of the other tasks', a
   ] as const) {
     t.same((await reports(1, { canary }))[0]?.deaf, deaf);
   }
+});
+
+test('reports a direct connection of the period', async (t) => {
+  t.equal((await reports(1, { directAtMs: 9_000 }))[0]?.services[0]?.isBypassed, true);
+  t.equal((await reports(1, { directAtMs: 7_000 }))[0]?.services[0]?.isBypassed, undefined);
 });
 
 test('reports waiting clients, and repeats the counts of a lost report', async (t) => {

@@ -82,13 +82,13 @@ async function fail({ agents }: Cluster, task: Body): Promise<void> {
 async function reportLoad(
   { lab, agents }: Cluster,
   results: Readonly<Record<string, { good: number; failed: number }>>,
-  { isAwaited = false } = {},
+  { isAwaited = false, isBypassed = false } = {},
 ): Promise<void> {
   const tasks = [];
   for (const [name, counts] of Object.entries(results)) {
     tasks.push({ taskId: (await idsWith(lab, name))[0], open: 0, ...counts });
   }
-  const load = { connections: 1, isUsed: true, isAwaited, tasks };
+  const load = { connections: 1, isUsed: true, isAwaited, isBypassed, tasks };
   const services = [{ serviceId: (await inspect(lab)).ID, ...load }];
   const response = await agents[0]!.request('POST', '/weft/v1/load', { services, serving: [] });
   if (response.status !== 204) throw new Error(await response.text());
@@ -446,6 +446,24 @@ async function keepBusy(web: Cluster, seconds: number): Promise<void> {
     await web.lab.time.advance(1_000);
   }
 }
+
+test("a canary's status and verdict say that connections bypass the share", async (t) => {
+  const web = await start(t, 1, labels(TIMED));
+  const { lab } = web;
+  const note = /bypass the share/;
+  await update(lab, command('new'));
+  await reportLoad(web, { new: { good: 1, failed: 0 } });
+  await lab.time.advance(3_000);
+  t.notMatch((await status(lab)).Message, note);
+  await reportLoad(web, {}, { isBypassed: true });
+  await reportLoad(web, {});
+  await lab.time.advance(3_000);
+  t.match(await status(lab), { State: 'updating', Message: note });
+  await lab.time.advance(70_000);
+  t.match(await status(lab), { State: 'completed', Message: note });
+  await update(lab, command('newer'));
+  t.notMatch((await status(lab)).Message, note, 'the next canary starts without the note');
+});
 
 test('a timed canary waits until it listens and has had a flow', async (t) => {
   const { lab, agents } = await start(t, 1, labels(TIMED));

@@ -241,6 +241,20 @@ test('a replacement task waits at most a minute for the old task to stop', async
   t.equal((await lab.get(`/tasks/${first.ID}`)).body.DesiredState, 'shutdown');
 });
 
+test('a replacement task waits longer for an old task that may serve proxies', async (t) => {
+  const { lab, agents } = await cluster(t, 1);
+  agents[0]!.stopsTasks = false;
+  const Labels = { 'weft.runtime': 'process', 'weft.proxy-delay': '1m' };
+  await lab.post('/services/create', { ...serviceSpec('web', 2), Labels });
+  await lab.time.advance(1_000);
+  t.equal(agents[0]!.assignments?.services[0]?.balancing?.proxyDelayMs, 60_000);
+  await change(lab, 'web', { TaskTemplate: { ContainerSpec: { Command: ['/bin/other'] } } });
+  await lab.time.advance(179_000);
+  const waiting = (await lab.liveTasks('web')).find(({ DesiredState }) => DesiredState === 'ready');
+  await lab.time.advance(2_000);
+  t.equal((await lab.get(`/tasks/${waiting.ID}`)).body.Status.State, 'running');
+});
+
 test('a rolling update replaces the configured number of slots at a time, and stops after a failure', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   await lab.post('/services/create', serviceSpec('web', 4));

@@ -29,6 +29,7 @@ async function stepsOfEnd(task: TaskAssignment, hasService: boolean): Promise<re
     closePorts: () => {},
     setListens: () => {},
     isLookedUp: () => false,
+    delayStop: async () => false,
     processDirectory: () => undefined,
     isRunning: () => true,
     signal: new AbortController().signal,

@@ -6,6 +6,7 @@ import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
 import { writeEndpointRecord } from '../../../src/node/gossip/announcements.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { TaskFlows } from '../../../src/node/tasks/task-flows.ts';
+import type { TaskAssignment } from '../../../src/protocol/session-protocol.ts';
 import { shellTask } from '../../runtime/fixtures.ts';
 import { eventually } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
@@ -22,7 +23,7 @@ const PROGRAM = `
   done();`;
 
 /** Starts a task whose only sibling listens on `listens`. `steps` records the announcements. */
-async function start(t: Test, listens: readonly number[]) {
+async function start(t: Test, listens: readonly number[], fields: Partial<TaskAssignment> = {}) {
   const lab = new Lab();
   const stop = new AbortController();
   t.teardown(async () => {
@@ -37,7 +38,7 @@ async function start(t: Test, listens: readonly number[]) {
     await lines.next();
   };
   const attachments = [{ networkId: 'app', address: '10.0.1.3' }];
-  const task = shellTask('', { attachments, stopGraceMs: 600_000 });
+  const task = shellTask('', { attachments, stopGraceMs: 600_000, ...fields });
   const view = new EndpointIndex('self');
   const value = writeEndpointRecord({
     ...{ networkId: 'app', address: parseIpv4('10.0.1.4'), mac: 0x0242_0a00_0104, listens },
@@ -57,12 +58,13 @@ async function start(t: Test, listens: readonly number[]) {
     closePorts: () => {},
     setListens: (_, ports) => void steps.push(`listens ${ports}`),
     isLookedUp: () => false,
+    delayStop: async () => steps.push('delayed') > 0,
     processDirectory: () => directory,
     isRunning: () => true,
     signal: stop.signal,
   });
   const seen = (step: string) => eventually(step, async () => steps.includes(step) || undefined);
-  return { child, flows, task, directory, steps, run, seen };
+  return { child, flows, task, directory, steps, run, seen, view };
 }
 
 test('a task of a service without listeners is active at once', { skip }, async (t) => {
@@ -100,4 +102,21 @@ test('a drain waits for the clients of an unpublished port', { skip }, async (t)
   child.stdin?.write('client.end(done)\n');
   await ended;
   t.same(steps, ['closed', 'drained']);
+});
+
+test('only a listening task that the API has dropped waits for proxies', { skip }, async (t) => {
+  const cases = [
+    ['an update', 'shutdown', 'listen(80)', true, true],
+    ['a scale-down', 'remove', 'listen(80)', true, true],
+    ['an unhealthy task', 'running', 'listen(80)', true, false],
+    ['a task without a port', 'shutdown', 'done()', true, false],
+    ['the last backend', 'shutdown', 'listen(80)', false, false],
+  ] as const;
+  for (const [name, desiredState, line, hasSibling, waits] of cases) {
+    const { flows, task, steps, run, view } = await start(t, [80], { desiredState });
+    if (!hasSibling) view.drop('self');
+    await run(line);
+    await flows.end(task);
+    t.same(steps, waits ? ['draining', 'delayed'] : ['draining'], name);
+  }
 });

@@ -70,6 +70,7 @@ export class BalancingAssignments implements PartWork {
       ...(weights && { weights: weights.map((rule) => this.#weightOf(service, rule)) }),
       ...(slowStartMs > 0 && { slowStartMs }),
       ...(holdMs > 0 && { holdMs }),
+      ...(policies.proxyDelayMs !== undefined && { proxyDelayMs: policies.proxyDelayMs }),
       ...(policies.outlierDetection === false && { outlierDetection: false }),
       ...(canary && { canary }),
     };

@@ -43,6 +43,8 @@ const REFRESH_MS_MIN = 5_000;
 const REFRESH_MS_MAX = 300_000;
 const REFRESH_SHARE_OF_AGE = 0.25;
 
+const BYPASS_NOTE = "; connections to the tasks' own addresses bypass the share, and do not count";
+
 /** Observation of one canary by this leader. The times are on the monotonic clock. */
 interface Watch {
   readonly taskVersion: number;
@@ -75,6 +77,8 @@ interface Trial {
   readonly ejection: TaskEjection | undefined;
   /** True if a canary task lacks a port that the other tasks serve. */
   readonly isDeaf: boolean;
+  /** {@link BYPASS_NOTE} if it applies, or else the empty string. */
+  readonly note: string;
 }
 
 /**
@@ -111,7 +115,8 @@ export class CanaryJudge implements PartWork {
       watch.counted = byTask;
       const ejection = this.#ejectionOf(draft, service);
       const isDeaf = tasks.some((task) => isLive(task) && load.isDeaf(task.nodeId ?? '', task.id));
-      judgeTrial({ draft, pass, service, watch, tasks, results, ejection, isDeaf }, nowMs);
+      const note = load.isBypassed(service.id, watch.seenAtMs) ? BYPASS_NOTE : '';
+      judgeTrial({ draft, pass, service, watch, tasks, results, ejection, isDeaf, note }, nowMs);
     }
     this.#watches = watches;
   }
@@ -179,7 +184,7 @@ function judgeTrial(trial: Trial, nowMs: number): void {
   const isOver = isTimed && isUp && watch.ranMs >= canaryTimeMs;
   const awaited = isUp ? missingProofOf(trial) : 'a running canary';
   const fault = isTimed ? faultOf(trial, isOver) : untimedFaultOf(trial);
-  const figures = `${countOf(service.update.failures, 'task')} failed, ${describeResults(results)}`;
+  const figures = `${countOf(service.update.failures, 'task')} failed, ${describeResults(results)}${trial.note}`;
   if (fault !== undefined) rollBack(trial, `canary ${fault}: ${figures}`);
   else if (isOver && awaited === undefined)
     continueCanary(draft, service, pass.nowMs, `canary passed: ${figures}`);
@@ -261,10 +266,11 @@ function report(
     obstacle === undefined ? '' : ` (${obstacle})`,
     `, ${update.failures} failed, `,
   ].join('');
-  const tail =
+  const next =
     canaryTimeMs === undefined
       ? `; roll back, or continue with "weft service update --continue ${spec.Name}" or by removing the label ${POLICIES.canaryShare.label}`
       : `; the leader decides after ${shortDuration(canaryTimeMs)}${awaited === undefined ? '' : `, and waits for ${awaited}`}`;
+  const tail = `${trial.note}${next}`;
   const waits = canaryTimeMs === undefined && (isRunning(trial) || update.failures > 0);
   const state = waits ? 'paused' : 'updating';
   const isCurrent =
