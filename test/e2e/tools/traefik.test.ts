@@ -1,46 +1,137 @@
-// Runs the real Traefik as a container, which finds the tasks' addresses through the API.
+// Runs the real Traefik with its default settings. It polls the tasks' addresses every 15 s through
+// the engine's socket, and connects to those addresses.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
-import { BUSYBOX_IMAGE, readWho } from '../../support/docker/docker-images.ts';
+import type { Task } from '../../../src/core/docker-api.ts';
+import { BUSYBOX_IMAGE } from '../../support/docker/docker-images.ts';
 import { startEngineCluster, stopEngines } from '../../support/docker/engine-hosts.ts';
 import { importTraefik, TRAEFIK_IMAGE } from '../../support/docker/traefik-image.ts';
-import { eventually } from '../../support/lab/cluster.ts';
+import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { Load } from '../../support/traffic/load.ts';
 
-const stackOf = (socket: string): string => `
+const SERVER = new URL('../../support/traffic/version-server.mjs', import.meta.url).pathname;
+const STEP_MS = 240_000;
+const REQUESTS = 1_000;
+const RATE = 12;
+
+function labelsOf(name: string): string[] {
+  return [
+    'traefik.enable=true',
+    `traefik.http.routers.${name}.rule=PathPrefix(\`/${name}\`)`,
+    `traefik.http.services.${name}.loadbalancer.server.port=80`,
+  ];
+}
+
+/** Returns a service of containers that answer with their version, and keep no connection. */
+function siteOf(name: string, deploy: string): string {
+  const page = `echo '{"version":"'$$VERSION'"}' >/www/${name}/index.html`;
+  return `
+  ${name}:
+    image: ${BUSYBOX_IMAGE}
+    command: ${JSON.stringify(['sh', '-c', `mkdir /www/${name}; ${page}; exec serve`])}
+    environment: {VERSION: v0}
+    networks: [public]
+    deploy: {labels: ${JSON.stringify(labelsOf(name))}, ${deploy}}`;
+}
+
+const STACK = `
+networks:
+  public: {name: public}
 services:
   traefik:
     image: ${TRAEFIK_IMAGE}
-    command: [--providers.swarm.exposedByDefault=false, "--entrypoints.web.address=:80"]
+    command:
+      - --providers.swarm.exposedByDefault=false
+      - --entrypoints.web.address=:80
     ports: ["80:80"]
-    volumes: ["${socket}:/var/run/docker.sock:ro"]
-  web:
-    image: ${BUSYBOX_IMAGE}
-    command: serve
-    hostname: web
-    deploy:
-      labels:
-        - traefik.enable=true
-        - traefik.http.routers.web.rule=PathPrefix(\`/\`)
-        - traefik.http.services.web.loadbalancer.server.port=80
+    volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro"]
+    networks: [public]
+    deploy: {placement: {constraints: [node.role==manager]}}
+${siteOf('blog', 'replicas: 2')}
+${siteOf('shop', 'replicas: 3, update_config: {order: start-first}')}
 `;
 
-test('Traefik routes to a service', {
+/** Waits until no task is starting or stopping, and no update is in progress. */
+async function settle({ api }: LabAgent, service: string): Promise<void> {
+  const query = { filters: JSON.stringify({ service: [service] }) };
+  const isSettled = async () => {
+    const { UpdateStatus } = (await api.json('GET', `/services/${service}`)) as {
+      UpdateStatus?: { State: string };
+    };
+    const tasks = (await api.json('GET', '/tasks', { query })) as readonly Task[];
+    const isDone = tasks.every(({ DesiredState, Status }) => DesiredState === Status.State);
+    return (isDone && (UpdateStatus?.State ?? 'completed').endsWith('completed')) || undefined;
+  };
+  await eventually(`${service} has settled`, isSettled, STEP_MS);
+}
+
+test('Traefik works with the usual stack file', {
   skip: !canMakeLab() && 'needs root',
-  timeout: 600_000,
+  timeout: 800_000,
 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
-  const { hosts, manager } = await startEngineCluster(lab, 1);
+  const { hosts, manager, agents } = await startEngineCluster(lab, 2);
   t.teardown(() => stopEngines(hosts));
-  for (const { engine } of hosts) await importTraefik(engine);
+  await importTraefik(hosts[0]!.engine);
   const client = lab.addHost('client');
   const file = join(lab.folder, 'edge.yml');
-  writeFileSync(file, stackOf(manager.socket));
-  await manager.weft('stack', 'deploy', '--resolve-image', 'never', '--compose-file', file, 'edge');
-  const curl = ['curl', '-fsS', '--noproxy', '*', '-m', '3', `http://${manager.host.address}/`];
-  const ask = () => lab.exec(client, curl).catch(() => undefined);
-  const { stdout } = await eventually('Traefik has the route', ask, 90_000);
-  t.equal(readWho(stdout).hostname, 'web');
+  writeFileSync(file, STACK);
+  await manager.weft('stack', 'deploy', '--resolve-image', 'never', '-c', file, 'edge');
+  const urlOf = (name: string): string => `http://${manager.host.address}/${name}`;
+  const reach = (name: string) => {
+    const curl = ['curl', '-fsS', '--noproxy', '*', '-m', '3', `${urlOf(name)}/`];
+    const ask = () => lab.exec(client, curl).catch(() => undefined);
+    return eventually(`Traefik routes to ${name}`, ask, STEP_MS);
+  };
+  await Promise.all(['blog', 'shop'].map(reach));
+
+  await t.test('it finds a new service after the agent was killed', async (t) => {
+    await manager.kill();
+    await manager.start();
+    await manager.shows(/edge_traefik/, 'service', 'ls');
+    // This server is a process, and keeps Traefik's connections open.
+    await manager.weft(
+      ...['service', 'create', '--runtime', 'process', '--name', 'api', '--network', 'public'],
+      ...labelsOf('api').flatMap((label) => ['--label', label]),
+      ...['--update-order', 'start-first', '--rollback-order', 'start-first'],
+      ...['--env', 'VERSION=v0', process.execPath, SERVER, '80'],
+    );
+    t.match((await reach('api')).stdout, '"version":"v0"');
+    const tasks = await manager.list('service', 'ps', 'edge_traefik');
+    t.equal(tasks.length, 1, 'Traefik was not restarted');
+  });
+
+  await t.test('updates, a rollback, a scale-down and a drain fail no request', async (t) => {
+    const names = ['shop', 'blog', 'api'];
+    const start = (name: string) => Load.start(lab, client, [urlOf(name)], { rate: RATE });
+    const loads = await Promise.all(names.map(start));
+    const change = async (service: string, ...steps: string[]): Promise<void> => {
+      for (const step of steps) {
+        await manager.weft('service', 'update', '--detach', step, service);
+        await eventually(`${service} updates`, async () => {
+          const { stdout } = await manager.weft('service', 'inspect', service);
+          return /"State": "(updating|rollback_started)"/.test(stdout) || undefined;
+        });
+        await settle(manager, service);
+      }
+    };
+    const to = (version: number): string => `--env-add=VERSION=v${version}`;
+    await Promise.all([
+      change('edge_shop', to(1), to(2), to(3), to(4)),
+      change('edge_blog', to(1), to(2)),
+      change('api', to(1), to(2), to(3), '--rollback'),
+    ]);
+    await manager.weft('service', 'scale', '--detach', 'edge_shop=2');
+    await manager.weft('node', 'update', '--availability', 'drain', agents[1]!.host.name);
+    for (const service of ['edge_shop', 'edge_blog', 'api']) await settle(manager, service);
+    const reports = await Promise.all(loads.map((load) => load.stop()));
+    for (const [index, { requests, failed, errors, last, versions }] of reports.entries()) {
+      const name = `${names[index]}: ${failed} of ${requests} failed, ${JSON.stringify(versions)}`;
+      t.same({ errors, last }, { errors: [], last: ['v4', 'v2', 'v2'][index] }, name);
+      t.ok(requests >= REQUESTS);
+    }
+  });
 });
