@@ -36,6 +36,7 @@ const PROGRAMS = {
   chromium: { package: 'chromium', for: 'tests' },
   '/usr/share/fonts/truetype/liberation': { package: 'fonts-liberation', for: 'tests' },
   mandoc: { package: 'mandoc', for: 'tests' },
+  tmux: { package: 'tmux', for: 'tests' },
   zsh: { package: 'zsh', for: 'tests' },
   fish: { package: 'fish', for: 'tests' },
   'iptables-legacy': { package: 'iptables', for: 'tests' },

@@ -14,6 +14,7 @@ import { serveReports } from '../features/dashboard/report-routes.ts';
 import { readApiDocument } from '../io/api-document.ts';
 import { EngineClient } from '../io/docker/engine-client.ts';
 import { EngineWatcher } from '../io/docker/engine-watcher.ts';
+import type { DockerProxy } from '../io/docker-proxy.ts';
 import { Engine } from '../io/engine.ts';
 import { isForThisHost, isLoopbackHost, mayBeFromWebPage } from '../io/host-header.ts';
 import { type HttpServer, serveHttp } from '../io/http-server.ts';
@@ -135,7 +136,7 @@ export class HostAgent {
         this.#membership.node?.features.use(CONTAINERS)?.networks?.resolver.settle(id);
       const api = withEngine(this.#api(), engine, () => this.#swarmRole(), settle);
       const address = { kind: 'unix', path: socketPath } as const;
-      this.#server = await serveHttp(api, address, { engine, isForEngine });
+      this.#server = await serveHttp(api, address, this.#proxy());
       this.#serveSocket(socketPath, this.#server);
       this.#reconciler.start();
       this.#watcher.start();
@@ -224,6 +225,17 @@ export class HostAgent {
         'cannot serve the network driver to the engine',
       );
     }
+  }
+
+  #proxy(): DockerProxy {
+    const client = new EngineClient(this.#engine);
+    const isInEngine = async (name: string) => (await client.container(name)) !== undefined;
+    return {
+      engine: this.#engine,
+      isForEngine,
+      divert: async (head, path) =>
+        await this.#membership.manager?.execs.divert(head, path, isInEngine),
+    };
   }
 
   #swarmRole(): SwarmRole {

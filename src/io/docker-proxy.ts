@@ -5,7 +5,12 @@ export interface DockerProxy {
   readonly engine: Engine;
   /** Selects the requests for the engine. `path` excludes the query string. */
   readonly isForEngine: (method: string, path: string) => boolean;
+  /** Returns a handler for a selected request that the agent serves in the engine's place. */
+  readonly divert?: (head: RequestHead, path: string) => Promise<Diversion | undefined>;
 }
+
+/** Handler that owns a connection, whose body is unread. It must not reject. */
+export type Diversion = (socket: Socket) => Promise<void> | void;
 
 /** Request line and header fields of an HTTP/1 request (RFC 9112 sections 3 and 5). */
 export interface RequestHead {
@@ -51,7 +56,7 @@ const FIELD_LINE = /^([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[ \t]*(.*?)[ \t]*$/;
  */
 export async function dockerProxy(
   socket: Socket,
-  { engine, isForEngine }: DockerProxy,
+  { engine, isForEngine, divert }: DockerProxy,
   serve: (socket: Socket) => void,
   onProxy: () => void,
 ): Promise<void> {
@@ -75,6 +80,8 @@ export async function dockerProxy(
   }
   onProxy();
   if (bytes.length > headBytes) socket.unshift(bytes.subarray(headBytes));
+  const diversion = await divert?.(head, pathOf(head));
+  if (diversion !== undefined) return await diversion(socket);
   try {
     const upstream = await engine.connect();
     upstream.write(formatRequestHead(forOneConnection(head, engine.via)));

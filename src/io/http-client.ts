@@ -1,4 +1,5 @@
 import type { ClientRequest, IncomingMessage } from 'node:http';
+import type { Socket } from 'node:net';
 import { pipeline } from 'node:stream/promises';
 import { parseExactJson } from '../core/int64.ts';
 import { formatHostPort } from '../core/net/ip.ts';
@@ -29,6 +30,7 @@ export type HttpErrorDetail =
 
 /** HTTP status for an unauthenticated client (RFC 9110 15.5.2). */
 export const UNAUTHORIZED = 401;
+const SWITCHING_PROTOCOLS = 101;
 
 /** Error of a failed HTTP request. Match on `detail.code`, never on `message`. */
 export class HttpError extends Error {
@@ -146,6 +148,20 @@ export class HttpClient {
   ): Promise<AsyncIterable<Uint8Array>> {
     const response = await this.#sendWithRetries(method, path, options, true);
     return this.#chunks(response, options.signal);
+  }
+
+  /** Switches to another protocol (RFC 9110 7.8), and returns the connection without a timeout. */
+  async upgrade(method: string, path: string, protocol: string, body: unknown): Promise<Socket> {
+    const headers = { connection: 'Upgrade', upgrade: protocol };
+    const { statusCode, socket } = await this.#sendWithRetries(
+      method,
+      path,
+      { headers, body },
+      true,
+    );
+    if (statusCode === SWITCHING_PROTOCOLS) return socket;
+    socket.destroy();
+    throw this.#badReply(`expected an upgrade to ${protocol}, received status ${statusCode}`);
   }
 
   async *#chunks(
@@ -309,7 +325,7 @@ async function sendStream(
 }
 
 function isSuccess(status: number | undefined): boolean {
-  return status !== undefined && status >= 200 && status < 300;
+  return status === SWITCHING_PROTOCOLS || (status !== undefined && status >= 200 && status < 300);
 }
 
 function messageOf(text: string): string | undefined {

@@ -6,6 +6,7 @@ import { readHostSubnets } from '../io/routing/host-subnets.ts';
 import type {
   AssignmentSet,
   DiscoveredContainer,
+  ExecSessionMessage,
   NodeDescription,
 } from '../protocol/session-protocol.ts';
 import type { FeatureSet } from './common/feature-set.ts';
@@ -29,6 +30,7 @@ export interface LeaderLinkDeps extends NodeDeps {
     'allStatuses' | 'portConflicts' | 'gossipKeys' | 'rules' | 'taskLog'
   >;
   readonly assigned: (assignments: AssignmentSet) => void;
+  readonly execRequested: (request: ExecSessionMessage) => void;
 }
 
 /** Everything for which a node needs a manager: the session, address leases and lookups. */
@@ -122,6 +124,7 @@ export class LeaderLink {
           },
           connected: (manager) => this.#connected(manager),
           removed: this.#deps.onRemoved,
+          execRequested: this.#deps.execRequested,
           recovered: (side) => void recoveries.follow(side),
           labelsRefused: (refusals) => {
             for (const containers of features.labelled) containers.refused(refusals);

@@ -27,6 +27,7 @@ import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { ClusterQueries } from './queries/cluster-queries.ts';
 import type { SessionClient } from './session/session-client.ts';
 import { EndpointPorts } from './tasks/endpoint-ports.ts';
+import { ExecAnswers } from './tasks/exec-answers.ts';
 import { NodeTasks } from './tasks/node-tasks.ts';
 import type { FastPath } from './underlay/fast-path.ts';
 import type { PathMonitor } from './underlay/path-monitor.ts';
@@ -325,7 +326,13 @@ export class Node {
       rules: () => this.rulesInForce.report(),
       taskLog: tasks.logs.bind(tasks),
     };
-    const deps = { ...this.deps, known, peers, features, reports, assigned };
+    const execs = new ExecAnswers({
+      scope: this.scope,
+      trust: () => this.deps.certificate.identity,
+      start: (taskId, command) => tasks.executor.exec(taskId, command),
+    });
+    const execRequested = execs.receive.bind(execs);
+    const deps = { ...this.deps, known, peers, features, reports, assigned, execRequested };
     return new LeaderLink(deps, this.options);
   }
 }

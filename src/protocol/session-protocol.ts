@@ -12,6 +12,10 @@
  *   that a `logs` message requested. The upload ends with the log, or early with a
  *   {@link LogRefusal}. The manager can stop the upload by sending `endLogs` or by responding.
  * - `POST /weft/v1/logs/<requestId>/refusal` {@link LogRefusal} -> 204. Refuses a `logs` message.
+ * - `POST /weft/v1/exec` {@link ExecRequest} -> 204. Managers only. The leader sends an `exec`
+ *   message to the task's node.
+ * - `GET /weft/v1/exec/<requestId>`, upgraded: the node's answer to that message, at the manager
+ *   that has asked. See `src/io/exec/exec-channel.ts`.
  * - `POST /weft/v1/addresses` {@link AddressRequest} -> {@link AddressResponse}. Leases addresses
  *   for containers that weft did not start.
  * - `POST /weft/v1/networks` {@link NetworkRequest} -> {@link NetworkAssignment}. 404 if the
@@ -471,7 +475,20 @@ export type SessionMessage =
   | { readonly kind: 'superseded'; readonly sequence: number }
   /** The node was removed. The agent must stop all tasks and forget the cluster. */
   | { readonly kind: 'removed'; readonly sequence: number }
-  | (LogSessionMessage & { readonly sequence: number });
+  | ((LogSessionMessage | ExecSessionMessage) & { readonly sequence: number });
+
+/** The leader's order to connect to a manager, and to run the command that it sends in a task. */
+export interface ExecSessionMessage {
+  readonly kind: 'exec';
+  /** Unguessable ID under which that manager awaits the connection. */
+  readonly requestId: string;
+  readonly taskId: string;
+  /** `host:port` of the manager. */
+  readonly manager: string;
+}
+
+/** Request of a manager whose client wants to run a command in a task. */
+export type ExecRequest = Infer<typeof Schemas.execRequestSchema>;
 
 /** The leader's request for a task's log, or its cancellation. It ends with the session. */
 export type LogSessionMessage =

@@ -4,6 +4,8 @@ import { EngineRefusal } from '../io/docker/engine-client.ts';
 import type { EngineWatcher } from '../io/docker/engine-watcher.ts';
 import type { RunClient } from '../io/docker/run-client.ts';
 import { EngineError } from '../io/engine.ts';
+import { startContainerCommand } from '../io/exec/container-command.ts';
+import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
 import type { TaskAssignment } from '../protocol/session-protocol.ts';
 import {
   ContainerCreator,
@@ -115,6 +117,14 @@ export class DockerRuntime implements TaskRuntime {
 
   watchHealth({ id: taskId }: TaskAssignment): TaskHealth | undefined {
     return this.#require(taskId).watchHealth();
+  }
+
+  async exec({ id }: TaskAssignment, command: ExecCommand): Promise<RunningCommand> {
+    const { client, procDirectory } = this.#deps;
+    const containerId = this.containerId(id);
+    if (containerId === undefined) throw refused('the engine has not reported the container');
+    const place = { engineSocketPath: client.socketPath ?? '', containerId };
+    return await startContainerCommand({ ...place, procDirectory: procDirectory() }, command);
   }
 
   wait(taskId: string): Promise<TaskExit> {

@@ -5,6 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
 import { invariant } from '../core/invariant.ts';
+import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
 import { createNetns, deleteNetns, NETNS_PREFIX, netnsPath } from '../io/linux/netns.ts';
 import {
   isRunning,
@@ -202,6 +203,12 @@ export class ProcessRuntime implements TaskRuntime {
     const command = { identity, argv: healthCheck.argv, timeoutMs };
     const probe = () => this.#launcher.runBeside(task, handle, command);
     return new HealthWatch({ clock: this.#clock, probe, timeoutMs }, state);
+  }
+
+  async exec(task: TaskAssignment, command: ExecCommand): Promise<RunningCommand> {
+    const handle = this.#tasks.get(task.id);
+    if (handle?.identity === undefined) throw new Error('the task has ended');
+    return await this.#launcher.exec(task, handle, handle.identity, command);
   }
 
   wait(taskId: string): Promise<TaskExit> {

@@ -1,4 +1,5 @@
 import type { Clock, Log } from '../core/capabilities.ts';
+import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
 import type { TaskAssignment, TaskStatusReport } from '../protocol/session-protocol.ts';
 import type {
   AdoptedTask,
@@ -98,6 +99,13 @@ export class TaskExecutor {
   async *logs(taskId: string, options: LogOptions): AsyncGenerator<LogRecord, void, undefined> {
     const runtime = this.#workers.get(taskId)?.runtime;
     if (runtime !== undefined) yield* runtime.logs(taskId, options);
+  }
+
+  /** Starts a further command in a task. Throws unless the task's process runs. */
+  async exec(taskId: string, command: ExecCommand): Promise<RunningCommand> {
+    const running = await this.#workers.get(taskId)?.exec(command);
+    if (running === undefined) throw new Error('the task does not run');
+    return running;
   }
 
   /** Returns the procfs directory of a task's main process, if that is known. */

@@ -2,6 +2,8 @@ import { closeSync, fchownSync, type Stats } from 'node:fs';
 import { open, realpath, stat } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { type CommandRun, runBounded } from '../io/bounded-command.ts';
+import { startHostCommand } from '../io/exec/host-command.ts';
+import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
 import { netnsPath } from '../io/linux/netns.ts';
 import { makePipe, type Pipe } from '../io/linux/pipe.ts';
 import {
@@ -113,7 +115,7 @@ export class TaskLauncher {
    */
   async runBeside(
     task: TaskAssignment,
-    { directory, netns }: LaunchPlace,
+    place: LaunchPlace,
     command: {
       readonly identity: ProcessIdentity;
       readonly argv: readonly string[];
@@ -122,22 +124,7 @@ export class TaskLauncher {
   ): Promise<CommandRun> {
     const { identity, argv, timeoutMs } = command;
     const tools = await this.#findTools();
-    const common = this.#command(task, netns, await findTaskContext(task, this.#run));
-    const groupFiles = await this.#confiner.groupFiles(netns);
-    const hasMounts = this.#confiner.hasMounts(task, directory);
-    if (!(await awaitEntry(identity, hasMounts ? ['net', 'mnt'] : ['net']))) {
-      throw new Error('the task has ended');
-    }
-    const { pid } = identity;
-    const mountNamespace = hasMounts ? `/proc/${pid}/ns/mnt` : undefined;
-    const launch = confinedLaunch(tools, {
-      ...common,
-      argv,
-      groupFiles,
-      mountNamespace,
-      // Use `/proc/PID/cwd`, because the task may have created its own mount namespace.
-      ...((await entersAsRoot(common)) ? { directoryOption: `--wd=/proc/${pid}/cwd` } : {}),
-    });
+    const launch = confinedLaunch(tools, await this.#beside({ ...task, argv }, place, identity));
     // timeout(1) kills the health check command even if the agent dies first.
     const limit = [tools.timeout, '--signal=KILL', String(Math.ceil(timeoutMs / 1_000) + 1)];
     return await runBounded([...limit, ...launch.argv], {
@@ -146,6 +133,61 @@ export class TaskLauncher {
       timeoutMs,
       outputBytesMax: CHECK_OUTPUT_BYTES_MAX,
     });
+  }
+
+  /**
+   * Starts an operator's command like {@link runBeside}, but with input and without a timeout.
+   *
+   * @throws {Error} if the task has exited, the user is unknown, or the process cannot be spawned
+   */
+  async exec(
+    task: TaskAssignment,
+    place: LaunchPlace,
+    identity: ProcessIdentity,
+    command: ExecCommand,
+  ): Promise<RunningCommand> {
+    const { argv, user, directory, hasTerminal } = command;
+    const tools = await this.#findTools();
+    const changed = {
+      ...task,
+      argv,
+      env: [...(hasTerminal ? ['TERM=xterm'] : []), ...task.env, ...command.env],
+      ...(user === undefined ? {} : { user }),
+      ...(directory === undefined ? {} : { directory }),
+    };
+    const confined = await this.#beside(changed, place, identity, directory === undefined);
+    const launch = confinedLaunch(tools, confined);
+    return await startHostCommand({
+      ...command,
+      argv: [tools.setsid, ...(hasTerminal ? ['--ctty'] : []), ...launch.argv],
+      directory: ROOT_DIRECTORY,
+      env: launch.env,
+      owner: confined.credentials ?? { uid: 0, gid: 0 },
+    });
+  }
+
+  /** Returns the settings that run `task.argv` beside the task's main process. */
+  async #beside(
+    task: TaskAssignment,
+    { directory, netns }: LaunchPlace,
+    identity: ProcessIdentity,
+    sharesDirectory = true,
+  ): Promise<ConfinedCommand> {
+    const common = this.#command(task, netns, await findTaskContext(task, this.#run));
+    const groupFiles = await this.#confiner.groupFiles(netns);
+    const hasMounts = this.#confiner.hasMounts(task, directory);
+    if (!(await awaitEntry(identity, hasMounts ? ['net', 'mnt'] : ['net']))) {
+      throw new Error('the task has ended');
+    }
+    const { pid } = identity;
+    const isEntered = sharesDirectory && (await entersAsRoot(common));
+    return {
+      ...common,
+      groupFiles,
+      mountNamespace: hasMounts ? `/proc/${pid}/ns/mnt` : undefined,
+      // Use `/proc/PID/cwd`, because the task may have created its own mount namespace.
+      ...(isEntered ? { directoryOption: `--wd=/proc/${pid}/cwd` } : {}),
+    };
   }
 
   async #findTools(): Promise<SupervisorTools> {

@@ -1,3 +1,4 @@
+import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
 import type { PortAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
 
 export interface TaskExit {
@@ -174,6 +175,13 @@ export interface TaskRuntime {
    * @returns undefined if the task has no health check
    */
   watchHealth(task: TaskAssignment, isHealthy: boolean): TaskHealth | undefined;
+
+  /**
+   * Starts a further command in a started task. Unlike the other calls, it may overlap any of them.
+   *
+   * @throws {Error} with a reason for the operator
+   */
+  exec(task: TaskAssignment, command: ExecCommand): Promise<RunningCommand>;
 
   /** Waits for a started task to exit. Resolves at once if the task has already exited. */
   wait(taskId: string): Promise<TaskExit>;

@@ -2,6 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
 import { Serial } from '../core/serial.ts';
+import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
 import type { TaskAssignment, TaskStatusReport } from '../protocol/session-protocol.ts';
 import { TaskEvents } from './task-events.ts';
 import type {
@@ -99,6 +100,11 @@ export class TaskWorker {
     this.#cancellation.abort();
     void this.#save();
     this.#wake();
+  }
+
+  /** Starts a further command in the task. Returns undefined unless its process runs. */
+  async exec(command: ExecCommand): Promise<RunningCommand | undefined> {
+    return this.#isStarted ? await this.runtime?.exec(this.#record.assignment, command) : undefined;
   }
 
   /** Fails the task with `error`, unless it exits within {@link CUT_OFF_MS}. */

@@ -154,6 +154,7 @@ export async function weft(
       stderr += text;
     },
     drained: () => Promise.resolve(),
+    streams: () => process,
     isInteractive: options.isInteractive === true,
     env: { ...(agent === undefined ? {} : { WEFT_HOST: agent.host }), ...options.env },
     hostname: 'this-host',

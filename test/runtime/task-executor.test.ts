@@ -91,6 +91,9 @@ class FakeNode implements TaskRuntime {
     const close = () => void this.calls.push('close check');
     return { healthy: this.healthy.promise, unhealthy: this.unhealthy.promise, close };
   }
+  exec(): Promise<never> {
+    return Promise.reject(new Error('this runtime starts no further commands'));
+  }
   wait(taskId: string): Promise<TaskExit> {
     return this.#exit(taskId).promise;
   }

@@ -6,6 +6,8 @@ import type {
   SwarmSpec,
 } from '../../core/docker-api.ts';
 import type { Loose } from '../../core/schemas.ts';
+import { DockerExec } from '../../io/exec/docker-exec.ts';
+import type { ExecCommand } from '../../io/exec/running-command.ts';
 import type { HttpRequestOptions } from '../../io/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http-client.ts';
 import type { HttpAddress } from '../../io/http-request.ts';
@@ -297,6 +299,11 @@ export class AgentClient {
 
   task(reference: string): Promise<Task> {
     return this.#object(path('tasks', reference));
+  }
+
+  /** Starts a command in a task, through Docker's exec API. */
+  exec(taskId: string, command: ExecCommand): Promise<DockerExec> {
+    return DockerExec.start(this.#http, taskId, command);
   }
 
   /** Streams a multiplexed log. Each line includes the IDs of its task and node. */

@@ -18,6 +18,7 @@ const SUGGESTIONS: Readonly<Record<string, string>> = {
   backup: 'store backup',
   demote: 'node demote',
   deploy: 'stack deploy',
+  exec: 'service exec',
   info: 'status',
   inspect: 'service inspect',
   list: 'service ls',

@@ -4,6 +4,8 @@ import { escapeControlsInLines } from '../../core/control-characters.ts';
 import { readBounded, readBoundedFile } from '../../io/bounded-file.ts';
 import { promptSecret } from '../../io/secret-prompt.ts';
 
+export type StandardStreams = Pick<NodeJS.Process, 'stdin' | 'stdout' | 'stderr'>;
+
 /** Input, output, environment and clock of the process. Tests replace it. */
 export interface ProcessTerminal {
   /** Writes `text` to standard output unchanged. */
@@ -14,6 +16,8 @@ export interface ProcessTerminal {
   writeError(text: string): void;
   /** Waits until standard output has drained, so that long output does not accumulate in memory. */
   drained(): Promise<void>;
+  /** Returns the standard streams themselves, for a command that runs elsewhere. */
+  streams(): StandardStreams;
   /** True if standard output is a terminal, where lines can be redrawn. */
   readonly isInteractive: boolean;
   readonly env: Readonly<Record<string, string | undefined>>;
@@ -84,6 +88,7 @@ export function processTerminal(
       stdout.writableNeedDrain
         ? new Promise((fulfil) => stdout.once('drain', fulfil))
         : Promise.resolve(),
+    streams: () => process,
     isInteractive: stdout.isTTY === true,
     env,
     hostname,

@@ -24,6 +24,7 @@ import { isGlobal, isJob, modeOf, replicasOf } from '../spec/service-mode.ts';
 import { readClosedPorts } from './port-progress.ts';
 import { formatRange, withScaling } from './scaling-display.ts';
 import { addCreateCommand } from './service-create.ts';
+import { addExecCommand } from './service-exec.ts';
 import { addLogsCommand } from './service-logs.ts';
 import { addRunCommand } from './service-run.ts';
 import { addUpdateCommands } from './service-update.ts';
@@ -78,6 +79,7 @@ export function fillService(service: WeftCommand, cli: Cli): void {
   addUpdateCommands(service, cli);
   addRunCommand(service, cli);
   addLogsCommand(service, cli);
+  addExecCommand(service, cli);
   service
     .command('rm')
     .alias('remove')

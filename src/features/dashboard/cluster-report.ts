@@ -103,6 +103,10 @@ export function dashboardEvents({ Type, Action, Actor, timeNano }: ClusterEvent)
     if (Type === 'node') return nodeChanges(name, Action, Actor.Attributes);
     if (Action === 'run')
       return [{ severity: 'info', text: `A command was run with service ${name}`, service: name }];
+    if (Action === 'exec_start') {
+      const text = `A command was run in a task of service ${name}`;
+      return [{ severity: 'info', text, service: name }];
+    }
     if (Type === 'service') {
       return Action === 'update'
         ? serviceUpdates(name, Actor.Attributes)

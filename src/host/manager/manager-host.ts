@@ -2,6 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { formatHostPort } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
 import { StoreError } from '../../core/store-error.ts';
+import { EXEC_PATH } from '../../io/exec/exec-channel.ts';
 import { serveTls, type TlsServer } from '../../io/http-server.ts';
 import type { ManagerTrust } from '../../io/manager-client.ts';
 import { certificateMaker } from '../../io/pki/certificate-maker.ts';
@@ -27,6 +28,7 @@ import type {
   JoinResponse,
 } from '../../protocol/session-protocol.ts';
 import { ClusterStore } from './cluster-store.ts';
+import { ExecApi } from './exec-api.ts';
 import {
   isDamage,
   ManagerFiles,
@@ -68,6 +70,7 @@ export type ClusterInitOptions = Omit<
  */
 export class ManagerHost {
   readonly recovery: ManagerRecovery;
+  readonly execs: ExecApi;
   readonly #options: ManagerHostOptions;
   /** ID of this host's node. A new cluster assigns the ID before its first node joins. */
   readonly #nodeId: string;
@@ -115,6 +118,11 @@ export class ManagerHost {
       this.#clusterStore,
       () => this.#lifecycle.running,
     );
+    this.execs = new ExecApi({
+      scope: this.#scope,
+      nodeId,
+      running: () => this.#lifecycle.running,
+    });
     this.recovery = new ManagerRecovery({
       options,
       files: this.#files,
@@ -245,7 +253,10 @@ export class ManagerHost {
       (request, bindings) => this.#session(request, bindings),
       this.#options.listen,
       identity,
-      (_, socket, peer) => this.#clusterStore.takeOver(socket, peer),
+      ({ url = '' }, socket, peer) => {
+        if (url.startsWith(EXEC_PATH)) this.execs.connections.accept(url, socket, peer);
+        else this.#clusterStore.takeOver(socket, peer);
+      },
     );
     this.#stand();
   }

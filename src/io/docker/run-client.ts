@@ -66,10 +66,14 @@ const progressSchema = z.object({
  * before a retry.
  */
 export class RunClient {
-  readonly #client: Pick<EngineClient, 'docker' | 'apiVersion'>;
+  readonly #client: Pick<EngineClient, 'docker' | 'apiVersion' | 'socketPath'>;
 
-  constructor(client: Pick<EngineClient, 'docker' | 'apiVersion'>) {
+  constructor(client: Pick<EngineClient, 'docker' | 'apiVersion' | 'socketPath'>) {
     this.#client = client;
+  }
+
+  get socketPath(): string | undefined {
+    return this.#client.socketPath;
   }
 
   /** Checks whether a container can be created on several networks, each with its own MAC. */

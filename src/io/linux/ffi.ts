@@ -156,11 +156,21 @@ export const mallopt: Syscall<[parameter: number, value: number]> = declare(
 
 // Numbers of the pidfd system calls, identical on all architectures (asm-generic/unistd.h). glibc
 // has no wrappers for them before 2.36.
+const SYS_PIDFD_SEND_SIGNAL = 424;
 const SYS_PIDFD_OPEN = 434;
 const SYS_PIDFD_GETFD = 438;
 const syscall3: Syscall<[number: number, a: number, b: number, c: number]> = declare(
   'long syscall(long number, long a, long b, long c)',
 );
+
+const syscall4: Syscall<[number: number, a: number, b: number, c: number, d: number]> = declare(
+  'long syscall(long number, long a, long b, long c, long d)',
+);
+
+/** Calls pidfd_send_signal(2), which also takes the descriptor of a directory `/proc/PID`. */
+export function pidfdSendSignal(pidfd: number, signal: number): number {
+  return syscall4(SYS_PIDFD_SEND_SIGNAL, pidfd, signal, 0, 0);
+}
 
 /** Calls pidfd_open(2), available since Linux 5.3. */
 export function pidfdOpen(pid: number): number {

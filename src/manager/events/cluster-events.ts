@@ -3,6 +3,7 @@ import { argvOf } from '../../core/service-spec.ts';
 import { shellCommand } from '../../core/shell-words.ts';
 import type { StoreEvent } from '../../core/store.ts';
 import { canaryStateOf } from '../objects/canary-updates.ts';
+import { taskName } from '../state/lookup.ts';
 import { type TableName, tableOfKey } from '../state/record-keys.ts';
 import type {
   ContentRecord,
@@ -25,7 +26,7 @@ export type EventKind =
 /** Event that reports a change of a cluster object (Docker `EventMessage`). */
 export interface ClusterEvent {
   readonly Type: EventKind;
-  readonly Action: 'create' | 'update' | 'remove' | 'run';
+  readonly Action: 'create' | 'update' | 'remove' | 'run' | 'exec_start';
   readonly Actor: {
     readonly ID: string;
     /** The object's name, and for an update its old and new values, such as `state.old`. */
@@ -54,11 +55,12 @@ export function clusterEvents(changes: readonly StoreEvent[], nowMs: number): Cl
     const before = unlessRemoved(change.previous?.value);
     const after = change.kind === 'put' ? unlessRemoved(change.entry.value) : undefined;
     if (before === undefined && after === undefined) return [];
+    const execs = table === 'tasks' ? execEvents(before, after, nowMs) : [];
     const actor = mapper.describe(before, after);
-    if (actor === undefined) return [];
+    if (actor === undefined) return execs;
     const action = before === undefined ? 'create' : after === undefined ? 'remove' : 'update';
     const event = message(mapper.kind, action, actor, nowMs);
-    if (table !== 'services') return [event];
+    if (table !== 'services') return [event, ...execs];
     return [
       event,
       ...addressEvents(
@@ -184,6 +186,16 @@ function describeMove(before: unknown, after: unknown): EventActor | undefined {
   const nodes = attributesOf([['node', task.nodeId, task.movedTo]]);
   const attributes = { name: task.serviceName, slot: String(task.slot), ...nodes };
   return { id: task.serviceId, attributes };
+}
+
+/** Lists the event of a command that a manager has asked to run in a task. */
+function execEvents(before: unknown, after: unknown, nowMs: number): ClusterEvent[] {
+  const [old, task] = [before, after] as (TaskRecord | undefined)[];
+  if (old === undefined || task?.lastExec === undefined) return [];
+  const { id, ...command } = task.lastExec;
+  if (id === old.lastExec?.id) return [];
+  const attributes = { name: task.serviceName, task: taskName(task), ...command };
+  return [message('service', 'exec_start', { id: task.serviceId, attributes }, nowMs)];
 }
 
 function imageOf({ spec }: ServiceRecord): string {

@@ -2,8 +2,10 @@ import type { CancelSchedule } from '../../core/capabilities.ts';
 import type { Peer } from '../../pki/node-identity.ts';
 import { ManagerError, nodeRemoved } from '../../protocol/http/manager-error.ts';
 import type {
+  ExecSessionMessage,
   JoinRequest,
   JoinResponse,
+  LogSessionMessage,
   RestartNotice,
   StatusReport,
   StatusResponse,
@@ -64,11 +66,7 @@ export class Dispatcher {
     this.#context = context;
     this.admission = new Admission(context, context.isStateShared);
     this.leases = new LeaseRequests(context);
-    this.logRelay = new LogRelay(
-      scope,
-      random,
-      (nodeId, message) => this.#sessions.get(nodeId)?.sendLogMessage(message) ?? false,
-    );
+    this.logRelay = new LogRelay(scope, random, (nodeId, message) => this.request(nodeId, message));
     this.#builder = new AssignmentBuilder(state, managers, parts);
     this.#monitor = new NodeMonitor({
       ...context,
@@ -150,6 +148,11 @@ export class Dispatcher {
       nowMs: this.#context.clock.epochMs(),
       ...(labelRefusals.length === 0 ? {} : { labelRefusals }),
     };
+  }
+
+  /** Sends a request on a node's session. Returns false if it has none, or its queue is full. */
+  request(nodeId: string, message: LogSessionMessage | ExecSessionMessage): boolean {
+    return this.#sessions.get(nodeId)?.request(message) ?? false;
   }
 
   /** Records that an agent will return. The record is durable, for the next leader. */

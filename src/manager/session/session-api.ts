@@ -10,6 +10,7 @@ import { loadReportSchema } from '../../protocol/load-protocol.ts';
 import {
   addressRequestSchema,
   certificateSchema,
+  execRequestSchema,
   joinSchema,
   logRefusalSchema,
   networkRequestSchema,
@@ -21,6 +22,7 @@ import { sideFor } from '../objects/recover-cluster.ts';
 import type { TermContext } from '../orchestration/term.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { Dispatcher } from './dispatcher.ts';
+import { requestExec } from './exec-requests.ts';
 import { answerNetworkRequest } from './network-requests.ts';
 
 /** Maximum size of a request body: enough for a status report on about ten thousand tasks. */
@@ -92,12 +94,14 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
     const { id } = admission.authenticateManager(peerOf(context));
     return context.json(await deps.invite(id));
   });
-  addSessionRoutes(app, dispatcher, nodeOf);
-  app.post('/weft/v1/load', async (context) => {
-    const node = nodeOf(context);
-    deps.load.accept(node.id, parseBody(loadReportSchema, await context.req.text()));
+  const execs = deps.scope.serial();
+  app.post('/weft/v1/exec', async (context) => {
+    const manager = admission.authenticateManager(peerOf(context));
+    const request = parseBody(execRequestSchema, await context.req.text());
+    await execs.run(() => requestExec(deps, manager, request));
     return context.body(null, 204);
   });
+  addSessionRoutes(app, deps, nodeOf);
   app.post('/weft/v1/logs/:requestId/refusal', async (context) => {
     const node = nodeOf(context);
     const { message } = parseBody(logRefusalSchema, await context.req.text());
@@ -128,7 +132,7 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
 /** Adds the routes with which a node starts, keeps and ends its session. */
 function addSessionRoutes(
   app: Hono<{ Bindings: SessionBindings }>,
-  dispatcher: Dispatcher,
+  { dispatcher, load }: SessionApiDeps,
   nodeOf: (context: Context<{ Bindings: SessionBindings }>) => NodeRecord,
 ): void {
   app.get('/weft/v1/session', async (context) => {
@@ -140,6 +144,11 @@ function addSessionRoutes(
     const node = nodeOf(context);
     const report = parseBody(reportSchema, await context.req.text());
     return context.json(await dispatcher.report(node, report));
+  });
+  app.post('/weft/v1/load', async (context) => {
+    const node = nodeOf(context);
+    load.accept(node.id, parseBody(loadReportSchema, await context.req.text()));
+    return context.body(null, 204);
   });
   app.post('/weft/v1/restart', async (context) => {
     const node = nodeOf(context);

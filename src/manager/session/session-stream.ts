@@ -1,12 +1,16 @@
-import type { LogSessionMessage, SessionMessage } from '../../protocol/session-protocol.ts';
+import type {
+  ExecSessionMessage,
+  LogSessionMessage,
+  SessionMessage,
+} from '../../protocol/session-protocol.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { type Assignments, changeBetween, completeSet } from './assignments.ts';
 
 /** Maximum number of messages queued for a slow node. Further updates are merged. */
 const QUEUED_MESSAGES_MAX = 4;
 
-/** Maximum number of extra messages about logs: one per concurrent log request. */
-const LOG_MESSAGES_MAX = 500;
+/** Maximum number of extra messages: one per concurrent request for a log or a command. */
+const REQUESTS_MAX = 500;
 
 type Unnumbered<M> = M extends unknown ? Omit<M, 'sequence'> : never;
 
@@ -83,8 +87,8 @@ export class Session {
   }
 
   /** Returns false if the session has ended or its queue is full. */
-  sendLogMessage(message: LogSessionMessage): boolean {
-    if ((this.#controller?.desiredSize ?? -Infinity) <= -LOG_MESSAGES_MAX) return false;
+  request(message: LogSessionMessage | ExecSessionMessage): boolean {
+    if ((this.#controller?.desiredSize ?? -Infinity) <= -REQUESTS_MAX) return false;
     this.#send(message);
     return true;
   }

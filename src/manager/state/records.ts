@@ -427,6 +427,14 @@ export interface TaskRecord extends ObjectRecord {
   readonly isCountedFailure?: true;
   /** Outcome of the task's Go templates. Absent before scheduling, and if the task has none. */
   readonly templates?: TaskTemplates;
+  /** Latest command that a manager has asked to run in the task. Each new `id` is an event. */
+  readonly lastExec?: {
+    readonly id: string;
+    readonly program: string;
+    readonly user?: string;
+    /** Host name of that manager. */
+    readonly from: string;
+  };
 }
 
 /** Outcome of the scheduler's trial of a task's templates. The record holds no rendered data. */

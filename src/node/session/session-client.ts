@@ -18,6 +18,7 @@ import type {
   AdvertisedAddress,
   AssignmentSet,
   DiscoveredContainer,
+  ExecSessionMessage,
   LabelRefusal,
   NodeDescription,
   RulesReport,
@@ -52,6 +53,7 @@ export interface SessionEvents {
   readonly recovered?: (side: RecoveredSide) => void;
   /** Called with the leader's reasons for rejecting the `weft.*` labels of containers. */
   readonly labelsRefused?: (refusals: readonly LabelRefusal[]) => void;
+  readonly execRequested?: (request: ExecSessionMessage) => void;
 }
 
 export interface SessionClientDeps {
@@ -304,6 +306,9 @@ export class SessionClient {
         void this.close();
         this.#deps.events.removed();
         return 'removed';
+      case 'exec':
+        this.#deps.events.execRequested?.(message);
+        return undefined;
       case 'superseded':
         this.#scope.log.error({}, 'another agent has taken over this node: is it started twice?');
         return undefined;

@@ -301,6 +301,14 @@ export const logRefusalSchema = lazyObject(() => ({
   message: z.string('expected a string').max(1_024, 'expected 1024 characters at most'),
 }));
 
+export const execRequestSchema = lazyObject(() => ({
+  requestId: z.string().regex(/^[0-9a-z]{25}$/, 'expected an ID'),
+  taskId: z.string(),
+  /** Program and user for the event. Arguments and variables may be secret, and stay out of it. */
+  program: z.string().max(256),
+  user: z.string().max(256).exactOptional(),
+}));
+
 /** Driver options or labels. The rules of `POST /networks/create` check them later. */
 const texts = z.record(z.string(), z.string('expected a string'));
 /** Maximum number of addresses per subnet that a request may exclude from allocation. */

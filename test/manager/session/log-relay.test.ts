@@ -113,10 +113,10 @@ test('the manager queues only a limited number of task log requests for one node
     },
   });
   let taken = 0;
-  while (session.sendLogMessage({ kind: 'endLogs', requestId: String(taken) })) taken += 1;
+  while (session.request({ kind: 'endLogs', requestId: String(taken) })) taken += 1;
   t.equal(taken, 503, 'the first message and 500 past the mark of 4');
   session.end();
-  t.notOk(session.sendLogMessage({ kind: 'endLogs', requestId: 'late' }));
+  t.notOk(session.request({ kind: 'endLogs', requestId: 'late' }));
   session.end();
   t.equal(ends, 1);
   const lines = (await new Response(session.stream).text()).trimEnd().split('\n');

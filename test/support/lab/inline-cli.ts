@@ -57,6 +57,7 @@ function terminalOf(output: { stdout: string; stderr: string }, timeout: AbortSi
       output.stderr += text;
     },
     drained: async () => {},
+    streams: () => process,
     isInteractive: false,
     env: process.env,
     hostname: hostname(),

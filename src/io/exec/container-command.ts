@@ -1,0 +1,34 @@
+import { readFile } from 'node:fs/promises';
+import { HttpClient } from '../http-client.ts';
+import { DockerExec } from './docker-exec.ts';
+import { endSession } from './end-session.ts';
+import type { ExecCommand, RunningCommand } from './running-command.ts';
+
+export interface ContainerPlace {
+  readonly engineSocketPath: string;
+  readonly containerId: string;
+  /** A procfs of the engine's PID namespace. Without it, a command cannot be ended. */
+  readonly procDirectory: string | undefined;
+}
+
+/** @throws {HttpError} if the engine is unreachable or refuses the command */
+export async function startContainerCommand(
+  { engineSocketPath: path, containerId, procDirectory }: ContainerPlace,
+  command: ExecCommand,
+): Promise<RunningCommand> {
+  const http = new HttpClient({ kind: 'unix', path }, { peerName: 'the Docker engine' });
+  const exec = await DockerExec.start(http, containerId, command);
+  return {
+    input: exec.input,
+    resize: (size) => exec.resize(size),
+    finish: (write) => exec.finish(write),
+    // The engine has no request that ends a command, and lets it run without its connection.
+    hangUp: async () => {
+      const pid = await exec.pid().finally(() => exec.input.destroy());
+      if (pid === undefined || procDirectory === undefined) return;
+      // Behind a proxy of the engine's socket, the procfs may be that of another namespace.
+      const groups = await readFile(`${procDirectory}/${pid}/cgroup`, 'utf8').catch(() => '');
+      if (groups.includes(containerId)) await endSession(procDirectory, pid);
+    },
+  };
+}

@@ -1,0 +1,110 @@
+import type { Duplex } from 'node:stream';
+import { errorText } from '../../core/error-text.ts';
+import type { Scope } from '../../core/scope.ts';
+import { EXEC_PATH, EXEC_PROTOCOL, ExecChannel } from '../../io/exec/exec-channel.ts';
+import type { ExecCommand, RunningCommand } from '../../io/exec/running-command.ts';
+import { MANAGER_PORT, type ManagerTrust, splitHostPort } from '../../io/manager-client.ts';
+import { tlsClientOptions } from '../../io/pki/tls-options.ts';
+import { connectUpgraded } from '../../io/upgrade.ts';
+import type { ExecSessionMessage } from '../../protocol/session-protocol.ts';
+
+/** Maximum number of commands at once. Each holds up to 512 KiB of input, and four descriptors. */
+const COMMANDS_MAX = 64;
+const CONNECT_ATTEMPTS_MAX = 4;
+
+export interface ExecAnswersDeps {
+  readonly scope: Scope;
+  readonly trust: () => ManagerTrust;
+  readonly start: (taskId: string, command: ExecCommand) => Promise<RunningCommand>;
+}
+
+/**
+ * Runs the commands that the leader announces on the session. The node connects to a manager for
+ * each, so that no other node has a way to ask.
+ */
+export class ExecAnswers {
+  readonly #deps: ExecAnswersDeps;
+  #running = 0;
+
+  constructor(deps: ExecAnswersDeps) {
+    this.#deps = deps;
+  }
+
+  receive(request: ExecSessionMessage): void {
+    const scope = this.#deps.scope.child();
+    const answered = this.#answer(request, scope).catch((error: unknown) =>
+      scope.failed(`command in task ${request.taskId}`, error, 'warn'),
+    );
+    this.#deps.scope.detach(
+      'end of a command',
+      answered.then(() => scope.close()),
+    );
+  }
+
+  /** Retries, because a node that starts many commands can miss the timeouts of a connection. */
+  async #connect({ manager, requestId }: ExecSessionMessage, scope: Scope): Promise<Duplex> {
+    const target = {
+      ...splitHostPort(manager, MANAGER_PORT),
+      options: tlsClientOptions(this.#deps.trust()),
+      path: `${EXEC_PATH}${requestId}`,
+      protocol: EXEC_PROTOCOL,
+    };
+    for (let attempt = 1; ; attempt += 1) {
+      try {
+        return await connectUpgraded(target);
+      } catch (error) {
+        if (attempt === CONNECT_ATTEMPTS_MAX || scope.isClosed) throw error;
+        scope.failed(`connection to ${manager} for a command`, error, 'warn');
+      }
+    }
+  }
+
+  async #answer(request: ExecSessionMessage, scope: Scope): Promise<void> {
+    const { taskId } = request;
+    const channel = new ExecChannel(await this.#connect(request, scope), scope);
+    let command: RunningCommand | undefined;
+    let hasTerminal = false;
+    // The manager closes the connection once it has the result.
+    for await (const message of channel.receive()) {
+      if (message.kind === 'data') channel.pass(message, command?.input);
+      else if (message.kind === 'resize') command?.resize(message.size);
+      // A terminal cannot be half closed.
+      else if (message.kind === 'endInput' && !hasTerminal) command?.input.end();
+      else if (message.kind === 'run') {
+        hasTerminal = message.hasTerminal;
+        command = await this.#run(taskId, message, channel, scope);
+      }
+    }
+  }
+
+  /** Starts a command and reports its result. Closing `scope` ends it, unless it is detached. */
+  async #run(
+    taskId: string,
+    request: ExecCommand & { readonly isDetached: boolean },
+    channel: ExecChannel,
+    scope: Scope,
+  ): Promise<RunningCommand | undefined> {
+    let isOver = false;
+    const fail = (error: unknown): undefined => {
+      this.#running -= 1;
+      channel.send({ kind: 'failed', reason: errorText(error) });
+    };
+    this.#running += 1;
+    if (this.#running > COMMANDS_MAX) return fail(`it runs ${COMMANDS_MAX} commands already`);
+    const starting = this.#deps.start(taskId, request).catch(fail);
+    scope.defer(async () => {
+      if (!isOver && !request.isDetached) await (await starting)?.hangUp();
+    });
+    const command = await starting;
+    if (command === undefined) return undefined;
+    scope.log.info({ taskId, program: request.argv[0] }, 'running a command in a task');
+    channel.send({ kind: 'started' });
+    const exited = (exitCode: number): void => {
+      isOver = true;
+      this.#running -= 1;
+      channel.send({ kind: 'exited', exitCode });
+    };
+    void command.finish((stream, bytes) => channel.write(stream, bytes)).then(exited, fail);
+    return command;
+  }
+}
