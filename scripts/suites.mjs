@@ -59,6 +59,7 @@ const SLOW_FILES = [
   'manager/objects/{discovered-services,floating-addresses,gossip-keys,leases-model}',
   'manager/objects/{service-access,task-templates}',
   'manager/orchestration/{canary,orchestration,rolling-update,unchanged-services,update-model}',
+  'manager/orchestration/volumes',
   'manager/scaling/scaling',
   'manager/spec/accepted-settings',
   'multicast/hot-path',

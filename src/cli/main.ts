@@ -286,6 +286,11 @@ const OBJECT_FAMILIES: readonly Family[] = [
     load: async () => (await import('./cluster/address-commands.ts')).fillAddress,
   },
   {
+    name: 'volume',
+    description: 'List the volumes of services, or release their tasks',
+    load: async () => (await import('./cluster/volume-commands.ts')).fillVolume,
+  },
+  {
     name: 'stack',
     description: 'Manage stacks deployed from Compose files',
     load: async () => (await import('./stack/stack-commands.ts')).fillStack,

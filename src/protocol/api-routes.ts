@@ -1,4 +1,5 @@
 // Clients import only the types of this file, because the schemas would slow their start.
+
 import { ATTACHMENT_ROUTES } from './messages/attachment-messages.ts';
 import { DIAGNOSTIC_ROUTES } from './messages/diagnostic-messages.ts';
 import { DOCTOR_ROUTES } from './messages/doctor-messages.ts';
@@ -11,6 +12,7 @@ import { CONFIRMATION_ROUTES, NETWORK_ROUTES, RULE_ROUTES } from './messages/rul
 import { RUN_ROUTES } from './messages/run-messages.ts';
 import { CANARY_ROUTES, DRY_RUN_ROUTES, SCALING_ROUTES } from './messages/service-messages.ts';
 import { TRACE_ROUTES } from './messages/trace-messages.ts';
+import { VOLUME_ROUTES } from './messages/volume-messages.ts';
 
 /** Routes that every agent serves itself. */
 export const AGENT_ROUTES = {
@@ -34,6 +36,7 @@ export const MANAGER_ROUTES = {
   ...NETWORK_ROUTES,
   ...RUN_ROUTES,
   ...SCALING_ROUTES,
+  ...VOLUME_ROUTES,
 };
 
 type All = typeof AGENT_ROUTES & typeof MANAGER_ROUTES;

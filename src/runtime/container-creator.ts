@@ -1,6 +1,12 @@
 import { abortable } from '../core/abortable.ts';
 import type { Log } from '../core/capabilities.ts';
 import type { Mount } from '../core/container-spec.ts';
+import {
+  isLocalDriver,
+  isNamedVolume,
+  REMOTE_VOLUMES_MAX,
+  VOLUME_NAME_MAX,
+} from '../core/named-volumes.ts';
 import type { RunClient, VolumeRequest } from '../io/docker/run-client.ts';
 import type { ContainerAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
 import {
@@ -59,6 +65,7 @@ export class ContainerCreator {
     const container = containerOf(assignment);
     const { client, files, networks: engineNetworks } = this.#deps;
     task.networkIds = assignment.attachments.map(({ networkId }) => networkId);
+    task.remoteVolumes = await this.#remoteVolumes(container);
     if (await this.#adopt(assignment, task)) return;
     const filePaths = await files.write(assignment);
     const ensured = task.networkIds.map((networkId) => engineNetworks.ensure(networkId));
@@ -78,6 +85,16 @@ export class ContainerCreator {
     for (const { network, request: endpoint } of taskEndpoints(assignment, place).slice(1)) {
       await client.connect(id, network, endpoint);
     }
+  }
+
+  /** Finds the volumes that were created beforehand with a driver or options for remote storage. */
+  async #remoteVolumes({ mounts = [] }: ContainerAssignment): Promise<string[]> {
+    const names: string[] = [];
+    for (const { Source, VolumeOptions } of mounts.filter(isNamedVolume)) {
+      if (!isLocalDriver(VolumeOptions?.DriverConfig)) continue; // The leader sees that itself.
+      if (!isLocalDriver(await this.#deps.client.volumeDriver(Source))) names.push(Source);
+    }
+    return names.filter((name) => name.length <= VOLUME_NAME_MAX).slice(0, REMOTE_VOLUMES_MAX);
   }
 
   /**

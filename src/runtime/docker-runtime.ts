@@ -235,6 +235,10 @@ export class DockerRuntime implements TaskRuntime {
     return this.#tasks.find(taskId)?.containerId;
   }
 
+  remoteVolumes(taskId: string): readonly string[] {
+    return this.#require(taskId).remoteVolumes;
+  }
+
   /** Resolves once the Docker Engine has been unreachable for `timeoutMs`. */
   async isAwayFor(timeoutMs: number): Promise<void> {
     await this.#tasks.availability.waitForOutage(timeoutMs);

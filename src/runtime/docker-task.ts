@@ -19,6 +19,8 @@ export class DockerTask {
   containerId: string | undefined;
   /** Ids of the overlay networks whose Docker networks the task still uses. */
   networkIds: readonly string[] = [];
+  /** Names of the volumes that turned out not to be on this node's disk. */
+  remoteVolumes: readonly string[] = [];
   /** True if the secret files and networks await their release, which a reconnect retries. */
   isReleasePending = false;
   readonly #clock: Clock;

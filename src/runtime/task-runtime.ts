@@ -207,6 +207,9 @@ export interface TaskRuntime {
   /** Returns the container id of a prepared task. Runtimes without containers omit this method. */
   containerId?(taskId: string): string | undefined;
 
+  /** Lists the volumes of a prepared task that, unlike its spec, are not on the node's disk. */
+  remoteVolumes?(taskId: string): readonly string[];
+
   /** Stops tracking. The tasks go on running, and the next {@link TaskRuntime.adopt} finds them. */
   close(): Promise<void>;
 }

@@ -81,6 +81,7 @@ export interface StatusChange {
   readonly exitCode?: number;
   readonly containerId?: string;
   readonly ports?: readonly PortAssignment[];
+  readonly remoteVolumes?: readonly string[];
 }
 
 /**

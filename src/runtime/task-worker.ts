@@ -184,7 +184,7 @@ export class TaskWorker {
    * Creates the task's container or namespace, and attaches it to its networks. Returns undefined
    * if the task was rejected or should no longer run.
    */
-  async #prepareResources(): Promise<Pick<StatusChange, 'ports' | 'containerId'> | undefined> {
+  async #prepareResources(): Promise<Omit<StatusChange, 'state'> | undefined> {
     const { runtime } = this.#deps;
     const { assignment } = this.#record;
     try {
@@ -193,8 +193,12 @@ export class TaskWorker {
       }
       const netnsPath = await runtime.prepare(assignment, this.#cancellation.signal);
       const containerId = runtime.containerId?.(assignment.id);
-      const ports = await this.#attach(netnsPath);
-      return { ...ports, ...(containerId === undefined ? {} : { containerId }) };
+      const remoteVolumes = runtime.remoteVolumes?.(assignment.id) ?? [];
+      return {
+        ...(await this.#attach(netnsPath)),
+        ...(containerId === undefined ? {} : { containerId }),
+        ...(remoteVolumes.length === 0 ? {} : { remoteVolumes }),
+      };
     } catch (error) {
       // Canceled meanwhile. The stop step that follows releases the partly created resources.
       if (this.#cancellation.signal.aborted) return undefined;

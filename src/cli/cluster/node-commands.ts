@@ -31,6 +31,7 @@ import {
 } from '../service/task-table.ts';
 import { AVAILABILITY } from './cluster-settings.ts';
 import { warnAboutLabels } from './label-warnings.ts';
+import { readVolumesOn, warnAboutVolumes } from './volume-commands.ts';
 
 const NODE_COLUMNS: readonly Column[] = [
   // In `node ls`, an asterisk follows this node's ID. The other IDs are padded to the same width.
@@ -148,7 +149,9 @@ function addUpdateCommand(node: WeftCommand, cli: Cli): void {
         options.role === undefined
           ? await readNode(client, reference)
           : await findNodeForRole(client, await resolveSelf(client, reference), options.role);
+      const volumes = options.availability === 'drain' ? await readVolumesOn(cli, current.ID) : [];
       await changeNode(client, current, (spec) => updateNodeSpec(spec, options));
+      warnAboutVolumes(cli, volumes);
       warnAboutLabels(cli.terminal, 'node', options.labelAdd);
       cli.terminal.write(`${reference}\n`);
     });

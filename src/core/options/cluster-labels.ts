@@ -14,6 +14,7 @@ export const HOST_REACH_LABEL = 'weft.host-reach';
 export const PRIVILEGED_SERVICES_LABEL = 'weft.privileged-services';
 /** Label whose value is the default of the services' policy of the same name. */
 export const REBALANCE_LABEL = 'weft.rebalance';
+export const LOCAL_VOLUMES_LABEL = 'weft.local-volumes';
 
 export const CLUSTER_SWITCHES: readonly ClusterOption[] = [
   {
@@ -42,6 +43,15 @@ export const CLUSTER_SWITCHES: readonly ClusterOption[] = [
     // An older leader would stop the old task of a move before the new task serves.
     gate: { feature: 'balancing', isNeeded: (text) => text === 'on' },
     noun: 'rebalancing',
+  },
+  {
+    label: LOCAL_VOLUMES_LABEL,
+    flag: '--local-volumes <wait|move>',
+    ...oneOf('wait', 'move'),
+    default: 'wait',
+    help: "Let a task wait for its volume's node, or move without the data, as upgraded clusters do",
+    gate: { feature: 'volume-binding', isNeeded: (text) => text === 'wait' },
+    noun: 'waiting for volumes',
   },
 ];
 

@@ -10,6 +10,7 @@ import { RUNTIME_OPTION } from './runtimes.ts';
 import { POLICY_ROWS } from './service-policies.ts';
 import { SOCKET_OPTION } from './socket-option.ts';
 import { MIGRATION_OPTIONS } from './swarm-migration.ts';
+import { VOLUMES_OPTION } from './volume-labels.ts';
 
 /** Object that stores an option. A network has driver options; the other objects have labels. */
 export type OptionHolder = 'cluster' | 'container' | 'network' | 'service';
@@ -25,6 +26,7 @@ export const OPTIONS: Readonly<Record<OptionHolder, readonly OptionRow[]>> = {
     ...MIGRATION_OPTIONS,
     ...ACCESS_OPTIONS,
     ADDRESS_OPTION,
+    VOLUMES_OPTION,
     ...POLICY_ROWS,
   ],
 };

@@ -16,6 +16,7 @@ export const FEATURE_NAMES = {
   'swarm-migration': 'the migration from Docker Swarm',
   templates: 'template functions and drivers',
   'traffic-rules': 'traffic rules and restricted ports',
+  'volume-binding': 'tasks that stay with their volumes',
 } as const;
 
 export type NodeFeature = keyof typeof FEATURE_NAMES;

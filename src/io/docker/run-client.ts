@@ -1,6 +1,7 @@
 import type Docker from 'dockerode';
 import * as z from 'zod';
 import { abortable } from '../../core/abortable.ts';
+import type { VolumeDriver } from '../../core/named-volumes.ts';
 import { TIMER_MS_MAX } from '../system.ts';
 import { isApiVersion } from './api-version.ts';
 import { EngineRefusal, ignoreStatus, readLines, toEngineError } from './dockerode.ts';
@@ -152,6 +153,14 @@ export class RunClient {
     await this.#call(START_TIMEOUT_MS, (docker, abortSignal) =>
       docker.createVolume(callOptions(abortSignal, request)),
     );
+  }
+
+  /** Returns the driver of a volume, or undefined if the volume does not exist. */
+  async volumeDriver(name: string): Promise<VolumeDriver | undefined> {
+    const found = await this.#call(START_TIMEOUT_MS, (docker, abortSignal) =>
+      docker.getVolume(name).inspect(callOptions(abortSignal)),
+    ).catch(ignoreStatus(404));
+    return found && { Name: found.Driver, Options: found.Options ?? {} };
   }
 
   async hasImage(reference: string): Promise<boolean> {

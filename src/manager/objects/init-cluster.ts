@@ -126,6 +126,7 @@ function newCluster(options: InitClusterOptions, spec: ClusterSpec, nowMs: numbe
     subnetPrefix: options.subnetPrefix ?? SUBNET_PREFIX,
     dataPathPort: options.dataPathPort ?? DATA_PATH_PORT,
     ...spec,
+    waitsForVolumes: true,
     gossip: clusterGossip(options.gossip ?? {}),
   };
   try {

@@ -9,6 +9,7 @@ import { managerAddress } from './managers.ts';
 import { absenceCauseOf } from './node-absence.ts';
 import { hasFeature } from './node-features.ts';
 import { possibleRivals } from './recover-cluster.ts';
+import { nameOnNode } from './task-volumes.ts';
 
 /** Lists the nodes that need an operator's attention, each with a fix or a cause. */
 export function nodeWarnings(view: StateView): readonly string[] {
@@ -22,7 +23,7 @@ export function nodeWarnings(view: StateView): readonly string[] {
       clockWarning(node),
       enforcementWarning(view, node),
     ])
-    .concat(outageWarning(view), unknownInterfaces(view))
+    .concat(outageWarning(view), unknownInterfaces(view), abandonedVolumes(view))
     .filter((warning) => warning !== undefined)
     .sort();
 }
@@ -51,6 +52,17 @@ function outageWarning(view: StateView): string | undefined {
   if (held.length === 0) return undefined;
   const grace = shortDuration(graceTimesOf(clusterOf(view).labels).outageGraceMs);
   return `Most nodes are silent, so the leader or its network may be at fault. Their tasks stay for ${grace}, and are then replaced node by node. If a host is lost: weft node rm --force NODE`;
+}
+
+function abandonedVolumes(view: StateView): string[] {
+  return [...view.all('volumes')].flatMap(({ id, copies }) =>
+    copies.flatMap((copy) => {
+      const { leftBy, hostname } = copy;
+      if (leftBy === undefined) return [];
+      const name = nameOnNode(id, copy);
+      return `Service ${leftBy} has moved without the data of volume ${name}, which stays on ${hostname}. To accept that: weft volume release --node ${hostname} ${name}`;
+    }),
+  );
 }
 
 function clockWarning({ clockOffsetMs, state, description }: NodeRecord): string | undefined {

@@ -1,4 +1,5 @@
 import { runtimeOf } from '../../core/options/runtimes.ts';
+import { countOf } from '../../core/phrases.ts';
 import type { Placement } from '../../core/service-spec.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
 import { isProtected } from '../objects/access-limits.ts';
@@ -122,13 +123,17 @@ export class Refusals {
 
   /** Returns `no suitable node (…)`, with the most common reason first. */
   explain(): string {
-    const reasons = this.#filters
+    const reasons = this.reasons();
+    return reasons === '' ? 'no suitable node' : `no suitable node (${reasons})`;
+  }
+
+  /** Lists the reasons of the rejections. `place` replaces the number of nodes in each. */
+  reasons(place?: string): string {
+    return this.#filters
       .map((filter, at) => ({ filter, nodes: this.#counts[at] ?? 0 }))
       .filter(({ nodes }) => nodes > 0)
       .sort((a, b) => b.nodes - a.nodes)
-      .map(({ filter, nodes }) =>
-        filter.explain(`${nodes} ${nodes === 1 ? 'node' : 'nodes'}`, this.#task),
-      );
-    return reasons.length === 0 ? 'no suitable node' : `no suitable node (${reasons.join('; ')})`;
+      .map(({ filter, nodes }) => filter.explain(place ?? countOf(nodes, 'node'), this.#task))
+      .join('; ');
   }
 }

@@ -7,6 +7,7 @@ import {
   stableServiceOf,
 } from '../objects/canary-updates.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
+import { boundMountsOf } from '../objects/task-volumes.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import { canarySlotsOf, listCanaries, planCanaries } from './canary-tasks.ts';
 import { DeviceNodes } from './device-placement.ts';
@@ -110,7 +111,12 @@ function keepReplicas(
 ): Slot[] {
   const filled = [...slots.values()].filter((slot) => slot.holder !== undefined);
   const count = filled.length - replicasOf(service.spec);
-  const surplus = new Set(pickSurplus(plan, filled, count, spared));
+  // The lowest slots are the first to be filled again, so their volumes must be the current ones.
+  const surplus = new Set(
+    count > 0 && boundMountsOf(service).length > 0
+      ? filled.toSorted((a, b) => b.number - a.number).slice(0, count)
+      : pickSurplus(plan, filled, count, spared),
+  );
   for (const { holder, others, history } of surplus) {
     for (const task of [holder, ...others, ...history]) {
       if (task !== undefined) retireTask(plan.draft, task, 'remove', plan.pass.nowMs);

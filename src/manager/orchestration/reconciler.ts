@@ -18,6 +18,7 @@ import { scheduleTasks } from './scheduler.ts';
 import { rejectFailedTemplates } from './template-checks.ts';
 import type { PartWork, TermContext } from './term.ts';
 import { type ServiceInputs, UnchangedServices } from './unchanged-services.ts';
+import { VolumeLedger } from './volume-ledger.ts';
 
 /** Delay for batching state changes into one reconciliation pass (swarmkit scheduler: 50 ms). */
 const DEBOUNCE_MS = 20;
@@ -100,6 +101,8 @@ export function reconcile(draft: Draft, pass: ReconcilePass, unchanged: Unchange
     Array.from(draft.all('nodes'), (node) => [node.id, node]),
   );
   orphanTasks(draft, nodes, pass);
+  const volumes = new VolumeLedger(draft, nodes, pass.nowMs);
+  volumes.update(); // Planning retires and deletes the tasks that this reads.
   const services: ReadonlyMap<string, ServiceRecord> = new Map(
     Array.from(draft.all('services'), (service) => [service.id, service]),
   );
@@ -111,7 +114,7 @@ export function reconcile(draft: Draft, pass: ReconcilePass, unchanged: Unchange
   dropRemovedNetworks(draft);
   openStartGates(draft, nodes, pass);
   allocateTasks(draft, pass);
-  scheduleTasks(draft, nodes, pass);
+  scheduleTasks({ draft, pass, volumes }, nodes);
   rejectFailedTemplates(draft, pass);
 }
 

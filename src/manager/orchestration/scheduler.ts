@@ -8,22 +8,31 @@ import { claimGeneric } from './generic-resources.ts';
 import { Refusals } from './node-filters.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 import { withCheckedTemplates } from './template-checks.ts';
+import type { VolumeLedger } from './volume-ledger.ts';
+import { chooseByVolumes } from './volume-placement.ts';
 
 /** Recent failures that make a service avoid a node (swarmkit `scheduler.go`: maxFailures). */
 const FAILURES_MAX = 5;
 /** Spread descriptors that count. `node.id` does not (swarmkit `scheduler/nodeset.go`). */
 const SPREAD_LABEL = /^(?:node|engine)\.labels\../i;
 
+interface Scheduling {
+  readonly draft: Draft;
+  readonly pass: ReconcilePass;
+  readonly volumes: VolumeLedger;
+}
+
 /**
  * Assigns pending tasks to nodes. Prefers the eligible node with the fewest tasks of the same
  * service, then with the fewest tasks overall. A task without an eligible node stays pending with
- * an error message. A node whose agent is absent gets a task only if no other node fits.
+ * an error message. A node whose agent is absent gets a task only if no other node fits. A task
+ * with local volumes needs their node.
  */
 export function scheduleTasks(
-  draft: Draft,
+  scheduling: Scheduling,
   nodes: ReadonlyMap<string, NodeRecord>,
-  pass: ReconcilePass,
 ): void {
+  const { draft, pass } = scheduling;
   const tasks = [...draft.all('tasks')];
   const pending = tasks.filter((task) => task.status.state === 'pending' && isLive(task));
   if (pending.length === 0) return;
@@ -38,46 +47,46 @@ export function scheduleTasks(
     (a, b) => a.createdAtMs - b.createdAtMs || a.slot - b.slot || (a.id < b.id ? -1 : 1),
   );
   for (const task of pending) {
-    if (task.nodeId === undefined) spread(draft, task, candidates, pass);
-    else confirm(draft, task, candidates.get(task.nodeId), pass);
+    if (task.nodeId === undefined) spread(scheduling, task, candidates);
+    else confirm(scheduling, task, candidates.get(task.nodeId));
   }
 }
 
 function spread(
-  draft: Draft,
+  scheduling: Scheduling,
   task: TaskRecord,
-  candidates: ReadonlyMap<string, Candidate>,
-  pass: ReconcilePass,
+  all: ReadonlyMap<string, Candidate>,
 ): void {
+  const { draft, pass, volumes } = scheduling;
   const refusals = new Refusals(draft, task);
-  const fitting = [...candidates.values()].filter((candidate) => refusals.accepts(candidate));
-  const present = fitting.filter(({ node }) => isPresent(node));
-  const best = chooseNode(task, present.length > 0 ? present : fitting, candidates.values());
-  if (best === undefined) postpone(draft, task, refusals, pass);
-  else assign(draft, task, best, 'scheduler assigned task to node', pass);
+  const fitting = [...all.values()].filter((candidate) => refusals.accepts(candidate));
+  const choice = chooseByVolumes(draft, volumes, task, { fitting, all });
+  if ('wait' in choice) {
+    postpone(scheduling, task, choice.wait);
+    return;
+  }
+  const present = choice.nodes.filter(({ node }) => isPresent(node));
+  const best = chooseNode(task, present.length > 0 ? present : choice.nodes, all.values());
+  if (best === undefined) postpone(scheduling, task, { err: refusals.explain() });
+  else assign(scheduling, task, best, 'scheduler assigned task to node');
+  if (best !== undefined && choice.notice !== undefined) pass.notices.push(choice.notice);
 }
 
 /** Assigns a task to its preassigned node if that passes the filters, or leaves it pending. */
-function confirm(
-  draft: Draft,
-  task: TaskRecord,
-  candidate: Candidate | undefined,
-  pass: ReconcilePass,
-): void {
-  const refusals = new Refusals(draft, task);
+function confirm(scheduling: Scheduling, task: TaskRecord, candidate: Candidate | undefined): void {
+  const refusals = new Refusals(scheduling.draft, task);
   if (candidate === undefined || !refusals.accepts(candidate)) {
-    postpone(draft, task, refusals, pass);
+    postpone(scheduling, task, { err: refusals.explain() });
   } else {
-    assign(draft, task, candidate, 'scheduler confirmed task can run on preassigned node', pass);
+    assign(scheduling, task, candidate, 'scheduler confirmed task can run on preassigned node');
   }
 }
 
 function assign(
-  draft: Draft,
+  { draft, pass, volumes }: Scheduling,
   task: TaskRecord,
   candidate: Candidate,
   message: string,
-  pass: ReconcilePass,
 ): void {
   const checked = withCheckedTemplates(draft, task, candidate.node, pass);
   if (checked === undefined) return;
@@ -91,13 +100,17 @@ function assign(
   };
   draft.save('tasks', assigned);
   occupy(candidate, assigned);
+  volumes.claim(assigned);
 }
 
-function postpone(draft: Draft, task: TaskRecord, refusals: Refusals, pass: ReconcilePass): void {
-  const err = refusals.explain();
-  // Every write triggers another pass, so saving the same error would loop forever.
-  if (task.status.err === err) return;
-  const status = { state: 'pending', message: 'pending task scheduling', err } as const;
+function postpone(
+  { draft, pass }: Scheduling,
+  task: TaskRecord,
+  reason: { readonly message?: string; readonly err?: string },
+): void {
+  const status = { state: 'pending', message: 'pending task scheduling', ...reason } as const;
+  // Every write triggers another pass, so saving the same status would loop forever.
+  if (task.status.err === status.err && task.status.message === status.message) return;
   draft.save('tasks', withStatus(task, status, pass.nowMs));
 }
 

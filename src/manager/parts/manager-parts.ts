@@ -15,6 +15,8 @@ import { FloatingAssignments, floatingWarnings } from './floating/floating-assig
 import { rebalancingWarnings } from './rebalancing/movable-services.ts';
 import { Rebalancer } from './rebalancing/rebalancer.ts';
 import { runRoutes, ServiceRuns } from './runs/service-runs.ts';
+import { volumeRoutes } from './volumes/volume-routes.ts';
+import { volumeWarnings } from './volumes/volume-warnings.ts';
 
 /** An optional part of the manager. The rules for its fields in the records are in `objects`. */
 interface ManagerPart<Work extends object> {
@@ -51,6 +53,7 @@ const PARTS = {
   }),
   rebalancing: part({ lead: (term) => new Rebalancer(term), warnings: rebalancingWarnings }),
   runs: part({ lead: (term) => new ServiceRuns(term), routes: runRoutes }),
+  volumes: part({ lead: () => ({}), routes: volumeRoutes, warnings: volumeWarnings }),
 };
 
 type PartName = keyof typeof PARTS;

@@ -154,6 +154,7 @@ function applyTaskStatus(
     ...(report.exitCode === undefined ? {} : { exitCode: report.exitCode }),
     ...(report.containerId === undefined ? {} : { containerId: report.containerId }),
     ...(report.ports === undefined ? {} : { ports: report.ports }),
+    ...(report.remoteVolumes === undefined ? {} : { remoteVolumes: report.remoteVolumes }),
   };
   const updated = withReportedStatus(task, status, nowMs);
   if (isFinished(report.state)) finishTask(draft, updated);

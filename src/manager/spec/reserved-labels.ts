@@ -8,9 +8,11 @@ import {
 import { HOST_REACH_LABEL } from '../../core/options/cluster-labels.ts';
 import { HOST_OPTIONS } from '../../core/options/host-config-labels.ts';
 import { ENCRYPTED_OPTION, NETWORK_OPTIONS } from '../../core/options/network-options.ts';
+import type { OptionRow, Syntax } from '../../core/options/option.ts';
 import { OPTIONS } from '../../core/options/option-tables.ts';
 import { isContainerWeight } from '../../core/options/service-policies.ts';
 import { SOCKET_OPTION } from '../../core/options/socket-option.ts';
+import { VOLUMES_OPTION } from '../../core/options/volume-labels.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 import { checkMigrationLabel } from './migration-rules.ts';
 
@@ -38,7 +40,9 @@ const ALL_NAMES = [...Object.values(KNOWN_LABELS).flat(), ...NETWORK_OPTIONS];
  */
 export function checkReservedLabels(kind: Kind, requested: Labels = {}, stored: Labels = {}): void {
   if (kind === 'service') checkMigrationLabel(requested);
-  if (kind === 'container') checkSocketLabel(requested, stored);
+  if (kind === 'service') checkValue(VOLUMES_OPTION, 'Labels', requested, stored);
+  if (kind === 'container')
+    checkValue(SOCKET_OPTION, 'TaskTemplate.ContainerSpec.Labels', requested, stored);
   for (const name of Object.keys(requested)) {
     if (KNOWN_LABELS[kind]?.includes(name) || Object.hasOwn(stored, name)) continue;
     const meant = protectiveNameOf(name, PROTECTIVE_NAMES);
@@ -51,11 +55,14 @@ export function checkReservedLabels(kind: Kind, requested: Labels = {}, stored: 
   }
 }
 
-function checkSocketLabel(requested: Labels, stored: Labels): void {
-  const { label, parse, expected } = SOCKET_OPTION;
+function checkValue(
+  { label, parse, expected }: OptionRow & Syntax<unknown>,
+  field: string,
+  requested: Labels,
+  stored: Labels,
+): void {
   const value = requested[label];
   if (!value || value === stored[label] || parse(value) !== undefined) return;
-  const field = 'TaskTemplate.ContainerSpec.Labels';
   throw invalid(
     `Invalid ${field}["${label}"]: ${JSON.stringify(value)} was given, expected ${expected}`,
     field,

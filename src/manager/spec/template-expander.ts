@@ -38,11 +38,12 @@ const join = stringFunction((...texts) => {
 /** Renderer of the Go templates of one task, with swarmkit's data, functions and error messages. */
 export class TemplateExpander {
   /** Budget that all templates of the task share. */
-  readonly budget: TemplateBudget = new TemplateBudget(TASK_STEPS_MAX);
+  readonly budget: TemplateBudget;
   readonly #fields: object;
   readonly #labels: object;
 
-  constructor({ service, node, task }: TemplateContext) {
+  constructor({ service, node, task }: TemplateContext, stepsMax: number = TASK_STEPS_MAX) {
+    this.budget = new TemplateBudget(stepsMax);
     this.#labels = withGoType('map[string]string', service.labels);
     this.#fields = {
       Service: withGoType('struct { ID string; Name string; Labels map[string]string }', {

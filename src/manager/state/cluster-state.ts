@@ -36,6 +36,7 @@ export class ClusterState implements StateView {
     leases: new Map(),
     addresses: new Map(),
     'address-pools': new Map(),
+    volumes: new Map(),
   };
   readonly #changedAt = new Map<TableName, number>();
   readonly #tasksByService: TaskIndex = new Map();

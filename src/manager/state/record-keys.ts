@@ -14,6 +14,7 @@ import type {
   ServiceRecord,
   TaskRecord,
 } from './records.ts';
+import type { VolumeRecord } from './volume-records.ts';
 
 declare const valueType: unique symbol;
 
@@ -31,6 +32,7 @@ export interface Tables {
   readonly leases: LeaseRecord;
   readonly addresses: SharedAddressRecord;
   readonly 'address-pools': FloatingPoolRecord;
+  readonly volumes: VolumeRecord;
 }
 /** Name of a table in the cluster store, which is also the prefix of the table's keys. */
 export type TableName = keyof Tables;
@@ -45,6 +47,7 @@ const TABLE_NAMES: readonly TableName[] = [
   'leases',
   'addresses',
   'address-pools',
+  'volumes',
 ];
 /** Cluster store tables whose objects have unique names. */
 export type NamedTable = 'networks' | 'services' | 'secrets' | 'configs';

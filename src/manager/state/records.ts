@@ -69,6 +69,8 @@ export interface ClusterRecord extends ObjectRecord {
   readonly forceRotate?: number;
   /** True if a restarted manager needs the unlock key. See {@link UNLOCK_KEY}. */
   readonly autolock?: boolean;
+  /** True if tasks wait for their volumes by default. Absent if an older agent created the cluster. */
+  readonly waitsForVolumes?: true;
   /** Last recovery by `--force-new-cluster` or `--restore`, if any. */
   readonly recovery?: Recovery;
   /** Recoveries before the last one, oldest first. */
@@ -363,6 +365,8 @@ export interface TaskStatus {
   readonly containerId?: string;
   /** Host-mode ports of the task, with the port numbers that its node chose. */
   readonly ports?: readonly PortAssignment[];
+  /** Names of the task's volumes that its node has found not to be on its disk. */
+  readonly remoteVolumes?: readonly string[];
 }
 
 /** A `ready` task waits for its start time or its predecessor. `complete` is for jobs. */

@@ -44,6 +44,7 @@ export type ObjectKind =
   | 'config'
   | 'address'
   | 'address pool'
+  | 'volume'
   | 'log request'
   | 'gossip key';
 

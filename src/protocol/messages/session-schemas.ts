@@ -1,6 +1,8 @@
 // Requests from nodes to managers. session-protocol.ts lists the routes, and names the types.
 // A status report cuts long texts and lists, because a node whose reports fail appears to be down.
+
 import * as z from 'zod';
+import { REMOTE_VOLUMES_MAX, VOLUME_NAME_MAX } from '../../core/named-volumes.ts';
 import { parseIpCidr } from '../../core/net/cidr.ts';
 import { HOST_SUBNETS_MAX } from '../../core/net/host-subnet.ts';
 import { isIpAddress } from '../../core/net/ip.ts';
@@ -191,6 +193,8 @@ export const taskStatusSchema = lazyObject(() => ({
     .array(z.object({ protocol: z.enum(['tcp', 'udp']), targetPort: port, publishedPort: port }))
     .max(TASK_PORTS_MAX)
     .exactOptional(),
+  /** Named volumes of the task whose data is not on the node's disk. Absent if there are none. */
+  remoteVolumes: z.array(text(VOLUME_NAME_MAX)).max(REMOTE_VOLUMES_MAX).exactOptional(),
   /** Time of the task status, in milliseconds since the Unix epoch. */
   timestampMs: z.number().min(0).max(TIMESTAMP_MS_MAX),
 }));

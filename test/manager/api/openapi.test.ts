@@ -265,6 +265,8 @@ const STEPS: readonly Step[] = [
   { operation: 'AttachmentReady', query: { network: 'app' }, status: 204 },
   { operation: 'AttachmentReady', query: { network: '' }, status: 400 },
   { operation: 'ScalingList', status: 200 },
+  { operation: 'NodeVolumeList', status: 200 },
+  { operation: 'NodeVolumeRelease', status: 404 },
   { operation: 'RuleUnconfirmedList', status: 200 },
   { operation: 'GossipMembers', status: 200 },
   { operation: 'GossipKeyInstall', body: { Key: 'x' }, status: 400 },

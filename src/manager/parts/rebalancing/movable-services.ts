@@ -1,7 +1,7 @@
-import type { Mount } from '../../../core/container-spec.ts';
 import { REBALANCE_LABEL } from '../../../core/options/cluster-labels.ts';
 import { readPolicies } from '../../../core/options/service-policies.ts';
 import { isIngressPort } from '../../../core/service-spec.ts';
+import { boundMountsOf } from '../../objects/task-volumes.ts';
 import { usesHostNetwork } from '../../spec/predefined-networks.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import type { ClusterRecord, ServiceRecord } from '../../state/records.ts';
@@ -16,7 +16,7 @@ export function isRebalanced(service: ServiceRecord, cluster: ClusterRecord | un
   const isOn =
     readPolicies(spec.Labels).rebalance ??
     (cluster?.labels?.[REBALANCE_LABEL] === 'on' && !mayDependOnNode(service));
-  return isOn && localVolumeOf(service) === undefined;
+  return isOn && boundMountsOf(service).length === 0;
 }
 
 function mayDependOnNode({ spec: { TaskTemplate }, ports }: ServiceRecord): boolean {
@@ -29,18 +29,9 @@ function mayDependOnNode({ spec: { TaskTemplate }, ports }: ServiceRecord): bool
   );
 }
 
-/** Finds a named volume on the node's own disk. With options, the driver `local` can mount NFS. */
-function localVolumeOf({ spec }: ServiceRecord): Mount | undefined {
-  return spec.TaskTemplate.ContainerSpec.Mounts?.find(({ Type, Source, VolumeOptions }) => {
-    const { Name, Options = {} } = VolumeOptions?.DriverConfig ?? {};
-    const isRemote = /^(?:nfs|cifs|smb|ceph|glusterfs)/.test(Options.type ?? '');
-    return Type === 'volume' && Boolean(Source) && (Name || 'local') === 'local' && !isRemote;
-  });
-}
-
 export function rebalancingWarnings(_: StateView, service: ServiceRecord): string[] {
   const { Name, Labels } = service.spec;
-  const volume = localVolumeOf(service);
+  const [volume] = boundMountsOf(service);
   if (readPolicies(Labels).rebalance !== true || volume === undefined) return [];
   return [
     `rebalancing moves no task of service ${Name}: the data of volume ${volume.Source} would stay behind`,

@@ -1,0 +1,91 @@
+import { HttpError } from '../../io/http-client.ts';
+import type { NodeVolume } from '../../protocol/messages/volume-messages.ts';
+import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
+import { flag } from '../common/flags.ts';
+import { nonEmpty } from '../common/values.ts';
+import {
+  type Column,
+  type ListOptions,
+  listFormat,
+  printList,
+  type Row,
+} from '../output/output.ts';
+
+type User = NodeVolume['Users'][number];
+
+const COLUMNS: readonly Column[] = [
+  ['NAME', 'Name'],
+  ['NODE', 'Node'],
+  ['BINDING', 'Binding'],
+  ['USERS', 'Users'],
+];
+
+export function fillVolume(command: WeftCommand, cli: Cli): void {
+  command
+    .command('ls')
+    .alias('list')
+    .description('List the volumes of services, with their nodes and users')
+    .option('-q, --quiet', 'Only display names')
+    .addFlags(listFormat())
+    .action(async (options: ListOptions) => {
+      const volumes = await cli.client().list('GET /weft/volumes');
+      printList(cli.terminal, COLUMNS, volumes.map(volumeRow), options);
+    });
+  command
+    .command('release')
+    .description("Let a volume's tasks start on any node, without its data; deletes nothing")
+    .argument('<volume...>', 'Name')
+    .addFlags(flag('--node <node>', 'Hostname or ID, if several nodes have the volume', nonEmpty))
+    .action((names: string[], { node }: { readonly node?: string }) =>
+      forEachTarget(names, async (id) => {
+        await cli.client().call('POST /weft/volumes/:id/release', { id, query: { node } });
+        cli.terminal.write(`${id}\n`);
+      }),
+    );
+}
+
+function volumeRow({ Name, Node, Binding, Users, LeftBy }: NodeVolume): Row {
+  const users = Users.map((user) => noted(nameOf(user), user.State === 'active' ? '' : user.State));
+  return {
+    Binding,
+    ID: Name,
+    Name,
+    Node: noted(Node.Hostname, Node.Unavailable),
+    Users: [...users, ...(LeftBy === undefined ? [] : [noted(LeftBy, 'moved away')])].join(', '),
+  };
+}
+
+function noted(text: string, note: string | undefined): string {
+  return note ? `${text} (${note})` : text;
+}
+
+function nameOf({ Service, Slot }: User): string {
+  return Slot === undefined ? Service : `${Service}.${Slot}`;
+}
+
+/** Reads the volumes on a node. An older leader knows none. */
+export async function readVolumesOn(cli: Cli, nodeId: string | undefined): Promise<NodeVolume[]> {
+  try {
+    return (await cli.client().list('GET /weft/volumes')).filter(({ Node }) => Node.ID === nodeId);
+  } catch (error) {
+    const detail = error instanceof HttpError ? error.detail : undefined;
+    if (detail?.code === 'STATUS' && [404, 501].includes(detail.status)) return [];
+    throw error;
+  }
+}
+
+/** Names the tasks that wait, or lose their data, because the node of `volumes` is drained. */
+export function warnAboutVolumes({ terminal }: Cli, volumes: readonly NodeVolume[]): void {
+  for (const { Name, Node, Binding, Users } of volumes) {
+    if (Binding === 'none') continue;
+    const volume = `volume ${Name} on ${Node.Hostname}`;
+    const outcome =
+      Binding === 'wait'
+        ? `waits for ${volume}; to start it elsewhere without that data: weft volume release --node ${Node.Hostname} ${Name}`
+        : `moves without the data of ${volume}; to make such tasks wait: weft update --local-volumes wait`;
+    for (const user of Users) {
+      if (user.Slot === undefined || user.State === 'stopped') continue;
+      terminal.writeError(`Warning: task ${nameOf(user)} ${outcome}\n`);
+    }
+  }
+}

@@ -1,0 +1,110 @@
+import { TemplateError } from '../../core/go-template/syntax.ts';
+import {
+  isLocalDriver,
+  isNamedVolume,
+  type NamedVolume,
+  VOLUME_NAME_MAX,
+} from '../../core/named-volumes.ts';
+import { LOCAL_VOLUMES_LABEL } from '../../core/options/cluster-labels.ts';
+import { keepsVolumes } from '../../core/options/volume-labels.ts';
+import { TemplateExpander } from '../spec/template-expander.ts';
+import type { ClusterRecord, NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
+import { isNodeBound } from '../state/task-states.ts';
+import type { VolumeClaim, VolumeCopy } from '../state/volume-records.ts';
+
+/** Maximum number of template steps for the names of one task's volumes. */
+const NAME_STEPS_MAX = 5_000;
+/** Values of a node in the names of a slot's volumes, so that a name is the same on all nodes. */
+const ANY_NODE = {
+  id: '{{.Node.ID}}',
+  hostname: '{{.Node.Hostname}}',
+  architecture: '{{.Node.Platform.Architecture}}',
+  os: '{{.Node.Platform.OS}}',
+};
+
+export interface TaskVolume {
+  readonly name: string;
+  /** True if the data is on the node's disk, as far as the spec and the node's report tell. */
+  readonly isLocal: boolean;
+}
+
+/** Cache of the volumes of each immutable task record, which every pass reads. */
+const VOLUMES = new WeakMap<TaskRecord, readonly TaskVolume[]>();
+
+/** Lists a task's named volumes. Omits names with the task's ID, which no other task mounts. */
+export function volumesOf(task: TaskRecord): readonly TaskVolume[] {
+  const { Mounts } = task.spec.ContainerSpec;
+  if (Mounts === undefined) return [];
+  const volumes = VOLUMES.get(task) ?? fillNames(task, Mounts.filter(isNamedVolume));
+  VOLUMES.set(task, volumes);
+  return volumes;
+}
+
+function fillNames(task: TaskRecord, mounts: readonly NamedVolume[]): TaskVolume[] {
+  // The two IDs differ in every character, and so does each part that a template takes of them.
+  const [one, other] = ['0', 'z'].map((digit) => nameFiller(task, digit.repeat(task.id.length)));
+  const node = { nodeId: task.nodeId ?? '', hostname: task.templates?.node.hostname ?? '' };
+  return mounts.flatMap(({ Source, VolumeOptions }) => {
+    const name = one?.(Source);
+    if (!name || name !== other?.(Source) || name.length > VOLUME_NAME_MAX) return [];
+    const isRemote = task.status.remoteVolumes?.includes(nameOnNode(name, node)) === true;
+    return { name, isLocal: !isRemote && isLocalDriver(VolumeOptions?.DriverConfig) };
+  });
+}
+
+/** Returns a renderer of names. It returns undefined if a template fails. */
+function nameFiller(task: TaskRecord, id: string): (source: string) => string | undefined {
+  const slot = String(task.slot || ANY_NODE.id);
+  const context = {
+    service: { id: task.serviceId, name: task.serviceName, labels: task.serviceLabels },
+    node: ANY_NODE,
+    task: { id, name: `${task.serviceName}.${slot}.${id}`, slot },
+  };
+  const expander = new TemplateExpander(context, NAME_STEPS_MAX);
+  return (source) => {
+    try {
+      return expander.field(source);
+    } catch (error) {
+      if (error instanceof TemplateError) return undefined;
+      throw error;
+    }
+  };
+}
+
+/** Returns the name that a volume has on a node's engine. */
+export function nameOnNode(name: string, node: Pick<VolumeCopy, 'nodeId' | 'hostname'>): string {
+  return name.split(ANY_NODE.id).join(node.nodeId).split(ANY_NODE.hostname).join(node.hostname);
+}
+
+/** Lists the mounts that tie the tasks of a service to their nodes. */
+export function boundMountsOf({ spec }: ServiceRecord): NamedVolume[] {
+  const { Mounts = [] } = spec.TaskTemplate.ContainerSpec;
+  if (!keepsVolumes(spec.Labels)) return [];
+  return Mounts.filter(isNamedVolume).filter(
+    ({ Source, VolumeOptions }) =>
+      isLocalDriver(VolumeOptions?.DriverConfig) && !/\.Task\.(?:ID|Name)\b/.test(Source),
+  );
+}
+
+/** Returns the claim that a task makes on its volumes. */
+export function claimOf(task: TaskRecord): VolumeClaim {
+  return { service: task.serviceName, ...(!isNodeBound(task) && { slot: task.slot }) };
+}
+
+export function isSameSlot(a: VolumeClaim, b: VolumeClaim): boolean {
+  return a.service === b.service && a.slot === b.slot;
+}
+
+/** Checks whether tasks wait for the nodes of their volumes, instead of moving without the data. */
+export function waitsForVolumes(cluster: ClusterRecord | undefined): boolean {
+  const setting = cluster?.labels?.[LOCAL_VOLUMES_LABEL];
+  return setting === 'wait' || (setting !== 'move' && cluster?.waitsForVolumes === true);
+}
+
+/** Returns the reason why a node takes no task, if there is one. */
+export function unavailabilityOf(node: NodeRecord | undefined): string | undefined {
+  if (node === undefined) return 'removed';
+  if (node.state !== 'ready') return node.state === 'down' ? 'down' : 'not ready';
+  if (node.availability === 'active') return undefined;
+  return node.availability === 'drain' ? 'drained' : 'paused';
+}

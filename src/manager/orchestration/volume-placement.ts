@@ -1,0 +1,141 @@
+import { replicasOf } from '../../core/service-spec.ts';
+import {
+  claimOf,
+  isSameSlot,
+  nameOnNode,
+  unavailabilityOf,
+  volumesOf,
+  waitsForVolumes,
+} from '../objects/task-volumes.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import { taskName } from '../state/lookup.ts';
+import type { Notice } from '../state/manager-context.ts';
+import { CLUSTER_KEY } from '../state/record-keys.ts';
+import type { TaskRecord } from '../state/records.ts';
+import { isLive, occupiesNode } from '../state/task-states.ts';
+import type { VolumeClaim, VolumeCopy } from '../state/volume-records.ts';
+import type { Candidate } from './candidates.ts';
+import { Refusals } from './node-filters.ts';
+import type { VolumeLedger } from './volume-ledger.ts';
+
+/** Copies of one volume, of which a task must use one. */
+interface Home {
+  readonly name: string;
+  readonly copies: readonly VolumeCopy[];
+}
+
+/** Nodes among which the scheduler may choose, or the status with which the task waits. */
+export type VolumeChoice =
+  | { readonly nodes: readonly Candidate[]; readonly notice?: Notice }
+  | { readonly wait: { readonly message: string } | { readonly err: string } };
+
+/** Narrows the `fitting` nodes of a task to those that have its local volumes. */
+export function chooseByVolumes(
+  view: StateView,
+  ledger: VolumeLedger,
+  task: TaskRecord,
+  { fitting, all }: { fitting: readonly Candidate[]; all: ReadonlyMap<string, Candidate> },
+): VolumeChoice {
+  const homes = homesOf(ledger, task);
+  if (homes.length === 0) return { nodes: fitting };
+  const owners = [...all.values()].filter(hasAll(homes));
+  const writer = owners
+    .filter(({ node }) => unavailabilityOf(node) === undefined)
+    .flatMap(({ node }) => [...view.tasksOfNode(node.id)])
+    .find((other) => isStoppingWriter(other, task, homes));
+  if (writer !== undefined) return { wait: { message: `waiting for ${taskName(writer)} to stop` } };
+  const nodes = fitting.filter(hasAll(homes));
+  if (nodes.length > 0) return { nodes };
+  const reason = homes.map((home) => describe(view, task, home, all)).join('; ');
+  if (task.isOneOff || waitsForVolumes(view.get(CLUSTER_KEY))) {
+    return { wait: { err: `no suitable node (${reason}); ${releaseAdvice(homes)}` } };
+  }
+  // Services that share a volume move to the same node.
+  const isFitting = ({ nodeId }: VolumeCopy) => fitting.some(({ node }) => node.id === nodeId);
+  const shared = fitting.filter(hasAll(homesOf(ledger, task, isFitting)));
+  const message = 'a task moves without the data of its volume';
+  const notice = { message, fields: { task: taskName(task), reason }, isWarning: true };
+  return { nodes: shared.length > 0 ? shared : fitting, notice };
+}
+
+function hasAll(homes: readonly Home[]): (candidate: Candidate) => boolean {
+  return ({ node }) => homes.every(({ copies }) => copies.some(({ nodeId }) => nodeId === node.id));
+}
+
+function homesOf(
+  ledger: VolumeLedger,
+  task: TaskRecord,
+  isUsable: (copy: VolumeCopy) => boolean = () => true,
+): Home[] {
+  return ledger.boundVolumesOf(task).flatMap((name) => {
+    const copies = copiesFor(ledger, task, ledger.copiesOf(name).filter(isUsable));
+    return copies.length === 0 ? [] : { name, copies };
+  });
+}
+
+/**
+ * Returns the copies of a volume that a task may use, or none if it may start a new copy.
+ *
+ * A job follows the services. A slot returns to its copy. A new slot takes a copy that no other slot of its service has. Failing
+ * that, it starts a new copy, unless a service that shares the volume has too few tasks to follow.
+ */
+function copiesFor(
+  ledger: VolumeLedger,
+  task: TaskRecord,
+  all: readonly VolumeCopy[],
+): readonly VolumeCopy[] {
+  const own = claimOf(task);
+  const partnersOf = ({ claims }: VolumeCopy) =>
+    claims.flatMap(({ service }) => {
+      const spec = service === own.service ? undefined : ledger.serviceNamed(service)?.spec;
+      return spec?.Mode?.Replicated === undefined ? [] : spec;
+    });
+  const current = all.filter(({ leftBy }) => leftBy === undefined);
+  const shared = current.filter((copy) => partnersOf(copy).length > 0);
+  const pool = shared.length > 0 ? shared : current;
+  if (task.jobIteration !== undefined) return pool;
+  const claimed = all.filter(({ claims }) => claims.some((claim) => isSameSlot(claim, own)));
+  if (claimed.length > 0) return claimed;
+  if (task.isOneOff) return pool;
+  const isSibling = (claim: VolumeClaim) => claim.service === own.service && ledger.hasSlot(claim);
+  const free = pool.filter(({ claims }) => !claims.some(isSibling));
+  if (free.length > 0) return free;
+  return shared.flatMap(partnersOf).every((spec) => replicasOf(spec) > pool.length) ? [] : pool;
+}
+
+/** Checks whether `other` still has a volume of its successor, as after a partition or a removal. */
+function isStoppingWriter(other: TaskRecord, task: TaskRecord, homes: readonly Home[]): boolean {
+  return (
+    !isLive(other) &&
+    occupiesNode(other) &&
+    (other.desiredState === 'remove' || isSameSlot(claimOf(other), claimOf(task))) &&
+    volumesOf(other).some(({ name }) => homes.some((home) => home.name === name))
+  );
+}
+
+/** Returns a text such as `volume data is on node host1, which is down`. */
+function describe(
+  view: StateView,
+  task: TaskRecord,
+  { name, copies }: Home,
+  all: ReadonlyMap<string, Candidate>,
+): string {
+  const places = copies.map((copy) => {
+    const place = `volume ${nameOnNode(name, copy)} is on node ${copy.hostname}`;
+    const candidate = all.get(copy.nodeId);
+    const state = unavailabilityOf(candidate?.node);
+    if (candidate === undefined || state !== undefined) return `${place}, which is ${state}`;
+    const refusals = new Refusals(view, task);
+    return refusals.accepts(candidate) ? place : `${place}: ${refusals.reasons('that node')}`;
+  });
+  return places.length > 3 ? `${places.slice(0, 3).join('; ')}; …` : places.join('; ');
+}
+
+function releaseAdvice(homes: readonly Home[]): string {
+  const [copy] = homes.at(-1)?.copies ?? [];
+  if (copy === undefined) return '';
+  const names = homes
+    .filter(({ copies }) => copies.some(({ nodeId }) => nodeId === copy.nodeId))
+    .map(({ name }) => nameOnNode(name, copy));
+  return `to start without that data: weft volume release --node ${copy.hostname} ${names.join(' ')}`;
+}

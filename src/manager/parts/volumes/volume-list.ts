@@ -1,0 +1,90 @@
+import { compareNames } from '../../../core/natural-order.ts';
+import { keepsVolumes } from '../../../core/options/volume-labels.ts';
+import type { NodeVolume } from '../../../protocol/messages/volume-messages.ts';
+import {
+  claimOf,
+  nameOnNode,
+  unavailabilityOf,
+  volumesOf,
+  waitsForVolumes,
+} from '../../objects/task-volumes.ts';
+import { usesVolumes } from '../../orchestration/volume-ledger.ts';
+import type { StateView } from '../../state/cluster-state.ts';
+import { CLUSTER_KEY } from '../../state/record-keys.ts';
+import { isLive } from '../../state/task-states.ts';
+import type { VolumeClaim, VolumeCopy } from '../../state/volume-records.ts';
+
+type User = NodeVolume['Users'][number];
+/** A volume on a node, with its users by {@link slotName}. */
+type Entry = Omit<NodeVolume, 'Users'> & { readonly users: Map<string, User> };
+
+/** Lists the recorded volumes, and the other named volumes that tasks use now. */
+export function listVolumes(view: StateView): NodeVolume[] {
+  const tasks = [...view.all('tasks')].filter((task) => isLive(task) && !task.isOneOff);
+  const waiting = new Set(
+    tasks
+      .filter(({ nodeId }) => nodeId === undefined)
+      .flatMap((task) => volumesOf(task).map(({ name }) => `${name} ${slotName(claimOf(task))}`)),
+  );
+  const caches = new Set(
+    Array.from(view.all('services'), ({ spec }) => (keepsVolumes(spec.Labels) ? '' : spec.Name)),
+  );
+  const binding = waitsForVolumes(view.get(CLUSTER_KEY)) ? 'wait' : 'move';
+  const entries = new Map<string, Entry>();
+  for (const { id, copies } of view.all('volumes')) {
+    for (const copy of copies) {
+      const isCache = copy.claims.every(({ service }) => caches.has(service));
+      const entry = entryOf(view, id, copy, isCache ? 'none' : binding);
+      entries.set(`${id} ${copy.nodeId}`, entry);
+      for (const claim of copy.claims) {
+        addUser(entry, claim, waiting.has(`${id} ${slotName(claim)}`) ? 'waiting' : 'stopped');
+      }
+    }
+  }
+  for (const task of tasks.filter(usesVolumes)) {
+    const { nodeId = '' } = task;
+    const hostname = view.find('nodes', nodeId)?.description.hostname ?? '';
+    for (const { name } of volumesOf(task)) {
+      const key = `${name} ${nodeId}`;
+      const entry = entries.get(key) ?? entryOf(view, name, { nodeId, hostname }, 'none');
+      entries.set(key, entry);
+      addUser(entry, claimOf(task), 'active');
+    }
+  }
+  return Array.from(entries.values(), ({ users, ...volume }) => ({
+    ...volume,
+    Users: [...users].sort(([a], [b]) => compareNames(a, b)).map(([, user]) => user),
+  })).sort(
+    (a, b) => compareNames(a.Name, b.Name) || compareNames(a.Node.Hostname, b.Node.Hostname),
+  );
+}
+
+/** Selects the volumes that a service uses or returns to. */
+export function volumesOfService(all: readonly NodeVolume[], serviceName: string): NodeVolume[] {
+  return all.filter(({ Users }) => Users.some(({ Service }) => Service === serviceName));
+}
+
+function entryOf(
+  view: StateView,
+  name: string,
+  copy: Pick<VolumeCopy, 'nodeId' | 'hostname' | 'leftBy'>,
+  Binding: NodeVolume['Binding'],
+): Entry {
+  const Unavailable = unavailabilityOf(view.find('nodes', copy.nodeId));
+  return {
+    Name: nameOnNode(name, copy),
+    Node: { ID: copy.nodeId, Hostname: copy.hostname, ...(Unavailable && { Unavailable }) },
+    Binding,
+    ...(copy.leftBy !== undefined && { LeftBy: copy.leftBy }),
+    users: new Map(),
+  };
+}
+
+function addUser({ users }: Entry, claim: VolumeClaim, State: User['State']): void {
+  const { service: Service, slot: Slot } = claim;
+  users.set(slotName(claim), { Service, ...(Slot !== undefined && { Slot }), State });
+}
+
+function slotName({ service, slot }: VolumeClaim): string {
+  return `${service}.${slot ?? ''}`;
+}

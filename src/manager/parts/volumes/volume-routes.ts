@@ -1,0 +1,48 @@
+import type { Hono } from 'hono';
+import { invalid, notFound, preconditionFailed } from '../../../protocol/http/manager-error.ts';
+import { serveRoutes } from '../../../protocol/http/route-server.ts';
+import { VOLUME_ROUTES } from '../../../protocol/messages/volume-messages.ts';
+import type { ApiContext } from '../../api/api-context.ts';
+import { nameOnNode, volumesOf } from '../../objects/task-volumes.ts';
+import { usesVolumes } from '../../orchestration/volume-ledger.ts';
+import type { Draft } from '../../state/state-writer.ts';
+import { listVolumes } from './volume-list.ts';
+
+export function volumeRoutes(app: Hono, { state, writer }: ApiContext): void {
+  serveRoutes(app, VOLUME_ROUTES, {
+    NodeVolumeList: () => listVolumes(state),
+    NodeVolumeRelease: ({ id, query }) => writer.write((draft) => release(draft, id, query.node)),
+  });
+}
+
+/** Forgets one copy of a volume. Refuses a copy in use, which its task would claim again. */
+function release(draft: Draft, name: string, node: string | undefined): void {
+  const all = [...draft.all('volumes')].flatMap((volume) =>
+    volume.copies
+      .filter((copy) => nameOnNode(volume.id, copy) === name)
+      .map((copy) => ({ volume, copy })),
+  );
+  if (all.length === 0) throw notFound('volume', name);
+  const [match, other] = all.filter(
+    ({ copy }) => node === undefined || node === copy.hostname || node === copy.nodeId,
+  );
+  if (match === undefined || other !== undefined) {
+    const nodes = all.map(({ copy }) => `${copy.hostname} (${copy.nodeId})`).sort();
+    throw invalid(
+      `Cannot release volume ${name}${node === undefined ? '' : ` on node ${node}`}: expected --node with one of ${nodes.join(', ')}`,
+      'node',
+    );
+  }
+  const { volume, copy } = match;
+  const user = [...draft.tasksOfNode(copy.nodeId)].find(
+    (task) => usesVolumes(task) && volumesOf(task).some((one) => one.name === volume.id),
+  );
+  if (user !== undefined) {
+    throw preconditionFailed(
+      `Cannot release volume ${name}: service ${user.serviceName} uses it on node ${copy.hostname}; drain the node or stop the service first`,
+    );
+  }
+  const copies = volume.copies.filter((one) => one !== copy);
+  if (copies.length === 0) draft.drop('volumes', volume.id);
+  else draft.save('volumes', { ...volume, copies });
+}

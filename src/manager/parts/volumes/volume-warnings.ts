@@ -1,0 +1,48 @@
+import { POLICY_WARNING, readPolicies } from '../../../core/options/service-policies.ts';
+import { isGlobal, isJob } from '../../../core/service-spec.ts';
+import { meetsPlacement } from '../../../protocol/constraints.ts';
+import { boundMountsOf } from '../../objects/task-volumes.ts';
+import type { StateView } from '../../state/cluster-state.ts';
+import type { ServiceRecord } from '../../state/records.ts';
+import { listVolumes, volumesOfService } from './volume-list.ts';
+
+/** Warns about two writers on a volume, and about constraints that exclude a volume's node. */
+export function volumeWarnings(view: StateView, service: ServiceRecord): string[] {
+  const mounts = boundMountsOf(service);
+  if (mounts.length === 0) return [];
+  const { spec } = service;
+  const written = mounts.find(({ ReadOnly }) => ReadOnly !== true);
+  const overlap = overlapOf(service);
+  const warnings = isGlobal(spec) ? [] : constraintWarnings(view, service);
+  if (written !== undefined && overlap !== undefined) {
+    warnings.push(
+      `${overlap} runs two tasks of service ${spec.Name} on volume ${written.Source} at once, which can corrupt a database: use stop-first and no canary if only one task may write`,
+    );
+  }
+  return warnings.map((text) => POLICY_WARNING + text);
+}
+
+function overlapOf({ spec }: ServiceRecord): string | undefined {
+  if (isJob(spec)) return undefined;
+  if (readPolicies(spec.Labels).canaryShare !== undefined) return 'a canary';
+  const orders = [spec.UpdateConfig?.Order, spec.RollbackConfig?.Order];
+  return orders.includes('start-first') ? 'the order start-first' : undefined;
+}
+
+function constraintWarnings(view: StateView, service: ServiceRecord): string[] {
+  const { Name = '', TaskTemplate } = service.spec;
+  if (!TaskTemplate.Placement?.Constraints?.length) return [];
+  return volumesOfService(listVolumes(view), Name).flatMap(({ Name: volume, Node, Binding }) => {
+    const node = view.find('nodes', Node.ID);
+    const isMounted = boundMountsOf(service).some(
+      ({ Source }) => Source === volume || Source.includes('{{'),
+    );
+    const isExcluded = node !== undefined && !meetsPlacement(node, TaskTemplate.Placement);
+    if (Binding === 'none' || !isMounted || !isExcluded) return [];
+    const outcome =
+      Binding === 'wait'
+        ? `waits until "weft volume release --node ${Node.Hostname} ${volume}"`
+        : 'moves without the data';
+    return `the constraints of service ${Name} exclude node ${Node.Hostname}, which has its volume ${volume}: the task ${outcome}`;
+  });
+}

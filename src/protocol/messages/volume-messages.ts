@@ -1,0 +1,48 @@
+import * as z from 'zod';
+import { component, type Infer, integer, lazyObject, optional, text } from '../../core/schemas.ts';
+import type { ApiRoutes } from '../route.ts';
+
+export type NodeVolume = Infer<typeof volumeSchema>;
+const volumeSchema = component('NodeVolume', () => ({
+  Name: text,
+  Node: z.object({
+    ID: text,
+    Hostname: text,
+    Unavailable: optional(text, 'Reason why the node takes no task, such as `down` or `drained`.'),
+  }),
+  Binding: z
+    .enum(['wait', 'move', 'none'])
+    .describe(
+      'While the node is unavailable, tasks `wait` for it, or `move` without the data. `none` is for network file systems, other drivers and caches.',
+    ),
+  Users: z.array(
+    z.object({
+      Service: text,
+      Slot: optional(integer, 'Absent for a global service.'),
+      State: z
+        .enum(['active', 'waiting', 'stopped'])
+        .describe('The slot has a task on this node, a task without a node, or neither.'),
+    }),
+  ),
+  LeftBy: optional(text, 'Service that has moved to another node without this data.'),
+}));
+
+export const VOLUME_ROUTES = {
+  NodeVolumeList: {
+    request: 'GET /weft/volumes',
+    summary: 'List the named volumes of services, once for each node that has them',
+    output: z.array(volumeSchema),
+    returns: 'The volumes, sorted by name and host name.',
+    errors: ['NotAManager'],
+  },
+  NodeVolumeRelease: {
+    request: 'POST /weft/volumes/:id/release',
+    summary: "Let the tasks of a local volume start on any node, without the volume's data",
+    id: 'Name of the volume.',
+    query: lazyObject(() => ({
+      node: optional(text, 'Host name or ID of the node. Required if several have the volume.'),
+    })),
+    returns: 'The cluster has forgotten the volume on that node. Its data stays there.',
+    errors: ['NotFound', 'NotAManager'],
+  },
+} as const satisfies ApiRoutes;

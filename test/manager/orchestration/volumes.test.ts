@@ -1,0 +1,374 @@
+// Tests that tasks stay with their local volumes, with the command line and simulated nodes.
+
+import { type Test, test } from 'tap';
+import { nodeWarnings } from '../../../src/manager/objects/node-warnings.ts';
+import { VOLUMES_MAX } from '../../../src/manager/orchestration/volume-ledger.ts';
+import { ClusterState } from '../../../src/manager/state/cluster-state.ts';
+import { CLUSTER_KEY } from '../../../src/manager/state/record-keys.ts';
+import { type Draft, StateWriter } from '../../../src/manager/state/state-writer.ts';
+import { startRealManager } from '../../cli/real-manager.ts';
+import { describeHost, FakeAgent } from '../../support/manager/manager-agent.ts';
+
+const DATA = '--mount source=data,target=/data';
+const NFS = `${DATA},volume-opt=type=nfs,volume-opt=device=:/export`;
+const RELEASE = 'to start without that data: weft volume release --node';
+const STACK = `
+services:
+  db: { image: db, volumes: ["data:/data"], deploy: { replicas: 3 } }
+volumes:
+  data:
+`;
+
+/** Starts a manager with the container hosts `a`, `b` and `c`. */
+async function start(t: Test) {
+  const { lab, run } = await startRealManager(t);
+  const { state } = lab.manager;
+  const agents = new Map<string, FakeAgent>();
+  const join = async (name: string, advertiseAddress = `192.0.2.${name.charCodeAt(0)}`) => {
+    const description = { ...describeHost(name), runtimes: ['docker' as const] };
+    agents.set(name, await FakeAgent.join(lab, name, 'worker', { description, advertiseAddress }));
+    await lab.time.advance(1_000);
+  };
+  for (const name of ['a', 'b', 'c']) await join(name);
+  /** Runs a command that must succeed, lets the cluster follow, and returns the warnings. */
+  const weft = async (line: string, stack?: string): Promise<string> => {
+    const { code, stderr } = await run(line, stack);
+    if (code !== 0) throw new Error(`${line}: ${stderr}`);
+    await lab.time.advance(7_000);
+    return stderr;
+  };
+  const tasks = async (service: string) =>
+    (await lab.liveTasks(service)).sort((x, y) => (x.Slot ?? 0) - (y.Slot ?? 0));
+  const hostOf = (id = '') => lab.manager.state.find('nodes', id)?.description.hostname;
+  /** Returns the host of each of a service's tasks, or the reason why the task has none. */
+  const places = async (service: string): Promise<string[]> =>
+    (await tasks(service)).map(
+      (task) => hostOf(task.NodeID) ?? task.Status.Err ?? task.Status.Message,
+    );
+  const create = (name: string, flags: string) =>
+    weft(`service create -d --no-resolve-image --name ${name} ${flags} image`);
+  const update = (name: string, flags: string) => weft(`service update -d ${flags} ${name}`);
+  /** Creates a service whose task starts on `host`, and makes that host the scheduler's last choice. */
+  const createOn = async (host: string, name: string, flags: string) => {
+    await create(name, `--constraint node.hostname==${host} ${flags}`);
+    await update(name, `--constraint-rm node.hostname==${host}`);
+    await create(`${name}-load`, `--constraint node.hostname==${host} --replicas 3`);
+  };
+  const list = async () =>
+    (await run('volume ls')).stdout
+      .trim()
+      .split('\n')
+      .slice(1)
+      .map((line) => line.replace(/ +/g, ' '));
+  /** Changes the store as another program would. */
+  const write = async (change: (draft: Draft) => void) => {
+    const own = new ClusterState(lab.store);
+    await own.start();
+    await new StateWriter(lab.store, own).write(change);
+    own.stop();
+  };
+  const agent = (name: string) => agents.get(name)!;
+  return {
+    lab,
+    state,
+    run,
+    weft,
+    tasks,
+    places,
+    create,
+    createOn,
+    update,
+    list,
+    join,
+    agent,
+    write,
+  };
+}
+
+test('a task stays with its volume through updates, restarts, rollbacks and canaries', async (t) => {
+  const { lab, weft, tasks, places, createOn, update, agent, list } = await start(t);
+  await createOn('b', 'db', DATA);
+  await update('db', '--env-add A=1');
+  t.same(await places('db'), ['b'], 'update');
+  await weft('service rollback -d db');
+  t.same(await places('db'), ['b'], 'rollback');
+  await agent('b').reportState((await tasks('db'))[0].ID, 'failed');
+  await lab.time.advance(7_000);
+  t.same(await places('db'), ['b'], 'restart');
+  const first = await update('db', '--force --update-order start-first');
+  t.match(first, /start-first runs two tasks of service db on volume data at once/);
+  t.same(await places('db'), ['b'], 'start-first');
+  t.match(await update('db', '--force --canary 10%'), /a canary runs two tasks of service db/);
+  t.same(await places('db'), ['b', 'b'], 'canary');
+  t.same(await list(), ['data b wait db.1']);
+  const { revision } = lab.manager.state;
+  await lab.time.advance(60_000);
+  t.equal(lab.manager.state.revision, revision, 'a settled cluster writes nothing');
+});
+
+test('a drain names the task, which waits until the node returns or the volume is released', async (t) => {
+  const { run, weft, places, createOn, list } = await start(t);
+  await createOn('b', 'db', `${DATA} --mount source=log,target=/log`);
+  t.match((await run('volume release data')).stderr, /service db uses it on node b; drain/);
+  const warnings = await weft('node update --availability drain b');
+  t.match(warnings, /^Warning: task db.1 waits for volume data on b; .* release --node b data\n/);
+  t.same(await places('db'), [
+    `no suitable node (volume data is on node b, which is drained; volume log is on node b, which is drained); ${RELEASE} b data log`,
+  ]);
+  t.same(
+    await list(),
+    ['data', 'log'].map((name) => `${name} b (drained) wait db.1 (waiting)`),
+  );
+  await weft('node update --availability active b');
+  t.same(await places('db'), ['b']);
+  await weft('node update --availability drain b');
+  t.match((await run('volume release nothing')).stderr, /volume nothing not found/);
+  t.match((await run('volume release --node a data')).stderr, /expected --node with one of b /);
+  await weft('volume release --node b data log');
+  const [host] = await places('db');
+  t.match(host, /^[ac]$/);
+  t.same(await list(), [`data ${host} wait db.1`, `log ${host} wait db.1`]);
+});
+
+test('a task waits for a down node, and then for its predecessor there', async (t) => {
+  const { lab, places, createOn, agent } = await start(t);
+  await createOn('b', 'db', DATA);
+  agent('b').kill();
+  await lab.time.advance(60_000);
+  t.match(await places('db'), [/volume data is on node b, which is down/]);
+  agent('b').stopsTasks = false;
+  await agent('b').connect();
+  await lab.time.advance(120_000);
+  t.match(await places('db'), [/^waiting for db\.1\.\w+ to stop$/]);
+  agent('b').stopsTasks = true;
+  await agent('b').react();
+  await lab.time.advance(1_000);
+  t.same(await places('db'), ['b']);
+});
+
+test('replicas spread, and each slot returns to its copy', async (t) => {
+  const { lab, run, weft, places, create, update } = await start(t);
+  await weft('stack deploy -d -c stack.yml st', STACK);
+  const homes = await places('st_db');
+  t.same(homes.toSorted(), ['a', 'b', 'c']);
+  await create('load', `--constraint node.hostname==${homes[0]} --replicas 3`);
+  await update('st_db', '--force --update-parallelism 0');
+  t.same(await places('st_db'), homes, 'update');
+  await weft('service scale -d st_db=1');
+  t.same(await places('st_db'), homes.slice(0, 1), 'the highest slots go');
+  await weft('service scale -d st_db=3');
+  t.same(await places('st_db'), homes, 'scaling');
+  await weft('service rm st_db');
+  await lab.restartManager();
+  const restored = await lab.restored();
+  t.teardown(() => restored.stop());
+  t.equal((await restored.get('/weft/volumes')).body.length, 3, 'a copy of the store has them');
+  t.match((await run('volume release st_data')).stderr, /expected --node with one of a .*, b /);
+});
+
+test('a new deployment returns to the volumes, and waits for the removed tasks', async (t) => {
+  const { lab, weft, places, create, agent } = await start(t);
+  await weft('stack deploy -d -c stack.yml st', STACK);
+  const homes = await places('st_db');
+  await create('load', `--constraint node.hostname==${homes[0]} --replicas 3`);
+  const slow = agent(homes[0]!);
+  slow.stopsTasks = false;
+  await weft('service rm st_db');
+  await weft('stack deploy -d -c stack.yml st', STACK);
+  t.match(await places('st_db'), [/^waiting for st_db\.1\./, homes[1], homes[2]]);
+  slow.stopsTasks = true;
+  await slow.react();
+  await lab.time.advance(1_000);
+  t.same(await places('st_db'), homes);
+});
+
+test('services and jobs that share a volume go to its node', async (t) => {
+  const { lab, run, weft, places, create, createOn, list } = await start(t);
+  await createOn('b', 'db', DATA);
+  await create('agent', `--mode global --constraint node.role==worker ${DATA}`);
+  await create('backup', `--mode replicated-job --replicas 2 ${DATA}`);
+  await create('web', `--replicas 2 ${DATA},readonly`);
+  t.same(
+    [await places('backup'), await places('web')],
+    [
+      ['b', 'b'],
+      ['b', 'b'],
+    ],
+  );
+  t.same((await places('agent')).sort(), ['a', 'b', 'c']);
+  await weft('service rm backup');
+  t.same(await list(), [
+    'data a wait agent',
+    'data b wait agent, db.1, web.1, web.2',
+    'data c wait agent',
+  ]);
+  for (const name of ['one', 'two']) {
+    await run(`service create -d --no-resolve-image --name ${name} --mount src=new,dst=/x image`);
+  }
+  await lab.time.advance(1_000);
+  t.same(await places('one'), await places('two'), 'services of the same pass');
+});
+
+test('a one-off task goes to the volume of its service, and leaves the claim alone', async (t) => {
+  const { lab, state, createOn, list, agent } = await start(t);
+  await createOn('b', 'db', DATA);
+  const headers = { 'content-type': 'application/json' };
+  const request = { method: 'POST', headers, body: JSON.stringify({ Command: ['dump'] }) };
+  const response = await lab.manager.api.request('/weft/services/db/run', request);
+  t.teardown(() => response.body?.cancel());
+  await lab.time.advance(1_000);
+  t.equal([...state.all('tasks')].find(({ isOneOff }) => isOneOff)?.nodeId, agent('b').id);
+  t.same(await list(), ['data b wait db.1']);
+});
+
+test('templates are filled in the names', async (t) => {
+  const { weft, places, create, createOn, update, list } = await start(t);
+  await create('slots', '--replicas 2 --mount source=s{{.Task.Slot}},target=/x');
+  const homes = await places('slots');
+  await createOn('c', 'host', '--mount source=h-{{.Node.Hostname}},target=/x');
+  await createOn('c', 'task', '--mount source=t-{{.Task.Name}},target=/x');
+  await update('slots', '--force --update-parallelism 0');
+  t.same(await list(), [
+    'h-c c wait host.1',
+    `s1 ${homes[0]} wait slots.1`,
+    `s2 ${homes[1]} wait slots.2`,
+  ]);
+  await weft('node update --availability drain c');
+  t.match([await places('host'), await places('task')], [[/volume h-c is on node c/], [/^[ab]$/]]);
+  await weft('volume release h-c');
+  t.match(await places('host'), [/^[ab]$/]);
+});
+
+for (const flags of [NFS, `${DATA},volume-driver=rexray`, `${DATA} --label weft.volumes=any`]) {
+  test(`a task with ${flags} moves`, async (t) => {
+    const { weft, places, createOn, list } = await start(t);
+    await createOn('b', 'db', flags);
+    t.same(await list(), ['data b none db.1']);
+    t.equal(await weft('node update --availability drain b'), '');
+    t.match(await places('db'), [/^[ac]$/]);
+  });
+}
+
+test('the label frees a waiting task, and refuses other values', async (t) => {
+  const { run, weft, places, createOn, update } = await start(t);
+  await createOn('b', 'db', DATA);
+  await weft('node update --availability drain b');
+  const { stderr } = await run('service update -d --label-add weft.volumes=all db');
+  t.match(stderr, /Invalid Labels\["weft.volumes"\]: "all" was given, expected "keep" or "any"/);
+  await update('db', '--label-add weft.volumes=any');
+  t.match(await places('db'), [/^[ac]$/]);
+});
+
+test('a volume that its node reports as remote binds no task', async (t) => {
+  const { lab, weft, tasks, places, createOn, agent } = await start(t);
+  agent('b').behaviour = () => [];
+  await createOn('b', 'db', DATA);
+  const status = {
+    state: 'running',
+    message: '',
+    timestampMs: 1,
+    remoteVolumes: ['data'],
+  } as const;
+  await agent('b').report([{ taskId: (await tasks('db'))[0].ID, ...status }]);
+  await lab.time.advance(1_000);
+  t.equal(await weft('node update --availability drain b'), '');
+  t.match(await places('db'), [/^[ac]$/]);
+});
+
+test('a task that never started binds nothing, unless its node is lost', async (t) => {
+  const { lab, weft, places, create, agent, list } = await start(t);
+  agent('b').behaviour = () => ['preparing', 'rejected'];
+  await create('db', `--constraint node.hostname==b --restart-condition none ${DATA}`);
+  t.same(await list(), []);
+  await weft('service rm db');
+  agent('b').behaviour = () => [];
+  await create('db', `--constraint node.hostname==b ${DATA}`);
+  agent('b').kill();
+  await lab.time.advance(60_000);
+  await weft('node rm b');
+  t.match(await places('db'), [/volume data is on node b, which is removed/]);
+});
+
+test('constraints against the volume cause a warning, and the task waits', async (t) => {
+  const { weft, places, createOn, update } = await start(t);
+  await createOn('b', 'db', DATA);
+  const warning = await update('db', '--constraint-add node.hostname==c');
+  t.match(warning, /exclude node b, which has its volume data: the task waits until "weft volume/);
+  t.match(await places('db'), [/node b: scheduling constraints not satisfied on that node/]);
+  await weft('volume release data');
+  t.same(await places('db'), ['c']);
+});
+
+test('a host that joins again keeps its volumes, unlike another host of its name', async (t) => {
+  const { lab, weft, places, createOn, agent, join } = await start(t);
+  await createOn('b', 'db', DATA);
+  agent('b').kill();
+  await lab.time.advance(60_000);
+  await weft('node rm b');
+  await join('b', '192.0.2.7');
+  t.match(await places('db'), [/volume data is on node b, which is removed/]);
+  await join('b');
+  t.same(
+    (await lab.liveTasks('db')).map(({ NodeID }) => NodeID),
+    [agent('b').id],
+  );
+});
+
+test('an upgraded cluster learns its volumes, prefers their nodes, and moves with a warning', async (t) => {
+  const { lab, state, weft, places, createOn, create, update, list, write } = await start(t);
+  await createOn('b', 'db', `${DATA} --publish mode=host,published=5432,target=5432`);
+  await create('web', DATA);
+  await write((draft) => {
+    const { waitsForVolumes: _, ...older } = draft.get(CLUSTER_KEY)!;
+    draft.put(CLUSTER_KEY, older);
+    draft.drop('volumes', 'data');
+  });
+  await lab.time.advance(1_000);
+  t.same(await list(), ['data b move db.1, web.1']);
+  await update('db', '--force');
+  t.same(await places('db'), ['b']);
+  const warnings = await weft('node update --availability drain b');
+  t.match(
+    warnings,
+    /task db.1 moves without the data of volume data on b; .* --local-volumes wait/,
+  );
+  const [host] = await places('db');
+  t.match(host, /^[ac]$/);
+  t.same(await places('web'), [host], 'both services move to one node');
+  t.match(nodeWarnings(state), [/has moved without the data of volume data, which stays on b/]);
+  await weft('volume release --node b data');
+  t.same(nodeWarnings(state), []);
+  await weft('update --local-volumes wait');
+  await weft(`node update --availability drain ${host}`);
+  t.match(await places('db'), [/which is drained/]);
+});
+
+test('the only task of a service finds its volume in another slot', async (t) => {
+  const { weft, places, create, list, write, agent } = await start(t);
+  const copy = { nodeId: agent('b').id, hostname: 'b', address: '192.0.2.98' };
+  const copies = [{ ...copy, claims: [{ service: 'db', slot: 2 }] }];
+  await write((draft) => draft.save('volumes', { id: 'data', updatedAtMs: 0, copies }));
+  await create('load', '--constraint node.hostname==b --replicas 3');
+  await create('db', DATA);
+  t.same(await list(), ['data b wait db.1']);
+  await weft('service scale -d db=2');
+  t.match(await places('db'), ['b', /^[ac]$/]);
+});
+
+test('above the limit, the oldest volumes without a service are forgotten', async (t) => {
+  const { lab, state, weft, createOn, write, agent } = await start(t);
+  await createOn('b', 'db', DATA);
+  await weft('service scale -d db=0');
+  const claims = [{ service: 'gone', slot: 1 }];
+  const copies = [{ nodeId: agent('a').id, hostname: 'a', address: '192.0.2.97', claims }];
+  await write((draft) => {
+    for (let n = 0; n < VOLUMES_MAX; n += 1) {
+      draft.save('volumes', { id: `v${n}`, updatedAtMs: lab.time.epochMs() + n, copies });
+    }
+  });
+  await lab.time.advance(1_000);
+  t.same(
+    ['data', 'v0', 'v1'].map((id) => state.find('volumes', id)?.id),
+    ['data', undefined, 'v1'],
+  );
+});
