@@ -3,6 +3,7 @@ import { parseBoolean } from '../../core/options/host-config-values.ts';
 import { capitalize } from '../../core/phrases.ts';
 import type { AgentClient } from './agent-client.ts';
 import { CliError, isExpected } from './cli-error.ts';
+import { adviceForCommand } from './command-advice.ts';
 import { isBoolean, readWords, type Word } from './flag-words.ts';
 import type { Terminal } from './terminal.ts';
 
@@ -12,33 +13,6 @@ export interface Cli {
   /** Returns a client for `--host` or `WEFT_HOST`. Throws a `CliError` if that is invalid. */
   client(): AgentClient;
 }
-
-/** Commands of weft to suggest for those known from Docker, Swarm or systemd. */
-const SUGGESTIONS: Readonly<Record<string, string>> = {
-  backup: 'store backup',
-  demote: 'node demote',
-  deploy: 'stack deploy',
-  exec: 'service exec',
-  info: 'status',
-  inspect: 'service inspect',
-  list: 'service ls',
-  logs: 'service logs',
-  ls: 'service ls',
-  nodes: 'node ls',
-  promote: 'node promote',
-  ps: 'service ps',
-  restore: 'init --restore',
-  rm: 'service rm',
-  rollback: 'service rollback',
-  run: 'service create',
-  scale: 'service scale',
-  services: 'service ls',
-  start: 'agent',
-  swarm: 'init',
-  tasks: 'service ps',
-  token: 'join-token',
-  top: 'status',
-};
 
 /** Command that throws a {@link CliError} for an invalid command line instead of exiting. */
 export class WeftCommand extends Command {
@@ -107,11 +81,11 @@ export class WeftCommand extends Command {
             ? `${start}, did you mean ${flag}-add?`
             : whole,
       )
-      .replace(/^(unknown command '(\S+)').*$/s, (whole, start: string, name: string) =>
-        this.parent === null && Object.hasOwn(SUGGESTIONS, name)
-          ? `${start}, did you mean ${SUGGESTIONS[name]}?`
-          : whole,
-      );
+      .replace(/^(unknown command '(\S+)').*$/s, (_, start: string, name: string) => {
+        const known = this.createHelp().visibleCommands(this);
+        const names = known.flatMap((command) => [command.name(), ...command.aliases()]);
+        return start + adviceForCommand(name, this.name(), names);
+      });
     throw new CliError({ code: 'USAGE', command: fullName(this) }, capitalize(sentence));
   }
 }
