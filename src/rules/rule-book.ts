@@ -12,7 +12,7 @@ export interface RuledService {
   readonly id: string;
   readonly name: string;
   /** Networks to which the service is attached. */
-  readonly names?: readonly { readonly networkId: string }[];
+  readonly names?: readonly { readonly networkId: string; readonly aliases?: readonly string[] }[];
   readonly vips?: readonly { readonly address: string; readonly address6?: string }[];
   /** VIPs of the service's published ports. */
   readonly ingressVip?: string;

@@ -109,8 +109,10 @@ function ofNetwork(reference: string, { networks }: FlowNames): Matches {
 }
 
 function ofTask(reference: string, names: FlowNames, owners: AddressOwners): Matches {
-  const unnamed = owners.tasks.map(({ id }) => ({ id, name: id }));
-  const tasks = new Map([...unnamed, ...names.tasks].map((task) => [task.id, task]));
+  // The node also knows the earlier tasks of a slot, which have the name but no endpoint.
+  const taken = new Set(owners.tasks.map(({ name }) => name));
+  const others = names.tasks.filter(({ name }) => !taken.has(name));
+  const tasks = new Map([...owners.tasks, ...others].map((task) => [task.id, task]));
   const { id } = findNamed('tasks', reference, [...tasks.values()]);
   const isWanted = ({ task }: Owner) => task?.id === id;
   return (flow) =>

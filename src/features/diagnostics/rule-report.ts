@@ -21,6 +21,7 @@ import {
   subnetsOf,
 } from '../../rules/rule-book.ts';
 import { type ExplainedPair, explainPair } from '../../rules/rule-explanation.ts';
+import { serviceSeenFrom } from './service-aliases.ts';
 
 type View = Pick<EndpointIndex, 'announced'>;
 type Networks = ExplainedPair['networks'];
@@ -55,9 +56,27 @@ export function listRules(book: RuleBook, service?: string): ListedRule[] {
 
 /** Explains what the rules do with a client's traffic. Throws for unknown names or bad ports. */
 export function checkRules(book: RuleBook, view: View, { from, to, ports }: RuleQuery): RuleCheck {
-  const server = findService(book, to);
+  const server = findServer(book, view, from, to);
   const traffic = ports === undefined ? {} : readTraffic(ports, `${to}:${ports}`);
   return explainPair(book, { ...findClient(book, view, from, server), from, server, traffic });
+}
+
+/** Finds a service as the client's DNS does, or else by one of its tasks or by its own name. */
+function findServer(book: RuleBook, view: View, from: string, to: string): RuledService {
+  const records = [...view.announced()].map(({ record }) => record);
+  const endpointsOf = (text: string) =>
+    records.filter((record) => isEndpoint(record, isIpAddress(text) ? parseIp(text) : text));
+  const serviceOf = ([first]: readonly EndpointRecord[]) =>
+    book.services.find(({ id }) => id === (first?.memberOf ?? first?.serviceId));
+  const named = book.services.find(({ name }) => name === from.replace(/^service:/, ''));
+  const own = (named ?? serviceOf(endpointsOf(from)))?.names ?? endpointsOf(from);
+  const networkIds = own.map(({ networkId }) => networkId);
+  return (
+    serviceSeenFrom(networkIds, to, book.services) ??
+    book.services.find(({ name }) => name === to) ??
+    serviceOf(endpointsOf(to)) ??
+    findService(book, to)
+  );
 }
 
 /** Finds a service. A removed service that still has tasks yields to a new one of the same name. */

@@ -1,6 +1,7 @@
 import { test } from 'tap';
 import { checkRules, listRules } from '../../../src/features/diagnostics/rule-report.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
+import { RuleBook } from '../../../src/rules/rule-book.ts';
 import { SAMPLE_BOOK } from '../../rules/sample-cluster.ts';
 
 const view = new EndpointIndex('self');
@@ -51,6 +52,37 @@ test('suggests a command that reverses the result', (t) => {
   for (const [question, result, flags] of cases) {
     t.has(check(question), { result, command: `weft service update ${flags}` }, question);
   }
+  t.end();
+});
+
+test("finds the server as the client's DNS does, or by one of its tasks", (t) => {
+  const aliases = { db: ['store', 'twice'], cache: ['twice'], keys: ['store'], batch: ['keys'] };
+  const services = SAMPLE_BOOK.services.map((service) => ({
+    ...service,
+    names: (service.names ?? []).map((one) => ({
+      ...one,
+      aliases: Reflect.get(aliases, service.name),
+    })),
+  }));
+  const book = new RuleBook(services, SAMPLE_BOOK.networks);
+  for (const [from, to, server] of [
+    ['web.1', 'store', 'db'],
+    ['10.0.1.9', 'Store', 'db'],
+    ['service:web', 'store', 'db'],
+    ['keys', 'store', 'keys'],
+    ['web', 'keys', 'batch'],
+    ['keys', 'keys', 'keys'],
+    ['batch', 'web.1', 'web'],
+  ] as const) {
+    const expected = checkRules(SAMPLE_BOOK, view, { from, to: server });
+    t.strictSame(checkRules(book, view, { from, to }), expected, `${from} ${to}`);
+  }
+  t.throws(() => checkRules(book, view, { from: 'outside', to: 'store' }), {
+    message: /^Cannot find "store"/,
+  });
+  t.throws(() => checkRules(book, view, { from: 'web', to: 'twice' }), {
+    message: 'Cannot identify "twice": it may be db or cache',
+  });
   t.end();
 });
 

@@ -12,6 +12,7 @@ import type {
   NetworkAssignment,
   ServiceAssignment,
 } from '../../../protocol/session-protocol.ts';
+import { serviceSeenFrom } from '../service-aliases.ts';
 
 /** Networks, services and endpoints of the cluster. */
 export interface TraceNames extends Pick<AssignmentSet, 'networks' | 'services'> {
@@ -42,7 +43,7 @@ interface Party extends Named {
 export function planTrace(request: TraceRequest, names: TraceNames): TracePlan {
   const parties = partiesOf(names);
   const from = findNamed('services and tasks', canonical(request.source), parties);
-  const reference = canonical(request.destination);
+  const reference = canonical(destinationFor(from, request, names));
   // A packet to an unused address is a valid question.
   const to = isIpAddress(reference)
     ? parties.find(({ aliases }) => aliases?.includes(reference))
@@ -75,6 +76,22 @@ export function planTrace(request: TraceRequest, names: TraceNames): TracePlan {
     409,
     `Cannot trace from ${from.name} to ${to?.name ?? reference}: they share ${shared}`,
   );
+}
+
+/** Returns the ID of the service or container that the source's DNS finds, or else the given text. */
+function destinationFor(from: Party, request: TraceRequest, names: TraceNames): string {
+  const { destination, network } = request;
+  const service = names.services.find(({ id }) => id === from.endpoints[0]?.record.serviceId);
+  const own = service?.names ?? from.endpoints.map(({ record }) => record);
+  const networkIds =
+    network === undefined
+      ? own.map(({ networkId }) => networkId)
+      : [findNamed('networks', network, names.networks).id];
+  const container = names.endpoints.find(
+    ({ record }) => networkIds.includes(record.networkId) && record.names?.includes(destination, 1),
+  );
+  const seen = serviceSeenFrom(networkIds, destination, names.services);
+  return seen?.id ?? container?.record.taskId ?? destination;
 }
 
 function canonical(reference: string): string {
