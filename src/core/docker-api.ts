@@ -80,6 +80,10 @@ export interface ServiceStatus {
   readonly DesiredTasks: number;
   /** Number of completed tasks of a job. Always 0 for other services. */
   readonly CompletedTasks: number;
+  /** Extension of weft. Number of a job's tasks on which the restart policy has given up. */
+  readonly FailedTasks?: number;
+  /** Extension of weft. Number of a job's tasks that have failed and are tried again. */
+  readonly RetriedTasks?: number;
 }
 
 /** Response of `GET /tasks/{id}`. */

@@ -15,8 +15,9 @@ import {
 import { timestamp } from '../../protocol/http/docker-json.ts';
 import { canaryCountOf, canaryShareOf, hasCanary } from '../objects/canary-updates.ts';
 import type { DiscoveredCount } from '../objects/discovered-rules.ts';
+import { slotsOf } from '../orchestration/slots.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
-import type { ServiceRecord, UpdateRecord } from '../state/records.ts';
+import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import { isLive } from '../state/task-states.ts';
 import { objectHeader, withPrefixes } from './docker-objects.ts';
 
@@ -114,7 +115,22 @@ export function serviceStatus(
     RunningTasks: discovered.serving + running,
     DesiredTasks: discovered.all + desiredTasks(spec, pending),
     CompletedTasks: isJob(spec) ? completed : 0,
+    ...(isJob(spec) && failuresOf(tasks, service)),
   };
+}
+
+/** Counts the slots of a job's run that have given up, and those that are tried again. */
+function failuresOf(
+  tasks: readonly TaskRecord[],
+  service: ServiceRecord,
+): Pick<ServiceStatus, 'FailedTasks' | 'RetriedTasks'> {
+  const hasFailed = ({ status }: TaskRecord) => ['failed', 'rejected'].includes(status.state);
+  const open = [...slotsOf(tasks, service).values()].filter(
+    ({ holder }) => holder !== undefined && holder.status.state !== 'complete',
+  );
+  const failed = open.filter(({ holder }) => holder?.isFinal).length;
+  const retried = open.filter(({ holder, history }) => !holder?.isFinal && history.some(hasFailed));
+  return withoutZeros({ FailedTasks: failed, RetriedTasks: retried.length });
 }
 
 /** @param live - Number of tasks that should run and have not completed. */

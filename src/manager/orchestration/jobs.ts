@@ -2,15 +2,16 @@ import { isGlobal } from '../../core/service-spec.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
+import { isLive } from '../state/task-states.ts';
 import { DeviceNodes } from './device-placement.ts';
 import type { Planning } from './reconcile-pass.ts';
 import { type Slot, slotsOf } from './slots.ts';
 import { reasonToReplace, replaceTask } from './task-replacement.ts';
 
 /**
- * Reconciles the tasks of a job (swarmkit `orchestrator/jobs`). Removes tasks of earlier
- * executions. Applies the restart policy to tasks that failed or lost their node. Creates new tasks
- * as others complete.
+ * Reconciles the tasks of a job (swarmkit `orchestrator/jobs`). Stops the tasks of earlier runs.
+ * Applies the restart policy to tasks that failed or lost their node. Creates new tasks as others
+ * complete.
  */
 export function planJob(plan: Planning, service: ServiceRecord): void {
   const { draft, pass } = plan;
@@ -18,7 +19,7 @@ export function planJob(plan: Planning, service: ServiceRecord): void {
   const current: TaskRecord[] = [];
   for (const task of [...draft.tasksOfService(service.id)]) {
     if (task.jobIteration === iteration) current.push(task);
-    else if (task.desiredState !== 'remove') retireTask(draft, task, 'remove', pass.nowMs);
+    else if (isLive(task) || task.isFinal) endRun(plan, task);
   }
   const slots = slotsOf(current, service);
   for (const { holder } of slots.values()) {
@@ -31,6 +32,12 @@ export function planJob(plan: Planning, service: ServiceRecord): void {
   }
   if (isGlobal(service.spec)) fillNodes(plan, service, slots);
   else fillNumbers(plan, service, slots);
+}
+
+/** Makes a task of an earlier run history, which swarmkit removes. A waiting retry is no result. */
+function endRun({ draft, pass }: Planning, task: TaskRecord): void {
+  const isDropped = task.desiredState === 'ready' || task.desiredState === 'remove';
+  retireTask(draft, { ...task, isFinal: false }, isDropped ? 'remove' : 'shutdown', pass.nowMs);
 }
 
 function fillNumbers(

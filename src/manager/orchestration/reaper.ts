@@ -36,10 +36,12 @@ export function orphanTasks(
  * - tasks marked for removal, once their agent has confirmed the stop
  * - orphaned tasks
  * - finished tasks beyond each slot's history limit, oldest first
+ * - finished tasks of a job's runs beyond the history limit
  * - tasks of a global service or job whose node was removed, which would otherwise accumulate
  *
  * The history limit spares the tasks of the latest service update, which record that update's
- * progress.
+ * progress. It also spares a slot's result of each earlier run of a job, which the retries of a
+ * later run would otherwise displace.
  */
 export function reapTasks(
   draft: Draft,
@@ -62,9 +64,21 @@ export function reapTasks(
       else tasks.push(task);
     }
   }
+  const run = service?.job?.iteration;
   for (const tasks of history.values()) {
-    if (tasks.length <= pass.historyLimit) continue;
-    tasks.sort(newestFirst);
-    for (const task of tasks.slice(pass.historyLimit)) deleteTask(draft, task);
+    for (const task of beyondLimit(tasks, run, pass.historyLimit)) deleteTask(draft, task);
   }
+}
+
+/** Selects the finished tasks of one slot that are too old. `run` is a job's current iteration. */
+function beyondLimit(tasks: TaskRecord[], run: number | undefined, limit: number): TaskRecord[] {
+  tasks.sort(newestFirst);
+  if (run === undefined) return tasks.slice(limit);
+  const expired: TaskRecord[] = [];
+  const retried: TaskRecord[] = [];
+  for (const [own = 0, ofRun] of Map.groupBy(tasks, (task) => task.jobIteration)) {
+    if (run - own > limit) expired.push(...ofRun);
+    else retried.push(...ofRun.slice(own === run ? 0 : 1));
+  }
+  return [...expired, ...retried.slice(limit)];
 }

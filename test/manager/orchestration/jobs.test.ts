@@ -94,7 +94,7 @@ for (const { policy, state, runs } of [
   });
 }
 
-test('updating a job starts a new execution and removes the old tasks', async (t) => {
+test('updating a job starts a new execution and stops the old tasks', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   await lab.post('/services/create', job({ MaxConcurrent: 2, TotalCompletions: 3 }));
   await lab.time.advance(1_000);
@@ -105,10 +105,17 @@ test('updating a job starts a new execution and removes the old tasks', async (t
   t.equal(body.JobStatus.JobIteration.Index, 1);
   const all = (await lab.get('/tasks')).body;
   t.same(
-    all.map((task: Body) => [task.JobIteration.Index, task.Status.State]),
+    all
+      .map(
+        (task: Body) => `${task.JobIteration.Index ?? 0} ${task.DesiredState} ${task.Status.State}`,
+      )
+      .sort(),
     [
-      [1, 'running'],
-      [1, 'running'],
+      '0 shutdown complete',
+      '0 shutdown shutdown',
+      '0 shutdown shutdown',
+      '1 complete running',
+      '1 complete running',
     ],
   );
   t.equal(await counts(lab), '2 2 0');
@@ -119,6 +126,58 @@ test('updating a job starts a new execution and removes the old tasks', async (t
   for (const agent of agents) await agent.connect();
   await lab.time.advance(60_000);
   t.equal(await counts(lab), '2 2 0');
+});
+
+/** Lists each task's run and state, such as `3 failed`. */
+async function runs(lab: ManagerLab): Promise<string[]> {
+  const { body } = await lab.get('/tasks');
+  return body.map((task: Body) => `${task.JobIteration.Index ?? 0} ${task.Status.State}`).sort();
+}
+
+const ONCE = { RestartPolicy: { Condition: 'none' } };
+
+for (const [mode, spec] of [
+  ['replicated', job({ MaxConcurrent: 2 }, ONCE)],
+  ['global', globalJob(ONCE)],
+] as const) {
+  test(`a ${mode} job keeps the results of as many earlier runs as the history limit allows`, async (t) => {
+    const { lab, agents } = await cluster(t, 2);
+    const resultOf = (run: number) => (run % 2 === 0 ? 'failed' : 'complete');
+    for (let run = 0; run < 8; run += 1) {
+      for (const agent of agents) agent.behaviour = () => ['running', resultOf(run)];
+      await (run === 0 ? lab.post('/services/create', spec) : change(lab, 'job', {}));
+      await lab.time.advance(1_000);
+      const [{ ServiceStatus }] = (await lab.get('/services?status=1')).body;
+      t.equal(ServiceStatus.FailedTasks, run % 2 === 0 ? 2 : undefined, 'only this run counts');
+      t.equal(ServiceStatus.CompletedTasks, run % 2 === 0 ? 0 : 2);
+    }
+    const kept = [2, 3, 4, 5, 6, 7].flatMap((run) => Array(2).fill(`${run} ${resultOf(run)}`));
+    t.same(await runs(lab), kept);
+    const assigned = agents.flatMap((agent) => agent.assignments?.tasks ?? []);
+    t.equal(assigned.length, 12, 'the nodes keep the tasks, and thus their logs');
+    t.notOk(assigned.some(({ desiredState }) => desiredState === 'remove'));
+    await lab.delete('/services/job');
+    await lab.time.advance(1_000);
+    t.same(await runs(lab), []);
+  });
+}
+
+test("the retries of a job's run do not displace the results of earlier runs", async (t) => {
+  const { lab, agents } = await cluster(t, 1);
+  const [agent] = agents;
+  agent!.behaviour = () => ['running', 'complete'];
+  await lab.post('/services/create', job({}));
+  await lab.time.advance(1_000);
+  agent!.behaviour = () => ['running', 'failed'];
+  for (const run of [1, 2]) {
+    await change(lab, 'job', {});
+    await lab.time.advance(62_000);
+    const [{ ServiceStatus }] = (await lab.get('/services?status=1')).body;
+    t.match(ServiceStatus, { RetriedTasks: 1, FailedTasks: undefined }, `run ${run}`);
+  }
+  const ended = (await runs(lab)).filter((one) => /complete|failed/.test(one));
+  t.same(ended, ['0 complete', '1 failed', ...Array(5).fill('2 failed')]);
+  t.equal((await runs(lab)).length, 8, 'only the current run has a waiting retry');
 });
 
 test('unfinished job tasks move to another node when their node goes down', async (t) => {
