@@ -10,7 +10,12 @@ import { HOST_ROUTES } from './messages/host-messages.ts';
 import { RECORDER_ROUTES } from './messages/recorder-messages.ts';
 import { CONFIRMATION_ROUTES, NETWORK_ROUTES, RULE_ROUTES } from './messages/rule-messages.ts';
 import { RUN_ROUTES } from './messages/run-messages.ts';
-import { CANARY_ROUTES, DRY_RUN_ROUTES, SCALING_ROUTES } from './messages/service-messages.ts';
+import {
+  CANARY_ROUTES,
+  DRY_RUN_ROUTES,
+  LOG_ROUTES,
+  SCALING_ROUTES,
+} from './messages/service-messages.ts';
 import { TRACE_ROUTES } from './messages/trace-messages.ts';
 import { VOLUME_ROUTES } from './messages/volume-messages.ts';
 
@@ -33,6 +38,7 @@ export const MANAGER_ROUTES = {
   ...DRY_RUN_ROUTES,
   ...FLOATING_ROUTES,
   ...GOSSIP_KEY_ROUTES,
+  ...LOG_ROUTES,
   ...NETWORK_ROUTES,
   ...RUN_ROUTES,
   ...SCALING_ROUTES,

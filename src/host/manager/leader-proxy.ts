@@ -28,7 +28,8 @@ const NEWEST_TIMEOUT_MS = 2_000;
 /** Response header by which a manager rejects a forwarded request because it is not the leader. */
 const NOT_LEADING_HEADER = 'weft-not-leading';
 /** API paths that only the leader can serve, because it holds the nodes' sessions. */
-const FOR_LEADER = /^\/(?:(?:services|tasks)\/[^/]+\/logs|weft\/(?:scaling|rules\/unconfirmed))$/;
+const FOR_LEADER =
+  /^\/(?:(?:services|tasks)\/[^/]+\/logs|weft\/(?:logs|scaling|rules\/unconfirmed))$/;
 /** Path on which a node uploads a task's log. The body has no size limit. */
 const LOG = /^\/weft\/v1\/logs\/[^/]+$/;
 /** Paths on which nodes report task status and load. These requests are frequent and may repeat. */

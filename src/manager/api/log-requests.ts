@@ -1,58 +1,103 @@
-import type { Context } from 'hono';
+import type { Context, Hono } from 'hono';
 import { errorText } from '../../core/error-text.ts';
-import { invalid, isLogUnavailable, logUnavailable } from '../../protocol/http/manager-error.ts';
+import {
+  invalid,
+  isLogUnavailable,
+  logAbsent,
+  logUnavailable,
+} from '../../protocol/http/manager-error.ts';
+import { serveRoutes } from '../../protocol/http/route-server.ts';
+import { LOG_ROUTES } from '../../protocol/messages/service-messages.ts';
 import type { LogRecord } from '../../protocol/session-protocol.ts';
-import { type LogRequest, multiplexLogs, type TaskLogOptions } from '../session/log-stream.ts';
-import { taskName } from '../state/lookup.ts';
+import { OPEN_AHEAD_MAX } from '../session/log-merge.ts';
+import {
+  followWithMark,
+  type LogRecords,
+  type LogRequest,
+  multiplexLogs,
+  type TaskLogOptions,
+} from '../session/log-stream.ts';
+import { findService, taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
+import { isFinished, newestFirst, wasDispatched } from '../state/task-states.ts';
 import type { ApiContext } from './api-context.ts';
 import { isFlagSet, parseCount } from './request-query.ts';
 
-/** Content type of Docker's multiplexed log stream, in which each frame has a header. */
-const CONTENT_TYPE = 'application/vnd.docker.multiplexed-stream';
-
 /** Maximum number of reasons in one error. Each node can fail for a different one. */
 const REASONS_MAX = 3;
+
+type Streams = Pick<LogRequest, 'stdout' | 'stderr'>;
+
+export function logRoutes(app: Hono, api: ApiContext): void {
+  const { state } = api;
+  serveRoutes(app, LOG_ROUTES, {
+    LogsMerged: ({ query }, c) => {
+      const services = query.services?.split(',').map((one) => findService(state, one)) ?? [];
+      const tasks = new Set([
+        ...services.flatMap(({ id }) => [...state.tasksOfService(id)]),
+        // The history may have dropped a task since the client listed it.
+        ...(query.tasks?.split(',') ?? []).flatMap((id) => state.find('tasks', id) ?? []),
+      ]);
+      return streamLogs(c, api, [...tasks], { stdout: true, stderr: true });
+    },
+  });
+}
+
+/** Answers Docker's request for the logs of a service or task. See {@link streamLogs}. */
+export async function logsResponse(
+  c: Context,
+  api: ApiContext,
+  tasks: readonly TaskRecord[],
+): Promise<Response> {
+  const headers = { 'content-type': LOG_ROUTES.LogsMerged.stream };
+  return new Response(await streamLogs(c, api, tasks, readStreams(c)), { headers });
+}
 
 /**
  * Streams the logs of `tasks`, from local files or their nodes, as soon as one is open.
  *
  * @throws {ManagerError} LOG_UNAVAILABLE if none can be read, INVALID or MALFORMED for a bad query
  */
-export async function logsResponse(
+async function streamLogs(
   c: Context,
   api: ApiContext,
   tasks: readonly TaskRecord[],
-): Promise<Response> {
-  const request = readLogRequest(c);
+  streams: Streams,
+): Promise<ReadableStream<Uint8Array>> {
+  const request = readLogRequest(c, streams);
   const abort = new AbortController();
   // The client may disconnect before the response stream exists.
   c.req.raw.signal.addEventListener('abort', () => abort.abort());
-  const { tail, follow } = request;
-  const options = { follow, ...(tail === undefined ? {} : { tail }), signal: abort.signal };
-  // A node never receives a task whose templates have failed.
-  const logs = tasks.flatMap((task) =>
-    task.nodeId === undefined || task.templates?.error !== undefined
-      ? []
-      : [{ task, records: openLog(api, task, task.nodeId, options) }],
-  );
-  if (logs.length > 0) await requireOne(logs);
-  const headers = { 'content-type': CONTENT_TYPE };
-  return new Response(multiplexLogs(logs, request, abort, api.clock), { headers });
+  const { tail } = request;
+  const dispatched = tasks.filter(wasDispatched).sort((a, b) => newestFirst(b, a));
+  const open = (task: TaskRecord): Promise<LogRecords> => {
+    const follow = request.follow && !isFinished(task.status.state);
+    const options = { follow, ...(tail === undefined ? {} : { tail }), signal: abort.signal };
+    const read = (given: TaskLogOptions) => openLog(api, task, given);
+    return follow && dispatched.length > 1 ? followWithMark(read, options) : read(options);
+  };
+  const first = dispatched.slice(0, OPEN_AHEAD_MAX).map((task) => ({ task, records: open(task) }));
+  // The merge handles each failure, but only when it starts to read.
+  for (const { records } of first) records.catch(() => {});
+  if (first.length > 0 && first.length === dispatched.length) await requireOne(first);
+  const logs = dispatched.map((task, at) => ({
+    task,
+    open: () => first[at]?.records ?? open(task),
+  }));
+  return multiplexLogs(logs, request, abort, api.scope);
 }
 
 /** Opens a task's log on this host, or on its node. Throws LOG_UNAVAILABLE. */
 export async function openLog(
   { taskLogs, logRelay, state }: ApiContext,
-  task: TaskRecord,
-  nodeId: string,
+  { id, nodeId = '' }: TaskRecord,
   options: TaskLogOptions,
 ): Promise<AsyncIterable<LogRecord>> {
-  const records = taskLogs?.(task.id, options);
+  const records = taskLogs?.(id, options);
   if (records !== undefined) return records;
   const node = state.find('nodes', nodeId);
-  if (node === undefined) throw logUnavailable(`node ${nodeId} has been removed from the cluster`);
-  return await logRelay().open(node, task.id, options);
+  if (node === undefined) throw logAbsent(`node ${nodeId} has been removed from the cluster`);
+  return await logRelay().open(node, id, options);
 }
 
 /** Waits until at least one task's log is open. Throws if all task logs fail to open. */
@@ -78,19 +123,22 @@ async function requireOne(
   }
 }
 
-function readLogRequest(c: Context): LogRequest {
+function readStreams(c: Context): Streams {
   const stdout = isFlagSet(c.req.query('stdout'));
   const stderr = isFlagSet(c.req.query('stderr'));
   if (!stdout && !stderr) {
     throw invalid('Bad parameters: you must choose at least one stream: stdout=1 or stderr=1');
   }
+  return { stdout, stderr };
+}
+
+function readLogRequest(c: Context, streams: Streams): LogRequest {
   const tailText = c.req.query('tail');
   const tail = tailText === 'all' ? undefined : parseCount(tailText, 'tail');
   return {
     follow: isFlagSet(c.req.query('follow')),
     ...(tail === undefined ? {} : { tail }),
-    stdout,
-    stderr,
+    ...streams,
     timestamps: isFlagSet(c.req.query('timestamps')),
     details: isFlagSet(c.req.query('details')),
     sinceMs: (parseCount(c.req.query('since'), 'since') ?? 0) * 1_000,

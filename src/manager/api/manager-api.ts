@@ -6,6 +6,7 @@ import { contentRoutes } from './content-routes.ts';
 import { dryRunRoutes } from './dry-run.ts';
 import { eventRoutes } from './event-routes.ts';
 import { gossipRoutes } from './gossip-routes.ts';
+import { logRoutes } from './log-requests.ts';
 import { networkRoutes } from './network-routes.ts';
 import { nodeRoutes } from './node-routes.ts';
 import { serviceRoutes } from './service-routes.ts';
@@ -34,6 +35,7 @@ export function managerApi(context: ApiContext, partRoutes: (routes: Hono) => vo
   networkRoutes(routes, context);
   serviceRoutes(routes, context);
   taskRoutes(routes, context);
+  logRoutes(routes, context);
   contentRoutes(routes, context, 'secret');
   contentRoutes(routes, context, 'config');
   eventRoutes(routes, context);

@@ -3,7 +3,13 @@ import type { CancelSchedule, Random } from '../../core/capabilities.ts';
 import { errorText } from '../../core/error-text.ts';
 import { readLines } from '../../core/json-lines.ts';
 import type { Scope } from '../../core/scope.ts';
-import { logUnavailable, type ManagerError, notFound } from '../../protocol/http/manager-error.ts';
+import {
+  logAbsent,
+  logUnavailable,
+  type ManagerError,
+  NO_SUCH_LOG,
+  notFound,
+} from '../../protocol/http/manager-error.ts';
 import { logRecordSchema, logRefusalSchema } from '../../protocol/messages/session-schemas.ts';
 import type { LogRecord, LogRefusal, LogSessionMessage } from '../../protocol/session-protocol.ts';
 import { newSecret } from '../state/ids.ts';
@@ -150,7 +156,8 @@ class RelayedLog {
 
   refuse(reason: string): void {
     this.#isEnded = true;
-    this.close(logUnavailable(`${this.#name} says: ${reason}`));
+    const text = `${this.#name} says: ${reason}`;
+    this.close(reason === NO_SUCH_LOG ? logAbsent(text) : logUnavailable(text));
   }
 
   lost(): void {

@@ -1,9 +1,14 @@
-import type { Clock } from '../../core/capabilities.ts';
+import type { Scope } from '../../core/scope.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
-import { isLogUnavailable } from '../../protocol/http/manager-error.ts';
+import { isLogUnavailable, type ManagerError } from '../../protocol/http/manager-error.ts';
 import type { LogRecord } from '../../protocol/session-protocol.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
+import { isFinished, isLive } from '../state/task-states.ts';
+import { CAUGHT_UP, mergeByTime, STALL_MS } from './log-merge.ts';
+
+/** Number of last lines by which the end of a followed log's past is recognized. */
+const LAST_LINES = 100;
 
 export interface TaskLogOptions {
   /** True to keep streaming new output until the task exits or `signal` aborts. */
@@ -31,32 +36,51 @@ export interface LogRequest {
   readonly sinceMs: number;
 }
 
-/** A task's log, which may still be opening. Opening or reading throws LOG_UNAVAILABLE. */
+/** Lines of a task's log. Reading throws LOG_UNAVAILABLE. */
+export type LogRecords = AsyncIterable<LogRecord | typeof CAUGHT_UP>;
+
 export interface TaskLog {
   readonly task: TaskRecord;
-  readonly records: AsyncIterable<LogRecord> | Promise<AsyncIterable<LogRecord>>;
+  /** @throws {ManagerError} LOG_UNAVAILABLE */
+  readonly open: () => Promise<LogRecords>;
+}
+
+interface TaskLine extends LogRecord {
+  readonly task: TaskRecord;
+  /** True for a line of the manager about the log, which no filter removes. */
+  readonly isNotice?: true;
 }
 
 /**
- * Merges task logs into one stream in Docker's multiplexed format (Engine API, "attach"), in order
- * of arrival. The client sets the pace: only one line of each log is read ahead. An unreadable log
+ * Merges task logs by time into one stream in Docker's multiplexed format (Engine API, "attach").
+ * The client sets the pace: only one line of each log is read ahead. An unreadable or late log
  * yields a line with the reason on stderr, even if stderr was not requested.
  *
+ * @param logs - Logs in the order in which their tasks were created.
  * @param abort - Ends the readers of `logs` when the stream is canceled or fails.
  */
 export function multiplexLogs(
   logs: readonly TaskLog[],
   request: LogRequest,
   abort: AbortController,
-  clock: Clock,
+  scope: Scope,
 ): ReadableStream<Uint8Array> {
-  const frames = merge(logs.map((log) => framesOf(log, request, clock)));
+  const notices = new LogNotices(scope);
+  const sources = logs.map((log) => ({
+    startMs: log.task.createdAtMs,
+    lines: linesOf(log, notices),
+    lateNotice: () => notices.late(log.task),
+  }));
+  const lines = mergeByTime(sources, scope);
+  const isWanted = ({ isNotice, timestampMs, stream }: TaskLine): boolean =>
+    isNotice === true || (timestampMs >= request.sinceMs && request[stream]);
   return new ReadableStream({
     async pull(controller) {
       try {
-        const next = await frames.next();
+        let next = await lines.next();
+        while (next.done !== true && !isWanted(next.value)) next = await lines.next();
         if (next.done === true) controller.close();
-        else controller.enqueue(next.value);
+        else controller.enqueue(frameOf(next.value, request));
       } catch (error) {
         abort.abort();
         throw error;
@@ -64,30 +88,96 @@ export function multiplexLogs(
     },
     cancel() {
       abort.abort();
+      void lines.return();
     },
   });
 }
 
-async function* framesOf(
-  { task, records }: TaskLog,
-  request: LogRequest,
-  clock: Clock,
-): AsyncGenerator<Uint8Array, void> {
+/**
+ * Opens a log to follow, with {@link CAUGHT_UP} after its past lines. An engine does not mark that
+ * place, so a first read fetches the last lines. The second read alone delivers lines, so none is
+ * lost or repeated.
+ */
+export async function followWithMark(
+  open: (options: TaskLogOptions) => Promise<AsyncIterable<LogRecord>>,
+  options: TaskLogOptions,
+): Promise<LogRecords> {
+  const tail = Math.min(options.tail ?? LAST_LINES, LAST_LINES);
+  const records = await open({ ...options, follow: false, tail });
+  const recent: LogRecord[] = []; // BOUNDED by `tail`.
   try {
-    for await (const record of await records) {
-      if (record.timestampMs < request.sinceMs || !request[record.stream]) continue;
-      yield frameOf(record, task, request);
-    }
+    for await (const record of records) recent.push(record);
   } catch (error) {
+    // The second read delivers what is readable, and reports the failure.
     if (!isLogUnavailable(error)) throw error;
-    const line = `Cannot read the log of task ${taskName(task)}: ${error.message}`;
-    yield frameOf({ timestampMs: clock.epochMs(), stream: 'stderr', line }, task, request);
+  }
+  return markedAfter(await open(options), recent);
+}
+
+async function* markedAfter(
+  records: AsyncIterable<LogRecord>,
+  recent: readonly LogRecord[],
+): AsyncGenerator<LogRecord | typeof CAUGHT_UP, void> {
+  const { timestampMs: lastMs = 0, line: lastLine } = recent.at(-1) ?? {};
+  const isLikeLast = ({ timestampMs, line }: LogRecord) =>
+    timestampMs === lastMs && line === lastLine;
+  let left = recent.filter(isLikeLast).length;
+  if (left === 0) yield CAUGHT_UP;
+  for await (const record of records) {
+    yield record;
+    if (left === 0) continue;
+    if (record.timestampMs > lastMs) left = 0;
+    else if (isLikeLast(record)) left -= 1;
+    if (left === 0) yield CAUGHT_UP;
   }
 }
 
-function frameOf(record: LogRecord, task: TaskRecord, request: LogRequest): Uint8Array {
+async function* linesOf(
+  { task, open }: TaskLog,
+  notices: LogNotices,
+): AsyncGenerator<TaskLine | typeof CAUGHT_UP, void> {
+  try {
+    for await (const record of await open()) {
+      yield record === CAUGHT_UP ? record : { ...record, task };
+    }
+  } catch (error) {
+    if (!isLogUnavailable(error)) throw error;
+    yield* notices.unreadable(task, error);
+  }
+}
+
+/** Lines about the logs of one request. They have the current time, so they follow past lines. */
+class LogNotices {
+  readonly #scope: Scope;
+  /** Reasons that were given. The set is BOUNDED by the request's tasks. */
+  readonly #reasons = new Set<string>();
+
+  constructor(scope: Scope) {
+    this.#scope = scope;
+  }
+
+  late(task: TaskRecord): TaskLine {
+    const late = `The log of task ${taskName(task)} is more than ${STALL_MS / 1_000} seconds late`;
+    return this.#line(task, `${late}: its lines may be out of order`);
+  }
+
+  /** Is silent about a task of the history if it has no log, or if the reason is a repetition. */
+  unreadable(task: TaskRecord, { message, detail }: ManagerError): TaskLine[] {
+    const isHistory = !isLive(task) || isFinished(task.status.state);
+    if (isHistory && ('isAbsent' in detail || this.#reasons.has(message))) return [];
+    this.#reasons.add(message);
+    return [this.#line(task, `Cannot read the log of task ${taskName(task)}: ${message}`)];
+  }
+
+  #line(task: TaskRecord, line: string): TaskLine {
+    const timestampMs = this.#scope.clock.epochMs();
+    return { timestampMs, stream: 'stderr', line, task, isNotice: true };
+  }
+}
+
+function frameOf(record: TaskLine, request: LogRequest): Uint8Array {
   const time = request.timestamps ? `${timestamp(record.timestampMs)} ` : '';
-  const details = request.details ? `${detailsOf(task)} ` : '';
+  const details = request.details ? `${detailsOf(record.task)} ` : '';
   return encodeFrame(record.stream, `${time}${details}${record.line}\n`);
 }
 
@@ -112,43 +202,4 @@ function encodeFrame(stream: 'stdout' | 'stderr', text: string): Uint8Array {
   view.setUint32(4, payload.length);
   frame.set(payload, 8);
   return frame;
-}
-
-type Arrival<T> =
-  | { readonly source: AsyncIterator<T>; readonly result: IteratorResult<T> }
-  | { readonly error: unknown };
-
-/**
- * Merges several async iterators, yielding their values in order of arrival. Avoids `Promise.race`,
- * which would leak a callback on an idle iterator for every value of the other iterators.
- */
-async function* merge<T>(sources: readonly AsyncIterator<T>[]): AsyncGenerator<T, void> {
-  /** Values that are not yielded yet. BOUNDED by one value per iterator. */
-  const arrived: Arrival<T>[] = [];
-  let wake = (): void => {};
-  const readNext = (source: AsyncIterator<T>): void => {
-    source
-      .next()
-      .then(
-        (result) => arrived.push({ source, result }),
-        (error: unknown) => arrived.push({ error }),
-      )
-      .finally(() => wake());
-  };
-  for (const source of sources) readNext(source);
-  for (let open = sources.length; open > 0; ) {
-    const arrival = arrived.shift();
-    if (arrival === undefined) {
-      await new Promise<void>((resolve) => {
-        wake = resolve;
-      });
-    } else if ('error' in arrival) {
-      throw arrival.error;
-    } else if (arrival.result.done === true) {
-      open -= 1;
-    } else {
-      readNext(arrival.source);
-      yield arrival.result.value;
-    }
-  }
 }

@@ -1,6 +1,6 @@
 import type { Log } from '../../core/capabilities.ts';
 import type { ManagerClient } from '../../io/manager-client.ts';
-import { logUnavailable } from '../../protocol/http/manager-error.ts';
+import { logUnavailable, NO_SUCH_LOG } from '../../protocol/http/manager-error.ts';
 import type { LogRecord, LogRefusal, LogSessionMessage } from '../../protocol/session-protocol.ts';
 import { RuntimeError } from '../../runtime/task-runtime.ts';
 
@@ -72,7 +72,7 @@ export class LogAnswers {
   ): AsyncIterable<LogRecord> | string {
     if (this.#open.size >= ANSWERS_MAX) return `it sends ${ANSWERS_MAX} logs already`;
     const options = { follow, ...(tail === undefined ? {} : { tail }), signal };
-    return this.#deps.taskLog(taskId, options) ?? 'it does not have the log of this task';
+    return this.#deps.taskLog(taskId, options) ?? NO_SUCH_LOG;
   }
 }
 

@@ -32,7 +32,7 @@ export type ManagerErrorDetail =
   /** The cluster store cannot accept writes at the moment. */
   | { readonly code: 'UNAVAILABLE' }
   /** The node that holds a task's log cannot deliver the log at the moment. */
-  | { readonly code: 'LOG_UNAVAILABLE' };
+  | { readonly code: 'LOG_UNAVAILABLE'; readonly isAbsent?: true };
 
 /** Kind of object, as the API's error messages name it. */
 export type ObjectKind =
@@ -131,6 +131,14 @@ export function nodeRemoved(): ManagerError {
 /** Creates the error for a task log that cannot be read at the moment. */
 export function logUnavailable(reason: string, options?: ErrorOptions): ManagerError {
   return new ManagerError({ code: 'LOG_UNAVAILABLE' }, reason, options);
+}
+
+/** Reason with which a node of any release refuses the log of a task that it does not know. */
+export const NO_SUCH_LOG = 'it does not have the log of this task';
+
+/** Creates the error for a task log that no node has. */
+export function logAbsent(reason: string): ManagerError {
+  return new ManagerError({ code: 'LOG_UNAVAILABLE', isAbsent: true }, reason);
 }
 
 /** Checks whether `error` only reports an unavailable task log. */

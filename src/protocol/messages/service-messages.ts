@@ -36,6 +36,26 @@ export const SCALING_ROUTES = {
   },
 } as const satisfies ApiRoutes;
 
+export const LOG_ROUTES = {
+  LogsMerged: {
+    request: 'GET /weft/logs',
+    summary: 'Fetch the logs of several services and tasks, merged by time',
+    description: 'Answers as `GET /services/{id}/logs` does, with both output streams.',
+    query: lazyObject(() => ({
+      services: text.optional().describe('Names or IDs of services, with commas.'),
+      tasks: text.optional().describe('Full IDs of tasks, with commas. Unknown ones are ignored.'),
+      follow: text.optional().describe('`1` to stream new lines until the tasks have ended.'),
+      timestamps: text.optional().describe('`1` to start each line with its time.'),
+      details: text.optional().describe('`1` to add the IDs of the node, service and task.'),
+      since: text.optional().describe('Time of the oldest line, in seconds since the Unix epoch.'),
+      tail: text.optional().describe("Number of lines from the end of each task's log, or `all`."),
+    })),
+    stream: 'application/vnd.docker.multiplexed-stream',
+    returns: "Lines in Docker's multiplexed format.",
+    errors: ['NotFound', 'NotAManager'],
+  },
+} as const satisfies ApiRoutes;
+
 export const CANARY_ROUTES = {
   ServiceContinue: {
     request: 'POST /weft/services/:id/continue',

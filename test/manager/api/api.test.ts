@@ -6,11 +6,11 @@ import type { LogRecord } from '../../../src/protocol/session-protocol.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
 import {
   type Answer,
-  FakeTime,
   type LabOptions,
   ManagerLab,
   serviceSpec,
 } from '../../support/manager/manager-lab.ts';
+import { timerScope } from '../../support/scopes.ts';
 
 async function startLab(t: Test, options: LabOptions = {}): Promise<ManagerLab> {
   const lab = await ManagerLab.start(options);
@@ -1012,7 +1012,12 @@ test("a failure to read a task's log aborts the API's log stream with the error"
   };
   const task = { id: 'x' } as never;
   const abort = new AbortController();
-  const stream = multiplexLogs([{ task, records: broken() }], request, abort, new FakeTime());
+  const stream = multiplexLogs(
+    [{ task, open: async () => broken() }],
+    request,
+    abort,
+    timerScope(),
+  );
   await t.rejects(new Response(stream).text(), /disk on fire/);
   t.ok(abort.signal.aborted, 'the other logs are aborted too');
 });

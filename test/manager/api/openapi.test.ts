@@ -267,6 +267,8 @@ const STEPS: readonly Step[] = [
   { operation: 'ScalingList', status: 200 },
   { operation: 'NodeVolumeList', status: 200 },
   { operation: 'NodeVolumeRelease', status: 404 },
+  { operation: 'LogsMerged', query: { tasks: 'gone' }, status: 200 },
+  { operation: 'LogsMerged', query: { services: 'missing' }, status: 404 },
   { operation: 'RuleUnconfirmedList', status: 200 },
   { operation: 'GossipMembers', status: 200 },
   { operation: 'GossipKeyInstall', body: { Key: 'x' }, status: 400 },

@@ -48,16 +48,18 @@ class LiveLog {
 
   async *read(options: Parameters<ReadTaskLog>[1]): AsyncGenerator<LogRecord> {
     this.options = options;
-    options.signal.addEventListener('abort', () => {
-      this.aborted.resolve();
-      this.end();
-    });
+    if (options.follow) {
+      options.signal.addEventListener('abort', () => {
+        this.aborted.resolve();
+        this.end();
+      });
+    }
     for (let at = 0; ; ) {
       const line = this.#lines[at];
       if (line !== undefined) {
         at += 1;
         yield record(line);
-      } else if (this.#isOver) {
+      } else if (this.#isOver || !options.follow) {
         return;
       } else {
         await new Promise<void>((resolve) => {
@@ -284,10 +286,67 @@ test('service logs merge the complete, ordered logs of all nodes into one respon
     answer.filter((frame) => frame !== '1 local'),
     lines.map((line) => `${line.endsWith('x') ? 2 : 1} ${line.trimEnd()}`),
   );
-  t.same(wanted, [[true, 9]]);
+  t.same(wanted, [
+    [false, 9],
+    [true, 9],
+  ]);
   const one = await cluster.lab.manager.api.request(`/tasks/${task}/logs?stdout=1`);
   t.equal((await all(framesOf(one))).length, lines.filter((l) => !l.endsWith('x')).length);
   t.same(wanted.at(-1), [false, undefined]);
+});
+
+test('the past lines of several nodes arrive in the order of time, also before new lines', async (t) => {
+  const cluster = await Cluster.start(t);
+  const nodes = await Promise.all(['a', 'b', 'c'].map((name) => cluster.startNode(t, name)));
+  const tasks = await cluster.runTasks();
+  const LINES = 12_000;
+  const text = (at: number) =>
+    `${at} \0\x1b[1m\ufffd\r${'x'.repeat(at % 1_000 === 0 ? 16_000 : 1)}`;
+  for (const [index, { identity, logs }] of nodes.entries()) {
+    logs.set(tasks.get(identity.nodeId)!, async function* ({ tail = LINES }) {
+      const own = Array.from({ length: LINES }, (_, at) => at).filter((at) => at % 3 === index);
+      for (const at of own.slice(-tail)) yield { ...record(text(at)), timestampMs: at };
+    });
+  }
+  const expected = Array.from({ length: LINES }, (_, at) => `1 ${text(at)}`).join('\n');
+  for (const follow of [0, 1]) {
+    const path = `/services/web/logs?stdout=1&follow=${follow}`;
+    const frames = await all(framesOf(await cluster.lab.manager.api.request(path)));
+    t.ok(frames.join('\n') === expected, `follow=${follow}`);
+  }
+});
+
+test('service logs are silent about tasks of the history that have no log', async (t) => {
+  const cluster = await Cluster.start(t);
+  const node = await cluster.startNode(t, 'alpha');
+  const away = await cluster.startNode(t, 'away');
+  const { lab } = cluster;
+  await cluster.runTasks();
+  for (let round = 0; round < 3; round += 1) {
+    await lab.time.advance(round === 0 ? 0 : 5_000);
+    for (const { ID: taskId, NodeID } of await lab.liveTasks('web')) {
+      const { identity } = NodeID === node.identity.nodeId ? node : away;
+      const failed = {
+        taskId,
+        state: 'failed',
+        message: '',
+        timestampMs: lab.time.epochMs(),
+      } as const;
+      await cluster.client(identity).report({ tasks: [failed], portConflicts: [] });
+      if (round > 0 || identity !== node.identity) continue;
+      node.logs.set(taskId, async function* () {
+        yield record('first');
+      });
+    }
+    await lab.time.advance(100);
+  }
+  await away.session.close();
+  t.equal((await lab.get('/tasks')).body.length, 8, 'three failed tasks and a waiting one each');
+  t.match(await all(framesOf(await cluster.logs('/services/web'))), {
+    length: 2,
+    0: '1 first',
+    1: /^2 Cannot read the log of task .*: node away (is not connected|has lost its connection)$/,
+  });
 });
 
 test('`service logs --follow` streams line by line until the client disconnects', async (t) => {
@@ -431,18 +490,20 @@ test('service logs report unreadable task logs and still show the other logs', a
     t.same(await response.json(), { message: `Cannot read the log of task ${name}: ${reason}` });
   }
 
-  const said: string[] = [];
-  const frames = framesOf(await cluster.logs('/services/web'));
-  const first = await silent.nextAboutLogs();
-  await cluster.lab.time.advance(9_999);
-  for (let count = 0; count < 4; count += 1) said.push((await frames.next()).value);
+  const follow = async (nodes: readonly { identity: JoinResponse }[]) => {
+    const path = `/weft/logs?follow=1&tasks=${nodes.map(taskOf).join(',')}`;
+    return framesOf(await cluster.lab.manager.api.request(path));
+  };
+  const said = await all(await follow([empty, broken, away]));
   t.same(said.map((line) => line.replace(/web\.\w+\.\w+/, 'TASK')).sort(), [
     '1 half',
     '2 Cannot read the log of task TASK: node away is not connected',
     '2 Cannot read the log of task TASK: node broken says: it cannot read the rest of the log of this task',
     '2 Cannot read the log of task TASK: node empty says: it does not have the log of this task',
   ]);
-  await cluster.lab.time.advance(1);
+  const frames = await follow([silent, good]);
+  const first = await silent.nextAboutLogs();
+  await cluster.lab.time.advance(10_000);
   t.match((await frames.next()).value, /node silent did not answer within 10 seconds$/);
   t.match(await silent.nextAboutLogs(), { kind: 'endLogs', requestId: first.requestId });
   log.write('still here');

@@ -91,7 +91,7 @@ async function* newOutput(
   const isNew = { stdout: seen.stdout.resume(), stderr: seen.stderr.resume() };
   try {
     const options = { follow: !isFinished(status.state), signal };
-    for await (const record of await openLog(api, task, nodeId, options)) {
+    for await (const record of await openLog(api, task, options)) {
       if (!isNew[record.stream](record.timestampMs)) continue;
       const text = record.partial === true ? record.line : `${record.line}\n`;
       yield record.stream === 'stdout' ? { Stdout: text } : { Stderr: text };

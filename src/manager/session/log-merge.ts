@@ -1,0 +1,141 @@
+import type { Scope } from '../../core/scope.ts';
+
+/** Time for which a silent log holds up the lines of the others. */
+export const STALL_MS = 5_000;
+/** Number of logs that are opened ahead of their time. Each uses a connection. */
+export const OPEN_AHEAD_MAX = 200;
+
+/** Marker in a followed log. The lines after it are new, so the merge does not wait for them. */
+export const CAUGHT_UP: unique symbol = Symbol('caught up');
+
+interface Timed {
+  readonly timestampMs: number;
+}
+
+export interface MergeSource<Line> {
+  /** Time before which the log has no line. */
+  readonly startMs: number;
+  /** Generator that opens the log at its first read. */
+  readonly lines: AsyncGenerator<Line | typeof CAUGHT_UP, void>;
+  /** Returns the line that announces that the merge no longer waits for this log. */
+  readonly lateNotice: () => Line;
+}
+
+interface Reader<Line> extends MergeSource<Line> {
+  /** Position among lines of equal time, which keeps a task's burst together. */
+  readonly rank: number;
+  isAwaited: boolean;
+}
+
+interface Head<Line> {
+  readonly line: Line;
+  readonly reader: Reader<Line>;
+  /** True for a notice, which the log itself did not yield. */
+  readonly isNotice?: true;
+}
+
+/**
+ * Merges logs by time, and keeps the order within each. The lines of a log that has caught up or
+ * has stalled are passed on as they arrive. Memory is BOUNDED by two lines per log.
+ *
+ * @param sources - Logs in the order of `startMs`.
+ */
+export function mergeByTime<Line extends Timed>(
+  sources: readonly MergeSource<Line>[],
+  scope: Scope,
+): AsyncGenerator<Line, void> {
+  return new LogMerge(sources, scope).lines();
+}
+
+class LogMerge<Line extends Timed> {
+  readonly #readers: readonly Reader<Line>[];
+  readonly #scope: Scope;
+  /** Next line of each log, with the oldest last. */
+  readonly #heads: Head<Line>[] = [];
+  /** Logs whose next line is still on its way, and may be the oldest. */
+  readonly #awaited = new Set<Reader<Line>>();
+  #opened = 0;
+  #ended = 0;
+  #failure: { readonly error: unknown } | undefined;
+  #wake = (): void => {};
+
+  constructor(sources: readonly MergeSource<Line>[], scope: Scope) {
+    this.#readers = sources.map((source, rank) => ({ ...source, rank, isAwaited: true }));
+    this.#scope = scope;
+  }
+
+  async *lines(): AsyncGenerator<Line, void> {
+    try {
+      while (this.#ended < this.#readers.length || this.#heads.length > 0) {
+        if (this.#failure !== undefined) throw this.#failure.error;
+        this.#openDueLogs();
+        const head = this.#awaited.size === 0 ? this.#heads.pop() : undefined;
+        if (head === undefined) {
+          await this.#nextArrival();
+          continue;
+        }
+        if (head.isNotice !== true) this.#read(head.reader);
+        yield head.line;
+      }
+    } finally {
+      // A suspended generator may hold a file. Its errors have no reader any more.
+      for (const { lines } of this.#readers) lines.return().catch(() => {});
+    }
+  }
+
+  #openDueLogs(): void {
+    for (;;) {
+      const next = this.#readers[this.#opened];
+      if (next === undefined) return;
+      const oldestMs = this.#heads.at(-1)?.line.timestampMs ?? Number.POSITIVE_INFINITY;
+      const isDue = this.#awaited.size === 0 && next.startMs <= oldestMs;
+      if (!isDue && this.#opened - this.#ended >= OPEN_AHEAD_MAX) return;
+      this.#opened += 1;
+      this.#read(next);
+    }
+  }
+
+  #read(reader: Reader<Line>): void {
+    if (reader.isAwaited) this.#awaited.add(reader);
+    reader.lines.next().then(
+      ({ done, value }) => {
+        this.#awaited.delete(reader);
+        if (done === true) this.#ended += 1;
+        else if (value !== CAUGHT_UP) this.#insert({ line: value, reader });
+        else {
+          reader.isAwaited = false;
+          this.#read(reader);
+        }
+        this.#wake();
+      },
+      (error: unknown) => {
+        this.#failure ??= { error };
+        this.#wake();
+      },
+    );
+  }
+
+  #insert(head: Head<Line>): void {
+    const isLater = ({ line, reader }: Head<Line>): boolean =>
+      (line.timestampMs - head.line.timestampMs || reader.rank - head.reader.rank) > 0;
+    this.#heads.splice(this.#heads.findLastIndex(isLater) + 1, 0, head);
+  }
+
+  async #nextArrival(): Promise<void> {
+    const holdsUpOthers = this.#heads.length > 0 || this.#opened < this.#readers.length;
+    const cancel = holdsUpOthers ? this.#scope.after(STALL_MS, () => this.#giveUp()) : undefined;
+    await new Promise<void>((resolve) => {
+      this.#wake = resolve;
+    });
+    cancel?.();
+  }
+
+  #giveUp(): void {
+    for (const reader of this.#awaited) {
+      reader.isAwaited = false;
+      this.#insert({ line: reader.lateNotice(), reader, isNotice: true });
+    }
+    this.#awaited.clear();
+    this.#wake();
+  }
+}
