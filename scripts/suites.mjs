@@ -217,7 +217,7 @@ export const SUITES = {
     files: [
       'e2e/diagnostics/capture',
       'e2e/network/ipv6',
-      'e2e/services/{canary,scaling,service-run,stack}',
+      'e2e/services/{canary,logs,scaling,service-run,stack}',
     ],
     runs: 'always',
     stage: 'parallel',

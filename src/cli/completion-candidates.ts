@@ -5,6 +5,7 @@ import { isBoolean, SuggestingOption, type Word } from './common/flag-words.ts';
 /** Kinds of objects whose names the agent knows. */
 const OBJECT_KINDS = [
   'service',
+  'task',
   'node',
   'network',
   'stack',
@@ -14,6 +15,9 @@ const OBJECT_KINDS = [
   'pool',
 ] as const;
 export type ObjectKind = (typeof OBJECT_KINDS)[number];
+
+/** Placeholders that stand for a service or a task. */
+const PARTIES = /^(?:service\|task|source|destination|from|to|party)$/;
 
 /** Word that the shell may offer, with its description. */
 type Candidate = readonly [word: string, description: string];
@@ -67,7 +71,7 @@ async function completeIn(
   const last = words.at(-1);
   if (last?.kind === 'flag' && last.value !== undefined) {
     const attachedTo = current.slice(0, current.length - last.value.length);
-    const found = await valuesOf(last.option, names);
+    const found = await valuesOf(last.option, last.value, names);
     return typeof found === 'string' ? found : found.map(([word]) => [attachedTo + word, '']);
   }
   // A lone `-` is an argument, so test with a flag whether flags are allowed at this position.
@@ -81,7 +85,7 @@ async function completeIn(
   const given = argumentsOf(words.slice(0, -1));
   const declared = command.registeredArguments;
   const argument = declared[given.length] ?? declared.find(({ variadic }) => variadic);
-  const found = argument === undefined ? [] : await valuesOf(argument, names);
+  const found = argument === undefined ? [] : await valuesOf(argument, current, names);
   return typeof found === 'string' ? found : found.filter(([word]) => !given.includes(word));
 }
 
@@ -89,12 +93,19 @@ function argumentsOf(words: readonly Word[]): string[] {
   return words.flatMap((word) => (word.kind === 'argument' ? [word.text] : []));
 }
 
-async function valuesOf(target: Option | Argument, names: Names): Promise<Completions> {
+async function valuesOf(
+  target: Option | Argument,
+  typed: string,
+  names: Names,
+): Promise<Completions> {
   const plain = (words: readonly string[]) => words.map((word) => [word, ''] as const);
   if (target instanceof SuggestingOption) return plain(target.suggestions);
   if (target.argChoices !== undefined) return plain(target.argChoices);
   if ('flags' in target && isBoolean(target)) return plain(['true', 'false']);
   const placeholder = 'flags' in target ? target.flags.replace(/^[^<[]*.|.$/g, '') : target.name();
+  // Slots would crowd the list of services, so they appear after the dot.
+  if (PARTIES.test(placeholder))
+    return plain(await names(typed.includes('.') ? 'task' : 'service'));
   const [, noun, equals = ''] = /^([^|=]*)(=)?/.exec(placeholder) ?? [];
   if (noun === 'file' || noun === 'path') return 'files';
   if (noun === 'directory') return 'directories';

@@ -3,7 +3,7 @@ import { HttpClient } from '../io/http-client.ts';
 import { NAMESPACE_LABEL } from '../stack/namespace.ts';
 import { agentAddress } from './common/agent-client.ts';
 import type { Cli, WeftCommand } from './common/command.ts';
-import type { Network, Node, Service } from './common/docker-types.ts';
+import type { Network, Node, Service, Task } from './common/docker-types.ts';
 import { localSocket } from './common/local-socket.ts';
 import type { Terminal } from './common/terminal.ts';
 import { type CompletionSources, complete, type ObjectKind } from './completion-candidates.ts';
@@ -59,16 +59,29 @@ async function readNames(
   host: string | undefined,
 ): Promise<string[]> {
   let objects: unknown;
+  let nodes: unknown;
   try {
     const address = agentAddress(host, terminal.env, await localSocket(terminal, host));
     const http = new HttpClient(address, { peerName: 'the weft agent' });
     const signal = AbortSignal.timeout(NAMES_TIMEOUT_MS);
     objects = await http.json('GET', LIST_PATHS[kind] ?? `/${kind}s`, { signal });
+    if (kind === 'task') nodes = await http.json('GET', '/nodes', { signal });
   } catch {
     return []; // An error message would garble the line that the user is typing.
   }
-  const names = (Array.isArray(objects) ? objects : []).map((object) => nameOf(kind, object) ?? '');
+  const names = (Array.isArray(objects) ? objects : []).map((object) =>
+    kind === 'task'
+      ? slotName(object, Array.isArray(nodes) ? nodes : [])
+      : (nameOf(kind, object) ?? ''),
+  );
   return [...new Set(names)].filter((name) => PLAIN_NAME.test(name) || isIpAddress(name)).sort();
+}
+
+/** Returns `SERVICE.SLOT`, or `SERVICE.HOSTNAME` for a global task. */
+function slotName({ Name = '' }: Task, nodes: readonly Node[]): string {
+  const [service, slot] = Name.split('.');
+  const node = nodes.find(({ ID }) => ID === slot);
+  return `${service}.${node === undefined ? slot : nameOf('node', node)}`;
 }
 
 function nameOf(

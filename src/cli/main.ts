@@ -202,6 +202,11 @@ const HOST_FAMILIES: readonly Family[] = [
     load: async () => (await import('./diagnose/dashboard-command.ts')).fillDashboard,
   },
   {
+    name: 'events',
+    description: "Follow the events of the cluster and of this host's engine",
+    load: async () => (await import('./cluster/events-command.ts')).fillEvents,
+  },
+  {
     name: 'doctor',
     description: 'Test the hosts and the paths between them, and name each fault',
     load: async () => (await import('./diagnose/doctor-command.ts')).fillDoctor,

@@ -312,17 +312,17 @@ export class AgentClient {
     id: string,
     query: LogsQuery,
   ): Promise<AsyncIterable<Uint8Array>> {
-    return this.#http.stream('GET', `${path(kind, id)}/logs`, {
-      query: {
-        follow: queryFlag(query.follow),
-        timestamps: queryFlag(query.timestamps),
-        tail: query.tail,
-        since: query.since,
-        stdout: 1,
-        stderr: 1,
-        details: 1,
-      },
-    });
+    const parameters = { ...logsParameters(query), stdout: 1, stderr: 1 };
+    return this.#http.stream('GET', `${path(kind, id)}/logs`, { query: parameters });
+  }
+
+  /** Streams events as JSON lines. `since` and `until` are seconds since the Unix epoch. */
+  events(
+    times: Readonly<Record<'since' | 'until', string | undefined>>,
+    filters: Filters,
+  ): Promise<AsyncIterable<Uint8Array>> {
+    const query = { ...times, filters: JSON.stringify(filters) };
+    return this.#http.stream('GET', '/events', { query });
   }
 
   /** Throws CONFLICT if another client has changed the spec since the caller read `seen`. */
@@ -445,6 +445,11 @@ function requireReference(family: string, reference: string): void {
 /** Encodes a boolean query parameter as Docker's client does: 1 for true, omitted for false. */
 export function queryFlag(value: boolean): 1 | undefined {
   return value ? 1 : undefined;
+}
+
+export function logsParameters({ follow, timestamps, tail, since }: LogsQuery) {
+  const flags = { follow: queryFlag(follow), timestamps: queryFlag(timestamps) };
+  return { ...flags, tail, since, details: 1 };
 }
 
 function authHeader(registryAuth: string | undefined) {

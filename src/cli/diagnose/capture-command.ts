@@ -10,6 +10,7 @@ import { flag, type Parsed } from '../common/flags.ts';
 import { duration, integer, nonEmpty } from '../common/values.ts';
 import { age, listFormat, printRecords } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
+import { withNodeId } from '../service/task-references.ts';
 import { CaptureBlocks } from './capture-blocks.ts';
 
 /** Minimum and maximum number of bytes to capture per frame. The minimum is one Ethernet header. */
@@ -102,11 +103,12 @@ function flagOf(option: string): string {
 }
 
 async function captureLive(cli: Cli, network: string, options: CaptureOptions): Promise<void> {
-  const { peer, task, snaplen, count } = options;
+  const { peer, snaplen, count } = options;
   const path = await outputPath(cli, options, `weft capture ${network}`);
   const client = cli.client();
   const id = randomUUID();
   const durationMs = options.duration === undefined ? undefined : Math.ceil(options.duration / 1e6);
+  const task = await withNodeId(client, options.task);
   const query = { network, peer, task, snaplen, count, durationMs };
   const ended = new AbortController();
   const chunks = await client.stream('GET /weft/capture', {
@@ -134,11 +136,11 @@ async function fetchRecorded(
   const ended = new AbortController();
   const chunks = await (failed === undefined
     ? client.stream('GET /weft/recorder/packets', {
-        query: { sinceMs, network, service, task, node },
+        query: { sinceMs, network, service, task: await withNodeId(client, task), node },
         signal: ended.signal,
       })
     : client.stream('GET /weft/recorder/failed/packets', {
-        query: { task: failed },
+        query: { task: await withNodeId(client, failed) },
         signal: ended.signal,
       }));
   const restore = cli.terminal.onInterrupt(() => {

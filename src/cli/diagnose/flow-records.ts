@@ -17,6 +17,7 @@ import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { pastTime, toEpochMs } from '../common/past-time.ts';
 import { printRecords } from '../output/output.ts';
+import { withNodeId } from '../service/task-references.ts';
 import { RecordTable } from './record-table.ts';
 
 /** Default number of records without `--since`. */
@@ -92,7 +93,7 @@ export async function showRecords(cli: Cli, flags: RecordFlags & SharedFlags): P
       `Cannot use --limit ${limit} for records: expected at most ${FLOWS_LIMIT_MAX}`,
     );
   }
-  const terms = formatFlowTerms(termsOf(flags, terminal.epochMs()));
+  const terms = formatFlowTerms(await withNodeIds(cli, termsOf(flags, terminal.epochMs())));
   const table = new RecordTable(follow);
   const interrupted = new AbortController();
   const restore = terminal.onInterrupt(() => {
@@ -115,6 +116,15 @@ export async function showRecords(cli: Cli, flags: RecordFlags & SharedFlags): P
   } finally {
     restore();
   }
+}
+
+async function withNodeIds(cli: Cli, given: FlowTerms): Promise<FlowTerms> {
+  const terms = { ...given };
+  for (const side of ['from', 'to', 'with'] as const) {
+    const names = given[side]?.map((name) => withNodeId(cli.client(), name));
+    if (names !== undefined) terms[side] = await Promise.all(names);
+  }
+  return terms;
 }
 
 function moreHint(limit: number): string {

@@ -11,6 +11,7 @@ import { describeEjection } from '../output/ejection-text.ts';
 import { binarySize } from '../output/go-values.ts';
 import { listFormat, printRecords } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
+import { withNodeId } from '../service/task-references.ts';
 import { addRecordFlags, type RecordFlags, showRecords, wantsRecords } from './flow-records.ts';
 
 const LIMIT_DEFAULT = 1_000;
@@ -75,8 +76,9 @@ async function readFlows(
   cli: Cli,
   options: FlowsOptions,
 ): Promise<{ flows: Flow[]; ejected: EjectedBackend[] }> {
-  const { network, task, service, limit } = options;
+  const { network, service, limit } = options;
   const client = cli.client();
+  const task = await withNodeId(client, options.task);
   const flows: Flow[] = [];
   const ejected: EjectedBackend[] = [];
   for (let cursor: number | undefined = 0; cursor !== undefined && flows.length <= limit; ) {

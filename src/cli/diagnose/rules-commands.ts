@@ -3,6 +3,7 @@ import type { ListedRule, RuleCheck } from '../../protocol/messages/rule-message
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { listFormat, printRecords } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
+import { withNodeId } from '../service/task-references.ts';
 
 /** Exit codes of `weft rules check`. 1 remains the code of an error. */
 const EXIT_CODES: Readonly<Record<RuleCheck['result'], number>> = {
@@ -31,7 +32,7 @@ export function fillRules(command: WeftCommand, cli: Cli): void {
     .command('check')
     .description('Explain whether a client may reach a service')
     .argument('<from>', 'Service, task, container, address, outside or hosts')
-    .argument('<to>', 'Service, with optional ports: db, db:5432, db:53/udp or db:ping')
+    .argument('<to>', 'Service or task, with optional ports: db, db:5432, db:53/udp or db:ping')
     .addFlags(listFormat())
     .addHelpText(
       'after',
@@ -39,8 +40,13 @@ export function fillRules(command: WeftCommand, cli: Cli): void {
     )
     .action(async (from: string, target: string, { format }: Flags) => {
       const [, to = target, ports] = /^([^:]*):(.*)$/s.exec(target) ?? [];
-      const query = { from, to, ports };
-      const check = (await cli.client().call('GET /weft/rules/check', { query })) as RuleCheck;
+      const client = cli.client();
+      const query = {
+        from: await withNodeId(client, from),
+        to: await withNodeId(client, to),
+        ports,
+      };
+      const check = (await client.call('GET /weft/rules/check', { query })) as RuleCheck;
       await printRecords(cli.terminal, [check], format, () => formatCheck(check));
       const code = EXIT_CODES[check.result];
       if (code !== 0) throw new CommanderError(code, 'weft.rules', check.result);

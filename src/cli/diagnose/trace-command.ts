@@ -10,6 +10,7 @@ import { flag, type Parsed } from '../common/flags.ts';
 import { duration, nonEmpty, PORT_MAX } from '../common/values.ts';
 import { listFormat, printRecords } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
+import { withNodeId } from '../service/task-references.ts';
 
 /** Exit code of a packet without an answer. 1 remains the code of an error. */
 const NOT_ANSWERED = 2;
@@ -37,8 +38,14 @@ export function fillTrace(command: WeftCommand, cli: Cli): void {
     .addHelpText('after', '\nExit code: 0 answered, 2 any other outcome, 1 error')
     .action(async (source: string, destination: string, options: TraceOptions) => {
       const { network, ipv6, timeout: timeoutMs, format } = options;
-      const request = { source, ...parseDestination(destination), network, ipv6, timeoutMs };
-      const trace = (await cli.client().call('POST /weft/trace', { body: request })) as Trace;
+      const target = parseDestination(destination);
+      const client = cli.client();
+      const sides = {
+        source: await withNodeId(client, source),
+        destination: await withNodeId(client, target.destination),
+      };
+      const body = { ...target, ...sides, network, ipv6, timeoutMs };
+      const trace = (await client.call('POST /weft/trace', { body })) as Trace;
       await printRecords(cli.terminal, [trace], format, () => formatTrace(trace));
       for (const node of trace.missing) cli.terminal.writeError(`${missingSentence(node)}\n`);
       if (trace.outcome !== 'answered')

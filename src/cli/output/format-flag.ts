@@ -105,11 +105,14 @@ function methodsOf({ [LABELS]: labels }: Row): object {
 /**
  * Prints API objects with a Go template. An omitted field prints as empty, but one that no type in
  * the API has throws a `CliError`.
+ *
+ * @param openMap - Part of an object that may lack any key.
  */
 export async function writeObjects(
   terminal: Terminal,
   objects: readonly unknown[],
   format: string,
+  openMap?: object,
 ): Promise<void> {
   const missing = new Set<string>(); // The set is BOUNDED by the template's field names.
   const template = makeTemplate(format, {
@@ -117,7 +120,7 @@ export async function writeObjects(
     missingField: (name, fields) => {
       // Docker's templates use Go field names, whose case can differ from the JSON names (ID, Id).
       const key = Object.keys(fields).find((one) => one.toLowerCase() === name.toLowerCase());
-      if (key === undefined) missing.add(name);
+      if (key === undefined && fields !== openMap) missing.add(name);
       return key === undefined ? undefined : fields[key];
     },
   });

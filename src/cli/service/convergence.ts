@@ -2,6 +2,7 @@ import { compareNames } from '../../core/natural-order.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import { isSameSpec } from '../common/same-spec.ts';
 import { isGlobal, isJob, replicasOf } from '../spec/service-mode.ts';
+import { slotOf } from './task-references.ts';
 
 /** Convergence progress of one slot of a replicated service, or of one node of a global service. */
 export interface SlotProgress {
@@ -82,7 +83,7 @@ function isOfThisRun(service: Service, task: Task): boolean {
 function groupBySlot(tasks: readonly Task[]): Map<string, Task[]> {
   const groups = new Map<string, Task[]>(); // The map is BOUNDED by the tasks of one service.
   for (const task of newestFirst(tasks)) {
-    const name = (task.Slot ?? 0) > 0 ? String(task.Slot) : (task.NodeID ?? '');
+    const name = slotOf(task);
     const group = groups.get(name);
     if (group === undefined) groups.set(name, [task]);
     else group.push(task);

@@ -2,6 +2,7 @@ import { PREDEFINED_NETWORKS } from '../../core/engine-networks.ts';
 import { withGoType } from '../../core/go-template/go-types.ts';
 import { compareNames } from '../../core/natural-order.ts';
 import { percentOf, shortId } from '../../core/phrases.ts';
+import { usageError } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
 import type { Service, ServiceStatus, Task } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
@@ -28,6 +29,7 @@ import { addExecCommand } from './service-exec.ts';
 import { addLogsCommand } from './service-logs.ts';
 import { addRunCommand } from './service-run.ts';
 import { addUpdateCommands } from './service-update.ts';
+import { findTasks, isTaskName, type TaskSelection } from './task-references.ts';
 import {
   imageOf,
   printTasks,
@@ -71,7 +73,10 @@ export function fillService(service: WeftCommand, cli: Cli): void {
   service
     .command('inspect')
     .description('Display detailed information on one or more services')
-    .argument('<service...>', 'Name or ID')
+    .argument(
+      '<service|task...>',
+      'Name or ID of a service, or the newest task of a slot such as web.1',
+    )
     .addFlags(PRETTY_FLAGS)
     .action((references: string[], options: InspectOptions) =>
       inspectServices(cli, references, options),
@@ -103,7 +108,7 @@ function addListCommands(service: WeftCommand, cli: Cli): void {
   service
     .command('ps')
     .description('List the tasks of one or more services')
-    .argument('<service...>', 'Name or ID')
+    .argument('<service|task...>', 'Name or ID of a service, or a slot such as web.1')
     .addFlags(TASK_LIST_FLAGS)
     .action((references: string[], options: TaskListOptions) =>
       listTasks(cli, references, options),
@@ -115,13 +120,22 @@ async function inspectServices(
   references: readonly string[],
   options: InspectOptions,
 ): Promise<void> {
-  await inspectEach(terminal, references, options, {
+  const task = references.find(isTaskName);
+  if (task !== undefined && (options.pretty === true || options.format === 'pretty')) {
+    throw usageError(`Cannot use --pretty for the task ${task}: expected a service`);
+  }
+  await inspectEach<Service | Task>(terminal, references, options, {
     read: async (reference) =>
-      await withScaling(client(), withModeStruct(await client().serviceWithDefaults(reference))),
+      isTaskName(reference)
+        ? ((await findTasks(client(), reference, 'inspect')).tasks?.[0] ?? {})
+        : await withScaling(
+            client(),
+            withModeStruct(await client().serviceWithDefaults(reference)),
+          ),
     toPretty: async (service) => {
       const names = new Map((await client().networks()).map(({ Id, Name }) => [Id, Name]));
       for (const { id, name } of PREDEFINED_NETWORKS) names.set(id, name);
-      return prettyService(service, names, terminal.epochMs());
+      return prettyService(service as Service, names, terminal.epochMs());
     },
   });
 }
@@ -194,32 +208,48 @@ function serviceRow(
 function formatReplicas(service: Service, status: ServiceStatus): string {
   const max = service.Spec?.TaskTemplate?.Placement?.MaxReplicas ?? 0;
   const count = `${status.RunningTasks ?? 0}/${status.DesiredTasks ?? 0}${formatRange(service)}`;
-  if (isJob(service.Spec)) {
-    const { DesiredTasks: desired = 0, CompletedTasks: completed = 0 } = status;
-    const total = isGlobal(service.Spec) ? desired + completed : replicasOf(service.Spec);
-    return `${count} (${completed}/${total} completed)`;
-  }
+  if (isJob(service.Spec)) return `${count} (${formatResults(service, status)})`;
   const share = service.UpdateStatus?.Canary?.Share;
   if (share !== undefined) return `${count} (canary ${percentOf(share)})`;
   return max > 0 ? `${count} (max ${max} per node)` : count;
 }
 
-/** Prints a table of the services' tasks. Reports unknown services as errors after it. */
+function formatResults({ Spec }: Service, status: ServiceStatus): string {
+  const { DesiredTasks = 0, CompletedTasks = 0, FailedTasks = 0, RetriedTasks = 0 } = status;
+  const total = isGlobal(Spec) ? DesiredTasks + CompletedTasks + FailedTasks : replicasOf(Spec);
+  return [
+    `${CompletedTasks}/${total} completed`,
+    ...(FailedTasks > 0 ? [`${FailedTasks} failed`] : []),
+    ...(RetriedTasks > 0 ? [`${RetriedTasks} retrying`] : []),
+  ].join(', ');
+}
+
+/** Prints a table of the tasks of services and slots. Reports unknown names as errors after it. */
 async function listTasks(
   cli: Cli,
   references: readonly string[],
   options: TaskListOptions,
 ): Promise<void> {
   const client = cli.client();
-  const find = async (reference: string) => (await client.service(reference)).ID ?? reference;
-  await withFound(references, find, async (ids) => {
-    const tasks = await readTasks(
+  const find = async (reference: string): Promise<TaskSelection> =>
+    isTaskName(reference)
+      ? await findTasks(client, reference, 'list')
+      : { serviceId: (await client.service(reference)).ID ?? reference };
+  await withFound(references, find, async (selections) => {
+    const ids = [...new Set(selections.map(({ serviceId }) => serviceId))];
+    const all = await readTasks(
       client,
       toFilters([...options.filter, ...ids.map((id) => ['service', id] as const)]),
     );
+    const isSelected = ({ ID, ServiceID }: Task): boolean => {
+      const own = selections.filter(({ serviceId }) => serviceId === ServiceID);
+      return (
+        own.length === 0 || own.some(({ tasks }) => tasks?.some((one) => one.ID === ID) ?? true)
+      );
+    };
     const closedPorts = await readClosedPorts(client, ids);
     // As in Docker, `--quiet` prints whole IDs, which are part of the names of containers.
     const trunc = options.trunc && options.quiet !== true;
-    await printTasks(cli, tasks, { ...options, trunc, closedPorts });
+    await printTasks(cli, all.filter(isSelected), { ...options, trunc, closedPorts });
   });
 }

@@ -1,16 +1,23 @@
 import { concatBytes } from '../../core/byte-arrays.ts';
 import { escapeControls } from '../../core/control-characters.ts';
 import { shortId } from '../../core/phrases.ts';
-import { type AgentClient, isNotFound } from '../common/agent-client.ts';
+import {
+  type AgentClient,
+  isNotFound,
+  type LogsQuery,
+  logsParameters,
+} from '../common/agent-client.ts';
+import { mapInBatches } from '../common/batches.ts';
 import { refused } from '../common/cli-error.ts';
-import type { Cli, WeftCommand } from '../common/command.ts';
+import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import type { Task } from '../common/docker-types.ts';
 import { flag, type Parsed } from '../common/flags.ts';
 import { pastTime, toEpochMs } from '../common/past-time.ts';
 import { integer } from '../common/values.ts';
+import { findTasks, type TaskSelection } from './task-references.ts';
 import { type Names, readNames, taskName } from './task-table.ts';
 
-const LOGS_FLAGS = [
+export const LOGS_FLAGS = [
   flag('-f, --follow', 'Follow the log output'),
   flag('-n, --tail <n>', "Number of lines to show from the end of each task's log", tail, 'all'),
   flag(
@@ -25,26 +32,35 @@ const LOGS_FLAGS = [
   flag('--no-trunc', 'Do not truncate IDs'),
   flag('--raw', 'Do not prefix lines with the task and node'),
 ];
-type LogsOptions = Parsed<typeof LOGS_FLAGS>;
+export type LogsOptions = Parsed<typeof LOGS_FLAGS>;
 
 export function addLogsCommand(service: WeftCommand, cli: Cli): void {
   service
     .command('logs')
-    .description('Fetch the logs of a service or task')
-    .argument('<service|task>', 'Name or ID')
+    .description('Fetch the logs of services or tasks, merged by time')
+    .argument('<service|task...>', 'Name or ID, or a slot such as web.1')
     .addFlags(LOGS_FLAGS)
-    .action((reference: string, options: LogsOptions) => showLogs(cli, reference, options));
+    .action(async (references: string[], options: LogsOptions) => {
+      const sources: TaskSelection[] = [];
+      await forEachTarget(references, async (reference) => {
+        sources.push(await findTasks(cli.client(), reference, 'show the logs of'));
+      });
+      await showLogs(cli, sources, options);
+    });
 }
 
 function tail(text: string): string {
   return text === 'all' ? text : String(integer(0)(text));
 }
 
-async function showLogs(cli: Cli, reference: string, options: LogsOptions): Promise<void> {
+export async function showLogs(
+  cli: Cli,
+  sources: readonly TaskSelection[],
+  options: LogsOptions,
+): Promise<void> {
   const client = cli.client();
-  const source = await findSource(client, reference);
   const prefixes = new LinePrefixes(client, await readNames(client, options.resolve), options);
-  const chunks = await client.logs(source.kind, source.id, {
+  const chunks = await openLogs(client, sources, {
     follow: options.follow === true,
     timestamps: options.timestamps === true,
     tail: options.tail,
@@ -65,20 +81,30 @@ async function showLogs(cli: Cli, reference: string, options: LogsOptions): Prom
   demultiplexer.end();
 }
 
-async function findSource(
+/** Uses Docker's routes for one service or task, which an older leader has too. */
+async function openLogs(
   client: AgentClient,
-  reference: string,
-): Promise<{ readonly kind: 'services' | 'tasks'; readonly id: string }> {
+  sources: readonly TaskSelection[],
+  query: LogsQuery,
+): Promise<AsyncIterable<Uint8Array>> {
+  const services = sources.flatMap(({ serviceId, tasks }) => (tasks ? [] : serviceId));
+  const tasks = sources.flatMap((source) => source.tasks?.map(({ ID = '' }) => ID) ?? []);
+  const [id = '', ...more] = [...services, ...tasks];
+  if (more.length === 0)
+    return await client.logs(tasks.length > 0 ? 'tasks' : 'services', id, query);
   try {
-    return { kind: 'services', id: (await client.service(reference)).ID ?? reference };
-  } catch (error) {
-    if (!isNotFound(error)) throw error;
-  }
-  try {
-    return { kind: 'tasks', id: (await client.task(reference)).ID ?? reference };
-  } catch (error) {
-    if (!isNotFound(error)) throw error;
-    throw refused(`Cannot show the logs of ${reference}: there is no such service or task`);
+    return await client.stream('GET /weft/logs', {
+      query: {
+        ...logsParameters(query),
+        services: services.join(',') || undefined,
+        tasks: tasks.join(',') || undefined,
+      },
+    });
+  } catch (cause) {
+    if (!isNotFound(cause)) throw cause;
+    await mapInBatches(services, (one) => client.service(one)); // A service may be what is missing.
+    const remedy = "upgrade it, or name one service or one task's ID";
+    throw refused(`Cannot merge several logs: the leader's weft is too old, ${remedy}`, { cause });
   }
 }
 

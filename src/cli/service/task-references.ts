@@ -14,6 +14,10 @@ export interface TaskSelection {
   readonly tasks?: readonly Task[];
 }
 
+export function isTaskName(reference: string): boolean {
+  return DOTTED.test(reference);
+}
+
 /** Returns a task's slot number, or the node ID of a global task. */
 export function slotOf({ ID, Name, Slot = 0, NodeID = '' }: Task): string {
   // The API omits slot 0, which a replicated job starts with. Only the name has it.
@@ -77,6 +81,25 @@ export async function findRunningTask(
   const { State, Err } = tasks[0]?.Status ?? {};
   const newest = State === undefined ? '' : `, the newest is ${State}${Err ? ` (${Err})` : ''}`;
   throw refused(`Cannot ${action} ${reference}: no task is running${newest}`);
+}
+
+/**
+ * Spells `SERVICE.HOSTNAME` as `SERVICE.NODE-ID`, the name that every node knows a global task by.
+ * Returns any other text unchanged. Needs no manager.
+ */
+export async function withNodeId<Text extends string | undefined>(
+  client: AgentClient,
+  reference: Text,
+): Promise<Text | string> {
+  const [, service, hostname] = DOTTED.exec(reference ?? '') ?? [];
+  if (hostname === undefined || /^[\d./]+$/.test(hostname)) return reference;
+  const { members = [] } = (await unlessMissing(client.call('GET /weft/gossip/members'))) ?? {};
+  const named = members.filter(({ name }) => name === hostname);
+  const member = named.find(({ state }) => state === 'alive') ?? named[0];
+  if (member === undefined) return reference;
+  // A container or an alias may have such a name too.
+  const known = await unlessMissing(client.call('GET /weft/endpoints', { query: { service } }));
+  return known === undefined ? reference : `${service}.${member.id}`;
 }
 
 async function tasksOf(client: AgentClient, serviceId: string): Promise<Task[]> {

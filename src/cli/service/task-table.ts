@@ -13,6 +13,7 @@ import { age, type Column, listFormat, ONLY_IDS, printList, type Row } from '../
 import { formatPorts } from '../output/port-list.ts';
 import { marked } from './canary-progress.ts';
 import { closedPortsText } from './port-progress.ts';
+import { slotOf } from './task-references.ts';
 
 /** Columns of `service ps`, `node ps` and `stack ps`, as in Docker. */
 const TASK_COLUMNS: readonly Column[] = [
@@ -109,8 +110,7 @@ export async function readNames(client: AgentClient, resolve: boolean): Promise<
 
 /** Returns a name such as `web.3`. A global service has the node ID instead of the slot. */
 export function taskName(task: Task, names: Names): string {
-  const place = (task.Slot ?? 0) > 0 ? String(task.Slot) : (task.NodeID ?? '');
-  return `${names.service(task.ServiceID ?? '')}.${place}`;
+  return `${names.service(task.ServiceID ?? '')}.${slotOf(task)}`;
 }
 
 /** Orders as Docker does: by name, then newest first. A table indents a slot's older tasks. */

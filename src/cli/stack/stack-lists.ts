@@ -13,6 +13,7 @@ import {
   printList,
 } from '../output/output.ts';
 import { SERVICE_FILTERS, SERVICE_RAW_FIELDS, showServices } from '../service/service-commands.ts';
+import { LOGS_FLAGS, type LogsOptions, showLogs } from '../service/service-logs.ts';
 import {
   printTasks,
   readTasks,
@@ -45,6 +46,12 @@ export function addStackLists(stack: WeftCommand, cli: Cli, stackName: Parse<str
     .argument('<stack>', 'Name of the stack', stackName)
     .addFlags(ONLY_IDS, listFormat(SERVICE_RAW_FIELDS), filterOption(SERVICE_FILTERS))
     .action((name: string, options: FilteredListOptions) => listServices(cli, name, options));
+  stack
+    .command('logs')
+    .description("Fetch the logs of the stack's services, merged by time")
+    .argument('<stack>', 'Name of the stack', stackName)
+    .addFlags(LOGS_FLAGS)
+    .action((name: string, options: LogsOptions) => showStackLogs(cli, name, options));
 }
 
 /** The number of services is a string, as in Docker's JSON output. */
@@ -70,6 +77,13 @@ async function listServices(cli: Cli, stack: string, options: FilteredListOption
     return;
   }
   await showServices(cli, services, { ...options, trunc: true });
+}
+
+async function showStackLogs(cli: Cli, stack: string, options: LogsOptions): Promise<void> {
+  const services = await cli.client().services(stackFilters(stack, []));
+  if (services.length === 0) throw refused(`nothing found in stack: ${stack}`);
+  const sources = services.map(({ ID = '' }) => ({ serviceId: ID }));
+  await showLogs(cli, sources, options);
 }
 
 function stackFilters(stack: string, pairs: readonly Pair[]) {

@@ -114,6 +114,34 @@ test('`service logs` sends its flags to the agent and accepts a task ID', async 
   });
 });
 
+test('`service logs` of several names and `stack logs` ask the leader for one merged log', async (t) => {
+  const slot = ['new', 'old'].map((id) => ({ ID: id, ServiceID: 'api', Slot: 1 }));
+  const routes = {
+    ...ROUTES,
+    [`GET /services/${ID}`]: { ID },
+    'GET /services': [{ ID, Spec: { Name: 'web' } }, { ID: 'api' }],
+    'GET /services/api': { ID: 'api' },
+    'GET /tasks': [...slot, { ID: 'other', ServiceID: 'api', Slot: 2 }],
+  };
+  const agent = await startFakeAgent(t, { ...routes, 'GET /weft/logs': logging(LOG) });
+  const common = { tail: '3', details: '1' };
+  for (const [line, query] of [
+    ['service logs -n 3 web api.1', { services: ID, tasks: 'new,old' }],
+    ['service logs -n 3 api.1', { tasks: 'new,old' }],
+    ['stack logs -n 3 -f shop', { services: `${ID},api`, follow: '1' }],
+  ] as const) {
+    t.match((await weft(agent, line.split(' '))).stdout, /^web.2.tasktasktask@host1 +\| hello/);
+    const request = agent.requests.findLast((each) => each.request === 'GET /weft/logs');
+    t.same(request?.query, { ...common, ...query }, line);
+  }
+  t.match(await weft(await startFakeAgent(t, routes), ['stack', 'logs', 'shop']), {
+    code: 1,
+    stderr: "Cannot merge several logs: the leader's weft is too old",
+  });
+  const empty = await startFakeAgent(t, { 'GET /services': [] });
+  t.match((await weft(empty, ['stack', 'logs', 'shop'])).stderr, 'nothing found in stack: shop');
+});
+
 test('`service logs` fails on a truncated or invalid log stream', async (t) => {
   for (const [bytes, message] of [
     [LOG.subarray(0, 30), 'it ended in the middle of a frame'],

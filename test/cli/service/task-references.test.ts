@@ -2,6 +2,7 @@ import { test } from 'tap';
 import { connect } from '../../../src/cli/common/agent-client.ts';
 import { findRunningTask, findTasks } from '../../../src/cli/service/task-references.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
+import { lines, startFakeAgent, weft } from '../fake-agent.ts';
 import { startRealManager } from '../real-manager.ts';
 
 const CREATE = 'service create --detach --runtime process --name';
@@ -48,4 +49,69 @@ test('every name of a task selects it', async (t) => {
   ] as const) {
     await t.rejects(running(reference), { message: `Cannot use ${reference}: ${reason}` });
   }
+});
+
+test('`service ps`, `inspect` and `ls` name slots, and say that a job has failed', async (t) => {
+  const { lab, agent, must, run } = await startRealManager(t);
+  const beta = await FakeAgent.join(lab, 'beta');
+  await must(`${CREATE} web --replicas 11 /bin/web`);
+  await lab.time.advance(1_000);
+  agent.behaviour = () => ['running', 'failed'];
+  beta.behaviour = () => ['running', 'complete'];
+  const onAlpha = '--mode replicated-job --constraint node.hostname==alpha';
+  await must(`${CREATE} once ${onAlpha} --restart-condition none /bin/job`);
+  await must(`${CREATE} again ${onAlpha} /bin/job`);
+  await must(`${CREATE} sweep --mode global-job --restart-condition none /bin/job`);
+  await lab.time.advance(1_000);
+  t.equal(
+    (await run('service ls --format {{.Name}}:{{.Replicas}}')).stdout,
+    lines(
+      'again:0/1 (0/1 completed, 1 retrying)',
+      'once:0/1 (0/1 completed, 1 failed)',
+      'sweep:0/0 (1/2 completed, 1 failed)',
+      'web:11/11',
+    ),
+  );
+  t.match(await run('service ps --format {{.Name}} web.1 once sweep.beta web.12'), {
+    code: 1,
+    stdout: new RegExp(`^once.0\nsweep.${beta.id}\nweb.1\n$`),
+    stderr: 'Cannot list web.12: service web has no such task',
+  });
+  t.equal((await run('service inspect -f {{.Status.State}} once.0')).stdout, 'failed\n');
+  t.match((await run('service inspect --pretty web.1')).stderr, 'expected a service');
+});
+
+test('the diagnostic commands accept the host name in the name of a global task', async (t) => {
+  const endpoints = [
+    { task: 'agent.n2', taskId: 't2' },
+    { task: 'agent.n1', taskId: 't1' },
+  ];
+  const members = [
+    { id: 'old', name: 'host2', state: 'failed' },
+    { id: 'n2', name: 'host2', state: 'alive' },
+  ];
+  const routes = { 'GET /weft/gossip/members': { members }, 'GET /weft/endpoints': { endpoints } };
+  const agent = await startFakeAgent(t, routes);
+  for (const line of [
+    'trace NAME db',
+    'trace db NAME:80',
+    'rules check NAME db',
+    'rules check db NAME:80',
+    'flows --task NAME',
+    'flows --from db,NAME',
+    'capture back --task NAME',
+    'capture --since 1s --task NAME',
+    'capture --failed NAME',
+  ]) {
+    await weft(agent, line.replace('NAME', 'agent.host2').split(' '));
+    t.match(JSON.stringify(agent.requests.at(-1)), 'agent.n2', line);
+  }
+  const list = (name: string) =>
+    weft(agent, ['endpoints', '--task', name, '--format', '{{.taskId}}']);
+  t.equal((await list('agent.host2')).stdout, 't2\n');
+  t.match(await list('agent.host3'), { code: 1, stderr: 'the task "agent.host3"' });
+
+  const other = await startFakeAgent(t, { 'GET /weft/gossip/members': { members } });
+  await weft(other, ['trace', 'app.host2', 'db']);
+  t.match(other.requests.at(-1)?.body, { source: 'app.host2' }, 'without such a service');
 });

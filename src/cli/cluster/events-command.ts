@@ -1,0 +1,75 @@
+import { escapeControls } from '../../core/control-characters.ts';
+import { sortedEntries } from '../../core/go-template/format.ts';
+import { parseExactJson } from '../../core/int64.ts';
+import { readLines } from '../../core/json-lines.ts';
+import { refused } from '../common/cli-error.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import { filterOption, toFilters } from '../common/filters.ts';
+import { flag, type Parsed } from '../common/flags.ts';
+import { pastTime, toEpochMs } from '../common/past-time.ts';
+import { formatOption, writeObjects } from '../output/format-flag.ts';
+
+/** Exceeds any event, whose largest part is a container's labels. */
+const LINE_CHARS_MAX = 4 * 1024 * 1024;
+
+const OBJECT_FILTERS = ['service', 'node', 'network', 'secret', 'config', 'container', 'image'];
+
+const EVENTS_FLAGS = [
+  flag('--since <time>', 'Show events since a timestamp or a relative time (10m)', pastTime),
+  flag('--until <time>', 'Show events until this time, and then exit', pastTime),
+  filterOption([
+    'type',
+    'event',
+    'scope',
+    'label',
+    ...OBJECT_FILTERS,
+    'volume',
+    'plugin',
+    'daemon',
+  ]),
+  formatOption(['json'], 'json (one object per line)'),
+];
+type EventsOptions = Parsed<typeof EVENTS_FLAGS>;
+
+/** Docker's `EventMessage`. */
+interface EventMessage {
+  readonly Type?: string;
+  readonly Action?: string;
+  readonly Actor?: { readonly ID?: string; readonly Attributes?: Readonly<Record<string, string>> };
+  readonly timeNano?: number | bigint;
+}
+
+export function fillEvents(command: WeftCommand, cli: Cli): void {
+  command.addFlags(EVENTS_FLAGS).action((options: EventsOptions) => showEvents(cli, options));
+}
+
+async function showEvents({ client, terminal }: Cli, options: EventsOptions): Promise<void> {
+  const { format } = options;
+  const nowMs = terminal.epochMs();
+  const [since, until] = [options.since, options.until].map((text) =>
+    text === undefined ? undefined : (Math.max(0, toEpochMs(text, nowMs)) / 1_000).toFixed(3),
+  );
+  const chunks = await client().events({ since, until }, toFilters(options.filter));
+  const reader = ReadableStream.from(chunks).getReader();
+  try {
+    for await (const line of readLines(reader, LINE_CHARS_MAX)) {
+      const event = parseExactJson(line) as EventMessage;
+      if (format === undefined) terminal.write(`${escapeControls(formatEvent(event))}\n`);
+      else if (format === 'json') terminal.write(`${line}\n`);
+      else await writeObjects(terminal, [event], format, event.Actor?.Attributes);
+      await terminal.drained();
+    }
+  } finally {
+    reader.cancel().catch(() => {}); // An open response would keep the process alive.
+  }
+  if (until === undefined)
+    throw refused('Cannot follow the events any longer: the agent ended them');
+}
+
+/** Formats an event as `docker events` does, but in UTC. */
+function formatEvent({ Type = '', Action = '', Actor = {}, timeNano = 0 }: EventMessage): string {
+  const time = new Date(Math.round(Number(timeNano) / 1e6)).toISOString();
+  const pairs = sortedEntries(Actor.Attributes ?? {}).map(([name, value]) => `${name}=${value}`);
+  const attributes = pairs.length === 0 ? '' : ` (${pairs.join(', ')})`;
+  return `${time} ${Type} ${Action} ${Actor.ID ?? ''}${attributes}`;
+}
