@@ -392,6 +392,21 @@ test('services run as containers on Docker engines', {
     },
   );
 
+  await t.test('a job keeps the logs of its earlier runs, in the order of time', async (t) => {
+    const flags = ['--mode', 'global-job', '--restart-condition', 'none', '--env', 'CODE=3'];
+    await all.create('backup', flags, ['sh', '-c', 'printf "exit $CODE"; exit $CODE']);
+    const { manager, agents } = all.cluster;
+    await manager.shows(new RegExp(`${agents.length} failed`), 'service', 'ls');
+    // Docker's client waits for the new run, and must not count the failed tasks.
+    await all.docker('service', 'update', '--no-resolve-image', '--env-add', 'CODE=0', 'backup');
+    const each = (text: string) => agents.map(() => text);
+    const log = await all.docker('service', 'logs', '--raw', '--follow', 'backup');
+    t.same(log.split('\n'), [...each('exit 3'), ...each('exit 0')]);
+    const states = await all.docker('service', 'ps', '--format', '{{.CurrentState}}', 'backup');
+    t.same(states.match(/^\w+/gm)?.sort(), [...each('Complete'), ...each('Failed')]);
+    await all.docker('service', 'rm', 'backup');
+  });
+
   await t.test('a rolling update causes no failed request', async (t) => {
     // Runs a server from the host's file system. That server exits immediately on its stop signal.
     const command = ['chroot', '/host', process.execPath, SERVER, '80'];

@@ -1,6 +1,7 @@
 // Tests the logs, task names, job runs and events of a stack of process services on two hosts.
 import { writeFileSync } from 'node:fs';
 import { test } from 'tap';
+import { LogDemultiplexer } from '../../../src/cli/service/service-logs.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 import { HTTP_PORT, runningTasks, SERVER_COMMAND } from '../../support/lab/services.ts';
 import { borrowCluster } from '../../support/lab/shared-cluster.ts';
@@ -73,6 +74,15 @@ test("a stack's logs, task names, job runs and events", {
       'no line is early',
     );
     t.equal(stderr, '');
+
+    const query = { services: 'shop_db,shop_backup', follow: 1, timestamps: 1 };
+    const frames = new LogDemultiplexer();
+    let followed = '';
+    for await (const chunk of await manager.api.stream('GET', '/weft/logs', { query })) {
+      for (const { text } of frames.push(chunk)) followed += text;
+      if (followed.length >= stdout.length) break;
+    }
+    t.ok(followed === stdout, 'a follower gets the same past, while tasks still run');
   });
 
   await t.test(
