@@ -33,7 +33,7 @@ export class ExecAnswers {
   receive(request: ExecSessionMessage): void {
     const scope = this.#deps.scope.child();
     const answered = this.#answer(request, scope).catch((error: unknown) =>
-      scope.failed(`command in task ${request.taskId}`, error, 'warn'),
+      scope.log.info({ taskId: request.taskId, error: String(error) }, 'a command lost its client'),
     );
     this.#deps.scope.detach(
       'end of a command',

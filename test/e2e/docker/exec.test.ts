@@ -290,6 +290,9 @@ test('commands run in the tasks of other nodes', {
     const seconds = uniqueSeconds();
     t.match(await outcome(dockerExec(leader, '--detach', 'box.1', 'sleep', seconds)), { code: 0 });
     await eventually('it runs detached', async () => isSleeping(seconds) || undefined);
+    // It would count toward the node's limit.
+    await docker(leader.socket, ['exec', 'box.1', 'killall', 'sleep']);
+    await gone(seconds);
     for (const [args, message] of [
       [['box.2', 'true'], /No such container: box\.2/],
       [['--privileged', 'box.1', 'true'], /Cannot run a command in box\.1\.\w+ with Privileged/],
