@@ -10,6 +10,8 @@ import type { TaskExit } from './task-runtime.ts';
 export interface TaskRecord {
   readonly assignment: TaskAssignment;
   readonly status: TaskStatusReport;
+  /** True if the host has booted since the task started. */
+  readonly hasRebooted?: true;
 }
 
 /**
@@ -100,6 +102,12 @@ export function advanceStatus(
   const { error } = change;
   const bounded = error === undefined ? {} : { error: boundedError(error) };
   return { ...(isOver ? portless : before), ...change, ...bounded, message, timestampMs };
+}
+
+/** Names a reboot as the cause of a task's end, instead of an exit code that the engine made up. */
+export function afterReboot(change: StatusChange): StatusChange {
+  const isCut = change.state === 'failed' || change.state === 'shutdown';
+  return isCut ? { ...change, error: 'task: the node restarted' } : change;
 }
 
 function boundedError(error: string): string {

@@ -3,9 +3,13 @@ import { join } from 'node:path';
 import type { Log } from '../core/capabilities.ts';
 import { parseExactJson } from '../core/int64.ts';
 import { FileError } from '../io/file-error.ts';
+import { readBootId } from '../io/process.ts';
 import { writeAtomically } from '../io/replace-file.ts';
 import { migrateFile, withVersion } from '../io/versioned-file.ts';
 import type { TaskRecord } from './task-steps.ts';
+
+/** Content of a task's file. Older versions saved no boot ID. */
+type SavedTask = TaskRecord & { readonly bootId?: string };
 
 /** Saves a node's tasks to disk, so that a restarted agent knows them without a manager. */
 export class TaskStore {
@@ -34,9 +38,11 @@ export class TaskStore {
   async #read(path: string): Promise<TaskRecord | undefined> {
     try {
       const { value } = migrateFile(path, parseExactJson(await readFile(path, 'utf8')), []);
-      const { assignment, status } = value as Partial<TaskRecord>;
+      const { assignment, status, hasRebooted, bootId } = value as Partial<SavedTask>;
       if (assignment !== undefined && status?.taskId === assignment.id) {
-        return { assignment, status };
+        const wasStarted = status.state === 'starting' || status.state === 'running';
+        const isCut = wasStarted && bootId !== undefined && bootId !== (await readBootId());
+        return { assignment, status, ...((hasRebooted || isCut) && { hasRebooted: true }) };
       }
       throw new Error('Cannot read a task record: expected an assignment and its status');
     } catch (error) {
@@ -54,7 +60,8 @@ export class TaskStore {
    */
   async save(record: TaskRecord): Promise<void> {
     const path = this.#path(record.assignment.id);
-    await writeAtomically(path, JSON.stringify(withVersion(record)), { durability: 'new' });
+    const saved: SavedTask = { ...record, bootId: await readBootId() };
+    await writeAtomically(path, JSON.stringify(withVersion(saved)), { durability: 'new' });
   }
 
   /** Deletes the file that holds a task's assignment and status, if there is one. */

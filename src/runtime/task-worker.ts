@@ -14,6 +14,7 @@ import type {
 } from './task-runtime.ts';
 import {
   advanceStatus,
+  afterReboot,
   hasEnded,
   isExecFailure,
   nextStep,
@@ -355,7 +356,8 @@ export class TaskWorker {
 
   async #become(change: StatusChange): Promise<void> {
     if (this.#isClosed) return; // Do not change the task's status after close(), because another agent process may manage the task by then.
-    const status = advanceStatus(this.status, change, this.#deps.clock.epochMs());
+    const explained = this.#record.hasRebooted ? afterReboot(change) : change;
+    const status = advanceStatus(this.status, explained, this.#deps.clock.epochMs());
     this.#record = { ...this.#record, status };
     await this.#save();
     this.#deps.report(status);

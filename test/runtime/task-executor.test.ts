@@ -1,5 +1,5 @@
 import { once } from 'node:events';
-import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
+import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
@@ -433,6 +433,23 @@ test('restore() reports the state of a task from a previous agent without restar
     await next.until(state as TaskState);
     t.same(next.reported, [expected], `the process was ${found.state}`);
     t.same(next.node.calls, calls, 'it is not started again');
+  }
+});
+
+test('a task that a reboot has ended says so, also if the leader stops it first', async (t) => {
+  for (const [found, expected] of [
+    [{ state: 'ended', exit: { exitCode: 255, endedAtMs: 0 } }, 'failed'],
+    [{ state: 'running', pid: 42 }, 'shutdown'],
+  ] as const) {
+    const { task, directory } = await leaveRunning(t);
+    const path = join(directory, `${task.id}.json`);
+    await writeFile(path, (await readFile(path, 'utf8')).replace('"bootId":"', '$&earlier-'));
+    const next = newBench(t, directory);
+    next.node.found = [{ ...found, taskId: task.id, netnsPath: `/run/netns/weft-${task.id}` }];
+    await next.executor.restore();
+    next.executor.assign([{ ...task, desiredState: 'shutdown' }]);
+    await next.until(expected);
+    t.match(next.reported.at(-1), ', task: the node restarted, ');
   }
 });
 
