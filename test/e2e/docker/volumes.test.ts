@@ -1,0 +1,169 @@
+// Tests that a database keeps its rows on real engines, while a client inserts all the time.
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { test } from 'tap';
+import { DockerEngine } from '../../support/docker/docker-engine.ts';
+import { startEngineCluster } from '../../support/docker/engine-hosts.ts';
+import { POSTGRES_IMAGE } from '../../support/docker/postgres-image.ts';
+import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
+import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { tasksOf } from '../../support/lab/services.ts';
+
+const UPDATES = 10;
+const INSERT_PAUSE_MS = 100;
+const TIMEOUT_MS = 120_000;
+const STACK = `
+services:
+  db:
+    image: ${POSTGRES_IMAGE}
+    environment: { POSTGRES_PASSWORD: secret }
+    ports: ["5432:5432"]
+    volumes: ["data:/var/lib/postgresql/data"]
+volumes:
+  data:
+`;
+
+/** Client that inserts numbered rows, each through a new connection. */
+class Inserter {
+  readonly acknowledged: number[] = [];
+  readonly #lab: Lab;
+  readonly #command: readonly string[];
+  readonly #host: LabHost;
+  #isStopped = false;
+
+  constructor(lab: Lab, server: string) {
+    const psql = `/usr/lib/postgresql/${readdirSync('/usr/lib/postgresql').at(-1)}/bin/psql`;
+    const url = `postgresql://postgres:secret@${server}/postgres?connect_timeout=2`;
+    this.#lab = lab;
+    this.#host = lab.addHost('client');
+    this.#command = [psql, '--no-psqlrc', '--tuples-only', '--no-align', url, '--command'];
+  }
+
+  /** Returns the result of a statement, or undefined if it fails. */
+  async query(sql: string): Promise<string | undefined> {
+    const output = this.#lab.exec(this.#host, [...this.#command, sql], 10_000);
+    return (await output.catch(() => undefined))?.stdout;
+  }
+
+  /** Inserts until {@link stop}. Like an application, it would also fill an empty database. */
+  async run(): Promise<void> {
+    for (let row = 1; !this.#isStopped; row += 1) {
+      const sql = `CREATE TABLE IF NOT EXISTS orders (n int); INSERT INTO orders VALUES (${row})`;
+      if ((await this.query(sql)) !== undefined) this.acknowledged.push(row);
+      await delay(INSERT_PAUSE_MS);
+    }
+  }
+
+  async progress(): Promise<void> {
+    const count = this.acknowledged.length + 2;
+    const probe = async () => this.acknowledged.length >= count || undefined;
+    await eventually('the database takes rows', probe, TIMEOUT_MS);
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+  }
+}
+
+/** Dates an agent's saved tasks back to an earlier boot, because lab hosts share one kernel. */
+function changeBootId({ stateDirectory }: LabAgent): void {
+  const folder = join(stateDirectory, 'assigned-tasks');
+  for (const path of readdirSync(folder).map((name) => join(folder, name))) {
+    writeFileSync(path, readFileSync(path, 'utf8').replace(/"bootId":"/, '$&earlier-'));
+  }
+}
+
+test('PostgreSQL keeps every acknowledged row, and its volume exists on one node', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 900_000,
+}, async (t) => {
+  const lab = new Lab();
+  const engines: DockerEngine[] = [];
+  let client: Inserter | undefined;
+  t.teardown(async () => {
+    client?.stop();
+    await Promise.all(engines.map((engine) => engine.stop()));
+    await lab.close();
+  });
+  const images = [POSTGRES_IMAGE];
+  const cluster = await startEngineCluster(lab, 2, { images });
+  engines.push(...cluster.hosts.map(({ engine }) => engine));
+  const { manager } = cluster;
+  const home = cluster.hosts[1]!;
+  const weft = (line: string) => manager.weft(...line.split(' '));
+  const shows = (pattern: RegExp, line: string) => manager.shows(pattern, ...line.split(' '));
+  const inserter = new Inserter(lab, manager.host.address);
+  client = inserter;
+  const seen = new Set<string>();
+  /** Waits until a new task takes rows, and returns its host. */
+  const nextTask = async (): Promise<string> => {
+    const isNew = ({ id = '', state = '' }) => state === 'running' && !seen.has(id);
+    const find = async () => (await tasksOf(cluster, 'shop_db')).find(isNew);
+    const { id, agent } = await eventually('a new task runs', find, TIMEOUT_MS);
+    seen.add(id);
+    await inserter.progress();
+    return agent.host.name;
+  };
+  const file = join(lab.folder, 'shop.yaml');
+  writeFileSync(file, STACK);
+  const deploy = `stack deploy -d --resolve-image never -c ${file} shop`;
+
+  // The database starts on host2. Other tasks then make the scheduler prefer host1.
+  await weft('node update --availability pause host1');
+  await weft(deploy);
+  await weft('service create -d --name load --runtime process --replicas 2 sleep infinity');
+  const inserting = inserter.run();
+  t.equal(await nextTask(), 'host2');
+  await weft('node update --availability active host1');
+  await weft('service update -d --constraint-add node.hostname==host2 load');
+
+  for (let update = 1; update <= UPDATES; update += 1) {
+    await weft(`service update -d --env-add VERSION=${update} shop_db`);
+    t.equal(await nextTask(), 'host2', `update ${update}`);
+  }
+  await weft('service rollback -d shop_db');
+  t.equal(await nextTask(), 'host2', 'rollback');
+  const once = await weft('service run shop_db cat /var/lib/postgresql/data/PG_VERSION');
+  t.match(once.stdout, /^\d+\n$/, 'a one-off task has the data');
+
+  await weft('stack rm shop');
+  t.match((await weft('volume ls')).stdout, /shop_data +host2 +wait +shop_db.1 \(stopped\)/);
+  await weft(deploy);
+  t.equal(await nextTask(), 'host2', 'a new deployment');
+
+  const { stderr } = await weft('node update --availability drain host2');
+  t.match(stderr, 'task shop_db.1 waits for volume shop_data on host2');
+  await shows(/shop_data is on node host2, which is drained/, 'service ps --no-trunc shop_db');
+  await weft('node update --availability active host2');
+  t.equal(await nextTask(), 'host2', 'drain');
+
+  lab.setLink(home.host, false);
+  await Promise.all([home.agent.kill(), home.engine.stop()]);
+  changeBootId(home.agent);
+  await shows(/shop_data is on node host2, which is down/, 'service ps --no-trunc shop_db');
+  lab.setLink(home.host, true);
+  await home.agent.start();
+  engines[1] = await DockerEngine.start(lab, home.host, { images });
+  t.equal(await nextTask(), 'host2', 'power cut');
+  t.match((await weft('service ps --no-trunc shop_db')).stdout, 'task: the node restarted');
+
+  inserter.stop();
+  await inserting;
+  const rows = (await inserter.query('SELECT n FROM orders'))?.split('\n').map(Number) ?? [];
+  const lost = inserter.acknowledged.filter((row) => !rows.includes(row));
+  t.same(lost, [], `all ${inserter.acknowledged.length} acknowledged rows exist`);
+  const lists = await Promise.all(engines.map((engine) => engine.docker(['volume', 'ls', '-q'])));
+  t.same(
+    lists.map(({ stdout }) => stdout),
+    ['', 'shop_data\n'],
+    'only host2 has the volume',
+  );
+
+  await t.test('a volume that was created beforehand off the disk binds no task', async (t) => {
+    await engines[0]!.docker('volume create -o type=tmpfs -o device=tmpfs outer'.split(' '));
+    const flags = '--constraint node.hostname==host1 --mount source=outer,target=/outer';
+    await weft(`service create -d --no-resolve-image --name app ${flags} postgres sleep 1000`);
+    t.ok(await shows(/outer +host1 +none +app.1\n/, 'volume ls'));
+  });
+});
