@@ -121,6 +121,13 @@ export type Event =
       | { readonly kind: 'sockets'; readonly task: string; readonly count: number }
       // A client has had the last answers, and keeps one connection per entry open.
       | { readonly kind: 'held'; readonly client: string; readonly services: readonly string[] }
+      // A task has found the marks of `earlier` tasks on its volume. `isShared` if one still runs.
+      | {
+          readonly kind: 'volume';
+          readonly task: string;
+          readonly earlier: number;
+          readonly isShared: boolean;
+        }
       // A message has reached a task of the guarded service.
       | {
           readonly kind: 'arrival';

@@ -378,6 +378,29 @@ test('7: nothing is left', async (t) => {
   t.same(brokenBy({ kind: 'leftovers', atMs: 0, found: ['host1: namespace weft-1'] }), [7]);
 });
 
+test('8: a task stays with its volume, and is alone there', async (t) => {
+  const use = (id: string, at: number, earlier: number, isShared = false): Event => ({
+    kind: 'volume',
+    atMs: at * 1_000,
+    task: id,
+    earlier,
+    isShared,
+  });
+  const first = use('web2', 1, 0);
+  t.same(brokenBy(first, use('web3', 20, 1)), []);
+  t.same(brokenBy(first, use('web3', 20, 2)), [], 'a task has died before its event');
+  t.same(brokenBy(first, use('web3', 20, 0), fault('power-cut', 'host2', 5, 30)), [8]);
+  t.same(brokenBy(first, use('web3', 20, 1, true), fault('partition', 'host2', 5, 19)), [8]);
+  const upgrades = PLAN.nodes.map(({ name }) => operation({ kind: 'upgrade', node: name }, 10, 15));
+  const upgraded = (moved: Event) =>
+    brokenIn(historyOf([first, upgrades, moved], { ...PLAN, startsOld: true }));
+  t.same(upgraded(use('web3', 12, 0)), [], 'before the last upgrade');
+  t.same(upgraded(use('web3', 20, 0)), [8]);
+  const nodes = PLAN.nodes.map((node) => ({ ...node, hasEngine: true }));
+  const flaws = judge(historyOf([], { ...PLAN, nodes })).map(({ text }) => text);
+  t.ok(flaws.includes('the history has no volume'));
+});
+
 test('a run must be complete, and have traffic of each kind', async (t) => {
   const flaws = (...events: Event[]) =>
     judge(historyOf(events, { ...PLAN, services: [SERVICE] })).map(({ text }) => text);

@@ -1,6 +1,6 @@
-// Judges the history of a fault run by the seven guarantees.
+// Judges the history of a fault run by the eight guarantees.
 import { type Count, type Event, type Exchange, eventsOf } from './history.ts';
-import { OUTSIDE } from './plan.ts';
+import { hasVolume, OUTSIDE } from './plan.ts';
 import { isWithin, NEVER, overlap, type Span, Timeline } from './timeline.ts';
 import { guaranteeBrokenBy } from './traffic-judge.ts';
 
@@ -12,6 +12,7 @@ export const GUARANTEES = {
   5: 'No healthy task is stopped by a fault that is shorter than its grace time',
   6: "weft's count of connections equals the tasks' sockets",
   7: 'Nothing is left after the removal of all services',
+  8: 'A task finds the data of all its predecessors on its volume, and none of them still runs',
   run: 'The run is complete, has traffic of each kind, and no agent crashes',
 } as const;
 
@@ -36,6 +37,7 @@ export function judge(history: readonly Event[]): Violation[] {
     stoppedTasks,
     wrongCounts,
     leftovers,
+    lostVolumes,
     flawsOfRun,
   ];
   return checks.flatMap((check) => check(timeline));
@@ -192,6 +194,18 @@ function leftovers({ history }: Timeline): Violation[] {
     .map((event) => ({ guarantee: 7, text: `${event.found.length} leftovers`, events: [event] }));
 }
 
+/** Checks the tasks with a volume. An upgraded cluster may move them until its last upgrade. */
+function lostVolumes(timeline: Timeline): Violation[] {
+  const boundMs = Math.max(...timeline.plan.nodes.map(({ name }) => timeline.upgradedMs(name)));
+  return eventsOf(timeline.history, 'volume').flatMap((use, index, all): Violation[] => {
+    const before = all[index - 1];
+    if (before === undefined || use.atMs < boundMs) return [];
+    if (!use.isShared && use.earlier > before.earlier) return [];
+    const text = use.isShared ? 'two tasks write to one volume' : 'a task has lost its data';
+    return [{ guarantee: 8, text, events: [before, use] }];
+  });
+}
+
 /** Finds the reasons for which a run without another violation would prove nothing. */
 function flawsOfRun({ history, plan }: Timeline): Violation[] {
   const problems = eventsOf(history, 'problem');
@@ -208,7 +222,7 @@ function flawsOfRun({ history, plan }: Timeline): Violation[] {
     const styles = ['request', 'long', 'idle', ...(isMetered ? [] : ['datagram'])];
     return entrances.flatMap((entrance) => styles.map((one) => `${one} to ${name} by ${entrance}`));
   });
-  return [...traffic, 'arrival', 'census', 'leftovers']
+  return [...traffic, 'arrival', 'census', 'leftovers', ...(hasVolume(plan) ? ['volume'] : [])]
     .filter((expected) => !seen.has(expected))
     .map((missing) => ({ guarantee: 'run', text: `the history has no ${missing}`, events: [] }));
 }

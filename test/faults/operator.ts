@@ -49,6 +49,12 @@ export async function operate(
       await node.stop('SIGTERM', operation.kind === 'upgrade' ? RELEASE_STOP_MS : undefined);
       node.install();
       await node.start();
+      if (operation.kind === 'upgrade' && node === bed.nodes.at(-1)) {
+        await bed.until('tasks wait for their volumes', async () => {
+          await bed.manager.agent.weft('update', '--local-volumes', 'wait');
+          return [];
+        });
+      }
       return [];
     }
     case 'forbid':

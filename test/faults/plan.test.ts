@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { drawPlan, FAULT_KINDS } from './plan.ts';
+import { drawPlan, FAULT_KINDS, STATEFUL } from './plan.ts';
 
 const PLANS = Array.from({ length: 30 }, (_, index) => drawPlan(index + 1, 180));
 const STEPS = PLANS.flatMap(({ steps }) => steps);
@@ -34,6 +34,9 @@ test('the default seeds draw every operation and fault', async (t) => {
   t.ok(
     PLANS.some(({ steps }) => steps.every(({ fault }) => fault === undefined)),
     'no fault',
+  );
+  t.ok(
+    STEPS.some(({ operation }) => operation?.kind === 'update' && operation.service === STATEFUL),
   );
   const durations = STEPS.flatMap(({ fault }) => fault?.durationMs ?? []);
   t.ok(Math.min(...durations) >= 1_000 && Math.max(...durations) <= 25_000);

@@ -7,6 +7,8 @@ export const OUTSIDE = 'outside';
 export const GUARDED = 'guarded';
 /** Name of the global service whose tasks use VIPs and task addresses. */
 export const CLIENTS = 'client';
+/** Name of the service with a local volume, which every cluster with engines has. */
+export const STATEFUL = 'stateful';
 
 export interface NodePlan {
   readonly name: string;
@@ -109,6 +111,10 @@ const OPERATION_MS: Readonly<Record<Operation['kind'], number>> = {
 };
 /** Usual time that the cluster needs to settle after a fault. */
 const SETTLING_MS = 3_000;
+const STATEFUL_UPDATE: Step = {
+  operation: { kind: 'update', service: STATEFUL, order: 'stop-first' },
+  calmMs: 2_000,
+};
 
 /** Source of the choices of one seed. */
 class Dice {
@@ -160,8 +166,13 @@ export function drawPlan(seed: number, seconds: number): Plan {
   for (const step of drawSteps(dice, nodes, services)) {
     if (steps.reduce((sum, one) => sum + usualMs(one), 0) >= seconds * 1_000) break;
     steps.push(step);
+    if (engines > 0 && step.operation?.kind === 'update') steps.push(STATEFUL_UPDATE);
   }
   return { seed, seconds, nodes, startsOld, networks, services, steps };
+}
+
+export function hasVolume({ nodes }: Plan): boolean {
+  return nodes.some(({ hasEngine }) => hasEngine);
 }
 
 function usualMs({ operation, fault, calmMs }: Step): number {

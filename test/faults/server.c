@@ -6,6 +6,7 @@
 // Answers each message `NUMBER CLIENT SENT_MS` on TCP or UDP port 7 with `TASK` and the message.
 // Appends the events of history.ts to JOURNAL. Exits at SIGTERM without any grace of its own, so
 // that only weft's drain protects the requests. TASK, SERVICE and NODE come from the environment.
+// VOLUME_FILE, if set, names a file on a volume, which the task locks and appends one byte to.
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <err.h>
@@ -17,6 +18,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/file.h>
 #include <sys/signalfd.h>
 #include <time.h>
 #include <unistd.h>
@@ -95,6 +97,17 @@ static void record_ready(void)
 	record("ready", ",\"addresses\":[%s]", list);
 }
 
+// Records the number of earlier tasks on the volume, and whether one of them still runs.
+static void use_volume(const char *path)
+{
+	int fd = must(open(path, O_WRONLY | O_APPEND | O_CREAT, 0600), path);
+	int is_shared = flock(fd, LOCK_EX | LOCK_NB) < 0;
+	long long earlier = lseek(fd, 0, SEEK_END);
+
+	must(write(fd, ".", 1), "write");
+	record("volume", ",\"earlier\":%lld,\"isShared\":%s", earlier, is_shared ? "true" : "false");
+}
+
 // Answers one message, which always fits into one segment. Returns 0 at the end of a connection.
 static int echo(int fd)
 {
@@ -131,6 +144,8 @@ int main(int count, char **arguments)
 	sigprocmask(SIG_BLOCK, &signals, NULL);
 	stop = watch(must(signalfd(-1, &signals, 0), "signalfd"));
 	record("started", ",\"service\":\"%s\",\"node\":\"%s\"", getenv("SERVICE"), getenv("NODE"));
+	if (getenv("VOLUME_FILE"))
+		use_volume(getenv("VOLUME_FILE"));
 	due_ms = now_ms() + atoi(arguments[3]);
 
 	for (;;) {

@@ -10,7 +10,7 @@ import { floatingAddresses } from '../support/lab/floating-lab.ts';
 import { statusOf, vipOf } from '../support/lab/services.ts';
 import type { Orders } from './client.ts';
 import { eventsOf, type Phase, type Route } from './history.ts';
-import { CLIENTS, GUARDED, OUTSIDE, type ServicePlan } from './plan.ts';
+import { CLIENTS, GUARDED, hasVolume, OUTSIDE, type ServicePlan, STATEFUL } from './plan.ts';
 import type { Testbed } from './testbed.ts';
 
 const SERVER_SOURCE = fileURLToPath(new URL('./server.c', import.meta.url));
@@ -28,6 +28,7 @@ const NETWORK_OPTIONS = {
 const FLOATING_NUMBER = 200;
 const SOURCE_NUMBERS = [101, 102, 103, 104];
 const IDENTITY = ['TASK={{.Task.ID}}', 'SERVICE={{.Service.Name}}', 'NODE={{.Node.Hostname}}'];
+const WAITS_FOR_DRAINED_NODE = /volume state is on node \w+, which is drained/;
 /** Pattern of the addresses of the run's networks. */
 export const OVERLAY_ADDRESS: RegExp = /\b(10\.77\.|fd77:)/;
 
@@ -61,6 +62,7 @@ export class Workload {
     for (const Address of Object.values(this.floating))
       await create('/weft/addresses', { Address });
     for (const service of bed.plan.services) await create('/services/create', this.#spec(service));
+    if (hasVolume(bed.plan)) await create('/services/create', this.#statefulSpec());
     for (const name of FILLERS) {
       const command = [this.#server, bed.journal.path, '1', '0'];
       await create('/services/create', this.#globalSpec(name, command));
@@ -138,6 +140,7 @@ export class Workload {
     const desired = await bed.call<readonly Task[]>('GET', '/tasks', { query: { filters } });
     const ready = new Set(eventsOf(bed.journal.read(), 'ready').map(({ task }) => task));
     const obstacles = desired
+      .filter(({ Status }) => !WAITS_FOR_DRAINED_NODE.test(Status.Err ?? ''))
       .filter(({ ID, Status }) => Status.State !== 'running' || !ready.has(ID))
       .map(({ ID, Status }) => `task ${ID} is ${Status.State}, and not ready ${Status.Err ?? ''}`);
     for (const { ID, Spec, UpdateStatus, ServiceStatus } of services) {
@@ -168,16 +171,30 @@ export class Workload {
     };
   }
 
+  #binds(): object[] {
+    const paths = [this.#server, this.#bed.journal.path];
+    return paths.map((path) => ({ Type: 'bind', Source: path, Target: path }));
+  }
+
+  #statefulSpec(): object {
+    const ContainerSpec = {
+      Image: BUSYBOX_IMAGE,
+      Command: [this.#server, this.#bed.journal.path, '1', '0'],
+      Env: [...IDENTITY, 'VOLUME_FILE=/state/marks'],
+      Mounts: [...this.#binds(), { Type: 'volume', Source: 'state', Target: '/state' }],
+    };
+    return {
+      Name: STATEFUL,
+      TaskTemplate: { ContainerSpec, Networks: [{ Target: 'fast' }] },
+      UpdateConfig: { Parallelism: 1, Monitor: 1_000 * NANOSECONDS_PER_MS },
+    };
+  }
+
   #spec(service: ServicePlan): object {
     const { name, replicas, publishedPort: PublishedPort, backlog, listenDelayMs } = service;
     const { journal } = this.#bed;
     const isGuarded = name === GUARDED;
     const Command = [this.#server, journal.path, `${backlog}`, `${listenDelayMs}`];
-    const Mounts = [this.#server, journal.path].map((path) => ({
-      Type: 'bind',
-      Source: path,
-      Target: path,
-    }));
     const Labels = {
       'weft.balance': service.balance,
       ...(service.runtime === 'process' && { 'weft.runtime': 'process' }),
@@ -193,7 +210,7 @@ export class Workload {
     const ContainerSpec = {
       Command: isGuarded ? [...Command, 'arrivals'] : Command,
       Env: IDENTITY,
-      ...(service.runtime === 'container' && { Image: BUSYBOX_IMAGE, Mounts }),
+      ...(service.runtime === 'container' && { Image: BUSYBOX_IMAGE, Mounts: this.#binds() }),
     };
     const Ports = (PublishedPort === undefined ? [] : ['tcp', 'udp']).map((Protocol) => ({
       Protocol,
