@@ -63,13 +63,12 @@ function nameOf({ Service, Slot }: User): string {
   return Slot === undefined ? Service : `${Service}.${Slot}`;
 }
 
-/** Reads the volumes on a node. An older leader knows none. */
+/** Reads the volumes on a node. An older agent refuses that, with a status that depends on its engine. */
 export async function readVolumesOn(cli: Cli, nodeId: string | undefined): Promise<NodeVolume[]> {
   try {
     return (await cli.client().list('GET /weft/volumes')).filter(({ Node }) => Node.ID === nodeId);
   } catch (error) {
-    const detail = error instanceof HttpError ? error.detail : undefined;
-    if (detail?.code === 'STATUS' && [404, 501].includes(detail.status)) return [];
+    if (error instanceof HttpError && error.detail.code === 'STATUS') return [];
     throw error;
   }
 }

@@ -18,6 +18,8 @@ export class VolumeLedger {
   readonly #volumes: Map<string, VolumeRecord>;
   /** Volumes, as `NAME NODE-ID`, that a node reports as remote. BOUNDED by the tasks' mounts. */
   readonly #remote = new Set<string>();
+  /** Cache of the occupied slots by service name. BOUNDED by the services. */
+  readonly #slots = new Map<string, ReadonlySet<number | undefined>>();
   readonly #services: ReadonlyMap<string, ServiceRecord>;
 
   constructor(draft: Draft, nodes: ReadonlyMap<string, NodeRecord>, nowMs: number) {
@@ -47,8 +49,14 @@ export class VolumeLedger {
 
   /** Checks whether a service has a task in a slot, or has given up restarting it. */
   hasSlot({ service, slot }: VolumeClaim): boolean {
-    const tasks = this.#draft.tasksOfService(this.#services.get(service)?.id ?? '');
-    return [...tasks].some((task) => claimOf(task).slot === slot && (isLive(task) || task.isFinal));
+    let slots = this.#slots.get(service);
+    if (slots === undefined) {
+      const tasks = [...this.#draft.tasksOfService(this.#services.get(service)?.id ?? '')];
+      const held = tasks.filter((task) => isLive(task) || task.isFinal);
+      slots = new Set(held.map((task) => claimOf(task).slot));
+      this.#slots.set(service, slots);
+    }
+    return slots.has(slot);
   }
 
   /** Updates the records from the nodes and tasks, also from tasks that an older leader placed. */
@@ -69,6 +77,7 @@ export class VolumeLedger {
       if (newest !== undefined) this.claim(newest);
     }
     this.#forgetOldest();
+    this.#slots.clear(); // Planning changes the slots before the scheduler asks for them.
   }
 
   /** Ties the slot of an assigned task to the task's node. */

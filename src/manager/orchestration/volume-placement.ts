@@ -1,5 +1,6 @@
 import { replicasOf } from '../../core/service-spec.ts';
 import {
+  boundMountsOf,
   claimOf,
   isSameSlot,
   nameOnNode,
@@ -87,8 +88,9 @@ function copiesFor(
   const own = claimOf(task);
   const partnersOf = ({ claims }: VolumeCopy) =>
     claims.flatMap(({ service }) => {
-      const spec = service === own.service ? undefined : ledger.serviceNamed(service)?.spec;
-      return spec?.Mode?.Replicated === undefined ? [] : spec;
+      const other = service === own.service ? undefined : ledger.serviceNamed(service);
+      const isBound = other?.spec.Mode?.Replicated && boundMountsOf(other).length > 0;
+      return isBound ? other.spec : [];
     });
   const current = all.filter(({ leftBy }) => leftBy === undefined);
   const shared = current.filter((copy) => partnersOf(copy).length > 0);
