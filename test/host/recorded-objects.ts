@@ -67,11 +67,15 @@ export function dropAddedValues({ services, tasks }: Body): void {
   }
 }
 
-/** Removes the holders of the floating addresses, which the nodes elect and no manager stores. */
-export function dropHolders(objects: Body): void {
+/**
+ * Removes the fields of floating addresses that no manager stores: the holder, which the nodes
+ * elect, and the restrictions, which repeat the services' labels and which no release has listed.
+ */
+export function dropUnstored(objects: Body): void {
   for (const address of objects['weft/addresses']) {
     delete address.Node;
     delete address.Message;
+    delete address.Restrictions;
   }
 }
 

@@ -27,7 +27,7 @@ import { TaskStore } from '../../src/runtime/task-store.ts';
 import { FIRST_RELEASE, RELEASES, unpackFixture } from '../releases/release.ts';
 import { FAKE_CERTIFICATES } from '../support/manager/fake-certificates.ts';
 import { timerScope } from '../support/scopes.ts';
-import { dropAddedValues, dropHolders, dropOmittedValues } from './recorded-objects.ts';
+import { dropAddedValues, dropOmittedValues, dropUnstored } from './recorded-objects.ts';
 
 /** Backup passphrase that `test/releases/record-state.ts` uses. */
 const PASSPHRASE = 'correct horse';
@@ -86,8 +86,8 @@ async function sameObjects(
       dropOmittedValues(recorded);
       dropAddedValues(objects);
     } else {
-      dropHolders(recorded);
-      dropHolders(objects);
+      dropUnstored(recorded);
+      dropUnstored(objects);
       hasFeatures(t, objects);
     }
     for (const [path, expected] of Object.entries(recorded)) {
