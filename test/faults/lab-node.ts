@@ -1,12 +1,12 @@
 import { execFileSync } from 'node:child_process';
-import { appendFileSync, mkdirSync, readdirSync } from 'node:fs';
+import { appendFileSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { DockerEngine } from '../support/docker/docker-engine.ts';
 import { engineFlags } from '../support/docker/engine-hosts.ts';
 import { LabAgent, WEFT } from '../support/lab/cluster.ts';
+import { resetHost, taskNamespaces } from '../support/lab/host-reset.ts';
 import type { Lab, LabHost } from '../support/lab/lab.ts';
-import { unmountBelow } from '../support/lab/leftovers.ts';
 import { nowMs } from './history.ts';
 import type { Journal } from './journal.ts';
 import type { NodePlan } from './plan.ts';
@@ -85,7 +85,7 @@ export class LabNode {
 
   /** Returns the network namespaces of the node's process tasks. */
   taskNamespaces(): string[] {
-    return readdirSync('/run/netns').filter((name) => name.startsWith(`${this.host.netns}-`));
+    return taskNamespaces(this.host);
   }
 
   /**
@@ -93,28 +93,9 @@ export class LabNode {
    * down.
    */
   async cutPower(): Promise<void> {
-    const lab = this.#lab;
-    const { netns, address, address6 } = this.host;
-    lab.setLink(this.host, false);
+    this.#lab.setLink(this.host, false);
     await this.close();
-    const namespaces = this.taskNamespaces();
-    for (const pid of [netns, ...namespaces].flatMap((name) => lab.pids(name))) {
-      try {
-        process.kill(pid, 'SIGKILL');
-      } catch {
-        // The process has already exited.
-      }
-    }
-    unmountBelow(this.agent.runDirectory);
-    // The interface waits in another namespace, and so keeps its MAC and its port of the switch.
-    const shelf = `${lab.prefix}shelf`;
-    lab.ip([`netns add ${shelf}`]);
-    lab.ip([`link set eth0 netns ${shelf}`], netns);
-    lab.ip([...[netns, ...namespaces].map((name) => `netns del ${name}`), `netns add ${netns}`]);
-    lab.ip([`link set eth0 netns ${netns}`], shelf);
-    lab.ip([`netns del ${shelf}`]);
-    const addresses = [`addr add ${address}/24 dev eth0`, `addr add ${address6}/64 dev eth0 nodad`];
-    lab.ip(['link set lo up', 'link set eth0 up', ...addresses], netns);
+    resetHost(this.#lab, this.agent);
   }
 
   /** Kills the agent and the engine. */
