@@ -174,6 +174,8 @@ export interface RefusalExplanation {
   readonly explanation: readonly string[];
   /** Shell command that would allow the flow. */
   readonly command?: string;
+  /** Change of a Compose file that would allow the flow. A stack's service gets no command. */
+  readonly composeEdit?: string;
 }
 
 /** Flow records of the whole cluster that match a search, newest first. */

@@ -200,6 +200,8 @@ export interface ServiceAssignment {
   readonly migration?: Migration;
   /** Traffic rules of the service. Absent if the service has none. */
   readonly rules?: ServiceRules;
+  /** Stack of the service, if any. Absent from older managers. */
+  readonly stack?: string;
   /** True if the leader scales the service, and therefore needs load reports. */
   readonly isAutoscaled?: true;
   /** Load-balancing settings of the service. Absent if all have their defaults. */

@@ -18,6 +18,7 @@ export interface RuledService {
   readonly ingressVip?: string;
   readonly ingressVip6?: string;
   readonly rules?: ServiceRules;
+  readonly stack?: string;
 }
 
 /** Network, as far as rules concern it. */

@@ -2,7 +2,7 @@ import { ipCidrsOverlap } from '../core/net/cidr.ts';
 import { formatRule, formatRulePorts, type RuleSource } from '../core/options/traffic-rules.ts';
 import { shellCommand } from '../core/shell-words.ts';
 import type { RuleCheck, RuleOutcome } from '../protocol/messages/rule-messages.ts';
-import { type NamedRule, type RuleBook, subnetsOf } from './rule-book.ts';
+import { type NamedRule, type RuleBook, type RuledService, subnetsOf } from './rule-book.ts';
 import { isWithin, OTHER_PROTOCOLS, outcomesOf, type RulePair } from './rule-outcomes.ts';
 
 /** Pair to explain, with the client as the user named it and as a new rule would name it. */
@@ -12,7 +12,9 @@ export interface ExplainedPair extends RulePair {
 }
 
 /** Entries to add to and remove from a service's lists, by the flag of `weft service update`. */
-type Edit = Partial<Record<`${'allow' | 'deny'}-from-${'add' | 'rm'}`, readonly string[]>>;
+type Edit = Partial<
+  Record<`${'allow' | 'deny'}-from-${'add' | 'rm'}` | 'network-add', readonly string[]>
+>;
 
 /** Evaluates the rules for a pair, and explains the result. */
 export function explainPair(book: RuleBook, pair: ExplainedPair): RuleCheck {
@@ -23,13 +25,33 @@ export function explainPair(book: RuleBook, pair: ExplainedPair): RuleCheck {
   const ports = formatRulePorts(traffic);
   const to = ports === '' ? server.name : `${server.name}:${ports}`;
   const verdict = result === 'partly' ? 'partly allowed' : result;
-  const command = commandFor(book, pair, outcomes);
+  const edit = editFor(book, pair, outcomes);
   const explanation = [
     `Traffic from ${from} to ${to} is ${verdict}.`,
     ...sentencesOf(outcomes, pair),
     ...remarksOf(book, pair),
   ];
-  return { result, outcomes, explanation, ...(command === undefined ? {} : { command }) };
+  return { result, outcomes, explanation, ...(edit && adviceFor(server, edit)) };
+}
+
+/** Words an edit as a command, and for a stack's service also as a change of its Compose file. */
+function adviceFor(service: RuledService, edit: Edit): Pick<RuleCheck, 'command' | 'composeEdit'> {
+  const flags = Object.entries(edit).flatMap(([flag, entries]) => [`--${flag}`, entries.join(',')]);
+  const command = shellCommand(['weft', 'service', 'update', ...flags, service.name]);
+  const { stack = service.rules?.stack, name } = service;
+  if (stack === undefined) return { command };
+  const inFile = (full: string): string =>
+    full.startsWith(`${stack}_`) ? full.slice(stack.length + 1) : full;
+  const steps = Object.entries(edit).map(([flag, entries]) => {
+    const list = flag.slice(0, flag.lastIndexOf('-'));
+    const path = `services.${inFile(name)}.${list === 'network' ? 'networks' : `x-weft-${list}`}`;
+    const values = entries
+      .map((one) => JSON.stringify(list === 'network' ? inFile(one) : one))
+      .join(', ');
+    return flag.endsWith('-add') ? `add ${values} to ${path}` : `remove ${values} from ${path}`;
+  });
+  const composeEdit = `In the Compose file of stack ${stack}, ${steps.join(' and ')}. Then deploy the stack.`;
+  return { command, composeEdit };
 }
 
 function unreachable(book: RuleBook, { from, server, client }: ExplainedPair): RuleCheck {
@@ -38,8 +60,8 @@ function unreachable(book: RuleBook, { from, server, client }: ExplainedPair): R
   if (network === undefined || client.service === undefined) {
     return { result: 'unreachable', outcomes: [], explanation };
   }
-  const update = ['weft', 'service', 'update', '--network-add', network.name, client.service.name];
-  return { result: 'unreachable', outcomes: [], explanation, command: shellCommand(update) };
+  const advice = adviceFor(client.service, { 'network-add': [network.name] });
+  return { result: 'unreachable', outcomes: [], explanation, ...advice };
 }
 
 function resultOf(outcomes: readonly RuleOutcome[]): 'allowed' | 'refused' | 'partly' {
@@ -106,11 +128,11 @@ function remarksOf(book: RuleBook, { client, server, networks }: RulePair): stri
 }
 
 /** Finds the smallest change of the service's lists that reverses the result. */
-function commandFor(
+function editFor(
   book: RuleBook,
   pair: ExplainedPair,
   outcomes: readonly RuleOutcome[],
-): string | undefined {
+): Edit | undefined {
   const { server, source, traffic } = pair;
   const wanted = resultOf(outcomes) === 'allowed' ? 'refused' : 'allowed';
   const rules = book.rulesOf(server, 'enforced');
@@ -133,13 +155,10 @@ function commandFor(
           { 'deny-from-rm': obstacles },
           ...(mayAdd ? [{ 'allow-from-add': entry, 'deny-from-rm': obstacles }] : []),
         ];
-  const edit = edits.find((one) => {
+  return edits.find((one) => {
     const changed = { ...server, rules: { ...server.rules, ...editedLists(rules, one) } };
     return resultOf(outcomesOf(book, { ...pair, server: changed })) === wanted;
   });
-  if (edit === undefined) return undefined;
-  const flags = Object.entries(edit).flatMap(([flag, entries]) => [`--${flag}`, entries.join(',')]);
-  return shellCommand(['weft', 'service', 'update', ...flags, server.name]);
 }
 
 function editedLists(

@@ -60,13 +60,14 @@ function formatRuleList(rules: readonly ListedRule[]): string {
   return formatTable(['TO', 'MODE', 'ACTION', 'FROM', 'PORTS', 'NAME'], rows);
 }
 
-function formatCheck({ result, explanation, command }: RuleCheck): string {
+function formatCheck({ result, explanation, command, composeEdit }: RuleCheck): string {
   const goal = {
     allowed: 'refuse',
     refused: 'allow',
     partly: 'allow all of',
     unreachable: 'carry',
   }[result];
-  const advice = command === undefined ? [] : ['', `To ${goal} this traffic:`, `  ${command}`];
+  const step = composeEdit ?? command;
+  const advice = step === undefined ? [] : ['', `To ${goal} this traffic:`, `  ${step}`];
   return [...explanation, ...advice].map((line) => `${line}\n`).join('');
 }

@@ -83,6 +83,7 @@ function Explanation({ query }: { readonly query: string }): VNode {
           {body.explanation.map((sentence) => (
             <p key={sentence}>{sentence}</p>
           ))}
+          {body.composeEdit && <p>To allow the flow: {body.composeEdit}</p>}
           {body.command && (
             <p>
               To allow the flow: <Command text={body.command} />

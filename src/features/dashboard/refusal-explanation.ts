@@ -19,7 +19,7 @@ export async function explainRefusal(
   query: RefusalQuery,
   signal: AbortSignal,
 ): Promise<RefusalExplanation> {
-  const { result, outcomes, explanation, command } = node.diagnostics.checkRules({
+  const { result, outcomes, explanation, command, composeEdit } = node.diagnostics.checkRules({
     from: await clientOf(node, query, signal),
     to: query.to,
     ports: query.port === 'icmp' ? 'ping' : query.port,
@@ -31,7 +31,7 @@ export async function explainRefusal(
     isAllowed,
     ...(rule && { rule }),
     explanation,
-    ...(!isAllowed && command && { command }),
+    ...(!isAllowed && command && (composeEdit ? { composeEdit } : { command })),
   };
 }
 

@@ -24,6 +24,7 @@ import type {
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 import { restrictionsOf, rulesOf } from '../objects/access-limits.ts';
+import { STACK_LABEL } from '../objects/services.ts';
 import type { PartWork, SharedAssignments } from '../orchestration/term.ts';
 import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
 import { isEncrypted, isFastPathOff, isReachedByHosts } from '../spec/network-spec.ts';
@@ -299,6 +300,7 @@ function serviceAssignment(
   const ingressVip6 = servesIpv6 ? ingressVip?.address6 : undefined;
   const migration = migrationOf(service.spec);
   const rules = rulesOf(service);
+  const stack = service.spec.Labels?.[STACK_LABEL];
   return {
     id: service.id,
     name: service.spec.Name ?? '',
@@ -312,6 +314,7 @@ function serviceAssignment(
       .map((networkId) => ({ networkId, aliases: aliasesOf(service, networkId) })),
     ...(migration === undefined ? {} : { migration }),
     ...(rules === undefined ? {} : { rules }),
+    ...(stack === undefined ? {} : { stack }),
     ...(readPolicies(service.spec.Labels).replicas && { isAutoscaled: true }),
   };
 }

@@ -59,6 +59,10 @@ export const RULE_ROUTES = {
       outcomes: z.array(outcomeSchema),
       explanation: texts,
       command: optional(text, 'Shell command that refuses allowed traffic, or allows any other.'),
+      composeEdit: optional(
+        text,
+        "The command's change in a Compose file, if a stack's next deployment would undo it.",
+      ),
     })),
     returns: 'The result, its deciding rules, and a command that reverses the result.',
     errors: ['NotFound', 'NotAManager'],

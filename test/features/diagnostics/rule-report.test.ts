@@ -86,6 +86,30 @@ test("finds the server as the client's DNS does, or by one of its tasks", (t) =>
   t.end();
 });
 
+test("names the Compose key for a stack's service, whose next deployment replaces its rules", (t) => {
+  const services = SAMPLE_BOOK.services.map((one) => ({ ...one, stack: 'shop' }));
+  const book = new RuleBook(services, SAMPLE_BOOK.networks);
+  const named = services.map((one) => (one.name === 'keys' ? { ...one, name: 'shop_keys' } : one));
+  for (const [rules, from, to, step] of [
+    [
+      new RuleBook(named, book.networks),
+      'batch',
+      'shop_keys',
+      'add "batch" to services.keys.x-weft-allow-from',
+    ],
+    [book, 'web', 'db', 'add "web" to services.db.x-weft-deny-from'],
+    [book, 'batch', 'db', 'remove "batch" from services.db.x-weft-deny-from'],
+    [book, 'web', 'keys', 'add "vault" to services.web.networks'],
+  ] as const) {
+    t.equal(
+      checkRules(rules, view, { from, to, ports: undefined }).composeEdit,
+      `In the Compose file of stack shop, ${step}. Then deploy the stack.`,
+    );
+  }
+  t.equal(check('web db').composeEdit, undefined);
+  t.end();
+});
+
 test('names an unknown party and invalid ports', (t) => {
   t.throws(() => check('wbe db'), { status: 404, message: /Cannot find "wbe" among the services/ });
   t.throws(() => check('web nothing'), { status: 404, message: /"nothing"/ });
