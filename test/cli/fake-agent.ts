@@ -123,6 +123,8 @@ export interface WeftOptions {
   /** Callback that receives a function which simulates Ctrl-C. */
   readonly onInterrupt?: (interrupt: () => void) => void;
   readonly runAgent?: RunAgent;
+  /** Clock that the command reads, and advances by its sleeps. */
+  readonly clock?: { epochMs(): number; advance(ms: number): Promise<void> };
 }
 
 export interface WeftResult {
@@ -133,7 +135,7 @@ export interface WeftResult {
   readonly sleeps: number;
 }
 
-/** Runs one command line in this process. The clock is frozen, and sleeps return immediately. */
+/** Runs one command line in this process. Sleeps return immediately, and by default take no time. */
 export async function weft(
   agent: FakeAgent | undefined,
   argv: readonly string[],
@@ -171,11 +173,11 @@ export async function weft(
       stderr += prompt;
       return options.answer ?? '';
     },
-    epochMs: () => NOW_MS,
-    sleep: async () => {
+    epochMs: () => options.clock?.epochMs() ?? NOW_MS,
+    sleep: async (ms) => {
       sleeps += 1;
       if (sleeps === options.interruptAt) interrupt?.();
-      await turn();
+      await (options.clock?.advance(ms) ?? turn());
     },
     onInterrupt: (listener) => {
       interrupt = listener;

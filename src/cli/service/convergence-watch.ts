@@ -59,8 +59,10 @@ export class ConvergenceWatch {
   #mayRollBack: boolean;
   /** Cause of a rollback that the command did not ask for. */
   #rollback: Failure | undefined;
-  /** Service at the time when its canary passed the verification. */
+  /** Service at the first poll that found a canary. */
   #canary: Service | undefined;
+  /** Next steps, once the canary has passed the verification. */
+  #advice: string | undefined;
   #stablePolls = 0;
   #lostPolls = 0;
   #polledAtMs = 0;
@@ -135,14 +137,14 @@ export class ConvergenceWatch {
     // A short --wait-timeout shortens the verification, unless a task has failed.
     const isCut = isLate && progress.isConverged && !this.#stalls.hasExits;
     const isSteady = this.#stablePolls >= STABLE_POLLS && (verifyMs === 0 || isCut);
-    if (isSteady && hasCanary(service)) this.#canary ??= service;
+    if (hasCanary(service)) this.#canary ??= service;
+    if (hasCanary(service) && isSteady) this.#advice ??= canaryNextSteps(service);
     const isUndecided = waitCanary && hasCanary(service);
     this.#isVerified = isSteady && !isUndecided;
-    const advice = this.#canary && canaryNextSteps(this.#canary);
-    this.view = { name: this.name, service, progress, verifyMs, advice };
+    this.view = { name: this.name, service, progress, verifyMs, advice: this.#advice };
 
     if (this.#isVerified) return this.#rollback ?? this.#replacedCanary(service);
-    const limit = this.#limit(isLate, isStalled && !(isUndecided && this.#canary));
+    const limit = this.#limit(isLate, isStalled && !(isUndecided && this.#advice));
     if (isSteady && isLate) return notConverged('its canary awaits a decision', undefined, limit);
     const isVerifying = progress.isConverged && (isCut || !isLate);
     const failure =
