@@ -17,7 +17,7 @@ const SLOW_FILES = [
   'cli/host/agent-settings',
   'cli/service/{canary,rule-progress,scaling-commands,service,service-parity,service-wait}',
   'cli/spec/{access-flags,policy-flags,service-host-flags}',
-  'cli/stack/{stack-adoption,stack-dry-run,stack-redeploy}',
+  'cli/stack/{content-versions,stack-adoption,stack-dry-run,stack-redeploy,stack-wait}',
   'connections/{connection-table,shared-connections,shared-table}',
   'core/{go-template-bytes,memory-order}',
   'dashboard/{map-layout,page}',
@@ -217,7 +217,7 @@ export const SUITES = {
     files: [
       'e2e/diagnostics/capture',
       'e2e/network/ipv6',
-      'e2e/services/{canary,logs,scaling,service-run,stack}',
+      'e2e/services/{canary,deployment,logs,scaling,service-run,stack}',
     ],
     runs: 'always',
     stage: 'parallel',

@@ -10,7 +10,7 @@ const DNS_NAME = /^[a-zA-Z0-9](?:[a-zA-Z0-9_-]*[a-zA-Z0-9])?$/;
 const DNS_NAME_LENGTH_MAX = 63;
 /** Pattern of secret and config names (swarmkit `api/validation`, `controlapi/secret.go`). */
 const DATA_NAME = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$/;
-const DATA_NAME_LENGTH_MAX = 64;
+export const DATA_NAME_LENGTH_MAX = 64;
 
 /** Prefixes an object's name with its stack's name, as in `front_web`. */
 export function scopedName(stack: string, name: string): string {

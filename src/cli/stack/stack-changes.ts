@@ -65,7 +65,7 @@ export function listChanges(
   ];
   const ids = existingIds(found);
   return [
-    // The data of a secret or config is immutable, so an update is the likeliest step to fail.
+    // An update fails if a secret has other data, and should do so before any change.
     ...contents.filter(({ action }) => action === 'update'),
     ...pruned.map((existing) => ({ kind: 'service', action: 'remove', existing }) as const),
     ...plan.networks
@@ -83,7 +83,7 @@ function contentChange(
 ): StackChange[] {
   const spec = { ...planned, Data: toBase64(planned.Data) };
   if (existing === undefined) return [{ kind, action: 'create', spec }];
-  // The API never returns a secret's data, so only the manager can compare a secret.
+  // A secret lacks its data unless the manager has compared it. The update then does so.
   return isSameSpec(existing.Spec, spec) ? [] : [{ kind, action: 'update', spec, existing }];
 }
 

@@ -16,6 +16,7 @@ import { removeStack } from './stack-remove.ts';
 const DEPLOY_FLAGS = [
   ...FILE_FLAGS,
   flag('--prune', 'Remove services that are no longer in the Compose files'),
+  flag('--dry-run', 'Check the stack and print what would change, without changing anything'),
   choice(
     '--resolve-image <when>',
     'Query the registry for the digests and platforms of images',
@@ -78,6 +79,6 @@ async function deployStack(cli: Cli, name: string, options: DeployOptions): Prom
   showWarnings(terminal, plan.warnings);
   const images = new ImageResolver(client, terminal, options);
   const deployment = new StackDeployment(client, terminal, images, plan);
-  const deployed = await deployment.run(options.prune === true);
+  const deployed = await deployment.run(options);
   await waitForServices(client, terminal, deployed, options);
 }

@@ -1,3 +1,4 @@
+import { DENY_BY_DEFAULT_OPTION } from '../../core/options/traffic-rules.ts';
 import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
 import type { ServicePlan } from '../../stack/convert/convert-service.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';
@@ -7,6 +8,7 @@ import { isExpected, refused } from '../common/cli-error.ts';
 import type { Terminal } from '../common/terminal.ts';
 import type { WaitTarget } from '../service/service-progress.ts';
 import type { ImageResolver } from '../spec/image-resolver.ts';
+import { unusedVersions, type Version, withVersions } from './content-versions.ts';
 import { changedDefaults, unknownRuleNames, withLiftedRestrictions } from './stack-access.ts';
 import { adoptExisting } from './stack-adoption.ts';
 import { existingIds, listChanges, type ObjectIds, type StackChange } from './stack-changes.ts';
@@ -20,7 +22,15 @@ import {
 } from './stack-checks.ts';
 import { tryChanges } from './stack-dry-run.ts';
 import { showWarnings } from './stack-files.ts';
+import { previewChange } from './stack-preview.ts';
 import { removeStack } from './stack-remove.ts';
+
+export interface DeployFlags {
+  /** True to remove the stack's services that the Compose files do not define. */
+  readonly prune?: boolean;
+  /** True to print the changes instead of making them. */
+  readonly dryRun?: boolean;
+}
 
 /** One run of `stack deploy`. Matching objects stay unchanged, so a second run does nothing. */
 export class StackDeployment {
@@ -39,20 +49,28 @@ export class StackDeployment {
   /**
    * Creates or updates the stack's networks, secrets, configs and services.
    *
-   * @param prune - True to remove the stack's services that the Compose files do not define.
+   * @returns the services to wait for
    * @throws {StackError} before any change, if the stack conflicts with the cluster's objects or
    *   the manager would refuse a part of it
    */
-  async run(prune: boolean): Promise<WaitTarget[]> {
-    const found = await findObjects(this.#client);
-    checkStack(this.#plan, found);
-    const lifted = withLiftedRestrictions(await this.#withImages(found), found);
-    const { plan, warnings } = adoptExisting(lifted, found);
-    showWarnings(this.#terminal, [...warnings, ...unknownRuleNames(plan, found)]);
+  async run({ prune = false, dryRun = false }: DeployFlags): Promise<WaitTarget[]> {
+    const stored = await findObjects(this.#client);
+    checkStack(this.#plan, stored);
+    const lifted = withLiftedRestrictions(await this.#withImages(stored), stored);
+    const versioned = await withVersions(this.#client, lifted, stored);
+    const { found } = versioned;
+    const { plan, warnings } = adoptExisting(versioned.plan, found);
+    const unknown = unknownRuleNames(plan, found);
+    showWarnings(this.#terminal, [...versioned.warnings, ...warnings, ...unknown]);
     const changes = listChanges(plan, found, prune ? outdatedServices(plan, found) : []);
     const obstacle = await tryChanges(this.#client, plan, changes, existingIds(found));
     if (obstacle !== undefined) this.#warn(`Cannot check the stack in advance: ${obstacle}`);
     this.#warnAboutNetworks(found);
+    const unused = await unusedVersions(this.#client, versioned, changes);
+    if (dryRun) {
+      this.#preview(changes, unused, found);
+      return [];
+    }
     try {
       const deployed = await this.#apply(changes, existingIds(found));
       // A network begins to deny only after the services have their rules.
@@ -60,6 +78,7 @@ export class StackDeployment {
         this.#print(`Updating network ${name}`);
         await this.#client.updateNetwork(name, value);
       }
+      for (const version of unused) await this.#removeVersion(version);
       return deployed;
     } catch (error) {
       // A name conflict suggests that another client is deploying the same stack. Skip the cleanup,
@@ -73,6 +92,29 @@ export class StackDeployment {
       if (!hasStack(this.#plan.name, found)) await this.#removeAfter(error);
       throw error;
     }
+  }
+
+  #preview(changes: readonly StackChange[], unused: readonly Version[], found: Found): void {
+    const ids = existingIds(found);
+    const others = [
+      ...changedDefaults(this.#plan, found).map(
+        ({ name, value }) => `Would update network ${name}\n  ${DENY_BY_DEFAULT_OPTION}: ${value}`,
+      ),
+      ...unused.map(({ kind, content }) => `Would remove ${kind} ${content.Spec?.Name}`),
+    ];
+    for (const line of changes.flatMap((change) => previewChange(change, ids))) this.#print(line);
+    for (const line of others) this.#print(line);
+    const isSame = others.length === 0 && changes.every(({ action }) => action === 'keep');
+    this.#print(isSame ? 'Nothing would change' : 'Dry run: nothing was changed');
+  }
+
+  /** Only warns about a refusal, because the deployment itself has succeeded. */
+  async #removeVersion({ kind, content: { ID = '', Spec } }: Version): Promise<void> {
+    this.#print(`Removing ${kind} ${Spec?.Name}`);
+    await this.#client.removeContent(kind, ID).catch((error: unknown) => {
+      if (!isExpected(error)) throw error;
+      this.#warn(`Cannot remove ${kind} ${Spec?.Name}: ${error.message}`);
+    });
   }
 
   /** Resolves the services' images. Unreadable credentials thus fail before any change. */

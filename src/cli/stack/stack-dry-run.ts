@@ -7,13 +7,12 @@ import { type Problem, StackError } from '../../stack/stack-error.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';
 import { NOWHERE } from '../../stack/tree.ts';
 import { type AgentClient, isNotFound, isTooLarge } from '../common/agent-client.ts';
+import type { Content } from '../common/docker-types.ts';
 import type { ObjectIds, StackChange } from './stack-changes.ts';
 
 /** Timeout of a dry run. A busy manager needs a minute for some thousand services. */
 const DRY_RUN_TIMEOUT_MS = 600_000;
 
-/** Start of Docker's error message for changed data of a secret or config. */
-const IMMUTABLE = 'only updates to Labels';
 const TOO_LARGE = 'the stack is too large for one request';
 
 /**
@@ -31,24 +30,50 @@ export async function tryChanges(
 ): Promise<string | undefined> {
   const writes = changes.filter(({ action }) => action !== 'keep');
   if (writes.length === 0) return undefined;
-  if (writes.length > DRY_RUN_CHANGES_MAX) return TOO_LARGE;
-  let refusals: readonly DryRunRefusal[];
-  try {
-    const Changes = writes.map((change, index) => requestOf(change, index, ids));
-    const sent = { body: { Changes }, timeoutMs: DRY_RUN_TIMEOUT_MS };
-    const { Refusals = [] } = await client.call('POST /weft/dry-run', sent);
-    refusals = Refusals as readonly DryRunRefusal[];
-  } catch (error) {
-    if (isNotFound(error)) return 'the leader runs an older version of weft';
-    if (isTooLarge(error)) return TOO_LARGE;
-    throw error;
-  }
+  const refusals = await dryRun(
+    client,
+    writes.map((change, index) => requestOf(change, index, ids)),
+  );
+  if (typeof refusals === 'string') return refusals;
   const problems = refusals.flatMap((refusal) => {
     const change = writes[refusal.Change];
     return change === undefined ? [] : [problemOf(plan, change, refusal)];
   });
   if (problems.length > 0) throw new StackError(problems);
   return undefined;
+}
+
+/** Finds the last of `secrets` that has `Data`. The API never returns it, but a dry run compares it. */
+export async function findSecretWith(
+  client: AgentClient,
+  secrets: readonly Content[],
+  Data: string,
+): Promise<Content | undefined | 'unknown'> {
+  for (const secret of secrets.toReversed()) {
+    const { ID = '', Spec } = secret;
+    const change = { Action: 'update', Kind: 'secret', ID, Spec: { ...Spec, Data } } as const;
+    const refusals = await dryRun(client, [change]);
+    if (typeof refusals === 'string') return 'unknown';
+    if (refusals.length === 0) return secret;
+  }
+  return undefined;
+}
+
+/** Returns the manager's refusals, or the reason why it cannot do a dry run. */
+async function dryRun(
+  client: AgentClient,
+  Changes: readonly DryRunChange[],
+): Promise<readonly DryRunRefusal[] | string> {
+  if (Changes.length > DRY_RUN_CHANGES_MAX) return TOO_LARGE;
+  try {
+    const sent = { body: { Changes }, timeoutMs: DRY_RUN_TIMEOUT_MS };
+    const { Refusals = [] } = await client.call('POST /weft/dry-run', sent);
+    return Refusals as readonly DryRunRefusal[];
+  } catch (error) {
+    if (isNotFound(error)) return 'the leader runs an older version of weft';
+    if (isTooLarge(error)) return TOO_LARGE;
+    throw error;
+  }
 }
 
 function requestOf(change: StackChange, index: number, ids: ObjectIds): DryRunChange {
@@ -69,9 +94,5 @@ function problemOf(plan: StackPlan, change: StackChange, refusal: DryRunRefusal)
     const message = `Cannot remove service ${change.existing.Spec?.Name}: ${Message}`;
     return { place: NOWHERE, path: [], message };
   }
-  const message = Message.startsWith(IMMUTABLE)
-    ? `${change.kind} ${change.spec.Name} exists with other data, which cannot change: ` +
-      'expected another name for it (name: in the file), or its removal first'
-    : Message;
-  return { ...plan.locate(change.kind, change.spec.Name, Field), message };
+  return { ...plan.locate(change.kind, change.spec.Name, Field), message: Message };
 }

@@ -76,9 +76,7 @@ test('`stack deploy` leaves a running stack alone if one update would be refused
     .replace('8080', '8081')
     .replace('db: {', 'db: {deploy: {mode: global}, ');
   t.match(await refusalsOf(t, manager, changed), [
-    /^weft: stack.yml:2: configs.conf.*config st_conf exists with other data, which cannot change/,
     /^weft: stack.yml:5: services.db.*mode change is not allowed/,
-    /^weft: stack.yml:6: secrets.pw.*secret st_pw exists with other data, which cannot change/,
   ]);
 });
 

@@ -150,11 +150,7 @@ test('a repeated `stack deploy` updates only what has changed', async (t) => {
   const agent = await startFakeAgent(t, { ...routes, 'POST /services/svc1/update': {} });
   const again = await weft(agent, DEPLOY, { files: FILES });
   t.equal(again.stdout, lines('Service st_web is up to date (id: svc1)'));
-  // Only the manager can compare a secret's data.
-  t.same(
-    written(agent).map(({ request }) => request),
-    ['POST /secrets/sec1/update'],
-  );
+  t.same(written(agent), [], 'a dry run has compared the secret');
   const changed = { ...FILES, '/home/user/stack.yml': STACK.replace('8080:80', '8081:80') };
   const result = await weft(agent, DEPLOY, { files: changed });
   t.equal(result.stdout, lines('Updating service st_web (id: svc1)'));

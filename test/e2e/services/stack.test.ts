@@ -115,12 +115,6 @@ test('a stack is deployed, updated and removed', {
       before.map(({ ID: id }) => id),
       'a port change replaces no task',
     );
-    write('pw.txt', 'other');
-    t.match(
-      await manager.refused('stack', 'deploy', '-c', file, 'st'),
-      'stack.yml:18: secrets.pw.file: secret st_pw exists with other data',
-    );
-    write('pw.txt', 'hunter2');
   });
 
   t.test('the output of stack config deploys without changes', async (t) => {
