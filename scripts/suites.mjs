@@ -185,7 +185,7 @@ export const SUITES = {
     about: 'the system tests of containers, with a current Docker Engine',
     repeats: [
       'e2e/docker/docker-{api,forwarding,names,network,plugin,story,tasks}',
-      'e2e/docker/{exec,host-config,labels,private-registry,templates,tool-socket}',
+      'e2e/docker/{exec,front-ends,host-config,labels,private-registry,templates,tool-socket}',
     ],
     runs: 'matrix',
     stage: 'parallel',

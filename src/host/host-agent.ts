@@ -5,8 +5,10 @@ import { invariant } from '../core/invariant.ts';
 import type { Scope } from '../core/scope.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { pluginApi } from '../docker/plugin-api.ts';
+import { isTranslated, withContainers } from '../features/containers/container-api.ts';
 import { CONTAINERS } from '../features/containers/containers-feature.ts';
 import { isForEngine, type SwarmRole, withEngine } from '../features/containers/engine-api.ts';
+import { withOverlays } from '../features/containers/overlay-api.ts';
 import { DASHBOARD } from '../features/dashboard/dashboard-feature.ts';
 import type { DashboardHost } from '../features/dashboard/dashboard-host.ts';
 import { DashboardListener } from '../features/dashboard/dashboard-listener.ts';
@@ -17,7 +19,7 @@ import { EngineWatcher } from '../io/docker/engine-watcher.ts';
 import type { DockerProxy } from '../io/docker-proxy.ts';
 import { Engine } from '../io/engine.ts';
 import { isForThisHost, isLoopbackHost, mayBeFromWebPage } from '../io/host-header.ts';
-import { type HttpServer, serveHttp } from '../io/http-server.ts';
+import { type FetchHandler, type HttpServer, serveHttp } from '../io/http-server.ts';
 import { missingPrerequisites } from '../io/linux/prerequisites.ts';
 import { waitForTurn } from '../io/linux/standby.ts';
 import { packageVersion } from '../io/package-version.ts';
@@ -131,10 +133,7 @@ export class HostAgent {
     const { socketPath, metricsAddress, runDirectory } = this.#options;
     await mkdir(runDirectory, { recursive: true, mode: 0o755 });
     try {
-      const engine = this.#engine;
-      const settle = (id: string) =>
-        this.#membership.node?.features.use(CONTAINERS)?.networks?.resolver.settle(id);
-      const api = withEngine(this.#api(), engine, () => this.#swarmRole(), settle);
+      const api = this.#dockerApi();
       const address = { kind: 'unix', path: socketPath } as const;
       this.#server = await serveHttp(api, address, this.#proxy());
       this.#serveSocket(socketPath, this.#server);
@@ -233,9 +232,26 @@ export class HostAgent {
     return {
       engine: this.#engine,
       isForEngine,
+      isTranslated,
       divert: async (head, path) =>
         await this.#membership.manager?.execs.divert(head, path, isInEngine),
     };
+  }
+
+  /** Joins the agent's API with the engine's. */
+  #dockerApi(): FetchHandler {
+    const membership = this.#membership;
+    const docker = () => membership.node?.features.use(CONTAINERS);
+    const settle = (id: string) => docker()?.networks?.resolver.settle(id);
+    const merged = withEngine(this.#api(), this.#engine, () => this.#swarmRole(), settle);
+    const networks = withOverlays(merged, {
+      isWorker: () => this.#swarmRole() === 'active/worker',
+      overlays: async () => (await docker()?.networks?.overlays.list()) ?? [],
+    });
+    return withContainers(networks, this.#engine, async () => {
+      if (docker() === undefined) await membership.hasStarted();
+      return docker()?.translator;
+    });
   }
 
   #swarmRole(): SwarmRole {

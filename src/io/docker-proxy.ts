@@ -1,3 +1,4 @@
+import { STATUS_CODES } from 'node:http';
 import type { Socket } from 'node:net';
 import { type Engine, EngineError } from './engine.ts';
 
@@ -7,6 +8,8 @@ export interface DockerProxy {
   readonly isForEngine: (method: string, path: string) => boolean;
   /** Returns a handler for a selected request that the agent serves in the engine's place. */
   readonly divert?: (head: RequestHead, path: string) => Promise<Diversion | undefined>;
+  /** Selects those among them that the agent's handler forwards itself. Their responses end. */
+  readonly isTranslated?: (method: string, path: string) => boolean;
 }
 
 /** Handler that owns a connection, whose body is unread. It must not reject. */
@@ -56,7 +59,7 @@ const FIELD_LINE = /^([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[ \t]*(.*?)[ \t]*$/;
  */
 export async function dockerProxy(
   socket: Socket,
-  { engine, isForEngine, divert }: DockerProxy,
+  { engine, isForEngine, divert, isTranslated }: DockerProxy,
   serve: (socket: Socket) => void,
   onProxy: () => void,
 ): Promise<void> {
@@ -79,8 +82,15 @@ export async function dockerProxy(
     return;
   }
   onProxy();
-  if (bytes.length > headBytes) socket.unshift(bytes.subarray(headBytes));
+  socket.unshift(bytes);
   const diversion = await divert?.(head, pathOf(head));
+  if (diversion === undefined && isTranslated?.(head.method, pathOf(head))) {
+    serve(socket);
+    // Node's server would drop a client that half-closes after its request, which the engine serves.
+    socket.removeAllListeners('end').resume();
+    return;
+  }
+  socket.read(headBytes);
   if (diversion !== undefined) return await diversion(socket);
   try {
     const upstream = await engine.connect();
@@ -160,23 +170,26 @@ function join(client: Socket, upstream: Socket, onNoResponse: (cause?: unknown) 
 }
 
 /**
- * Returns the HTTP status line for a request while the Docker Engine is unavailable. On a host
+ * Returns the status and the message for a request while the Docker Engine is unavailable. On a host
  * without an engine, inspect requests get 404, so that `docker inspect` tries the next object type.
  */
-function statusLineOf(method: string, path: string, { status }: EngineError): string {
-  if (status === 503) return '503 Service Unavailable';
-  const isInspection = method === 'GET' && INSPECTION.test(path);
-  return isInspection ? '404 Not Found' : '501 Not Implemented';
+export function refusalOf(
+  method: string,
+  path: string,
+  error: EngineError,
+): { readonly status: number; readonly message: string } {
+  const isInspection = error.status === 501 && method === 'GET' && INSPECTION.test(path);
+  const message = `${method} ${path} is for the Docker engine, and ${error.message}`;
+  return { status: isInspection ? 404 : error.status, message };
 }
 
 /** Answers for an unavailable engine, and discards further input until the client closes. */
 function refuse(socket: Socket, head: RequestHead, error: EngineError): void {
-  const { method, target } = head;
-  const request = `${method} ${target.replace(/\?.*$/s, '')}`;
-  const message = `${request} is for the Docker engine, and ${error.message}`;
+  const { method } = head;
+  const { status, message } = refusalOf(method, pathOf(head), error);
   const body = Buffer.from(JSON.stringify({ message }));
   const lines = [
-    `HTTP/1.1 ${statusLineOf(method, pathOf(head), error)}`,
+    `HTTP/1.1 ${status} ${STATUS_CODES[status]}`,
     'Content-Type: application/json',
     `Content-Length: ${body.length}`,
     'Connection: close',

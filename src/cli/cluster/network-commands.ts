@@ -40,6 +40,9 @@ const DEFAULT_FLAGS = [
 ];
 type DefaultFlags = Parsed<typeof DEFAULT_FLAGS>;
 
+const ATTACHABLE_FLAG = flag('--attachable', 'Allow standalone containers to attach');
+const UPDATE_FLAGS = [ATTACHABLE_FLAG, ...DEFAULT_FLAGS];
+
 const CREATE_FLAGS = [
   flag('-d, --driver <driver>', 'Driver to manage the network', nonEmpty, 'overlay'),
   flag('--ipv6', 'Enable IPv6 in addition to IPv4'),
@@ -55,7 +58,7 @@ const CREATE_FLAGS = [
   ),
   commaList('--ip-range <cidr>', 'Allocate addresses from this sub-range of a subnet', subnet),
   repeatable('--aux-address <name=ip>', 'Reserved address that weft does not assign', auxAddress),
-  flag('--attachable', 'Allow standalone containers to attach'),
+  ATTACHABLE_FLAG,
   flag('--internal', 'Restrict external access to the network'),
   flag('--ingress', 'Create the routing-mesh network'),
   repeatable('--label <name=value>', 'Set a label on the network', label),
@@ -172,18 +175,25 @@ function addCreateCommand(network: WeftCommand, cli: Cli): void {
 function addUpdateCommand(network: WeftCommand, cli: Cli): void {
   network
     .command('update')
-    .description('Change whether a network denies by default')
+    .description('Make a network attachable, or change whether it denies by default')
     .argument('<network>', 'Name or ID')
-    .addFlags(DEFAULT_FLAGS, RULE_WAIT_FLAGS)
-    .action(async (reference: string, options: DefaultFlags & WaitFlags) => {
+    .addFlags(UPDATE_FLAGS, RULE_WAIT_FLAGS)
+    .action(async (reference: string, options: Parsed<typeof UPDATE_FLAGS> & WaitFlags) => {
       const value = defaultOf(options);
-      if (value === undefined) {
-        throw usageError('No change given: expected --deny-by-default or --deny-by-default=false');
+      if (options.attachable === false) {
+        throw usageError(
+          'Cannot use --attachable=false: a network stays attachable, expected a new network',
+        );
+      }
+      if (value === undefined && options.attachable === undefined) {
+        throw usageError(
+          'No change given: expected --attachable, --deny-by-default or --deny-by-default=false',
+        );
       }
       const client = cli.client();
-      await client.updateNetwork(reference, value);
+      await client.updateNetwork(reference, value, options.attachable);
       cli.terminal.write(`${reference}\n`);
-      if (options.detach === true) return;
+      if (options.detach === true || value === undefined) return;
       const { Id: id = reference } = await client.network(reference);
       const target = { id, only: 'rules', isNetwork: true } as const;
       await waitForServices(client, cli.terminal, [target], options);

@@ -193,10 +193,10 @@ export class AgentClient {
     return asObject(await this.#http.json('POST', '/networks/create', { body: request }));
   }
 
-  /** Sets the option `weft.deny-by-default` of a network. */
-  async updateNetwork(id: string, DenyByDefault: string): Promise<void> {
+  /** Sets the option `weft.deny-by-default` of a network, or makes it attachable. */
+  async updateNetwork(id: string, DenyByDefault?: string, Attachable?: true): Promise<void> {
     requireReference('networks', id);
-    await this.call('POST /weft/networks/:id/update', { id, body: { DenyByDefault } });
+    await this.call('POST /weft/networks/:id/update', { id, body: { DenyByDefault, Attachable } });
   }
 
   async removeNetwork(reference: string): Promise<void> {

@@ -378,7 +378,10 @@ async function showVersion(cli: Cli, format: string | undefined): Promise<void> 
 /** Only managers serve `/version`, so workers fall back to `/weft/status`. */
 async function serverVersion(cli: Cli): Promise<SystemVersion> {
   try {
-    return await cli.client().version();
+    const server = await cli.client().version();
+    // `Version` is the engine's, if the host has one.
+    const own = server.Components?.find((one) => one?.Name === 'weft')?.Version;
+    return own === undefined ? server : { ...server, Version: own };
   } catch (error) {
     if (!isUnavailable(error)) throw error;
     const { version } = await cli.client().call('GET /weft/status');

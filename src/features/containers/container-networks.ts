@@ -14,6 +14,7 @@ import { firstStateOf } from '../../node/tasks/attachments.ts';
 import { ContainerEndpoints } from './container-endpoints.ts';
 import { ContainerResolvers } from './container-resolvers.ts';
 import { EngineTaskNetworks, type TaskNetworks } from './container-tasks.ts';
+import { LocalOverlays } from './local-overlays.ts';
 
 /** Docker networks that represent cluster networks, with their driver and their containers. */
 export class ContainerNetworks {
@@ -22,6 +23,7 @@ export class ContainerNetworks {
   readonly driver: NetworkDriver;
   readonly resolver: NetworkResolver;
   readonly forTasks: TaskNetworks;
+  readonly overlays: LocalOverlays;
   readonly #node: Node;
   readonly #engine: HostEngine;
   readonly #file: SavedValue<DriverRecords>;
@@ -89,6 +91,7 @@ export class ContainerNetworks {
     this.#follower = new EngineFollower({ ...parts, client, driver: this.driver });
     this.#state = driverState;
     this.forTasks = new EngineTaskNetworks({ log, client, driverState });
+    this.overlays = this.#makeOverlays();
   }
 
   /** Loads the driver's saved state. Throws if a file is damaged. */
@@ -129,7 +132,10 @@ export class ContainerNetworks {
     const follower = this.#follower;
     const { watcher } = this.#engine;
     const unfollow = watcher.follow({
-      connected: () => follower.connected(),
+      connected: async () => {
+        await follower.connected();
+        await this.overlays.sweep();
+      },
       event: (event) => follower.event(event),
       disconnected: () => follower.disconnected(),
     });
@@ -160,6 +166,18 @@ export class ContainerNetworks {
       await this.driver.removeEndpoint(endpoint);
     }
     await this.#file.remove();
+  }
+
+  #makeOverlays(): LocalOverlays {
+    const { known, leader, scope } = this.#node;
+    return new LocalOverlays({
+      log: scope.log,
+      client: this.#engine.client,
+      driverState: this.#state,
+      forTasks: this.forTasks,
+      known: () => known.current && known.networks,
+      request: (name) => leader.networkLookups.request({ name }),
+    });
   }
 
   #makeResolvers({ apiVersion, engineNames }: DriverRecords): ContainerResolvers {

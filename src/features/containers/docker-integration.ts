@@ -6,6 +6,7 @@ import type { HostEngine } from '../../node/common/shared-deps.ts';
 import type { Node } from '../../node/node.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import type { DockerRuntime } from '../../runtime/docker-runtime.ts';
+import type { Translator } from './container-api.ts';
 import { ContainerDiscovery } from './container-discovery.ts';
 import { ContainerNetworks } from './container-networks.ts';
 import { dockerRuntime } from './container-tasks.ts';
@@ -20,7 +21,7 @@ const LEAVE_TIMEOUT_MS = 30_000;
  * network driver, discovery by label, and the engine's version and plugins.
  */
 export class DockerIntegration {
-  readonly toolSocket: ToolSocket;
+  readonly #toolSocket: ToolSocket;
   readonly #node: Node;
   readonly #engine: HostEngine;
   readonly #scope: Scope;
@@ -33,13 +34,13 @@ export class DockerIntegration {
   constructor(node: Node, engine: HostEngine, scope: Scope) {
     const onChanged = (): void => node.session.descriptionChanged();
     const onConnected = async (): Promise<void> => {
-      await Promise.all([this.toolSocket.prepare(), node.publishedPorts.passEngine()]);
+      await Promise.all([this.#toolSocket.prepare(), node.publishedPorts.passEngine()]);
     };
     const services = () => node.known.services;
     this.#node = node;
     this.#engine = engine;
     this.#scope = scope;
-    this.toolSocket = scope.own(
+    this.#toolSocket = scope.own(
       new ToolSocket(node, scope, engine.sockets, () => this.#facts.info),
     );
     this.#facts = scope.own(new EngineFacts(engine, { onChanged, onConnected }));
@@ -49,8 +50,13 @@ export class DockerIntegration {
   }
 
   /** Undefined until {@link loadSaved}. */
-  get networks(): Pick<ContainerNetworks, 'driver' | 'resolver'> | undefined {
+  get networks(): Pick<ContainerNetworks, 'driver' | 'resolver' | 'overlays'> | undefined {
     return this.#networks;
+  }
+
+  /** Undefined until {@link loadSaved}. */
+  get translator(): Translator | undefined {
+    return this.#networks && { overlays: this.#networks.overlays, toolSocket: this.#toolSocket };
   }
 
   /** Containers that join services by label. Undefined until {@link loadSaved}. */
@@ -64,7 +70,7 @@ export class DockerIntegration {
 
   /** @throws {Error} if a file of the network driver is damaged */
   async loadSaved(): Promise<void> {
-    await this.toolSocket.prepare();
+    await this.#toolSocket.prepare();
     const networks = await ContainerNetworks.loadSaved(this.#node, this.#engine);
     this.#networks = this.#scope.own(networks);
     this.#discovery = this.#scope.own(new ContainerDiscovery(this.#node, this.#engine, networks));
@@ -76,7 +82,7 @@ export class DockerIntegration {
   }
 
   start(): void {
-    this.toolSocket.start();
+    this.#toolSocket.start();
     this.#devices.update();
     this.#networks?.start();
     this.#discovery?.start();
@@ -85,13 +91,15 @@ export class DockerIntegration {
   assignmentsChanged(): void {
     this.#devices.update();
     this.#discovery?.changed();
+    if (this.#facts.info !== undefined) void this.#networks?.overlays.sweep();
   }
 
   /** Removes the overlay interfaces of all containers other than tasks, and the tool socket. */
   async remove(): Promise<void> {
     await this.#discovery?.remove();
+    if (this.#facts.info !== undefined) await this.#networks?.overlays.sweep([]);
     await this.#networks?.remove();
-    await this.toolSocket.remove();
+    await this.#toolSocket.remove();
   }
 
   #makeDocker(): DockerRuntime {
@@ -109,11 +117,11 @@ export class DockerIntegration {
             invariant(this.#networks !== undefined, 'networks are loaded before tasks');
             return await this.#networks.forTasks.ensure(network);
           },
-          release: async (networkId) => await this.#networks?.forTasks.release(networkId),
+          release: async (networkId) => await this.#networks?.overlays.release(networkId),
         },
         network: (id) => known.network(id),
         content: (id) => tasks.content(id),
-        mountsOf: (container) => this.toolSocket.mountsOf(container),
+        mountsOf: (container) => this.#toolSocket.mountsOf(container),
       },
       { clusterId, nodeId, filesDirectory: `${runDir}/task-files` },
     );

@@ -149,6 +149,7 @@ async function version(ours: Response, engine: EngineConnection): Promise<Respon
   );
   return Response.json({
     ...own,
+    Version: engineVersion, // Installers check it for the engine's features.
     ApiVersion: apis[0],
     MinAPIVersion: minimums.sort(compareVersions).at(-1),
     Components: [

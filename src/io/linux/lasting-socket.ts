@@ -10,7 +10,7 @@ import { unixAddress, unixSocket } from './unix-socket.ts';
 const BACKLOG = 511;
 const OWNER_ONLY = 0o600;
 
-export type SocketStore = Pick<FdStore, 'take' | 'keep' | 'drop'>;
+type SocketStore = Pick<FdStore, 'take' | 'keep'>;
 
 /** Listening unix socket that the fd store keeps, so that its file and all mounts of it stay valid. */
 export interface LastingSocket {

@@ -17,7 +17,7 @@ import { parseTime } from '../events/event-query.ts';
 import {
   createNetwork,
   deleteNetwork,
-  setDenyByDefault,
+  updateNetwork,
   userOf,
   visibleNetworks,
 } from '../objects/networks.ts';
@@ -66,9 +66,7 @@ export function networkRoutes(app: Hono, context: ApiContext): void {
 
   serveRoutes(app, NETWORK_ROUTES, {
     NetworkUpdate: ({ id, body }) =>
-      writer.write((draft) =>
-        setDenyByDefault(draft, findNetwork(draft, id), body.DenyByDefault, clock.epochMs()),
-      ),
+      writer.write((draft) => updateNetwork(draft, findNetwork(draft, id), body, clock.epochMs())),
   });
 
   app.post('/networks/prune', async (c) => {

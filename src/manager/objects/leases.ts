@@ -186,7 +186,7 @@ export function attachRefusal({ name, ingress, spec }: NetworkRecord): string | 
   if (ingress)
     return `Cannot attach to network ${name}: the routing mesh is on it, and nothing else`;
   if (spec.Attachable === true) return undefined;
-  return `Cannot attach to network ${name}: it is not manually attachable, expected one that was created with --attachable`;
+  return `Cannot attach to network ${name}: it is not manually attachable, expected one that was created with --attachable; allow it with "weft network update --attachable ${name}"`;
 }
 
 function isSpare({ container, address, address6 }: LeaseClaim): boolean {

@@ -22,7 +22,7 @@ import { configsOrRefuse, createNetwork, type NetworkContext, refuseKinds } from
 
 /**
  * Returns the named network for a node's own containers, or creates it with {@link createNetwork}.
- * Without `spec`, the network must exist and may have any settings.
+ * Without `spec`, the network must exist and may have any settings, and `name` may be its ID.
  *
  * @throws {ManagerError} NOT_FOUND, FORBIDDEN if it is not attachable, MISMATCH if it differs
  */
@@ -32,9 +32,9 @@ export function joinNetwork(
   spec: NetworkCreate | undefined,
   context: NetworkContext,
 ): NetworkRecord {
-  const id = draft.get(nameKey('networks', name));
+  const id = draft.get(nameKey('networks', name)) ?? (spec === undefined ? name : undefined);
   const network = id === undefined ? undefined : draft.find('networks', id);
-  if (network === undefined) {
+  if (network === undefined || network.isRemoved === true) {
     if (spec === undefined) throw notFound('network', name);
     configsOrRefuse(spec); // A network driver cannot warn about an unused subnet, so refuse one.
     return createNetwork(draft, spec, context);

@@ -107,17 +107,29 @@ export function createNetwork(
   return record;
 }
 
-/** Sets `weft.deny-by-default`. Throws PRECONDITION if a node is too old to refuse flows. */
-export function setDenyByDefault(
+/** Changes the given settings. Throws PRECONDITION if a node is too old to refuse flows. */
+export function updateNetwork(
   draft: Draft,
   network: NetworkRecord,
-  value: string,
+  { DenyByDefault, Attachable }: NetworkChange,
   nowMs: number,
 ): void {
-  const Options = { [DENY_BY_DEFAULT_OPTION]: value };
-  admitOptions(draft, { Name: network.spec.Name, Options });
-  const spec = { ...network.spec, Options: { ...network.spec.Options, ...Options } };
+  let { spec } = network;
+  if (DenyByDefault !== undefined) {
+    const Options = { [DENY_BY_DEFAULT_OPTION]: DenyByDefault };
+    admitOptions(draft, { Name: spec.Name, Options });
+    spec = { ...spec, Options: { ...spec.Options, ...Options } };
+  }
+  if (Attachable !== undefined) {
+    if (network.ingress) throw invalid('ingress network cannot be attachable', 'Attachable');
+    spec = { ...spec, Attachable };
+  }
   draft.save('networks', { ...network, spec, updatedAtMs: nowMs });
+}
+
+interface NetworkChange {
+  readonly DenyByDefault?: string | undefined;
+  readonly Attachable?: true | undefined;
 }
 
 function admitOptions(view: StateView, { Name, Options, Ingress }: NetworkCreate): void {

@@ -92,7 +92,8 @@ export const CONFIRMATION_ROUTES = {
 export const NETWORK_ROUTES = {
   NetworkUpdate: {
     request: 'POST /weft/networks/:id/update',
-    summary: 'Set whether a network refuses the flows that no traffic rule allows',
+    summary:
+      'Make a network attachable, or set whether it refuses the flows that no traffic rule allows',
     id: 'ID or name of the network.',
     body: lazy(() =>
       closedObject({
@@ -101,10 +102,15 @@ export const NETWORK_ROUTES = {
             DENY_BY_DEFAULT_SYNTAX.choices,
             `expected ${DENY_BY_DEFAULT_SYNTAX.expected}`,
           )
+          .optional()
           .describe('New value of the option `weft.deny-by-default`.'),
+        Attachable: z
+          .literal(true, 'expected true: a network stays attachable')
+          .optional()
+          .describe('Allows standalone containers to attach.'),
       }),
     ),
-    returns: 'The option is stored.',
+    returns: 'The change is stored.',
     errors: ['NotFound', 'NotAManager'],
   },
 } as const satisfies ApiRoutes;

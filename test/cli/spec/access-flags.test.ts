@@ -79,6 +79,16 @@ test('a network denies by default, also on trial', async (t) => {
     t.equal((await lab.get('/networks/app')).body.Options['weft.deny-by-default'], value);
   }
   t.match(await run('network update app'), { code: 1, stderr: 'No change given' });
+  t.match(await run('network update --attachable app'), { code: 0 });
+  t.match(await run('network inspect app'), { stdout: '"Attachable": true' });
+  t.match(await run('network update --attachable=false app'), {
+    code: 1,
+    stderr: 'stays attachable',
+  });
+  t.match(await run('network update --attachable ingress'), {
+    code: 1,
+    stderr: 'cannot be attachable',
+  });
 });
 
 test('a port keeps its restriction until a flag lifts it', async (t) => {

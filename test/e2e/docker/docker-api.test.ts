@@ -3,8 +3,8 @@
 import { test } from 'tap';
 import { startEngineHosts, stopEngines } from '../../support/docker/engine-hosts.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
-import { DIFFERENCES, explains } from '../../support/recordings/docker-api/differences.ts';
-import { mismatchesOf, readRecording } from '../../support/recordings/docker-api/recordings.ts';
+import { DIFFERENCES } from '../../support/recordings/docker-api/differences.ts';
+import { replay } from '../../support/recordings/docker-api/replay.ts';
 import { runScript } from '../../support/recordings/docker-api/script.ts';
 
 const TIMEOUT_MS = 280_000;
@@ -18,20 +18,6 @@ test('the API responds as a Swarm does', { skip, timeout: TIMEOUT_MS }, async (t
     await lab.close();
   });
   const { agent, engine } = hosts[0]!;
-  // The agent offers no API version above its engine's, so the engine selects the recording.
-  const { stdout } = await engine.docker(['version', '--format', '{{.Server.Version}}']);
-  const major = Number.parseInt(stdout, 10) >= 28 ? 28 : 20;
-  const { apiVersion, answers } = readRecording(major);
-
-  const mismatches = mismatchesOf(answers, await runScript(agent.socket, apiVersion));
-  const intended = DIFFERENCES.filter((difference) => (difference.major ?? major) === major);
-  const unintended = mismatches.filter((one) => !intended.some((known) => explains(known, one)));
-  for (const step of new Set([...answers, ...mismatches].map((one) => one.step))) {
-    const own = unintended.filter((one) => one.step === step);
-    t.strictSame(own, [], `API ${apiVersion}, ${step}`);
-  }
-  for (const difference of intended) {
-    const occurs = mismatches.some((one) => explains(difference, one));
-    t.ok(occurs, `${difference.step} differs: ${difference.reason}`);
-  }
+  const run = (apiVersion: string) => runScript(agent.socket, apiVersion);
+  await replay(t, { engine, differences: DIFFERENCES, run });
 });

@@ -100,6 +100,7 @@ test('/version lists the components of both weft and the engine', async (t) => {
     (await make(weft, engine).json('GET', '/v1.54/version')).body;
   t.same(await get({ 'GET /version': Response.json(theirs) }), {
     ...ours,
+    Version: '20.10',
     ApiVersion: '1.41',
     Components: [...ours.Components, ...theirs.Components],
   });

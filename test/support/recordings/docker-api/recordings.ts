@@ -9,16 +9,16 @@ export interface Recording {
 }
 
 /** Reads the recording of an engine's major version. */
-export function readRecording(major: number): Recording {
-  const lines = readFileSync(fileOf(major), 'utf8').trimEnd().split('\n');
+export function readRecording(major: number, folder?: URL): Recording {
+  const lines = readFileSync(fileOf(major, folder), 'utf8').trimEnd().split('\n');
   const [versions, ...answers] = lines.map((line) => JSON.parse(line));
   return { ...versions, answers };
 }
 
 /** Overwrites a recording with one line for the versions and one line for each response. */
-export function writeRecording({ answers, ...versions }: Recording): void {
+export function writeRecording({ answers, ...versions }: Recording, folder?: URL): void {
   const lines = [versions, ...answers].map((value) => `${JSON.stringify(value)}\n`);
-  writeFileSync(fileOf(Number.parseInt(versions.engineVersion, 10)), lines.join(''));
+  writeFileSync(fileOf(Number.parseInt(versions.engineVersion, 10), folder), lines.join(''));
 }
 
 /** Field whose value differs between two responses. An absent field has the value undefined. */
@@ -51,6 +51,6 @@ function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === 'object' && value !== null;
 }
 
-function fileOf(major: number): URL {
-  return new URL(`./${major}.jsonl`, import.meta.url);
+function fileOf(major: number, folder: URL | string = import.meta.url): URL {
+  return new URL(`./${major}.jsonl`, folder);
 }

@@ -53,13 +53,14 @@ const VARIABLE_FIELDS: readonly RegExp[] = [
 export class ApiSession {
   /** BOUNDED by the steps of the script. */
   readonly answers: Answer[] = [];
-  readonly #socket: string;
+  /** Socket for the next requests. */
+  socket: string;
   readonly #apiVersion: string;
   /** Names by object ID. BOUNDED by the objects of the script. */
   readonly #names = new Map<string, string>();
 
   constructor(socket: string, apiVersion: string) {
-    this.#socket = socket;
+    this.socket = socket;
     this.#apiVersion = apiVersion;
   }
 
@@ -151,7 +152,7 @@ export class ApiSession {
   async #send(line: string, body?: unknown): Promise<{ status: number; body?: unknown }> {
     const [, method, path] = /^(\w+) (.*)$/.exec(line) ?? [];
     const sent = request({
-      socketPath: this.#socket,
+      socketPath: this.socket,
       method,
       path: encodeURI(`/v${this.#apiVersion}${path}`),
       headers: { 'content-type': 'application/json' },
