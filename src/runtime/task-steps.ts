@@ -94,13 +94,15 @@ export interface StatusChange {
 export function advanceStatus(
   before: TaskStatusReport,
   change: StatusChange,
-  timestampMs: number,
+  atMs: number,
 ): TaskStatusReport {
   const message = MESSAGES[change.state] ?? before.message;
   const { ports: _, ...portless } = before;
   const isOver = hasEnded(change.state);
   const { error } = change;
   const bounded = error === undefined ? {} : { error: boundedError(error) };
+  // A restarted agent confirms the state of a task, which has had that state since earlier.
+  const timestampMs = change.state === before.state ? before.timestampMs : atMs;
   return { ...(isOver ? portless : before), ...change, ...bounded, message, timestampMs };
 }
 

@@ -168,7 +168,7 @@ export class TaskWorker {
         await this.#fail('failed', error);
       }
     } else if (adopted?.state === 'ended') {
-      await this.#finish(adopted.exit);
+      await this.#finish(adopted.exit, Math.max(adopted.exit.endedAtMs, this.status.timestampMs));
     } else {
       // The process may have run before the agent restarted. Fail rather than run it twice.
       await this.#finish({ exitCode: undefined, endedAtMs: this.#deps.clock.epochMs() });
@@ -302,10 +302,11 @@ export class TaskWorker {
     return await ended;
   }
 
-  async #finish(exit: TaskExit): Promise<void> {
+  /** @param atMs - Time of an exit that happened while no agent ran. */
+  async #finish(exit: TaskExit, atMs?: number): Promise<void> {
     await this.#release();
     const lastErrorLine = isExecFailure(exit.exitCode) ? await this.#lastErrorLine() : undefined;
-    await this.#become(statusOfExit(exit, lastErrorLine));
+    await this.#become(statusOfExit(exit, lastErrorLine), atMs);
   }
 
   async #fail(state: 'failed' | 'rejected', error: unknown): Promise<void> {
@@ -354,10 +355,10 @@ export class TaskWorker {
     }
   }
 
-  async #become(change: StatusChange): Promise<void> {
+  async #become(change: StatusChange, atMs = this.#deps.clock.epochMs()): Promise<void> {
     if (this.#isClosed) return; // Do not change the task's status after close(), because another agent process may manage the task by then.
     const explained = this.#record.hasRebooted ? afterReboot(change) : change;
-    const status = advanceStatus(this.status, explained, this.#deps.clock.epochMs());
+    const status = advanceStatus(this.status, explained, atMs);
     this.#record = { ...this.#record, status };
     await this.#save();
     this.#deps.report(status);

@@ -11,6 +11,7 @@ import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
 import { TaskExecutor } from '../../src/runtime/task-executor.ts';
 import type {
   AdoptedTask,
+  FoundProcess,
   LogRecord,
   TaskExit,
   TaskHealth,
@@ -451,6 +452,24 @@ test('a task that a reboot has ended says so, also if the leader stops it first'
     await next.until(expected);
     t.match(next.reported.at(-1), ', task: the node restarted, ');
   }
+});
+
+test('restore() keeps the time of a start, and reports the time of an exit meanwhile', async (t) => {
+  const { task, directory } = await leaveRunning(t);
+  const [record] = await new TaskStore({ log: SILENT_LOG }, directory).list();
+  const startedAtMs = record!.status.timestampMs;
+  const timeAfterRestart = async (found: FoundProcess): Promise<number | undefined> => {
+    while (Date.now() < startedAtMs + 2) await setImmediate();
+    const { node, executor } = newBench(t, directory);
+    node.found = [{ ...found, taskId: task.id, netnsPath: `/run/netns/weft-${task.id}` }];
+    await executor.restore();
+    const [status] = executor.statuses();
+    executor.close();
+    return status?.timestampMs;
+  };
+  t.equal(await timeAfterRestart({ state: 'running', pid: 42 }), startedAtMs);
+  const exit = { exitCode: 1, endedAtMs: startedAtMs + 1 };
+  t.equal(await timeAfterRestart({ state: 'ended', exit }), exit.endedAtMs);
 });
 
 test('restore() skips unreadable task state files and removes tasks without a state file', async (t) => {
