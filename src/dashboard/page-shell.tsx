@@ -68,7 +68,7 @@ function CurrentPage({
     case 'flows':
       return <SearchPage state={state} text={route.q} />;
     default:
-      return <OverviewPage state={state} />;
+      return <OverviewPage state={state} view={route.page} />;
   }
 }
 

@@ -1,15 +1,19 @@
-// Shows the serving node, the search field, the age of the data and the choice of colors.
+// Shows the two views, the serving node, the search field, the age of the data and the choice of colors.
 import type { VNode } from 'preact';
 import { useLayoutEffect, useState } from 'preact/hooks';
 import { shortDuration } from '../core/durations.ts';
 import { useCluster } from './data/live-cluster.ts';
-import type { Route } from './data/page-routes.ts';
+import { hrefOf, type Route } from './data/page-routes.ts';
 import { readSetting, writeSetting } from './data/stored-settings.ts';
 import { SearchField } from './pages/search-page.tsx';
 import { Icon } from './widgets/icons.tsx';
 
 /** Age from which the page warns of old data. */
 const OLD_MS = 10_000;
+const VIEWS = [
+  ['overview', 'Services'],
+  ['traffic', 'Traffic'],
+] as const;
 const THEMES = ['system', 'light', 'dark'];
 
 export function TopBar({ route }: { readonly route: Route }): VNode {
@@ -19,6 +23,17 @@ export function TopBar({ route }: { readonly route: Route }): VNode {
       <a class="brand" href="#/">
         <img src="icon.svg" alt="" /> weft
       </a>
+      <nav aria-label="Views">
+        {VIEWS.map(([page, title]) => (
+          <a
+            key={page}
+            href={hrefOf({ page })}
+            aria-current={route.page === page ? 'page' : undefined}
+          >
+            {title}
+          </a>
+        ))}
+      </nav>
       <span class="viewer name">
         {viewer && [viewer.hostname, viewer.role ?? [], viewer.version].flat().join(' · ')}
       </span>

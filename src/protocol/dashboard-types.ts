@@ -14,11 +14,13 @@
  */
 
 import type { RecordedFlow } from '../core/flow-record.ts';
+import type { UsageSeries } from '../core/usage-series.ts';
 import type { Finding } from './finding.ts';
 import type {
   DashboardEvent,
   NodeLoad,
   ReportedDetails,
+  ReportedService,
   ReportedTask,
 } from './messages/dashboard-messages.ts';
 
@@ -29,6 +31,8 @@ export interface DashboardState {
   readonly nodes: readonly NodeRow[];
   readonly tasks: readonly TaskRow[];
   readonly services: readonly ServiceRow[];
+  readonly usage: ClusterUsage;
+  readonly floatingAddresses: readonly FloatingRow[];
   readonly edges: readonly Edge[];
   readonly refusals: readonly Refusal[];
   /** The last 20 events, newest first. */
@@ -42,6 +46,19 @@ export interface DashboardState {
 export interface StateUpdate extends Partial<DashboardState> {
   /** Current time of the agent. The page computes ages from this time, not from its own clock. */
   readonly nowMs: number;
+}
+
+/** CPU and memory in the last minutes. Tasks and nodes go by their IDs, services by their names. */
+export type ClusterUsage = Readonly<
+  Record<'tasks' | 'services' | 'nodes', readonly (readonly [key: string, usage: UsageSeries])[]>
+>;
+
+export interface FloatingRow {
+  readonly address: string;
+  /** Absent if the published ports of all services share the address. */
+  readonly service?: string | undefined;
+  /** Absent while no node holds the address. */
+  readonly nodeId?: string | undefined;
 }
 
 /** The node that serves the page. */
@@ -105,16 +122,18 @@ export interface NodeDetails extends ReportedDetails {
   readonly reportedAtMs: number;
 }
 
-/** A task or a container. Includes the tasks that failed in the last five minutes. */
+/** A task or a container. Includes the last failed task of each slot, for five minutes. */
 export interface TaskRow extends Omit<ReportedTask, 'service' | 'changedAtMs'> {
   /** Absent for a container without a service. */
   readonly service?: string;
   /** Absent if only gossip knows the task. */
   readonly changedAtMs?: number;
+  readonly isCanary?: boolean;
+  /** Present if this failed task stands for several of its slot. */
+  readonly failures?: { readonly count: number; readonly sinceMs: number };
 }
 
-export interface ServiceRow {
-  readonly name: string;
+export interface ServiceRow extends Omit<ReportedService, 'running' | 'desired'> {
   readonly running: number;
   /** Absent for a job, and if no manager has answered. */
   readonly desired?: number;
@@ -124,6 +143,15 @@ export interface ServiceRow {
   readonly ports: readonly string[];
   /** Traffic rules that protect the service, as `weft rules` prints them. */
   readonly rules: readonly string[];
+  /** Clients of the enforced allow rules, such as `api` or `worker:5432/tcp`. */
+  readonly allowed?: readonly string[];
+  /** Problem of the service's tasks. The list in {@link Health} may have omitted it. */
+  readonly finding?: ServiceFinding;
+}
+
+export interface ServiceFinding extends Finding {
+  /** Cause in a few words, such as a task's error. Absent while tasks only start. */
+  readonly reason?: string | undefined;
 }
 
 /** One end of an edge. Only a party of the kind `service` has a page. */
@@ -194,6 +222,8 @@ export type LogMessage =
       readonly atMs: number;
       /** Name of the task, such as `web.1`. */
       readonly task: string;
+      /** Present while the task is a canary. */
+      readonly isCanary?: true;
       readonly stream: 'stdout' | 'stderr';
       readonly text: string;
     }

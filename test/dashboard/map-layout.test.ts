@@ -1,7 +1,14 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import { curveOf, fitMap } from '../../src/dashboard/map/map-geometry.ts';
-import { type Box, layOutMap, type MapLayout } from '../../src/dashboard/map/map-layout.ts';
+import {
+  type Box,
+  LABEL,
+  layOutMap,
+  type MapLayout,
+  type Point,
+  type Size,
+} from '../../src/dashboard/map/map-layout.ts';
 import { type Link, LinkMemory, liveLinks } from '../../src/dashboard/map/map-links.ts';
 import { edgeOf, healthyCluster, refusalOf } from './sample-clusters.ts';
 
@@ -18,7 +25,7 @@ const links = fc
   )
   .filter(({ length }) => length > 0);
 
-function overlap(a: Box, b: Box): boolean {
+function overlap(a: Point & Size, b: Point & Size): boolean {
   return (
     Math.abs(a.x - b.x) < (a.width + b.width) / 2 && Math.abs(a.y - b.y) < (a.height + b.height) / 2
   );
@@ -41,6 +48,53 @@ test('every graph gets separate boxes and complete curves, also while it grows',
       ...layOutMap(all, layOutMap(all.slice(-1).concat(all.slice(1, -1)))),
     ];
     return layouts.every((layout) => isSound(layout, all));
+  });
+  t.doesNotThrow(() => fc.assert(property, { numRuns: Number(process.env.MAP_RUNS ?? 20) }));
+  t.end();
+});
+
+/** Returns close points along a path of cubic curves. */
+function pointsOf(line: string): Point[] {
+  const numbers = line.match(/-?[\d.]+/g)!.map(Number);
+  const points: Point[] = [];
+  for (let at = 0; at + 8 <= numbers.length; at += 6) {
+    for (let step = 0; step <= 50; step++) {
+      const [a, b] = [1 - step / 50, step / 50];
+      const weights = [a ** 3, 3 * a * a * b, 3 * a * b * b, b ** 3];
+      const [x, y] = [0, 1].map((axis) =>
+        weights.reduce((sum, weight, index) => sum + weight * numbers[at + 2 * index + axis]!, 0),
+      );
+      points.push({ x: x!, y: y! });
+    }
+  }
+  return points;
+}
+
+test('a label covers no other link, label or box, and its own link passes between its lines', (t) => {
+  const room = fc.record({
+    width: fc.integer({ min: 300, max: 3_000 }),
+    height: fc.integer({ min: 200, max: 2_000 }),
+  });
+  const property = fc.property(links, room, fc.boolean(), (all, size, hasGrown) => {
+    const map = fitMap(layOutMap(all, hasGrown ? layOutMap(all.slice(1)) : []).slice(0, 1), size)!;
+    const curves = all.filter(({ id }) => map.courses.has(id)).map((link) => curveOf(map, link)!);
+    // The paths have one decimal, so a link may seem to bend that much earlier.
+    const labels = curves.map(({ label }) => ({ ...label!, ...LABEL, width: LABEL.width - 0.2 }));
+    const points = curves.map(({ line }) => pointsOf(line));
+    return labels.every((label, own) => {
+      const others = [...map.boxes.values(), ...labels.toSpliced(own, 1)];
+      const covered = points.map((line) =>
+        line.filter((point) => overlap(label, { ...point, width: 0, height: 0 })),
+      );
+      return (
+        !others.some((other) => overlap(label, other)) &&
+        covered.every((line, index) =>
+          index === own
+            ? line.length > 0 && line.every(({ y }) => Math.abs(y - label.y) < 0.1)
+            : line.length === 0,
+        )
+      );
+    });
   });
   t.doesNotThrow(() => fc.assert(property, { numRuns: Number(process.env.MAP_RUNS ?? 20) }));
   t.end();

@@ -12,6 +12,7 @@ import {
 import { eventually } from '../support/lab/cluster.ts';
 import { edgeOf, healthyCluster, noCluster, renamed, withFaults } from './sample-clusters.ts';
 import { SimulatedAgent } from './simulated-agent.ts';
+import { stackCluster } from './stack-cluster.ts';
 
 const OPTIONS = { skip: !hasBrowser() && 'needs chromium', timeout: 600_000 };
 const LAPTOP = { width: 1440, height: 820 };
@@ -20,6 +21,11 @@ const PHONE = { width: 400, height: 800 };
 const UPDATES = 10;
 /** Rules of axe-core that depend on colors. Dark mode changes nothing else. */
 const COLOR_RULES = ['color-contrast', 'link-in-text-block'];
+
+const TRAFFIC = [hrefOf({ page: 'traffic' }), '[data-edge]'] as const;
+/** Condition under which an element is hidden or off the screen. */
+const IS_COVERED =
+  '!element.contains(document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2))';
 
 let browser: Browser | undefined;
 tap.teardown(() => browser?.close());
@@ -76,7 +82,8 @@ function pagesOf(from: string, to: string): (readonly [string, string])[] {
     [hrefOf({ page: 'node', name: 'n1' }), '[aria-label=Paths] td'],
     [hrefOf({ page: 'refused', from, to, port: '5432/tcp' }), '[data-allowed]'],
     [hrefOf({ page: 'flows', q: '' }), '[data-flow]'],
-    [hrefOf({ page: 'overview' }), '[data-edge]'],
+    [hrefOf({ page: 'overview' }), '[data-service]'],
+    TRAFFIC,
   ];
 }
 
@@ -91,7 +98,7 @@ async function visit(page: Page, [fragment, selector]: readonly [string, string]
 tap.test('30 nodes with 400 tasks and 40 services fit on a laptop screen', OPTIONS, async (t) => {
   const state = healthyCluster('large');
   const { agent, page } = await open(t, state);
-  await page.locator('[data-party]').first().waitFor();
+  await visit(page, TRAFFIC);
   const counts = ['node', 'task', 'party', 'edge', 'event'].map((kind) =>
     page.locator(`[data-${kind}]`).count(),
   );
@@ -101,10 +108,8 @@ tap.test('30 nodes with 400 tasks and 40 services fit on a laptop screen', OPTIO
     LAPTOP.height,
     'no scrolling',
   );
-  const isCovered =
-    '!element.contains(document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2))';
   t.same(
-    await textsWhere(page, '[data-node] a, [data-party], [data-event]:first-child, h2', isCovered),
+    await textsWhere(page, '[data-node] a, [data-party], [data-event]:first-child, h2', IS_COVERED),
     [],
     'all is visible',
   );
@@ -149,7 +154,7 @@ tap.test('30 nodes with 400 tasks and 40 services fit on a laptop screen', OPTIO
   t.same(await places(), before, 'changing and pausing traffic moves no service');
 
   await page.locator('[data-party=cart]').focus();
-  t.equal(await page.locator('.label.tip').count(), 4, 'the focus shows the figures of its arrows');
+  t.equal(await page.locator('.rate.near').count(), 4, 'the focus shows the figures of its arrows');
   t.equal(await page.locator('[data-task].pointed').count(), 10, 'and marks its tasks');
   await page.locator('[data-party=cart]').blur();
 
@@ -159,6 +164,101 @@ tap.test('30 nodes with 400 tasks and 40 services fit on a laptop screen', OPTIO
   await page.getByRole('button', { name: 'Show more of 300 rows' }).click();
   t.equal(await page.locator('tr[data-edge]').count(), 200);
 });
+
+tap.test(
+  'the first screen lists stacks and services, the failing ones first',
+  OPTIONS,
+  async (t) => {
+    const { agent, page } = await open(t, stackCluster(true));
+    const row = async (selector: string) =>
+      (await page.locator(selector).innerText()).replace(/\s+/g, ' ');
+    t.same(await page.locator('.services .heading strong').allTextContents(), [
+      'Failing',
+      'Stack edge',
+      'Stack metrics',
+      'Stack shop',
+      'Without a stack',
+    ]);
+    for (const [name, text] of Object.entries({
+      shop_worker: 'worker:2.5.0 0/2 crash loop non-zero exit (1)',
+      metrics_prometheus: '0/1 waiting volume metrics_series is on node host4',
+      shop_api: 'api:2.4.1 → 2.5.0 3/3 canary 10% waits for a decision',
+      shop_web: '3/3 updating 1 of 3 tasks done',
+      shop_backup: '1/1 job completed 7h ago',
+      edge_traefik: '3/3 global running 80:80 · 443:443 192.0.2.100, 10.0.1.2',
+      shop_db: /shop_data on host1 .*\d+% .*1.5 GB/,
+    }))
+      t.match(await row(`[data-service=${name}]`), text, name);
+    t.equal(await page.locator('[data-service=shop_db] .plot').count(), 2, 'with charts');
+    t.equal(await row('[data-floating]'), '192.0.2.100 on host2');
+    t.equal(
+      await page.locator('[data-event]:has-text("shop_worker")').count(),
+      1,
+      'a crash loop has one line',
+    );
+    t.equal(await page.locator('[data-task^=shop_worker]').count(), 2, 'and one square per slot');
+    for (const colorScheme of ['light', 'dark'] as const) {
+      await page.emulateMedia({ colorScheme });
+      const only = colorScheme === 'dark' ? COLOR_RULES : undefined;
+      t.same(await findAccessibilityProblems(page, only), [], colorScheme);
+    }
+
+    await visit(page, [hrefOf({ page: 'service', name: 'shop_api' }), '[data-task]']);
+    t.match(await row('.page-title'), '3 of 3 running · canary 10%');
+    t.match(await row('.update'), /api:2.5.0 .*2 of 412 connections failed.*--continue shop_api/);
+    t.match(
+      await row('[data-task]:has(.tag)'),
+      /shop_api.1 canary running host1 api:2.5.0 .*% .*MB/,
+    );
+    await visit(page, [hrefOf({ page: 'node', name: 'host2' }), '.chart']);
+    t.match(await row('.facts'), /Floating addresses 192.0.2.100 .*Disk 23 GB of 100 GB/);
+    await visit(page, [
+      hrefOf({ page: 'refused', from: 'shop_web', to: 'shop_db', port: '5432/tcp' }),
+      '.facts',
+    ]);
+    t.match(await row('.facts'), 'shop_db allows shop_api, shop_worker');
+
+    await visit(page, TRAFFIC);
+    t.equal(
+      await page.locator('.detailed .party.fault').count(),
+      2,
+      'failing services stay on the map',
+    );
+    t.same(
+      await textsWhere(page, '.label > :not(.unseen)', 'element.scrollWidth > element.clientWidth'),
+      [],
+    );
+    await page.getByRole('button', { name: 'metrics', exact: true }).click();
+    await page.locator('[data-party=shop_db]').waitFor({ state: 'detached' });
+    await page.locator('[data-party=metrics_grafana]').waitFor();
+
+    await visit(page, [hrefOf({ page: 'overview' }), '[data-service]']);
+    await update(page, agent, stackCluster(true, 89));
+    const names = () => page.locator('[data-service] a').allTextContents();
+    t.equal((await names()).length, 100);
+    for (const size of [PHONE, LAPTOP]) {
+      await page.setViewportSize(size);
+      t.same(
+        await textsWhere(page, '[data-tone=fault] a', IS_COVERED),
+        [],
+        `visible at ${size.width}`,
+      );
+      t.same(
+        await textsWhere(
+          page,
+          '.command code span',
+          'element.getClientRects().length > 1 || box.height > 20',
+        ),
+        [],
+        'no word of a command breaks',
+      );
+    }
+    await page.getByRole('button', { name: 'Memory' }).click();
+    t.equal((await names())[0], 'shop_db', 'a column sorts across stacks');
+    await page.getByRole('searchbox', { name: 'Filter the services' }).fill('Postgres');
+    t.same(await names(), ['shop_db', 'shop_backup']);
+  },
+);
 
 tap.test('axe-core finds no problem on any page, in light and in dark mode', OPTIONS, async (t) => {
   const { agent, page } = await open(t, withFaults(healthyCluster('small')));
@@ -194,6 +294,7 @@ tap.test('long and hostile texts stay text, and fit into 400 pixels', OPTIONS, a
   const long = 'w'.repeat(200);
   const names = { web: long, db: markup, 'node-2': `${long}\u202e`, cache: '__proto__' };
   const { agent, page } = await open(t, renamed(withFaults(healthyCluster('small')), names));
+  await visit(page, TRAFFIC);
   t.equal(await page.locator('[data-party] .name').getByText(markup).textContent(), markup);
   t.match(
     await page.locator('[data-node^=www]').textContent(),
@@ -228,7 +329,6 @@ tap.test('long and hostile texts stay text, and fit into 400 pixels', OPTIONS, a
 tap.test('the keyboard reaches every page, and the focus survives updates', OPTIONS, async (t) => {
   const state = withFaults(healthyCluster('small'));
   const { agent, page } = await open(t, state);
-  await page.locator('[data-party]').first().waitFor();
   const tabTo = async (element: Locator): Promise<void> => {
     for (let presses = 0; !(await isFocused(element)); presses++) {
       if (presses > 60) throw new Error(`Cannot reach ${element} by keyboard`);
@@ -258,6 +358,7 @@ tap.test('the keyboard reaches every page, and the focus survives updates', OPTI
   t.ok(await isFocused(node), 'and has kept the focus');
   await enter(node, 'node-3');
   await page.goBack();
+  await enter(page.getByRole('link', { name: 'Traffic' }), 'Overview');
   await page.locator('[data-party]').first().waitFor();
   await enter(page.locator('[data-party=db]'), 'db');
   await enter(page.locator('[data-refusal] a'), 'web → db 5432/tcp');
@@ -285,7 +386,7 @@ tap.test('the keyboard reaches every page, and the focus survives updates', OPTI
 
 tap.test('the log is live and bounded, and can pause', OPTIONS, async (t) => {
   const { agent, page } = await open(t, healthyCluster('small'));
-  await page.locator('[data-party=api]').click();
+  await page.locator('[data-service=api] a').click();
   agent.print('first');
   const lines = page.locator('[data-log-line] .text');
   await lines.getByText('first').waitFor();
@@ -316,7 +417,7 @@ tap.test('the log is live and bounded, and can pause', OPTIONS, async (t) => {
 tap.test('the page says when the agent is lost or the token is wrong', OPTIONS, async (t) => {
   const { agent, page } = await open(t, noCluster());
   t.equal(page.url(), `${agent.origin}#/`, 'the URL loses the token');
-  t.match(await page.locator('.traffic').textContent(), 'No services yet');
+  t.match(await page.locator('.services').textContent(), 'No services yet');
   await update(page, agent, healthyCluster('small'));
 
   agent.freeze();

@@ -1,4 +1,5 @@
 // Builds states of clusters for the page: a small shop, a large one, and their faults.
+import { rounded, USAGE_SAMPLES_MAX, type UsageSeries } from '../../src/core/usage-series.ts';
 import type {
   DashboardState,
   Edge,
@@ -52,7 +53,7 @@ function partyOf(name: string): Party {
 }
 
 /** Returns a fixed number from 0 to 1 for each seed. */
-function noise(seed: number): number {
+export function noise(seed: number): number {
   return Math.abs(Math.sin(seed * 12.9898) * 43_758.5453) % 1;
 }
 
@@ -88,6 +89,13 @@ export function refusalOf(from: string, to: string): Refusal {
   };
 }
 
+function usageOf(seed: number): UsageSeries {
+  const samples = Array.from({ length: USAGE_SAMPLES_MAX }, (_, step) =>
+    rounded(noise(seed + step)),
+  );
+  return { cpus: samples, memoryBytes: samples.map((sample) => (4 + sample) * 5e7) };
+}
+
 function nodeOf(index: number, tick: number): NodeRow {
   const memoryBytes = 32e9;
   const average = 4 * noise(index + 1) + noise(index + tick);
@@ -103,6 +111,7 @@ function nodeOf(index: number, tick: number): NodeRow {
     load: {
       cpus: 8,
       average,
+      disk: { usedBytes: 4e10, sizeBytes: 1e11 },
       memoryBytes,
       memoryUsedBytes: memoryBytes * (0.2 + 0.6 * noise(index + 0.5)),
     },
@@ -158,6 +167,12 @@ export function healthyCluster(size: 'small' | 'large', tick = 0): DashboardStat
       ports: name === 'proxy' ? ['443:8080/tcp'] : [],
       rules: name.endsWith('db') ? ['allow from api, worker'] : [],
     })),
+    usage: {
+      tasks: tasks.map(({ id }, index) => [id, usageOf(index + tick)]),
+      services: names.map((name, index) => [name, usageOf(index + tick)]),
+      nodes: [],
+    },
+    floatingAddresses: [],
     edges,
     refusals: [],
     events,
@@ -246,7 +261,9 @@ export function noCluster(): DashboardState {
     findings: [],
   } as const;
   const lists = { nodes: [], tasks: [], services: [], edges: [], refusals: [], events: [] };
-  return { viewer: { hostname: 'node-1', version: '0.1.0' }, health, ...lists, ages: {} };
+  const usage = { tasks: [], services: [], nodes: [] };
+  const viewer = { hostname: 'node-1', version: '0.1.0' };
+  return { viewer, health, ...lists, usage, floatingAddresses: [], ages: {} };
 }
 
 /** Replaces words in all texts of a state, such as the name of a service. */

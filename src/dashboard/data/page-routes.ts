@@ -2,14 +2,15 @@
 
 /** Page of the dashboard. A node's `name` is its id or its host name. */
 export type Route =
-  | { readonly page: 'overview' }
+  | { readonly page: 'overview' | 'traffic' }
   | { readonly page: 'service' | 'node'; readonly name: string }
   | { readonly page: 'refused'; readonly from: string; readonly to: string; readonly port: string }
   | { readonly page: 'flows'; readonly q: string };
 
 /** Returns the fragment of a page, such as `#/service?name=web`. */
 export function hrefOf({ page, ...parameters }: Route): string {
-  return page === 'overview' ? '#/' : `#/${page}?${new URLSearchParams(parameters)}`;
+  const query = String(new URLSearchParams(parameters));
+  return page === 'overview' ? '#/' : `#/${page}${query && `?${query}`}`;
 }
 
 /** Parses a fragment. An unknown fragment leads to the overview. */
@@ -23,6 +24,8 @@ export function parseRoute(fragment: string): Route {
       return { page, name: get('name') };
     case 'refused':
       return { page, from: get('from'), to: get('to'), port: get('port') };
+    case 'traffic':
+      return { page };
     case 'flows':
       return { page, q: get('q') };
     default:

@@ -11,10 +11,11 @@ export function describeRate({
   return flowsPerSecond > 0 ? `${formatCount(flowsPerSecond)}/s` : `${formatCount(openFlows)} open`;
 }
 
-/** Returns the rate and the connect time: `12/s · 0.4 ms`. */
-export function describeFlows(edge: Edge): string {
+/** Returns the rate and the connect time: `12/s · connects in 0.4 ms`. */
+function describeFlows(edge: Edge): string {
   return (
-    describeRate(edge) + (edge.connectMs === undefined ? '' : ` · ${formatMs(edge.connectMs)}`)
+    describeRate(edge) +
+    (edge.connectMs === undefined ? '' : ` · connects in ${formatMs(edge.connectMs)}`)
   );
 }
 

@@ -6,7 +6,7 @@ import { type Link, partyId } from './map-links.ts';
 const ZOOM_MIN = 0.85;
 const ZOOM_MAX = 1.2;
 /** Maximum factors by which a small map spreads further, without larger boxes and text. */
-const SPREAD_MAX = { x: 1.5, y: 2 };
+const SPREAD_MAX = { x: 1.5, y: 3 };
 /** Length of an arrow's head. */
 const HEAD = 6;
 
@@ -19,9 +19,7 @@ export interface Curve {
   /** SVG paths of the line and of the arrow's head. */
   readonly line: string;
   readonly head: string;
-  readonly start: Point;
-  readonly end: Point;
-  readonly label: Point;
+  readonly label?: Point | undefined;
 }
 
 const clamp = (value: number, min: number, max: number): number =>
@@ -90,7 +88,7 @@ function loopOf(box: Box): Curve {
   const start = { x: box.x + box.width / 2, y: box.y - 6 };
   const end = { x: start.x, y: box.y + 6 };
   const line = `M${text(start)}h${HEAD}c9 0 9 12 0 12`;
-  return { line, head: headAt(end, -1), start, end, label: { x: start.x + 14, y: box.y } };
+  return { line, head: headAt(end, -1) };
 }
 
 /** Returns the drawing of a link, or undefined if the layout has no place for the link. */
@@ -104,7 +102,5 @@ export function curveOf(map: MapLayout, link: Link): Curve | undefined {
   const end = portOf(to, course.bends.at(-1) ?? from);
   const direction = Math.sign(to.x - from.x);
   const line = smoothLine([start, ...course.bends, { x: end.x - direction * HEAD, y: end.y }]);
-  const last = course.bends.at(-1) ?? start;
-  const label = course.label ?? { x: (last.x + end.x) / 2, y: (last.y + end.y) / 2 };
-  return { line, head: headAt(end, direction), start, end, label };
+  return { line, head: headAt(end, direction), label: course.label };
 }

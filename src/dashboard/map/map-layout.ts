@@ -22,7 +22,7 @@ export interface Box extends Point, Size {
 /** Course of a link, without its ends. */
 export interface Course {
   readonly bends: readonly Point[];
-  /** Center of the room for a label. Absent in a compact layout. */
+  /** Center of the room for a label, through which the link runs level. Absent if compact. */
   readonly label?: Point;
   /** Height of the link in each column and gap from left to right, for the next layout. */
   readonly levels: readonly number[];
@@ -44,21 +44,18 @@ const DETAILED_LINKS_MAX = 60;
 const NEW_SHARE_MAX = 0.35;
 /** Mean width of a letter in a party's name. */
 const LETTER_WIDTH = 7.6;
+/** Room for a label: one line above its link, and one below. */
+export const LABEL: Size = { width: 66, height: 34 };
 const SPACING = {
-  detailed: { nodesep: 14, edgesep: 4, ranksep: 24, marginx: 20, marginy: 12 },
+  detailed: { nodesep: 14, edgesep: 6, ranksep: 60, marginx: 20, marginy: 12 },
   compact: { nodesep: 4, edgesep: 1, ranksep: 54, marginx: 16, marginy: 6 },
 };
 
 function boxSize({ kind, name }: Party, density: Density): Size {
   const text = name.length * LETTER_WIDTH;
   return density === 'detailed'
-    ? { width: Math.max(96, Math.min(text * 1.1 + 20, 170)), height: 42 }
+    ? { width: Math.max(96, Math.min(text * 1.05 + 20, 170)), height: 42 }
     : { width: Math.min(text + (kind === 'outside' ? 16 : 58), 146), height: 21 };
-}
-
-function labelSize({ isRefused }: Link, density: Density): Size {
-  if (density === 'detailed') return { width: isRefused ? 128 : 92, height: 32 };
-  return { width: 1, height: 1 };
 }
 
 type Dagre = Graph<GraphLabel, NodeLabel, EdgeLabel>;
@@ -114,17 +111,18 @@ function keepOrder(graph: Dagre, wires: readonly Wire[], previous: MapLayout): v
   }
 }
 
-/** Keeps only the bends that lead a link past a column. The others would zigzag in narrow gaps. */
-function pastColumns(points: readonly Point[], widths: ReadonlyMap<number, number>): Point[] {
-  const direction = Math.sign((points.at(-1)?.x ?? 0) - (points[0]?.x ?? 0));
+/**
+ * Leads a link level through each column of boxes or labels, at the height that dagre has kept
+ * free for it. Links then cross only in the gaps, and nothing covers them.
+ */
+function pastColumns(
+  points: readonly Point[],
+  widths: ReadonlyMap<number, number>,
+  direction: number,
+): Point[] {
   return points.flatMap(({ x, y }) => {
     const half = (direction * (widths.get(x) ?? 0)) / 2;
-    return half === 0
-      ? []
-      : [
-          { x: x - half, y },
-          { x: x + half, y },
-        ];
+    return half === 0 ? [] : [x - half, x + half].map((side) => ({ x: side, y }));
   });
 }
 
@@ -146,7 +144,11 @@ function arrange(links: readonly Link[], density: Density, previous?: MapLayout)
   for (const { link, ...edge } of wires) {
     // A refused link has little weight, so that its appearance moves few parties.
     const weight = link.isRefused ? 1 : 8;
-    graph.setEdge(edge, { ...labelSize(link, density), labelpos: 'c', weight });
+    graph.setEdge(edge, {
+      ...(density === 'detailed' ? LABEL : { width: 1, height: 1 }),
+      labelpos: 'c',
+      weight,
+    });
   }
   layout(
     graph,
@@ -161,13 +163,18 @@ function arrange(links: readonly Link[], density: Density, previous?: MapLayout)
     const { x = 0, y = 0, height } = graph.node(keyOf(party));
     return [id, { party, x, y, width: widths.get(x) ?? 0, height }];
   });
+  for (const { link: _, ...edge } of density === 'detailed' ? wires : []) {
+    const { x = 0 } = graph.edge(edge);
+    widths.set(x, Math.max(LABEL.width, widths.get(x) ?? 0));
+  }
   const courses = wires.map(({ link, ...edge }): [string, Course] => {
     const { points = [], x = 0, y = 0 } = graph.edge(edge);
     const inner: Point[] = points.slice(1, -1);
     if (edge.v !== keyOf(link.from)) inner.reverse();
     const levels = inner.toSorted((a, b) => a.x - b.x).map((point) => point.y);
-    if (density === 'compact') return [link.id, { levels, bends: pastColumns(inner, widths) }];
-    return [link.id, { levels, bends: inner, label: { x, y } }];
+    const [start = 0, end = 0] = [link.from, link.to].map((party) => graph.node(keyOf(party)).x);
+    const bends = pastColumns(inner, widths, Math.sign(end - start));
+    return [link.id, { levels, bends, ...(density === 'detailed' && { label: { x, y } }) }];
   });
   const { width = 0, height = 0 } = graph.graph();
   return { density, width, height, boxes: new Map(boxes), courses: new Map(courses) };

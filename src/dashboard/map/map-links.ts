@@ -40,6 +40,12 @@ export function liveLinks(edges: readonly Edge[], refusals: readonly Refusal[]):
   ];
 }
 
+/** Returns a link that is never drawn, and gives a service without traffic a box. It sorts first. */
+export function placeholderOf(name: string): Link {
+  const party = { kind: 'service', name } as const;
+  return { id: `!${name}`, from: party, to: party, isRefused: false };
+}
+
 /** Memory of recent links, which decides when the map needs a new layout. */
 export class LinkMemory {
   /** Links of the current layout. The map is BOUNDED by {@link LinkMemory.update}. */

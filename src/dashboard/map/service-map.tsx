@@ -4,24 +4,21 @@ import { useMemo, useRef } from 'preact/hooks';
 import type { Edge, Refusal, ServiceRow } from '../../protocol/dashboard-types.ts';
 import { formatBytes, formatCount } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';
-import {
-  describeEdge,
-  describeFlows,
-  describeRate,
-  describeReason,
-  refusalHref,
-} from '../data/traffic-text.ts';
+import { replicasText, stackColor, stacksOf } from '../data/service-text.ts';
+import { describeEdge, describeRate, describeReason, refusalHref } from '../data/traffic-text.ts';
 import { partyHref } from '../widgets/elements.tsx';
 import { Icon } from '../widgets/icons.tsx';
 import { type Curve, curveOf, type FittedMap } from './map-geometry.ts';
-import type { Box, Point } from './map-layout.ts';
-import { type LiveLink, liveLinks, partyId } from './map-links.ts';
+import { type Box, LABEL, type Point } from './map-layout.ts';
+import { type LiveLink, liveLinks, partyId, placeholderOf } from './map-links.ts';
 import { FONT_PIXELS, useFittedMap } from './use-fitted-map.ts';
 
 interface MapProps {
   readonly edges: readonly Edge[];
   readonly refusals: readonly Refusal[];
   readonly services: readonly ServiceRow[];
+  /** Services that need a box without any traffic. */
+  readonly pinned: readonly string[];
   /** Callback for a layout that has failed. */
   readonly onFailure: () => void;
 }
@@ -46,10 +43,10 @@ function describeLink({ from, to, edge, refusals }: LiveLink): string {
 }
 
 /** Draws the map into the room that its parent leaves. */
-export function ServiceMap({ edges, refusals, services, onFailure }: MapProps): VNode {
+export function ServiceMap({ edges, refusals, services, pinned, onFailure }: MapProps): VNode {
   const frame = useRef<HTMLDivElement>(null);
   const links = useMemo(() => liveLinks(edges, refusals), [edges, refusals]);
-  const map = useFittedMap(links, frame, onFailure);
+  const map = useFittedMap([...links, ...pinned.map(placeholderOf)], frame, onFailure);
   /** Curves by the id of their link. The cache is BOUNDED by the links of the map. */
   const curves = useMemo(() => new Map<string, Curve>(), [map]);
   const drawn = useMemo(
@@ -80,6 +77,9 @@ function MapDrawing(props: {
   const neighbors = new Set(near.flatMap(({ from, to }) => [partyId(from), partyId(to)]));
   const isFaded = (link: DrawnLink): boolean => near.length > 0 && !near.includes(link);
   const incoming = Map.groupBy(links, ({ to }) => partyId(to));
+  // The neighbors of the pointed party show the rate of their traffic with it.
+  const shared = Map.groupBy(near, ({ from, to }) => partyId(from.name === pointed ? to : from));
+  const stacks = stacksOf(services);
   const serviceOf = new Map(
     services.map((one) => [partyId({ kind: 'service', name: one.name }), one]),
   );
@@ -97,19 +97,13 @@ function MapDrawing(props: {
           key={id}
           box={box}
           service={serviceOf.get(id)}
-          incoming={incoming.get(id)?.flatMap(({ edge }) => edge ?? []) ?? []}
+          edges={(shared.get(id) ?? incoming.get(id))?.flatMap(({ edge }) => edge ?? []) ?? []}
+          color={stackColor(stacks, serviceOf.get(id)?.stack)}
+          isNear={shared.has(id)}
           isFaded={near.length > 0 && !neighbors.has(id)}
         />
       ))}
-      {links
-        .filter((link) => !isFaded(link))
-        .map((link) =>
-          map.density === 'detailed' && map.courses.has(link.id) ? (
-            <FullLabel key={link.id} link={link} />
-          ) : (
-            <ShortLabel key={link.id} link={link} pointed={near.length > 0 ? pointed : undefined} />
-          ),
-        )}
+      {links.map((link) => !isFaded(link) && <Label key={link.id} link={link} />)}
     </div>
   );
 }
@@ -145,18 +139,22 @@ function Arrow(props: {
 function PartyBox(props: {
   readonly box: Box;
   readonly service: ServiceRow | undefined;
-  readonly incoming: readonly Edge[];
+  /** Traffic whose rate a compact box shows. */
+  readonly edges: readonly Edge[];
+  readonly color: string | undefined;
+  readonly isNear: boolean;
   readonly isFaded: boolean;
 }): VNode {
-  const { box, service, incoming, isFaded } = props;
+  const { box, service, edges, color, isNear, isFaded } = props;
   const { pointed } = useCluster();
   const { kind, name } = box.party;
-  const isShort = service !== undefined && service.running < (service.desired ?? 0);
+  const isShort =
+    service?.finding?.severity === 'fault' || (service?.running ?? 0) < (service?.desired ?? 0);
   const href = useMemo(() => partyHref(box.party), [box]);
   const level = service?.running === 0 ? 'fault' : 'warning';
-  const replicas = service && [service.running, service.desired ?? []].flat().join('/');
+  const replicas = service && replicasText(service);
   const sum = (field: 'flowsPerSecond' | 'openFlows') =>
-    incoming.reduce((total, edge) => total + edge[field], 0);
+    edges.reduce((total, edge) => total + edge[field], 0);
   const rate = describeRate({ flowsPerSecond: sum('flowsPerSecond'), openFlows: sum('openFlows') });
   const point = (): void => {
     pointed.value = name;
@@ -167,7 +165,7 @@ function PartyBox(props: {
   return (
     <a
       class={`party ${kind} ${isShort ? `short ${level}` : ''} ${isFaded ? 'faded' : ''}`}
-      style={{ ...at(box), width: em(box.width), height: em(box.height) }}
+      style={{ ...at(box), width: em(box.width), height: em(box.height), '--stack': color }}
       href={href}
       title={name}
       data-party={name}
@@ -178,84 +176,40 @@ function PartyBox(props: {
     >
       <span class="name">{name}</span>
       <small class="replicas">
-        {isShort && <Icon name={level} label="too few replicas:" />}
+        {isShort && <Icon name={level} label={level} />}
         {replicas ?? (kind === 'service' ? 'removed' : kind === name ? '' : kind)}
-        {replicas && <span> running</span>}
+        {replicas && <span>{service?.job ? ' completed' : ' running'}</span>}
       </small>
-      {incoming.length > 0 && !isShort && <small class="rate">{rate}</small>}
+      {edges.length > 0 && !isShort && <small class={`rate ${isNear ? 'near' : ''}`}>{rate}</small>}
     </a>
   );
 }
 
-function FullLabel({ link }: { readonly link: DrawnLink }): VNode {
+/** Shows one figure above a link and one below. Has no ground, so it hides no part of the link. */
+function Label({ link }: { readonly link: DrawnLink }): VNode | null {
   const { edge, refusals, curve } = link;
   const [refusal] = refusals;
-  return (
-    <div class={`label ${toneOf(link)}`} style={at(curve.label)} title={describeLink(link)}>
-      {edge && (
-        <small>
-          <span>{describeFlows(edge)}</span>
-          {edge.failures > 0 ? (
-            <strong>
-              <Icon name="warning" /> {formatCount(edge.failures)} failed
-            </strong>
-          ) : (
-            <span class="quiet">{formatBytes(edge.bytesPerSecond)}/s</span>
-          )}
-        </small>
-      )}
-      {refusal && (
-        <a href={refusalHref(refusal)}>
-          <span class="unseen">
-            {link.from.name} to {link.to.name}
-          </span>
-          <strong>
-            <Icon name="refused" /> {refusal.isTrial ? 'on trial' : 'refused'}
-          </strong>
-          <span>{describeReason(refusal)}</span>
-        </a>
-      )}
-    </div>
-  );
-}
-
-/** Marks a link that has a problem. Shows the figures of a link of the `pointed` party. */
-function ShortLabel(props: {
-  readonly link: DrawnLink;
-  readonly pointed: string | undefined;
-}): VNode | null {
-  const { link, pointed } = props;
-  const { edge, refusals, curve } = link;
-  const failures = edge && edge.failures > 0 && (
-    <strong>
-      <Icon name="warning" /> {formatCount(edge.failures)}
-    </strong>
-  );
-  if (edge && pointed !== undefined) {
-    // Labels at the far ends do not overlap, because the parties there do not.
-    const [far, close] =
-      link.to.name === pointed ? [curve.start, curve.end] : [curve.end, curve.start];
+  if (curve.label === undefined) return null;
+  const style = { ...at(curve.label), width: em(LABEL.width), height: em(LABEL.height) };
+  const shared = { class: `label ${toneOf(link)}`, style, title: describeLink(link) };
+  if (refusal !== undefined) {
     return (
-      <div
-        class={`label tip ${toneOf(link)} ${far.x > close.x ? 'before' : 'after'}`}
-        style={at(far)}
-      >
-        <small>
-          {describeFlows(edge)} {failures}
-        </small>
-      </div>
+      <a {...shared} href={refusalHref(refusal)}>
+        <span class="unseen">
+          {link.from.name} to {link.to.name}
+        </span>
+        <strong>{refusal.isTrial ? 'on trial' : 'refused'}</strong>
+        <small>{refusal.port}</small>
+      </a>
     );
   }
-  const [refusal] = refusals;
-  if (!refusal && !failures) return null;
   return (
-    <div class={`label badge ${toneOf(link)}`} style={at(curve.label)} title={describeLink(link)}>
-      {refusal ? (
-        <a href={refusalHref(refusal)} aria-label={describeLink(link)}>
-          <Icon name="refused" />
-        </a>
+    <div {...shared}>
+      <small>{edge && describeRate(edge)}</small>
+      {edge?.failures ? (
+        <strong>{formatCount(edge.failures)} failed</strong>
       ) : (
-        <small>{failures}</small>
+        <small class="quiet">{formatBytes(edge?.bytesPerSecond ?? 0)}/s</small>
       )}
     </div>
   );

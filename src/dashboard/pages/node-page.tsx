@@ -10,6 +10,7 @@ import { EventsPanel } from '../panels/events-panel.tsx';
 import { OwnFindings } from '../panels/health-panel.tsx';
 import { Loss, NODE_ICONS } from '../panels/nodes-panel.tsx';
 import { TasksPanel } from '../panels/tasks-panel.tsx';
+import { UsageCharts } from '../widgets/charts.tsx';
 import { type Column, DataTable } from '../widgets/data-table.tsx';
 import {
   Ago,
@@ -96,7 +97,7 @@ function KnownNode({
   readonly state: DashboardState;
   readonly node: NodeRow;
 }): VNode {
-  const { id, name, load } = node;
+  const { id, name } = node;
   const { body, error } = useAnswer<NodeDetails>(`node?${new URLSearchParams({ id })}`, REFRESH_MS);
   const isAbout = (item: { readonly node?: string }): boolean => item.node === name;
   const paths = body?.paths.toSorted((a, b) => compareNames(a.peer, b.peer)) ?? [];
@@ -112,26 +113,14 @@ function KnownNode({
       </PageTitle>
       <OwnFindings findings={state.health.findings.filter(isAbout)} />
       {error && <Notice>{error}</Notice>}
-      <Facts
-        facts={{
-          Address: node.address,
-          Role: node.role,
-          Availability: node.availability,
-          Load: load && `${load.average.toFixed(2)} on ${countOf(load.cpus, 'processor')}`,
-          Memory:
-            load && `${formatBytes(load.memoryUsedBytes)} of ${formatBytes(load.memoryBytes)}`,
-          'Packet path': body?.packetPath,
-          Version: node.version,
-          'Last report': node.reportedAtMs && <Ago atMs={node.reportedAtMs} />,
-          ID: id,
-        }}
+      <NodeFacts state={state} node={node} packetPath={body?.packetPath} />
+      <UsageCharts usage={new Map(state.usage.nodes).get(id)} />
+      <TasksPanel
+        tasks={state.tasks.filter(({ nodeId }) => nodeId === id)}
+        state={state}
+        without="Node"
       />
       <div class="columns">
-        <TasksPanel
-          tasks={state.tasks.filter(({ nodeId }) => nodeId === id)}
-          nodes={state.nodes}
-          without="Node"
-        />
         <Panel title="Paths" note="to other nodes">
           {paths.length === 0 ? (
             empty('This node has no peers.')
@@ -144,7 +133,6 @@ function KnownNode({
             />
           )}
         </Panel>
-        <EventsPanel events={state.events.filter(isAbout)} />
         <Panel title="Dropped packets" note="since the agent started">
           {drops.length === 0 ? (
             empty('This node has dropped no packets.')
@@ -158,6 +146,44 @@ function KnownNode({
           )}
         </Panel>
       </div>
+      <EventsPanel events={state.events.filter(isAbout)} />
     </>
+  );
+}
+
+function NodeFacts(props: {
+  readonly state: DashboardState;
+  readonly node: NodeRow;
+  readonly packetPath: string | undefined;
+}): VNode {
+  const { state, node, packetPath } = props;
+  const { id, load } = node;
+  const volumes = state.services
+    .flatMap(({ details }) => details?.volumes ?? [])
+    .filter(({ nodes }) => nodes.includes(node.name));
+  const stacks = state.services
+    .filter(({ name }) => state.tasks.some((task) => task.service === name && task.nodeId === id))
+    .flatMap(({ stack }) => stack ?? []);
+  const floating = state.floatingAddresses.filter(({ nodeId }) => nodeId === id);
+  return (
+    <Facts
+      facts={{
+        Address: node.address,
+        'Floating addresses': floating.map(({ address }) => address).join(', '),
+        Role: node.role,
+        Availability: node.availability,
+        Load: load && `${load.average.toFixed(2)} on ${countOf(load.cpus, 'processor')}`,
+        Memory: load && `${formatBytes(load.memoryUsedBytes)} of ${formatBytes(load.memoryBytes)}`,
+        Disk:
+          load?.disk &&
+          `${formatBytes(load.disk.usedBytes)} of ${formatBytes(load.disk.sizeBytes)}`,
+        Stacks: [...new Set(stacks)].join(', '),
+        Volumes: [...new Set(volumes.map(({ name }) => name))].join(', '),
+        'Packet path': packetPath,
+        Version: node.version,
+        'Last report': node.reportedAtMs && <Ago atMs={node.reportedAtMs} />,
+        ID: id,
+      }}
+    />
   );
 }

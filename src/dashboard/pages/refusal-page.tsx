@@ -33,6 +33,7 @@ export function RefusalPage({ state, from, to, port }: RefusalProps): VNode {
     .filter((one) => one.from.name === from && one.to.name === to)
     .sort((a, b) => +(b.port === port) - +(a.port === port) || b.lastAtMs - a.lastAtMs)[0];
   const [, number, protocol] = /^(?:(\d+)\/)?(tcp|udp|icmp)$/.exec(port) ?? [];
+  const server = state.services.find(({ name }) => name === to);
   const terms = [
     `from:${from} to:${to}`,
     number && `port:${number}`,
@@ -41,7 +42,7 @@ export function RefusalPage({ state, from, to, port }: RefusalProps): VNode {
   ];
   return (
     <>
-      <PageTitle kind="Refused flow" title={`${from} → ${to} ${port}`}>
+      <PageTitle kind="Flow" title={`${from} → ${to} ${port}`}>
         {refusal ? (
           <strong class={`status ${refusal.isTrial ? 'trial' : 'refused'}`}>
             <Icon name="refused" />{' '}
@@ -57,6 +58,7 @@ export function RefusalPage({ state, from, to, port }: RefusalProps): VNode {
             From: <PartyLink party={refusal.from} />,
             To: <PartyLink party={refusal.to} />,
             [refusal.rule ? 'Rule' : 'Reason']: describeReason(refusal),
+            [`${to} allows`]: server?.allowed?.join(', '),
             Flows: formatCount(refusal.count),
             Last: <Ago atMs={refusal.lastAtMs} />,
           }}
@@ -76,10 +78,11 @@ function Explanation({ query }: { readonly query: string }): VNode {
       {!body && !error && <Empty>Checking the rules…</Empty>}
       {body && (
         <div data-allowed={`${body.isAllowed}`}>
-          <strong class={body.isAllowed ? 'ok' : 'refused'}>
-            <Icon name={body.isAllowed ? 'ok' : 'refused'} /> The rules{' '}
-            {body.isAllowed ? 'allow' : 'refuse'} this flow.
-          </strong>
+          {body.isAllowed && (
+            <strong class="ok">
+              <Icon name="ok" /> The rules allow this flow.
+            </strong>
+          )}
           {body.explanation.map((sentence) => (
             <p key={sentence}>{sentence}</p>
           ))}

@@ -1,11 +1,15 @@
 import type { VNode } from 'preact';
 import type { DashboardState, Party, ServiceRow } from '../../protocol/dashboard-types.ts';
+import { useCluster } from '../data/live-cluster.ts';
 import { hrefOf } from '../data/page-routes.ts';
+import { floatingOf, shortImage, statusOf } from '../data/service-text.ts';
 import { EventsPanel } from '../panels/events-panel.tsx';
 import { OwnFindings } from '../panels/health-panel.tsx';
 import { LogPanel } from '../panels/log-panel.tsx';
 import { TasksPanel } from '../panels/tasks-panel.tsx';
 import { EdgeTable, RefusalList } from '../panels/traffic-tables.tsx';
+import { UpdatePanel } from '../panels/update-panel.tsx';
+import { UsageCharts } from '../widgets/charts.tsx';
 import { Command, Empty, Facts, PageTitle, Panel } from '../widgets/elements.tsx';
 import { Icon } from '../widgets/icons.tsx';
 
@@ -30,6 +34,9 @@ export function ServicePage({
   }
   const isOwn = (party: Party): boolean => party.kind === 'service' && party.name === name;
   const isAbout = (item: { readonly service?: string }): boolean => item.service === name;
+  const others = state.health.findings.filter(
+    (one) => isAbout(one) && one.text !== service.finding?.text,
+  );
   const side = (title: string, end: 'from' | 'to', empty: string): VNode => {
     const edges = state.edges.filter((edge) => isOwn(edge[end]));
     const q = `${end}:${name}`;
@@ -51,37 +58,65 @@ export function ServicePage({
   return (
     <>
       <PageTitle kind="Service" title={name}>
-        <Replicas service={service} />
+        <Status service={service} />
       </PageTitle>
-      <OwnFindings findings={state.health.findings.filter(isAbout)} />
-      <Facts
-        facts={{
-          Networks: service.networks.join(', '),
-          'Virtual addresses': service.vips.join(', '),
-          'Published ports': service.ports.join(' · '),
-          Rules:
-            service.rules.length === 0
-              ? 'none'
-              : service.rules.map((rule) => <div key={rule}>{rule}</div>),
-        }}
-      />
+      <OwnFindings findings={[service.finding ?? [], others].flat()} />
+      <ServiceFacts state={state} service={service} />
+      <UpdatePanel service={service} />
+      <UsageCharts usage={new Map(state.usage.services).get(name)} />
+      <TasksPanel tasks={state.tasks.filter(isAbout)} state={state} without="Service" />
+      <LogPanel service={name} />
       <div class="columns">
         {side('Callers', 'to', 'Nothing has connected to this service.')}
         {side('Callees', 'from', 'This service has connected to nothing.')}
-        <TasksPanel tasks={state.tasks.filter(isAbout)} nodes={state.nodes} without="Service" />
-        <EventsPanel events={state.events.filter(isAbout)} />
       </div>
-      <LogPanel service={name} />
+      <EventsPanel events={state.events.filter(isAbout)} />
     </>
   );
 }
 
-function Replicas({ service: { running, desired } }: { readonly service: ServiceRow }): VNode {
-  if (desired === undefined) return <span class="status">{running} running</span>;
+function Status({ service }: { readonly service: ServiceRow }): VNode {
+  const { running, desired, job } = service;
+  const { tone, word, detail } = statusOf(service, useCluster().nowMs.value);
+  const count = job
+    ? `${job.completed} of ${job.total} completed`
+    : `${[running, desired ?? []].flat().join(' of ')} running`;
   return (
-    <span class="status">
-      <Icon name={running >= desired ? 'ok' : running > 0 ? 'warning' : 'fault'} /> {running} of{' '}
-      {desired} running
+    <span class="status" data-tone={tone}>
+      <Icon name={tone} /> {count}
+      {(job || word !== 'running') && ` · ${word}`}
+      {job && !service.finding && ` ${detail}`}
     </span>
+  );
+}
+
+function ServiceFacts(props: {
+  readonly state: DashboardState;
+  readonly service: ServiceRow;
+}): VNode {
+  const { state, service } = props;
+  const { image, volumes = [] } = service.details ?? {};
+  const on = (nodes: readonly string[]) => (nodes.length === 0 ? '' : ` on ${nodes.join(', ')}`);
+  const named = (nodeId?: string) =>
+    state.nodes.flatMap(({ id, name }) => (id === nodeId ? name : []));
+  const lines = (texts: readonly string[]) =>
+    texts.length > 0 && texts.map((text) => <div key={text}>{text}</div>);
+  const floating = floatingOf(service, state.floatingAddresses);
+  return (
+    <Facts
+      facts={{
+        Stack: service.stack,
+        Image: image && <span title={image}>{shortImage(image)}</span>,
+        Mode: service.mode?.replace('-', ' '),
+        Networks: service.networks.join(', '),
+        'Virtual addresses': service.vips.join(', '),
+        'Published ports': service.ports.join(' · '),
+        'Floating addresses': lines(
+          floating.map(({ address, nodeId }) => address + on(named(nodeId))),
+        ),
+        Volumes: lines(volumes.map(({ name, nodes }) => name + on(nodes))),
+        Rules: lines(service.rules) || 'none',
+      }}
+    />
   );
 }

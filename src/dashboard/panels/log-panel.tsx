@@ -33,7 +33,7 @@ interface TaskLog {
 const NO_LOG: TaskLog = { lines: [], notices: [] };
 
 function lineOf(message: Extract<LogMessage, { kind: 'line' }>, key: number): Line {
-  const { atMs, task, stream } = message;
+  const { atMs, task, stream, isCanary } = message;
   const plain = message.text.replace(COLOR_CODE, '');
   const text = plain.length > LINE_LENGTH_MAX ? `${plain.slice(0, LINE_LENGTH_MAX)}…` : plain;
   const element = (
@@ -42,10 +42,15 @@ function lineOf(message: Extract<LogMessage, { kind: 'line' }>, key: number): Li
       <span class="name quiet" title={`${task}, ${stream}`}>
         {task}
       </span>
+      {isCanary && <small class="tag">canary</small>}
       <span class="text">{text}</span>
     </p>
   );
-  return { atMs, searchText: `${task} ${stream} ${text}`.toLowerCase(), element };
+  return {
+    atMs,
+    searchText: `${task} ${stream} ${isCanary ? 'canary ' : ''}${text}`.toLowerCase(),
+    element,
+  };
 }
 
 function useLog(service: string): TaskLog {

@@ -3,7 +3,7 @@ import type { VNode } from 'preact';
 import { useMemo } from 'preact/hooks';
 import { compareNames } from '../../core/natural-order.ts';
 import { countOf } from '../../core/phrases.ts';
-import type { NodeRow, TaskRow } from '../../protocol/dashboard-types.ts';
+import type { FloatingRow, NodeRow, TaskRow } from '../../protocol/dashboard-types.ts';
 import { formatBytes, formatPercent } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';
 import { isLost, phaseOf, TASK_PHASES } from '../data/task-phases.ts';
@@ -18,6 +18,13 @@ const NAMED_TASKS_MAX = 30;
 const HIGH_USE = 0.9;
 /** Loss ratio from which a path counts as lossy, as in the agent's findings. */
 const HIGH_LOSS = 0.1;
+
+const FIGURES = {
+  Load: 'Load average. A full bar means that all processors are busy.',
+  Mem: 'Memory in use',
+  Disk: 'Space in use on the file system of the state directory',
+  Loss: 'Highest packet loss to another node',
+};
 
 /** Text in place of a node's figures. */
 const WITHOUT_FIGURES = {
@@ -38,15 +45,16 @@ export const NODE_ICONS: Readonly<Record<NodeRow['state'], IconName>> = {
 export function NodesPanel(props: {
   readonly nodes: readonly NodeRow[];
   readonly tasks: readonly TaskRow[];
+  readonly floating: readonly FloatingRow[];
 }): VNode {
-  const { nodes, tasks } = props;
+  const { nodes, tasks, floating } = props;
   const tasksOf = useMemo(() => {
     const sorted = tasks.toSorted((a, b) => compareNames(a.name, b.name));
     return Map.groupBy(sorted, ({ nodeId }) => nodeId);
   }, [tasks]);
   const unplaced = tasks.filter(({ nodeId }) => !nodes.some(({ id }) => id === nodeId));
   const isNamed = tasks.length <= NAMED_TASKS_MAX && nodes.length <= NAMED_NODES_MAX;
-  const isStacked = useIsNarrow() || isNamed;
+  const isStacked = useIsNarrow() || nodes.length <= NAMED_NODES_MAX;
   const running = nodes
     .filter((node) => !isLost(node))
     .flatMap(({ id }) => tasksOf.get(id) ?? [])
@@ -67,30 +75,11 @@ export function NodesPanel(props: {
     >
       <Scroller label="Nodes and their tasks">
         <table style={{ '--rows': nodes.length }}>
-          <thead>
-            <tr>
-              <th>Node</th>
-              <th
-                class="number"
-                title="Load average. A full bar means that all processors are busy."
-              >
-                Load
-              </th>
-              <th class="number" title="Memory in use">
-                Mem
-              </th>
-              <th class="number" title="Highest packet loss to another node">
-                Loss
-              </th>
-              <th class="tasks">
-                <span class={isStacked ? 'unseen' : undefined}>Tasks</span>
-              </th>
-            </tr>
-          </thead>
+          <Head isStacked={isStacked} />
           <tbody>
             {unplaced.length > 0 && (
               <tr>
-                <th scope="row" colSpan={4} class="quiet">
+                <th scope="row" colSpan={5} class="quiet">
                   <Icon name="unknown" /> Without a node
                 </th>
                 <Squares tasks={unplaced} isNodeLost={false} isNamed={isNamed} />
@@ -111,6 +100,7 @@ export function NodesPanel(props: {
           </tbody>
         </table>
       </Scroller>
+      <FloatingAddresses floating={floating} nodes={nodes} />
       <footer class="legend">
         {TASK_PHASES.map((phase) => (
           <span key={phase}>
@@ -119,6 +109,45 @@ export function NodesPanel(props: {
         ))}
       </footer>
     </Panel>
+  );
+}
+
+function Head({ isStacked }: { readonly isStacked: boolean }): VNode {
+  return (
+    <thead>
+      <tr>
+        <th>Node</th>
+        {Object.entries(FIGURES).map(([name, title]) => (
+          <th key={name} class="number" title={title}>
+            {name}
+          </th>
+        ))}
+        <th class="tasks">
+          <span class={isStacked ? 'unseen' : undefined}>Tasks</span>
+        </th>
+      </tr>
+    </thead>
+  );
+}
+
+function FloatingAddresses(props: {
+  readonly floating: readonly FloatingRow[];
+  readonly nodes: readonly NodeRow[];
+}): VNode | null {
+  if (props.floating.length === 0) return null;
+  return (
+    <footer class="chips">
+      <span class="quiet">Floating</span>
+      {props.floating.map(({ address, nodeId }) => {
+        const holder = props.nodes.find(({ id }) => id === nodeId);
+        return (
+          <span key={address} data-floating={address}>
+            {address} <span class="quiet">on</span>{' '}
+            {holder ? <NodeLink name={holder.name} id={holder.id} /> : 'no node'}
+          </span>
+        );
+      })}
+    </footer>
   );
 }
 
@@ -135,7 +164,7 @@ function NodeCells({ node }: { readonly node: NodeRow }): VNode {
         </div>
       </th>
       {state !== 'ready' || load === undefined ? (
-        <td colSpan={3} class="absent" title={node.reason}>
+        <td colSpan={4} class="absent" title={node.reason}>
           {WITHOUT_FIGURES[state]}
         </td>
       ) : (
@@ -149,6 +178,14 @@ function NodeCells({ node }: { readonly node: NodeRow }): VNode {
             ratio={load.memoryUsedBytes / load.memoryBytes}
             title={`${formatBytes(load.memoryUsedBytes)} of ${formatBytes(load.memoryBytes)}`}
           />
+          {load.disk ? (
+            <Meter
+              ratio={load.disk.usedBytes / load.disk.sizeBytes}
+              title={`${formatBytes(load.disk.usedBytes)} of ${formatBytes(load.disk.sizeBytes)}`}
+            />
+          ) : (
+            <td />
+          )}
           <td class="number">
             <Loss ratio={lossRatio} />
           </td>
@@ -199,7 +236,9 @@ function Squares(props: SquaresProps): VNode {
   const { tasks, isNodeLost, isNamed } = props;
   const { pointed } = useCluster();
   const marked = tasks.some(({ service }) => service === pointed.value) ? pointed.value : undefined;
-  const look = tasks.map(({ id, name, state, error }) => `${id} ${name} ${state} ${error}`).join();
+  const look = tasks
+    .map(({ id, name, state, error, isCanary }) => [id, name, state, error, isCanary])
+    .join();
   return useMemo(() => drawSquares(props, marked, pointed), [look, isNodeLost, isNamed, marked]);
 }
 
@@ -234,6 +273,7 @@ function drawSquares(
           >
             <i class={`square ${phaseOf(task, isNodeLost)}`} />
             {isNamed && <span class="name">{task.name}</span>}
+            {isNamed && task.isCanary && <small class="tag">canary</small>}
           </a>
         ))}
       </div>

@@ -1,43 +1,61 @@
 import type { VNode } from 'preact';
+import { shortDuration } from '../../core/durations.ts';
 import { compareNames } from '../../core/natural-order.ts';
-import type { NodeRow, TaskRow } from '../../protocol/dashboard-types.ts';
+import type { DashboardState, NodeRow, TaskRow } from '../../protocol/dashboard-types.ts';
+import { formatBytes } from '../data/figures.ts';
+import { imageName } from '../data/service-text.ts';
 import { isLost, phaseOf } from '../data/task-phases.ts';
+import { usageColumns } from '../widgets/charts.tsx';
 import { type Column, DataTable } from '../widgets/data-table.tsx';
 import { Ago, Empty, NodeLink, Panel, ServiceLink } from '../widgets/elements.tsx';
 
 interface TasksProps {
   readonly tasks: readonly TaskRow[];
-  readonly nodes: readonly NodeRow[];
+  readonly state: Pick<DashboardState, 'nodes' | 'usage'>;
   /** Column that would repeat the subject of the page. */
   readonly without: 'Service' | 'Node';
 }
 
-export function TasksPanel({ tasks, nodes, without }: TasksProps): VNode {
+/** Lists tasks. Omits the columns for which no task has a value. */
+export function TasksPanel({ tasks, state, without }: TasksProps): VNode {
+  const columns = columnsOf(state).filter(
+    ({ title, value }) => title !== without && tasks.some((task) => value(task) !== undefined),
+  );
+  return (
+    <Panel title="Tasks" class="task-list" note={tasks.length || undefined}>
+      {tasks.length === 0 ? (
+        <Empty>No tasks.</Empty>
+      ) : (
+        <DataTable
+          label="Tasks"
+          columns={columns}
+          rows={tasks.toSorted((a, b) => compareNames(a.name, b.name))}
+          keyOf={({ id }) => id}
+          attributesOf={({ name, state }) => ({ 'data-task': name, 'data-state': state })}
+        />
+      )}
+    </Panel>
+  );
+}
+
+function columnsOf({ nodes, usage }: TasksProps['state']): Column<TaskRow>[] {
   const nodeOf = (task: TaskRow) => nodes.find(({ id }) => id === task.nodeId);
-  const columns: Column<TaskRow>[] = [
+  const usageOf = new Map(usage.tasks);
+  return [
     {
       title: 'Task',
       kind: 'key',
       value: ({ name }) => name,
-      cell: ({ name }) => (
-        <span class="name" title={name}>
-          {name}
-        </span>
+      cell: ({ name, isCanary }) => (
+        <>
+          <span class="name" title={name}>
+            {name}
+          </span>{' '}
+          {isCanary && <small class="tag">canary</small>}
+        </>
       ),
     },
-    {
-      title: 'State',
-      value: ({ state }) => state,
-      cell: (task) => {
-        const node = nodeOf(task);
-        const phase = phaseOf(task, node !== undefined && isLost(node));
-        return (
-          <>
-            <i class={`square ${phase}`} /> {phase === 'unknown' ? `was ${task.state}` : task.state}
-          </>
-        );
-      },
-    },
+    { title: 'State', value: ({ state }) => state, cell: (task) => stateCell(task, nodeOf(task)) },
     {
       title: 'Service',
       value: ({ service }) => service,
@@ -52,6 +70,16 @@ export function TasksPanel({ tasks, nodes, without }: TasksProps): VNode {
       },
     },
     {
+      title: 'Image',
+      value: ({ image }) => image,
+      cell: ({ image }) =>
+        image && (
+          <span class="name" title={image}>
+            {imageName(image)}
+          </span>
+        ),
+    },
+    {
       title: 'Since',
       kind: 'number',
       value: (task) => task.changedAtMs,
@@ -62,24 +90,24 @@ export function TasksPanel({ tasks, nodes, without }: TasksProps): VNode {
       kind: 'prose',
       value: ({ addresses }) => addresses.join(', ') || undefined,
     },
+    ...usageColumns(({ id }: TaskRow) => usageOf.get(id)),
+    {
+      title: 'Limit',
+      kind: 'number',
+      value: ({ memoryLimitBytes }) => memoryLimitBytes,
+      cell: ({ memoryLimitBytes }) => memoryLimitBytes && formatBytes(memoryLimitBytes),
+    },
     { title: 'Error', kind: 'prose', value: ({ error }) => error },
   ];
-  const hasErrors = tasks.some(({ error }) => error);
+}
+
+function stateCell(task: TaskRow, node: NodeRow | undefined): VNode {
+  const { state, failures, changedAtMs = 0 } = task;
+  const phase = phaseOf(task, node !== undefined && isLost(node));
   return (
-    <Panel title="Tasks" note={tasks.length || undefined}>
-      {tasks.length === 0 ? (
-        <Empty>No tasks.</Empty>
-      ) : (
-        <DataTable
-          label="Tasks"
-          columns={columns.filter(
-            ({ title }) => title !== without && (hasErrors || title !== 'Error'),
-          )}
-          rows={tasks.toSorted((a, b) => compareNames(a.name, b.name))}
-          keyOf={({ id }) => id}
-          attributesOf={({ name, state }) => ({ 'data-task': name, 'data-state': state })}
-        />
-      )}
-    </Panel>
+    <>
+      <i class={`square ${phase}`} /> {phase === 'unknown' ? `was ${state}` : state}
+      {failures && ` ${failures.count} times in ${shortDuration(changedAtMs - failures.sinceMs)}`}
+    </>
   );
 }

@@ -1,8 +1,7 @@
 import type { VNode } from 'preact';
-import { useCallback, useState } from 'preact/hooks';
-import { compareNames } from '../../core/natural-order.ts';
-import { countOf } from '../../core/phrases.ts';
-import type { DashboardState, ServiceRow } from '../../protocol/dashboard-types.ts';
+import { useCallback, useMemo, useState } from 'preact/hooks';
+import type { DashboardState, Edge, Refusal, ServiceRow } from '../../protocol/dashboard-types.ts';
+import { replicasText, stackColor, stacksOf } from '../data/service-text.ts';
 import { readSetting, writeSetting } from '../data/stored-settings.ts';
 import { ServiceMap } from '../map/service-map.tsx';
 import { Command, Empty, Panel, ServiceLink } from '../widgets/elements.tsx';
@@ -17,7 +16,14 @@ const FORMS = ['Map', 'Table'] as const;
 type Traffic = Pick<DashboardState, 'edges' | 'refusals' | 'services'>;
 
 /** Shows the traffic between services as a map or as a table, and lists refused traffic. */
-export function TrafficPanel({ edges, refusals, services }: Traffic): VNode {
+export function TrafficPanel(all: Traffic): VNode {
+  const stacks = stacksOf(all.services);
+  const [chosen, setStack] = useState<string>();
+  const stack = stacks.find((one) => one === chosen);
+  const { edges, refusals, services } = useMemo(
+    () => trafficOfStack(all, stack),
+    [all.edges, all.refusals, all.services, stack],
+  );
   const [choice, setChoice] = useState(readSetting('traffic'));
   const [hasFailed, setFailed] = useState(false);
   const onFailure = useCallback(() => setFailed(true), []);
@@ -38,15 +44,61 @@ export function TrafficPanel({ edges, refusals, services }: Traffic): VNode {
       ))}
     </span>
   );
-  const note = `${countOf(services.length, 'service')}, last minute${form === 'Map' && links > 0 ? ' · rates count new flows' : ''}`;
+  const isMap = form === 'Map' && links > 0;
+  const quiet = quietServices({ edges, refusals, services });
+  const pinned = isMap ? quiet.filter(({ finding }) => finding?.severity === 'fault') : [];
+  const note = `last minute${isMap ? ' · rates count new flows' : ''}`;
   return (
     <Panel title="Traffic" class="traffic" note={note} tools={tools}>
+      {stacks.length > 0 && <StackFilter stacks={stacks} stack={stack} onChange={setStack} />}
       {links === 0 && <NoTraffic hasServices={services.length > 0} />}
-      {links > 0 && form === 'Map' && <ServiceMap {...{ edges, refusals, services, onFailure }} />}
-      {links > 0 && form !== 'Map' && <EdgeTable label="Accepted traffic" edges={edges} />}
+      {isMap && (
+        <ServiceMap
+          key={stack}
+          {...{ edges, refusals, onFailure }}
+          services={all.services}
+          pinned={pinned.map(({ name }) => name)}
+        />
+      )}
+      {links > 0 && !isMap && <EdgeTable label="Accepted traffic" edges={edges} />}
       <RefusalList refusals={refusals} />
-      <QuietServices services={quietServices({ edges, refusals, services })} />
+      <QuietServices services={quiet.filter((one) => !pinned.includes(one))} />
     </Panel>
+  );
+}
+
+/** Selects the services of a stack, and the traffic from and to them. */
+function trafficOfStack(all: Traffic, stack: string | undefined): Traffic {
+  if (stack === undefined) return all;
+  const services = all.services.filter((one) => one.stack === stack);
+  const names = new Set(services.map(({ name }) => name));
+  const isOwn = ({ from, to }: Edge | Refusal): boolean =>
+    [from, to].some(({ kind, name }) => kind === 'service' && names.has(name));
+  return { services, edges: all.edges.filter(isOwn), refusals: all.refusals.filter(isOwn) };
+}
+
+/** Shows the color of each stack on the map. A pressed button hides the other stacks. */
+function StackFilter(props: {
+  readonly stacks: readonly string[];
+  readonly stack: string | undefined;
+  readonly onChange: (stack: string | undefined) => void;
+}): VNode {
+  const { stacks, stack, onChange } = props;
+  return (
+    <p class="chips stacks">
+      {[undefined, ...stacks].map((one) => (
+        <button
+          key={one ?? ''}
+          type="button"
+          class="name"
+          style={{ '--stack': stackColor(stacks, one) }}
+          aria-pressed={one === stack}
+          onClick={() => onChange(one)}
+        >
+          {one ?? 'All stacks'}
+        </button>
+      ))}
+    </p>
   );
 }
 
@@ -64,9 +116,7 @@ function NoTraffic({ hasServices }: { readonly hasServices: boolean }): VNode {
 function quietServices({ edges, refusals, services }: Traffic): ServiceRow[] {
   const parties = [...edges, ...refusals].flatMap(({ from, to }) => [from, to]);
   const active = new Set(parties.filter(({ kind }) => kind === 'service').map(({ name }) => name));
-  return services
-    .filter(({ name }) => !active.has(name))
-    .sort((a, b) => compareNames(a.name, b.name));
+  return services.filter(({ name }) => !active.has(name)).sort((a, b) => +!a.finding - +!b.finding);
 }
 
 function QuietServices({ services }: { readonly services: readonly ServiceRow[] }): VNode | null {
@@ -74,11 +124,11 @@ function QuietServices({ services }: { readonly services: readonly ServiceRow[] 
   return (
     <footer class="chips">
       <span class="quiet">Without traffic</span>
-      {services.map(({ name, running, desired }) => (
-        <span key={name} class="chip">
-          {running < (desired ?? 0) && <Icon name="warning" label="too few replicas" />}
-          <ServiceLink name={name} />
-          <small class="quiet">{desired === undefined ? running : `${running}/${desired}`}</small>
+      {services.map((one) => (
+        <span key={one.name} class="chip">
+          {one.finding && <Icon name={one.finding.severity} label={one.finding.severity} />}
+          <ServiceLink name={one.name} />
+          <small class="quiet">{replicasText(one)}</small>
         </span>
       ))}
     </footer>

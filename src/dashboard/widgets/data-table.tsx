@@ -1,10 +1,11 @@
-import type { ComponentChildren, VNode } from 'preact';
+import { type ComponentChildren, Fragment, type VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { compareNames } from '../../core/natural-order.ts';
 import { Scroller } from './elements.tsx';
 
 /** Number of rows that a table shows at first, and that each request for more adds. */
 const PAGE_ROWS = 100;
+const DIRECTIONS = ['ascending', 'descending'] as const;
 
 export interface Column<Row> {
   readonly title: string;
@@ -20,12 +21,19 @@ interface TableProps<Row> {
   readonly columns: readonly Column<Row>[];
   readonly rows: readonly Row[];
   readonly keyOf: (row: Row) => string;
+  /** Heading of a row's group. The rows of a group are adjacent. A sorted table has no groups. */
+  readonly headingOf?: (row: Row) => Heading;
   readonly attributesOf?: (row: Row) => Record<`data-${string}`, string | boolean>;
+}
+
+interface Heading {
+  readonly title: string;
+  readonly note?: string;
 }
 
 interface Order {
   readonly title: string;
-  readonly direction: 'ascending' | 'descending';
+  readonly direction: (typeof DIRECTIONS)[number];
 }
 
 function sortRows<Row>({ rows, columns }: TableProps<Row>, order?: Order): readonly Row[] {
@@ -40,16 +48,19 @@ function sortRows<Row>({ rows, columns }: TableProps<Row>, order?: Order): reado
   });
 }
 
-/** Shows rows that the user can sort by each column. */
+/** Shows rows that the user can sort by each column. A third click restores the given order. */
 export function DataTable<Row>(props: TableProps<Row>): VNode {
   const { label, columns, rows, keyOf, attributesOf } = props;
   const [order, setOrder] = useState<Order>();
   const [limit, setLimit] = useState(PAGE_ROWS);
   const sortBy = ({ title, kind }: Column<Row>): void => {
-    const isDescending =
-      title === order?.title ? order.direction === 'ascending' : kind === 'number';
-    setOrder({ title, direction: isDescending ? 'descending' : 'ascending' });
+    const [first, second] = kind === 'number' ? DIRECTIONS.toReversed() : DIRECTIONS;
+    const direction =
+      title !== order?.title ? first : order.direction === first ? second : undefined;
+    setOrder(direction && { title, direction });
   };
+  const shown = sortRows(props, order).slice(0, limit);
+  const headings = order ? [] : shown.map((row) => props.headingOf?.(row));
   return (
     <Scroller label={label}>
       <table class="data" aria-label={label}>
@@ -59,6 +70,7 @@ export function DataTable<Row>(props: TableProps<Row>): VNode {
               <th
                 key={column.title}
                 class={column.kind}
+                data-title={column.title}
                 aria-sort={order?.title === column.title ? order.direction : undefined}
               >
                 <button type="button" onClick={() => sortBy(column)}>
@@ -69,17 +81,20 @@ export function DataTable<Row>(props: TableProps<Row>): VNode {
           </tr>
         </thead>
         <tbody>
-          {sortRows(props, order)
-            .slice(0, limit)
-            .map((row) => (
-              <tr key={keyOf(row)} {...attributesOf?.(row)}>
+          {shown.map((row, index) => (
+            <Fragment key={keyOf(row)}>
+              {headings[index] && headings[index].title !== headings[index - 1]?.title && (
+                <HeadingRow {...headings[index]} span={columns.length} />
+              )}
+              <tr {...attributesOf?.(row)}>
                 {columns.map(({ title, kind, value, cell = value }) => (
                   <td key={title} class={kind} data-title={title}>
                     {cell(row)}
                   </td>
                 ))}
               </tr>
-            ))}
+            </Fragment>
+          ))}
         </tbody>
       </table>
       {rows.length > limit && (
@@ -88,5 +103,15 @@ export function DataTable<Row>(props: TableProps<Row>): VNode {
         </button>
       )}
     </Scroller>
+  );
+}
+
+function HeadingRow({ title, note, span }: Heading & { readonly span: number }): VNode {
+  return (
+    <tr class="heading">
+      <th colSpan={span} scope="colgroup">
+        <strong>{title}</strong> <small>{note}</small>
+      </th>
+    </tr>
   );
 }

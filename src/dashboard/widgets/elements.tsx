@@ -62,7 +62,7 @@ export function Notice({ children }: Parent): VNode {
   );
 }
 
-/** Shows a shell command with a button that copies the command. */
+/** Shows a shell command with a button that copies the command. A line breaks between words. */
 export function Command({ text }: { readonly text: string }): VNode {
   const code = useRef<HTMLElement>(null);
   const [isCopied, setCopied] = useState(false);
@@ -79,7 +79,11 @@ export function Command({ text }: { readonly text: string }): VNode {
   };
   return (
     <span class="command">
-      <code ref={code}>{text}</code>
+      <code ref={code}>
+        {text
+          .split(/( )/)
+          .map((word, index) => (word === ' ' ? word : <span key={index}>{word}</span>))}
+      </code>
       <button
         type="button"
         title="Copy"

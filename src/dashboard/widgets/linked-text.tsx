@@ -14,9 +14,7 @@ interface Sentence {
 export function LinkedText({ text, node, service }: Sentence): VNode {
   const parts = text.split(NAME);
   const nodeAt = node === undefined ? -1 : parts.indexOf(node);
-  const serviceAt = parts.findIndex(
-    (part) => part === service || part.replace(/\.\w+$/, '') === service,
-  );
+  const serviceAt = parts.findIndex((part) => part === service || part.startsWith(`${service}.`));
   return (
     <>
       {parts.map((part, index) => {

@@ -9,6 +9,7 @@ import { inCluster } from '../../node/common/local-routes.ts';
 import { QueryError } from '../../node/queries/node-queries.ts';
 import type {
   DashboardState,
+  FloatingRow,
   FlowSearch,
   NodeDetails,
   TaskRow,
@@ -83,6 +84,7 @@ function collectionOf(host: DashboardHost): Collection<DashboardState> {
         rules: node.diagnostics.rules(),
         announced: announcedTasks(node),
         journal: node.journal.events,
+        floatingAddresses: floatingRows(node),
       });
     },
   };
@@ -95,7 +97,18 @@ function stateOutsideCluster(host: DashboardHost, viewer: Viewer): DashboardStat
   const outside = { severity: 'warning', text, command: 'weft init' } as const;
   const health = healthOf('', problems.length > 0 ? problems : [outside]);
   const empty = { nodes: [], tasks: [], services: [], edges: [], refusals: [], events: [] };
-  return { viewer, health, ...empty, ages: { nodesAtMs: host.clock.epochMs() }, notes: [] };
+  const usage = { tasks: [], services: [], nodes: [] };
+  const ages = { nodesAtMs: host.clock.epochMs() };
+  return { viewer, health, ...empty, usage, floatingAddresses: [], ages, notes: [] };
+}
+
+function floatingRows({ addresses, assignments }: DashboardNode): FloatingRow[] {
+  const holders = new Map(addresses.holders().map(({ address, nodeId }) => [address, nodeId]));
+  return (assignments?.addresses ?? []).map(({ address, serviceId }) => ({
+    address,
+    service: assignments?.services.find(({ id }) => id === serviceId)?.name,
+    nodeId: holders.get(address),
+  }));
 }
 
 /** Lists the tasks and containers whose endpoints gossip knows. */

@@ -2,7 +2,6 @@ import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { formatRestriction } from '../../core/options/port-restrictions.ts';
 import type { ClusterEvent } from '../../manager/events/cluster-events.ts';
 import type { Manager } from '../../manager/manager.ts';
-import { canaryStateOf } from '../../manager/objects/canary-updates.ts';
 import { absenceCauseOf } from '../../manager/objects/node-absence.ts';
 import type { TaskRecord } from '../../manager/state/records.ts';
 import { isLive, slotKeyOf, wasDispatched } from '../../manager/state/task-states.ts';
@@ -14,6 +13,7 @@ import type {
 } from '../../protocol/messages/dashboard-messages.ts';
 import type { AddressAssignment, PortAssignment } from '../../protocol/session-protocol.ts';
 import { type Change, EVENTS_MAX, nodeChange, serviceChange } from './node-journal.ts';
+import { reportedServices } from './service-reports.ts';
 
 /** Sentences for the states of an update, each after "The update of service NAME". */
 const UPDATE_TEXTS: Readonly<Record<string, string>> = {
@@ -24,10 +24,16 @@ const UPDATE_TEXTS: Readonly<Record<string, string>> = {
   rollback_paused: 'was paused during its rollback',
   rollback_completed: 'was rolled back',
 };
+/** Sentences for the states of a canary, each after "The canary of service NAME". */
+const CANARY_TEXTS: Readonly<Record<string, string>> = {
+  running: 'started',
+  waiting: 'waits for a decision',
+  failed: 'failed',
+};
 
 /**
- * Builds the leader's part of a node report. Workers read the report, so it has names, states and
- * counts, and nothing else from a spec.
+ * Builds the leader's part of a node report. Workers read the report, so only the errors of tasks and
+ * the `details` of services have more of a spec than names, states and counts.
  *
  * @param queried - Nodes as targets of queries. The leader reports the tasks of the older nodes.
  */
@@ -40,12 +46,6 @@ export function clusterReport(
     wasDispatched(task)
       ? tooOld.has(task.nodeId ?? '')
       : isLive(task) || task.status.state === 'rejected';
-  const updates = new Map(
-    Array.from(state.all('services'), (service) => [
-      service.spec.Name,
-      canaryStateOf(service) === 'waiting' ? 'canary' : service.update?.state,
-    ]),
-  );
   return {
     nodes: (health?.nodes() ?? []).map((node) => ({
       id: node.id,
@@ -55,12 +55,7 @@ export function clusterReport(
       isDown: node.state === 'down',
       absence: absenceCauseOf(node) && node.message,
     })),
-    services: (health?.services() ?? []).map(({ name, running, desired }) => ({
-      name,
-      running,
-      desired,
-      update: updates.get(name),
-    })),
+    services: reportedServices(state, health?.services() ?? []),
     tasks: [...state.all('tasks')].filter(isUnreported).map(reportedTask),
     events: events.flatMap(dashboardEvents).slice(-EVENTS_MAX),
   };
@@ -90,13 +85,14 @@ function reportedTask(task: TaskRecord): ReportedTask {
     ...(nodeId !== undefined && { nodeId }),
     state: status.state,
     ...(status.err !== undefined && { error: status.err }),
-    changedAtMs: status.appliedAtMs ?? status.timestampMs,
+    changedAtMs: status.timestampMs,
     addresses: addressesOf(attachments),
   };
 }
 
 /** Converts a Docker event. Omits secrets, configs and the names of images. */
-export function dashboardEvents({ Type, Action, Actor, timeNano }: ClusterEvent): DashboardEvent[] {
+export function dashboardEvents(event: ClusterEvent): DashboardEvent[] {
+  const { Type, Action, Actor, timeNano } = event;
   const { name = '' } = Actor.Attributes;
   const verb = Action === 'create' ? 'created' : 'removed';
   const changes = (): Change[] => {
@@ -108,9 +104,7 @@ export function dashboardEvents({ Type, Action, Actor, timeNano }: ClusterEvent)
       return [{ severity: 'info', text, service: name }];
     }
     if (Type === 'service') {
-      return Action === 'update'
-        ? serviceUpdates(name, Actor.Attributes)
-        : [serviceChange(name, verb)];
+      return Action === 'update' ? serviceUpdates(name, event) : [serviceChange(name, verb)];
     }
     const isShown = Type === 'network' && Action !== 'update';
     return isShown ? [{ severity: 'info', text: `Network ${name} was ${verb}` }] : [];
@@ -136,19 +130,27 @@ function nodeChanges(node: string, action: ClusterEvent['Action'], changed: Attr
   ];
 }
 
-function serviceUpdates(service: string, changed: Attributes): Change[] {
+/** Words an update of a service's record. One that only renews a status, such as a canary's, has none. */
+function serviceUpdates(service: string, { Actor, isSpecChange }: ClusterEvent): Change[] {
+  const { Attributes: changed } = Actor;
   const { 'replicas.old': before, 'replicas.new': after, 'updatestate.new': state } = changed;
+  const one = (text: string, isFine = true): Change[] => [
+    { severity: isFine ? 'info' : 'warning', text, service },
+  ];
   if (before !== undefined && after !== undefined) {
-    const text = `Service ${service} was scaled from ${before} to ${after}`;
-    return [{ severity: 'info', text, service }];
+    return one(`Service ${service} was scaled from ${before} to ${after}`);
   }
-  if (changed['canary.new'] === 'waiting') {
-    const text = `The canary of service ${service} waits for a decision`;
-    return [{ severity: 'info', text, service }];
+  if (changed['node.new'] !== undefined) {
+    return one(`Task ${service}.${changed.slot} was moved to balance the nodes`);
   }
-  if (state === undefined) {
-    return [{ severity: 'info', text: `Service ${service} was changed`, service }];
+  const canary = changed['canary.new'];
+  if (canary !== undefined) {
+    return one(`The canary of service ${service} ${CANARY_TEXTS[canary]}`, canary !== 'failed');
   }
-  const severity = state === 'updating' || state === 'completed' ? 'info' : 'warning';
-  return [{ severity, text: `The update of service ${service} ${UPDATE_TEXTS[state]}`, service }];
+  if (changed['canary.old'] !== undefined && !state?.startsWith('rollback')) {
+    return one(`The canary of service ${service} ended`);
+  }
+  if (state === undefined) return isSpecChange ? one(`Service ${service} was changed`) : [];
+  const isFine = state === 'updating' || state === 'completed';
+  return one(`The update of service ${service} ${UPDATE_TEXTS[state]}`, isFine);
 }

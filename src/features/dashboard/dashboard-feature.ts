@@ -1,9 +1,12 @@
 import type { Feature } from '../../node/feature.ts';
+import { ADDRESSES } from '../addresses/addresses-feature.ts';
 import { DIAGNOSTICS } from '../diagnostics/diagnostics-feature.ts';
 import { FLOWS } from '../flows/flows-feature.ts';
 import { OUTLIERS } from '../outliers/outliers-feature.ts';
 import type { DashboardNode } from './dashboard-host.ts';
 import { NodeJournal } from './node-journal.ts';
+import { UsageHistory } from './usage-history.ts';
+import { UsageMeter } from './usage-meter.ts';
 
 /** A node's part of the dashboard. The agent owns the listener, which outlives any node. */
 export const DASHBOARD: Feature<DashboardNode> = {
@@ -12,6 +15,11 @@ export const DASHBOARD: Feature<DashboardNode> = {
     const { features, queries, peers, paths, fastPath, transport, tasks } = node;
     const journal = new NodeJournal(scope.clock);
     features.use(OUTLIERS).board.onChange = (...change) => journal.ejectionChanged(...change);
+    const meter = new UsageMeter(tasks.executor);
+    const usage = new UsageHistory(scope, {
+      read: () => meter.read(),
+      serviceOf: (taskId) => node.assignments?.tasks.find(({ id }) => id === taskId)?.serviceName,
+    });
     return {
       api: {
         queries,
@@ -20,6 +28,9 @@ export const DASHBOARD: Feature<DashboardNode> = {
         fastPath,
         transport,
         journal,
+        usage,
+        stateDir: node.options.stateDir,
+        addresses: features.use(ADDRESSES),
         flows: features.use(FLOWS),
         diagnostics: features.use(DIAGNOSTICS),
         tasks: tasks.executor,
@@ -29,6 +40,7 @@ export const DASHBOARD: Feature<DashboardNode> = {
         },
       },
       define: ({ services }, before) => journal.servicesChanged(before?.services, services),
+      taskChanged: () => usage.taskChanged(),
       memberChanged: (change, member) => journal.memberChanged(change, member),
       sessionChanged: (isOpen) => journal.sessionChanged(isOpen),
     };

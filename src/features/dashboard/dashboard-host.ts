@@ -10,15 +10,20 @@ import type { AssignmentSet } from '../../protocol/session-protocol.ts';
 import type { StatusFacts } from '../../protocol/status-findings.ts';
 import type { TaskExecutor } from '../../runtime/task-executor.ts';
 import type { LogOptions, LogRecord } from '../../runtime/task-runtime.ts';
+import type { NodeAddresses } from '../addresses/node-addresses.ts';
 import type { Diagnostics } from '../diagnostics/diagnostics.ts';
 import type { Flows } from '../flows/flows.ts';
 import type { NodeJournal } from './node-journal.ts';
+import type { UsageHistory } from './usage-history.ts';
 
 export interface DashboardNode {
   readonly queries: NodeQueries;
   readonly flows: Pick<Flows, 'pairs' | 'query'>;
   readonly diagnostics: Pick<Diagnostics, 'rules' | 'checkRules'>;
   readonly journal: Pick<NodeJournal, 'events'>;
+  readonly usage: Pick<UsageHistory, 'tasks'>;
+  readonly addresses: Pick<NodeAddresses, 'holders'>;
+  readonly stateDir: string;
   readonly assignments: AssignmentSet | undefined;
   readonly tasks: Pick<TaskExecutor, 'statuses'>;
   readonly peers: Pick<ClusterGossip, 'entries'>;

@@ -2,6 +2,7 @@ import { compareNames } from '../../core/natural-order.ts';
 import { isFinished } from '../../manager/state/task-states.ts';
 import type {
   DashboardState,
+  FloatingRow,
   NodeRow,
   ServiceRow,
   TaskRow,
@@ -16,9 +17,12 @@ import type {
 import type { ListedRule } from '../../protocol/messages/rule-messages.ts';
 import type { NetworkAssignment, ServiceAssignment } from '../../protocol/session-protocol.ts';
 import { addressesOf, portText } from './cluster-report.ts';
-import { clusterHealth, errorReason } from './health-findings.ts';
+import { clusterUsage } from './cluster-usage.ts';
+import { clusterHealth } from './health-findings.ts';
 import { EVENTS_MAX } from './node-journal.ts';
 import type { Observation } from './report-collector.ts';
+import { serviceFinding } from './service-findings.ts';
+import { hasFailed, type KnownTask, lastFailures, taskEvents } from './task-history.ts';
 import { trafficOf } from './traffic-edges.ts';
 
 /** Time for which a failed task stays on the page. */
@@ -38,6 +42,7 @@ export interface Knowledge {
   /** Endpoints from gossip. They add the containers, and the tasks of nodes without a report. */
   readonly announced: readonly TaskRow[];
   readonly journal: readonly DashboardEvent[];
+  readonly floatingAddresses: readonly FloatingRow[];
 }
 
 /** Last report of a leader, with the arrival time and the clock offset of that report. */
@@ -51,26 +56,45 @@ export function dashboardState(knowledge: Knowledge): DashboardState {
   // The counts of a leader that has stopped answering are outdated, but its wishes still hold.
   const current = answering.some(({ last }) => last?.report.cluster) ? leader : undefined;
   const nodes = nodeRows(observations, leader, current);
-  const reported = reportedTasks(observations, leader);
-  const tasks = taskRows(reported, knowledge, leader);
+  const canaries = new Set(
+    knowledge.services.flatMap((one) => one.balancing?.canary?.taskIds ?? []),
+  );
+  const reported = reportedTasks(observations, leader).map((task) =>
+    canaries.has(task.id) ? { ...task, isCanary: true } : task,
+  );
+  const shorten = withHostNames(nodes);
+  const tasks = taskRows(reported, knowledge, leader)
+    .map((task) => ({ ...task, name: shorten(task.name) }))
+    .sort((a, b) => compareNames(a.name, b.name));
   const services = serviceRows(knowledge, { nodes, tasks, leader, current });
   const { edges, refusals } = trafficOf(answering.flatMap(({ last }) => last ?? []));
   const times = answering.map(({ last }) => last?.atMs ?? nowMs);
   return {
     viewer,
-    health: clusterHealth({ viewer, nodes, tasks, services, refusals, answering, leader: current }),
+    health: clusterHealth({ viewer, nodes, services, refusals, answering, leader: current }),
     nodes,
     tasks,
     services,
+    usage: clusterUsage(answering, tasks),
+    floatingAddresses: knowledge.floatingAddresses,
     edges,
     refusals,
-    events: recentEvents(reported, nodes, leader, knowledge.journal),
+    events: recentEvents(reported, nodes, leader, knowledge).map((event) => ({
+      ...event,
+      text: shorten(event.text),
+    })),
     ages: {
       ...(times.length > 0 && { nodesAtMs: Math.min(...times) }),
       ...(leader && { managerAtMs: leader.atMs }),
     },
     notes: notesOf(observations, leader),
   };
+}
+
+/** Returns a function that names global tasks after their hosts instead of their nodes' IDs. */
+function withHostNames(nodes: readonly NodeRow[]): (text: string) => string {
+  const names = new Map(nodes.map(({ id, name }) => [id, name]));
+  return (text) => text.replace(/(?<=\.)\w+/g, (word) => names.get(word) ?? word);
 }
 
 function newestLeaderReport(observations: readonly Observation[]): LeaderReport | undefined {
@@ -147,7 +171,7 @@ function reportedTasks(
  * replica.
  */
 function taskRows(
-  reported: readonly ReportedTask[],
+  reported: readonly KnownTask[],
   { nowMs, announced, services }: Knowledge,
   leader: ClusterReport | undefined,
 ): TaskRow[] {
@@ -156,61 +180,57 @@ function taskRows(
   const existing = new Set(services.map(({ name }) => name));
   const short = new Set(
     leader?.services
-      .filter(({ running = 0, desired = 0 }) => running < desired)
+      .filter(({ running = 0, desired = 0, job }) => running < desired || job?.state === 'failed')
       .map(({ name }) => name),
   );
   const isRelevant = ({ name, service, changedAtMs }: ReportedTask): boolean =>
     nowMs - changedAtMs < FAILURE_SHOWN_MS
       ? existing.has(service)
       : short.has(service) && !replaced.has(name);
-  const failed = reported.filter((task) => hasFailed(task) && isRelevant(task));
+  const failed = lastFailures(reported.filter((task) => hasFailed(task) && isRelevant(task)));
   const known = new Set(reported.map(({ id }) => id));
-  const rows: TaskRow[] = [
+  return [
     ...live,
     ...[...Map.groupBy(failed, ({ service }) => service).values()].flatMap((group) =>
       group.slice(0, FAILURES_SHOWN_MAX),
     ),
     ...announced.filter(({ id }) => !known.has(id)),
   ];
-  return rows.sort((a, b) => compareNames(a.name, b.name));
-}
-
-function hasFailed({ state }: TaskRow): boolean {
-  return state === 'failed' || state === 'rejected';
 }
 
 interface ServiceSources {
   readonly nodes: readonly NodeRow[];
   readonly tasks: readonly TaskRow[];
-  readonly leader: ClusterReport | undefined;
+  readonly leader: LeaderReport | undefined;
   /** Report of a leader that still answers. */
   readonly current: ClusterReport | undefined;
 }
 
 function serviceRows(
-  { services, networks, rules }: Knowledge,
+  { nowMs, services, networks, rules }: Knowledge,
   { nodes, tasks, leader, current }: ServiceSources,
 ): ServiceRow[] {
   const down = new Set(nodes.filter(({ state }) => state === 'down').map(({ id }) => id));
-  const running = Map.groupBy(
-    tasks.filter(({ state, nodeId = '' }) => state === 'running' && !down.has(nodeId)),
-    ({ service }) => service,
-  );
+  const tasksOf = Map.groupBy(tasks, ({ service }) => service);
+  const nodeOf = new Map(nodes.map((node) => [node.id, node]));
   const counts = new Map(leader?.services.map((service) => [service.name, service]));
   const networkOf = new Map(networks.map((network) => [network.id, network]));
   const rulesOf = Map.groupBy(rules, ({ to }) => to);
   const rows = services.map((service): ServiceRow => {
     const { name, vips, names = [] } = service;
-    const count = counts.get(name);
-    const own = running.get(name) ?? [];
+    const { running, desired, job, ...reported } = counts.get(name) ?? { name };
+    // The task of `weft service run` is no replica, and its failure is none of the service.
+    const all = tasksOf.get(name)?.filter((task) => task.name !== `${name}.run`) ?? [];
+    const own = all.filter(({ state, nodeId = '' }) => state === 'running' && !down.has(nodeId));
     const ids = new Set([...vips, ...names].map(({ networkId }) => networkId));
     const joined = [...ids]
       .flatMap((id) => networkOf.get(id) ?? [])
       .filter(({ ingress }) => !ingress);
-    return {
-      name,
-      running: (current && count?.running) ?? own.length,
-      ...(count?.desired !== undefined && { desired: count.desired }),
+    const row: ServiceRow = {
+      ...reported,
+      running: (current && running) ?? own.filter(({ isCanary }) => !isCanary).length,
+      ...(desired !== undefined && { desired }),
+      ...(job && { job: { ...job, atMs: job.atMs + (leader?.offsetMs ?? 0) } }),
       networks: joined.map((network) => network.name),
       vips: addressesOf(vips),
       ports: [
@@ -220,23 +240,25 @@ function serviceRows(
       rules: [name, ...joined.map((network) => `network:${network.name}`)]
         .flatMap((target) => rulesOf.get(target) ?? [])
         .map((rule) => (rule.mode === 'trial' ? `${rule.name} (trial)` : rule.name)),
+      allowed: (rulesOf.get(name) ?? [])
+        .filter(({ action, mode }) => action === 'allow' && mode === 'enforced')
+        .map(({ from, ports }) => (ports === 'all' ? from : `${from}:${ports}`)),
     };
+    const finding = serviceFinding(row, all, nodeOf, nowMs);
+    return finding === undefined ? row : { ...row, finding };
   });
   return rows.sort((a, b) => compareNames(a.name, b.name));
 }
 
 /** Merges the changes of tasks, the leader's events and this node's journal. */
 function recentEvents(
-  tasks: readonly ReportedTask[],
+  tasks: readonly KnownTask[],
   nodes: readonly NodeRow[],
   leader: LeaderReport | undefined,
-  journal: readonly DashboardEvent[],
+  { journal, nowMs }: Knowledge,
 ): DashboardEvent[] {
   const names = new Map(nodes.map(({ id, name }) => [id, name]));
-  const ofTasks = tasks
-    .filter(({ state }) => state === 'running' || isFinished(state))
-    .slice(0, EVENTS_MAX)
-    .map((task) => taskEvent(task, names.get(task.nodeId ?? '')));
+  const ofTasks = taskEvents(tasks, names, nowMs);
   const ofLeader =
     leader?.events.map((event) => ({ ...event, atMs: event.atMs + leader.offsetMs })) ?? [];
   const isKnown = ({ text, atMs }: DashboardEvent): boolean =>
@@ -246,25 +268,6 @@ function recentEvents(
     .slice(0, EVENTS_MAX);
 }
 
-const TASK_VERBS: Readonly<Partial<Record<TaskRow['state'], string>>> = {
-  running: 'started',
-  complete: 'completed',
-  failed: 'failed',
-  rejected: 'was rejected',
-};
-
-function taskEvent(task: ReportedTask, node: string | undefined): DashboardEvent {
-  const { name, service, state, error, changedAtMs } = task;
-  const place = node === undefined ? '' : ` on ${node}`;
-  return {
-    atMs: changedAtMs,
-    severity: hasFailed(task) ? 'fault' : 'info',
-    text: `Task ${name} ${TASK_VERBS[state] ?? 'stopped'}${place}${error ? `: ${errorReason(error)}` : ''}`,
-    service,
-    ...(node !== undefined && { node }),
-  };
-}
-
 function notesOf(
   observations: readonly Observation[],
   leader: ClusterReport | undefined,
@@ -272,6 +275,8 @@ function notesOf(
   const notes = observations.flatMap(({ node, last }) => {
     if (node.isTooOld)
       return `Node ${node.name} runs an older weft, and reports no load or traffic.`;
+    if (last !== undefined && last.report.usage === undefined)
+      return `Node ${node.name} runs an older weft, and reports no CPU or memory of tasks.`;
     const omitted = last?.report.omittedPairs ?? 0;
     return omitted === 0 ? [] : `The ${omitted} quietest pairs of node ${node.name} are not shown.`;
   });

@@ -1,14 +1,6 @@
 import { countOf } from '../../core/phrases.ts';
 import { shellCommand } from '../../core/shell-words.ts';
-import { stateOrder } from '../../manager/state/task-states.ts';
-import type {
-  DashboardState,
-  Health,
-  NodeRow,
-  Refusal,
-  ServiceRow,
-  TaskRow,
-} from '../../protocol/dashboard-types.ts';
+import type { DashboardState, Health, NodeRow, Refusal } from '../../protocol/dashboard-types.ts';
 import type { Finding } from '../../protocol/finding.ts';
 import type { ClusterReport } from '../../protocol/messages/dashboard-messages.ts';
 import type { Observation } from './report-collector.ts';
@@ -20,7 +12,7 @@ const SAME_CODE_MAX = 4;
 const FINDINGS_MAX = 100;
 
 export interface HealthFacts
-  extends Pick<DashboardState, 'viewer' | 'nodes' | 'tasks' | 'services' | 'refusals'> {
+  extends Pick<DashboardState, 'viewer' | 'nodes' | 'services' | 'refusals'> {
   /** Nodes with a current report. */
   readonly answering: readonly Observation[];
   /** Undefined unless a leader answers. */
@@ -32,7 +24,7 @@ export function clusterHealth(facts: HealthFacts): Health {
   return healthOf(allWell(facts), [
     ...nodeFindings(facts),
     ...reportedFindings(facts),
-    ...serviceFindings(facts),
+    ...facts.services.flatMap(({ finding }) => finding ?? []),
     ...lossFindings(facts),
     ...facts.refusals.filter(({ isTrial }) => !isTrial).map(refusalFinding),
   ]);
@@ -121,57 +113,6 @@ function reportedFindings({ answering, leader }: HealthFacts): Finding[] {
     ? 'weft store status'
     : 'weft status';
   return [{ severity: 'fault', code: 'no-leader', text, command }, ...rest];
-}
-
-function serviceFindings({ services, tasks, nodes, leader }: HealthFacts): Finding[] {
-  const tasksOf = Map.groupBy(tasks, ({ service }) => service);
-  const nodeOf = new Map(nodes.map((node) => [node.id, node]));
-  const updates = new Map(leader?.services.map(({ name, update }) => [name, update]));
-  return services.flatMap((row) => {
-    const found = serviceFinding(row, tasksOf.get(row.name) ?? [], nodeOf, updates.get(row.name));
-    const command = shellCommand(['weft', 'service', 'ps', '--no-trunc', row.name]);
-    return found === undefined ? [] : { ...found, command, service: row.name };
-  });
-}
-
-function serviceFinding(
-  { name, running, desired = running }: ServiceRow,
-  tasks: readonly TaskRow[],
-  nodes: ReadonlyMap<string, NodeRow>,
-  update: string | undefined,
-): Finding | undefined {
-  const [newest, ...earlier] = tasks
-    .filter(({ error }) => error !== undefined)
-    .sort((a, b) => (b.changedAtMs ?? 0) - (a.changedAtMs ?? 0));
-  const cause = newest && describeTaskError(newest, nodes.get(newest.nodeId ?? '')?.name);
-  if (running < desired) {
-    const lost = tasks
-      .map(({ nodeId = '' }) => nodes.get(nodeId))
-      .find((node) => node?.state === 'down');
-    const isStarting = tasks.some(({ state }) => stateOrder(state) < stateOrder('running'));
-    const starting = isStarting ? 'Tasks are starting.' : '';
-    const reason = cause ?? (lost && `Node ${lost.name} is down.`);
-    const text =
-      `Service ${name} runs ${running} of ${countOf(desired, 'task')}. ${reason ?? starting}`.trim();
-    return { severity: reason === undefined ? 'warning' : 'fault', code: 'replicas', text };
-  }
-  if (update === 'paused' || update === 'rollback_paused') {
-    const text = `The update of service ${name} is paused. ${cause ?? ''}`.trim();
-    return { severity: 'warning', code: 'update-paused', text };
-  }
-  if (cause === undefined) return undefined;
-  const repeated = earlier.length === 0 ? '' : `Tasks of service ${name} keep failing. `;
-  return { severity: 'warning', code: 'task-failed', text: `${repeated}${cause}` };
-}
-
-function describeTaskError({ name, state, error }: TaskRow, node: string | undefined): string {
-  const verb = state === 'failed' ? 'failed' : 'cannot start';
-  return `Task ${name} ${verb}${node === undefined ? '' : ` on ${node}`}: ${errorReason(error)}`;
-}
-
-/** Removes Docker's prefix from a task's error, for a sentence that already names the task. */
-export function errorReason(error = ''): string {
-  return error.replace(/^task: /, '');
 }
 
 /** Reports the lost probes between nodes that both answer queries. */

@@ -1,7 +1,9 @@
+import { statfs } from 'node:fs/promises';
 import { availableParallelism, freemem, loadavg, totalmem } from 'node:os';
 import { namedTask } from '../../node/common/find-named.ts';
 import type { NodeIdentity } from '../../pki/node-identity.ts';
 import {
+  type NodeLoad,
   type NodeReport,
   PAIRS_MAX,
   type ReportedDetails,
@@ -30,6 +32,10 @@ export function publicError(error: string): string {
   return kept === error ? error : `${kept ?? 'error'} (a manager shows the details)`;
 }
 
+function publicTask({ image: _, error, ...task }: ReportedTask): ReportedTask {
+  return error === undefined ? task : { ...task, error: publicError(error) };
+}
+
 /** Builds this node's report for the dashboard of `caller`. */
 export async function nodeReport(
   { clock, membership, status }: DashboardHost,
@@ -37,12 +43,12 @@ export async function nodeReport(
   caller: Pick<NodeIdentity, 'nodeId' | 'role'>,
 ): Promise<NodeReport> {
   const pairs = recentPairs(await node.flows.pairs());
+  const disk = await diskOf(node.stateDir);
   const { identity, manager } = membership;
   const nowMs = clock.epochMs();
   const nodes = node.queries.nodes();
   const isPrivileged = caller.role === 'manager' || caller.nodeId === identity?.nodeId;
-  const shown = (task: ReportedTask): ReportedTask =>
-    isPrivileged || task.error === undefined ? task : { ...task, error: publicError(task.error) };
+  const shown = (task: ReportedTask): ReportedTask => (isPrivileged ? task : publicTask(task));
   const leader = manager?.leader;
   const cluster = leader && clusterReport(leader, nodes);
   return {
@@ -53,6 +59,7 @@ export async function nodeReport(
       average: loadavg()[0] ?? 0,
       memoryUsedBytes: totalmem() - freemem(),
       memoryBytes: totalmem(),
+      disk,
     },
     losses: node.paths.reports().flatMap(({ node: nodeId, state, lossRatio = 0 }) => {
       if (lossRatio === 0) return []; // A new peer may be unanswered, but counts no loss yet.
@@ -60,10 +67,25 @@ export async function nodeReport(
     }),
     findings: statusFindings(status(), new Date(nowMs).toISOString()),
     tasks: localTasks(node).map(shown),
+    usage: node.usage.tasks,
     pairs: pairs.slice(0, PAIRS_MAX),
     omittedPairs: Math.max(0, pairs.length - PAIRS_MAX),
-    cluster: cluster && { ...cluster, tasks: cluster.tasks.map(shown) },
+    cluster: cluster && {
+      ...cluster,
+      services: cluster.services.map((one) =>
+        isPrivileged ? one : { ...one, details: undefined },
+      ),
+      tasks: cluster.tasks.map(shown),
+    },
   };
+}
+
+/** Measures a file system as `df` does, without the blocks that are reserved for root. */
+async function diskOf(directory: string): Promise<NodeLoad['disk']> {
+  const facts = await statfs(directory).catch(() => undefined);
+  if (facts === undefined || facts.blocks === 0) return undefined;
+  const usedBytes = (facts.blocks - facts.bfree) * facts.bsize;
+  return { usedBytes, sizeBytes: usedBytes + facts.bavail * facts.bsize };
 }
 
 export function nodeDetails(node: DashboardNode): ReportedDetails {
@@ -106,6 +128,8 @@ function localTasks({ assignments, tasks }: DashboardNode): ReportedTask[] {
       changedAtMs: timestampMs,
       addresses: addressesOf(task.attachments),
       ...(ports && { hostPorts: ports.map((port) => `${portText(port)},mode=host`) }),
+      ...(task.container && { image: task.container.image }),
+      ...(task.limits?.memoryBytes && { memoryLimitBytes: task.limits.memoryBytes }),
     };
   });
 }

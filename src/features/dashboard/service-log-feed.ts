@@ -61,6 +61,7 @@ async function followTasks(
   /** IDs of the tasks whose logs were opened. The set is BOUNDED by the service's shown tasks. */
   let opened = new Set<string>();
   let following = 0;
+  let canaries: readonly TaskRow[] = [];
   /** Notices that were sent. The set is BOUNDED by the two notices below. */
   const told = new Set<string>();
   const tell = async (text: string): Promise<void> => {
@@ -72,7 +73,8 @@ async function followTasks(
     try {
       for await (const { timestampMs: atMs, stream, line: text } of source.follow(id, signal)) {
         if (signal.aborted) break;
-        await send({ kind: 'line', atMs, task, stream, text });
+        const isCanary = canaries.some((canary) => canary.id === id);
+        await send({ kind: 'line', atMs, task, stream, text, ...(isCanary && { isCanary }) });
       }
     } catch (error) {
       const reason = errorText(error);
@@ -93,6 +95,7 @@ async function followTasks(
       (task) =>
         task.service === service && hasLog(task) && (isManager || task.nodeId === viewer.nodeId),
     );
+    canaries = readable.filter(({ isCanary }) => isCanary);
     opened = new Set(readable.map(({ id }) => id).filter((id) => opened.has(id)));
     for (const task of readable.filter(({ id }) => !opened.has(id))) {
       if (following >= FOLLOWED_MAX) {

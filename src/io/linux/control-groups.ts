@@ -206,7 +206,7 @@ async function enable(directory: string, controller: Controller): Promise<void> 
  * Returns the host's mountinfo, with mount points that this process can open. A container's own
  * cgroup mounts show only the cgroups that are removed with the container.
  */
-async function readHostMounts(): Promise<string> {
+export async function readHostMounts(): Promise<string> {
   if (!seesContainerHost()) return await readFile('/proc/self/mountinfo', 'utf8');
   const mountinfo = await readFile('/proc/1/mountinfo', 'utf8');
   return mountinfo.replaceAll(/^(?:\S+ ){4}/gm, `$&${HOST_ROOT}`);

@@ -26,7 +26,8 @@ export function eventRoutes(app: Hono, context: ApiContext): void {
     });
     const type = contentType(c);
     const prefix = type === TYPES.sequence ? RECORD_SEPARATOR : '';
-    const write = (event: ClusterEvent): string => `${prefix}${JSON.stringify(event)}\n`;
+    const write = ({ isSpecChange: _, ...event }: ClusterEvent): string =>
+      `${prefix}${JSON.stringify(event)}\n`;
     return new Response(eventStream(context, query, write), { headers: { 'content-type': type } });
   });
 }

@@ -36,6 +36,8 @@ export interface ClusterEvent {
   /** Unix time of the event in seconds. `timeNano` is the same time in nanoseconds. */
   readonly time: number;
   readonly timeNano: number;
+  /** True if a service's spec has changed, not only its status. The API omits the field. */
+  readonly isSpecChange?: boolean;
 }
 
 /** Name of an event attribute, with its values before and after an update. */
@@ -61,14 +63,9 @@ export function clusterEvents(changes: readonly StoreEvent[], nowMs: number): Cl
     const action = before === undefined ? 'create' : after === undefined ? 'remove' : 'update';
     const event = message(mapper.kind, action, actor, nowMs);
     if (table !== 'services') return [event, ...execs];
-    return [
-      event,
-      ...addressEvents(
-        before as ServiceRecord | undefined,
-        after as ServiceRecord | undefined,
-        nowMs,
-      ),
-    ];
+    const [old, service] = [before, after] as (ServiceRecord | undefined)[];
+    const isSpecChange = JSON.stringify(old?.spec) !== JSON.stringify(service?.spec);
+    return [{ ...event, isSpecChange }, ...addressEvents(old, service, nowMs)];
   });
 }
 

@@ -3,6 +3,7 @@
 import * as z from 'zod';
 import { PARTY_KINDS } from '../../core/recorded-flow.ts';
 import { cutText, flag, type Infer, lazyObject } from '../../core/schemas.ts';
+import { USAGE_SAMPLES_MAX } from '../../core/usage-series.ts';
 import { TASK_STATES } from '../reported-states.ts';
 import type { Output, Routes } from '../route.ts';
 import { isStatusCommand } from '../status-findings.ts';
@@ -36,6 +37,57 @@ const taskSchema = lazyObject(() => ({
   addresses: listOf(text),
   /** Ports that the task publishes in host mode, such as `8080:80/tcp,mode=host`. */
   hostPorts: listOf(text).exactOptional(),
+  /** Image of a container. A worker learns it only of its own tasks. */
+  image: text.exactOptional(),
+  memoryLimitBytes: amount.exactOptional(),
+}));
+
+/** CPU and memory of a task that runs, or has ended in the last minutes. See `UsageSeries`. */
+export type TaskUsage = Infer<typeof usageSchema>;
+const usageSchema = lazyObject(() => ({
+  id: text,
+  service: text,
+  cpus: listOf(amount, USAGE_SAMPLES_MAX).exactOptional(),
+  memoryBytes: listOf(amount, USAGE_SAMPLES_MAX).exactOptional(),
+}));
+
+/** The leader's knowledge of a service. An older leader reports nothing after `update`. */
+export type ReportedService = Infer<typeof serviceSchema>;
+const serviceSchema = lazyObject(() => ({
+  name: text,
+  /** Running tasks without the canaries. Absent for a job, like `desired`. */
+  running: amount.optional(),
+  desired: amount.optional(),
+  /** State of the latest update, or `canary` while a canary without failures waits. */
+  update: text.optional(),
+  /** Running tasks with the new spec, during an update or rollback. */
+  updated: amount.optional(),
+  /** Share of the connections that the canary gets, and the number of its failed tasks. */
+  canary: z.object({ share: amount, failures: amount }).optional(),
+  stack: text.optional(),
+  /** Mode, such as `replicated` or `global-job`. */
+  mode: text.optional(),
+  /** Latest run of a job, with the time of its start or end. */
+  job: z
+    .object({
+      state: z.enum(['running', 'completed', 'failed']),
+      completed: amount,
+      total: amount,
+      atMs: amount,
+    })
+    .optional(),
+  /** Parts that only managers get. */
+  details: z
+    .object({
+      /** Absent for processes. During a canary, the image of the old tasks. */
+      image: text.optional(),
+      canaryImage: text.optional(),
+      /** Status of the latest update. That of a canary counts its connections. */
+      updateMessage: text.optional(),
+      /** Named volumes, each with the host names of the nodes that have it. */
+      volumes: listOf(z.object({ name: text, nodes: listOf(text) })),
+    })
+    .optional(),
 }));
 
 /**
@@ -97,7 +149,7 @@ const eventSchema = lazyObject(() => ({
   ...links,
 }));
 
-/** The leader's knowledge of the cluster, without specs. */
+/** The leader's knowledge of the cluster. */
 export type ClusterReport = Infer<typeof clusterSchema>;
 const clusterSchema = lazyObject(() => ({
   nodes: listOf(
@@ -111,16 +163,7 @@ const clusterSchema = lazyObject(() => ({
       absence: text.optional(),
     }),
   ),
-  services: listOf(
-    z.object({
-      name: text,
-      /** Absent for a job, like `desired`. */
-      running: amount.optional(),
-      desired: amount.optional(),
-      /** State of the latest update, or `canary` while a canary without failures waits. */
-      update: text.optional(),
-    }),
-  ),
+  services: listOf(serviceSchema),
   /** Tasks that no node reports, such as tasks without a node. */
   tasks: listOf(taskSchema),
   events: listOf(eventSchema),
@@ -132,7 +175,14 @@ export const reportSchema = lazyObject(() => ({
   nowMs: amount,
   role,
   /** `average` is the load average of the last minute. */
-  load: z.object({ cpus: amount, average: amount, memoryUsedBytes: amount, memoryBytes: amount }),
+  load: z.object({
+    cpus: amount,
+    average: amount,
+    memoryUsedBytes: amount,
+    memoryBytes: amount,
+    /** File system of the state directory. An older node omits it. */
+    disk: z.object({ usedBytes: amount, sizeBytes: amount }).optional(),
+  }),
   /** Paths that have lost recent probes. The ratio is 1 while the peer answers no probes. */
   losses: listOf(z.object({ nodeId: text, ratio: z.number().min(0).max(1) })),
   findings: listOf(
@@ -148,6 +198,8 @@ export const reportSchema = lazyObject(() => ({
     }),
   ),
   tasks: listOf(taskSchema),
+  /** Absent from an older node. */
+  usage: listOf(usageSchema).optional(),
   pairs: listOf(pairSchema, PAIRS_MAX),
   /** Number of pairs beyond {@link PAIRS_MAX}. */
   omittedPairs: amount,

@@ -4,6 +4,7 @@ import { appendFileSync, writeFileSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import type { Page } from 'playwright-core';
 import { type Test, test } from 'tap';
+import type { TaskRow } from '../../../src/protocol/dashboard-types.ts';
 import { hasBrowser, launchBrowser, openTab } from '../../support/lab/browser.ts';
 import {
   type Cluster,
@@ -11,6 +12,7 @@ import {
   type LabAgent,
   startCluster,
 } from '../../support/lab/cluster.ts';
+import { dashboardStateWhen, latestUsage } from '../../support/lab/dashboard-reader.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { Lines } from '../../support/lab/lines.ts';
 import { logOnFailure } from '../../support/lab/manager-hosts.ts';
@@ -27,6 +29,11 @@ const PUBLISHED_PORT = 8007;
 const SECRET = 'hunter2-in-the-environment';
 const HOSTILE =
   '<img src="http://127.0.0.1:1/x" onerror="document.title=1"><script>alert(1)</script>';
+/** Script that holds 150 MB, and uses a tenth of a processor. */
+const WORKER = `globalThis.held = Buffer.alloc(150e6, 1);
+  const usedMs = () => (process.cpuUsage().user + process.cpuUsage().system) / 1e3;
+  const [startMs, beforeMs] = [performance.now(), usedMs()];
+  setInterval(() => { while (usedMs() - beforeMs < (performance.now() - startMs) / 10); }, 100);`;
 /** Script that requests a URL of the dashboard, and prints the body. */
 const READER = `const [url, path] = process.argv.slice(1);
   const headers = { authorization: 'Bearer ' + new URL(url).hash.slice(7) };
@@ -67,6 +74,7 @@ test('the dashboard follows a real cluster', {
   await step('the edges match ss', edgesMatchSockets);
   await step('a refused flow appears with its rule and a command that allows it', refusedFlow);
   await step('logs are live, and stay text', liveLogs);
+  await step('tasks have their CPU and memory, with and without a cgroup', usageOfTasks);
   await step('a killed task appears', killedTask);
   await step('a worker learns nothing from specs', hiddenSpecs);
   await step('a disconnected node appears before gossip declares it dead', disconnectedNode);
@@ -80,13 +88,14 @@ interface ServiceOptions {
   readonly hosts: readonly string[];
   readonly labels?: object;
   readonly ports?: readonly object[];
+  readonly limits?: object;
 }
 
 async function createService(
   { manager }: Cluster,
   Name: string,
   ContainerSpec: object,
-  { hosts, labels, ports = [] }: ServiceOptions,
+  { hosts, labels, ports = [], limits }: ServiceOptions,
 ): Promise<void> {
   const absent = ['host1', 'host2', 'host3'].filter((host) => !hosts.includes(host));
   const body = {
@@ -97,6 +106,7 @@ async function createService(
     TaskTemplate: {
       ContainerSpec: { Env: [`PASSWORD=${SECRET}`], ...ContainerSpec },
       Networks: [{ Target: 'app' }],
+      ...(limits && { Resources: { Limits: limits } }),
       Placement: { Constraints: absent.map((host) => `node.hostname!=${host}`), MaxReplicas: 1 },
     },
   };
@@ -120,6 +130,11 @@ async function deploy(cluster: Cluster): Promise<Scene['tasks']> {
     ['cache', server, { hosts: ['host2'] }],
   ] as const;
   for (const [name, spec, options] of services) await createService(cluster, name, spec, options);
+  // The shell stays, so the work is that of a child.
+  const worker = { Command: ['sh', '-c', '"$0" -e "$1"; exit', process.execPath, WORKER] };
+  const limits = { MemoryBytes: 1e9, NanoCPUs: 1e9 };
+  await createService(cluster, 'free', worker, { hosts: ['host1'] });
+  await createService(cluster, 'limited', worker, { hosts: ['host3'], limits });
   const tasks = new Map<string, readonly PlacedTask[]>();
   for (const [name, , { hosts }] of services) {
     tasks.set(name, await runningTasks(cluster, name, hosts.length, TIMEOUT_MS));
@@ -181,7 +196,7 @@ async function healthy(t: Test, scene: Scene): Promise<void> {
   await navigate(scene, 'node?name=host3');
   await appears(t, scene, 'tr:has-text("host1"):has-text("1500")');
   await screenshot(scene, 'node');
-  await navigate(scene, '');
+  await navigate(scene, 'traffic');
 }
 
 /** Counts the established connections of all tasks with `ss`, as `client>server`. */
@@ -260,7 +275,7 @@ async function refusedFlow(t: Test, scene: Scene): Promise<void> {
     `exec 3<>/dev/tcp/${scene.manager.host.address}/${PUBLISHED_PORT}`,
   ];
   await t.rejects(scene.lab.exec(client, published, 10_000), 'no connection from outside');
-  await navigate(scene, '');
+  await navigate(scene, 'traffic');
   await scene.page.locator('[data-refusal][data-from=outside] a[href*=refused]').first().click();
   t.match(await appears(t, scene, 'code:has-text("weft service update")'), client.address);
 }
@@ -287,6 +302,26 @@ async function liveLogs(t: Test, scene: Scene): Promise<void> {
   await navigate(scene, '');
 }
 
+async function usageOfTasks(t: Test, scene: Scene): Promise<void> {
+  const { lab, manager, viewer } = scene;
+  const workers = ['free', 'limited'];
+  const state = await dashboardStateWhen(
+    lab,
+    viewer,
+    (one) =>
+      workers.every((name) => Math.abs(latestUsage(one, 'services', name).cpus - 0.1) < 0.02) &&
+      latestUsage(one, 'services', 'batch').cpus < 0.01,
+  );
+  for (const name of workers) {
+    const { cpus, megabytes } = latestUsage(state, 'services', name);
+    t.ok(megabytes > 150 && megabytes < 260, `${name} uses ${cpus} processors and ${megabytes} MB`);
+  }
+  t.ok(latestUsage(state, 'services', 'batch').megabytes < 10, 'the agent does not count');
+  t.match(await appears(t, scene, '[data-service=free]:has(.plot)'), /1\/1running.*%.* MB/);
+  await screenshot(scene, 'services');
+  for (const name of workers) await manager.api.json('DELETE', `/services/${name}`);
+}
+
 async function killedTask(t: Test, scene: Scene): Promise<void> {
   await appears(t, scene, '[data-task="batch.1"][data-state=running]');
   const [batch] = scene.tasks.get('batch') ?? [];
@@ -295,7 +330,7 @@ async function killedTask(t: Test, scene: Scene): Promise<void> {
   process.kill(batch.pid, 'SIGKILL');
   await appears(t, scene, '[data-task="batch.1"][data-state=failed]', startMs);
   const finding = await appears(t, scene, '[data-fault]:has-text("batch.1 failed on host1")');
-  t.match(finding, /non-zero exit \(137\).*weft service ps --no-trunc batch/);
+  t.match(finding, /non-zero exit \(137\).*weft service logs --tail 20 batch/);
   await appears(t, scene, '[data-event]:has-text("batch.1 failed")');
   await screenshot(scene, 'killed');
 }
@@ -311,6 +346,7 @@ async function hiddenSpecs(t: Test, scene: Scene): Promise<void> {
   const ofWorker = await firstError(viewer, url); // A new stream begins with the whole state.
   t.match(ofWorker, 'Cannot start (a manager shows the details)');
   t.notMatch(ofWorker, SECRET);
+  t.notMatch(ofWorker, '"details"', 'nor images, volumes and the messages of updates');
   const ofManager = (await manager.weft('dashboard', '--quiet')).stdout.trim();
   t.match(await firstError(manager, ofManager), `/${SECRET}`, 'a manager shows the whole error');
   await manager.api.json('DELETE', '/services/broken');
@@ -356,6 +392,7 @@ async function withoutManager(t: Test, scene: Scene): Promise<void> {
   const [cache] = scene.tasks.get('cache') ?? [];
   const web = scene.tasks.get('web')?.find(({ agent }) => agent === viewer);
   await scene.lab.exec(cache?.netns ?? '', ['ping', '-c1', '-w30', web?.address ?? '']);
+  await navigate(scene, 'traffic');
   await appears(t, scene, '[data-edge][data-from=cache][data-to=web]');
   await screenshot(scene, 'no-manager');
 }
@@ -365,6 +402,13 @@ async function takenPort(t: Test, scene: Scene): Promise<void> {
   await page.goto('about:blank');
   const token = new URL(url).hash.slice('#token='.length);
   t.notMatch(viewer.log, token, 'the token is not logged');
+  const startOfCache = async () => {
+    const { tasks } = await dashboardStateWhen(lab, viewer, (state) => state.tasks.some(isCache));
+    return tasks.find(isCache)?.changedAtMs;
+  };
+  const isCache = ({ name, changedAtMs }: TaskRow) =>
+    name === 'cache.1' && changedAtMs !== undefined;
+  const startedAtMs = await startOfCache();
   await viewer.stop();
   const listen = `require('net').createServer().listen(9478, '127.0.0.1', () => console.log('held'))`;
   const holder = lab.spawn(viewer.host, [process.execPath, '-e', listen]);
@@ -380,4 +424,5 @@ async function takenPort(t: Test, scene: Scene): Promise<void> {
   t.match(guide, url, 'the URL is the same after a restart');
   await page.goto(url);
   await appears(t, scene, '[data-node=host2][data-state=ready]');
+  t.equal(await startOfCache(), startedAtMs, 'a task keeps the time of its start');
 }

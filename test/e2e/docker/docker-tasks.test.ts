@@ -10,6 +10,7 @@ import {
   stopEngines,
 } from '../../support/docker/engine-hosts.ts';
 import { eventually } from '../../support/lab/cluster.ts';
+import { dashboardStateWhen, latestUsage } from '../../support/lab/dashboard-reader.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import { type PlacedTask, runningTasks, tasksOf, vipOf } from '../../support/lab/services.ts';
 import { Load } from '../../support/traffic/load.ts';
@@ -166,6 +167,39 @@ async function checkContainer(t: Test, all: World): Promise<void> {
   t.match((await engine.docker(['logs', id])).stdout, /started by root/);
 }
 
+async function checkDashboard(t: Test, all: World): Promise<void> {
+  const { lab, manager, agents } = all.cluster;
+  const task = (await runningTasks(all.cluster, 'web', REPLICAS, SLOW_MS)).find(
+    ({ agent }) => agent === manager,
+  );
+  if (task === undefined) throw new Error('The manager has no task');
+  await all.exec(task, 'dd if=/dev/zero of=/scratch/held bs=1000000 count=30');
+  const state = await dashboardStateWhen(lab, manager, (one) => {
+    const { cpus, megabytes } = latestUsage(one, 'tasks', task.id);
+    return cpus > 0 && megabytes > 30;
+  });
+  const { cpus, megabytes } = latestUsage(state, 'tasks', task.id);
+  const stats = ['stats', '--no-stream', '--format', '{{.MemUsage}}', await all.containerOf(task)];
+  const expected = Number.parseFloat((await all.engineOf(task).docker(stats)).stdout) * 1.048_576;
+  t.ok(Math.abs(megabytes - expected) < 8, `${megabytes} MB, and ${expected} MB in docker stats`);
+  t.ok(cpus < 0.6, `the health checks use ${cpus} processors, within the limit`);
+  t.match(
+    state.tasks.find(({ id }) => id === task.id),
+    { image: BUSYBOX_IMAGE, memoryLimitBytes: 64 * 1024 * 1024 },
+  );
+  const volumes = [{ name: 'data', nodes: ['host1', 'host2'] }];
+  t.match(state.services, [{ name: 'web', details: { image: BUSYBOX_IMAGE, volumes } }]);
+  const ofWorker = await dashboardStateWhen(lab, agents[1]!, ({ tasks }) =>
+    tasks.some(({ id, changedAtMs }) => id === task.id && changedAtMs !== undefined),
+  );
+  t.equal(
+    ofWorker.tasks.find(({ id }) => id === task.id)?.image,
+    undefined,
+    'a worker lacks the image',
+  );
+  await all.exec(task, 'rm /scratch/held');
+}
+
 /** Returns the container IDs of a service. An ID changes only when a task is replaced. */
 async function idsOf(all: World, service: string): Promise<readonly string[]> {
   const tasks = await tasksOf(all.cluster, service);
@@ -286,6 +320,10 @@ test('services run as containers on Docker engines', {
     await checkWeb(t, all);
     await checkContainer(t, all);
   });
+
+  await t.test('the dashboard has the image, volumes, CPU and memory of a container', (t) =>
+    checkDashboard(t, all),
+  );
 
   await t.test('service run starts a container beside the replicas, without traffic', async (t) => {
     const script = `echo $COLOR; cat /run/secrets/password >&2; httpd -p 80 -h /scratch

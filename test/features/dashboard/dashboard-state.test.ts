@@ -37,7 +37,7 @@ function stateOf(
     viewer: { hostname: 'b', nodeId: 'b', version: '1' },
     observations,
     services: [{ id: 'w', name: 'web', vips: [], ports: [] }],
-    ...{ networks: [], rules: [], announced: [], journal: [] },
+    ...{ networks: [], rules: [], announced: [], journal: [], floatingAddresses: [] },
     ...more,
   });
 }
@@ -104,6 +104,95 @@ test('a service below its replicas names the cause', (t) => {
     1,
     'by the right clock',
   );
+  t.end();
+});
+
+test('a crash loop is one fault, one event and one row per slot, also between two crashes', (t) => {
+  const error = 'task: non-zero exit (3)';
+  const failures = ['web.1', 'web.2'].flatMap((name) =>
+    [1, 2, 3].map((age) =>
+      sampleTask(name, {
+        id: `${name}${age}`,
+        state: 'failed',
+        error,
+        changedAtMs: NOW_MS - age * 8_000,
+      }),
+    ),
+  );
+  const observations = [
+    leader(),
+    seen('b', { tasks: [...failures, sampleTask('web.1'), sampleTask('web.2')] }),
+  ];
+  const state = stateOf(observations);
+  t.match(state.health.findings, [
+    {
+      severity: 'fault',
+      text: 'Service web keeps failing. Task web.1 failed on b: non-zero exit (3)',
+      command: 'weft service logs --tail 20 web',
+    },
+  ]);
+  t.same(
+    state.events.map(({ text }) => text),
+    ['Service web failed 6 times in 16s, last on b: non-zero exit (3)'],
+  );
+  t.same(
+    state.tasks.flatMap(({ failures }) => failures?.count ?? []),
+    [3, 3],
+  );
+  t.equal(state.tasks.length, 4);
+  const later = stateOf(observations, { nowMs: NOW_MS + 60_000 });
+  t.equal(later.health.level, 'warning', 'a minute without a failure ends the loop');
+  t.equal(later.events.length, 3, 'and the starts appear');
+  t.end();
+});
+
+test('a failed job stays a fault, and a failed `service run` is none', (t) => {
+  const error = 'task: non-zero exit (1)';
+  const old = seen('b', {
+    tasks: [sampleTask('web.0', { state: 'failed', error, changedAtMs: 1 })],
+  });
+  const job = (state: 'failed' | 'completed') =>
+    leader({ services: [{ name: 'web', job: { state, completed: 0, total: 1, atMs: 1 } }] });
+  t.same(findingsOf(job('failed'), old), [
+    'fault: Job web failed. Task web.0 failed on b: non-zero exit (1)',
+  ]);
+  t.same(findingsOf(job('completed'), old), []);
+  t.same(
+    findingsOf(leader(), seen('b', { tasks: [sampleTask('web.run', { state: 'failed', error })] })),
+    [],
+  );
+  t.end();
+});
+
+test('a global task has the name of its host', (t) => {
+  const report = seen('b', { tasks: [sampleTask('web.x7k2')] });
+  const state = stateOf([{ ...report, node: sampleNode('edge-1', { id: 'x7k2' }) }]);
+  t.match(state, {
+    tasks: [{ name: 'web.edge-1' }],
+    events: [{ text: 'Task web.edge-1 started on edge-1' }],
+  });
+  t.end();
+});
+
+test("a service's usage includes ended tasks, and is absent while a task is not measured", (t) => {
+  const usage = [
+    { id: 'web.1', service: 'web', cpus: [0.1, 0.2], memoryBytes: [5, 5] },
+    { id: 'ended', service: 'web', cpus: [0.5, 0, 0], memoryBytes: [7, 0, 0] },
+  ];
+  const b = seen('b', { tasks: [sampleTask('web.1')], usage });
+  const tasks = [sampleTask('web.2')];
+  const second = { id: 'web.2', service: 'web', cpus: [0.1] };
+  const c = seen('c', { tasks, usage: [{ ...second, memoryBytes: [1] }] });
+  const sumOf = (other: Observation) => new Map(stateOf([b, other]).usage.services).get('web');
+  t.same(sumOf(c), { cpus: [0.5, 0.1, 0.3], memoryBytes: [7, 5, 6] });
+  t.equal(sumOf(seen('c', { tasks, usage: [second] }))?.memoryBytes, undefined, 'no controller');
+  t.equal(sumOf({ ...c, silence: 'timeout' }), undefined, 'a silent node');
+  const older = seen('c', { tasks, usage: undefined });
+  t.equal(sumOf(older), undefined, 'an older node');
+  t.match(stateOf([leader(), b, older]), {
+    usage: { tasks: [['web.1']] },
+    notes: [/no CPU or memory/],
+  });
   t.end();
 });
 
@@ -254,7 +343,11 @@ test('merges the events of the leader and the journal, without names of images o
   const events = [
     dockerEvent('service', 'create', { name: 'web' }),
     dockerEvent('secret', 'create', { name: 'password' }),
-    dockerEvent('service', 'update', { name: 'web', 'image.old': 'a:1', 'image.new': 'a:2' }),
+    {
+      ...dockerEvent('service', 'update', { name: 'web', 'image.new': 'a:2' }),
+      isSpecChange: true,
+    },
+    dockerEvent('service', 'update', { name: 'web' }),
     dockerEvent('service', 'update', { name: 'web', 'replicas.old': '1', 'replicas.new': '2' }),
   ].flatMap(dashboardEvents);
   const journal = new NodeJournal({ epochMs: () => NOW_MS + 1 });

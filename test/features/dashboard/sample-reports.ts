@@ -17,7 +17,7 @@ export function sampleNode(name: string, more: Partial<QueriedNode> = {}): Queri
 
 export function sampleReport(more: Partial<NodeReport> = {}): NodeReport {
   const load = { cpus: 2, average: 0.5, memoryUsedBytes: 1, memoryBytes: 2 };
-  const lists = { losses: [], findings: [], tasks: [], pairs: [] };
+  const lists = { losses: [], findings: [], tasks: [], usage: [], pairs: [] };
   return { nowMs: NOW_MS, role: 'worker', load, ...lists, omittedPairs: 0, ...more };
 }
 

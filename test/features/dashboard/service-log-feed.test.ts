@@ -21,13 +21,20 @@ function follow(
     }
   }
   const messages = serviceLogs({ states, follow: logs }, 'web', new AbortController().signal);
-  return readAll(messages).then((all) => all.map(({ text }) => text));
+  return readAll(messages).then((all) =>
+    all.map((one) => ('isCanary' in one ? `canary: ${one.text}` : one.text)),
+  );
 }
 
 async function* oneLine(id: string): ReturnType<LogSource['follow']> {
   if (id === 'web.9') throw new Error('its node is down');
   yield { timestampMs: 1, stream: 'stdout', line: `from ${id}`, partial: false };
 }
+
+test("marks a canary's lines", async (t) => {
+  const tasks = [sampleTask('web.1'), { ...sampleTask('web.1', { id: 'new' }), isCanary: true }];
+  t.same(await follow('manager', [tasks], oneLine), ['from web.1', 'canary: from new']);
+});
 
 test('follows each task once, also a task that starts later', async (t) => {
   const first = [sampleTask('web.1', { nodeId: 'b' }), sampleTask('db.1', { nodeId: 'a' })];
