@@ -21,7 +21,7 @@ const PAIR_IDLE_MS_MAX = 60_000;
 const PUBLIC_ERRORS = [
   /^task: (non-zero exit \(-?\d+\): )?dockerexec: unhealthy container/,
   /^task: non-zero exit \(-?\d+\)(: out of memory \(OOMKilled\))?/,
-  /^task: (exited while unsupervised, its exit code is lost|a network interface of the task was deleted)/,
+  /^task: (exited while unsupervised, its exit code is lost|the node restarted|a network interface of the task was deleted)/,
   /^no suitable node( \([a-z\d ;-]+\))?/,
   /^(No such image|Cannot start)/,
 ];

@@ -391,6 +391,7 @@ test("a worker gets a task's error without text from its spec or its output", (t
       `task: dockerexec: unhealthy container${hidden}`,
     ],
     ['no suitable node (insufficient resources on 2 nodes)', undefined],
+    ['task: the node restarted', undefined],
     ['No such image: secret', `No such image${hidden}`],
     ['expanding env "KEY=secret{{"', `error${hidden}`],
   ] as const) {
