@@ -194,10 +194,18 @@ export const SUITES = {
   },
   tools: {
     about: 'the real Traefik from conda-forge, as a container on both engines',
-    files: ['e2e/tools/*'],
+    files: ['e2e/tools/traefik'],
     runs: 'matrix',
     stage: 'parallel',
     variants: [{}, { WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
+    install: installForTools,
+  },
+  guide: {
+    about: 'the commands of docs/guide/first-site.md, with Traefik and a current Docker Engine',
+    files: ['e2e/tools/first-site'],
+    runs: 'matrix',
+    stage: 'parallel',
+    variants: [{ WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
     install: installForTools,
   },
   serial: {
