@@ -109,6 +109,7 @@ test('`stack deploy` replaces the tasks after a change that is more than spellin
     ['cap_add: [KILL]', 'cap_drop: [KILL]'],
     ['dns: [192.0.2.1, 192.0.2.2]', 'dns: [192.0.2.2, 192.0.2.1]'],
     ['extra_hosts: ["a:192.0.2.1", "a:192.0.2.2"]', 'extra_hosts: ["a:192.0.2.2", "a:192.0.2.1"]'],
+    ['user: app', 'user: app, shm_size: 1g'],
     ['environment: [A=]', 'environment: [A]'],
     ['ulimits: {core: 1}', 'ulimits: {core: 0}'],
     ['networks: {default: {aliases: [a]}}', 'networks: {default: {aliases: [b]}}'],

@@ -8,7 +8,7 @@ services:
     ulimits: {nproc: 512, nofile: {soft: 1024, hard: 4096}, memlock: -1, core: 0, fsize: 9223372036854775807}
     isolation: default
     privileged: true
-    shm_size: 64m
+    devices: [/dev/fuse]
   almighty:
     image: example/app:1
     cap_add: [ALL, CHOWN]
