@@ -353,6 +353,10 @@ test('5: no short fault stops a healthy task', async (t) => {
   t.same(brokenBy(stopped, operation({ kind: 'drain', node: 'host3' }, 30, 50)), [5]);
   t.same(brokenBy({ kind: 'vanished', atMs: 40_000, task: 'web2' }), [5]);
 
+  const lost = fault('partition', 'host2', 1, 10);
+  t.same(brokenBy(stop('web2', 90), lost), [5], 'long after the return of its node');
+  t.same(brokenBy(stop('web2', 80), lost), [], 'it has waited for direct clients');
+
   t.same(brokenBy(stopped, fault('sigstop', 'host2', 1, 38)), []);
   t.same(brokenBy(stopped, fault('partition', 'host2', 30, 38)), []);
   t.same(brokenBy(stopped, fault('partition', 'host1', 30, 38)), [], 'the only manager');

@@ -8,6 +8,8 @@ export const NEVER: number = Number.POSITIVE_INFINITY;
 export const RECOVERY_MS = 5_000;
 /** Time that a returning node gets to learn of its replaced tasks, and to drain them. */
 const REPLACEMENT_MS = 30_000;
+/** Maximum time for which a stopping task first serves the clients of its own address. */
+const PROXY_DELAY_MS = 40_000;
 /** Times for which a node keeps its tasks. These are the cluster's defaults. */
 const ANNOUNCED_RESTART_MS = 60_000;
 const SILENT_AGENT_MS = 30_000;
@@ -215,7 +217,7 @@ export class Timeline {
       const cut = outages.find(({ cause, fromMs }) => cause === 'power-cut' && startedMs < fromMs);
       const endedMs = Math.min(stoppedMs, cut?.fromMs ?? NEVER);
       const loss = outages.find(({ lostMs, toMs }) =>
-        isWithin(endedMs, { fromMs: lostMs, toMs: toMs + REPLACEMENT_MS }),
+        isWithin(endedMs, { fromMs: lostMs, toMs: toMs + REPLACEMENT_MS + PROXY_DELAY_MS }),
       );
       const { addresses = [], atMs: readyMs = NEVER } = ready.get(id) ?? {};
       const lostMs = loss?.lostMs ?? NEVER;
