@@ -140,6 +140,9 @@ process.once('SIGTERM', () => {
   journal.record({ kind: 'signalled', task: client });
   process.exit();
 });
+process.on('uncaughtExceptionMonitor', ({ stack }) => {
+  journal.record({ kind: 'problem', text: `The client on ${node} has crashed: ${stack}` });
+});
 journal.record({ kind: 'started', task: client, service, node });
 if (readOrders().phase === 'probing') await Promise.all(routes.map(probe));
 journal.record({ kind: 'ready', task: client, addresses: [] });
