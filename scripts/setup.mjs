@@ -59,6 +59,8 @@ const PROGRAMS = {
   ufw: { package: 'ufw', for: 'tests' },
   firewalld: { package: 'firewalld', for: 'tests' },
   'dbus-daemon': { package: 'dbus', for: 'tests' },
+  ssh: { package: 'openssh-client', for: 'tests' },
+  sshd: { package: 'openssh-server', for: 'tests' },
   unbound: { package: 'unbound', for: 'bench' },
 };
 /** Debian package of each further program of the data plane benchmark. Tests need none of these. */

@@ -223,6 +223,7 @@ export const SUITES = {
   'shared-cluster': {
     about: 'system tests without faults, which borrow one cluster in turn',
     files: [
+      'e2e/cluster/ssh',
       'e2e/diagnostics/capture',
       'e2e/network/ipv6',
       'e2e/services/{canary,deployment,logs,scaling,service-run,stack}',

@@ -38,7 +38,7 @@ export async function main(
   runAgent: RunAgent = runRealAgent,
 ): Promise<number> {
   const terminal = escapingTerminal(processTerminal);
-  const { program } = createProgram(terminal, runAgent);
+  const { program, close } = createProgram(terminal, runAgent);
   let running: string | undefined;
   program.hook('preAction', (_, command) => {
     running = fullName(command);
@@ -54,6 +54,8 @@ export async function main(
     if (!isExpected(error)) throw error;
     terminal.writeError(describeFailure(error, running));
     return 1;
+  } finally {
+    close();
   }
 }
 
@@ -70,17 +72,22 @@ export async function commandTree(terminal: ProcessTerminal): Promise<WeftComman
   return program;
 }
 
-/** Creates the command `weft`. `load` defines the flags and subcommands of a top-level command. */
-function createProgram(
-  terminal: Terminal,
-  runAgent: RunAgent,
-): { readonly program: WeftCommand; readonly load: (command: WeftCommand) => Promise<void> } {
+interface Program {
+  readonly program: WeftCommand;
+  /** Defines the flags and subcommands of a top-level command. */
+  readonly load: (command: WeftCommand) => Promise<void>;
+  /** Ends the `ssh` process, if a command has started one. */
+  readonly close: () => void;
+}
+
+/** Creates the command `weft`. */
+function createProgram(terminal: Terminal, runAgent: RunAgent): Program {
   const program = new WeftCommand('weft');
   program
     .description('Overlay networks, services and a routing mesh for plain hosts')
     .option(
       '-H, --host <url>',
-      'Agent socket to connect to (default: $WEFT_HOST, or unix:///run/weft/weft.sock)',
+      'Agent socket or ssh://user@host to connect to (default: $WEFT_HOST, or unix:///run/weft/weft.sock)',
     )
     .version(packageVersion(), '-v, --version', 'Print version information and quit')
     .helpOption('-h, --help', 'Show this help')
@@ -91,24 +98,21 @@ function createProgram(
       writeOut: (text) => terminal.write(text),
       writeErr: (text) => terminal.writeError(text),
     });
+  let close = (): void => {};
   const families = new Map<unknown, Family>(); // The map is BOUNDED by the CLI's commands.
   const load = async (command: WeftCommand): Promise<void> => {
     const family = families.get(command);
     if (family === undefined) return;
     families.delete(command); // Shell completion may ask for a command that is already defined.
-    const [fill, { connect }, { localSocket }] = await Promise.all([
+    const [fill, { createCli }] = await Promise.all([
       family.load(),
-      import('./common/agent-client.ts'),
-      import('./common/local-socket.ts'),
+      import('./common/cli-context.ts'),
     ]);
     const { host } = program.opts<{ readonly host?: string }>();
-    const socket = family.name === 'agent' ? undefined : await localSocket(terminal, host);
-    let isWaiting = false;
-    const onWait = (): void => {
-      if (!isWaiting) terminal.writeError('weft: the agent is starting, waiting for it\n');
-      isWaiting = true;
-    };
-    fill(command, { terminal, client: () => connect(host, terminal.env, onWait, socket) });
+    const cli = await createCli(terminal, host, family.name);
+    close = cli.close;
+    command.hook('preAction', cli.checkHost);
+    fill(command, cli);
   };
   const completion: Family = {
     name: 'completion',
@@ -119,7 +123,7 @@ function createProgram(
     families.set(program.command(family.name).description(family.description), family);
   }
   program.hook('preSubcommand', (_, command) => load(command as WeftCommand));
-  return { program, load };
+  return { program, load, close: () => close() };
 }
 
 function listFamilies(runAgent: RunAgent): readonly Family[] {
@@ -260,6 +264,11 @@ const HOST_FAMILIES: readonly Family[] = [
     name: 'cni',
     description: 'Install or remove the CNI plugin on this host',
     load: async () => (await import('./host/cni-commands.ts')).fillCni,
+  },
+  {
+    name: 'dial-stdio',
+    description: "Connect standard input and output to the agent's socket, for ssh://",
+    load: async () => (await import('./host/dial-command.ts')).fillDialStdio,
   },
   {
     name: 'version',

@@ -43,6 +43,14 @@ export class HttpError extends Error {
   }
 }
 
+/** Route to a server through another program, such as `ssh`. */
+export interface Tunnel {
+  readonly kind: 'tunnel';
+  readonly url: string;
+  /** Opens a connection to the server, or throws an {@link HttpError}. */
+  open(): Promise<Socket>;
+}
+
 export interface HttpClientOptions {
   /** Name of the server in error messages, such as `the weft agent`. */
   readonly peerName: string;
@@ -111,10 +119,10 @@ const REASONS: Readonly<Record<string, string>> = {
  * opens a new connection, so a server restart leaves no stale connection.
  */
 export class HttpClient {
-  readonly #address: HttpAddress;
+  readonly #address: HttpAddress | Tunnel;
   readonly #options: HttpClientOptions;
 
-  constructor(address: HttpAddress, options: HttpClientOptions) {
+  constructor(address: HttpAddress | Tunnel, options: HttpClientOptions) {
     this.#address = address;
     this.#options = options;
   }
@@ -213,9 +221,15 @@ export class HttpClient {
   ): Promise<IncomingMessage> {
     const { bodyStream, signal } = options;
     const json = options.body === undefined ? undefined : JSON.stringify(options.body);
+    const idleTimeoutMs = options.timeoutMs ?? this.#options.timeoutMs ?? TIMEOUT_MS_DEFAULT;
+    const address = this.#address;
+    const server =
+      address.kind === 'tunnel'
+        ? ({ kind: 'connected', socket: (await address.open()).setTimeout(idleTimeoutMs) } as const)
+        : address;
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       sendRequest({
-        server: this.#address,
+        server,
         method,
         path: path + formatQuery(options.query ?? {}),
         headers: { ...this.#options.headers, ...options.headers, ...jsonHeaders(json) },
@@ -224,7 +238,7 @@ export class HttpClient {
         signal,
         connectTimeoutMs: CONNECT_TIMEOUT_MS,
         handshakeTimeoutMs: options.handshakeTimeoutMs,
-        idleTimeoutMs: options.timeoutMs ?? this.#options.timeoutMs ?? TIMEOUT_MS_DEFAULT,
+        idleTimeoutMs,
         isStreaming,
         mapError: (error) => (signal?.aborted === true ? signal.reason : this.#unreachable(error)),
       }).then(resolve, reject);
@@ -299,7 +313,8 @@ export function reasonOf(systemCode: string): string {
 }
 
 /** Formats an HTTP server's address for error messages, as a socket path or `host:port`. */
-export function formatHttpAddress(address: HttpAddress): string {
+export function formatHttpAddress(address: HttpAddress | Tunnel): string {
+  if (address.kind === 'tunnel') return address.url;
   if (address.kind === 'unix') return address.path;
   return formatHostPort(address.host, address.port);
 }

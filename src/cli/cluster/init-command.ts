@@ -4,7 +4,7 @@ import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import { choice, commaList, flag, type Parsed } from '../common/flags.ts';
-import { absolutePath, secretOf } from '../common/input-file.ts';
+import { agentPath, secretOf } from '../common/input-file.ts';
 import {
   gossipKey,
   gossipLabel,
@@ -131,7 +131,8 @@ function checkFlags(command: Command, { restore, forceNewCluster, unlockKey }: I
   }
 }
 
-async function initRequest({ terminal }: Cli, options: InitOptions): Promise<InitRequest> {
+async function initRequest(cli: Cli, options: InitOptions): Promise<InitRequest> {
+  const { terminal } = cli;
   const spec = withSettings({}, options);
   const gossip = gossipRequest(options);
   const state = await stateRequest(terminal, options);
@@ -155,7 +156,7 @@ async function initRequest({ terminal }: Cli, options: InitOptions): Promise<Ini
       Restore:
         restore === undefined
           ? undefined
-          : { Path: absolutePath(terminal, restore), ...definedFields({ Secret: secret }) },
+          : { Path: agentPath(cli, restore), ...definedFields({ Secret: secret }) },
       Gossip: gossip,
     }),
   };

@@ -3,7 +3,7 @@ import type { StoreStatus } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { choice } from '../common/flags.ts';
-import { absolutePath, secretOf } from '../common/input-file.ts';
+import { agentPath, secretOf } from '../common/input-file.ts';
 import { nonEmpty } from '../common/values.ts';
 import { printObjects } from '../output/output.ts';
 import { formatPairs, formatTable } from '../output/table.ts';
@@ -55,7 +55,7 @@ export function fillStore(store: WeftCommand, cli: Cli): void {
       const { terminal } = cli;
       const secret =
         passphrase === undefined ? undefined : await secretOf(terminal, passphrase, 'passphrase');
-      const path = absolutePath(terminal, file);
+      const path = agentPath(cli, file);
       await cli.client().call('POST /weft/store/backup', { body: { Path: path, Secret: secret } });
       terminal.write(`${path}\n`);
     });

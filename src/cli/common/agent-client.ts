@@ -8,7 +8,7 @@ import type {
 import type { Loose } from '../../core/schemas.ts';
 import { DockerExec } from '../../io/exec/docker-exec.ts';
 import type { ExecCommand } from '../../io/exec/running-command.ts';
-import type { HttpRequestOptions } from '../../io/http-client.ts';
+import type { HttpRequestOptions, Tunnel } from '../../io/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http-client.ts';
 import type { HttpAddress } from '../../io/http-request.ts';
 import type { Api } from '../../protocol/api-routes.ts';
@@ -65,7 +65,7 @@ export class AgentClient {
   readonly #http: HttpClient;
 
   /** `onWait` is called while an agent is starting. `localSocket` is that of this host's agent. */
-  constructor(address: HttpAddress, onWait: () => void, localSocket: string) {
+  constructor(address: HttpAddress | Tunnel, onWait: () => void, localSocket: string) {
     this.#http = new HttpClient(address, {
       peerName: 'the weft agent',
       retryTimeoutMs: START_TIMEOUT_MS,
@@ -386,11 +386,11 @@ export function agentAddress(
   if (address !== undefined) return address;
   throw usageError(
     `Cannot use ${origin} ${JSON.stringify(text)}: ` +
-      'expected unix:///path/to/socket or tcp://host:port',
+      'expected unix:///path/to/socket, tcp://host:port or ssh://user@host',
   );
 }
 
-async function isStarting(address: HttpAddress, localSocket: string): Promise<boolean> {
+async function isStarting(address: HttpAddress | Tunnel, localSocket: string): Promise<boolean> {
   if (address.kind !== 'unix') return false;
   const { isAgentStarting } = await import('../../io/starting-agent.ts');
   return isAgentStarting(address.path, address.path === localSocket);

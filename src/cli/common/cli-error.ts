@@ -48,6 +48,7 @@ export function describeFailure(error: ExpectedError, running: string | undefine
 /** Checks the error's name, because importing `HttpError` would slow down every `--help`. */
 function adviceFor(error: ExpectedError): string {
   if (error.name !== 'HttpError' || error.detail.code !== 'UNREACHABLE') return '';
+  if (error.detail.systemCode === 'SSH') return ''; // The message has the advice for that host.
   return error.detail.systemCode === 'EACCES' || error.detail.systemCode === 'EPERM'
     ? "; only root can use the agent's socket, use sudo"
     : '; is it running? Start it with "weft agent"';

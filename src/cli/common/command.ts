@@ -1,6 +1,7 @@
 import { Command, Help, type Option, type ParseOptionsResult } from 'commander';
 import { parseBoolean } from '../../core/options/host-config-values.ts';
 import { capitalize } from '../../core/phrases.ts';
+import type { SshTarget } from '../../io/ssh-tunnel.ts';
 import type { AgentClient } from './agent-client.ts';
 import { CliError, isExpected } from './cli-error.ts';
 import { adviceForCommand } from './command-advice.ts';
@@ -12,6 +13,8 @@ export interface Cli {
   readonly terminal: Terminal;
   /** Returns a client for `--host` or `WEFT_HOST`. Throws a `CliError` if that is invalid. */
   client(): AgentClient;
+  /** Other host on which the agent runs, if `--host` or `WEFT_HOST` selects one through ssh. */
+  readonly ssh?: SshTarget | undefined;
 }
 
 /** Command that throws a {@link CliError} for an invalid command line instead of exiting. */

@@ -1,10 +1,17 @@
 import { errorText } from '../../core/error-text.ts';
 import { refused } from './cli-error.ts';
+import type { Cli } from './command.ts';
 import type { Terminal } from './terminal.ts';
 
-/** Resolves a path against the CLI's directory, so that the agent also finds the file. */
+/** Resolves a path against the CLI's directory. */
 export function absolutePath({ directory }: Pick<Terminal, 'directory'>, file: string): string {
   return file.startsWith('/') ? file : `${directory}/${file}`;
+}
+
+/** Resolves the path of a file that the agent opens. Throws for a relative path on another host. */
+export function agentPath({ terminal, ssh }: Cli, file: string): string {
+  if (ssh === undefined || file.startsWith('/')) return absolutePath(terminal, file);
+  throw refused(`Cannot use ${file}: the file is on ${ssh.host}, expected an absolute path`);
 }
 
 /** Reads a file, or standard input for `-`. Throws if it is missing, unreadable or too large. */

@@ -3,23 +3,20 @@ import { shellCommand } from '../../core/shell-words.ts';
 import { isLoopbackHost } from '../../io/host-header.ts';
 import type { DashboardAccess } from '../common/api-types.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import type { Terminal } from '../common/terminal.ts';
 
 /** Loopback address for each address that stands for all interfaces. */
 const LOOPBACK_OF: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::': '::1' };
 
-export function fillDashboard(command: WeftCommand, { client, terminal }: Cli): void {
+export function fillDashboard(command: WeftCommand, { client, terminal, ssh }: Cli): void {
   command
     .option('-q, --quiet', 'Only print the URL')
     .option('--rotate', 'Replace the token, so that earlier URLs stop working')
     .action(async (flags: { readonly quiet?: boolean; readonly rotate?: boolean }) => {
       const query = { rotate: String(flags.rotate === true) };
       const access = await client().call('POST /weft/dashboard', { query });
-      const user = terminal.env.SUDO_USER ?? terminal.env.USER;
-      terminal.write(
-        flags.quiet === true
-          ? `${localUrl(access)}\n`
-          : guide(access, user, terminal.env.SSH_CONNECTION),
-      );
+      const text = flags.quiet ? `${localUrl(access)}\n` : guide(access, ssh ?? loginOf(terminal));
+      terminal.write(text);
     });
 }
 
@@ -27,11 +24,17 @@ function localUrl({ host = '', port = 0, token = '' }: DashboardAccess): string 
   return `http://${formatHostPort(LOOPBACK_OF[host] ?? host, port)}/#token=${token}`;
 }
 
-/** @param connection - Value of `SSH_CONNECTION`: the client's address and port, then the server's. */
-function guide(access: DashboardAccess, user: string | undefined, connection = ''): string {
+type Login = Record<'user' | 'host' | 'port', string | undefined>;
+
+/** Returns this session's login. A laptop may not reach the advertised address, but reached this one. */
+function loginOf({ env }: Terminal): Login {
+  const [, , host, port] = (env.SSH_CONNECTION ?? '').split(' ');
+  return { user: env.SUDO_USER ?? env.USER, host, port };
+}
+
+function guide(access: DashboardAccess, login: Login): string {
   const { host = '', port = 0, reachableAt = '' } = access;
-  // The laptop may not reach the advertised address, but has reached the address of this session.
-  const [, , server = reachableAt, sshPort = '22'] = connection.split(' ');
+  const { user, host: server = reachableAt, port: sshPort = '22' } = login;
   const tunnel = shellCommand([
     ...['ssh', '-N', '-L', `${port}:${formatHostPort(LOOPBACK_OF[host] ?? host, port)}`],
     ...(sshPort === '22' ? [] : ['-p', sshPort]),

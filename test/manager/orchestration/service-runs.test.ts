@@ -135,7 +135,7 @@ test('a log that breaks off continues without a lost or repeated line, also afte
 type World = Awaited<ReturnType<typeof setUp>> & Awaited<ReturnType<typeof startRun>>;
 const ENDS: readonly [string, (world: World) => unknown, string | undefined][] = [
   ['its client hangs up', ({ hangUp }) => hangUp(), undefined],
-  ['it is stopped', ({ lab, id }) => lab.post(`/weft/runs/${id}/stop`), 'the task was stopped'],
+  ['it is stopped', ({ lab, id }) => lab.post(`/weft/runs/${id}/stop`, {}), 'the task was stopped'],
   [
     'its service is removed',
     ({ lab }) => lab.call('DELETE', '/services/api'),
@@ -192,5 +192,5 @@ test('a run refuses a node that would send it traffic, and only a run can be sto
   t.same((await startRun(lab)).messages.at(-1), {
     Error: 'no suitable node (weft is too old for service run on 1 node)',
   });
-  t.equal((await lab.post(`/weft/runs/${agent.running[0]?.id}/stop`)).status, 404);
+  t.equal((await lab.post(`/weft/runs/${agent.running[0]?.id}/stop`, {})).status, 404);
 });
