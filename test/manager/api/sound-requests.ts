@@ -19,6 +19,7 @@ const ETCD = {
 export const BODIES: Readonly<Record<string, unknown>> = {
   ServiceCreate: service('new'),
   ServiceUpdate: service('web'),
+  ServiceRun: { Command: ['true'], Entrypoint: 'env' },
   NetworkCreate: {
     Name: 'new',
     Driver: 'overlay',
@@ -97,6 +98,7 @@ export const REQUESTS: Readonly<Record<string, ApiRequest>> = {
   ServiceInspect: { id: 'web' },
   ServiceUpdate: { id: 'web' },
   ServiceContinue: { id: 'web' },
+  ServiceRun: { id: 'web' },
   ServiceLogs: { id: 'web', query: { stdout: '1' } },
   SecretInspect: { id: 'key' },
   SecretUpdate: { id: 'key' },
