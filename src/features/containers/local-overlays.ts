@@ -66,8 +66,7 @@ export class LocalOverlays {
     const known = overlay?.cluster ?? this.#live().find((one) => isNamed(one, reference));
     const network = known?.attachable === true ? known : await this.#request(reference, known);
     if (network === undefined) return undefined;
-    const local = overlays.find(({ cluster, isAlias }) => cluster.id === network.id && !isAlias);
-    return local?.engine.name ?? (await forTasks.ensure(network));
+    return namesake(overlays, network)?.name ?? (await forTasks.ensure(network));
   }
 
   /** Returns the name of the engine network by which a container is on a cluster network, if any. */
@@ -83,10 +82,11 @@ export class LocalOverlays {
 
   /**
    * Releases a network after its last task. An attachable one stays until {@link sweep}, because a
-   * stopped container could not start without it.
+   * stopped container could not start without it, unless containers use a network of the user.
    */
   async release(networkId: string): Promise<void> {
-    if (this.#live().some(({ id, attachable }) => id === networkId && attachable)) return;
+    const network = this.#live().find(({ id }) => id === networkId);
+    if (network?.attachable === true && namesake(await this.list(), network) === undefined) return;
     await this.#deps.forTasks.release(networkId);
   }
 
@@ -145,6 +145,17 @@ export function isNamed(
 /** Returns the HTTP status for a failure of {@link LocalOverlays}. */
 export function statusOf(error: unknown): number {
   return error instanceof HttpError && error.detail.code === 'STATUS' ? error.detail.status : 500;
+}
+
+/** Finds the engine network that a user has created with the name of `network`. */
+function namesake(
+  overlays: readonly LocalOverlay[],
+  network: NetworkAssignment,
+): EngineNetwork | undefined {
+  return overlays.find(
+    ({ engine, cluster, isAlias }) =>
+      cluster.id === network.id && !isAlias && !isMadeByAgent(engine),
+  )?.engine;
 }
 
 function isMadeByAgent({ labels }: EngineNetwork): boolean {
