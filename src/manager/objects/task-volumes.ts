@@ -26,6 +26,7 @@ export interface TaskVolume {
   readonly name: string;
   /** True if the data is on the node's disk, as far as the spec and the node's report tell. */
   readonly isLocal: boolean;
+  readonly isReadOnly: boolean;
 }
 
 /** Cache of the volumes of each immutable task record, which every pass reads. */
@@ -44,11 +45,12 @@ function fillNames(task: TaskRecord, mounts: readonly NamedVolume[]): TaskVolume
   // The two IDs differ in every character, and so does each part that a template takes of them.
   const [one, other] = ['0', 'z'].map((digit) => nameFiller(task, digit.repeat(task.id.length)));
   const node = { nodeId: task.nodeId ?? '', hostname: task.templates?.node.hostname ?? '' };
-  return mounts.flatMap(({ Source, VolumeOptions }) => {
+  return mounts.flatMap(({ Source, VolumeOptions, ReadOnly }) => {
     const name = one?.(Source);
     if (!name || name !== other?.(Source) || name.length > VOLUME_NAME_MAX) return [];
     const isRemote = task.status.remoteVolumes?.includes(nameOnNode(name, node)) === true;
-    return { name, isLocal: !isRemote && isLocalDriver(VolumeOptions?.DriverConfig) };
+    const isLocal = !isRemote && isLocalDriver(VolumeOptions?.DriverConfig);
+    return { name, isLocal, isReadOnly: ReadOnly === true };
   });
 }
 

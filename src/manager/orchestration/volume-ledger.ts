@@ -89,8 +89,10 @@ export class VolumeLedger {
       if (this.#remote.has(`${name} ${node.id}`)) continue;
       const copy = this.copiesOf(name).find(({ nodeId }) => nodeId === node.id);
       const { claims = [] } = copy ?? {};
-      // Jobs and one-off tasks only claim a copy that they start.
-      const isGuest = (task.jobIteration !== undefined || task.isOneOff) && claims.length > 0;
+      // Jobs and one-off tasks only claim a copy that they start, and can write to.
+      const isWriter = volumesOf(task).some((one) => one.name === name && !one.isReadOnly);
+      const isVisit = task.jobIteration !== undefined || task.isOneOff;
+      const isGuest = isVisit && (claims.length > 0 || !isWriter);
       if (isGuest || claims.some((other) => isSameSlot(other, claim))) continue;
       const added = [...claims, { ...claim, firstTaskId: task.id }];
       const others = this.copiesOf(name).filter((other) => other !== copy);

@@ -77,8 +77,9 @@ function homesOf(
 /**
  * Returns the copies of a volume that a task may use, or none if it may start a new copy.
  *
- * A job follows the services. A slot returns to its copy. A new slot takes a copy that no other slot of its service has. Failing
- * that, it starts a new copy, unless a service that shares the volume has too few tasks to follow.
+ * A job follows the services. A slot returns to its copy. A new slot takes a copy that no other slot
+ * of its service has. Failing that, it starts a new copy, unless a service that shares the volume
+ * has too few tasks to follow.
  */
 function copiesFor(
   ledger: VolumeLedger,
@@ -86,23 +87,43 @@ function copiesFor(
   all: readonly VolumeCopy[],
 ): readonly VolumeCopy[] {
   const own = claimOf(task);
-  const partnersOf = ({ claims }: VolumeCopy) =>
-    claims.flatMap(({ service }) => {
-      const other = service === own.service ? undefined : ledger.serviceNamed(service);
-      const isBound = other?.spec.Mode?.Replicated && boundMountsOf(other).length > 0;
-      return isBound ? other.spec : [];
-    });
+  const isForeign = ({ service }: VolumeClaim): boolean => service !== own.service;
+  const partnerOf = (claim: VolumeClaim) => {
+    const other = isForeign(claim) ? ledger.serviceNamed(claim.service) : undefined;
+    return other?.spec.Mode?.Replicated && boundMountsOf(other).length > 0 ? [other.spec] : [];
+  };
   const current = all.filter(({ leftBy }) => leftBy === undefined);
-  const shared = current.filter((copy) => partnersOf(copy).length > 0);
+  const shared = copiesInUse(ledger, current, (claim) => partnerOf(claim).length > 0);
   const pool = shared.length > 0 ? shared : current;
-  if (task.jobIteration !== undefined) return pool;
+  if (task.jobIteration !== undefined) {
+    // A deployment may create the job before the service whose data it reads.
+    const used = copiesInUse(ledger, pool, isForeign);
+    return used.length > 0 ? used : pool;
+  }
   const claimed = all.filter(({ claims }) => claims.some((claim) => isSameSlot(claim, own)));
   if (claimed.length > 0) return claimed;
   if (task.isOneOff) return pool;
   const isSibling = (claim: VolumeClaim) => claim.service === own.service && ledger.hasSlot(claim);
   const free = pool.filter(({ claims }) => !claims.some(isSibling));
   if (free.length > 0) return free;
-  return shared.flatMap(partnersOf).every((spec) => replicasOf(spec) > pool.length) ? [] : pool;
+  const partners = shared.flatMap(({ claims }) => claims.flatMap(partnerOf));
+  return partners.every((spec) => replicasOf(spec) > pool.length) ? [] : pool;
+}
+
+/**
+ * Returns the copies of the selected claims whose slots exist, or else those of the lowest slot.
+ * The others are left over from a larger number of replicas.
+ */
+function copiesInUse(
+  ledger: VolumeLedger,
+  copies: readonly VolumeCopy[],
+  isSelected: (claim: VolumeClaim) => boolean,
+): VolumeCopy[] {
+  const claims = copies.flatMap((copy) => copy.claims).filter(isSelected);
+  const held = claims.filter((claim) => ledger.hasSlot(claim));
+  const lowest = Math.min(...claims.map(({ slot = Number.POSITIVE_INFINITY }) => slot));
+  const used = new Set(held.length > 0 ? held : claims.filter(({ slot }) => slot === lowest));
+  return copies.filter((copy) => copy.claims.some((claim) => used.has(claim)));
 }
 
 /** Checks whether `other` still has a volume of its successor, as after a partition or a removal. */
