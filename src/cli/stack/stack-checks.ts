@@ -57,6 +57,23 @@ export function outdatedServices(plan: StackPlan, found: Found): Service[] {
     .sort((a, b) => compareTexts(a.Spec?.Name ?? '', b.Spec?.Name ?? ''));
 }
 
+/** Describes the services that a deployment leaves running on a volume of another, as after a renaming. */
+export function leftWriters(plan: StackPlan, found: Found): string[] {
+  return outdatedServices(plan, found).flatMap(({ Spec }) =>
+    writtenVolumes(Spec).flatMap((volume) => {
+      const other = plan.services.find(({ spec }) => writtenVolumes(spec).includes(volume));
+      if (other === undefined) return [];
+      return `service ${Spec?.Name} is not in the files, but keeps writing to volume ${volume} beside ${other.spec.Name}, which can corrupt a database: remove it, or deploy with --prune`;
+    }),
+  );
+}
+
+function writtenVolumes(spec: Service['Spec']): string[] {
+  return (spec?.TaskTemplate?.ContainerSpec?.Mounts ?? []).flatMap(({ Type, Source, ReadOnly }) =>
+    Type === 'volume' && Source && ReadOnly !== true ? Source : [],
+  );
+}
+
 /**
  * Throws a `StackError`, before anything is created, if an `external` object does not exist, or an
  * object outside the stack has one of the stack's names.

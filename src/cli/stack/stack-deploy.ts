@@ -17,6 +17,7 @@ import {
   type Found,
   findObjects,
   hasStack,
+  leftWriters,
   networkDifferences,
   outdatedServices,
 } from './stack-checks.ts';
@@ -62,6 +63,7 @@ export class StackDeployment {
     const { plan, warnings } = adoptExisting(versioned.plan, found);
     const unknown = unknownRuleNames(plan, found);
     showWarnings(this.#terminal, [...versioned.warnings, ...warnings, ...unknown]);
+    if (!prune) this.#warnAll(leftWriters(plan, found));
     const changes = listChanges(plan, found, prune ? outdatedServices(plan, found) : []);
     const obstacle = await tryChanges(this.#client, plan, changes, existingIds(found));
     if (obstacle !== undefined) this.#warn(`Cannot check the stack in advance: ${obstacle}`);

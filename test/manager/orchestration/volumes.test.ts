@@ -209,6 +209,46 @@ test('services and jobs that share a volume go to its node', async (t) => {
   t.same(await places('one'), await places('two'), 'services of the same pass');
 });
 
+test('a job goes to the copy in use, never to one that scaling has left behind', async (t) => {
+  const { weft, places, create, update } = await start(t);
+  await create('db', `--replicas 3 ${DATA}`);
+  await update('db', '--replicas 1');
+  const [home = ''] = await places('db');
+  await create('load', `--constraint node.hostname==${home} --replicas 3`);
+  const backUp = async (name: string): Promise<void> => {
+    await create('backup', `--mode replicated-job ${DATA}`);
+    t.same(await places('backup'), [home], name);
+    await weft('service rm backup');
+  };
+  await backUp('while the service runs');
+  await create('web', DATA);
+  t.same(await places('web'), [home], 'so does a service');
+  await weft('service rm web');
+  await update('db', '--replicas 0');
+  await backUp('without replicas');
+  await weft('service rm db');
+  await backUp('before the next deployment');
+});
+
+test('a job that only reads a new volume does not decide its node', async (t) => {
+  const { places, create } = await start(t);
+  await create('backup', `--mode replicated-job --constraint node.hostname==c ${DATA},readonly`);
+  await create('db', `--constraint node.hostname==b ${DATA}`);
+  t.same(await places('db'), ['b']);
+});
+
+test('a deployment warns if a service that the files lack writes to the same volume', async (t) => {
+  const { weft } = await start(t);
+  const deploy = 'stack deploy -d --resolve-image never -c stack.yml';
+  const renamed = STACK.replace('db: {', 'pg: {');
+  await weft(`${deploy} st`, STACK);
+  t.match(
+    await weft(`${deploy} --dry-run st`, renamed),
+    /service st_db is not in the files, but keeps writing to volume st_data beside st_pg.*--prune/,
+  );
+  t.equal(await weft(`${deploy} --prune st`, renamed), '');
+});
+
 test('a one-off task goes to the volume of its service, and leaves the claim alone', async (t) => {
   const { lab, state, createOn, list, agent } = await start(t);
   await createOn('b', 'db', DATA);
