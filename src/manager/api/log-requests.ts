@@ -9,7 +9,8 @@ import {
 import { serveRoutes } from '../../protocol/http/route-server.ts';
 import { LOG_ROUTES } from '../../protocol/messages/service-messages.ts';
 import type { LogRecord } from '../../protocol/session-protocol.ts';
-import { OPEN_AHEAD_MAX } from '../session/log-merge.ts';
+import { LaterTasks } from '../session/later-tasks.ts';
+import { mapLater, OPEN_AHEAD_MAX } from '../session/log-merge.ts';
 import {
   followWithMark,
   type LogRecords,
@@ -28,17 +29,19 @@ const REASONS_MAX = 3;
 
 type Streams = Pick<LogRequest, 'stdout' | 'stderr'>;
 
+interface LogSources {
+  readonly serviceIds?: readonly string[];
+  readonly tasks?: readonly TaskRecord[];
+}
+
 export function logRoutes(app: Hono, api: ApiContext): void {
   const { state } = api;
   serveRoutes(app, LOG_ROUTES, {
     LogsMerged: ({ query }, c) => {
-      const services = query.services?.split(',').map((one) => findService(state, one)) ?? [];
-      const tasks = new Set([
-        ...services.flatMap(({ id }) => [...state.tasksOfService(id)]),
-        // The history may have dropped a task since the client listed it.
-        ...(query.tasks?.split(',') ?? []).flatMap((id) => state.find('tasks', id) ?? []),
-      ]);
-      return streamLogs(c, api, [...tasks], { stdout: true, stderr: true });
+      const serviceIds = query.services?.split(',').map((one) => findService(state, one).id) ?? [];
+      // The history may have dropped a task since the client listed it.
+      const tasks = (query.tasks?.split(',') ?? []).flatMap((id) => state.find('tasks', id) ?? []);
+      return streamLogs(c, api, { serviceIds, tasks }, { stdout: true, stderr: true });
     },
   });
 }
@@ -47,21 +50,22 @@ export function logRoutes(app: Hono, api: ApiContext): void {
 export async function logsResponse(
   c: Context,
   api: ApiContext,
-  tasks: readonly TaskRecord[],
+  sources: LogSources,
 ): Promise<Response> {
   const headers = { 'content-type': LOG_ROUTES.LogsMerged.stream };
-  return new Response(await streamLogs(c, api, tasks, readStreams(c)), { headers });
+  return new Response(await streamLogs(c, api, sources, readStreams(c)), { headers });
 }
 
 /**
- * Streams the logs of `tasks`, from local files or their nodes, as soon as one is open.
+ * Streams logs from local files or their nodes, as soon as one is open. To follow a service includes
+ * the tasks that start later.
  *
  * @throws {ManagerError} LOG_UNAVAILABLE if none can be read, INVALID or MALFORMED for a bad query
  */
 async function streamLogs(
   c: Context,
   api: ApiContext,
-  tasks: readonly TaskRecord[],
+  { serviceIds = [], tasks: named = [] }: LogSources,
   streams: Streams,
 ): Promise<ReadableStream<Uint8Array>> {
   const request = readLogRequest(c, streams);
@@ -69,7 +73,11 @@ async function streamLogs(
   // The client may disconnect before the response stream exists.
   c.req.raw.signal.addEventListener('abort', () => abort.abort());
   const { tail } = request;
-  const dispatched = tasks.filter(wasDispatched).sort((a, b) => newestFirst(b, a));
+  const tasks = new Set([
+    ...serviceIds.flatMap((id) => [...api.state.tasksOfService(id)]),
+    ...named,
+  ]);
+  const dispatched = [...tasks].filter(wasDispatched).sort((a, b) => newestFirst(b, a));
   const open = (task: TaskRecord): Promise<LogRecords> => {
     const follow = request.follow && !isFinished(task.status.state);
     const options = { follow, ...(tail === undefined ? {} : { tail }), signal: abort.signal };
@@ -84,7 +92,16 @@ async function streamLogs(
     task,
     open: () => first[at]?.records ?? open(task),
   }));
-  return multiplexLogs(logs, request, abort, api.scope);
+  if (!request.follow) return multiplexLogs(logs, request, abort, api.scope);
+  const { signal } = abort;
+  const later = mapLater(
+    new LaterTasks(api.state, [...new Set(serviceIds)], dispatched, signal),
+    (task) => ({
+      task,
+      open: () => openLog(api, task, { follow: !isFinished(task.status.state), signal }),
+    }),
+  );
+  return multiplexLogs(logs, request, abort, api.scope, later);
 }
 
 /** Opens a task's log on this host, or on its node. Throws LOG_UNAVAILABLE. */

@@ -61,7 +61,9 @@ export function taskRoutes(app: Hono, context: ApiContext): void {
 
   app.get('/tasks/:id', (c) => c.json(objectOf(findTask(state, c.req.param('id')))));
 
-  app.get('/tasks/:id/logs', (c) => logsResponse(c, context, [findTask(state, c.req.param('id'))]));
+  app.get('/tasks/:id/logs', (c) =>
+    logsResponse(c, context, { tasks: [findTask(state, c.req.param('id'))] }),
+  );
 }
 
 /** Sorts by slot, then newest first. As in moby, an unknown or ambiguous filter value throws. */

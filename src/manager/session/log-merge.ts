@@ -21,6 +21,18 @@ export interface MergeSource<Line> {
   readonly lateNotice: () => Line;
 }
 
+/** Supply of the logs that begin during a merge. */
+export interface Later<Item> {
+  /** Returns the items that have begun since the last call. Calls `wake` if there may be more. */
+  take(wake: () => void): readonly Item[];
+  /** Checks whether an item is still to come, for which the merge must stay open. */
+  isExpected(): boolean;
+}
+
+export function mapLater<From, To>(later: Later<From>, convert: (item: From) => To): Later<To> {
+  return { take: (wake) => later.take(wake).map(convert), isExpected: () => later.isExpected() };
+}
+
 interface Reader<Line> extends MergeSource<Line> {
   /** Position among lines of equal time, which keeps a task's burst together. */
   readonly rank: number;
@@ -43,19 +55,21 @@ interface Head<Line> {
 export function mergeByTime<Line extends Timed>(
   sources: readonly MergeSource<Line>[],
   scope: Scope,
+  later?: Later<MergeSource<Line>>,
 ): AsyncGenerator<Line, void> {
-  return new LogMerge(sources, scope).lines();
+  return new LogMerge(sources, scope).lines(later);
 }
 
 class LogMerge<Line extends Timed> {
   readonly #readers: readonly Reader<Line>[];
+  /** Logs that are being read. BOUNDED by the running tasks and {@link OPEN_AHEAD_MAX}. */
+  readonly #open = new Set<Reader<Line>>();
   readonly #scope: Scope;
   /** Next line of each log, with the oldest last. */
   readonly #heads: Head<Line>[] = [];
   /** Logs whose next line is still on its way, and may be the oldest. */
   readonly #awaited = new Set<Reader<Line>>();
   #opened = 0;
-  #ended = 0;
   #failure: { readonly error: unknown } | undefined;
   #wake = (): void => {};
 
@@ -64,11 +78,16 @@ class LogMerge<Line extends Timed> {
     this.#scope = scope;
   }
 
-  async *lines(): AsyncGenerator<Line, void> {
+  async *lines(later?: Later<MergeSource<Line>>): AsyncGenerator<Line, void> {
+    const wake = (): void => this.#wake();
     try {
-      while (this.#ended < this.#readers.length || this.#heads.length > 0) {
+      for (;;) {
         if (this.#failure !== undefined) throw this.#failure.error;
         this.#openDueLogs();
+        for (const source of later?.take(wake) ?? []) {
+          this.#read({ ...source, rank: this.#readers.length, isAwaited: false });
+        }
+        if (this.#open.size + this.#heads.length === 0 && later?.isExpected() !== true) return;
         const head = this.#awaited.size === 0 ? this.#heads.pop() : undefined;
         if (head === undefined) {
           await this.#nextArrival();
@@ -79,7 +98,7 @@ class LogMerge<Line extends Timed> {
       }
     } finally {
       // A suspended generator may hold a file. Its errors have no reader any more.
-      for (const { lines } of this.#readers) lines.return().catch(() => {});
+      for (const { lines } of this.#open) lines.return().catch(() => {});
     }
   }
 
@@ -89,18 +108,19 @@ class LogMerge<Line extends Timed> {
       if (next === undefined) return;
       const oldestMs = this.#heads.at(-1)?.line.timestampMs ?? Number.POSITIVE_INFINITY;
       const isDue = this.#awaited.size === 0 && next.startMs <= oldestMs;
-      if (!isDue && this.#opened - this.#ended >= OPEN_AHEAD_MAX) return;
+      if (!isDue && this.#open.size >= OPEN_AHEAD_MAX) return;
       this.#opened += 1;
       this.#read(next);
     }
   }
 
   #read(reader: Reader<Line>): void {
+    this.#open.add(reader);
     if (reader.isAwaited) this.#awaited.add(reader);
     reader.lines.next().then(
       ({ done, value }) => {
         this.#awaited.delete(reader);
-        if (done === true) this.#ended += 1;
+        if (done === true) this.#open.delete(reader);
         else if (value !== CAUGHT_UP) this.#insert({ line: value, reader });
         else {
           reader.isAwaited = false;

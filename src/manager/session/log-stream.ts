@@ -5,7 +5,7 @@ import type { LogRecord } from '../../protocol/session-protocol.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
 import { isFinished, isLive } from '../state/task-states.ts';
-import { CAUGHT_UP, mergeByTime, STALL_MS } from './log-merge.ts';
+import { CAUGHT_UP, type Later, mapLater, mergeByTime, STALL_MS } from './log-merge.ts';
 
 /** Number of last lines by which the end of a followed log's past is recognized. */
 const LAST_LINES = 100;
@@ -57,21 +57,22 @@ interface TaskLine extends LogRecord {
  * yields a line with the reason on stderr, even if stderr was not requested.
  *
  * @param logs - Logs in the order in which their tasks were created.
- * @param abort - Ends the readers of `logs` when the stream is canceled or fails.
+ * @param abort - Ends the readers of `logs` when the stream ends.
  */
 export function multiplexLogs(
   logs: readonly TaskLog[],
   request: LogRequest,
   abort: AbortController,
   scope: Scope,
+  later?: Later<TaskLog>,
 ): ReadableStream<Uint8Array> {
   const notices = new LogNotices(scope);
-  const sources = logs.map((log) => ({
+  const sourceOf = (log: TaskLog) => ({
     startMs: log.task.createdAtMs,
     lines: linesOf(log, notices),
     lateNotice: () => notices.late(log.task),
-  }));
-  const lines = mergeByTime(sources, scope);
+  });
+  const lines = mergeByTime(logs.map(sourceOf), scope, later && mapLater(later, sourceOf));
   const isWanted = ({ isNotice, timestampMs, stream }: TaskLine): boolean =>
     isNotice === true || (timestampMs >= request.sinceMs && request[stream]);
   return new ReadableStream({
@@ -79,8 +80,9 @@ export function multiplexLogs(
       try {
         let next = await lines.next();
         while (next.done !== true && !isWanted(next.value)) next = await lines.next();
-        if (next.done === true) controller.close();
-        else controller.enqueue(frameOf(next.value, request));
+        if (next.done !== true) return controller.enqueue(frameOf(next.value, request));
+        controller.close();
+        abort.abort();
       } catch (error) {
         abort.abort();
         throw error;

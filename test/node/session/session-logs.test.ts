@@ -342,7 +342,7 @@ test('service logs are silent about tasks of the history that have no log', asyn
   }
   await away.session.close();
   t.equal((await lab.get('/tasks')).body.length, 8, 'three failed tasks and a waiting one each');
-  t.match(await all(framesOf(await cluster.logs('/services/web'))), {
+  t.match(await all(framesOf(await lab.manager.api.request('/services/web/logs?stdout=1'))), {
     length: 2,
     0: '1 first',
     1: /^2 Cannot read the log of task .*: node away (is not connected|has lost its connection)$/,
@@ -371,6 +371,42 @@ test('`service logs --follow` streams line by line until the client disconnects'
   second.write('last');
   second.end();
   t.same(await all(ending), ['1 last'], 'and it ends with the task');
+});
+
+test('`service logs --follow` continues with the task of an update', async (t) => {
+  const cluster = await Cluster.start(t);
+  const { lab } = cluster;
+  const node = await cluster.startNode(t, 'alpha');
+  const report = async (taskId: string, state: 'running' | 'shutdown') => {
+    const tasks = [{ taskId, state, message: '', timestampMs: lab.time.epochMs() }];
+    await cluster.client(node.identity).report({ tasks, portConflicts: [] });
+    await lab.time.advance(100);
+  };
+  const logOf = (taskId: string, line: string): LiveLog => {
+    const log = new LiveLog();
+    node.logs.set(taskId, (options) => log.read(options));
+    log.write(line);
+    return log;
+  };
+  const [first = ''] = (await cluster.runTasks()).values();
+  const old = logOf(first, 'old');
+  await report(first, 'running');
+  const frames = framesOf(await cluster.logs('/services/web'));
+  t.equal((await frames.next()).value, '1 old');
+
+  const { Version, Spec } = (await lab.get('/services/web')).body;
+  const TaskTemplate = { ...Spec.TaskTemplate, ForceUpdate: 1 };
+  await lab.post(`/services/web/update?version=${Version.Index}`, { ...Spec, TaskTemplate });
+  await lab.time.advance(100);
+  old.end();
+  await report(first, 'shutdown');
+  const [{ ID: second }] = await lab.liveTasks('web');
+  const next = logOf(second, 'new');
+  await report(second, 'running');
+  t.equal((await frames.next()).value, '1 new');
+  t.equal(next.options?.tail, undefined, 'from its first line');
+  next.end();
+  t.same(await all(frames), []);
 });
 
 test('a slow client applies backpressure to the node that sends a task’s log', async (t) => {
