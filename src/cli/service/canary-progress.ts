@@ -45,6 +45,11 @@ export function refuseRunningCanary({ Spec, UpdateStatus }: Service): void {
   );
 }
 
+export function undecidedReason({ UpdateStatus }: Service): string {
+  const message = UpdateStatus?.Message;
+  return `its canary awaits a decision${message ? ` (${message})` : ''}`;
+}
+
 /** Describes a running canary, and the commands that end it. */
 export function canaryNextSteps({ Spec = {}, UpdateStatus }: Service): string {
   const { Share = 0, DesiredTasks = 0 } = UpdateStatus?.Canary ?? {};

@@ -1,10 +1,10 @@
-import type { AgentClient } from '../common/agent-client.ts';
-import { isExpected } from '../common/cli-error.ts';
+import { type AgentClient, isUnavailable } from '../common/agent-client.ts';
+import { type ExpectedError, isExpected } from '../common/cli-error.ts';
 import type { Service } from '../common/docker-types.ts';
 import { isSameSpec } from '../common/same-spec.ts';
 import type { Terminal } from '../common/terminal.ts';
 import type { WaitFlags } from '../common/wait-flags.ts';
-import { assessCanary, canaryNextSteps, hasCanary } from './canary-progress.ts';
+import { assessCanary, canaryNextSteps, hasCanary, undecidedReason } from './canary-progress.ts';
 import { assessConvergence, type Convergence, isRollingBack } from './convergence.ts';
 import type { ServiceView } from './progress-display.ts';
 import { StallDetector } from './stall-detector.ts';
@@ -24,6 +24,8 @@ const STABLE_POLLS = 4;
 const LOST_POLLS = 8;
 /** Time for which tasks may fail after the command's other services, such as a database, started. */
 const PATIENCE_MS = 15_000;
+/** Time for which the agent or the leader may be away, as during a restart or an election. */
+const ABSENCE_MS = 60_000;
 const NS_PER_MS = 1e6;
 
 export interface WatchTarget {
@@ -98,7 +100,7 @@ export class ConvergenceWatch {
     return this.#target.action === 'keep' && !this.#canary ? 'is unchanged' : 'converged';
   }
 
-  /** @throws {HttpError} if the agent is unreachable */
+  /** @throws {HttpError} if the agent stays unreachable */
   async poll(moment: Moment): Promise<void> {
     if (this.failure !== undefined) return;
     try {
@@ -108,7 +110,10 @@ export class ConvergenceWatch {
       const report = await reportFailure(this.#client, this.name, failure, isListed);
       this.failure = { ...failure, report };
     } catch (error) {
-      if (!isExpected(error) || error.detail.code === 'UNREACHABLE') throw error;
+      if (!isExpected(error)) throw error;
+      const isPatient = moment.elapsedMs - this.#polledAtMs < ABSENCE_MS && !this.#isLate(moment);
+      if (isPatient && isTransient(error)) return;
+      if (error.detail.code === 'UNREACHABLE') throw error;
       this.failure = { outcome: 'cannot be watched', reason: error.message, report: error.message };
     }
   }
@@ -130,8 +135,8 @@ export class ConvergenceWatch {
       elapsedMs - this.#polledAtMs,
     );
     this.#polledAtMs = elapsedMs;
-    const { waitTimeout: ns = 0, waitCanary = false } = this.#flags;
-    const isLate = ns > 0 && elapsedMs >= ns / NS_PER_MS;
+    const { waitCanary = false } = this.#flags;
+    const isLate = this.#isLate(moment);
     const verifyMs = this.#verifier.remainingMs(service, progress, elapsedMs);
     this.#stablePolls = progress.isConverged ? this.#stablePolls + 1 : 0;
     // A short --wait-timeout shortens the verification, unless a task has failed.
@@ -145,7 +150,7 @@ export class ConvergenceWatch {
 
     if (this.#isVerified) return this.#rollback ?? this.#replacedCanary(service);
     const limit = this.#limit(isLate, isStalled && !(isUndecided && this.#advice));
-    if (isSteady && isLate) return notConverged('its canary awaits a decision', undefined, limit);
+    if (isSteady && isLate) return notConverged(undecidedReason(service), undefined, limit);
     const isVerifying = progress.isConverged && (isCut || !isLate);
     const failure =
       pausedFailure(service, tasks, progress) ??
@@ -153,6 +158,11 @@ export class ConvergenceWatch {
     if (failure === undefined || this.#rollback === undefined) return failure;
     const reason = `${this.#rollback.reason}; then the rollback failed: ${failure.reason}`;
     return { ...failure, ...this.#rollback, reason };
+  }
+
+  #isLate({ elapsedMs }: Moment): boolean {
+    const { waitTimeout: ns = 0 } = this.#flags;
+    return ns > 0 && elapsedMs >= ns / NS_PER_MS;
   }
 
   /** Names the time limit that the wait has reached. Returns undefined if the wait may continue. */
@@ -190,6 +200,12 @@ export class ConvergenceWatch {
     if (isSameSpec(tried, Spec?.TaskTemplate)) return undefined;
     return { outcome: 'was changed meanwhile', reason: 'another update has replaced its canary' };
   }
+}
+
+/** Excludes a lost ssh connection, because each further attempt would be a login. */
+function isTransient(error: ExpectedError): boolean {
+  const { code, systemCode } = error.detail;
+  return isUnavailable(error) || (code === 'UNREACHABLE' && systemCode !== 'SSH');
 }
 
 async function readService(client: AgentClient, id: string) {

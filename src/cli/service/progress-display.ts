@@ -1,3 +1,4 @@
+import { CANARY_BYPASS } from '../../core/options/service-policies.ts';
 import { countOf } from '../../core/phrases.ts';
 import type { Service } from '../common/docker-types.ts';
 import type { Terminal } from '../common/terminal.ts';
@@ -59,6 +60,7 @@ export class ProgressDisplay {
     const { isInteractive } = this.#terminal;
     const [prefix, taskPrefix] = this.#isList ? [`${name}: `, `${name}.`] : ['', ''];
     const rollback = `rollback: ${service.UpdateStatus?.Message || 'update rolled back'}`;
+    const isBypassed = service.UpdateStatus?.Message?.includes(CANARY_BYPASS) === true;
     const errors = progress.slots
       .filter(({ error, isDone }) => error !== '' && !isDone)
       .map((slot) => `${taskPrefix}${slot.name}: ${slot.error}`);
@@ -69,6 +71,7 @@ export class ProgressDisplay {
       ...(isInteractive && !this.#isList ? [] : errors),
       ...(isVerifying ? [`${prefix}verify: Waiting to verify that tasks are stable...`] : []),
       ...(advice === undefined ? [] : [prefix + advice]),
+      ...(isBypassed ? [`${prefix}canary: ${CANARY_BYPASS}`] : []),
     ];
   }
 

@@ -59,6 +59,9 @@ const TARGET_CONNECTIONS_MAX = 1_000_000;
 const FROM_ZERO_HOLD_MS = 30_000;
 /** Delay of a stop for direct clients. Traefik polls every 15 s, and applies a change within 2 s. */
 export const PROXY_DELAY_MS = 20_000;
+/** Words of a canary's status while it has direct clients. */
+export const CANARY_BYPASS =
+  "connections to the tasks' own addresses bypass the share, and do not count";
 const NODE_LABEL = /^(?:node\.labels\.)?([\w./-]+)$/;
 const WEIGHT_RULE = /^(slot|node|node\.labels\.[\w./-]+)=(\S+):(\d+)$/;
 /** Pattern of a selector with the `==` of constraints. Stored rules keep `=` in their value. */

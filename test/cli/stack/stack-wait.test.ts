@@ -150,3 +150,23 @@ test('--wait-canary waits for any time, and fails if the canary does not stay', 
     stderr: 'another update has replaced its canary',
   });
 });
+
+test('a wait outlasts a short absence of the leader, but not a long one', async (t) => {
+  const { lab, deploy } = await start(t);
+  const { api } = lab.manager;
+  const serve = api.fetch;
+  const leaveFor = (ms: number): void => {
+    const fromMs = lab.time.nowMs() + 1_000;
+    api.fetch = (...request) => {
+      const awayMs = lab.time.nowMs() - fromMs;
+      if (awayMs < 0 || awayMs > ms) return serve(...request);
+      return Response.json({ message: 'no leader' }, { status: 503 });
+    };
+  };
+  leaveFor(40_000);
+  const short = await deploy({ a: run('start 2') });
+  t.match(short, { code: 0, verdicts: [/Waiting|converged/] });
+  t.ok(short.seconds > 40);
+  leaveFor(600_000);
+  t.match(await deploy({ b: run('start 2') }), { code: 1, stdout: 'cannot be watched: no leader' });
+});

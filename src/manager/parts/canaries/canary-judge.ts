@@ -2,7 +2,7 @@ import type { Hono } from 'hono';
 import type { ConnectionCounts } from '../../../core/backend-results.ts';
 import { shortDuration } from '../../../core/durations.ts';
 import type { TaskEjection } from '../../../core/ejection.ts';
-import { POLICIES, readPolicies } from '../../../core/options/service-policies.ts';
+import { CANARY_BYPASS, POLICIES, readPolicies } from '../../../core/options/service-policies.ts';
 import { countOf, describeFault, percentOf } from '../../../core/phrases.ts';
 import { ManagerError } from '../../../protocol/http/manager-error.ts';
 import { serveRoutes } from '../../../protocol/http/route-server.ts';
@@ -43,7 +43,7 @@ const REFRESH_MS_MIN = 5_000;
 const REFRESH_MS_MAX = 300_000;
 const REFRESH_SHARE_OF_AGE = 0.25;
 
-const BYPASS_NOTE = "; connections to the tasks' own addresses bypass the share, and do not count";
+const BYPASS_NOTE = `; ${CANARY_BYPASS}`;
 
 /** Observation of one canary by this leader. The times are on the monotonic clock. */
 interface Watch {
