@@ -34,7 +34,7 @@ function printSuites() {
   for (const [when, heading] of groups) {
     console.log(heading);
     for (const [name, { runs, about }] of Object.entries(SUITES)) {
-      if (runs === when) console.log(`  ${name.padEnd(12)}${about}`);
+      if (runs === when) console.log(`  ${name.padEnd(16)}${about}`);
     }
   }
   console.log('--record copies the durations of the last runs to test/durations.json.');
