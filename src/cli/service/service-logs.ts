@@ -1,6 +1,6 @@
 import { concatBytes } from '../../core/byte-arrays.ts';
 import { escapeControls } from '../../core/control-characters.ts';
-import { shortId } from '../../core/phrases.ts';
+import { countOf, shortId } from '../../core/phrases.ts';
 import {
   type AgentClient,
   isNotFound,
@@ -13,6 +13,7 @@ import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts'
 import type { Task } from '../common/docker-types.ts';
 import { flag, type Parsed } from '../common/flags.ts';
 import { pastTime, toEpochMs } from '../common/past-time.ts';
+import { interruptible } from '../common/terminal.ts';
 import { integer } from '../common/values.ts';
 import { findTasks, type TaskSelection } from './task-references.ts';
 import { type Names, readNames, taskName } from './task-table.ts';
@@ -33,6 +34,10 @@ export const LOGS_FLAGS = [
   flag('--raw', 'Do not prefix lines with the task and node'),
 ];
 export type LogsOptions = Parsed<typeof LOGS_FLAGS>;
+
+/** Interval and number of the checks for a task's exit, which the leader learns after the log's end. */
+const END_POLL_MS = 250;
+const END_POLLS_MAX = 40;
 
 export function addLogsCommand(service: WeftCommand, cli: Cli): void {
   service
@@ -79,6 +84,41 @@ export async function showLogs(
     await cli.terminal.drained();
   }
   demultiplexer.end();
+  if (options.follow !== true) return;
+  await interruptible(cli.terminal, (interrupt) => requireEnded(cli, sources, interrupt));
+}
+
+/** Fails if a followed log has ended before its task. The log of a stopping agent just ends. */
+async function requireEnded(
+  cli: Cli,
+  sources: readonly TaskSelection[],
+  interrupt: AbortSignal,
+): Promise<void> {
+  const service = [...new Set(sources.map(({ serviceId }) => serviceId))];
+  const isSelected = ({ ID, ServiceID }: Task): boolean =>
+    sources.some(
+      ({ serviceId, tasks }) => tasks?.some((one) => one.ID === ID) ?? serviceId === ServiceID,
+    );
+  const running = async (): Promise<Task[]> => {
+    const tasks = await cli
+      .client()
+      .tasks({ service })
+      .catch((error: unknown) => {
+        if (isNotFound(error)) return []; // The service was removed.
+        throw error;
+      });
+    return tasks.filter((task) => task.Status?.State === 'running' && isSelected(task));
+  };
+  let left = await running();
+  for (let poll = 0; poll < END_POLLS_MAX && left.length > 0; poll += 1) {
+    await cli.terminal.sleep(END_POLL_MS, interrupt);
+    if (interrupt.aborted) return;
+    left = (await running()).filter((task) => left.some(({ ID }) => ID === task.ID));
+  }
+  if (left.length === 0) return;
+  throw refused(
+    `Cannot follow the log of ${countOf(left.length, 'running task')}: an agent or engine has stopped, run the command again`,
+  );
 }
 
 /** Uses Docker's routes for one service or task, which an older leader has too. */

@@ -142,6 +142,20 @@ test('`service logs` of several names and `stack logs` ask the leader for one me
   t.match((await weft(empty, ['stack', 'logs', 'shop'])).stderr, 'nothing found in stack: shop');
 });
 
+test('`service logs --follow` fails if the log ends while its task runs on', async (t) => {
+  const follow = async (runningPolls: number) => {
+    const task = (State: string) => [{ ID: TASK, ServiceID: ID, Status: { State } }];
+    const agent = await startFakeAgent(t, {
+      ...ROUTES,
+      'GET /tasks': (times: number) => task(times <= runningPolls ? 'running' : 'failed'),
+      [`GET /services/${ID}/logs`]: logging(LOG),
+    });
+    return await weft(agent, ['service', 'logs', '-f', 'web']);
+  };
+  t.match(await follow(3), { code: 0, stdout: 'hello' }, 'the leader hears of an exit later');
+  t.match(await follow(1_000), { code: 1, stderr: 'Cannot follow the log of 1 running task' });
+});
+
 test('`service logs` fails on a truncated or invalid log stream', async (t) => {
   for (const [bytes, message] of [
     [LOG.subarray(0, 30), 'it ended in the middle of a frame'],
