@@ -91,7 +91,9 @@ export class StallDetector {
         : 'the manager has not created all of its tasks';
       return { reason };
     }
-    const what = slot === looping ? 'exits after every start' : describeState(slot);
+    const isRejected = slot.lastEnded?.Status?.State === 'rejected';
+    const loop = isRejected ? 'cannot start' : 'exits after every start';
+    const what = slot === looping ? loop : describeState(slot);
     const reason = `task ${spec.Name}.${slot.name} ${what}${slot.error && `: ${slot.error}`}`;
     return { reason, task: slot.lastEnded ?? (slot.state === 'starting' ? slot.task : undefined) };
   }

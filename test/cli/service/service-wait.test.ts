@@ -77,7 +77,7 @@ test('--wait-timeout ends the wait and prints why the service has not converged'
     ],
     [always({ tasks: [task('starting')] }), 'task web.1 is starting, and is not healthy yet'],
     [looping('failed', 'unhealthy'), 'task web.1 exits after every start: unhealthy'],
-    [looping('rejected', 'No such image'), 'task web.1 exits after every start: No such image'],
+    [looping('rejected', 'No such image'), 'task web.1 cannot start: No such image'],
     [always({ tasks: [] }), 'the manager has not created all of its tasks'],
     [always({ service: global, tasks: [] }), 'no active node meets its placement constraints'],
     [
