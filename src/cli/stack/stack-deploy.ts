@@ -65,8 +65,9 @@ export class StackDeployment {
     showWarnings(this.#terminal, [...versioned.warnings, ...warnings, ...unknown]);
     if (!prune) this.#warnAll(leftWriters(plan, found));
     const changes = listChanges(plan, found, prune ? outdatedServices(plan, found) : []);
-    const obstacle = await tryChanges(this.#client, plan, changes, existingIds(found));
-    if (obstacle !== undefined) this.#warn(`Cannot check the stack in advance: ${obstacle}`);
+    const tried = await tryChanges(this.#client, plan, changes, existingIds(found));
+    if (typeof tried === 'string') this.#warn(`Cannot check the stack in advance: ${tried}`);
+    else if (dryRun) this.#warnAll(tried); // A deployment gets them again with each change.
     this.#warnAboutNetworks(found);
     const unused = await unusedVersions(this.#client, versioned, changes);
     if (dryRun) {

@@ -19,7 +19,7 @@ const TOO_LARGE = 'the stack is too large for one request';
  * Asks the manager whether it would accept all changes of a deployment.
  *
  * @param ids - IDs of the existing objects. The function adds stand-ins for the new objects.
- * @returns the reason if the manager cannot do the dry run
+ * @returns the manager's warnings, or the reason if it cannot do the dry run
  * @throws {StackError} if the manager would refuse a change
  */
 export async function tryChanges(
@@ -27,20 +27,20 @@ export async function tryChanges(
   plan: StackPlan,
   changes: readonly StackChange[],
   ids: ObjectIds,
-): Promise<string | undefined> {
+): Promise<readonly string[] | string> {
   const writes = changes.filter(({ action }) => action !== 'keep');
-  if (writes.length === 0) return undefined;
-  const refusals = await dryRun(
+  if (writes.length === 0) return [];
+  const result = await dryRun(
     client,
     writes.map((change, index) => requestOf(change, index, ids)),
   );
-  if (typeof refusals === 'string') return refusals;
-  const problems = refusals.flatMap((refusal) => {
+  if (typeof result === 'string') return result;
+  const problems = result.refusals.flatMap((refusal) => {
     const change = writes[refusal.Change];
     return change === undefined ? [] : [problemOf(plan, change, refusal)];
   });
   if (problems.length > 0) throw new StackError(problems);
-  return undefined;
+  return result.warnings;
 }
 
 /** Finds the last of `secrets` that has `Data`. The API never returns it, but a dry run compares it. */
@@ -52,23 +52,23 @@ export async function findSecretWith(
   for (const secret of secrets.toReversed()) {
     const { ID = '', Spec } = secret;
     const change = { Action: 'update', Kind: 'secret', ID, Spec: { ...Spec, Data } } as const;
-    const refusals = await dryRun(client, [change]);
-    if (typeof refusals === 'string') return 'unknown';
-    if (refusals.length === 0) return secret;
+    const result = await dryRun(client, [change]);
+    if (typeof result === 'string') return 'unknown';
+    if (result.refusals.length === 0) return secret;
   }
   return undefined;
 }
 
-/** Returns the manager's refusals, or the reason why it cannot do a dry run. */
+/** Returns the manager's answer, or the reason why it cannot do a dry run. */
 async function dryRun(
   client: AgentClient,
   Changes: readonly DryRunChange[],
-): Promise<readonly DryRunRefusal[] | string> {
+): Promise<{ refusals: readonly DryRunRefusal[]; warnings: readonly string[] } | string> {
   if (Changes.length > DRY_RUN_CHANGES_MAX) return TOO_LARGE;
   try {
     const sent = { body: { Changes }, timeoutMs: DRY_RUN_TIMEOUT_MS };
-    const { Refusals = [] } = await client.call('POST /weft/dry-run', sent);
-    return Refusals as readonly DryRunRefusal[];
+    const { Refusals = [], Warnings = [] } = await client.call('POST /weft/dry-run', sent);
+    return { refusals: Refusals as readonly DryRunRefusal[], warnings: Warnings };
   } catch (error) {
     if (isNotFound(error)) return 'the leader runs an older version of weft';
     if (isTooLarge(error)) return TOO_LARGE;

@@ -25,6 +25,13 @@ const ATTEMPTS_MAX = 5;
 /** Maximum time that a dry run keeps the manager from serving other requests. */
 const SLICE_MS = 20;
 
+/** Response to a creation or an update. Networks have `Id`, and other objects `ID`. */
+interface Answer {
+  readonly ID?: string;
+  readonly Id?: string;
+  readonly Warnings?: readonly string[];
+}
+
 export function dryRunRoutes(app: Hono, context: ApiContext): void {
   const { clock, scope } = context;
   serveRoutes(app, DRY_RUN_ROUTES, {
@@ -39,7 +46,7 @@ export function dryRunRoutes(app: Hono, context: ApiContext): void {
         await scope.pause(0);
         pausedAtMs = clock.nowMs();
       }
-      return { Refusals };
+      return { Refusals, ...(run.warnings.length > 0 && { Warnings: run.warnings }) };
     },
   });
 }
@@ -51,6 +58,8 @@ function refusalOf(Change: number, { detail, message }: ManagerError): DryRunRef
 
 /** Uncommitted cluster state with the accepted changes of one dry run. */
 class DryRun {
+  /** BOUNDED by a few warnings per change. */
+  readonly warnings: string[] = [];
   readonly #state: ApiContext['state'];
   readonly #routes = new Hono();
   /** New IDs by the client's text; none if refused. BOUNDED by DRY_RUN_CHANGES_MAX. */
@@ -105,16 +114,15 @@ class DryRun {
 
   async #send({ Action, Kind, ID }: DryRunChange, body: string): Promise<void> {
     const table = `${Kind}s` as const;
-    const post = { method: 'POST', body };
     if (Action === 'remove') {
       await this.#routes.request(`/${table}/${ID}`, { method: 'DELETE' });
-    } else if (Action === 'update') {
-      const version = this.#state.revisionOf(recordKey(table, ID));
-      await this.#routes.request(`/${table}/${ID}/update?version=${version}`, post);
-    } else {
-      const response = await this.#routes.request(`/${table}/create`, post);
-      const created = (await response.json()) as { readonly ID?: string; readonly Id?: string };
-      this.#ids.set(ID, created.ID ?? created.Id);
+      return;
     }
+    const version = this.#state.revisionOf(recordKey(table, ID));
+    const path = Action === 'update' ? `${ID}/update?version=${version}` : 'create';
+    const response = await this.#routes.request(`/${table}/${path}`, { method: 'POST', body });
+    const answer: Answer = JSON.parse((await response.text()) || '{}');
+    if (Action === 'create') this.#ids.set(ID, answer.ID ?? answer.Id);
+    this.warnings.push(...(answer.Warnings ?? []));
   }
 }

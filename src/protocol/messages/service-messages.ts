@@ -115,7 +115,10 @@ export const DRY_RUN_ROUTES = {
     summary: 'Try changes of networks, secrets, configs and services without storing them',
     body: dryRunSchema,
     isSecret: true,
-    output: component('DryRunResult', () => ({ Refusals: z.array(refusalSchema) })),
+    output: component('DryRunResult', () => ({
+      Refusals: z.array(refusalSchema),
+      Warnings: optional(z.array(text), 'Warnings about the accepted services.'),
+    })),
     returns:
       'Changes that the manager would refuse. A change that refers to a refused object is skipped.',
     errors: ['NotAManager'],
