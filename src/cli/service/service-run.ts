@@ -6,6 +6,7 @@ import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import { flag, type Parsed } from '../common/flags.ts';
+import { findTasks, isTaskName } from './task-references.ts';
 
 /** Time without a message after which the connection counts as lost: six missed heartbeats. */
 const SILENCE_MS = 60_000;
@@ -24,7 +25,7 @@ export function addRunCommand(service: WeftCommand, cli: Cli): void {
   service
     .command('run')
     .description('Run a command once in a new task of a service, which gets no traffic')
-    .argument('<service>', 'Name or ID')
+    .argument('<service>', 'Name or ID, or a slot such as db.2')
     .argument('<argv...>', 'Command and its arguments')
     .passThroughOptions()
     .addFlags(RUN_FLAGS)
@@ -37,9 +38,11 @@ export function addRunCommand(service: WeftCommand, cli: Cli): void {
 async function run(cli: Cli, id: string, argv: string[], options: RunOptions): Promise<void> {
   const { terminal } = cli;
   const client = cli.client();
-  const body = { Command: argv, ...definedFields({ Entrypoint: options.entrypoint }) };
+  const slot = isTaskName(id) ? await findTasks(client, id, `run ${argv[0]} with`) : undefined;
+  const fields = definedFields({ Entrypoint: options.entrypoint, Task: slot?.tasks?.[0]?.ID });
+  const body = { Command: argv, ...fields };
   const lost = new AbortController();
-  const request = { id, body, signal: lost.signal };
+  const request = { id: slot?.serviceId ?? id, body, signal: lost.signal };
   const chunks = await client.stream('POST /weft/services/:id/run', request);
   let stopping: Promise<unknown> | undefined;
   let restore = (): void => {};

@@ -160,5 +160,5 @@ function releaseAdvice(homes: readonly Home[]): string {
   const names = homes
     .filter(({ copies }) => copies.some(({ nodeId }) => nodeId === copy.nodeId))
     .map(({ name }) => nameOnNode(name, copy));
-  return `to start without that data: weft volume release --node ${copy.hostname} ${names.join(' ')}`;
+  return `make that node available, or start without its data: weft volume release --node ${copy.hostname} ${names.join(' ')}`;
 }

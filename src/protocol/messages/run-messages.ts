@@ -12,6 +12,7 @@ const requestSchema = lazy(() =>
       .refine(([first]) => Boolean(first), 'expected a command and its arguments')
       .describe("Replaces the service's command. A container keeps its entry point."),
     Entrypoint: optional(cStringSchema, 'Replaces the entry point. An empty text selects none.'),
+    Task: optional(cStringSchema, 'ID of a task of the service, whose slot or node the run takes.'),
   }).meta({ id: 'RunRequest' }),
 );
 

@@ -1,5 +1,6 @@
 // Tests that tasks stay with their local volumes, with the command line and simulated nodes.
 
+import { setImmediate } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { nodeWarnings } from '../../../src/manager/objects/node-warnings.ts';
 import { VOLUMES_MAX } from '../../../src/manager/orchestration/volume-ledger.ts';
@@ -11,7 +12,7 @@ import { describeHost, FakeAgent } from '../../support/manager/manager-agent.ts'
 
 const DATA = '--mount source=data,target=/data';
 const NFS = `${DATA},volume-opt=type=nfs,volume-opt=device=:/export`;
-const RELEASE = 'to start without that data: weft volume release --node';
+const RELEASE = 'make that node available, or start without its data: weft volume release --node';
 const STACK = `
 services:
   db: { image: db, volumes: ["data:/data"], deploy: { replicas: 3 } }
@@ -221,6 +222,11 @@ test('a job goes to the copy in use, never to one that scaling has left behind',
     await weft('service rm backup');
   };
   await backUp('while the service runs');
+  await weft(`node update --availability drain ${home}`);
+  await create('backup', `--mode replicated-job ${DATA}`);
+  t.match(await places('backup'), [`on node ${home}, which is drained`], 'while it waits');
+  await weft('service rm backup');
+  await weft(`node update --availability active ${home}`);
   await create('web', DATA);
   t.same(await places('web'), [home], 'so does a service');
   await weft('service rm web');
@@ -247,6 +253,8 @@ test('a deployment warns if a service that the files lack writes to the same vol
     /service st_db is not in the files, but keeps writing to volume st_data beside st_pg.*--prune/,
   );
   t.equal(await weft(`${deploy} --prune st`, renamed), '');
+  const overlapping = renamed.replace('replicas: 3', 'update_config: { order: start-first }');
+  t.match(await weft(`${deploy} --dry-run st`, overlapping), 'start-first runs two tasks');
 });
 
 test('a one-off task goes to the volume of its service, and leaves the claim alone', async (t) => {
@@ -259,6 +267,31 @@ test('a one-off task goes to the volume of its service, and leaves the claim alo
   await lab.time.advance(1_000);
   t.equal([...state.all('tasks')].find(({ isOneOff }) => isOneOff)?.nodeId, agent('b').id);
   t.same(await list(), ['data b wait db.1']);
+});
+
+test('a one-off task can take the volume of a slot, or of a global task', async (t) => {
+  const { lab, state, run, create, places, agent } = await start(t);
+  await create('db', `--replicas 3 ${DATA}`);
+  await create('each', '--mode global --mount source=own,target=/x');
+  const [, second = '', third = ''] = await places('db');
+  for (const [name, host] of [
+    ['db.2', second],
+    ['db.3', third],
+    ['each.a', 'a'],
+    ['each.c', 'c'],
+  ] as const) {
+    const result = run(`service run ${name} ${name}`);
+    const find = () =>
+      [...state.all('tasks')].find((one) => one.spec.ContainerSpec.Args?.[0] === name);
+    while (find()?.nodeId === undefined) {
+      await setImmediate();
+      await lab.time.advance(100);
+    }
+    t.equal(find()?.nodeId, agent(host).id, name);
+    await agent(host).reportState(find()!.id, 'rejected');
+    await result;
+  }
+  t.match((await run('service run db.4 x')).stderr, 'expected one of db.1, db.2, db.3');
 });
 
 test('templates are filled in the names', async (t) => {

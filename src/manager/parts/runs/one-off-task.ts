@@ -2,12 +2,13 @@ import type { ContainerSpec } from '../../../core/container-spec.ts';
 import { HOST_OPTIONS } from '../../../core/options/host-config-labels.ts';
 import { runtimeOf } from '../../../core/options/runtimes.ts';
 import { modeOf, type ServiceSpec, type TaskSpec } from '../../../core/service-spec.ts';
-import { preconditionFailed } from '../../../protocol/http/manager-error.ts';
+import { invalid, preconditionFailed } from '../../../protocol/http/manager-error.ts';
 import type { RunRequest } from '../../../protocol/messages/run-messages.ts';
 import { requireManagerFeature } from '../../objects/node-features.ts';
 import { createTask } from '../../objects/task-lifecycle.ts';
 import type { ServiceRecord } from '../../state/records.ts';
 import type { Draft } from '../../state/state-writer.ts';
+import { isNodeBound } from '../../state/task-states.ts';
 
 /** Log of a container, which carries the output. The service's driver may keep too little, or none. */
 const LOG_DRIVER = {
@@ -21,7 +22,8 @@ const HOST_LABELS: readonly string[] = Object.values(HOST_OPTIONS).map(({ label 
  * Creates the task of `weft service run`. It has the service's ID, and so its traffic rules, but
  * belongs to no slot: nothing counts, updates or restarts it.
  *
- * @throws {ManagerError} PRECONDITION for a discovered service, or if a manager is too old
+ * @throws {ManagerError} PRECONDITION for a discovered service or an old manager, INVALID for a
+ *   task of another service
  */
 export function createOneOffTask(
   draft: Draft,
@@ -36,15 +38,27 @@ export function createOneOffTask(
     );
   }
   requireManagerFeature(draft, 'one-off-tasks', action);
-  const spec = { ...service.spec, TaskTemplate: taskSpecOf(service.spec, request) };
+  const model = [...draft.tasksOfService(service.id)].find(({ id }) => id === request.Task);
+  if (request.Task && model === undefined) {
+    throw invalid(
+      `Invalid Task: expected the ID of a task of service ${service.spec.Name}`,
+      'Task',
+    );
+  }
+  const constraints = model && isNodeBound(model) ? [`node.id==${model.nodeId}`] : [];
+  const spec = { ...service.spec, TaskTemplate: taskSpecOf(service.spec, request, constraints) };
   // A template such as `data-{{.Task.Slot}}` must name a volume that the service has.
-  const place = { id: request.id, slot: modeOf(spec) === 'replicated' ? 1 : 0 };
+  const place = { id: request.id, slot: model?.slot ?? (modeOf(spec) === 'replicated' ? 1 : 0) };
   const task = createTask(draft, { ...service, spec, ports: [] }, place, pass);
   draft.save('tasks', { ...task, desiredState: 'complete', isNumbered: true, isOneOff: true });
 }
 
 /** Omits whatever draws traffic, needs input, or competes with the replicas for a node. */
-function taskSpecOf(spec: ServiceSpec, request: RunRequest): TaskSpec {
+function taskSpecOf(
+  spec: ServiceSpec,
+  request: RunRequest,
+  constraints: readonly string[],
+): TaskSpec {
   const { ContainerSpec: container, Placement, Resources } = spec.TaskTemplate;
   const labels = Object.entries(container.Labels ?? {});
   const { GenericResources = [] } = Resources?.Reservations ?? {};
@@ -59,7 +73,11 @@ function taskSpecOf(spec: ServiceSpec, request: RunRequest): TaskSpec {
       OpenStdin: false,
     },
     RestartPolicy: { Condition: 'none' },
-    Placement: { ...Placement, MaxReplicas: 0 },
+    Placement: {
+      ...Placement,
+      Constraints: [...(Placement?.Constraints ?? []), ...constraints],
+      MaxReplicas: 0,
+    },
     Resources: { ...Resources, Reservations: { GenericResources } },
     LogDriver: LOG_DRIVER,
   };
