@@ -18,7 +18,7 @@ export type Behavior = (question: Question) => 'silent' | number;
  */
 export class TestUpstream {
   readonly address = '127.0.0.1';
-  readonly #udp = createSocket('udp4');
+  #udp = createSocket('udp4');
   readonly #tcp = createServer();
   readonly #behaviour: Behavior;
   port = 0;
@@ -30,14 +30,12 @@ export class TestUpstream {
   }
 
   async start(): Promise<this> {
+    await this.#listen();
     this.#udp.on('message', (bytes, { address, port }) => {
       this.udpQueries += 1;
       const answer = this.#answer(bytes, 'udp');
       if (answer !== undefined) this.#udp.send(answer, port, address);
     });
-    this.#udp.bind(0, '127.0.0.1');
-    await once(this.#udp, 'listening');
-    this.port = this.#udp.address().port;
     this.#tcp.on('connection', (socket) => {
       const frames = new StreamFrames();
       socket.on('error', () => {});
@@ -50,9 +48,22 @@ export class TestUpstream {
         if (answer !== undefined) socket.end(streamFrame(answer));
       });
     });
-    this.#tcp.listen(this.port, '127.0.0.1');
-    await once(this.#tcp, 'listening');
     return this;
+  }
+
+  /** Binds both protocols to one port. A port that is free for UDP may be taken for TCP. */
+  async #listen(): Promise<void> {
+    this.#udp.bind(0, '127.0.0.1');
+    await once(this.#udp, 'listening');
+    this.port = this.#udp.address().port;
+    try {
+      await once(this.#tcp.listen(this.port, '127.0.0.1'), 'listening');
+    } catch (error) {
+      this.#udp.close();
+      if ((error as NodeJS.ErrnoException).code !== 'EADDRINUSE') throw error;
+      this.#udp = createSocket('udp4');
+      await this.#listen();
+    }
   }
 
   close(): void {
