@@ -15,7 +15,7 @@ import { flag, type Parsed } from '../common/flags.ts';
 import { pastTime, toEpochMs } from '../common/past-time.ts';
 import { interruptible } from '../common/terminal.ts';
 import { integer } from '../common/values.ts';
-import { findTasks, type TaskSelection } from './task-references.ts';
+import { findTasks, type TaskSelection, unlessMissing } from './task-references.ts';
 import { type Names, readNames, taskName } from './task-table.ts';
 
 export const LOGS_FLAGS = [
@@ -100,13 +100,7 @@ async function requireEnded(
       ({ serviceId, tasks }) => tasks?.some((one) => one.ID === ID) ?? serviceId === ServiceID,
     );
   const running = async (): Promise<Task[]> => {
-    const tasks = await cli
-      .client()
-      .tasks({ service })
-      .catch((error: unknown) => {
-        if (isNotFound(error)) return []; // The service was removed.
-        throw error;
-      });
+    const tasks = (await unlessMissing(cli.client().tasks({ service }))) ?? [];
     return tasks.filter((task) => task.Status?.State === 'running' && isSelected(task));
   };
   let left = await running();
@@ -178,7 +172,8 @@ class LinePrefixes {
   async #prefix(taskId: string, nodeId: string): Promise<string> {
     const known = this.#prefixes.get(taskId);
     if (known !== undefined) return known;
-    const task = await this.#task(taskId);
+    // The lines of a task that the history has dropped are still shown.
+    const task = await unlessMissing(this.#client.task(taskId));
     const id = this.#options.trunc ? shortId(taskId) : taskId;
     const name = task === undefined ? id : this.#taskName(task, id);
     const node = this.#names.node(nodeId || (task?.NodeID ?? ''));
@@ -190,16 +185,6 @@ class LinePrefixes {
   #taskName(task: Task, id: string): string {
     const name = taskName(task, this.#names);
     return this.#options.taskIds ? `${name}.${id}` : name;
-  }
-
-  /** Returns undefined if the task no longer exists, so that its lines are still shown. */
-  async #task(taskId: string): Promise<Task | undefined> {
-    try {
-      return await this.#client.task(taskId);
-    } catch (error) {
-      if (isNotFound(error)) return undefined;
-      throw error;
-    }
   }
 }
 
