@@ -11,7 +11,7 @@ import {
 } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { logOnFailure } from '../../support/lab/manager-hosts.ts';
-import { runningTasks } from '../../support/lab/services.ts';
+import { runningTasks, tasksOf } from '../../support/lab/services.ts';
 
 /** Grace of a silent agent. Longer than the 6 s after which a silent host loses its tasks. */
 const SILENCE_GRACE_MS = 9_000;
@@ -99,6 +99,11 @@ test('a node keeps its tasks until its host is silent or its grace ends', {
     await third.stop();
     lab.setLink(third.host, false);
     await manager.shows(/host3 +Down/, 'node', 'ls');
+    // The leader stores the node's state first, and replaces the tasks in its next pass.
+    await eventually('the tasks leave the host', async () => {
+      const tasks = await tasksOf(cluster, 'web');
+      return tasks.every(({ agent }) => agent !== third) || undefined;
+    });
     const tasks = await runningTasks(cluster, 'web', 3);
     t.notOk(tasks.some(({ agent }) => agent === third));
   });
