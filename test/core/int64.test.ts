@@ -33,6 +33,13 @@ test('other values parse as with JSON.parse', (t) => {
   t.end();
 });
 
+test('an escaped key is not mistaken for a similar key of an earlier text', (t) => {
+  for (const key of ['x\\', 'x"', 'x\n']) {
+    t.strictSame(parseExactJson(JSON.stringify({ [key]: 1 })), { [key]: 1 });
+  }
+  t.end();
+});
+
 test('a large integer takes part in arithmetic with its rounded value', (t) => {
   const large = fromBigInt(INT64_MAX);
   t.equal(large / 2, 2 ** 62);

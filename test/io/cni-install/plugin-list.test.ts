@@ -10,21 +10,13 @@ const list = fc
   .tuple(fields, fc.array(plugin, { minLength: 1, maxLength: 3 }), fields)
   .map(([before, plugins, after]) => Object.assign({ ...before, plugins }, after, { plugins }));
 
-/**
- * Removes the white space outside strings. JSON.parse cannot serve here: in Node 26.10, it reads the
- * key `"` as `\` after it has parsed a similar object with that key.
- */
-function compact(json: string): string {
-  return json.replace(/("(?:[^"\\]|\\.)*")|\s+/g, '$1');
-}
-
 test('the entry is appended to any list, and its removal restores every byte', async () => {
   fc.assert(
     fc.property(list, fc.constantFrom('', '  ', '\t'), (value, indent) => {
       const original = JSON.stringify(value, undefined, indent);
       const chained = withEntry(original, ENTRY);
       const expected = JSON.stringify({ ...value, plugins: [...value.plugins, ENTRY] });
-      return compact(chained) === expected && withoutEntry(chained) === original;
+      return JSON.stringify(JSON.parse(chained)) === expected && withoutEntry(chained) === original;
     }),
     { numRuns: 50 },
   );
