@@ -35,7 +35,8 @@ test('other values parse as with JSON.parse', (t) => {
 
 test('an escaped key is not mistaken for a similar key of an earlier text', (t) => {
   for (const key of ['x\\', 'x"', 'x\n']) {
-    t.strictSame(parseExactJson(JSON.stringify({ [key]: 1 })), { [key]: 1 });
+    const parsed = parseExactJson(`{"labels":1,${JSON.stringify(key)}:2}`);
+    t.strictSame(Object.keys(Object(parsed)), ['labels', key]);
   }
   t.end();
 });
