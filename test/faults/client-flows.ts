@@ -181,11 +181,17 @@ export class DatagramPort {
   readonly #unanswered = new Map<number, Datagram>();
   #number = 0;
 
-  constructor(recorder: Recorder, family: 4 | 6, { address, port }: Source) {
+  /** Calls `onTaken` if the port is in use, as by one of the resolver's sockets. */
+  constructor(recorder: Recorder, family: 4 | 6, { address, port }: Source, onTaken: () => void) {
     this.#recorder = recorder;
     this.#port = port;
     this.#socket = createSocket(`udp${family}`)
       .on('message', (message, sender) => this.#receive(String(message), sender.address))
+      .on('error', (error: NodeJS.ErrnoException) => {
+        if (error.code !== 'EADDRINUSE') throw error;
+        this.#socket.close();
+        onTaken();
+      })
       .bind(port, address);
   }
 

@@ -97,7 +97,10 @@ function sendDatagrams({ sharesPorts }: Orders): void {
   for (const route of routes.filter(({ service }) => !tcpOnly.includes(service))) {
     const group = portGroup(route, sharesPorts);
     const port =
-      datagramPorts.get(group) ?? new DatagramPort(recorder, route.family, nextSource(route));
+      datagramPorts.get(group) ??
+      new DatagramPort(recorder, route.family, nextSource(route), () =>
+        datagramPorts.delete(group),
+      );
     datagramPorts.set(group, port);
     port.send(route);
   }
