@@ -1,13 +1,9 @@
+import { FrameSplitter, frameText, STDERR, SYSTEM } from '../core/docker-frames.ts';
 import { byteLines } from '../io/byte-lines.ts';
 import type { LogRecord } from './task-runtime.ts';
 
-/** Size of a frame header: stream type, three zero bytes and big-endian payload length. */
-const HEADER_BYTES = 8;
-/** Maximum payload of a frame. Docker splits lines at 16 KiB, but some log drivers do not. */
-const FRAME_BYTES_MAX = 1_048_576;
-const STDERR = 2;
-/** Stream type of an error message (moby `pkg/stdcopy`: Systemerr). */
-const SYSTEM_ERROR = 3;
+/** Maximum length of a terminal's line. Docker splits lines at 16 KiB, but some log drivers do not. */
+const LINE_BYTES_MAX = 1_048_576;
 
 /**
  * Parses a container's log stream into timestamped lines.
@@ -21,39 +17,32 @@ export async function* logRecords(
   { tty }: { readonly tty: boolean },
 ): AsyncGenerator<LogRecord, void, undefined> {
   const pieces = tty ? lines(bytes) : frames(bytes);
-  for await (const { stream, payload } of pieces) {
-    const record = recordOf(stream, payload.toString('utf8'), tty ? '\r\n' : '\n');
+  for await (const { stream, text } of pieces) {
+    const record = recordOf(stream, text, tty ? '\r\n' : '\n');
     if (record !== undefined) yield record;
   }
 }
 
 interface Piece {
   readonly stream: LogRecord['stream'];
-  readonly payload: Buffer;
+  readonly text: string;
 }
 
+/** Ignores an incomplete last frame, as after an abort. */
 async function* frames(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
-  let pending = Buffer.alloc(0); // The buffer of unparsed container log data is BOUNDED by one log frame plus one network read.
+  const splitter = new FrameSplitter();
   for await (const chunk of bytes) {
-    pending = pending.length === 0 ? Buffer.from(chunk) : Buffer.concat([pending, chunk]);
-    let at = 0;
-    while (pending.length - at >= HEADER_BYTES) {
-      const length = pending.readUInt32BE(at + 4);
-      if (length > FRAME_BYTES_MAX) throw new Error('The log of the container is not in frames');
-      if (pending.length - at - HEADER_BYTES < length) break;
-      const kind = pending[at] ?? 0;
-      const payload = pending.subarray(at + HEADER_BYTES, at + HEADER_BYTES + length);
-      if (kind === SYSTEM_ERROR) throw new Error(payload.toString('utf8').trim());
-      yield { stream: kind === STDERR ? 'stderr' : 'stdout', payload };
-      at += HEADER_BYTES + length;
+    for (const frame of splitter.take(chunk)) {
+      const text = frameText(frame);
+      if (frame.type === SYSTEM) throw new Error(text.trim());
+      yield { stream: frame.type === STDERR ? 'stderr' : 'stdout', text };
     }
-    pending = pending.subarray(at);
   }
 }
 
 async function* lines(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
-  for await (const payload of byteLines(bytes, FRAME_BYTES_MAX))
-    yield { stream: 'stdout', payload };
+  for await (const line of byteLines(bytes, LINE_BYTES_MAX))
+    yield { stream: 'stdout', text: line.toString() };
 }
 
 /**

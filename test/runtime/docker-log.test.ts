@@ -57,7 +57,7 @@ test('the Docker log reader parses the log of a TTY container as unframed stdout
 test('the Docker log reader throws on an error frame or invalid framing, and skips a line without a timestamp', async (t) => {
   const bytes = Buffer.concat([frame(1, `${TIME} a\n`), frame(3, 'disk is broken\n')]);
   await t.rejects(read(bytes), { message: 'disk is broken' });
-  await t.rejects(read(Buffer.from('no frames at all, but some text')), /not in frames/);
+  await t.rejects(read(Buffer.from('no frames at all, but some text')), /expected stream 0 to 3/);
   t.same(await read(frame(1, 'no time\n')), [], 'a record without a time is skipped');
 });
 

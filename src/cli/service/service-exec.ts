@@ -1,7 +1,7 @@
 import { CommanderError } from 'commander';
+import { STDOUT } from '../../core/docker-frames.ts';
 import { errorText } from '../../core/error-text.ts';
 import type { DockerExec } from '../../io/exec/docker-exec.ts';
-import { STDOUT } from '../../io/exec/docker-frames.ts';
 import type { TerminalSize, WriteOutput } from '../../io/exec/running-command.ts';
 import { HttpError } from '../../io/http-client.ts';
 import { refused } from '../common/cli-error.ts';

@@ -1,5 +1,5 @@
-import { concatBytes } from '../../core/byte-arrays.ts';
 import { escapeControls } from '../../core/control-characters.ts';
+import { frameText, readFrames, STDERR } from '../../core/docker-frames.ts';
 import { countOf, shortId } from '../../core/phrases.ts';
 import {
   type AgentClient,
@@ -73,17 +73,13 @@ export async function showLogs(
       ? {}
       : { since: Math.floor(toEpochMs(options.since, cli.terminal.epochMs()) / 1_000) }),
   });
-  const demultiplexer = new LogDemultiplexer();
-  for await (const chunk of chunks) {
-    for (const frame of demultiplexer.push(chunk)) {
-      const text = await prefixes.format(frame);
-      // Like `docker logs`, pass a program's colors and cursor movements through unescaped.
-      if (frame.stream === 'stdout') cli.terminal.writeRaw(text);
-      else cli.terminal.writeRawError(text);
-    }
+  for await (const frame of readFrames(chunks)) {
+    const text = await prefixes.format(frameText(frame));
+    // Like `docker logs`, pass a program's colors and cursor movements through unescaped.
+    if (frame.type < STDERR) cli.terminal.writeRaw(text);
+    else cli.terminal.writeRawError(text);
     await cli.terminal.drained();
   }
-  demultiplexer.end();
   if (options.follow !== true) return;
   await interruptible(cli.terminal, (interrupt) => requireEnded(cli, sources, interrupt));
 }
@@ -157,8 +153,8 @@ class LinePrefixes {
   }
 
   /** Formats one line of a task's log for output, including the prefix and the newline. */
-  async format(frame: LogFrame): Promise<string> {
-    const text = frame.text.endsWith('\n') ? frame.text : `${frame.text}\n`;
+  async format(received: string): Promise<string> {
+    const text = received.endsWith('\n') ? received : `${received}\n`;
     const line = parseLogLine(text, this.#options.timestamps === true);
     if (line === undefined) return text;
     const timestamp = line.timestamp === '' ? '' : `${line.timestamp} `;
@@ -185,71 +181,6 @@ class LinePrefixes {
   #taskName(task: Task, id: string): string {
     const name = taskName(task, this.#names);
     return this.#options.taskIds ? `${name}.${id}` : name;
-  }
-}
-
-/**
- * Size of a frame header in Docker's multiplexed log stream (Engine API, "attach"). The header
- * holds the stream type, three zero bytes, and the big-endian payload length.
- */
-const FRAME_HEADER_BYTES = 8;
-/** Docker sends at most 16 KiB per frame, so a far larger length indicates another format. */
-const FRAME_PAYLOAD_BYTES_MAX = 4 * 1024 * 1024;
-const STREAMS: ReadonlyMap<number, LogStream> = new Map([
-  [0, 'stdout'],
-  [1, 'stdout'],
-  [2, 'stderr'],
-]);
-
-export type LogStream = 'stdout' | 'stderr';
-
-/** One frame of Docker's multiplexed log stream. */
-export interface LogFrame {
-  readonly stream: LogStream;
-  readonly text: string;
-}
-
-export class LogFrameError extends Error {
-  override readonly name = 'LogFrameError';
-  readonly detail: { readonly code: 'BAD_LOG_FRAME' } = { code: 'BAD_LOG_FRAME' };
-}
-
-/** Extracts the frames of a multiplexed log stream, regardless of chunk boundaries. */
-export class LogDemultiplexer {
-  /** Incomplete last frame. The buffer is BOUNDED by one frame plus one chunk. */
-  #pending: Uint8Array = new Uint8Array();
-  readonly #decoder = new TextDecoder();
-
-  /** Returns the frames that `chunk` completes. An invalid header throws a `LogFrameError`. */
-  push(chunk: Uint8Array): LogFrame[] {
-    const bytes = this.#pending.length === 0 ? chunk : concatBytes(this.#pending, chunk);
-    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-    const frames: LogFrame[] = [];
-    let offset = 0;
-    while (bytes.length - offset >= FRAME_HEADER_BYTES) {
-      const stream = STREAMS.get(view.getUint8(offset));
-      const length = view.getUint32(offset + 4);
-      if (stream === undefined || length > FRAME_PAYLOAD_BYTES_MAX) {
-        throw new LogFrameError(
-          `Cannot read the log: expected a frame of stream 0 to 2 and up to ${FRAME_PAYLOAD_BYTES_MAX} ` +
-            `bytes, received stream ${view.getUint8(offset)} and ${length} bytes`,
-        );
-      }
-      const end = offset + FRAME_HEADER_BYTES + length;
-      if (end > bytes.length) break;
-      const payload = bytes.subarray(offset + FRAME_HEADER_BYTES, end);
-      frames.push({ stream, text: this.#decoder.decode(payload) });
-      offset = end;
-    }
-    this.#pending = bytes.slice(offset);
-    return frames;
-  }
-
-  /** @throws {LogFrameError} if the stream ended in the middle of a frame */
-  end(): void {
-    if (this.#pending.length > 0) {
-      throw new LogFrameError('Cannot read the log: it ended in the middle of a frame');
-    }
   }
 }
 

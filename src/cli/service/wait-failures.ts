@@ -1,11 +1,12 @@
 // Reasons why a wait fails for a service, and their reports.
 
+import { frameText, readFrames } from '../../core/docker-frames.ts';
 import { type AgentClient, isNotFound } from '../common/agent-client.ts';
 import { isExpected } from '../common/cli-error.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import { hasCanary, marked } from './canary-progress.ts';
 import { type Convergence, latestExit } from './convergence.ts';
-import { LogDemultiplexer, parseLogLine } from './service-logs.ts';
+import { parseLogLine } from './service-logs.ts';
 
 /** Number of lines to show of a failed task's log. A short stack trace fits. */
 const LOG_LINES = 10;
@@ -89,14 +90,12 @@ export async function reportFailure(
 async function lastLines(client: AgentClient, task: Task | undefined): Promise<string[]> {
   if (task?.ID === undefined || task.Status?.State === 'rejected') return [];
   const query = { follow: false, timestamps: false, tail: String(LOG_LINES) };
-  const demultiplexer = new LogDemultiplexer();
   const lines: string[] = []; // The list is BOUNDED by the query's tail.
   try {
-    for await (const chunk of await client.logs('tasks', task.ID, query)) {
-      for (const { text } of demultiplexer.push(chunk)) {
-        const line = (parseLogLine(text, false)?.message ?? text).trimEnd();
-        lines.push(`  | ${line.slice(0, LINE_LENGTH_MAX)}`);
-      }
+    for await (const frame of readFrames(await client.logs('tasks', task.ID, query))) {
+      const text = frameText(frame);
+      const line = (parseLogLine(text, false)?.message ?? text).trimEnd();
+      lines.push(`  | ${line.slice(0, LINE_LENGTH_MAX)}`);
     }
   } catch (error) {
     if (!isExpected(error)) throw error;

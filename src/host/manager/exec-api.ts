@@ -3,11 +3,11 @@
 import { randomBytes } from 'node:crypto';
 import type { Socket } from 'node:net';
 import * as z from 'zod';
+import { STDERR, STDOUT } from '../../core/docker-frames.ts';
 import { errorText } from '../../core/error-text.ts';
 import { type Infer, lazyObject } from '../../core/schemas.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { Diversion, RequestHead } from '../../io/docker-proxy.ts';
-import { STDERR, STDOUT } from '../../io/exec/docker-frames.ts';
 import { hijack, readRawBody, respondRaw } from '../../io/exec/raw-exchange.ts';
 import type { TerminalSize } from '../../io/exec/running-command.ts';
 import { withoutVersion } from '../../manager/api/version-routing.ts';

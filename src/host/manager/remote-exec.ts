@@ -1,9 +1,9 @@
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { abortable } from '../../core/abortable.ts';
+import { encodeFrame, STDERR, STDIN } from '../../core/docker-frames.ts';
 import { errorText } from '../../core/error-text.ts';
 import type { Scope } from '../../core/scope.ts';
-import { encodeFrame, STDERR, STDIN } from '../../io/exec/docker-frames.ts';
 import { ExecChannel } from '../../io/exec/exec-channel.ts';
 import type { ExecCommand, TerminalSize } from '../../io/exec/running-command.ts';
 import { execAction } from '../../manager/objects/exec-targets.ts';
@@ -55,7 +55,7 @@ export class RemoteExec {
     const failure = await this.#run(connecting, scope, client);
     const newline = this.plan.command.hasTerminal ? '\r\n' : '\n';
     if (failure === undefined) client.end();
-    else client.end(this.#encode(STDERR, Buffer.from(`weft: ${failure}${newline}`)));
+    else client.end(this.#encode(STDERR, `weft: ${failure}${newline}`));
     client.resume();
   }
 
@@ -117,7 +117,7 @@ export class RemoteExec {
     throw new Error('its agent has closed the connection');
   }
 
-  #encode(stream: number, bytes: Uint8Array): Uint8Array {
+  #encode(stream: number, bytes: Uint8Array | string): Uint8Array | string {
     return this.plan.command.hasTerminal ? bytes : encodeFrame(stream, bytes);
   }
 }

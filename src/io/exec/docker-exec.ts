@@ -1,7 +1,7 @@
 import type { Duplex } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
+import { readFrames, STDERR, STDOUT } from '../../core/docker-frames.ts';
 import type { HttpClient } from '../http-client.ts';
-import { readFrames, STDERR, STDOUT } from './docker-frames.ts';
 import type { ExecCommand, TerminalSize, WriteOutput } from './running-command.ts';
 
 /** The engine's record of a command can lag behind its stream, and no request waits for it. */

@@ -6,15 +6,14 @@
 import { EventEmitter, once } from 'node:events';
 import type { Duplex, Writable } from 'node:stream';
 import * as z from 'zod';
+import { encodeFrame, frameText, readFrames, SYSTEM } from '../../core/docker-frames.ts';
 import { type Infer, lazy } from '../../core/schemas.ts';
 import type { Scope } from '../../core/scope.ts';
-import { encodeFrame, readFrames } from './docker-frames.ts';
 
 /** Token of the HTTP upgrade. The path is {@link EXEC_PATH} followed by the request's ID. */
 export const EXEC_PROTOCOL = 'weft-exec/1';
 export const EXEC_PATH = '/weft/v1/exec/';
 
-const MESSAGE = 3;
 const WINDOW_BYTES = 512 * 1024;
 const DATA_BYTES_MAX = 64 * 1024;
 /** Maximum of unsent bytes. Only a peer that does not read can reach it. */
@@ -82,7 +81,7 @@ export class ExecChannel {
   }
 
   send(message: ExecMessage): void {
-    this.#send(MESSAGE, Buffer.from(JSON.stringify(message)));
+    this.#send(SYSTEM, JSON.stringify(message));
   }
 
   /** Waits for room in the window. Discards the data once the connection has ended. */
@@ -103,10 +102,11 @@ export class ExecChannel {
    * @throws {Error} if the connection breaks, or the peer is silent or violates the protocol
    */
   async *receive(): AsyncGenerator<ExecMessage | ExecData> {
-    for await (const { type, payload } of readFrames(this.#socket)) {
+    for await (const frame of readFrames(this.#socket)) {
+      const { type, payload } = frame;
       this.#silentHeartbeats = 0;
-      if (type === MESSAGE) {
-        const message = messageSchema.parse(JSON.parse(payload.toString()));
+      if (type === SYSTEM) {
+        const message = messageSchema.parse(JSON.parse(frameText(frame)));
         if (message.kind === 'taken') this.#release(message.bytes);
         else yield message;
       } else if (payload.length > 0) {
@@ -118,7 +118,11 @@ export class ExecChannel {
   }
 
   /** Writes `data`, or its encoded form, to `target`. Without a target, discards it. */
-  pass(data: ExecData, target: Writable | undefined, encoded: Uint8Array = data.bytes): void {
+  pass(
+    data: ExecData,
+    target: Writable | undefined,
+    encoded: Uint8Array | string = data.bytes,
+  ): void {
     const taken = (): void => {
       this.#heldBytes -= data.bytes.length;
       this.send({ kind: 'taken', bytes: data.bytes.length });
@@ -132,7 +136,7 @@ export class ExecChannel {
     this.#window.emit('open');
   }
 
-  #send(type: number, payload: Uint8Array): void {
+  #send(type: number, payload: Uint8Array | string): void {
     const socket = this.#socket;
     if (socket.writableLength > UNSENT_BYTES_MAX) socket.destroy(new Error('it does not read'));
     if (socket.writable) socket.write(encodeFrame(type, payload));

@@ -4,10 +4,10 @@ import { closeSync, fchownSync } from 'node:fs';
 import { Socket } from 'node:net';
 import { constants } from 'node:os';
 import type { Writable } from 'node:stream';
+import { STDERR, STDOUT } from '../../core/docker-frames.ts';
 import { makePipe } from '../linux/pipe.ts';
 import { openPseudoterminal, setTerminalSize } from '../linux/pseudoterminal.ts';
 import { readDescriptor, terminalInput } from './descriptor-streams.ts';
-import { STDERR, STDOUT } from './docker-frames.ts';
 import { endSession } from './end-session.ts';
 import type { ExecCommand, RunningCommand, TerminalSize } from './running-command.ts';
 

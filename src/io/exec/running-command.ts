@@ -1,5 +1,5 @@
 import type { Writable } from 'node:stream';
-import type { OutputStream } from './docker-frames.ts';
+import type { OutputStream } from '../../core/docker-frames.ts';
 
 export interface TerminalSize {
   readonly rows: number;

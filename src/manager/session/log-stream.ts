@@ -1,3 +1,4 @@
+import { encodeFrame, STDERR, STDOUT } from '../../core/docker-frames.ts';
 import type { Scope } from '../../core/scope.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
 import { isLogUnavailable, type ManagerError } from '../../protocol/http/manager-error.ts';
@@ -180,7 +181,8 @@ class LogNotices {
 function frameOf(record: TaskLine, request: LogRequest): Uint8Array {
   const time = request.timestamps ? `${timestamp(record.timestampMs)} ` : '';
   const details = request.details ? `${detailsOf(record.task)} ` : '';
-  return encodeFrame(record.stream, `${time}${details}${record.line}\n`);
+  const type = record.stream === 'stdout' ? STDOUT : STDERR;
+  return encodeFrame(type, `${time}${details}${record.line}\n`);
 }
 
 /** Formats Docker's log attributes, which the docker CLI shows as `service.slot.id@node`. */
@@ -193,15 +195,4 @@ function detailsOf(task: TaskRecord): string {
   return Object.entries(attributes)
     .map(([key, value]) => `${key}=${value}`)
     .join(',');
-}
-
-/** Encodes Docker's `[stream type, 0, 0, 0, 32-bit big-endian length]`, then the text. */
-function encodeFrame(stream: 'stdout' | 'stderr', text: string): Uint8Array {
-  const payload = new TextEncoder().encode(text);
-  const frame = new Uint8Array(8 + payload.length);
-  const view = new DataView(frame.buffer);
-  view.setUint8(0, stream === 'stdout' ? 1 : 2);
-  view.setUint32(4, payload.length);
-  frame.set(payload, 8);
-  return frame;
 }

@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { LogDemultiplexer, parseLogLine } from '../../../src/cli/service/service-logs.ts';
+import { parseLogLine } from '../../../src/cli/service/service-logs.ts';
+import { FrameSplitter, frameText } from '../../../src/core/docker-frames.ts';
 import { lines, startFakeAgent, weft } from '../fake-agent.ts';
 
 const ID = 'svcsvcsvcsvcsvcsvcsvcsvcs';
@@ -159,7 +160,7 @@ test('`service logs --follow` fails if the log ends while its task runs on', asy
 test('`service logs` fails on a truncated or invalid log stream', async (t) => {
   for (const [bytes, message] of [
     [LOG.subarray(0, 30), 'it ended in the middle of a frame'],
-    [Buffer.from('<html>nonsense</html>'), 'expected a frame of stream 0 to 2'],
+    [Buffer.from('<html>nonsense</html>'), 'expected stream 0 to 3'],
   ] as const) {
     const agent = await startFakeAgent(t, {
       ...ROUTES,
@@ -169,22 +170,22 @@ test('`service logs` fails on a truncated or invalid log stream', async (t) => {
   }
 });
 
-test('LogDemultiplexer returns the same Docker log frames for any chunk boundaries', (t) => {
+test('FrameSplitter returns the same Docker log frames for any chunk boundaries', (t) => {
   const frames = fc.array(fc.tuple(fc.constantFrom(1, 2), fc.string({ unit: 'grapheme' })));
   fc.assert(
     fc.property(frames, fc.array(fc.nat(40)), (written, sizes) => {
       const bytes = Buffer.concat(written.map(([stream, text]) => frame(stream, text)));
-      const demultiplexer = new LogDemultiplexer();
+      const splitter = new FrameSplitter();
       const read = [];
       let offset = 0;
       for (const size of [...sizes, bytes.length]) {
-        read.push(...demultiplexer.push(bytes.subarray(offset, offset + size)));
+        read.push(...splitter.take(bytes.subarray(offset, offset + size)));
         offset += size;
       }
-      demultiplexer.end();
+      splitter.end();
       t.same(
-        read,
-        written.map(([stream, text]) => ({ stream: stream === 1 ? 'stdout' : 'stderr', text })),
+        read.map((one) => [one.type, frameText(one)]),
+        written,
       );
     }),
     { numRuns: 50 },

@@ -1,7 +1,7 @@
 // Tests the logs, task names, job runs and events of a stack of process services on two hosts.
 import { writeFileSync } from 'node:fs';
 import { test } from 'tap';
-import { LogDemultiplexer } from '../../../src/cli/service/service-logs.ts';
+import { FrameSplitter, frameText } from '../../../src/core/docker-frames.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 import { HTTP_PORT, runningTasks, SERVER_COMMAND } from '../../support/lab/services.ts';
 import { borrowCluster } from '../../support/lab/shared-cluster.ts';
@@ -76,10 +76,10 @@ test("a stack's logs, task names, job runs and events", {
     t.equal(stderr, '');
 
     const query = { services: 'shop_db,shop_backup', follow: 1, timestamps: 1 };
-    const frames = new LogDemultiplexer();
+    const frames = new FrameSplitter();
     let followed = '';
     for await (const chunk of await manager.api.stream('GET', '/weft/logs', { query })) {
-      for (const { text } of frames.push(chunk)) followed += text;
+      for (const frame of frames.take(chunk)) followed += frameText(frame);
       if (followed.length >= stdout.length) break;
     }
     t.ok(followed === stdout, 'a follower gets the same past, while tasks still run');

@@ -1,12 +1,9 @@
 // Fuzz targets for text input: flag values, API request bodies, task logs and process files.
 
 import * as values from '../../../src/cli/common/values.ts';
-import {
-  LogDemultiplexer,
-  LogFrameError,
-  parseLogLine,
-} from '../../../src/cli/service/service-logs.ts';
+import { parseLogLine } from '../../../src/cli/service/service-logs.ts';
 import { publishedPorts } from '../../../src/cli/spec/publish-flags.ts';
+import { FrameError, FrameSplitter, frameText } from '../../../src/core/docker-frames.ts';
 import { parseCidr, parseIpv4, parseMac } from '../../../src/core/net/address.ts';
 import { formatIp, parseIp } from '../../../src/core/net/ip.ts';
 import { parseDurationNs } from '../../../src/core/units.ts';
@@ -163,19 +160,20 @@ export const logFrames: FuzzTarget = {
 };
 
 function demultiplexed(input: Uint8Array, chunkBytes: number): string {
-  const reader = new LogDemultiplexer();
+  const reader = new FrameSplitter();
   const frames: unknown[] = [];
   try {
     for (let at = 0; at < input.length; at += chunkBytes) {
-      for (const { stream, text } of reader.push(input.subarray(at, at + chunkBytes))) {
-        frames.push(stream, text, parseLogLine(text, true), parseLogLine(text, false));
+      for (const frame of reader.take(input.subarray(at, at + chunkBytes))) {
+        const text = frameText(frame);
+        frames.push(frame.type, text, parseLogLine(text, true), parseLogLine(text, false));
       }
     }
     reader.end();
   } catch (error) {
     // Discard the earlier frames, because the number delivered before a bad frame depends on the
     // chunk size.
-    if (error instanceof LogFrameError) return 'bad';
+    if (error instanceof FrameError) return 'bad';
     throw error;
   }
   return `good ${JSON.stringify(frames)}`;

@@ -2,7 +2,7 @@ import { type Duplex, duplexPair, Readable, Writable } from 'node:stream';
 import { setImmediate as turn } from 'node:timers/promises';
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { encodeFrame, readFrames, STDOUT } from '../../../src/io/exec/docker-frames.ts';
+import { encodeFrame, readFrames, STDOUT } from '../../../src/core/docker-frames.ts';
 import { ExecChannel } from '../../../src/io/exec/exec-channel.ts';
 import { systemLog, systemScope } from '../../../src/io/system.ts';
 
@@ -31,7 +31,8 @@ test('frames arrive whole, wherever the chunks end', async () => {
       );
       const read = await all(readFrames(Readable.from(chunks)));
       const isSame = read.every(
-        ({ type, payload }, at) => type === sent[at]?.type && payload.equals(sent[at].payload),
+        ({ type, payload }, at) =>
+          type === sent[at]?.type && Buffer.compare(payload, sent[at].payload) === 0,
       );
       return isSame && read.length === sent.length;
     }),
@@ -68,10 +69,10 @@ test('a slow reader stops the data at the window, but no message', async (t) => 
 });
 
 test('a peer that breaks the protocol loses the connection', async (t) => {
-  const cases: readonly [Buffer, RegExp][] = [
+  const cases: readonly [Uint8Array, RegExp][] = [
     [encodeFrame(STDOUT, new Uint8Array(WINDOW_BYTES + 1)), /too much at once/],
-    [Buffer.from([STDOUT, 0, 0, 0, 255, 255, 255, 255]), /expected 2097152 at most/],
-    [Buffer.from([STDOUT, 0, 0, 0, 0, 0, 0, 2, 0]), /within a frame/],
+    [Buffer.from([STDOUT, 0, 0, 0, 255, 255, 255, 255]), /up to 4194304 bytes/],
+    [Buffer.from([STDOUT, 0, 0, 0, 0, 0, 0, 2, 0]), /in the middle of a frame/],
     [encodeFrame(3, Buffer.from('{"kind":"exited","exitCode":"0"}')), /exitCode/],
   ];
   for (const [bytes, message] of cases) {
