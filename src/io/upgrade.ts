@@ -3,9 +3,7 @@ import type { ConnectionOptions } from 'node:tls';
 import { sendRequest } from './http-request.ts';
 
 const SWITCHING_PROTOCOLS = 101;
-/** Timeout for the TCP connection. The server's kernel accepts it even if the server is busy. */
-const CONNECT_TIMEOUT_MS = 1_000;
-/** Timeout for the TLS handshake and the server's response together. */
+/** Timeout for the connection, the TLS handshake and the server's response together. */
 const RESPONSE_TIMEOUT_MS = 15_000;
 
 /** Server, path and protocol of an HTTP upgrade (RFC 9110 7.8). */
@@ -15,17 +13,19 @@ export interface UpgradeTarget {
   readonly options: ConnectionOptions;
   readonly path: string;
   readonly protocol: string;
+  /** Earlier timeout for TCP, for a caller that retries: a stall of this process can exceed it. */
+  readonly connectTimeoutMs?: number;
 }
 
 /** Opens an HTTPS connection and upgrades it. Throws if the server is silent or refuses. */
 export async function connectUpgraded(target: UpgradeTarget): Promise<Duplex> {
-  const { host, port, options, path, protocol } = target;
+  const { host, port, options, path, protocol, ...timeouts } = target;
   const response = await sendRequest({
     server: { kind: 'tls', host, port, options: () => options },
     method: 'GET',
     path,
     headers: { connection: 'Upgrade', upgrade: protocol },
-    connectTimeoutMs: CONNECT_TIMEOUT_MS,
+    ...timeouts,
     handshakeTimeoutMs: RESPONSE_TIMEOUT_MS,
     responseTimeoutMs: RESPONSE_TIMEOUT_MS,
   });

@@ -1,6 +1,7 @@
 import { closeSync, fchownSync, type Stats } from 'node:fs';
 import { open, realpath, stat } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
+import { Serial } from '../core/serial.ts';
 import { type CommandRun, runBounded } from '../io/bounded-command.ts';
 import { startHostCommand } from '../io/exec/host-command.ts';
 import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
@@ -50,6 +51,8 @@ export interface LaunchPlace {
 export class TaskLauncher {
   readonly #confiner: Confiner;
   readonly #run: RunCommand;
+  /** Preparations of commands. Each fork blocks this thread, so many at once would stall the agent. */
+  readonly #execs = new Serial();
   #tools: SupervisorTools | undefined;
   #hasWdns: Promise<boolean> | undefined;
 
@@ -155,7 +158,10 @@ export class TaskLauncher {
       ...(user === undefined ? {} : { user }),
       ...(directory === undefined ? {} : { directory }),
     };
-    const confined = await this.#beside(changed, place, identity, directory === undefined);
+    const sharesDirectory = directory === undefined;
+    const confined = await this.#execs.run(() =>
+      this.#beside(changed, place, identity, sharesDirectory),
+    );
     const launch = confinedLaunch(tools, confined);
     return await startHostCommand({
       ...command,

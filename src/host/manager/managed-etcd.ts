@@ -18,6 +18,8 @@ import { type ManagerFiles, type ManagerPeer, ManagerPeers } from './manager-fil
 /** Protocol name in the HTTP upgrade that tunnels etcd peer traffic through the manager port. */
 const PROTOCOL = 'weft-etcd';
 const PATH = '/weft/v1/etcd';
+/** Timeout for a tunnel's TCP connection. The peer's kernel accepts it even if the peer is busy. */
+const CONNECT_TIMEOUT_MS = 1_000;
 /** Timeout for adding a member while another may be joining. The new manager then retries. */
 const INVITATION_TIMEOUT_MS = 5_000;
 const INVITATION_RETRY_MS = 500;
@@ -241,7 +243,8 @@ export class ManagedEtcd {
     const { host: known, port } = splitHostPort(address, MANAGER_PORT);
     const host = this.#options.addressOf(peer) ?? known;
     const options = tlsClientOptions(this.#options.trust());
-    return await connectUpgraded({ host, port, options, path: PATH, protocol: PROTOCOL });
+    const target = { host, port, options, path: PATH, protocol: PROTOCOL };
+    return await connectUpgraded({ ...target, connectTimeoutMs: CONNECT_TIMEOUT_MS });
   }
 
   async #memberList(): Promise<MemberList> {

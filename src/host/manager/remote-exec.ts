@@ -102,7 +102,10 @@ export class RemoteExec {
     this.#channel = channel;
     const size = command.hasTerminal ? this.#size : undefined;
     channel.send({ kind: 'run', ...command, size, isDetached: client === undefined });
-    void copyInput(command.hasInput ? client : undefined, channel);
+    void copyInput(command.hasInput ? client : undefined, channel).then((isComplete) => {
+      // A terminal cannot be half closed.
+      if (isComplete && !command.hasTerminal) channel.send({ kind: 'endInput' });
+    });
     for await (const message of channel.receive()) {
       if (message.kind === 'exited') return message.exitCode;
       if (message.kind === 'failed') throw new Error(message.reason);
@@ -122,14 +125,15 @@ export class RemoteExec {
   }
 }
 
-async function copyInput(client: Socket | undefined, channel: ExecChannel): Promise<void> {
+/** Returns false if the client is gone, because the command must not take its input for complete. */
+async function copyInput(client: Socket | undefined, channel: ExecChannel): Promise<boolean> {
+  if (client === undefined) return true;
   try {
-    const chunks = client?.iterator({ destroyOnReturn: false }) ?? [];
+    const chunks = client.iterator({ destroyOnReturn: false });
     for await (const bytes of chunks) await channel.write(STDIN, bytes);
-    // The command must not take the input of a killed client for complete.
-    if (client === undefined || (await isPresent(client))) channel.send({ kind: 'endInput' });
+    return await isPresent(client);
   } catch {
-    // The client is gone, which ends the command.
+    return false;
   }
 }
 

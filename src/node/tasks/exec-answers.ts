@@ -1,4 +1,3 @@
-import type { Duplex } from 'node:stream';
 import { errorText } from '../../core/error-text.ts';
 import type { Scope } from '../../core/scope.ts';
 import { EXEC_PATH, EXEC_PROTOCOL, ExecChannel } from '../../io/exec/exec-channel.ts';
@@ -10,7 +9,6 @@ import type { ExecSessionMessage } from '../../protocol/session-protocol.ts';
 
 /** Maximum number of commands at once. Each holds up to 512 KiB of input, and four descriptors. */
 const COMMANDS_MAX = 64;
-const CONNECT_ATTEMPTS_MAX = 4;
 
 export interface ExecAnswersDeps {
   readonly scope: Scope;
@@ -33,7 +31,7 @@ export class ExecAnswers {
   receive(request: ExecSessionMessage): void {
     const scope = this.#deps.scope.child();
     const answered = this.#answer(request, scope).catch((error: unknown) =>
-      scope.log.info({ taskId: request.taskId, error: String(error) }, 'a command lost its client'),
+      scope.failed(`connection to ${request.manager} for a command`, error, 'warn'),
     );
     this.#deps.scope.detach(
       'end of a command',
@@ -41,39 +39,29 @@ export class ExecAnswers {
     );
   }
 
-  /** Retries, because a node that starts many commands can miss the timeouts of a connection. */
-  async #connect({ manager, requestId }: ExecSessionMessage, scope: Scope): Promise<Duplex> {
-    const target = {
+  async #answer({ manager, requestId, taskId }: ExecSessionMessage, scope: Scope): Promise<void> {
+    const socket = await connectUpgraded({
       ...splitHostPort(manager, MANAGER_PORT),
       options: tlsClientOptions(this.#deps.trust()),
       path: `${EXEC_PATH}${requestId}`,
       protocol: EXEC_PROTOCOL,
-    };
-    for (let attempt = 1; ; attempt += 1) {
-      try {
-        return await connectUpgraded(target);
-      } catch (error) {
-        if (attempt === CONNECT_ATTEMPTS_MAX || scope.isClosed) throw error;
-        scope.failed(`connection to ${manager} for a command`, error, 'warn');
+    });
+    const channel = new ExecChannel(socket, scope);
+    let started = Promise.resolve<RunningCommand | undefined>(undefined);
+    try {
+      // The manager closes the connection once it has the result. The loop must not wait for the
+      // start, because unread heartbeats count as silence.
+      for await (const message of channel.receive()) {
+        if (message.kind === 'run') started = this.#run(taskId, message, channel, scope);
+        const passed = started.then((command) => {
+          if (message.kind === 'data') channel.pass(message, command?.input);
+          else if (message.kind === 'resize') command?.resize(message.size);
+          else if (message.kind === 'endInput') command?.input.end();
+        });
+        scope.detach('input of a command', passed);
       }
-    }
-  }
-
-  async #answer(request: ExecSessionMessage, scope: Scope): Promise<void> {
-    const { taskId } = request;
-    const channel = new ExecChannel(await this.#connect(request, scope), scope);
-    let command: RunningCommand | undefined;
-    let hasTerminal = false;
-    // The manager closes the connection once it has the result.
-    for await (const message of channel.receive()) {
-      if (message.kind === 'data') channel.pass(message, command?.input);
-      else if (message.kind === 'resize') command?.resize(message.size);
-      // A terminal cannot be half closed.
-      else if (message.kind === 'endInput' && !hasTerminal) command?.input.end();
-      else if (message.kind === 'run') {
-        hasTerminal = message.hasTerminal;
-        command = await this.#run(taskId, message, channel, scope);
-      }
+    } catch (error) {
+      scope.log.info({ taskId, error: String(error) }, 'a command lost its client');
     }
   }
 
