@@ -8,18 +8,21 @@ import { check, ioctlBuffer, onceReadable } from '../linux/ffi.ts';
 // Constant from asm-generic/ioctls.h.
 const FIONBIO = 0x5421;
 const READ_BYTES = 64 * 1024;
+/** Capacity of the largest pipe, by the default of `fs.pipe-max-size`. */
+const WAITING_BYTES_MAX = 1024 * 1024;
 /** Delay before another write to a full terminal. Its reader has the descriptor's only watch. */
 const WRITE_RETRY_MS = 5;
 
-/** Yields output until its end, or until none is waiting after `lastCall` has aborted. */
+/** Yields output until its end. After `lastCall` has aborted, yields only what may be waiting. */
 export async function* readDescriptor(fd: number, lastCall: AbortSignal): AsyncGenerator<Buffer> {
   setNonBlocking(fd);
   const buffer = Buffer.alloc(READ_BYTES);
-  for (;;) {
+  for (let lateBytes = 0; lateBytes < WAITING_BYTES_MAX; ) {
     const count = attempt(() => readSync(fd, buffer));
     if (count === 'ended' || count === 0 || (count === 'later' && lastCall.aborted)) return;
     if (count === 'later') await untilReadable(fd, lastCall);
     else {
+      if (lastCall.aborted) lateBytes += count;
       yield Buffer.from(buffer.subarray(0, count));
       await turn(); // Endless output must not starve the event loop.
     }
