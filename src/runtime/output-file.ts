@@ -1,5 +1,6 @@
 import { type FileHandle, open, rm, truncate } from 'node:fs/promises';
 import type { Log } from '../core/capabilities.ts';
+import { MISSING_OUTPUT } from '../core/missing-output.ts';
 import type { RunCommand } from '../io/process.ts';
 
 /** Maximum length of a log line, as in Docker. Longer lines are split into pieces of this size. */
@@ -76,7 +77,10 @@ export class OutputFile {
   async read(isFinal: boolean): Promise<readonly OutputLine[] | undefined> {
     const file = await this.#open();
     if (file === undefined) return undefined;
-    await this.#fitToSize(file);
+    if ((await this.#fitToSize(file)) === 'skipped') {
+      const line = `${MISSING_OUTPUT} the task wrote too fast`;
+      return [{ line, partial: false, endBytes: this.#readBytes }];
+    }
     const chunk = Buffer.alloc(READ_CHUNK_BYTES);
     const { bytesRead } = await file.read(chunk, 0, chunk.length, this.#readBytes);
     if (bytesRead === 0) return isFinal ? this.#takeRest() : undefined;
@@ -131,7 +135,7 @@ export class OutputFile {
     return this.#file;
   }
 
-  async #fitToSize(file: FileHandle): Promise<void> {
+  async #fitToSize(file: FileHandle): Promise<'skipped' | undefined> {
     const { size } = await file.stat();
     if (size < this.#readBytes) {
       // A task that writes to the file directly can truncate it, as with `> /dev/stdout`.
@@ -146,7 +150,9 @@ export class OutputFile {
         { path: this.#path, skippedBytes },
         'dropping output: the task writes too fast',
       );
+      return 'skipped';
     }
+    return undefined;
   }
 
   #takeRest(): readonly OutputLine[] | undefined {

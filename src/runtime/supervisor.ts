@@ -1,9 +1,10 @@
+import { MISSING_OUTPUT } from '../core/missing-output.ts';
 import { type ProcessIdentity, SYSTEM_PATH } from '../io/process.ts';
 
 /** Suffix of the file that the supervisor writes to test whether a full disk has space again. */
 export const PROBE_SUFFIX = '.probe';
 /** Line that takes the place of dropped output. */
-export const DROPPED_LINE = 'weft: output is missing here: the disk was full or read-only';
+export const DROPPED_LINE: string = `${MISSING_OUTPUT} the disk was full or read-only`;
 
 /**
  * Shell script of the supervisor, the parent of every task process. A POSIX shell script needs no

@@ -110,6 +110,7 @@ export function secondsAgo(seconds: number): string {
 export interface WeftOptions {
   readonly env?: Readonly<Record<string, string>>;
   readonly isInteractive?: boolean;
+  readonly redirectedInput?: 'pipe' | 'file';
   /** File contents by absolute path; `-` is standard input. The working directory is /home/user. */
   readonly files?: Readonly<Record<string, string | Uint8Array>>;
   /** Text that the user types at a prompt for a secret. */
@@ -157,6 +158,7 @@ export async function weft(
     },
     drained: () => Promise.resolve(),
     streams: () => process,
+    redirectedInput: () => options.redirectedInput,
     isInteractive: options.isInteractive === true,
     env: { ...(agent === undefined ? {} : { WEFT_HOST: agent.host }), ...options.env },
     hostname: 'this-host',

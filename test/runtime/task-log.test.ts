@@ -171,6 +171,7 @@ test('an oversized backlog of unread task output is dropped, except for the newe
   await appendFile(stdout, '\nnew\n');
   const lines = text(await read(log));
   t.equal(lines.at(-1), 'new');
+  t.equal(lines[0], 'weft: output is missing here: the task wrote too fast');
   t.notOk(lines.includes('old'));
   t.ok(lines.length < 10, `${lines.length} records`);
 });

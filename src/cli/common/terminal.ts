@@ -1,3 +1,4 @@
+import { fstatSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { escapeControlsInLines } from '../../core/control-characters.ts';
@@ -18,6 +19,8 @@ export interface ProcessTerminal {
   drained(): Promise<void>;
   /** Returns the standard streams themselves, for a command that runs elsewhere. */
   streams(): StandardStreams;
+  /** Tells whether standard input is a pipe or a file that is not empty. Reads nothing. */
+  redirectedInput(): 'pipe' | 'file' | undefined;
   /** True if standard output is a terminal, where lines can be redrawn. */
   readonly isInteractive: boolean;
   readonly env: Readonly<Record<string, string | undefined>>;
@@ -89,6 +92,11 @@ export function processTerminal(
         ? new Promise((fulfil) => stdout.once('drain', fulfil))
         : Promise.resolve(),
     streams: () => process,
+    redirectedInput: () => {
+      const input = fstatSync(0);
+      if (input.isFIFO() || input.isSocket()) return 'pipe';
+      return input.isFile() && input.size > 0 ? 'file' : undefined;
+    },
     isInteractive: stdout.isTTY === true,
     env,
     hostname,

@@ -1,5 +1,6 @@
 import { CommanderError } from 'commander';
 import { LineSplitter } from '../../core/json-lines.ts';
+import { MISSING_OUTPUT } from '../../core/missing-output.ts';
 import { HttpError } from '../../io/http-client.ts';
 import type { RunMessage } from '../../protocol/messages/run-messages.ts';
 import { refused } from '../common/cli-error.ts';
@@ -15,6 +16,8 @@ const MESSAGE_CHARS_MAX = 1024 * 1024;
 /** Exit code that shells give a command which SIGINT has ended. */
 const INTERRUPTED = 130;
 const LOST = 'the connection to the leader was lost, so the task is stopped';
+const NO_INPUT =
+  'gets no input: use "weft service exec -i" to send some, or add "</dev/null" to send none';
 
 const RUN_FLAGS = [
   flag('--entrypoint <program>', 'Replace the entry point of a container; "" for none', String),
@@ -37,6 +40,11 @@ export function addRunCommand(service: WeftCommand, cli: Cli): void {
 
 async function run(cli: Cli, id: string, argv: string[], options: RunOptions): Promise<void> {
   const { terminal } = cli;
+  const action = `run ${argv[0]} with service ${id}`;
+  const input = terminal.redirectedInput();
+  if (input === 'file') throw refused(`Cannot ${action}: the task ${NO_INPUT}`);
+  // Under ssh or CI, the input is a pipe even if nothing comes. Reading could take a script's lines.
+  if (input === 'pipe') terminal.writeError(`weft: The task ${NO_INPUT}\n`);
   const client = cli.client();
   const slot = isTaskName(id) ? await findTasks(client, id, `run ${argv[0]} with`) : undefined;
   const fields = definedFields({ Entrypoint: options.entrypoint, Task: slot?.tasks?.[0]?.ID });
@@ -47,6 +55,7 @@ async function run(cli: Cli, id: string, argv: string[], options: RunOptions): P
   let stopping: Promise<unknown> | undefined;
   let restore = (): void => {};
   let result: RunMessage = { Error: LOST };
+  let damage: string | undefined;
   try {
     for await (const message of messagesOf(chunks, lost)) {
       const { TaskID, Stdout, Stderr } = message;
@@ -58,6 +67,7 @@ async function run(cli: Cli, id: string, argv: string[], options: RunOptions): P
         });
       }
       if (Stdout !== undefined) terminal.writeRaw(Stdout);
+      if (Stdout !== undefined && !terminal.isInteractive) damage ??= damageOf(Stdout);
       if (Stderr !== undefined) terminal.writeRawError(Stderr);
       if ((message.ExitCode ?? message.Error) !== undefined) result = message;
       await terminal.drained();
@@ -68,9 +78,19 @@ async function run(cli: Cli, id: string, argv: string[], options: RunOptions): P
   }
   if (stopping !== undefined) throw new CommanderError(INTERRUPTED, 'interrupted', '');
   const { ExitCode: code, Error: reason } = result;
-  if (code === undefined) throw refused(`Cannot run ${argv[0]} with service ${id}: ${reason}`);
+  if (code === undefined) throw refused(`Cannot ${action}: ${reason}`);
   if (reason !== undefined) terminal.writeError(`weft: ${reason}\n`);
-  if (code !== 0) throw new CommanderError(code, 'exit code', '');
+  if (damage !== undefined) {
+    const advice = 'use "weft service exec", which carries any output unchanged';
+    terminal.writeError(`weft: The command exited with ${code}, but ${damage}: ${advice}\n`);
+  }
+  if (code !== 0 || damage !== undefined) throw new CommanderError(code || 1, 'exit code', '');
+}
+
+/** Detects output that the task's log has changed. */
+function damageOf(text: string): string | undefined {
+  if (text.startsWith(MISSING_OUTPUT)) return 'a part of its output is missing';
+  return text.includes('\uFFFD') ? 'bytes of its output were replaced by U+FFFD' : undefined;
 }
 
 /** Yields the leader's messages until the connection ends, breaks or falls silent. */

@@ -330,7 +330,9 @@ test('services run as containers on Docker engines', {
       for i in $(seq 40); do wget -qO- http://web/; done | grep -c ^web-
       printf %040000d 0; exit 7`;
     const result = await manager.weft('service', 'run', 'web', 'sh', '-c', script).catch((e) => e);
-    t.has(result, { stdout: `blue\n40\n${'0'.repeat(40_000)}`, stderr: 'hunter2', code: 7 });
+    t.has(result, { stdout: `blue\n40\n${'0'.repeat(40_000)}`, code: 7 });
+    t.match(result.stderr, /^weft: The task gets no input.*\nhunter2$/);
+    t.match(await manager.refused('service', 'run', 'web', 'printf', '\\377'), 'by U+FFFD');
     t.match(await manager.refused('service', 'run', 'web', '/absent'), /\/absent/);
     await eventually('only the replicas are left', async () =>
       (await all.containers()).length === REPLICAS ? true : undefined,

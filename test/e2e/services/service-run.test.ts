@@ -22,10 +22,12 @@ test('service run starts one task with the settings of a service', {
       ...`service create --runtime process --network app --name ${name} ${flags}`.split(' '),
       ...command,
     );
-  const run = (service: string, script: string): Promise<Output & { code?: number }> =>
-    manager.weft('service', 'run', service, 'sh', '-c', script).catch((error) => error);
+  const weft = [process.execPath, WEFT, '-H', `unix://${manager.socket}`];
+  const shell = (line: string, args: readonly string[]): Promise<Output & { code?: number }> =>
+    lab.exec(manager.host, ['sh', '-c', line, 'sh', ...weft, ...args], 120_000).catch((e) => e);
+  const run = (service: string, script: string) =>
+    shell('"$@" </dev/null', ['service', 'run', service, 'sh', '-c', script]);
   const start = (service: string, ...command: readonly string[]) => {
-    const weft = [process.execPath, WEFT, '-H', `unix://${manager.socket}`];
     const child = lab.spawn(manager.host, [...weft, 'service', 'run', service, ...command]);
     return { child, lines: new Lines(child), closed: once(child, 'close') };
   };
@@ -55,6 +57,19 @@ test('service run starts one task with the settings of a service', {
     const numbers = Array.from({ length: LINES }, (_, index) => `${index + 1}\n`).join('');
     t.ok(stdout === `blue\n${numbers}${'0'.repeat(40_000)}`, `${stdout.length} characters`);
     t.same([stderr, code], ['hunter2', 7]);
+    await nothingIsLeft();
+  });
+
+  await t.test('neither input nor binary output is lost silently', async (t) => {
+    const args = ['service', 'run', 'idle', 'printf', '\\377'];
+    t.match(await shell('echo rows | "$@"', args), {
+      code: 1,
+      stderr: /The task gets no input.*\n.*exited with 0, but bytes of its output were replaced/,
+    });
+    t.match(await shell(`"$@" <${lab.folder}/password`, args), {
+      code: 1,
+      stderr: 'Cannot run printf with service idle: the task gets no input',
+    });
     await nothingIsLeft();
   });
 
@@ -94,7 +109,7 @@ test('service run starts one task with the settings of a service', {
     t.match(await manager.refused('service', 'run', 'idle', 'no-such-program'), /no-such-program/);
     await manager.weft('service', 'update', '-d', '--constraint-add', 'node.hostname==x', 'idle');
     t.equal(
-      await manager.refused('service', 'run', 'idle', '--', 'true'),
+      (await shell('"$@" </dev/null', ['service', 'run', 'idle', '--', 'true'])).stderr,
       'weft: Cannot run true with service idle: no suitable node (scheduling constraints not satisfied on 2 nodes)\n',
     );
     await nothingIsLeft();
