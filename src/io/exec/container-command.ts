@@ -18,17 +18,19 @@ export async function startContainerCommand(
 ): Promise<RunningCommand> {
   const http = new HttpClient({ kind: 'unix', path }, { peerName: 'the Docker engine' });
   const exec = await DockerExec.start(http, containerId, command);
+  // The engine has no request that ends a command, and lets it run without its connection.
+  const end = async (): Promise<void> => {
+    const pid = await exec.pid();
+    if (pid === undefined || procDirectory === undefined) return;
+    // Behind a proxy of the engine's socket, the procfs may be that of another namespace.
+    const groups = await readFile(`${procDirectory}/${pid}/cgroup`, 'utf8').catch(() => '');
+    if (groups.includes(containerId)) await endSession(procDirectory, pid);
+  };
   return {
     input: exec.input,
     resize: (size) => exec.resize(size),
     finish: (write) => exec.finish(write),
-    // The engine has no request that ends a command, and lets it run without its connection.
-    hangUp: async () => {
-      const pid = await exec.pid().finally(() => exec.input.destroy());
-      if (pid === undefined || procDirectory === undefined) return;
-      // Behind a proxy of the engine's socket, the procfs may be that of another namespace.
-      const groups = await readFile(`${procDirectory}/${pid}/cgroup`, 'utf8').catch(() => '');
-      if (groups.includes(containerId)) await endSession(procDirectory, pid);
-    },
+    // The input closes last, or the command would take it for complete.
+    hangUp: () => end().finally(() => exec.input.destroy()),
   };
 }
