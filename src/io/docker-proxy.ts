@@ -12,8 +12,13 @@ export interface DockerProxy {
   readonly isTranslated?: (method: string, path: string) => boolean;
 }
 
-/** Handler that owns a connection, whose body is unread. It must not reject. */
-export type Diversion = (socket: Socket) => Promise<void> | void;
+/** Handler of a connection whose body is unread. It must not reject. Without a reply, it owns it. */
+export type Diversion = (socket: Socket) => Promise<RawReply | undefined>;
+
+export interface RawReply {
+  readonly status: number;
+  readonly json?: object;
+}
 
 /** Request line and header fields of an HTTP/1 request (RFC 9112 sections 3 and 5). */
 export interface RequestHead {
@@ -91,7 +96,11 @@ export async function dockerProxy(
     return;
   }
   socket.read(headBytes);
-  if (diversion !== undefined) return await diversion(socket);
+  if (diversion !== undefined) {
+    const reply = await diversion(socket);
+    if (reply !== undefined) respondRaw(socket, head, reply);
+    return;
+  }
   try {
     const upstream = await engine.connect();
     upstream.write(formatRequestHead(forOneConnection(head, engine.via)));
@@ -183,20 +192,21 @@ export function refusalOf(
   return { status: isInspection ? 404 : error.status, message };
 }
 
-/** Answers for an unavailable engine, and discards further input until the client closes. */
 function refuse(socket: Socket, head: RequestHead, error: EngineError): void {
-  const { method } = head;
-  const { status, message } = refusalOf(method, pathOf(head), error);
-  const body = Buffer.from(JSON.stringify({ message }));
+  const { status, message } = refusalOf(head.method, pathOf(head), error);
+  respondRaw(socket, head, { status, json: { message } });
+}
+
+/** Responds without Node's server, and discards further input until the client closes. */
+function respondRaw(socket: Socket, { method }: RequestHead, reply: RawReply): void {
+  const body = reply.json === undefined ? '' : JSON.stringify(reply.json);
   const lines = [
-    `HTTP/1.1 ${status} ${STATUS_CODES[status]}`,
+    `HTTP/1.1 ${reply.status} ${STATUS_CODES[reply.status]}`,
     'Content-Type: application/json',
-    `Content-Length: ${body.length}`,
+    `Content-Length: ${Buffer.byteLength(body)}`,
     'Connection: close',
   ];
-  socket.write(`${lines.join('\r\n')}\r\n\r\n`);
-  socket.end(method === 'HEAD' ? '' : body);
-  socket.resume();
+  socket.end(`${lines.join('\r\n')}\r\n\r\n${method === 'HEAD' ? '' : body}`).resume();
 }
 
 /** Returns the length of the head with its final empty line, or 0 if it is incomplete. */

@@ -1,5 +1,5 @@
 // Docker's exec API for the tasks of all nodes: the four requests of a command, and the inspection
-// of the container with which `docker exec` begins.
+// of the container with which `docker exec` begins. `docker logs` begins likewise, and gets advice.
 import { randomBytes } from 'node:crypto';
 import type { Socket } from 'node:net';
 import * as z from 'zod';
@@ -7,8 +7,8 @@ import { STDERR, STDOUT } from '../../core/docker-frames.ts';
 import { errorText } from '../../core/error-text.ts';
 import { type Infer, lazyObject } from '../../core/schemas.ts';
 import type { Scope } from '../../core/scope.ts';
-import type { Diversion, RequestHead } from '../../io/docker-proxy.ts';
-import { hijack, readRawBody, respondRaw } from '../../io/exec/raw-exchange.ts';
+import type { Diversion, RawReply, RequestHead } from '../../io/docker-proxy.ts';
+import { hijack, readRawBody } from '../../io/exec/raw-exchange.ts';
 import type { TerminalSize } from '../../io/exec/running-command.ts';
 import { withoutVersion } from '../../manager/api/version-routing.ts';
 import {
@@ -37,6 +37,7 @@ import type { RunningManager } from './running-manager.ts';
 const EXECS_MAX = 1_024;
 const BODY_BYTES_MAX = 256 * 1024;
 const ROUTE = /^\/(containers|exec)\/([\w.-]+)\/(\w+)$/;
+const TASK_ROUTES = ['POST containers exec', 'GET containers json', 'GET containers logs'];
 
 const lengthSchema = () => z.int().min(0).max(0xffff);
 const sizeSchema = () => z.tuple([lengthSchema(), lengthSchema()]).nullish();
@@ -93,16 +94,14 @@ export class ExecApi {
     const exec = this.#execs.get(name);
     if (exec !== undefined) {
       if (route === 'GET exec json')
-        return (client) => respondRaw(client, 200, inspect(name, exec));
-      if (route === 'POST exec start')
-        return this.#guard((client) => this.#start(client, head, exec));
-      if (route === 'POST exec resize') return this.#guard((client) => resize(client, head, exec));
+        return guard(() => ({ status: 200, json: inspect(name, exec) }));
+      if (route === 'POST exec start') return guard((client) => this.#start(client, head, exec));
+      if (route === 'POST exec resize') return guard(() => resize(head, exec));
     }
-    const isCreate = route === 'POST containers exec';
     const state = this.#deps.running()?.manager.state;
-    if (state === undefined || (!isCreate && route !== 'GET containers json')) return undefined;
+    if (state === undefined || !TASK_ROUTES.includes(route)) return undefined;
     // A task's ID names no container in an inspection, where `docker inspect` must find the task.
-    const byId = isCreate ? state.find('tasks', name) : undefined;
+    const byId = action === 'json' ? undefined : state.find('tasks', name);
     const task = byId ?? findTaskAsContainer(state, name);
     if (task === undefined) return undefined;
     const { containerId } = task.status;
@@ -110,22 +109,12 @@ export class ExecApi {
     if (task.nodeId === this.#deps.nodeId && containerId !== undefined && isOwnName)
       return undefined;
     if (byId === undefined && (await isInEngine(name).catch(() => false))) return undefined;
-    if (isCreate) return this.#guard((client) => this.#create(client, head, task));
-    return (client) => respondRaw(client, 200, containerOf(task));
+    if (action === 'exec') return guard((client) => this.#create(client, head, task));
+    if (action === 'logs') return guard(() => refuseLogs(task));
+    return guard(() => ({ status: 200, json: containerOf(task) }));
   }
 
-  #guard(serve: (client: Socket) => Promise<void> | void): Diversion {
-    return async (client) => {
-      try {
-        await serve(client);
-      } catch (error) {
-        const status = error instanceof ManagerError ? httpStatusOf(error.detail) : 500;
-        respondRaw(client, status, { message: errorText(error) });
-      }
-    };
-  }
-
-  async #create(client: Socket, head: RequestHead, task: TaskRecord): Promise<void> {
+  async #create(client: Socket, head: RequestHead, task: TaskRecord): Promise<RawReply> {
     const body = await this.#read(client, head, createSchema);
     if (body.Privileged) throw notAvailable(`Cannot ${execAction(task)} with Privileged`);
     const { manager, election } = this.#required(task);
@@ -152,10 +141,10 @@ export class ExecApi {
     ];
     const Id = randomBytes(32).toString('hex');
     this.#execs.set(Id, new RemoteExec({ task, hostname, command, outputs }));
-    respondRaw(client, 201, { Id });
+    return { status: 201, json: { Id } };
   }
 
-  async #start(client: Socket, head: RequestHead, exec: RemoteExec): Promise<void> {
+  async #start(client: Socket, head: RequestHead, exec: RemoteExec): Promise<RawReply | undefined> {
     const body = await this.#read(client, head, startSchema);
     const { task, command } = exec.plan;
     if (exec.state !== 'created') {
@@ -170,12 +159,11 @@ export class ExecApi {
     const connecting = this.connections.open(proxy, own, exec.plan, scope);
     if (body.Detach) {
       const message = await exec.detach(connecting, scope);
-      if (message === undefined) respondRaw(client, 200);
-      else respondRaw(client, 503, { message });
-    } else {
-      hijack(client, head, !command.hasTerminal);
-      await exec.attach(client, connecting, scope);
+      return message === undefined ? { status: 200 } : { status: 503, json: { message } };
     }
+    hijack(client, head, !command.hasTerminal);
+    await exec.attach(client, connecting, scope);
+    return undefined;
   }
 
   async #read<S extends z.ZodType>(
@@ -197,16 +185,32 @@ export class ExecApi {
   }
 }
 
+function guard(serve: (client: Socket) => RawReply | ReturnType<Diversion>): Diversion {
+  return async (client) => {
+    try {
+      return await serve(client);
+    } catch (error) {
+      const status = error instanceof ManagerError ? httpStatusOf(error.detail) : 500;
+      return { status, json: { message: errorText(error) } };
+    }
+  };
+}
+
+function refuseLogs(task: TaskRecord): never {
+  const advice = `use "docker service logs ${task.id}"`;
+  throw notAvailable(`Cannot read the log of ${taskName(task)} from this host's engine: ${advice}`);
+}
+
 function sizeOf(size: Infer<typeof startSchema>['ConsoleSize']): TerminalSize | undefined {
   return size ? { rows: size[0], columns: size[1] } : undefined;
 }
 
-function resize(client: Socket, { target }: RequestHead, exec: RemoteExec): void {
+function resize({ target }: RequestHead, exec: RemoteExec): RawReply {
   const query = new URLSearchParams(target.split('?')[1]);
   const numberOf = (name: string): number => Number(query.get(name) ?? Number.NaN);
   const { h, w } = parseValue(resizeSchema, { h: numberOf('h'), w: numberOf('w') });
   exec.resize({ rows: h, columns: w });
-  respondRaw(client, 200);
+  return { status: 200 };
 }
 
 /** Returns Docker's `ExecInspectResponse`. */

@@ -1,6 +1,5 @@
 // One HTTP request on a bare socket. A fetch handler cannot take over the connection, as Docker
 // does for the start of a command even without `Upgrade`.
-import { STATUS_CODES } from 'node:http';
 import type { Socket } from 'node:net';
 import { listField, type RequestHead } from '../docker-proxy.ts';
 
@@ -22,18 +21,6 @@ export async function readRawBody(
   if (bytes.length < length) return undefined;
   if (bytes.length > length) socket.unshift(bytes.subarray(length));
   return bytes.toString('utf8', 0, length);
-}
-
-/** Responds with JSON, or without a body, and closes the connection. */
-export function respondRaw(socket: Socket, status: number, json?: object): void {
-  const body = json === undefined ? '' : JSON.stringify(json);
-  const lines = [
-    `HTTP/1.1 ${status} ${STATUS_CODES[status]}`,
-    'Content-Type: application/json',
-    `Content-Length: ${Buffer.byteLength(body)}`,
-    'Connection: close',
-  ];
-  socket.end(`${lines.join('\r\n')}\r\n\r\n${body}`).resume();
 }
 
 /** Sends the head of Docker's response, after which the connection carries a command's streams. */

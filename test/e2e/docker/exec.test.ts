@@ -240,6 +240,17 @@ test('commands run in the tasks of other nodes', {
       blocked.kill('SIGKILL');
       await gone(seconds);
     });
+
+    await t.test(`${service}: the input of a killed client does not end`, async (t) => {
+      const [seconds, late] = [uniqueSeconds(), uniqueSeconds()];
+      const script = `trap '' HUP; sleep ${seconds} & echo >&2; cat; setsid sleep ${late}`;
+      const child = weftExec(leader, '-i', service, 'sh', '-c', script);
+      await once(child.stderr!, 'data');
+      await eventually('it sleeps', async () => isSleeping(seconds) || undefined, DEADLINE_MS);
+      child.kill('SIGKILL');
+      await gone(seconds);
+      t.notOk(isSleeping(late));
+    });
   }
 
   await t.test("a process's command shares its cgroups, and can reopen its streams", async (t) => {
@@ -286,6 +297,15 @@ test('commands run in the tasks of other nodes', {
       (await docker(leader.socket, ['inspect', '--format', format, name])).stdout;
     t.equal(await inspect('{{.Id}} {{.Name}}', 'box.1'), `${id} /box.1.${box.id}\n`);
     t.equal(await inspect('{{.Slot}}', box.id), '1\n', "a task's ID still finds the task");
+    for (const [name, task] of [
+      ['box.1', box],
+      ['bare.1', bare],
+    ] as const) {
+      const { stderr } = await outcome(spawnDocker(leader.socket, ['logs', name]));
+      t.match(stderr, `use "docker service logs ${task.id}"`);
+      t.match(await outcome(spawnDocker(leader.socket, ['service', 'logs', task.id])), { code: 0 });
+    }
+    t.match(await outcome(spawnDocker(leader.socket, ['logs', 'near.1'])), { code: 0 });
     await echoBulk(t, dockerExec(leader, '-i', 'box.1', 'cat'), 10);
     const seconds = uniqueSeconds();
     t.match(await outcome(dockerExec(leader, '--detach', 'box.1', 'sleep', seconds)), { code: 0 });
@@ -416,10 +436,14 @@ test('commands run in the tasks of other nodes', {
       await follower.shows(/^back\n$/, 'service', 'exec', 'box', 'echo', 'back');
     };
     await restart();
-    const { ended } = await begun(weftExec(follower, 'bare', ...lingering(uniqueSeconds())));
+    const seconds = uniqueSeconds();
+    const { ended } = await begun(weftExec(follower, 'bare', ...lingering(seconds)));
     await worker.kill();
     t.match(await ended, { code: 255, stderr: /Lost the command in bare\.1\.\w+ on node host2/ });
     await restart();
+    t.ok(isSleeping(seconds), 'the command of a killed agent lasts as long as its task');
+    await leader.weft('service', 'update', '--force', 'bare');
+    await gone(seconds);
   });
 
   await t.test("the death of the manager's agent ends the commands", async (t) => {
