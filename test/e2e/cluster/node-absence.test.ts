@@ -11,7 +11,7 @@ import {
 } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { logOnFailure } from '../../support/lab/manager-hosts.ts';
-import { runningTasks, tasksOf } from '../../support/lab/services.ts';
+import { runningTasks } from '../../support/lab/services.ts';
 
 /** Grace of a silent agent. Longer than the 6 s after which a silent host loses its tasks. */
 const SILENCE_GRACE_MS = 9_000;
@@ -85,6 +85,8 @@ test('a node keeps its tasks until its host is silent or its grace ends', {
     await manager.weft('update', '--silence-grace', `${SILENCE_GRACE_MS}ms`);
     await manager.shows(/^host2 +down +heartbeat failure/m, 'status');
     t.ok(performance.now() - frozenMs >= SILENCE_GRACE_MS, 'the node is not down earlier');
+    // A node that returns before the leader's next pass keeps its task.
+    await runningTasks(cluster, 'web', 3);
     process.kill(second.pid, 'SIGCONT');
     const old = before.find(({ agent }) => agent === second);
     await eventually('the returning node shuts its old task down', async () => {
@@ -99,11 +101,6 @@ test('a node keeps its tasks until its host is silent or its grace ends', {
     await third.stop();
     lab.setLink(third.host, false);
     await manager.shows(/host3 +Down/, 'node', 'ls');
-    // The leader stores the node's state first, and replaces the tasks in its next pass.
-    await eventually('the tasks leave the host', async () => {
-      const tasks = await tasksOf(cluster, 'web');
-      return tasks.every(({ agent }) => agent !== third) || undefined;
-    });
     const tasks = await runningTasks(cluster, 'web', 3);
     t.notOk(tasks.some(({ agent }) => agent === third));
   });

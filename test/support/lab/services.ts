@@ -174,6 +174,8 @@ export interface PlacedTask {
   readonly netns: string;
   readonly pid: number;
   readonly state: string;
+  /** True if the task's node is down or drained. The leader acts on that only in its next pass. */
+  readonly mustLeave: boolean;
   /** IPv4 address on the task's first network. */
   readonly address: string;
   /** IPv6 address on the task's first network. Empty if that network has no IPv6. */
@@ -201,12 +203,14 @@ export async function tasksOf(cluster: Cluster, service: string): Promise<readon
   const nodes = (await manager.api.json('GET', '/nodes')) as readonly {
     readonly ID: string;
     readonly Description: { readonly Hostname: string };
+    readonly Spec: { readonly Availability: string };
+    readonly Status: { readonly State: string };
   }[];
-  const names = new Map(nodes.map((node) => [node.ID, node.Description.Hostname]));
   return tasks
     .flatMap((task): PlacedTask[] => {
-      const agent = agents.find(({ host }) => host.name === names.get(task.NodeID));
-      if (agent === undefined) return [];
+      const node = nodes.find(({ ID }) => ID === task.NodeID);
+      const agent = agents.find(({ host }) => host.name === node?.Description.Hostname);
+      if (node === undefined || agent === undefined) return [];
       return [
         {
           id: task.ID,
@@ -216,6 +220,7 @@ export async function tasksOf(cluster: Cluster, service: string): Promise<readon
           netns: taskNetns(lab, agent, task.ID),
           pid: task.Status.ContainerStatus?.PID ?? 0,
           state: task.Status.State,
+          mustLeave: node.Status.State === 'down' || node.Spec.Availability === 'drain',
           address: withoutPrefix(task.NetworksAttachments?.[0]?.Addresses?.[0]),
           address6: withoutPrefix(task.NetworksAttachments?.[0]?.Addresses?.[1]),
         },
@@ -226,7 +231,7 @@ export async function tasksOf(cluster: Cluster, service: string): Promise<readon
 
 /**
  * Waits until a service has exactly `count` tasks with desired state `running`, and all of them
- * run.
+ * run on nodes where they may stay. The old tasks satisfy this right after a detached update.
  */
 export async function runningTasks(
   cluster: Cluster,
@@ -238,7 +243,7 @@ export async function runningTasks(
     `${count} tasks of ${service} run`,
     async () => {
       const tasks = await tasksOf(cluster, service);
-      const running = tasks.filter(({ state }) => state === 'running');
+      const running = tasks.filter(({ state, mustLeave }) => state === 'running' && !mustLeave);
       return running.length === count && tasks.length === count ? tasks : undefined;
     },
     timeoutMs,
