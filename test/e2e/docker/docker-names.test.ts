@@ -10,7 +10,7 @@ import {
   startEngineCluster,
   stopEngines,
 } from '../../support/docker/engine-hosts.ts';
-import { addressOf, docker, WEFT } from '../../support/docker/network-containers.ts';
+import { addressOf, createNetwork, docker } from '../../support/docker/network-containers.ts';
 import { eventually, startScript } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 
@@ -71,8 +71,8 @@ test('containers resolve cluster names, names of local Docker containers and ext
     const { stdout } = await one.agent.weft('service', 'inspect', name);
     return /"Addr": "(10\.[\d.]+)\/\d+"/.exec(stdout)?.[1] ?? '';
   };
-  await docker(one, 'network', 'create', ...WEFT, 'backend');
-  await docker(one, 'network', 'create', ...WEFT, 'front');
+  await createNetwork(one, 'backend');
+  await createNetwork(one, 'front');
   await docker(one, 'network', 'create', 'own');
   const web = await service('web', 'backend');
   const shop = await service('shop', 'front');

@@ -5,6 +5,7 @@ import { DEBIAN_DOCKER } from '../../support/docker/docker-command.ts';
 import { BUSYBOX_IMAGE } from '../../support/docker/docker-images.ts';
 import {
   addressOf,
+  createNetwork,
   docker,
   endpoints,
   leases,
@@ -29,7 +30,7 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
 
   await t.test('a network created on one host can be joined by name on another host', async (t) => {
     t.match(await refusal(one, 'network', 'create', '-d', 'weft', 'net'), 'add --ipam-driver weft');
-    await docker(one, 'network', 'create', ...WEFT, 'net');
+    await createNetwork(one, 'net');
     const option = ['--ipam-opt', 'weft.network=net'];
     await docker(two, 'network', 'create', ...WEFT, ...option, 'other-name');
     const subnet = '{{(index .IPAM.Config 0).Subnet}}';
@@ -94,9 +95,7 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
 
   await t.test('containers get the requested IPv4, IPv6 and MAC addresses', async (t) => {
     const subnets = ['--subnet', '10.77.0.0/24', '--subnet', 'fd77::/64'];
-    await docker(one, 'network', 'create', ...WEFT, '--ipv6', ...subnets, 'dual');
-    // The driver learns a network's name only after the command, and the first host decides on IPv6.
-    await one.agent.shows(/"EnableIPv6": true/, 'network', 'inspect', 'dual');
+    await createNetwork(one, 'dual', '--ipv6', ...subnets); // The first host decides on IPv6.
     await docker(two, 'network', 'create', ...WEFT, '--subnet', '10.77.0.0/24', 'dual');
     await start(one, 'd1', '--network', 'dual', '--ip', '10.77.0.50');
     await start(two, 'd2', '--network', 'dual', '--ip', '10.77.0.60');
@@ -205,8 +204,8 @@ test('tasks and containers share user-created networks and resolve names on all 
     await one.agent.weft('service', 'create', '--detach', '--name', name, ...on, ...more);
   };
   const sleep = ['sleep', '10000'];
-  await docker(one, 'network', 'create', ...WEFT, 'front');
-  await docker(one, 'network', 'create', ...WEFT, '--subnet', '10.66.0.0/24', 'back');
+  await createNetwork(one, 'front');
+  await createNetwork(one, 'back', '--subnet', '10.66.0.0/24');
   // The engine's resolver knows containers but not services, so only weft can resolve these two
   // names.
   await service('at-front', ['front'], '--runtime', 'process', ...sleep);

@@ -1,8 +1,11 @@
 import { join } from 'node:path';
 import { formatHostPort } from '../../../src/core/net/ip.ts';
-import { allReady, type Cluster, LabAgent } from '../lab/cluster.ts';
+import { allReady, type Cluster, eventually, LabAgent } from '../lab/cluster.ts';
 import type { Lab, LabHost } from '../lab/lab.ts';
 import { DockerEngine, type EngineOptions, enginePlugins, engineSocket } from './docker-engine.ts';
+
+/** Timeout of an agent's first connection to its engine, also on an emulated machine. */
+const CONNECT_MS = 120_000;
 
 /** Lab host with an agent and an engine that are connected to each other. */
 export interface EngineHost {
@@ -52,6 +55,9 @@ export async function startEngineHosts(
     await agent.start();
     const engine = await DockerEngine.start(lab, host, options);
     engines.push(engine);
+    // The agent looks for a missing engine only every two seconds.
+    const isConnected = async () => agent.log.includes('connected to the engine') || undefined;
+    await eventually(`the agent of ${host.name} connects to the engine`, isConnected, CONNECT_MS);
     return { host, agent, engine };
   });
   try {

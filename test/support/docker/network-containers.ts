@@ -28,6 +28,19 @@ export async function docker({ engine }: EngineHost, ...args: readonly string[])
   return (await engine.docker(args, { timeoutMs: ABSENT_MS })).stdout.trim();
 }
 
+/**
+ * Creates a network of the driver on a manager's host, and waits until the cluster has the network.
+ * The driver learns the name only after the engine's command has returned.
+ */
+export async function createNetwork(
+  manager: EngineHost,
+  name: string,
+  ...flags: readonly string[]
+): Promise<void> {
+  await docker(manager, 'network', 'create', ...WEFT, ...flags, name);
+  await manager.agent.shows(/"Name":/, 'network', 'inspect', name);
+}
+
 export async function refusal(host: EngineHost, ...args: readonly string[]): Promise<string> {
   const error = await docker(host, ...args).catch((reason: unknown) => reason);
   if (error instanceof DockerError) return error.output.stderr;
