@@ -100,18 +100,20 @@ test('a cluster recovered with --force-new-cluster replaces the old cluster', {
   t.same(await serviceNames(first), ['before', 'forced']);
   t.same(await addresses.end(), [], 'no address is allocated twice');
   const said = await eventually(
-    'the log lists the lost changes',
+    'the log lists the lost changes and the stopped tasks',
     async () => {
       const logs = [second.log, third.log].join('\n');
-      return logs.includes('"lost":["services: given-up","removal of secrets: old"]')
-        ? logs
-        : undefined;
+      // A host's manager and its node notice the recovery independently.
+      const lines = [
+        '"lost":["services: given-up","removal of secrets: old"]',
+        'stopping tasks that the recovered cluster lacks',
+      ];
+      return lines.every((line) => logs.includes(line)) ? logs : undefined;
     },
     SLOW_MS,
   );
   t.match(said, /this manager has stopped: the cluster was forced on host1/);
   t.match(said, /"backup":"[^"]+-outdated-[^"]+"/, 'the old state is saved in a backup');
-  t.match(said, /stopping tasks that the recovered cluster lacks/);
   t.match(
     await majority.shows(/Lost changes/, 'status'),
     /Cluster: +forced on host1.*Lost changes: +services: given-up.*weft init --force-new-cluster --restore /s,

@@ -110,9 +110,10 @@ class World {
       .labelled;
   }
 
-  async replicas(service: string): Promise<string | undefined> {
-    const services = await this.one.agent.list('service', 'ls');
-    return services.find(({ Name }) => Name === service)?.Replicas;
+  /** Waits for a count in `weft service ls`. The leader may learn of a container after gossip. */
+  async hasReplicas(service: string, replicas: string): Promise<void> {
+    const line = new RegExp(`^${service} ${replicas}$`, 'm');
+    await this.one.agent.shows(line, 'service', 'ls', '--format', '{{.Name}} {{.Replicas}}');
   }
 }
 
@@ -145,7 +146,7 @@ test('containers on two hosts join services through their labels', { skip }, asy
         'the client keeps its address',
       );
     }
-    t.equal(await world.replicas('web'), '2/2');
+    await t.resolves(world.hasReplicas('web', '2/2'));
     const { stdout } = await agent.weft('service', 'inspect', 'web', '--format', 'json');
     const { Endpoint } = JSON.parse(stdout);
     const vip = Endpoint.VirtualIPs[0].Addr.split('/')[0];
@@ -190,9 +191,9 @@ test('containers on two hosts join services through their labels', { skip }, asy
           : undefined,
       );
       await world.served(8080, ['w1', 'w2']);
-      await eventually(
+      await t.resolves(
+        world.hasReplicas('web', '2/3'),
         'the unhealthy container counts as a replica, but not as running',
-        async () => ((await world.replicas('web')) === '2/3' ? true : undefined),
       );
       await world.docker(one, 'exec', 'sick', 'touch', '/tmp/ok');
       await world.served(8080, ['sick', 'w1', 'w2']);
@@ -212,7 +213,7 @@ test('containers on two hosts join services through their labels', { skip }, asy
       );
       await world.docker(one, 'rm', '-f', 'well');
       await world.served(8080, ['w1', 'w2']);
-      t.equal(await world.replicas('web'), '2/2');
+      await t.resolves(world.hasReplicas('web', '2/2'));
     },
   );
 
@@ -263,7 +264,7 @@ test('containers on two hosts join services through their labels', { skip }, asy
       );
       await world.run(two, 'a1', '--label', 'weft.service=api', '--label', 'weft.port=8082:80');
       await world.served(8081, ['a1', 'task']);
-      t.equal(await world.replicas('api'), '2/2');
+      await t.resolves(world.hasReplicas('api', '2/2'));
       await eventually('the status reports the ignored port label', async () => {
         const [status] = (await world.status(two)).filter(({ name }) => name === 'a1');
         return String(status?.problems).includes('port 8082:80/tcp is not published') || undefined;
@@ -353,7 +354,7 @@ test('containers on two hosts join services through their labels', { skip }, asy
         return leases.some(({ holder }) => holder !== undefined) ? undefined : true;
       });
     }
-    t.equal(await world.replicas('web'), '0/0', 'the service stays for some minutes');
+    await t.resolves(world.hasReplicas('web', '0/0'), 'the service stays for some minutes');
     for (const name of ['web', 'echo', 'shop', 'till']) await agent.weft('service', 'rm', name);
     await agent.weft('network', 'rm', 'backend');
   });
