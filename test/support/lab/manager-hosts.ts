@@ -56,14 +56,21 @@ export async function setRole(
   { host }: LabAgent,
   Role: 'manager' | 'worker',
 ): Promise<void> {
-  const node = (await through.api.json('GET', `/nodes/${host.name}`)) as {
-    readonly ID: string;
-    readonly Version: { readonly Index: number };
-    readonly Spec: object;
-  };
-  await through.api.json('POST', `/nodes/${node.ID}/update`, {
-    query: { version: node.Version.Index },
-    body: { ...node.Spec, Role },
+  await eventually(`${host.name} gets the role ${Role}`, async () => {
+    const node = (await through.api.json('GET', `/nodes/${host.name}`)) as {
+      readonly ID: string;
+      readonly Version: { readonly Index: number };
+      readonly Spec: object;
+    };
+    const request = { query: { version: node.Version.Index }, body: { ...node.Spec, Role } };
+    try {
+      await through.api.json('POST', `/nodes/${node.ID}/update`, request);
+      return true;
+    } catch (error) {
+      // The node's own reports also change the version.
+      if (String(error).includes('update out of sequence')) return undefined;
+      throw error;
+    }
   });
 }
 
