@@ -158,12 +158,12 @@ export class EngineFacts {
   /** Adds the facts of a reachable engine. The node's own labels override the engine's. */
   describe(node: NodeDescription): NodeDescription {
     if (this.#info === undefined) return node;
-    const { version, plugins, labels } = this.#info;
+    const { id, version, plugins, labels } = this.#info;
     return {
       ...node,
       runtimes: [...(node.runtimes ?? []), 'docker'],
       labels: { ...labels, ...node.labels },
-      engine: { version, plugins },
+      engine: { id, version, plugins },
     };
   }
 

@@ -76,6 +76,8 @@ export interface EngineNetwork {
 
 /** Version, labels and plugins of an engine (Docker `SystemInfo`). */
 export interface EngineInfo {
+  /** ID that the engine makes at its first start. From version 23 on, it lies beside the volumes. */
+  readonly id: string;
   readonly version: string;
   readonly labels: Readonly<Record<string, string>>;
   /** Built-in and installed network, volume and log plugins. */
@@ -262,6 +264,7 @@ export const eventSchema: z.ZodType<EngineEvent | undefined> = z
 /** Schema of the response to `GET /info`. The engine sends labels as `name=value` strings. */
 export const infoSchema: z.ZodType<EngineInfo> = z
   .object({
+    ID: text,
     ServerVersion: text,
     Labels: texts,
     Plugins: z
@@ -269,7 +272,8 @@ export const infoSchema: z.ZodType<EngineInfo> = z
       .nullish(),
     DiscoveredDevices: z.array(z.object({ ID: text })).nullish(),
   })
-  .transform(({ ServerVersion, Labels, DiscoveredDevices, Plugins }) => ({
+  .transform(({ ID, ServerVersion, Labels, DiscoveredDevices, Plugins }) => ({
+    id: ID,
     version: ServerVersion,
     ...(Plugins?.Authorization.length ? { hasAuthorization: true as const } : {}),
     ...(DiscoveredDevices ? { cdiDevices: DiscoveredDevices.map(({ ID }) => ID) } : {}),

@@ -9,7 +9,7 @@ import { Refusals } from './node-filters.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 import { withCheckedTemplates } from './template-checks.ts';
 import type { VolumeLedger } from './volume-ledger.ts';
-import { chooseByVolumes } from './volume-placement.ts';
+import { chooseByVolumes, waitForWriter } from './volume-placement.ts';
 
 /** Recent failures that make a service avoid a node (swarmkit `scheduler.go`: maxFailures). */
 const FAILURES_MAX = 5;
@@ -74,12 +74,15 @@ function spread(
 
 /** Assigns a task to its preassigned node if that passes the filters, or leaves it pending. */
 function confirm(scheduling: Scheduling, task: TaskRecord, candidate: Candidate | undefined): void {
-  const refusals = new Refusals(scheduling.draft, task);
+  const { draft, volumes } = scheduling;
+  const refusals = new Refusals(draft, task);
   if (candidate === undefined || !refusals.accepts(candidate)) {
     postpone(scheduling, task, { err: refusals.explain() });
-  } else {
-    assign(scheduling, task, candidate, 'scheduler confirmed task can run on preassigned node');
+    return;
   }
+  const wait = waitForWriter(draft, volumes, task, [candidate]);
+  if (wait !== undefined) postpone(scheduling, task, wait);
+  else assign(scheduling, task, candidate, 'scheduler confirmed task can run on preassigned node');
 }
 
 function assign(

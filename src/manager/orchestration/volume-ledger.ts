@@ -1,9 +1,14 @@
 import { keepsVolumes } from '../../core/options/volume-labels.ts';
-import { claimOf, isSameSlot, volumesOf } from '../objects/task-volumes.ts';
+import { claimOf, isSameSlot, nameOnNode, volumesOf } from '../objects/task-volumes.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isLive, newestFirst, slotKeyOf, stateOrder } from '../state/task-states.ts';
-import type { VolumeClaim, VolumeCopy, VolumeRecord } from '../state/volume-records.ts';
+import type {
+  VolumeClaim,
+  VolumeCopy,
+  VolumePlace,
+  VolumeRecord,
+} from '../state/volume-records.ts';
 
 /** Number of volumes above which the oldest ones without a service are forgotten. */
 export const VOLUMES_MAX = 10_000;
@@ -62,8 +67,8 @@ export class VolumeLedger {
   /** Updates the records from the nodes and tasks, also from tasks that an older leader placed. */
   update(): void {
     for (const { id, copies } of [...this.#volumes.values()]) {
-      for (const copy of copies) {
-        for (const claim of copy.claims) this.#settle(id, copy.nodeId, claim);
+      for (const { nodeId, claims } of copies) {
+        for (const claim of claims) if (claim.firstTaskId) this.#settle(id, nodeId, claim);
       }
       for (const copy of this.copiesOf(id)) this.#followNode(id, copy);
     }
@@ -110,8 +115,7 @@ export class VolumeLedger {
   }
 
   /** Confirms a new claim once its task may have written, or ends it if the task never will. */
-  #settle(name: string, nodeId: string, { firstTaskId, ...claim }: VolumeClaim): void {
-    if (firstTaskId === undefined) return;
+  #settle(name: string, nodeId: string, { firstTaskId = '', ...claim }: VolumeClaim): void {
     const task = this.#draft.find('tasks', firstTaskId);
     if (task !== undefined && stateOrder(task.status.state) < stateOrder('starting')) return;
     const isLocal = task && volumesOf(task).some((one) => one.name === name && one.isLocal);
@@ -151,24 +155,32 @@ export class VolumeLedger {
   /** Passes a copy to the new node of a host that has joined again, or drops a useless copy. */
   #followNode(name: string, copy: VolumeCopy): void {
     const known = this.#nodes.get(copy.nodeId);
-    const isAt = ({ description, advertiseAddress }: NodeRecord): boolean =>
-      description.hostname === copy.hostname && advertiseAddress === copy.address;
-    const isSuccessor = (node: NodeRecord): boolean =>
-      node.state === 'ready' && isAt(node) && node.createdAtMs >= (known?.createdAtMs ?? 0);
-    const node =
-      known?.state === 'ready' ? known : ([...this.#nodes.values()].find(isSuccessor) ?? known);
+    const isLost = known === undefined || known.state === 'down';
+    const node = (isLost ? this.#successorOf(name, copy, known) : undefined) ?? known;
     if (node === undefined) {
       const isAwaited = copy.claims.some(({ slot }) => slot !== undefined);
       if (!isAwaited) this.#edit(name, copy.nodeId, () => undefined);
-    } else if (node !== known || !isAt(node)) {
-      const all = this.copiesOf(name);
-      const same = all.filter(({ nodeId }) => nodeId === copy.nodeId || nodeId === node.id);
-      const claims = same
-        .flatMap((one) => one.claims)
-        .filter((claim, at, list) => list.findIndex((one) => isSameSlot(one, claim)) === at);
-      const others = all.filter((one) => !same.includes(one));
-      this.#save(name, [...others, { ...copy, ...placeOf(node), claims }]);
+      return;
     }
+    const place = placeOf(node, copy);
+    if (node === known && isSameHost(place, copy)) return;
+    const all = this.copiesOf(name);
+    const same = all.filter(({ nodeId }) => nodeId === copy.nodeId || nodeId === node.id);
+    const claims = same
+      .flatMap((one) => one.claims)
+      .filter((claim, at, list) => list.findIndex((one) => isSameSlot(one, claim)) === at);
+    const others = all.filter((one) => !same.includes(one));
+    this.#save(name, [...others, { ...copy, ...place, claims }]);
+  }
+
+  /** Finds a newer node of a copy's host. A host with a new disk has another engine. */
+  #successorOf(name: string, copy: VolumeCopy, lost?: NodeRecord): NodeRecord | undefined {
+    return [...this.#nodes.values()].find((node) => {
+      if (node.state !== 'ready' || node.createdAtMs < (lost?.createdAtMs ?? 0)) return false;
+      const place = placeOf(node);
+      const isSame = isSameHost(place, { ...place, ...copy });
+      return isSame && nameOnNode(name, place) === nameOnNode(name, copy);
+    });
   }
 
   #forgetOldest(): void {
@@ -217,6 +229,16 @@ function mayHaveRun({ status: { state, containerId } }: TaskRecord): boolean {
   return state !== 'rejected' && (state !== 'shutdown' || containerId !== undefined);
 }
 
-function placeOf({ id, description, advertiseAddress }: NodeRecord) {
-  return { nodeId: id, hostname: description.hostname, address: advertiseAddress };
+/** Describes a node. An engine that is unreachable keeps the ID that it has in `known`. */
+function placeOf(
+  { id, description, advertiseAddress }: NodeRecord,
+  known?: VolumePlace,
+): VolumePlace {
+  const { hostname, engine } = description;
+  const engineId = engine?.id ?? known?.engineId;
+  return { nodeId: id, hostname, address: advertiseAddress, ...(engineId && { engineId }) };
+}
+
+function isSameHost(a: VolumePlace, b: VolumePlace): boolean {
+  return a.hostname === b.hostname && a.address === b.address && a.engineId === b.engineId;
 }

@@ -40,11 +40,8 @@ export function chooseByVolumes(
   const homes = homesOf(ledger, task);
   if (homes.length === 0) return { nodes: fitting };
   const owners = [...all.values()].filter(hasAll(homes));
-  const writer = owners
-    .filter(({ node }) => unavailabilityOf(node) === undefined)
-    .flatMap(({ node }) => [...view.tasksOfNode(node.id)])
-    .find((other) => isStoppingWriter(other, task, homes));
-  if (writer !== undefined) return { wait: { message: `waiting for ${taskName(writer)} to stop` } };
+  const wait = waitForWriter(view, ledger, task, owners);
+  if (wait !== undefined) return { wait };
   const nodes = fitting.filter(hasAll(homes));
   if (nodes.length > 0) return { nodes };
   const reason = homes.map((home) => describe(view, task, home, all)).join('; ');
@@ -57,6 +54,22 @@ export function chooseByVolumes(
   const message = 'a task moves without the data of its volume';
   const notice = { message, fields: { task: taskName(task), reason }, isWarning: true };
   return { nodes: shared.length > 0 ? shared : fitting, notice };
+}
+
+/** Returns the status of a task while one of `nodes` still runs a predecessor on its volumes. */
+export function waitForWriter(
+  view: StateView,
+  ledger: VolumeLedger,
+  task: TaskRecord,
+  nodes: readonly Candidate[],
+): { readonly message: string } | undefined {
+  const names = ledger.boundVolumesOf(task);
+  if (names.length === 0) return undefined;
+  const writer = nodes
+    .filter(({ node }) => unavailabilityOf(node) === undefined)
+    .flatMap(({ node }) => [...view.tasksOfNode(node.id)])
+    .find((other) => isStoppingWriter(other, task, names));
+  return writer && { message: `waiting for ${taskName(writer)} to stop` };
 }
 
 function hasAll(homes: readonly Home[]): (candidate: Candidate) => boolean {
@@ -93,46 +106,43 @@ function copiesFor(
     return other?.spec.Mode?.Replicated && boundMountsOf(other).length > 0 ? [other.spec] : [];
   };
   const current = all.filter(({ leftBy }) => leftBy === undefined);
-  const shared = copiesInUse(ledger, current, (claim) => partnerOf(claim).length > 0);
-  const pool = shared.length > 0 ? shared : current;
-  if (task.jobIteration !== undefined) {
-    // A deployment may create the job before the service whose data it reads.
-    const used = copiesInUse(ledger, pool, isForeign);
-    return used.length > 0 ? used : pool;
-  }
+  const pool = copiesInUse(ledger, current, (claim) => partnerOf(claim).length > 0);
+  // A deployment may create the job before the service whose data it reads.
+  if (task.jobIteration !== undefined) return copiesInUse(ledger, pool, isForeign);
   const claimed = all.filter(({ claims }) => claims.some((claim) => isSameSlot(claim, own)));
   if (claimed.length > 0) return claimed;
   if (task.isOneOff) return pool;
   const isSibling = (claim: VolumeClaim) => claim.service === own.service && ledger.hasSlot(claim);
   const free = pool.filter(({ claims }) => !claims.some(isSibling));
-  if (free.length > 0) return free;
-  const partners = shared.flatMap(({ claims }) => claims.flatMap(partnerOf));
+  if (free.length > 0) return copiesInUse(ledger, free, ({ slot }) => slot !== undefined);
+  const partners = pool.flatMap(({ claims }) => claims.flatMap(partnerOf));
   return partners.every((spec) => replicasOf(spec) > pool.length) ? [] : pool;
 }
 
 /**
  * Returns the copies of the selected claims whose slots exist, or else those of the lowest slot.
- * The others are left over from a larger number of replicas.
+ * The others are left over from a larger number of replicas. Without such a claim, returns all.
  */
 function copiesInUse(
   ledger: VolumeLedger,
   copies: readonly VolumeCopy[],
   isSelected: (claim: VolumeClaim) => boolean,
-): VolumeCopy[] {
+): readonly VolumeCopy[] {
   const claims = copies.flatMap((copy) => copy.claims).filter(isSelected);
   const held = claims.filter((claim) => ledger.hasSlot(claim));
   const lowest = Math.min(...claims.map(({ slot = Number.POSITIVE_INFINITY }) => slot));
   const used = new Set(held.length > 0 ? held : claims.filter(({ slot }) => slot === lowest));
+  if (used.size === 0) return copies;
   return copies.filter((copy) => copy.claims.some((claim) => used.has(claim)));
 }
 
 /** Checks whether `other` still has a volume of its successor, as after a partition or a removal. */
-function isStoppingWriter(other: TaskRecord, task: TaskRecord, homes: readonly Home[]): boolean {
+function isStoppingWriter(other: TaskRecord, task: TaskRecord, names: readonly string[]): boolean {
   return (
     !isLive(other) &&
     occupiesNode(other) &&
     (other.desiredState === 'remove' || isSameSlot(claimOf(other), claimOf(task))) &&
-    volumesOf(other).some(({ name }) => homes.some((home) => home.name === name))
+    volumesOf(other).some(({ name }) => names.includes(name))
   );
 }
 
@@ -147,7 +157,16 @@ function describe(
     const place = `volume ${nameOnNode(name, copy)} is on node ${copy.hostname}`;
     const candidate = all.get(copy.nodeId);
     const state = unavailabilityOf(candidate?.node);
-    if (candidate === undefined || state !== undefined) return `${place}, which is ${state}`;
+    if (candidate === undefined || state !== undefined) {
+      const isNamesake = ({ node }: Candidate): boolean =>
+        node.id !== copy.nodeId &&
+        node.state === 'ready' &&
+        node.description.hostname === copy.hostname;
+      const note = [...all.values()].some(isNamesake)
+        ? ' (a new node has that name, but may lack the data)'
+        : '';
+      return `${place}, which is ${state}${note}`;
+    }
     const refusals = new Refusals(view, task);
     return refusals.accepts(candidate) ? place : `${place}: ${refusals.reasons('that node')}`;
   });

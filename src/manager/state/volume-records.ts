@@ -7,12 +7,17 @@ export interface VolumeRecord {
   readonly copies: readonly VolumeCopy[];
 }
 
-/** The volume of that name on one node. Copies on different nodes have different data. */
-export interface VolumeCopy {
+/** Node of a copy. The other fields identify its host, if that joins again as a new node. */
+export interface VolumePlace {
   readonly nodeId: string;
-  /** Host name and address of the node, which identify the host if it joins again. */
   readonly hostname: string;
   readonly address: string;
+  /** Absent if the node's agent is too old to report it. */
+  readonly engineId?: string;
+}
+
+/** The volume of that name on one node. Copies on different nodes have different data. */
+export interface VolumeCopy extends VolumePlace {
   /** Slots that return to this copy, oldest first. */
   readonly claims: readonly VolumeClaim[];
   /** Name of the service that has moved away from this copy. The copy then attracts no task. */

@@ -79,6 +79,8 @@ export const descriptionSchema = lazyObject(() => ({
   /** The node's Docker Engine. Absent while the engine is unreachable. */
   engine: z
     .object({
+      /** Absent from older agents. */
+      id: text(128).exactOptional(),
       version: text(128),
       /** `Log`, `Network` and `Volume` plugins installed in the node's Docker Engine. */
       plugins: z.array(z.object({ type: text(64), name: text(256) })).max(256),

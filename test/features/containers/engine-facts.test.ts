@@ -14,6 +14,7 @@ const NODE: NodeDescription = {
   runtimes: ['process'],
 };
 const INFO: EngineInfo = {
+  id: 'engine1',
   version: '20.10.24',
   labels: { disk: 'hdd', rack: '7' },
   plugins: [{ type: 'Log', name: 'local' }],
@@ -42,7 +43,7 @@ test("a node's description includes its Docker engine only while the engine is r
     ...NODE,
     runtimes: ['process', 'docker'],
     labels: { disk: 'ssd', rack: '7' },
-    engine: { version: INFO.version, plugins: INFO.plugins },
+    engine: { id: INFO.id, version: INFO.version, plugins: INFO.plugins },
   });
   listener?.disconnected?.();
   t.same(facts.describe(NODE), NODE);

@@ -25,8 +25,10 @@ async function start(t: Test) {
   const { lab, run } = await startRealManager(t);
   const { state } = lab.manager;
   const agents = new Map<string, FakeAgent>();
-  const join = async (name: string, advertiseAddress = `192.0.2.${name.charCodeAt(0)}`) => {
-    const description = { ...describeHost(name), runtimes: ['docker' as const] };
+  const join = async (name: string, { address = name.charCodeAt(0), engineId = name } = {}) => {
+    const engine = { id: engineId, version: '28', plugins: [] };
+    const description = { ...describeHost(name), runtimes: ['docker' as const], engine };
+    const advertiseAddress = `192.0.2.${address}`;
     agents.set(name, await FakeAgent.join(lab, name, 'worker', { description, advertiseAddress }));
     await lab.time.advance(1_000);
   };
@@ -181,6 +183,31 @@ test('a new deployment returns to the volumes, and waits for the removed tasks',
   await slow.react();
   await lab.time.advance(1_000);
   t.same(await places('st_db'), homes);
+});
+
+test('a global task also waits for its predecessor', async (t) => {
+  const { lab, weft, tasks, create, agent } = await start(t);
+  const flags = `--mode global --constraint node.hostname==b ${DATA}`;
+  await create('db', flags);
+  agent('b').stopsTasks = false;
+  await weft('service rm db');
+  await create('db', flags);
+  t.match(await tasks('db'), [{ Status: { State: 'pending', Message: /^waiting for db\./ } }]);
+  agent('b').stopsTasks = true;
+  await agent('b').react();
+  await lab.time.advance(1_000);
+  t.match(await tasks('db'), [{ Status: { State: 'running' } }]);
+});
+
+test('a renamed service takes the copy of the lowest slot, not a leftover', async (t) => {
+  const { weft, places, create, update } = await start(t);
+  await create('db', `--replicas 3 ${DATA}`);
+  await update('db', '--replicas 1');
+  const [home = ''] = await places('db');
+  await create('load', `--constraint node.hostname==${home} --replicas 3`);
+  await weft('service rm db');
+  await create('pg', DATA);
+  t.same(await places('pg'), [home]);
 });
 
 test('services and jobs that share a volume go to its node', async (t) => {
@@ -375,16 +402,48 @@ test('constraints against the volume cause a warning, and the task waits', async
 test('a host that joins again keeps its volumes, unlike another host of its name', async (t) => {
   const { lab, weft, places, createOn, agent, join } = await start(t);
   await createOn('b', 'db', DATA);
+  await createOn('b', 'by-id', '--mount source=n-{{.Node.ID}},target=/x');
   agent('b').kill();
   await lab.time.advance(60_000);
   await weft('node rm b');
-  await join('b', '192.0.2.7');
+  await join('b', { address: 7 });
   t.match(await places('db'), [/volume data is on node b, which is removed/]);
   await join('b');
   t.same(
     (await lab.liveTasks('db')).map(({ NodeID }) => NodeID),
     [agent('b').id],
   );
+  t.match(await places('by-id'), [/which is removed/], 'the new node would use another name');
+});
+
+test('a copy stays with a node that keeps its tasks, as after a recovery', async (t) => {
+  const { lab, state, createOn, agent, join, write } = await start(t);
+  await createOn('b', 'db', DATA);
+  const node = state.find('nodes', agent('b').id)!;
+  agent('b').kill();
+  await write((draft) => draft.save('nodes', { ...node, state: 'unknown' }));
+  await join('b');
+  const { revision } = state;
+  await lab.time.advance(500);
+  t.equal(state.revision, revision, 'the passes do not hand it back and forth');
+});
+
+test('a host that joins again with a new disk gets no task until a release', async (t) => {
+  const { lab, weft, places, create, agent, join } = await start(t);
+  await create('db', `--constraint node.hostname==b ${DATA}`);
+  await agent('b').report([], { description: describeHost('b') }); // The engine fails first.
+  await lab.time.advance(1_000);
+  const { revision } = lab.manager.state;
+  await lab.time.advance(1_000);
+  t.equal(lab.manager.state.revision, revision, 'an unreachable engine changes no record');
+  agent('b').kill();
+  await lab.time.advance(60_000);
+  await join('b', { engineId: 'new' });
+  t.match(await places('db'), [
+    /on node b, which is down \(a new node has that name, but may lack/,
+  ]);
+  await weft('volume release --node b data');
+  t.same(await places('db'), ['b']);
 });
 
 test('an upgraded cluster learns its volumes, prefers their nodes, and moves with a warning', async (t) => {
