@@ -150,7 +150,7 @@ export interface ServiceRow extends Omit<ReportedService, 'running' | 'desired'>
 }
 
 export interface ServiceFinding extends Finding {
-  /** Cause in a few words, such as a task's error. Absent while tasks only start. */
+  /** Cause in a few words, such as a task's error. Absent if no task has failed, and no node is down. */
   readonly reason?: string | undefined;
 }
 

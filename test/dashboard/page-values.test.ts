@@ -52,6 +52,7 @@ test("a service's status names what matters most", (t) => {
   t.equal(wordOf({ finding: failed, update: 'rollback_started', updated: 0 }), 'rolling back');
   t.equal(wordOf({ finding: failed, update: 'rollback_completed' }), 'rolled back');
   t.equal(wordOf({ finding: short }), 'starting');
+  t.equal(wordOf({ running: 0, desired: 2 }), 'starting');
   t.equal(wordOf({ finding: short, update: 'updating', updated: 1 }), 'updating');
   t.equal(wordOf({ finding: { ...short, reason: 'node a is down' } }), 'degraded');
   t.equal(wordOf({ running: 0, desired: 0 }), 'no tasks');

@@ -62,6 +62,7 @@ export function statusOf(service: ServiceRow, nowMs: number): ServiceStatus {
     return { tone: 'busy', word, detail: `${updated} of ${countOf(desired ?? 0, 'task')} done` };
   }
   if (finding !== undefined) return { tone: 'warning', word: 'starting' };
+  if (running < (desired ?? 0)) return { tone: 'busy', word: 'starting' };
   const detail = update === 'rollback_completed' ? 'update was rolled back' : undefined;
   return running === 0
     ? { tone: 'idle', word: 'no tasks', detail }

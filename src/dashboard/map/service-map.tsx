@@ -148,10 +148,10 @@ function PartyBox(props: {
   const { box, service, edges, color, isNear, isFaded } = props;
   const { pointed } = useCluster();
   const { kind, name } = box.party;
-  const isShort =
-    service?.finding?.severity === 'fault' || (service?.running ?? 0) < (service?.desired ?? 0);
+  const { finding, running, desired = 0 } = service ?? { running: 0 };
+  const isShort = finding !== undefined && (finding.severity === 'fault' || running < desired);
   const href = useMemo(() => partyHref(box.party), [box]);
-  const level = service?.running === 0 ? 'fault' : 'warning';
+  const level = running === 0 ? 'fault' : 'warning';
   const replicas = service && replicasText(service);
   const sum = (field: 'flowsPerSecond' | 'openFlows') =>
     edges.reduce((total, edge) => total + edge[field], 0);

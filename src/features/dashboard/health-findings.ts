@@ -61,6 +61,9 @@ function allWell({ nodes, services, leader }: HealthFacts): string {
   const ofNodes = `${answering} of ${countOf(nodes.length, 'node')} ${answering === 1 ? 'answers' : 'answer'}`;
   if (leader === undefined || answering < nodes.length) return `No fault is known: ${ofNodes}.`;
   if (services.length === 0) return `All is well: ${ofNodes}, and no service exists yet.`;
+  const starting = services.filter(({ running, desired = 0 }) => running < desired).length;
+  if (starting > 0)
+    return `All is well: ${ofNodes}, and tasks of ${countOf(starting, 'service')} are starting.`;
   return `All is well: ${ofNodes}, and every service has its replicas.`;
 }
 

@@ -107,6 +107,22 @@ test('a service below its replicas names the cause', (t) => {
   t.end();
 });
 
+test('a service that starts is no problem, unless a task hangs in one state', (t) => {
+  const services = [{ name: 'web', running: 1, desired: 2 }];
+  const healthAfter = (ms: number) => {
+    const second = sampleTask('web.2', { state: 'preparing', changedAtMs: NOW_MS - ms });
+    return stateOf([leader({ services }), seen('b', { tasks: [sampleTask('web.1'), second] })])
+      .health;
+  };
+  t.same(healthAfter(60_000), {
+    level: 'ok',
+    summary: 'All is well: 2 of 2 nodes answer, and tasks of 1 service are starting.',
+    findings: [],
+  });
+  t.match(healthAfter(300_000).findings, [{ severity: 'warning', text: /Tasks are starting/ }]);
+  t.end();
+});
+
 test('a crash loop is one fault, one event and one row per slot, also between two crashes', (t) => {
   const error = 'task: non-zero exit (3)';
   const failures = ['web.1', 'web.2'].flatMap((name) =>
