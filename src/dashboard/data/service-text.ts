@@ -11,21 +11,14 @@ export interface ServiceStatus {
   readonly detail?: string | undefined;
 }
 
+/** Words for the findings whose codes do not read well. */
 const FINDING_WORDS: Readonly<Record<string, string>> = {
-  'crash-loop': 'crash loop',
   'job-failed': 'failed',
-  'canary-failed': 'canary failed',
-  'update-paused': 'update paused',
   'task-failed': 'a task failed',
 };
 
-function problemOf({
-  finding,
-  running,
-  update,
-  updated,
-  canary,
-}: ServiceRow): ServiceStatus | undefined {
+function problemOf(service: ServiceRow): ServiceStatus | undefined {
+  const { finding, running, update, updated, canary } = service;
   if (finding === undefined) return undefined;
   const { severity: tone, code = '', reason } = finding;
   const [, obstacle] = /^no suitable node \((.*)\)/.exec(reason ?? '') ?? [];
@@ -37,11 +30,8 @@ function problemOf({
   // A replaced task matters less than the update in progress, or the rollback that it has caused.
   if (code === 'task-failed' && (canary ?? updated) !== undefined) return undefined;
   const isRolledBack = code === 'task-failed' && update === 'rollback_completed';
-  return {
-    tone,
-    word: isRolledBack ? 'rolled back' : (FINDING_WORDS[code] ?? code),
-    detail: reason,
-  };
+  const word = isRolledBack ? 'rolled back' : (FINDING_WORDS[code] ?? code.replace('-', ' '));
+  return { tone, word, detail: reason };
 }
 
 export function statusOf(service: ServiceRow, nowMs: number): ServiceStatus {

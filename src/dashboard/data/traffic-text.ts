@@ -11,14 +11,6 @@ export function describeRate({
   return flowsPerSecond > 0 ? `${formatCount(flowsPerSecond)}/s` : `${formatCount(openFlows)} open`;
 }
 
-/** Returns the rate and the connect time: `12/s · connects in 0.4 ms`. */
-function describeFlows(edge: Edge): string {
-  return (
-    describeRate(edge) +
-    (edge.connectMs === undefined ? '' : ` · connects in ${formatMs(edge.connectMs)}`)
-  );
-}
-
 /** Returns the open flows: `5 open, 3 of them established TCP`. */
 export function describeOpen({ openFlows, openConnections = openFlows }: Edge): string {
   return `${openFlows} open${openConnections === openFlows ? '' : `, ${openConnections} of them established TCP`}`;
@@ -29,7 +21,8 @@ export function describeEdge(edge: Edge): string {
   const bytes = `${formatBytes(edge.bytesPerSecond)}/s`;
   return [
     edge.ports.join(', '),
-    describeFlows(edge),
+    describeRate(edge),
+    ...(edge.connectMs === undefined ? [] : [`connects in ${formatMs(edge.connectMs)}`]),
     describeOpen(edge),
     bytes,
     `${edge.failures} failed`,

@@ -1,17 +1,16 @@
 import type { VNode } from 'preact';
 import { compareNames } from '../../core/natural-order.ts';
-import { countOf } from '../../core/phrases.ts';
 import type { DashboardState, NodeDetails, NodeRow } from '../../protocol/dashboard-types.ts';
 import type { PathRow } from '../../protocol/messages/dashboard-messages.ts';
-import { formatBytes, formatCount, formatMs } from '../data/figures.ts';
+import { formatCount, formatMs } from '../data/figures.ts';
 import { useAnswer } from '../data/live-cluster.ts';
 import { hrefOf } from '../data/page-routes.ts';
 import { EventsPanel } from '../panels/events-panel.tsx';
 import { OwnFindings } from '../panels/health-panel.tsx';
-import { Loss, NODE_ICONS } from '../panels/nodes-panel.tsx';
+import { Loss, loadTexts, NODE_ICONS } from '../panels/nodes-panel.tsx';
 import { TasksPanel } from '../panels/tasks-panel.tsx';
 import { UsageCharts } from '../widgets/charts.tsx';
-import { type Column, DataTable } from '../widgets/data-table.tsx';
+import { type Column, DataTable, numberColumn } from '../widgets/data-table.tsx';
 import {
   Ago,
   Command,
@@ -19,6 +18,7 @@ import {
   Facts,
   NodeLink,
   Notice,
+  type PageProps,
   PageTitle,
   Panel,
 } from '../widgets/elements.tsx';
@@ -43,12 +43,7 @@ const PATH_COLUMNS: readonly Column<PathRow>[] = [
   },
   { title: 'State', value: ({ state }) => PATH_STATES.get(state) ?? state },
   { title: 'MTU', kind: 'number', value: ({ mtuBytes }) => mtuBytes },
-  {
-    title: 'Round trip',
-    kind: 'number',
-    value: ({ rttMs }) => rttMs,
-    cell: ({ rttMs }) => (rttMs === undefined ? undefined : formatMs(rttMs)),
-  },
+  numberColumn('Round trip', ({ rttMs }) => rttMs, formatMs),
   {
     title: 'Loss',
     kind: 'number',
@@ -58,21 +53,16 @@ const PATH_COLUMNS: readonly Column<PathRow>[] = [
 ];
 const DROP_COLUMNS: readonly Column<readonly [string, number]>[] = [
   { title: 'Reason', kind: 'key', value: ([reason]) => reason },
-  {
-    title: 'Packets',
-    kind: 'number',
-    value: ([, count]) => count,
-    cell: ([, count]) => formatCount(count),
-  },
+  numberColumn('Packets', ([, count]) => count, formatCount),
 ];
 
-export function NodePage({
-  state,
-  name,
-}: {
+interface NodeProps {
   readonly state: DashboardState;
-  readonly name: string;
-}): VNode {
+  readonly node: NodeRow;
+  readonly packetPath?: string | undefined;
+}
+
+export function NodePage({ state, name }: PageProps): VNode {
   const node = findNode(state, name);
   if (node !== undefined) return <KnownNode state={state} node={node} />;
   return (
@@ -90,19 +80,13 @@ export function findNode({ nodes }: DashboardState, key: string): NodeRow | unde
   return nodes.find(({ id }) => id === key) ?? nodes.find(({ name }) => name === key);
 }
 
-function KnownNode({
-  state,
-  node,
-}: {
-  readonly state: DashboardState;
-  readonly node: NodeRow;
-}): VNode {
+function KnownNode({ state, node }: NodeProps): VNode {
   const { id, name } = node;
   const { body, error } = useAnswer<NodeDetails>(`node?${new URLSearchParams({ id })}`, REFRESH_MS);
   const isAbout = (item: { readonly node?: string }): boolean => item.node === name;
   const paths = body?.paths.toSorted((a, b) => compareNames(a.peer, b.peer)) ?? [];
   const drops = Object.entries(body?.drops ?? {}).filter(([, count]) => count > 0);
-  const empty = (text: string) => <Empty>{body ? text : 'No report from this node.'}</Empty>;
+  const empty = (text: string) => (body ? text : 'No report from this node.');
   return (
     <>
       <PageTitle kind="Node" title={name}>
@@ -122,28 +106,22 @@ function KnownNode({
       />
       <div class="columns">
         <Panel title="Paths" note="to other nodes">
-          {paths.length === 0 ? (
-            empty('This node has no peers.')
-          ) : (
-            <DataTable
-              label="Paths"
-              columns={PATH_COLUMNS}
-              rows={paths}
-              keyOf={({ peer }) => peer}
-            />
-          )}
+          <DataTable
+            label="Paths"
+            empty={empty('This node has no peers.')}
+            columns={PATH_COLUMNS}
+            rows={paths}
+            keyOf={({ peer }) => peer}
+          />
         </Panel>
         <Panel title="Dropped packets" note="since the agent started">
-          {drops.length === 0 ? (
-            empty('This node has dropped no packets.')
-          ) : (
-            <DataTable
-              label="Dropped packets"
-              columns={DROP_COLUMNS}
-              rows={drops}
-              keyOf={([reason]) => reason}
-            />
-          )}
+          <DataTable
+            label="Dropped packets"
+            empty={empty('This node has dropped no packets.')}
+            columns={DROP_COLUMNS}
+            rows={drops}
+            keyOf={([reason]) => reason}
+          />
         </Panel>
       </div>
       <EventsPanel events={state.events.filter(isAbout)} />
@@ -151,12 +129,7 @@ function KnownNode({
   );
 }
 
-function NodeFacts(props: {
-  readonly state: DashboardState;
-  readonly node: NodeRow;
-  readonly packetPath: string | undefined;
-}): VNode {
-  const { state, node, packetPath } = props;
+function NodeFacts({ state, node, packetPath }: NodeProps): VNode {
   const { id, load } = node;
   const volumes = state.services
     .flatMap(({ details }) => details?.volumes ?? [])
@@ -172,11 +145,7 @@ function NodeFacts(props: {
         'Floating addresses': floating.map(({ address }) => address).join(', '),
         Role: node.role,
         Availability: node.availability,
-        Load: load && `${load.average.toFixed(2)} on ${countOf(load.cpus, 'processor')}`,
-        Memory: load && `${formatBytes(load.memoryUsedBytes)} of ${formatBytes(load.memoryBytes)}`,
-        Disk:
-          load?.disk &&
-          `${formatBytes(load.disk.usedBytes)} of ${formatBytes(load.disk.sizeBytes)}`,
+        ...(load && loadTexts(load)),
         Stacks: [...new Set(stacks)].join(', '),
         Volumes: [...new Set(volumes.map(({ name }) => name))].join(', '),
         'Packet path': packetPath,

@@ -10,16 +10,10 @@ import { TasksPanel } from '../panels/tasks-panel.tsx';
 import { EdgeTable, RefusalList } from '../panels/traffic-tables.tsx';
 import { UpdatePanel } from '../panels/update-panel.tsx';
 import { UsageCharts } from '../widgets/charts.tsx';
-import { Command, Empty, Facts, PageTitle, Panel } from '../widgets/elements.tsx';
+import { Command, Empty, Facts, type PageProps, PageTitle, Panel } from '../widgets/elements.tsx';
 import { Icon } from '../widgets/icons.tsx';
 
-export function ServicePage({
-  state,
-  name,
-}: {
-  readonly state: DashboardState;
-  readonly name: string;
-}): VNode {
+export function ServicePage({ state, name }: PageProps): VNode {
   const service = state.services.find((one) => one.name === name);
   if (service === undefined) {
     return (
@@ -46,11 +40,12 @@ export function ServicePage({
         note="last minute"
         tools={<a href={hrefOf({ page: 'flows', q })}>Flows {end} this service</a>}
       >
-        {edges.length === 0 ? (
-          <Empty>{empty}</Empty>
-        ) : (
-          <EdgeTable label={title} edges={edges} without={end === 'to' ? 'To' : 'From'} />
-        )}
+        <EdgeTable
+          label={title}
+          edges={edges}
+          empty={empty}
+          without={end === 'to' ? 'To' : 'From'}
+        />
         <RefusalList refusals={state.refusals.filter((refusal) => isOwn(refusal[end]))} />
       </Panel>
     );

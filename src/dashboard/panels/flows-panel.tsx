@@ -9,8 +9,8 @@ import { formatBytes, formatMs, formatTime } from '../data/figures.ts';
 import { useAnswer } from '../data/live-cluster.ts';
 import { hrefOf } from '../data/page-routes.ts';
 import { describeReason } from '../data/traffic-text.ts';
-import { type Column, DataTable } from '../widgets/data-table.tsx';
-import { Empty, NodeLink, Notice, Panel } from '../widgets/elements.tsx';
+import { type Column, DataTable, numberColumn } from '../widgets/data-table.tsx';
+import { Empty, NodeLink, Notice, Panel, Warning } from '../widgets/elements.tsx';
 import { Icon } from '../widgets/icons.tsx';
 
 const FOLLOW_MS = 2_000;
@@ -53,12 +53,7 @@ function Result({ flow }: { readonly flow: RecordedFlow }): VNode {
       </a>
     );
   }
-  if (!isFailure(end)) return <span>{end}</span>;
-  return (
-    <strong class="warning">
-      <Icon name="warning" /> {end}
-    </strong>
-  );
+  return isFailure(end) ? <Warning>{end}</Warning> : <span>{end}</span>;
 }
 
 const COLUMNS: readonly Column<RecordedFlow>[] = [
@@ -82,24 +77,9 @@ const COLUMNS: readonly Column<RecordedFlow>[] = [
     value: ({ end, verdict }) => end ?? verdict,
     cell: (flow) => <Result flow={flow} />,
   },
-  {
-    title: 'Sent',
-    kind: 'number',
-    value: (flow) => flow.sentBytes,
-    cell: (flow) => formatBytes(flow.sentBytes),
-  },
-  {
-    title: 'Received',
-    kind: 'number',
-    value: (flow) => flow.receivedBytes,
-    cell: (flow) => formatBytes(flow.receivedBytes),
-  },
-  {
-    title: 'Connect',
-    kind: 'number',
-    value: (flow) => flow.connectMs,
-    cell: ({ connectMs }) => (connectMs === undefined ? undefined : formatMs(connectMs)),
-  },
+  numberColumn('Sent', (flow) => flow.sentBytes, formatBytes),
+  numberColumn('Received', (flow) => flow.receivedBytes, formatBytes),
+  numberColumn('Connect', (flow) => flow.connectMs, formatMs),
   {
     title: 'Duration',
     kind: 'number',
@@ -114,13 +94,8 @@ const COLUMNS: readonly Column<RecordedFlow>[] = [
 ];
 
 /** Searches the whole cluster. The rows stay in place unless the user follows new flows. */
-export function FlowsPanel({
-  title,
-  terms,
-}: {
-  readonly title: string;
-  readonly terms: string;
-}): VNode {
+export function FlowsPanel(props: { readonly title: string; readonly terms: string }): VNode {
+  const { title, terms } = props;
   const [isFollowing, setFollowing] = useState(false);
   const [round, setRound] = useState(0);
   const path = `flows?${new URLSearchParams({ q: terms })}`;
@@ -143,10 +118,10 @@ export function FlowsPanel({
         <Notice key={node}>{reason}</Notice>
       ))}
       {!body && !error && <Empty>Asking the nodes…</Empty>}
-      {body?.flows.length === 0 && <Empty>No recent flow matches.</Empty>}
-      {body && body.flows.length > 0 && (
+      {body && (
         <DataTable
           label="Flow records"
+          empty="No recent flow matches."
           columns={COLUMNS}
           rows={body.flows}
           keyOf={({ id }) => id}

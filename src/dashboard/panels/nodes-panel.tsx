@@ -4,10 +4,11 @@ import { useMemo } from 'preact/hooks';
 import { compareNames } from '../../core/natural-order.ts';
 import { countOf } from '../../core/phrases.ts';
 import type { FloatingRow, NodeRow, TaskRow } from '../../protocol/dashboard-types.ts';
+import type { NodeLoad } from '../../protocol/messages/dashboard-messages.ts';
 import { formatBytes, formatPercent } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';
 import { isLost, phaseOf, TASK_PHASES } from '../data/task-phases.ts';
-import { Empty, NodeLink, Panel, partyHref, Scroller } from '../widgets/elements.tsx';
+import { Empty, NodeLink, Panel, partyHref, Scroller, Warning } from '../widgets/elements.tsx';
 import { Icon, type IconName } from '../widgets/icons.tsx';
 import { useIsNarrow } from '../widgets/narrow-screen.ts';
 
@@ -168,42 +169,42 @@ function NodeCells({ node }: { readonly node: NodeRow }): VNode {
           {WITHOUT_FIGURES[state]}
         </td>
       ) : (
-        <>
-          <Meter
-            ratio={load.average / load.cpus}
-            text={load.average.toFixed(load.average < 100 ? 1 : 0)}
-            title={`${load.average.toFixed(2)} on ${countOf(load.cpus, 'processor')}`}
-          />
-          <Meter
-            ratio={load.memoryUsedBytes / load.memoryBytes}
-            title={`${formatBytes(load.memoryUsedBytes)} of ${formatBytes(load.memoryBytes)}`}
-          />
-          {load.disk ? (
-            <Meter
-              ratio={load.disk.usedBytes / load.disk.sizeBytes}
-              title={`${formatBytes(load.disk.usedBytes)} of ${formatBytes(load.disk.sizeBytes)}`}
-            />
-          ) : (
-            <td />
-          )}
-          <td class="number">
-            <Loss ratio={lossRatio} />
-          </td>
-        </>
+        <LoadCells load={load} lossRatio={lossRatio} />
       )}
     </>
   );
 }
 
+function LoadCells(props: {
+  readonly load: NodeLoad;
+  readonly lossRatio: number | undefined;
+}): VNode {
+  const { average, cpus, memoryUsedBytes, memoryBytes, disk } = props.load;
+  const { Load, Memory, Disk } = loadTexts(props.load);
+  return (
+    <>
+      <Meter ratio={average / cpus} text={average.toFixed(average < 100 ? 1 : 0)} title={Load} />
+      <Meter ratio={memoryUsedBytes / memoryBytes} title={Memory} />
+      {disk && Disk ? <Meter ratio={disk.usedBytes / disk.sizeBytes} title={Disk} /> : <td />}
+      <td class="number">
+        <Loss ratio={props.lossRatio} />
+      </td>
+    </>
+  );
+}
+
+export function loadTexts({ average, cpus, memoryUsedBytes, memoryBytes, disk }: NodeLoad) {
+  return {
+    Load: `${average.toFixed(2)} on ${countOf(cpus, 'processor')}`,
+    Memory: `${formatBytes(memoryUsedBytes)} of ${formatBytes(memoryBytes)}`,
+    Disk: disk && `${formatBytes(disk.usedBytes)} of ${formatBytes(disk.sizeBytes)}`,
+  };
+}
+
 export function Loss({ ratio }: { readonly ratio: number | undefined }): VNode {
   if (ratio === undefined) return <span class="quiet">–</span>;
-  if (ratio < HIGH_LOSS)
-    return <span class={ratio === 0 ? 'quiet' : undefined}>{formatPercent(ratio)}</span>;
-  return (
-    <strong class="warning">
-      <Icon name="warning" /> {formatPercent(ratio)}
-    </strong>
-  );
+  if (ratio >= HIGH_LOSS) return <Warning>{formatPercent(ratio)}</Warning>;
+  return <span class={ratio === 0 ? 'quiet' : undefined}>{formatPercent(ratio)}</span>;
 }
 
 function Meter(props: {

@@ -7,13 +7,17 @@ import { useCluster } from '../data/live-cluster.ts';
 import { floatingOf, imageName, replicasText, statusOf } from '../data/service-text.ts';
 import { usageColumns } from '../widgets/charts.tsx';
 import { type Column, DataTable } from '../widgets/data-table.tsx';
-import { Command, Empty, Panel, ServiceLink } from '../widgets/elements.tsx';
+import { Command, Panel, ServiceLink } from '../widgets/elements.tsx';
 import { Icon } from '../widgets/icons.tsx';
 
 /** Number of services from which the list has a filter. */
 const FILTERED_SERVICES_MIN = 10;
-const FAILING = 'Failing';
-const WITHOUT_STACK = 'Without a stack';
+const NO_SERVICES = (
+  <>
+    No services yet.
+    <Command text="weft stack deploy --help" />
+  </>
+);
 
 const isFailing = ({ finding }: ServiceRow): boolean => finding?.severity === 'fault';
 
@@ -35,12 +39,12 @@ export function ServicesPanel({ state }: { readonly state: DashboardState }): VN
         compareNames(a.stack ?? '', b.stack ?? ''),
     );
   const headingOf = (service: ServiceRow) => {
-    if (isFailing(service)) return { title: FAILING };
+    if (isFailing(service)) return { title: 'Failing' };
     const all = stacks.get(service.stack) ?? [];
     const failing = all.filter(isFailing).length;
     const note = `${countOf(all.length, 'service')}${failing > 0 ? `, ${failing} failing above` : ''}`;
     if (service.stack !== undefined) return { title: `Stack ${service.stack}`, note };
-    return { title: stackCount > 0 ? WITHOUT_STACK : 'Others', note };
+    return { title: stackCount > 0 ? 'Without a stack' : 'Others', note };
   };
   const tools = (services.length >= FILTERED_SERVICES_MIN || filter !== '') && (
     <input
@@ -55,26 +59,18 @@ export function ServicesPanel({ state }: { readonly state: DashboardState }): VN
   const note = `${counts}${state.viewer.role === 'worker' ? ' · only a manager shows images and volumes' : ''}`;
   return (
     <Panel title="Services" class="services" note={services.length > 0 && note} tools={tools}>
-      {services.length === 0 && (
-        <Empty>
-          No services yet.
-          <Command text="weft stack deploy --help" />
-        </Empty>
-      )}
-      {services.length > 0 && shown.length === 0 && <Empty>No service matches the filter.</Empty>}
-      {shown.length > 0 && (
-        <DataTable
-          label="Services"
-          columns={columnsOf(state, nowMs)}
-          rows={shown}
-          keyOf={({ name }) => name}
-          {...((stackCount > 0 || services.some(isFailing)) && { headingOf })}
-          attributesOf={(one) => ({
-            'data-service': one.name,
-            'data-tone': statusOf(one, nowMs).tone,
-          })}
-        />
-      )}
+      <DataTable
+        label="Services"
+        empty={services.length === 0 ? NO_SERVICES : 'No service matches the filter.'}
+        columns={columnsOf(state, nowMs)}
+        rows={shown}
+        keyOf={({ name }) => name}
+        {...((stackCount > 0 || services.some(isFailing)) && { headingOf })}
+        attributesOf={(one) => ({
+          'data-service': one.name,
+          'data-tone': statusOf(one, nowMs).tone,
+        })}
+      />
     </Panel>
   );
 }

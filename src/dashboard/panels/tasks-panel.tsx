@@ -6,8 +6,8 @@ import { formatBytes } from '../data/figures.ts';
 import { imageName } from '../data/service-text.ts';
 import { isLost, phaseOf } from '../data/task-phases.ts';
 import { usageColumns } from '../widgets/charts.tsx';
-import { type Column, DataTable } from '../widgets/data-table.tsx';
-import { Ago, Empty, NodeLink, Panel, ServiceLink } from '../widgets/elements.tsx';
+import { type Column, DataTable, numberColumn } from '../widgets/data-table.tsx';
+import { Ago, NodeLink, Panel, ServiceLink } from '../widgets/elements.tsx';
 
 interface TasksProps {
   readonly tasks: readonly TaskRow[];
@@ -23,17 +23,14 @@ export function TasksPanel({ tasks, state, without }: TasksProps): VNode {
   );
   return (
     <Panel title="Tasks" class="task-list" note={tasks.length || undefined}>
-      {tasks.length === 0 ? (
-        <Empty>No tasks.</Empty>
-      ) : (
-        <DataTable
-          label="Tasks"
-          columns={columns}
-          rows={tasks.toSorted((a, b) => compareNames(a.name, b.name))}
-          keyOf={({ id }) => id}
-          attributesOf={({ name, state }) => ({ 'data-task': name, 'data-state': state })}
-        />
-      )}
+      <DataTable
+        label="Tasks"
+        empty="No tasks."
+        columns={columns}
+        rows={tasks.toSorted((a, b) => compareNames(a.name, b.name))}
+        keyOf={({ id }) => id}
+        attributesOf={({ name, state }) => ({ 'data-task': name, 'data-state': state })}
+      />
     </Panel>
   );
 }
@@ -41,6 +38,7 @@ export function TasksPanel({ tasks, state, without }: TasksProps): VNode {
 function columnsOf({ nodes, usage }: TasksProps['state']): Column<TaskRow>[] {
   const nodeOf = (task: TaskRow) => nodes.find(({ id }) => id === task.nodeId);
   const usageOf = new Map(usage.tasks);
+  const ago = (atMs: number) => <Ago atMs={atMs} />;
   return [
     {
       title: 'Task',
@@ -79,24 +77,14 @@ function columnsOf({ nodes, usage }: TasksProps['state']): Column<TaskRow>[] {
           </span>
         ),
     },
-    {
-      title: 'Since',
-      kind: 'number',
-      value: (task) => task.changedAtMs,
-      cell: ({ changedAtMs }) => changedAtMs && <Ago atMs={changedAtMs} />,
-    },
+    numberColumn('Since', (task) => task.changedAtMs, ago),
     {
       title: 'Addresses',
       kind: 'prose',
       value: ({ addresses }) => addresses.join(', ') || undefined,
     },
     ...usageColumns(({ id }: TaskRow) => usageOf.get(id)),
-    {
-      title: 'Limit',
-      kind: 'number',
-      value: ({ memoryLimitBytes }) => memoryLimitBytes,
-      cell: ({ memoryLimitBytes }) => memoryLimitBytes && formatBytes(memoryLimitBytes),
-    },
+    numberColumn('Limit', (task) => task.memoryLimitBytes, formatBytes),
     { title: 'Error', kind: 'prose', value: ({ error }) => error },
   ];
 }

@@ -60,7 +60,9 @@ export function TrafficPanel(all: Traffic): VNode {
           pinned={pinned.map(({ name }) => name)}
         />
       )}
-      {links > 0 && !isMap && <EdgeTable label="Accepted traffic" edges={edges} />}
+      {links > 0 && !isMap && (
+        <EdgeTable label="Accepted traffic" edges={edges} empty="No accepted traffic." />
+      )}
       <RefusalList refusals={refusals} />
       <QuietServices services={quiet.filter((one) => !pinned.includes(one))} />
     </Panel>

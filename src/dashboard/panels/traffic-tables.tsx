@@ -6,8 +6,8 @@ import { formatBytes, formatCount, formatMs } from '../data/figures.ts';
 import { withKeys } from '../data/list-keys.ts';
 import { describeOpen, describeReason, refusalHref } from '../data/traffic-text.ts';
 import { partyId } from '../map/map-links.ts';
-import { type Column, DataTable } from '../widgets/data-table.tsx';
-import { Ago, PartyLink } from '../widgets/elements.tsx';
+import { type Column, DataTable, numberColumn } from '../widgets/data-table.tsx';
+import { Ago, PartyLink, Warning } from '../widgets/elements.tsx';
 import { Icon } from '../widgets/icons.tsx';
 
 /** Number of refusals that show without a click. */
@@ -33,38 +33,23 @@ const EDGE_COLUMNS: readonly Column<Edge>[] = [
     value: (edge) => edge.openFlows,
     cell: (edge) => <span title={describeOpen(edge)}>{formatCount(edge.openFlows)}</span>,
   },
-  {
-    title: 'New',
-    kind: 'number',
-    value: (edge) => edge.flowsPerSecond,
-    cell: (edge) => `${formatCount(edge.flowsPerSecond)}/s`,
-  },
-  {
-    title: 'Data',
-    kind: 'number',
-    value: (edge) => edge.bytesPerSecond,
-    cell: (edge) => `${formatBytes(edge.bytesPerSecond)}/s`,
-  },
-  {
-    title: 'Connect',
-    kind: 'number',
-    value: (edge) => edge.connectMs,
-    cell: ({ connectMs }) => (connectMs === undefined ? undefined : formatMs(connectMs)),
-  },
-  {
-    title: 'Failed',
-    kind: 'number',
-    value: (edge) => edge.failures,
-    cell: ({ failures }) =>
-      failures === 0 ? (
-        <span class="quiet">0</span>
-      ) : (
-        <strong class="warning">
-          <Icon name="warning" /> {formatCount(failures)}
-        </strong>
-      ),
-  },
+  numberColumn(
+    'New',
+    (edge) => edge.flowsPerSecond,
+    (rate) => `${formatCount(rate)}/s`,
+  ),
+  numberColumn(
+    'Data',
+    (edge) => edge.bytesPerSecond,
+    (rate) => `${formatBytes(rate)}/s`,
+  ),
+  numberColumn('Connect', (edge) => edge.connectMs, formatMs),
+  numberColumn('Failed', (edge) => edge.failures, failuresCell),
 ];
+
+function failuresCell(count: number): VNode {
+  return count === 0 ? <span class="quiet">0</span> : <Warning>{formatCount(count)}</Warning>;
+}
 
 const byParties = (a: Edge | Refusal, b: Edge | Refusal): number =>
   compareNames(a.from.name, b.from.name) || compareNames(a.to.name, b.to.name);
@@ -74,10 +59,12 @@ export function EdgeTable(props: {
   readonly label: string;
   readonly edges: readonly Edge[];
   readonly without?: 'From' | 'To';
+  readonly empty: string;
 }): VNode {
   return (
     <DataTable
       label={props.label}
+      empty={props.empty}
       columns={EDGE_COLUMNS.filter(({ title }) => title !== props.without)}
       rows={props.edges.toSorted(
         (a, b) => Math.sign(b.failures) - Math.sign(a.failures) || byParties(a, b),

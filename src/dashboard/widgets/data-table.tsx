@@ -1,7 +1,7 @@
 import { type ComponentChildren, Fragment, type VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { compareNames } from '../../core/natural-order.ts';
-import { Scroller } from './elements.tsx';
+import { Empty, Scroller } from './elements.tsx';
 
 /** Number of rows that a table shows at first, and that each request for more adds. */
 const PAGE_ROWS = 100;
@@ -16,11 +16,26 @@ export interface Column<Row> {
   readonly kind?: 'key' | 'number' | 'prose';
 }
 
+/** Returns a column of figures. A row without a value gets an empty cell. */
+export function numberColumn<Row>(
+  title: string,
+  value: (row: Row) => number | undefined,
+  format: (value: number) => ComponentChildren,
+): Column<Row> {
+  const cell = (row: Row): ComponentChildren => {
+    const figure = value(row);
+    return figure === undefined ? undefined : format(figure);
+  };
+  return { title, kind: 'number', value, cell };
+}
+
 interface TableProps<Row> {
   readonly label: string;
   readonly columns: readonly Column<Row>[];
   readonly rows: readonly Row[];
   readonly keyOf: (row: Row) => string;
+  /** Explanation that takes the place of a table without rows. */
+  readonly empty: ComponentChildren;
   /** Heading of a row's group. The rows of a group are adjacent. A sorted table has no groups. */
   readonly headingOf?: (row: Row) => Heading;
   readonly attributesOf?: (row: Row) => Record<`data-${string}`, string | boolean>;
@@ -59,6 +74,7 @@ export function DataTable<Row>(props: TableProps<Row>): VNode {
       title !== order?.title ? first : order.direction === first ? second : undefined;
     setOrder(direction && { title, direction });
   };
+  if (rows.length === 0) return <Empty>{props.empty}</Empty>;
   const shown = sortRows(props, order).slice(0, limit);
   const headings = order ? [] : shown.map((row) => props.headingOf?.(row));
   return (

@@ -1,7 +1,6 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { useId, useRef, useState } from 'preact/hooks';
-import type { Party } from '../../protocol/dashboard-types.ts';
-
+import type { DashboardState, Party } from '../../protocol/dashboard-types.ts';
 import { formatAge, formatTime } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';
 import { hrefOf } from '../data/page-routes.ts';
@@ -102,21 +101,30 @@ export function Ago({ atMs }: { readonly atMs: number }): VNode {
   return <span title={formatTime(atMs)}>{formatAge(nowMs.value - atMs)} ago</span>;
 }
 
-export function ServiceLink({ name }: { readonly name: string }): VNode {
+/** Shows a figure or a word that needs attention. */
+export function Warning({ children }: Parent): VNode {
   return (
-    <a class="name" href={hrefOf({ page: 'service', name })} title={name}>
+    <strong class="warning">
+      <Icon name="warning" /> {children}
+    </strong>
+  );
+}
+
+function nameLink(name: string, href: string): VNode {
+  return (
+    <a class="name" href={href} title={name}>
       {name}
     </a>
   );
 }
 
+export function ServiceLink({ name }: { readonly name: string }): VNode {
+  return nameLink(name, hrefOf({ page: 'service', name }));
+}
+
 /** Links to the page of a node. The id tells nodes with the same host name apart. */
 export function NodeLink({ name, id }: { readonly name: string; readonly id?: string }): VNode {
-  return (
-    <a class="name" href={hrefOf({ page: 'node', name: id ?? name })} title={name}>
-      {name}
-    </a>
-  );
+  return nameLink(name, hrefOf({ page: 'node', name: id ?? name }));
 }
 
 /** Returns the page of a service, or the flows of any other party. */
@@ -127,11 +135,7 @@ export function partyHref({ kind, name }: Party): string {
 }
 
 export function PartyLink({ party }: { readonly party: Party }): VNode {
-  return (
-    <a class="name" href={partyHref(party)} title={party.name}>
-      {party.name}
-    </a>
-  );
+  return nameLink(party.name, partyHref(party));
 }
 
 /** Lists named values, and omits those without a value. */
@@ -150,11 +154,16 @@ export function Facts({ facts }: { readonly facts: Record<string, ComponentChild
   );
 }
 
-export function PageTitle({
-  kind,
-  title,
-  children,
-}: Parent & { readonly kind: string; readonly title: string }): VNode {
+/** Props of a page whose URL names a service or a node. */
+export interface PageProps {
+  readonly state: DashboardState;
+  readonly name: string;
+}
+
+export function PageTitle(
+  props: Parent & { readonly kind: string; readonly title: string },
+): VNode {
+  const { kind, title, children } = props;
   return (
     <div class="page-title">
       <p>

@@ -97,10 +97,8 @@ export function dashboardEvents(event: ClusterEvent): DashboardEvent[] {
   const verb = Action === 'create' ? 'created' : 'removed';
   const changes = (): Change[] => {
     if (Type === 'node') return nodeChanges(name, Action, Actor.Attributes);
-    if (Action === 'run')
-      return [{ severity: 'info', text: `A command was run with service ${name}`, service: name }];
-    if (Action === 'exec_start') {
-      const text = `A command was run in a task of service ${name}`;
+    if (Action === 'run' || Action === 'exec_start') {
+      const text = `A command was run ${Action === 'run' ? 'with' : 'in a task of'} service ${name}`;
       return [{ severity: 'info', text, service: name }];
     }
     if (Type === 'service') {

@@ -5,8 +5,8 @@ import { FLOWS } from '../flows/flows-feature.ts';
 import { OUTLIERS } from '../outliers/outliers-feature.ts';
 import type { DashboardNode } from './dashboard-host.ts';
 import { NodeJournal } from './node-journal.ts';
+import { readTaskUsage } from './task-usage.ts';
 import { UsageHistory } from './usage-history.ts';
-import { UsageMeter } from './usage-meter.ts';
 
 /** A node's part of the dashboard. The agent owns the listener, which outlives any node. */
 export const DASHBOARD: Feature<DashboardNode> = {
@@ -15,9 +15,8 @@ export const DASHBOARD: Feature<DashboardNode> = {
     const { features, queries, peers, paths, fastPath, transport, tasks } = node;
     const journal = new NodeJournal(scope.clock);
     features.use(OUTLIERS).board.onChange = (...change) => journal.ejectionChanged(...change);
-    const meter = new UsageMeter(tasks.executor);
     const usage = new UsageHistory(scope, {
-      read: () => meter.read(),
+      read: () => readTaskUsage(tasks.executor),
       serviceOf: (taskId) => node.assignments?.tasks.find(({ id }) => id === taskId)?.serviceName,
     });
     return {

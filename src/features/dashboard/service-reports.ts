@@ -51,13 +51,11 @@ export function reportedServices(
 }
 
 function byName(copies: readonly NodeVolume[]): { name: string; nodes: string[] }[] {
-  return Array.from(
-    Map.groupBy(copies, ({ Name }) => Name),
-    ([name, group]) => ({
-      name,
-      nodes: group.flatMap(({ Node }) => Node.Hostname || []),
-    }),
-  );
+  const groups = [...Map.groupBy(copies, ({ Name }) => Name)];
+  return groups.map(([name, all]) => ({
+    name,
+    nodes: all.flatMap(({ Node }) => Node.Hostname || []),
+  }));
 }
 
 function imageOf(spec: ServiceSpec): string | undefined {

@@ -1,7 +1,7 @@
 // Reads the CPU time and the memory of tasks from cgroups and procfs.
 import { readdir, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { parseMounts } from './control-groups.ts';
+import type { parseMounts } from './control-groups.ts';
 
 /** Length of a clock tick in procfs. `USER_HZ` is 100 on x86-64 and arm64. */
 const TICK_MS = 10;
@@ -19,20 +19,18 @@ interface Group {
   readonly version: 1 | 2;
 }
 
-/** Cgroups that account for one task and nothing else. */
-export interface OwnGroups {
-  readonly cpu: Group | undefined;
-  readonly memory: Group | undefined;
-}
-
 /**
- * Finds the cgroups of a task. A process without one shares the agent's, which must not count.
+ * Reads the counters of a task's own cgroups. A process without one shares the agent's, which must
+ * not count. As in `docker stats`, memory excludes the inactive file cache.
  *
- * @param memberships - Contents of /proc/PID/cgroup (cgroups(7)).
  * @param owner - ID of the container or task, which the name of its cgroup contains.
  */
-export function findOwnGroups(mountinfo: string, memberships: string, owner: string): OwnGroups {
-  const mounts = parseMounts(mountinfo);
+export async function readGroupUsage(
+  mounts: ReturnType<typeof parseMounts>,
+  processDirectory: string,
+  owner: string,
+): Promise<Usage> {
+  const memberships = await readText(`${processDirectory}/cgroup`);
   const find = (controller: string): Group | undefined => {
     const has = (list: string): boolean => list.split(',').includes(controller);
     const first = mounts.find(({ type, options }) => type === 'cgroup' && has(options));
@@ -47,11 +45,7 @@ export function findOwnGroups(mountinfo: string, memberships: string, owner: str
     if (mount === undefined || depth < 0) return undefined;
     return { directory: join(mount.path, ...names.slice(0, depth + 1)), version: first ? 1 : 2 };
   };
-  return { cpu: find('cpuacct'), memory: find('memory') };
-}
-
-/** Reads the counters of cgroups. As in `docker stats`, memory excludes the inactive file cache. */
-export async function readGroupUsage({ cpu, memory }: OwnGroups): Promise<Usage> {
+  const [cpu, memory] = [find('cpuacct'), find('memory')];
   return {
     cpuMs: cpu && (await groupCpuMs(cpu)),
     memoryBytes: memory && (await groupBytes(memory)),
@@ -111,7 +105,7 @@ export async function readProcessUsage(directories: readonly string[]): Promise<
 }
 
 /** Reads a file that disappears with its process or cgroup. The text is then empty. */
-export function readText(path: string): Promise<string> {
+function readText(path: string): Promise<string> {
   return readFile(path, 'utf8').catch(() => '');
 }
 

@@ -1,9 +1,17 @@
+import { writeFileSync } from 'node:fs';
 import { test } from 'tap';
-import { findOwnGroups, readGroupUsage } from '../../../src/io/linux/resource-usage.ts';
+import { parseMounts } from '../../../src/io/linux/control-groups.ts';
+import { readGroupUsage } from '../../../src/io/linux/resource-usage.ts';
 
 const ID = 'c0ffee';
 const mount = (path: string, type: string, options = ''): string =>
   `37 36 0:33 / ${path} rw,relatime - ${type} ${type} rw,${options}\n`;
+
+/** Reads the cgroups of a process whose procfs directory is `root`. */
+function usageOf(root: string, mountinfo: string, memberships: string) {
+  writeFileSync(`${root}/cgroup`, memberships);
+  return readGroupUsage(parseMounts(mountinfo), root, ID);
+}
 
 test('reads a container under cgroup v2, also if its init has entered a child', async (t) => {
   const scope = `docker-${ID}.scope`;
@@ -17,8 +25,8 @@ test('reads a container under cgroup v2, also if its init has entered a child', 
     },
   });
   for (const child of ['', '/init.scope']) {
-    const groups = findOwnGroups(mount(root, 'cgroup2'), `0::/system.slice/${scope}${child}\n`, ID);
-    t.same(await readGroupUsage(groups), { cpuMs: 2_500, memoryBytes: 6_000 });
+    const usage = usageOf(root, mount(root, 'cgroup2'), `0::/system.slice/${scope}${child}\n`);
+    t.same(await usage, { cpuMs: 2_500, memoryBytes: 6_000 });
   }
 });
 
@@ -36,7 +44,7 @@ test('reads a container under cgroup v1, and not its empty unified cgroup', asyn
     mount(`${root}/cpu`, 'cgroup', 'cpu,cpuacct') +
     mount(`${root}/memory`, 'cgroup', 'memory');
   const memberships = `4:memory:/docker/${ID}\n2:cpu,cpuacct:/docker/${ID}\n0::/docker/${ID}\n`;
-  t.same(await readGroupUsage(findOwnGroups(mountinfo, memberships, ID)), {
+  t.same(await usageOf(root, mountinfo, memberships), {
     cpuMs: 2_500,
     memoryBytes: 6_000,
   });
@@ -47,8 +55,7 @@ test('a shared cgroup and a missing controller give no figure', async (t) => {
     'weft.service': { 'cpu.stat': 'usage_usec 1000\n', 'memory.current': '9000\n' },
     [`weft-${ID}`]: { 'cpu.stat': 'usage_usec 1000\n' },
   });
-  const read = (path: string) =>
-    readGroupUsage(findOwnGroups(mount(root, 'cgroup2'), `0::${path}\n`, ID));
+  const read = (path: string) => usageOf(root, mount(root, 'cgroup2'), `0::${path}\n`);
   t.strictSame(await read('/weft.service'), { cpuMs: undefined, memoryBytes: undefined });
   t.strictSame(await read(`/weft-${ID}`), { cpuMs: 1, memoryBytes: undefined });
 });
