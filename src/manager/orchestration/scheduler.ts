@@ -1,5 +1,6 @@
 import { attributeOf } from '../../protocol/constraints.ts';
 import { isPresent } from '../objects/node-absence.ts';
+import { taskName } from '../state/lookup.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isLive, withStatus } from '../state/task-states.ts';
@@ -9,10 +10,12 @@ import { Refusals } from './node-filters.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 import { withCheckedTemplates } from './template-checks.ts';
 import type { VolumeLedger } from './volume-ledger.ts';
-import { chooseByVolumes, waitForWriter } from './volume-placement.ts';
+import { chooseByVolumes, stoppingWriterOf } from './volume-placement.ts';
 
 /** Recent failures that make a service avoid a node (swarmkit `scheduler.go`: maxFailures). */
 const FAILURES_MAX = 5;
+/** Time after which the wait for a volume's last writer becomes an error, which commands show. */
+const WRITER_OVERDUE_MS = 60_000;
 /** Spread descriptors that count. `node.id` does not (swarmkit `scheduler/nodeset.go`). */
 const SPREAD_LABEL = /^(?:node|engine)\.labels\../i;
 
@@ -61,8 +64,9 @@ function spread(
   const refusals = new Refusals(draft, task);
   const fitting = [...all.values()].filter((candidate) => refusals.accepts(candidate));
   const choice = chooseByVolumes(draft, volumes, task, { fitting, all });
-  if ('wait' in choice) {
-    postpone(scheduling, task, choice.wait);
+  if (!('nodes' in choice)) {
+    if ('writer' in choice) awaitWriter(scheduling, task, choice.writer);
+    else postpone(scheduling, task, choice);
     return;
   }
   const present = choice.nodes.filter(({ node }) => isPresent(node));
@@ -80,8 +84,8 @@ function confirm(scheduling: Scheduling, task: TaskRecord, candidate: Candidate 
     postpone(scheduling, task, { err: refusals.explain() });
     return;
   }
-  const wait = waitForWriter(draft, volumes, task, [candidate]);
-  if (wait !== undefined) postpone(scheduling, task, wait);
+  const writer = stoppingWriterOf(draft, volumes, task, [candidate]);
+  if (writer !== undefined) awaitWriter(scheduling, task, writer);
   else assign(scheduling, task, candidate, 'scheduler confirmed task can run on preassigned node');
 }
 
@@ -104,6 +108,15 @@ function assign(
   draft.save('tasks', assigned);
   occupy(candidate, assigned);
   volumes.claim(assigned);
+}
+
+function awaitWriter(scheduling: Scheduling, task: TaskRecord, writer: TaskRecord): void {
+  const { pass } = scheduling;
+  const reason = `waiting for ${taskName(writer)} to stop`;
+  const overdueAtMs = task.createdAtMs + WRITER_OVERDUE_MS;
+  const isOverdue = overdueAtMs <= pass.nowMs;
+  if (!isOverdue) pass.wakeAt(overdueAtMs);
+  postpone(scheduling, task, isOverdue ? { err: reason } : { message: reason });
 }
 
 function postpone(

@@ -25,10 +25,11 @@ interface Home {
   readonly copies: readonly VolumeCopy[];
 }
 
-/** Nodes among which the scheduler may choose, or the status with which the task waits. */
+/** Nodes among which the scheduler may choose, a task to await, or the reason for no node. */
 export type VolumeChoice =
   | { readonly nodes: readonly Candidate[]; readonly notice?: Notice }
-  | { readonly wait: { readonly message: string } | { readonly err: string } };
+  | { readonly writer: TaskRecord }
+  | { readonly err: string };
 
 /** Narrows the `fitting` nodes of a task to those that have its local volumes. */
 export function chooseByVolumes(
@@ -39,14 +40,13 @@ export function chooseByVolumes(
 ): VolumeChoice {
   const homes = homesOf(ledger, task);
   if (homes.length === 0) return { nodes: fitting };
-  const owners = [...all.values()].filter(hasAll(homes));
-  const wait = waitForWriter(view, ledger, task, owners);
-  if (wait !== undefined) return { wait };
+  const writer = stoppingWriterOf(view, ledger, task, [...all.values()].filter(hasAll(homes)));
+  if (writer !== undefined) return { writer };
   const nodes = fitting.filter(hasAll(homes));
   if (nodes.length > 0) return { nodes };
   const reason = homes.map((home) => describe(view, task, home, all)).join('; ');
   if (task.isOneOff || waitsForVolumes(view.get(CLUSTER_KEY))) {
-    return { wait: { err: `no suitable node (${reason}); ${releaseAdvice(homes)}` } };
+    return { err: `no suitable node (${reason}); ${releaseAdvice(homes)}` };
   }
   // Services that share a volume move to the same node.
   const isFitting = ({ nodeId }: VolumeCopy) => fitting.some(({ node }) => node.id === nodeId);
@@ -56,20 +56,21 @@ export function chooseByVolumes(
   return { nodes: shared.length > 0 ? shared : fitting, notice };
 }
 
-/** Returns the status of a task while one of `nodes` still runs a predecessor on its volumes. */
-export function waitForWriter(
+/** Finds a task on `nodes` that still has a volume of `task`, as after a partition or a removal. */
+export function stoppingWriterOf(
   view: StateView,
   ledger: VolumeLedger,
   task: TaskRecord,
   nodes: readonly Candidate[],
-): { readonly message: string } | undefined {
+): TaskRecord | undefined {
   const names = ledger.boundVolumesOf(task);
   if (names.length === 0) return undefined;
-  const writer = nodes
+  return nodes
     .filter(({ node }) => unavailabilityOf(node) === undefined)
     .flatMap(({ node }) => [...view.tasksOfNode(node.id)])
-    .find((other) => isStoppingWriter(other, task, names));
-  return writer && { message: `waiting for ${taskName(writer)} to stop` };
+    .filter((other) => !isLive(other) && occupiesNode(other))
+    .filter((other) => other.desiredState === 'remove' || isSameSlot(claimOf(other), claimOf(task)))
+    .find((other) => volumesOf(other).some(({ name }) => names.includes(name)));
 }
 
 function hasAll(homes: readonly Home[]): (candidate: Candidate) => boolean {
@@ -134,16 +135,6 @@ function copiesInUse(
   const used = new Set(held.length > 0 ? held : claims.filter(({ slot }) => slot === lowest));
   if (used.size === 0) return copies;
   return copies.filter((copy) => copy.claims.some((claim) => used.has(claim)));
-}
-
-/** Checks whether `other` still has a volume of its successor, as after a partition or a removal. */
-function isStoppingWriter(other: TaskRecord, task: TaskRecord, names: readonly string[]): boolean {
-  return (
-    !isLive(other) &&
-    occupiesNode(other) &&
-    (other.desiredState === 'remove' || isSameSlot(claimOf(other), claimOf(task))) &&
-    volumesOf(other).some(({ name }) => names.includes(name))
-  );
 }
 
 /** Returns a text such as `volume data is on node host1, which is down`. */

@@ -185,14 +185,16 @@ test('a new deployment returns to the volumes, and waits for the removed tasks',
   t.same(await places('st_db'), homes);
 });
 
-test('a global task also waits for its predecessor', async (t) => {
-  const { lab, weft, tasks, create, agent } = await start(t);
+test('a global task also waits for its predecessor, and says so after a minute', async (t) => {
+  const { lab, run, weft, tasks, create, agent } = await start(t);
   const flags = `--mode global --constraint node.hostname==b ${DATA}`;
   await create('db', flags);
   agent('b').stopsTasks = false;
   await weft('service rm db');
   await create('db', flags);
   t.match(await tasks('db'), [{ Status: { State: 'pending', Message: /^waiting for db\./ } }]);
+  await lab.time.advance(60_000);
+  t.match((await run('service ps --no-trunc db')).stdout, /waiting for db\.\S+ to stop/);
   agent('b').stopsTasks = true;
   await agent('b').react();
   await lab.time.advance(1_000);
