@@ -77,7 +77,7 @@ function Status({ service }: { readonly service: ServiceRow }): VNode {
     ? `${job.completed} of ${job.total} completed`
     : `${[running, desired ?? []].flat().join(' of ')} running`;
   return (
-    <span class="status" data-tone={tone}>
+    <span class="status">
       <Icon name={tone} /> {count}
       {(job || word !== 'running') && ` · ${word}`}
       {job && !service.finding && ` ${detail}`}
