@@ -9,6 +9,7 @@ import { startEngineCluster, stopEngines } from '../../support/docker/engine-hos
 import { importTraefik, TRAEFIK_IMAGE } from '../../support/docker/traefik-image.ts';
 import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { runningTasks } from '../../support/lab/services.ts';
 import { Load } from '../../support/traffic/load.ts';
 
 const SERVER = new URL('../../support/traffic/version-server.mjs', import.meta.url).pathname;
@@ -73,7 +74,8 @@ test('Traefik works with the usual stack file', {
 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
-  const { hosts, manager, agents } = await startEngineCluster(lab, 2);
+  const cluster = await startEngineCluster(lab, 2);
+  const { hosts, manager, agents } = cluster;
   t.teardown(() => stopEngines(hosts));
   await importTraefik(hosts[0]!.engine);
   const client = lab.addHost('client');
@@ -126,7 +128,10 @@ test('Traefik works with the usual stack file', {
     ]);
     await manager.weft('service', 'scale', '--detach', 'edge_shop=2');
     await manager.weft('node', 'update', '--availability', 'drain', agents[1]!.host.name);
-    for (const service of ['edge_shop', 'edge_blog', 'api']) await settle(manager, service);
+    for (const [service, count] of Object.entries({ edge_shop: 2, edge_blog: 2, api: 1 })) {
+      await runningTasks(cluster, service, count, STEP_MS);
+      await settle(manager, service);
+    }
     const reports = await Promise.all(loads.map((load) => load.stop()));
     for (const [index, { requests, failed, errors, last, versions }] of reports.entries()) {
       const name = `${names[index]}: ${failed} of ${requests} failed, ${JSON.stringify(versions)}`;
