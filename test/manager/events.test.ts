@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap';
 import { readLines } from '../../src/core/json-lines.ts';
 import type { ClusterEvent } from '../../src/manager/events/cluster-events.ts';
-import { FakeAgent } from '../support/manager/manager-agent.ts';
+import { describeHost, FakeAgent } from '../support/manager/manager-agent.ts';
 import {
   type Answer,
   type LabOptions,
@@ -161,6 +161,27 @@ test("a node's status report that changes only internal fields produces no API e
   t.equal((await lab.get('/info')).body.NEventsListener, 0, 'a closed stream leaves no listener');
 });
 
+test("a node's update says what has changed, and omits what the API does not show", async (t) => {
+  const lab = await startLab(t);
+  const agent = await FakeAgent.join(lab, 'alpha');
+  const followed = await follow(lab);
+  const hidden = { ...describeHost('alpha'), interfaces: ['eth0'], devices: { gpu: true } };
+  await agent.report([], { description: hidden });
+  const engine = { version: '28.5.2', plugins: [] };
+  await agent.report([], { description: { ...hidden, engine, agentVersion: '9.9.9' } });
+  const { Version, Spec } = (await lab.get('/nodes/alpha')).body;
+  await lab.post(`/nodes/alpha/update?version=${Version.Index}`, { ...Spec, Labels: { a: 'b' } });
+  await settle();
+  t.strictSame(
+    followed.events.map(({ Actor }) => Actor.Attributes),
+    [
+      { name: 'alpha', changed: 'version,engine' },
+      { name: 'alpha', changed: 'labels' },
+    ],
+  );
+  await followed.cancel();
+});
+
 test('the since and until parameters of /events select past events and end the stream', async (t) => {
   const lab = await startLab(t);
   const startMs = lab.time.epochMs();
@@ -209,6 +230,7 @@ test('the API filters events by type, action, scope, object and label', async (t
       ['config create conf', 'network create app'],
     ],
     [{ scope: ['local'] }, []],
+    [{ type: ['unknown'] }, []],
     [{ network: ['app'], event: ['create'] }, ['network create app']],
     [{ config: ['con'], event: ['create'] }, ['config create conf']],
     [{ node: [agent.id], event: ['create'] }, ['node create alpha']],

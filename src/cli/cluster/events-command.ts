@@ -12,21 +12,28 @@ import { formatOption, writeObjects } from '../output/format-flag.ts';
 /** Exceeds any event, whose largest part is a container's labels. */
 const LINE_CHARS_MAX = 4 * 1024 * 1024;
 
-const OBJECT_FILTERS = ['service', 'node', 'network', 'secret', 'config', 'container', 'image'];
+/** Kinds of objects that a filter selects by name or ID. */
+const OBJECTS = 'service node network secret config container image volume plugin daemon'.split(
+  ' ',
+);
+/** Actions of weft and of the engine (moby `api/types/events`). */
+const ACTIONS = [
+  'archive-path attach checkpoint commit connect copy create delete destroy detach die disable',
+  'disconnect enable exec_create exec_detach exec_die exec_start export extract-to-dir',
+  'health_status import kill load mount oom pause prune pull push reload remove rename resize',
+  'restart run save start stop tag top unmount unpause untag update',
+].flatMap((line) => line.split(' '));
+/** Values that can match. As Docker's does, the API accepts any other, and then stays silent. */
+const FILTER_VALUES = {
+  type: [...OBJECTS, 'builder', 'address', 'address-pool'],
+  event: ACTIONS,
+  scope: ['swarm', 'local'],
+};
 
 const EVENTS_FLAGS = [
   flag('--since <time>', 'Show events since a timestamp or a relative time (10m)', pastTime),
   flag('--until <time>', 'Show events until this time, and then exit', pastTime),
-  filterOption([
-    'type',
-    'event',
-    'scope',
-    'label',
-    ...OBJECT_FILTERS,
-    'volume',
-    'plugin',
-    'daemon',
-  ]),
+  filterOption([...Object.keys(FILTER_VALUES), 'label', ...OBJECTS], undefined, FILTER_VALUES),
   formatOption(['json'], 'json (one object per line)'),
 ];
 type EventsOptions = Parsed<typeof EVENTS_FLAGS>;

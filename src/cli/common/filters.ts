@@ -6,24 +6,34 @@ import { collect, type Pair, type Parse, pair } from './values.ts';
 /** Filters of a list request. For every key, an object must match at least one value. */
 export type Filters = Readonly<Record<string, readonly string[]>>;
 
-/** Creates a `--filter` flag for the `keys` that the command's request supports. */
+/**
+ * Creates a `--filter` flag for the `keys` that the command's request supports.
+ *
+ * @param values - All values of the keys for which the agent would silently match nothing.
+ */
 export function filterOption(
   keys: readonly string[],
   flags = '-f, --filter <key=value>',
+  values: Filters = {},
 ): Flag<'filter', readonly Pair[]> {
   const description = `Filter by ${keys.slice(0, -1).join(', ')} or ${keys.at(-1)} (repeatable)`;
   const starts = keys.map((key) => `${key}=`);
   return new SuggestingOption(flags, description, starts)
-    .argParser(collect(filter(keys)))
+    .argParser(collect(filter(keys, values)))
     .default([]);
 }
 
 /** Returns a parser for one `--filter key=value`. */
-function filter(keys: readonly string[]): Parse<Pair> {
+function filter(keys: readonly string[], values: Filters): Parse<Pair> {
   return (text) => {
     const read = text.includes('=') ? pair(text) : undefined;
     if (read === undefined || !keys.includes(read[0])) {
       throw new InvalidArgumentError(`expected key=value with a key of ${keys.join(', ')}`);
+    }
+    const [key, value] = read;
+    // An event may have a detail, as in `health_status: healthy`.
+    if (values[key]?.includes(value.replace(/: .*/s, '')) === false) {
+      throw new InvalidArgumentError(`expected ${key} to be one of ${values[key].join(', ')}`);
     }
     return read;
   };

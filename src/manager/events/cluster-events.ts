@@ -1,4 +1,5 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
+import { isSameJson } from '../../core/json-values.ts';
 import { argvOf } from '../../core/service-spec.ts';
 import { shellCommand } from '../../core/shell-words.ts';
 import type { StoreEvent } from '../../core/store.ts';
@@ -40,57 +41,38 @@ export interface ClusterEvent {
   readonly isSpecChange?: boolean;
 }
 
+type Attributes = ClusterEvent['Actor']['Attributes'];
+type UntimedEvent = Omit<ClusterEvent, 'scope' | 'time' | 'timeNano'>;
+
+/** Lists the events of a record's change. A new record has no `before`, a removed one no `after`. */
+type Mapper<R> = (before: R | undefined, after: R | undefined) => UntimedEvent[];
+
 /** Name of an event attribute, with its values before and after an update. */
 type Change = readonly [name: string, before: string | undefined, after: string | undefined];
 
+const MAPPERS: Readonly<Partial<Record<TableName, Mapper<never>>>> = {
+  nodes: objectMapper<NodeRecord>('node', (node) => node.description.hostname, nodeChanges),
+  services: serviceEvents,
+  tasks: taskEvents,
+  networks: objectMapper<NetworkRecord>('network', ({ name }) => name),
+  secrets: objectMapper<ContentRecord>('secret', ({ spec }) => spec.Name),
+  configs: objectMapper<ContentRecord>('config', ({ spec }) => spec.Name),
+  addresses: objectMapper('address', ({ id }) => id),
+  'address-pools': objectMapper('address-pool', ({ id }) => id),
+};
+
 /** Converts a transaction into Docker events (moby `daemon/events.go`) at Unix time `nowMs`. */
 export function clusterEvents(changes: readonly StoreEvent[], nowMs: number): ClusterEvent[] {
-  return changes.flatMap((change) => {
-    const key = change.kind === 'put' ? change.entry.key : change.key;
-    const table = tableOfKey(key);
-    if (table === 'tasks' && change.kind === 'put' && change.previous === undefined) {
-      return runEvents(change.entry.value as unknown as TaskRecord, nowMs);
-    }
-    const mapper = table === undefined ? undefined : EVENT_MAPPERS[table];
-    if (mapper === undefined) return [];
-    // A key's prefix determines the type of its value, so no validation is needed.
+  const events = changes.flatMap((change) => {
+    const table = tableOfKey(change.kind === 'put' ? change.entry.key : change.key);
+    const mapper = table === undefined ? undefined : MAPPERS[table];
     const before = unlessRemoved(change.previous?.value);
     const after = change.kind === 'put' ? unlessRemoved(change.entry.value) : undefined;
-    if (before === undefined && after === undefined) return [];
-    const execs = table === 'tasks' ? execEvents(before, after, nowMs) : [];
-    const actor = mapper.describe(before, after);
-    if (actor === undefined) return execs;
-    const action = before === undefined ? 'create' : after === undefined ? 'remove' : 'update';
-    const event = message(mapper.kind, action, actor, nowMs);
-    if (table !== 'services') return [event, ...execs];
-    const [old, service] = [before, after] as (ServiceRecord | undefined)[];
-    const isSpecChange = JSON.stringify(old?.spec) !== JSON.stringify(service?.spec);
-    return [{ ...event, isSpecChange }, ...addressEvents(old, service, nowMs)];
+    // A key's prefix determines the type of its value, so no validation is needed.
+    return mapper?.(before as never, after as never) ?? [];
   });
-}
-
-/** Lists the event of a new task, which only a task of `weft service run` has. */
-function runEvents(task: TaskRecord, nowMs: number): ClusterEvent[] {
-  if (!task.isOneOff) return [];
-  const command = shellCommand(argvOf(task.spec));
-  const attributes = { name: task.serviceName, task: task.id, command };
-  return [message('service', 'run', { id: task.serviceId, attributes }, nowMs)];
-}
-
-/** Lists the events of the floating addresses that a service has lost or gained. */
-function addressEvents(
-  before: ServiceRecord | undefined,
-  after: ServiceRecord | undefined,
-  nowMs: number,
-): ClusterEvent[] {
-  const onlyIn = (action: ClusterEvent['Action'], one?: ServiceRecord, other?: ServiceRecord) =>
-    (one?.addresses ?? [])
-      .filter(({ address }) => !other?.addresses?.some((entry) => entry.address === address))
-      .map(({ address: id }) => {
-        const attributes = { name: id, service: one?.spec.Name ?? '' };
-        return message('address', action, { id, attributes }, nowMs);
-      });
-  return [...onlyIn('remove', before, after), ...onlyIn('create', after, before)];
+  const time = { time: Math.floor(nowMs / 1_000), timeNano: nowMs * NANOSECONDS_PER_MS };
+  return events.map((event) => ({ ...event, scope: 'swarm', ...time }));
 }
 
 /** Hides a removed object, which the store keeps while it is still in use. */
@@ -100,99 +82,102 @@ function unlessRemoved(record: unknown): unknown {
   return isRemoved === true ? undefined : record;
 }
 
-interface EventActor {
-  readonly id: string;
-  readonly attributes: Readonly<Record<string, string>>;
-}
-
-interface EventMapper {
-  readonly kind: EventKind;
-  /** Returns undefined if no field changed that users see. */
-  readonly describe: (before: unknown, after: unknown) => EventActor | undefined;
-}
-
-function eventMapper<R extends { readonly id: string }>(
+/** @param changesOf - Describes an update. Returns undefined if no field changed that users see. */
+function objectMapper<R extends { readonly id: string }>(
   kind: EventKind,
   nameOf: (record: R) => string,
-  changesOf: (before: R, after: R) => readonly Change[] | undefined,
-): EventMapper {
-  const describe = (before: R | undefined, after: R | undefined): EventActor | undefined => {
+  changesOf: (before: R, after: R) => Attributes | undefined = () => ({}),
+): Mapper<R> {
+  return (before, after) => {
     const record = after ?? before;
-    if (record === undefined) return undefined;
-    const isUpdate = before !== undefined && after !== undefined;
-    const changes = isUpdate ? changesOf(before, after) : [];
-    if (changes === undefined) return undefined;
-    const attributes = { name: nameOf(record), ...attributesOf(changes) };
-    return { id: record.id, attributes };
-  };
-  return {
-    kind,
-    describe: (before, after) => describe(before as R | undefined, after as R | undefined),
+    const changes = before && after ? changesOf(before, after) : {};
+    if (record === undefined || changes === undefined) return [];
+    const action = before === undefined ? 'create' : after === undefined ? 'remove' : 'update';
+    return [eventOf(kind, action, record.id, { name: nameOf(record), ...changes })];
   };
 }
 
-const nameOfContent = (content: ContentRecord): string => content.spec.Name;
-const noChanges = (): readonly Change[] => [];
-
-const EVENT_MAPPERS: Readonly<Partial<Record<TableName, EventMapper>>> = {
-  nodes: eventMapper<NodeRecord>('node', (node) => node.description.hostname, nodeChanges),
-  services: eventMapper<ServiceRecord>(
-    'service',
-    (service) => service.spec.Name ?? '',
-    serviceChanges,
-  ),
-  tasks: { kind: 'service', describe: describeMove },
-  networks: eventMapper<NetworkRecord>('network', (network) => network.name, noChanges),
-  secrets: eventMapper('secret', nameOfContent, noChanges),
-  configs: eventMapper('config', nameOfContent, noChanges),
-  addresses: eventMapper('address', ({ id }) => id, noChanges),
-  'address-pools': eventMapper('address-pool', ({ id }) => id, noChanges),
-};
-
-/** Returns undefined if only internal fields changed, such as reported gossip keys. */
-function nodeChanges(before: NodeRecord, after: NodeRecord): readonly Change[] | undefined {
-  const seen = ({ role, availability, labels, description, state, message }: NodeRecord) =>
-    JSON.stringify([role, availability, labels, description, state, message]);
-  if (seen(before) === seen(after)) return undefined;
-  return [
+/** Gives the values of short fields, and the names of the other changed parts as `changed`. */
+function nodeChanges(before: NodeRecord, after: NodeRecord): Attributes | undefined {
+  const old = new Map(shownParts(before));
+  const parts = shownParts(after).filter(([name, value]) => !isSameJson(value, old.get(name)));
+  const attributes = attributesOf([
     ['availability', before.availability, after.availability],
     ['role', before.role, after.role],
     ['state', before.state, after.state],
+    ['message', before.message || undefined, after.message || undefined],
+  ]);
+  if (parts.length > 0) attributes.changed = parts.map(([name]) => name).join(',');
+  return Object.keys(attributes).length > 0 ? attributes : undefined;
+}
+
+/** Omits what the API does not show of a node, such as its interfaces, which change often. */
+function shownParts({ labels, description }: NodeRecord): [name: string, value: unknown][] {
+  const { hostname, platform, resources, genericResources, engine, runtimes, tls } = description;
+  return Object.entries({
+    labels,
+    hostname,
+    version: description.agentVersion,
+    resources: { platform, resources, genericResources },
+    engine: { engine, runtimes, labels: description.labels },
+    tls,
+  });
+}
+
+function serviceEvents(before?: ServiceRecord, after?: ServiceRecord): UntimedEvent[] {
+  const mapper = objectMapper('service', ({ spec }) => spec.Name ?? '', serviceChanges);
+  const isSpecChange = JSON.stringify(before?.spec) !== JSON.stringify(after?.spec);
+  return [
+    ...mapper(before, after).map((event) => ({ ...event, isSpecChange })),
+    ...addressEvents('remove', before, after),
+    ...addressEvents('create', after, before),
   ];
 }
 
-function serviceChanges(before: ServiceRecord, after: ServiceRecord): readonly Change[] {
-  return [
+function serviceChanges(before: ServiceRecord, after: ServiceRecord): Attributes {
+  const isScaled = after.scaled?.atMs !== before.scaled?.atMs;
+  return attributesOf([
     ['image', imageOf(before), imageOf(after)],
     ['replicas', replicasOf(before), replicasOf(after)],
-    [
-      'scalereason',
-      undefined,
-      after.scaled?.atMs === before.scaled?.atMs ? undefined : after.scaled?.reason,
-    ],
+    ['scalereason', undefined, isScaled ? after.scaled?.reason : undefined],
     ['updatestate', before.update?.state, after.update?.state],
     ['canary', canaryStateOf(before), canaryStateOf(after)],
-  ];
+  ]);
 }
 
-/** Describes a task's move by rebalancing as an update of its service. */
-function describeMove(before: unknown, after: unknown): EventActor | undefined {
-  const [old, task] = [before, after] as (TaskRecord | undefined)[];
-  if (old === undefined || old.movedTo !== undefined || task?.movedTo === undefined)
-    return undefined;
-  const nodes = attributesOf([['node', task.nodeId, task.movedTo]]);
-  const attributes = { name: task.serviceName, slot: String(task.slot), ...nodes };
-  return { id: task.serviceId, attributes };
+/** Lists an event for each floating address that a service has in `one`, but not in `other`. */
+function addressEvents(
+  action: ClusterEvent['Action'],
+  one: ServiceRecord | undefined,
+  other: ServiceRecord | undefined,
+): UntimedEvent[] {
+  const service = one?.spec.Name ?? '';
+  return (one?.addresses ?? [])
+    .filter(({ address }) => !other?.addresses?.some((entry) => entry.address === address))
+    .map(({ address }) => eventOf('address', action, address, { name: address, service }));
 }
 
-/** Lists the event of a command that a manager has asked to run in a task. */
-function execEvents(before: unknown, after: unknown, nowMs: number): ClusterEvent[] {
-  const [old, task] = [before, after] as (TaskRecord | undefined)[];
-  if (old === undefined || task?.lastExec === undefined) return [];
-  const { id, ...command } = task.lastExec;
-  if (id === old.lastExec?.id) return [];
-  const attributes = { name: task.serviceName, task: taskName(task), ...command };
-  return [message('service', 'exec_start', { id: task.serviceId, attributes }, nowMs)];
+/** Reports `service run`, a move by rebalancing, and `service exec` as events of the service. */
+function taskEvents(before?: TaskRecord, task?: TaskRecord): UntimedEvent[] {
+  if (task === undefined) return [];
+  const events: UntimedEvent[] = [];
+  const add = (action: ClusterEvent['Action'], attributes: Attributes) =>
+    events.push(
+      eventOf('service', action, task.serviceId, { name: task.serviceName, ...attributes }),
+    );
+  if (before === undefined) {
+    if (task.isOneOff) add('run', { task: task.id, command: shellCommand(argvOf(task.spec)) });
+    return events;
+  }
+  if (before.movedTo === undefined && task.movedTo !== undefined) {
+    const nodes = attributesOf([['node', task.nodeId, task.movedTo]]);
+    add('update', { slot: String(task.slot), ...nodes });
+  }
+  if (task.lastExec !== undefined && task.lastExec.id !== before.lastExec?.id) {
+    const { id: _, ...command } = task.lastExec;
+    add('exec_start', { task: taskName(task), ...command });
+  }
+  return events;
 }
 
 function imageOf({ spec }: ServiceRecord): string {
@@ -213,18 +198,11 @@ function attributesOf(changes: readonly Change[]): Record<string, string> {
   return attributes;
 }
 
-function message(
+function eventOf(
   Type: EventKind,
   Action: ClusterEvent['Action'],
-  { id, attributes }: EventActor,
-  nowMs: number,
-): ClusterEvent {
-  return {
-    Type,
-    Action,
-    Actor: { ID: id, Attributes: attributes },
-    scope: 'swarm',
-    time: Math.floor(nowMs / 1_000),
-    timeNano: nowMs * NANOSECONDS_PER_MS,
-  };
+  ID: string,
+  Attributes: Attributes,
+): UntimedEvent {
+  return { Type, Action, Actor: { ID, Attributes } };
 }

@@ -27,6 +27,13 @@ test("`weft events` selects a manager's events by time and filter", async (t) =>
   t.match(await run(`events --since 2027-01-01 ${until}`), { code: 1, stderr: 'cannot be after' });
   t.match(await run('events --since soon'), { code: 1, stderr: 'expected a time' });
   t.match(await run('events --filter colour=red'), { code: 1, stderr: 'a key of type, event' });
+  for (const [filter, expected] of [
+    ['type=servcie', 'type to be one of service, node'],
+    ['event=died', 'event to be one of archive-path'],
+    ['scope=global', 'scope to be one of swarm, local'],
+  ] as const) {
+    t.match(await run(`events ${until} -f ${filter}`), { code: 1, stderr: expected });
+  }
 });
 
 test("`weft events` prints an engine's events, and fails if the stream ends early", async (t) => {
@@ -42,6 +49,7 @@ test("`weft events` prints an engine's events, and fails if the stream ends earl
     /^2026-01-01T00:00:00.123Z container die c1 \(exitCode=3, z=a.+b\)\n$/,
   );
   t.equal(agent.requests[0]?.query?.until, `${NOW_MS / 1_000 - 60}.000`);
+  t.match(await events('-f', 'event=health_status: healthy', '-f', 'type=container'), { code: 0 });
   t.equal((await events('--format', 'json')).stdout, lines(event));
   t.match(await events('--format', '{{.TimeNano}} {{.Actor.Attributes.myLabel}}'), {
     code: 0,
