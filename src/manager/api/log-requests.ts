@@ -10,7 +10,7 @@ import { serveRoutes } from '../../protocol/http/route-server.ts';
 import { LOG_ROUTES } from '../../protocol/messages/service-messages.ts';
 import type { LogRecord } from '../../protocol/session-protocol.ts';
 import { LaterTasks } from '../session/later-tasks.ts';
-import { mapLater, OPEN_AHEAD_MAX } from '../session/log-merge.ts';
+import { OPEN_AHEAD_MAX } from '../session/log-merge.ts';
 import {
   followWithMark,
   type LogRecords,
@@ -72,36 +72,34 @@ async function streamLogs(
   const abort = new AbortController();
   // The client may disconnect before the response stream exists.
   c.req.raw.signal.addEventListener('abort', () => abort.abort());
-  const { tail } = request;
-  const tasks = new Set([
-    ...serviceIds.flatMap((id) => [...api.state.tasksOfService(id)]),
-    ...named,
-  ]);
-  const dispatched = [...tasks].filter(wasDispatched).sort((a, b) => newestFirst(b, a));
-  const open = (task: TaskRecord): Promise<LogRecords> => {
-    const follow = request.follow && !isFinished(task.status.state);
-    const options = { follow, ...(tail === undefined ? {} : { tail }), signal: abort.signal };
-    const read = (given: TaskLogOptions) => openLog(api, task, given);
-    return follow && dispatched.length > 1 ? followWithMark(read, options) : read(options);
-  };
-  const first = dispatched.slice(0, OPEN_AHEAD_MAX).map((task) => ({ task, records: open(task) }));
-  // The merge handles each failure, but only when it starts to read.
-  for (const { records } of first) records.catch(() => {});
-  if (first.length > 0 && first.length === dispatched.length) await requireOne(first);
-  const logs = dispatched.map((task, at) => ({
-    task,
-    open: () => first[at]?.records ?? open(task),
-  }));
-  if (!request.follow) return multiplexLogs(logs, request, abort, api.scope);
   const { signal } = abort;
-  const later = mapLater(
-    new LaterTasks(api.state, [...new Set(serviceIds)], dispatched, signal),
-    (task) => ({
-      task,
-      open: () => openLog(api, task, { follow: !isFinished(task.status.state), signal }),
-    }),
-  );
-  return multiplexLogs(logs, request, abort, api.scope, later);
+  const later = request.follow ? new LaterTasks(api, serviceIds, signal) : undefined;
+  const present = later?.take() ?? serviceIds.flatMap((id) => [...api.state.tasksOfService(id)]);
+  const tasks = new Set([...present, ...named]);
+  const dispatched = [...tasks].filter(wasDispatched).sort((a, b) => newestFirst(b, a));
+  const follows = (task: TaskRecord) => request.follow && !isFinished(task.status.state);
+  const open = (task: TaskRecord): Promise<LogRecords> => {
+    const { tail } = request;
+    const options = { follow: follows(task), ...(tail === undefined ? {} : { tail }), signal };
+    const read = (given: TaskLogOptions) => openLog(api, task, given);
+    return options.follow && dispatched.length > 1 ? followWithMark(read, options) : read(options);
+  };
+  const early = dispatched.length > OPEN_AHEAD_MAX ? [] : dispatched.map(open);
+  if (early.length > 0) {
+    await requireOne(dispatched, early).catch((error: unknown) => {
+      abort.abort();
+      throw error;
+    });
+  }
+  const logs = dispatched.map((task, at) => ({ task, open: () => early[at] ?? open(task) }));
+  const laterLog = (task: TaskRecord) => ({
+    task,
+    open: () => openLog(api, task, { follow: follows(task), signal }),
+  });
+  return multiplexLogs(logs, request, abort, api.scope, {
+    take: (wake) => later?.take(wake).map(laterLog) ?? [],
+    isExpected: () => later?.isExpected() === true,
+  });
 }
 
 /** Opens a task's log on this host, or on its node. Throws LOG_UNAVAILABLE. */
@@ -119,10 +117,11 @@ export async function openLog(
 
 /** Waits until at least one task's log is open. Throws if all task logs fail to open. */
 async function requireOne(
-  logs: readonly { readonly task: TaskRecord; readonly records: Promise<unknown> }[],
+  tasks: readonly TaskRecord[],
+  logs: readonly Promise<unknown>[],
 ): Promise<void> {
   try {
-    await Promise.any(logs.map(({ records }) => records));
+    await Promise.any(logs);
   } catch (error) {
     const failures: readonly unknown[] = error instanceof AggregateError ? error.errors : [error];
     const bug = failures.find((failure) => !isLogUnavailable(failure));
@@ -130,7 +129,7 @@ async function requireOne(
     const reasons = [...new Set(failures.map((failure) => errorText(failure)))];
     const more = reasons.length - REASONS_MAX;
     const shown = reasons.slice(0, REASONS_MAX).join('; ') + (more > 0 ? `; and ${more} more` : '');
-    const what = logs.map(({ task }) => taskName(task));
+    const what = tasks.map(taskName);
     throw logUnavailable(
       what.length === 1
         ? `Cannot read the log of task ${what[0]}: ${shown}`

@@ -1,3 +1,4 @@
+import type { CancelSchedule } from '../../core/capabilities.ts';
 import type { Scope } from '../../core/scope.ts';
 
 /** Time for which a silent log holds up the lines of the others. */
@@ -29,10 +30,6 @@ export interface Later<Item> {
   isExpected(): boolean;
 }
 
-export function mapLater<From, To>(later: Later<From>, convert: (item: From) => To): Later<To> {
-  return { take: (wake) => later.take(wake).map(convert), isExpected: () => later.isExpected() };
-}
-
 interface Reader<Line> extends MergeSource<Line> {
   /** Position among lines of equal time, which keeps a task's burst together. */
   readonly rank: number;
@@ -49,18 +46,8 @@ interface Head<Line> {
 /**
  * Merges logs by time, and keeps the order within each. The lines of a log that has caught up or
  * has stalled are passed on as they arrive. Memory is BOUNDED by two lines per log.
- *
- * @param sources - Logs in the order of `startMs`.
  */
-export function mergeByTime<Line extends Timed>(
-  sources: readonly MergeSource<Line>[],
-  scope: Scope,
-  later?: Later<MergeSource<Line>>,
-): AsyncGenerator<Line, void> {
-  return new LogMerge(sources, scope).lines(later);
-}
-
-class LogMerge<Line extends Timed> {
+export class LogMerge<Line extends Timed> {
   readonly #readers: readonly Reader<Line>[];
   /** Logs that are being read. BOUNDED by the running tasks and {@link OPEN_AHEAD_MAX}. */
   readonly #open = new Set<Reader<Line>>();
@@ -71,8 +58,11 @@ class LogMerge<Line extends Timed> {
   readonly #awaited = new Set<Reader<Line>>();
   #opened = 0;
   #failure: { readonly error: unknown } | undefined;
+  /** Ends the timer that runs while the awaited logs hold up the others. */
+  #cancelStall: CancelSchedule | undefined;
   #wake = (): void => {};
 
+  /** @param sources - Logs in the order of `startMs`. */
   constructor(sources: readonly MergeSource<Line>[], scope: Scope) {
     this.#readers = sources.map((source, rank) => ({ ...source, rank, isAwaited: true }));
     this.#scope = scope;
@@ -97,6 +87,7 @@ class LogMerge<Line extends Timed> {
         yield head.line;
       }
     } finally {
+      this.#endStall();
       // A suspended generator may hold a file. Its errors have no reader any more.
       for (const { lines } of this.#open) lines.return().catch(() => {});
     }
@@ -119,7 +110,7 @@ class LogMerge<Line extends Timed> {
     if (reader.isAwaited) this.#awaited.add(reader);
     reader.lines.next().then(
       ({ done, value }) => {
-        this.#awaited.delete(reader);
+        if (this.#awaited.delete(reader)) this.#endStall();
         if (done === true) this.#open.delete(reader);
         else if (value !== CAUGHT_UP) this.#insert({ line: value, reader });
         else {
@@ -141,16 +132,21 @@ class LogMerge<Line extends Timed> {
     this.#heads.splice(this.#heads.findLastIndex(isLater) + 1, 0, head);
   }
 
-  async #nextArrival(): Promise<void> {
+  #nextArrival(): Promise<void> {
     const holdsUpOthers = this.#heads.length > 0 || this.#opened < this.#readers.length;
-    const cancel = holdsUpOthers ? this.#scope.after(STALL_MS, () => this.#giveUp()) : undefined;
-    await new Promise<void>((resolve) => {
+    if (holdsUpOthers) this.#cancelStall ??= this.#scope.after(STALL_MS, () => this.#giveUp());
+    return new Promise((resolve) => {
       this.#wake = resolve;
     });
-    cancel?.();
+  }
+
+  #endStall(): void {
+    this.#cancelStall?.();
+    this.#cancelStall = undefined;
   }
 
   #giveUp(): void {
+    this.#endStall();
     for (const reader of this.#awaited) {
       reader.isAwaited = false;
       this.#insert({ line: reader.lateNotice(), reader, isNotice: true });

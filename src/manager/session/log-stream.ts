@@ -1,15 +1,16 @@
 import { encodeFrame, STDERR, STDOUT } from '../../core/docker-frames.ts';
 import type { Scope } from '../../core/scope.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
-import { isLogUnavailable, type ManagerError } from '../../protocol/http/manager-error.ts';
+import { isLogUnavailable } from '../../protocol/http/manager-error.ts';
 import type { LogRecord } from '../../protocol/session-protocol.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
 import { isFinished, isLive } from '../state/task-states.ts';
-import { CAUGHT_UP, type Later, mapLater, mergeByTime, STALL_MS } from './log-merge.ts';
+import { CAUGHT_UP, type Later, LogMerge, STALL_MS } from './log-merge.ts';
 
 /** Number of last lines by which the end of a followed log's past is recognized. */
 const LAST_LINES = 100;
+const LATE = `is more than ${STALL_MS / 1_000} seconds late: its lines may be out of order`;
 
 export interface TaskLogOptions {
   /** True to keep streaming new output until the task exits or `signal` aborts. */
@@ -67,13 +68,15 @@ export function multiplexLogs(
   scope: Scope,
   later?: Later<TaskLog>,
 ): ReadableStream<Uint8Array> {
-  const notices = new LogNotices(scope);
+  const reasons = new Set<string>(); // The set is BOUNDED by the request's tasks.
   const sourceOf = (log: TaskLog) => ({
     startMs: log.task.createdAtMs,
-    lines: linesOf(log, notices),
-    lateNotice: () => notices.late(log.task),
+    lines: linesOf(log, reasons, scope),
+    lateNotice: () => noticeOf(log.task, `The log of task ${taskName(log.task)} ${LATE}`, scope),
   });
-  const lines = mergeByTime(logs.map(sourceOf), scope, later && mapLater(later, sourceOf));
+  const lines = new LogMerge(logs.map(sourceOf), scope).lines(
+    later && { ...later, take: (wake) => later.take(wake).map(sourceOf) },
+  );
   const isWanted = ({ isNotice, timestampMs, stream }: TaskLine): boolean =>
     isNotice === true || (timestampMs >= request.sinceMs && request[stream]);
   return new ReadableStream({
@@ -135,9 +138,11 @@ async function* markedAfter(
   }
 }
 
+/** @param reasons - Reasons for unreadable logs that the request has given. */
 async function* linesOf(
   { task, open }: TaskLog,
-  notices: LogNotices,
+  reasons: Set<string>,
+  scope: Scope,
 ): AsyncGenerator<TaskLine | typeof CAUGHT_UP, void> {
   try {
     for await (const record of await open()) {
@@ -145,37 +150,17 @@ async function* linesOf(
     }
   } catch (error) {
     if (!isLogUnavailable(error)) throw error;
-    yield* notices.unreadable(task, error);
+    const isHistory = !isLive(task) || isFinished(task.status.state);
+    // A task of the history may well have no log, and one line suffices for all on a lost node.
+    if (isHistory && ('isAbsent' in error.detail || reasons.has(error.message))) return;
+    reasons.add(error.message);
+    yield noticeOf(task, `Cannot read the log of task ${taskName(task)}: ${error.message}`, scope);
   }
 }
 
-/** Lines about the logs of one request. They have the current time, so they follow past lines. */
-class LogNotices {
-  readonly #scope: Scope;
-  /** Reasons that were given. The set is BOUNDED by the request's tasks. */
-  readonly #reasons = new Set<string>();
-
-  constructor(scope: Scope) {
-    this.#scope = scope;
-  }
-
-  late(task: TaskRecord): TaskLine {
-    const late = `The log of task ${taskName(task)} is more than ${STALL_MS / 1_000} seconds late`;
-    return this.#line(task, `${late}: its lines may be out of order`);
-  }
-
-  /** Is silent about a task of the history if it has no log, or if the reason is a repetition. */
-  unreadable(task: TaskRecord, { message, detail }: ManagerError): TaskLine[] {
-    const isHistory = !isLive(task) || isFinished(task.status.state);
-    if (isHistory && ('isAbsent' in detail || this.#reasons.has(message))) return [];
-    this.#reasons.add(message);
-    return [this.#line(task, `Cannot read the log of task ${taskName(task)}: ${message}`)];
-  }
-
-  #line(task: TaskRecord, line: string): TaskLine {
-    const timestampMs = this.#scope.clock.epochMs();
-    return { timestampMs, stream: 'stderr', line, task, isNotice: true };
-  }
+/** Gives a line about a log the current time, so that it follows the past lines. */
+function noticeOf(task: TaskRecord, line: string, { clock }: Scope): TaskLine {
+  return { timestampMs: clock.epochMs(), stream: 'stderr', line, task, isNotice: true };
 }
 
 function frameOf(record: TaskLine, request: LogRequest): Uint8Array {

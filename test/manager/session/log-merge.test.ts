@@ -4,8 +4,8 @@ import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { Scope } from '../../../src/core/scope.ts';
 import {
   CAUGHT_UP,
+  LogMerge,
   type MergeSource,
-  mergeByTime,
   OPEN_AHEAD_MAX,
   STALL_MS,
 } from '../../../src/manager/session/log-merge.ts';
@@ -25,7 +25,12 @@ function merged(logs: readonly Lines[], startOf = (_: number) => 0) {
     lines,
     lateNotice: () => at(50, `${index} is late`),
   }));
-  const lines = mergeByTime(sources, scope);
+  const other = { wake: (): void => {} };
+  const take = (wake: () => void) => {
+    other.wake = wake;
+    return [];
+  };
+  const lines = new LogMerge(sources, scope).lines({ take, isExpected: () => false });
   const seen: string[] = [];
   const read = async (onLine = (): void => {}): Promise<string[]> => {
     for await (const { timestampMs, line } of lines) {
@@ -34,7 +39,7 @@ function merged(logs: readonly Lines[], startOf = (_: number) => 0) {
     }
     return seen;
   };
-  return { time, lines, seen, read };
+  return { time, lines, seen, read, other };
 }
 
 /** Yields the lines, and waits for the promises among them. */
@@ -124,6 +129,19 @@ test('a stalled log holds up the others once, is announced, and loses no line', 
   await time.advance(10 * STALL_MS);
   second.resolve();
   t.same((await reading).slice(4), ['3', '5']);
+});
+
+test("the cluster's other changes do not prolong the wait for a stalled log", async (t) => {
+  const end = Promise.withResolvers<void>();
+  const { time, seen, read, other } = merged([logOf(end.promise), logOf(at(2))]);
+  const reading = read();
+  await time.advance(STALL_MS - 1);
+  other.wake();
+  await settle();
+  await time.advance(1);
+  t.same(seen, ['2', '50 0 is late']);
+  end.resolve();
+  await reading;
 });
 
 test('a log that has caught up holds up nothing, and its new lines follow all past lines', async (t) => {

@@ -7,6 +7,7 @@ import { serveTls, type TlsServer } from '../../../src/io/http-server.ts';
 import { ManagerClient, type ManagerTrust } from '../../../src/io/manager-client.ts';
 import { newCertificateRequest } from '../../../src/io/pki/node-key.ts';
 import { systemScope } from '../../../src/io/system.ts';
+import { SUCCESSOR_MS } from '../../../src/manager/session/later-tasks.ts';
 import { authorityOf } from '../../../src/manager/trust/cluster-ca.ts';
 import { ownRecords, type ReadTaskLog } from '../../../src/node/session/log-answers.ts';
 import { SessionClient } from '../../../src/node/session/session-client.ts';
@@ -18,6 +19,7 @@ import type {
   LogRecord,
   LogSessionMessage,
   NodeDescription,
+  TaskStatusReport,
 } from '../../../src/protocol/session-protocol.ts';
 import { RuntimeError } from '../../../src/runtime/task-runtime.ts';
 import { type LabOptions, ManagerLab, serviceSpec } from '../../support/manager/manager-lab.ts';
@@ -98,6 +100,7 @@ interface Member extends JoinResponse {
 class Cluster {
   readonly lab: ManagerLab;
   readonly #address: string;
+  readonly #members = new Map<string, Member>();
 
   private constructor(lab: ManagerLab, server: TlsServer) {
     this.lab = lab;
@@ -155,6 +158,7 @@ class Cluster {
       certificateRequest: request,
       token: this.lab.manager.joinTokens().worker,
     });
+    this.#members.set(joined.nodeId, { ...joined, key });
     return { ...joined, key };
   }
 
@@ -213,11 +217,32 @@ class Cluster {
   }
 
   /** Runs a service with one task on each node. Returns the task IDs by node ID. */
-  async runTasks(): Promise<Map<string, string>> {
+  async runTasks(state: 'running' | 'preparing' = 'running'): Promise<Map<string, string>> {
     const spec = serviceSpec('web', 1);
     await this.lab.post('/services/create', { ...spec, Mode: { Global: {} } });
     await this.lab.time.advance(1_000);
-    return new Map((await this.lab.liveTasks('web')).map(({ ID, NodeID }) => [NodeID, ID]));
+    const tasks = await this.lab.liveTasks('web');
+    for (const { ID, NodeID } of tasks) await this.report(NodeID, { taskId: ID, state });
+    return new Map(tasks.map(({ ID, NodeID }) => [NodeID, ID]));
+  }
+
+  /** Reports a task's status in the name of a node that has joined through {@link join}. */
+  async report(
+    nodeId: string,
+    status: Pick<TaskStatusReport, 'taskId' | 'state' | 'pid'>,
+  ): Promise<void> {
+    const member = this.#members.get(nodeId);
+    if (member === undefined) return;
+    const tasks = [{ ...status, message: '', timestampMs: this.lab.time.epochMs() }];
+    await this.client(member).report({ tasks, portConflicts: [] });
+    await this.lab.time.advance(100);
+  }
+
+  /** Reads a followed log to its end. Removes the service, so that no further task is expected. */
+  async rest(response: Response): Promise<string[]> {
+    await this.lab.delete('/services/web');
+    await this.lab.time.advance(100);
+    return await all(framesOf(response));
   }
 
   /** Requests the logs of a service or task, in follow mode. */
@@ -280,7 +305,7 @@ test('service logs merge the complete, ordered logs of all nodes into one respon
     wanted.push([options.follow, options.tail]);
     for (const line of lines) yield record(line, line.endsWith('x') ? 'stderr' : 'stdout');
   });
-  const answer = await all(framesOf(await cluster.logs('/services/web')));
+  const answer = await cluster.rest(await cluster.logs('/services/web'));
   t.equal(answer.filter((frame) => frame === '1 local').length, 1);
   t.same(
     answer.filter((frame) => frame !== '1 local'),
@@ -311,7 +336,8 @@ test('the past lines of several nodes arrive in the order of time, also before n
   const expected = Array.from({ length: LINES }, (_, at) => `1 ${text(at)}`).join('\n');
   for (const follow of [0, 1]) {
     const path = `/services/web/logs?stdout=1&follow=${follow}`;
-    const frames = await all(framesOf(await cluster.lab.manager.api.request(path)));
+    const response = await cluster.lab.manager.api.request(path);
+    const frames = follow ? await cluster.rest(response) : await all(framesOf(response));
     t.ok(frames.join('\n') === expected, `follow=${follow}`);
   }
 });
@@ -367,21 +393,20 @@ test('`service logs --follow` streams line by line until the client disconnects'
 
   const second = new LiveLog();
   node.logs.set(task!, (options) => second.read(options));
-  const ending = framesOf(await cluster.logs('/services/web'));
+  const ending = all(framesOf(await cluster.logs('/services/web')));
   second.write('last');
   second.end();
-  t.same(await all(ending), ['1 last'], 'and it ends with the task');
+  await second.aborted.promise;
+  await cluster.lab.time.advance(SUCCESSOR_MS);
+  t.same(await ending, ['1 last'], 'and it ends with the task');
 });
 
 test('`service logs --follow` continues with the task of an update', async (t) => {
   const cluster = await Cluster.start(t);
   const { lab } = cluster;
   const node = await cluster.startNode(t, 'alpha');
-  const report = async (taskId: string, state: 'running' | 'shutdown') => {
-    const tasks = [{ taskId, state, message: '', timestampMs: lab.time.epochMs() }];
-    await cluster.client(node.identity).report({ tasks, portConflicts: [] });
-    await lab.time.advance(100);
-  };
+  const report = (taskId: string, state: 'running' | 'shutdown') =>
+    cluster.report(node.identity.nodeId, { taskId, state });
   const logOf = (taskId: string, line: string): LiveLog => {
     const log = new LiveLog();
     node.logs.set(taskId, (options) => log.read(options));
@@ -390,7 +415,6 @@ test('`service logs --follow` continues with the task of an update', async (t) =
   };
   const [first = ''] = (await cluster.runTasks()).values();
   const old = logOf(first, 'old');
-  await report(first, 'running');
   const frames = framesOf(await cluster.logs('/services/web'));
   t.equal((await frames.next()).value, '1 old');
 
@@ -405,8 +429,34 @@ test('`service logs --follow` continues with the task of an update', async (t) =
   await report(second, 'running');
   t.equal((await frames.next()).value, '1 new');
   t.equal(next.options?.tail, undefined, 'from its first line');
+  const rest = all(frames);
   next.end();
-  t.same(await all(frames), []);
+  await next.aborted.promise;
+  await lab.time.advance(SUCCESSOR_MS);
+  t.same(await rest, []);
+});
+
+test('`service logs --follow` gets a task that was preparing, and its successor', async (t) => {
+  const cluster = await Cluster.start(t);
+  const { identity, logs } = await cluster.startNode(t, 'alpha');
+  const [taskId = ''] = (await cluster.runTasks('preparing')).values();
+  const frames = framesOf(await cluster.logs('/services/web'));
+  const log = new LiveLog();
+  logs.set(taskId, (options) => log.read(options));
+  log.write('not healthy yet');
+  await cluster.report(identity.nodeId, { taskId, state: 'starting', pid: 7 });
+  t.equal((await frames.next()).value, '1 not healthy yet');
+
+  const next = frames.next();
+  log.end();
+  await log.aborted.promise; // The leader has read the log's end, and knows of no exit.
+  await cluster.report(identity.nodeId, { taskId, state: 'failed' });
+  await cluster.lab.time.advance(2 * SUCCESSOR_MS);
+  const [{ ID }] = await cluster.lab.liveTasks('web');
+  logs.set(ID, () => ReadableStream.from([record('restarted')]));
+  await cluster.report(identity.nodeId, { taskId: ID, state: 'running' });
+  t.equal((await next).value, '1 restarted');
+  await frames.return(undefined);
 });
 
 test('a slow client applies backpressure to the node that sends a task’s log', async (t) => {
