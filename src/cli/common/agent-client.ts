@@ -407,6 +407,15 @@ export function isNotFound(error: unknown): boolean {
   return hasStatus(error, 404);
 }
 
+export async function unlessMissing<T>(answer: Promise<T>): Promise<T | undefined> {
+  try {
+    return await answer;
+  } catch (error) {
+    if (isNotFound(error)) return undefined;
+    throw error;
+  }
+}
+
 /** Checks whether the agent responded with status 503, as a node that is not a manager does. */
 export function isUnavailable(error: unknown): boolean {
   return hasStatus(error, 503);

@@ -1,6 +1,6 @@
 // Progress and texts for a service whose update runs its canary tasks.
 
-import { POLICIES, readPolicies } from '../../core/options/service-policies.ts';
+import { CANARY_BYPASS, POLICIES, readPolicies } from '../../core/options/service-policies.ts';
 import { countOf, percentOf } from '../../core/phrases.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Service, Task } from '../common/docker-types.ts';
@@ -48,6 +48,11 @@ export function refuseRunningCanary({ Spec, UpdateStatus }: Service): void {
 export function undecidedReason({ UpdateStatus }: Service): string {
   const message = UpdateStatus?.Message;
   return `its canary awaits a decision${message ? ` (${message})` : ''}`;
+}
+
+/** Returns a line if the leader has seen connections that bypass a canary's share. */
+export function bypassNote({ UpdateStatus }: Service): string[] {
+  return UpdateStatus?.Message?.includes(CANARY_BYPASS) ? [`canary: ${CANARY_BYPASS}`] : [];
 }
 
 /** Describes a running canary, and the commands that end it. */

@@ -1,14 +1,19 @@
-import { type AgentClient, isUnavailable } from '../common/agent-client.ts';
-import { type ExpectedError, isExpected } from '../common/cli-error.ts';
-import type { Service } from '../common/docker-types.ts';
+import type { AgentClient } from '../common/agent-client.ts';
+import { isExpected } from '../common/cli-error.ts';
+import type { Service, Task } from '../common/docker-types.ts';
 import { isSameSpec } from '../common/same-spec.ts';
-import type { Terminal } from '../common/terminal.ts';
-import type { WaitFlags } from '../common/wait-flags.ts';
-import { assessCanary, canaryNextSteps, hasCanary, undecidedReason } from './canary-progress.ts';
+import {
+  assessCanary,
+  bypassNote,
+  canaryNextSteps,
+  hasCanary,
+  undecidedReason,
+} from './canary-progress.ts';
 import { assessConvergence, type Convergence, isRollingBack } from './convergence.ts';
 import type { ServiceView } from './progress-display.ts';
 import { StallDetector } from './stall-detector.ts';
 import { TaskVerifier } from './task-verifier.ts';
+import type { WaitDeps } from './wait-clock.ts';
 import {
   type Failure,
   NO_ENGINE,
@@ -24,9 +29,6 @@ const STABLE_POLLS = 4;
 const LOST_POLLS = 8;
 /** Time for which tasks may fail after the command's other services, such as a database, started. */
 const PATIENCE_MS = 15_000;
-/** Time for which the agent or the leader may be away, as during a restart or an election. */
-const ABSENCE_MS = 60_000;
-const NS_PER_MS = 1e6;
 
 export interface WatchTarget {
   readonly id: string;
@@ -38,11 +40,16 @@ export interface WatchTarget {
 
 /** State of the whole wait at a poll. */
 export interface Moment {
-  readonly elapsedMs: number;
   /** Time since a service of the command was last starting. */
   readonly calmMs: number;
   /** True if a service of the command has failed. */
   readonly hasFailure: boolean;
+}
+
+interface Reading {
+  readonly service: Service;
+  readonly tasks: readonly Task[];
+  readonly progress: Convergence;
 }
 
 /** Judge of one service during a wait. A failure is final, but a success is not. */
@@ -52,13 +59,13 @@ export class ConvergenceWatch {
   view: ServiceView | undefined;
   /** Failure with its whole report, for standard error. */
   failure: (Failure & { readonly report: string }) | undefined;
-  readonly #client: AgentClient;
+  readonly #deps: WaitDeps;
   readonly #target: WatchTarget;
-  readonly #flags: WaitFlags;
+  readonly #awaitsDecision: boolean;
   readonly #verifier: TaskVerifier;
   readonly #stalls = new StallDetector();
   #isVerified = false;
-  #mayRollBack: boolean;
+  #mayRollBack: boolean | undefined;
   /** Cause of a rollback that the command did not ask for. */
   #rollback: Failure | undefined;
   /** Service at the first poll that found a canary. */
@@ -69,12 +76,12 @@ export class ConvergenceWatch {
   #lostPolls = 0;
   #polledAtMs = 0;
 
-  constructor(client: AgentClient, terminal: Terminal, target: WatchTarget, flags: WaitFlags) {
-    this.#client = client;
+  /** @param awaitsDecision - True to wait until a canary is continued or rolled back. */
+  constructor(deps: WaitDeps, target: WatchTarget, awaitsDecision: boolean) {
+    this.#deps = deps;
     this.#target = target;
-    this.#flags = flags;
-    this.#verifier = new TaskVerifier(terminal, target.action !== 'keep');
-    this.#mayRollBack = target.action === 'rollback';
+    this.#awaitsDecision = awaitsDecision;
+    this.#verifier = new TaskVerifier(deps.terminal, this.#stalls, target.action !== 'keep');
   }
 
   get name(): string {
@@ -103,40 +110,35 @@ export class ConvergenceWatch {
   /** @throws {HttpError} if the agent stays unreachable */
   async poll(moment: Moment): Promise<void> {
     if (this.failure !== undefined) return;
+    const { client, clock } = this.#deps;
     try {
-      const failure = await this.#judge(moment);
+      const reading = await clock.patiently(() => readService(client, this.#target.id));
+      const failure = this.#judge(reading, moment);
       if (failure === undefined) return;
       const isListed = this.#target.name !== undefined;
-      const report = await reportFailure(this.#client, this.name, failure, isListed);
+      const report = await reportFailure(client, this.name, failure, isListed);
       this.failure = { ...failure, report };
     } catch (error) {
       if (!isExpected(error)) throw error;
-      const isPatient = moment.elapsedMs - this.#polledAtMs < ABSENCE_MS && !this.#isLate(moment);
-      if (isPatient && isTransient(error)) return;
+      if (clock.isInterrupted) return;
       if (error.detail.code === 'UNREACHABLE') throw error;
       this.failure = { outcome: 'cannot be watched', reason: error.message, report: error.message };
     }
   }
 
-  async #judge(moment: Moment): Promise<Failure | undefined> {
-    const { service, tasks, progress } = await readService(this.#client, this.#target.id);
-    // An update deletes the status of an earlier rollback, so only a kept service can show one.
-    if (this.service === undefined && this.#target.action === 'keep') {
-      this.#mayRollBack = isRollingBack(service);
-    }
+  #judge({ service, tasks, progress }: Reading, moment: Moment): Failure | undefined {
+    const { elapsedMs, isLate } = this.#deps.clock;
+    const { action } = this.#target;
     this.service = service;
+    // An update deletes the status of an earlier rollback, so only a kept service can show one.
+    this.#mayRollBack ??= action === 'rollback' || (action === 'keep' && isRollingBack(service));
     if (isRollingBack(service) && !this.#mayRollBack) {
       this.#rollback ??= updateFailure('was rolled back', service, tasks);
     }
-    const { elapsedMs } = moment;
-    const isStalled = this.#stalls.record(
-      service.Spec ?? {},
-      progress,
-      elapsedMs - this.#polledAtMs,
-    );
+    // A service that has waited for the others since its verification has not stalled.
+    const passedMs = this.#isVerified ? 0 : elapsedMs - this.#polledAtMs;
+    const isStalled = this.#stalls.record(service.Spec ?? {}, progress, passedMs);
     this.#polledAtMs = elapsedMs;
-    const { waitCanary = false } = this.#flags;
-    const isLate = this.#isLate(moment);
     const verifyMs = this.#verifier.remainingMs(service, progress, elapsedMs);
     this.#stablePolls = progress.isConverged ? this.#stablePolls + 1 : 0;
     // A short --wait-timeout shortens the verification, unless a task has failed.
@@ -144,12 +146,12 @@ export class ConvergenceWatch {
     const isSteady = this.#stablePolls >= STABLE_POLLS && (verifyMs === 0 || isCut);
     if (hasCanary(service)) this.#canary ??= service;
     if (hasCanary(service) && isSteady) this.#advice ??= canaryNextSteps(service);
-    const isUndecided = waitCanary && hasCanary(service);
+    const isUndecided = this.#awaitsDecision && hasCanary(service);
     this.#isVerified = isSteady && !isUndecided;
-    this.view = { name: this.name, service, progress, verifyMs, advice: this.#advice };
+    this.view = { name: this.name, progress, verifyMs, ...this.#newsOf(service) };
 
     if (this.#isVerified) return this.#rollback ?? this.#replacedCanary(service);
-    const limit = this.#limit(isLate, isStalled && !(isUndecided && this.#advice));
+    const limit = this.#limit(isStalled && !(isUndecided && this.#advice));
     if (isSteady && isLate) return notConverged(undecidedReason(service), undefined, limit);
     const isVerifying = progress.isConverged && (isCut || !isLate);
     const failure =
@@ -160,15 +162,21 @@ export class ConvergenceWatch {
     return { ...failure, ...this.#rollback, reason };
   }
 
-  #isLate({ elapsedMs }: Moment): boolean {
-    const { waitTimeout: ns = 0 } = this.#flags;
-    return ns > 0 && elapsedMs >= ns / NS_PER_MS;
+  /** Omits what a kept service's status says about a rollback or canary before the command. */
+  #newsOf(service: Service): Pick<ServiceView, 'rollback' | 'notes'> {
+    const { State, Message } = service.UpdateStatus ?? {};
+    const isPast = this.#target.action === 'keep' && State === 'rollback_completed';
+    const isShown = isRollingBack(service) && !(isPast && this.#mayRollBack);
+    return {
+      rollback: isShown ? Message || 'update rolled back' : undefined,
+      notes: [this.#advice ?? [], this.#canary ? bypassNote(service) : []].flat(),
+    };
   }
 
   /** Names the time limit that the wait has reached. Returns undefined if the wait may continue. */
-  #limit(isLate: boolean, isStalled: boolean): string | undefined {
-    const { waitTimeout: ns } = this.#flags;
-    if (ns !== undefined) return isLate ? `after ${ns / 1e9}s` : undefined;
+  #limit(isStalled: boolean): string | undefined {
+    const { limitMs, isLate } = this.#deps.clock;
+    if (limitMs !== undefined) return isLate ? `after ${limitMs / 1_000}s` : undefined;
     return isStalled ? 'for lack of progress (see --wait-timeout)' : undefined;
   }
 
@@ -186,7 +194,7 @@ export class ConvergenceWatch {
     }
     const { reason, task } = this.#stalls.explain(spec, progress);
     if (limit !== undefined) return notConverged(reason, task, limit);
-    if (calmMs < PATIENCE_MS || this.#flags.waitTimeout === 0) return undefined;
+    if (calmMs < PATIENCE_MS || this.#deps.clock.limitMs === Infinity) return undefined;
     if (this.#stalls.isRepeating) return notConverged(reason, task, 'after repeated failures');
     if (NO_ENGINE.test(reason)) return notConverged(reason, task, 'for an engine');
     // A node may still return, but the command has failed in any case.
@@ -202,13 +210,7 @@ export class ConvergenceWatch {
   }
 }
 
-/** Excludes a lost ssh connection, because each further attempt would be a login. */
-function isTransient(error: ExpectedError): boolean {
-  const { code, systemCode } = error.detail;
-  return isUnavailable(error) || (code === 'UNREACHABLE' && systemCode !== 'SSH');
-}
-
-async function readService(client: AgentClient, id: string) {
+async function readService(client: AgentClient, id: string): Promise<Reading> {
   const [service, tasks] = await Promise.all([client.service(id), client.tasks({ service: [id] })]);
   // Only the manager knows every reason to replace a task, such as a changed host-mode port.
   const upToDate =

@@ -2,7 +2,7 @@ import { compareNames } from '../../core/natural-order.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import { isSameSpec } from '../common/same-spec.ts';
 import { isGlobal, isJob, replicasOf } from '../spec/service-mode.ts';
-import { slotOf } from './task-references.ts';
+import { newestFirst, slotOf } from './task-references.ts';
 
 /** Convergence progress of one slot of a replicated service, or of one node of a global service. */
 export interface SlotProgress {
@@ -52,21 +52,14 @@ export function assessConvergence(
   const isUpToDate = ({ ID }: Task): boolean => upToDateIds.has(ID);
   const isGlobalMode = isGlobal(service.Spec);
   const current = isJob(service.Spec) ? tasks.filter((task) => isOfThisRun(service, task)) : tasks;
-  const groups = [...groupBySlot(current)].map(([name, history]) => ({
-    name,
-    isActive: history.some(isActive),
-    progress: slotProgress(service, name, history, isUpToDate),
-  }));
-  const active = groups.filter((group) => group.isActive);
+  const histories = [...Map.groupBy(newestFirst(current), slotOf)];
+  const active = histories.filter(([, history]) => history.some(isActive));
   // Include slots whose task failed permanently, so that the progress output shows the failure.
-  const chosen =
-    isGlobalMode && !isJob(service.Spec)
-      ? active
-      : [...active, ...groups.filter((group) => !group.isActive)].slice(
-          0,
-          isGlobalMode ? groups.length : replicasOf(service.Spec),
-        );
-  const slots = chosen.map((group) => group.progress).sort((a, b) => compareNames(a.name, b.name));
+  const all = [...active, ...histories.filter(([, history]) => !history.some(isActive))];
+  const nodes = isJob(service.Spec) ? all : active;
+  const slots = (isGlobalMode ? nodes : all.slice(0, replicasOf(service.Spec)))
+    .map(([name, history]) => slotProgress(service, name, history, isUpToDate))
+    .sort((a, b) => compareNames(a.name, b.name));
   const done = slots.filter((slot) => slot.isDone).length;
   const desired = isGlobalMode ? slots.length : replicasOf(service.Spec);
   // A global service without tasks has not converged: the orchestrator has not processed it yet.
@@ -77,22 +70,6 @@ export function assessConvergence(
 function isOfThisRun(service: Service, task: Task): boolean {
   const desired = service.JobStatus?.JobIteration?.Index ?? 0;
   return (task.JobIteration?.Index ?? 0) === desired;
-}
-
-/** Groups tasks by slot, or by node for a global service. Each group has the newest task first. */
-function groupBySlot(tasks: readonly Task[]): Map<string, Task[]> {
-  const groups = new Map<string, Task[]>(); // The map is BOUNDED by the tasks of one service.
-  for (const task of newestFirst(tasks)) {
-    const name = slotOf(task);
-    const group = groups.get(name);
-    if (group === undefined) groups.set(name, [task]);
-    else group.push(task);
-  }
-  return groups;
-}
-
-function newestFirst(tasks: readonly Task[]): Task[] {
-  return tasks.toSorted((a, b) => (b.CreatedAt ?? '').localeCompare(a.CreatedAt ?? ''));
 }
 
 /** Returns the newest task that has failed, was rejected, or has exited by itself. */

@@ -3,9 +3,8 @@ import type { Endpoint } from '../common/api-types.ts';
 import { mapInBatches } from '../common/batches.ts';
 import type { Service } from '../common/docker-types.ts';
 import { isGlobal, isJob, replicasOf } from '../spec/service-mode.ts';
+import type { WaitClock } from './wait-clock.ts';
 
-/** Interval between polls while the CLI waits for tasks to listen on the published ports. */
-const POLL_MS = 250;
 /** Maximum number of polls (15 s) until a port accepts connections. */
 const FIRST_POLLS = 60;
 /** Maximum number of polls (3 s) for the other ports after that. */
@@ -34,14 +33,12 @@ export async function readClosedPorts(
  * Waits until every node serves the published ports of a running service. The wait is bounded, so a
  * port without a listener delays the command only briefly.
  *
- * @param pause - Function that sleeps for `ms`. Resolves to false if the user has interrupted the
- *   wait.
  * @returns one message for each port and node that is not ready
  */
 export async function waitForPorts(
   client: AgentClient,
   service: Service,
-  pause: (ms: number) => Promise<boolean>,
+  clock: WaitClock,
 ): Promise<readonly string[]> {
   const { ID: id = '', Endpoint: { Ports: ports = [] } = {}, Spec: spec } = service;
   const hasTasks = isGlobal(spec) || replicasOf(spec) > 0;
@@ -58,7 +55,7 @@ export async function waitForPorts(
     if (active.length > 0 && closed.length === 0) break;
     if (closed.length < targets.length) restPolls += 1;
     if (polls >= FIRST_POLLS || restPolls >= REST_POLLS) break;
-    if (!(await pause(POLL_MS))) return [];
+    if (!(await clock.pause())) return [];
   }
   const late = closed.map((port) => `port ${port}/tcp: no task listens on it yet`);
   const { missing = [] } =

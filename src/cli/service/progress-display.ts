@@ -1,8 +1,6 @@
-import { CANARY_BYPASS } from '../../core/options/service-policies.ts';
 import { countOf } from '../../core/phrases.ts';
-import type { Service } from '../common/docker-types.ts';
 import type { Terminal } from '../common/terminal.ts';
-import { type Convergence, isRollingBack } from './convergence.ts';
+import type { Convergence } from './convergence.ts';
 
 /** Maximum number of tasks or services that get a line each (Docker's `maxProgressBars`). */
 const LINES_MAX = 20;
@@ -10,11 +8,12 @@ const LINES_MAX = 20;
 /** State of one service at a poll. */
 export interface ServiceView {
   readonly name: string;
-  readonly service: Service;
   readonly progress: Convergence;
   /** Time for which the running tasks must still run. */
   readonly verifyMs: number;
-  readonly advice: string | undefined;
+  /** Manager's message about a rollback. */
+  readonly rollback: string | undefined;
+  readonly notes: readonly string[];
 }
 
 /** Redraws the progress in place on a terminal, or else prints one line per change. */
@@ -56,46 +55,35 @@ export class ProgressDisplay {
 
   /** Returns lasting lines, in the words of Docker's client (`progress.go`). */
   #messagesOf(view: ServiceView): string[] {
-    const { name, service, progress, verifyMs, advice } = view;
+    const { name, progress, rollback, notes } = view;
     const { isInteractive } = this.#terminal;
     const [prefix, taskPrefix] = this.#isList ? [`${name}: `, `${name}.`] : ['', ''];
-    const rollback = `rollback: ${service.UpdateStatus?.Message || 'update rolled back'}`;
-    const isBypassed = service.UpdateStatus?.Message?.includes(CANARY_BYPASS) === true;
     const errors = progress.slots
       .filter(({ error, isDone }) => error !== '' && !isDone)
       .map((slot) => `${taskPrefix}${slot.name}: ${slot.error}`);
-    const isVerifying = progress.isConverged && verifyMs > 0 && !isInteractive;
+    const isVerifying = countdownOf(view) !== undefined && !isInteractive;
     return [
-      ...(isRollingBack(service) ? [prefix + rollback] : []),
+      ...(rollback === undefined ? [] : [`${prefix}rollback: ${rollback}`]),
       ...(isInteractive ? [] : [this.#overall(view)]),
       ...(isInteractive && !this.#isList ? [] : errors),
       ...(isVerifying ? [`${prefix}verify: Waiting to verify that tasks are stable...`] : []),
-      ...(advice === undefined ? [] : [prefix + advice]),
-      ...(isBypassed ? [`${prefix}canary: ${CANARY_BYPASS}`] : []),
+      ...notes.map((note) => prefix + note),
     ];
   }
 
   #linesOf(views: readonly ServiceView[]): string[] {
-    const countdown = ({ progress, verifyMs }: ServiceView, before: string): string[] =>
-      progress.isConverged && verifyMs > 0
-        ? [`${before}Waiting ${countOf(Math.ceil(verifyMs / 1_000), 'second')} to verify`]
-        : [];
-    if (!this.#isList) {
-      return views.flatMap((view) => [
-        this.#overall(view),
-        ...taskLines(view.progress),
-        ...countdown(view, 'verify: ').map((line) => `${line} that tasks are stable...`),
-      ]);
-    }
     const shown =
       views.length > LINES_MAX ? views.filter(({ progress }) => !progress.isConverged) : views;
-    return shown
-      .slice(0, LINES_MAX)
-      .map((view) => [this.#overall(view), ...countdown(view, '. ')].join(''));
+    return shown.slice(0, LINES_MAX).flatMap((view) => {
+      const [overall, countdown] = [this.#overall(view), countdownOf(view)];
+      if (this.#isList) return countdown ? `${overall}. ${countdown}` : overall;
+      const verify = countdown ? [`verify: ${countdown} that tasks are stable...`] : [];
+      return [overall, ...taskLines(view.progress), ...verify];
+    });
   }
 
-  #overall({ name, service, progress: { done, desired } }: ServiceView): string {
-    const action = isRollingBack(service) ? 'rolling back update: ' : '';
+  #overall({ name, rollback, progress: { done, desired } }: ServiceView): string {
+    const action = rollback === undefined ? '' : 'rolling back update: ';
     return `${this.#isList ? name : 'overall progress'}: ${action}${done} out of ${desired} tasks`;
   }
 
@@ -107,6 +95,11 @@ export class ProgressDisplay {
     this.#terminal.write(text);
     this.#drawn = text;
   }
+}
+
+function countdownOf({ progress, verifyMs }: ServiceView): string | undefined {
+  if (!progress.isConverged || verifyMs === 0) return undefined;
+  return `Waiting ${countOf(Math.ceil(verifyMs / 1_000), 'second')} to verify`;
 }
 
 function taskLines(progress: Convergence): string[] {

@@ -1,51 +1,41 @@
 import type { UnconfirmedNode } from '../../protocol/messages/rule-messages.ts';
-import { type AgentClient, isNotFound } from '../common/agent-client.ts';
+import { unlessMissing } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
-import type { Terminal } from '../common/terminal.ts';
+import type { WaitDeps } from './wait-clock.ts';
 
 const POLL_MS = 100;
 /** Default timeout of the confirmations. It covers an agent's restart on a busy host. */
 const CONFIRM_TIMEOUT_MS = 30_000;
-
-export interface RuleWait {
-  /** IDs of the services and networks. */
-  readonly objects: readonly string[];
-  /** True if these objects limit access. An older leader then causes a warning. */
-  readonly hasLimits: boolean;
-  /** Maximum time to wait, if the user has set one. */
-  readonly timeoutMs: number | undefined;
-  /** Sleeps for `ms`. Resolves to false if the user has interrupted the wait. */
-  readonly pause: (ms: number) => Promise<boolean>;
-}
 
 /**
  * Waits until the nodes have saved and applied the traffic rules, port restrictions and defaults of
  * some services and networks. Warns about the nodes that are down from the start, or too old to
  * confirm.
  *
+ * @param objects - IDs of the services and networks.
+ * @param hasLimits - True if these objects limit access. An older leader then causes a warning.
  * @throws {CliError} if another node has not confirmed by the timeout or an interruption
  */
 export async function waitForRules(
-  client: AgentClient,
-  terminal: Terminal,
-  { objects, hasLimits, timeoutMs = CONFIRM_TIMEOUT_MS, pause }: RuleWait,
+  { client, terminal, clock }: WaitDeps,
+  objects: readonly string[],
+  hasLimits: boolean,
 ): Promise<void> {
   const warn = (text: string): void => terminal.writeError(`Warning: ${text}\n`);
   /** IDs of the nodes that were ever awaited. The set is BOUNDED by the nodes. */
   const expected = new Set<string>();
-  const startMs = terminal.epochMs();
-  for (let sleptMs = 0; ; sleptMs += POLL_MS) {
-    const all = await client.list('GET /weft/rules/unconfirmed').catch((error: unknown) => {
-      if (!isNotFound(error)) throw error;
+  const untilMs = clock.limitMs ?? clock.elapsedMs + CONFIRM_TIMEOUT_MS;
+  const read = () => unlessMissing(client.list('GET /weft/rules/unconfirmed'));
+  for (;;) {
+    const all = await clock.patiently(read);
+    if (all === undefined) {
       if (hasLimits) warn('no node has confirmed the rules: the leader runs an older weft');
-      return [];
-    });
+      return;
+    }
     const nodes = all.filter(({ Objects }) => Objects.some((id) => objects.includes(id)));
     const awaited = nodes.filter(({ State }) => State === 'awaited');
     for (const { ID } of awaited) expected.add(ID);
-    // The wall clock also counts the time of the requests, but may be set back.
-    const isLate = Math.max(sleptMs, terminal.epochMs() - startMs) >= timeoutMs;
-    if (awaited.length > 0 && !isLate && (await pause(POLL_MS))) continue;
+    if (awaited.length > 0 && clock.elapsedMs < untilMs && (await clock.pause(POLL_MS))) continue;
     // A node that went down during the wait may only have a silent agent, and still forward packets.
     const missing = nodes.filter(({ ID }) => expected.has(ID));
     for (const node of nodes) if (!missing.includes(node)) warn(describe(node));

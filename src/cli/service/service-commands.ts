@@ -29,7 +29,7 @@ import { addExecCommand } from './service-exec.ts';
 import { addLogsCommand } from './service-logs.ts';
 import { addRunCommand } from './service-run.ts';
 import { addUpdateCommands } from './service-update.ts';
-import { findTasks, isTaskName, type TaskSelection } from './task-references.ts';
+import { findTasks, isSelected, isTaskName, type TaskSelection } from './task-references.ts';
 import {
   imageOf,
   printTasks,
@@ -241,15 +241,13 @@ async function listTasks(
       client,
       toFilters([...options.filter, ...ids.map((id) => ['service', id] as const)]),
     );
-    const isSelected = ({ ID, ServiceID }: Task): boolean => {
-      const own = selections.filter(({ serviceId }) => serviceId === ServiceID);
-      return (
-        own.length === 0 || own.some(({ tasks }) => tasks?.some((one) => one.ID === ID) ?? true)
-      );
-    };
+    // A filter `service=` adds all tasks of another service.
+    const tasks = all.filter(
+      (task) => !ids.includes(task.ServiceID ?? '') || isSelected(selections, task),
+    );
     const closedPorts = await readClosedPorts(client, ids);
     // As in Docker, `--quiet` prints whole IDs, which are part of the names of containers.
     const trunc = options.trunc && options.quiet !== true;
-    await printTasks(cli, all.filter(isSelected), { ...options, trunc, closedPorts });
+    await printTasks(cli, tasks, { ...options, trunc, closedPorts });
   });
 }

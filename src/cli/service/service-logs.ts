@@ -6,6 +6,7 @@ import {
   isNotFound,
   type LogsQuery,
   logsParameters,
+  unlessMissing,
 } from '../common/agent-client.ts';
 import { mapInBatches } from '../common/batches.ts';
 import { refused } from '../common/cli-error.ts';
@@ -15,7 +16,7 @@ import { flag, type Parsed } from '../common/flags.ts';
 import { pastTime, toEpochMs } from '../common/past-time.ts';
 import { interruptible } from '../common/terminal.ts';
 import { integer } from '../common/values.ts';
-import { findTasks, type TaskSelection, unlessMissing } from './task-references.ts';
+import { findTasks, isSelected, type TaskSelection } from './task-references.ts';
 import { type Names, readNames, taskName } from './task-table.ts';
 
 export const LOGS_FLAGS = [
@@ -64,7 +65,7 @@ export async function showLogs(
   options: LogsOptions,
 ): Promise<void> {
   const client = cli.client();
-  const prefixes = new LinePrefixes(client, await readNames(client, options.resolve), options);
+  const format = lineFormatter(client, await readNames(client, options.resolve), options);
   const chunks = await openLogs(client, sources, {
     follow: options.follow === true,
     timestamps: options.timestamps === true,
@@ -74,7 +75,7 @@ export async function showLogs(
       : { since: Math.floor(toEpochMs(options.since, cli.terminal.epochMs()) / 1_000) }),
   });
   for await (const frame of readFrames(chunks)) {
-    const text = await prefixes.format(frameText(frame));
+    const text = await format(frameText(frame));
     // Like `docker logs`, pass a program's colors and cursor movements through unescaped.
     if (frame.type < STDERR) cli.terminal.writeRaw(text);
     else cli.terminal.writeRawError(text);
@@ -91,13 +92,9 @@ async function requireEnded(
   interrupt: AbortSignal,
 ): Promise<void> {
   const service = [...new Set(sources.map(({ serviceId }) => serviceId))];
-  const isSelected = ({ ID, ServiceID }: Task): boolean =>
-    sources.some(
-      ({ serviceId, tasks }) => tasks?.some((one) => one.ID === ID) ?? serviceId === ServiceID,
-    );
   const running = async (): Promise<Task[]> => {
     const tasks = (await unlessMissing(cli.client().tasks({ service }))) ?? [];
-    return tasks.filter((task) => task.Status?.State === 'running' && isSelected(task));
+    return tasks.filter((task) => task.Status?.State === 'running' && isSelected(sources, task));
   };
   let left = await running();
   for (let poll = 0; poll < END_POLLS_MAX && left.length > 0; poll += 1) {
@@ -138,50 +135,29 @@ async function openLogs(
   }
 }
 
-/** Formatter that prefixes each log line with `name.slot.id@node    | `, as Docker does. */
-class LinePrefixes {
-  readonly #client: AgentClient;
-  readonly #names: Names;
-  readonly #options: LogsOptions;
+/** Returns a function that prefixes a line with `name.slot.id@node    | `, as Docker does. */
+function lineFormatter(client: AgentClient, names: Names, options: LogsOptions) {
   /** Prefixes by task ID. The cache is BOUNDED by the tasks that appear in the log. */
-  readonly #prefixes = new Map<string, string>();
-
-  constructor(client: AgentClient, names: Names, options: LogsOptions) {
-    this.#client = client;
-    this.#names = names;
-    this.#options = options;
-  }
-
-  /** Formats one line of a task's log for output, including the prefix and the newline. */
-  async format(received: string): Promise<string> {
+  const prefixes = new Map<string, string>();
+  const prefixOf = async ({ taskId, nodeId }: LogLine): Promise<string> => {
+    // The lines of a task that the history has dropped are still shown.
+    const task = await unlessMissing(client.task(taskId));
+    const id = options.trunc ? shortId(taskId) : taskId;
+    const name = task && taskName(task, names) + (options.taskIds ? `.${id}` : '');
+    return escapeControls(`${name ?? id}@${names.node(nodeId || (task?.NodeID ?? ''))}`);
+  };
+  return async (received: string): Promise<string> => {
     const text = received.endsWith('\n') ? received : `${received}\n`;
-    const line = parseLogLine(text, this.#options.timestamps === true);
+    const line = parseLogLine(text, options.timestamps === true);
     if (line === undefined) return text;
     const timestamp = line.timestamp === '' ? '' : `${line.timestamp} `;
-    const { raw, details } = this.#options;
+    const { raw, details } = options;
     if (raw === true) return details === true ? text : timestamp + line.message;
-    const prefix = await this.#prefix(line.taskId, line.nodeId);
+    const prefix = prefixes.get(line.taskId) ?? (await prefixOf(line));
+    prefixes.set(line.taskId, prefix);
     const attributes = details === true ? `${escapeControls(line.attributes.join(','))} ` : '';
     return `${timestamp}${prefix}    | ${attributes}${line.message}`;
-  }
-
-  async #prefix(taskId: string, nodeId: string): Promise<string> {
-    const known = this.#prefixes.get(taskId);
-    if (known !== undefined) return known;
-    // The lines of a task that the history has dropped are still shown.
-    const task = await unlessMissing(this.#client.task(taskId));
-    const id = this.#options.trunc ? shortId(taskId) : taskId;
-    const name = task === undefined ? id : this.#taskName(task, id);
-    const node = this.#names.node(nodeId || (task?.NodeID ?? ''));
-    const prefix = escapeControls(`${name}@${node}`);
-    this.#prefixes.set(taskId, prefix);
-    return prefix;
-  }
-
-  #taskName(task: Task, id: string): string {
-    const name = taskName(task, this.#names);
-    return this.#options.taskIds ? `${name}.${id}` : name;
-  }
+  };
 }
 
 export interface LogLine {

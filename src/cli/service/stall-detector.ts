@@ -1,3 +1,4 @@
+import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import type { ServiceSpec, Task } from '../common/docker-types.ts';
 import { isGlobal, isJob } from '../spec/service-mode.ts';
 import type { Convergence, SlotProgress } from './convergence.ts';
@@ -15,7 +16,6 @@ const JOB_ATTEMPTS_MAX = 15;
 const LOOP_EXITS_MIN = 2;
 /** Number of equal exits in a row after which a slot is not expected to recover. */
 const EQUAL_EXITS_MAX = 3;
-const NS_PER_MS = 1e6;
 
 /** States that a task passes through, in order. */
 const STEPS: readonly string[] = [
@@ -57,6 +57,11 @@ export class StallDetector {
     return [...this.#slots.values()].some(({ exits }) => exits.size > 0);
   }
 
+  /** Checks whether that many tasks of a slot have exited during the wait. */
+  hasExited(slot: SlotProgress, times = 1): boolean {
+    return this.#history(slot).exits.size >= times;
+  }
+
   /**
    * Records a poll, `passedMs` after the previous one. Returns true if the service has made no
    * progress for longer than its spec explains.
@@ -77,14 +82,13 @@ export class StallDetector {
   /** Describes why a service has not converged, such as `task web.1 is pending: …`. */
   explain(spec: ServiceSpec, { slots }: Convergence): { reason: string; task?: Task | undefined } {
     const open = slots.filter(({ isDone }) => !isDone);
-    const hasExited = (slot: SlotProgress, times = 1) => this.#history(slot).exits.size >= times;
-    const looping = [...open, ...slots].find((slot) => hasExited(slot, LOOP_EXITS_MIN));
+    const looping = [...open, ...slots].find((slot) => this.hasExited(slot, LOOP_EXITS_MIN));
     const slot =
       looping ??
       open.find(({ error }) => error !== '') ??
       open.find(({ isUpToDate }) => isUpToDate) ??
       open[0] ??
-      slots.find((one) => hasExited(one));
+      slots.find((one) => this.hasExited(one));
     if (slot === undefined) {
       const reason = isGlobal(spec)
         ? 'no active node meets its placement constraints'
@@ -142,5 +146,5 @@ function pausesMs({ UpdateConfig, RollbackConfig, TaskTemplate }: ServiceSpec): 
   const delay = Math.max(UpdateConfig?.Delay ?? 0, RollbackConfig?.Delay ?? 0);
   const restartDelay = TaskTemplate?.RestartPolicy?.Delay ?? 0;
   const firstCheck = (Healthcheck?.StartPeriod ?? 0) + (Healthcheck?.Interval ?? 0);
-  return (delay + StopGracePeriod + restartDelay + firstCheck) / NS_PER_MS;
+  return (delay + StopGracePeriod + restartDelay + firstCheck) / NANOSECONDS_PER_MS;
 }

@@ -1,7 +1,7 @@
 // Resolves the names by which commands select tasks: `web`, `web.2`, `agent.host1`, or a task's ID.
 
 import { compareNames } from '../../core/natural-order.ts';
-import { type AgentClient, isNotFound } from '../common/agent-client.ts';
+import { type AgentClient, unlessMissing } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Task } from '../common/docker-types.ts';
 
@@ -12,6 +12,13 @@ export interface TaskSelection {
   readonly serviceId: string;
   /** The one task, or the tasks of the slot, newest first. Absent for a whole service. */
   readonly tasks?: readonly Task[];
+}
+
+export function isSelected(selections: readonly TaskSelection[], task: Task): boolean {
+  return selections.some(
+    ({ serviceId, tasks }) =>
+      tasks?.some(({ ID }) => ID === task.ID) ?? serviceId === task.ServiceID,
+  );
 }
 
 export function isTaskName(reference: string): boolean {
@@ -103,15 +110,9 @@ export async function withNodeId<Text extends string | undefined>(
 }
 
 async function tasksOf(client: AgentClient, serviceId: string): Promise<Task[]> {
-  const tasks = await client.tasks({ service: [serviceId] });
-  return tasks.sort((a, b) => Date.parse(b.CreatedAt ?? '') - Date.parse(a.CreatedAt ?? ''));
+  return newestFirst(await client.tasks({ service: [serviceId] }));
 }
 
-export async function unlessMissing<T>(answer: Promise<T>): Promise<T | undefined> {
-  try {
-    return await answer;
-  } catch (error) {
-    if (isNotFound(error)) return undefined;
-    throw error;
-  }
+export function newestFirst(tasks: readonly Task[]): Task[] {
+  return tasks.toSorted((a, b) => (b.CreatedAt ?? '').localeCompare(a.CreatedAt ?? ''));
 }

@@ -1,34 +1,34 @@
+import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { isJob } from '../spec/service-mode.ts';
 import { hasCanary } from './canary-progress.ts';
 import { type Convergence, isRollingBack, type SlotProgress } from './convergence.ts';
+import type { StallDetector } from './stall-detector.ts';
 
 /** Default period in which a task's exit counts as a failure (swarmkit `api/defaults/service.go`). */
 const MONITOR_MS = 5_000;
 /** Maximum lifetime of a task whose exit suggests a restart loop. */
 const LOOP_LIFETIME_MS_MAX = 30_000;
-const NS_PER_MS = 1e6;
 
 /** Timer that requires each task of a service to run for the service's monitor period. */
 export class TaskVerifier {
   readonly #terminal: Terminal;
+  readonly #stalls: StallDetector;
   readonly #isChanged: boolean;
   /** Times on the wait's clock at which the slots' tasks began to run. BOUNDED by the slots. */
   #starts: ReadonlyMap<string | undefined, number> | undefined;
-  /** IDs of the tasks that had exited before the wait began. */
-  #earlier: ReadonlySet<string> | undefined;
 
   /** @param isChanged - True if the command has just changed the service. */
-  constructor(terminal: Terminal, isChanged: boolean) {
+  constructor(terminal: Terminal, stalls: StallDetector, isChanged: boolean) {
     this.#terminal = terminal;
+    this.#stalls = stalls;
     this.#isChanged = isChanged;
   }
 
   /** Records a poll. Returns the time for which the running tasks must still run. */
   remainingMs(service: Service, { slots }: Convergence, elapsedMs: number): number {
     if (isJob(service.Spec)) return 0;
-    this.#earlier ??= new Set(slots.flatMap(({ ended }) => ended));
     const known = this.#starts;
     const startOf = (task: Task | undefined): number =>
       known ? (known.get(task?.ID) ?? elapsedMs) : elapsedMs - this.#ageMs(service, task);
@@ -49,8 +49,9 @@ export class TaskVerifier {
   }
 
   /** Returns the lifetime of the previous task in a restart loop. Its successor must outlive it. */
-  #loopMs({ ended, lastEnded, task }: SlotProgress): number {
-    const isSuspect = ended.length > 1 || ended.some((id) => !this.#earlier?.has(id));
+  #loopMs(slot: SlotProgress): number {
+    const { ended, lastEnded, task } = slot;
+    const isSuspect = ended.length > 1 || this.#stalls.hasExited(slot);
     if (!isSuspect || lastEnded === undefined || lastEnded.ID === task?.ID) return 0;
     const { CreatedAt = '', Status: { Timestamp = '' } = {} } = lastEnded;
     const lifetimeMs = Date.parse(Timestamp) - Date.parse(CreatedAt);
@@ -62,6 +63,6 @@ export class TaskVerifier {
     const policy = isRollingBack(service) ? Spec?.RollbackConfig : Spec?.UpdateConfig;
     const isMonitored = hasCanary(service) || State === 'updating' || State === 'rollback_started';
     const defaultMs = isMonitored ? MONITOR_MS : (this.#terminal.verifyMs ?? MONITOR_MS);
-    return (policy?.Monitor ?? 0) / NS_PER_MS || defaultMs;
+    return (policy?.Monitor ?? 0) / NANOSECONDS_PER_MS || defaultMs;
   }
 }

@@ -1,7 +1,9 @@
+import { renameSync } from 'node:fs';
+import type { ServerResponse } from 'node:http';
 import { type Test, test } from 'tap';
 import type { Service, ServiceSpec, Task } from '../../../src/cli/common/docker-types.ts';
 import type { TaskState } from '../../../src/core/docker-api.ts';
-import { type FakeAgent, lines, secondsAgo, startFakeAgent, weft } from '../fake-agent.ts';
+import { type FakeAgent, lines, NOW_MS, secondsAgo, startFakeAgent, weft } from '../fake-agent.ts';
 
 /** Number of polls in one second of the CLI's time. */
 const SECOND = 4;
@@ -183,4 +185,42 @@ test('a paused update names the error of the failed task', async (t) => {
     always({ service: paused, tasks: [task('failed', 'exit 7')] }),
   );
   t.equal(result.stderr, lines('weft: Service update paused: update paused: exit 7', HINT));
+});
+
+test('a wait outlasts an agent whose socket is gone, but not for more than a minute', async (t) => {
+  // Each sleep takes 10 s.
+  const updateWhileAway = async (polls: number, interruptAt = 0) => {
+    const agent = await serve(t, always({ tasks: [task('running')] }));
+    let sleeps = 0;
+    const advance = async (): Promise<void> => {
+      sleeps += 1;
+      if (sleeps === 1) renameSync(agent.socket, `${agent.socket}.away`);
+      if (sleeps === 1 + polls) renameSync(`${agent.socket}.away`, agent.socket);
+    };
+    const clock = { epochMs: () => NOW_MS + sleeps * 10_000, advance };
+    return await weft(agent, ['service', 'update', '--force', 'web'], { clock, interruptAt });
+  };
+  t.match(await updateWhileAway(5), { code: 0, stdout: 'Service converged' });
+  t.match(await updateWhileAway(99), { code: 1, sleeps: 1 + 6, stderr: 'no such socket' });
+  t.match(await updateWhileAway(99, 3), { stdout: 'continuing in background' });
+});
+
+test('each step of a wait outlasts connections that the agent closes', async (t) => {
+  const routes = {
+    'GET /tasks': [task('running')],
+    'GET /weft/endpoints': { endpoints: [{ state: 'active' }] },
+    'POST /weft/endpoints/confirm': {},
+    'GET /weft/rules/unconfirmed': [],
+  };
+  for (const [route, answer] of Object.entries(routes)) {
+    const agent = await startFakeAgent(t, {
+      ...routes,
+      'GET /services/web': service({}, { Endpoint: { Ports: [{ TargetPort: 80 }] } }),
+      'POST /services/web/update': {},
+      [route]: (times: number, response: ServerResponse) =>
+        times > 3 ? answer : response.destroy(),
+    });
+    const result = await weft(agent, ['service', 'update', '--force', 'web']);
+    t.match(result, { code: 0, stderr: /^$/, stdout: 'Service converged' }, route);
+  }
 });

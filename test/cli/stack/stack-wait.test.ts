@@ -141,7 +141,9 @@ test('a rollback fails the deployment, and the previous file then succeeds', asy
   await deploy({ web: run('serve', guarded) });
   const bad = await deploy({ web: run('crash 3', guarded) }, [], true);
   t.match(bad, { code: 1, stdout: /st_web was rolled back: update rolled back .*after 3s\n$/ });
-  t.match(await deploy({ web: run('serve', guarded) }), { code: 0, stdout: '1 service unchanged' });
+  const good = await deploy({ web: run('serve', guarded) });
+  t.match(good, { code: 0, stdout: '1 service unchanged' });
+  t.notMatch(good.stdout, /roll/, 'the earlier rollback is no news');
 });
 
 test('--wait-canary waits for any time, and fails if the canary does not stay', async (t) => {
@@ -162,6 +164,39 @@ test('--wait-canary waits for any time, and fails if the canary does not stay', 
     code: 1,
     stderr: 'another update has replaced its canary',
   });
+});
+
+test("a wait says once that connections bypass a canary, and not after the canary's end", async (t) => {
+  const { lab, agent, deploy } = await start(t);
+  const version = (name: string) => ({
+    web: { ...run(`serve ${name}`), 'x-weft-canary': '10%', 'x-weft-canary-time': '20s' },
+  });
+  await deploy(version('v1'));
+  const report = async (good: number) => {
+    const { ID: serviceId, UpdateStatus } = (await lab.get('/services/st_web')).body;
+    const tasks = [{ taskId: UpdateStatus.Canary.TaskIDs[0], open: 0, good, failed: 0 }];
+    const load = {
+      serviceId,
+      connections: 1,
+      isUsed: true,
+      isAwaited: false,
+      isBypassed: true,
+      tasks,
+    };
+    await agent.request('POST', '/weft/v1/load', { services: [load], serving: [] });
+  };
+  for (const good of [0, 1])
+    lab.time.schedule(lab.time.nowMs() + 5_000 * (1 + good), () => void report(good));
+  const { code, stdout } = await deploy(version('v2'), ['--wait-canary']);
+  t.equal(code, 0);
+  t.equal(stdout.match(/^st_web: canary: connections .* bypass the share/gm)?.length, 1);
+  t.match((await lab.get('/services/st_web')).body.UpdateStatus.Message, 'bypass');
+  t.notMatch((await deploy(version('v2'))).stdout, 'bypass');
+});
+
+test('a service that waits long for the others may still restart once', async (t) => {
+  const { deploy } = await start(t);
+  t.match(await deploy({ db: run('start 310'), late: run('crash 308 1') }), { code: 0 });
 });
 
 test('a wait outlasts a short absence of the leader, but not a long one', async (t) => {
