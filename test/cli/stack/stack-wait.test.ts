@@ -196,7 +196,7 @@ test("a wait says once that connections bypass a canary, and not after the canar
 
 test('a service that waits long for the others may still restart once', async (t) => {
   const { deploy } = await start(t);
-  t.match(await deploy({ db: run('start 310'), late: run('crash 308 1') }), { code: 0 });
+  t.match(await deploy({ db: run('start 330'), late: run('crash 333 1') }), { code: 0 });
 });
 
 test('a wait outlasts a short absence of the leader, but not a long one', async (t) => {
