@@ -136,6 +136,7 @@ async function checkEntrances(t: Test, setup: Setup): Promise<void> {
   await converge('--env-add', 'VERSION=v2');
   const [{ agent: victim = manager } = {}] = await tasksOf(cluster, 'single');
   await manager.weft('node', 'update', '--availability', 'drain', victim.host.name);
+  for (const { name, replicas } of services) await runningTasks(cluster, name, replicas, 60_000);
   const isSettled = async () => {
     const tasks = (await manager.api.json('GET', '/tasks')) as readonly {
       DesiredState: string;
