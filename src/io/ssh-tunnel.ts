@@ -143,5 +143,7 @@ async function relay(stream: ServerHttp2Stream, dial: () => Promise<Socket>): Pr
   stream.once('close', () => socket.destroy());
   // The client gets all that the agent has sent, even if the agent no longer reads.
   socket.on('error', () => {}).once('close', () => stream.end().resume());
-  stream.pipe(socket).pipe(stream);
+  // A lost link also ends the stream. A half close would tell a command that its input is complete.
+  stream.once('end', () => (stream.aborted ? socket.destroy() : socket.end()));
+  stream.pipe(socket, { end: false }).pipe(stream);
 }
