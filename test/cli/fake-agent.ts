@@ -158,6 +158,7 @@ export async function weft(
     },
     drained: () => Promise.resolve(),
     streams: () => process,
+    requireOutput: () => {},
     redirectedInput: () => options.redirectedInput,
     isInteractive: options.isInteractive === true,
     env: { ...(agent === undefined ? {} : { WEFT_HOST: agent.host }), ...options.env },

@@ -21,6 +21,8 @@ export interface ProcessTerminal {
   streams(): StandardStreams;
   /** Tells whether standard input is a pipe or a file that is not empty. Reads nothing. */
   redirectedInput(): 'pipe' | 'file' | undefined;
+  /** Makes a closed standard output a failure, because the exit then ends a command elsewhere. */
+  requireOutput(): void;
   /** True if standard output is a terminal, where lines can be redrawn. */
   readonly isInteractive: boolean;
   readonly env: Readonly<Record<string, string | undefined>>;
@@ -71,6 +73,8 @@ export function escapingTerminal(terminal: ProcessTerminal): Terminal {
 
 /** Maximum size of a secret on standard input. Real keys and passphrases are much shorter. */
 const SECRET_BYTES_MAX = 64 * 1024;
+/** Exit code that shells give a command which SIGPIPE has ended. */
+const BROKEN_PIPE = 141;
 
 /** Creates the terminal with the real standard streams, files and clock of this process. */
 export function processTerminal(
@@ -79,9 +83,10 @@ export function processTerminal(
 ): ProcessTerminal {
   const { stdout, stderr } = process;
   // A closed pipe, as in `weft service ls | head -1`, is not an error. Exit quietly.
+  let closedCode = 0;
   stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code !== 'EPIPE') throw error;
-    process.exit(0);
+    process.exit(closedCode);
   });
   return {
     write: (text) => void stdout.write(text),
@@ -96,6 +101,9 @@ export function processTerminal(
       const input = fstatSync(0);
       if (input.isFIFO() || input.isSocket()) return 'pipe';
       return input.isFile() && input.size > 0 ? 'file' : undefined;
+    },
+    requireOutput: () => {
+      closedCode = BROKEN_PIPE;
     },
     isInteractive: stdout.isTTY === true,
     env,

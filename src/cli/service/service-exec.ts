@@ -39,6 +39,7 @@ async function execInTask(
   if (hasInput && hasTerminal && !streams.stdin.isTTY) {
     throw refused('Cannot use --interactive with --tty: the input device is not a TTY');
   }
+  terminal.requireOutput();
   const task = await findRunningTask(client(), reference, 'run a command in');
   const size = hasTerminal ? sizeOf(streams) : undefined;
   const exec = await client()

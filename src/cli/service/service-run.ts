@@ -45,6 +45,7 @@ async function run(cli: Cli, id: string, argv: string[], options: RunOptions): P
   if (input === 'file') throw refused(`Cannot ${action}: the task ${NO_INPUT}`);
   // Under ssh or CI, the input is a pipe even if nothing comes. Reading could take a script's lines.
   if (input === 'pipe') terminal.writeError(`weft: The task ${NO_INPUT}\n`);
+  terminal.requireOutput();
   const client = cli.client();
   const slot = isTaskName(id) ? await findTasks(client, id, `run ${argv[0]} with`) : undefined;
   const fields = definedFields({ Entrypoint: options.entrypoint, Task: slot?.tasks?.[0]?.ID });

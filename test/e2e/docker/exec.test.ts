@@ -221,6 +221,9 @@ test('commands run in the tasks of other nodes', {
         { code: 0, stdout: /^xxx$/ },
         'unread input',
       );
+      const unread = weftExec(leader, service, 'yes');
+      unread.stdout?.destroy();
+      t.same(await once(unread, 'exit'), [141, null], 'a closed output is no success');
     });
 
     await t.test(`${service}: an interactive shell`, async (t) => {

@@ -70,6 +70,9 @@ test('service run starts one task with the settings of a service', {
       code: 1,
       stderr: 'Cannot run printf with service idle: the task gets no input',
     });
+    const endless = ['service', 'run', 'idle', 'sh', '-c', 'while echo; do sleep 0.1; done'];
+    const { stderr } = await shell('{ "$@" </dev/null; echo $? >&2; } | true', endless);
+    t.equal(stderr, '141\n', 'a closed output stops the task, which is no success');
     await nothingIsLeft();
   });
 

@@ -58,6 +58,7 @@ function terminalOf(output: { stdout: string; stderr: string }, timeout: AbortSi
     },
     drained: async () => {},
     streams: () => process,
+    requireOutput: () => {},
     redirectedInput: () => undefined,
     isInteractive: false,
     env: process.env,
