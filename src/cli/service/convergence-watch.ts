@@ -2,6 +2,7 @@ import type { AgentClient } from '../common/agent-client.ts';
 import { isExpected } from '../common/cli-error.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import { isSameSpec } from '../common/same-spec.ts';
+import { isJob } from '../spec/service-mode.ts';
 import {
   assessCanary,
   bypassNote,
@@ -190,7 +191,10 @@ export class ConvergenceWatch {
     this.#lostPolls = lost === undefined ? 0 : this.#lostPolls + 1;
     if (lost !== undefined && this.#lostPolls >= LOST_POLLS) {
       const reason = `${lost.state}: ${lost.error || 'no reason given'}`;
-      return notConverged(`task ${spec.Name}.${lost.name} ${reason}`, lost.task);
+      const failure = notConverged(`task ${spec.Name}.${lost.name} ${reason}`, lost.task);
+      if (!isJob(spec)) return failure;
+      const rerun = `An unchanged job runs again only with 'weft service update --force ${spec.Name}'`;
+      return { ...failure, advice: [rerun] };
     }
     const { reason, task } = this.#stalls.explain(spec, progress);
     if (limit !== undefined) return notConverged(reason, task, limit);

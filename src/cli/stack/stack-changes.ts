@@ -100,14 +100,8 @@ function serviceChange(
   const isScaled = readPolicies(planned.Labels).replicas && planned.Mode?.Replicated;
   const mode = isScaled && Replicas !== undefined ? { Mode: { Replicated: { Replicas } } } : {};
   const spec = { ...planned, ...mode, TaskTemplate: { ...planned.TaskTemplate, ForceUpdate } };
-  const isKept = isStored(bindReferences(spec, ids), existing) && !isFailedJob(existing);
-  return { kind: 'service', action: isKept ? 'keep' : 'update', spec, existing };
-}
-
-/** Checks whether a job's run has ended with a failure. Only an update starts another run. */
-export function isFailedJob({ ServiceStatus }: Service): boolean {
-  const { FailedTasks = 0, RunningTasks = 0 } = ServiceStatus ?? {};
-  return FailedTasks > 0 && RunningTasks === 0;
+  const action = isStored(bindReferences(spec, ids), existing) ? 'keep' : 'update';
+  return { kind: 'service', action, spec, existing };
 }
 
 /** Checks whether a service has `spec`, apart from the defaults that the API fills in. */

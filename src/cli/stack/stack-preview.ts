@@ -4,7 +4,7 @@ import { engineSpec } from '../../core/engine-spec.ts';
 import type * as Api from '../../core/service-spec.ts';
 import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
 import { compareTexts } from '../../stack/stack-error.ts';
-import { isFailedJob, type ObjectIds, type StackChange } from './stack-changes.ts';
+import type { ObjectIds, StackChange } from './stack-changes.ts';
 
 /** Describes a change in one line, followed by a line for each changed field of a service. */
 export function previewChange(change: StackChange, ids: ObjectIds): string[] {
@@ -22,8 +22,7 @@ export function previewChange(change: StackChange, ids: ObjectIds): string[] {
     const verb = old === undefined ? 'added' : now === undefined ? 'removed' : 'changed';
     return `  ${path}: ${path.startsWith('Env.') ? verb : `${old ?? 'none'} -> ${now ?? 'none'}`}`;
   });
-  const rerun = isFailedJob(change.existing) ? ', whose last run has failed' : '';
-  return [`Would update ${subject}${rerun}`, ...lines];
+  return [`Would update ${subject}`, ...lines];
 }
 
 /** Flattens a spec into texts by path. Variables, files and networks are fields by name. */

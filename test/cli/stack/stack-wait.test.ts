@@ -122,17 +122,15 @@ test('a failing job fails the deployment, and a slow drain does not', async (t) 
   t.has(drained, { code: 0, verdicts: ['verify: Service st_web converged'] });
 });
 
-test('a deployment runs a failed job again, and leaves a completed one', async (t) => {
+test('a deployment does not repeat a failed job, but names the command for that', async (t) => {
   const { agent, deploy } = await start(t);
   const once = { mode: 'replicated-job', restart_policy: { condition: 'none' } };
   const services = { job: run('crash 1', once) };
   t.match(await deploy(services), { code: 1, stderr: 'exit after 1s' });
   agent.behaviour = () => ['running', 'complete'];
-  t.match(await deploy(services, ['--dry-run']), { stdout: 'st_job, whose last run has failed' });
   const again = await deploy(services);
-  t.has(again, { code: 0, verdicts: ['verify: Service st_job converged'] });
-  t.notMatch(again.stdout, 'exit after');
-  t.match(await deploy(services), { code: 0, stdout: 'st_job is up to date' });
+  t.match(again, { code: 1, stdout: 'st_job is up to date' });
+  t.match(again.stderr, "runs again only with 'weft service update --force st_job'");
 });
 
 test('a rollback fails the deployment, and the previous file then succeeds', async (t) => {
