@@ -9,7 +9,7 @@ export const STDERR = 2;
 export const SYSTEM = 3;
 export type OutputStream = typeof STDOUT | typeof STDERR;
 
-const DECODER = new TextDecoder();
+const DECODER = new TextDecoder('utf-8', { ignoreBOM: true });
 const HEADER_BYTES = 8;
 /** Docker splits lines at 16 KiB, but some log drivers do not. Far more indicates another format. */
 const PAYLOAD_BYTES_MAX = 4 * 1024 * 1024;

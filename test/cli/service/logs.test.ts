@@ -190,6 +190,7 @@ test('FrameSplitter returns the same Docker log frames for any chunk boundaries'
     }),
     { numRuns: 50 },
   );
+  t.equal(frameText({ type: 1, payload: Buffer.from('\uFEFFa') }), '\uFEFFa');
   t.end();
 });
 
