@@ -83,7 +83,8 @@ export function warnAboutVolumes({ terminal }: Cli, volumes: readonly NodeVolume
         ? `waits for ${volume}; to start it elsewhere without that data: weft volume release --node ${Node.Hostname} ${Name}`
         : `moves without the data of ${volume}; to make such tasks wait: weft update --local-volumes wait`;
     for (const user of Users) {
-      if (user.Slot === undefined || user.State === 'stopped') continue;
+      if (user.Slot === undefined || user.State === 'stopping' || user.State === 'stopped')
+        continue;
       terminal.writeError(`Warning: task ${nameOf(user)} ${outcome}\n`);
     }
   }

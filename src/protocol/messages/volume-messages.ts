@@ -20,8 +20,10 @@ const volumeSchema = component('NodeVolume', () => ({
       Service: text,
       Slot: optional(integer, 'Absent for a global service.'),
       State: z
-        .enum(['active', 'waiting', 'stopped'])
-        .describe('The slot has a task on this node, a task without a node, or neither.'),
+        .enum(['active', 'stopping', 'waiting', 'stopped'])
+        .describe(
+          'The slot has a task on this node, one that still stops there, one without a node, or none.',
+        ),
     }),
   ),
   LeftBy: optional(text, 'Service that has moved to another node without this data.'),

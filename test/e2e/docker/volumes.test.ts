@@ -128,7 +128,7 @@ test('PostgreSQL keeps every acknowledged row, and its volume exists on one node
   t.match(once.stdout, /^\d+\n$/, 'a one-off task has the data');
 
   await weft('stack rm shop');
-  t.match((await weft('volume ls')).stdout, /shop_data +host2 +wait +shop_db.1 \(stopped\)/);
+  t.match((await weft('volume ls')).stdout, /shop_data +host2 +wait +shop_db.1 \(stopp(ing|ed)\)/);
   await weft(deploy);
   t.equal(await nextTask(), 'host2', 'a new deployment');
 

@@ -149,6 +149,31 @@ test('a task waits for a down node, and then for its predecessor there', async (
   t.same(await places('db'), ['b']);
 });
 
+test('a task that is still stopping is listed, and prevents a release', async (t) => {
+  for (const stop of ['service scale -d db=0', 'service rm db']) {
+    const { lab, run, weft, createOn, agent, list } = await start(t);
+    await createOn('b', 'db', DATA);
+    agent('b').stopsTasks = false;
+    await weft(stop);
+    t.same(await list(), ['data b wait db.1 (stopping)'], stop);
+    t.match((await run('volume release data')).stderr, /service db is still stopping on node b/);
+    agent('b').stopsTasks = true;
+    await agent('b').react();
+    await lab.time.advance(1_000);
+    t.same(await list(), ['data b wait db.1 (stopped)']);
+    await weft('volume release data');
+  }
+});
+
+test('a task on a node that is down prevents no release', async (t) => {
+  const { lab, weft, places, createOn, agent } = await start(t);
+  await createOn('b', 'db', DATA);
+  agent('b').kill();
+  await lab.time.advance(60_000);
+  await weft('volume release data');
+  t.match(await places('db'), [/^[ac]$/]);
+});
+
 test('replicas spread, and each slot returns to its copy', async (t) => {
   const { lab, run, weft, places, create, update } = await start(t);
   await weft('stack deploy -d -c stack.yml st', STACK);

@@ -11,7 +11,8 @@ import {
 import { usesVolumes } from '../../orchestration/volume-ledger.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../../state/record-keys.ts';
-import { isLive } from '../../state/task-states.ts';
+import type { TaskRecord } from '../../state/records.ts';
+import { isLive, occupiesNode, wasDispatched } from '../../state/task-states.ts';
 import type { VolumeClaim, VolumeCopy } from '../../state/volume-records.ts';
 
 type User = NodeVolume['Users'][number];
@@ -20,7 +21,8 @@ type Entry = Omit<NodeVolume, 'Users'> & { readonly users: Map<string, User> };
 
 /** Lists the recorded volumes, and the other named volumes that tasks use now. */
 export function listVolumes(view: StateView): NodeVolume[] {
-  const tasks = [...view.all('tasks')].filter((task) => isLive(task) && !task.isOneOff);
+  const all = [...view.all('tasks')].filter((task) => !task.isOneOff);
+  const tasks = all.filter(isLive);
   const waiting = new Set(
     tasks
       .filter(({ nodeId }) => nodeId === undefined)
@@ -41,14 +43,15 @@ export function listVolumes(view: StateView): NodeVolume[] {
       }
     }
   }
-  for (const task of tasks.filter(usesVolumes)) {
+  const stopping = all.filter((task) => isStopping(view, task));
+  for (const task of [...stopping, ...tasks.filter(usesVolumes)]) {
     const { nodeId = '' } = task;
     const hostname = view.find('nodes', nodeId)?.description.hostname ?? '';
     for (const { name } of volumesOf(task)) {
       const key = `${name} ${nodeId}`;
       const entry = entries.get(key) ?? entryOf(view, name, { nodeId, hostname }, 'none');
       entries.set(key, entry);
-      addUser(entry, claimOf(task), 'active');
+      addUser(entry, claimOf(task), isLive(task) ? 'active' : 'stopping');
     }
   }
   return Array.from(entries.values(), ({ users, ...volume }) => ({
@@ -57,6 +60,12 @@ export function listVolumes(view: StateView): NodeVolume[] {
   })).sort(
     (a, b) => compareNames(a.Name, b.Name) || compareNames(a.Node.Hostname, b.Node.Hostname),
   );
+}
+
+/** Checks whether a task that must end may still write. No report comes from a node that is down. */
+export function isStopping(view: StateView, task: TaskRecord): boolean {
+  if (isLive(task) || !occupiesNode(task) || !wasDispatched(task)) return false;
+  return (view.find('nodes', task.nodeId ?? '')?.state ?? 'down') !== 'down';
 }
 
 /** Selects the volumes that a service uses or returns to. */

@@ -6,7 +6,7 @@ import type { ApiContext } from '../../api/api-context.ts';
 import { nameOnNode, volumesOf } from '../../objects/task-volumes.ts';
 import { usesVolumes } from '../../orchestration/volume-ledger.ts';
 import type { Draft } from '../../state/state-writer.ts';
-import { listVolumes } from './volume-list.ts';
+import { isStopping, listVolumes } from './volume-list.ts';
 
 export function volumeRoutes(app: Hono, { state, writer }: ApiContext): void {
   serveRoutes(app, VOLUME_ROUTES, {
@@ -34,12 +34,19 @@ function release(draft: Draft, name: string, node: string | undefined): void {
     );
   }
   const { volume, copy } = match;
-  const user = [...draft.tasksOfNode(copy.nodeId)].find(
-    (task) => usesVolumes(task) && volumesOf(task).some((one) => one.name === volume.id),
+  const tasks = [...draft.tasksOfNode(copy.nodeId)].filter((task) =>
+    volumesOf(task).some((one) => one.name === volume.id),
   );
+  const user = tasks.find(usesVolumes);
   if (user !== undefined) {
     throw preconditionFailed(
       `Cannot release volume ${name}: service ${user.serviceName} uses it on node ${copy.hostname}; drain the node or stop the service first`,
+    );
+  }
+  const stopping = tasks.find((task) => isStopping(draft, task));
+  if (stopping !== undefined) {
+    throw preconditionFailed(
+      `Cannot release volume ${name}: a task of service ${stopping.serviceName} is still stopping on node ${copy.hostname}, and may write; copy the data only after it has stopped`,
     );
   }
   const copies = volume.copies.filter((one) => one !== copy);
