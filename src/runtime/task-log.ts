@@ -179,6 +179,8 @@ export class TaskLog {
       options.tail === undefined
         ? { segment: (await this.#segments())[0] ?? 1, offset: 0 }
         : await this.#startOfTail(options.tail);
+    // The task may write more lines while its last ones are read.
+    let left = (options.follow ? undefined : options.tail) ?? Number.POSITIVE_INFINITY;
     const wake = () => this.#wakeFollowers();
     options.signal?.addEventListener('abort', wake);
     try {
@@ -186,7 +188,11 @@ export class TaskLog {
         // Subscribe and check for the end before reading, so that no line in between is missed.
         const change = new Promise<void>((resolve) => this.#followers.push(resolve));
         const wasOver = this.#isOver;
-        yield* this.#readFrom(at, options.signal);
+        for await (const record of this.#readFrom(at, options.signal)) {
+          if (left === 0) return;
+          left -= 1;
+          yield record;
+        }
         if (!options.follow || wasOver) return;
         await change;
       }

@@ -210,3 +210,15 @@ test('`logs --follow` readers receive every line across log rotations until the 
   t.same(text(await collect(fromEnd)), lines.slice(3));
   t.same(await aborted, lines.slice(0, 4));
 });
+
+test('a tail has no more lines than asked for, also while the task writes', async (t) => {
+  const path = await directory(t);
+  const log = await openLog(path);
+  t.teardown(() => log.close());
+  await appendFile(join(path, 'stdout'), 'a\nb\n');
+  const reader = log.read({ follow: false, tail: 1 });
+  t.match(await reader.next(), { value: { line: 'b' } });
+  await appendFile(join(path, 'stdout'), 'c\n');
+  await log.pump();
+  t.same(await collect(reader), []);
+});
