@@ -165,6 +165,20 @@ test('a task that is still stopping is listed, and prevents a release', async (t
   }
 });
 
+test('pausing the other nodes moves one slot, and leaves the others', async (t) => {
+  const { weft, places, create, list } = await start(t);
+  await create('db', '--replicas 3 --mount source=s{{.Task.Slot}},target=/data');
+  const [from, to, other] = await places('db');
+  await create('load', `--constraint node.hostname==${to} --replicas 3`);
+  await weft('service scale -d db=0');
+  for (const node of [from, other]) await weft(`node update --availability pause ${node}`);
+  await weft('volume release s1');
+  await weft('service scale -d db=3');
+  t.equal((await list())[0], `s1 ${to} wait db.1`);
+  for (const node of [from, other]) await weft(`node update --availability active ${node}`);
+  t.same(await places('db'), [to, to, other]);
+});
+
 test('a task on a node that is down prevents no release', async (t) => {
   const { lab, weft, places, createOn, agent } = await start(t);
   await createOn('b', 'db', DATA);
