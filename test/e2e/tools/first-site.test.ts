@@ -59,7 +59,7 @@ async function start(t: Test) {
   writeFileSync(variables, 'export no_proxy=*');
   const shell = (line: string): Promise<Output> => {
     const script = `weft() { '${process.execPath}' '${WEFT}' -H unix://${manager.socket} "$@"; }
-      set -ae; cd ${folder}; . ${variables}; trap 'export -p >${variables}' EXIT
+      exec </dev/null; set -ae; cd ${folder}; . ${variables}; trap 'export -p >${variables}' EXIT
       ${line.replaceAll('192.0.2.12', hosts[1]!.host.address)}`;
     return lab.exec(manager.host, ['sh', '-c', script], STEP_MS);
   };
