@@ -10,8 +10,8 @@ import type { TaskExecutor } from '../../runtime/task-executor.ts';
 
 /** Reads the CPU time and the memory of every started task, by ID, without the engine's API. */
 export async function readTaskUsage(tasks: TaskExecutor): Promise<ReadonlyMap<string, Usage>> {
-  const mounts = parseMounts(await readHostMounts());
   const readings = new Map<string, Usage>();
+  let mounts: ReturnType<typeof parseMounts> | undefined;
   let processes: Awaited<ReturnType<typeof processesByNetns>> | undefined;
   for (const { taskId, state, pid, containerId } of tasks.statuses()) {
     if (!pid || (state !== 'running' && state !== 'starting')) continue;
@@ -20,6 +20,7 @@ export async function readTaskUsage(tasks: TaskExecutor): Promise<ReadonlyMap<st
       readings.set(taskId, { cpuMs: undefined, memoryBytes: undefined });
       continue;
     }
+    mounts ??= parseMounts(await readHostMounts());
     let { cpuMs, memoryBytes } = await readGroupUsage(mounts, directory, containerId ?? taskId);
     // A process task without a cgroup counts the processes in its network namespace.
     const isSummed =
