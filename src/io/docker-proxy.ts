@@ -12,7 +12,10 @@ export interface DockerProxy {
   readonly isTranslated?: (method: string, path: string) => boolean;
 }
 
-/** Handler of a connection whose body is unread. It must not reject. Without a reply, it owns it. */
+/**
+ * Handler of a request whose body is unread. It must not reject. A handler that returns no reply
+ * has taken over the connection.
+ */
 export type Diversion = (socket: Socket) => Promise<RawReply | undefined>;
 
 export interface RawReply {

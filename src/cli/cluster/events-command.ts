@@ -23,7 +23,7 @@ const ACTIONS = [
   'health_status import kill load mount oom pause prune pull push reload remove rename resize',
   'restart run save start stop tag top unmount unpause untag update',
 ].flatMap((line) => line.split(' '));
-/** Values that can match. As Docker's does, the API accepts any other, and then stays silent. */
+/** Valid filter values. The API accepts any value, as Docker does, so a typo would match nothing. */
 const FILTER_VALUES = {
   type: [...OBJECTS, 'builder', 'address', 'address-pool'],
   event: ACTIONS,

@@ -1,5 +1,6 @@
 // Docker's exec API for the tasks of all nodes: the four requests of a command, and the inspection
-// of the container with which `docker exec` begins. `docker logs` begins likewise, and gets advice.
+// of the container with which `docker exec` begins. `docker logs` inspects the container too, so
+// its request for the log is refused here with the command to use instead.
 import { randomBytes } from 'node:crypto';
 import type { Socket } from 'node:net';
 import * as z from 'zod';
