@@ -56,6 +56,8 @@ const PROGRAMS = {
   'avahi-daemon': { package: 'avahi-daemon', for: 'tests' },
   'redis-server': { package: 'redis-server', for: 'tests' },
   '/usr/lib/postgresql': { package: 'postgresql', for: 'tests' },
+  vde_switch: { package: 'vde-switch', for: 'tests and bench' },
+  wirefilter: { package: 'vde-wirefilter', for: 'tests and bench' },
   ufw: { package: 'ufw', for: 'tests' },
   firewalld: { package: 'firewalld', for: 'tests' },
   'dbus-daemon': { package: 'dbus', for: 'tests' },

@@ -21,8 +21,10 @@ export interface LabHost {
   readonly name: string;
   /** Name of the network namespace. */
   readonly netns: string;
-  /** Address of `eth0`: IPv4, or IPv6 in a lab without IPv4. */
+  /** Address at which the other hosts reach `eth0`: IPv4, or IPv6 in a lab without IPv4. */
   readonly address: string;
+  /** Address of `eth0`, if a router translates {@link address} to it. */
+  readonly localAddress?: string;
   /** IPv6 address of `eth0`. */
   readonly address6: string;
 }
@@ -31,6 +33,9 @@ const UNDERLAY_PREFIX = '172.30.0';
 const UNDERLAY_PREFIX6 = 'fd30:0:0:30';
 /** Minimum MTU of an IPv6 link (RFC 8200 section 5). */
 const IPV6_MTU_MIN = 1280;
+
+/** Length of the queue before a delayed cable, which holds the bursts of a TCP stream. */
+const TAP_QUEUE_FRAMES = 10_000;
 
 /** Number of characters of an agent's log in the report of its crash. */
 const CRASH_LOG_CHARS = 4_000;
@@ -57,6 +62,8 @@ export class Lab {
   readonly hosts: LabHost[] = [];
   readonly #hasIpv4: boolean;
   readonly #children = new Set<ChildProcess>();
+  /** Bridges by port, for the ports that are not on the underlay's bridge. */
+  readonly #bridges = new Map<string, string>();
   readonly #crashes: Crash[] = [];
   readonly #exitHook = (): void => {
     for (const report of this.#removeNow()) {
@@ -113,19 +120,62 @@ export class Lab {
 
   /** Sets a host's underlay link down or up, like pulling or plugging in its cable. */
   setLink(host: LabHost, up: boolean): void {
-    const index = this.hosts.indexOf(host) + 1;
-    this.#batch([`link set p${index} ${up ? 'up' : 'down'}`], this.#switch);
+    this.#batch([`link set ${this.#portOf(host)} ${up ? 'up' : 'down'}`], this.#switch);
+  }
+
+  /** Adds a bridge beside the underlay's, and connects it to a new interface `name` of `router`. */
+  addSegment(name: string, router: LabHost): void {
+    const link = `link add to-${name} type veth peer name ${name} netns ${router.netns}`;
+    const bridge = [`link add ${name} up type bridge`, `link set to-${name} master ${name} up`];
+    this.#batch([link, ...bridge], this.#switch);
+  }
+
+  /** Moves a host's cable to the bridge of a segment. */
+  plug(host: LabHost, segment: string): void {
+    this.#bridges.set(this.#portOf(host), segment);
+    this.#batch([`link set ${this.#portOf(host)} master ${segment}`], this.#switch);
+  }
+
+  /**
+   * Delays each frame on a host's cable by `delayMs`, in both directions, and loses `lossPercent` of
+   * them. Uses vde's wirefilter, because not every kernel has netem.
+   */
+  async impair(host: LabHost, delayMs: number, lossPercent = 0): Promise<void> {
+    const port = this.#portOf(host);
+    const [near, far, segment] = [`${port}-near`, `${port}-far`, `${port}-cable`];
+    const taps = [near, far].flatMap((tap) => [
+      `tuntap add ${tap} mode tap`,
+      `link set ${tap} txqueuelen ${TAP_QUEUE_FRAMES} up`,
+    ]);
+    const bridges = [`link set ${near} master ${segment}`, `link set ${far} master br0`];
+    this.#batch([...taps, `link add ${segment} up type bridge`, ...bridges], this.#switch);
+    this.plug(host, segment);
+    const hub = join(this.folder, port);
+    // Both programs exit at the end of their input, so it stays open.
+    this.spawn(this.#switch, ['vde_switch', '--hub', '--tap', near, '--sock', hub]);
+    await this.exec(this.#switch, ['sh', '-c', `until [ -S ${hub}/ctl ]; do sleep 0.02; done`]);
+    const filter = ['-v', `${hub}:tap://${far}`, '-d', `${delayMs}`, '-l', `${lossPercent}`];
+    this.spawn(this.#switch, ['wirefilter', ...filter]);
+    const isForwarding = `bridge link show dev ${far} | grep -q 'state forwarding'`;
+    await this.exec(this.#switch, ['sh', '-c', `until ${isForwarding}; do sleep 0.02; done`]);
+  }
+
+  #portOf({ netns }: LabHost): string {
+    return `p${this.hosts.findIndex((host) => host.netns === netns) + 1}`;
   }
 
   /** Partitions the underlay so that `hosts` reach only each other, until {@link Lab.mend}. */
   cut(hosts: readonly LabHost[]): void {
-    const moves = hosts.map((host) => `link set p${this.hosts.indexOf(host) + 1} master br1`);
+    const moves = hosts.map((host) => `link set ${this.#portOf(host)} master br1`);
     this.#batch(['link add br1 type bridge', 'link set br1 up', ...moves], this.#switch);
   }
 
   /** Heals the partition that {@link Lab.cut} created. */
   mend(): void {
-    const moves = this.hosts.map((_, index) => `link set p${index + 1} master br0`);
+    const ports = this.hosts.map((host) => this.#portOf(host));
+    const moves = ports.map(
+      (port) => `link set ${port} master ${this.#bridges.get(port) ?? 'br0'}`,
+    );
     this.#batch([...moves, 'link del br1'], this.#switch);
   }
 
