@@ -1,15 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { arch, availableParallelism, cpus, platform, release, totalmem } from 'node:os';
-import { cidrAround, formatIpCidr, ipCidrContains, parseIpCidr } from '../core/net/cidr.ts';
-import {
-  formatIp,
-  type Ip,
-  isIpAddress,
-  isIpv6,
-  isLoopback,
-  parseIp,
-  parseIpv6,
-} from '../core/net/ip.ts';
+import { cidrAround, formatIpCidr, isPrivate } from '../core/net/cidr.ts';
+import { formatIp, isIpAddress, isLoopback, parseIp, parseIpv6 } from '../core/net/ip.ts';
 import type { InterfaceState, IpCommand } from './routing/ip-command.ts';
 
 /** Interface through which other nodes reach this host. */
@@ -53,10 +45,6 @@ const DOCKER_BRIDGE = /^(?:docker0|docker_gwbridge|br-[\da-f]{12})$/;
 const LOOPBACK_MTU_BYTES = 1_500;
 /** Maximum number of routes per address family that {@link hostRoutes} lists one by one. */
 const EXACT_ROUTES_MAX = 4_096;
-/** IPv4 ranges from which overlays usually take their subnets (RFC 1918, RFC 6598). */
-const PRIVATE_RANGES = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10'].map(
-  parseIpCidr,
-);
 /** Prefix length of the blocks that stand for further private routes, by address family. */
 const SUMMARY_PREFIX = { 4: 16, 6: 20 } as const;
 
@@ -222,12 +210,6 @@ export async function hostRoutes(
     });
   }
   return Array.from(holders, ([destination, holder]) => ({ destination, holder }));
-}
-
-/** Checks for {@link PRIVATE_RANGES}, and for a unique local address (RFC 4193). */
-function isPrivate(address: Ip): boolean {
-  if (isIpv6(address)) return /^f[cd]\w\w:/.test(address);
-  return PRIVATE_RANGES.some((range) => ipCidrContains(range, address));
 }
 
 /** Returns the number of cores that this process may use, after CPU affinity and cgroup limits. */

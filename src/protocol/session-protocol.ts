@@ -47,6 +47,7 @@
  */
 
 import type { HealthConfig, Mount, Privileges } from '../core/container-spec.ts';
+import type { EncryptionMode } from '../core/encryption-mode.ts';
 import type { GraceTimes } from '../core/options/cluster-labels.ts';
 import type { HostConfig } from '../core/options/host-config-labels.ts';
 import type { MulticastSettings } from '../core/options/network-options.ts';
@@ -146,6 +147,8 @@ export interface NodeAssignment {
   readonly publicKey: string;
   /** Address of the node's VTEP. */
   readonly address: string;
+  /** Address to which a router translates `address`. Absent without NAT. */
+  readonly localAddress?: string;
   readonly dataPathPort: number;
   /** Host name of the node. Present only if the weights of a service select the name. */
   readonly hostname?: string;
@@ -394,6 +397,8 @@ export interface AssignmentSet {
   readonly contents?: readonly ContentAssignment[];
   /** All nodes that can use encrypted channels, including this node. */
   readonly nodes: readonly NodeAssignment[];
+  /** Traffic that is encrypted whatever its network says. Absent means `per-network`. */
+  readonly encryption?: EncryptionMode;
   /** `host:port` of every manager. */
   readonly managers: readonly string[];
   /** The node renews a certificate at once if its role, issuer or root differs. */

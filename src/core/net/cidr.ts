@@ -147,3 +147,14 @@ export function isSubnetBound(cidr: IpCidr, ip: Ip): boolean {
 export function isUnspecified(ip: Ip): boolean {
   return ipBits(ip) === 0n;
 }
+
+/** IPv4 ranges that the internet does not route (RFC 1918, RFC 6598). */
+const PRIVATE_RANGES = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10'].map(
+  parseIpCidr,
+);
+
+/** Checks for {@link PRIVATE_RANGES}, and for a unique local address (RFC 4193). */
+export function isPrivate(address: Ip): boolean {
+  if (isIpv6(address)) return /^f[cd]\w\w:/.test(address);
+  return PRIVATE_RANGES.some((range) => ipCidrContains(range, address));
+}

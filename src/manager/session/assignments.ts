@@ -278,6 +278,7 @@ function nodeAssignment(node: NodeRecord): NodeAssignment {
     id,
     publicKey: description.publicKey ?? '',
     address: advertiseAddress,
+    ...(description.localAddress === undefined ? {} : { localAddress: description.localAddress }),
     dataPathPort,
   };
 }

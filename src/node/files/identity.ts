@@ -45,6 +45,8 @@ const identitySchema = z.object({
   role: z.enum(['worker', 'manager']),
   /** IP address, without a port, at which other nodes reach this node. */
   advertiseAddress: z.string().min(1),
+  /** Address of this host to which a router translates `advertiseAddress`. Absent without NAT. */
+  localAddress: z.string().min(1).exactOptional(),
   /** Absent in the files of older agents. */
   addressChoice: addressChoiceSchema.exactOptional(),
   /** UDP port of VXLAN, the same on every node of the cluster. */
@@ -62,6 +64,11 @@ const identitySchema = z.object({
   recovered: recoveredSideSchema.exactOptional(),
   losses: lossesSchema.exactOptional(),
 });
+
+/** Returns the source address of a node's packets, which one of its interfaces has. */
+export function sourceAddressOf(node: Pick<Identity, 'advertiseAddress' | 'localAddress'>): string {
+  return node.localAddress ?? node.advertiseAddress;
+}
 
 /** A host without this file is in no cluster. */
 export class IdentityFile extends VersionedFile<Identity> {

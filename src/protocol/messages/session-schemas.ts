@@ -69,6 +69,8 @@ export const descriptionSchema = lazyObject(() => ({
     .string()
     .regex(/^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/, 'expected 32 bytes in base64')
     .exactOptional(),
+  /** Address to which a router translates the advertised address. Absent without NAT. */
+  localAddress: text(64).refine(isIpAddress, 'expected an IP address').exactOptional(),
   /** Node labels that `engine.labels.*` placement constraints match. */
   labels: z.record(z.string(), text(4_096)).exactOptional(),
   /** Absent from older agents, which only run processes. */
