@@ -6,3 +6,15 @@
 export const ENCRYPTION_MODES = ['per-network', 'between-sites', 'all'] as const;
 
 export type EncryptionMode = (typeof ENCRYPTION_MODES)[number];
+
+/** Returns the mode of a cluster's record or of assignments. Older versions name none. */
+export function encryptionOf(
+  holder: { readonly encryption?: EncryptionMode } = {},
+): EncryptionMode {
+  return holder.encryption ?? 'per-network';
+}
+
+/** Checks whether a cluster encrypts networks that do not ask for it. */
+export function encryptsEveryNetwork(holder?: { readonly encryption?: EncryptionMode }): boolean {
+  return encryptionOf(holder) !== 'per-network';
+}

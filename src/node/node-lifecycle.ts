@@ -12,7 +12,7 @@ import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { fastPathPart } from './host-network/host-parts.ts';
 import { Node, type NodeResources } from './node.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
-import { withKeptAccess } from './session/kept-access.ts';
+import { withKeptAccess, withKeptEncryption } from './session/kept-access.ts';
 import { encryptedPeers } from './underlay/encryption.ts';
 import { UnderlayTransport } from './underlay/underlay.ts';
 
@@ -183,7 +183,10 @@ export class NodeLifecycle {
     const { node } = this;
     const { deps, scope, gossip, publishedPorts, rulesInForce } = node;
     if (scope.isClosed) return;
-    const assignments = withKeptAccess(given, node.assignments);
+    const assignments = withKeptEncryption(
+      withKeptAccess(given, node.assignments),
+      node.assignments,
+    );
     deps.certificate.expect(assignments.certificate);
     await deps.onAssigned(assignments, node.assignments);
     await gossip.takeKeys(gossipKeys);

@@ -454,8 +454,10 @@ export interface AssignmentChange {
   readonly removedServices: readonly string[];
   readonly removedTasks: readonly string[];
   readonly removedNodes: readonly string[];
-  /** Absent if no traffic rule, port restriction or network default has changed. */
+  /** Absent if no traffic rule, port restriction, network default or encryption has changed. */
   readonly rulesRevision?: number;
+  /** Absent if unchanged. */
+  readonly encryption?: EncryptionMode;
   readonly managers: readonly string[];
   readonly certificate: CertificateAssignment;
   readonly gossipSeeds: readonly string[];

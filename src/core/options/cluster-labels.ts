@@ -1,6 +1,7 @@
 // Settings of the cluster. Labels store them, so Docker's client and older managers preserve them.
 
 import type { Labels } from '../docker-api.ts';
+import type { EncryptionMode } from '../encryption-mode.ts';
 import { durationMs, type OptionRow, oneOf, type Syntax } from './option.ts';
 
 export interface ClusterOption<T = unknown> extends OptionRow, Syntax<T> {
@@ -16,7 +17,19 @@ export const PRIVILEGED_SERVICES_LABEL = 'weft.privileged-services';
 export const REBALANCE_LABEL = 'weft.rebalance';
 export const LOCAL_VOLUMES_LABEL = 'weft.local-volumes';
 
+/** A spec without this label keeps the cluster's mode, so that no client drops it by accident. */
+export const ENCRYPTION_OPTION: ClusterOption<EncryptionMode> = {
+  label: 'weft.encryption',
+  flag: '--encryption <mode>',
+  ...oneOf('all', 'between-sites', 'per-network'),
+  default: 'per-network',
+  help: 'Traffic between nodes to encrypt; a new cluster on a public or NAT address has all',
+  // Workers need the feature too, so `requireAbleToEncrypt` checks all nodes.
+  gate: undefined,
+};
+
 export const CLUSTER_SWITCHES: readonly ClusterOption[] = [
+  ENCRYPTION_OPTION,
   {
     label: HOST_REACH_LABEL,
     flag: '--host-reach <on|off>',

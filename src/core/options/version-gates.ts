@@ -5,6 +5,7 @@
 export const FEATURE_NAMES = {
   'address-interfaces': 'floating addresses on a named interface',
   balancing: 'load-balancing policies, canary updates and autoscaling',
+  'encryption-modes': 'the encryption of all networks',
   exec: 'commands in tasks',
   'floating-addresses': 'floating addresses',
   'host-options': 'host options and the networks host and bridge',

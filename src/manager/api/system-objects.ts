@@ -6,6 +6,7 @@ import type {
   SystemVersion,
 } from '../../core/docker-api.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
+import { ENCRYPTION_OPTION } from '../../core/options/cluster-labels.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
 import { CLUSTER_NAME, reportedSettings } from '../spec/cluster-spec.ts';
 import { clusterOf } from '../state/cluster.ts';
@@ -194,9 +195,11 @@ function chosenPools6({ addressPools6 = [], hasChosenPools6 }: ClusterRecord): r
 
 /** Builds the cluster's `SwarmSpec`. A client can send the spec back unchanged in an update. */
 function clusterSpecObject(cluster: ClusterRecord): SwarmSpec {
+  const { encryption } = cluster;
+  const { [ENCRYPTION_OPTION.label]: _, ...labels } = cluster.labels ?? {};
   return {
     Name: CLUSTER_NAME,
-    Labels: cluster.labels ?? {},
+    Labels: { ...labels, ...(encryption && { [ENCRYPTION_OPTION.label]: encryption }) },
     ...reportedSettings(cluster),
     CAConfig: {
       NodeCertExpiry: cluster.certificateLifeMs * NANOSECONDS_PER_MS,

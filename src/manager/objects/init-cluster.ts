@@ -1,4 +1,5 @@
 import type { Clock, Random } from '../../core/capabilities.ts';
+import { encryptsEveryNetwork } from '../../core/encryption-mode.ts';
 import type { Store } from '../../core/store.ts';
 import {
   checkAddressPools,
@@ -85,6 +86,12 @@ export async function initCluster(
   const spec = readClusterSpec(options.spec ?? {});
   try {
     checkReservedLabels('cluster', spec.labels);
+    if (options.gossip?.encryption === false && encryptsEveryNetwork(spec)) {
+      throw invalid(
+        `Cannot turn gossip encryption off with the encryption ${spec.encryption}: gossip would reveal the endpoints, expected per-network`,
+        'Gossip.Encryption',
+      );
+    }
     const root = signerOf(await certificates.newRoot(options.clock.epochMs()), certificates);
     return await new StateWriter(store, state).write((draft) => {
       if (draft.get(CLUSTER_KEY) !== undefined) {

@@ -12,6 +12,7 @@ import type { AuthorityRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { authorityOf } from '../trust/cluster-ca.ts';
 import { newTokenSecrets } from '../trust/join-tokens.ts';
+import { requireAbleToEncrypt } from './cluster-encryption.ts';
 import { requireManagerFeature } from './node-features.ts';
 
 /** Prefix and length of an unlock key (swarmkit `manager/encryption/encryption.go`). */
@@ -41,6 +42,10 @@ export function updateCluster(draft: Draft, change: ClusterChange): void {
   for (const option of gatedOptions(CLUSTER_OPTIONS, change.spec.labels)) {
     if (before.includes(option)) continue;
     requireManagerFeature(draft, option.gate.feature, `turn ${option.noun ?? option.label} on`);
+  }
+  const { encryption } = change.spec;
+  if (encryption !== undefined && encryption !== cluster.encryption) {
+    requireAbleToEncrypt(draft, encryption);
   }
   const fresh = newTokenSecrets(change.random);
   const tokenSecrets = { ...cluster.tokenSecrets };

@@ -1,5 +1,6 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
+import { type EncryptionMode, encryptionOf } from '../../core/encryption-mode.ts';
 import { isSameJson } from '../../core/json-values.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
 import { graceTimesOf } from '../../core/options/cluster-labels.ts';
@@ -57,6 +58,7 @@ export interface Assignments extends SharedAssignments {
   readonly networks: ReadonlyMap<string, NetworkAssignment>;
   readonly tasks: ReadonlyMap<string, TaskAssignment>;
   readonly contents: ReadonlyMap<string, LazyContent>;
+  readonly encryption: EncryptionMode;
   readonly managers: readonly string[];
   readonly certificate: CertificateAssignment;
   readonly gossipSeeds: readonly string[];
@@ -113,6 +115,7 @@ export class AssignmentBuilder {
       ...this.#sharedAssignments(),
       tasks,
       contents: this.#contentsOf(records, node),
+      encryption: encryptionOf(cluster),
       managers: this.#managers(),
       certificate: certificateAssignment(authorityOf(this.#view), currentRole(this.#view, node)),
       gossipSeeds: this.#seedsFor(node),
@@ -377,6 +380,7 @@ export function completeSet(
     tasks: [...assignments.tasks.values()],
     contents: [...assignments.contents.values()].flatMap((content) => content() ?? []),
     nodes: [...assignments.nodes.values()],
+    ...(assignments.encryption !== 'per-network' && { encryption: assignments.encryption }),
     managers: assignments.managers,
     certificate: assignments.certificate,
     gossipSeeds: assignments.gossipSeeds,
@@ -421,6 +425,7 @@ export function changeBetween(
     ...(before.rulesRevision !== after.rulesRevision && {
       rulesRevision: after.rulesRevision ?? 0,
     }),
+    ...(before.encryption !== after.encryption && { encryption: after.encryption }),
     managers: after.managers,
     certificate: after.certificate,
     gossipSeeds: after.gossipSeeds,
@@ -437,6 +442,7 @@ export function changeBetween(
   const isSame =
     nothingMoved &&
     change.rulesRevision === undefined &&
+    change.encryption === undefined &&
     gossip === undefined &&
     gossipKeys === undefined &&
     recovery === undefined &&

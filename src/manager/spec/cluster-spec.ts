@@ -1,7 +1,8 @@
 import * as z from 'zod';
 import type { SwarmSpec } from '../../core/docker-api.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
-import { CLUSTER_OPTIONS } from '../../core/options/cluster-labels.ts';
+import type { EncryptionMode } from '../../core/encryption-mode.ts';
+import { CLUSTER_OPTIONS, ENCRYPTION_OPTION } from '../../core/options/cluster-labels.ts';
 import { CERTIFICATE_LIFE_MIN_MS, CERTIFICATE_LIFE_MS } from '../../pki/certificate-life.ts';
 import {
   flagSchema,
@@ -56,6 +57,8 @@ export interface ClusterSpec {
   /** True if a restarted manager stays locked until it receives the cluster's unlock key. */
   readonly autolock: boolean;
   readonly requested: RequestedSettings;
+  /** Absent if the request names no mode. */
+  readonly encryption?: EncryptionMode;
 }
 
 /** `SwarmSpec` of a request. An absent field or 0 selects the default. */
@@ -124,8 +127,10 @@ export function readClusterSpec(request: ClusterSpecRequest): ClusterSpec {
       'Labels',
     );
   }
+  const encryption = ENCRYPTION_OPTION.parse(Labels[ENCRYPTION_OPTION.label] ?? '');
   return {
     labels: Labels,
+    ...(encryption && { encryption }),
     taskHistoryLimit: historyLimit(Orchestration.TaskHistoryRetentionLimit),
     heartbeatMs: boundedHeartbeatMs(Dispatcher.HeartbeatPeriod),
     certificateLifeMs: certificateLife(CAConfig.NodeCertExpiry ?? 0),

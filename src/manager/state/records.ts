@@ -6,6 +6,7 @@ import type {
   TaskState,
   UpdateState,
 } from '../../core/docker-api.ts';
+import type { EncryptionMode } from '../../core/encryption-mode.ts';
 import type { PortRestriction } from '../../core/options/port-restrictions.ts';
 import type {
   GenericResourceSpec,
@@ -69,6 +70,8 @@ export interface ClusterRecord extends ObjectRecord {
   readonly forceRotate?: number;
   /** True if a restarted manager needs the unlock key. See {@link UNLOCK_KEY}. */
   readonly autolock?: boolean;
+  /** Mode in force, if any was set. An older leader stores the label without effect. */
+  readonly encryption?: EncryptionMode;
   /** True if tasks wait for their volumes by default. Absent if an older agent created the cluster. */
   readonly waitsForVolumes?: true;
   /** Last recovery by `--force-new-cluster` or `--restore`, if any. */

@@ -20,6 +20,7 @@ export function applyChange(known: AssignmentSet, change: AssignmentChange): Ass
     certificate: change.certificate,
     gossipSeeds: change.gossipSeeds,
     ...(change.rulesRevision === undefined ? {} : { rulesRevision: change.rulesRevision }),
+    ...(change.encryption === undefined ? {} : { encryption: change.encryption }),
     ...(contents.length === 0 ? {} : { contents }),
     ...(change.gossip === undefined ? {} : { gossip: change.gossip }),
     ...(change.gossipKeys === undefined ? {} : { gossipKeys: change.gossipKeys }),

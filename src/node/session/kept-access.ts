@@ -63,3 +63,13 @@ function keptPorts(
     return restriction === undefined ? port : { ...port, restriction };
   });
 }
+
+/** Copies the known mode of encryption into the assignments of a leader that is too old to send it. */
+export function withKeptEncryption(
+  next: AssignmentSet,
+  known: AssignmentSet | undefined,
+): AssignmentSet {
+  const isKept =
+    known?.encryption !== undefined && !next.leaderFeatures?.includes('encryption-modes');
+  return isKept ? { ...next, encryption: known.encryption } : next;
+}

@@ -75,7 +75,9 @@ const unconfirmedSchema = lazyObject(() => ({
   Hostname: text,
   State: z.enum(['awaited', 'down', 'too-old']).describe('Commands wait only for an awaited node.'),
   Reason: text,
-  Objects: texts.describe('IDs of the services and networks with unconfirmed rules.'),
+  Objects: texts.describe(
+    'IDs of the services and networks with unconfirmed rules, and of the cluster for its encryption.',
+  ),
 }));
 
 export const CONFIRMATION_ROUTES = {

@@ -11,19 +11,20 @@ import type { ApiContext } from '../../api/api-context.ts';
 import { limitsAccess } from '../../objects/access-limits.ts';
 import { hasFeature } from '../../objects/node-features.ts';
 import type { PartWork, SharedAssignments } from '../../orchestration/term.ts';
-import { membersOf } from '../../state/cluster.ts';
+import { clusterOf, membersOf } from '../../state/cluster.ts';
 import type { ClusterState } from '../../state/cluster-state.ts';
+import { CLUSTER_KEY } from '../../state/record-keys.ts';
 import type { NodeRecord } from '../../state/records.ts';
 
-/** Access limits of a service or network, with the store revision at which the leader saw them. */
+/** Access limits or encryption of an object, with the store revision at which the leader saw them. */
 interface Limits {
   readonly text: string;
   readonly revision: number;
 }
 
 /**
- * Record of the traffic rules, port restrictions and network defaults that each node has in force.
- * The assignments carry a revision, and a node reports that number once it has saved and
+ * Record of the traffic rules, port restrictions, network defaults and encryption that each node has
+ * in force. The assignments carry a revision, and a node reports that number once it has saved and
  * applied them. A new leader learns the numbers from the nodes' next reports.
  */
 export class RuleConfirmations implements PartWork {
@@ -55,7 +56,7 @@ export class RuleConfirmations implements PartWork {
     this.#reports.set(nodeId, { ...report, revision });
   }
 
-  /** Lists the nodes that have not confirmed the current limits of a service or network. */
+  /** Lists the nodes that have not confirmed the current limits of an object. */
   unconfirmed(): UnconfirmedNode[] {
     this.#read();
     const nodes = membersOf(this.#state);
@@ -67,7 +68,8 @@ export class RuleConfirmations implements PartWork {
         ({ id, networkIds }) => isNewer(id) || networkIds.some(isNewer),
       );
       const networks = [...this.#state.all('networks')].filter(({ id }) => isNewer(id));
-      const objects = [...services, ...networks].map(({ id }) => id);
+      const cluster = [clusterOf(this.#state)].filter(({ id }) => isNewer(id));
+      const objects = [...services, ...networks, ...cluster].map(({ id }) => id);
       if (objects.length === 0) return [];
       const { hostname } = node.description;
       return [{ ID: node.id, Hostname: hostname, ...obstacleOf(node, fault), Objects: objects }];
@@ -79,7 +81,11 @@ export class RuleConfirmations implements PartWork {
     for (const id of this.#reports.keys()) {
       if (state.find('nodes', id) === undefined) this.#reports.delete(id);
     }
-    const revision = Math.max(state.changedAt('services'), state.changedAt('networks'));
+    const revision = Math.max(
+      state.changedAt('services'),
+      state.changedAt('networks'),
+      state.revisionOf(CLUSTER_KEY),
+    );
     if (revision === this.#readAt) return;
     this.#readAt = revision;
     const limits = new Map<string, Limits>();
@@ -93,6 +99,8 @@ export class RuleConfirmations implements PartWork {
       note(id, limitsAccess(service) ? JSON.stringify(accessLabelsOf(spec.Labels)) : '');
     }
     for (const { id, spec } of state.all('networks')) note(id, denyByDefaultOf(spec.Options) ?? '');
+    const cluster = state.get(CLUSTER_KEY);
+    if (cluster?.encryption !== undefined) note(cluster.id, cluster.encryption);
     this.#limits = limits;
   }
 }
