@@ -3,7 +3,7 @@ import { isSameFamily } from '../core/net/cidr.ts';
 import { formatHostPort, isIpAddress, isLoopback, parseIp } from '../core/net/ip.ts';
 import type { Scope } from '../core/scope.ts';
 import {
-  findUnderlay,
+  advertisedAddressOf,
   hostAddresses,
   replaceUnderlay,
   type Underlay,
@@ -13,7 +13,9 @@ import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import { AddressEvents } from '../io/routing/address-events.ts';
 import type { IpCommand } from '../io/routing/ip-command.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
-import type { AddressChoice, Identity } from '../node/files/identity.ts';
+import type { AddressDefaults } from '../node/common/swarm-addresses.ts';
+import { type AddressFlags, chooseUnderlay, specificHost } from '../node/common/underlay-choice.ts';
+import { type AddressChoice, type Identity, sourceAddressOf } from '../node/files/identity.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 
 /** Delay before a lost advertised address yields to another existing one of its interface. */
@@ -28,13 +30,12 @@ const CHECK_DELAY_MS = 500;
 /** Interval between searches while the host lacks its advertised address. */
 const SEARCH_INTERVAL_MS = 1_000;
 
-export interface Advertised {
-  readonly advertiseAddress: string;
+export interface Advertised extends Pick<Identity, 'advertiseAddress' | 'localAddress'> {
   readonly addressChoice?: Partial<AddressChoice>;
 }
 
-/** Underlay, with the `--advertise-addr` that selected it. See {@link AddressChoice}. */
-export interface ChosenUnderlay extends Pick<AddressChoice, 'wanted' | 'flag'> {
+/** Underlay, with the flags that selected it. See {@link AddressChoice}. */
+export interface ChosenUnderlay extends Pick<AddressChoice, 'wanted' | 'flag' | 'listenFlag'> {
   readonly underlay: Underlay;
 }
 
@@ -49,43 +50,71 @@ export interface AddressWatchDeps {
   readonly onMoved: (underlay: Underlay) => void;
 }
 
+/** Returns the agent's address flags as {@link AddressChoice} records them. */
+export function flagsOf(options: AddressDefaults): Pick<AddressChoice, 'flag' | 'listenFlag'> {
+  const { advertiseAddress: flag } = options;
+  const listenFlag = specificHost(options.listenAddress.host);
+  return { ...(flag && { flag }), ...(listenFlag && { listenFlag }) };
+}
+
 /**
- * Finds a node's underlay at startup. Picks a new address if `flag` (`--advertise-addr`) has
- * changed, or if the host has lost an automatically chosen address.
+ * Finds a node's underlay at startup. Picks new addresses if the agent's flags have changed, or if
+ * the host has lost an automatically chosen address.
  */
 export async function findMemberUnderlay(
   ip: IpCommand,
   known: Advertised,
-  flag: string | undefined,
+  flags: Pick<AddressChoice, 'flag' | 'listenFlag'>,
   log: Log,
 ): Promise<ChosenUnderlay> {
-  const { wanted, flag: before } = known.addressChoice ?? {};
-  if (flag !== undefined && flag !== before) {
+  const { wanted, flag, listenFlag, ...seen } = known.addressChoice ?? {};
+  const changed = changedFlags(known, flags);
+  if (changed !== undefined) {
     try {
-      const underlay = await findUnderlay(ip, flag);
-      requireFamily(underlay.address, known.advertiseAddress);
-      requireReachable(underlay.address, known.advertiseAddress);
-      return { underlay, wanted: flag, flag };
+      const choice = await chooseUnderlay(ip, changed, 'weft agent');
+      requireFamily(choice.underlay.address, known.advertiseAddress);
+      requireReachable(choice.underlay.address, known.advertiseAddress);
+      return { ...choice, ...flags };
     } catch (error) {
       log.error({ error: String(error) }, 'the node keeps the address that it has advertised');
     }
   }
-  const isWithdrawn = flag === undefined && before !== undefined && wanted === before;
-  const { wanted: _, flag: __, ...seen } = known.addressChoice ?? {};
+  const isWithdrawn = flags.flag === undefined && flag !== undefined && wanted === flag;
   const given = {
     ...(wanted === undefined || isWithdrawn ? {} : { wanted }),
-    ...(before === undefined || isWithdrawn ? {} : { flag: before }),
+    ...(flag === undefined || isWithdrawn ? {} : { flag }),
+    ...(listenFlag === undefined ? {} : { listenFlag }),
   };
-  const { advertiseAddress } = known;
-  const finder = new UnderlayFinder(ip, { advertiseAddress, addressChoice: { ...seen, ...given } });
+  const finder = new UnderlayFinder(ip, { ...known, addressChoice: { ...seen, ...given } });
   return { underlay: await finder.locate(RETURN_MS), ...given };
 }
 
-/** Finds the advertised address on the host's interfaces, or a replacement. */
+/**
+ * Returns the addresses to choose by, if a flag that affects them has changed. Behind NAT, the
+ * present addresses stand in for a flag that is unchanged or absent.
+ */
+function changedFlags(
+  { advertiseAddress, localAddress, addressChoice: before = {} }: Advertised,
+  { flag, listenFlag }: Pick<AddressChoice, 'flag' | 'listenFlag'>,
+): AddressFlags | undefined {
+  const hasNewFlag = flag !== undefined && flag !== before.flag;
+  const hasNewListenFlag = listenFlag !== before.listenFlag;
+  if (localAddress === undefined) {
+    const mayBeTranslated = hasNewListenFlag && flag === advertiseAddress;
+    return hasNewFlag || mayBeTranslated ? { advertise: flag, listen: listenFlag } : undefined;
+  }
+  if (!hasNewFlag && !hasNewListenFlag) return undefined;
+  return {
+    advertise: hasNewFlag ? flag : advertiseAddress,
+    listen: (hasNewListenFlag ? listenFlag : undefined) ?? before.wanted,
+  };
+}
+
+/** Finds the node's source address on the host's interfaces, or a replacement. */
 export class UnderlayFinder {
   readonly #ip: IpCommand;
   readonly #advertised: Advertised;
-  /** All IP addresses of the host at the last check that still found the advertised address. */
+  /** All IP addresses of the host at the last check that still found the source address. */
   #others: ReadonlySet<string> = new Set();
 
   constructor(ip: IpCommand, advertised: Advertised) {
@@ -98,7 +127,13 @@ export class UnderlayFinder {
    * `missingMs` ago, only a newly added address may replace it.
    */
   async locate(missingMs: number): Promise<Underlay> {
-    const { advertiseAddress: address, addressChoice = {} } = this.#advertised;
+    const { advertiseAddress: outerAddress, localAddress } = this.#advertised;
+    return { ...(await this.#search(missingMs)), ...(localAddress && { outerAddress }) };
+  }
+
+  async #search(missingMs: number): Promise<Underlay> {
+    const address = sourceAddressOf(this.#advertised);
+    const { addressChoice = {} } = this.#advertised;
     const { wanted, device = '', mtuBytes = MTU_BYTES_DEFAULT } = addressChoice;
     const present = await underlayWith(this.#ip, address);
     if (present !== undefined) {
@@ -118,33 +153,44 @@ export class UnderlayFinder {
   }
 }
 
+/** Returns the addresses of a node on an underlay, as its identity has them. */
+export function addressesAt({
+  address,
+  outerAddress,
+}: Underlay): Pick<Identity, 'advertiseAddress' | 'localAddress'> {
+  if (outerAddress === undefined) return { advertiseAddress: address };
+  return { advertiseAddress: outerAddress, localAddress: address };
+}
+
 /** Returns the identity with another underlay and a higher generation. `nowMs` is epoch time. */
 export function identityAt(
   identity: Identity,
   { underlay, ...given }: ChosenUnderlay,
   nowMs: number,
 ): Identity {
-  const { advertiseAddress, addressChoice: before, listenAddress } = identity;
-  const { address, device, mtuBytes } = underlay;
-  const hasMoved = address !== advertiseAddress;
+  const { localAddress: _, ...kept } = identity;
+  const { address, outerAddress, device, mtuBytes } = underlay;
+  const hasMoved = advertisedAddressOf(underlay) !== identity.advertiseAddress;
   // Peers detect a restart by a higher generation, even if the clock was set back.
   const generation = Math.max(nowMs, identity.generation + 1);
-  const movedAtMs = hasMoved ? generation : before?.movedAtMs;
+  const movedAtMs = hasMoved ? generation : identity.addressChoice?.movedAtMs;
   const renewed = (text: string): string => {
     const { host, port } = splitHostPort(text, MANAGER_PORT);
-    return host === advertiseAddress ? formatHostPort(address, port) : text;
+    return host === sourceAddressOf(identity) ? formatHostPort(address, port) : text;
   };
+  const { host, port } = splitHostPort(identity.listenAddress, MANAGER_PORT);
+  const listensLocally = outerAddress !== undefined && specificHost(host) !== undefined;
   return {
-    ...identity,
+    ...kept,
+    ...addressesAt(underlay),
     generation,
-    advertiseAddress: address,
     addressChoice: {
       ...given,
       device,
       mtuBytes,
       ...(movedAtMs === undefined ? {} : { movedAtMs }),
     },
-    listenAddress: renewed(listenAddress),
+    listenAddress: listensLocally ? formatHostPort(address, port) : renewed(identity.listenAddress),
     managers: identity.managers.map(renewed),
   };
 }
@@ -164,7 +210,7 @@ function requireReachable(address: string, before: string): void {
   throw new Error(`Cannot advertise ${address}: expected an address that other hosts can reach`);
 }
 
-/** Watcher that detects when this host loses or changes its advertised address. */
+/** Watcher that detects when this host loses or changes its source address. */
 export class AddressWatch {
   readonly #deps: AddressWatchDeps;
   readonly #events: AddressEvents | undefined;

@@ -2,15 +2,16 @@ import { existsSync } from 'node:fs';
 import * as z from 'zod';
 import { type Backoff, backoffMs } from '../core/backoff.ts';
 import { errorText } from '../core/error-text.ts';
-import { formatIp, isIpAddress, parseIp } from '../core/net/ip.ts';
+import { isIpAddress, parseIp } from '../core/net/ip.ts';
 import type { Scope } from '../core/scope.ts';
 import { readBoundedFile } from '../io/bounded-file.ts';
-import { findUnderlay } from '../io/host-facts.ts';
+import { advertisedAddressOf } from '../io/host-facts.ts';
 import { IpCommand } from '../io/routing/ip-command.ts';
 import { SYSTEM_RANDOM } from '../io/system.ts';
 import { VersionedFile } from '../io/versioned-file.ts';
 import { digestOfToken } from '../manager/trust/join-tokens.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
+import { chooseAddresses } from '../node/common/swarm-addresses.ts';
 import { ManagerError } from '../protocol/http/manager-error.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import type { HostOptions } from './host-options.ts';
@@ -23,7 +24,7 @@ type Membership = Pick<ClusterLifecycle, 'identity' | 'obstacle' | 'init' | 'joi
 
 /** Settings for init and join, with the facts that identify this host. */
 export interface AutoJoinSettings
-  extends Pick<HostOptions, 'stateDirectory' | 'hostname' | 'advertiseAddress'> {
+  extends Pick<HostOptions, 'stateDirectory' | 'hostname' | 'advertiseAddress' | 'listenAddress'> {
   /** True if this host creates the cluster. */
   readonly init: boolean;
   /** Hostname or advertised address of the one host that creates the cluster. */
@@ -166,12 +167,12 @@ export class AutoJoin {
 
   /** Checks whether the settings select this host to create the cluster. */
   async #isFirstNode(): Promise<boolean> {
-    const { init, initNode, hostname, advertiseAddress } = this.#settings;
+    const { init, initNode, hostname } = this.#settings;
     if (initNode === undefined) return init;
     if (!isIpAddress(initNode)) return initNode.toLowerCase() === hostname.toLowerCase();
     // Only the advertised address counts. Many hosts share other addresses, such as that of docker0.
-    const { address } = await findUnderlay(new IpCommand(), advertiseAddress);
-    return formatIp(parseIp(initNode)) === formatIp(parseIp(address));
+    const { underlay } = await chooseAddresses(new IpCommand(), {}, this.#settings);
+    return parseIp(initNode) === parseIp(advertisedAddressOf(underlay));
   }
 }
 

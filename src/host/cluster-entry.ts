@@ -1,7 +1,7 @@
 import type { Log } from '../core/capabilities.ts';
 import { formatHostPort } from '../core/net/ip.ts';
 import type { Serial } from '../core/serial.ts';
-import { hostRoutes, type Underlay } from '../io/host-facts.ts';
+import { hostRoutes } from '../io/host-facts.ts';
 import { HttpError } from '../io/http-client.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import { readHostSubnets } from '../io/routing/host-subnets.ts';
@@ -12,13 +12,13 @@ import { digestOfToken } from '../manager/trust/join-tokens.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
 import { type ChosenAddresses, chooseAddresses } from '../node/common/swarm-addresses.ts';
 import type { InitRequest, JoinClusterRequest } from '../node/common/swarm-requests.ts';
-import type { AddressChoice } from '../node/files/identity.ts';
 import type { NodeFiles } from '../node/files/node-files.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 import { requestJoin } from '../node/session/join-client.ts';
 import { ManagerRequests } from '../node/session/manager-requests.ts';
 import { malformed } from '../protocol/http/manager-error.ts';
 import type { JoinResponse } from '../protocol/session-protocol.ts';
+import { addressesAt, flagsOf } from './advertised-address.ts';
 import type { ClusterMember, MemberFacts } from './cluster-member.ts';
 import { type HostJoinRequest, type HostOptions, newJoinRequest } from './host-options.ts';
 import { clusterInitOptions, specOf, stateSettings } from './init-options.ts';
@@ -265,12 +265,13 @@ export class ClusterEntry {
     else await this.#deps.files.gossipKeys.write(gossipKeys);
     const tls = { certificate, trust, key };
     await this.#deps.files.certificate.write(tls);
+    const { device, mtuBytes } = underlay;
     const identity = {
       ...joined,
       listenAddress,
       managers: [...managers],
-      advertiseAddress: underlay.address,
-      addressChoice: this.#addressChoice(underlay, wanted),
+      ...addressesAt(underlay),
+      addressChoice: { device, mtuBytes, ...(wanted && { wanted }), ...flagsOf(this.#options) },
       gossipPort: this.#options.gossipPort,
       generation: Date.now(),
     };
@@ -281,16 +282,6 @@ export class ClusterEntry {
       await this.#deps.files.identity.remove();
       throw error;
     }
-  }
-
-  #addressChoice({ device, mtuBytes }: Underlay, wanted: string | undefined): AddressChoice {
-    const { advertiseAddress: flag } = this.#options;
-    return {
-      device,
-      mtuBytes,
-      ...(wanted === undefined ? {} : { wanted }),
-      ...(flag === undefined ? {} : { flag }),
-    };
   }
 }
 

@@ -1,7 +1,7 @@
 import { Serial } from '../core/serial.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { FileError } from '../io/file-error.ts';
-import type { Underlay } from '../io/host-facts.ts';
+import { advertisedAddressOf, type Underlay } from '../io/host-facts.ts';
 import { FdStore } from '../io/linux/fd-store.ts';
 import { IpCommand } from '../io/routing/ip-command.ts';
 import { getLink } from '../io/routing/links.ts';
@@ -21,6 +21,7 @@ import {
   AddressWatch,
   type ChosenUnderlay,
   findMemberUnderlay,
+  flagsOf,
   identityAt,
   UnderlayFinder,
 } from './advertised-address.ts';
@@ -137,10 +138,10 @@ export class ClusterLifecycle {
     const known = await this.#files.loadSaved();
     if (known === undefined) return undefined;
     this.#starting = known.identity;
-    const { advertiseAddress: flag } = this.#options;
+    const flags = flagsOf(this.#options);
     return {
       ...known,
-      ...(await findMemberUnderlay(this.#ip, known.identity, flag, this.#deps.scope.log)),
+      ...(await findMemberUnderlay(this.#ip, known.identity, flags, this.#deps.scope.log)),
     };
   }
 
@@ -241,17 +242,18 @@ export class ClusterLifecycle {
   async #move(member: ClusterMember, underlay: Underlay): Promise<void> {
     if (this.#member !== member) return;
     const { identity, certificate } = member;
-    const { wanted, flag } = identity.addressChoice ?? {};
+    const { wanted, flag, listenFlag } = identity.addressChoice ?? {};
     this.#starting = identity;
     this.#gate.close();
     this.#member = undefined;
-    await member.close(underlay.address);
+    await member.close(advertisedAddressOf(underlay));
     await this.#resume({
       identity,
       tls: certificate.identity,
       underlay,
       ...(wanted === undefined ? {} : { wanted }),
       ...(flag === undefined ? {} : { flag }),
+      ...(listenFlag === undefined ? {} : { listenFlag }),
     });
   }
 

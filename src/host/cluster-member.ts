@@ -287,7 +287,7 @@ export class ClusterMember {
         ...this.#options,
         identity: this.#identity,
         encryptionKey,
-        description: describeHost(this.#options, encryptionKey),
+        description: describeHost(this.#options, encryptionKey, this.underlay),
         gossipKeyFile: files.gossipKeys,
         assignmentFile: files.assignments,
         stateDir: this.#options.stateDirectory,

@@ -1,5 +1,5 @@
 import { NODE_FEATURES } from '../core/options/version-gates.ts';
-import { machineFacts, systemFacts } from '../io/host-facts.ts';
+import { advertisedAddressOf, machineFacts, systemFacts, type Underlay } from '../io/host-facts.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import { NODE_NOISE_CRYPTO } from '../io/noise-crypto.ts';
 import { packageVersion } from '../io/package-version.ts';
@@ -45,10 +45,10 @@ export async function newJoinRequest(
   const { key, request } = await newCertificateRequest();
   return {
     description: {
-      ...describeHost(options, encryptionKey),
+      ...describeHost(options, encryptionKey, underlay),
       hostSubnets: await readHostSubnets(HOST_DEVICE),
     },
-    advertiseAddress: underlay.address,
+    advertiseAddress: advertisedAddressOf(underlay),
     gossipPort: options.gossipPort,
     managerPort: splitHostPort(listenAddress, MANAGER_PORT).port,
     certificateRequest: request,
@@ -60,6 +60,7 @@ export async function newJoinRequest(
 export function describeHost(
   { hostname, labels, genericResources }: HostOptions,
   encryptionKey: Uint8Array,
+  underlay?: Underlay,
 ): NodeDescription {
   const { publicKey } = NODE_NOISE_CRYPTO.keyPair(encryptionKey);
   return {
@@ -71,6 +72,7 @@ export function describeHost(
     labels,
     runtimes: ['process'],
     genericResources,
+    ...(underlay?.outerAddress !== undefined && { localAddress: underlay.address }),
   };
 }
 

@@ -9,7 +9,7 @@ import type { Log } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
 import { ADDRESSES } from '../features/addresses/addresses-feature.ts';
 import { OUTLIERS } from '../features/outliers/outliers-feature.ts';
-import type { Underlay } from '../io/host-facts.ts';
+import { advertisedAddressOf, type Underlay } from '../io/host-facts.ts';
 import { HttpError } from '../io/http-client.ts';
 import { portHolders } from '../io/linux/listeners.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
@@ -61,7 +61,7 @@ export function managerOptions(
     stateDirectory,
     runDirectory,
     listen: listenOn(listenAddress, underlay),
-    advertiseAddress: underlay.address,
+    advertiseAddress: advertisedAddressOf(underlay),
     nodeId: () => member()?.identity.nodeId,
     clusterId: () => member()?.identity.clusterId,
     trust: () => required().certificate.identity,
@@ -125,9 +125,12 @@ export async function untilInvited(
 /** Parses the listen address. `0.0.0.0` becomes `::` if the advertised address is IPv6. */
 function listenOn(
   text: string,
-  { address }: Underlay,
+  { address, isMissing }: Underlay,
 ): { readonly host: string; readonly port: number } {
   const { host, port } = splitHostPort(text, MANAGER_PORT);
+  // No socket binds to a lost address. Until it returns, the node seeks its manager on the loopback.
+  if (isMissing && host === address)
+    return { host: host.includes(':') ? '::1' : '127.0.0.1', port };
   return { host: host === '0.0.0.0' && address.includes(':') ? '::' : host, port };
 }
 

@@ -7,11 +7,19 @@ import type { InterfaceState, IpCommand } from './routing/ip-command.ts';
 /** Interface through which other nodes reach this host. */
 export interface Underlay {
   readonly device: string;
+  /** Address of the interface, and the source of this host's packets. */
   readonly address: string;
+  /** Address that a router translates to `address`. Absent without NAT. */
+  readonly outerAddress?: string;
   /** MTU of the interface, or the smallest MTU of its routes if that is lower. */
   readonly mtuBytes: number;
   /** True if no interface has the address any more. Name and MTU are the last known ones. */
   readonly isMissing?: true;
+}
+
+/** Returns the address at which other nodes reach an underlay. */
+export function advertisedAddressOf({ address, outerAddress }: Underlay): string {
+  return outerAddress ?? address;
 }
 
 /** Underlay address that this host has lost, with the rules for choosing a replacement. */
@@ -54,11 +62,16 @@ const SUMMARY_PREFIX = { 4: 16, 6: 20 } as const;
  *
  * @param wanted - Address or interface name. The default is the default route's interface, or else
  *   the only interface with an address, apart from the loopback and Docker's bridges.
+ * @param refusal - Start of the error's message if the host lacks `wanted`.
  * @throws {Error} with the possible choices if no interface matches
  */
-export async function findUnderlay(ip: IpCommand, wanted: string | undefined): Promise<Underlay> {
+export async function findUnderlay(
+  ip: IpCommand,
+  wanted: string | undefined,
+  refusal = `Cannot advertise ${JSON.stringify(wanted)}`,
+): Promise<Underlay> {
   const interfaces = (await ip.interfaces()).filter(({ name }) => name !== OWN_DEVICE);
-  if (wanted !== undefined) return await chooseWanted(ip, interfaces, wanted);
+  if (wanted !== undefined) return await chooseWanted(ip, interfaces, wanted, refusal);
   const addressed = interfaces.filter(
     (link) => link.isUp && link.name !== LOOPBACK_DEVICE && addressOf(link) !== undefined,
   );
@@ -79,7 +92,9 @@ export async function findUnderlay(ip: IpCommand, wanted: string | undefined): P
 
 /** Finds the interface that has `address`. */
 export async function underlayWith(ip: IpCommand, address: string): Promise<Underlay | undefined> {
-  const link = (await ip.interfaces()).find((one) => hasAddress(one, address));
+  const link = (await ip.interfaces()).find(
+    (one) => one.name !== OWN_DEVICE && hasAddress(one, address),
+  );
   return link && (await underlayOf(ip, link, address));
 }
 
@@ -117,6 +132,7 @@ async function chooseWanted(
   ip: IpCommand,
   interfaces: readonly InterfaceState[],
   given: string,
+  refusal: string,
 ): Promise<Underlay> {
   const wanted = given.includes(':') ? canonical(given) : given;
   for (const link of interfaces) {
@@ -128,7 +144,7 @@ async function chooseWanted(
     .filter(({ name }) => name !== LOOPBACK_DEVICE)
     .map((link) => `${link.name} (${addressOf(link) ?? 'no address'})`);
   throw new Error(
-    `Cannot advertise ${JSON.stringify(given)}: expected an IP address or interface of this host, which has ${known.join(', ')}`,
+    `${refusal}: expected an IP address or interface of this host, which has ${known.join(', ')}`,
   );
 }
 

@@ -11,6 +11,7 @@ import type {
 } from '../protocol/session-protocol.ts';
 import type { FeatureSet } from './common/feature-set.ts';
 import type { AssignmentCache } from './files/assignment-cache.ts';
+import { sourceAddressOf } from './files/identity.ts';
 import type { ClusterGossip } from './gossip/cluster-gossip.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { InterfaceNames } from './host-network/interface-names.ts';
@@ -82,7 +83,7 @@ export class LeaderLink {
     return [...new Set(this.#manager === undefined ? likely : [this.#manager, ...likely])];
   }
 
-  /** True if no interface of this host has the advertised address. */
+  /** True if no interface of this host has the node's source address. */
   get isAddressMissing(): boolean {
     return this.#isAddressMissing;
   }
@@ -172,12 +173,13 @@ export class LeaderLink {
 
   /** Adds the addresses at which gossip now sees the given managers. */
   #locate(managers: readonly string[]): readonly string[] {
-    const { nodeId, advertiseAddress } = this.#options.identity;
-    const loopback = advertiseAddress.includes(':') ? '::1' : '127.0.0.1';
+    const { identity } = this.#options;
+    const own = sourceAddressOf(identity);
+    const loopback = own.includes(':') ? '::1' : '127.0.0.1';
     return locateManagers(managers, {
       nodes: this.#deps.known.current?.nodes ?? [],
       addressOf: (id) => {
-        if (id === nodeId) return this.#isAddressMissing ? loopback : advertiseAddress;
+        if (id === identity.nodeId) return this.#isAddressMissing ? loopback : own;
         return this.#deps.peers.addressOf(id);
       },
     });

@@ -123,7 +123,12 @@ for (const [title, links, addressChoice, flag, expected] of [
 ])[]) {
   test(`when choosing its advertised address, a starting node ${title}`, async (t) => {
     const known = { advertiseAddress: OLD, ...(addressChoice && { addressChoice }) };
-    const { underlay } = await findMemberUnderlay(ipOf(links), known, flag, SILENT_LOG);
+    const { underlay } = await findMemberUnderlay(
+      ipOf(links),
+      known,
+      { ...(flag && { flag }) },
+      SILENT_LOG,
+    );
     t.equal(`${underlay.address}${underlay.isMissing ? ' missing' : ''}`, expected);
     if (underlay.isMissing) t.equal(underlay.mtuBytes, 1500, 'the last known MTU');
   });

@@ -31,6 +31,7 @@ function host(t: Test, token: string, settings: Partial<AutoJoinSettings> = {}) 
     new AutoJoin(membership, scope, {
       stateDirectory,
       hostname: 'one.example',
+      listenAddress: { host: '0.0.0.0', port: 2377 },
       init: false,
       initNode: 'One.example',
       addressPools: [],

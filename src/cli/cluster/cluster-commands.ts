@@ -11,6 +11,7 @@ import {
   MANAGER_PORT,
   managerAddress,
   nonEmpty,
+  parseListenAddress,
 } from '../common/values.ts';
 import {
   AVAILABILITY,
@@ -30,11 +31,8 @@ export const ADVERTISE_ADDR = flag(
 
 export const LISTEN_ADDR = flag(
   '--listen-addr <host:port>',
-  "Address on which this node listens as a manager (default: the agent's --listen-addr)",
-  (text) => {
-    const lacksPort = !text.includes(':') && /\D/.test(text);
-    return lacksPort ? addressOrInterface(text) : hostAndPort(text);
-  },
+  "Address or interface on which this node listens as a manager; behind NAT, its local address. The port is optional (default: the agent's --listen-addr)",
+  (text) => (parseListenAddress(text) === undefined ? hostAndPort(text) : text),
 );
 
 export const DATA_PATH_ADDR = flag(

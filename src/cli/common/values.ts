@@ -177,6 +177,13 @@ export function addressOrInterface(text: string): string {
   return text;
 }
 
+/** Parses `--listen-addr`: an address or an interface, with or without a port. */
+export function parseListenAddress(text: string): ReturnType<typeof parseHostAndPort> {
+  const bare = /^\[([^\]]*)\]$/.exec(text)?.[1] ?? text;
+  const isName = /^[^\s/:]+$/.test(text) && /[^\d.]/.test(text) && bare === text;
+  return isName || isIpAddress(bare) ? { host: bare, port: MANAGER_PORT } : parseHostAndPort(text);
+}
+
 /** Valid lengths of a gossip key, for AES-128, AES-192 and AES-256. */
 const GOSSIP_KEY_BYTES: readonly number[] = [16, 24, 32];
 /** Maximum length of a gossip label in UTF-8 bytes (memberlist `label.go`). */

@@ -65,9 +65,10 @@ const NETWORK_FLAGS = [
     '--advertise-addr <ip|interface>',
     'Address advertised to other nodes (default: source address of the default route)',
   ),
-  flag('--listen-addr <host:port>', 'Address on which a manager listens for nodes').default(
-    '0.0.0.0:2377',
-  ),
+  flag(
+    '--listen-addr <host:port>',
+    'Address or interface on which a manager listens for nodes; behind NAT, the local address of any node. The port is optional',
+  ).default('0.0.0.0:2377'),
   flag('--gossip-port <port>', 'UDP and TCP port for gossip').default('7946'),
   flag(
     '--data-path-port <port>',

@@ -11,7 +11,13 @@ import { isIpAddress } from '../../core/net/ip.ts';
 import { parseSizeBytes } from '../../core/units.ts';
 import { socketIn } from '../common/agent-paths.ts';
 import { usageError } from '../common/cli-error.ts';
-import { isMistypedIpv4, type Pair, PORT_MAX, parseHostAndPort } from '../common/values.ts';
+import {
+  isMistypedIpv4,
+  type Pair,
+  PORT_MAX,
+  parseHostAndPort,
+  parseListenAddress,
+} from '../common/values.ts';
 
 /** Maximum length of a socket path: `sun_path` of unix(7) without the terminating zero. */
 const SOCKET_PATH_BYTES_MAX = 107;
@@ -51,15 +57,16 @@ const portNumber = z
     error: `a port from 1 to ${PORT_MAX}`,
   })
   .transform(Number);
-const listenAddress = z.string().transform((text, context): ListenAddress => {
-  const address = parseHostAndPort(text);
-  if (address !== undefined) return address;
-  context.addIssue({ code: 'custom', message: 'host:port, such as 0.0.0.0:2377' });
-  return z.NEVER;
-});
+const listenAddress = (parse: (text: string) => ListenAddress | undefined) =>
+  z.string().transform((text, context): ListenAddress => {
+    const address = parse(text);
+    if (address !== undefined) return address;
+    context.addIssue({ code: 'custom', message: 'host:port, such as 0.0.0.0:2377' });
+    return z.NEVER;
+  });
 
 const optionalListenAddress = z.union(
-  [z.literal('none').transform(() => undefined), listenAddress],
+  [z.literal('none').transform(() => undefined), listenAddress(parseHostAndPort)],
   {
     error: 'host:port, or none',
   },
@@ -101,7 +108,7 @@ const agentFlags = z.object({
   allowImageLabels: z.boolean().optional(),
   standby: z.boolean().optional(),
   readyFile: absolutePath.optional(),
-  listenAddr: listenAddress,
+  listenAddr: listenAddress(parseListenAddress),
   gossipPort: portNumber,
   dataPathPort: portNumber,
   packetThreads: z

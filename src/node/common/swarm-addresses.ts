@@ -1,11 +1,12 @@
 import { errorText } from '../../core/error-text.ts';
-import { formatHostPort, isIpAddress } from '../../core/net/ip.ts';
-import { findUnderlay, type Underlay } from '../../io/host-facts.ts';
+import { formatHostPort, formatIp, isIpAddress, parseIp } from '../../core/net/ip.ts';
+import { advertisedAddressOf, findUnderlay, type Underlay } from '../../io/host-facts.ts';
 import { splitHostPort } from '../../io/manager-client.ts';
 import type { IpCommand } from '../../io/routing/ip-command.ts';
 import { malformed, notAvailable } from '../../protocol/http/manager-error.ts';
 import { LocalApiError } from './local-api-error.ts';
 import type { InitRequest } from './swarm-requests.ts';
+import { chooseUnderlay, specificHost, type UnderlayChoice } from './underlay-choice.ts';
 
 /** Addresses of an init or join request, as `HOST[:PORT]`. HOST may be an interface. */
 type RequestedAddresses = Pick<InitRequest, 'ListenAddr' | 'AdvertiseAddr' | 'DataPathAddr'>;
@@ -16,19 +17,15 @@ export interface AddressDefaults {
   readonly listenAddress: { readonly host: string; readonly port: number };
 }
 
-export interface ChosenAddresses {
+export interface ChosenAddresses extends UnderlayChoice {
   /** `ADDRESS:PORT` on which the host accepts nodes while it is a manager. */
   readonly listenAddress: string;
-  /** Interface and address at which other nodes reach the host. */
-  readonly underlay: Underlay;
-  /** Address or interface that the operator chose with `--advertise-addr`, if any. */
-  readonly wanted?: string;
 }
 
 /**
  * Chooses a host's addresses by Docker's rules (moby `daemon/cluster/listen_addr.go`).
  *
- * @throws {LocalApiError} if this host lacks the requested address or interface
+ * @throws {LocalApiError} if the requested addresses fit no interface of this host
  * @throws {ManagerError} MALFORMED for invalid syntax; NOT_AVAILABLE for a separate data path
  *   address or advertised port
  */
@@ -37,27 +34,41 @@ export async function chooseAddresses(
   request: RequestedAddresses,
   defaults: AddressDefaults,
 ): Promise<ChosenAddresses> {
-  const listen = await listenOn(ip, request.ListenAddr, defaults.listenAddress);
-  const listenAddress = formatHostPort(listen.host, listen.port);
-  const wanted = advertised(request.AdvertiseAddr, defaults, listen.port);
-  const underlay = await underlayOf(ip, wanted);
-  const { DataPathAddr } = request;
-  if (DataPathAddr && (await underlayOf(ip, DataPathAddr)).address !== underlay.address) {
-    throw notAvailable(
-      `DataPathAddr (--data-path-addr) ${DataPathAddr} is not the advertised address ${underlay.address}: weft uses one address for both`,
-    );
-  }
-  return { listenAddress, underlay, ...(wanted === undefined ? {} : { wanted }) };
+  const { ListenAddr, AdvertiseAddr, DataPathAddr } = request;
+  const usual = defaults.listenAddress;
+  const { host, port } = ListenAddr ? splitAddress(ListenAddr, 'ListenAddr', usual.port) : usual;
+  const flags = {
+    advertise: advertised(AdvertiseAddr, defaults, port),
+    // Docker's CLI always sends a wildcard, which must not hide the agent's local address.
+    listen: specificHost(host) ?? specificHost(usual.host),
+  };
+  const command = 'JoinToken' in request ? 'weft join …' : 'weft init';
+  const choice = await chooseUnderlay(ip, flags, command).catch(refuse);
+  const { underlay } = choice;
+  if (DataPathAddr) await requireSamePath(ip, DataPathAddr, underlay);
+  const listenHost = await listenOn(ip, host, underlay).catch((error: Error) =>
+    // The agent's flag may also be a host name.
+    ListenAddr ? refuse(error) : host,
+  );
+  return { ...choice, listenAddress: formatHostPort(listenHost, port) };
 }
 
-async function listenOn(
-  ip: IpCommand,
-  wanted: string | undefined,
-  usual: AddressDefaults['listenAddress'],
-): Promise<AddressDefaults['listenAddress']> {
-  if (!wanted) return usual;
-  const { host, port } = splitAddress(wanted, 'ListenAddr', usual.port);
-  return { host: isIpAddress(host) ? host : (await underlayOf(ip, host)).address, port };
+async function listenOn(ip: IpCommand, host: string, underlay: Underlay): Promise<string> {
+  if (underlay.outerAddress !== undefined && specificHost(host)) return underlay.address;
+  if (isIpAddress(host)) return host;
+  return (await findUnderlay(ip, host, `Cannot listen on ${JSON.stringify(host)}`)).address;
+}
+
+/** Accepts the advertised address, the local address and their interface as the data path's. */
+async function requireSamePath(ip: IpCommand, wanted: string, underlay: Underlay): Promise<void> {
+  const own = [advertisedAddressOf(underlay), underlay.address];
+  const address = isIpAddress(wanted)
+    ? formatIp(parseIp(wanted))
+    : (await findUnderlay(ip, wanted).catch(refuse)).address;
+  if (own.includes(address)) return;
+  throw notAvailable(
+    `DataPathAddr (--data-path-addr) ${wanted} is not the advertised address ${own[0]}: weft uses one address for both`,
+  );
 }
 
 /** Returns the address or interface to advertise, or undefined if the agent must choose one. */
@@ -74,10 +85,8 @@ function advertised(
   );
 }
 
-async function underlayOf(ip: IpCommand, wanted: string | undefined): Promise<Underlay> {
-  return await findUnderlay(ip, wanted).catch((cause: Error) => {
-    throw new LocalApiError(400, cause.message, { cause });
-  });
+function refuse(cause: Error): never {
+  throw new LocalApiError(400, cause.message, { cause });
 }
 
 function splitAddress(

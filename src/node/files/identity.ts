@@ -15,11 +15,13 @@ const gossipSchema = z.object({
 /** Record of how the advertised address was chosen, and of its interface. */
 export type AddressChoice = Infer<typeof addressChoiceSchema>;
 const addressChoiceSchema = z.object({
-  /** Address or interface that the operator chose. Absent if the agent chose. */
+  /** Address or interface of this host that the operator chose. Absent if the agent chose. */
   wanted: z.string().min(1).exactOptional(),
   /** Value of the agent's `--advertise-addr` flag when the advertised address was chosen. */
   flag: z.string().min(1).exactOptional(),
-  /** Name of the network interface that last had the advertised address. */
+  /** Host of the agent's `--listen-addr` flag at that time. Absent for a wildcard. */
+  listenFlag: z.string().min(1).exactOptional(),
+  /** Name of the network interface that last had the node's source address. */
   device: z.string(),
   mtuBytes: z.number().int().positive(),
   /** Time of the last change of the advertised address, since the Unix epoch. */

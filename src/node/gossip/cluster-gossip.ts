@@ -19,7 +19,7 @@ import { removeFile } from '../../io/json-file.ts';
 import { splitHostPort } from '../../io/manager-client.ts';
 import type { GossipSettings } from '../../protocol/gossip-protocol.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
-import type { Identity } from '../files/identity.ts';
+import { type Identity, sourceAddressOf } from '../files/identity.ts';
 import { SIDE_KEY } from '../session/recovery-watch.ts';
 import {
   type EndpointRecord,
@@ -137,7 +137,11 @@ export class ClusterGossip {
     );
     this.#transport = new GossipTransport(
       { clock, log, gossip: this.#gossip },
-      { onEvent: (event) => this.#handleEvent(event), ...(onQuery && { onTls: onQuery }) },
+      {
+        bindAddress: sourceAddressOf(identity),
+        onEvent: (event) => this.#handleEvent(event),
+        ...(onQuery && { onTls: onQuery }),
+      },
     );
     const { nodeId, advertiseAddress, dataPathPort } = identity;
     this.view = new EndpointIndex(nodeId);

@@ -26,7 +26,7 @@ import {
 } from '../../io/routing/links.ts';
 import { attachFilter } from '../../io/routing/tc-filters.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
-import type { Identity } from '../files/identity.ts';
+import { type Identity, sourceAddressOf } from '../files/identity.ts';
 import {
   type FastPathDifference,
   FastPathTunnel,
@@ -65,7 +65,10 @@ export interface FastPathDeps {
 }
 
 export interface FastPathOptions extends ProgramOptions {
-  readonly identity: Pick<Identity, 'advertiseAddress' | 'dataPathPort' | 'gossipPort'>;
+  readonly identity: Pick<
+    Identity,
+    'advertiseAddress' | 'localAddress' | 'dataPathPort' | 'gossipPort'
+  >;
   readonly fastPath: 'auto' | 'off';
   /** Fast path port. Defaults to the data path port plus one. */
   readonly fastPathPort?: number;
@@ -105,7 +108,7 @@ export class FastPath {
   private constructor(deps: FastPathDeps, options: FastPathOptions) {
     this.#deps = deps;
     this.#options = options;
-    this.#address = parseIp(options.identity.advertiseAddress);
+    this.#address = parseIp(sourceAddressOf(options.identity));
     this.#wantedPort = options.fastPathPort ?? options.identity.dataPathPort + 1;
   }
 
@@ -344,9 +347,9 @@ export class FastPath {
   /** Returns the reason why the fast path must not use its port, if there is one. */
   async #findObstacle(): Promise<string | undefined> {
     const { identity, isAddressMissing } = this.#options;
-    const { advertiseAddress, dataPathPort, gossipPort } = identity;
+    const { dataPathPort, gossipPort } = identity;
     const port = this.#wantedPort;
-    if (isAddressMissing) return `no interface has the advertised address ${advertiseAddress}`;
+    if (isAddressMissing) return `no interface has the address ${sourceAddressOf(identity)}`;
     if (port > PORT_MAX) return `the default port ${port} is out of range: ${ADVICE}`;
     if (port === dataPathPort) return `UDP port ${port} is the data path port: ${ADVICE}`;
     if (port === gossipPort) return `UDP port ${port} is the gossip port: ${ADVICE}`;

@@ -9,7 +9,7 @@ import type { FdStore } from '../../io/linux/fd-store.ts';
 import { openSharedPort } from '../../io/linux/shared-port.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { innerMtuBytes } from '../../vxlan/overhead.ts';
-import type { Identity } from '../files/identity.ts';
+import { type Identity, sourceAddressOf } from '../files/identity.ts';
 import { Encryption } from './encryption.ts';
 import { FastPath, type FastPathOptions } from './fast-path.ts';
 import { PathMonitor } from './path-monitor.ts';
@@ -30,7 +30,7 @@ export interface UnderlayTransportDeps {
 export interface UnderlayTransportOptions extends FastPathOptions {
   readonly identity: Identity;
   readonly encryptionKey: Uint8Array;
-  /** MTU of the interface that has the advertised address, in bytes. */
+  /** MTU of the interface that has the node's source address, in bytes. */
   readonly underlayMtuBytes: number;
   /** False if the kernel must not segment or coalesce UDP datagrams (GSO, GRO). */
   readonly udpSegmentation: boolean;
@@ -124,9 +124,9 @@ export class UnderlayTransport {
     const { random, fdStore, onFailure, onPortGone } = deps;
     const { identity, packetThreads, flowFile, underlayMtuBytes: linkMtuBytes } = options;
     const { udpSegmentation } = options;
-    const advertised = parseIp(identity.advertiseAddress);
+    const source = parseIp(sourceAddressOf(identity));
     // A missing address cannot be a socket's source, so let the kernel choose one.
-    const vtepAddress = options.isAddressMissing ? anyAddress(advertised) : advertised;
+    const vtepAddress = options.isAddressMissing ? anyAddress(source) : source;
     const sockets = underlaySockets(fdStore, vtepAddress, identity.dataPathPort, packetThreads);
     let transport: UnderlayTransport | undefined;
     const dataPlane = await DataPlane.start(
