@@ -1,3 +1,4 @@
+import type { EncryptionMode } from '../core/encryption-mode.ts';
 import type { Ipv4, Mac } from '../core/net/address.ts';
 import type { Ip, Ipv6 } from '../core/net/ip.ts';
 import type { TableFilePlace } from '../io/linux/table-file.ts';
@@ -103,6 +104,25 @@ export type DataPlaneCommand =
       readonly changesUdpPorts?: true;
     }
   | { readonly kind: 'removeVtep'; readonly address: Ip }
+  /** Sets or removes the local address of a VTEP, which need not be registered yet. */
+  | {
+      readonly kind: 'setDirectPath';
+      readonly vtep: Ip;
+      readonly path?: {
+        readonly address: Ip;
+        readonly port: number;
+        /** False if the peer's datagrams are accepted from the address, but none go there. */
+        readonly isProved: boolean;
+        /** True if both ends have private addresses. */
+        readonly isPrivate: boolean;
+      };
+    }
+  /** Sets the cluster's encryption for outgoing and for incoming VXLAN. */
+  | {
+      readonly kind: 'setEncryption';
+      readonly send: EncryptionMode;
+      readonly accept: EncryptionMode;
+    }
   /** Sets the PMTU to a VTEP, as an outer packet size. Ignored if the VTEP is unknown. */
   | { readonly kind: 'setPathMtu'; readonly address: Ip; readonly mtuBytes: number }
   /**
@@ -203,6 +223,8 @@ export type SecureCommand =
       readonly to: Ip;
       readonly port: number;
       readonly bytes: Uint8Array;
+      /** True to send from this node's local address and any port. Otherwise routing picks one. */
+      readonly isBound?: boolean;
     };
 
 /** Request to a packet thread. Its commands are applied together, between packets. */
@@ -280,7 +302,7 @@ export type PathEvent =
 
 /** Event from a packet thread about encryption sessions. */
 export type SecureEvent =
-  /** Event: a Noise handshake message arrived at the VXLAN UDP port. */
+  /** Event: a Noise handshake message or a probe of a direct path arrived at the VXLAN UDP port. */
   | {
       readonly kind: 'handshake';
       readonly address: Ip;

@@ -80,7 +80,7 @@ export interface EgressDeps {
  * UDP GSO send. Segments, fragments and encrypted messages are built back to back in one buffer.
  * The kernel reads one contiguous buffer faster than many small buffers.
  *
- * Frames of an encrypted network are never sent without an encryption session. All frames leave the
+ * Frames of an encrypted network or path are never sent without an encryption session. All frames leave the
  * node through this class.
  */
 export class Egress {
@@ -148,7 +148,7 @@ export class Egress {
       this.#counters.drop(UNKNOWN_VTEP);
       return 0;
     }
-    const isEncrypted = this.#secure.encryptedVnis.has(vni);
+    const isEncrypted = peer.isEncrypted || this.#secure.encryptedVnis.has(vni);
     if (isEncrypted && peer.session === undefined) {
       this.#secure.hold(peer, packet.start, packet.length, offload, vni);
       return 0;
@@ -235,7 +235,7 @@ export class Egress {
     const start = packet.start - VXLAN_HEADER_BYTES;
     const bytes = VXLAN_HEADER_BYTES + packet.length;
     if (this.#session === undefined) {
-      queue.add(peer, start, bytes);
+      queue.add(peer.destination, start, bytes);
       return;
     }
     if (bytes > PLAINTEXT_BYTES_MAX) {
@@ -250,12 +250,12 @@ export class Egress {
   /** Queues a packet built in {@link Egress.#reserve}'s space. Encrypts it in place if needed. */
   #addBuilt(peer: Peer, queue: DatagramQueue, datagram: number, bytes: number): void {
     if (this.#session === undefined) {
-      queue.add(peer, datagram, bytes);
+      queue.add(peer.destination, datagram, bytes);
       return;
     }
     const message = datagram - DATA_HEADER_BYTES;
     this.#session.seal(message, bytes);
-    queue.add(peer.encryptedDestination ?? peer, message, bytes + DATA_OVERHEAD_BYTES);
+    queue.add(peer.secureDestination, message, bytes + DATA_OVERHEAD_BYTES);
   }
 
   /** Segments or fragments a packet. Returns 0, or the MTU to report if it must not be split. */

@@ -3,6 +3,7 @@ import { PROTO_TCP, TCP_SYN } from '../core/net/packet.ts';
 import type { Arena } from '../io/linux/arena.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import type { VxlanReceiver } from '../io/linux/vxlan-socket.ts';
+import { MESSAGE_DIRECT_PROBE } from '../noise/direct-probes.ts';
 import {
   DATA_HEADER_BYTES,
   DATA_OVERHEAD_BYTES,
@@ -105,16 +106,17 @@ export class Ingress {
     const length = Math.min(stride, end - at);
     const kind = length === 0 ? 0 : arena.view.getUint8(at);
     if (kind === MESSAGE_DATA) return this.#takeEncrypted(at, stride, end, nowMs);
-    if (kind >= MESSAGE_INITIATION && kind <= MESSAGE_COOKIE_REPLY) {
+    const isHandshake = kind >= MESSAGE_INITIATION && kind <= MESSAGE_COOKIE_REPLY;
+    if (isHandshake || kind === MESSAGE_DIRECT_PROBE) {
       this.#deps.secure.handshake(at, length, this.#deps.receiver);
       return 1;
     }
     return this.#takePlain(at, stride, end, nowMs);
   }
 
-  /** Processes unencrypted VXLAN. Drops it from non-members and for encrypted networks. */
+  /** Processes unencrypted VXLAN. Drops it from non-members and on encrypted networks or paths. */
   #takePlain(at: number, stride: number, end: number, nowMs: number): number {
-    const { arena, counters, secure } = this.#deps;
+    const { arena, counters, peers, receiver, secure } = this.#deps;
     const peer = this.#sender();
     const length = Math.min(stride, end - at);
     if (peer?.isKnown !== true) {
@@ -123,7 +125,8 @@ export class Ingress {
       return 1;
     }
     const vni = readVxlanVni(arena.view, at, length);
-    if (secure.encryptedVnis.has(vni)) {
+    const isRefused = vni !== NOT_VXLAN && !peers.acceptsPlaintext(peer, receiver.source);
+    if (isRefused || secure.encryptedVnis.has(vni)) {
       counters.drop(NOT_ENCRYPTED);
       peer.count(PEER_DROPS_IN, 1);
       return 1;
@@ -241,7 +244,7 @@ export class Ingress {
 
   /** Returns the peer that sent the last received batch of datagrams. */
   #sender(): Peer | undefined {
-    return this.#deps.peers.find(this.#deps.receiver.source);
+    return this.#deps.peers.findOuter(this.#deps.receiver.source);
   }
 
   /**
@@ -299,7 +302,7 @@ export class Ingress {
       // The MSS of an incoming SYN sets the size of the segments sent back to the peer.
       const { packet } = decide;
       if ((packet.tcpFlags & TCP_SYN) !== 0) {
-        const isEncrypted = secure.encryptedVnis.has(vni);
+        const isEncrypted = peer.isEncrypted || secure.encryptedVnis.has(vni);
         const mtuBytes = peer.innerMtuBytes - (isEncrypted ? DATA_OVERHEAD_BYTES : 0);
         clampMss(arena.view, packet, mtuBytes, partialStart !== 0);
         this.fastPath?.fromPeer(peer);

@@ -227,6 +227,7 @@ export class PacketLoop {
       sessions: this.#secure,
       egress: this.#egress,
       queue,
+      boundQueue: this.#probes.queue,
       place,
     });
   }

@@ -52,8 +52,9 @@ export interface ProgramSender {
 export class PathProbes {
   /** Sender of probes through the fast path's BPF program. Undefined without a fast path. */
   fastPath: ProgramSender | undefined = undefined;
+  /** Queue of a socket that is bound to this node's local address. */
+  readonly queue: DatagramQueue;
   readonly #deps: PathProbesDeps;
-  readonly #queue: DatagramQueue;
   readonly #buffer: number;
   readonly #answers = new TokenBucket(ANSWERS_PER_SECOND, ANSWERS_BURST);
 
@@ -62,7 +63,7 @@ export class PathProbes {
     const { arena, address } = deps;
     // Send failures are ignored: a refused probe counts as lost, which is a valid result.
     const fd = openUdp(address, 0, { oversize: 'tried' });
-    this.#queue = new DatagramQueue(arena, fd, isIpv6(address), { onFailure: () => {} });
+    this.queue = new DatagramQueue(arena, fd, isIpv6(address), { onFailure: () => {} });
     this.#buffer = arena.allocate(HEADROOM_BYTES + PROBE_BYTES_MAX) + HEADROOM_BYTES;
   }
 
@@ -73,13 +74,13 @@ export class PathProbes {
     const peer = peers.find(AddressWords.of(to));
     if (peer?.isKnown !== true) return;
     if (fastPath !== undefined) {
-      const destination = { words: peer.words, port: fastPath.port, segmentError: 0 };
+      const destination = { words: peer.destination.words, port: fastPath.port, segmentError: 0 };
       this.#sendToFastPath(destination, command);
       return;
     }
     writeProbe(arena.view, this.#buffer, { sizeBytes, sequence, nonce, sentUs: nowUs() });
-    this.#queue.add(peer, this.#buffer, sizeBytes);
-    this.#queue.flush();
+    this.queue.add(peer.destination, this.#buffer, sizeBytes);
+    this.queue.flush();
   }
 
   /** Sends a probe to a fast path port, inside a frame. */
@@ -102,8 +103,8 @@ export class PathProbes {
     }
     const start = frame - VXLAN_HEADER_BYTES;
     writeVxlanHeader(view, start, PROBE_VNI);
-    this.#queue.add(to, start, VXLAN_HEADER_BYTES + headerBytes + sizeBytes);
-    this.#queue.flush();
+    this.queue.add(to, start, VXLAN_HEADER_BYTES + headerBytes + sizeBytes);
+    this.queue.flush();
   }
 
   /** Processes a non-VXLAN datagram. Returns true if it is a probe or a probe reply. */
@@ -121,16 +122,16 @@ export class PathProbes {
 
   /** Reports the kernel's PMTU to the control thread, after a send failed with EMSGSIZE. */
   refused(destination: Destination, nowMs: number): void {
-    const peer = this.#deps.peers.find(destination.words);
+    const peer = this.#deps.peers.findOuter(destination.words);
     if (peer === undefined || nowMs - peer.refusedMs < REFUSAL_INTERVAL_MS) return;
     peer.refusedMs = nowMs;
-    const limitBytes = kernelPathMtu(peer.address);
+    const limitBytes = kernelPathMtu(destination.words.toIp());
     const limit = limitBytes === undefined ? {} : { limitBytes };
     this.#deps.post({ kind: 'pathTooBig', to: peer.address, ...limit });
   }
 
   close(): void {
-    close(this.#queue.fd);
+    close(this.queue.fd);
   }
 
   #answer(peer: Peer, offset: number, length: number, nowMs: number): boolean {
@@ -139,8 +140,8 @@ export class PathProbes {
     const nonce = countedNonce(this.#deps.arena.view, offset);
     if (nonce !== undefined) this.#deps.post({ kind: 'probeArrived', from: peer.address, nonce });
     if (this.#answers.take(nowMs)) {
-      this.#queue.add(peer, offset, bytes);
-      this.#queue.flush();
+      this.queue.add(peer.destination, offset, bytes);
+      this.queue.flush();
     }
     return true;
   }

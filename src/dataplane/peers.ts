@@ -1,3 +1,4 @@
+import type { EncryptionMode } from '../core/encryption-mode.ts';
 import { AddressMap } from '../core/net/address-map.ts';
 import { AddressWords } from '../core/net/address-words.ts';
 import { type Ip, isIpv6 } from '../core/net/ip.ts';
@@ -16,6 +17,12 @@ export interface SendingSession {
   readonly localIndex: number;
   /** Encrypts `length` bytes in place, as the data message at the arena offset `message`. */
   seal(message: number, length: number): void;
+}
+
+export interface LocalSource {
+  readonly words: AddressWords;
+  /** True if both ends of the direct path are private, so that `between-sites` spares it. */
+  readonly isPrivate: boolean;
 }
 
 /** VTEP of another node. Each address has one object, as long as anything refers to it. */
@@ -43,6 +50,12 @@ export class Peer implements Destination {
   /** Number of encryption sessions with the peer, and the session used for sending. */
   sessions = 0;
   session: SendingSession | undefined = undefined;
+  /** Local address from which the peer reaches this node directly. */
+  local: LocalSource | undefined = undefined;
+  /** Destination of all datagrams while the direct path is in use. */
+  direct: PeerAddress | undefined = undefined;
+  /** True if the cluster's mode encrypts all networks on this path. */
+  isEncrypted = false;
   /** Differs from the VTEP address if the peer sends from another address. */
   encryptedDestination: PeerAddress | undefined = undefined;
   /** Frames queued until the peer has an encryption session. */
@@ -58,6 +71,16 @@ export class Peer implements Destination {
     this.words = AddressWords.of(address);
     this.#counters = counters;
     this.setPathMtu(pathMtuBytes);
+  }
+
+  /** Destination of unencrypted datagrams and of probes. */
+  get destination(): Peer | PeerAddress {
+    return this.direct ?? this;
+  }
+
+  /** Destination of encrypted messages. */
+  get secureDestination(): Peer | PeerAddress {
+    return this.direct ?? this.encryptedDestination ?? this;
   }
 
   /** Sets the PMTU: the size of the largest outer IP packet that reaches the peer. */
@@ -92,16 +115,19 @@ export class PeerAddress implements Destination {
 }
 
 /**
- * Table of peers by VTEP address. Holds cluster members, and VTEPs that an endpoint or encryption
- * session refers to.
+ * Table of peers by VTEP address, which is the advertised one. Holds cluster members, and VTEPs that
+ * an endpoint, a direct path or an encryption session refers to.
  *
  * The table is BOUNDED by the number of gossip members and FDB endpoints.
  */
 export class Peers {
   readonly #counters: PeerCounters;
   readonly #byAddress = new AddressMap<Peer>();
+  readonly #byLocalAddress = new AddressMap<Peer>();
   readonly #linkMtuBytes: number;
   #known = 0;
+  #sendMode: EncryptionMode = 'per-network';
+  #acceptMode: EncryptionMode = 'per-network';
 
   /** @param linkMtuBytes - Initial PMTU of every peer. */
   constructor(
@@ -122,6 +148,38 @@ export class Peers {
     return this.#byAddress.find(words);
   }
 
+  /** Returns the peer at an address in a datagram's outer header. Allocates nothing. */
+  findOuter(words: AddressWords): Peer | undefined {
+    return this.#byLocalAddress.find(words) ?? this.#byAddress.find(words);
+  }
+
+  /** Checks whether the cluster's mode admits a peer's unencrypted VXLAN from `source`. */
+  acceptsPlaintext({ local }: Peer, source: AddressWords): boolean {
+    if (this.#acceptMode !== 'between-sites') return this.#acceptMode === 'per-network';
+    return local?.isPrivate === true && local.words.equals(source);
+  }
+
+  setModes(send: EncryptionMode, accept: EncryptionMode): void {
+    this.#sendMode = send;
+    this.#acceptMode = accept;
+    for (const peer of this) this.#chooseCipher(peer);
+  }
+
+  /** Sets or removes a peer's local address, and the destination of its direct path. */
+  setDirectPath(peer: Peer, local?: LocalSource, direct?: PeerAddress): void {
+    if (peer.local !== undefined) this.#byLocalAddress.delete(peer.local.words.toIp());
+    if (local !== undefined) this.#byLocalAddress.set(local.words.toIp(), peer);
+    peer.local = local;
+    peer.direct = direct;
+    this.#chooseCipher(peer);
+    this.forgetUnused(peer);
+  }
+
+  #chooseCipher(peer: Peer): void {
+    const isInSite = peer.direct !== undefined && peer.local?.isPrivate === true;
+    peer.isEncrypted = this.#sendMode === 'between-sites' ? !isInSite : this.#sendMode === 'all';
+  }
+
   /** Iterates over all peers, including non-members. */
   [Symbol.iterator](): Generator<Peer> {
     return this.#byAddress.values();
@@ -132,6 +190,7 @@ export class Peers {
     const found = this.#byAddress.get(address);
     if (found !== undefined) return found;
     const peer = new Peer(address, this.#linkMtuBytes, this.#counters);
+    this.#chooseCipher(peer);
     this.#byAddress.set(address, peer);
     return peer;
   }
@@ -150,7 +209,7 @@ export class Peers {
   retrySegmentation(): void {
     for (const peer of this) {
       peer.segmentError = 0;
-      if (peer.encryptedDestination !== undefined) peer.encryptedDestination.segmentError = 0;
+      peer.secureDestination.segmentError = 0;
     }
   }
 
@@ -164,9 +223,9 @@ export class Peers {
     this.forgetUnused(peer);
   }
 
-  /** Deletes a peer unless it is a cluster member, or has endpoints or an encryption session. */
+  /** Deletes a peer unless it is a cluster member, or anything refers to it. */
   forgetUnused(peer: Peer): void {
-    if (peer.isKnown || peer.endpoints > 0 || peer.sessions > 0) return;
+    if (peer.isKnown || peer.endpoints > 0 || peer.sessions > 0 || peer.local !== undefined) return;
     if (this.#byAddress.get(peer.address) === peer) this.#byAddress.delete(peer.address);
   }
 }

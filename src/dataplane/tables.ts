@@ -12,7 +12,7 @@ import { Endpoint, type EndpointNames, Network } from '../vxlan/fdb.ts';
 import type { CaptureHooks } from './capture/capture-hooks.ts';
 import type { DataPlaneCommand, SecureCommand, ThreadPlace, ThreadStatus } from './commands.ts';
 import type { OffloadFacts } from './offload-report.ts';
-import type { Peer, Peers } from './peers.ts';
+import { type Peer, PeerAddress, type Peers } from './peers.ts';
 import { Port, shareOfPort } from './port.ts';
 import type { SecureSessions } from './secure/secure-sessions.ts';
 import type { Switch } from './switch.ts';
@@ -122,8 +122,14 @@ export class Tables {
         this.#setVtep(command);
         return;
       case 'removeVtep':
-        this.#peers.remove(command.address);
-        this.changes.vtep(AddressWords.of(command.address));
+        this.#removeVtep(command);
+        return;
+      case 'setDirectPath':
+        this.#setDirectPath(command);
+        return;
+      case 'setEncryption':
+        this.#peers.setModes(command.send, command.accept);
+        for (const peer of this.#peers) this.#pathChanged(peer);
         return;
       case 'setFastPathPort':
         this.#setFastPathPort(command);
@@ -170,7 +176,7 @@ export class Tables {
   #offloads(): OffloadFacts {
     const ports = [...this.#ports.values()];
     const errors = [...this.#peers]
-      .map((peer) => peer.segmentError || (peer.encryptedDestination?.segmentError ?? 0))
+      .map((peer) => peer.segmentError || peer.secureDestination.segmentError)
       .filter((error) => error !== 0);
     return {
       ...this.#underlay,
@@ -296,9 +302,30 @@ export class Tables {
   #setVtep({ address, port, slot, changesUdpPorts }: Command<'setVtep'>): void {
     const peer = this.#peers.at(address);
     // A return flow records the port, and learns another port only from the next packet.
-    if (peer.isKnown && peer.port !== port) this.changes.vtep(peer.words);
+    if (peer.isKnown && peer.port !== port) this.#pathChanged(peer);
     this.#peers.add(address, port, slot);
     peer.changesUdpPorts = changesUdpPorts === true;
+  }
+
+  #removeVtep({ address }: Command<'removeVtep'>): void {
+    const peer = this.#peers.find(AddressWords.of(address));
+    if (peer !== undefined) this.#pathChanged(peer);
+    this.#peers.remove(address);
+  }
+
+  #setDirectPath({ vtep, path }: Command<'setDirectPath'>): void {
+    const peer = this.#peers.at(vtep);
+    this.#pathChanged(peer);
+    const local = path && { words: AddressWords.of(path.address), isPrivate: path.isPrivate };
+    const direct = path?.isProved ? new PeerAddress(peer, path.address, path.port) : undefined;
+    // The probes of the fast path port have tested the old path.
+    if (!peer.destination.words.equals((direct ?? peer).words)) peer.fastPathPort = 0;
+    this.#peers.setDirectPath(peer, local, direct);
+  }
+
+  /** Outdates the entries from and to a peer. */
+  #pathChanged(peer: Peer): void {
+    this.changes.vtep(peer.destination.words);
   }
 
   #setPathMtu({ address, mtuBytes }: Command<'setPathMtu'>): void {
@@ -306,14 +333,14 @@ export class Tables {
     if (peer?.isKnown !== true) return;
     const before = peer.innerMtuBytes;
     peer.setPathMtu(mtuBytes);
-    if (peer.innerMtuBytes !== before) this.changes.vtep(peer.words);
+    if (peer.innerMtuBytes !== before) this.#pathChanged(peer);
   }
 
   #setFastPathPort({ address, port }: Command<'setFastPathPort'>): void {
     const peer = this.#peers.find(AddressWords.of(address));
     if (peer?.isKnown !== true || peer.fastPathPort === port) return;
     peer.fastPathPort = port;
-    this.changes.vtep(peer.words);
+    this.#pathChanged(peer);
   }
 
   #setService(service: MeshService): void {

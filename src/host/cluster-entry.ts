@@ -3,7 +3,7 @@ import { formatHostPort } from '../core/net/ip.ts';
 import type { Serial } from '../core/serial.ts';
 import { hostRoutes } from '../io/host-facts.ts';
 import { HttpError } from '../io/http-client.ts';
-import type { TlsIdentity } from '../io/pki/tls-identity.ts';
+import type { Caller } from '../io/pki/tls-options.ts';
 import { readHostSubnets } from '../io/routing/host-subnets.ts';
 import { IpCommand } from '../io/routing/ip-command.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
@@ -289,7 +289,7 @@ export class ClusterEntry {
 export async function reportLeave(
   log: Log,
   managers: readonly string[],
-  tls: TlsIdentity,
+  tls: Caller,
 ): Promise<void> {
   const requests = new ManagerRequests({ trust: () => tls, managers: () => managers });
   await requests.leave().catch((error: unknown) => {

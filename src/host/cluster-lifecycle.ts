@@ -273,9 +273,9 @@ export class ClusterLifecycle {
         this.#obstacle = undefined;
         return;
       }
-      const { manager, likelyManagers, certificate } = this.#requireMember();
+      const { manager, likelyManagers, caller } = this.#requireMember();
       if (manager !== undefined && !force) throw leavingManager(manager);
-      await reportLeave(this.#deps.scope.log, likelyManagers, certificate.identity);
+      await reportLeave(this.#deps.scope.log, likelyManagers, caller);
       await this.#forget();
     });
   }

@@ -4,6 +4,7 @@ import { Scope } from '../core/scope.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import type { Underlay } from '../io/host-facts.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
+import type { Caller } from '../io/pki/tls-options.ts';
 import { SYSTEM_RANDOM } from '../io/system.ts';
 import type { HostEngine } from '../node/common/shared-deps.ts';
 import type { Identity } from '../node/files/identity.ts';
@@ -103,7 +104,7 @@ export class ClusterMember {
     );
     this.recovery = new NodeRecovery({
       scope,
-      trust: () => this.certificate.identity,
+      trust: () => this.caller,
       identity: () => this.#identity,
       remember: (change) => this.#remember(change),
       node: () => this.node,
@@ -153,10 +154,15 @@ export class ClusterMember {
     return { state: 'starting', ...(reason !== undefined && { reason }) };
   }
 
+  /** Credentials and routes for connections to other nodes. */
+  get caller(): TlsIdentity & Caller {
+    return { ...this.node?.caller, ...this.certificate.identity };
+  }
+
   /** Client for single requests to the managers, such as a certificate renewal or a leave. */
   get requests(): ManagerRequests {
     return new ManagerRequests({
-      trust: () => this.certificate.identity,
+      trust: () => this.caller,
       managers: () => this.likelyManagers,
     });
   }

@@ -13,11 +13,12 @@ import { advertisedAddressOf, type Underlay } from '../io/host-facts.ts';
 import { HttpError } from '../io/http-client.ts';
 import { portHolders } from '../io/linux/listeners.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
+import type { TlsIdentity } from '../io/pki/tls-identity.ts';
+import type { Caller } from '../io/pki/tls-options.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
 import type { ChosenAddresses } from '../node/common/swarm-addresses.ts';
 import type { Identity } from '../node/files/identity.ts';
-import type { NodeCertificate } from '../node/files/node-certificate.ts';
 import type { Node } from '../node/node.ts';
 import { isRefusal, type ManagerRequests } from '../node/session/manager-requests.ts';
 import { type HostOptions, hostFacts } from './host-options.ts';
@@ -31,7 +32,7 @@ const INVITATION_RETRY_MS = 1_000;
 
 interface ManagerMember {
   readonly identity: Identity;
-  readonly certificate: NodeCertificate;
+  readonly caller: TlsIdentity & Caller;
   readonly node: Node | undefined;
   readonly requests: ManagerRequests;
   readonly recovery: HostRecovery;
@@ -64,7 +65,8 @@ export function managerOptions(
     advertiseAddress: advertisedAddressOf(underlay),
     nodeId: () => member()?.identity.nodeId,
     clusterId: () => member()?.identity.clusterId,
-    trust: () => required().certificate.identity,
+    trust: () => required().caller,
+    reach: (address) => member()?.caller.reach?.(address) ?? address,
     addressOf: (nodeId) => member()?.node?.peers.addressOf(nodeId),
     invitation: (signal) => untilInvited(required().requests, log, signal),
     onConditionChanged: () => member()?.node?.session.stateChanged(),

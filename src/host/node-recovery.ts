@@ -1,5 +1,5 @@
 import type { Scope } from '../core/scope.ts';
-import type { ManagerTrust } from '../io/manager-client.ts';
+import type { Caller } from '../io/pki/tls-options.ts';
 import type { Identity, RecoveryLosses } from '../node/files/identity.ts';
 import type { Node } from '../node/node.ts';
 import { RecoveryWatch, readSide, SIDE_KEY, undoAdvice } from '../node/session/recovery-watch.ts';
@@ -11,7 +11,7 @@ const LIST_CHARS_MAX = 400;
 
 export interface NodeRecoveryDeps {
   readonly scope: Scope;
-  readonly trust: () => ManagerTrust;
+  readonly trust: () => Caller;
   readonly identity: () => Identity;
   /** Saves a change to the node's identity file. */
   readonly remember: (change: Pick<Identity, 'recovered' | 'losses'>) => Promise<void>;

@@ -1,5 +1,5 @@
 import type { SwarmInfo, SystemInfo, SystemVersion } from '../core/docker-api.ts';
-import { formatIpPort } from '../core/net/ip.ts';
+import { formatIp, formatIpPort } from '../core/net/ip.ts';
 import { formatPortRange } from '../core/net/port-ranges.ts';
 import { DIAGNOSTICS } from '../features/diagnostics/diagnostics-feature.ts';
 import { namesAddresses } from '../features/diagnostics/name-lookup.ts';
@@ -135,6 +135,8 @@ function pathStatus({ paths }: Node): WeftStatus['paths'] {
   return paths.reports().map(({ node, address, port, roundTrips, ...path }) => ({
     node,
     address: formatIpPort(address, port),
+    directAddress: path.directAddress === undefined ? undefined : formatIp(path.directAddress),
+    isEncrypted: path.isEncrypted,
     state: path.state,
     mtuBytes: path.mtuBytes,
     rttMs: roundTrips === undefined ? undefined : roundTrips.smoothedUs / 1000,

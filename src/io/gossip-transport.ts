@@ -37,7 +37,16 @@ const STREAMS_BYTES_MAX = 128 * 1_024 * 1_024;
 /** First byte of a TLS handshake (RFC 8446 section 5.1). No memberlist message has this type. */
 const TLS_HANDSHAKE = 22;
 
+/** Translation between the members' advertised addresses and those of their direct paths. */
+export interface GossipRoutes {
+  reach(advertised: string): string;
+  advertisedOf(source: string): string;
+}
+
+const NO_ROUTES: GossipRoutes = { reach: (to) => to, advertisedOf: (from) => from };
+
 export interface GossipTransportDeps {
+  readonly routes?: GossipRoutes | undefined;
   readonly gossip: Gossip;
   readonly clock: Clock;
   readonly log: Log;
@@ -73,6 +82,7 @@ interface StreamReading {
  */
 export class GossipTransport {
   readonly #gossip: Gossip;
+  readonly #routes: GossipRoutes;
   readonly #clock: Clock;
   readonly #log: Log;
   readonly #options: GossipTransportOptions;
@@ -99,6 +109,7 @@ export class GossipTransport {
 
   constructor(deps: GossipTransportDeps, options: GossipTransportOptions) {
     this.#gossip = deps.gossip;
+    this.#routes = deps.routes ?? NO_ROUTES;
     this.#clock = deps.clock;
     this.#log = deps.log;
     this.#options = options;
@@ -211,7 +222,8 @@ export class GossipTransport {
   }
 
   #receive(bytes: Uint8Array, { address, port }: RemoteInfo): void {
-    this.#perform(this.#gossip.packet(bytes, { address, port }, this.#clock.nowMs()));
+    const from = { address: this.#routes.advertisedOf(address), port };
+    this.#perform(this.#gossip.packet(bytes, from, this.#clock.nowMs()));
   }
 
   #perform(effects: readonly Effect[]): void {
@@ -236,7 +248,7 @@ export class GossipTransport {
 
   #send(to: PeerAddress, bytes: Uint8Array): void {
     // Gossip treats a failed UDP send like any other lost packet.
-    this.#udp?.send(bytes, to.port, to.address, (error) => {
+    this.#udp?.send(bytes, to.port, this.#routes.reach(to.address), (error) => {
       if (error !== null) this.#count('udp_send');
     });
   }
@@ -317,7 +329,7 @@ export class GossipTransport {
       this.#count('streams_out_full');
       return undefined;
     }
-    const socket = connect({ host: to.address, port: to.port });
+    const socket = connect({ host: this.#routes.reach(to.address), port: to.port });
     this.#streamsOut.set(key, socket);
     socket.on('close', () => this.#end(socket, key));
     socket.on('error', () => {}); // After a socket error, the 'close' handler cleans up.
@@ -338,7 +350,8 @@ export class GossipTransport {
   async #serve(socket: Socket): Promise<void> {
     const { wire, tuning } = this.#gossip;
     const timeoutMs = tuning.streamTimeoutMs;
-    const peer = { address: socket.remoteAddress ?? '', port: socket.remotePort ?? 0 };
+    const address = this.#routes.advertisedOf(socket.remoteAddress ?? '');
+    const peer = { address, port: socket.remotePort ?? 0 };
     const reader = wire.streamReader('request');
     const keepRefused = (reason: StreamFault): boolean => REFUSALS.has(reason);
     const budget = this.#budget;

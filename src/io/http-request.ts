@@ -1,7 +1,7 @@
 import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http';
 import type { Socket } from 'node:net';
-import type { ConnectionOptions } from 'node:tls';
 import type { ConnectionPool } from './connection-pool.ts';
+import type { TlsClientOptions } from './pki/tls-options.ts';
 
 export type HttpAddress =
   | { readonly kind: 'unix'; readonly path: string }
@@ -11,7 +11,7 @@ export type HttpAddress =
       readonly host: string;
       readonly port: number;
       /** Returns the trusted CAs and the client certificate. Each request calls this function. */
-      readonly options: () => ConnectionOptions;
+      readonly options: () => TlsClientOptions;
     };
 
 /** An HTTP request with its timeouts. An absent timeout means no limit. */
@@ -131,8 +131,9 @@ function openRequest(outgoing: OutgoingRequest): ClientRequest {
     case 'tcp':
       return http.request({ ...common, host: server.host, port: server.port, agent: false });
     case 'tls': {
-      const { host, port } = server;
-      const tls = server.options();
+      const { reach, ...tls } = server.options();
+      const { port } = server;
+      const host = reach?.(server.host) ?? server.host;
       const agent = pool?.agentFor(tls) ?? false;
       return process
         .getBuiltinModule('node:https')

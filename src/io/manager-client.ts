@@ -19,7 +19,7 @@ import type {
 } from '../protocol/session-protocol.ts';
 import { ConnectionPool } from './connection-pool.ts';
 import { HttpClient } from './http-client.ts';
-import type { TlsIdentity } from './pki/tls-identity.ts';
+import type { Caller } from './pki/tls-options.ts';
 import { tlsClientOptions } from './pki/tls-options.ts';
 
 /** Default TCP port of managers, as in Docker Swarm. */
@@ -29,9 +29,6 @@ const RESPONSE_TIMEOUT_MS = 10_000;
 const JOIN_TIMEOUT_MS = 60_000;
 /** Maximum length of a manager's message. One with 10,000 tasks and their specs stays below it. */
 const LINE_CHARS_MAX = 64 * 1024 * 1024;
-
-/** TLS credentials. A host without a certificate has only the trusted roots. */
-export type ManagerTrust = TlsIdentity | Pick<TlsIdentity, 'trust'>;
 
 /**
  * HTTPS client through which a node talks to one manager. All methods throw
@@ -44,7 +41,7 @@ export class ManagerClient {
   #pool: ConnectionPool | undefined;
 
   /** `manager` is `HOST[:PORT]`, or else a RangeError is thrown. Each request calls `trust`. */
-  constructor(manager: string, trust: () => ManagerTrust) {
+  constructor(manager: string, trust: () => Caller) {
     this.manager = manager;
     this.#http = new HttpClient(
       {

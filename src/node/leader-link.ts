@@ -25,6 +25,7 @@ export interface LeaderLinkDeps extends NodeDeps {
   readonly known: AssignmentCache;
   readonly peers: ClusterGossip;
   readonly features: FeatureSet;
+  readonly trust: SessionClientDeps['trust'];
   /** Sources of the status reports. */
   readonly reports: Pick<
     SessionClientDeps,
@@ -47,12 +48,12 @@ export class LeaderLink {
   #hostSubnets: readonly HostSubnet[] | undefined;
 
   constructor(deps: LeaderLinkDeps, options: NodeOptions) {
-    const { scope, random, known, certificate, features } = deps;
+    const { scope, random, known, trust, features } = deps;
     this.#deps = deps;
     this.#options = options;
     this.#isAddressMissing = options.isAddressMissing;
     const requests = new ManagerRequests({
-      trust: () => certificate.identity,
+      trust,
       managers: () => this.likelyManagers,
     });
     this.leases = new AddressLeases({
@@ -110,13 +111,13 @@ export class LeaderLink {
   }
 
   #makeSession(): SessionClient {
-    const { scope, certificate, recoveries, known, peers, features, reports } = this.#deps;
+    const { scope, trust, recoveries, known, peers, features, reports } = this.#deps;
     const { advertiseAddress: address, managers } = this.#options.identity;
     return new SessionClient(
       {
         ...reports,
         scope,
-        trust: () => certificate.identity,
+        trust,
         description: () => this.#description(),
         events: {
           assigned: (assignments) => {

@@ -13,7 +13,6 @@ import { fastPathPart } from './host-network/host-parts.ts';
 import { Node, type NodeResources } from './node.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { withKeptAccess, withKeptEncryption } from './session/kept-access.ts';
-import { encryptedPeers } from './underlay/encryption.ts';
 import { UnderlayTransport } from './underlay/underlay.ts';
 
 /** Order of a node's steps: its start, each set of assignments, its stop and its leave. */
@@ -121,6 +120,7 @@ export class NodeLifecycle {
     await node.fastPath.remove();
     await node.known.removeFile();
     await node.scope.close();
+    await node.transport.site.removeFile();
     await this.#fdStore.end();
     await removeFlowFiles(node.options.runDir);
   }
@@ -138,6 +138,7 @@ export class NodeLifecycle {
     const { scope, gossip, tasks, ports, publishedPorts, fastPath } = node;
     const features = node.features.all;
     await gossip.loadSaved();
+    await node.transport.site.loadSaved();
     await tasks.loadSaved();
     const cached = await node.known.read();
     if (cached !== undefined) await this.#define(cached);
@@ -210,8 +211,9 @@ export class NodeLifecycle {
     const { known, transport, features, tables, leader } = this.node;
     const before = known.current;
     known.current = assignments;
-    if (assignments.nodes !== before?.nodes) {
-      transport.encryption.setPeers(encryptedPeers(assignments));
+    if (assignments.nodes !== before?.nodes || assignments.encryption !== before?.encryption) {
+      transport.define(assignments);
+      tables.routesChanged();
     }
     for (const one of features.all) one.define?.(assignments, before);
     await tables.define();

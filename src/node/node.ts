@@ -1,4 +1,5 @@
 import { closeSync } from 'node:fs';
+import { formatIp } from '../core/net/ip.ts';
 import type { Scope } from '../core/scope.ts';
 import { Serial } from '../core/serial.ts';
 import type { PortName } from '../core/service-spec.ts';
@@ -6,6 +7,8 @@ import type { DataPlane } from '../dataplane/data-plane.ts';
 import { type FdStore, openSpare } from '../io/linux/fd-store.ts';
 import { portHolders, possiblyHeld } from '../io/linux/listeners.ts';
 import { TapOpener } from '../io/linux/tap-opener.ts';
+import type { Caller } from '../io/pki/tls-options.ts';
+import type { ProbedPeer } from '../noise/direct-paths.ts';
 import type { GossipSettings } from '../protocol/gossip-protocol.ts';
 import { ingressPortsOf } from '../protocol/ingress-ports.ts';
 import type { AssignmentSet } from '../protocol/session-protocol.ts';
@@ -89,6 +92,7 @@ export class Node {
     this.queries = new ClusterQueries({
       log,
       certificate,
+      reach: transport.site.reach,
       members: () => peers.members(),
       assigned: () => known.current?.nodes ?? [],
     });
@@ -105,6 +109,7 @@ export class Node {
     this.tasks = this.#makeTasks();
     this.leader = this.#makeLeaderLink(resources.assigned);
     scope.own(this.leader.leases);
+    transport.site.onChange = (rerouted) => this.#routesChanged(rerouted);
   }
 
   get peers(): ClusterGossip {
@@ -129,6 +134,11 @@ export class Node {
 
   get paths(): PathMonitor {
     return this.transport.paths;
+  }
+
+  /** Credentials and routes for connections to other nodes. */
+  get caller(): Caller {
+    return { ...this.deps.certificate.identity, reach: this.transport.site.reach };
   }
 
   get assignments(): AssignmentSet | undefined {
@@ -199,6 +209,18 @@ export class Node {
     this.scope.detach(what, this.work.run(step));
   }
 
+  /** Repeats at once what waits for an answer from a peer's former address. */
+  #routesChanged(rerouted: readonly ProbedPeer[]): void {
+    if (this.scope.isClosed) return;
+    for (const { nodeId, vtep } of rerouted) {
+      this.transport.encryption.rerouted(nodeId);
+      this.session.rerouted(formatIp(vtep));
+      this.peers.rerouted(nodeId, formatIp(vtep));
+    }
+    this.tables.routesChanged();
+    this.scope.detach('tables', this.tables.define());
+  }
+
   /** Waits until this node has applied all assignments and gossip received so far. */
   async #applied(): Promise<void> {
     await this.work.idle;
@@ -211,6 +233,7 @@ export class Node {
       {
         scope,
         random,
+        routes: this.transport.site,
         onFailed: onPeerFailed,
         graceTimes: () => this.assignments?.liveness,
         onMember: (change, member) => {
@@ -328,11 +351,12 @@ export class Node {
     };
     const execs = new ExecAnswers({
       scope: this.scope,
-      trust: () => this.deps.certificate.identity,
+      trust: () => this.caller,
       start: (taskId, command) => tasks.executor.exec(taskId, command),
     });
     const execRequested = execs.receive.bind(execs);
-    const deps = { ...this.deps, known, peers, features, reports, assigned, execRequested };
+    const trust = () => this.caller;
+    const deps = { ...this.deps, known, peers, features, reports, trust, assigned, execRequested };
     return new LeaderLink(deps, this.options);
   }
 }

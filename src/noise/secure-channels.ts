@@ -134,6 +134,11 @@ export class SecureChannels {
     return this.#peers.get(peerId)?.wantSession() ?? [];
   }
 
+  /** See {@link SecurePeer.rerouted}. */
+  rerouted(peerId: string): SecureEffect[] {
+    return this.#peers.get(peerId)?.rerouted() ?? [];
+  }
+
   /** Handles a received Noise handshake message: an initiation, a response or a cookie reply. */
   receive(from: Endpoint, bytes: Uint8Array): SecureEffect[] {
     const message = decodeHandshake(bytes);
@@ -289,7 +294,8 @@ class HandshakeLoad {
 }
 
 function isSamePeer(a: PeerSpec, b: PeerSpec): boolean {
-  return equalBytes(a.publicKey, b.publicKey) && isSameEndpoint(a.endpoint, b.endpoint);
+  const isSamePath = isSameEndpoint(a.endpoint, b.endpoint) && a.isPinned === b.isPinned;
+  return isSamePath && equalBytes(a.publicKey, b.publicKey);
 }
 
 function dropped(reason: HandshakeDrop): SecureEffect[] {

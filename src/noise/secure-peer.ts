@@ -38,6 +38,8 @@ export interface PeerSpec {
   readonly publicKey: Uint8Array;
   /** Initial address of the peer. An authenticated message from another address replaces it. */
   readonly endpoint: Endpoint;
+  /** True if `endpoint` never changes, because a router may give the messages another source. */
+  readonly isPinned?: boolean;
 }
 
 /** Numbers of messages on one session since the data plane's previous report. */
@@ -137,6 +139,11 @@ export class SecurePeer {
     return this.#initiate();
   }
 
+  /** Repeats an unanswered initiation at once, because the path to the peer has changed. */
+  rerouted(): SecureEffect[] {
+    return this.#attempt === undefined ? [] : this.#retry(this.#attempt, this.#deps.clock.nowMs());
+  }
+
   /** Runs the timers that are due: session expiry, keepalive, new handshake and handshake retry. */
   tick(): SecureEffect[] {
     const nowMs = this.#deps.clock.nowMs();
@@ -190,7 +197,7 @@ export class SecurePeer {
 
   /** Follows the peer after an authenticated message from a new address (roaming). */
   moved(endpoint: Endpoint): SecureEffect[] {
-    if (isSameEndpoint(this.#endpoint, endpoint)) return [];
+    if (this.spec.isPinned || isSameEndpoint(this.#endpoint, endpoint)) return [];
     this.#endpoint = endpoint;
     return [{ kind: 'move', peerId: this.spec.id, to: endpoint }];
   }
@@ -223,7 +230,7 @@ export class SecurePeer {
     this.#nextEndpoint = from;
     // Install the keys first, because the initiator may send data as soon as it has the response.
     effects.push(this.#install(keypair, false));
-    effects.push({ kind: 'send', to: from, bytes });
+    effects.push({ kind: 'send', to: this.#replyAddress(from), bytes });
     return effects;
   }
 
@@ -243,7 +250,7 @@ export class SecurePeer {
     this.#newHandshakeAtMs = NEVER;
     const keypair = sessionOf(finished.keys, receiver, sender, true, nowMs);
     const effects = this.#ended(this.#keypairs.addInitiated(keypair));
-    this.#endpoint = from;
+    this.#endpoint = this.#replyAddress(from);
     effects.push(this.#install(keypair, true));
     // The responder cannot use the new keys until it has received a message with them.
     effects.push({ kind: 'keepalive', peerId: this.spec.id });
@@ -259,6 +266,10 @@ export class SecurePeer {
   close(): SecureEffect[] {
     this.#abandon();
     return this.#ended(this.#keypairs.end(() => true));
+  }
+
+  #replyAddress(from: Endpoint): Endpoint {
+    return this.spec.isPinned ? this.spec.endpoint : from;
   }
 
   /** Adds to a session's total of sent messages and returns it. Only one sends at a time. */

@@ -62,15 +62,17 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
   const sending = secureSessions(arena, counters, peers, more);
   const address = { arena, checksum, counters, hooks, vtepAddress: LOOPBACK };
   const egress = new Egress({ ...address, secure: sending });
+  const queue = new DatagramQueue(arena, underlay.receiver.fd, false, {
+    onFailure: () => t.fail('a send failed'),
+  });
   const control = new SecureControl({
     arena,
     peers,
     sessions: sending,
     egress,
     place,
-    queue: new DatagramQueue(arena, underlay.receiver.fd, false, {
-      onFailure: () => t.fail('a send failed'),
-    }),
+    queue,
+    boundQueue: queue,
   });
 
   // Set up the receiver and its send path for replies.

@@ -201,13 +201,15 @@ function pathsSection(status: AgentStatus): string {
   if (paths.length === 0) return '';
   const rows = paths.map((path) => [
     nameOf(status, path.node),
-    path.address ?? '',
+    `${path.address ?? ''}${path.directAddress ? ` (direct: ${path.directAddress})` : ''}`,
     path.state ?? '',
     path.mtuBytes === undefined ? '' : String(path.mtuBytes),
     formatRoundTrip(path.rttMs),
     formatRoundTrip(path.rttMinMs),
     path.lossRatio === undefined ? '' : `${Math.round(path.lossRatio * 100)} %`,
-    ...(path.fastPath === undefined ? [] : [path.fastPath.state ?? '']),
+    ...(path.fastPath === undefined
+      ? []
+      : [path.isEncrypted ? 'off (encrypted)' : (path.fastPath.state ?? '')]),
   ]);
   const heads = ['NODE', 'ADDRESS', 'STATE', 'MTU', 'RTT', 'BEST RTT', 'LOSS'];
   if (paths.some(({ fastPath }) => fastPath !== undefined)) heads.push('FAST PATH');

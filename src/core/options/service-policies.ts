@@ -9,6 +9,9 @@ import type { NodeFeature } from './version-gates.ts';
 const BALANCE_METHODS = ['maglev', 'least-connections', 'client'] as const;
 export type BalanceMethod = (typeof BALANCE_METHODS)[number];
 
+/** Name of a preferred label. A node without that label prefers the nodes of its site. */
+export const SAME_SITE = 'same-site';
+
 /** Backends that a node prefers: its own, or those on nodes with the same value of a node label. */
 export type Preference =
   | { readonly kind: 'same-node' }
@@ -95,10 +98,10 @@ export const POLICIES = {
     gate: 'balancing',
   }),
   prefer: policy('prefer', {
-    value: 'same-node|label',
-    expected: 'same-node, or the name of a node label, such as zone',
+    value: 'same-node|same-site|label',
+    expected: 'same-node, same-site, or the name of a node label, such as zone',
     parse: parsePreference,
-    help: 'Prefer backends on the same node, or with the same node label',
+    help: 'Prefer backends on the same node or site, or with the same node label',
     needs: ['vip'],
     gate: 'balancing',
   }),

@@ -318,7 +318,7 @@ export class FastPathEntries implements RecordEntries {
     const datagramBytes = bytes + packets * VXLAN_HEADER_BYTES;
     counters.add(indexes.datagrams, packets);
     counters.add(indexes.datagramBytes, datagramBytes);
-    const peer = peers.find(vtep);
+    const peer = peers.findOuter(vtep);
     peer?.count(indexes.peerDatagrams, packets);
     peer?.count(indexes.peerBytes, datagramBytes);
   }

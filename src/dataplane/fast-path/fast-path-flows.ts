@@ -74,7 +74,7 @@ export class FastPathFlows {
    * has an entry for the flow, so this node adds its own at once.
    */
   fromPeer(peer: Peer): void {
-    if (this.#mayHaveEntry()) this.#add(undefined, peer);
+    if (!peer.isEncrypted && this.#mayHaveEntry()) this.#add(undefined, peer);
   }
 
   /** Checks whether the programs can parse the current frame and reach its receiver. */
@@ -178,7 +178,7 @@ function outScopeOf({ action, port, vni }: Decision): number {
 function setSender(entry: Entry, port: Port | undefined, peer: Peer | undefined): void {
   entry.from.ifindex = port?.ifindex ?? 0;
   entry.mtuBytes = peer?.innerMtuBytes ?? ANY_MTU_BYTES;
-  if (peer !== undefined) entry.from.vtep.copy(peer.words);
+  if (peer !== undefined) entry.from.vtep.copy(peer.destination.words);
 }
 
 /** Sets an entry's receiver. Call after {@link setSender}. */
@@ -189,13 +189,13 @@ function setReceiver(entry: Entry, port: Port | undefined, peer: Peer | undefine
     return;
   }
   entry.target = TO_VTEP;
-  entry.to.vtep.copy(peer.words);
+  entry.to.vtep.copy(peer.destination.words);
   entry.vtepPort = peer.fastPathPort;
   entry.mtuBytes = peer.innerMtuBytes;
 }
 
 function hasFastPathPort(peer: Peer | undefined): boolean {
-  return peer?.isKnown === true && peer.fastPathPort !== 0;
+  return peer?.isKnown === true && peer.fastPathPort !== 0 && !peer.isEncrypted;
 }
 
 /** Checks whether a packet is a SYN, an ordinary TCP segment, UDP or ping, with a minimal IP header. */

@@ -76,7 +76,7 @@ export class FastPathMisses {
     const miss = frame - LAYOUT.missBytes;
     this.#vtep.read(arena.view, miss, 6);
     const vni = arena.view.getInt32(miss + LAYOUT.missVni, true);
-    const peer = peers.find(this.#vtep);
+    const peer = peers.findOuter(this.#vtep);
     const probe = frame + PROBE_FRAME_HEADER_BYTES;
     const probeBytes = length - PROBE_FRAME_HEADER_BYTES;
     if (length <= 0) counters.drop(RUNT);
@@ -92,12 +92,13 @@ export class FastPathMisses {
   }
 
   #forward(peer: Peer, vni: number, frame: number, length: number, nowMs: number): void {
-    const { arena, decide, encryptedVnis, flows, hooks, ingress, ports } = this.#deps;
+    const { arena, decide, encryptedVnis, flows, hooks, ingress, peers, ports } = this.#deps;
     const { decision, packet } = decide;
     const offload = this.#offload;
     const datagrams = this.#count(peer, length);
     const network = decide.networks.get(vni);
-    if (network === undefined || encryptedVnis.has(vni)) {
+    const isRefused = encryptedVnis.has(vni) || !peers.acceptsPlaintext(peer, this.#vtep);
+    if (network === undefined || isRefused) {
       this.#drop(peer, network === undefined ? UNKNOWN_VNI : NOT_ENCRYPTED, datagrams);
       return;
     }

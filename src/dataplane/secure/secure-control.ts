@@ -1,6 +1,6 @@
 import { AddressWords } from '../../core/net/address-words.ts';
 import type { Arena } from '../../io/linux/arena.ts';
-import type { DatagramQueue, Destination } from '../../io/linux/datagram-queue.ts';
+import type { DatagramQueue } from '../../io/linux/datagram-queue.ts';
 import type { SecureCommand, ThreadPlace } from '../commands.ts';
 import type { Egress } from '../egress.ts';
 import type { Peers } from '../peers.ts';
@@ -16,6 +16,8 @@ export interface SecureControlDeps {
   readonly egress: Egress;
   /** Queue for handshake messages. It sends from the VXLAN port, because peers respond there. */
   readonly queue: DatagramQueue;
+  /** Queue for the datagrams that must have this node's local address as their source. */
+  readonly boundQueue: DatagramQueue;
   /** Index of this packet thread. Only the first thread sends keepalives and handshake messages. */
   readonly place: ThreadPlace;
 }
@@ -55,22 +57,21 @@ export class SecureControl {
         sessions.move(command.vtep, command.address, command.port);
         return;
       case 'sendDatagram':
-        if (place.index === 0) {
-          this.#send(command.bytes, { words: AddressWords.of(command.to), port: command.port });
-        }
+        if (place.index === 0) this.#send(command);
         return;
     }
   }
 
-  #send(bytes: Uint8Array, to: Destination): void {
+  #send({ to, port, bytes, isBound }: Extract<SecureCommand, { kind: 'sendDatagram' }>): void {
     if (bytes.length > DATAGRAM_BYTES_MAX) {
       throw new RangeError(
         `Cannot send a datagram of ${bytes.length} bytes: expected ${DATAGRAM_BYTES_MAX} at most`,
       );
     }
-    const { arena, queue } = this.#deps;
+    const { arena } = this.#deps;
+    const queue = isBound ? this.#deps.boundQueue : this.#deps.queue;
     arena.bytes.set(bytes, this.#datagram);
-    queue.add(to, this.#datagram, bytes.length);
+    queue.add({ words: AddressWords.of(to), port }, this.#datagram, bytes.length);
     queue.flush();
   }
 }

@@ -73,7 +73,7 @@ export class SecureSession implements SendingSession {
 
   /** Underlay address and port to which the session's encrypted messages are sent. */
   get destination(): Destination {
-    return this.peer.encryptedDestination ?? this.peer;
+    return this.peer.secureDestination;
   }
 
   /**

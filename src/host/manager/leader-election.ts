@@ -4,7 +4,8 @@ import type { Log } from '../../core/capabilities.ts';
 import type { Scope } from '../../core/scope.ts';
 import { StoreError } from '../../core/store-error.ts';
 import type { LeadershipState } from '../../io/etcd/leadership.ts';
-import { ManagerClient, type ManagerTrust } from '../../io/manager-client.ts';
+import { ManagerClient } from '../../io/manager-client.ts';
+import type { Caller } from '../../io/pki/tls-options.ts';
 import { SYSTEM_CLOCK, systemScope, within } from '../../io/system.ts';
 import type { Manager } from '../../manager/manager.ts';
 import { managerAddresses } from '../../manager/objects/managers.ts';
@@ -22,7 +23,7 @@ export interface LeaderElectionDeps {
   readonly manager: Manager;
   readonly state: ManagerState;
   readonly log: Log;
-  readonly trust: () => ManagerTrust;
+  readonly trust: () => Caller;
   /** Called when the leader changes or is lost. */
   readonly onChange: () => void;
 }
@@ -183,7 +184,7 @@ export class LeaderElection {
  */
 async function announceRecovery(
   { state }: Manager,
-  trust: () => ManagerTrust,
+  trust: () => Caller,
   term: Scope,
 ): Promise<void> {
   for (let round = 1; !term.isClosed; round += 1) {

@@ -2,7 +2,8 @@ import { StoreError } from '../../core/store-error.ts';
 import { ConnectionPool } from '../../io/connection-pool.ts';
 import { UNAUTHORIZED } from '../../io/http-client.ts';
 import { forward, NotSentError } from '../../io/http-proxy.ts';
-import { MANAGER_PORT, type ManagerTrust, splitHostPort } from '../../io/manager-client.ts';
+import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
+import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import { within } from '../../io/system.ts';
 import { withoutVersion } from '../../manager/api/version-routing.ts';
@@ -40,7 +41,7 @@ export interface LeaderProxyDeps {
   readonly manager: Manager;
   readonly state: ManagerState;
   readonly election: LeaderElection;
-  readonly trust: () => ManagerTrust;
+  readonly trust: () => Caller;
 }
 
 /** Request handler of a manager. Serves reads, and forwards the rest to the leader. */

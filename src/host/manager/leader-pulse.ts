@@ -2,7 +2,8 @@
 
 import type { Scope } from '../../core/scope.ts';
 import { HttpClient } from '../../io/http-client.ts';
-import { MANAGER_PORT, type ManagerTrust, splitHostPort } from '../../io/manager-client.ts';
+import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
+import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import type { Leader } from './store-connection.ts';
 
@@ -31,7 +32,7 @@ export function pulses(term: Scope): ReadableStream<Uint8Array> {
 
 interface LeaderWatch {
   readonly leader: Leader;
-  readonly trust: () => ManagerTrust;
+  readonly trust: () => Caller;
   /** Called on the first heartbeat of each connection. */
   readonly onPulse: () => void;
   /** Called while heartbeats are missing; `wasReachable` if some just came. Must not reject. */

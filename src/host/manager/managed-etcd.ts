@@ -7,7 +7,8 @@ import type { EtcdMember } from '../../io/etcd/etcd-member.ts';
 import type { MemberStart } from '../../io/etcd/member-flags.ts';
 import type { MemberList } from '../../io/etcd/member-list.ts';
 import type { PeerTunnels } from '../../io/etcd/peer-tunnels.ts';
-import { MANAGER_PORT, type ManagerTrust, splitHostPort } from '../../io/manager-client.ts';
+import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
+import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import { agreeToUpgrade, connectUpgraded } from '../../io/upgrade.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
@@ -31,7 +32,7 @@ const RECLAIM_INTERVAL_MS = 60_000;
 export interface ManagedEtcdOptions {
   readonly runDirectory: string;
   readonly log: Log;
-  readonly trust: () => ManagerTrust;
+  readonly trust: () => Caller;
   /** Returns a live node's address from gossip, which may be newer than the stored one. */
   readonly addressOf: (nodeId: string) => string | undefined;
   /** Called when this host's etcd member was removed or has lost its data. */

@@ -4,9 +4,9 @@ import type { Scope } from '../../core/scope.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { EXEC_PATH } from '../../io/exec/exec-channel.ts';
 import { serveTls, type TlsServer } from '../../io/http-server.ts';
-import type { ManagerTrust } from '../../io/manager-client.ts';
 import { certificateMaker } from '../../io/pki/certificate-maker.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
+import type { Caller } from '../../io/pki/tls-options.ts';
 import { type Backup, readBackup } from '../../io/store/backup.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemScope } from '../../io/system.ts';
 import type { ManagerSnapshot } from '../../manager/cluster-health.ts';
@@ -235,7 +235,7 @@ export class ManagerHost {
   }
 
   /** @throws {LocalApiError} if a manager of the backed-up cluster still reaches a leader */
-  async requireNoLeader(trust: ManagerTrust): Promise<void> {
+  async requireNoLeader(trust: Caller): Promise<void> {
     await requireNoLeader(this.#formerManagers, trust);
   }
 

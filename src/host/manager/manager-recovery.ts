@@ -1,6 +1,6 @@
 import { formatHostPort } from '../../core/net/ip.ts';
 import { HttpError } from '../../io/http-client.ts';
-import type { ManagerTrust } from '../../io/manager-client.ts';
+import type { Caller } from '../../io/pki/tls-options.ts';
 import { within } from '../../io/system.ts';
 import {
   type Inventory,
@@ -214,10 +214,7 @@ function supersededBy({ recovery, managers }: RecoveredSide): string {
  * @param managers - `host:port` of the managers that the backup lists.
  * @throws {LocalApiError} if one of the managers leads or can reach a leader
  */
-export async function requireNoLeader(
-  managers: readonly string[],
-  trust: ManagerTrust,
-): Promise<void> {
+export async function requireNoLeader(managers: readonly string[], trust: Caller): Promise<void> {
   const answers = managers.map(async (manager) => {
     await readSide(manager, () => trust).catch((error: unknown) => {
       const status = error instanceof HttpError && error.detail.code === 'STATUS';

@@ -3,6 +3,7 @@ import type { EjectionLookup } from '../../core/ejection.ts';
 import { hostRoutes } from '../../io/host-facts.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
+import type { Caller, Reach } from '../../io/pki/tls-options.ts';
 import { IpCommand } from '../../io/routing/ip-command.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemSchedule } from '../../io/system.ts';
 import { probeHost } from '../../io/tcp-checks.ts';
@@ -46,7 +47,8 @@ export interface ManagerHostOptions {
   readonly nodeId: () => string | undefined;
   readonly clusterId: () => string | undefined;
   /** Returns this host's current certificate, key and trusted CAs. */
-  readonly trust: () => TlsIdentity;
+  readonly trust: () => TlsIdentity & Caller;
+  readonly reach?: Reach;
   /** Returns the address that gossip reports for a live node. */
   readonly addressOf: (nodeId: string) => string | undefined;
   /** Asks the leader to admit this host as a manager. Retries until `signal` or a timeout. */
@@ -106,7 +108,7 @@ export class RunningManager {
         clock: SYSTEM_CLOCK,
         random: SYSTEM_RANDOM,
         schedule: systemSchedule,
-        probeHost,
+        probeHost: (host, port) => probeHost(options.reach?.(host) ?? host, port),
         certificates,
         hostRoutes: () => hostRoutes(ip, HOST_DEVICE),
         taskLogs: (taskId, logOptions) => {

@@ -19,6 +19,16 @@ const CIPHERS = [
   'ECDHE-RSA-CHACHA20-POLY1305',
 ].join(':');
 
+/** Returns the address at which this host reaches a node's advertised address. */
+export type Reach = (address: string) => string;
+
+/** This host as a client of other nodes. A host without a certificate has only the trusted roots. */
+export type Caller = (TlsIdentity | Pick<TlsIdentity, 'trust'>) & { readonly reach?: Reach };
+
+export interface TlsClientOptions extends ConnectionOptions {
+  readonly reach?: Reach | undefined;
+}
+
 const COMMON = {
   minVersion: 'TLSv1.2',
   ciphers: CIPHERS,
@@ -49,13 +59,12 @@ export function tlsServerOptions({ certificate, key, trust }: TlsIdentity): TlsO
  * The server must present a manager certificate from a trusted root, whatever its address. A host
  * without a certificate presents none.
  */
-export function tlsClientOptions(
-  identity: TlsIdentity | Pick<TlsIdentity, 'trust'>,
-): ConnectionOptions {
+export function tlsClientOptions(identity: Caller): TlsClientOptions {
   const own = 'key' in identity ? { cert: identity.certificate, key: identity.key } : {};
   return {
     ...COMMON,
     ...own,
+    reach: identity.reach,
     ca: identity.trust,
     servername: ROLE_UNITS.manager,
     rejectUnauthorized: true,

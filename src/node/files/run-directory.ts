@@ -10,6 +10,7 @@ import { removeFlowFiles } from './flow-file.ts';
 const OWN_FILES: readonly string[] = [
   'agent.lock',
   'attachments.json',
+  'direct-paths.json',
   'endpoints.jsonl',
   'generation',
   'keeper.pid',

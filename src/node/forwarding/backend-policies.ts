@@ -1,3 +1,4 @@
+import { SAME_SITE } from '../../core/options/service-policies.ts';
 import type {
   BalancingAssignment,
   SlotAssignment,
@@ -23,6 +24,8 @@ export interface NodeTraits {
   readonly own: Traits | undefined;
   /** Traits by node ID. The map is BOUNDED by the nodes of the cluster. */
   readonly byId: ReadonlyMap<string, Traits>;
+  /** IDs of the peers in this node's site. */
+  readonly sameSite?: ReadonlySet<string> | undefined;
 }
 
 export const NO_TRAITS: NodeTraits = { self: '', own: undefined, byId: new Map() };
@@ -32,15 +35,17 @@ export function readNodeTraits(
   self: string,
   nodes: readonly NodeAssignment[],
   known: NodeTraits,
+  sameSite?: ReadonlySet<string>,
 ): NodeTraits {
   const described = nodes.filter(({ hostname, labels }) => (hostname ?? labels) !== undefined);
   const isKnown =
     self === known.self &&
+    sameSite === known.sameSite &&
     described.length === known.byId.size &&
     described.every((node) => known.byId.get(node.id) === node);
   if (isKnown) return known;
   const byId = new Map(described.map((node) => [node.id, node]));
-  return { self, own: byId.get(self), byId };
+  return { self, own: byId.get(self), byId, sameSite };
 }
 
 /** Load-balancing settings of one service, applied to the service's endpoints. */
@@ -135,6 +140,9 @@ export class BackendPolicies {
     if (prefer === undefined) return false;
     if ('sameNode' in prefer) return by.isSelf;
     const zone = labelOf(this.#nodes.own, prefer.label);
+    if (zone === undefined && prefer.label === SAME_SITE) {
+      return by.isSelf || this.#nodes.sameSite?.has(by.node) === true;
+    }
     return zone !== undefined && labelOf(this.#nodes.byId.get(by.node), prefer.label) === zone;
   }
 }

@@ -68,7 +68,7 @@ export class DesiredTables {
     if (after.networks !== before.networks) this.#compareNetworks(before.networks, after.networks);
     for (const key of before.vips.keys()) if (!after.vips.has(key)) this.#changedVips.add(key);
     const nodes = this.#nodes;
-    this.#nodes = readNodeTraits(this.#view.self, sources.nodes ?? [], nodes);
+    this.#nodes = readNodeTraits(this.#view.self, sources.nodes ?? [], nodes, sources.sameSite);
     for (const vip of after.vips.values()) {
       const hasOtherNodes = vip.balancing !== undefined && this.#nodes !== nodes;
       if (hasOtherNodes || !isSameVip(before.vips.get(vip.key), vip))

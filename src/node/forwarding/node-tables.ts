@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import type { Log } from '../../core/capabilities.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
@@ -11,7 +12,7 @@ import type { TaskPort } from './task-ports.ts';
 
 export interface NodeTablesDeps {
   readonly log: Log;
-  readonly transport: Pick<UnderlayTransport, 'dataPlane' | 'paths' | 'slots'>;
+  readonly transport: Pick<UnderlayTransport, 'dataPlane' | 'paths' | 'site' | 'slots'>;
   readonly peers: Pick<ClusterGossip, 'view' | 'applyTimes'>;
   readonly known: Pick<AssignmentCache, 'networks' | 'services' | 'current'>;
   readonly taskPorts: () => readonly TaskPort[];
@@ -38,6 +39,7 @@ export class NodeTables {
   /** Version number of the list of peer VTEPs that the path MTU monitor last received. */
   #followedVteps = 0;
   #isBalancing = false;
+  #sameSite: ReadonlySet<string> = new Set();
 
   constructor(deps: NodeTablesDeps) {
     const { log, transport, peers } = deps;
@@ -67,11 +69,19 @@ export class NodeTables {
     await this.define();
   }
 
+  /** Makes the next {@link define} follow the routes to the peers. */
+  routesChanged(): void {
+    const { sameSite } = this.#deps.transport.site;
+    if (!isDeepStrictEqual(sameSite, this.#sameSite)) this.#sameSite = sameSite;
+    this.#followedVteps = -1;
+  }
+
   /** Resolves once the threads have the assignments. Rejects for an invalid address or VNI. */
   async define(): Promise<void> {
     const { networks, services, current } = this.#deps.known;
     const balanced = this.#isBalancing ? { services, taskPorts: this.#deps.taskPorts() } : NOTHING;
-    this.#desired.define({ networks, nodes: current?.nodes ?? [], ...balanced });
+    const nodes = current?.nodes ?? [];
+    this.#desired.define({ networks, nodes, sameSite: this.#sameSite, ...balanced });
     await this.apply();
   }
 
@@ -89,7 +99,8 @@ export class NodeTables {
     await applyTimes.during(() => this.#sync.sync());
     if (this.#followedVteps === view.vtepsVersion) return;
     this.#followedVteps = view.vtepsVersion;
-    transport.paths.follow([...view.vteps()]);
+    const { paths, site } = transport;
+    paths.follow([...view.vteps()].map((vtep) => ({ ...vtep, ...site.routeTo(vtep.address) })));
   }
 }
 

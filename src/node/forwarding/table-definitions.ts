@@ -19,6 +19,8 @@ export interface TableSources {
   readonly taskPorts: readonly TaskPort[];
   /** Nodes with the host names and labels that the services' weights and preferences use. */
   readonly nodes?: readonly NodeAssignment[];
+  /** IDs of the peers in this node's site. An unchanged set must stay the same object. */
+  readonly sameSite?: ReadonlySet<string>;
 }
 
 export type SetNetwork = Extract<DataPlaneCommand, { kind: 'setNetwork' }>;

@@ -14,7 +14,7 @@ import { MOVED_TAG, QUERIES_TAG } from '../../gossip/member-tags.ts';
 import type { PeerAddress } from '../../gossip/peer-address.ts';
 import type { Wire } from '../../gossip/wire.ts';
 import { NodeGossipCipher } from '../../io/gossip-cipher.ts';
-import { GossipTransport } from '../../io/gossip-transport.ts';
+import { type GossipRoutes, GossipTransport } from '../../io/gossip-transport.ts';
 import { removeFile } from '../../io/json-file.ts';
 import { splitHostPort } from '../../io/manager-client.ts';
 import type { GossipSettings } from '../../protocol/gossip-protocol.ts';
@@ -37,6 +37,7 @@ type EntryListener = (nodeId: string, announced: Json | undefined) => void;
 
 export interface ClusterGossipDeps extends Pick<EndpointCacheDeps, 'scope' | 'graceTimes'> {
   readonly random: Random;
+  readonly routes?: GossipRoutes;
   /** Called when the gossiped endpoints, VTEPs or member states change. */
   readonly onChanged: () => void;
   /** Waits until the forwarding tables reflect all that gossip has delivered. */
@@ -136,7 +137,7 @@ export class ClusterGossip {
       clock.nowMs(),
     );
     this.#transport = new GossipTransport(
-      { clock, log, gossip: this.#gossip },
+      { clock, log, routes: deps.routes, gossip: this.#gossip },
       {
         bindAddress: sourceAddressOf(identity),
         onEvent: (event) => this.#handleEvent(event),
@@ -215,6 +216,15 @@ export class ClusterGossip {
   seek(seeds: readonly string[]): void {
     if (this.isStarted) this.#transport.seek(this.#addressesOf(seeds));
     else this.join(seeds);
+  }
+
+  /** Contacts a seed that gossip misses, because the route to its `address` has changed. */
+  rerouted(nodeId: string, address: string): void {
+    if (this.#seeds === '' || this.addressOf(nodeId) !== undefined) return;
+    const seed = this.#addressesOf(this.#seeds.split(',')).find((one) => one.address === address);
+    // An exchange with the advertised address may still wait, and would rule out a second one.
+    if (seed)
+      this.#transport.seek([{ ...seed, address: this.#deps.routes?.reach(address) ?? address }]);
   }
 
   #addressesOf(seeds: readonly string[]): readonly PeerAddress[] {

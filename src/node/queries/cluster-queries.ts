@@ -10,7 +10,7 @@ import { HttpClient, HttpError, reasonOf } from '../../io/http-client.ts';
 import { formatQuery } from '../../io/http-request.ts';
 import { type TlsAcceptor, tlsAcceptor } from '../../io/http-server.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
-import { tlsClientOptions } from '../../io/pki/tls-options.ts';
+import { type Reach, tlsClientOptions } from '../../io/pki/tls-options.ts';
 import type { NodeIdentity, Peer } from '../../pki/node-identity.ts';
 import { boundedMessage, limitBody } from '../../protocol/http/http-errors.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
@@ -48,6 +48,7 @@ const ANSWER_BYTES_MAX = 8 * 1024 * 1024;
 
 export interface ClusterQueriesDeps {
   readonly log: Log;
+  readonly reach?: Reach;
   readonly certificate: Pick<NodeCertificate, 'identity' | 'owner'>;
   /** Returns the gossip members, with this node first. */
   readonly members: () => readonly MemberView[];
@@ -253,7 +254,7 @@ export class ClusterQueries implements NodeQueries {
     if (node.isTooOld) throw new QueryError({ code: 'too-old' }, 'it runs an older weft');
     const { identity } = this.#deps.certificate;
     // A node's certificate has the node's ID as a DNS name.
-    const tls = { ...tlsClientOptions(identity), servername: node.id };
+    const tls = { ...tlsClientOptions(identity), servername: node.id, reach: this.#deps.reach };
     const client = new HttpClient(
       { kind: 'tls', host: node.address, port: node.port, options: () => tls },
       // The client's default timeout would end a long query early.

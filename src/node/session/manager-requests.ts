@@ -1,11 +1,7 @@
 import { formatHostPort } from '../../core/net/ip.ts';
 import { HttpError } from '../../io/http-client.ts';
-import {
-  MANAGER_PORT,
-  ManagerClient,
-  type ManagerTrust,
-  splitHostPort,
-} from '../../io/manager-client.ts';
+import { MANAGER_PORT, ManagerClient, splitHostPort } from '../../io/manager-client.ts';
+import type { Caller } from '../../io/pki/tls-options.ts';
 import type {
   AddressRequest,
   AddressResponse,
@@ -21,7 +17,7 @@ import type {
 const ANNOUNCEMENT_TIMEOUT_MS = 1_500;
 
 export interface ManagerRequestsDeps {
-  readonly trust: () => ManagerTrust;
+  readonly trust: () => Caller;
   /** Returns the managers' addresses (`host:port`), with the most likely to respond first. */
   readonly managers: () => readonly string[];
 }

@@ -1,6 +1,7 @@
 import type { Scope } from '../../core/scope.ts';
 import type { Json } from '../../core/store.ts';
-import { ManagerClient, type ManagerTrust } from '../../io/manager-client.ts';
+import { ManagerClient } from '../../io/manager-client.ts';
+import type { Caller } from '../../io/pki/tls-options.ts';
 import {
   type ClusterSide,
   clusterSideSchema,
@@ -15,7 +16,7 @@ export const SIDE_KEY = 'cluster';
 const RETRY_MS = 2_000;
 
 /** Asks a manager for the last recovery and the managers. Throws without a valid answer. */
-export async function readSide(manager: string, trust: () => ManagerTrust): Promise<ClusterSide> {
+export async function readSide(manager: string, trust: () => Caller): Promise<ClusterSide> {
   return clusterSideSchema.parse(await new ManagerClient(manager, trust).recovery());
 }
 

@@ -2,7 +2,8 @@ import { backoffMs } from '../../core/backoff.ts';
 import { errorText } from '../../core/error-text.ts';
 import type { Scope } from '../../core/scope.ts';
 import { HttpError, UNAUTHORIZED } from '../../io/http-client.ts';
-import { ManagerClient, type ManagerTrust } from '../../io/manager-client.ts';
+import { MANAGER_PORT, ManagerClient, splitHostPort } from '../../io/manager-client.ts';
+import type { Caller } from '../../io/pki/tls-options.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
 import type { GossipKeysReport } from '../../protocol/gossip-protocol.ts';
 import type { LoadReport } from '../../protocol/load-protocol.ts';
@@ -57,7 +58,7 @@ export interface SessionEvents {
 }
 
 export interface SessionClientDeps {
-  readonly trust: () => ManagerTrust;
+  readonly trust: () => Caller;
   readonly description: () => NodeDescription;
   readonly scope: Scope;
   readonly events: SessionEvents;
@@ -188,6 +189,15 @@ export class SessionClient {
     const { manager, end } = this.#attempt;
     const located = this.#deps.locate?.([manager]) ?? [manager];
     if (located[0] !== manager) end.abort();
+  }
+
+  /** Connects again at once if the manager has this advertised address, whose route has changed. */
+  rerouted(address: string): void {
+    const manager = this.#attempt?.manager;
+    if (manager === undefined || splitHostPort(manager, MANAGER_PORT).host !== address) return;
+    this.#sought.push(manager);
+    this.#attempt?.end.abort();
+    this.#wake.abort();
   }
 
   /** Reports soon, because the gossip keys, the rules in force or the manager's state changed. */

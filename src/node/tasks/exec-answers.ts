@@ -2,7 +2,8 @@ import { errorText } from '../../core/error-text.ts';
 import type { Scope } from '../../core/scope.ts';
 import { EXEC_PATH, EXEC_PROTOCOL, ExecChannel } from '../../io/exec/exec-channel.ts';
 import type { ExecCommand, RunningCommand } from '../../io/exec/running-command.ts';
-import { MANAGER_PORT, type ManagerTrust, splitHostPort } from '../../io/manager-client.ts';
+import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
+import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import { connectUpgraded } from '../../io/upgrade.ts';
 import type { ExecSessionMessage } from '../../protocol/session-protocol.ts';
@@ -12,7 +13,7 @@ const COMMANDS_MAX = 64;
 
 export interface ExecAnswersDeps {
   readonly scope: Scope;
-  readonly trust: () => ManagerTrust;
+  readonly trust: () => Caller;
   readonly start: (taskId: string, command: ExecCommand) => Promise<RunningCommand>;
 }
 

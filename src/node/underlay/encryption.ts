@@ -5,6 +5,8 @@ import type { Scope } from '../../core/scope.ts';
 import type { DataPlaneCommand, SecureEvent } from '../../dataplane/commands.ts';
 import { NODE_NOISE_CRYPTO } from '../../io/noise-crypto.ts';
 import { labelBytes } from '../../noise/crypto.ts';
+import type { ProbedPeer } from '../../noise/direct-paths.ts';
+import type { HandshakeIdentity } from '../../noise/handshake.ts';
 import { SESSION_LANES_MAX } from '../../noise/keypairs.ts';
 import { REPLAY_WINDOW_WORDS } from '../../noise/replay-window.ts';
 import { type SecureChannelStatus, SecureChannels } from '../../noise/secure-channels.ts';
@@ -20,6 +22,8 @@ export interface EncryptionDeps {
   readonly random: Random;
   /** Sends commands to the data plane, in order. */
   readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
+  /** Returns the address of a VTEP's direct path, if it has one. */
+  readonly directAddressOf?: (vtep: Ip) => Ip | undefined;
 }
 
 export interface EncryptionOptions {
@@ -36,22 +40,26 @@ export interface EncryptedPeer {
   readonly publicKey: Uint8Array;
   readonly vtep: Ip;
   readonly port: number;
+  /** True if either node is behind NAT. The channel then does not follow the source of messages. */
+  readonly isPinned?: boolean;
 }
 
 /** Returns the assigned peers. The manager is the only source of their public keys. */
-export function encryptedPeers({ nodeId, nodes }: AssignmentSet): EncryptedPeer[] {
+export function encryptedPeers({ nodeId, nodes }: AssignmentSet): ProbedPeer[] {
   // Assignments that an earlier version saved have no `nodes` field.
   const others = (nodes ?? []).filter(({ id }) => id !== nodeId);
-  return others.map(({ id, publicKey, address, dataPathPort }) => ({
+  return others.map(({ id, publicKey, address, localAddress = address, dataPathPort }) => ({
     nodeId: id,
     publicKey: new Uint8Array(Buffer.from(publicKey, 'base64')),
     vtep: parseIp(address),
+    localAddress: parseIp(localAddress),
     port: dataPathPort,
   }));
 }
 
 /** Connects the handshakes of encrypted networks to the clock and the data plane. */
 export class Encryption {
+  readonly identity: HandshakeIdentity;
   readonly #deps: EncryptionDeps;
   readonly #channels: SecureChannels;
   /** VTEPs by node id. Like the inverse, BOUNDED by the cluster's nodes. */
@@ -63,12 +71,13 @@ export class Encryption {
   constructor(deps: EncryptionDeps, options: EncryptionOptions) {
     const { scope, random } = deps;
     this.#deps = deps;
+    this.identity = {
+      crypto: NODE_NOISE_CRYPTO,
+      staticKeys: NODE_NOISE_CRYPTO.keyPair(options.privateKey),
+      prologue: labelBytes(`weft v1 ${options.clusterId}`),
+    };
     this.#channels = new SecureChannels({
-      identity: {
-        crypto: NODE_NOISE_CRYPTO,
-        staticKeys: NODE_NOISE_CRYPTO.keyPair(options.privateKey),
-        prologue: labelBytes(`weft v1 ${options.clusterId}`),
-      },
+      identity: this.identity,
       clock: scope.clock,
       random,
       timestampFloorMs: options.generation,
@@ -78,10 +87,11 @@ export class Encryption {
   /** Replaces the peers, and closes the sessions of all other nodes at once. */
   setPeers(peers: readonly EncryptedPeer[]): void {
     const effects = this.#channels.setPeers(
-      peers.map(({ nodeId, publicKey, vtep, port }) => ({
+      peers.map(({ nodeId, publicKey, vtep, port, isPinned = false }) => ({
         id: nodeId,
         publicKey,
         endpoint: { address: vtep, port },
+        isPinned,
       })),
     );
     this.#perform(effects); // Closing encrypted sessions needs the old VTEP addresses.
@@ -91,6 +101,11 @@ export class Encryption {
       this.#vteps.set(nodeId, vtep);
       this.#nodeIds.set(vtep, nodeId);
     }
+  }
+
+  /** Repeats a pending handshake with a peer whose address has changed. */
+  rerouted(nodeId: string): void {
+    this.#perform(this.#channels.rerouted(nodeId));
   }
 
   receive(event: SecureEvent): void {
@@ -148,7 +163,8 @@ export class Encryption {
     switch (effect.kind) {
       case 'send': {
         const { to, bytes } = effect;
-        return [{ kind: 'sendDatagram', to: to.address, port: to.port, bytes }];
+        const address = this.#deps.directAddressOf?.(to.address) ?? to.address;
+        return [{ kind: 'sendDatagram', to: address, port: to.port, bytes }];
       }
       case 'install': {
         const { keypair, isConfirmed, to } = effect;

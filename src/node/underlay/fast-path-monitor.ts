@@ -38,7 +38,7 @@ export interface AnnouncedPort {
 }
 
 export interface PeerFastPath {
-  /** `off` if this node has no fast path port, `unsupported` if the peer announces none. */
+  /** `off` without an own port or on an encrypted path, `unsupported` if the peer announces none. */
   readonly state: PortState | 'off' | 'unsupported';
   /** Fast path port of the peer. Absent in the states `off` and `unsupported`. */
   readonly port?: number;

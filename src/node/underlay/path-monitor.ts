@@ -3,6 +3,7 @@ import type { DataPlaneCommand, PathEvent } from '../../dataplane/commands.ts';
 import { PathMtu, type PathMtuOptions, type PathState } from '../../vxlan/path-mtu.ts';
 import type { RoundTrips } from '../../vxlan/path-quality.ts';
 import { FastPathMonitor, type MonitorDeps, type PeerFastPath } from './fast-path-monitor.ts';
+import type { PeerRoute } from './site-paths.ts';
 import { TestProbes } from './test-probes.ts';
 
 /** Maximum number of peers in one turn. `TURN_MS` is the minimum interval between turns. */
@@ -12,7 +13,7 @@ const TURN_MS = 10;
 const IDLE_INTERVAL_MS = 3_750;
 
 /** Address and UDP port on which a peer receives VXLAN. */
-export interface Vtep {
+export interface Vtep extends PeerRoute {
   /** Id of the node. */
   readonly node: string;
   readonly address: Ip;
@@ -73,7 +74,8 @@ export class PathMonitor {
       const key = formatIp(vtep.address);
       const known = this.#paths.get(key);
       const isSame = known?.vtep.port === vtep.port && known.vtep.node === vtep.node;
-      if (!isSame) return [key, this.#newPath(vtep)];
+      if (!isSame || known.vtep.directAddress !== vtep.directAddress)
+        return [key, this.#newPath(vtep)];
       known.vtep = vtep;
       return [key, known];
     });
@@ -126,7 +128,7 @@ export class PathMonitor {
       roundTrips: prober.quality.roundTrips,
       lossRatio: prober.quality.lossRatio,
       fastPath: this.#fastPaths.report(vtep.address) ?? {
-        state: this.#usesFastPath ? 'unsupported' : 'off',
+        state: this.#usesFastPath && !vtep.isEncrypted ? 'unsupported' : 'off',
       },
     }));
   }
@@ -134,8 +136,8 @@ export class PathMonitor {
   #followFastPathPorts(): void {
     const paths = this.#usesFastPath ? [...this.#paths.values()] : [];
     this.#fastPaths.follow(
-      paths.flatMap(({ vtep: { node, address, fastPathPort: port }, prober: path }) =>
-        port === undefined ? [] : [{ node, address, port, path }],
+      paths.flatMap(({ vtep: { node, address, fastPathPort: port, isEncrypted }, prober: path }) =>
+        port === undefined || isEncrypted ? [] : [{ node, address, port, path }],
       ),
     );
   }

@@ -7,14 +7,16 @@ import { DataPlane } from '../../dataplane/data-plane.ts';
 import type { PacketThread } from '../../dataplane/packet-thread.ts';
 import type { FdStore } from '../../io/linux/fd-store.ts';
 import { openSharedPort } from '../../io/linux/shared-port.ts';
-import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
+import { MESSAGE_DIRECT_PROBE } from '../../noise/direct-probes.ts';
+import type { AssignmentSet, NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { innerMtuBytes } from '../../vxlan/overhead.ts';
 import { type Identity, sourceAddressOf } from '../files/identity.ts';
-import { Encryption } from './encryption.ts';
+import { Encryption, encryptedPeers } from './encryption.ts';
 import { FastPath, type FastPathOptions } from './fast-path.ts';
 import { PathMonitor } from './path-monitor.ts';
 import { PeerSlots } from './peer-slots.ts';
 import { QueueDrops } from './queue-drops.ts';
+import { hasNat, SitePaths } from './site-paths.ts';
 
 export interface UnderlayTransportDeps {
   readonly scope: Scope;
@@ -35,6 +37,7 @@ export interface UnderlayTransportOptions extends FastPathOptions {
   /** False if the kernel must not segment or coalesce UDP datagrams (GSO, GRO). */
   readonly udpSegmentation: boolean;
   readonly flowFile: string;
+  readonly runDir: string;
 }
 
 /** Transport of packets to the peers: data plane, path monitor and encrypted channels. */
@@ -47,11 +50,13 @@ export class UnderlayTransport {
   readonly slots: PeerSlots;
   readonly paths: PathMonitor;
   readonly encryption: Encryption;
+  readonly site: SitePaths;
   readonly queueDrops: QueueDrops;
   /** No child of the node's scope, because handshakes go on until the packet threads stop. */
   readonly #scope: Scope;
   readonly #underlayMtuBytes: number;
   readonly #ipv6: boolean;
+  readonly #hasNat: boolean;
 
   private constructor(
     deps: UnderlayTransportDeps,
@@ -83,8 +88,22 @@ export class UnderlayTransport {
       { linkMtuBytes: underlayMtuBytes, ipv6: this.#ipv6 },
     );
     this.encryption = new Encryption(
-      { scope, random, apply },
+      { scope, random, apply, directAddressOf: (vtep) => this.site.routeTo(vtep).directAddress },
       { privateKey, clusterId, generation },
+    );
+    const own = {
+      vtep: parseIp(advertiseAddress),
+      localAddress: parseIp(sourceAddressOf(identity)),
+    };
+    this.#hasNat = hasNat(own);
+    this.site = new SitePaths(
+      {
+        scope,
+        random,
+        identity: this.encryption.identity,
+        apply: (commands) => scope.detach('direct paths', apply(commands)),
+      },
+      { own, file: `${options.runDir}/direct-paths.json` },
     );
   }
 
@@ -152,7 +171,11 @@ export class UnderlayTransport {
         onNoticeRefused: (error) =>
           deps.scope.log.error({ error }, 'the data plane refused table entries'),
         onPath: (event) => transport?.paths.handleEvent(event),
-        onSecureEvent: (event) => transport?.encryption.receive(event),
+        onSecureEvent: (event) => {
+          const isProbe = event.kind === 'handshake' && event.bytes[0] === MESSAGE_DIRECT_PROBE;
+          if (isProbe) transport?.site.receive(event.address, event.bytes);
+          else transport?.encryption.receive(event);
+        },
       },
       threads,
     );
@@ -169,6 +192,15 @@ export class UnderlayTransport {
   /** Returns the underlay MTU minus a network's encapsulation overhead. */
   mtuBytesOn({ encrypted = false }: Pick<NetworkAssignment, 'encrypted'>): number {
     return innerMtuBytes(this.#underlayMtuBytes, { ipv6: this.#ipv6, encrypted });
+  }
+
+  /** Takes the peers and the encryption mode of assignments. Must precede their networks. */
+  define(assignments: AssignmentSet): void {
+    const peers = encryptedPeers(assignments);
+    this.encryption.setPeers(
+      peers.map((one) => ({ ...one, isPinned: this.#hasNat || hasNat(one) })),
+    );
+    this.site.define(peers, assignments.encryption ?? 'per-network');
   }
 
   /** Returns the drops of the packet threads, and of the queues in front of them, by reason. */

@@ -92,6 +92,14 @@ const dataPlaneSchema = lazyObject(() => ({
 const pathSchema = lazyObject(() => ({
   node: text.optional(),
   address: text,
+  directAddress: optional(
+    text,
+    'Local address of a peer in the same site, to which this node sends.',
+  ),
+  isEncrypted: optional(
+    z.boolean(),
+    "True if the cluster's mode encrypts all networks on the path.",
+  ),
   state: text,
   mtuBytes: optional(integer, 'Size of the largest outer packet that this node sends to the peer.'),
   rttMs: optional(z.number(), 'Smoothed round-trip time. Absent until a probe succeeds.'),

@@ -1,10 +1,11 @@
 // Tests authentication at the manager's port, and checks that no secret of the cluster is stored in
 // plaintext.
+
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
-import type { ManagerTrust } from '../../../src/io/manager-client.ts';
 import { newCertificateRequest } from '../../../src/io/pki/node-key.ts';
+import type { Caller } from '../../../src/io/pki/tls-options.ts';
 import { eventually, type LabAgent, startCluster } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { HTTP_PORT, SERVER_COMMAND, TestClient } from '../../support/lab/services.ts';
@@ -115,7 +116,7 @@ test('certificates, join tokens and autolock protect the cluster', {
     async (t) => {
       const now = Date.now();
       const valid = await authority.identify(identity);
-      const asWorker = async (method: string, path: string, trust: ManagerTrust = valid) =>
+      const asWorker = async (method: string, path: string, trust: Caller = valid) =>
         await client.ask({ host, trust, method, path });
       t.match(await asWorker('GET', '/weft/v1/api/services'), {
         status: 403,
@@ -126,7 +127,7 @@ test('certificates, join tokens and autolock protect the cluster', {
       const trust = authority.root.certificate;
       // A 401 makes an agent forget the cluster. An expired certificate gets 403 instead, so that its
       // node can return.
-      const refused: readonly (readonly [ManagerTrust, number, RegExp])[] = [
+      const refused: readonly (readonly [Caller, number, RegExp])[] = [
         [{ trust }, 401, /it has shown no certificate/],
         [{ ...(await stranger.identify(identity)), trust }, 401, /signed by an unknown authority/],
         [

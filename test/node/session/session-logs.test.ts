@@ -4,8 +4,9 @@ import { setImmediate } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { serveTls, type TlsServer } from '../../../src/io/http-server.ts';
-import { ManagerClient, type ManagerTrust } from '../../../src/io/manager-client.ts';
+import { ManagerClient } from '../../../src/io/manager-client.ts';
 import { newCertificateRequest } from '../../../src/io/pki/node-key.ts';
+import type { Caller } from '../../../src/io/pki/tls-options.ts';
 import { systemScope } from '../../../src/io/system.ts';
 import { SUCCESSOR_MS } from '../../../src/manager/session/later-tasks.ts';
 import { authorityOf } from '../../../src/manager/trust/cluster-ca.ts';
@@ -143,11 +144,11 @@ class Cluster {
    *
    * @param trust - Client credentials. The default trusts the manager but presents no certificate.
    */
-  client(trust: ManagerTrust = this.#root): ManagerClient {
+  client(trust: Caller = this.#root): ManagerClient {
     return new ManagerClient(this.#address, () => trust);
   }
 
-  get #root(): ManagerTrust {
+  get #root(): Caller {
     return { trust: authorityOf(this.lab.manager.state).root.certificate };
   }
 

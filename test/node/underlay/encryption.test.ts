@@ -198,12 +198,30 @@ test("encryptedPeers() returns the public keys of the cluster's nodes, except th
   const key = Buffer.alloc(32, 7).toString('base64');
   const nodes = [
     { id: 'me', publicKey: key, address: '192.0.2.1', dataPathPort: 4790 },
-    { id: 'you', publicKey: key, address: '192.0.2.2', dataPathPort: 4790 },
+    {
+      id: 'you',
+      publicKey: key,
+      address: '192.0.2.2',
+      localAddress: '10.0.0.2',
+      dataPathPort: 4790,
+    },
     { id: 'six', publicKey: key, address: 'fd00::6', dataPathPort: 4790 },
   ];
   t.same(encryptedPeers({ nodeId: 'me', nodes } as unknown as AssignmentSet), [
-    { nodeId: 'you', publicKey: Buffer.alloc(32, 7), vtep: 0xc000_0202, port: 4790 },
-    { nodeId: 'six', publicKey: Buffer.alloc(32, 7), vtep: 'fd00::6', port: 4790 },
+    {
+      nodeId: 'you',
+      publicKey: Buffer.alloc(32, 7),
+      vtep: 0xc000_0202,
+      localAddress: 0x0a00_0002,
+      port: 4790,
+    },
+    {
+      nodeId: 'six',
+      publicKey: Buffer.alloc(32, 7),
+      vtep: 'fd00::6',
+      localAddress: 'fd00::6',
+      port: 4790,
+    },
   ]);
   t.same(
     encryptedPeers({ nodeId: 'me' } as unknown as AssignmentSet),

@@ -2,10 +2,10 @@ import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import type { RequestListener } from 'node:http';
 import { createServer, type Server } from 'node:https';
-import type { ManagerTrust } from '../../../src/io/manager-client.ts';
 import { certificateMaker } from '../../../src/io/pki/certificate-maker.ts';
 import { newCertificateRequest } from '../../../src/io/pki/node-key.ts';
 import type { TlsIdentity } from '../../../src/io/pki/tls-identity.ts';
+import type { Caller } from '../../../src/io/pki/tls-options.ts';
 import { tlsServerOptions } from '../../../src/io/pki/tls-options.ts';
 import type { CertificateMaker, RootAuthority } from '../../../src/pki/authority.ts';
 import { type Validity, validityFrom } from '../../../src/pki/certificate-life.ts';
@@ -33,7 +33,7 @@ export function currentCertificates(): CertificateMaker {
 /** Request to a manager, with the TLS credentials to use. */
 export interface TlsRequest {
   readonly host: string;
-  readonly trust: ManagerTrust;
+  readonly trust: Caller;
   readonly method: string;
   readonly path: string;
   readonly body?: unknown;

@@ -8,6 +8,7 @@ import {
   type Policy,
   type Preference,
   readPolicies,
+  SAME_SITE,
   unusedPolicies,
   type WeightRule,
 } from '../../../core/options/service-policies.ts';
@@ -38,9 +39,9 @@ export function policyWarnings(
 function preferenceMiss(nodes: readonly NodeRecord[], prefer?: Preference): string | undefined {
   if (prefer?.kind !== 'label') return undefined;
   const names = nodes.flatMap(({ labels }) => Object.keys(labels));
-  if (names.includes(prefer.name)) return undefined;
+  if (prefer.name === SAME_SITE || names.includes(prefer.name)) return undefined;
   // "zone" is one edit from "none", but is the usual label.
-  const keywords = prefer.name === 'zone' ? [] : ['same-node', NO_POLICY];
+  const keywords = prefer.name === 'zone' ? [] : ['same-node', SAME_SITE, NO_POLICY];
   return `no node has the label ${withHint(prefer.name, [...names, ...keywords])}`;
 }
 
