@@ -69,7 +69,9 @@ export class SitePaths {
     this.#paths = new DirectPaths({ ...deps, clock: deps.scope.clock, address: own.localAddress });
     this.#file = new SavedValue(file, () => ({
       from: formatIp(own.localAddress),
-      to: Object.fromEntries([...this.#direct.values()].map((to) => [to.nodeId, formatIp(to.address)])),
+      to: Object.fromEntries(
+        [...this.#direct.values()].map((to) => [to.nodeId, formatIp(to.address)]),
+      ),
     }));
     this.#index();
   }
