@@ -70,7 +70,7 @@ test('nodes of one site', { skip: !canMakeLab() && 'needs root' }, async (t) => 
   const tasks = await runningTasks(cluster, 'web', 4, STEP_MS);
   const taskOn = (agent: LabAgent) => tasks.find((task) => task.agent === agent)!;
   const client = await TestClient.start(lab, taskOn(worker).netns);
-  const vip = await vipOf(cluster, 'web');
+  const vip = await vipOf(cluster, 'web', 'web');
   const spreadsOver = async (...agents: LabAgent[]) => {
     const expected = agents.map((agent) => taskOn(agent).id).sort();
     const look = async () => {
