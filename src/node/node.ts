@@ -312,6 +312,7 @@ export class Node {
         ...(dns?.stub && { stub: dns.stub }),
         rulesetFile: `${runDir}/published-ports.nft`,
         forwardGuard,
+        underlayDevice: identity.addressChoice?.device,
         forwardingFile: `${stateDir}/forwarding.json`,
       },
     );

@@ -19,6 +19,10 @@ const POD_INTERFACES = [
 ];
 /** Interfaces from which containers may connect without NAT. */
 const CONTAINER_INTERFACES = ['docker0', 'podman*', 'cni*', 'veth*'];
+/** Kinds of the devices of VPNs. WireGuard in user space has a TUN device. */
+const VPN_KINDS = ['wireguard', 'tun'];
+/** Pattern of the interface names that nft takes literally. It has no escape for a quote. */
+const LITERAL_NAME = /^[^"*\\]+$/;
 
 /**
  * Renders the table that drops the forwarded packets for which no program has asked.
@@ -29,11 +33,17 @@ const CONTAINER_INTERFACES = ['docker0', 'podman*', 'cni*', 'veth*'];
  *
  * @param device - Name of the host interface, whose packets the table `inet weft` judges.
  * @param guarded - Guarded families, each with the input interfaces that already forwarded.
+ * @param underlay - Name of the underlay's interface. If it is a VPN's, this host may be the hub
+ *   between other nodes, so packets may leave through it again.
  */
 export function renderGuard(
   device: string,
   guarded: ReadonlyMap<IpFamily, readonly string[]>,
+  underlay = '',
 ): string {
+  const hubRules = (LITERAL_NAME.test(underlay) ? VPN_KINDS : []).map(
+    (kind) => `iifname "${underlay}" oifname "${underlay}" meta iifkind "${kind}" accept`,
+  );
   const both = [device, ...POD_INTERFACES];
   const families = [...guarded.keys()];
   const judge = `meta nfproto vmap { ${families.map((one) => `${one} : goto ${one}`).join(', ')} }`;
@@ -41,6 +51,7 @@ export function renderGuard(
     chain(family, [
       ...[...both, ...CONTAINER_INTERFACES, ...routed].map((name) => `iifname "${name}" accept`),
       ...both.map((name) => `oifname "${name}" accept`),
+      ...hubRules,
       'drop',
     ]),
   );

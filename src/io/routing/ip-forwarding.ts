@@ -15,6 +15,8 @@ export type ForwardGuard = 'auto' | 'on' | 'off';
 export interface IpForwardingOptions {
   /** Name of the host interface. */
   readonly device: string;
+  /** Name of the underlay's interface. */
+  readonly underlayDevice?: string | undefined;
   readonly hasIpv6: boolean;
   readonly guard: ForwardGuard;
   /** Path of the input file for `nft`. */
@@ -137,7 +139,8 @@ export class IpForwarding {
         return setting === FAMILIES[family].single && name !== 'all' ? [name] : [];
       });
     const guarded = new Map(families.map((family) => [family, routedBy(family)]));
-    await this.#guard.load(renderGuard(this.#options.device, guarded));
+    const { device, underlayDevice } = this.#options;
+    await this.#guard.load(renderGuard(device, guarded, underlayDevice));
   }
 
   /** Lists the sysctls that enabling a family changes, with their values, in restoring order. */

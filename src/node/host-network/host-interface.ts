@@ -69,6 +69,7 @@ export interface HostInterfaceOptions {
   readonly stub?: { readonly host: string; readonly port: number };
   readonly rulesetFile: string;
   readonly forwardGuard: ForwardGuard;
+  readonly underlayDevice: string | undefined;
   /** Path of the file that records weft's changes of IP forwarding. */
   readonly forwardingFile: string;
 }
@@ -122,6 +123,7 @@ export class HostInterface {
       device: HOST_DEVICE,
       hasIpv6: options.ipv6 !== undefined,
       guard: options.forwardGuard,
+      underlayDevice: options.underlayDevice,
       rulesetFile: `${file}.guard`,
       recordFile: options.forwardingFile,
     });

@@ -34,10 +34,10 @@ async function newHost(t: Test) {
   enterNetns(t, host!);
   const recordFile = join(lab.folder, 'forwarding.json');
   const files = { recordFile, rulesetFile: join(lab.folder, 'guard.nft') };
-  const agent = (guard: ForwardGuard = 'auto') =>
+  const agent = (guard: ForwardGuard = 'auto', underlayDevice?: string) =>
     new IpForwarding(
       { log: SILENT_LOG, run: runInNetns(host!) },
-      { device: 'weft0', hasIpv6: true, guard, ...files },
+      { device: 'weft0', hasIpv6: true, guard, underlayDevice, ...files },
     );
   /** Pings in both families. A wait for silence is short, and a wait for an answer is long. */
   const expect = async (wanted: readonly boolean[], what: string, n = 2, from = outer) => {
@@ -105,4 +105,23 @@ test('a router stays a router, per family', { skip }, async (t) => {
   await expect(CLOSED, 'the setting guards a router too');
   await agent().release();
   await expect([true, false], 'after a cleanup');
+});
+
+test('an underlay that is no VPN stays guarded, under any name', { skip }, async (t) => {
+  const { sh, agent, expect } = await newHost(t);
+  // Both subnets now lie behind one interface, as the peers of a VPN do. A redirect would bypass
+  // the host.
+  await sh(`ip link add lan type bridge; ip link set lan up
+    for n in 1 2; do
+      ip addr flush dev lan$n; ip link set lan$n master lan
+      ip addr add 192.168.$n.1/24 dev lan; ip addr add fd0$n::1/64 dev lan
+    done
+    nft 'add table inet c; add chain inet c c { type filter hook output priority 0; }
+      add rule inet c c icmp type redirect drop; add rule inet c c icmpv6 type nd-redirect drop'`);
+  await agent('off', 'lan').enable();
+  await expect(OPEN, 'without the guard, the host routes within the interface');
+  for (const name of ['lan', 'l"an', '*']) {
+    await agent('on', name).enable();
+    await expect(CLOSED, `the underlay ${name}`);
+  }
 });
