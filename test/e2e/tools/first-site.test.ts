@@ -7,12 +7,11 @@ import { DockerEngine } from '../../support/docker/docker-engine.ts';
 import { type EngineHost, startEngineCluster } from '../../support/docker/engine-hosts.ts';
 import { POSTGRES_IMAGE } from '../../support/docker/postgres-image.ts';
 import { importTraefik, TRAEFIK_IMAGE } from '../../support/docker/traefik-image.ts';
+import { readGuide, stepRunner, stepsOf } from '../../support/guide-steps.ts';
 import { allReady, eventually, WEFT } from '../../support/lab/cluster.ts';
 import { resetHost } from '../../support/lab/host-reset.ts';
 import { canMakeLab, Lab, type Output } from '../../support/lab/lab.ts';
 
-const GUIDE = readFileSync(new URL('../../../docs/guide/first-site.md', import.meta.url), 'utf8');
-const FILE = /^```yaml\n# (\S+)\n(.*?)^```$/gms;
 const STEP_MS = 240_000;
 
 /** Commands of the application. Each request adds a row, and shows the version and the rows. */
@@ -54,7 +53,6 @@ async function start(t: Test) {
   await engines[0]!.docker(['tag', TRAEFIK_IMAGE, 'traefik:v3.7']);
   const folder = join(lab.folder, 'site');
   mkdirSync(folder);
-  for (const [, name, text] of GUIDE.matchAll(FILE)) writeFileSync(join(folder, name!), text!);
   const variables = join(lab.folder, 'variables');
   writeFileSync(variables, 'export no_proxy=*');
   const shell = (line: string): Promise<Output> => {
@@ -81,16 +79,8 @@ test('the guide leads to a site that survives an update and a reboot', {
   timeout: 900_000,
 }, async (t) => {
   const { manager, shell, reboot, folder } = await start(t);
-  const commands = [...GUIDE.replace(FILE, '').matchAll(/^ {4}(\S.*)$/gm)].map(([, line]) => line!);
-  /** Runs the guide's commands up to the one that contains `words`, and returns its output. */
-  const upTo = async (words: string): Promise<string> => {
-    for (let line = commands.shift(); line !== undefined; line = commands.shift()) {
-      const { stdout, stderr } = await shell(line);
-      t.comment(`$ ${line}\n${stdout}${stderr}`.slice(0, 2_000));
-      if (line.includes(words)) return stdout + stderr;
-    }
-    throw new Error(`The guide has no further command with "${words}"`);
-  };
+  const commands = stepsOf(readGuide('first-site.md'));
+  const upTo = stepRunner(t, commands, shell);
   const request = commands.find((line) => line.startsWith('curl'))!.replace(/--retry.*errors/, '');
   const visit = async () => (await shell(request)).stdout;
 
