@@ -4,6 +4,7 @@ import {
   ETHERTYPE_IPV4,
   ETHERTYPE_IPV6,
   IPV4_HEADER_BYTES_MIN,
+  type Packet,
   PROTO_TCP,
   PROTO_UDP,
   TCP_ACK,
@@ -56,6 +57,8 @@ interface Masks {
 export class Coalescer {
   /** Number of datagrams in the frame of the last {@link Coalescer.join}; 1 if none were merged. */
   segments = 1;
+  /** Number of the superframe's {@link Coalescer.iovecs}. */
+  iovecCount = 1;
   /** Header length and payload length of the coalesced frame. */
   headerBytes = 0;
   payloadBytes = 0;
@@ -69,8 +72,8 @@ export class Coalescer {
   checksumStart = 0;
   checksumOffset = 0;
   /**
-   * Arena offset of the superframe's iovec array, which has one iovec per segment. The caller fills
-   * index 0 with the headers and the first payload. The coalescer fills the rest.
+   * Arena offset of the superframe's iovec array. The caller fills index 0 with the headers and the
+   * first payload. The coalescer fills the rest.
    */
   readonly iovecs: number;
   readonly #arena: Arena;
@@ -127,7 +130,21 @@ export class Coalescer {
       last = payload;
       next += stride;
     }
+    this.iovecCount = this.segments;
     if (this.segments > 1) this.#finish(datagram + VXLAN_HEADER_BYTES, flags);
+  }
+
+  /** Describes a VXLAN packet that was never split, as if joined from segments of `gsoBytes`. */
+  adopt(datagram: number, length: number, gsoBytes: number): void {
+    this.segments = 1;
+    if (!this.#canStartSuperframe(datagram, length)) return;
+    if (gsoBytes === 0 || gsoBytes >= this.payloadBytes) return;
+    const second = datagram + VXLAN_HEADER_BYTES + this.headerBytes + gsoBytes;
+    this.#arena.setIovec(this.iovecs + IOVEC_BYTES, second, this.payloadBytes - gsoBytes);
+    this.iovecCount = 2;
+    this.segments = ((this.payloadBytes + gsoBytes - 1) / gsoBytes) | 0;
+    this.gsoBytes = gsoBytes;
+    this.stride = gsoBytes;
   }
 
   /** Makes the superframe at the arena offset `frame` contiguous, and describes it in `offload`. */
@@ -263,6 +280,13 @@ export class Coalescer {
     const pseudo = fold16(this.#pseudo + swap16(l4Bytes));
     view.setUint16(l4 + this.checksumOffset, pseudo, true);
   }
+}
+
+/** Checks whether {@link Coalescer.adopt} recognizes a superframe as TCP that it could have joined. */
+export function isAdoptable(packet: Packet): boolean {
+  const ipBytes = packet.etherType === ETHERTYPE_IPV4 ? IPV4_HEADER_BYTES_MIN : IPV6_HEADER_BYTES;
+  const isPlainTcp = packet.protocol === PROTO_TCP && (packet.tcpFlags & ~TCP_PSH) === TCP_ACK;
+  return isPlainTcp && packet.l4Start - packet.ipStart === ipBytes;
 }
 
 /** Writes the masks of the varying header bits of TCP and UDP over one IP version to the arena. */

@@ -55,6 +55,8 @@ export const DROP_REASONS = [
   'stale-syn',
   // Reason for dropping a packet that needs NAT while open connections fill the table.
   'table-full',
+  // Reason for dropping the pieces of an encrypted message that lacks one.
+  'incomplete-message',
 ] as const;
 export type DropReason = (typeof DROP_REASONS)[number];
 

@@ -1,3 +1,4 @@
+import { AddressWords } from '../core/net/address-words.ts';
 import type { ChecksumKernel } from '../core/net/checksum.ts';
 import type { Ip } from '../core/net/ip.ts';
 import {
@@ -26,10 +27,19 @@ import { clampMss } from '../routing-mesh/mss-clamp.ts';
 import { IPV6_MTU_BYTES_MIN } from '../routing-mesh/too-big.ts';
 import { VXLAN_HEADER_BYTES, writeVxlanHeader } from '../vxlan/header.ts';
 import { type CaptureHooks, CROSSING_PEER_OUT } from './capture/capture-hooks.ts';
+import { isAdoptable } from './coalesce.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import { GSO_NONE, type Offload } from './offload.ts';
 import { peerCounterIndex } from './peer-counters.ts';
 import type { Peer, PeerAddress, SendingSession } from './peers.ts';
+import { BUNDLE_BYTES_MAX, Bundle } from './secure/bundle.ts';
+import {
+  ACCEPTS_BUNDLES,
+  ACCEPTS_SUPERFRAMES,
+  IS_SUPERFRAME,
+  writePacking,
+} from './secure/packing.ts';
+import { countPieces, splitMessage } from './secure/pieces.ts';
 import type { SecureSessions } from './secure/secure-sessions.ts';
 import { fitsHeaderSlot, isSuperframe, SegmentHeaders } from './segment-headers.ts';
 
@@ -37,8 +47,12 @@ import { fitsHeaderSlot, isSuperframe, SegmentHeaders } from './segment-headers.
 const BUILT_BYTES_MAX = 128 * 1024;
 /** Maximum plaintext that fits into one UDP datagram after encryption. */
 const PLAINTEXT_BYTES_MAX = UDP_PAYLOAD_BYTES_MAX - DATA_OVERHEAD_BYTES;
+/** Minimum size of a superframe that is encrypted whole. Slow connections send smaller ones. */
+const UNSEGMENTED_BYTES_MIN = 16 * 1024;
 /** Maximum frame size: a 64 KiB IP packet plus an Ethernet header with a VLAN tag. */
 const FRAME_BYTES_MAX = 65_535 + 18;
+/** Size of the headers before the IP packet in a VXLAN packet. */
+const ENCAPSULATION_BYTES = VXLAN_HEADER_BYTES + ETHERNET_HEADER_BYTES;
 /** Padding before a frame that aligns its IP header, like Linux's NET_IP_ALIGN. */
 const FRAME_OFFSET = 2;
 /**
@@ -68,6 +82,8 @@ export interface EgressDeps {
   /** Source address of all outgoing datagrams. Determines the underlay's address family. */
   readonly vtepAddress: Ip;
   readonly secure: SecureSessions;
+  /** Number of packet threads of this node. */
+  readonly threads?: number;
   /** Called when the kernel refuses a datagram that exceeds the PMTU. */
   readonly onTooBig?: (destination: Destination) => void;
   readonly sending?: Pick<DatagramQueueOptions, 'segmentation' | 'calls'>;
@@ -90,6 +106,12 @@ export class Egress {
   readonly #hooks: CaptureHooks;
   readonly #sender: VxlanSender;
   readonly #secure: SecureSessions;
+  /**
+   * Encrypted flows use one socket per packet thread, which makes longer bundles. The first socket
+   * differs between nodes, so that small nodes load all threads of a large one.
+   */
+  readonly #secureSockets: number;
+  readonly #firstSecureSocket: number;
   /** Arena offset of the buffer in which datagrams are built, and the number of bytes in use. */
   readonly #built: number;
   #builtBytes = 0;
@@ -100,6 +122,7 @@ export class Egress {
   #session: SendingSession | undefined;
   #mtuBytes = 0;
   readonly #headers: SegmentHeaders;
+  readonly #bundle: Bundle;
   /** Parsed headers and buffer of one datagram split from a UDP superframe. */
   readonly #datagram = new Packet();
   readonly #datagramFrame: number;
@@ -109,9 +132,12 @@ export class Egress {
     this.#arena = arena;
     this.#checksum = checksum;
     this.#headers = new SegmentHeaders(arena.view, checksum);
+    this.#bundle = new Bundle(arena.view, checksum);
     this.#counters = counters;
     this.#hooks = hooks;
     this.#secure = secure;
+    this.#secureSockets = deps.threads ?? SENDING_SOCKETS;
+    this.#firstSecureSocket = AddressWords.of(vtepAddress).w3 & (SENDING_SOCKETS - 1);
     // The casts are safe: this class queues datagrams only for a Peer or a PeerAddress.
     this.#sender = new VxlanSender(arena, vtepAddress, SENDING_SOCKETS, {
       ...sending,
@@ -156,7 +182,10 @@ export class Egress {
     this.#session = isEncrypted ? peer.session : undefined;
     this.#mtuBytes = peer.innerMtuBytes - (isEncrypted ? DATA_OVERHEAD_BYTES : 0);
     const { view } = this.#arena;
-    const queue = this.#sender.queue(this.#flowEntropy(packet));
+    const entropy = this.#flowEntropy(packet);
+    const queue = this.#sender.queue(
+      isEncrypted ? this.#firstSecureSocket + (entropy % this.#secureSockets) : entropy,
+    );
     const mtuBytes = this.#mtuBytes;
     writeVxlanHeader(view, packet.start - VXLAN_HEADER_BYTES, vni);
     if ((packet.tcpFlags & TCP_SYN) !== 0) clampMss(view, packet, mtuBytes, offload.needsChecksum);
@@ -177,7 +206,9 @@ export class Egress {
     if (offload.gsoBytes > room && packet.protocol === PROTO_UDP) {
       return this.#sendLongDatagrams(packet, offload.gsoBytes, peer, queue);
     }
-    this.#sendSegments(packet, Math.min(offload.gsoBytes, room), peer, queue);
+    const gsoBytes = Math.min(offload.gsoBytes, room);
+    const isSent = this.#sendUnsegmented(packet, gsoBytes, peer, queue);
+    if (!isSent) this.#sendSegments(packet, gsoBytes, peer, queue);
     return 0;
   }
 
@@ -206,6 +237,7 @@ export class Egress {
 
   /** Sends all queued datagrams. The caller may then overwrite the queued frames. */
   flush(): void {
+    this.#bundle.close();
     this.#sender.flush();
     this.#builtBytes = 0;
     const { queues } = this.#sender;
@@ -227,7 +259,57 @@ export class Egress {
 
   #sendWhole(packet: Packet, offload: Offload, peer: Peer, queue: DatagramQueue): void {
     if (offload.needsChecksum && !this.completeChecksum(packet, offload)) return;
-    this.#add(packet, peer, queue);
+    if (!this.#addToBundle(packet, peer, queue)) this.#add(packet, peer, queue);
+  }
+
+  /**
+   * Bundles a small TCP packet if the peer accepts that, and otherwise returns false. UDP datagrams
+   * stay apart, because the receiver coalesces them.
+   */
+  #addToBundle(packet: Packet, peer: Peer, queue: DatagramQueue): boolean {
+    const session = this.#session;
+    if (session === undefined || (session.peerPacking & ACCEPTS_BUNDLES) === 0) return false;
+    const bytes = VXLAN_HEADER_BYTES + packet.length;
+    const roomBytes = Math.min(BUNDLE_BYTES_MAX, ENCAPSULATION_BYTES + this.#mtuBytes);
+    if (packet.protocol !== PROTO_TCP || bytes > roomBytes) return false;
+    if (!this.#bundle.takes(session, queue, bytes)) {
+      const start = this.#reserve(roomBytes);
+      this.#bundle.open(session, queue, peer.secureDestination, start, roomBytes);
+    }
+    this.#bundle.add(packet.start - VXLAN_HEADER_BYTES, bytes);
+    return true;
+  }
+
+  /**
+   * Encrypts a large TCP superframe as one message if the peer accepts that, and otherwise returns
+   * false. OpenSSL needs as long to begin and end a message as for a segment's bytes.
+   */
+  #sendUnsegmented(packet: Packet, gsoBytes: number, peer: Peer, queue: DatagramQueue): boolean {
+    const session = this.#session;
+    if (session === undefined || (session.peerPacking & ACCEPTS_SUPERFRAMES) === 0) return false;
+    const bytes = ENCAPSULATION_BYTES + packet.ipTotalBytes;
+    const isLarge = bytes >= UNSEGMENTED_BYTES_MIN && bytes <= PLAINTEXT_BYTES_MAX;
+    const messageBytes = bytes + DATA_OVERHEAD_BYTES;
+    const pieceBytes = ENCAPSULATION_BYTES + this.#mtuBytes + DATA_OVERHEAD_BYTES;
+    if (!isLarge || !isAdoptable(packet)) return false;
+    const { view } = this.#arena;
+    const headers = this.#headers;
+    const lead = (countPieces(messageBytes, pieceBytes) - 1) * DATA_HEADER_BYTES;
+    const datagram = this.#reserve(lead + bytes) + lead;
+    headers.begin(packet, VXLAN_HEADER_BYTES);
+    const payloadBytes = bytes - headers.bytes;
+    headers.write(packet, datagram, 0, 0, payloadBytes, true);
+    const payload = packet.l4Start + packet.l4HeaderBytes;
+    this.#checksum.copy(payload, datagram + headers.bytes, payloadBytes);
+    writePacking(view, datagram, IS_SUPERFRAME, gsoBytes);
+    const message = datagram - DATA_HEADER_BYTES;
+    session.seal(message, bytes);
+    if (lead > 0) splitMessage(view, this.#checksum, message, messageBytes, pieceBytes);
+    const end = message + messageBytes;
+    for (let piece = message - lead; piece < end; piece += pieceBytes) {
+      queue.add(peer.secureDestination, piece, Math.min(pieceBytes, end - piece));
+    }
+    return true;
   }
 
   /** Queues an encapsulated frame, which is copied only if it must be encrypted. */
@@ -380,6 +462,7 @@ export class Egress {
    * packet's offset. On an encrypted network, leaves room for the message header and the AEAD tag.
    */
   #reserve(packetBytes: number): number {
+    this.#bundle.close(); // Its packets came first.
     const isEncrypted = this.#session !== undefined;
     const bytes = packetBytes + (isEncrypted ? DATA_OVERHEAD_BYTES : 0);
     if (this.#builtBytes + bytes > BUILT_BYTES_MAX) this.flush();
@@ -388,11 +471,14 @@ export class Egress {
     return start + (isEncrypted ? DATA_HEADER_BYTES : 0);
   }
 
-  /** Hashes a flow. Ignores the ports of fragments, so that all of a datagram hash alike. */
+  /**
+   * Hashes a flow. Both directions hash alike, so the flows that one thread receives also leave
+   * through one socket. Ignores the ports of fragments, so that all of a datagram hash alike.
+   */
   #flowEntropy(packet: Packet): number {
     const { view } = this.#arena;
     const { ipStart } = packet;
-    let mixed = packet.isFragment ? 0 : (packet.sourcePort << 16) | packet.destinationPort;
+    let mixed = packet.isFragment ? 0 : packet.sourcePort + packet.destinationPort;
     if (packet.etherType === ETHERTYPE_IPV4) {
       mixed ^= Math.imul(view.getInt32(ipStart + 12) ^ view.getInt32(ipStart + 16), 0x9e37_79b1);
     } else if (packet.etherType === ETHERTYPE_IPV6) {

@@ -30,6 +30,13 @@ import { peerCounterIndex } from './peer-counters.ts';
 import type { Peer, Peers } from './peers.ts';
 import type { Port } from './port.ts';
 import type { PortWriter } from './port-writer.ts';
+import {
+  IS_BUNDLE,
+  IS_SUPERFRAME,
+  PACKING_FLAGS_OFFSET,
+  PACKING_SIZE_OFFSET,
+} from './secure/packing.ts';
+import { isPiece, PieceJoiner } from './secure/pieces.ts';
 import type { SecureSession } from './secure/secure-session.ts';
 import type { SecureSessions } from './secure/secure-sessions.ts';
 import type { Switch } from './switch.ts';
@@ -74,12 +81,16 @@ export class Ingress {
   readonly #deps: IngressDeps;
   readonly #offload = new Offload();
   readonly #coalescer: Coalescer;
+  readonly #pieces: PieceJoiner;
+  /** Segment size of the current packet if that is an unsegmented superframe, else 0. */
+  #gsoBytes = 0;
   /** Number of forged messages in the last batch: at most 1, because decryption stops there. */
   #refused = 0;
 
   constructor(deps: IngressDeps) {
     this.#deps = deps;
     this.#coalescer = new Coalescer(deps.arena, deps.checksum);
+    this.#pieces = new PieceJoiner(deps.arena, deps.checksum, deps.counters);
   }
 
   /** Processes one GRO batch. Returns false if none was waiting. `nowMs` is wall-clock time. */
@@ -148,7 +159,8 @@ export class Ingress {
   #takeEncrypted(at: number, stride: number, end: number, nowMs: number): number {
     const { arena, counters, secure } = this.#deps;
     const length = Math.min(stride, end - at);
-    if (length < DATA_OVERHEAD_BYTES || arena.view.getInt32(at) !== DATA_FIRST_WORD) {
+    const isWhole = length >= DATA_OVERHEAD_BYTES && arena.view.getInt32(at) === DATA_FIRST_WORD;
+    if (!isWhole && !isPiece(arena.view, at, length)) {
       counters.drop(BAD_AUTH);
       return 1;
     }
@@ -159,11 +171,31 @@ export class Ingress {
       if (peer?.isKnown === true) secure.requestSession(peer);
       return 1;
     }
+    if (!isWhole) {
+      this.#takePiece(session, at, length, nowMs);
+      return 1;
+    }
     const opened = this.#openRun(session, at, stride, end);
     const runEnd = Math.min(end, at + opened * stride);
     let next = at;
     while (next < runEnd) next += stride * this.#takeOpened(session, next, stride, runEnd, nowMs);
     return opened + this.#refused;
+  }
+
+  /** Stores a piece, and forwards its message after the last one. */
+  #takePiece(session: SecureSession, at: number, length: number, nowMs: number): void {
+    const assembly = this.#pieces.add(session, at, length);
+    if (assembly === undefined) return;
+    const { message, bytes, pieces } = assembly;
+    if (bytes < DATA_OVERHEAD_BYTES || !session.decrypt(message, bytes)) {
+      this.#deps.counters.dropMany(BAD_AUTH, pieces);
+      session.peer.count(PEER_DROPS_IN, pieces);
+      session.refuseSuperframes();
+      return;
+    }
+    // The message itself counts as the first piece.
+    this.#count(session.peer, pieces - 1, (pieces - 1) * DATA_HEADER_BYTES);
+    this.#takeOpened(session, message, bytes, message + bytes, nowMs);
   }
 
   /**
@@ -186,7 +218,7 @@ export class Ingress {
     const acceptedEnd = Math.min(end, at + accepted * stride);
     this.#authenticated(session);
     this.#count(session.peer, accepted, acceptedEnd - at);
-    this.#handleOpened(session.peer, at, stride, acceptedEnd, nowMs);
+    this.#handleOpened(session, at, stride, acceptedEnd, nowMs);
     return accepted;
   }
 
@@ -235,11 +267,46 @@ export class Ingress {
   }
 
   /** Processes packets that were decrypted in place, skipping the tags and headers between them. */
-  #handleOpened(peer: Peer, start: number, stride: number, runEnd: number, nowMs: number): void {
+  #handleOpened(
+    session: SecureSession,
+    start: number,
+    stride: number,
+    runEnd: number,
+    nowMs: number,
+  ): void {
+    const { peer } = session;
     const end = runEnd - (DATA_OVERHEAD_BYTES - DATA_HEADER_BYTES);
     const size = stride - DATA_OVERHEAD_BYTES;
     let at = start + DATA_HEADER_BYTES;
-    while (at < end) at += stride * this.#handle(peer, at, stride, end, size, nowMs);
+    while (at < end) {
+      const packing = this.#deps.arena.view.getUint8(at + PACKING_FLAGS_OFFSET);
+      const length = Math.min(size, end - at);
+      let taken = 1;
+      session.peerPacking = packing;
+      if ((packing & IS_BUNDLE) !== 0) this.#handleBundle(peer, at, at + length, nowMs);
+      else if ((packing & IS_SUPERFRAME) !== 0) this.#handleSuperframe(peer, at, length, nowMs);
+      else taken = this.#handle(peer, at, stride, end, size, nowMs);
+      at += stride * taken;
+    }
+  }
+
+  #handleBundle(peer: Peer, start: number, end: number, nowMs: number): void {
+    for (let at = start; at < end; ) {
+      const length = this.#deps.arena.view.getUint16(at + PACKING_SIZE_OFFSET);
+      if (length < VXLAN_HEADER_BYTES || at + length > end) {
+        this.#deps.counters.drop(NOT_VXLAN_DROP);
+        peer.count(PEER_DROPS_IN, 1);
+        return;
+      }
+      this.#handle(peer, at, length, at + length, length, nowMs);
+      at += length;
+    }
+  }
+
+  #handleSuperframe(peer: Peer, at: number, length: number, nowMs: number): void {
+    this.#gsoBytes = this.#deps.arena.view.getUint16(at + PACKING_SIZE_OFFSET);
+    this.#handle(peer, at, length, at + length, length, nowMs);
+    this.#gsoBytes = 0;
   }
 
   /** Returns the peer that sent the last received batch of datagrams. */
@@ -276,7 +343,8 @@ export class Ingress {
     decide.origin.vtep.copy(peer.words);
     decide.origin.vtepPort = peer.port;
     const joined = this.#coalescer;
-    joined.join(at, stride, end, size);
+    if (this.#gsoBytes === 0) joined.join(at, stride, end, size);
+    else joined.adopt(at, length, this.#gsoBytes);
     const isSuperframe = joined.segments > 1;
     const frame = at + VXLAN_HEADER_BYTES;
     const frameBytes = isSuperframe
@@ -329,13 +397,13 @@ export class Ingress {
   /** Captures a peer's frame after coalescing and before NAT. */
   #capture(peer: Peer, vni: number, frame: number, frameBytes: number): void {
     const { arena, hooks } = this.#deps;
-    const { iovecs, segments, headerBytes, gsoBytes } = this.#coalescer;
+    const { iovecs, iovecCount, segments, headerBytes, gsoBytes } = this.#coalescer;
     if (segments === 1) {
       hooks.frame(CROSSING_PEER_IN, vni, peer.slot, frame, frameBytes);
       return;
     }
     arena.setIovec(iovecs, frame, headerBytes + gsoBytes);
-    hooks.vectors(CROSSING_PEER_IN, vni, peer.slot, iovecs, segments, frameBytes);
+    hooks.vectors(CROSSING_PEER_IN, vni, peer.slot, iovecs, iovecCount, frameBytes);
   }
 
   /** Writes one frame to a switch port. The virtio-net header overwrites the VXLAN header. */

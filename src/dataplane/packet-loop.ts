@@ -44,6 +44,7 @@ import { Peers } from './peers.ts';
 import type { Port } from './port.ts';
 import { PortWriter } from './port-writer.ts';
 import { LAG_TICKS_MAX, QueueLag } from './queue-lag.ts';
+import { JOINER_BYTES } from './secure/pieces.ts';
 import { isSecureCommand, SecureControl } from './secure/secure-control.ts';
 import { SecureSessions } from './secure/secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
@@ -53,7 +54,7 @@ import { RETRY_QUEUE_BYTES, ThreadRetries } from './thread-retries.ts';
 import { ThreadTracking } from './thread-tracking.ts';
 
 /** Size of the preallocated memory for all buffers of a packet thread, with room to spare. */
-const ARENA_BYTES = 1792 * 1024;
+const ARENA_BYTES = 1792 * 1024 + JOINER_BYTES;
 /** Maximum size of a frame: an Ethernet header with a VLAN tag, and 64 KiB of IP. */
 const FRAME_BYTES_MAX = 18 + 65_535;
 /** Maximum size of a TAP read. */
@@ -165,6 +166,7 @@ export class PacketLoop {
       hooks: this.#hooks,
       vtepAddress: data.vtepAddress,
       secure,
+      threads: place.count,
       onTooBig: (destination) => this.#probes.refused(destination, Date.now()),
       sending: { segmentation: data.udpSegmentation },
     });

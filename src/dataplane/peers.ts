@@ -15,6 +15,8 @@ const PATH_MTU_BYTES_MIN = 576;
 /** Sending half of a `SecureSession`: encrypts the data messages for one peer. */
 export interface SendingSession {
   readonly localIndex: number;
+  /** Packing flags of the peer's latest message, which name the forms that it accepts. */
+  readonly peerPacking: number;
   /** Encrypts `length` bytes in place, as the data message at the arena offset `message`. */
   seal(message: number, length: number): void;
 }

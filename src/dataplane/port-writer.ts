@@ -99,17 +99,17 @@ export class PortWriter {
 
   /** Writes a superframe that was coalesced from a peer's datagrams. `packet` has its headers. */
   writeJoined(port: Port, packet: Packet, joined: Coalescer): void {
-    const { iovecs, segments, headerBytes, payloadBytes, gsoBytes } = joined;
+    const { iovecs, iovecCount, headerBytes, payloadBytes, gsoBytes } = joined;
     const header = packet.start - VNET_HEADER_BYTES;
     writeSuperframe(this.#arena.view, header, joined);
     this.#arena.setIovec(iovecs, header, VNET_HEADER_BYTES + headerBytes + gsoBytes);
     const frameBytes = headerBytes + payloadBytes;
     if (this.#hooks.active) {
       const { scope, id } = port;
-      this.#hooks.vectors(CROSSING_PORT_OUT, scope, id, iovecs, segments, frameBytes);
+      this.#hooks.vectors(CROSSING_PORT_OUT, scope, id, iovecs, iovecCount, frameBytes);
     }
     if (port.takesSuperframes(packet.protocol)) {
-      const written = this.#calls.writev(port.fd, this.#arena.base + iovecs, segments);
+      const written = this.#calls.writev(port.fd, this.#arena.base + iovecs, iovecCount);
       if (!this.#isRefused(written)) {
         this.#count(written, frameBytes);
         return;

@@ -4,7 +4,7 @@ import { closeSync, openSync, readFileSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { parseIpv4 } from '../../src/core/net/address.ts';
-import { Packet, PROTO_UDP, parseFrame } from '../../src/core/net/packet.ts';
+import { Packet, PROTO_UDP, parseFrame, TCP_ACK, TCP_FIN } from '../../src/core/net/packet.ts';
 import type { SecureEvent, ThreadPlace } from '../../src/dataplane/commands.ts';
 import { Egress } from '../../src/dataplane/egress.ts';
 import { Ingress } from '../../src/dataplane/ingress.ts';
@@ -13,6 +13,12 @@ import { PathProbes } from '../../src/dataplane/path-probes.ts';
 import { type Peer, Peers } from '../../src/dataplane/peers.ts';
 import { Port } from '../../src/dataplane/port.ts';
 import { PortWriter } from '../../src/dataplane/port-writer.ts';
+import {
+  ACCEPTS_ALL,
+  ACCEPTS_BUNDLES,
+  IS_BUNDLE,
+  IS_SUPERFRAME,
+} from '../../src/dataplane/secure/packing.ts';
 import { SecureControl } from '../../src/dataplane/secure/secure-control.ts';
 import type { SecureSessions } from '../../src/dataplane/secure/secure-sessions.ts';
 import { WAITING_FRAMES_MAX } from '../../src/dataplane/waiting-frames.ts';
@@ -136,10 +142,13 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
     install(sending, index, true);
     egress.sendWaiting(there);
   }
-  function send(bytes: Uint8Array, offload: Partial<Offload> = {}): number {
+  function enqueue(bytes: Uint8Array, offload: Partial<Offload> = {}): number {
     arena.bytes.set(bytes, at);
     parseFrame(arena.view, at, bytes.length, packet);
-    const reportedMtu = egress.send(packet, Object.assign(new Offload(), offload), BLUE, there);
+    return egress.send(packet, Object.assign(new Offload(), offload), BLUE, there);
+  }
+  function send(bytes: Uint8Array, offload: Partial<Offload> = {}): number {
+    const reportedMtu = enqueue(bytes, offload);
     egress.flush();
     return reportedMtu;
   }
@@ -189,6 +198,7 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
     here,
     install,
     connect,
+    enqueue,
     send,
     wire,
     inject,
@@ -267,6 +277,183 @@ test('an encrypted GSO superframe is sent in one system call as equal-sized data
   const sizes = pair.wire().map(({ length }) => length);
   t.equal(sizes.length, Math.ceil(20_000 / 1_352));
   t.same([...new Set(sizes.slice(0, -1))], [1_352 + 54 + 8 + 32]);
+  t.end();
+});
+
+/** Returns a connected pair on a path of 1500 bytes, whose receiver has offered all forms. */
+function packingPair(t: Test): ReturnType<typeof makePair> {
+  const pair = makePair(t);
+  pair.connect();
+  pair.there.setPathMtu(1_500);
+  pair.sending.find(1)!.peerPacking = ACCEPTS_ALL;
+  return pair;
+}
+
+/** Returns the packing flags of the receiver's next message. */
+function offerOf({ arena, receiving, sending }: ReturnType<typeof makePair>): number {
+  const message = arena.allocate(64);
+  receiving.find(1_001)!.seal(message, 8);
+  sending.find(1)!.decrypt(message, 8 + 32);
+  return arena.bytes[message + 17]!;
+}
+
+const LARGE = { ...SPEC, payload: randomBytes(50_001, 3), partial: true };
+
+/** Sends one large superframe and returns the resulting datagrams. */
+function piecesOf(pair: ReturnType<typeof makePair>): Uint8Array[] {
+  pair.send(ethernetFrame(LARGE), superframe(GSO_TCPV4, 1_352));
+  return pair.wire();
+}
+
+test('a session learns from each message which forms the peer accepts', (t) => {
+  const pair = makePair(t);
+  pair.connect();
+  const session = pair.receiving.find(1_001)!;
+  t.equal(session.peerPacking, 0, 'none at first, as for an earlier release');
+  for (const offer of [ACCEPTS_ALL, ACCEPTS_BUNDLES]) {
+    pair.send(ethernetFrame(SPEC));
+    pair.receive();
+    t.equal(session.peerPacking, offer);
+    pair.sending.find(1)!.refuseSuperframes();
+  }
+  pair.enqueue(ethernetFrame(SPEC));
+  pair.enqueue(ethernetFrame(SPEC));
+  const whole = piecesOf(pair).filter((datagram) => datagram[1] === 0);
+  t.equal(whole.length, 2 + Math.ceil(50_001 / 1_352), 'without an offer, a message per packet');
+  t.end();
+});
+
+test('small TCP packets share messages of up to 1280 bytes, and keep their order', (t) => {
+  const sizes = [0, 1, 300, 77, 1_300, 5, 500, 500, 500, 0];
+  const frames = sizes.map((size) => ethernetFrame({ ...SPEC, payload: randomBytes(size, 3) }));
+  const bundling = packingPair(t);
+  for (const frame of frames) bundling.enqueue(frame);
+  bundling.egress.flush();
+  const datagrams = bundling.wire();
+  const packets = (...payloads: number[]) => payloads.reduce((sum, one) => sum + 62 + one, 32);
+  t.same(
+    datagrams.map(({ length }) => length),
+    [packets(0, 1, 300, 77), packets(1_300), packets(5, 500, 500), packets(500, 0)],
+  );
+  bundling.inject(...datagrams);
+  const written = bundling.receive();
+  t.ok(written.equals(Buffer.concat(frames.map((frame) => plainly(t, frame, {})))));
+  t.same(bundling.drops(), {});
+  bundling.there.setPathMtu(576);
+  for (let count = 0; count < 20; count += 1) bundling.enqueue(frames[0]!);
+  bundling.egress.flush();
+  t.ok(
+    bundling.wire().every(({ length }) => length <= 576 - 28),
+    'or of the path MTU',
+  );
+  t.end();
+});
+
+for (const [spec, offload, mtuBytes] of [
+  [LARGE, superframe(GSO_TCPV4, 1_352), 1_500],
+  [{ ...LARGE, ...SPEC6 }, superframe(GSO_TCPV6, 1_332), 1_500],
+  [LARGE, superframe(GSO_TCPV4, 1_352), 65_535],
+] as const) {
+  test(`a superframe from ${spec.from} is one message at MTU ${mtuBytes}, and arrives as if segmented`, (t) => {
+    const pair = packingPair(t);
+    pair.there.setPathMtu(mtuBytes);
+    const bytes = ethernetFrame(spec);
+    pair.send(bytes, offload);
+    t.equal(pair.sending.find(1)?.sent, 1);
+    const pieces = pair.wire();
+    t.ok(pieces.every(({ length }) => length <= mtuBytes - 28));
+    t.notOk(Buffer.concat(pieces).includes(Buffer.from(spec.payload.subarray(9_000, 9_009))));
+    pair.inject(...pieces);
+    const written = pair.receive();
+    t.same(pair.drops(), {});
+    pair.inject(...pieces);
+    t.equal(pair.receive().length, 0);
+    t.same(pair.drops(), { replay: 1 });
+    t.ok(written.equals(plainly(t, bytes, offload)));
+    t.end();
+  });
+}
+
+test('UDP superframes, small ones and those with a FIN are segmented', (t) => {
+  const pair = packingPair(t);
+  for (const [spec, type] of [
+    [{ ...LARGE, protocol: PROTO_UDP }, GSO_UDP_L4],
+    [{ ...LARGE, payload: randomBytes(15_000, 3) }, GSO_TCPV4],
+    [{ ...LARGE, tcpFlags: TCP_ACK | TCP_FIN }, GSO_TCPV4],
+  ] as const) {
+    pair.send(ethernetFrame(spec), superframe(type, 1_000));
+    t.same(
+      pair.wire().map((datagram) => datagram[1]),
+      Array(Math.ceil(spec.payload.length / 1_000)).fill(0),
+    );
+  }
+  t.end();
+});
+
+test('the pieces of eight messages may interleave, and a ninth displaces one', (t) => {
+  for (const count of [8, 9]) {
+    const pair = packingPair(t);
+    const messages = Array.from({ length: count }, () => piecesOf(pair));
+    for (const [first] of messages) pair.inject(first!);
+    let bytes = pair.receive().length;
+    for (const [, ...rest] of messages) {
+      pair.inject(...rest);
+      bytes += pair.receive().length;
+    }
+    t.equal(bytes, 8 * (10 + 54 + 50_001));
+    t.same(pair.drops(), count === 8 ? {} : { 'incomplete-message': 35 });
+    t.equal(offerOf(pair), count === 8 ? ACCEPTS_ALL : ACCEPTS_BUNDLES);
+  }
+  t.end();
+});
+
+test('after a damaged superframe, the receiver asks for single segments for ten seconds', (t) => {
+  const changes: readonly [string, (run: Uint8Array[]) => unknown, Record<string, number>][] = [
+    ['first piece lost', (run) => run.shift(), { 'incomplete-message': 34 }],
+    ['later piece lost', (run) => run.splice(7, 1), { 'incomplete-message': 34 }],
+    ['reordered', (run) => run.splice(7, 2, run[8]!, run[7]!), { 'incomplete-message': 35 }],
+    ['changed', (run) => flip(run, 7, 99), { 'bad-auth': 35 }],
+    ['shortened', (run) => run.splice(7, 1, run[7]!.subarray(0, 99)), { 'bad-auth': 35 }],
+    [
+      'too long',
+      (run) => run.splice(7, 1, Buffer.concat([run[7]!], 60_000)),
+      { 'incomplete-message': 35 },
+    ],
+  ];
+  for (const [name, change, drops] of changes) {
+    const pair = packingPair(t);
+    const run = piecesOf(pair);
+    change(run);
+    for (const piece of run) pair.inject(piece);
+    t.equal(pair.receive().length, 0, name);
+    t.same(pair.drops(), drops);
+    pair.inject(...piecesOf(pair));
+    t.ok(pair.receive().length > 50_000, 'one that is under way still arrives');
+    for (let second = 1; second < 10; second += 1) pair.receiving.sweep();
+    t.equal(offerOf(pair), ACCEPTS_BUNDLES);
+    pair.receiving.sweep();
+    t.equal(offerOf(pair), ACCEPTS_ALL);
+  }
+  t.end();
+});
+
+test('an authentic message with a wrong size delivers nothing beyond its end', (t) => {
+  const pair = packingPair(t);
+  const packet = vxlanDatagram(BLUE, ethernetFrame({ ...SPEC, payload: randomBytes(100, 3) }));
+  const message = pair.arena.allocate(256);
+  for (const [form, size, bytes] of [
+    [IS_BUNDLE, 0, 0],
+    [IS_BUNDLE, packet.length + 1, 0],
+    [IS_SUPERFRAME, 0, 164],
+    [IS_SUPERFRAME, 65_535, 164],
+  ] as const) {
+    pair.arena.bytes.set(packet, message + 16);
+    pair.arena.bytes.set([form, size >> 8, size & 255], message + 17);
+    pair.sending.find(1)!.seal(message, packet.length);
+    pair.inject(pair.arena.bytes.slice(message, message + packet.length + 32));
+    t.equal(pair.receive().length, bytes);
+  }
+  t.same(pair.drops(), { 'not-vxlan': 2 });
   t.end();
 });
 
@@ -592,10 +779,12 @@ test('a datagram that the control thread sends has the VXLAN UDP port as its sou
 });
 
 test('none of 100,000 corrupted encrypted messages is delivered or breaks the session', (t) => {
+  const pieces = piecesOf(packingPair(t)).slice(0, 2);
   const pair = makePair(t);
   pair.connect();
   const inputs = [
     ...encryptedBatch(pair),
+    ...pieces,
     encodeInitiation(7, randomBytes(108, 3)),
     vxlanDatagram(BLUE, ethernetFrame({ ...SPEC, payload: randomBytes(200, 3) })),
   ];

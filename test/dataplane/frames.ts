@@ -181,7 +181,7 @@ export interface PacketMemory {
 }
 
 export function makePacketMemory(): PacketMemory {
-  const arena = new Arena(2048 * 1024);
+  const arena = new Arena(2560 * 1024);
   const hooks = new CaptureHooks(arena, { nowMs: () => 0, epochMs: () => 0 });
   return { arena, checksum: loadChecksumKernel(arena.memory), counters: new Counters(), hooks };
 }

@@ -335,7 +335,7 @@ function makeHost(t: Test) {
     probes.close();
     underlay.close();
   });
-  return { arena, counters, underlay, egress, ingress, peer, farPeer, port };
+  return { arena, counters, underlay, egress, ingress, peer, farPeer, port, secure };
 }
 
 test('sending and receiving VXLAN datagrams allocates no memory', (t) => {
@@ -390,16 +390,14 @@ test('sending and receiving VXLAN datagrams allocates no memory', (t) => {
   t.end();
 });
 
-test('encrypting and decrypting datagrams allocates no memory', (t) => {
-  const { arena, counters } = makePacketMemory();
-  const peers = new Peers();
-  const sessions = secureSessions(arena, counters, peers);
+/** Installs session 7, which decrypts its own messages. */
+function installMirror(sessions: ReturnType<typeof secureSessions>, port: number): void {
   const key = randomBytes(32, 1);
   sessions.install({
     kind: 'installSession',
     vtep: LOOPBACK,
     address: LOOPBACK,
-    port: 1,
+    port,
     keypair: {
       localIndex: 7,
       remoteIndex: 7,
@@ -411,6 +409,43 @@ test('encrypting and decrypting datagrams allocates no memory', (t) => {
     replayWords: new Int32Array(SESSION_LANES_MAX * REPLAY_WINDOW_WORDS),
     isConfirmed: true,
   });
+}
+
+test('sending and receiving bundles and unsegmented superframes allocates no memory', (t) => {
+  const { arena, counters, underlay, egress, ingress, peer, secure } = makeHost(t);
+  installMirror(secure, underlay.port);
+  secure.encryptedVnis.add(BLUE);
+  peer.setPathMtu(1_500);
+  const packet = new Packet();
+  const at = arena.allocate(21_000) + 34;
+  const superframe = Object.assign(new Offload(), { gsoType: GSO_TCPV4, gsoBytes: 1_300 });
+  const spec = { from: REMOTE, to: BOB, sequence: 0xffff_f000 };
+  const small = ethernetFrame({ ...spec, payload: randomBytes(100, 1) });
+  const large = ethernetFrame({ ...spec, payload: randomBytes(20_000, 1), partial: true });
+  const whole = new Offload();
+  const send = (bytes: Uint8Array, offload: Offload): void => {
+    arena.bytes.set(bytes, at);
+    parseFrame(arena.view, at, bytes.length, packet);
+    egress.send(packet, offload, BLUE, peer);
+  };
+  const perCall = bytesPerCall(2_000, (count) => {
+    for (let call = 0; call < count; call++) {
+      send(small, whole);
+      send(small, whole);
+      send(large, superframe);
+      egress.flush();
+      while (ingress.receive(NOW_MS));
+    }
+  });
+  t.ok(perCall < NOISE_BYTES, `${perCall.toFixed(2)} bytes per call`);
+  t.ok(secure.find(7)!.received < counters.traffic()['port-frames-out'], 'messages were shared');
+  t.end();
+});
+
+test('encrypting and decrypting datagrams allocates no memory', (t) => {
+  const { arena, counters } = makePacketMemory();
+  const sessions = secureSessions(arena, counters, new Peers());
+  installMirror(sessions, 1);
   const session = sessions.find(7)!;
   const at = arena.allocate(1_500);
   let accepted = 0;

@@ -10,6 +10,13 @@ import {
 import { type Keypair, SESSION_LANES_MAX } from '../../noise/keypairs.ts';
 import { REPLAY_WINDOW_WORDS, ReplayWindow } from '../../noise/replay-window.ts';
 import type { Peer, SendingSession } from '../peers.ts';
+import { ACCEPTS_ALL, ACCEPTS_BUNDLES, PACKING_FLAGS_OFFSET } from './packing.ts';
+
+/**
+ * Duration for which a session asks for single segments after a damaged superframe. On a lossy path,
+ * superframes then travel for only one round trip in this time.
+ */
+const SUPERFRAME_PAUSE_SECONDS = 10;
 
 /** Per-thread resources that a session needs for encryption. */
 export interface SecureSessionDeps {
@@ -32,6 +39,9 @@ export class SecureSession implements SendingSession {
   received = 0;
   keepalivesSent = 0;
   keepalivesReceived = 0;
+  peerPacking = 0;
+  /** Seconds until the session accepts superframes again. */
+  pauseSeconds = 0;
   readonly #arena: Arena;
   readonly #sealer: RecordSealer;
   readonly #opener: RecordOpener;
@@ -82,12 +92,17 @@ export class SecureSession implements SendingSession {
    *
    * @param message - Arena offset of the message. The plaintext starts {@link DATA_HEADER_BYTES}
    *   later.
-   * @param length - Plaintext length in bytes; 0 for a keepalive.
+   * @param length - Length of the VXLAN packet in bytes; 0 for a keepalive.
    */
   seal(message: number, length: number): void {
     const { view } = this.#arena;
     view.setInt32(message, this.#header0);
     view.setInt32(message + 4, this.#header4);
+    if (length > 0) {
+      const flags = message + DATA_HEADER_BYTES + PACKING_FLAGS_OFFSET;
+      const accepted = this.pauseSeconds === 0 ? ACCEPTS_ALL : ACCEPTS_BUNDLES;
+      view.setUint8(flags, view.getUint8(flags) | accepted);
+    }
     this.#sealer.seal(message + DATA_COUNTER_OFFSET, length);
     if (length === 0) this.keepalivesSent += 1;
     else this.sent += 1;
@@ -128,6 +143,11 @@ export class SecureSession implements SendingSession {
     if (end - start === DATA_OVERHEAD_BYTES) this.keepalivesReceived += accepted;
     else this.received += accepted;
     return accepted;
+  }
+
+  /** Asks the peer for single segments for some time, with the next messages. */
+  refuseSuperframes(): void {
+    this.pauseSeconds = SUPERFRAME_PAUSE_SECONDS;
   }
 
   /** Releases the session keys. */

@@ -164,8 +164,9 @@ export class SecureSessions {
       peer.waiting = undefined;
       this.#waitedFor.delete(peer);
     }
-    for (const [localIndex, { installedAtMs }] of this.#sessions) {
-      if (now - installedAtMs >= REJECT_AFTER_MS) this.remove(localIndex);
+    for (const [localIndex, session] of this.#sessions) {
+      if (session.pauseSeconds > 0) session.pauseSeconds -= 1;
+      if (now - session.installedAtMs >= REJECT_AFTER_MS) this.remove(localIndex);
     }
     const sessions = this.#takeActivities();
     if (sessions.length > 0) post({ kind: 'sessionActivity', sessions });
