@@ -182,6 +182,8 @@ export interface Node extends ObjectHeader {
     readonly Addr: string;
     /** Extension of weft. True if no network interface of the node has `Addr`. */
     readonly AddrMissing?: boolean;
+    /** Extension of weft. True if the node gets no new tasks, because its peers cannot reach it. */
+    readonly Unreachable?: boolean;
     /** Present while the node keeps its tasks without heartbeats. Docker does not have this field. */
     readonly Absence?: NodeAbsence;
   };

@@ -204,6 +204,14 @@ export class Gossip {
     return this.#outbox.drain();
   }
 
+  /** Pings a member. The failure detector ignores the ack, for which the caller watches. */
+  ping(name: string, sequence: number): Effect[] {
+    const to = this.addressOf(name);
+    if (to !== undefined)
+      this.#swim.sender.send(to, name, [{ kind: 'ping', sequence, node: name }]);
+    return this.#outbox.drain();
+  }
+
   /** Returns the address of a member in any state. */
   addressOf(name: string): PeerAddress | undefined {
     const member = this.#swim.find(name);

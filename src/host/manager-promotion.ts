@@ -19,6 +19,7 @@ import { SYSTEM_CLOCK } from '../io/system.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
 import type { ChosenAddresses } from '../node/common/swarm-addresses.ts';
 import type { Identity } from '../node/files/identity.ts';
+import { pingMembers } from '../node/gossip/member-pings.ts';
 import type { Node } from '../node/node.ts';
 import { isRefusal, type ManagerRequests } from '../node/session/manager-requests.ts';
 import { type HostOptions, hostFacts } from './host-options.ts';
@@ -68,6 +69,13 @@ export function managerOptions(
     trust: () => required().caller,
     reach: (address) => member()?.caller.reach?.(address) ?? address,
     addressOf: (nodeId) => member()?.node?.peers.addressOf(nodeId),
+    gossip: {
+      members: () => member()?.node?.peers.members() ?? [],
+      ping: (nodeIds, onAnswer) => {
+        const peers = member()?.node?.peers;
+        if (peers !== undefined) pingMembers(peers, nodeIds, onAnswer);
+      },
+    },
     invitation: (signal) => untilInvited(required().requests, log, signal),
     onConditionChanged: () => member()?.node?.session.stateChanged(),
     recovery: () => member()?.recovery,

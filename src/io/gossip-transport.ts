@@ -211,6 +211,11 @@ export class GossipTransport {
     this.#perform(this.#gossip.sendDirect(to, payload));
   }
 
+  /** See {@link Gossip.ping}. */
+  ping(name: string, sequence: number): void {
+    this.#perform(this.#gossip.ping(name, sequence));
+  }
+
   counters(): Record<string, number> {
     return { ...this.#gossip.counters(), ...Object.fromEntries(this.#counters) };
   }

@@ -22,6 +22,7 @@ import type { PartWork } from './orchestration/term.ts';
 import { type LeadingParts, leadParts, partRoutes, partWarnings } from './parts/manager-parts.ts';
 import { Dispatcher } from './session/dispatcher.ts';
 import type { ProbeHost } from './session/node-monitor.ts';
+import type { LeaderGossip } from './session/reach-watch.ts';
 import { type Invite, type SessionBindings, sessionApi } from './session/session-api.ts';
 import { clusterOf } from './state/cluster.ts';
 import { ClusterState } from './state/cluster-state.ts';
@@ -39,6 +40,8 @@ export interface ManagerDeps
   /** Must hold an initialized cluster. The manager does not close it. */
   readonly store: Store;
   readonly probeHost: ProbeHost;
+  /** If absent, every node with a session counts as reachable. */
+  readonly gossip?: LeaderGossip;
   /** Reports that the watch on the store has failed for good. The manager must then be replaced. */
   readonly onStateLost?: (error: unknown) => void;
   /** Gives a new manager access to the store. If absent, no other node can become a manager. */
@@ -195,7 +198,7 @@ export class Manager {
     };
     const parts = leadParts(term);
     const works = Object.values(parts) as PartWork[];
-    const dispatcher = new Dispatcher({ ...term, parts: works });
+    const dispatcher = new Dispatcher({ ...term, parts: works, nodeId: local.nodeId });
     const api = (request: Request): Response | Promise<Response> => this.api.fetch(request);
     return {
       scope: term.scope,

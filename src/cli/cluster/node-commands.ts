@@ -207,6 +207,7 @@ function tlsStatus({ Description: host }: Node, cluster: Partial<TlsInfo> | unde
 
 function nodeState({ Status: status }: Node): string {
   const state = capitalize(status?.Absence ?? status?.State ?? 'unknown');
+  if (status?.Unreachable === true) return `${state}, unreachable at ${status.Addr}`;
   return status?.AddrMissing === true ? `${state}, lacks ${status.Addr}` : state;
 }
 

@@ -12,6 +12,7 @@ import type { HostFacts } from '../../manager/api/system-objects.ts';
 import { Manager } from '../../manager/manager.ts';
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
 import type { TaskLogs } from '../../manager/session/log-stream.ts';
+import type { LeaderGossip } from '../../manager/session/reach-watch.ts';
 import type { Invite } from '../../manager/session/session-api.ts';
 import { UNLOCK_KEY } from '../../manager/state/record-keys.ts';
 import type { RecoveryLosses } from '../../node/files/identity.ts';
@@ -51,6 +52,7 @@ export interface ManagerHostOptions {
   readonly reach?: Reach;
   /** Returns the address that gossip reports for a live node. */
   readonly addressOf: (nodeId: string) => string | undefined;
+  readonly gossip: LeaderGossip;
   /** Asks the leader to admit this host as a manager. Retries until `signal` or a timeout. */
   readonly invitation: (signal: AbortSignal) => Promise<unknown>;
   /** Returns undefined until the host has joined a cluster. */
@@ -109,6 +111,7 @@ export class RunningManager {
         random: SYSTEM_RANDOM,
         schedule: systemSchedule,
         probeHost: (host, port) => probeHost(options.reach?.(host) ?? host, port),
+        gossip: options.gossip,
         certificates,
         hostRoutes: () => hostRoutes(ip, HOST_DEVICE),
         taskLogs: (taskId, logOptions) => {

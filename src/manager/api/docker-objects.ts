@@ -23,6 +23,7 @@ import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import { poolUsage } from '../objects/addresses.ts';
 import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';
 import { absenceOf } from '../objects/node-absence.ts';
+import { isUnreachable } from '../objects/node-reach.ts';
 import { ipamConfigsOf } from '../spec/network-spec.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { taskName } from '../state/lookup.ts';
@@ -92,6 +93,7 @@ export function nodeObject(
       ...(messageOf(node) === '' ? {} : { Message: messageOf(node) }),
       Addr: node.advertiseAddress,
       ...(node.isAddressMissing === true ? { AddrMissing: true } : {}),
+      ...(isUnreachable(node) && { Unreachable: true }),
       ...(absence && { Absence: absence }),
     },
     ...(node.role === 'manager' && { ManagerStatus: managerStatusObject(node, leaderId) }),

@@ -8,6 +8,7 @@ import { findAccessLimit, unknownInterfaces } from './access-limits.ts';
 import { managerAddress } from './managers.ts';
 import { absenceCauseOf } from './node-absence.ts';
 import { hasFeature } from './node-features.ts';
+import { reachWarnings } from './node-reach.ts';
 import { possibleRivals } from './recover-cluster.ts';
 import { nameOnNode } from './task-volumes.ts';
 
@@ -23,7 +24,12 @@ export function nodeWarnings(view: StateView): readonly string[] {
       clockWarning(node),
       enforcementWarning(view, node),
     ])
-    .concat(outageWarning(view), unknownInterfaces(view), abandonedVolumes(view))
+    .concat(
+      outageWarning(view),
+      reachWarnings(view),
+      unknownInterfaces(view),
+      abandonedVolumes(view),
+    )
     .filter((warning) => warning !== undefined)
     .sort();
 }

@@ -5,6 +5,7 @@ import { meetsPlacement } from '../../protocol/constraints.ts';
 import { isProtected } from '../objects/access-limits.ts';
 import { hasHostConfig } from '../objects/granted-options.ts';
 import { hasFeature } from '../objects/node-features.ts';
+import { isUnreachable } from '../objects/node-reach.ts';
 import { portName } from '../objects/port-allocation.ts';
 import { hasRuntime } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
@@ -28,6 +29,10 @@ const FILTERS: readonly NodeFilter[] = [
     fits: ({ node }) =>
       node.state === 'ready' && node.availability === 'active' && node.isAddressMissing !== true,
     explain: (nodes) => `${nodes} not available for new tasks`,
+  },
+  {
+    fits: ({ node }) => !isUnreachable(node),
+    explain: (nodes) => `${nodes} not reachable by other nodes`,
   },
   {
     fits: ({ node }, task) => hasRuntime(node, runtimeOf(task.serviceLabels)),

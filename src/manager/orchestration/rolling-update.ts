@@ -1,5 +1,6 @@
 import { isGlobal } from '../../core/service-spec.ts';
 import { isPresent } from '../objects/node-absence.ts';
+import { isUnreachable } from '../objects/node-reach.ts';
 import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task-lifecycle.ts';
 import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import { isLive, newestFirst, slotKeyOf } from '../state/task-states.ts';
@@ -37,9 +38,11 @@ export function rollUpdate(plan: Planning, service: ServiceRecord): void {
   let room = policy.parallelism - busy;
   // Update the service slots without a running task first, because doing so costs no availability.
   // A task on a node without an agent comes last, because the update would wait for that agent.
+  // So does one on an unreachable node, whose replacement may need that node.
   const rank = (slot: Slot): number => {
     const node = slot.holder && nodeOf(plan, slot.holder);
-    return Number(isRunning(slot)) + 2 * Number(node?.state === 'ready' && !isPresent(node));
+    const isLast = node?.state === 'ready' && (!isPresent(node) || isUnreachable(node));
+    return Number(isRunning(slot)) + 2 * Number(isLast);
   };
   outdated.sort((a, b) => rank(a) - rank(b) || a.number - b.number);
   for (const slot of outdated) {
@@ -78,8 +81,9 @@ function isDue(
   const { holder } = slot;
   if (holder === undefined || touched.has(slot.nodeId ?? String(slot.number))) return false;
   const node = nodeOf(plan, holder);
-  // A paused node keeps its global task, because it would not accept a replacement.
-  if (isGlobal(service.spec) && node?.availability !== 'active') return false;
+  // A paused or unreachable node keeps its global task, because it would get no replacement.
+  if (isGlobal(service.spec) && (node?.availability !== 'active' || isUnreachable(node)))
+    return false;
   return isOutdated(holder, node, service);
 }
 

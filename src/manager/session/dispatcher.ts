@@ -13,7 +13,6 @@ import type {
 import { releaseNode, setNodeState } from '../objects/nodes.ts';
 import type { PartWork } from '../orchestration/term.ts';
 import { clusterOf, heartbeatMsOf } from '../state/cluster.ts';
-import type { ManagerContext } from '../state/manager-context.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { WriteBatcher } from '../state/write-batcher.ts';
@@ -21,8 +20,7 @@ import { Admission } from './admission.ts';
 import { AssignmentBuilder } from './assignments.ts';
 import { LeaseRequests } from './lease-requests.ts';
 import { LogRelay } from './log-relay.ts';
-import type { ProbeHost } from './node-monitor.ts';
-import { NodeMonitor } from './node-monitor.ts';
+import { type MonitorContext, NodeMonitor } from './node-monitor.ts';
 import { Session } from './session-stream.ts';
 import { applyReport, applyRestart, hasChanges } from './status-reports.ts';
 
@@ -31,9 +29,8 @@ const ASSIGNMENT_BATCH_MS = 50;
 /** Maximum jitter of the heartbeat interval, so that nodes do not report in lockstep. */
 const HEARTBEAT_EPSILON_MS = 500;
 
-interface DispatcherContext extends ManagerContext {
+interface DispatcherContext extends Omit<MonitorContext, 'onLost' | 'hasSession'> {
   readonly parts: readonly PartWork[];
-  readonly probeHost: ProbeHost;
   readonly isStateShared: () => boolean;
   /** Returns the `host:port` of every manager. */
   readonly managers: () => readonly string[];
@@ -70,6 +67,7 @@ export class Dispatcher {
     this.#builder = new AssignmentBuilder(state, managers, parts);
     this.#monitor = new NodeMonitor({
       ...context,
+      hasSession: (nodeId) => this.#sessions.has(nodeId),
       onLost: (nodeId, isRemoved) => this.#drop(nodeId)?.end(isRemoved ? 'removed' : undefined),
     });
     this.#reports = new WriteBatcher((reports) =>
@@ -104,7 +102,7 @@ export class Dispatcher {
     const node = await writer.write((draft) => {
       const known = draft.find('nodes', nodeId);
       if (known === undefined || known.hasLeft === true) throw nodeRemoved();
-      setNodeState(draft, known, 'ready', '', clock.epochMs());
+      setNodeState(draft, known, 'ready', this.#monitor.reachOf(nodeId), clock.epochMs());
       return known;
     });
     // A canceled session request must not replace a newer session that the node has opened since.

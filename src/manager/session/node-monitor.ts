@@ -9,6 +9,7 @@ import type { ManagerContext } from '../state/manager-context.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { type LivenessTimes, NodeLiveness } from './node-liveness.ts';
+import { type LeaderGossip, REACH_CHECK_MS, ReachWatch } from './reach-watch.ts';
 
 const RETRY: Backoff = [1_000, 1_000];
 /** Maximum lateness of a timer. More indicates that this manager is overloaded. */
@@ -17,13 +18,17 @@ const TIMER_DELAY_MS_MAX = 250;
 /** Checks within about a second whether a kernel answers a TCP connection. Never rejects. */
 export type ProbeHost = (address: string, port: number) => Promise<boolean>;
 
-interface MonitorContext extends ManagerContext {
+export interface MonitorContext extends ManagerContext {
   readonly probeHost: ProbeHost;
+  readonly gossip?: LeaderGossip;
+  /** Returns the ID of the leader's node. */
+  readonly nodeId: () => string | undefined;
+  readonly hasSession: (nodeId: string) => boolean;
   /** Reports that a node is down or was removed. */
   readonly onLost: (nodeId: string, isRemoved: boolean) => void;
 }
 
-/** Connection of {@link NodeLiveness} to the timers, the probes and the cluster store. */
+/** Connection of {@link NodeLiveness} and {@link ReachWatch} to timers, probes and the store. */
 export class NodeMonitor {
   /** Verdicts on the nodes. Call {@link NodeMonitor.check} after tracking a further node. */
   readonly liveness: NodeLiveness = new NodeLiveness(() => this.#times);
@@ -31,6 +36,7 @@ export class NodeMonitor {
   /** Nodes whose changed verdicts are not stored yet. BOUNDED by the nodes. */
   readonly #unstored = new Set<string>();
   readonly #storing: Loop;
+  readonly #reach: ReachWatch | undefined;
   #times: LivenessTimes;
   #timer: { readonly atMs: number; readonly cancel: CancelSchedule } | undefined;
 
@@ -38,6 +44,7 @@ export class NodeMonitor {
     this.#context = context;
     this.#storing = context.scope.loop('store the states of nodes', () => this.#store(), RETRY);
     this.#times = this.#readTimes();
+    this.#reach = context.gossip && this.#watchReach(context.gossip);
   }
 
   /** Waits for the known nodes to reconnect. A new leader does not know which nodes are alive. */
@@ -96,16 +103,40 @@ export class NodeMonitor {
     if (changed.length > 0) this.#storing.wake();
   }
 
+  /** Returns the status message of a node whose agent is present. Empty if gossip reaches it. */
+  reachOf(nodeId: string): string {
+    return this.#reach?.messageOf(nodeId) ?? '';
+  }
+
   /** Writes the current verdict, which may have changed while the write was waiting. */
   applyVerdict(draft: Draft, nodeId: string): void {
     const node = draft.find('nodes', nodeId);
     if (node === undefined || node.hasLeft === true) return;
     const verdict = this.liveness.verdictOf(nodeId);
     const nowMs = this.#context.clock.epochMs();
-    if (verdict === 'present') setNodeState(draft, node, 'ready', '', nowMs);
+    if (verdict === 'present') setNodeState(draft, node, 'ready', this.reachOf(nodeId), nowMs);
     else if (verdict === 'down') setNodeState(draft, node, 'down', HEARTBEAT_FAILURE, nowMs);
     else if (node.state !== 'down')
       setNodeState(draft, node, node.state, ABSENCES[verdict].message, nowMs);
+  }
+
+  #watchReach(gossip: LeaderGossip): ReachWatch {
+    const { scope, state, log, hasSession, nodeId: leaderId } = this.#context;
+    const isPeer = (nodeId: string): boolean => nodeId !== leaderId() && hasSession(nodeId);
+    const onChanged = (nodeId: string): void => {
+      const reason = this.reachOf(nodeId);
+      if (reason === '') log.info({ nodeId }, 'gossip reaches the node again');
+      else log.warn({ nodeId, reason }, 'node has a session, but is dead in gossip');
+      this.#unstored.add(nodeId);
+      this.#storing.wake();
+    };
+    const watch = new ReachWatch({ state, gossip, isPeer, onChanged }, leaderId());
+    const check = (): number => {
+      watch.check();
+      return REACH_CHECK_MS;
+    };
+    scope.loop('compare the sessions with gossip', check).wake(REACH_CHECK_MS);
+    return watch;
   }
 
   #readTimes(): LivenessTimes {

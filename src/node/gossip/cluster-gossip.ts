@@ -310,6 +310,11 @@ export class ClusterGossip {
     if (this.isStarted && !this.#scope.isClosed) this.#transport.sendDirect(to, payload);
   }
 
+  /** See {@link Gossip.ping}. */
+  ping(nodeId: string, sequence: number): void {
+    if (this.isStarted && !this.#scope.isClosed) this.#transport.ping(nodeId, sequence);
+  }
+
   /** Returns the gossip address of a node, even if gossip has declared the node dead. */
   gossipAddressOf(nodeId: string): PeerAddress | undefined {
     return this.#gossip.addressOf(nodeId);
