@@ -102,6 +102,9 @@
 # Name prefix of the tasks' network namespaces.
 #netns-prefix: weft-
 
+# Join a cluster even if its manager cannot reach the ports of this host.
+#skip-port-test: false
+
 # The remaining settings replace "weft init" and "weft join". They act once: a host that has left
 # its cluster stays outside. "weft status" shows what the agent waits for.
 

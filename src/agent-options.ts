@@ -47,6 +47,8 @@ export interface AgentOptions {
   readonly dockerPluginSocketPath?: string;
   /** True if the labels of an image may make a container join a service. */
   readonly allowsImageLabels?: boolean;
+  /** True if a join does not test whether the manager reaches this host. */
+  readonly skipsPortTest?: boolean;
   /** Address or interface for other nodes. Defaults to the address of the default route. */
   readonly advertiseAddress?: string;
   /** Address on which a manager listens for control connections (sessions) from nodes. */

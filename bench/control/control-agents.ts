@@ -10,7 +10,11 @@ import { systemScope } from '../../src/io/system.ts';
 import { digestOfToken } from '../../src/manager/trust/join-tokens.ts';
 import { requestJoin } from '../../src/node/session/join-client.ts';
 import { SessionClient } from '../../src/node/session/session-client.ts';
-import type { LogRecord, NodeDescription } from '../../src/protocol/session-protocol.ts';
+import type {
+  JoinRequest,
+  LogRecord,
+  NodeDescription,
+} from '../../src/protocol/session-protocol.ts';
 import { SimulatedTasks } from './simulated-tasks.ts';
 
 const [managerAddress = '', token = '', count = '0'] = process.argv.slice(2);
@@ -27,7 +31,7 @@ async function join(index: number): Promise<void> {
     runtimes: ['process'],
   };
   const { key, request } = await newCertificateRequest();
-  const joined = await requestJoin([managerAddress], digestOfToken(token) ?? new Uint8Array(), {
+  const joining: JoinRequest = {
     token,
     certificateRequest: request,
     description,
@@ -36,7 +40,9 @@ async function join(index: number): Promise<void> {
     gossipPort: 7946,
     managerPort: 2377,
     availability: 'active',
-  });
+  };
+  const digest = digestOfToken(token) ?? new Uint8Array();
+  const joined = await requestJoin([managerAddress], digest, (client) => client.join(joining));
   const tasks = new SimulatedTasks((status) => session.taskChanged(status));
   let keys: readonly string[] = [];
   const session = new SessionClient(

@@ -384,6 +384,8 @@ export interface SwarmInitRequest extends NodeSettings {
 export interface SwarmJoinRequest extends NodeSettings {
   readonly JoinToken: string;
   readonly RemoteAddrs: readonly string[];
+  /** Extension of weft. True to join even if the manager cannot reach this host. */
+  readonly SkipPortTest?: boolean;
 }
 
 /** Each address is `HOST[:PORT]`, where HOST is an IP address or an interface. */

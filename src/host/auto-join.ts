@@ -12,6 +12,7 @@ import { VersionedFile } from '../io/versioned-file.ts';
 import { digestOfToken } from '../manager/trust/join-tokens.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
 import { chooseAddresses } from '../node/common/swarm-addresses.ts';
+import { BlockedWayBack } from '../node/session/blocked-way-back.ts';
 import { ManagerError } from '../protocol/http/manager-error.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import type { HostOptions } from './host-options.ts';
@@ -160,6 +161,7 @@ export class AutoJoin {
       this.#scope.log.info({}, success);
       return undefined;
     } catch (error) {
+      if (error instanceof BlockedWayBack) return error.forSettings;
       if (error instanceof LocalApiError || error instanceof ManagerError) return error.message;
       throw error;
     }

@@ -3,6 +3,7 @@ import { formatHostPort } from '../core/net/ip.ts';
 import type { Serial } from '../core/serial.ts';
 import { hostRoutes } from '../io/host-facts.ts';
 import { HttpError } from '../io/http-client.ts';
+import { MANAGER_PORT, type ManagerClient, splitHostPort } from '../io/manager-client.ts';
 import type { Caller } from '../io/pki/tls-options.ts';
 import { readHostSubnets } from '../io/routing/host-subnets.ts';
 import { IpCommand } from '../io/routing/ip-command.ts';
@@ -16,6 +17,7 @@ import type { NodeFiles } from '../node/files/node-files.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 import { requestJoin } from '../node/session/join-client.ts';
 import { ManagerRequests } from '../node/session/manager-requests.ts';
+import { testWayBack } from '../node/session/way-back-test.ts';
 import { malformed } from '../protocol/http/manager-error.ts';
 import type { JoinResponse } from '../protocol/session-protocol.ts';
 import { addressesAt, flagsOf } from './advertised-address.ts';
@@ -90,7 +92,7 @@ export class ClusterEntry {
   /**
    * Joins a cluster. A node can join again, to replace an expired certificate or find managers.
    *
-   * @throws {LocalApiError} if no manager admits this host; the host is then unchanged
+   * @throws {LocalApiError} if no manager admits or reaches this host; the host is then unchanged
    * @throws {Error} if the node cannot start; the host then tells the managers that it has left
    */
   async join(request: JoinClusterRequest): Promise<void> {
@@ -100,13 +102,9 @@ export class ClusterEntry {
       if (this.#member !== undefined) return await this.#joinAgain(this.#member, request, digest);
       await (await this.#deps.orphan()).requireNone();
       const addresses = await chooseAddresses(this.#ip, request, this.#options);
-      const { key, ...joining } = await this.#joinRequest(addresses);
-      const availability = request.Availability || 'active';
-      const joined = await requestJoin(request.RemoteAddrs, digest, {
-        ...joining,
-        availability,
-        token: request.JoinToken,
-      });
+      const { key, joined } = await requestJoin(request.RemoteAddrs, digest, (client) =>
+        this.#joinThrough(client, request, addresses),
+      );
       try {
         const managers = request.RemoteAddrs;
         const member = await this.#become(joined, { ...addresses, key, managers });
@@ -120,6 +118,23 @@ export class ClusterEntry {
         throw error;
       }
     });
+  }
+
+  /** Tests the way back, and only then creates this host's keys and asks for admission. */
+  async #joinThrough(
+    client: ManagerClient,
+    { JoinToken: token, Availability, SkipPortTest }: JoinClusterRequest,
+    addresses: ChosenAddresses,
+  ): Promise<{ readonly key: string; readonly joined: JoinResponse }> {
+    const availability = Availability || 'active';
+    if (SkipPortTest !== true && this.#options.skipsPortTest !== true) {
+      const { gossipPort } = this.#options;
+      const { port: managerPort } = splitHostPort(addresses.listenAddress, MANAGER_PORT);
+      const host = { ...addressesAt(addresses.underlay), token, gossipPort, managerPort };
+      await testWayBack(client, { ...host, availability }, this.#deps.log);
+    }
+    const { key, ...joining } = await this.#joinRequest(addresses);
+    return { key, joined: await client.join({ ...joining, availability, token }) };
   }
 
   /** Runs `init` or `join` exclusively. Deletes new keys if the host ends up outside a cluster. */
@@ -230,10 +245,11 @@ export class ClusterEntry {
   ): Promise<void> {
     const { listenAddress } = identity;
     const { key, ...joining } = await this.#joinRequest({ underlay, listenAddress });
+    const availability = request.Availability || 'active';
     const joined = await requestJoin(
       request.RemoteAddrs,
       digest,
-      { ...joining, availability: request.Availability || 'active', token: request.JoinToken },
+      (client) => client.join({ ...joining, availability, token: request.JoinToken }),
       certificate.identity,
     );
     await certificate.replace({ certificate: joined.certificate, trust: joined.trust, key });

@@ -27,6 +27,8 @@ export interface HostOptions extends NodeSettings {
   readonly gossipPort: number;
   /** UDP port of VXLAN for a new cluster. A joining host uses the cluster's port. */
   readonly dataPathPort: number;
+  /** True if a join does not test whether the manager reaches this host. */
+  readonly skipsPortTest?: boolean;
   readonly labels: Readonly<Record<string, string>>;
   readonly genericResources: readonly GenericResource[];
 }

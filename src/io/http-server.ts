@@ -42,10 +42,10 @@ const UPGRADE_REFUSAL = 'HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n';
 /** HTTP request handler, with the signature of `app.fetch` in the Hono web framework. */
 export type FetchHandler = (request: Request) => Response | Promise<Response>;
 
-/** Request handler that also receives the client's TLS identity. */
+/** Request handler that also receives the client's TLS identity and source address. */
 export type PeerHandler = (
   request: Request,
-  bindings: { readonly peer: Peer },
+  bindings: { readonly peer: Peer; readonly from: string },
 ) => Response | Promise<Response>;
 
 export type ListenAddress =
@@ -187,7 +187,8 @@ function tlsServer(
   const peerBehind = (socket: Socket): Peer => peers.of(socket as TLSSocket);
   const answer = getRequestListener((request, bindings) => {
     const { incoming } = bindings as HttpBindings; // The cast is safe, because this server never uses HTTP/2.
-    return handler(request, { peer: peerBehind(incoming.socket) });
+    const { socket } = incoming;
+    return handler(request, { peer: peerBehind(socket), from: socket.remoteAddress ?? '' });
   });
   const options = {
     ...tlsServerOptions(identity),

@@ -16,6 +16,8 @@ import type {
   SessionMessage,
   StatusReport,
   StatusResponse,
+  WayBack,
+  WayBackRequest,
 } from '../protocol/session-protocol.ts';
 import { ConnectionPool } from './connection-pool.ts';
 import { HttpClient } from './http-client.ts';
@@ -54,13 +56,18 @@ export class ManagerClient {
   }
 
   async join(request: JoinRequest): Promise<JoinResponse> {
+    return (await this.#askAsStranger('/weft/v1/join', request)) as JoinResponse;
+  }
+
+  /** Returns undefined if the response has no body. */
+  async wayBack(request: WayBackRequest): Promise<WayBack | undefined> {
+    return (await this.#askAsStranger('/weft/v1/way-back', request)) as WayBack | undefined;
+  }
+
+  async #askAsStranger(path: string, body: object): Promise<unknown> {
     // Allow a slow handshake: the manager has just sent its root certificate, so it is reachable.
-    const options = {
-      body: request,
-      timeoutMs: JOIN_TIMEOUT_MS,
-      handshakeTimeoutMs: JOIN_TIMEOUT_MS,
-    };
-    return (await this.#http.json('POST', '/weft/v1/join', options)) as JoinResponse;
+    const options = { body, timeoutMs: JOIN_TIMEOUT_MS, handshakeTimeoutMs: JOIN_TIMEOUT_MS };
+    return await this.#http.json('POST', path, options);
   }
 
   async renewCertificate(request: CertificateRequest): Promise<CertificateResponse> {

@@ -3,6 +3,8 @@
  *
  * - `POST /weft/v1/join` {@link JoinRequest} -> {@link JoinResponse}. The join token is the
  *   credential.
+ * - `POST /weft/v1/way-back` {@link WayBackRequest} -> {@link WayBack}. Precedes a join, with the
+ *   same credential. A follower answers it itself. Older managers answer 404.
  * - `GET /weft/v1/session` -> newline-delimited {@link SessionMessage}, until either side closes
  *   the stream.
  * - `POST /weft/v1/status` {@link StatusReport} -> {@link StatusResponse}. Also serves as the
@@ -73,6 +75,22 @@ export type GenericResource = NonNullable<NodeDescription['genericResources']>[n
 
 /** Request of a host to join the cluster as a node. */
 export type JoinRequest = Infer<typeof Schemas.joinSchema>;
+
+/** Request of a host that wants to join, to be probed on its ports. */
+export type WayBackRequest = Infer<typeof Schemas.wayBackSchema>;
+
+export interface ProbedPort {
+  readonly port: number;
+  readonly protocol: 'tcp' | 'udp';
+}
+
+/** Address and ports at which a manager probes a host. */
+export interface WayBack {
+  /** Source address of the host's connection, as the manager sees it. */
+  readonly source: string;
+  readonly address: string;
+  readonly ports: readonly ProbedPort[];
+}
 
 /** Request of a node to renew its certificate. */
 export type CertificateRequest = Infer<typeof Schemas.certificateSchema>;

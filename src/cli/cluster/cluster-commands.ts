@@ -51,6 +51,7 @@ const JOIN_FLAGS = [
   LISTEN_ADDR,
   DATA_PATH_ADDR,
   AVAILABILITY,
+  flag('--skip-port-test', 'Join even if the manager cannot reach the ports of this host'),
 ];
 type JoinOptions = Parsed<typeof JOIN_FLAGS> & { readonly token: string };
 
@@ -133,6 +134,7 @@ async function joinCluster(cli: Cli, address: string, options: JoinOptions): Pro
     ...(options.advertiseAddr === undefined ? {} : { AdvertiseAddr: options.advertiseAddr }),
     ...(options.dataPathAddr === undefined ? {} : { DataPathAddr: options.dataPathAddr }),
     ...(options.availability === undefined ? {} : { Availability: options.availability }),
+    ...(options.skipPortTest === true ? { SkipPortTest: true } : {}),
   };
   await client.joinSwarm(request);
   // Read this node's role from the agent's status, because a worker does not serve Docker's /info.

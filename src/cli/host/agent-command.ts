@@ -137,6 +137,10 @@ const NODE_FLAGS = [
 ];
 
 const JOIN_FLAGS = [
+  flag(
+    '--skip-port-test',
+    'Join a cluster even if its manager cannot reach the ports of this host',
+  ),
   flag('--init', 'Initialize a cluster if this host has never been in one'),
   flag(
     '--init-node <name|ip>',

@@ -106,6 +106,7 @@ const agentFlags = z.object({
     })
     .optional(),
   allowImageLabels: z.boolean().optional(),
+  skipPortTest: z.boolean().optional(),
   standby: z.boolean().optional(),
   readyFile: absolutePath.optional(),
   listenAddr: listenAddress(parseListenAddress),
@@ -259,6 +260,7 @@ export function toAgentOptions(
     ...(data.dashboardAddr === undefined ? {} : { dashboardAddress: data.dashboardAddr }),
     ...(data.dns === 'off' ? {} : { dns: dnsOptions(data) }),
     ...(data.allowImageLabels === true ? { allowsImageLabels: true } : {}),
+    ...(data.skipPortTest === true ? { skipsPortTest: true } : {}),
     ...(data.standby === true ? { standby: true } : {}),
     ...(data.readyFile === undefined ? {} : { readyFile: data.readyFile }),
     logLevel: data.logLevel,

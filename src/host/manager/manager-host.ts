@@ -7,6 +7,7 @@ import { serveTls, type TlsServer } from '../../io/http-server.ts';
 import { certificateMaker } from '../../io/pki/certificate-maker.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
+import { ProbeSender } from '../../io/port-probes.ts';
 import { type Backup, readBackup } from '../../io/store/backup.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemScope } from '../../io/system.ts';
 import type { ManagerSnapshot } from '../../manager/cluster-health.ts';
@@ -47,6 +48,7 @@ import {
   StoreMaintenance,
   storeReport,
 } from './store-maintenance.ts';
+import { answerWayBack, type WayBackRouteDeps } from './way-back-route.ts';
 
 /** Timeout for a newly promoted manager to open the cluster store and enter the leader election. */
 const ENTRY_TIMEOUT_MS = 60_000;
@@ -80,6 +82,7 @@ export class ManagerHost {
   readonly #maintenance: StoreMaintenance;
   readonly #certificates = certificateMaker();
   readonly #lifecycle: ManagerLifecycle;
+  readonly #wayBack: WayBackRouteDeps;
   #server: TlsServer | undefined;
   #isLocked = false;
   /** True from this host's promotion to manager until it has opened the cluster store. */
@@ -93,6 +96,7 @@ export class ManagerHost {
     this.#options = options;
     this.#nodeId = nodeId;
     this.#scope = systemScope(log);
+    this.#wayBack = { log, nodeId, sender: this.#scope.own(new ProbeSender()) };
     this.#files = new ManagerFiles(options.stateDirectory);
     this.#clusterStore = new ClusterStore(
       this.#files,
@@ -250,7 +254,7 @@ export class ManagerHost {
   async serve(identity: TlsIdentity): Promise<void> {
     await this.#files.setComplete();
     this.#server = await serveTls(
-      (request, bindings) => this.#session(request, bindings),
+      (request, { peer, from }) => this.#session(request, { peer }, from),
       this.#options.listen,
       identity,
       ({ url = '' }, socket, peer) => {
@@ -542,12 +546,14 @@ export class ManagerHost {
     }
   }
 
-  async #session(request: Request, bindings: SessionBindings): Promise<Response> {
+  async #session(request: Request, bindings: SessionBindings, from: string): Promise<Response> {
     const answer = answerManager(request, bindings.peer, this.#options, this.#lifecycle.running);
     if (answer !== undefined) return await answer;
     // Refuse at once, so that nodes try another manager instead of waiting.
     if (this.#isLocked || this.#isEntering) return this.#refusal();
-    const proxy = (await this.#lifecycle.waitUntilReady())?.proxy;
-    return proxy === undefined ? this.#refusal() : await proxy.session(request, bindings);
+    const running = await this.#lifecycle.waitUntilReady();
+    if (running?.proxy === undefined) return this.#refusal();
+    const probed = answerWayBack(this.#wayBack, running.manager.state, request, from);
+    return await (probed ?? running.proxy.session(request, bindings));
   }
 }

@@ -48,6 +48,11 @@ const SPECIAL_RANGES: readonly OccupiedRange[] = Object.entries({
   blocks.map((block) => ({ range: parseRange(block), holder: `the ${kind} addresses (${block})` })),
 );
 
+/** Describes the special block that contains an address, if any. */
+export function specialRangeOf(address: string): string | undefined {
+  return SPECIAL_RANGES.find(({ range }) => rangesOverlap(range, parseRange(address)))?.holder;
+}
+
 /** Runs a parser, and turns its RangeError into an INVALID error of `field`. */
 export function parseField<T>(field: string, parse: () => T): T {
   try {

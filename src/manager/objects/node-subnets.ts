@@ -34,7 +34,7 @@ export function nodeRoutes(view: StateView): HostRoute[] {
 export function requireOutsideNetworks(
   view: StateView,
   advertised: Ip,
-  { hostSubnets = [] }: NodeDescription,
+  { hostSubnets = [] }: Pick<NodeDescription, 'hostSubnets'>,
 ): void {
   if ([...view.all('nodes')].every(({ hasLeft }) => hasLeft === true)) return;
   const near = hostSubnets.filter(({ isRouted }) => isRouted !== true);

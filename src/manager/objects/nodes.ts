@@ -8,8 +8,9 @@ import {
   notAvailable,
   preconditionFailed,
 } from '../../protocol/http/manager-error.ts';
-import type { JoinRequest } from '../../protocol/session-protocol.ts';
+import type { JoinRequest, NodeDescription } from '../../protocol/session-protocol.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
+import type { StateView } from '../state/cluster-state.ts';
 import type { ClusterRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { occupiesNode } from '../state/task-states.ts';
@@ -48,11 +49,7 @@ export interface JoinContext {
  *   replayed request
  */
 export function admitNode(draft: Draft, request: JoinRequest, context: JoinContext): NodeRecord {
-  const advertised = parseAdvertiseAddress(request.advertiseAddress);
-  requireReachable(draft, advertised);
-  requireFamily(draft, advertised);
-  requireNotFloating(draft, formatIp(advertised));
-  requireOutsideNetworks(draft, advertised, request.description);
+  const advertised = requireUsableAddress(draft, request.advertiseAddress, request.description);
   const { id, certifiedKey, nowMs } = context;
   requireOwnKey(draft, certifiedKey);
   const node: NodeRecord = {
@@ -78,6 +75,20 @@ export function admitNode(draft: Draft, request: JoinRequest, context: JoinConte
   return node;
 }
 
+/** Returns the advertised address of a joining host. Throws as {@link admitNode} does for it. */
+export function requireUsableAddress(
+  view: StateView,
+  address: string,
+  host: Pick<NodeDescription, 'hostSubnets'> = {},
+): Ip {
+  const advertised = parseAdvertiseAddress(address);
+  requireReachable(view, advertised);
+  requireFamily(view, advertised);
+  requireNotFloating(view, formatIp(advertised));
+  requireOutsideNetworks(view, advertised, host);
+  return advertised;
+}
+
 /** Refuses a key that another node uses, so that a captured join cannot be replayed. */
 function requireOwnKey(draft: Draft, key: string): void {
   for (const { certifiedKey, description } of draft.all('nodes')) {
@@ -90,8 +101,8 @@ function requireOwnKey(draft: Draft, key: string): void {
 }
 
 /** Refuses a second node if it or a manager advertises an unreachable loopback address. */
-function requireReachable(draft: Draft, address: Ip): void {
-  for (const { advertiseAddress, description } of managersOf(draft)) {
+function requireReachable(view: StateView, address: Ip): void {
+  for (const { advertiseAddress, description } of managersOf(view)) {
     if (isLoopback(address)) {
       throw preconditionFailed(
         `Cannot join: this node advertises the loopback address ${formatIp(address)}, expected an address that other hosts can reach: use --advertise-addr`,
@@ -106,8 +117,8 @@ function requireReachable(draft: Draft, address: Ip): void {
 }
 
 /** Refuses another address family, because gossip and VXLAN cannot mix IPv4 and IPv6 hosts. */
-function requireFamily(draft: Draft, address: Ip): void {
-  for (const { advertiseAddress, description } of draft.all('nodes')) {
+function requireFamily(view: StateView, address: Ip): void {
+  for (const { advertiseAddress, description } of view.all('nodes')) {
     if (isSameFamily(parseIp(advertiseAddress), address)) continue;
     throw preconditionFailed(
       `Cannot join: this node advertises ${describeAddress(address)}, and node ${description.hostname} of the cluster ${describeAddress(parseIp(advertiseAddress))}, expected addresses of one family: use --advertise-addr`,

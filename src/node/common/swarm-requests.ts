@@ -66,6 +66,7 @@ export const joinSchema = z.strictObject(
       .max(REMOTE_ADDRS_MAX, `expected ${REMOTE_ADDRS_MAX} addresses at most`),
     JoinToken: z.string('expected a join token').min(1, 'expected a join token'),
     Availability: availability,
+    SkipPortTest: flagSchema.optional(),
   },
   'expected a JSON object',
 );

@@ -4,32 +4,35 @@ import { MANAGER_PORT, ManagerClient, splitHostPort } from '../../io/manager-cli
 import { remoteAuthority } from '../../io/pki/remote-authority.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
-import type { JoinRequest, JoinResponse } from '../../protocol/session-protocol.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import { clockFault } from './clock-offset.ts';
 
 /**
- * Sends a join request to each manager in turn, after verifying the manager's CA against the join
- * token. An HTTP error response is final. An unreachable manager is skipped.
+ * Joins through each manager in turn, after verifying the manager's CA against the join token. An
+ * HTTP error response is final. An unreachable manager is skipped.
  *
  * @param managers - Addresses as `HOST[:PORT]`.
  * @param digest - Digest of the cluster's root certificate, from the join token.
+ * @param join - Sends the requests. Any error but an `HttpError` passes through.
  * @param before - Previous certificate of this host, if the host is already a node.
  * @throws {ManagerError} INVALID if the token is refused
  * @throws {LocalApiError} with the last reason for any other failure
  */
-export async function requestJoin(
+export async function requestJoin<Joined>(
   managers: readonly string[],
   digest: Uint8Array,
-  request: JoinRequest,
+  join: (client: ManagerClient) => Promise<Joined>,
   before?: TlsIdentity,
-): Promise<JoinResponse> {
+): Promise<Joined> {
   let last: Error | undefined;
   for (const manager of managers) {
+    let client: ManagerClient | undefined;
     try {
       const trust = await remoteAuthority(splitHostPort(manager, MANAGER_PORT), digest);
-      return await new ManagerClient(manager, () => ({ ...before, trust })).join(request);
+      client = new ManagerClient(manager, () => ({ ...before, trust }));
+      return await join(client);
     } catch (error) {
+      if (client !== undefined && !(error instanceof HttpError)) throw error;
       const message = errorText(error);
       last = new Error((await clockFault(error, manager)) ?? message, { cause: error });
       if (!(error instanceof HttpError) || error.detail.code !== 'STATUS') continue;

@@ -137,6 +137,21 @@ export const joinSchema = lazyObject(() => ({
   certificateRequest,
 }));
 
+export const wayBackSchema = lazyObject(() => ({
+  token: text(256),
+  advertiseAddress: text(64),
+  localAddress: text(64).refine(isIpAddress, 'expected an IP address').exactOptional(),
+  gossipPort: port,
+  managerPort: port,
+  /** Asks for a probe to each `missing` port, such as `4789/udp`. Absent until the host listens. */
+  probe: z
+    .object({
+      nonce: text(32).regex(/^[0-9a-f]{32}$/, 'expected 32 hexadecimal digits'),
+      missing: z.array(text(9)).max(4, 'expected 4 ports at most'),
+    })
+    .exactOptional(),
+}));
+
 /** Maximum number of address leases that a node may ask for in one request. */
 const CLAIMS_MAX = 256;
 /** Schema of a lease's ID, which cannot collide with the IDs of other objects. */

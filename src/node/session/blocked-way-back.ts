@@ -1,0 +1,68 @@
+import { isSameFamily } from '../../core/net/cidr.ts';
+import { formatHostPort, isIpv6, parseIp } from '../../core/net/ip.ts';
+import { shellCommand } from '../../core/shell-words.ts';
+import { MANAGER_PORT } from '../../io/manager-client.ts';
+import type { JoinRequest, WayBack } from '../../protocol/session-protocol.ts';
+import { LocalApiError } from '../common/local-api-error.ts';
+
+const OUTGOING_ONLY =
+  'If this host has outgoing connections only, join over WireGuard (see guide/sites.md in the manual)';
+
+export interface Blockage extends Pick<WayBack, 'source' | 'address'> {
+  /** Manager that sent the probes, as the operator named it. */
+  readonly manager: string;
+  readonly join: Pick<JoinRequest, 'token' | 'managerPort' | 'availability'>;
+  /** Address from which this host connects to the manager. */
+  readonly local: string;
+  /** Ports without a probe, such as `4789/udp`. */
+  readonly ports: readonly string[];
+  /** True if no probe has arrived. */
+  readonly isTotal: boolean;
+}
+
+/** Refusal of a join, because the manager cannot reach this host. The message has the token. */
+export class BlockedWayBack extends LocalApiError {
+  /** The message for a join by the agent's settings: one line, without the token. */
+  readonly forSettings: string;
+
+  constructor(blockage: Blockage) {
+    const flags = betterFlags(blockage);
+    const { token, availability } = blockage.join;
+    const command = shellCommand([
+      ...['weft', 'join', '--token', token],
+      ...flags.flatMap(([name, value]) => [`--${name}`, value]),
+      ...(availability === 'active' ? [] : ['--availability', availability]),
+      blockage.manager,
+    ]);
+    const lines = explain(blockage, `run:\n    ${command}`, 'add --skip-port-test');
+    super(400, `Cannot join: ${lines.join('\n')}`);
+    const settings = flags.map(([name, value]) => `"${name}: ${value}"`).join(' and ');
+    const change = `set ${settings}, and restart the agent`;
+    this.forSettings = explain(blockage, change, 'set "skip-port-test: true"').join('. ');
+  }
+}
+
+function explain(blockage: Blockage, change: string, skip: string): string[] {
+  const { manager, source, address, ports, isTotal } = blockage;
+  const doctor = shellCommand(['weft', 'doctor', '--manager', manager]);
+  const remedy =
+    betterFlags(blockage).length > 0
+      ? `To advertise that address, ${change}`
+      : `Open these ports to the other nodes, on this host and in front of it. "${doctor}" examines this host's firewall`;
+  return [
+    `the manager cannot reach this host at ${address} on ${ports.join(', ')}`,
+    `The manager saw this host as ${source}. ${remedy}`,
+    ...(isTotal ? [OUTGOING_ONLY] : []),
+    `To join before the ports are open, ${skip}`,
+  ];
+}
+
+/** Returns the flags that advertise the address that the manager saw, if that may help. */
+function betterFlags({ source, address, local, isTotal, join }: Blockage): [string, string][] {
+  if (!isTotal || source === address || !isSameFamily(parseIp(source), parseIp(address))) return [];
+  const isUsualPort = join.managerPort === MANAGER_PORT;
+  const advertise: [string, string] = ['advertise-addr', source];
+  if (source === local && isUsualPort) return [advertise];
+  const isBare = isUsualPort && !isIpv6(parseIp(local));
+  return [advertise, ['listen-addr', isBare ? local : formatHostPort(local, join.managerPort)]];
+}

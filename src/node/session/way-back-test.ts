@@ -1,0 +1,65 @@
+import { randomBytes } from 'node:crypto';
+import type { Log } from '../../core/capabilities.ts';
+import { HttpError, UNAUTHORIZED } from '../../io/http-client.ts';
+import { MANAGER_PORT, type ManagerClient, splitHostPort } from '../../io/manager-client.ts';
+import { ProbeListener, probedPortName, sourceTowards } from '../../io/port-probes.ts';
+import type { JoinRequest, WayBack, WayBackRequest } from '../../protocol/session-protocol.ts';
+import { BlockedWayBack } from './blocked-way-back.ts';
+
+/** Longest wait after each request for probes. A port is blocked if all of its probes are lost. */
+const WAITS_MS = [500, 500, 1_000, 1_000, 2_000];
+const NOT_FOUND = 404;
+
+type Manager = Pick<ManagerClient, 'manager' | 'wayBack'>;
+export type JoiningHost = WayBackRequest & Pick<JoinRequest, 'availability'>;
+
+/**
+ * Tests whether a manager reaches this host on the ports that its node will use. The nonce tells
+ * this host from another with the same address. The ports are free again afterwards.
+ *
+ * @throws {BlockedWayBack} if a probe does not arrive
+ * @throws {HttpError} if the manager is unreachable, or refuses the address
+ */
+export async function testWayBack(client: Manager, join: JoiningHost, log: Log): Promise<void> {
+  const way = await client.wayBack(join).catch(ignoreUntestable);
+  if (way === undefined) return;
+  const nonce = randomBytes(16).toString('hex');
+  const listener = new ProbeListener(nonce);
+  try {
+    for (const port of way.ports) {
+      // The fd store may hold the port for this node. For any other holder, the node's start fails.
+      await listener
+        .listen(join.localAddress ?? join.advertiseAddress, port)
+        .catch((error: unknown) => log.warn({ error: String(error) }, 'cannot test a port'));
+    }
+    const tested = listener.missing.length;
+    for (const waitMs of WAITS_MS) {
+      const missing = listener.missing.map(probedPortName);
+      if (missing.length === 0) return;
+      await client.wayBack({ ...join, probe: { nonce, missing } });
+      await listener.wait(waitMs);
+    }
+    const ports = listener.missing.map(probedPortName);
+    if (ports.length > 0) throw await blocked(client, join, way, ports, ports.length === tested);
+  } finally {
+    await listener.close();
+  }
+}
+
+/** An older manager lacks the route. The leader judges the token, because a follower may lag. */
+function ignoreUntestable(error: unknown): undefined {
+  const detail = error instanceof HttpError ? error.detail : undefined;
+  if (detail?.code !== 'STATUS' || ![NOT_FOUND, UNAUTHORIZED].includes(detail.status)) throw error;
+}
+
+async function blocked(
+  { manager }: Manager,
+  join: JoiningHost,
+  { source, address }: WayBack,
+  ports: readonly string[],
+  isTotal: boolean,
+): Promise<BlockedWayBack> {
+  const { host, port } = splitHostPort(manager, MANAGER_PORT);
+  const local = (await sourceTowards(host, port)) ?? join.localAddress ?? join.advertiseAddress;
+  return new BlockedWayBack({ manager, join, source, address, local, ports, isTotal });
+}
