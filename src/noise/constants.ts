@@ -11,6 +11,11 @@ export const REJECT_AFTER_MS = 180_000;
 export const REKEY_AFTER_MESSAGES: number = 2 ** 60;
 /** Timeout for the response to a Noise handshake initiation. The initiator then retries. */
 export const REKEY_TIMEOUT_MS = 5_000;
+/**
+ * Earlier retry within the first {@link REKEY_TIMEOUT_MS}, while packets wait for keys. Unlike in
+ * WireGuard, one lost datagram then delays a new connection no longer than a lost SYN.
+ */
+export const URGENT_RETRY_MS = 1_000;
 /** Maximum jitter of {@link REKEY_TIMEOUT_MS}, so that two peers do not retry in lockstep. */
 export const REKEY_JITTER_MS_MAX = 334;
 /** Timeout for a handshake with all retries. Packets that wait for keys are then dropped. */

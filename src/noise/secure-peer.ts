@@ -10,6 +10,7 @@ import {
   REKEY_ATTEMPT_MS,
   REKEY_JITTER_MS_MAX,
   REKEY_TIMEOUT_MS,
+  URGENT_RETRY_MS,
 } from './constants.ts';
 import { CookieJar } from './cookie.ts';
 import {
@@ -136,7 +137,13 @@ export class SecurePeer {
 
   /** Starts a handshake because the data plane has packets for the peer but no keys. */
   wantSession(): SecureEffect[] {
-    return this.#initiate();
+    const attempt = this.#attempt;
+    if (attempt === undefined) return this.#initiate();
+    const nowMs = this.#deps.clock.nowMs();
+    const isEarly = nowMs - attempt.startedAtMs < REKEY_TIMEOUT_MS;
+    return isEarly && nowMs - attempt.sentAtMs >= URGENT_RETRY_MS
+      ? this.#retry(attempt, nowMs)
+      : [];
   }
 
   /** Repeats an unanswered initiation at once, because the path to the peer has changed. */

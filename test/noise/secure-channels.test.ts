@@ -103,14 +103,17 @@ test('a handshake times out after 90 s, and new data starts another handshake', 
   t.end();
 });
 
-test('at most one handshake initiation is sent in five seconds, however much data waits', (t) => {
+test('however much data waits, one initiation is sent per second, and later per five seconds', (t) => {
   const [sim, a, b] = pair();
   sim.loses = () => true;
-  for (let step = 0; step < 400; step += 1) {
-    sim.send(a, b);
-    sim.advance(10);
-  }
-  t.equal(sentTo(a, MESSAGE_INITIATION).length, 1);
+  const sentAfter = (ms: number) => {
+    for (let step = 0; step < ms / 10; step += 1) {
+      sim.send(a, b);
+      sim.advance(10);
+    }
+    return sentTo(a, MESSAGE_INITIATION).length;
+  };
+  t.same([sentAfter(990), sentAfter(4_000), sentAfter(3_900), sentAfter(4_900)], [1, 5, 5, 6]);
   t.end();
 });
 
@@ -290,6 +293,38 @@ test('authenticated messages update the address of a roaming peer, and forged me
   const forged = encodeInitiation(1, new Uint8Array(randomBytes(108)));
   sim.perform(b, b.channels.receive({ address: 66, port: 6 }, forged));
   t.same(b.channels.status()[0]?.endpoint, a.endpoint);
+  t.end();
+});
+
+test('a pinned peer keeps its address, whatever source a router gives its messages', (t) => {
+  const [sim, a, b] = pair();
+  const { endpoint } = a;
+  sim.perform(b, b.channels.setPeers([{ ...a.spec, isPinned: true }]));
+  sim.send(a, b);
+  sim.deliver();
+  a.endpoint = { address: 0x0a00_0063, port: 5000 };
+  sim.run(125, () => sim.send(a, b));
+  t.same(b.channels.status()[0]?.endpoint, endpoint);
+  const destinations = b.log.flatMap((effect) => ('to' in effect ? [effect.to] : []));
+  t.ok(destinations.length > 2);
+  for (const to of destinations) t.same(to, endpoint);
+  t.end();
+});
+
+test('a lost initiation is repeated after 1 s if packets wait, and at once on a new path', (t) => {
+  for (const isRerouted of [false, true]) {
+    const [sim, a, b] = pair();
+    sim.loses = () => true;
+    sim.send(a, b);
+    sim.deliver();
+    sim.loses = () => false;
+    sim.advance(900);
+    t.same(a.channels.wantSession(b.id), []);
+    if (!isRerouted) sim.advance(100);
+    sim.perform(a, isRerouted ? a.channels.rerouted(b.id) : a.channels.wantSession(b.id));
+    sim.deliver();
+    t.equal(a.channels.status()[0]?.state, 'established');
+  }
   t.end();
 });
 
