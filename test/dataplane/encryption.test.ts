@@ -4,13 +4,15 @@ import { closeSync, openSync, readFileSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { parseIpv4 } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { formatIp } from '../../src/core/net/ip.ts';
 import { Packet, PROTO_UDP, parseFrame, TCP_ACK, TCP_FIN } from '../../src/core/net/packet.ts';
 import type { SecureEvent, ThreadPlace } from '../../src/dataplane/commands.ts';
 import { Egress } from '../../src/dataplane/egress.ts';
 import { Ingress } from '../../src/dataplane/ingress.ts';
 import { GSO_TCPV4, GSO_TCPV6, GSO_UDP_L4, Offload } from '../../src/dataplane/offload.ts';
 import { PathProbes } from '../../src/dataplane/path-probes.ts';
-import { type Peer, Peers } from '../../src/dataplane/peers.ts';
+import { type Peer, PeerAddress, Peers } from '../../src/dataplane/peers.ts';
 import { Port } from '../../src/dataplane/port.ts';
 import { PortWriter } from '../../src/dataplane/port-writer.ts';
 import {
@@ -279,6 +281,41 @@ test('an encrypted GSO superframe is sent in one system call as equal-sized data
   t.same([...new Set(sizes.slice(0, -1))], [1_352 + 54 + 8 + 32]);
   t.end();
 });
+
+const LOCAL = { words: AddressWords.of(LOOPBACK), isPrivate: true };
+for (const [mode, local, isProved, isEncrypted, isRefused] of [
+  ['per-network', undefined, false, false, false],
+  ['between-sites', undefined, false, true, true],
+  ['between-sites', LOCAL, false, true, false],
+  ['between-sites', LOCAL, true, false, false],
+  ['between-sites', { ...LOCAL, isPrivate: false }, true, true, true],
+  ['between-sites', { ...LOCAL, words: AddressWords.of(ELSEWHERE) }, false, true, true],
+  ['all', LOCAL, true, true, true],
+] as const) {
+  const path = JSON.stringify(local && { ...local, words: formatIp(local.words.toIp()), isProved });
+  test(`the mode ${mode} decides on a plaintext network, with the direct path ${path}`, (t) => {
+    const pair = makePair(t);
+    const bytes = ethernetFrame({ ...SPEC, payload: randomBytes(100, 3) });
+    for (const sessions of [pair.sending, pair.receiving]) sessions.encryptedVnis.clear();
+    for (const [peers, peer] of [
+      [pair.peers, pair.there],
+      [pair.world.peers, pair.here],
+    ] as const) {
+      peers.setModes(mode, mode);
+      const direct = isProved ? new PeerAddress(peer, LOOPBACK, peer.port) : undefined;
+      peers.setDirectPath(peer, local, direct);
+    }
+    pair.send(bytes);
+    t.equal(pair.wire().length, isEncrypted ? 0 : 1, 'without a session');
+    pair.connect();
+    pair.send(bytes);
+    t.same(new Set(pair.wire().map(([type]) => type)), new Set([isEncrypted ? 4 : 8]));
+    pair.inject(vxlanDatagram(BLUE, bytes));
+    t.equal(pair.receive().length === 0, isRefused);
+    t.same(pair.drops(), isRefused ? { 'not-encrypted': 1 } : {});
+    t.end();
+  });
+}
 
 /** Returns a connected pair on a path of 1500 bytes, whose receiver has offered all forms. */
 function packingPair(t: Test): ReturnType<typeof makePair> {

@@ -7,6 +7,7 @@ import { ENTRY_PAIR } from '../../src/connections/connection-entries.ts';
 import { ESTABLISHED, IS_TCP } from '../../src/connections/connection-status.ts';
 import { NO_CONNECTION } from '../../src/connections/connection-table.ts';
 import { FlowKey, protocolOf, scopeOf } from '../../src/connections/flow-key.ts';
+import type { EncryptionMode } from '../../src/core/encryption-mode.ts';
 import { parseIpv4 } from '../../src/core/net/address.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
@@ -318,6 +319,35 @@ test('no entry contradicts the switch after any sequence of packets and commands
   });
   fc.assert(property, { numRuns: RUNS });
   t.ok(checked > 10 * RUNS, `checked ${checked} entries`);
+  t.end();
+});
+
+test('entries follow a direct path, and none exists for an encrypted peer', (t) => {
+  const thread = start();
+  const local = parseIpv4('192.168.7.2');
+  const outerAddresses = (commands: Batch) => {
+    thread.apply(commands);
+    for (const kind of allKinds(4).filter(({ family }) => family === 4)) {
+      const direction = request(kind, 40_000);
+      if (kind.protocol === 'tcp') confirm(thread, direction);
+      warmUp(thread, direction);
+    }
+    const sides = numbersOf(table).flatMap((one) => [
+      entryOf(table, one).from,
+      entryOf(table, one).to,
+    ]);
+    return new Set(sides.filter(({ ifindex }) => ifindex === 0).map(({ vtep }) => vtep.toIp()));
+  };
+  const path = { address: local, port: 4789, isProved: true, isPrivate: true };
+  const open = { kind: 'setFastPathPort', address: PEER, port: 4790 } as const;
+  const mode = (send: EncryptionMode) => ({ kind: 'setEncryption', send, accept: send }) as const;
+  t.ok(outerAddresses([]).has(PEER));
+  const direct = outerAddresses([{ kind: 'setDirectPath', vtep: PEER, path }, open]);
+  t.same([direct.has(PEER), direct.has(local)], [false, true]);
+  t.same(outerAddresses([mode('between-sites')]), new Set([local]));
+  t.same(outerAddresses([{ kind: 'setDirectPath', vtep: PEER }, open]), new Set());
+  t.ok(outerAddresses([mode('per-network')]).has(PEER));
+  t.same(outerAddresses([mode('all')]), new Set());
   t.end();
 });
 

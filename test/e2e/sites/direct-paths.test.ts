@@ -70,12 +70,12 @@ test('nodes of one site', { skip: !canMakeLab() && 'needs root' }, async (t) => 
   const tasks = await runningTasks(cluster, 'web', 4, STEP_MS);
   const taskOn = (agent: LabAgent) => tasks.find((task) => task.agent === agent)!;
   const client = await TestClient.start(lab, taskOn(worker).netns);
-  const vip = await vipOf(cluster, 'web', 'web');
+  const { vip } = await vipOf(cluster, 'web', 'web');
   const spreadsOver = async (...agents: LabAgent[]) => {
-    const expected = agents.map((agent) => taskOn(agent).id).sort();
+    const expected = agents.map((agent) => taskOn(agent).nodeId).sort();
     const look = async () => {
       const replies = await client.get([`http://${vip}`], 60, 2_000);
-      const answered = [...new Set(replies.map(({ task }) => task))].sort();
+      const answered = [...new Set(replies.map(({ task }) => task?.split('.')[1]))].sort();
       return answered.join() === expected.join() || undefined;
     };
     await eventually(`only the tasks of ${agents.length} nodes answer`, look, STEP_MS);
