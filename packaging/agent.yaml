@@ -119,6 +119,10 @@
 # An empty list selects the pools of "weft init".
 #init-addr-pool: []
 
+# Encryption of that cluster: all, between-sites or per-network. The default is all if the
+# advertised address is public or behind NAT, and otherwise per-network. Example:
+#init-encryption: all
+
 # Managers to join, such as [192.0.2.11, "[2001:db8::12]:2377"]. An empty list selects init-node.
 #join: []
 

@@ -13,7 +13,7 @@ import {
 
 const SLOW_FILES = [
   'cli/{access-paths,completion,concurrent-changes,docker-parity,process}',
-  'cli/cluster/address-commands',
+  'cli/cluster/{address-commands,encryption-modes}',
   'cli/host/agent-settings',
   'cli/service/{canary,rule-progress,scaling-commands,service,service-parity,service-wait}',
   'cli/spec/{access-flags,policy-flags,service-host-flags}',

@@ -1,3 +1,5 @@
+import type { EncryptionMode } from './core/encryption-mode.ts';
+
 export interface ListenAddress {
   readonly host: string;
   readonly port: number;
@@ -27,6 +29,8 @@ export interface AutoJoinOptions {
   readonly initNode?: string;
   /** Address pools of the new cluster. An empty list selects the default pools. */
   readonly addressPools: readonly string[];
+  /** Encryption of the new cluster. The default depends on the advertised address. */
+  readonly encryption?: EncryptionMode;
   /** Addresses of managers, as `HOST[:PORT]`. */
   readonly managers: readonly string[];
   /** Absolute path of the file with the join token. The file may appear later. */

@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/guide/cni.md.
-# sha256: 71624dcd4885ae8eadd1a85968441b20f44c976ef2febc989e6115ba752afa2e
+# sha256: ab242d60c9d8f8307d88b92639d3ae924a3fff83318bef8dcd7b538e0774bb7d
 ---
 apiVersion: apps/v1
 kind: DaemonSet

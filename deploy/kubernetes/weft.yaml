@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/guide/cni.md.
-# sha256: 22373a8565a7a2e351d46c0f4fc046af946f1b2c001639994efa9a45f4634968
+# sha256: 136561550e65d335465cc6f6768791094e3c51c961f041306d20c2869db7c315
 ---
 apiVersion: apps/v1
 kind: DaemonSet

@@ -33,7 +33,7 @@ export function conflictOf(
     return `network ${network.name} of the cluster is not internal: leave --internal out, or create another network`;
   }
   if (asked.options.encrypted !== undefined && network.encrypted !== true) {
-    return `network ${network.name} of the cluster is not encrypted: leave the option out, or create another network`;
+    return `network ${network.name} of the cluster has no option encrypted: leave the option out, or create another network`;
   }
   const options = {
     [FAST_PATH_OPTION]: network.fastPath === false ? 'off' : 'auto',

@@ -1,8 +1,10 @@
 import { existsSync } from 'node:fs';
 import * as z from 'zod';
 import { type Backoff, backoffMs } from '../core/backoff.ts';
+import type { EncryptionMode } from '../core/encryption-mode.ts';
 import { errorText } from '../core/error-text.ts';
 import { isIpAddress, parseIp } from '../core/net/ip.ts';
+import { ENCRYPTION_OPTION } from '../core/options/cluster-labels.ts';
 import type { Scope } from '../core/scope.ts';
 import { readBoundedFile } from '../io/bounded-file.ts';
 import { advertisedAddressOf } from '../io/host-facts.ts';
@@ -31,6 +33,7 @@ export interface AutoJoinSettings
   /** Hostname or advertised address of the one host that creates the cluster. */
   readonly initNode?: string;
   readonly addressPools: readonly string[];
+  readonly encryption?: EncryptionMode;
   /** Addresses of managers, as `HOST[:PORT]`. */
   readonly managers: readonly string[];
   readonly tokenPath?: string;
@@ -112,7 +115,7 @@ export class AutoJoin {
 
   /** Tries once. Returns the reason of a failure that may pass, or undefined after a success. */
   async #attempt(): Promise<string | undefined> {
-    const { tokenPath, addressPools } = this.#settings;
+    const { tokenPath, addressPools, encryption } = this.#settings;
     let token: string;
     let isFirst: boolean;
     try {
@@ -123,8 +126,9 @@ export class AutoJoin {
     }
     if (token === '') {
       if (!isFirst) return `waiting for a join token in ${tokenPath}`;
+      const spec = encryption && { Spec: { Labels: { [ENCRYPTION_OPTION.label]: encryption } } };
       return await this.#enter('cluster initialized', () =>
-        this.#membership.init({ DefaultAddrPool: [...addressPools] }),
+        this.#membership.init({ DefaultAddrPool: [...addressPools], ...spec }),
       );
     }
     const reasons = await this.#join(token);

@@ -23,7 +23,7 @@ import type { JoinResponse } from '../protocol/session-protocol.ts';
 import { addressesAt, flagsOf } from './advertised-address.ts';
 import type { ClusterMember, MemberFacts } from './cluster-member.ts';
 import { type HostJoinRequest, type HostOptions, newJoinRequest } from './host-options.ts';
-import { clusterInitOptions, specOf, stateSettings } from './init-options.ts';
+import { clusterInitOptions, specOf, specOfNewCluster, stateSettings } from './init-options.ts';
 import type { ManagerHost } from './manager/manager-host.ts';
 import { loadManager, managerOptions } from './manager-promotion.ts';
 import type { OrphanedState } from './orphaned-state.ts';
@@ -155,6 +155,7 @@ export class ClusterEntry {
     const requested = clusterInitOptions(request);
     await this.#prepareInit(request);
     const addresses = await chooseAddresses(this.#ip, request, this.#options);
+    const { key, ...joining } = await this.#joinRequest(addresses);
     const cluster = {
       dataPathPort: this.#options.dataPathPort,
       hostRoutes: [
@@ -162,6 +163,7 @@ export class ClusterEntry {
         ...(await readHostSubnets(HOST_DEVICE)).filter(({ isRouted }) => isRouted !== true),
       ],
       ...requested,
+      spec: specOfNewCluster(request, joining),
     };
     const { log } = this.#deps;
     const options = managerOptions(this.#options, log, addresses, () => this.#member);
@@ -171,7 +173,6 @@ export class ClusterEntry {
       restored: restore && { path: restore.Path, secret: restore.Secret },
     });
     try {
-      const { key, ...joining } = await this.#joinRequest(addresses);
       const availability = request.Availability || 'active';
       const joined = await manager.join({ ...joining, availability });
       if (!isForced) await manager.requireNoLeader({ ...joined, key });

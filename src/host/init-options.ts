@@ -1,9 +1,12 @@
 import { NANOSECONDS_PER_MS } from '../core/durations.ts';
+import { isExposed } from '../core/encryption-mode.ts';
+import { ENCRYPTION_OPTION } from '../core/options/cluster-labels.ts';
 import type { InitClusterOptions, InitGossipOptions } from '../manager/objects/init-cluster.ts';
 import type { ClusterSpecRequest } from '../manager/spec/cluster-spec.ts';
 import type { InitRequest } from '../node/common/swarm-requests.ts';
 import type { InitGossip } from '../protocol/messages/gossip-key-messages.ts';
 import { ETCD_PREFIX, type InitState } from '../protocol/messages/host-messages.ts';
+import type { JoinRequest } from '../protocol/session-protocol.ts';
 import type { StateSettings } from './manager/manager-files.ts';
 
 /** Converts a `POST /swarm/init` request to the options of the new cluster. */
@@ -25,6 +28,22 @@ export function specOf({ AutoLockManagers, Spec = {} }: InitRequest): ClusterSpe
   return AutoLockManagers === true
     ? { ...Spec, EncryptionConfig: { AutoLockManagers: true } }
     : Spec;
+}
+
+/**
+ * Returns the spec of a new cluster, which encrypts all traffic if its first node is exposed. That
+ * default needs encrypted gossip, so a request for plaintext gossip turns it off.
+ */
+export function specOfNewCluster(
+  request: InitRequest,
+  { advertiseAddress, description }: Pick<JoinRequest, 'advertiseAddress' | 'description'>,
+): ClusterSpecRequest {
+  const spec = specOf(request);
+  const encrypts =
+    isExposed(advertiseAddress, description.localAddress) && request.Gossip?.Encryption !== false;
+  return encrypts
+    ? { ...spec, Labels: { [ENCRYPTION_OPTION.label]: 'all', ...spec.Labels } }
+    : spec;
 }
 
 export function stateSettings(State: InitState = {}): StateSettings {

@@ -1,4 +1,5 @@
 import type { SwarmInfo, SystemInfo, SystemVersion } from '../core/docker-api.ts';
+import { encryptionOf } from '../core/encryption-mode.ts';
 import { formatIp, formatIpPort } from '../core/net/ip.ts';
 import { formatPortRange } from '../core/net/port-ranges.ts';
 import { DIAGNOSTICS } from '../features/diagnostics/diagnostics-feature.ts';
@@ -15,6 +16,7 @@ import { isFinished } from '../manager/state/task-states.ts';
 import type { Identity } from '../node/files/identity.ts';
 import type { NodeCertificate } from '../node/files/node-certificate.ts';
 import type { Node } from '../node/node.ts';
+import { plaintextWarning } from '../node/underlay/plaintext-warning.ts';
 import type { WeftStatus } from '../protocol/messages/status-messages.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 
@@ -84,6 +86,8 @@ export function controlStatus(
       managers: node.assignments?.managers ?? identity.managers,
       connected: node.leader.manager !== undefined,
       reason: node.session.failure,
+      encryption: node.assignments && encryptionOf(node.assignments),
+      warning: plaintextWarning(identity, node.assignments),
     },
     absentNodes: manager?.absentNodes,
     recovery,

@@ -1,5 +1,6 @@
 import { parseExactJson } from '../core/int64.ts';
 import { LineSplitter } from '../core/json-lines.ts';
+import { FEATURES_HEADER, NODE_FEATURES } from '../core/options/version-gates.ts';
 import type { LoadReport } from '../protocol/load-protocol.ts';
 import type {
   AddressRequest,
@@ -167,6 +168,7 @@ export class ManagerClient {
   async *session(signal: AbortSignal): AsyncGenerator<SessionMessage> {
     const chunks = await this.#http.stream('GET', '/weft/v1/session', {
       signal,
+      headers: { [FEATURES_HEADER]: NODE_FEATURES.join(',') },
       handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow TLS handshake: retries would add manager load.
     });
     const pool = new ConnectionPool();

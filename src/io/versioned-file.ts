@@ -13,6 +13,8 @@ export interface FileFormat<Value> {
   readonly schema: z.ZodType<Value>;
   /** Step `n`, counted from 1, converts version `n` to version `n + 1`. */
   readonly migrations: readonly Migration[];
+  /** Returns the oldest version that can hold a value. The default is the latest. */
+  versionFor?(value: Value): number;
   /** Advice to show the user if the file is damaged, such as the command that replaces the file. */
   readonly advice?: string;
 }
@@ -53,7 +55,7 @@ export class VersionedFile<Value extends object> {
       const { advice } = this.#format;
       throw new FileError({ code: 'FILE_DAMAGED', path: this.path, reason }, { advice });
     }
-    if (found < latestVersion(this.#format.migrations)) await this.keep(parsed.data);
+    if (found < this.#versionFor(parsed.data)) await this.keep(parsed.data);
     return parsed.data;
   }
 
@@ -90,7 +92,11 @@ export class VersionedFile<Value extends object> {
   }
 
   async #put(value: Value): Promise<void> {
-    await writeJsonFile(this.path, withVersion(value, this.#format.migrations));
+    await writeJsonFile(this.path, { [VERSION_FIELD]: this.#versionFor(value), ...value });
+  }
+
+  #versionFor(value: Value): number {
+    return this.#format.versionFor?.(value) ?? latestVersion(this.#format.migrations);
   }
 }
 

@@ -13,6 +13,7 @@ import { fastPathPart } from './host-network/host-parts.ts';
 import { Node, type NodeResources } from './node.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { withKeptAccess, withKeptEncryption } from './session/kept-access.ts';
+import { plaintextWarning } from './underlay/plaintext-warning.ts';
 import { UnderlayTransport } from './underlay/underlay.ts';
 
 /** Order of a node's steps: its start, each set of assignments, its stop and its leave. */
@@ -211,6 +212,7 @@ export class NodeLifecycle {
     const { known, transport, features, tables, leader } = this.node;
     const before = known.current;
     known.current = assignments;
+    this.#warnOfPlaintext(assignments, before);
     if (assignments.nodes !== before?.nodes || assignments.encryption !== before?.encryption) {
       transport.define(assignments);
       tables.routesChanged();
@@ -219,6 +221,13 @@ export class NodeLifecycle {
     await tables.define();
     leader.networkLookups.networksChanged();
     for (const one of features.all) one.defined?.();
+  }
+
+  #warnOfPlaintext(assignments: AssignmentSet, before: AssignmentSet | undefined): void {
+    const { options, scope } = this.node;
+    const problem = plaintextWarning(options.identity, assignments);
+    if (problem === undefined || problem === plaintextWarning(options.identity, before)) return;
+    scope.log.warn({ problem }, 'traffic between nodes is not encrypted');
   }
 
   /** Never rejects, because networks and tasks work without DNS. */

@@ -201,7 +201,7 @@ function addPeerMetrics(metrics: Metrics, node: CurrentNode): void {
       read: perPath(({ mtuBytes }) => mtuBytes),
     },
     weft_overlay_mtu_bytes: {
-      help: 'MTU of the tasks of this node on unencrypted networks.',
+      help: 'MTU of new tasks of this node, on networks without the option encrypted.',
       read: () => node()?.transport.innerMtuBytes,
     },
     'weft_peer_fast_path_state{node,vtep,state}': {

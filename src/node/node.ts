@@ -306,7 +306,11 @@ export class Node {
         inTurn: (what, step) => this.inTurn(what, step),
       },
       {
-        mtuBytes: transport.innerMtuBytes,
+        // `weft0` keeps the MTU with which it opens. A smaller one would make the open connections
+        // of outside clients depend on ICMP errors.
+        get mtuBytes() {
+          return transport.innerMtuBytes;
+        },
         encryptedMtuBytes: transport.mtuBytesOn({ encrypted: true }),
         tunnelPort: identity.dataPathPort,
         ...(dns?.stub && { stub: dns.stub }),

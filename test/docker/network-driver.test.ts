@@ -261,7 +261,7 @@ test("a Docker network created with the weft.network option gets that cluster ne
   );
   t.match(
     await world.create('n3', { 'weft.network': 'net', encrypted: '' }),
-    'network net of the cluster is not encrypted',
+    'network net of the cluster has no option encrypted',
   );
   const isInternal = { 'com.docker.network.internal': true };
   t.match(

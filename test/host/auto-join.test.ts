@@ -92,3 +92,10 @@ test('a host whose node cannot start does not join again', async (t) => {
   t.same(calls, ['join']);
   t.match(autoJoin.problem, 'Cannot use port 7946. Restart the agent');
 });
+
+test('the new cluster gets the encryption of the settings', async (t) => {
+  const { membership, start } = host(t, '', { encryption: 'between-sites' });
+  const requests = t.capture(membership, 'init', membership.init);
+  await start().run();
+  t.match(requests.args(), [[{ Spec: { Labels: { 'weft.encryption': 'between-sites' } } }]]);
+});

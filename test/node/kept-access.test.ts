@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { withKeptAccess } from '../../src/node/session/kept-access.ts';
+import { withKeptAccess, withKeptEncryption } from '../../src/node/session/kept-access.ts';
 import type { AssignmentSet } from '../../src/protocol/session-protocol.ts';
 
 const PORT = { protocol: 'tcp', targetPort: 80, publishedPort: 8080 };
@@ -28,5 +28,14 @@ test('a node keeps its rules and restrictions under a leader that cannot send th
 test('a current leader can remove rules and restrictions', (t) => {
   const next = { ...OPEN, leaderFeatures: ['traffic-rules'] };
   t.equal(withKeptAccess(next, KNOWN), next);
+  t.end();
+});
+
+test('only a leader that knows the modes of encryption can turn it off', (t) => {
+  const known = setOf({ encryption: 'all' });
+  for (const leaderFeatures of [undefined, ['traffic-rules']])
+    t.equal(withKeptEncryption(setOf({ leaderFeatures }), known).encryption, 'all');
+  const current = setOf({ leaderFeatures: ['encryption-modes'] });
+  t.equal(withKeptEncryption(current, known), current);
   t.end();
 });

@@ -18,6 +18,9 @@ imagePullSecrets: []
 # Services. Applies only when the cluster is initialized.
 addressPools:
   - 10.213.0.0/16
+# all, between-sites or per-network. Empty selects the default of `weft init`.
+# Applies only when the cluster is initialized.
+encryption: ''
 # UDP port of VXLAN. The fast path uses the next port. Calico occupies weft's usual 4789.
 # Applies only when the cluster is initialized.
 dataPathPort: 14789

@@ -21,6 +21,7 @@ import {
   SWITCH_FLAGS,
   withSettings,
 } from './cluster-settings.ts';
+import { waitForEncryption, warnOfPlaintext } from './encryption-reports.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 
 export const ADVERTISE_ADDR = flag(
@@ -89,6 +90,8 @@ async function updateCluster(cli: Cli, settings: ClusterSettings): Promise<void>
   if (settings.autolock === true && !wasLocked) {
     cli.terminal.write(`\n${unlockAdvice(await client.unlockKey())}`);
   }
+  if (settings.encryption !== undefined)
+    await waitForEncryption(cli, swarm.ID ?? '', settings.encryption);
 }
 
 export function fillJoin(command: WeftCommand, cli: Cli): void {
@@ -138,8 +141,9 @@ async function joinCluster(cli: Cli, address: string, options: JoinOptions): Pro
   };
   await client.joinSwarm(request);
   // Read this node's role from the agent's status, because a worker does not serve Docker's /info.
-  const { node } = await client.call('GET /weft/status');
+  const { node, cluster } = await client.call('GET /weft/status');
   cli.terminal.write(`This node joined a cluster as a ${node?.role ?? 'worker'}.\n`);
+  warnOfPlaintext(cli.terminal, cluster);
 }
 
 async function showJoinToken(

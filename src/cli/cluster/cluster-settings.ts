@@ -1,5 +1,6 @@
 import { InvalidArgumentError } from 'commander';
 import type { SwarmSpec } from '../../core/docker-api.ts';
+import type { EncryptionMode } from '../../core/encryption-mode.ts';
 import {
   CLUSTER_OPTIONS,
   CLUSTER_SWITCHES,
@@ -58,6 +59,7 @@ export const SWARM_FLAGS = [
 /** Settings that both `weft init` and `weft update` accept. */
 export type ClusterSettings = Parsed<[...typeof SWARM_FLAGS, typeof CERT_EXPIRY]> & {
   readonly autolock?: boolean;
+  readonly encryption?: EncryptionMode;
 };
 
 function settingFlag(row: ClusterOption): Flag {

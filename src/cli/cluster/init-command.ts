@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { ENCRYPTION_OPTION } from '../../core/options/cluster-labels.ts';
 import type { InitRequest } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
@@ -22,6 +23,7 @@ import {
   SWITCH_FLAGS,
   withSettings,
 } from './cluster-settings.ts';
+import { reportEncryption } from './encryption-reports.ts';
 import { STATE_FLAGS, stateRequest } from './state-flags.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 
@@ -101,6 +103,7 @@ async function initCluster(cli: Cli, command: Command, options: InitOptions): Pr
     );
   }
   if (options.autolock === true) terminal.write(`\n${unlockAdvice(await client.unlockKey())}`);
+  await reportEncryption(cli, request.Spec?.Labels?.[ENCRYPTION_OPTION.label]);
 }
 
 /**

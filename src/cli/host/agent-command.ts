@@ -151,6 +151,10 @@ const JOIN_FLAGS = [
     'Address pool of the cluster that --init or --init-node creates (default: as for "weft init")',
     subnet,
   ),
+  flag(
+    '--init-encryption <mode>',
+    'Encryption of the cluster that --init or --init-node creates: all, between-sites or per-network (default: as for "weft init")',
+  ),
   repeatable(
     '--join <host[:port]>',
     'Manager to join if this host has never been in a cluster (default: --init-node)',

@@ -7,6 +7,7 @@ import {
   LOG_LEVELS,
   type NodeResource,
 } from '../../agent-options.ts';
+import { ENCRYPTION_MODES } from '../../core/encryption-mode.ts';
 import { isIpAddress } from '../../core/net/ip.ts';
 import { parseSizeBytes } from '../../core/units.ts';
 import { socketIn } from '../common/agent-paths.ts';
@@ -184,6 +185,7 @@ const agentFlags = z.object({
     })
     .optional(),
   initAddrPool: z.array(z.string()).default([]),
+  initEncryption: z.enum(ENCRYPTION_MODES, 'all, between-sites or per-network').optional(),
   join: z.array(z.string()).default([]),
   joinTokenFile: absolutePath.optional(),
 });
@@ -276,6 +278,7 @@ export function toAgentOptions(
 /** Combines the flags for init and join. Returns undefined if the flags ask for neither. */
 function autoJoinOptions(flags: AgentFlags, refuse: Refuse): AutoJoinOptions | undefined {
   const { init, initNode, initAddrPool: addressPools, join, joinTokenFile: tokenPath } = flags;
+  const { initEncryption: encryption } = flags;
   const managers = join.length === 0 && initNode !== undefined ? [initNode] : join;
   const joins = managers.length > 0;
   if (init && joins) {
@@ -285,8 +288,9 @@ function autoJoinOptions(flags: AgentFlags, refuse: Refuse): AutoJoinOptions | u
   if (joins && tokenPath === undefined) {
     throw usageError(refuse(join.length > 0 ? 'join' : 'initNode', '--join-token-file, too'));
   }
-  if (addressPools.length > 0 && !init && initNode === undefined) {
-    throw usageError(refuse('initAddrPool', '--init or --init-node, too'));
+  if ((addressPools.length > 0 || encryption !== undefined) && !init && initNode === undefined) {
+    const name = encryption === undefined ? 'initAddrPool' : 'initEncryption';
+    throw usageError(refuse(name, '--init or --init-node, too'));
   }
   if (!init && !joins) {
     if (tokenPath === undefined) return undefined;
@@ -296,6 +300,7 @@ function autoJoinOptions(flags: AgentFlags, refuse: Refuse): AutoJoinOptions | u
     init,
     ...(initNode === undefined ? {} : { initNode }),
     addressPools,
+    ...(encryption === undefined ? {} : { encryption }),
     managers,
     ...(tokenPath === undefined ? {} : { tokenPath }),
   };

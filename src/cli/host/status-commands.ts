@@ -101,6 +101,8 @@ function clusterSection({ cluster, manager, problems = [] }: AgentStatus): strin
     ['This manager', manager && formatManagerState(manager)],
     ['Session', cluster.connected === undefined ? undefined : connection(cluster.connected)],
     ['Reason', cluster.reason],
+    ['Encrypts', cluster.encryption],
+    ['Warning', cluster.warning],
   ]);
 }
 

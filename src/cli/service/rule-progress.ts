@@ -14,14 +14,18 @@ const CONFIRM_TIMEOUT_MS = 30_000;
  *
  * @param objects - IDs of the services and networks.
  * @param hasLimits - True if these objects limit access. An older leader then causes a warning.
+ * @param subject - The cluster's ID among `objects` stands for its encryption.
  * @throws {CliError} if another node has not confirmed by the timeout or an interruption
  */
 export async function waitForRules(
   { client, terminal, clock }: WaitDeps,
   objects: readonly string[],
   hasLimits: boolean,
+  subject: 'rules' | 'encryption' = 'rules',
 ): Promise<void> {
   const warn = (text: string): void => terminal.writeError(`Warning: ${text}\n`);
+  const describe = ({ Hostname, Reason }: UnconfirmedNode): string =>
+    `node ${Hostname} has not confirmed the ${subject}: ${Reason}`;
   /** IDs of the nodes that were ever awaited. The set is BOUNDED by the nodes. */
   const expected = new Set<string>();
   const untilMs = clock.limitMs ?? clock.elapsedMs + CONFIRM_TIMEOUT_MS;
@@ -41,10 +45,7 @@ export async function waitForRules(
     for (const node of nodes) if (!missing.includes(node)) warn(describe(node));
     if (missing.length === 0) return;
     const advice = 'The cluster keeps the change. Repeat the command to wait again';
-    throw refused(['The rules are not in force yet', ...missing.map(describe), advice].join('\n'));
+    const state = `The ${subject} ${subject === 'rules' ? 'are' : 'is'} not in force yet`;
+    throw refused([state, ...missing.map(describe), advice].join('\n'));
   }
-}
-
-function describe({ Hostname, Reason }: UnconfirmedNode): string {
-  return `node ${Hostname} has not confirmed the rules: ${Reason}`;
 }

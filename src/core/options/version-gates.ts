@@ -23,3 +23,6 @@ export const FEATURE_NAMES = {
 export type NodeFeature = keyof typeof FEATURE_NAMES;
 
 export const NODE_FEATURES = Object.keys(FEATURE_NAMES) as readonly NodeFeature[];
+
+/** Header with the features of a node that opens a session. Older agents omit it. */
+export const FEATURES_HEADER = 'weft-features';

@@ -2,6 +2,7 @@
 // manager therefore refuses a change while a node would ignore that change.
 
 import type { Labels } from '../../core/docker-api.ts';
+import { encryptsEveryNetwork } from '../../core/encryption-mode.ts';
 import { CLUSTER_OPTIONS } from '../../core/options/cluster-labels.ts';
 import { gatedOptions, OPTIONS, type OptionHolder } from '../../core/options/option-tables.ts';
 import { FEATURE_NAMES, type NodeFeature } from '../../core/options/version-gates.ts';
@@ -88,8 +89,9 @@ export function requireAbleToLead(view: StateView, description: NodeDescription)
   }
 }
 
-/** @throws {ManagerError} PRECONDITION if the node is too old for the cluster's access limits */
+/** @throws {ManagerError} PRECONDITION if the node is too old for the access limits or encryption */
 export function requireAbleToEnforce(view: StateView, description: NodeDescription): void {
+  requireEncryptingNode(view, description, 'join');
   const limit = findAccessLimit(view);
   if (limit === undefined) return;
   requireFeature(
@@ -97,4 +99,14 @@ export function requireAbleToEnforce(view: StateView, description: NodeDescripti
     'traffic-rules',
     `join a cluster that limits the access to ${limit}`,
   );
+}
+
+/** @throws {ManagerError} PRECONDITION if the node would ignore the cluster's mode of encryption */
+export function requireEncryptingNode(
+  view: StateView,
+  description: NodeDescription,
+  action: 'join' | 'return to',
+): void {
+  if (!encryptsEveryNetwork(view.get(CLUSTER_KEY))) return;
+  requireFeature([{ description }], 'encryption-modes', `${action} an encrypted cluster`);
 }

@@ -1,5 +1,6 @@
 import { type Context, Hono } from 'hono';
 import { errorText } from '../../core/error-text.ts';
+import { FEATURES_HEADER } from '../../core/options/version-gates.ts';
 import type { Json } from '../../core/store.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import type { Peer } from '../../pki/node-identity.ts';
@@ -18,6 +19,7 @@ import {
   restartSchema,
 } from '../../protocol/messages/session-schemas.ts';
 import { inventoryOf } from '../objects/lost-changes.ts';
+import { requireEncryptingNode } from '../objects/node-features.ts';
 import { sideFor } from '../objects/recover-cluster.ts';
 import type { TermContext } from '../orchestration/term.ts';
 import type { NodeRecord } from '../state/records.ts';
@@ -132,11 +134,14 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
 /** Adds the routes with which a node starts, keeps and ends its session. */
 function addSessionRoutes(
   app: Hono<{ Bindings: SessionBindings }>,
-  { dispatcher, load }: SessionApiDeps,
+  { dispatcher, load, state }: SessionApiDeps,
   nodeOf: (context: Context<{ Bindings: SessionBindings }>) => NodeRecord,
 ): void {
   app.get('/weft/v1/session', async (context) => {
     const node = nodeOf(context);
+    // The stored description may predate a downgrade, and the next report follows the assignments.
+    const features = context.req.header(FEATURES_HEADER)?.split(',') ?? [];
+    requireEncryptingNode(state, { ...node.description, features }, 'return to');
     const headers = { 'content-type': 'application/x-ndjson', 'cache-control': 'no-store' };
     return new Response(await dispatcher.openSession(node.id, context.req.raw.signal), { headers });
   });

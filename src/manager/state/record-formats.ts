@@ -1,6 +1,7 @@
+import { encryptsEveryNetwork } from '../../core/encryption-mode.ts';
 import { latestVersion, type Migration, migrate } from '../../core/migration.ts';
 import type { Json } from '../../core/store.ts';
-import { type TableName, tableOfKey } from './record-keys.ts';
+import { CLUSTER_KEY, type TableName, tableOfKey } from './record-keys.ts';
 import { fromStored, toStored } from './release-f6d55af-records.ts';
 
 /** Property with a record's format version. Version 1 has none. */
@@ -15,6 +16,12 @@ const VERSION_FIELD = 'formatVersion';
 export type RecordMigrations = Readonly<Partial<Record<TableName, readonly Migration[]>>>;
 
 const MIGRATIONS: RecordMigrations = {};
+
+/**
+ * The cluster's record has version 2 only while it encrypts every network. An older manager then
+ * cannot lead or restore the cluster, whose nodes would send plaintext.
+ */
+const CLUSTER_MIGRATIONS: readonly Migration[] = [(record) => record];
 
 /** Reads records of any format version up to the latest, and writes the latest. */
 export class RecordFormats {
@@ -35,13 +42,15 @@ export class RecordFormats {
 
   /** Adds the format version, unless it is 1. */
   write(key: string, value: Json): Json {
-    const version = latestVersion(this.#stepsOf(key));
+    const isPlainCluster = key === CLUSTER_KEY && !encryptsEveryNetwork(value as object);
+    const version = isPlainCluster ? 1 : latestVersion(this.#stepsOf(key));
     const record = toStored(tableOfKey(key), value);
     if (version === 1) return record;
     return { ...(record as { readonly [name: string]: Json }), [VERSION_FIELD]: version };
   }
 
   #stepsOf(key: string): readonly Migration[] {
+    if (key === CLUSTER_KEY) return CLUSTER_MIGRATIONS;
     const table = tableOfKey(key);
     return (table && this.#migrations[table]) ?? [];
   }

@@ -1,4 +1,5 @@
 import * as z from 'zod';
+import { encryptsEveryNetwork } from '../../core/encryption-mode.ts';
 import type { PendingWrites } from '../../io/pending-writes.ts';
 import { VersionedFile } from '../../io/versioned-file.ts';
 import type {
@@ -19,11 +20,16 @@ const assignmentsSchema = z.custom<AssignmentSet>(
   { error: 'expected networks, services, tasks and nodes' },
 );
 
-/** Saved copy of the leader's last assignments. Holds no secrets. */
+/**
+ * Saved copy of the leader's last assignments. Holds no secrets. Version 2 differs only in a mode
+ * that encrypts every network: an older agent must refuse that file, or it would send plaintext.
+ */
 export class AssignmentFile extends VersionedFile<AssignmentSet> {
   constructor(path: string, pending?: PendingWrites) {
     const advice = `remove it (rm ${path}) and start the agent: a manager sends the assignments again`;
-    super(path, { schema: assignmentsSchema, migrations: [], advice }, pending);
+    const versionFor = (value: AssignmentSet): number => (encryptsEveryNetwork(value) ? 2 : 1);
+    const migrations = [(value: unknown) => value];
+    super(path, { schema: assignmentsSchema, migrations, versionFor, advice }, pending);
   }
 }
 

@@ -25,6 +25,8 @@ export interface AttachmentsDeps {
   readonly ports: EndpointPorts;
   readonly network: (networkId: string) => NetworkAssignment | undefined;
   readonly mtuBytes: (network: NetworkAssignment) => number;
+  /** Checks whether adopted tasks keep their MTU. A veth with a lower one can drop their segments. */
+  readonly keepsMtu: () => boolean;
   readonly untilListening: NonNullable<TaskNetwork['untilListening']>;
   readonly onDetach: (taskId: string) => void;
   /** Drains a task. Resolves when no node sends new flows to the task. */
@@ -150,12 +152,13 @@ export class Attachments implements TaskNetwork {
       device,
     });
     const netns = basename(netnsPath);
+    const isAdopted = opened.isKept && this.#deps.isRunning(task.id);
     const config = {
       name: device,
       address,
       prefix: parseCidr(network.subnet).prefix,
       mac,
-      mtuBytes,
+      ...(isAdopted && this.#deps.keepsMtu() ? {} : { mtuBytes }),
       gsoMaxBytes: GSO_BYTES_MAX,
       hasManyQueues: opened.hasManyQueues,
       ...(index === 0 ? { gateway: parseIpv4(network.gateway) } : {}),
@@ -168,7 +171,7 @@ export class Attachments implements TaskNetwork {
       if (network.multicast) await setUpMulticast(netns, device, ipv6 !== undefined);
     };
     // A running task's interface works. This only corrects settings of another agent version.
-    if (!opened.isKept || !this.#deps.isRunning(task.id)) return await configure();
+    if (!isAdopted) return await configure();
     this.#deps.ports.refreshLater(async () => {
       try {
         if (this.#tasks.has(task.id)) await configure();

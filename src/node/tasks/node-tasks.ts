@@ -170,6 +170,7 @@ export class NodeTasks {
       hostPorts,
       network: (id) => known.network(id),
       mtuBytes: (network) => transport.mtuBytesOn(network),
+      keepsMtu: () => transport.encryptsEveryNetwork,
       untilListening: (...started) => this.#flows.untilListening(...started),
       onDetach: (taskId) => this.#flows.forget(taskId),
       drain: (task) => this.#restored.promise.then(() => this.#flows.end(task)),

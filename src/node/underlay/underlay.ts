@@ -1,4 +1,5 @@
 import type { Random } from '../../core/capabilities.ts';
+import { encryptionOf, encryptsEveryNetwork } from '../../core/encryption-mode.ts';
 import { formatIpPort, type Ip, isIpv6, parseIp, parseIpv6 } from '../../core/net/ip.ts';
 import { Scope } from '../../core/scope.ts';
 import { RecorderMemory } from '../../dataplane/capture/capture-memory.ts';
@@ -9,10 +10,10 @@ import type { FdStore } from '../../io/linux/fd-store.ts';
 import { openSharedPort } from '../../io/linux/shared-port.ts';
 import { MESSAGE_DIRECT_PROBE } from '../../noise/direct-probes.ts';
 import type { AssignmentSet, NetworkAssignment } from '../../protocol/session-protocol.ts';
-import { innerMtuBytes } from '../../vxlan/overhead.ts';
 import { type Identity, sourceAddressOf } from '../files/identity.ts';
 import { Encryption, encryptedPeers } from './encryption.ts';
 import { FastPath, type FastPathOptions } from './fast-path.ts';
+import { interfaceMtuBytes } from './interface-mtu.ts';
 import { PathMonitor } from './path-monitor.ts';
 import { PeerSlots } from './peer-slots.ts';
 import { QueueDrops } from './queue-drops.ts';
@@ -52,6 +53,8 @@ export class UnderlayTransport {
   readonly encryption: Encryption;
   readonly site: SitePaths;
   readonly queueDrops: QueueDrops;
+  /** True if the MTU of every network must leave room for encryption. */
+  encryptsEveryNetwork = false;
   /** No child of the node's scope, because handshakes go on until the packet threads stop. */
   readonly #scope: Scope;
   readonly #underlayMtuBytes: number;
@@ -184,14 +187,15 @@ export class UnderlayTransport {
     return transport;
   }
 
-  /** MTU of the interfaces on unencrypted networks, in bytes. */
+  /** MTU of new interfaces on networks without the option `encrypted`, in bytes. */
   get innerMtuBytes(): number {
     return this.mtuBytesOn({ encrypted: false });
   }
 
   /** Returns the underlay MTU minus a network's encapsulation overhead. */
   mtuBytesOn({ encrypted = false }: Pick<NetworkAssignment, 'encrypted'>): number {
-    return innerMtuBytes(this.#underlayMtuBytes, { ipv6: this.#ipv6, encrypted });
+    const kind = { ipv6: this.#ipv6, encrypted, mayBeEncrypted: this.encryptsEveryNetwork };
+    return interfaceMtuBytes(this.#underlayMtuBytes, kind);
   }
 
   /** Takes the peers and the encryption mode of assignments. Must precede their networks. */
@@ -200,7 +204,8 @@ export class UnderlayTransport {
     this.encryption.setPeers(
       peers.map((one) => ({ ...one, isPinned: this.#hasNat || hasNat(one) })),
     );
-    this.site.define(peers, assignments.encryption ?? 'per-network');
+    this.site.define(peers, encryptionOf(assignments));
+    this.encryptsEveryNetwork = encryptsEveryNetwork(assignments);
   }
 
   /** Returns the drops of the packet threads, and of the queues in front of them, by reason. */

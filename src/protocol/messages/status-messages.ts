@@ -1,4 +1,5 @@
 import * as z from 'zod';
+import { ENCRYPTION_MODES } from '../../core/encryption-mode.ts';
 import {
   component,
   flag,
@@ -38,6 +39,8 @@ const clusterSchema = lazyObject(() => ({
   managers: texts,
   connected: flag,
   reason: optional(text, 'Reason why the node has no session with the leader.'),
+  encryption: optional(z.enum(ENCRYPTION_MODES), 'Mode of encryption that this node applies.'),
+  warning: optional(text, 'Present if the node may send plaintext beyond its site.'),
 }));
 
 const recoverySchema = lazyObject(() => ({

@@ -85,6 +85,7 @@ test('a setting has the effect of its flag, and no value changes its type', asyn
     ['dns-upstream: [::1, 192.0.2.1]', '--dns-upstream=::1 --dns-upstream=192.0.2.1'],
     ['---\nlabel:\njoin: null\ninit: no', '--init=false'],
     ['{"init": true, "init-addr-pool": ["10.9.0.0/16"]}', '--init --init-addr-pool=10.9.0.0/16'],
+    ['init: true\ninit-encryption: all', '--init --init-encryption=all'],
     ['hostname: &name a\nlabel: {name: *name}', '--hostname=a --label=name=a'],
     ['---\n# nothing', '--dns=on'],
   ] as const) {
@@ -143,6 +144,8 @@ test('an error names the file, the line, the setting and the expected value', as
     ['init: true\njoin: a', 'use init: expected either --init, or --init-node and --join'],
     ['join-token-file: /t', 'use join-token-file "/t": expected --join, --init-node or --init'],
     ['init-addr-pool: 10.0.0.0/9', 'use init-addr-pool "10.0.0.0/9": expected --init or'],
+    ['init-encryption: all', 'use init-encryption "all": expected --init or'],
+    ['init-encryption: on', 'use init-encryption "on": expected all, between-sites or per-network'],
   ] as const) {
     t.match(await start(`# comment\ndns: on\n${text}`), `${PATH}:3: Cannot ${message}`, text);
   }

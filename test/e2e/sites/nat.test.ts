@@ -33,7 +33,7 @@ async function setUp(lab: Lab): Promise<Setup> {
   const second = new LabAgent(lab, await sites[1].addHost('second'));
   const agents = [manager, first, second];
   await Promise.all(agents.map((agent) => agent.start()));
-  await manager.weft('init');
+  await manager.weft('init', '--encryption', 'per-network');
   const token = (await manager.weft('join-token', '-q', 'worker')).stdout.trim();
   const join = ['join', '--token', token, manager.host.address];
   const outside = addPublicHost(lab, 'outside', 200);

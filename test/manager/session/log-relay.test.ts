@@ -99,6 +99,7 @@ test('the manager queues only a limited number of task log requests for one node
       tasks: new Map(),
       contents: new Map(),
       nodes: new Map(),
+      encryption: 'per-network',
       managers: [],
       certificate: { role: 'worker', issuerPublicKey: '', trust: '' },
       gossipSeeds: [],

@@ -51,3 +51,18 @@ test('service and task records keep the spelling HealthCheck in the cluster stor
   }
   t.end();
 });
+
+test("the cluster's record has version 2 only while it encrypts every network", (t) => {
+  const formats = new RecordFormats();
+  for (const [record, version] of [
+    [{ id: 'a' }, {}],
+    [{ id: 'a', encryption: 'per-network' }, {}],
+    [{ id: 'a', encryption: 'between-sites' }, { formatVersion: 2 }],
+    [{ id: 'a', encryption: 'all' }, { formatVersion: 2 }],
+  ] as const) {
+    const stored = formats.write('cluster', record);
+    t.strictSame(stored, { ...record, ...version });
+    t.strictSame(formats.read('cluster', stored), record);
+  }
+  t.end();
+});

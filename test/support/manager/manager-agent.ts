@@ -1,5 +1,5 @@
 import type { TaskState } from '../../../src/core/docker-api.ts';
-import { NODE_FEATURES } from '../../../src/core/options/version-gates.ts';
+import { FEATURES_HEADER, NODE_FEATURES } from '../../../src/core/options/version-gates.ts';
 import type { Peer } from '../../../src/pki/node-identity.ts';
 import type { GossipKeysReport } from '../../../src/protocol/gossip-protocol.ts';
 import type {
@@ -97,7 +97,9 @@ export class FakeAgent {
 
   /** Opens a session and starts to send heartbeats. */
   async connect(): Promise<number> {
-    const response = await this.request('GET', '/weft/v1/session');
+    const init = { headers: { [FEATURES_HEADER]: NODE_FEATURES.join(',') } };
+    const { sessionApi } = this.lab.manager;
+    const response = await sessionApi.request('/weft/v1/session', init, { peer: this.peer });
     if (response.status !== 200 || response.body === null) return response.status;
     this.#reader = response.body.getReader();
     this.#isConnected = true;
@@ -212,6 +214,7 @@ export class FakeAgent {
       certificate: change.certificate,
       gossipSeeds: change.gossipSeeds,
       ...(change.rulesRevision === undefined ? {} : { rulesRevision: change.rulesRevision }),
+      ...(change.encryption === undefined ? {} : { encryption: change.encryption }),
       ...(change.gossip === undefined ? {} : { gossip: change.gossip }),
       ...(change.gossipKeys === undefined ? {} : { gossipKeys: change.gossipKeys }),
       ...(change.addresses === undefined ? {} : { addresses: change.addresses }),

@@ -89,6 +89,9 @@ spec:
             {{- range .Values.addressPools }}
             - --init-addr-pool={{ . }}
             {{- end }}
+            {{- with .Values.encryption }}
+            - --init-encryption={{ . }}
+            {{- end }}
             - --data-path-port={{ .Values.dataPathPort }}
             - --gossip-port={{ .Values.gossipPort }}
             - {{ printf "--log-level=%s" .Values.logLevel | quote }}
