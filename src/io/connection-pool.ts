@@ -3,6 +3,11 @@ import type { ConnectionOptions } from 'node:tls';
 
 /** Timeout of an idle connection. A shorter timeout in a server's `Keep-Alive` header takes precedence. */
 export const IDLE_TIMEOUT_MS = 70_000;
+/**
+ * Idle time before a TCP keepalive between nodes, short enough to hold a router's NAT mapping.
+ * Node.js then sends ten probes a second apart, so a lost mapping ends a connection within 35 s.
+ */
+export const KEEPALIVE_MS = 25_000;
 /** Maximum number of idle connections to one server. */
 const IDLE_CONNECTIONS_MAX = 4;
 
@@ -43,7 +48,7 @@ function newAgent(): Agent {
   const https = process.getBuiltinModule('node:https');
   return new https.Agent({
     keepAlive: true,
-    keepAliveMsecs: IDLE_TIMEOUT_MS, // A long TCP keepalive delay avoids probes on idle connections.
+    keepAliveMsecs: KEEPALIVE_MS,
     timeout: IDLE_TIMEOUT_MS,
     maxFreeSockets: IDLE_CONNECTIONS_MAX,
     maxCachedSessions: 0, // A resumed TLS session would skip certificate verification.

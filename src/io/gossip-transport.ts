@@ -25,12 +25,6 @@ const STREAMS_OUT_MAX = 64;
 /** Node.js fires a timer up to this much early, which would cost a second wake-up. */
 const TIMER_SLACK_MS = 1;
 
-/**
- * Maximum TCP segment size, which fits the minimum MTU of IPv6. Push/pulls and queries thus pass a
- * PMTU black hole, which `weft doctor` must be able to report.
- */
-const SEGMENT_BYTES_MAX = 1_220;
-
 /** Maximum total size of the partly received messages on all gossip TCP connections. */
 const STREAMS_BYTES_MAX = 128 * 1_024 * 1_024;
 
@@ -137,7 +131,7 @@ export class GossipTransport {
         cause: error,
       });
     }
-    limitSegments(server, SEGMENT_BYTES_MAX);
+    limitSegments(server);
     udp.on('message', (bytes, from) => this.#receive(bytes, from));
     udp.on('error', (error) => this.#fault('udp_socket', error));
     server.on('error', (error) => this.#fault('tcp_socket', error));

@@ -1,6 +1,6 @@
 import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http';
 import type { Socket } from 'node:net';
-import type { ConnectionPool } from './connection-pool.ts';
+import { type ConnectionPool, KEEPALIVE_MS } from './connection-pool.ts';
 import type { TlsClientOptions } from './pki/tls-options.ts';
 
 export type HttpAddress =
@@ -83,6 +83,7 @@ export function sendRequest(outgoing: OutgoingRequest): Promise<IncomingMessage>
     if (!isSent) {
       request.once('socket', (socket) =>
         socket.once('secureConnect', () => {
+          socket.setKeepAlive(true, KEEPALIVE_MS);
           isSent = true;
         }),
       );

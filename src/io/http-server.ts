@@ -14,8 +14,9 @@ import { formatHostPort } from '../core/net/ip.ts';
 import { swarmPortAdvice } from '../core/options/swarm-migration.ts';
 import type { Peer } from '../pki/node-identity.ts';
 import { type ConnectionBounds, ConnectionLimit } from './connection-limit.ts';
-import { IDLE_TIMEOUT_MS } from './connection-pool.ts';
+import { IDLE_TIMEOUT_MS, KEEPALIVE_MS } from './connection-pool.ts';
 import { type DockerProxy, dockerProxy } from './docker-proxy.ts';
+import { limitSegments } from './linux/tcp-segments.ts';
 import type { TlsIdentity } from './pki/tls-identity.ts';
 import { tlsServerOptions } from './pki/tls-options.ts';
 import { ConnectionPeers } from './pki/tls-peer.ts';
@@ -162,6 +163,7 @@ export async function serveTls(
     else socket.end(UPGRADE_REFUSAL, () => socket.destroy());
   });
   await listen(server, { kind: 'tcp', ...address });
+  limitSegments(server);
   return { port: portOf(server), close, setIdentity };
 }
 
@@ -206,6 +208,7 @@ function tlsServer(
     (socket) => peerBehind(socket).kind === 'node',
   );
   server.on('secureConnection', (socket) => {
+    socket.setKeepAlive(true, KEEPALIVE_MS);
     const peer = peerBehind(socket);
     if (peer.kind === 'node') nodes.admit(socket, peer.identity.nodeId);
   });
