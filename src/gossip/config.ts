@@ -29,7 +29,10 @@ export interface GossipTuning {
   readonly gossipToTheDeadMs: number;
   /** Delay before another address may take over a dead member's name. 0 means never. */
   readonly deadNodeReclaimMs: number;
-  /** Maximum UDP payload size of an outgoing gossip packet (memberlist `UDPBufferSize`). */
+  /**
+   * Maximum UDP payload size of an outgoing gossip packet. The default fits IPv6's minimum MTU of
+   * 1280, and so any tunnel. memberlist has 1400 (`UDPBufferSize`), and receives every size.
+   */
   readonly packetBytesMax: number;
   /** Timeout for a whole exchange over TCP, such as a push/pull (memberlist `TCPTimeout`). */
   readonly streamTimeoutMs: number;
@@ -70,7 +73,7 @@ export const LAN_TUNING: GossipTuning = {
   gossipIntervalMs: 200,
   gossipToTheDeadMs: 30_000,
   deadNodeReclaimMs: 0,
-  packetBytesMax: 1_400,
+  packetBytesMax: 1_232,
   streamTimeoutMs: 10_000,
   streamPings: true,
   reconnectIntervalMs: 5_000,

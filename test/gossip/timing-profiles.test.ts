@@ -17,7 +17,6 @@ function memberlist(tuning: GossipTuning): Readonly<Record<string, number>> {
     GossipNodes: tuning.gossipNodes,
     GossipInterval: tuning.gossipIntervalMs,
     GossipToTheDeadTime: tuning.gossipToTheDeadMs,
-    UDPBufferSize: tuning.packetBytesMax,
   };
 }
 
@@ -35,7 +34,6 @@ const LAN = {
   GossipNodes: 3,
   GossipInterval: 200,
   GossipToTheDeadTime: 30_000,
-  UDPBufferSize: 1_400,
 };
 const WAN = {
   ...LAN,
@@ -67,6 +65,7 @@ for (const [name, tuning, expected] of [
 ] as const) {
   test(`the ${name} gossip timing profile matches the values of memberlist`, (t) => {
     t.same(memberlist(tuning), expected);
+    t.equal(tuning.packetBytesMax, 1_280 - 40 - 8, 'but a packet fits the minimum MTU of IPv6');
     t.equal(PROFILE_TUNINGS[name], tuning);
     t.doesNotThrow(() => checkTuning(tuning));
     t.end();

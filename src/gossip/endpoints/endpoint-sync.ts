@@ -302,7 +302,7 @@ export class EndpointSync {
     payload: Uint8Array,
     nowMs: number,
   ): void {
-    // An oversized update, which weft never creates, would fit no packet and stay queued forever.
+    // An older agent's update may fit no packet, and would stay queued. Anti-entropy spreads it.
     if (payload.length >= this.#messageBytesMax) return;
     const message = new Uint8Array(payload.length + 1);
     message[0] = MESSAGE_TYPE.user; // The decoder stripped memberlist's type byte.

@@ -11,7 +11,6 @@ import {
 import { formatIp, type Ip, type Ipv6, parseIp, parseIpv6 } from '../../core/net/ip.ts';
 import type { PortRange } from '../../core/net/port-ranges.ts';
 import type { Json } from '../../core/store.ts';
-import { LAN_TUNING } from '../../gossip/config.ts';
 import { ENDPOINT_NAMES_MAX, HOSTNAME } from '../../protocol/gossip-protocol.ts';
 
 /** Key under which a node announces its VTEP in the gossiped endpoint table. */
@@ -22,7 +21,7 @@ export const VTEP_KEY = 'vtep';
  */
 export const PADDING: { readonly key: string; readonly value: string } = {
   key: 'padding',
-  value: ' '.repeat(LAN_TUNING.packetBytesMax),
+  value: ' '.repeat(1_400), // Size of the packets of older agents, which are the largest.
 };
 
 /** A node's VXLAN tunnel endpoint. */

@@ -180,8 +180,8 @@ const CASES: readonly (readonly [string, number, Deviations, ...string[]])[] = [
     'a peer whose MTU is too small for gossip',
     3,
     {
-      host: (host) => host === 3 && { underlay: { device: 'eth0', mtuBytes: 1300, mac: '' } },
-      path: (_, to) => to === 3 && open({ limitBytes: 1300 }),
+      host: (host) => host === 3 && { underlay: { device: 'eth0', mtuBytes: 1200, mac: '' } },
+      path: (_, to) => to === 3 && open({ limitBytes: 1200 }),
     },
     'mtu host3: from host1 and host2 to host3 without an ICMP error, because',
   ],
