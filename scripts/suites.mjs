@@ -38,7 +38,7 @@ const SLOW_FILES = [
   'features/recorder/failed-tasks',
   'fuzz/{corpus,engine}',
   'gossip/{cost,endpoint-model,endpoint-sync,fuzz,record-confirmation,restarts,simulation}',
-  'gossip/{simulation-large,transport,wire}',
+  'gossip/{distant-members,simulation-large,transport,wire}',
   'host/{auto-join,recorded-states}',
   'io/{connection-limit,docker-proxy,host-facts-kernel,http-proxy,metrics,persistent-connections}',
   'io/{tcp-checks,unauthenticated-clients}',

@@ -1,4 +1,5 @@
 import type { Random } from '../core/capabilities.ts';
+import type { RoundTripOf } from '../core/distance.ts';
 import { utf8Bytes } from './bytes.ts';
 import { type GossipTuning, LAN_TUNING } from './config.ts';
 import type { EndpointRecord } from './endpoints/endpoint-record.ts';
@@ -52,6 +53,8 @@ export interface GossipDeps {
   readonly cipher?: GossipCipher;
   /** Wall clock that measures the propagation delay of endpoint changes. Constant 0 by default. */
   readonly epochMs?: () => number;
+  /** Round-trip time to a member, which lengthens the timeouts of its probes. 0 by default. */
+  readonly roundTripOf?: RoundTripOf | undefined;
   readonly sharing?: Sharing;
 }
 

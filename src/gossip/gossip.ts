@@ -69,7 +69,7 @@ export class Gossip {
     this.tuning = tuning;
     const { name, address, port, generation, tags = new Map() } = config;
     const outbox = this.#outbox;
-    const { random, epochMs = () => 0, sharing } = deps;
+    const { random, epochMs = () => 0, roundTripOf = () => 0, sharing } = deps;
     const queue = new BroadcastQueue(tuning.queueMax);
     const serfQueue = new BroadcastQueue(tuning.queueMax);
     this.#time = new MachineTime(nowMs, tuning.probeTimeoutMs / 2);
@@ -88,7 +88,11 @@ export class Gossip {
       { queue: serfQueue, weftOnly: false },
     ];
     const share = sharing && ((member: Member) => sharing.member(member));
-    this.#swim = new Swim({ ...shared, wire, queues, encodeState, share }, self, nowMs);
+    this.#swim = new Swim(
+      { ...shared, wire, queues, encodeState, share, roundTripOf },
+      self,
+      nowMs,
+    );
     // Serf and endpoint messages must fit a packet even if encryption is enabled later.
     const userShared = { ...shared, tuning: { ...tuning, packetBytesMax: roomBytes } };
     this.#serf = new SerfDelegate({

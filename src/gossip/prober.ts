@@ -1,3 +1,4 @@
+import { farthestMs, type RoundTripOf } from '../core/distance.ts';
 import type { Awareness } from './awareness.ts';
 import type { GossipTuning } from './config.ts';
 import type { Member } from './member.ts';
@@ -33,7 +34,7 @@ interface Probe {
   readonly streamPing: boolean;
   /** Time at which indirect pings start. Without any ack by `untilMs`, the member is suspected. */
   readonly directUntilMs: number;
-  readonly untilMs: number;
+  untilMs: number;
   phase: 'direct' | 'indirect';
   /** Number of members asked for a nack. Missing nacks show poor local health (Lifeguard). */
   nacksExpected: number;
@@ -52,6 +53,7 @@ export interface ProberParts {
   readonly tuning: GossipTuning;
   readonly table: MemberTable;
   readonly awareness: Awareness;
+  readonly roundTripOf: RoundTripOf;
   readonly self: PeerAddress & { readonly name: string };
   /** Must be hard to guess, because only the sequence number matches an ack to its ping. */
   readonly firstSequence: number;
@@ -61,7 +63,7 @@ export interface ProberParts {
  * SWIM's failure detector (section 3.1). In each protocol period, the prober pings one member
  * directly, then indirectly, and finally suspects it. The prober also relays indirect pings for
  * other members. Follows memberlist's `probeNode` and `handleIndirectPing`, with deadlines instead
- * of blocking waits.
+ * of blocking waits. Unlike there, each deadline grows by the round trips that it covers.
  */
 export class Prober {
   readonly #parts: ProberParts;
@@ -97,12 +99,13 @@ export class Prober {
     if (member === undefined) return [];
     const { name, address, port, incarnation, versions } = member;
     const sequence = this.#nextSequence();
+    const fromMs = nowMs + this.#parts.roundTripOf(name);
     this.#probe = {
       sequence,
       target: { name, address, port, incarnation },
       streamPing: tuning.streamPings && (versions[1] ?? 0) >= STREAM_PING_VERSION,
-      directUntilMs: nowMs + tuning.probeTimeoutMs,
-      untilMs: nowMs + awareness.scale(tuning.probeIntervalMs),
+      directUntilMs: fromMs + tuning.probeTimeoutMs,
+      untilMs: fromMs + awareness.scale(tuning.probeIntervalMs),
       phase: 'direct',
       nacksExpected: 0,
       nacks: 0,
@@ -151,22 +154,22 @@ export class Prober {
   /** Pings a member for another node. Returns undefined if too many such pings are pending. */
   relay(request: IndirectPing, from: PeerAddress, nowMs: number): ProbeAction[] | undefined {
     if (this.#relays.size >= RELAYS_MAX) return undefined;
+    const { tuning, roundTripOf } = this.#parts;
+    const { node } = request;
     const sequence = this.#nextSequence();
     this.#relays.set(sequence, {
       origin: request.source ?? { ...from, node: '' },
       sequence: request.sequence,
       nackWanted: request.nackWanted,
-      untilMs: nowMs + this.#parts.tuning.probeTimeoutMs,
+      untilMs: nowMs + tuning.probeTimeoutMs + roundTripOf(node),
     });
-    const { node } = request;
     const ping: Ping = { kind: 'ping', sequence, node, source: this.#source };
     return [{ kind: 'send', to: request.target, node, messages: [ping] }];
   }
 
   nextDeadlineMs(): number {
-    // All pings sent for other nodes have the same timeout, so the oldest expires first.
-    const [relay] = this.#relays.values();
-    const relayMs = relay?.untilMs ?? Number.POSITIVE_INFINITY;
+    let relayMs = Number.POSITIVE_INFINITY;
+    for (const { untilMs } of this.#relays.values()) relayMs = Math.min(relayMs, untilMs);
     if (this.#probe === undefined) return relayMs;
     const { phase, directUntilMs, untilMs } = this.#probe;
     return Math.min(relayMs, phase === 'direct' ? directUntilMs : untilMs);
@@ -175,12 +178,15 @@ export class Prober {
   #goIndirect(probe: Probe, nowMs: number): ProbeAction[] {
     probe.phase = 'indirect';
     this.#lossAtMs = nowMs;
-    const { tuning, table, self } = this.#parts;
+    const { tuning, table, self, roundTripOf } = this.#parts;
     const { target, sequence } = probe;
     const helpers = table.pick(
       tuning.indirectChecks,
       ({ name, state }) => name !== self.name && name !== target.name && state === 'alive',
     );
+    // A helper's way to the target is at most as long as the way through this node.
+    const names = [target, ...helpers].map(({ name }) => name);
+    probe.untilMs += roundTripOf(target.name) + 2 * farthestMs(names, roundTripOf);
     const actions = helpers.map((helper): ProbeAction => {
       const nackWanted = understands(helper, NACK_VERSION);
       if (nackWanted) probe.nacksExpected++;

@@ -1,4 +1,5 @@
 import type { Random } from '../core/capabilities.ts';
+import type { RoundTripOf } from '../core/distance.ts';
 import { Awareness } from './awareness.ts';
 import { BroadcastQueue } from './broadcast-queue.ts';
 import { type GossipTuning, scaledPushPullMs } from './config.ts';
@@ -30,6 +31,7 @@ export interface SwimParts {
   readonly random: Random;
   readonly outbox: Outbox;
   readonly wire: Wire;
+  readonly roundTripOf: RoundTripOf;
   /** Serf and endpoint broadcasts, which fill the space that membership broadcasts leave. */
   readonly queues: readonly BroadcastSource[];
   /** Encodes this node's member list and application state for a memberlist push/pull. */
@@ -60,7 +62,7 @@ export class Swim {
   #leaveDeadlineMs: number | undefined;
 
   constructor(parts: SwimParts, self: SelfConfig, nowMs: number) {
-    const { tuning, random } = parts;
+    const { tuning, random, roundTripOf } = parts;
     this.#parts = parts;
     this.#self = self;
     this.#table = new MemberTable(random);
@@ -78,7 +80,7 @@ export class Swim {
       newMember({ ...self, node: self.name, incarnation: 1 }),
     );
     const firstSequence = Math.floor(random.next() * 0x1_0000_0000);
-    this.#prober = new Prober({ ...shared, self, firstSequence });
+    this.#prober = new Prober({ ...shared, self, firstSequence, roundTripOf });
     // Random offsets keep the timers of nodes that start together from firing together.
     const turn = (intervalMs: number): Periodic => new Periodic(nowMs + random.next() * intervalMs);
     this.#probeTurn = turn(tuning.probeIntervalMs);

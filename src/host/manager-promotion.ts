@@ -76,6 +76,7 @@ export function managerOptions(
         if (peers !== undefined) pingMembers(peers, nodeIds, onAnswer);
       },
     },
+    roundTripOf: (nodeId) => member()?.node?.paths.roundTripOf(nodeId) ?? 0,
     invitation: (signal) => untilInvited(required().requests, log, signal),
     onConditionChanged: () => member()?.node?.session.stateChanged(),
     recovery: () => member()?.recovery,

@@ -95,6 +95,7 @@ export class Node {
       reach: transport.site.reach,
       members: () => peers.members(),
       assigned: () => known.current?.nodes ?? [],
+      roundTripOf: this.paths.roundTripOf,
     });
     const taskPorts = () => this.publishedPorts.ofTasks;
     this.tables = new NodeTables({ log, transport, known, peers, taskPorts });
@@ -234,6 +235,7 @@ export class Node {
         scope,
         random,
         routes: this.transport.site,
+        roundTripOf: this.paths.roundTripOf,
         onFailed: onPeerFailed,
         graceTimes: () => this.assignments?.liveness,
         onMember: (change, member) => {

@@ -13,6 +13,11 @@ const FLOOR_MTU_IPV4_BYTES = 576;
 const IP_PACKET_BYTES_MAX = 65_535;
 /** Number of consecutive lost probes at which a size is too large, or a peer unresponsive. */
 const MAX_PROBES = 3;
+/**
+ * Number of copies of a probe that repeats a lost confirmation. With single probes, 1 % of loss in
+ * each direction would lower the PMTU of each path every eleven days.
+ */
+const RETRY_COPIES = 3;
 /** Delay before sizes above the current PMTU are probed again (PMTU_RAISE_TIMER of RFC 8899). */
 const RAISE_MS = 600_000;
 /** Interval between probes during a search, and between the first probes to a silent peer. */
@@ -178,7 +183,8 @@ export class PathMtu {
     this.#pulses = [pulse, ...this.#pulses].slice(0, PULSES_KEPT);
     const deadlineMs = nowMs + this.quality.timeoutMs;
     this.#attempt = { startedMs: nowMs, deadlineMs, pulse, target };
-    const probes = target === undefined ? [pulse] : [target, pulse];
+    const copies = this.#state === 'confirming' && this.#failures > 0 ? RETRY_COPIES : 1;
+    const probes = [...Array.from({ length: copies }, () => target ?? []).flat(), pulse];
     return probes.map(({ nonce, sizeBytes }) => {
       this.#sequence = (this.#sequence + 1) >>> 0;
       return { sequence: this.#sequence, nonce, sizeBytes };

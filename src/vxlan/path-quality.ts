@@ -1,3 +1,5 @@
+import { Distance } from '../core/distance.ts';
+
 export interface RoundTrips {
   /** Smoothed round-trip time (SRTT of RFC 6298 section 2). */
   readonly smoothedUs: number;
@@ -9,8 +11,8 @@ export interface RoundTrips {
 export const LOSS_WINDOW_PROBES = 32;
 /** Timeout of a probe before the first round trip is measured (RFC 6298 section 2.1). */
 const FIRST_TIMEOUT_MS = 1_000;
-/** A shorter timeout would misjudge a busy peer; a longer one would find black holes late. */
-const TIMEOUT_MIN_MS = 200;
+/** Minimum wait beyond the round trip. Less would misjudge a busy peer, more find black holes late. */
+const MARGIN_MIN_MS = 200;
 const TIMEOUT_MAX_MS = 3_000;
 /** Smoothing gains alpha and beta of RFC 6298 section 2.3. */
 const SMOOTHING = 1 / 8;
@@ -18,6 +20,7 @@ const VARIATION_SMOOTHING = 1 / 4;
 
 /** Round-trip time and loss ratio of a path, measured with probes small enough for any path. */
 export class PathQuality {
+  readonly distance: Distance = new Distance();
   #smoothedUs = 0;
   #variationUs = 0;
   #minUs = Number.POSITIVE_INFINITY;
@@ -46,7 +49,7 @@ export class PathQuality {
   get timeoutMs(): number {
     if (this.#minUs === Number.POSITIVE_INFINITY) return FIRST_TIMEOUT_MS;
     const timeoutMs = (this.#smoothedUs + 4 * this.#variationUs) / 1000;
-    return Math.min(TIMEOUT_MAX_MS, Math.max(TIMEOUT_MIN_MS, timeoutMs));
+    return Math.min(TIMEOUT_MAX_MS, Math.max(this.distance.roundTripMs + MARGIN_MIN_MS, timeoutMs));
   }
 
   /**
@@ -66,6 +69,7 @@ export class PathQuality {
     }
     this.#minUs = Math.min(this.#minUs, rttUs);
     this.#lastUs = rttUs;
+    this.distance.measured(rttUs / 1000);
   }
 
   /** Records an outcome, and returns its serial number for {@link PathQuality.arrivedLate}. */

@@ -473,7 +473,14 @@ function setUpProber(names: string) {
   for (const node of names) table.put(newMember(alive(node, 1)));
   table.put(self);
   return {
-    prober: new Prober({ tuning: LAN_TUNING, table, awareness, self, firstSequence: 0xffff_ffff }),
+    prober: new Prober({
+      tuning: LAN_TUNING,
+      table,
+      awareness,
+      self,
+      firstSequence: 0xffff_ffff,
+      roundTripOf: () => 0,
+    }),
     table,
     awareness,
   };

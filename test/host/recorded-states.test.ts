@@ -148,6 +148,7 @@ async function openState(t: Test, folder: string, unlockKey?: string): Promise<S
     onLost: unused,
     invitation: unused,
     addressOf: () => undefined,
+    roundTripOf: () => 0,
   };
   const clusterStore = new ClusterStore(files, options, String(nodeId));
   if (unlockKey !== undefined) {

@@ -394,3 +394,17 @@ test('missing replies to PMTU probes count as packet loss, but late replies do n
   }
   t.end();
 });
+
+test('random loss on a distant path never lowers the PMTU', (t) => {
+  const simulation = new Simulation({ rttMs: 300, loss: 0.05 });
+  const seen = new Set<number>();
+  for (let minute = 0; minute < 7 * 24 * 60; minute++) seen.add(simulation.run(60_000).mtu);
+  t.same([...seen], [1500]);
+  t.end();
+});
+
+test('a probe on a steady distant path keeps a margin for jitter', (t) => {
+  const { prober } = new Simulation({ rttMs: 300 }).run(600_000);
+  t.equal(prober.quality.timeoutMs, 500);
+  t.end();
+});

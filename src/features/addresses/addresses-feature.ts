@@ -3,12 +3,13 @@ import { NodeAddresses } from './node-addresses.ts';
 
 export const ADDRESSES: Feature<NodeAddresses> = {
   name: 'floating addresses',
-  create({ deps, options, peers, queries, known, dataPlane, publishedPorts }, scope) {
+  create({ deps, options, peers, paths, queries, known, dataPlane, publishedPorts }, scope) {
     const addresses = new NodeAddresses(
       {
         scope,
         random: deps.random,
         peers,
+        roundTripOf: paths.roundTripOf,
         queries,
         known,
         connectionTable: dataPlane.flows.records,

@@ -1,5 +1,6 @@
 import { EventEmitter, once } from 'node:events';
 import type { Random } from '../../core/capabilities.ts';
+import type { RoundTripOf } from '../../core/distance.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { Json } from '../../core/store.ts';
 import type { PeerAddress } from '../../gossip/peer-address.ts';
@@ -33,6 +34,7 @@ const ASLEEP_MS = 3 * TICK_MS;
 export interface NodeAddressesDeps extends Omit<MovedConnectionsDeps, 'holds' | 'view'> {
   readonly random: Random;
   readonly peers: ClusterGossip;
+  readonly roundTripOf: RoundTripOf;
   /** Returns the floating addresses whose traffic this host can forward. */
   readonly forwarded: () => readonly string[];
 }
@@ -201,6 +203,7 @@ export class NodeAddresses {
       .map(({ address, device }) => ({ address, ...(device !== undefined && { device }) }));
     const isCurrent = JSON.stringify(wanted) === this.#followed && !this.#links.isOutdated;
     if (!isCurrent && this.#following === undefined) void this.#follow(wanted);
+    this.#election.liveness.measure(this.#deps.roundTripOf);
     this.#perform(this.#election.tick());
     this.#logDeadLinks();
     if (this.#inherited.size > 0) this.#forgetInherited();

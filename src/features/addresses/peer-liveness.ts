@@ -1,4 +1,5 @@
 import type { Random } from '../../core/capabilities.ts';
+import { farthestMs, type RoundTripOf } from '../../core/distance.ts';
 import { bytesEqual } from '../../gossip/bytes.ts';
 
 /** Timeouts count ticks, so an agent that stalls does not blame its peers for the lost time. */
@@ -58,6 +59,11 @@ export class PeerLiveness {
    */
   #excused = new Set<string>();
   #reach: Reach = 'isolated';
+  /**
+   * Whole ticks in the round trip to the farthest witness. They lengthen all timeouts alike, so that
+   * a roll call still ends before a peer counts as failed.
+   */
+  #distanceTicks = 0;
   /** Ticks since the start of the current roll call, and until its end. */
   #rollCall: { age: number; left: number } | undefined;
 
@@ -75,9 +81,14 @@ export class PeerLiveness {
     this.#excused = new Set(this.#allWitnesses.filter((node) => this.#excused.has(node)));
   }
 
+  /** Adapts the timeouts to the current round-trip times. */
+  measure(roundTripOf: RoundTripOf): void {
+    this.#distanceTicks = Math.floor(farthestMs(this.#allWitnesses, roundTripOf) / TICK_MS);
+  }
+
   /** Starts a roll call, or prolongs the current one. */
   callRoll(): void {
-    this.#rollCall = { age: this.#rollCall?.age ?? 0, left: ROLL_CALL_TICKS };
+    this.#rollCall = { age: this.#rollCall?.age ?? 0, left: ROLL_CALL_TICKS + this.#distanceTicks };
   }
 
   /** Counts the checks that are still unanswered, and judges the roll call. */
@@ -85,7 +96,7 @@ export class PeerLiveness {
     for (const peer of this.#peers.values()) if (peer.isAsked) peer.missed += 1;
     const rollCall = this.#rollCall;
     if (rollCall === undefined) return;
-    if (rollCall.age >= ROLL_CALL_WAIT_TICKS) this.#judge();
+    if (rollCall.age >= ROLL_CALL_WAIT_TICKS + this.#distanceTicks) this.#judge();
     if (rollCall.left === 0) this.#rollCall = undefined;
   }
 
@@ -119,7 +130,7 @@ export class PeerLiveness {
   /** Checks whether a peer has answered recently. */
   isReachable(node: string): boolean {
     const peer = this.#peers.get(node);
-    return node === this.#self || (peer?.hasAnswered === true && peer.missed <= REACHABLE_CHECKS);
+    return node === this.#self || (peer?.hasAnswered === true && !this.#isOverdue(peer));
   }
 
   isLate(node: string): boolean {
@@ -127,7 +138,11 @@ export class PeerLiveness {
   }
 
   hasFailed(node: string): boolean {
-    return (this.#peers.get(node)?.missed ?? 0) >= FAILED_CHECKS;
+    return (this.#peers.get(node)?.missed ?? 0) >= FAILED_CHECKS + this.#distanceTicks;
+  }
+
+  #isOverdue({ missed }: Peer): boolean {
+    return missed > REACHABLE_CHECKS + this.#distanceTicks;
   }
 
   get #allWitnesses(): readonly string[] {
@@ -145,7 +160,7 @@ export class PeerLiveness {
     if (this.#reach === 'isolated') return;
     // Silence during this node's own isolation says nothing about a peer.
     for (const peer of wasIsolated ? this.#peers.values() : []) {
-      if (peer.missed > REACHABLE_CHECKS) Object.assign(peer, { missed: 0, hasAnswered: false });
+      if (this.#isOverdue(peer)) Object.assign(peer, { missed: 0, hasAnswered: false });
     }
     for (const node of this.#allWitnesses) if (this.hasFailed(node)) this.#excused.add(node);
   }

@@ -1,7 +1,7 @@
 import type { ConnectionCounts } from '../../core/backend-results.ts';
 import type { EjectionReason } from '../../core/ejection.ts';
 
-/** Time without any answer from the backend after which a new connection makes the backend suspect. */
+/** Time beyond a round trip after which a new connection without data makes its backend suspect. */
 const SILENCE_MS = 250;
 /** Number of consecutive failures that make a backend suspect. A lost SYN costs a whole second. */
 const SUSPECT_FAILURES = { refused: 3, unanswered: 1 } as const;
@@ -96,6 +96,12 @@ export class OutlierDetector {
   readonly #ports = new Map<number, Map<string, PortHealth>>();
   /** Entries of `#ports` that the next tick examines. The set is BOUNDED by those entries. */
   readonly #unsettled = new Set<PortHealth>();
+  readonly #roundTripMs: (taskId: string) => number;
+
+  /** @param roundTripMs - Returns the round-trip time to a backend's node. */
+  constructor(roundTripMs: (taskId: string) => number = () => 0) {
+    this.#roundTripMs = roundTripMs;
+  }
 
   get counts(): ReadonlyMap<string, ConnectionCounts> {
     return this.#counts;
@@ -172,8 +178,9 @@ export class OutlierDetector {
       if (health.failures > 0) health.failingSinceMs ??= nowMs;
       if (health.waiting > 0) {
         health.waitingSinceMs ??= nowMs;
+        const limitMs = SILENCE_MS + this.#roundTripMs(health.taskId);
         if (hasData(health.oldest)) this.answered(health.taskId, health.port, health.oldest);
-        else health.isSilent = nowMs - health.waitingSinceMs >= SILENCE_MS;
+        else health.isSilent = nowMs - health.waitingSinceMs >= limitMs;
       }
       const isKnown = this.#ports.get(health.port)?.get(health.taskId) === health;
       if (!isKnown || (health.waiting === 0 && !health.hasNewFailure)) {

@@ -11,6 +11,7 @@ export const OUTLIERS: Feature<Outliers> = {
       known,
       queries,
       connections: node.dataPlane.flows,
+      roundTripOf: node.paths.roundTripOf,
       announce: (key, value) => node.peers.announce(key, value),
       onDoubt: () => node.viewChanged(),
       inNetnsOf: (id, work) => node.inNetnsOf(id, work),

@@ -1,5 +1,6 @@
 import type { FlowEvent } from '../../connections/flow-event.ts';
 import type { BackendResults, ConnectionCounts } from '../../core/backend-results.ts';
+import type { RoundTripOf } from '../../core/distance.ts';
 import type { EjectionReason } from '../../core/ejection.ts';
 import { AddressMap } from '../../core/net/address-map.ts';
 import { parseIp } from '../../core/net/ip.ts';
@@ -37,6 +38,7 @@ export interface OutliersDeps {
   readonly known: Pick<AssignmentCache, 'service' | 'services'>;
   readonly queries: Pick<NodeQueries, 'json' | 'serve'>;
   readonly connections: ConnectionPeek;
+  readonly roundTripOf: RoundTripOf;
   readonly announce: (key: string, value: Json | undefined) => void;
   /** Called after a doubt has changed the index. */
   readonly onDoubt: () => void;
@@ -94,7 +96,7 @@ export class Outliers implements BackendResults {
   }
 
   servicesChanged(): void {
-    const { known, view } = this.#deps;
+    const { known, view, roundTripOf } = this.#deps;
     if (known.services === this.#services) return;
     const unchanged = new Set(this.#services);
     this.#services = known.services;
@@ -108,7 +110,7 @@ export class Outliers implements BackendResults {
     for (const service of this.#services) {
       if (unchanged.has(service)) continue;
       const { id } = service;
-      if (!this.#watches.has(id)) this.#watches.set(id, new ServiceWatch(view, id));
+      if (!this.#watches.has(id)) this.#watches.set(id, new ServiceWatch(view, id, roundTripOf));
       this.#touch(id);
     }
   }

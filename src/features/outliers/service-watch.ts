@@ -1,4 +1,5 @@
 import { FlowEvent } from '../../connections/flow-event.ts';
+import type { RoundTripOf } from '../../core/distance.ts';
 import { AddressMap } from '../../core/net/address-map.ts';
 import { PROTO_TCP } from '../../core/net/packet.ts';
 import type { Announcer, EndpointIndex } from '../../node/gossip/endpoint-index.ts';
@@ -21,16 +22,20 @@ const PEEKED = new FlowEvent();
 /** Translator of one service's flow events into the inputs of its detector. */
 export class ServiceWatch {
   readonly serviceId: string;
-  readonly detector: OutlierDetector = new OutlierDetector();
+  readonly detector: OutlierDetector;
   readonly #view: Pick<EndpointIndex, 'ofService'>;
   /** Task IDs by address, and nodes by task ID. Both maps are BOUNDED by the endpoint table. */
   #byAddress = new AddressMap<string>();
   #homes = new Map<string, Announcer>();
   #isOutdated = true;
 
-  constructor(view: Pick<EndpointIndex, 'ofService'>, serviceId: string) {
+  constructor(view: Pick<EndpointIndex, 'ofService'>, serviceId: string, roundTripOf: RoundTripOf) {
     this.#view = view;
     this.serviceId = serviceId;
+    this.detector = new OutlierDetector((taskId) => {
+      const home = this.#homes.get(taskId);
+      return home === undefined ? 0 : roundTripOf(home.node);
+    });
   }
 
   get taskIds(): ReadonlySet<string> {

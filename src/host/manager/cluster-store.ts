@@ -1,5 +1,6 @@
 import type { Duplex } from 'node:stream';
 import * as z from 'zod';
+import { farthestMs } from '../../core/distance.ts';
 import type { Json } from '../../core/store.ts';
 import { StoreError } from '../../core/store-error.ts';
 import type { MemberStart } from '../../io/etcd/member-flags.ts';
@@ -62,6 +63,7 @@ export class ClusterStore {
   /** Shared by concurrent callers: two instances would use the same file and sockets. */
   #opening: Promise<ManagedEtcd> | undefined;
   #isLost = false;
+  #managers: readonly ManagerPeer[] = [];
 
   constructor(files: ManagerFiles, options: ClusterStoreOptions, nodeId: string) {
     this.#files = files;
@@ -219,6 +221,7 @@ export class ClusterStore {
   }
 
   async setPeers(peers: readonly ManagerPeer[]): Promise<void> {
+    this.#managers = peers;
     await this.#members?.setPeers(peers);
   }
 
@@ -311,12 +314,14 @@ export class ClusterStore {
     start: MemberStart,
     baseRevision = 0,
   ): Promise<ManagerState> {
-    const { log } = this.#options;
+    const { log, roundTripOf } = this.#options;
     const stateKey = await this.#openKey();
     if (settings.kind === 'file') {
       return fileState(this.#files.stateFile, stateKey, { log, isNew: start.kind === 'new' });
     }
-    const options = { log, baseRevision };
+    // The members of an external etcd are probably as far apart as the managers.
+    const managerIds = () => (this.#members?.peers ?? this.#managers).map(({ nodeId }) => nodeId);
+    const options = { log, baseRevision, roundTripMs: () => farthestMs(managerIds(), roundTripOf) };
     if (settings.kind === 'etcd') return await etcdState(settings, stateKey, options);
     const endpoint = await (await this.#openMembers()).start(start);
     return await etcdState({ endpoints: [endpoint], prefix: ETCD_PREFIX }, stateKey, {

@@ -1,6 +1,7 @@
 import type { Backoff } from '../../core/backoff.ts';
 import { backoffMs } from '../../core/backoff.ts';
 import type { Log } from '../../core/capabilities.ts';
+import type { RoundTripOf } from '../../core/distance.ts';
 import type { Scope } from '../../core/scope.ts';
 import { StoreError } from '../../core/store-error.ts';
 import type { LeadershipState } from '../../io/etcd/leadership.ts';
@@ -24,6 +25,7 @@ export interface LeaderElectionDeps {
   readonly state: ManagerState;
   readonly log: Log;
   readonly trust: () => Caller;
+  readonly roundTripOf: RoundTripOf;
   /** Called when the leader changes or is lost. */
   readonly onChange: () => void;
 }
@@ -108,7 +110,7 @@ export class LeaderElection {
   }
 
   #changed(state: LeadershipState): void {
-    const { manager, log, trust } = this.#deps;
+    const { manager, log, trust, roundTripOf } = this.#deps;
     this.#state = state;
     this.#isLeaderLost = false;
     void this.#term.close();
@@ -121,6 +123,7 @@ export class LeaderElection {
       void watchLeader(this.#term, {
         leader,
         trust,
+        roundTripOf,
         onPulse: () => this.#setLost(false),
         onSilent: (wasReachable) => this.#leaderSilent(wasReachable),
       });

@@ -1,7 +1,8 @@
+import { REQUEST_ROUND_TRIPS, type RoundTripOf } from '../../core/distance.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { ConnectionPool } from '../../io/connection-pool.ts';
 import { UNAUTHORIZED } from '../../io/http-client.ts';
-import { forward, NotSentError } from '../../io/http-proxy.ts';
+import { type ForwardTarget, forward, NotSentError } from '../../io/http-proxy.ts';
 import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
@@ -15,7 +16,7 @@ import {
 } from '../../manager/session/session-api.ts';
 import { FENCED_HEADER } from '../../protocol/http/http-errors.ts';
 import type { LeaderElection } from './leader-election.ts';
-import type { ManagerState } from './store-connection.ts';
+import type { Leader, ManagerState } from './store-connection.ts';
 
 /** Timeout for an election. Exceeds the time to detect and replace a dead leader. */
 const LEADER_TIMEOUT_MS = 15_000;
@@ -42,6 +43,7 @@ export interface LeaderProxyDeps {
   readonly state: ManagerState;
   readonly election: LeaderElection;
   readonly trust: () => Caller;
+  readonly roundTripOf: RoundTripOf;
 }
 
 /** Request handler of a manager. Serves reads, and forwards the rest to the leader. */
@@ -116,7 +118,7 @@ export class LeaderProxy {
     path: string,
     headers: Readonly<Record<string, string>>,
   ): Promise<Response | Request> {
-    const { manager, election, trust } = this.#deps;
+    const { manager, election } = this.#deps;
     const deadlineMs = performance.now() + LEADER_TIMEOUT_MS;
     const body = LOG.test(path) ? request.body : await readBody(request);
     if (body === 'too large') return refusal('the request body is too large', 413);
@@ -124,17 +126,11 @@ export class LeaderProxy {
     for (let outage: Promise<never> | undefined; ; outage ??= election.outage()) {
       try {
         if (outage !== undefined) await Promise.race([election.nextChange(RETRY_MS), outage]);
-        const { address } = await election.waitForLeader(
-          Math.max(0, deadlineMs - performance.now()),
-        );
+        const leader = await election.waitForLeader(Math.max(0, deadlineMs - performance.now()));
         if (manager.isLeading) return withBody(request, body);
         const target = {
-          ...splitHostPort(address, MANAGER_PORT),
-          path,
+          ...this.#targetOf(leader, path),
           headers,
-          options: tlsClientOptions(trust()),
-          connectTimeoutMs: CONNECT_TIMEOUT_MS,
-          failover: election.change,
           pool: REPORT_PATHS.includes(path) ? this.#pool : undefined,
         };
         const answer = await forward(request, target, body);
@@ -169,18 +165,23 @@ export class LeaderProxy {
 
   /** Forwards a read. Returns undefined if no other manager leads or can serve it. */
   async #queryLeader(request: Request, path: string): Promise<Response | undefined> {
-    const { manager, election, trust } = this.#deps;
+    const { manager, election } = this.#deps;
     if (manager.isLeading || election.leader === undefined) return undefined;
-    const target = {
-      ...splitHostPort(election.leader.address, MANAGER_PORT),
+    const target = this.#targetOf(election.leader, path);
+    const answer = await forward(request, target, null).catch(() => undefined);
+    return answer?.status === 503 ? undefined : answer;
+  }
+
+  #targetOf({ nodeId, address }: Leader, path: string): ForwardTarget {
+    const { election, trust, roundTripOf } = this.#deps;
+    return {
+      ...splitHostPort(address, MANAGER_PORT),
       path,
       headers: {},
       options: tlsClientOptions(trust()),
-      connectTimeoutMs: CONNECT_TIMEOUT_MS,
+      connectTimeoutMs: CONNECT_TIMEOUT_MS + REQUEST_ROUND_TRIPS * roundTripOf(nodeId),
       failover: election.change,
     };
-    const answer = await forward(request, target, null).catch(() => undefined);
-    return answer?.status === 503 ? undefined : answer;
   }
 }
 

@@ -1,5 +1,6 @@
 // The leader's heartbeats let another manager take over long before its etcd lease expires.
 
+import { REQUEST_ROUND_TRIPS, type RoundTripOf } from '../../core/distance.ts';
 import type { Scope } from '../../core/scope.ts';
 import { HttpClient } from '../../io/http-client.ts';
 import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
@@ -12,6 +13,8 @@ export const PULSE_PATH = '/weft/v1/pulse';
 const PULSE_MS = 500;
 /** Timeout of three missed heartbeats, after which a leader counts as dead or cut off. */
 const SILENCE_MS = 1_500;
+/** Round trips in which TCP repairs a lost heartbeat, also if the first repair gets lost. */
+const REPAIR_ROUND_TRIPS = 3;
 /** Timeout for reconnecting to the leader after the heartbeat connection broke. */
 const RECONNECT_TIMEOUT_MS = 1_000;
 /** Delay between attempts to connect to an unreachable leader. */
@@ -33,6 +36,7 @@ export function pulses(term: Scope): ReadableStream<Uint8Array> {
 interface LeaderWatch {
   readonly leader: Leader;
   readonly trust: () => Caller;
+  readonly roundTripOf: RoundTripOf;
   /** Called on the first heartbeat of each connection. */
   readonly onPulse: () => void;
   /** Called while heartbeats are missing; `wasReachable` if some just came. Must not reject. */
@@ -61,14 +65,16 @@ export async function watchLeader(scope: Scope, watch: LeaderWatch): Promise<voi
 /** Reads the leader's heartbeats until they stop. Returns true if at least one arrived. */
 async function listen(
   scope: Scope,
-  { leader, trust, onPulse }: LeaderWatch,
+  { leader, trust, roundTripOf, onPulse }: LeaderWatch,
   firstMs: number,
 ): Promise<boolean> {
   const { host, port } = splitHostPort(leader.address, MANAGER_PORT);
   const options = () => tlsClientOptions(trust());
   const http = new HttpClient({ kind: 'tls', host, port, options }, { peerName: 'the leader' });
   const silence = new AbortController();
-  let cancelTimeout = scope.after(firstMs, () => silence.abort());
+  const abortAfter = (lanMs: number, roundTrips: number): (() => void) =>
+    scope.after(lanMs + roundTrips * roundTripOf(leader.nodeId), () => silence.abort());
+  let cancelTimeout = abortAfter(firstMs, REQUEST_ROUND_TRIPS);
   let hasPulse = false;
   try {
     const signal = AbortSignal.any([scope.signal, silence.signal]);
@@ -76,7 +82,7 @@ async function listen(
       if (!hasPulse && !scope.isClosed) onPulse();
       hasPulse = true;
       cancelTimeout();
-      cancelTimeout = scope.after(SILENCE_MS, () => silence.abort());
+      cancelTimeout = abortAfter(SILENCE_MS, REPAIR_ROUND_TRIPS);
     }
   } catch {
     // The kind of connection error does not matter, only whether a heartbeat arrived.

@@ -1,6 +1,7 @@
 import type { Duplex } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
+import { farthestMs, type RoundTripOf } from '../../core/distance.ts';
 import { StoreError } from '../../core/store-error.ts';
 import type { EtcdClient } from '../../io/etcd/etcd-client.ts';
 import type { EtcdMember } from '../../io/etcd/etcd-member.ts';
@@ -21,6 +22,8 @@ const PROTOCOL = 'weft-etcd';
 const PATH = '/weft/v1/etcd';
 /** Timeout for a tunnel's TCP connection. The peer's kernel accepts it even if the peer is busy. */
 const CONNECT_TIMEOUT_MS = 1_000;
+/** Round trips added to that timeout, so that the repeated SYN counts, which follows after 1 s. */
+const CONNECT_ROUND_TRIPS = 2;
 /** Timeout for adding a member while another may be joining. The new manager then retries. */
 const INVITATION_TIMEOUT_MS = 5_000;
 const INVITATION_RETRY_MS = 500;
@@ -35,6 +38,7 @@ export interface ManagedEtcdOptions {
   readonly trust: () => Caller;
   /** Returns a live node's address from gossip, which may be newer than the stored one. */
   readonly addressOf: (nodeId: string) => string | undefined;
+  readonly roundTripOf: RoundTripOf;
   /** Called when this host's etcd member was removed or has lost its data. */
   readonly onLost: (error: unknown) => void;
 }
@@ -66,6 +70,7 @@ export class ManagedEtcd {
       socketDirectory: this.#socketDirectory,
       name: known.name,
       log: options.log,
+      roundTripOf: options.roundTripOf,
       connect: (peer) => this.#connect(peer),
     });
   }
@@ -245,7 +250,9 @@ export class ManagedEtcd {
     const host = this.#options.addressOf(peer) ?? known;
     const options = tlsClientOptions(this.#options.trust());
     const target = { host, port, options, path: PATH, protocol: PROTOCOL };
-    return await connectUpgraded({ ...target, connectTimeoutMs: CONNECT_TIMEOUT_MS });
+    const connectTimeoutMs =
+      CONNECT_TIMEOUT_MS + CONNECT_ROUND_TRIPS * this.#options.roundTripOf(peer);
+    return await connectUpgraded({ ...target, connectTimeoutMs });
   }
 
   async #memberList(): Promise<MemberList> {
@@ -261,7 +268,13 @@ export class ManagedEtcd {
     if (this.#client === undefined) {
       const { EtcdClient: Client } = await import('../../io/etcd/etcd-client.ts');
       const endpoints = [await this.#endpoint()];
-      this.#client = await Client.open({ endpoints, log: this.#options.log });
+      const { log, roundTripOf } = this.#options;
+      const roundTripMs = () =>
+        farthestMs(
+          this.peers.map(({ nodeId }) => nodeId),
+          roundTripOf,
+        );
+      this.#client = await Client.open({ endpoints, log, roundTripMs });
     }
     return this.#client;
   }

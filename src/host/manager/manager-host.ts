@@ -92,7 +92,7 @@ export class ManagerHost {
   readonly #ready = Promise.withResolvers<void>();
 
   private constructor(options: ManagerHostOptions, nodeId: string) {
-    const { log, runDirectory, trust, addressOf, invitation } = options;
+    const { log, runDirectory, trust, addressOf, roundTripOf, invitation } = options;
     this.#options = options;
     this.#nodeId = nodeId;
     this.#scope = systemScope(log);
@@ -105,6 +105,7 @@ export class ManagerHost {
         runDirectory,
         trust,
         addressOf,
+        roundTripOf,
         invitation: () => invitation(this.#lifecycle.retirement),
         onLost: (error) => void this.#lifecycle.restart(error),
       },

@@ -1,4 +1,5 @@
 import type { Log } from '../../core/capabilities.ts';
+import type { RoundTripOf } from '../../core/distance.ts';
 import type { EjectionLookup } from '../../core/ejection.ts';
 import { hostRoutes } from '../../io/host-facts.ts';
 import { packageVersion } from '../../io/package-version.ts';
@@ -53,6 +54,7 @@ export interface ManagerHostOptions {
   /** Returns the address that gossip reports for a live node. */
   readonly addressOf: (nodeId: string) => string | undefined;
   readonly gossip: LeaderGossip;
+  readonly roundTripOf: RoundTripOf;
   /** Asks the leader to admit this host as a manager. Retries until `signal` or a timeout. */
   readonly invitation: (signal: AbortSignal) => Promise<unknown>;
   /** Returns undefined until the host has joined a cluster. */
@@ -149,12 +151,12 @@ export class RunningManager {
 
   /** Enters this manager into the leader election and starts serving API requests. */
   stand(own: Leader): void {
-    const { trust, log, onConditionChanged: onChange } = this.#options;
+    const { trust, log, roundTripOf, onConditionChanged: onChange } = this.#options;
     const { manager, state } = this;
     manager.follow(); // The first manager of a new cluster leads without an election. Give up that role before entering the election.
-    const election = new LeaderElection({ manager, state, trust, log, onChange }, own);
+    const election = new LeaderElection({ manager, state, trust, log, roundTripOf, onChange }, own);
     this.#election = election;
-    this.#proxy = new LeaderProxy({ manager, state, election, trust });
+    this.#proxy = new LeaderProxy({ manager, state, election, trust, roundTripOf });
   }
 
   /** Warnings about live nodes of the earlier cluster that the recovered state lacks. */

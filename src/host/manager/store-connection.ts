@@ -1,5 +1,6 @@
 import type { Log } from '../../core/capabilities.ts';
 import type { Store } from '../../core/store.ts';
+import type { EtcdClientOptions } from '../../io/etcd/etcd-client.ts';
 import type { Leadership, LeadershipState } from '../../io/etcd/leadership.ts';
 import { SealedStore } from '../../io/store/sealed.ts';
 import { SqliteStore } from '../../io/store/sqlite.ts';
@@ -62,9 +63,11 @@ export function fileState(
 export async function etcdState(
   settings: EtcdSettings,
   stateKey: Uint8Array,
-  options: { readonly log: Log; readonly baseRevision: number; readonly quorumAdvice?: string },
+  options: Pick<EtcdClientOptions, 'log' | 'quorumAdvice' | 'roundTripMs'> & {
+    readonly baseRevision: number;
+  },
 ): Promise<ManagerState> {
-  const { log, baseRevision, quorumAdvice } = options;
+  const { log, baseRevision, quorumAdvice, roundTripMs } = options;
   const [{ EtcdClient }, { EtcdStore }, { Leadership }] = await Promise.all([
     import('../../io/etcd/etcd-client.ts'),
     import('../../io/store/etcd.ts'),
@@ -75,6 +78,7 @@ export async function etcdState(
     endpoints,
     log,
     quorumAdvice,
+    roundTripMs,
     ...(tls === undefined ? {} : { tls }),
     ...(credentials === undefined ? {} : { credentials }),
   });

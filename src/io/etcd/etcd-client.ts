@@ -1,6 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Metadata } from '@grpc/grpc-js';
 import type { Log } from '../../core/capabilities.ts';
+import { REQUEST_ROUND_TRIPS } from '../../core/distance.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { SYSTEM_CLOCK } from '../system.ts';
 import { EtcdCredentials, type EtcdUser } from './etcd-credentials.ts';
@@ -53,6 +54,8 @@ export interface EtcdClientOptions {
   readonly log: Log;
   /** Timeout for an etcd call, including all attempts. Defaults to 10 s. */
   readonly timeoutMs?: number;
+  /** Returns the longest round-trip time to a member, which lengthens each attempt. */
+  readonly roundTripMs?: (() => number) | undefined;
 }
 
 export interface CallOptions {
@@ -112,6 +115,18 @@ export class EtcdClient {
     return this.#options.endpoints;
   }
 
+  get roundTripMs(): number {
+    return this.#options.roundTripMs?.() ?? 0;
+  }
+
+  /**
+   * Time that distance adds to a request. A member may forward the request to its leader on a new
+   * connection, and closes that connection if the attempt ends. Short attempts thus never succeed.
+   */
+  get #distanceMs(): number {
+    return REQUEST_ROUND_TRIPS * this.roundTripMs;
+  }
+
   /**
    * Calls a unary gRPC method of etcd. Retries on other members until the timeout expires.
    *
@@ -132,7 +147,7 @@ export class EtcdClient {
     url: string,
     method: M,
     request: UnaryMethods[M]['request'],
-    timeoutMs: number = SINGLE_TIMEOUT_MS,
+    timeoutMs: number = SINGLE_TIMEOUT_MS + this.#distanceMs,
   ): Promise<UnaryMethods[M]['response']> {
     const endpoint = this.#endpoints.find((each) => each.url === url);
     if (endpoint === undefined) {
@@ -214,7 +229,7 @@ export class EtcdClient {
   ): Promise<T> {
     const deadlineMs = SYSTEM_CLOCK.nowMs() + timeoutMs + extraMs;
     const roundAttempts = Math.max(ROUND_ATTEMPTS_MIN, this.#endpoints.length);
-    let limitMs = ATTEMPT_TIMEOUT_MS + extraMs;
+    let limitMs = ATTEMPT_TIMEOUT_MS + this.#distanceMs + extraMs;
     for (let attempt = 1; ; attempt += 1) {
       this.#checkOpen();
       const endpoint = this.#endpoint();

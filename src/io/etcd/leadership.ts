@@ -21,6 +21,8 @@ const LEASE_TTL_MS: number = TTL_S * 1_000;
 const REVOKE_TIMEOUT_MS = 2_000;
 /** Interval between renewals of the leader's etcd lease: three per TTL. */
 const RENEW_MS = LEASE_TTL_MS / 3;
+/** Round trips by which a renewal starts earlier, so that the TTL has room for a second attempt. */
+const RENEW_ROUND_TRIPS = 3;
 
 /** Term of one manager as leader. It ends when the leader key is overwritten or deleted. */
 export interface Term {
@@ -296,10 +298,12 @@ class LeaseKeepalive {
   #renewed(sentAtMs: number): void {
     this.#cancelExpiry();
     this.#cancelExpiry = systemSchedule(sentAtMs + LEASE_TTL_MS, () => this.#lose());
-    this.#renewAt(sentAtMs + RENEW_MS);
+    this.#renewAfter(sentAtMs);
   }
 
-  #renewAt(atMs: number): void {
+  #renewAfter(sentAtMs: number): void {
+    const earlyMs = RENEW_ROUND_TRIPS * this.#client.roundTripMs;
+    const atMs = sentAtMs + Math.max(RETRY_MS, RENEW_MS - earlyMs);
     this.#cancelRenewal = systemSchedule(atMs, () => void this.#renew());
   }
 
@@ -310,6 +314,6 @@ class LeaseKeepalive {
     if (this.#isOver) return;
     if (isThere === true) this.#renewed(sentAtMs);
     else if (isThere === false) this.#lose();
-    else this.#renewAt(sentAtMs + RENEW_MS);
+    else this.#renewAfter(sentAtMs);
   }
 }

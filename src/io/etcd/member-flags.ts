@@ -17,7 +17,9 @@ export type MemberStart =
   | { readonly kind: 'force-new' };
 
 export const MEMBER_FLAGS: readonly string[] = [
-  // With these settings, a Raft election starts 0.75 to 1.5 s after the etcd leader fails.
+  // With these settings, a Raft election starts 0.75 to 1.5 s after the etcd leader fails. They
+  // also serve distant members, since each phase of an election needs one round trip. A member that
+  // misses heartbeats only holds a pre-vote, which those that hear the leader refuse.
   '--heartbeat-interval=100',
   '--election-timeout=750',
   '--pre-vote',

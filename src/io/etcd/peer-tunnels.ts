@@ -3,6 +3,7 @@ import { connect, createServer, type Server, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { type Duplex, pipeline } from 'node:stream';
 import type { Log } from '../../core/capabilities.ts';
+import { REQUEST_ROUND_TRIPS, type RoundTripOf } from '../../core/distance.ts';
 import { Serial } from '../../core/serial.ts';
 import { SYSTEM_CLOCK } from '../system.ts';
 import {
@@ -13,7 +14,7 @@ import {
   SOCKETS_INTERVAL_MS,
 } from './peer-socket.ts';
 
-/** Shorter than etcd's own timeout of 1.75 s (etcdserver/config.go, peerDialTimeout). */
+/** Timeout on a LAN, shorter than etcd's own timeout of 1.75 s (etcdserver/config.go, peerDialTimeout). */
 const CONNECT_TIMEOUT_MS = 1_000;
 /**
  * Minimum delay between attempts to open a tunnel to an unreachable etcd peer. etcd itself retries
@@ -58,6 +59,7 @@ export interface PeerTunnelsOptions {
    * {@link PeerTunnels.accept}. Must settle, also if the manager never responds.
    */
   readonly connect: (peer: string) => Promise<Duplex>;
+  readonly roundTripOf?: RoundTripOf;
   readonly log: Log;
 }
 
@@ -236,16 +238,18 @@ export class PeerTunnels {
   }
 
   /**
-   * Connects to the manager of an etcd peer, with a timeout shorter than etcd's dial timeout. A
-   * late tunnel serves etcd's next connection. Otherwise a slow peer would never be reached.
+   * Connects to the manager of an etcd peer, with a timeout. A late tunnel serves etcd's next
+   * connection. Otherwise a slow peer would never be reached.
    */
   async #reach(name: string, listener: PeerListener): Promise<Duplex> {
     const { promise: late, reject } = Promise.withResolvers<never>();
+    const roundTripMs = this.#options.roundTripOf?.(name) ?? 0;
+    const timeoutMs = CONNECT_TIMEOUT_MS + REQUEST_ROUND_TRIPS * roundTripMs;
     let isLate = false;
     const timer = setTimeout(() => {
       isLate = true;
-      reject(new Error(`No connection within ${CONNECT_TIMEOUT_MS} ms`));
-    }, CONNECT_TIMEOUT_MS);
+      reject(new Error(`No connection within ${timeoutMs} ms`));
+    }, timeoutMs);
     listener.attempts += 1;
     const connecting = this.#options
       .connect(name)

@@ -1,6 +1,7 @@
 import type { Socket } from 'node:net';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import type { Random } from '../../core/capabilities.ts';
+import type { RoundTripOf } from '../../core/distance.ts';
 import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
 import { parseIp } from '../../core/net/ip.ts';
 import { Scope } from '../../core/scope.ts';
@@ -38,6 +39,7 @@ type EntryListener = (nodeId: string, announced: Json | undefined) => void;
 export interface ClusterGossipDeps extends Pick<EndpointCacheDeps, 'scope' | 'graceTimes'> {
   readonly random: Random;
   readonly routes?: GossipRoutes;
+  readonly roundTripOf?: RoundTripOf;
   /** Called when the gossiped endpoints, VTEPs or member states change. */
   readonly onChanged: () => void;
   /** Waits until the forwarding tables reflect all that gossip has delivered. */
@@ -106,7 +108,7 @@ export class ClusterGossip {
   readonly #scope: Scope;
 
   constructor(deps: ClusterGossipDeps, options: ClusterGossipOptions) {
-    const { random, onQuery } = deps;
+    const { random, roundTripOf, onQuery } = deps;
     const { clock, log } = deps.scope;
     const { identity, settings, description, memoryFile } = options;
     const { hostname, agentVersion } = description;
@@ -118,7 +120,7 @@ export class ClusterGossip {
     this.#identity = identity;
     this.#memoryFile = memoryFile;
     this.#gossip = new Gossip(
-      { random, cipher: new NodeGossipCipher(), epochMs: () => clock.epochMs() },
+      { random, roundTripOf, cipher: new NodeGossipCipher(), epochMs: () => clock.epochMs() },
       {
         name: identity.nodeId,
         address: identity.advertiseAddress,

@@ -3,6 +3,7 @@ import { Hono } from 'hono';
 import { abortable } from '../../core/abortable.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { escapeControls } from '../../core/control-characters.ts';
+import { REQUEST_ROUND_TRIPS, type RoundTripOf } from '../../core/distance.ts';
 import { isLive, type MemberView } from '../../gossip/member.ts';
 import { decodeTags, isWeftMeta, QUERIES_TAG } from '../../gossip/member-tags.ts';
 import { ConnectionPool } from '../../io/connection-pool.ts';
@@ -54,6 +55,7 @@ export interface ClusterQueriesDeps {
   readonly members: () => readonly MemberView[];
   /** Returns the nodes that the leader has last reported. */
   readonly assigned: () => readonly Pick<NodeAssignment, 'id' | 'address'>[];
+  readonly roundTripOf: RoundTripOf;
 }
 
 /**
@@ -108,7 +110,7 @@ export class ClusterQueries implements NodeQueries {
   ): Promise<Response> {
     const node = this.#find(nodeId);
     const ended = new AbortController();
-    const chunks = await this.#limited(options, ended, (signal) =>
+    const chunks = await this.#limited(node, options, ended, (signal) =>
       this.#open(node, route, options, signal),
     );
     return new Response(streamOf(chunks, ended));
@@ -206,7 +208,7 @@ export class ClusterQueries implements NodeQueries {
     route: R,
     options: QueryOptions<R>,
   ): Promise<Output<R>> {
-    const answer = await this.#limited(options, new AbortController(), async (signal) =>
+    const answer = await this.#limited(node, options, new AbortController(), async (signal) =>
       readJson(await this.#open(node, route, options, signal)),
     );
     const parsed = route.output?.safeParse(answer);
@@ -214,12 +216,19 @@ export class ClusterQueries implements NodeQueries {
     throw badReply(`has an invalid field ${parsed.error.issues[0]?.path.join('.')}`);
   }
 
+  #timeoutMs({ id }: QueriedNode, { timeoutMs = TIMEOUT_MS_DEFAULT }: QueryLimits): number {
+    return timeoutMs + REQUEST_ROUND_TRIPS * this.#deps.roundTripOf(id);
+  }
+
   /** Runs `work` with the query's timeout. The signal of `work` also follows `ended`. */
   async #limited<Result>(
-    { timeoutMs = TIMEOUT_MS_DEFAULT, signal }: QueryLimits,
+    node: QueriedNode,
+    limits: QueryLimits,
     ended: AbortController,
     work: (signal: AbortSignal) => Promise<Result>,
   ): Promise<Result> {
+    const { signal } = limits;
+    const timeoutMs = this.#timeoutMs(node, limits);
     const late = `it did not answer within ${timeoutMs / 1_000} s`;
     const timer = setTimeout(
       () => ended.abort(new QueryError({ code: 'timeout' }, late)),
@@ -239,7 +248,7 @@ export class ClusterQueries implements NodeQueries {
   async #open(
     node: QueriedNode,
     route: Route,
-    { id, body, query = {}, timeoutMs }: QueryLimits & AnySent,
+    { id, body, query = {}, ...limits }: QueryLimits & AnySent,
     signal: AbortSignal,
   ): Promise<AsyncIterable<Uint8Array>> {
     const [method, path] = splitRequest(route.request, id);
@@ -258,7 +267,7 @@ export class ClusterQueries implements NodeQueries {
     const client = new HttpClient(
       { kind: 'tls', host: node.address, port: node.port, options: () => tls },
       // The client's default timeout would end a long query early.
-      { peerName: 'it', timeoutMs: timeoutMs ?? TIMEOUT_MS_DEFAULT },
+      { peerName: 'it', timeoutMs: this.#timeoutMs(node, limits) },
     );
     const request = { query, body, signal, pool: this.#pool };
     return await client.stream(method, path, {

@@ -27,7 +27,7 @@ export type QueryHandlers<Table extends Routes> = Handlers<Table, QueryEnv>;
 export type QueryOptions<R> = Sent<R> & QueryLimits;
 
 export interface QueryLimits {
-  /** Timeout of the whole JSON response, or of the headers of a stream. Default: 10 s. */
+  /** Timeout of the whole JSON response, or of the headers of a stream, on a LAN. Default: 10 s. */
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
 }

@@ -442,8 +442,8 @@ export class SessionClient {
     this.#hasPendingChanges = false;
     this.#hasNewDescription = false;
     this.#hasOtherLabels = false;
+    const sentAtMs = SYSTEM_CLOCK.nowMs();
     try {
-      const sentAtMs = SYSTEM_CLOCK.nowMs();
       const response = await client.report({
         ...this.#onLeaderClock(tasks),
         ...(managerState !== undefined && { managerState }),
@@ -465,7 +465,9 @@ export class SessionClient {
     }
     if (this.#connected !== client) return;
     this.#reportingTo = undefined;
+    // The round trip counts toward the interval, but a slow leader still gets a pause.
+    const tookMs = Math.min(SYSTEM_CLOCK.nowMs() - sentAtMs, this.#heartbeatMs / 4);
     if (this.#changed.size > 0 || this.#hasPendingChanges) this.#reportIn(REPORT_DELAY_MS);
-    else this.#reportIn(this.#heartbeatMs);
+    else this.#reportIn(this.#heartbeatMs - tookMs);
   }
 }

@@ -1,3 +1,4 @@
+import type { RoundTripOf } from '../../core/distance.ts';
 import { formatIp, type Ip } from '../../core/net/ip.ts';
 import type { DataPlaneCommand, PathEvent } from '../../dataplane/commands.ts';
 import { PathMtu, type PathMtuOptions, type PathState } from '../../vxlan/path-mtu.ts';
@@ -55,6 +56,8 @@ export class PathMonitor {
   #usesFastPath = false;
   /** Paths by VTEP address. BOUNDED by the gossip members. */
   #paths: ReadonlyMap<string, Path> = new Map();
+  /** The same paths by node ID. */
+  #byNode: ReadonlyMap<string, Path> = new Map();
   /** Time of the next round of path MTU probes. `#cancel` cancels that round's timer. */
   #nextTurnMs = Number.POSITIVE_INFINITY;
   #cancel: (() => void) | undefined;
@@ -81,6 +84,7 @@ export class PathMonitor {
     });
     this.#paths = new Map(paths);
     const added = [...this.#paths.values()];
+    this.#byNode = new Map(added.map((path) => [path.vtep.node, path]));
     const commands = added.flatMap((path) => this.#changedMtu(path));
     if (commands.length > 0) this.#deps.apply(commands);
     this.#scheduleTurn();
@@ -116,8 +120,12 @@ export class PathMonitor {
 
   /** Returns the VTEP of a node, if the packet threads exchange packets with that VTEP. */
   vtepOf(node: string): Vtep | undefined {
-    return [...this.#paths.values()].find(({ vtep }) => vtep.node === node)?.vtep;
+    return this.#byNode.get(node)?.vtep;
   }
+
+  /** The packet threads of both nodes measure this time, so a busy control thread adds nothing. */
+  readonly roundTripOf: RoundTripOf = (node) =>
+    this.#byNode.get(node)?.prober.quality.distance.roundTripMs ?? 0;
 
   /** Reports in the order of {@link PathMonitor.follow}. */
   reports(): readonly PathReport[] {

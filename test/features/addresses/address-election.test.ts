@@ -312,6 +312,27 @@ test('a replayed answer does not keep a peer alive', async (t) => {
   t.ok(liveness.hasFailed('peer'));
 });
 
+test('a roll call outlasts a lost check to a distant manager, but no holder’s failure', async (t) => {
+  const liveness = new PeerLiveness(seededRandom(1), 'self');
+  liveness.setWitnesses({ managers: ['far'], workers: ['holder', 'other'] });
+  liveness.measure((node) => (node === 'far' ? 300 : 0));
+  const tick = (...partners: string[]) => {
+    liveness.advance();
+    return liveness.checks(new Set(partners)).find(({ node }) => node === 'far')?.nonce;
+  };
+  liveness.callRoll();
+  for (let nonce = tick(); nonce !== undefined; nonce = tick()) liveness.answered(nonce);
+
+  while (tick('holder') === undefined); // The first check gets lost.
+  const second = tick('holder')!;
+  tick('holder');
+  t.equal(liveness.reach, 'managers', 'the answer to the second check is still under way');
+  t.notOk(liveness.hasFailed('holder'));
+  liveness.answered(second);
+  while (!liveness.hasFailed('holder')) tick('holder');
+  t.equal(liveness.reach, 'managers');
+});
+
 test('an invalid offer counts as none', async (t) => {
   const offers = new AddressOffers();
   offers.assign([{ address: ADDRESS, nodeIds: ['w1'] }]);

@@ -145,6 +145,7 @@ class Simulation {
       serveRoutes(this.#routes, routes, handlers);
     };
     const outliers = new Outliers({
+      roundTripOf: () => 0,
       scope: this.#scope.child(),
       view,
       known: { services: [service], service: () => service },

@@ -13,7 +13,7 @@ const TICK_MS = 250;
 
 /** Detector with a clock, in front of backends that have each served port 80. */
 class Rig {
-  readonly detector = new OutlierDetector();
+  readonly detector = new OutlierDetector((task) => (task === 'far' ? 300 : 0));
   /** Effects as `kind task reason`. */
   readonly effects: string[] = [];
   /** Tasks that a check finds frozen. */
@@ -58,6 +58,13 @@ class Rig {
     return [...new Set(this.effects.slice(first))];
   }
 }
+
+test('a distant backend gets a round trip more to answer', async (t) => {
+  const rig = new Rig('a', 'near', 'far');
+  for (const task of ['near', 'far']) rig.open(task);
+  t.same(rig.run(750), ['check near frozen']);
+  t.same(rig.run(250), ['check far frozen']);
+});
 
 test('one silent connection has its backend checked, and counts by the outcome', async (t) => {
   const rig = new Rig('a', 'b', 'c');

@@ -14,7 +14,7 @@ const BACKEND = {
 function countsAfter(wish: EventWish, isPeeked = false): string {
   const view = new EndpointIndex('self');
   view.change({ node: 'self', added: [{ key: 'e', value: BACKEND }], changed: [], removed: [] });
-  const watch = new ServiceWatch(view, 's');
+  const watch = new ServiceWatch(view, 's', () => 0);
   const rig = new FlowRig();
   watch.observe(rig.event({ kind: 'open', to: wish.to ?? BACKEND.address }));
   const event = rig.event(wish);

@@ -12,6 +12,7 @@ async function leader(t: Test, head: (lab: ManagerLab) => Promise<number>) {
     manager: lab.manager,
     state: { isShared: true, head: () => head(lab) } as LeaderProxyDeps['state'],
     election: {} as LeaderProxyDeps['election'], // A leader forwards nothing.
+    roundTripOf: () => 0,
     trust: () => t.fail('a leader must not forward requests') as never,
   });
   const ask = async (nodeId = node.id): Promise<number> => {

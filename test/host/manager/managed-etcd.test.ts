@@ -18,6 +18,7 @@ test('concurrent updates of the manager list save every manager and open an etcd
       runDirectory: directory,
       log: SILENT_LOG,
       addressOf: () => undefined,
+      roundTripOf: () => 0,
       trust: () => t.fail('no manager is to be reached'),
       onLost: () => t.fail('no member runs'),
     } as never,

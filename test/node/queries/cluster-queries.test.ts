@@ -42,6 +42,7 @@ class Nodes {
   async add(id: string, wish: NodeWish = {}): Promise<ClusterQueries> {
     const identity = await identityFrom(ROOT, { nodeId: id, ...wish });
     const queries = new ClusterQueries({
+      roundTripOf: () => 0,
       log: SILENT_LOG,
       certificate: {
         identity,

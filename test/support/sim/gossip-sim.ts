@@ -60,6 +60,13 @@ export interface SimOptions {
   readonly duplication?: number;
   /** Minimum and maximum packet delay in milliseconds. A wide range reorders packets. */
   readonly delayMs?: readonly [number, number];
+  /**
+   * Returns the round-trip time between two nodes, which adds to the delay of packets and streams.
+   * The nodes know it, as agents do from their path probes.
+   */
+  readonly roundTripMs?: (from: string, to: string) => number;
+  /** Size of the largest UDP payload that a node may send. */
+  readonly packetBytesMax?: number;
   readonly tuning?: Partial<GossipTuning>;
   /**
    * True if messages are compressed, which is the default as in an agent. Compression dominates a
@@ -85,6 +92,8 @@ export class GossipSim {
   delayMs: readonly [number, number];
   /** Total number of packets sent, for load measurements. */
   packets = 0;
+  /** Number of packets above {@link SimOptions.packetBytesMax}. */
+  oversized = 0;
   readonly random: Random;
   readonly nodes: Map<string, SimNode> = new Map();
   /**
@@ -283,7 +292,8 @@ export class GossipSim {
     const known = this.nodes.get(name);
     const offset = known?.clockOffsetMs ?? 0;
     const deps = { random: this.random, epochMs: () => this.nowMs, sharing: this.#sharing };
-    const gossip = new Gossip(deps, config, this.nowMs + offset);
+    const roundTripOf = (to: string): number => this.#roundTripMs(name, this.peer(to));
+    const gossip = new Gossip({ ...deps, roundTripOf }, config, this.nowMs + offset);
     const node: SimNode = known ?? {
       name,
       gossip,
@@ -304,6 +314,10 @@ export class GossipSim {
     this.nodes.set(name, node);
     this.#byAddress.set(peer.address, node);
     return node;
+  }
+
+  #roundTripMs(from: string, to: PeerAddress): number {
+    return this.#options.roundTripMs?.(from, this.#byAddress.get(to.address)?.name ?? from) ?? 0;
   }
 
   #clockOf(node: SimNode): number {
@@ -344,11 +358,14 @@ export class GossipSim {
 
   #send(from: SimNode, to: PeerAddress, bytes: Uint8Array): void {
     this.#count(from, bytes);
+    if (bytes.length > (this.#options.packetBytesMax ?? Infinity)) this.oversized++;
     const copies = this.duplication > 0 && this.random.next() < this.duplication ? 2 : 1;
     for (let copy = 0; copy < copies; copy++) {
       if (this.loss > 0 && this.random.next() < this.loss) continue;
       const [least, most] = this.delayMs;
-      this.after(waitMs(from, this.nowMs) + least + this.random.next() * (most - least), () => {
+      const wayMs =
+        least + this.random.next() * (most - least) + this.#roundTripMs(from.name, to) / 2;
+      this.after(waitMs(from, this.nowMs) + wayMs, () => {
         const target = this.#reach(from, to);
         if (target === undefined) return;
         this.#listening(target, target.gossip, () => {
@@ -403,7 +420,8 @@ export class GossipSim {
     serve: (target: SimNode) => void,
   ): void {
     this.#count(node, bytes);
-    this.after(waitMs(node, this.nowMs) + streamMs(bytes), () => {
+    const wayMs = streamMs(bytes) + 1.5 * this.#roundTripMs(node.name, to); // With the handshake.
+    this.after(waitMs(node, this.nowMs) + wayMs, () => {
       const target = this.#reach(node, to);
       const back = target && this.#reach(target, this.peer(node.name));
       if (target === undefined || back === undefined || node.gossip !== gossip) return;
@@ -419,7 +437,7 @@ export class GossipSim {
     take: () => Effect[],
   ): void {
     this.#count(target, bytes);
-    this.after(streamMs(bytes), () => {
+    this.after(streamMs(bytes) + this.#roundTripMs(node.name, this.peer(target.name)) / 2, () => {
       const gone = this.#reach(target, this.peer(node.name)) !== node || node.gossip !== gossip;
       if (!gone) this.#listening(node, gossip, () => this.#perform(node, gossip, take()));
     });
