@@ -19,8 +19,8 @@ export const HTTP_PROGRAMS: Readonly<Record<string, string>> = {
 
 /** Number of server processes, and of client threads. Each side gets half of the CPUs. */
 const WORKERS = Math.max(1, Math.min(8, availableParallelism() >> 1));
-const CONNECTIONS = 64;
-const MANY_CLIENTS = ['-t', String(WORKERS), '-c', String(CONNECTIONS)];
+const CLIENTS = 64;
+const MANY_CLIENTS = ['-t', String(WORKERS), '-c', String(CLIENTS)];
 const CLOSE = ['-H', 'Connection: close'];
 /** Maximum number of connections of a server process, and of those that wait for it. */
 const SERVER_CONNECTIONS = 18_000;
@@ -31,17 +31,23 @@ export const REQUESTS: Measurement = {
   run: async (lab, path, seconds) => [await requestRate(lab, path, seconds, MANY_CLIENTS)],
 };
 
-/** Rate of HTTP requests with a new connection each, and the CPU time of all agents for one. */
-export const CONNECTIONS_PER_REQUEST: Measurement = {
-  figures: [
-    { name: 'connections', unit: 'requests/s' },
-    { name: 'connection-cpu', unit: 'ms', goal: 0.1 },
+/** Rate of HTTP requests with a new connection each. */
+export const CONNECTIONS: Measurement = {
+  figures: [{ name: 'connections', unit: 'requests/s' }],
+  hasShortFlows: true,
+  run: async (lab, path, seconds) => [
+    await requestRate(lab, path, seconds, [...MANY_CLIENTS, ...CLOSE]),
   ],
+};
+
+/** Rate of {@link CONNECTIONS}, and the CPU time of all agents for one. */
+export const CONNECTIONS_PER_REQUEST: Measurement = {
+  figures: [...CONNECTIONS.figures, { name: 'connection-cpu', unit: 'ms', goal: 0.1 }],
   hasShortFlows: true,
   run: async (lab, path, seconds) => {
     const agentsMs = () => (path.agents ?? []).reduce((sum, { pid }) => sum + cpuMs(pid), 0);
     const beforeMs = agentsMs();
-    const rate = await requestRate(lab, path, seconds, [...MANY_CLIENTS, ...CLOSE]);
+    const [rate = 0] = await CONNECTIONS.run(lab, path, seconds);
     return [rate, (agentsMs() - beforeMs) / (rate * seconds)];
   },
 };

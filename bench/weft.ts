@@ -13,6 +13,12 @@ export interface Pair {
   readonly to: PlacedTask;
 }
 
+interface PairOptions {
+  /** Returns the path of the program. By default, the program of this checkout. */
+  readonly build?: (ground: Ground) => Promise<string>;
+  readonly initFlags?: readonly string[];
+}
+
 /** One arrangement of tasks, on a default network and on a network without the fast path. */
 interface BothPaths {
   readonly fast: Side;
@@ -21,7 +27,7 @@ interface BothPaths {
 
 /**
  * Starts a cluster of two agents on an IPv4 underlay. All weft configurations share this cluster,
- * except the IPv6 underlay and the published ports.
+ * except the IPv6 underlay, the published ports and the encrypted clusters.
  */
 export const agents = (ground: Ground): Promise<Cluster> =>
   startPair(ground, 'weft', ({ address }) => address);
@@ -67,13 +73,6 @@ export const weftUserspace: Side = {
 
 /** Unencrypted userspace path, as a baseline for the encrypted network. */
 export const weftPlain: Side = { ...weftUserspace, name: 'weft-plain' };
-
-/** Path between tasks on two nodes, on an encrypted network. */
-export const weftEncrypted: Side = {
-  name: 'weft',
-  build: async (ground) =>
-    pathOf(await createPair(await ground.once(agents), 'encrypted', ['--opt', 'encrypted'])),
-};
 
 /** Paths between two tasks on the same node. */
 export const weftLocal: BothPaths = bothPaths(async (ground, isFast) => {
@@ -121,14 +120,12 @@ function withBystanders(side: Side, tasks: (ground: Ground) => Promise<Pair>): S
 /**
  * Starts a cluster of two agents. Each node advertises the address that `advertised` returns for
  * its host.
- *
- * @param build - Returns the path of the program. By default, the program of this checkout.
  */
 export async function startPair(
   ground: Ground,
   name: string,
   advertised: (host: DualStackHost) => string,
-  build: (ground: Ground) => Promise<string> = buildPackage,
+  { build = buildPackage, initFlags = [] }: PairOptions = {},
 ): Promise<Cluster> {
   const { lab } = ground;
   const hosts = [ground.addHost(`${name}-a`), ground.addHost(`${name}-b`)] as const;
@@ -136,7 +133,7 @@ export async function startPair(
   const manager = new LabAgent(lab, hosts[0], program);
   const worker = new LabAgent(lab, hosts[1], program);
   await Promise.all([manager.start(ground.agentFlags), worker.start(ground.agentFlags)]);
-  await manager.weft('init', '--advertise-addr', advertised(hosts[0]));
+  await manager.weft('init', '--advertise-addr', advertised(hosts[0]), ...initFlags);
   const { stdout } = await manager.weft('join-token', '-q', 'worker');
   const address = advertised(hosts[0]);
   const endpoint = address.includes(':') ? `[${address}]:2377` : `${address}:2377`;

@@ -8,25 +8,20 @@ import {
   kernelVxlanBridgeV6,
   kernelVxlanBridgeV6Underlay,
 } from '../peers/kernel-vxlan-bridge.ts';
-import { nebula } from '../peers/nebula.ts';
-import { openvpn } from '../peers/openvpn.ts';
 import { haproxy, nftDnat, plainServer } from '../peers/port-forwarders.ts';
-import { tinc } from '../peers/tinc.ts';
 import { veth, vethV6 } from '../peers/veth.ts';
-import { wireguardGo } from '../peers/wireguard-go.ts';
 import { untilReachable } from '../ping.ts';
 import { type BenchOptions, type Row, row } from '../rows.ts';
 import {
   weft,
-  weftEncrypted,
   weftLocal,
-  weftPlain,
   weftUserspace,
   weftV6,
   weftV6Underlay,
   weftWithBystanders,
 } from '../weft.ts';
 import { BYSTANDER_LOSS } from './bystanders.ts';
+import { ENCRYPTED_SUITES } from './encrypted.ts';
 import { memoryAfter, memoryAtRest } from './memory.ts';
 import { manyOpenConnections, OPEN_ROWS, STORM } from './open-connections.ts';
 import { weftPublished, weftVip, weftVipUserspace } from './published-port.ts';
@@ -66,12 +61,7 @@ const SUITES: readonly Suite[] = [
     peers: [veth, weftLocal.userspace],
     measurements: [TCP_ONE],
   },
-  {
-    suffix: '-encrypted',
-    ours: weftEncrypted,
-    peers: [weftPlain, wireguardGo, nebula, tinc, openvpn],
-    measurements: ALL_MEASUREMENTS,
-  },
+  ...ENCRYPTED_SUITES,
   {
     suffix: '-v6',
     ours: weftV6.fast,
@@ -259,7 +249,7 @@ export class Bench {
       return undefined;
     }
     try {
-      const path = await side.build(this.#ground);
+      const path = await this.#ground.once(side.build);
       await untilReachable(this.#ground.lab, path);
       return path;
     } catch (error) {

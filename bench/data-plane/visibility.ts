@@ -93,7 +93,7 @@ function suitesOf(ours: Contender, theirs: Contender): Suite[] {
 }
 
 function contender(name: string, build: (ground: Ground) => Promise<string>): Contender {
-  const cluster = (ground: Ground) => startPair(ground, name, ({ address }) => address, build);
+  const cluster = (ground: Ground) => startPair(ground, name, ({ address }) => address, { build });
   const sides = (
     network: string,
     flags: readonly string[],

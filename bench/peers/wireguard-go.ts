@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import type { Lab, LabHost } from '../../test/support/lab/lab.ts';
-import type { Ground, Path, Side } from '../ground.ts';
+import type { Path, Side } from '../ground.ts';
 import { currentVpn } from './current-vpn.ts';
 import { startDaemon } from './daemon.ts';
 
@@ -11,17 +11,18 @@ const PORT = 51820;
 export const wireguardGo: Side = {
   name: 'wireguard-go',
   programs: { wg: 'wireguard-tools' },
-  build,
+  build: ({ lab, hosts }) => startTunnel(lab, hosts),
 };
 
-async function build(ground: Ground): Promise<Path> {
-  const { lab } = ground;
+/** Connects two hosts, which must have no other tunnel of wireguard-go. */
+export async function startTunnel(lab: Lab, hosts: readonly [LabHost, LabHost]): Promise<Path> {
   const program = `${currentVpn('wireguard-go')}/wireguard`;
-  const [from, to] = ground.ends((host, index) => {
+  const end = (index: 0 | 1) => {
     const privateKey = wg(['genkey']);
     const publicKey = wg(['pubkey'], privateKey);
-    return { host, privateKey, publicKey, address: `10.71.0.${index + 1}` };
-  });
+    return { host: hosts[index], privateKey, publicKey, address: `10.71.0.${index + 1}` };
+  };
+  const [from, to] = [end(0), end(1)];
   for (const [near, far] of [
     [from, to],
     [to, from],
