@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/guide/cni.md.
-# sha256: ab242d60c9d8f8307d88b92639d3ae924a3fff83318bef8dcd7b538e0774bb7d
+# sha256: 278917442d089ac1dcce723d23e2b77f0ff986390e7a8e31f6148ffee6020721
 ---
 apiVersion: apps/v1
 kind: DaemonSet

@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/guide/cni.md.
-# sha256: 136561550e65d335465cc6f6768791094e3c51c961f041306d20c2869db7c315
+# sha256: ec9d0aca48af0068b73afe78fcb09c6324876e157d2b1e5f5e7135f73a035c66
 ---
 apiVersion: apps/v1
 kind: DaemonSet

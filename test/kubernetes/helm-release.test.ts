@@ -271,6 +271,20 @@ test("other pods start, work and end while weft's pod is down", async (t) => {
   await rolledOut();
 });
 
+test('a node advertises its entry of outerAddresses, until the entry is removed', async (t) => {
+  const outer = isIpv6 ? '2001:db8::2' : '203.0.113.2';
+  const shown = async ({ host }: IsolatedHost) =>
+    JSON.parse(await weft(one, 'node', 'inspect', '--format={{json .Status}}', host.name));
+  await upgrade(`--set=outerAddresses.${two.host.name}=${outer}`);
+  await until('the node has moved', async () => (await shown(two)).Addr === outer);
+  t.equal((await shown(two)).LocalAddr, two.host.address);
+  t.strictSame(await shown(one), { State: 'ready', Addr: one.host.address });
+  await release('rollback', 'weft');
+  await rolledOut();
+  await until('the node is back', async () => (await shown(two)).Addr === two.host.address);
+  await until('two pods are left', async () => (await weftPods()).length === 2);
+});
+
 test('deleted pods leave no endpoint, backend or interface', async (t) => {
   const hasEndpoint = async (node: IsolatedHost) =>
     /^backend /m.test(await weft(node, 'endpoints'));

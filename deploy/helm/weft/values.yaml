@@ -1,10 +1,14 @@
 # IP address of the node that initializes the weft cluster. All other nodes join that address.
-# Use the node's first InternalIP, or the address of a manager outside Kubernetes.
+# Use the node's entry in `outerAddresses` or else its first InternalIP, or the address of a manager
+# outside Kubernetes.
 manager: ''
 # Name of a ConfigMap whose key "manager" holds that address. Applies if `manager` is empty.
 managerConfigMap: ''
 # Name of the Secret whose key "token" holds the join token. Nodes wait until the Secret exists.
 joinTokenSecret: weft-join-token
+# Addresses that routers translate to the nodes' first InternalIP, by node name, such as
+# `node1: 203.0.113.11`. A node without an entry advertises its InternalIP.
+outerAddresses: {}
 
 # The default is the name in the image archive. Set your registry, unless every node has imported the archive.
 image:

@@ -77,6 +77,20 @@ spec:
         # cannot share.
         - name: agent
           {{- include "weft.image" . | nindent 10 }}
+          {{- with .Values.outerAddresses }}
+          # Kubernetes cannot give one DaemonSet different arguments on each node. The last flag wins.
+          command:
+            - sh
+            - -c
+            - |
+              case $NODE_NAME in
+              {{- range $node, $address := . }}
+                {{ squote $node }}) exec weft "$@" --advertise-addr={{ squote $address }} --listen-addr="$NODE_IP" ;;
+              {{- end }}
+              esac
+              exec weft "$@"
+            - weft
+          {{- end }}
           args:
             - agent
             - --standby
