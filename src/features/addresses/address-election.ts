@@ -83,6 +83,7 @@ export class AddressElection {
   readonly #links: LinkWatch;
   readonly #frames = new FrameSchedule();
   readonly #self: string;
+  readonly #isBehindNat: boolean;
   /** State by address. The map is BOUNDED by the assigned addresses. */
   readonly #seats = new Map<string, Seat>();
   #local: LocalState = { places: new Map(), isStopping: false };
@@ -93,8 +94,9 @@ export class AddressElection {
   #offered: string | undefined;
   #effects: ElectionEffect[] = [];
 
-  constructor(random: Random, self: string) {
+  constructor(random: Random, self: string, isBehindNat = false) {
     this.#self = self;
+    this.#isBehindNat = isBehindNat;
     this.liveness = new PeerLiveness(random, self);
     this.#links = new LinkWatch(random);
   }
@@ -133,6 +135,7 @@ export class AddressElection {
         ...never,
       });
     }
+    this.#watchLinks();
     const nodes = new Set(addresses.flatMap(({ nodeIds }) => nodeIds));
     const workers = [...nodes].filter((node) => !managers.includes(node)).sort();
     this.liveness.setWitnesses({ managers, workers: workers.slice(0, WORKER_WITNESSES_MAX) });
@@ -145,12 +148,22 @@ export class AddressElection {
       if (before?.index !== now?.index || before?.mac !== now?.mac) this.#frames.announce(address);
     }
     this.#local = local;
-    this.#links.follow(new Map([...local.places].map(([address, { link }]) => [link, address])));
+    this.#watchLinks();
+  }
+
+  #watchLinks(): void {
+    const own = [...this.#local.places].filter(([address]) => this.#isAtThisSite(address));
+    this.#links.follow(new Map(own.map(([address, { link }]) => [link, address])));
+  }
+
+  /** Behind NAT, the subnet proves nothing: another site may use the same one on its own link. */
+  #isAtThisSite(address: string): boolean {
+    return !this.#isBehindNat || this.offers.allows(this.#self, address);
   }
 
   /** Returns what this node hears on the link of an address, as the answer to a peer's query. */
   linkScore(address: string): number {
-    return this.#links.score(this.#linkOf(address));
+    return this.#isAtThisSite(address) ? this.#links.score(this.#linkOf(address)) : 0;
   }
 
   /** Takes a peer's answer to a query. Returns the address on whose link to request an echo. */

@@ -16,7 +16,7 @@ export const ADDRESSES: Feature<NodeAddresses> = {
         apply: (commands) => dataPlane.apply(commands),
         forwarded: () => publishedPorts.floating,
       },
-      options.identity.nodeId,
+      options.identity,
     );
     return {
       api: addresses,

@@ -6,6 +6,7 @@ import type { Json } from '../../core/store.ts';
 import type { PeerAddress } from '../../gossip/peer-address.ts';
 import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
 import { KernelChanges } from '../../io/routing/kernel-changes.ts';
+import type { Identity } from '../../node/files/identity.ts';
 import type { ClusterGossip } from '../../node/gossip/cluster-gossip.ts';
 import { type AddressHolder, vacancyWarnings } from '../../protocol/address-holders.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
@@ -67,8 +68,8 @@ export class NodeAddresses {
   #isStopping = false;
   #isDecisionDue = false;
 
-  constructor(deps: NodeAddressesDeps, nodeId: string) {
-    const election = new AddressElection(deps.random, nodeId);
+  constructor(deps: NodeAddressesDeps, { nodeId, localAddress }: Identity) {
+    const election = new AddressElection(deps.random, nodeId, localAddress !== undefined);
     const holds = (address: string): boolean => election.holds(address);
     const contested = (address: string): void => this.#perform(election.contested(address));
     this.#deps = deps;

@@ -265,6 +265,19 @@ test('a node takes a new address only after its own link is ready', async (t) =>
   );
 });
 
+test('a node behind NAT does not judge its link by another site with the same subnet', async (t) => {
+  const sim = new AddressSim(['m1', ...WORKERS], [ADDRESS]);
+  sim.isBehindNat = true;
+  sim.setEligible([FIRST]);
+  for (const node of sim.nodes) {
+    node.link = node.id === FIRST ? 0 : 1;
+    sim.restart(node.id);
+  }
+  sim.run(SETTLED);
+  t.strictSame(sim.holders(ADDRESS), [FIRST]);
+  t.notOk(sim.nodes.some(({ election }) => election.isLinkDead(ADDRESS)));
+});
+
 test('random faults end with one announced holder per address', async (t) => {
   const ids = ['m1', 'm2', 'm3', ...WORKERS];
   const addresses = ['192.0.2.1', '192.0.2.2'];

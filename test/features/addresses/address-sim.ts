@@ -74,6 +74,8 @@ export class AddressSim {
   readonly outdated: Set<string> = new Set();
   /** Nodes whose agents know no link checks. */
   older: readonly string[] = [];
+  /** True if the nodes are behind NAT, from their next start. */
+  isBehindNat = false;
   /** True if the switch passes no frames between the nodes, as in a private VLAN. */
   isolatesPorts = false;
   /** True if a client on link 0 asks once a second for each address that does not answer. */
@@ -121,7 +123,10 @@ export class AddressSim {
 
   restart(id: string): void {
     const node = this.node(id);
-    Object.assign(node, { election: new AddressElection(this.#random, id), runs: true });
+    Object.assign(node, {
+      election: new AddressElection(this.#random, id, this.isBehindNat),
+      runs: true,
+    });
     Object.assign(node, { offer: undefined, frames: [], deadTicks: 0 });
     node.known.clear();
     node.unread.clear();
@@ -198,7 +203,8 @@ export class AddressSim {
       this.#eligible.includes(one.id) &&
       (one.offer?.subnets.length ?? 0) > 0;
     const isAlone = this.nodes.every((one) => one === node || one.link !== node.link);
-    const canTell = node.runs && !this.older.includes(node.id) && !this.isolatesPorts;
+    const canTell =
+      node.runs && !this.isBehindNat && !this.older.includes(node.id) && !this.isolatesPorts;
     const isProven = canTell && isAlone && this.nodes.filter(isWitness).length >= 2;
     node.deadTicks = isProven ? node.deadTicks + 1 : 0;
     const { held } = node.election;

@@ -28,10 +28,19 @@ export function candidatesOf(view: StateView, entry: FloatingEntry): Candidates 
   if (user !== undefined) {
     return { nodes: [], reason: `node ${user.description.hostname} advertises the address` };
   }
+  const owner = nodes.find(({ description }) => description.localAddress === entry.address);
+  if (owner !== undefined) {
+    return { nodes: [], reason: `it is the local address of node ${owner.description.hostname}` };
+  }
   const placement = { Constraints: constraintsOf(view, entry) };
   const feature = deviceOf(view, entry) === undefined ? 'floating-addresses' : 'address-interfaces';
   const filters: readonly (readonly [string, (node: NodeRecord) => boolean])[] = [
     ['no node meets the constraints', (node) => meetsPlacement(node, placement)],
+    // Sites behind NAT may use the same subnet, and only the operator knows which one is meant.
+    [
+      'all suitable nodes are behind NAT, expected a constraint that selects one site',
+      (node) => node.description.localAddress === undefined || placement.Constraints.length > 0,
+    ],
     ['all suitable nodes are drained', (node) => node.availability !== 'drain'],
     ['all suitable nodes run an older weft', (node) => hasFeature(node.description, feature)],
   ];
