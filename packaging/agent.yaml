@@ -34,10 +34,11 @@
 #ready-file: /run/weft-ready
 
 # IP address or interface that is advertised to other nodes. The default is the source address of
-# the default route. Example:
+# the default route. An address that a router translates to this host needs listen-addr. Example:
 #advertise-addr: eth0
 
-# Address on which a manager listens for nodes.
+# Address or interface on which a manager listens for nodes. The port is optional. Behind NAT,
+# workers need it too: it is the local address, to which the router translates advertise-addr.
 #listen-addr: 0.0.0.0:2377
 
 # UDP and TCP port for gossip.

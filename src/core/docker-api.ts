@@ -180,7 +180,9 @@ export interface Node extends ObjectHeader {
     readonly State: NodeState;
     readonly Message?: string;
     readonly Addr: string;
-    /** Extension of weft. True if no network interface of the node has `Addr`. */
+    /** Extension of weft. Address to which a router translates `Addr`. */
+    readonly LocalAddr?: string;
+    /** Extension of weft. True if no interface of the node has `LocalAddr`, or else `Addr`. */
     readonly AddrMissing?: boolean;
     /** Extension of weft. True if the node gets no new tasks, because its peers cannot reach it. */
     readonly Unreachable?: boolean;
@@ -427,6 +429,8 @@ export interface SwarmSpec {
 export interface SwarmInfo {
   readonly NodeID: string;
   readonly NodeAddr: string;
+  /** Extension of weft. Address to which a router translates `NodeAddr`. */
+  readonly LocalAddr?: string;
   readonly LocalNodeState: 'inactive' | 'active' | 'locked';
   readonly ControlAvailable: boolean;
   readonly Error: string;

@@ -1,4 +1,5 @@
 import type { Log } from '../core/capabilities.ts';
+import { errorText } from '../core/error-text.ts';
 import { isSameFamily } from '../core/net/cidr.ts';
 import { formatHostPort, isIpAddress, isLoopback, parseIp } from '../core/net/ip.ts';
 import type { Scope } from '../core/scope.ts';
@@ -39,6 +40,13 @@ export interface ChosenUnderlay extends Pick<AddressChoice, 'wanted' | 'flag' | 
   readonly underlay: Underlay;
 }
 
+export interface MoveChecks {
+  /** Checks whether another node advertises an address. */
+  readonly isTaken: (address: string) => Promise<boolean>;
+  /** Called if the node keeps its addresses although the flags have changed. */
+  readonly onRefused: (reason: string) => void;
+}
+
 export interface AddressWatchDeps {
   readonly scope: Scope;
   readonly underlay: Underlay;
@@ -65,7 +73,7 @@ export async function findMemberUnderlay(
   ip: IpCommand,
   known: Advertised,
   flags: Pick<AddressChoice, 'flag' | 'listenFlag'>,
-  log: Log,
+  { isTaken, onRefused }: MoveChecks,
 ): Promise<ChosenUnderlay> {
   const { wanted, flag, listenFlag, ...seen } = known.addressChoice ?? {};
   const changed = changedFlags(known, flags);
@@ -74,9 +82,16 @@ export async function findMemberUnderlay(
       const choice = await chooseUnderlay(ip, changed, 'weft agent');
       requireFamily(choice.underlay.address, known.advertiseAddress);
       requireReachable(choice.underlay.address, known.advertiseAddress);
+      const { outerAddress } = choice.underlay;
+      const isNew = outerAddress !== undefined && outerAddress !== known.advertiseAddress;
+      if (isNew && (await isTaken(outerAddress))) {
+        throw new Error(
+          `Cannot advertise ${outerAddress}: another node that is not down advertises it, expected a separate address for each node behind NAT`,
+        );
+      }
       return { ...choice, ...flags };
     } catch (error) {
-      log.error({ error: String(error) }, 'the node keeps the address that it has advertised');
+      onRefused(errorText(error));
     }
   }
   const isWithdrawn = flags.flag === undefined && flag !== undefined && wanted === flag;

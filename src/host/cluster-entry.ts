@@ -1,7 +1,8 @@
 import type { Log } from '../core/capabilities.ts';
-import { formatHostPort } from '../core/net/ip.ts';
+import { cidrOfOne, formatIpCidr } from '../core/net/cidr.ts';
+import { formatHostPort, parseIp } from '../core/net/ip.ts';
 import type { Serial } from '../core/serial.ts';
-import { hostRoutes } from '../io/host-facts.ts';
+import { advertisedAddressOf, hostRoutes } from '../io/host-facts.ts';
 import { HttpError } from '../io/http-client.ts';
 import { MANAGER_PORT, type ManagerClient, splitHostPort } from '../io/manager-client.ts';
 import type { Caller } from '../io/pki/tls-options.ts';
@@ -128,10 +129,10 @@ export class ClusterEntry {
   ): Promise<{ readonly key: string; readonly joined: JoinResponse }> {
     const availability = Availability || 'active';
     if (SkipPortTest !== true && this.#options.skipsPortTest !== true) {
-      const { gossipPort } = this.#options;
+      const { gossipPort, hostname } = this.#options;
       const { port: managerPort } = splitHostPort(addresses.listenAddress, MANAGER_PORT);
       const host = { ...addressesAt(addresses.underlay), token, gossipPort, managerPort };
-      await testWayBack(client, { ...host, availability }, this.#deps.log);
+      await testWayBack(client, { ...host, hostname, availability }, this.#deps.log);
     }
     const { key, ...joining } = await this.#joinRequest(addresses);
     return { key, joined: await client.join({ ...joining, availability, token }) };
@@ -156,11 +157,13 @@ export class ClusterEntry {
     await this.#prepareInit(request);
     const addresses = await chooseAddresses(this.#ip, request, this.#options);
     const { key, ...joining } = await this.#joinRequest(addresses);
+    const own = cidrOfOne(parseIp(advertisedAddressOf(addresses.underlay)));
     const cluster = {
       dataPathPort: this.#options.dataPathPort,
       hostRoutes: [
         ...(await hostRoutes(this.#ip, HOST_DEVICE)),
         ...(await readHostSubnets(HOST_DEVICE)).filter(({ isRouted }) => isRouted !== true),
+        { destination: formatIpCidr(own), holder: 'the advertised address' },
       ],
       ...requested,
       spec: specOfNewCluster(request, joining),

@@ -55,6 +55,8 @@ export class ClusterLifecycle {
   #member: ClusterMember | undefined;
   readonly #changes = new Serial();
   #obstacle: string | undefined;
+  /** Reason why the node has not followed a change of the agent's address flags. */
+  #refusedMove: string | undefined;
   /** Promise of the node identity and certificate, which the agent reads from disk at startup. */
   #recalled: Promise<RecalledMember | undefined> = Promise.resolve(undefined);
   /** Identity of this host while its node starts, or restarts at another address. */
@@ -113,7 +115,9 @@ export class ClusterLifecycle {
   get problems(): readonly string[] {
     const room = flowFileProblem(this.#options.runDirectory);
     const { warnings = [], problems = [] } = this.manager ?? {};
-    const own = [this.#obstacle, this.#files.problem, room].filter((one) => one !== undefined);
+    const own = [this.#obstacle, this.#refusedMove, this.#files.problem, room].filter(
+      (one) => one !== undefined,
+    );
     // A node's problems include the failing loops of the whole agent.
     return [...own, ...(this.node ?? this.#deps.scope).problems, ...warnings, ...problems];
   }
@@ -138,11 +142,21 @@ export class ClusterLifecycle {
     const known = await this.#files.loadSaved();
     if (known === undefined) return undefined;
     this.#starting = known.identity;
-    const flags = flagsOf(this.#options);
-    return {
-      ...known,
-      ...(await findMemberUnderlay(this.#ip, known.identity, flags, this.#deps.scope.log)),
-    };
+    const chosen = await findMemberUnderlay(this.#ip, known.identity, flagsOf(this.#options), {
+      // A node starts without a manager, so its saved assignments decide.
+      isTaken: async (address) => {
+        const { nodes = [], liveness } = (await this.#files.assignments.read()) ?? {};
+        return nodes.some(
+          ({ id, address: own }) =>
+            own === address && id !== known.identity.nodeId && !liveness?.downNodeIds.includes(id),
+        );
+      },
+      onRefused: (error) => {
+        this.#deps.scope.log.error({ error }, 'the node keeps the address that it has advertised');
+        this.#refusedMove = `${error}. The node keeps its addresses until the agent's next start`;
+      },
+    });
+    return { ...known, ...chosen };
   }
 
   /**
@@ -354,6 +368,7 @@ export class ClusterLifecycle {
   async #forget(keepsState = false): Promise<void> {
     this.#addressWatch?.close();
     await this.#member?.leave(keepsState);
+    this.#refusedMove = undefined;
     this.#member = undefined;
   }
 }

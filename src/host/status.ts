@@ -77,6 +77,7 @@ export function controlStatus(
       hostname,
       role: identity.role,
       advertiseAddress: identity.advertiseAddress,
+      ...(identity.localAddress && { localAddress: identity.localAddress }),
       ...(node.leader.isAddressMissing ? { isAddressMissing: true } : {}),
     },
     certificate: certificate && certificateStatus(certificate),
@@ -189,6 +190,7 @@ function workerSwarm(identity: Identity, node: Node | undefined, isLocked: boole
     ...INACTIVE_SWARM,
     NodeID: identity.nodeId,
     NodeAddr: identity.advertiseAddress,
+    ...(identity.localAddress && { LocalAddr: identity.localAddress }),
     LocalNodeState: isLocked ? 'locked' : 'active',
     RemoteManagers: managers.map((manager) => ({ NodeID: '', Addr: manager })),
   };

@@ -46,7 +46,11 @@ function membershipFindings(status: StatusFacts, node: string, now: string): Fin
   const { problems = [], certificate, manager, cluster } = status;
   const findings = problems.map((text) => warning('status', `On ${node}: ${text}`, 'weft status'));
   if (status.node?.isAddressMissing === true) {
-    const text = `No interface of ${node} has its advertised address ${status.node.advertiseAddress}, so other nodes cannot reach it.`;
+    const { advertiseAddress, localAddress } = status.node;
+    const own = localAddress
+      ? `local address ${localAddress}`
+      : `advertised address ${advertiseAddress}`;
+    const text = `No interface of ${node} has its ${own}, so other nodes cannot reach it.`;
     findings.push(fault('address-missing', text, 'ip address'));
   }
   if ((certificate?.notAfter ?? now) < now) {

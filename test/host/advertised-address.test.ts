@@ -1,5 +1,4 @@
 import { test } from 'tap';
-import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import {
   type Advertised,
   findMemberUnderlay,
@@ -9,31 +8,9 @@ import {
 import { IpCommand } from '../../src/io/routing/ip-command.ts';
 import type { Identity } from '../../src/node/files/identity.ts';
 import { locateManagers } from '../../src/node/session/manager-requests.ts';
+import { type HostLinks, ipOf } from './fake-links.ts';
 
-/** Addresses of each interface of a host. */
-interface HostLinks {
-  readonly [device: string]: readonly string[];
-}
-
-function ipOf(links: HostLinks, defaultDevice = ''): IpCommand {
-  const shown = Object.entries(links).map(([ifname, addresses]) => ({
-    ifname,
-    mtu: 1400,
-    flags: ['UP'],
-    addr_info: addresses.map((local) => ({
-      family: local.includes(':') ? 'inet6' : 'inet',
-      local,
-      prefixlen: 24,
-      scope: 'global',
-    })),
-  }));
-  const route = { address: () => 0, prefix: 0, devices: [defaultDevice], isConnected: false };
-  return new IpCommand(
-    async () => JSON.stringify(shown),
-    async (_, take) => take({ ...route, mtuBytes: undefined }),
-  );
-}
-
+const CHECKS = { isTaken: async () => false, onRefused: () => {} };
 const OLD = '192.0.2.1';
 const ETH0 = { device: 'eth0', mtuBytes: 1500 };
 
@@ -127,7 +104,7 @@ for (const [title, links, addressChoice, flag, expected] of [
       ipOf(links),
       known,
       { ...(flag && { flag }) },
-      SILENT_LOG,
+      CHECKS,
     );
     t.equal(`${underlay.address}${underlay.isMissing ? ' missing' : ''}`, expected);
     if (underlay.isMissing) t.equal(underlay.mtuBytes, 1500, 'the last known MTU');

@@ -11,6 +11,7 @@ import {
   MANAGER_PORT,
   managerAddress,
   nonEmpty,
+  parseHostAndPort,
   parseListenAddress,
 } from '../common/values.ts';
 import {
@@ -38,7 +39,7 @@ export const LISTEN_ADDR = flag(
 
 export const DATA_PATH_ADDR = flag(
   '--data-path-addr <ip|interface>',
-  'Address for VXLAN traffic; must be the advertised address',
+  'Address for VXLAN traffic; must be the advertised or the local address',
   addressOrInterface,
 );
 
@@ -163,17 +164,23 @@ async function showJoinToken(
     terminal.write(`${await joinToken(cli, role)}\n`);
     return;
   }
-  const join = await joinCommand(cli, role);
-  terminal.write(`To add a ${role} to this cluster, run the following command:\n\n    ${join}\n\n`);
+  terminal.write(`${await joinAdvice(cli, role)}\n`);
 }
 
-/** Builds the `weft join` command that joins another host through this manager. */
-export async function joinCommand(cli: Cli, role: 'worker' | 'manager'): Promise<string> {
+/** Explains how another host joins through this manager. */
+export async function joinAdvice(cli: Cli, role: 'worker' | 'manager'): Promise<string> {
   const token = await joinToken(cli, role);
   const { Swarm: swarm } = await cli.client().info();
   const self = swarm?.RemoteManagers?.find((manager) => manager.NodeID === swarm.NodeID);
   const address = self?.Addr ?? formatHostPort(swarm?.NodeAddr || 'MANAGER-ADDRESS', MANAGER_PORT);
-  return `weft join --token ${token} ${address}`;
+  const command = (manager: string) => `\n\n    weft join --token ${token} ${manager}\n`;
+  const advice = `To add a ${role} to this cluster, run the following command:${command(address)}`;
+  if (swarm?.LocalAddr === undefined) return advice;
+  const local = formatHostPort(swarm.LocalAddr, parseHostAndPort(address)?.port ?? MANAGER_PORT);
+  return (
+    `${advice}\nThis manager is behind NAT. A host at its site uses the local address:${command(local)}` +
+    '\nEach host behind NAT also needs "--advertise-addr OUTER-ADDRESS --listen-addr LOCAL-ADDRESS".\n'
+  );
 }
 
 async function joinToken(cli: Cli, role: 'worker' | 'manager'): Promise<string> {

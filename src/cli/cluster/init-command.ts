@@ -15,7 +15,7 @@ import {
   port,
   subnet,
 } from '../common/values.ts';
-import { ADVERTISE_ADDR, DATA_PATH_ADDR, joinCommand, LISTEN_ADDR } from './cluster-commands.ts';
+import { ADVERTISE_ADDR, DATA_PATH_ADDR, joinAdvice, LISTEN_ADDR } from './cluster-commands.ts';
 import {
   AVAILABILITY,
   CERT_EXPIRY,
@@ -92,11 +92,8 @@ async function initCluster(cli: Cli, command: Command, options: InitOptions): Pr
   const request = await initRequest(cli, options);
   const client = cli.client();
   const nodeId = await client.initSwarm(request);
-  const join = await joinCommand(cli, 'worker');
-  terminal.write(
-    `Cluster initialized: current node (${nodeId}) is now a manager.\n\n` +
-      `To add a worker to this cluster, run the following command:\n\n    ${join}\n`,
-  );
+  const join = await joinAdvice(cli, 'worker');
+  terminal.write(`Cluster initialized: current node (${nodeId}) is now a manager.\n\n${join}`);
   if (request.State !== undefined) {
     terminal.write(
       '\nTo add a manager to this cluster, run "weft join-token manager" and follow the instructions.\n',

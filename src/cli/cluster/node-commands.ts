@@ -208,7 +208,9 @@ function tlsStatus({ Description: host }: Node, cluster: Partial<TlsInfo> | unde
 function nodeState({ Status: status }: Node): string {
   const state = capitalize(status?.Absence ?? status?.State ?? 'unknown');
   if (status?.Unreachable === true) return `${state}, unreachable at ${status.Addr}`;
-  return status?.AddrMissing === true ? `${state}, lacks ${status.Addr}` : state;
+  return status?.AddrMissing === true
+    ? `${state}, lacks ${status.LocalAddr ?? status.Addr}`
+    : state;
 }
 
 function managerStatus({ ManagerStatus: status }: Node): string {

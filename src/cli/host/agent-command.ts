@@ -63,7 +63,7 @@ const HOST_FLAGS = [
 const NETWORK_FLAGS = [
   flag(
     '--advertise-addr <ip|interface>',
-    'Address advertised to other nodes (default: source address of the default route)',
+    'Address advertised to other nodes; one that the host lacks needs --listen-addr (default: source address of the default route)',
   ),
   flag(
     '--listen-addr <host:port>',

@@ -60,17 +60,17 @@ export function formatStatus(status: AgentStatus, nowMs: number): string {
 }
 
 function nodeSection({ node, version, dashboard }: AgentStatus): string {
+  const own = (address: string | undefined): string | undefined =>
+    address !== undefined && node?.isAddressMissing === true
+      ? `${address}, which no interface has: other nodes cannot reach this one`
+      : address;
   return section('Node', [
     ['Version', version],
     ['ID', node?.id],
     ['Hostname', node?.hostname],
     ['Role', node?.role],
-    [
-      'Advertise address',
-      node?.isAddressMissing === true
-        ? `${node.advertiseAddress}, which no interface has: other nodes cannot reach this one`
-        : node?.advertiseAddress,
-    ],
+    ['Advertise address', node?.localAddress ? node.advertiseAddress : own(node?.advertiseAddress)],
+    ['Local address', own(node?.localAddress)],
     ['Dashboard', dashboard?.problem ?? dashboard?.address],
   ]);
 }

@@ -60,6 +60,7 @@ export function prettyNode(node: Node): string {
     lineIfSet(' Message:              \t', capitalize(status?.Message ?? '')),
     ` Availability:         \t${capitalize(spec?.Availability ?? '')}`,
     lineIfSet(' Address:\t\t', status?.Addr),
+    lineIfSet(' Local Address:\t\t', status?.LocalAddr),
     manager && [
       'Manager Status:',
       ` Address:\t\t${manager.Addr ?? ''}`,

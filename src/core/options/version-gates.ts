@@ -10,6 +10,7 @@ export const FEATURE_NAMES = {
   'floating-addresses': 'floating addresses',
   'host-options': 'host options and the networks host and bridge',
   'ingress-replacement': 'the replacement of the ingress network',
+  'local-addresses': 'nodes behind NAT',
   multicast: 'multicast',
   'one-off-tasks': 'the tasks of weft service run',
   'proxy-delay': 'the delay of stopping tasks for proxies',

@@ -92,6 +92,7 @@ export function nodeObject(
       State: leaderId === undefined && node.state === 'ready' ? 'unknown' : node.state,
       ...(messageOf(node) === '' ? {} : { Message: messageOf(node) }),
       Addr: node.advertiseAddress,
+      ...(description.localAddress && { LocalAddr: description.localAddress }),
       ...(node.isAddressMissing === true ? { AddrMissing: true } : {}),
       ...(isUnreachable(node) && { Unreachable: true }),
       ...(absence && { Absence: absence }),

@@ -44,6 +44,7 @@ function swarmInfo({ state, local }: ApiContext): SwarmInfo {
   return {
     NodeID: local.nodeId() ?? '',
     NodeAddr: node?.advertiseAddress ?? '',
+    ...(node?.description.localAddress && { LocalAddr: node.description.localAddress }),
     LocalNodeState: 'active',
     ControlAvailable: true,
     Error: '',

@@ -71,10 +71,12 @@ export function unusableRanges(view: StateView): OccupiedRange[] {
       holder: `subnet ${block} of network ${name}`,
     })),
   );
-  const nodes = membersOf(view).map(({ advertiseAddress, description }) => ({
-    range: parseRange(advertiseAddress),
-    holder: `address ${advertiseAddress} of node ${description.hostname}`,
-  }));
+  const nodes = membersOf(view).flatMap(({ advertiseAddress, description }) =>
+    [advertiseAddress, description.localAddress ?? []].flat().map((address) => ({
+      range: parseRange(address),
+      holder: `address ${address} of node ${description.hostname}`,
+    })),
+  );
   return [...SPECIAL_RANGES, ...subnets, ...nodes];
 }
 

@@ -109,11 +109,15 @@ export function floatingRoutes(view: StateView): HostRoute[] {
 }
 
 /** @throws {ManagerError} PRECONDITION if a joining node's address floats, or is in a pool */
-export function requireNotFloating(view: StateView, address: string): void {
+export function requireNotFloating(
+  view: StateView,
+  address: string,
+  kind: 'advertised' | 'local',
+): void {
   const own = parseRange(address);
   const taken = floatingRanges(view).find(({ range }) => rangesOverlap(range, own));
   if (taken === undefined) return;
   throw preconditionFailed(
-    `Cannot join: the advertised address ${address} collides with ${taken.holder}, expected an address that only this node uses: use --advertise-addr`,
+    `Cannot join: the ${kind} address ${address} collides with ${taken.holder}, expected an address that only this node uses: use ${kind === 'local' ? '--listen-addr' : '--advertise-addr'}`,
   );
 }

@@ -10,6 +10,7 @@ import { preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import { isTemplate } from '../spec/content-spec.ts';
 import { hasFullTemplates } from '../spec/templates.ts';
+import { membersOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
@@ -72,6 +73,10 @@ export function requireAbleToLead(view: StateView, description: NodeDescription)
     view.get(CLUSTER_KEY)?.labels,
   )) {
     check(gate.feature, noun ?? label);
+  }
+  for (const { description: node } of membersOf(view)) {
+    if (node.localAddress !== undefined)
+      check('local-addresses', `node ${node.hostname} behind NAT`);
   }
   const [floating] = floatingRanges(view);
   if (floating !== undefined) check('floating-addresses', floating.holder);

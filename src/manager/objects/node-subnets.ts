@@ -2,7 +2,7 @@
 
 import { ipCidrContains, ipCidrsOverlap, parseIpCidr } from '../../core/net/cidr.ts';
 import { SUMMARY_PREFIX_MAX } from '../../core/net/host-subnet.ts';
-import { formatIp, type Ip } from '../../core/net/ip.ts';
+import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import { preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
@@ -34,7 +34,7 @@ export function nodeRoutes(view: StateView): HostRoute[] {
 export function requireOutsideNetworks(
   view: StateView,
   advertised: Ip,
-  { hostSubnets = [] }: Pick<NodeDescription, 'hostSubnets'>,
+  { hostSubnets = [], localAddress }: Pick<NodeDescription, 'hostSubnets' | 'localAddress'>,
 ): void {
   if ([...view.all('nodes')].every(({ hasLeft }) => hasLeft === true)) return;
   const near = hostSubnets.filter(({ isRouted }) => isRouted !== true);
@@ -45,6 +45,9 @@ export function requireOutsideNetworks(
       const subnet = parseIpCidr(text);
       if (ipCidrContains(subnet, advertised)) {
         throw refusal(`the advertised address ${formatIp(advertised)} lies in`, text, network);
+      }
+      if (localAddress !== undefined && ipCidrContains(subnet, parseIp(localAddress))) {
+        throw refusal(`the local address ${localAddress} lies in`, text, network);
       }
       if (!network.ingress) continue;
       const taken = near.find(({ destination }) =>

@@ -19,13 +19,17 @@ import { requireNotFloating } from './floating-index.ts';
 import { claimNodeAddresses, nodeNetworkOf } from './ingress-network.ts';
 import { releaseLeases } from './leases.ts';
 import { managersOf } from './managers.ts';
-import { requireAbleToLead } from './node-features.ts';
+import { requireAbleToLead, requireManagerFeature } from './node-features.ts';
 import { requireOutsideNetworks } from './node-subnets.ts';
 import { orphanTask } from './task-lifecycle.ts';
 
 /** Swarm's status message for a node that missed its heartbeats. */
 export const HEARTBEAT_FAILURE = 'heartbeat failure';
 const NODE_LEFT = 'node left the cluster';
+
+type JoiningHost = Pick<NodeDescription, 'hostSubnets' | 'localAddress'> & {
+  readonly hostname?: string;
+};
 
 export interface JoinContext {
   readonly id: string;
@@ -45,6 +49,7 @@ export interface JoinContext {
  *   full
  * @throws {ManagerError} PRECONDITION if the address family differs from that of the other nodes,
  *   if the node or a manager advertises a loopback address, or if the address is a floating one
+ *   or that of another node behind NAT
  * @throws {ManagerError} UNAUTHENTICATED if another node has the same key, which indicates a
  *   replayed request
  */
@@ -76,15 +81,17 @@ export function admitNode(draft: Draft, request: JoinRequest, context: JoinConte
 }
 
 /** Returns the advertised address of a joining host. Throws as {@link admitNode} does for it. */
-export function requireUsableAddress(
-  view: StateView,
-  address: string,
-  host: Pick<NodeDescription, 'hostSubnets'> = {},
-): Ip {
+export function requireUsableAddress(view: StateView, address: string, host: JoiningHost): Ip {
   const advertised = parseAdvertiseAddress(address);
   requireReachable(view, advertised);
   requireFamily(view, advertised);
-  requireNotFloating(view, formatIp(advertised));
+  requireNotFloating(view, formatIp(advertised), 'advertised');
+  if (host.localAddress !== undefined) {
+    requireManagerFeature(view, 'local-addresses', 'join from behind NAT');
+    requireNotFloating(view, host.localAddress, 'local');
+  }
+  // The first manager may restore a backup on a host that has taken over an address.
+  if (managersOf(view).length > 0) requireOwnAddress(view, advertised, host);
   requireOutsideNetworks(view, advertised, host);
   return advertised;
 }
@@ -96,6 +103,22 @@ function requireOwnKey(draft: Draft, key: string): void {
     throw new ManagerError(
       { code: 'UNAUTHENTICATED' },
       `this request to join has been made before: its key is that of node ${description.hostname}`,
+    );
+  }
+}
+
+/**
+ * Refuses a second host behind one translated address. A host with the name and the local address
+ * of the known node counts as reinstalled.
+ */
+function requireOwnAddress(view: StateView, address: Ip, joining: JoiningHost): void {
+  for (const { id, state, advertiseAddress, description } of view.all('nodes')) {
+    if (state === 'down' || parseIp(advertiseAddress) !== address) continue;
+    const { hostname, localAddress } = description;
+    const isSameHost = localAddress === undefined || hostname === joining.hostname;
+    if (isSameHost && localAddress === joining.localAddress) continue;
+    throw preconditionFailed(
+      `Cannot join: node ${hostname} already advertises ${advertiseAddress}, expected a separate address for each node behind NAT: use another --advertise-addr, or run "weft node rm --force ${id}" if that host is gone`,
     );
   }
 }

@@ -19,7 +19,7 @@ import { roleOfToken } from '../trust/join-tokens.ts';
 export function planWayBack(view: StateView, request: WayBackRequest, from: string): WayBack {
   const cluster = clusterOf(view);
   const role = roleOfToken(request.token, cluster, authorityOf(view));
-  const advertised = formatIp(requireUsableAddress(view, request.advertiseAddress));
+  const advertised = formatIp(requireUsableAddress(view, request.advertiseAddress, request));
   // A dual-stack listener shows an IPv4 client as an IPv4-mapped address.
   const source = from.replace(/^::ffff:(?=\d+\.)|%.*$/g, '');
   const { localAddress } = request;

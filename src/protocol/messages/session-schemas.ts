@@ -139,6 +139,8 @@ export const joinSchema = lazyObject(() => ({
 
 export const wayBackSchema = lazyObject(() => ({
   token: text(256),
+  /** Tells a reinstalled host from a second one behind the same address. */
+  hostname: text(255).exactOptional(),
   advertiseAddress: text(64),
   localAddress: text(64).refine(isIpAddress, 'expected an IP address').exactOptional(),
   gossipPort: port,

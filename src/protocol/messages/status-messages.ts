@@ -25,6 +25,10 @@ const nodeSchema = lazyObject(() => ({
   hostname: text,
   role: role.optional(),
   advertiseAddress: text.optional(),
+  localAddress: optional(
+    text,
+    'Address of this host to which a router translates the advertised address.',
+  ),
   isAddressMissing: optional(flag, "True if no interface of this host has the node's address."),
 }));
 

@@ -1,7 +1,9 @@
 // Tests a public manager with nodes behind one-to-one NAT, at two sites with the same inner subnet.
+import { writeFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { allReady, type Cluster, eventually, LabAgent } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { explain } from '../../support/lab/moving-hosts.ts';
 import {
   HTTP_PORT,
   type PlacedTask,
@@ -15,15 +17,22 @@ import { fastPathIsOpen, fastPathStatusOf } from '../../support/traffic/establis
 const STEP_MS = 120_000;
 const PUBLISHED = 8080;
 const TRANSFER_BYTES = 1024 * 1024;
+/** Addresses at the second site. */
+const GATEWAY = '192.168.70.1';
+const LEASED = '192.168.70.50';
+const SPARE_OUTER = '203.0.113.29';
 
 interface Setup {
   readonly cluster: Cluster;
   /** Nodes behind NAT, with the same local address. */
   readonly first: LabAgent;
   readonly second: LabAgent;
-  readonly sites: readonly [Site, Site];
-  readonly outside: LabHost;
-  readonly join: readonly string[];
+  readonly secondSite: Site;
+  /** Client outside the sites. */
+  readonly visitor: TestClient;
+  readonly token: string;
+  /** Conntrack zone of the second site's router. */
+  zone: number;
 }
 
 async function setUp(lab: Lab): Promise<Setup> {
@@ -35,9 +44,16 @@ async function setUp(lab: Lab): Promise<Setup> {
   await Promise.all(agents.map((agent) => agent.start()));
   await manager.weft('init', '--encryption', 'per-network');
   const token = (await manager.weft('join-token', '-q', 'worker')).stdout.trim();
-  const join = ['join', '--token', token, manager.host.address];
-  const outside = addPublicHost(lab, 'outside', 200);
-  return { cluster: { lab, agents, manager }, first, second, sites, outside, join };
+  const visitor = await TestClient.start(lab, addPublicHost(lab, 'outside', 200));
+  return {
+    cluster: { lab, agents, manager },
+    first,
+    second,
+    secondSite: sites[1],
+    visitor,
+    token,
+    zone: 0,
+  };
 }
 
 /** Creates a network with one task on each node, and returns the tasks. */
@@ -80,28 +96,97 @@ async function transfer(t: Test, { lab }: Cluster, tasks: readonly PlacedTask[],
   return (await fastBytes()) - before;
 }
 
+/** Joins `first` by a command, and `second` by its settings. */
+async function checkJoins(t: Test, { cluster, first, second, token }: Setup): Promise<void> {
+  const { manager, lab } = cluster;
+  const join = ['join', '--token', token, manager.host.address];
+  const outer = ['--advertise-addr', first.host.address];
+  t.match(await first.refused(...join, ...outer), `${outer.join(' ')} --listen-addr eth0`);
+  await first.weft(...join, ...addressFlags(first.host));
+  t.match(
+    await second.refused(...join, ...outer, '--listen-addr', 'eth0'),
+    /node first already advertises/,
+  );
+  writeFileSync(`${lab.folder}/token`, token);
+  const settings = [
+    `advertise-addr: ${second.host.address}`,
+    'listen-addr: eth0',
+    `join: ${manager.host.address}`,
+    `join-token-file: ${lab.folder}/token`,
+  ];
+  writeFileSync(`${lab.folder}/agent.yaml`, settings.join('\n'));
+  await restart(second, { config: `${lab.folder}/agent.yaml` });
+  await allReady(manager, 3);
+  for (const agent of [first, second]) {
+    const { name, address, localAddress } = agent.host;
+    const { stdout: node } = await manager.weft('node', 'inspect', '--pretty', name);
+    t.match(node, new RegExp(`Address:\\s+${address}\\n Local Address:\\s+${localAddress}\\n`));
+    const { stdout: status } = await agent.weft('status');
+    t.match(
+      status,
+      new RegExp(`Advertise address:? +${address}\\n Local address:? +${localAddress}`),
+    );
+  }
+}
+
+async function restart(agent: LabAgent, flags: Record<string, string> = {}): Promise<void> {
+  await agent.stop();
+  await agent.start(flags);
+}
+
+/** Gives a host of the second site other addresses, and waits until the cluster uses them. */
+async function translate(setup: Setup, outer: string, local: string, move: () => unknown) {
+  const { cluster, secondSite, visitor } = setup;
+  // In a new conntrack zone, the router forgets the old translations.
+  setup.zone += 1;
+  const rules = `flush map ip site inward; add element ip site inward { ${outer} : ${local} }
+    flush map ip site outward; add element ip site outward { ${local} : ${outer} }
+    add chain ip site forget { type filter hook prerouting priority raw; }
+    flush chain ip site forget; add rule ip site forget ct zone set ${setup.zone}`;
+  cluster.lab.ip([`addr replace ${outer}/32 dev eth0`], secondSite.router);
+  await cluster.lab.exec(secondSite.router, ['nft', rules]);
+  await move();
+  const format = '{{.Status.Addr}} {{.Status.LocalAddr}}';
+  await cluster.manager.shows(
+    new RegExp(`${outer} ${local}`),
+    'node',
+    'inspect',
+    '--format',
+    format,
+    'second',
+  );
+  await allAnswer(visitor, [`http://${outer}:${PUBLISHED}`], 3);
+}
+
+/** Makes `first` the manager of a new cluster, which survives both kinds of recovery. */
+async function checkManager(t: Test, { cluster: { lab }, first }: Setup): Promise<void> {
+  const { address, localAddress } = first.host;
+  await first.weft('leave');
+  const { stdout } = await first.weft('init', ...addressFlags(first.host));
+  t.match(
+    stdout,
+    new RegExp(`weft join .* ${address}:2377\\n[^]*weft join .* ${localAddress}:2377\\n`),
+  );
+  await first.weft('init', '--force-new-cluster');
+  await allReady(first, 1);
+  await first.weft('store', 'backup', `${lab.folder}/backup`);
+  await first.weft('leave', '--force');
+  await first.weft('init', '--restore', `${lab.folder}/backup`, ...addressFlags(first.host));
+  await allReady(first, 1);
+}
+
 test('nodes behind NAT', { skip: !canMakeLab() && 'needs root' }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const setup = await setUp(lab);
-  const { cluster, first, second, outside, join } = setup;
-
-  await t.test('join with the outer address, once they name the local one', async (t) => {
-    const outer = ['--advertise-addr', second.host.address];
-    t.match(await second.refused(...join, ...outer), `${outer.join(' ')} --listen-addr eth0`);
-    await first.weft(...join, ...addressFlags(first.host));
-    await second.weft(...join, ...outer, '--listen-addr', 'eth0');
-    await allReady(cluster.manager, 3);
-    for (const { name, address } of [first.host, second.host]) {
-      t.match(await cluster.manager.api.json('GET', `/nodes/${name}`), {
-        Status: { Addr: address },
-      });
-    }
-  });
+  const { cluster, first, second, visitor } = setup;
+  explain(t, cluster.agents);
+  await t.test('join with an outer address of their own', (t) => checkJoins(t, setup));
 
   // A veth would pass partial checksums on, and a wrong checksum would go unnoticed.
-  for (const { host } of cluster.agents)
+  for (const { host } of cluster.agents) {
     await lab.exec(host, ['ethtool', '-K', 'eth0', 'tx', 'off', 'rx', 'off']);
+  }
   const tasks = await serve(cluster, 'fast', [], ['--publish', `${PUBLISHED}:${HTTP_PORT}`]);
 
   await t.test('carry data on the fast path', async (t) => {
@@ -114,16 +199,31 @@ test('nodes behind NAT', { skip: !canMakeLab() && 'needs root' }, async (t) => {
     t.equal(await transfer(t, cluster, slow, second), 0);
   });
 
-  await t.test('serve a published port at the outer address', async () => {
-    const visitor = await TestClient.start(lab, outside);
-    for (const { host } of [first, second])
-      await allAnswer(visitor, [`http://${host.address}:${PUBLISHED}`], 3);
+  await t.test('serve a published port at the outer address', async (t) => {
+    for (const { host } of [first, second]) {
+      await t.resolves(allAnswer(visitor, [`http://${host.address}:${PUBLISHED}`], 3));
+    }
   });
 
-  await t.test('create a cluster', async (t) => {
-    await second.weft('leave');
-    await second.weft('init', ...addressFlags(second.host));
-    await allReady(second, 1);
-    t.pass();
+  await t.test('follow a new local address of their interface', async (t) => {
+    const commands = [
+      'addr flush dev eth0',
+      `addr add ${LEASED}/24 dev eth0`,
+      `route add default via ${GATEWAY}`,
+    ];
+    await t.resolves(
+      translate(setup, second.host.address, LEASED, () => lab.ip(commands, second.host)),
+    );
   });
+
+  await t.test('move to another outer address, unless a node has it', async (t) => {
+    await restart(second, { 'advertise-addr': first.host.address });
+    t.match((await second.weft('status')).stdout, /another node that is not down advertises it/);
+    await second.stop();
+    await translate(setup, SPARE_OUTER, LEASED, () =>
+      second.start({ 'advertise-addr': SPARE_OUTER }),
+    );
+  });
+
+  await t.test('create and recover a cluster', (t) => checkManager(t, setup));
 });
