@@ -1,10 +1,9 @@
 import { describeOffset } from '../../core/durations.ts';
 import { TOLERANCE_MS } from '../../node/session/clock-offset.ts';
 import { latestRenewalAtMs } from '../../pki/certificate-life.ts';
-import type { Survey, SurveyedNode } from './doctor-facts.ts';
+import type { Survey, SurveyedNode, TestedPath } from './doctor-facts.ts';
 import { type Draft, listNames } from './finding-words.ts';
 import { managerOf } from './identity-findings.ts';
-import type { TestedPath } from './path-symptoms.ts';
 
 /** Clock of a node minus the clock of the surveying node, and the error bound of that value. */
 interface Offset {

@@ -3,7 +3,13 @@
 import type { InspectedHost } from '../../protocol/messages/doctor-examination.ts';
 import type { DoctorReport } from '../../protocol/messages/doctor-messages.ts';
 import { clockFindings } from './clock-findings.ts';
-import { type JoinFacts, type Survey, type SurveyedNode, withoutReplaced } from './doctor-facts.ts';
+import {
+  type JoinFacts,
+  type Survey,
+  type SurveyedNode,
+  type TestedPath,
+  withoutReplaced,
+} from './doctor-facts.ts';
 import { type Draft, finish, type HostProblem, mergeProblems } from './finding-words.ts';
 import {
   hostProblems,
@@ -14,7 +20,7 @@ import {
 import { addressFindings, duplicateAddress, identityFindings } from './identity-findings.ts';
 import { joinProblems } from './join-findings.ts';
 import { PathDiagnosis } from './path-findings.ts';
-import { type TestedPath, testedPaths } from './path-symptoms.ts';
+import { testedPaths } from './path-symptoms.ts';
 
 export function diagnose(survey: Survey): DoctorReport {
   const nodes = withoutReplaced(survey.nodes);

@@ -2,7 +2,11 @@
 
 import type { PortConflict } from '../../node/forwarding/task-ports.ts';
 import type { QueriedNode } from '../../node/queries/node-queries.ts';
-import type { Examination, TcpResult } from '../../protocol/messages/doctor-examination.ts';
+import type {
+  Examination,
+  PathFacts,
+  TcpResult,
+} from '../../protocol/messages/doctor-examination.ts';
 
 /** Facts that only a host outside a cluster has. */
 export interface JoinFacts {
@@ -21,11 +25,18 @@ export interface JoinFacts {
 
 /** Node of the cluster, with its examination if the node could be queried. */
 export interface SurveyedNode extends QueriedNode {
+  /** Address to which a router translates `address`. */
+  readonly localAddress?: string | undefined;
   readonly examination?: Examination;
   /** Reason why the examination is missing. */
   readonly failure?: string;
   /** False if the operator has asked only about other nodes. */
   readonly isSelected: boolean;
+}
+
+export interface TestedPath extends PathFacts {
+  readonly from: SurveyedNode;
+  readonly peer: SurveyedNode;
 }
 
 /** Omits the nodes whose place a live node has taken, as after a restore onto fresh hosts. */

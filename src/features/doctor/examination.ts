@@ -6,11 +6,11 @@ import { hasIpsecPolicy } from '../../io/routing/ipsec-policies.ts';
 import { readRoutingState, routesThrough } from '../../io/routing/routing-state.ts';
 import { isDefaultRoute } from '../../ipam/address-space.ts';
 import { mapConcurrently } from '../../node/common/map-concurrently.ts';
+import { sourceAddressOf } from '../../node/files/identity.ts';
 import { closedInterfaces } from '../../node/host-network/closed-interfaces.ts';
 import { findUplinks } from '../../node/host-network/uplinks.ts';
 import type { Node } from '../../node/node.ts';
 import type { NodeOptions } from '../../node/node-options.ts';
-import type { QueriedNode } from '../../node/queries/node-queries.ts';
 import {
   type Examination,
   type InspectedHost,
@@ -18,6 +18,7 @@ import {
   type MemberFacts,
   type PathFacts,
   PEERS_MAX,
+  unusedPathTo,
 } from '../../protocol/messages/doctor-examination.ts';
 import { namesAddresses } from '../diagnostics/name-lookup.ts';
 import type { DoctorDeps } from './doctor-deps.ts';
@@ -25,6 +26,7 @@ import { type Exchange, lookupExchanges } from './firewall-drops.ts';
 import { claimantsOf, inspectHost } from './host-inspection.ts';
 import { lookupsOf, unansweredLookups } from './lookup-test.ts';
 import { managerPortOf, PathTest } from './path-test.ts';
+import { type RoutedPeer, routeTo } from './peer-route.ts';
 
 /** Maximum number of peers that a node tests at a time. */
 const PEERS_AT_ONCE = 32;
@@ -42,16 +44,20 @@ export async function examine(
 ): Promise<Examination> {
   const { identity, stateDir, runDir } = options;
   const known = deps.node.queries.nodes();
-  const peers = known.filter(({ id, isSelf }) => ids.has(id) && !isSelf).slice(0, PEERS_MAX);
+  const peers = known
+    .filter(({ id, isSelf }) => ids.has(id) && !isSelf)
+    .slice(0, PEERS_MAX)
+    .map((peer) => routeTo(deps.node, peer));
   const lookups = lookupsOf(deps.node);
   const exchanges = [
     ...peers.flatMap((peer) => exchangesWith(deps, options, peer)),
     ...publishedExchanges(deps.node),
     ...lookups.flatMap((lookup) => lookupExchanges(lookup)),
   ];
-  const { advertiseAddress: address, clusterId: key } = identity;
+  const { advertiseAddress: advertised, clusterId: key } = identity;
+  const address = sourceAddressOf(identity);
   const [inspected, unanswered, tested] = await Promise.all([
-    inspectHost(deps.reconciler, { address, exchanges, stateDir, runDir, key }),
+    inspectHost(deps.reconciler, { address, advertised, exchanges, stateDir, runDir, key }),
     unansweredLookups(deps, lookups),
     mapConcurrently(peers, PEERS_AT_ONCE, async (peer) =>
       signal.aborted ? [] : [{ peer, path: await new PathTest(deps, peer, signal).run() }],
@@ -68,10 +74,12 @@ export async function examine(
 }
 
 /** Lists all traffic between this node and a peer. */
-function exchangesWith(deps: DoctorDeps, options: NodeOptions, peer: QueriedNode): Exchange[] {
+function exchangesWith(deps: DoctorDeps, options: NodeOptions, routed: RoutedPeer): Exchange[] {
   const { advertiseAddress, gossipPort, dataPathPort } = options.identity;
-  const ownFastPort = deps.node.fastPath.port;
-  const vtep = deps.node.paths.vtepOf(peer.id);
+  const { id, address: advertised, port, wireAddress, unusedAddress, isEncrypted } = routed;
+  const ownFastPort = isEncrypted ? undefined : deps.node.fastPath.port;
+  const vtep = deps.node.paths.vtepOf(id);
+  const peer = { id, address: wireAddress, advertised };
   const both = (
     kind: Omit<Exchange, 'role' | 'port'>,
     own?: number,
@@ -81,11 +89,15 @@ function exchangesWith(deps: DoctorDeps, options: NodeOptions, peer: QueriedNode
     ...(other === undefined ? [] : [{ ...kind, peer, role: 'client', port: other } as const]),
   ];
   const [tcp, udp] = [{ protocol: 'tcp' }, { protocol: 'udp' }] as const;
+  const data = both({ ...udp, isTunnel: true }, dataPathPort, vtep?.port ?? dataPathPort);
+  // The probes for a direct path use the data path port.
+  const direct = unusedAddress && { id: unusedPathTo(id), address: unusedAddress, advertised };
   return [
-    ...both(tcp, managerPortOf(deps, advertiseAddress), managerPortOf(deps, peer.address)),
-    ...both(tcp, gossipPort, peer.port),
-    ...both(udp, gossipPort, peer.port),
-    ...both({ ...udp, isTunnel: true }, dataPathPort, vtep?.port ?? dataPathPort),
+    ...both(tcp, managerPortOf(deps, advertiseAddress), managerPortOf(deps, advertised)),
+    ...both(tcp, gossipPort, port),
+    ...both(udp, gossipPort, port),
+    ...data,
+    ...(direct ? data.map((exchange) => ({ ...exchange, peer: direct })) : []),
     ...both({ ...udp, isTunnel: true }, ownFastPort, ownFastPort && vtep?.fastPathPort),
   ];
 }
@@ -101,22 +113,26 @@ function publishedExchanges({ assignments, publishedPorts }: Node): Exchange[] {
 /** Adds the route and the claimants of the address to each path on which a test has failed. */
 async function withLinkFacts(
   { underlay }: InspectedHost,
-  tested: readonly { readonly peer: QueriedNode; readonly path: PathFacts }[],
+  tested: readonly { readonly peer: RoutedPeer; readonly path: PathFacts }[],
 ): Promise<PathFacts[]> {
   if (underlay === undefined) return tested.map(({ path }) => path);
   const isSound = ({ path }: { path: PathFacts }): boolean =>
     path.gossipTcp.state === 'open' && path.data?.loss?.lost === 0;
   const failed = tested.filter((one) => !isSound(one));
-  const addresses = failed.map(({ peer }) => peer.address);
+  const addresses = failed.map(({ peer }) => peer.wireAddress);
   const [claims, routes] = await Promise.all([
-    claimantsOf(underlay, addresses),
+    // A router may answer for the address that it translates, even if the host is down.
+    claimantsOf(
+      underlay,
+      failed.map(({ peer }) => peer.unusedAddress ?? peer.wireAddress),
+    ),
     mapConcurrently(addresses, 4, (address) => routeFault(underlay.device, address)),
   ]);
   return [
     ...tested.filter(isSound).map(({ path }) => path),
-    ...failed.map(({ path }, index) => ({
+    ...failed.map(({ peer, path }, index) => ({
       ...path,
-      claimants: claims[index],
+      ...(peer.unusedAddress ? { localClaimants: claims[index] } : { claimants: claims[index] }),
       route: routes[index],
     })),
   ];
@@ -152,10 +168,11 @@ function settingOf(device: string, name: string): number {
 async function memberFacts(deps: DoctorDeps, options: NodeOptions): Promise<MemberFacts> {
   const { session, fastPath, publishedPorts, names } = deps.node;
   const { isActive, reason = fastPath.report.portReason } = fastPath.report;
-  const { advertiseAddress, dataPathPort } = options.identity;
+  const source = parseIp(sourceAddressOf(options.identity));
   // An operator who encrypts the data path with IPsec has decided against the fast path port.
-  const hasIpsec = await hasIpsecPolicy(parseIp(advertiseAddress), dataPathPort).catch(() => false);
-  const isWanted = options.fastPath !== 'off' && !(isActive && hasIpsec);
+  const hasIpsec = await hasIpsecPolicy(source, options.identity.dataPathPort).catch(() => false);
+  const isUsable = deps.node.assignments?.encryption !== 'all';
+  const isWanted = options.fastPath !== 'off' && isUsable && !(isActive && hasIpsec);
   const hasPorts = publishedExchanges(deps.node).length > 0;
   const checks = await Promise.all(deps.node.features.all.map((one) => one.check?.() ?? []));
   return {

@@ -1,5 +1,10 @@
 import { DNS_PORT } from '../../dataplane/host-networks.ts';
-import type { FirewallDrop, Lookup } from '../../protocol/messages/doctor-examination.ts';
+import {
+  type FirewallDrop,
+  ITEMS_MAX,
+  type Lookup,
+  PEERS_MAX,
+} from '../../protocol/messages/doctor-examination.ts';
 import { type ModelPacket, type ModelTable, predictDrops } from './firewall-model.ts';
 
 /** Port of a client, from Linux's default range of ephemeral ports. */
@@ -9,6 +14,12 @@ const SMALL_BYTES = 80;
 const INCOMING = ['ingress', 'prerouting', 'input'];
 const OUTGOING = ['output', 'postrouting', 'egress'];
 
+/** Address of a host in the packets, and its advertised address, which NAT makes differ. */
+interface Addresses {
+  readonly address: string;
+  readonly advertised?: string | undefined;
+}
+
 /** Traffic between this host and a peer, of a published port, or to the DNS server. */
 export interface Exchange {
   readonly role: FirewallDrop['role'];
@@ -17,13 +28,12 @@ export interface Exchange {
   /** True for VXLAN, which bypasses connection tracking and fills whole packets. */
   readonly isTunnel?: boolean;
   /** Absent if the peer is unknown. */
-  readonly peer?: { readonly id: string; readonly address: string };
+  readonly peer?: { readonly id: string } & Addresses;
   /** Addresses of a task's DNS query. Absent if the host has no networks yet. */
   readonly lookup?: Lookup | undefined;
 }
 
-export interface OwnSide {
-  readonly address: string;
+export interface OwnSide extends Addresses {
   readonly device: string;
   readonly mtuBytes: number;
   readonly hostDevice: string;
@@ -40,12 +50,28 @@ export function usesIpv6({ address }: OwnSide, { role }: Exchange): boolean {
   return role !== 'resolver' && address.includes(':');
 }
 
-/** Predicts which rules drop the packets of an exchange. */
+/** Predicts which rules drop the packets of an exchange, and marks those that overlook NAT. */
 export function exchangeDrops(
   tables: readonly ModelTable[],
   own: OwnSide,
   exchange: Exchange,
 ): FirewallDrop[] {
+  const drops = dropsOf(tables, own, exchange);
+  const { peer } = exchange;
+  if (peer === undefined || drops.length === 0) return drops;
+  const localAddresses = [own, peer]
+    .filter(({ address, advertised = address }) => advertised !== address)
+    .map(({ address }) => address);
+  if (localAddresses.length === 0) return drops;
+  const outer = <Side extends Addresses>(side: Side): Side => ({
+    ...side,
+    address: side.advertised ?? side.address,
+  });
+  const wouldPass = dropsOf(tables, outer(own), { ...exchange, peer: outer(peer) }).length === 0;
+  return wouldPass ? drops.map((drop) => ({ ...drop, localAddresses })) : drops;
+}
+
+function dropsOf(tables: readonly ModelTable[], own: OwnSide, exchange: Exchange): FirewallDrop[] {
   const { role, protocol, port, isTunnel = false, peer } = exchange;
   const peers = peer === undefined ? [] : [peer.id];
   const predict = (isReply: boolean, changes: Partial<ModelPacket> = {}): FirewallDrop[] => {
@@ -76,10 +102,15 @@ export function exchangeDrops(
 
 /** Merges the drops that differ only in their peers. */
 export function mergeDrops(drops: readonly FirewallDrop[]): FirewallDrop[] {
-  const groups = Map.groupBy(drops, (drop) => JSON.stringify({ ...drop, peers: [] }));
-  return [...groups.values()].flatMap((same) =>
-    same.slice(0, 1).map((first) => ({ ...first, peers: same.flatMap(({ peers }) => peers) })),
+  const groups = Map.groupBy(drops, (drop) =>
+    JSON.stringify({ ...drop, peers: [], localAddresses: undefined }),
   );
+  return [...groups.values()].flatMap((same) => {
+    const peers = same.flatMap((drop) => drop.peers).slice(0, PEERS_MAX);
+    const locals = [...new Set(same.flatMap(({ localAddresses = [] }) => localAddresses))];
+    const more = locals.length > 0 && { localAddresses: locals.slice(0, ITEMS_MAX) };
+    return same.slice(0, 1).map((first) => ({ ...first, peers, ...more }));
+  });
 }
 
 function packetOf(own: OwnSide, exchange: Exchange, isReply: boolean): ModelPacket {

@@ -32,7 +32,11 @@ export function firewallProblems(
     const reason = same.some(({ needsTracking }) => needsTracking)
       ? '. VXLAN is untracked, so the rule for the state "new" does not match it'
       : '';
-    const text = `${describe(rule)} drops ${share}${traffic.join(', and ')}${reason}`;
+    const locals = listWords(same.flatMap(({ localAddresses = [] }) => localAddresses).sort());
+    const translation =
+      locals &&
+      `. The rules admit the advertised addresses, but on this host the packets have local ones: ${locals}`;
+    const text = `${describe(rule)} drops ${share}${traffic.join(', and ')}${reason}${translation}`;
     return { severity: severityOf(same), code: 'firewall', text, command };
   });
 }

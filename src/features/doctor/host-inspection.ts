@@ -30,8 +30,10 @@ const MACHINE_ID_FILE = '/etc/machine-id';
 const FREE_BYTES_MIN = 1024 * 1024;
 
 export interface InspectionPlan {
-  /** Address at which other nodes reach this host. Undefined if the host has none. */
+  /** Source address of the node's packets. Undefined if the host has none. */
   readonly address: string | undefined;
+  /** Address at which other nodes reach this host. */
+  readonly advertised: string | undefined;
   /** Traffic against which to check the firewalls. */
   readonly exchanges: readonly Exchange[];
   readonly stateDir: string;
@@ -43,13 +45,14 @@ export interface InspectionPlan {
 /** Gathers the facts of this host. Changes nothing. */
 export async function inspectHost(
   reconciler: HostReconciler,
-  { address, exchanges, stateDir, runDir, key }: InspectionPlan,
+  { address, advertised, exchanges, stateDir, runDir, key }: InspectionPlan,
 ): Promise<InspectedHost> {
   // A missing `ip` appears among the missing prerequisites.
   const links = await new IpCommand().interfaces().catch(() => []);
   const link = links.find(({ addresses }) => addresses.some((one) => one.address === address));
   const underlay = link && { device: link.name, mtuBytes: link.mtuBytes, mac: link.mac };
-  const own = underlay && address ? { ...underlay, address, hostDevice: HOST_DEVICE } : undefined;
+  const own =
+    underlay && address ? { ...underlay, address, advertised, hostDevice: HOST_DEVICE } : undefined;
   const [machine, claims, missing, drops, state, run] = await Promise.all([
     machineOf(key),
     own && claimantsOf(own, [own.address]),

@@ -2,13 +2,12 @@
 
 import { compareNames } from '../../core/natural-order.ts';
 import { shellCommand } from '../../core/shell-words.ts';
-import type { Survey, SurveyedNode } from './doctor-facts.ts';
+import type { Survey, SurveyedNode, TestedPath } from './doctor-facts.ts';
 import { type Draft, groupsOf, listNames, listWords } from './finding-words.ts';
-import type { TestedPath } from './path-symptoms.ts';
 
 type NodeDraft = Draft<SurveyedNode>;
 
-/** Finds the nodes whose advertised address is missing, in use by another host, or taken over. */
+/** Finds the nodes whose address is missing, in use by another host, or taken over. */
 export function addressFindings(
   nodes: readonly SurveyedNode[],
   paths: readonly TestedPath[],
@@ -23,7 +22,9 @@ export function addressFindings(
     if (rivals.length > 0) return [duplicateAddress(holders, rivals, host !== undefined)];
     if (examined === undefined) return [];
     if (host?.underlay === undefined) {
-      const text = `No interface of ${examined.name} has its advertised address ${address}, so other nodes cannot reach it.`;
+      const { localAddress: local } = examined;
+      const missing = local ? `local address ${local}` : `advertised address ${address}`;
+      const text = `No interface of ${examined.name} has its ${missing}, so other nodes cannot reach it.`;
       const command = 'ip -brief address';
       return [{ severity: 'fault', code: 'address-missing', nodes: [examined], text, command }];
     }
@@ -41,12 +42,10 @@ export function addressFindings(
 }
 
 /** Describes an address that several hosts on one link use. */
-export function duplicateAddress<Node extends Pick<SurveyedNode, 'name' | 'address'>>(
-  holders: readonly [Node, ...Node[]],
-  macs: readonly string[],
-  areOthers: boolean,
-): Draft<Node> {
-  const [{ address }] = holders;
+export function duplicateAddress<
+  Node extends Pick<SurveyedNode, 'name' | 'address' | 'localAddress'>,
+>(holders: readonly [Node, ...Node[]], macs: readonly string[], areOthers: boolean): Draft<Node> {
+  const address = holders[0].localAddress ?? holders[0].address;
   const users = areOthers
     ? 'is also in use by the host with MAC'
     : 'is in use by the hosts with MAC';

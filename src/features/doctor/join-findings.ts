@@ -64,6 +64,6 @@ function managerProblems(manager: NonNullable<JoinFacts['manager']>): HostProble
   }
   const silent = [session, gossip].filter((one) => one.state === 'silent');
   const cause = silent.length === 2 ? 'that host is down, or a firewall' : 'a firewall';
-  const text = `the manager ${address} does not answer on ${listWords(silent.map((one) => `${one.port}/tcp`))}, so ${cause} on the manager or in the network drops the packets`;
+  const text = `the manager ${address} does not answer on ${listWords(silent.map((one) => `${one.port}/tcp`))}, so ${cause} on the manager, a router or a security group drops the packets`;
   return [{ severity, code: 'port-blocked', text, command }];
 }

@@ -1,6 +1,5 @@
 import { lookup } from 'node:dns/promises';
 import { formatIp, parseIp } from '../../core/net/ip.ts';
-import { findUnderlay } from '../../io/host-facts.ts';
 import { portHolders } from '../../io/linux/listeners.ts';
 import { kernelPathMtu } from '../../io/linux/udp-socket.ts';
 import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
@@ -8,6 +7,7 @@ import { IpCommand } from '../../io/routing/ip-command.ts';
 import { checkTcpPort } from '../../io/tcp-checks.ts';
 import { findNamed } from '../../node/common/find-named.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
+import { chooseUnderlay, specificHost } from '../../node/common/underlay-choice.ts';
 import type { HostReconciler } from '../../node/host-network/host-reconciler.ts';
 import type { DoctorReport } from '../../protocol/messages/doctor-messages.ts';
 import { diagnoseLoneHost } from './diagnosis.ts';
@@ -22,7 +22,7 @@ export interface LoneHost {
     readonly advertiseAddress?: string | undefined;
     readonly stateDirectory: string;
     readonly runDirectory: string;
-    readonly listenAddress: { readonly port: number };
+    readonly listenAddress: { readonly host: string; readonly port: number };
     readonly gossipPort: number;
     readonly dataPathPort: number;
     readonly fastPath: 'auto' | 'off';
@@ -51,9 +51,12 @@ export async function checkLoneHost(
     request.manager === undefined ? undefined : await testManager(request.manager, options);
   const exchanges = exchangesOf(options, manager);
   // `weft init` and `weft join` can still name an address, so a missing choice is no fault.
-  const underlay = await findUnderlay(new IpCommand(), advertiseAddress).catch(() => undefined);
+  const flags = { advertise: advertiseAddress, listen: specificHost(options.listenAddress.host) };
+  const choice = await chooseUnderlay(new IpCommand(), flags, 'weft agent').catch(() => undefined);
+  const underlay = choice?.underlay;
   const host = await inspectHost(reconciler, {
     address: underlay?.address,
+    advertised: underlay?.outerAddress,
     exchanges: [...exchanges, ...(options.dns === undefined ? [] : lookupExchanges())],
     stateDir: stateDirectory,
     runDir: runDirectory,

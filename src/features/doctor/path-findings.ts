@@ -1,8 +1,8 @@
 // Explains the failed tests between nodes. Each step takes the symptoms for which it has a cause.
 
 import { shellCommand } from '../../core/shell-words.ts';
-import type { FirewallDrop } from '../../protocol/messages/doctor-examination.ts';
-import type { SurveyedNode } from './doctor-facts.ts';
+import { type FirewallDrop, unusedPathTo } from '../../protocol/messages/doctor-examination.ts';
+import type { SurveyedNode, TestedPath } from './doctor-facts.ts';
 import {
   type Draft,
   groupsOf,
@@ -19,14 +19,15 @@ import {
   type Symptom,
   type SymptomGroup,
   symptomsOf,
-  type TestedPath,
 } from './path-symptoms.ts';
+import { isBehindRouter, pathsToPrivateNodes, privateAddressFinding } from './site-findings.ts';
 
 type NodeDraft = Draft<SurveyedNode>;
 
 /** Kinds of predicted drops that can cause a kind of symptom. */
 const CAUSES: Partial<Record<Symptom['kind'], readonly FirewallDrop['when'][]>> = {
   blocked: ['always', 'likely'],
+  'no-direct-path': ['always', 'likely'],
   loss: ['sometimes'],
   size: ['large'],
 };
@@ -50,6 +51,8 @@ const SILENCES = {
     command: 'weft doctor',
   },
 } as const;
+/** Further cause of the silence of a host behind a router. */
+const UNFORWARDED = ', or its router or security group drops the packets';
 
 /** Search for the causes of the failed tests between nodes. */
 export class PathDiagnosis {
@@ -74,8 +77,17 @@ export class PathDiagnosis {
   }
 
   findings(): NodeDraft[] {
-    const causes = [...this.#routes(), ...this.#firewalls(), ...this.#silentNodes()];
-    const underlay = [...this.#grouped('blocked'), ...this.#grouped('size')];
+    const causes = [
+      ...this.#routes(),
+      ...this.#firewalls(),
+      ...this.#privateNodes(),
+      ...this.#silentNodes(),
+    ];
+    const underlay = [
+      ...this.#grouped('no-direct-path'),
+      ...this.#grouped('blocked'),
+      ...this.#grouped('size'),
+    ];
     const losses = this.#grouped('loss');
     // Gossip, queries and the programs fail as a consequence of the faults above.
     const faults = [...causes, ...underlay, ...losses].filter(
@@ -93,13 +105,18 @@ export class PathDiagnosis {
     return [...causes, ...underlay, ...losses, ...queries, ...rest];
   }
 
+  /** Dismisses the symptoms of both directions of some paths. */
+  #dismissPairs(paths: readonly TestedPath[]): void {
+    const pairs = new Set(paths.map(({ from, peer }) => pairOf(from, peer)));
+    this.#open = this.#open.filter(({ from, to }) => !pairs.has(pairOf(from, to)));
+  }
+
   #routes(): NodeDraft[] {
     const failing = new Set(this.#open.map(({ from, to }) => pairOf(from, to)));
     const faulty = this.#paths.filter(
       (one) => one.route && failing.has(pairOf(one.from, one.peer)),
     );
-    const pairs = new Set(faulty.map(({ from, peer }) => pairOf(from, peer)));
-    this.#open = this.#open.filter(({ from, to }) => !pairs.has(pairOf(from, to)));
+    this.#dismissPairs(faulty);
     return mergeProblems(
       groupsOf(faulty, ({ from, route }) => `${from.id} ${route}`).map((same) => ({
         ...routeProblem(same),
@@ -136,6 +153,14 @@ export class PathDiagnosis {
     return mergeProblems(problems);
   }
 
+  #privateNodes(): NodeDraft[] {
+    const unexplained = this.#open.filter(({ kind }) => kind === 'blocked' || kind === 'query');
+    const targets = new Set(unexplained.map(({ to }) => to));
+    const paths = pathsToPrivateNodes(this.#paths).filter(({ peer }) => targets.has(peer));
+    this.#dismissPairs(paths);
+    return groupsOf(paths, ({ peer }) => peer).map(privateAddressFinding);
+  }
+
   #silentNodes(): NodeDraft[] {
     const unexplained = new Set(
       this.#open.filter(({ kind }) => kind === 'blocked' || kind === 'late').map(({ to }) => to),
@@ -154,7 +179,11 @@ export class PathDiagnosis {
       return [{ severity: 'fault', code: 'node-isolated', nodes, text: `Node ${text}`, command }];
     }
     return mergeProblems(
-      silent.map((one) => ({ ...one, ...SILENCES[one.code], severity: 'fault' })),
+      silent.map(({ node, code }) => {
+        const { text, command } = SILENCES[code];
+        const more = code === 'node-unreachable' && isBehindRouter(node) ? UNFORWARDED : '';
+        return { severity: 'fault', node, code, text: text + more, command };
+      }),
     );
   }
 
@@ -182,10 +211,10 @@ function pairOf(a: SurveyedNode, b: SurveyedNode): string {
 }
 
 function routeProblem(paths: readonly [TestedPath, ...TestedPath[]]): HostProblem {
-  const [{ from, peer, route }] = paths;
+  const [{ from, peer, route, directAddress = peer.address }] = paths;
   const peers = listNames(paths.map((path) => path.peer));
   if (route === 'missing') {
-    const command = shellCommand(['ip', 'route', 'get', peer.address]);
+    const command = shellCommand(['ip', 'route', 'get', directAddress]);
     return { severity: 'fault', code: 'no-route', text: `no route leads to ${peers}`, command };
   }
   const device = from.examination?.host.underlay?.device;
@@ -203,7 +232,11 @@ function causesOf(symptom: Symptom): { node: SurveyedNode; drop: FirewallDrop }[
   const dropsOf = (node: SurveyedNode, peer: SurveyedNode, role: FirewallDrop['role']) =>
     (node.examination?.host.drops ?? [])
       .filter((drop) => isEitherWay || drop.role === role)
-      .filter((drop) => drop.port === port && drop.peers.includes(peer.id))
+      .filter((drop) =>
+        kind === 'no-direct-path'
+          ? drop.peers.some((one) => one === peer.id || one === unusedPathTo(peer.id))
+          : drop.port === port && drop.peers.includes(peer.id),
+      )
       .filter(({ when }) => CAUSES[kind]?.includes(when))
       .map((drop) => ({ node, drop }));
   const ofRequest = [...dropsOf(from, to, 'client'), ...dropsOf(to, from, 'server')];
@@ -240,15 +273,16 @@ function groupFinding(group: SymptomGroup): NodeDraft {
   const device = nodes[0]?.examination?.host.underlay?.device;
   switch (first.kind) {
     case 'blocked': {
-      const ports = symptoms.map(({ port }) => port).sort();
-      const blocked = `Packets to ${listWords(ports)} are blocked ${where}`;
-      if (device === undefined) {
-        const text = `${blocked}, by a firewall in the network or on ${listNames(nodes)}.`;
-        return fault('port-blocked', text, ['weft', 'doctor']);
-      }
-      const filters = new Set(ports.map((port) => port.replace(/(\d+)\/(\w+)/, '$2 port $1')));
-      const text = `${blocked}, probably by a firewall in the network, because no rule on the hosts explains it.`;
-      return fault('port-blocked', text, ['tcpdump', '-ni', device, [...filters].join(' or ')]);
+      const { text, words } = describeBlock(group, device);
+      return fault('port-blocked', text, words);
+    }
+    case 'no-direct-path': {
+      const text = `No direct path works ${where}, although the hosts share a site, and their router has no hairpin NAT. No rule on the hosts explains it, so allow weft's ports between the local addresses in the security group or the switch.`;
+      const local = first.to.localAddress ?? first.to.address;
+      return {
+        ...fault('no-direct-path', text, ['tcpdump', '-ni', device ?? 'any', 'host', local]),
+        runOn: [first.from],
+      };
     }
     case 'size':
     case 'small-mtu':
@@ -267,13 +301,19 @@ function groupFinding(group: SymptomGroup): NodeDraft {
     }
     case 'program': {
       const text = `The fast path's packets are lost ${where} although ${first.port} is open, so traffic takes the slower userspace path.`;
-      const route = ['ip', 'route', 'get', first.to.address];
+      const route = ['ip', 'route', 'get', first.directAddress ?? first.to.address];
       return { ...fault('fast-path-lost', text, route), runOn: [first.from] };
     }
     case 'some-paths': {
       const text = `Packets to ${first.port} are lost ${where} for some source ports, so traffic takes the slower userspace path. One of several equal paths (ECMP, bond) filters the port or has a smaller MTU.`;
       return {
-        ...fault('fast-path-lost', text, ['ip', 'route', 'get', 'fibmatch', first.to.address]),
+        ...fault('fast-path-lost', text, [
+          'ip',
+          'route',
+          'get',
+          'fibmatch',
+          first.directAddress ?? first.to.address,
+        ]),
         runOn: [first.from],
       };
     }
@@ -288,6 +328,22 @@ function groupFinding(group: SymptomGroup): NodeDraft {
       return fault('gossip-split', text, ['weft', 'gossip', 'members']);
     }
   }
+}
+
+/** Names the likely filter of blocked ports. `device` is undefined for an unexamined host. */
+function describeBlock(group: SymptomGroup, device: string | undefined) {
+  const { centers, symptoms } = group;
+  const ports = symptoms.map(({ port }) => port).sort();
+  const blocked = `Packets to ${listWords(ports)} are blocked ${describePaths(group)}`;
+  const isRouted = symptoms.some(({ to, directAddress }) => !directAddress && isBehindRouter(to));
+  const filter = isRouted ? 'a router or a security group' : 'a firewall in the network';
+  if (device === undefined) {
+    const text = `${blocked}, by ${filter} or by a rule on ${listNames(centers)}.`;
+    return { text, words: ['weft', 'doctor'] };
+  }
+  const filters = new Set(ports.map((port) => port.replace(/(\d+)\/(\w+)/, '$2 port $1')));
+  const text = `${blocked}, probably by ${filter}, because no rule on the hosts explains it.`;
+  return { text, words: ['tcpdump', '-ni', device, [...filters].join(' or ')] };
 }
 
 /** Describes paths that drop large packets. */

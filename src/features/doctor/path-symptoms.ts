@@ -1,26 +1,22 @@
 // Failed tests between nodes, and their grouping by the node that they have in common.
 
 import { LAN_TUNING } from '../../gossip/config.ts';
-import type { PathFacts } from '../../protocol/messages/doctor-examination.ts';
 import { outerHeaderBytes } from '../../vxlan/overhead.ts';
-import type { SurveyedNode } from './doctor-facts.ts';
+import type { SurveyedNode, TestedPath } from './doctor-facts.ts';
 import { groupsOf, listNames } from './finding-words.ts';
+import { isBetweenSites, lacksDirectPath } from './site-findings.ts';
 
 /** Minimum share of lost probes that counts as packet loss. */
 const LOSS_RATIO_MIN = 0.02;
 /** Maximum number of separate causes of one symptom. More causes count as one widespread cause. */
 const CAUSES_MAX = 3;
 
-export interface TestedPath extends PathFacts {
-  readonly from: SurveyedNode;
-  readonly peer: SurveyedNode;
-}
-
 /** Failure of the packets that one node sends to another. */
 export interface Symptom {
   /** `program` marks the packets of the sender's BPF program, and `late` a query that timed out. */
   readonly kind:
     | 'blocked'
+    | 'no-direct-path'
     | 'loss'
     | 'size'
     | 'small-mtu'
@@ -33,6 +29,8 @@ export interface Symptom {
   readonly to: SurveyedNode;
   /** Port such as `4789/udp`. Empty if the failure concerns no single port. */
   readonly port: string;
+  /** Address of the tested direct path, if any. */
+  readonly directAddress?: string | undefined;
   /** Share of lost packets, or size of the largest packet that passes. */
   readonly value?: number;
   /** True if the replies may fail instead of the packets to `to`. */
@@ -65,7 +63,14 @@ export function testedPaths(nodes: readonly SurveyedNode[]): TestedPath[] {
 }
 
 export function symptomsOf(path: TestedPath): Symptom[] {
+  return failuresOf(path).map((one) => ({ ...one, directAddress: path.directAddress }));
+}
+
+function failuresOf(path: TestedPath): Symptom[] {
   const { from, peer: to, gossipTcp, managerTcp, isGossipUdpOpen, fastPath, queryFailure } = path;
+  if (lacksDirectPath(path)) {
+    return [{ kind: 'no-direct-path', from, to, port: '', isEitherWay: true }];
+  }
   const symptoms = dataSymptoms(path);
   if (gossipTcp.state === 'open' && queryFailure?.code === 'timeout') {
     // The silence of an agent that does not keep up says nothing about its ports.
@@ -93,7 +98,8 @@ export function symptomsOf(path: TestedPath): Symptom[] {
   return symptoms;
 }
 
-function dataSymptoms({ from, peer: to, data }: TestedPath): Symptom[] {
+function dataSymptoms(path: TestedPath): Symptom[] {
+  const { from, peer: to, data } = path;
   if (data === undefined) return [{ kind: 'unknown-peer', from, to, port: '' }];
   const { state, loss, limitBytes } = data;
   const sent = { from, to, port: `${data.port}/udp` };
@@ -104,7 +110,9 @@ function dataSymptoms({ from, peer: to, data }: TestedPath): Symptom[] {
   if (ratio >= LOSS_RATIO_MIN) symptoms.push({ ...sent, kind: 'loss', value: ratio });
   // A peer with a smaller MTU announces that MTU in TCP handshakes, so only gossip can suffer.
   const peerBytes = to.examination?.host.underlay?.mtuBytes ?? Infinity;
-  if (limitBytes !== undefined && limitBytes < Math.max(peerBytes, gossipBytesOf(to))) {
+  // A small MTU is normal between sites, and all of weft's traffic adapts to it or fits into it.
+  const neededBytes = Math.max(isBetweenSites(path) ? 0 : peerBytes, gossipBytesOf(to));
+  if (limitBytes !== undefined && limitBytes < neededBytes) {
     symptoms.push({
       ...sent,
       kind: limitBytes < peerBytes ? 'size' : 'small-mtu',

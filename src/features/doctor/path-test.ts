@@ -1,12 +1,13 @@
 import { createSocket } from 'node:dgram';
 import { setTimeout as delay } from 'node:timers/promises';
-import { isIpv6 } from '../../core/net/ip.ts';
+import { isIpv6, parseIp } from '../../core/net/ip.ts';
 import { drawSourcePorts } from '../../fast-path/probe-frame.ts';
 import { encodeMessage } from '../../gossip/messages.ts';
 import { kernelPathMtu } from '../../io/linux/udp-socket.ts';
 import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
 import { checkTcpPort, readUnverifiedDates } from '../../io/tcp-checks.ts';
-import { type QueriedNode, QueryError } from '../../node/queries/node-queries.ts';
+import { sourceAddressOf } from '../../node/files/identity.ts';
+import { QueryError } from '../../node/queries/node-queries.ts';
 import type { Vtep } from '../../node/underlay/path-monitor.ts';
 import { seriesNonce } from '../../node/underlay/test-probes.ts';
 import type { PathFacts } from '../../protocol/messages/doctor-examination.ts';
@@ -14,6 +15,7 @@ import type { Echo } from '../../protocol/messages/doctor-messages.ts';
 import { outerHeaderBytes } from '../../vxlan/overhead.ts';
 import { COUNTED_SEQUENCE, PROBE_BYTES_MAX, PROBE_HEADER_BYTES } from '../../vxlan/path-probe.ts';
 import type { DoctorDeps } from './doctor-deps.ts';
+import type { RoutedPeer } from './peer-route.ts';
 import { makeContact, measureLoss, measureSize, type Series } from './probe-series.ts';
 import { askForEcho, greet } from './survey.ts';
 
@@ -34,7 +36,7 @@ type FastRoute = { readonly port: number; readonly via: 'socket' | 'program' };
 /** One run of all tests from this node to a peer. */
 export class PathTest {
   readonly #deps: DoctorDeps;
-  readonly #peer: QueriedNode;
+  readonly #peer: RoutedPeer;
   readonly #signal: AbortSignal;
   /** Functions that release sockets and listeners. The list is BOUNDED by the number of tests. */
   readonly #releases: (() => void)[] = [];
@@ -46,14 +48,14 @@ export class PathTest {
   #isAlive = false;
 
   /** @param signal - Signal that ends the tests, whose timers would delay the agent's exit. */
-  constructor(deps: DoctorDeps, peer: QueriedNode, signal: AbortSignal) {
+  constructor(deps: DoctorDeps, peer: RoutedPeer, signal: AbortSignal) {
     this.#deps = deps;
     this.#peer = peer;
     this.#signal = signal;
   }
 
   async run(): Promise<PathFacts> {
-    const { id, address: host, port } = this.#peer;
+    const { id, address, wireAddress: host, port } = this.#peer;
     const portState = checkTcpPort({ host, port });
     const vtep = this.#awaitVtep();
     this.#greeting = vtep.then(() => this.#greet(portState));
@@ -67,7 +69,8 @@ export class PathTest {
       ]);
       const queryFailure = (await this.#greeting) ?? this.#lateEcho;
       const gossipTcp = { port, state };
-      return { to: id, gossipTcp, managerTcp, isGossipUdpOpen, queryFailure, ...times, ...tunnel };
+      const way = { to: id, directAddress: host === address ? undefined : host };
+      return { ...way, gossipTcp, managerTcp, isGossipUdpOpen, queryFailure, ...times, ...tunnel };
     } finally {
       for (const release of this.#releases) release();
     }
@@ -87,7 +90,7 @@ export class PathTest {
   async #testManagerPort(): Promise<PathFacts['managerTcp']> {
     const port = managerPortOf(this.#deps, this.#peer.address);
     if (port === undefined) return undefined;
-    return { port, state: await checkTcpPort({ host: this.#peer.address, port }) };
+    return { port, state: await checkTcpPort({ host: this.#peer.wireAddress, port }) };
   }
 
   /** Tests mutual TLS. A busy peer that answers probes gets a second attempt. */
@@ -111,7 +114,7 @@ export class PathTest {
     portState: Promise<string>,
   ): Promise<Pick<PathFacts, 'clock' | 'certificateEndMs'>> {
     const { node, clock } = this.#deps;
-    const { id, address: host, port } = this.#peer;
+    const { id, wireAddress: host, port } = this.#peer;
     const failure = await this.#greeting;
     const startMs = clock.nowMs();
     const compare = (epochMs: number, resolutionMs: number): PathFacts['clock'] => {
@@ -138,13 +141,13 @@ export class PathTest {
    * that socket and one to the gossip port, because a firewall of this host may drop either.
    */
   async #testGossipUdp(): Promise<boolean | undefined> {
-    const { peers, queries } = this.#deps.node;
+    const { peers, queries, options } = this.#deps.node;
     const [self] = queries.nodes();
     if (!peers.isStarted || self === undefined) return undefined;
-    const { id, address, port } = this.#peer;
+    const { id, wireAddress: address, port } = this.#peer;
     const socket = createSocket(address.includes(':') ? 'udp6' : 'udp4');
     socket.on('error', () => {}); // A ping that cannot be sent counts as lost.
-    socket.bind(0, self.address);
+    socket.bind(0, sourceAddressOf(options.identity));
     const series = this.#series((sequence, receive) => {
       const onPacket = (bytes: Uint8Array): void => {
         const { messages } = peers.wire.openPacket(bytes);
@@ -174,11 +177,11 @@ export class PathTest {
     }
     const [loss, passedBytes, fastPath] = await Promise.all([
       measureLoss(() => this.#probes(vtep)),
-      measureSize(() => this.#probes(vtep), assumedMtuBytes(vtep)),
-      this.#testFastPath(vtep),
+      measureSize(() => this.#probes(vtep), assumedMtuBytes(this.#peer)),
+      this.#peer.isEncrypted ? undefined : this.#testFastPath(vtep),
     ]);
     // A router's ICMP error lowers the kernel's PMTU during the test. Such a path is no black hole.
-    const isLimited = passedBytes !== undefined && passedBytes < assumedMtuBytes(vtep);
+    const isLimited = passedBytes !== undefined && passedBytes < assumedMtuBytes(this.#peer);
     const limitBytes = isLimited ? passedBytes : undefined;
     return { data: { port, state: 'open', loss, limitBytes }, fastPath };
   }
@@ -259,6 +262,6 @@ export function managerPortOf({ node }: DoctorDeps, address: string): number | u
 }
 
 /** Returns the size of the largest packet that this host's kernel would send to a peer. */
-function assumedMtuBytes({ address }: Vtep): number {
-  return Math.min(kernelPathMtu(address) ?? 0, PROBE_BYTES_MAX);
+function assumedMtuBytes({ wireAddress }: RoutedPeer): number {
+  return Math.min(kernelPathMtu(parseIp(wireAddress)) ?? 0, PROBE_BYTES_MAX);
 }

@@ -7,6 +7,7 @@ import type { Examination } from '../../protocol/messages/doctor-examination.ts'
 import { DOCTOR_QUERIES, type Echo } from '../../protocol/messages/doctor-messages.ts';
 import type { DoctorDeps } from './doctor-deps.ts';
 import { type Survey, type SurveyedNode, withoutReplaced } from './doctor-facts.ts';
+import { localAddressOf, routeTo } from './peer-route.ts';
 
 /** Maximum number of nodes that examine themselves at a time. */
 const NODES_AT_ONCE = 32;
@@ -45,9 +46,11 @@ export async function survey(
     return samplePeers(ids, id, only === undefined && !allPairs ? SAMPLE_MAX : ids.length);
   };
   const direct = await mapConcurrently(nodes, NODES_AT_ONCE, async (one): Promise<SurveyedNode> => {
-    const surveyed = { ...one, isSelected: only === undefined || only === one.id };
+    const isSelected = only === undefined || only === one.id;
+    const surveyed = { ...one, localAddress: localAddressOf(node, one.id), isSelected };
     try {
-      if (!one.isSelf) await greet(queries, one, checkTcpPort({ ...one, host: one.address }));
+      const target = { host: routeTo(node, one).wireAddress, port: one.port };
+      if (!one.isSelf) await greet(queries, one, checkTcpPort(target));
       const examination = await askForExamination(queries, one.id, peersOf(one.id), signal);
       return { ...surveyed, examination };
     } catch (error) {

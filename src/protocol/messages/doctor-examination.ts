@@ -48,20 +48,27 @@ const dropSchema = lazyObject(() => ({
   isReply: flag,
   /** True if the firewall would accept the VXLAN packet as the start of a tracked flow. */
   needsTracking: flag.optional(),
+  /** Local addresses in the packets, if the rule would accept the advertised ones. */
+  localAddresses: list(text).optional(),
   /** Port of the server. */
   port: z.string().regex(/^\d{1,5}\/(tcp|udp)$/),
-  /** IDs of the affected peers. */
+  /** IDs of the affected peers. See {@link unusedPathTo} for another form. */
   peers: z.array(text).max(PEERS_MAX),
 }));
+
+/** Returns the name by which a drop refers to a direct path that does not exist yet. */
+export function unusedPathTo(peerId: string): string {
+  return `${peerId} direct`;
+}
 
 /** Facts of a host, inside or outside a cluster. */
 export type InspectedHost = Infer<typeof hostSchema>;
 const hostSchema = lazyObject(() => ({
   /** Keyed hashes of the machine ID, and of the identity of its file in the running kernel. */
   machine: z.object({ id: text, file: text }).optional(),
-  /** Interface with the advertised address, if any. */
+  /** Interface with the source address, if any. Behind NAT, that is the local address. */
   underlay: z.object({ device: text, mtuBytes: count, mac: text }).optional(),
-  /** Other hosts that answer for the advertised address. */
+  /** Other hosts that answer for the source address. */
   rivals: list(mac),
   missing: list(z.object({ what: text, why: text, fix: text })),
   drops: list(dropSchema),
@@ -149,6 +156,8 @@ export type PathFacts = Infer<typeof pathSchema>;
 const pathSchema = lazyObject(() => ({
   /** ID of the peer. */
   to: text,
+  /** Address at which the tests have run, if it is not the advertised one. */
+  directAddress: z.union([z.ipv4(), z.ipv6()]).optional(),
   gossipTcp: tcpSchema,
   /** Absent unless the peer is a manager. */
   managerTcp: tcpSchema.optional(),
@@ -167,6 +176,8 @@ const pathSchema = lazyObject(() => ({
   route: z.enum(['missing', 'rp-filter']).optional(),
   /** Hosts that answer for the peer's address. */
   claimants: list(mac).optional(),
+  /** Hosts that answer for the peer's local address, to which no direct path leads. */
+  localClaimants: list(mac).optional(),
 }));
 
 export type Examination = Infer<typeof examinationSchema>;

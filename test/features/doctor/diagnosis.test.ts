@@ -53,6 +53,17 @@ const clockOf = (host: number, offsetMs: number) => (from: number, to: number) =
   clock: { offsetMs: (Number(to === host) - Number(from === host)) * offsetMs, errorMs: 1 },
 });
 
+/** Puts each host behind NAT. All have a local address in the same subnet. */
+const NAT: Deviations = {
+  node: (host) => ({ address: `203.0.113.${host}`, localAddress: `192.168.0.${host}` }),
+  host: (host) => ({ underlay: { device: 'eth0', mtuBytes: 1500, mac: `mac${host}` } }),
+};
+/** Leaves host3 without its public address. */
+const PRIVATE: Deviations = { node: (host) => host !== 3 && NAT.node!(host) };
+/** Cuts host2 from host3. On their links, the host `claimant` answers for the other's local address. */
+const apart = (claimant?: number) => (from: number, to: number) =>
+  from + to === 5 && { ...SILENT, localClaimants: [`mac${claimant ?? to}`] };
+
 /** Cases: name, number of hosts, deviations, and the findings as "code nodes: part of the text". */
 const CASES: readonly (readonly [string, number, Deviations, ...string[]])[] = [
   ['a healthy cluster', 4, {}],
@@ -335,6 +346,103 @@ const CASES: readonly (readonly [string, number, Deviations, ...string[]])[] = [
     2,
     { unexamined: [2] },
     'query-failed host2: no answer',
+  ],
+  ['a healthy cluster behind NAT', 3, { ...NAT, path: () => ({ fastPath: undefined }) }],
+  ['an MTU of 1400 between sites', 3, { ...NAT, path: () => open({ limitBytes: 1400 }) }],
+  [
+    'an MTU of 1400 within a site',
+    2,
+    {
+      ...NAT,
+      path: (_, to) => ({ ...open({ limitBytes: 1400 }), directAddress: `192.168.0.${to}` }),
+    },
+    'mtu host2: more than 1400 bytes',
+  ],
+  [
+    'an MTU of 1200 between sites',
+    2,
+    { ...NAT, path: () => open({ limitBytes: 1200 }) },
+    'mtu host2: more than 1200 bytes',
+  ],
+  [
+    'a port that a router does not forward',
+    3,
+    { ...NAT, ...blockDataPath },
+    'port-blocked host3: probably by a router or a security group',
+  ],
+  [
+    'a router that forwards nothing',
+    3,
+    { ...NAT, unexamined: [3], path: (_, to) => to === 3 && SILENT },
+    'node-unreachable host3: or its router or security group',
+  ],
+  [
+    'a lost local address',
+    2,
+    { ...NAT, host: (host) => host === 1 && { underlay: undefined } },
+    'address-missing host1: its local address 192.168.0.1',
+  ],
+  [
+    'a duplicate local address',
+    2,
+    { ...NAT, host: (host) => host === 2 && { rivals: ['aa'] } },
+    'duplicate-address host2: The address 192.168.0.2 of host2',
+  ],
+  [
+    'a private address that only its own site reaches',
+    3,
+    {
+      ...PRIVATE,
+      path: (from, to) => from + to === 5 && (to === 3 ? SILENT : { data: undefined }),
+    },
+    'private-address host3: 10.0.0.3, which host2 cannot reach from another site. Set',
+  ],
+  [
+    'a private address that nobody reaches',
+    3,
+    { ...PRIVATE, unexamined: [3], path: (_, to) => to === 3 && SILENT },
+    'private-address host3: The host may also be down',
+  ],
+  [
+    'a stopped agent with a private address',
+    3,
+    { ...PRIVATE, unexamined: [3], path: (_, to) => to === 3 && REFUSED },
+    'agent-stopped host3: no agent runs',
+  ],
+  [
+    'two nodes of a site without a direct path',
+    3,
+    { ...NAT, path: apart() },
+    'no-direct-path host3: between host3 and host2, although the hosts share a site',
+  ],
+  [
+    'a direct path that has fallen silent',
+    3,
+    {
+      ...NAT,
+      path: (from, to) => from + to === 5 && { ...SILENT, directAddress: `192.168.0.${to}` },
+    },
+    'no-direct-path host3: between host3 and host2',
+  ],
+  [
+    'two sites with the same subnet and no path',
+    3,
+    { ...NAT, path: apart(9) },
+    'port-blocked host3: probably by a router',
+  ],
+  [
+    'a rule that knows only the advertised address of a neighbor',
+    3,
+    {
+      ...NAT,
+      path: apart(),
+      host: (host) => ({
+        ...NAT.host!(host),
+        drops:
+          host === 3 ? [{ ...DROP, peers: ['id2 direct'], localAddresses: ['192.168.0.2'] }] : [],
+      }),
+    },
+    'firewall host3: the packets have local ones',
   ],
 ];
 

@@ -5,6 +5,7 @@ import {
   type Exchange,
   exchangeDrops,
   lookupExchanges,
+  mergeDrops,
 } from '../../../src/features/doctor/firewall-drops.ts';
 import { firewallProblems } from '../../../src/features/doctor/firewall-findings.ts';
 import type { ModelTable } from '../../../src/features/doctor/firewall-model.ts';
@@ -28,6 +29,20 @@ const dropsOf = (tables: readonly ModelTable[], ...exchanges: readonly Exchange[
   exchanges.flatMap((exchange) => exchangeDrops(tables, OWN, exchange));
 const filter = (...lines: readonly string[]): ModelTable[] =>
   iptablesModel('iptables-legacy', ['*filter', ...lines, 'COMMIT'].join('\n'));
+
+test('a rule that expects advertised addresses gets the local ones named', (t) => {
+  const own = { ...OWN, advertised: '203.0.113.1' };
+  const direct = { ...TUNNEL, peer: { ...peer, advertised: '203.0.113.2' } };
+  const textOf = (rule: string) => {
+    const tables = filter(':INPUT DROP [0:0]', `-A INPUT ${rule} -j ACCEPT`);
+    return firewallProblems(mergeDrops(exchangeDrops(tables, own, direct)))[0]?.text;
+  };
+  t.match(textOf('-s 203.0.113.0/24'), /local ones: 10.0.0.1 and 10.0.0.2$/);
+  t.match(textOf('-d 203.0.113.1/32'), 'local ones: 10.0.0.1');
+  t.match(textOf('-p tcp'), /packets to 4789\/udp$/);
+  t.equal(textOf('-s 10.0.0.2/32 -d 10.0.0.1/32'), undefined);
+  t.end();
+});
 
 test('a drop of ufw gets a command of ufw', (t) => {
   const tables = iptablesModel('iptables-nft', recorded('ufw.txt'));
