@@ -94,15 +94,17 @@ export async function doctor({ api }: LabAgent, query = {}): Promise<DoctorRepor
 }
 
 /** Repeats the doctor until it finds nothing. Gossip and sessions need a moment after a fault. */
-export async function recovery(agent: LabAgent): Promise<void> {
+export async function recovery(agent: LabAgent): Promise<DoctorReport> {
   let last: DoctorReport | undefined;
-  const isHealthy = async (): Promise<true | undefined> => {
+  const isHealthy = async (): Promise<DoctorReport | undefined> => {
     last = await doctor(agent);
-    return last.findings.length === 0 || undefined;
+    return last.findings.length === 0 ? last : undefined;
   };
-  await eventually('the doctor finds nothing', isHealthy, DOCTOR_TIMEOUT_MS).catch((cause) => {
-    throw new Error(`The doctor still finds ${JSON.stringify(last?.findings)}`, { cause });
-  });
+  return await eventually('the doctor finds nothing', isHealthy, DOCTOR_TIMEOUT_MS).catch(
+    (cause) => {
+      throw new Error(`The doctor still finds ${JSON.stringify(last?.findings)}`, { cause });
+    },
+  );
 }
 
 /** Injects a fault, expects exactly its finding at the first attempt, and ends the fault. */

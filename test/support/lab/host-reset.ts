@@ -10,7 +10,7 @@ export function taskNamespaces({ netns }: LabHost): string[] {
 
 /** Kills a host's remaining processes, and discards all state of its kernel, as a reboot does. */
 export function resetHost(lab: Lab, { host, runDirectory }: LabAgent): void {
-  const { netns, address, address6 } = host;
+  const { netns, address, address6, localAddress = address, gateway } = host;
   const namespaces = taskNamespaces(host);
   for (const pid of [netns, ...namespaces].flatMap((name) => lab.pids(name))) {
     try {
@@ -27,6 +27,11 @@ export function resetHost(lab: Lab, { host, runDirectory }: LabAgent): void {
   lab.ip([...[netns, ...namespaces].map((name) => `netns del ${name}`), `netns add ${netns}`]);
   lab.ip([`link set eth0 netns ${netns}`], shelf);
   lab.ip([`netns del ${shelf}`]);
-  const addresses = [`addr add ${address}/24 dev eth0`, `addr add ${address6}/64 dev eth0 nodad`];
-  lab.ip(['link set lo up', 'link set eth0 up', ...addresses], netns);
+  const more = gateway
+    ? `route add default via ${gateway}`
+    : `addr add ${address6}/64 dev eth0 nodad`;
+  lab.ip(
+    ['link set lo up', 'link set eth0 up', `addr add ${localAddress}/24 dev eth0`, more],
+    netns,
+  );
 }

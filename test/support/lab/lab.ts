@@ -25,6 +25,9 @@ export interface LabHost {
   readonly address: string;
   /** Address of `eth0`, if a router translates {@link address} to it. */
   readonly localAddress?: string;
+  /** Router of the host's site, and its inner address. A host in a site has no IPv6. */
+  readonly router?: LabHost;
+  readonly gateway?: string;
   /** IPv6 address of `eth0`. */
   readonly address6: string;
 }
@@ -151,11 +154,14 @@ export class Lab {
     this.#batch([...taps, `link add ${segment} up type bridge`, ...bridges], this.#switch);
     this.plug(host, segment);
     const hub = join(this.folder, port);
+    // A real cable does not stall on a busy machine.
+    const start = (...command: string[]) =>
+      this.spawn(this.#switch, ['nice', '-n', '-20', ...command]);
     // Both programs exit at the end of their input, so it stays open.
-    this.spawn(this.#switch, ['vde_switch', '--hub', '--tap', near, '--sock', hub]);
+    start('vde_switch', '--hub', '--tap', near, '--sock', hub);
     await this.exec(this.#switch, ['sh', '-c', `until [ -S ${hub}/ctl ]; do sleep 0.02; done`]);
     const filter = ['-v', `${hub}:tap://${far}`, '-d', `${delayMs}`, '-l', `${lossPercent}`];
-    this.spawn(this.#switch, ['wirefilter', ...filter]);
+    start('wirefilter', ...filter);
     const isForwarding = `bridge link show dev ${far} | grep -q 'state forwarding'`;
     await this.exec(this.#switch, ['sh', '-c', `until ${isForwarding}; do sleep 0.02; done`]);
   }
