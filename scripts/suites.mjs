@@ -129,7 +129,9 @@ export const SUITES = {
     run: runWithIpvs,
   },
   faults: {
-    about: 'fault runs: [--seeds LIST] [--seconds N] [--jobs N] [--busy-loops N] [--judge FILE]',
+    about:
+      'fault runs: [--sites] [--seeds LIST] [--seconds N] [--jobs N] [--busy-loops N] [--judge FILE]',
+    programs: { conntrack: { package: 'conntrack', for: 'fault runs' } },
     run: (_, flags) => runNode('test/faults/main.ts', ...flags),
   },
   ansible: {

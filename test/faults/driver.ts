@@ -3,12 +3,13 @@ import { copyFileSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import { WireCapture } from '../support/lab/wire-capture.ts';
 import { type Event, nowMs } from './history.ts';
-import { findLeftovers, takeCensus } from './inspector.ts';
+import { findLeftovers, searchCapture, takeCensus } from './inspector.ts';
 import { judge, type Violation } from './judge.ts';
 import { inject } from './nemesis.ts';
 import { operate, shortenProxyDelays } from './operator.ts';
-import type { Plan, Step } from './plan.ts';
+import { hasSites, type Plan, type Step } from './plan.ts';
 import { Testbed } from './testbed.ts';
 import { Workload } from './workload.ts';
 
@@ -25,7 +26,7 @@ export interface RunResult {
 }
 
 export async function run(plan: Plan): Promise<RunResult> {
-  const bed = new Testbed(plan);
+  const bed = await Testbed.open(plan);
   const violations: Violation[] = [];
   try {
     bed.journal.record({ kind: 'plan', plan, epochMs: Date.now() });
@@ -45,6 +46,7 @@ export async function run(plan: Plan): Promise<RunResult> {
 
 async function execute(bed: Testbed): Promise<void> {
   const workload = new Workload(bed);
+  const capture = hasSites(bed.plan) ? await WireCapture.start(bed.lab) : undefined;
   await bed.formCluster();
   await workload.deploy();
   workload.enter('running');
@@ -61,6 +63,7 @@ async function execute(bed: Testbed): Promise<void> {
   workload.enter('removal');
   await workload.remove();
   await findLeftovers(bed, workload);
+  if (capture !== undefined) await searchCapture(bed, capture);
 }
 
 async function takeStep(bed: Testbed, workload: Workload, step: Step): Promise<void> {

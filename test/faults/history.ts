@@ -150,6 +150,14 @@ export type Event =
         }
       | { readonly kind: 'census'; readonly counts: readonly Count[] }
       | { readonly kind: 'leftovers'; readonly found: readonly string[] }
+      // Plaintext has been `found` in the `packets` between sites. The outside client encrypts
+      // nothing, so a working capture `readsOutside`.
+      | {
+          readonly kind: 'capture';
+          readonly packets: number;
+          readonly found: readonly string[];
+          readonly readsOutside: boolean;
+        }
       // An agent has crashed, or the driver could not go on.
       | { readonly kind: 'problem'; readonly text: string }
     ));

@@ -4,6 +4,8 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Task } from '../../src/core/docker-api.ts';
 import type { ScalingStatus } from '../../src/protocol/messages/service-messages.ts';
 import { controlGroups } from '../support/lab/leftovers.ts';
+import { isBetweenSites } from '../support/lab/sites.ts';
+import { findReadable, type WireCapture } from '../support/lab/wire-capture.ts';
 import { type Count, eventsOf, nowMs } from './history.ts';
 import { isBalanced } from './judge.ts';
 import type { LabNode } from './lab-node.ts';
@@ -22,6 +24,8 @@ const ENDPOINT_INTERFACE = /\bweft[vt][0-9a-z]{4,}/;
 /** Commands that list the state of a host's kernel, one object per line. */
 const LISTINGS = `ip -o link; ip -o addr; ss -Hanu; ss -Hlnt; nft list ruleset
   for family in -4 -6; do ip $family rule; ip $family route show table all; done`;
+/** Patterns of a message of client-flows.ts, of gossip's tags, and of the names of services. */
+const PLAINTEXT = [/\d (outside|[a-z\d]{25}) \d+\n/, /hostname/, /guarded|metered|holding/];
 
 interface Flow {
   readonly way: string;
@@ -122,6 +126,14 @@ export async function findLeftovers(bed: Testbed, workload: Workload): Promise<v
   };
   const look = async () => (await Promise.all(bed.nodes.map(leftoversOf))).flat();
   bed.journal.record({ kind: 'leftovers', found: await soon(look, (all) => all.length === 0) });
+}
+
+/** Records what an observer between the routers has been able to read. */
+export async function searchCapture({ journal }: Testbed, capture: WireCapture): Promise<void> {
+  await capture.stop();
+  const { packets, found } = findReadable(capture.packets(), isBetweenSites, PLAINTEXT);
+  const control = findReadable(capture.packets(), (one) => !isBetweenSites(one), PLAINTEXT);
+  journal.record({ kind: 'capture', packets, found, readsOutside: control.found.length > 0 });
 }
 
 async function flowsOf({ agent, name }: LabNode): Promise<Flow[]> {

@@ -4,6 +4,7 @@ import { judge } from './judge.ts';
 import {
   type Barrier,
   drawPlan,
+  type Encryption,
   type Fault,
   type Operation,
   type Plan,
@@ -36,6 +37,12 @@ const PLAN: Plan = {
     { ...SERVICE, name: 'holding', holds: true },
     { ...SERVICE, name: 'guarded', network: 'encrypted' },
   ],
+};
+/** Cluster in which host1 and host2 share a site. */
+const SITES_PLAN: Plan = {
+  ...PLAN,
+  encryption: 'between-sites',
+  nodes: PLAN.nodes.map((node, index) => ({ ...node, site: Math.max(index, 1) })),
 };
 const VIP: Route = { service: 'web', entrance: 'vip', host: '10.0.0.2', port: 7, family: 4 };
 const FLOATING: Route = { ...VIP, entrance: 'floating', host: '192.0.2.1' };
@@ -113,6 +120,15 @@ function brokenBy(...events: readonly (Event | Event[])[]): number[] {
 function brokenIn(history: readonly Event[]): number[] {
   const numbers = judge(history).flatMap(({ guarantee }) => (guarantee === 'run' ? [] : guarantee));
   return [...new Set(numbers)];
+}
+
+function brokenInSites(...events: readonly (Event | Event[])[]): number[] {
+  return brokenIn(historyOf(events, SITES_PLAN));
+}
+
+/** Returns the fields of a flow that `web3` has answered until `at`, from another site. */
+function far(at: number): object {
+  return { answer: { task: 'web3', atMs: at * 1_000 - 200 } };
 }
 
 test('1: a connection breaks only with an end, by a rule, or beyond a grace time', async (t) => {
@@ -403,6 +419,51 @@ test('8: a task stays with its volume, and is alone there', async (t) => {
   const nodes = PLAN.nodes.map((node) => ({ ...node, hasEngine: true }));
   const flaws = judge(historyOf([], { ...PLAN, nodes })).map(({ text }) => text);
   t.ok(flaws.includes('the history has no volume'));
+});
+
+test('1: a cut uplink excuses only the traffic that needs it', async (t) => {
+  const cut = (node: string, to = 22) => fault('cut-uplink', node, 19, to);
+  t.same(brokenInSites(cut('host3'), lostDatagram(20, far(20))), []);
+  t.same(brokenInSites(cut('host2'), lostDatagram(20, far(20))), [], "the client's site");
+  t.same(brokenInSites(cut('host4'), lostDatagram(20, far(20))), [2], 'a third site');
+  t.same(brokenInSites(cut('host2'), lostDatagram(20)), [2], 'within the site');
+  t.same(brokenInSites(cut('host3'), long('broken', 21, 21, far(21))), [1], 'within the grace');
+  t.same(brokenInSites(cut('host3', 40), long('broken', 30, 30, far(30))), []);
+  t.same(brokenInSites(cut('host1', 40), stop('web2', 41)), []);
+  t.same(brokenInSites(cut('host1', 40), stop('web3', 41)), [5]);
+});
+
+test('1: a lost conntrack table and a change of the encryption excuse nothing', async (t) => {
+  const change = operation({ kind: 'encryption', mode: 'all' }, 19, 22);
+  for (const step of [fault('lost-conntrack', 'host3', 19, 22), change]) {
+    t.same(brokenInSites(step, long('broken', 20, 20, far(20))), [1]);
+    t.same(brokenInSites(step, lostDatagram(20, far(20))), [2]);
+  }
+});
+
+test('2: a restart loses datagrams only on a path that the cluster encrypts', async (t) => {
+  const restart = (node: string) => operation({ kind: 'restart', node }, 19, 22);
+  const mode = (mode: Encryption, at: number) => operation({ kind: 'encryption', mode }, at, at);
+  t.same(brokenInSites(restart('host3'), lostDatagram(20, far(20))), []);
+  t.same(brokenInSites(restart('host2'), lostDatagram(20)), [2], 'within a site');
+  t.same(brokenInSites(mode('all', 1), restart('host2'), lostDatagram(20)), []);
+  const back = [mode('all', 1), mode('between-sites', 5)];
+  t.same(brokenInSites(back, restart('host2'), lostDatagram(20)), [2]);
+});
+
+test('9: a working capture between the sites has no plaintext', async (t) => {
+  const clean = { kind: 'capture', atMs: 0, packets: 9, found: [], readsOutside: true } as const;
+  t.same(brokenInSites(clean), []);
+  t.same(brokenInSites({ ...clean, found: ['VXLAN from a to b'] }), [9]);
+  const services = [{ ...SERVICE, publishedPort: 8001 }];
+  const flaws = (plan: Plan, ...events: Event[]) =>
+    `${judge(historyOf(events, { ...plan, services })).map(({ text }) => text)}`;
+  t.notMatch(flaws(SITES_PLAN, clean), /capture|floating/);
+  t.match(flaws(SITES_PLAN, clean), 'request to web by published');
+  t.match(flaws(PLAN), 'request to web by floating');
+  t.match(flaws(SITES_PLAN), 'no capture');
+  t.match(flaws(SITES_PLAN, { ...clean, packets: 0 }), 'no capture');
+  t.match(flaws(SITES_PLAN, { ...clean, readsOutside: false }), 'no capture');
 });
 
 test('a run must be complete, and have traffic of each kind', async (t) => {

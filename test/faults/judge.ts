@@ -1,6 +1,6 @@
-// Judges the history of a fault run by the eight guarantees.
+// Judges the history of a fault run by the nine guarantees.
 import { type Count, type Event, type Exchange, eventsOf } from './history.ts';
-import { hasVolume, OUTSIDE } from './plan.ts';
+import { hasSites, hasVolume, OUTSIDE } from './plan.ts';
 import { isWithin, NEVER, overlap, type Span, Timeline } from './timeline.ts';
 import { guaranteeBrokenBy } from './traffic-judge.ts';
 
@@ -13,6 +13,7 @@ export const GUARANTEES = {
   6: "weft's count of connections equals the tasks' sockets",
   7: 'Nothing is left after the removal of all services',
   8: 'A task finds the data of all its predecessors on its volume, and none of them still runs',
+  9: 'No plaintext travels between sites',
   run: 'The run is complete, has traffic of each kind, and no agent crashes',
 } as const;
 
@@ -38,6 +39,7 @@ export function judge(history: readonly Event[]): Violation[] {
     wrongCounts,
     leftovers,
     lostVolumes,
+    plaintext,
     flawsOfRun,
   ];
   return checks.flatMap((check) => check(timeline));
@@ -206,6 +208,12 @@ function lostVolumes(timeline: Timeline): Violation[] {
   });
 }
 
+function plaintext({ history }: Timeline): Violation[] {
+  return eventsOf(history, 'capture')
+    .filter(({ found }) => found.length > 0)
+    .map((event) => ({ guarantee: 9, text: 'the capture has plaintext', events: [event] }));
+}
+
 /** Finds the reasons for which a run without another violation would prove nothing. */
 function flawsOfRun({ history, plan }: Timeline): Violation[] {
   const problems = eventsOf(history, 'problem');
@@ -216,13 +224,19 @@ function flawsOfRun({ history, plan }: Timeline): Violation[] {
   for (const { style, route, answer } of eventsOf(history, 'exchange')) {
     if (answer !== undefined) seen.add(`${style} to ${route.service} by ${route.entrance}`);
   }
+  if (!eventsOf(history, 'capture').some((one) => one.packets > 0 && one.readsOutside)) {
+    seen.delete('capture');
+  }
+  // A floating address cannot move between sites.
+  const published = hasSites(plan) ? ['published'] : ['published', 'floating'];
   const traffic = plan.services.flatMap(({ name, holds, isMetered, publishedPort }) => {
-    const outer = publishedPort === undefined ? [] : ['published', 'floating'];
+    const outer = publishedPort === undefined ? [] : published;
     const entrances = ['vip', ...(holds ? [] : ['task']), ...outer];
     const styles = ['request', 'long', 'idle', ...(isMetered ? [] : ['datagram'])];
     return entrances.flatMap((entrance) => styles.map((one) => `${one} to ${name} by ${entrance}`));
   });
-  return [...traffic, 'arrival', 'census', 'leftovers', ...(hasVolume(plan) ? ['volume'] : [])]
+  const optional = [...(hasVolume(plan) ? ['volume'] : []), ...(hasSites(plan) ? ['capture'] : [])];
+  return [...traffic, 'arrival', 'census', 'leftovers', ...optional]
     .filter((expected) => !seen.has(expected))
     .map((missing) => ({ guarantee: 'run', text: `the history has no ${missing}`, events: [] }));
 }

@@ -9,6 +9,7 @@ import { resetHost, taskNamespaces } from '../support/lab/host-reset.ts';
 import type { Lab, LabHost } from '../support/lab/lab.ts';
 import { nowMs } from './history.ts';
 import type { Journal } from './journal.ts';
+import type { Place } from './layout.ts';
 import type { NodePlan } from './plan.ts';
 
 /** Size of the run directory. Has room for the agent's tables at their maximum. */
@@ -26,18 +27,20 @@ export class LabNode {
   agent: LabAgent;
   readonly #lab: Lab;
   readonly #journal: Journal;
+  readonly #routes: Place['routes'];
   /** Floating addresses that the agent holds. BOUNDED by the addresses of the run. */
   readonly #held = new Set<string>();
   #engine: DockerEngine | undefined;
   #supervision: NodeJS.Timeout | undefined;
 
   /** @param program - Path of the `weft.mjs` that runs until {@link install}. */
-  constructor(lab: Lab, journal: Journal, plan: NodePlan, program: string) {
+  constructor(lab: Lab, journal: Journal, plan: NodePlan, place: Place, program: string) {
     this.name = plan.name;
     this.plan = plan;
     this.#lab = lab;
     this.#journal = journal;
-    this.host = lab.addHost(plan.name);
+    this.host = place.host;
+    this.#routes = place.routes;
     this.logPath = join(lab.folder, `${plan.name}.log`);
     this.agent = this.#agentOf(program);
   }
@@ -96,6 +99,7 @@ export class LabNode {
     this.#lab.setLink(this.host, false);
     await this.close();
     resetHost(this.#lab, this.agent);
+    this.#lab.ip(this.#routes, this.host);
   }
 
   /** Kills the agent and the engine. */

@@ -12,6 +12,8 @@ import type { Testbed } from './testbed.ts';
 /** Times for which a slowly starting agent runs and stands still, in turn. */
 const SLOW_RUN_MS = 20;
 const SLOW_PAUSE_MS = 180;
+/** Interval in which a faulty router loses its conntrack table. */
+const FLUSH_INTERVAL_MS = 3_000;
 /** Ruleset of a client that gets no answers, but still finds its neighbors. */
 const DEAF = `add table inet deaf
   add chain inet deaf input { type filter hook input priority 0; }
@@ -43,6 +45,16 @@ const INJECTIONS: Readonly<Record<Fault['kind'], Injection>> = {
     lab.cut([node.host]);
     await delay(durationMs);
     lab.mend();
+  },
+  'cut-uplink': async ({ lab }, { host }, durationMs) => {
+    lab.cut([host.router!]);
+    await delay(durationMs);
+    lab.mend();
+  },
+  'lost-conntrack': async ({ lab }, { host }, durationMs) => {
+    for (const endMs = nowMs() + durationMs; nowMs() < endMs; await delay(FLUSH_INTERVAL_MS)) {
+      await lab.exec(host.router!, ['conntrack', '--flush']);
+    }
   },
   'lost-replies': async ({ lab, outside }, _, durationMs) => {
     await lab.exec(outside, ['nft', DEAF]);

@@ -57,6 +57,12 @@ export async function operate(
       }
       return [];
     }
+    case 'encryption':
+      await bed.until(`the encryption is ${operation.mode}`, async () => {
+        await bed.manager.agent.weft('update', '--encryption', operation.mode);
+        return [];
+      });
+      return [];
     case 'forbid':
     case 'permit':
       return await changeBarrier(bed, operation);

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { drawPlan, FAULT_KINDS, STATEFUL } from './plan.ts';
+import { drawPlan, FAULT_KINDS, ROUTER_FAULT_KINDS, STATEFUL } from './plan.ts';
 
 const PLANS = Array.from({ length: 30 }, (_, index) => drawPlan(index + 1, 180));
 const STEPS = PLANS.flatMap(({ steps }) => steps);
@@ -44,4 +44,18 @@ test('the default seeds draw every operation and fault', async (t) => {
     (step) => step.operation?.kind === 'forbid' && step.isFaultFirst,
   );
   t.same(distinct(duringRules.map(({ fault }) => fault?.kind)), ['sigkill', 'sigstop']);
+});
+
+test('ten seeds across sites draw both modes, and the steps of sites', async (t) => {
+  const plans = Array.from({ length: 10 }, (_, index) => drawPlan(index + 1, 180, true));
+  const steps = plans.flatMap((plan) => plan.steps);
+  t.same(distinct(plans.map(({ encryption }) => encryption)), ['all', 'between-sites']);
+  const layouts = plans.map(({ nodes }) => nodes.map((n) => `${n.site}${n.isManager ? 'm' : ''}`));
+  t.same(distinct(layouts), ['1m,2m,3m,2', '1m,2m,3m,2,1']);
+  const faults = [...FAULT_KINDS, ...ROUTER_FAULT_KINDS].sort();
+  t.same(distinct(steps.map(({ fault }) => fault?.kind)), faults);
+  const modes = steps.map(({ operation }) =>
+    operation?.kind === 'encryption' ? operation.mode : undefined,
+  );
+  t.same(distinct(modes), ['all', 'between-sites']);
 });

@@ -14,6 +14,8 @@ export interface NodePlan {
   readonly name: string;
   readonly isManager: boolean;
   readonly hasEngine: boolean;
+  /** Number of the node's site, from 1. Absent in a run on one link. */
+  readonly site?: number;
 }
 
 export interface NetworkPlan {
@@ -44,6 +46,10 @@ export interface ServicePlan {
 /** Means of closing {@link GUARDED}: a rule against the client tasks, or a restriction of its port. */
 export type Barrier = 'rule' | 'restriction';
 
+/** Modes of a cluster across sites. Neither allows plaintext between the routers. */
+const ENCRYPTIONS = ['all', 'between-sites'] as const;
+export type Encryption = (typeof ENCRYPTIONS)[number];
+
 const ORDERS = ['start-first', 'stop-first'] as const;
 
 /** Planned change, as an operator makes it. */
@@ -52,6 +58,7 @@ export type Operation =
   | { readonly kind: 'canary'; readonly service: string; readonly isPromoted: boolean }
   | { readonly kind: 'scale'; readonly service: string; readonly replicas: number }
   | { readonly kind: 'drain' | 'restart' | 'upgrade'; readonly node: string }
+  | { readonly kind: 'encryption'; readonly mode: Encryption }
   | { readonly kind: 'forbid' | 'permit'; readonly barrier: Barrier };
 
 export const FAULT_KINDS = [
@@ -68,8 +75,11 @@ export const FAULT_KINDS = [
   'no-forwarding',
 ] as const;
 
+/** Faults of the router of a host's site. */
+export const ROUTER_FAULT_KINDS = ['cut-uplink', 'lost-conntrack'] as const;
+
 export interface Fault {
-  readonly kind: (typeof FAULT_KINDS)[number];
+  readonly kind: (typeof FAULT_KINDS | typeof ROUTER_FAULT_KINDS)[number];
   /** Host that suffers the fault. A lost leader is looked up when the fault begins. */
   readonly node: string;
   readonly durationMs: number;
@@ -91,6 +101,8 @@ export interface Plan {
   readonly nodes: readonly NodePlan[];
   /** True if the agents start as the last release. The first steps then upgrade them. */
   readonly startsOld: boolean;
+  /** First mode of encryption. Present only in a run across sites. */
+  readonly encryption?: Encryption;
   readonly networks: readonly NetworkPlan[];
   readonly services: readonly ServicePlan[];
   readonly steps: readonly Step[];
@@ -106,11 +118,14 @@ const OPERATION_MS: Readonly<Record<Operation['kind'], number>> = {
   drain: 12_000,
   restart: 3_000,
   upgrade: 3_000,
+  encryption: 5_000,
   forbid: 2_000,
   permit: 2_000,
 };
 /** Usual time that the cluster needs to settle after a fault. */
 const SETTLING_MS = 3_000;
+/** Site of each node. Each site has one manager. */
+const SITES = [1, 2, 3, 2, 1];
 const STATEFUL_UPDATE: Step = {
   operation: { kind: 'update', service: STATEFUL, order: 'stop-first' },
   calmMs: 2_000,
@@ -144,17 +159,20 @@ class Dice {
 }
 
 /** Draws a plan whose steps usually take `seconds`. A longer plan begins like a shorter one. */
-export function drawPlan(seed: number, seconds: number): Plan {
+export function drawPlan(seed: number, seconds: number, isAcrossSites = false): Plan {
   const dice = new Dice(seed);
-  const managers = dice.pick([1, 3]);
-  const count = dice.between(3, 5);
+  const managers = isAcrossSites ? 3 : dice.pick([1, 3]);
+  const count = dice.between(isAcrossSites ? 4 : 3, 5);
   const engines = dice.chance(1 / 3) ? 2 : 0;
   const nodes = Array.from({ length: count }, (_, index) => ({
     name: `host${index + 1}`,
     isManager: index < managers,
     hasEngine: index >= count - engines,
+    ...(isAcrossSites && { site: SITES[index]! }),
   }));
-  const startsOld = dice.chance(1 / 4);
+  // The last release cannot advertise the address of a router.
+  const startsOld = !isAcrossSites && dice.chance(1 / 4);
+  const encryption = isAcrossSites ? dice.pick(ENCRYPTIONS) : undefined;
   const networks = (['fast', 'userspace', 'encrypted'] as const).map((name) => ({
     name,
     hasIpv6: dice.chance(1 / 2),
@@ -163,12 +181,17 @@ export function drawPlan(seed: number, seconds: number): Plan {
   const steps: Step[] = startsOld
     ? nodes.map(({ name }) => ({ operation: { kind: 'upgrade', node: name }, calmMs: 2_000 }))
     : [];
-  for (const step of drawSteps(dice, nodes, services)) {
+  for (const step of drawSteps(dice, nodes, services, encryption)) {
     if (steps.reduce((sum, one) => sum + usualMs(one), 0) >= seconds * 1_000) break;
     steps.push(step);
     if (engines > 0 && step.operation?.kind === 'update') steps.push(STATEFUL_UPDATE);
   }
-  return { seed, seconds, nodes, startsOld, networks, services, steps };
+  const plan = { seed, seconds, nodes, startsOld, networks, services, steps };
+  return { ...plan, ...(encryption && { encryption }) };
+}
+
+export function hasSites({ encryption }: Plan): boolean {
+  return encryption !== undefined;
 }
 
 export function hasVolume({ nodes }: Plan): boolean {
@@ -217,9 +240,18 @@ function* drawSteps(
   dice: Dice,
   nodes: readonly NodePlan[],
   services: readonly ServicePlan[],
+  firstMode: Encryption | undefined,
 ): Generator<Step> {
   const hasFaults = !dice.chance(FAULTLESS_SHARE);
   const operations = ['update', 'canary', 'scale', 'drain', 'restart', 'rule', 'rule'] as const;
+  const ofSites = ['encryption', ...(hasFaults ? ROUTER_FAULT_KINDS : [])] as const;
+  // A run deals only about half of the deck, so the cards of the sites count twice.
+  const deck = [
+    ...operations,
+    ...(hasFaults ? FAULT_KINDS : []),
+    ...(firstMode === undefined ? [] : [...ofSites, ...ofSites]),
+  ];
+  let mode = firstMode;
   const anyNode = () => dice.pick(nodes).name;
   const nameOf = (test: (service: ServicePlan) => boolean) =>
     dice.pick(services.filter((service) => service.name !== GUARDED && test(service))).name;
@@ -229,7 +261,7 @@ function* drawSteps(
     durationMs: dice.chance(1 / 2) ? dice.between(1_000, 4_000) : dice.between(4_000, 25_000),
   });
   for (;;) {
-    for (const card of dice.shuffle([...operations, ...(hasFaults ? FAULT_KINDS : [])])) {
+    for (const card of dice.shuffle(deck)) {
       const calmMs = dice.between(2_000, 6_000);
       if (card === 'update') {
         const order = dice.pick(ORDERS);
@@ -244,6 +276,9 @@ function* drawSteps(
         yield { operation: { kind: card, service, replicas: dice.between(2, 5) }, calmMs };
       } else if (card === 'drain' || card === 'restart') {
         yield { operation: { kind: card, node: anyNode() }, calmMs };
+      } else if (card === 'encryption') {
+        mode = mode === 'all' ? 'between-sites' : 'all';
+        yield { operation: { kind: card, mode }, calmMs };
       } else if (card === 'rule') {
         const barrier = dice.chance(3 / 4) ? 'rule' : 'restriction';
         // The first node takes the command, and so must stay.

@@ -1,7 +1,7 @@
 // Formats the result of a fault run.
 import { type Event, eventsOf } from './history.ts';
 import { GUARANTEES, type Violation } from './judge.ts';
-import { OUTSIDE } from './plan.ts';
+import { hasSites, OUTSIDE } from './plan.ts';
 import { Timeline } from './timeline.ts';
 
 /** Maximum number of events that are printed for one kind of violation, and for one guarantee. */
@@ -22,6 +22,7 @@ export function summarize(history: readonly Event[], violations: readonly Violat
     `${plan.nodes.length} nodes`,
     plan.nodes[1]?.isManager ? '3 managers' : '1 manager',
     ...(plan.nodes.some(({ hasEngine }) => hasEngine) ? ['containers'] : []),
+    ...(hasSites(plan) ? [`3 sites, encryption ${plan.encryption}`] : []),
     ...(plan.startsOld ? ['upgrade'] : []),
     `${operations.length} operations`,
     `${eventsOf(history, 'fault').length} faults`,
@@ -52,7 +53,8 @@ export function explain(history: readonly Event[], violations: readonly Violatio
       ...excerpt.map((event) => `    ${formatEvent(timeline, event)}`),
     ];
   });
-  const command = `npm test -- --suite faults --seeds ${seed} --seconds ${seconds}`;
+  const layout = hasSites(timeline.plan) ? ' --sites' : '';
+  const command = `npm test -- --suite faults${layout} --seeds ${seed} --seconds ${seconds}`;
   return [...lines, `Repeat: ${command}`].join('\n');
 }
 

@@ -5,9 +5,11 @@ import type { HttpRequestOptions } from '../../src/io/http-client.ts';
 import { LATEST_RELEASE, releaseProgram } from '../releases/release.ts';
 import { allReady, eventually, WEFT } from '../support/lab/cluster.ts';
 import { Lab, type LabHost } from '../support/lab/lab.ts';
+import { addressFlags, joinSite } from '../support/lab/sites.ts';
 import { Journal } from './journal.ts';
 import { LabNode } from './lab-node.ts';
-import { OUTSIDE, type Plan } from './plan.ts';
+import { buildLayout, type Layout } from './layout.ts';
+import type { Encryption, Plan } from './plan.ts';
 
 /** Timeout of each wait for the cluster. */
 export const SETTLE_TIMEOUT_MS = 120_000;
@@ -15,22 +17,25 @@ export const SETTLE_TIMEOUT_MS = 120_000;
 /** Hosts and agents of one run. All timing settings of the cluster keep their defaults. */
 export class Testbed {
   readonly plan: Plan;
-  readonly lab: Lab = new Lab();
-  readonly journal: Journal = new Journal(join(this.lab.folder, 'history.jsonl'));
+  readonly lab: Lab;
+  readonly journal: Journal;
   readonly nodes: readonly LabNode[];
   readonly outside: LabHost;
 
-  constructor(plan: Plan) {
+  private constructor(plan: Plan, lab: Lab, { places, outside }: Layout) {
     this.plan = plan;
+    this.lab = lab;
+    this.journal = new Journal(join(lab.folder, 'history.jsonl'));
     const program = plan.startsOld ? releaseProgram(LATEST_RELEASE) : WEFT;
-    this.nodes = plan.nodes.map((node) => new LabNode(this.lab, this.journal, node, program));
-    this.outside = this.lab.addHost(OUTSIDE);
-    // Every second host has two uplinks, so the replies of its published ports depend on marks.
-    for (const { host } of this.nodes.filter((_, index) => index % 2 === 1)) {
-      const routes = [`via ${this.outside.address} metric 200`, 'dev wan0 metric 100'];
-      const link = ['link add wan0 up type veth peer name wan1', 'link set wan1 up'];
-      this.lab.ip([...link, ...routes.map((route) => `route add default ${route}`)], host);
-    }
+    this.nodes = plan.nodes.map(
+      (node, index) => new LabNode(lab, this.journal, node, places[index]!, program),
+    );
+    this.outside = outside;
+  }
+
+  static async open(plan: Plan): Promise<Testbed> {
+    const lab = new Lab();
+    return new Testbed(plan, lab, await buildLayout(lab, plan));
   }
 
   /** Manager that takes all commands. */
@@ -44,6 +49,12 @@ export class Testbed {
 
   async formCluster(): Promise<void> {
     await Promise.all(this.nodes.map((node) => node.boot()));
+    const { encryption } = this.plan;
+    await (encryption === undefined ? this.#joinOnLink() : this.#joinInSites(encryption));
+    await allReady(this.manager.agent, this.nodes.length);
+  }
+
+  async #joinOnLink(): Promise<void> {
     const { manager, nodes } = this;
     const State = { HighlyAvailable: nodes[1]!.plan.isManager };
     await this.call('POST', '/swarm/init', {
@@ -59,7 +70,24 @@ export class Testbed {
       };
       await agent.api.json('POST', '/swarm/join', { body });
     }
-    await allReady(manager.agent, nodes.length);
+  }
+
+  async #joinInSites(encryption: Encryption): Promise<void> {
+    const { manager, nodes } = this;
+    await manager.agent.weft(
+      'init',
+      '--ha',
+      '--encryption',
+      encryption,
+      ...addressFlags(manager.host),
+    );
+    for (const { agent, plan } of nodes.slice(1)) {
+      // The routers have no hairpin NAT, so a worker joins the manager of its own site.
+      const near = nodes.find((one) => one.plan.site === plan.site)!;
+      await (plan.isManager
+        ? joinSite(manager.agent, agent, 'manager')
+        : joinSite(near.agent, agent, 'worker'));
+    }
   }
 
   /** Sends a request to the API of {@link manager}. */

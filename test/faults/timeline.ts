@@ -15,6 +15,8 @@ const ANNOUNCED_RESTART_MS = 60_000;
 const SILENT_AGENT_MS = 30_000;
 /** Shortest time in which gossip finds a host dead. The leader acts after about 6 s. */
 const SILENT_HOST_MS = 4_000;
+/** Time after a command in which nodes may still encrypt by the earlier mode. */
+const CHANGE_OF_MODE_MS = 6_000;
 
 /** Grace time of each fault that keeps a host from forwarding. Other faults excuse nothing. */
 const GRACE_MS: Readonly<Record<Fault['kind'], number | undefined>> = {
@@ -24,12 +26,14 @@ const GRACE_MS: Readonly<Record<Fault['kind'], number | undefined>> = {
   sigstop: SILENT_AGENT_MS,
   'lost-leader': SILENT_AGENT_MS,
   partition: SILENT_HOST_MS,
+  'cut-uplink': SILENT_HOST_MS,
   'power-cut': 0,
   'lost-replies': NEVER,
   // The rules of a new VPN precede weft's until the agent has moved its own.
   vpn: NEVER,
   'no-forwarding': NEVER,
   'full-run-directory': undefined,
+  'lost-conntrack': undefined,
 };
 
 export interface Span {
@@ -95,6 +99,24 @@ export class Timeline {
 
   task(id: string | undefined): TaskLife | undefined {
     return this.tasks.find((task) => task.id === id);
+  }
+
+  /** Returns the number of a node's site. Undefined for the outside host, and without sites. */
+  siteOf(node: string | undefined): number | undefined {
+    return this.plan.nodes.find(({ name }) => name === node)?.site;
+  }
+
+  /** Checks whether the cluster's mode of encryption covers the path between two nodes. */
+  encrypts(from: string | undefined, to: string, atMs: number): boolean {
+    if (from === to) return false;
+    const modeAt = (ms: number) =>
+      this.operations
+        .flatMap(({ operation: one, beganMs }) =>
+          one.kind === 'encryption' && beganMs <= ms ? one.mode : [],
+        )
+        .at(-1) ?? this.plan.encryption;
+    const modes = [modeAt(atMs - CHANGE_OF_MODE_MS), modeAt(atMs)];
+    return modes.includes('all') || this.siteOf(from) !== this.siteOf(to);
   }
 
   /** Returns the time until which a node runs the last release. */
@@ -197,6 +219,10 @@ export class Timeline {
       const graceMs = GRACE_MS[fault.kind];
       if (graceMs === undefined) return [];
       const own = outage(fault.node, fault.kind, { fromMs: beganMs, toMs: atMs }, graceMs);
+      if (fault.kind === 'cut-uplink') {
+        const behind = this.plan.nodes.filter(({ site }) => site === this.siteOf(fault.node));
+        return behind.map(({ name }) => ({ ...own, node: name }));
+      }
       // A partition around the only manager makes all other hosts silent for the leader.
       const losesAll =
         fault.kind === 'partition' && own.lostMs < NEVER && `${managers}` === own.node;

@@ -48,8 +48,14 @@ export function guaranteeBrokenBy(timeline: Timeline, exchange: Exchange): 1 | 2
 
 function pathOf(timeline: Timeline, exchange: Exchange): Path {
   const servers = timeline.serversOf(exchange);
-  const entryOutages = timeline.entryOutages(exchange);
-  const serverOutages = servers.flatMap(({ node }) => timeline.outagesOf(node));
+  const site = timeline.siteOf(timeline.task(exchange.client)?.node);
+  const staysInSite =
+    site !== undefined && servers.every(({ node }) => timeline.siteOf(node) === site);
+  // Traffic within a site needs no uplink, until the leader gives up the site's tasks.
+  const isOnPath = ({ cause, lostMs }: Outage) =>
+    !(staysInSite && cause === 'cut-uplink' && lostMs === NEVER);
+  const entryOutages = timeline.entryOutages(exchange).filter(isOnPath);
+  const serverOutages = servers.flatMap(({ node }) => timeline.outagesOf(node)).filter(isOnPath);
   const barrier = exchange.client === OUTSIDE ? 'restriction' : 'rule';
   const closures = (exchange.route.service === GUARDED ? timeline.closures(barrier) : []).map(
     ({ forbid, permit }) => ({
@@ -190,8 +196,11 @@ function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): bo
   const { askedMs, client, route } = exchange;
   // Packets wait for a restarting agent. But the next agent cannot decrypt them, and a floating
   // address takes no queue along.
+  const entry = route.node ?? timeline.task(client)?.node;
   const isFragile =
-    timeline.service(route.service)?.network === 'encrypted' || route.entrance === 'floating';
+    timeline.service(route.service)?.network === 'encrypted' ||
+    path.servers.some(({ node }) => timeline.encrypts(entry, node, askedMs)) ||
+    route.entrance === 'floating';
   const ends = [...path.servers, timeline.task(client)!].map(endOf);
   return [
     ...path.outages.filter((outage) => isFragile || !isPlanned(outage) || outage.lostMs < NEVER),

@@ -10,7 +10,15 @@ import { floatingAddresses } from '../support/lab/floating-lab.ts';
 import { statusOf, vipOf } from '../support/lab/services.ts';
 import type { Orders } from './client.ts';
 import { eventsOf, type Phase, type Route } from './history.ts';
-import { CLIENTS, GUARDED, hasVolume, OUTSIDE, type ServicePlan, STATEFUL } from './plan.ts';
+import {
+  CLIENTS,
+  GUARDED,
+  hasSites,
+  hasVolume,
+  OUTSIDE,
+  type ServicePlan,
+  STATEFUL,
+} from './plan.ts';
 import type { Testbed } from './testbed.ts';
 
 const SERVER_SOURCE = fileURLToPath(new URL('./server.c', import.meta.url));
@@ -34,7 +42,8 @@ export const OVERLAY_ADDRESS: RegExp = /\b(10\.77\.|fd77:)/;
 
 /** Networks, services, floating addresses and clients of a run. */
 export class Workload {
-  readonly floating: Readonly<Record<4 | 6, string>>;
+  /** Floating addresses by IP version. A run across sites has none. */
+  readonly floating: Readonly<Partial<Record<4 | 6, string>>>;
   readonly #bed: Testbed;
   readonly #server: string;
   readonly #ordersPath: string;
@@ -45,7 +54,7 @@ export class Workload {
     this.#server = join(bed.lab.folder, 'server');
     this.#ordersPath = join(bed.lab.folder, 'orders.json');
     const [four, six] = floatingAddresses(bed.outside, FLOATING_NUMBER);
-    this.floating = { 4: four, 6: six };
+    this.floating = hasSites(bed.plan) ? {} : { 4: four, 6: six };
   }
 
   /** Creates everything, and waits until each client has had an answer on each route. */
@@ -238,10 +247,12 @@ export class Workload {
       // The name of the tasks holds nothing, so a service with one task has gaps there.
       if (!holds) routes.task.push({ ...inner, entrance: 'task', host: `tasks.${service}` });
       if (publishedPort === undefined) continue;
-      const outer = { service, family, port: publishedPort };
-      routes.outside.push({ ...outer, entrance: 'floating', host: this.floating[family] });
+      // The routers of the sites translate only IPv4.
+      const outer = { service, family: hasSites(plan) ? 4 : family, port: publishedPort } as const;
+      const floating = this.floating[family];
+      if (floating) routes.outside.push({ ...outer, entrance: 'floating', host: floating });
       for (const { name: node, host } of nodes) {
-        const address = family === 4 ? host.address : host.address6;
+        const address = outer.family === 4 ? host.address : host.address6;
         routes.outside.push({ ...outer, entrance: 'published', host: address, node });
       }
     }
