@@ -203,6 +203,8 @@ export type SecureCommand =
       readonly keypair: Keypair;
       /** Zeroed shared memory for the session's SESSION_LANES_MAX replay windows. */
       readonly replayWords: Int32Array;
+      /** Result of `makeOfferWords`, which all packet threads share. */
+      readonly offerWords: Int32Array;
       readonly isConfirmed: boolean;
     }
   /** Starts sending with a session, after another packet thread authenticated a message of it. */

@@ -268,7 +268,7 @@ export class Egress {
    */
   #addToBundle(packet: Packet, peer: Peer, queue: DatagramQueue): boolean {
     const session = this.#session;
-    if (session === undefined || (session.peerPacking & ACCEPTS_BUNDLES) === 0) return false;
+    if (session?.offers.peerAccepts(ACCEPTS_BUNDLES) !== true) return false;
     const bytes = VXLAN_HEADER_BYTES + packet.length;
     const roomBytes = Math.min(BUNDLE_BYTES_MAX, ENCAPSULATION_BYTES + this.#mtuBytes);
     if (packet.protocol !== PROTO_TCP || bytes > roomBytes) return false;
@@ -286,7 +286,7 @@ export class Egress {
    */
   #sendUnsegmented(packet: Packet, gsoBytes: number, peer: Peer, queue: DatagramQueue): boolean {
     const session = this.#session;
-    if (session === undefined || (session.peerPacking & ACCEPTS_SUPERFRAMES) === 0) return false;
+    if (session?.offers.peerAccepts(ACCEPTS_SUPERFRAMES) !== true) return false;
     const bytes = ENCAPSULATION_BYTES + packet.ipTotalBytes;
     const isLarge = bytes >= UNSEGMENTED_BYTES_MIN && bytes <= PLAINTEXT_BYTES_MAX;
     const messageBytes = bytes + DATA_OVERHEAD_BYTES;

@@ -190,7 +190,7 @@ export class Ingress {
     if (bytes < DATA_OVERHEAD_BYTES || !session.decrypt(message, bytes)) {
       this.#deps.counters.dropMany(BAD_AUTH, pieces);
       session.peer.count(PEER_DROPS_IN, pieces);
-      session.refuseSuperframes();
+      session.offers.refuseSuperframes();
       return;
     }
     // The message itself counts as the first piece.
@@ -282,7 +282,7 @@ export class Ingress {
       const packing = this.#deps.arena.view.getUint8(at + PACKING_FLAGS_OFFSET);
       const length = Math.min(size, end - at);
       let taken = 1;
-      session.peerPacking = packing;
+      session.offers.hear(packing);
       if ((packing & IS_BUNDLE) !== 0) this.#handleBundle(peer, at, at + length, nowMs);
       else if ((packing & IS_SUPERFRAME) !== 0) this.#handleSuperframe(peer, at, length, nowMs);
       else taken = this.#handle(peer, at, stride, end, size, nowMs);

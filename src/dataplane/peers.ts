@@ -5,6 +5,7 @@ import { type Ip, isIpv6 } from '../core/net/ip.ts';
 import type { Destination } from '../io/linux/datagram-queue.ts';
 import { innerMtuBytes } from '../vxlan/overhead.ts';
 import { PeerCounters, SLOT_OF_OTHERS } from './peer-counters.ts';
+import type { Offers } from './secure/packing.ts';
 import type { WaitingFrames } from './waiting-frames.ts';
 
 /** Maximum IP packet size. Serves as the PMTU when no link MTU is given. */
@@ -15,8 +16,7 @@ const PATH_MTU_BYTES_MIN = 576;
 /** Sending half of a `SecureSession`: encrypts the data messages for one peer. */
 export interface SendingSession {
   readonly localIndex: number;
-  /** Packing flags of the peer's latest message, which name the forms that it accepts. */
-  readonly peerPacking: number;
+  readonly offers: Offers;
   /** Encrypts `length` bytes in place, as the data message at the arena offset `message`. */
   seal(message: number, length: number): void;
 }

@@ -18,8 +18,11 @@ import { PortWriter } from '../../src/dataplane/port-writer.ts';
 import {
   ACCEPTS_ALL,
   ACCEPTS_BUNDLES,
+  ACCEPTS_SUPERFRAMES,
   IS_BUNDLE,
   IS_SUPERFRAME,
+  makeOfferWords,
+  Offers,
 } from '../../src/dataplane/secure/packing.ts';
 import { SecureControl } from '../../src/dataplane/secure/secure-control.ts';
 import type { SecureSessions } from '../../src/dataplane/secure/secure-sessions.ts';
@@ -135,6 +138,7 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
       port: underlay.port,
       keypair: { localIndex, remoteIndex, sendKey, receiveKey, isInitiator, createdAtMs: 0 },
       replayWords: isInitiator ? new Int32Array(replayWords.length) : replayWords,
+      offerWords: makeOfferWords(),
       isConfirmed,
     });
   }
@@ -322,7 +326,7 @@ function packingPair(t: Test): ReturnType<typeof makePair> {
   const pair = makePair(t);
   pair.connect();
   pair.there.setPathMtu(1_500);
-  pair.sending.find(1)!.peerPacking = ACCEPTS_ALL;
+  pair.sending.find(1)!.offers.hear(ACCEPTS_ALL);
   return pair;
 }
 
@@ -345,18 +349,30 @@ function piecesOf(pair: ReturnType<typeof makePair>): Uint8Array[] {
 test('a session learns from each message which forms the peer accepts', (t) => {
   const pair = makePair(t);
   pair.connect();
-  const session = pair.receiving.find(1_001)!;
-  t.equal(session.peerPacking, 0, 'none at first, as for an earlier release');
-  for (const offer of [ACCEPTS_ALL, ACCEPTS_BUNDLES]) {
+  const { offers } = pair.receiving.find(1_001)!;
+  const heard = () =>
+    [ACCEPTS_BUNDLES, ACCEPTS_SUPERFRAMES].map((form) => offers.peerAccepts(form));
+  t.same(heard(), [false, false], 'none at first, as for an earlier release');
+  for (const acceptsSuperframes of [true, false]) {
     pair.send(ethernetFrame(SPEC));
     pair.receive();
-    t.equal(session.peerPacking, offer);
-    pair.sending.find(1)!.refuseSuperframes();
+    t.same(heard(), [true, acceptsSuperframes]);
+    pair.sending.find(1)!.offers.refuseSuperframes();
   }
   pair.enqueue(ethernetFrame(SPEC));
   pair.enqueue(ethernetFrame(SPEC));
   const whole = piecesOf(pair).filter((datagram) => datagram[1] === 0);
   t.equal(whole.length, 2 + Math.ceil(50_001 / 1_352), 'without an offer, a message per packet');
+  t.end();
+});
+
+test('one packet thread sends by the offers that another has heard or withdrawn', (t) => {
+  const words = makeOfferWords();
+  const [receiving, sending] = [new Offers(words), new Offers(structuredClone(words))];
+  receiving.hear(ACCEPTS_BUNDLES | IS_BUNDLE);
+  receiving.refuseSuperframes();
+  t.ok(sending.peerAccepts(ACCEPTS_BUNDLES));
+  t.equal(sending.own, ACCEPTS_BUNDLES);
   t.end();
 });
 
@@ -788,6 +804,7 @@ test('two packet threads can send on one encryption session without causing repl
     port: pair.underlay.port,
     keypair: { ...keypair, sendKey, receiveKey },
     replayWords: new Int32Array(SESSION_LANES_MAX * REPLAY_WINDOW_WORDS),
+    offerWords: makeOfferWords(),
     isConfirmed: true,
   });
   pair.inject(...encryptedBatch(pair));

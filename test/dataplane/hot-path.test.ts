@@ -24,6 +24,7 @@ import { PathProbes } from '../../src/dataplane/path-probes.ts';
 import { type Peer, Peers } from '../../src/dataplane/peers.ts';
 import { Port } from '../../src/dataplane/port.ts';
 import { PortWriter } from '../../src/dataplane/port-writer.ts';
+import { makeOfferWords } from '../../src/dataplane/secure/packing.ts';
 import { RETRY_QUEUE_BYTES, ThreadRetries } from '../../src/dataplane/thread-retries.ts';
 import { EIO } from '../../src/io/linux/ffi.ts';
 import { SESSION_LANES_MAX } from '../../src/noise/keypairs.ts';
@@ -407,6 +408,7 @@ function installMirror(sessions: ReturnType<typeof secureSessions>, port: number
       receiveKey: key,
     },
     replayWords: new Int32Array(SESSION_LANES_MAX * REPLAY_WINDOW_WORDS),
+    offerWords: makeOfferWords(),
     isConfirmed: true,
   });
 }

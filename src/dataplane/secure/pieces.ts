@@ -159,6 +159,6 @@ export class PieceJoiner {
   #drop(session: SecureSession, pieces: number): void {
     this.#counters.dropMany(INCOMPLETE, pieces);
     session.peer.count(PEER_DROPS_IN, pieces);
-    session.refuseSuperframes();
+    session.offers.refuseSuperframes();
   }
 }

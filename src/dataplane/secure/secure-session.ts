@@ -10,13 +10,7 @@ import {
 import { type Keypair, SESSION_LANES_MAX } from '../../noise/keypairs.ts';
 import { REPLAY_WINDOW_WORDS, ReplayWindow } from '../../noise/replay-window.ts';
 import type { Peer, SendingSession } from '../peers.ts';
-import { ACCEPTS_ALL, ACCEPTS_BUNDLES, PACKING_FLAGS_OFFSET } from './packing.ts';
-
-/**
- * Duration for which a session asks for single segments after a damaged superframe. On a lossy path,
- * superframes then travel for only one round trip in this time.
- */
-const SUPERFRAME_PAUSE_SECONDS = 10;
+import { Offers, PACKING_FLAGS_OFFSET } from './packing.ts';
 
 /** Per-thread resources that a session needs for encryption. */
 export interface SecureSessionDeps {
@@ -24,6 +18,12 @@ export interface SecureSessionDeps {
   readonly aead: AeadProvider;
   /** Index of the packet thread. Each thread has its own range of nonce counters, its lane. */
   readonly lane: number;
+}
+
+interface SharedWords {
+  /** Memory for {@link SESSION_LANES_MAX} replay windows. */
+  readonly replayWords: Int32Array;
+  readonly offerWords: Int32Array;
 }
 
 /** Session with a peer on one packet thread. Encrypts and decrypts messages in the arena. */
@@ -39,9 +39,7 @@ export class SecureSession implements SendingSession {
   received = 0;
   keepalivesSent = 0;
   keepalivesReceived = 0;
-  peerPacking = 0;
-  /** Seconds until the session accepts superframes again. */
-  pauseSeconds = 0;
+  readonly offers: Offers;
   readonly #arena: Arena;
   readonly #sealer: RecordSealer;
   readonly #opener: RecordOpener;
@@ -50,15 +48,14 @@ export class SecureSession implements SendingSession {
   readonly #header4: number;
 
   /**
-   * @param replayWords - Memory for {@link SESSION_LANES_MAX} replay windows, shared by all packet
-   *   threads.
+   * @param shared - State that all packet threads share.
    * @param installedAtMs - Current time on the monotonic clock.
    */
   constructor(
     deps: SecureSessionDeps,
     peer: Peer,
     keypair: Keypair,
-    replayWords: Int32Array,
+    { replayWords, offerWords }: SharedWords,
     isConfirmed: boolean,
     installedAtMs: number,
   ) {
@@ -67,6 +64,7 @@ export class SecureSession implements SendingSession {
     const header = dataHeader(remoteIndex);
     const view = new DataView(header.buffer);
     this.peer = peer;
+    this.offers = new Offers(offerWords);
     this.localIndex = localIndex;
     this.isConfirmed = isConfirmed;
     this.installedAtMs = installedAtMs;
@@ -100,8 +98,7 @@ export class SecureSession implements SendingSession {
     view.setInt32(message + 4, this.#header4);
     if (length > 0) {
       const flags = message + DATA_HEADER_BYTES + PACKING_FLAGS_OFFSET;
-      const accepted = this.pauseSeconds === 0 ? ACCEPTS_ALL : ACCEPTS_BUNDLES;
-      view.setUint8(flags, view.getUint8(flags) | accepted);
+      view.setUint8(flags, view.getUint8(flags) | this.offers.own);
     }
     this.#sealer.seal(message + DATA_COUNTER_OFFSET, length);
     if (length === 0) this.keepalivesSent += 1;
@@ -143,11 +140,6 @@ export class SecureSession implements SendingSession {
     if (end - start === DATA_OVERHEAD_BYTES) this.keepalivesReceived += accepted;
     else this.received += accepted;
     return accepted;
-  }
-
-  /** Asks the peer for single segments for some time, with the next messages. */
-  refuseSuperframes(): void {
-    this.pauseSeconds = SUPERFRAME_PAUSE_SECONDS;
   }
 
   /** Releases the session keys. */

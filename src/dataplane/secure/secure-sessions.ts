@@ -65,12 +65,12 @@ export class SecureSessions {
   }
 
   /** Installs a session for receiving, and for sending if it is confirmed. Returns its peer. */
-  install({ vtep, address, port, keypair, replayWords, isConfirmed }: Installation): Peer {
+  install({ vtep, address, port, keypair, isConfirmed, ...shared }: Installation): Peer {
     const { peers, nowMs } = this.#deps;
     this.remove(keypair.localIndex);
     const peer = peers.at(vtep);
     peer.encryptedDestination = new PeerAddress(peer, address, port);
-    const session = new SecureSession(this.#deps, peer, keypair, replayWords, isConfirmed, nowMs());
+    const session = new SecureSession(this.#deps, peer, keypair, shared, isConfirmed, nowMs());
     this.#sessions.set(keypair.localIndex, session);
     peer.sessions += 1;
     if (isConfirmed) peer.session = session;
@@ -165,7 +165,7 @@ export class SecureSessions {
       this.#waitedFor.delete(peer);
     }
     for (const [localIndex, session] of this.#sessions) {
-      if (session.pauseSeconds > 0) session.pauseSeconds -= 1;
+      if (this.#deps.lane === 0) session.offers.tick();
       if (now - session.installedAtMs >= REJECT_AFTER_MS) this.remove(localIndex);
     }
     const sessions = this.#takeActivities();

@@ -3,6 +3,7 @@ import { invariant } from '../../core/invariant.ts';
 import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { DataPlaneCommand, SecureEvent } from '../../dataplane/commands.ts';
+import { makeOfferWords } from '../../dataplane/secure/packing.ts';
 import { NODE_NOISE_CRYPTO } from '../../io/noise-crypto.ts';
 import { labelBytes } from '../../noise/crypto.ts';
 import type { ProbedPeer } from '../../noise/direct-paths.ts';
@@ -170,10 +171,10 @@ export class Encryption {
         const { keypair, isConfirmed, to } = effect;
         const words = SESSION_LANES_MAX * REPLAY_WINDOW_WORDS;
         const memory = new SharedArrayBuffer(words * Int32Array.BYTES_PER_ELEMENT);
-        const replayWords = new Int32Array(memory);
+        const shared = { replayWords: new Int32Array(memory), offerWords: makeOfferWords() };
         const vtep = this.#vtepOf(effect.peerId);
         const { address, port } = to;
-        return [{ kind: 'installSession', vtep, address, port, keypair, replayWords, isConfirmed }];
+        return [{ kind: 'installSession', vtep, address, port, keypair, ...shared, isConfirmed }];
       }
       case 'remove':
         return [{ kind: 'removeSession', localIndex: effect.localIndex }];
