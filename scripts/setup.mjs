@@ -58,6 +58,8 @@ const PROGRAMS = {
   '/usr/lib/postgresql': { package: 'postgresql', for: 'tests' },
   vde_switch: { package: 'vde-switch', for: 'tests and bench' },
   wirefilter: { package: 'vde-wirefilter', for: 'tests and bench' },
+  wg: { package: 'wireguard-tools', for: 'tests and bench' },
+  'wireguard-go': { package: 'wireguard-go', for: 'tests' },
   ufw: { package: 'ufw', for: 'tests' },
   firewalld: { package: 'firewalld', for: 'tests' },
   'dbus-daemon': { package: 'dbus', for: 'tests' },
@@ -71,7 +73,6 @@ export const BENCH_PROGRAMS = {
   keepalived: { package: 'keepalived', for: 'bench' },
   nginx: { package: 'nginx-light', for: 'bench' },
   wrk: { package: 'wrk', for: 'bench' },
-  wg: { package: 'wireguard-tools', for: 'bench' },
 };
 /** Debian package of each program that `npm run package` calls. */
 export const PACKAGE_PROGRAMS = {
