@@ -275,6 +275,8 @@ test('a node advertises its entry of outerAddresses, until the entry is removed'
   const outer = isIpv6 ? '2001:db8::2' : '203.0.113.2';
   const shown = async ({ host }: IsolatedHost) =>
     JSON.parse(await weft(one, 'node', 'inspect', '--format={{json .Status}}', host.name));
+  // With a delay, the controller can miss the end of a rollout that closely follows another.
+  await upgrade('--set=minReadySeconds=0');
   await upgrade(`--set=outerAddresses.${two.host.name}=${outer}`);
   await until('the node has moved', async () => (await shown(two)).Addr === outer);
   t.equal((await shown(two)).LocalAddr, two.host.address);
