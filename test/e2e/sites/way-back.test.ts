@@ -14,9 +14,11 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const [near, far] = [await Site.open(lab, 1), await Site.open(lab, 2)];
+  // A peer of the same site would reach the fenced host directly, and keep it alive in gossip.
+  const lone = await Site.open(lab, 3);
   const manager = new LabAgent(lab, await near.addHost('manager'));
   const worker = new LabAgent(lab, await far.addHost('worker'));
-  const fenced = new LabAgent(lab, await far.addHost('fenced'));
+  const fenced = new LabAgent(lab, await lone.addHost('fenced'));
   const hidden = new LabAgent(lab, far.addHiddenHost('hidden'));
   const address = `${manager.host.address}:2377`;
   const tokenFile = `${lab.folder}/token`;
@@ -24,16 +26,14 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
   await manager.weft('init', ...addressFlags(manager.host));
   const token = (await manager.weft('join-token', '-q', 'worker')).stdout.trim();
   const join = ['join', '--token', token];
-  const block = async (name: string, rules: string): Promise<() => Promise<unknown>> => {
-    const chain = `chain fence { type filter hook forward priority -1; ${rules}; }`;
-    await lab.exec(far.router, ['nft', `table ip ${name} { ${chain}; }`]);
-    return () => lab.exec(far.router, ['nft', `delete table ip ${name}`]);
+  const block = async ({ router }: Site, match: string): Promise<() => Promise<unknown>> => {
+    const chain = `chain fence { type filter hook forward priority -1; ${match} drop; }`;
+    await lab.exec(router, ['nft', `table ip fence { ${chain}; }`]);
+    return () => lab.exec(router, ['nft', 'delete table ip fence']);
   };
 
   // The leader needs 30 s for its verdict on this host, so it joins first.
-  const own = fenced.host.localAddress;
-  const gossip = 'meta l4proto { tcp, udp } th dport 7946 drop';
-  const unfence = await block('gossip', `ip saddr ${own} ${gossip}; ip daddr ${own} ${gossip}`);
+  const unfence = await block(lone, 'meta l4proto { tcp, udp } th dport 7946');
   await fenced.weft(...join, '--skip-port-test', ...addressFlags(fenced.host), address);
   writeFileSync(tokenFile, token);
   await hidden.start({ join: address, 'join-token-file': tokenFile });
@@ -55,7 +55,7 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
     const command = /weft (join .*)/.exec(refusal)?.[1]?.split(' ') ?? [];
     t.same(command, [...join, ...addressFlags(worker.host), address]);
 
-    const open = await block('data', 'udp dport 4789 drop');
+    const open = await block(far, 'udp dport 4789');
     const blocked = await worker.refused(...command);
     t.comment(blocked);
     t.match(blocked, `at ${worker.host.address} on 4789/udp\n`);
@@ -63,7 +63,7 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
     t.same(await traces(), before);
     await open();
 
-    await block('fast', 'udp dport 4790 drop');
+    await block(far, 'udp dport 4790');
     await worker.weft(...command);
     await t.resolves(allReady(manager, 3), 'a closed fast path port is no failure');
   });
@@ -79,17 +79,16 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
 
   await t.test('a node that gossip cannot reach gets no tasks until it can', async (t) => {
     const listed = await manager.shows(
-      /fenced +Ready, unreachable at 203\.0\.113\.22/,
+      /fenced +Ready, unreachable at 203\.0\.113\.31/,
       'node',
       'ls',
     );
     t.comment(listed);
     t.match(listed, 'Node fenced gets no new tasks, because its peers cannot reach it');
-    const waited = await manager.refused(
-      ...['service', 'create', '--name', 'web', '--runtime', 'process', '--wait-timeout', '2s'],
+    await manager.weft(
+      ...['service', 'create', '--name', 'web', '--runtime', 'process', '--detach'],
       ...['--constraint', 'node.hostname==fenced', 'sleep', 'infinity'],
     );
-    t.comment(waited);
     await manager.shows(
       /1 node not reachable by other nodes/,
       'service',
@@ -97,6 +96,8 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
       '--no-trunc',
       'web',
     );
+    const waited = await manager.refused('service', 'scale', '--wait-timeout', '1s', 'web=1');
+    t.match(waited, /web\.1 is pending: .*1 node not reachable by other nodes/);
     await unfence();
     await t.resolves(manager.shows(/fenced +Running +Running/, 'service', 'ps', 'web'));
     t.notMatch((await manager.weft('node', 'ls')).stdout, 'unreachable');
