@@ -1,4 +1,4 @@
-import type { IncomingMessage } from 'node:http';
+import type { ClientRequest, IncomingMessage } from 'node:http';
 import { Readable } from 'node:stream';
 import type { ConnectionOptions } from 'node:tls';
 import type { ConnectionPool } from './connection-pool.ts';
@@ -62,7 +62,7 @@ export async function forward(
     method: request.method,
     path,
     headers: { ...endToEndHeaders(request.headers.entries()), ...target.headers },
-    body: isStreamed ? (outgoing) => void Readable.from(body).pipe(outgoing) : (body ?? undefined),
+    body: isStreamed ? (outgoing) => upload(body, outgoing) : (body ?? undefined),
     pool: isStreamed ? undefined : target.pool,
     // A request is forwarded even if its client has already disconnected.
     signal: request.signal.aborted ? undefined : request.signal,
@@ -72,6 +72,12 @@ export async function forward(
       isSent ? error : new NotSentError(error.message, { cause: error }),
   });
   return toResponse(response);
+}
+
+/** Sends the headers at once, because a body such as a quiet task's log may start much later. */
+function upload(body: ReadableStream<Uint8Array>, request: ClientRequest): void {
+  request.flushHeaders();
+  Readable.from(body).pipe(request);
 }
 
 function toResponse(response: IncomingMessage): Response {

@@ -63,3 +63,11 @@ test('the HTTP proxy throws NotSentError when the connection or the TLS handshak
   server.close();
   await t.rejects(forward(request(), target), NotSentError, 'no server listens');
 });
+
+test('the HTTP proxy forwards a request whose streamed body has not begun', async (t) => {
+  const server = createServer(tlsServerOptions(identity), (_, response) => response.end('seen'));
+  const target = await serve(t, server, new Promise(() => {}));
+  const request = new Request('http://localhost/', { method: 'POST' });
+  const answer = await forward(request, target, new ReadableStream());
+  t.equal(await answer.text(), 'seen');
+});
