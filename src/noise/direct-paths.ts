@@ -182,7 +182,7 @@ export class DirectPaths {
     if (peer.nonce === undefined || !equalBytes(nonce, peer.nonce)) return [];
     if (!isDirect) {
       peer.isAnsweredOutside = true;
-      return [];
+      return this.#rivalsOf(peer).flatMap((rival) => this.#setPath(rival, undefined));
     }
     peer.nonce = undefined;
     peer.candidate = source;
@@ -196,11 +196,23 @@ export class DirectPaths {
   /** Gives an address to a peer. A proof also takes it from the peer that had it before. */
   #claim(peer: Peer, address: Ip, isProved: boolean): DirectEffect[] {
     if (peer.path?.address === address && peer.path.isProved === isProved) return [];
-    const others = [...this.#peers.values()].filter((one) => one !== peer);
-    const holder = others.find(({ path }) => path?.address === address);
-    if (holder !== undefined && !isProved) return [];
-    const released = holder === undefined ? [] : this.#setPath(holder, undefined);
+    const rivals = this.#rivalsOf(peer, address);
+    if (rivals.length > 0 && !isProved) return [];
+    const released = rivals.flatMap((rival) => this.#setPath(rival, undefined));
     return [...released, ...this.#setPath(peer, { address, isProved })];
+  }
+
+  /**
+   * Lists the other peers with a path to `address`, or for the same advertised address. A dead node
+   * stays assigned beside the host that has replaced it, but an address has only one route.
+   */
+  #rivalsOf(peer: Peer, address?: Ip): Peer[] {
+    return [...this.#peers.values()].filter(
+      (one) =>
+        one !== peer &&
+        one.path !== undefined &&
+        (one.path.address === address || one.spec.vtep === peer.spec.vtep),
+    );
   }
 
   #setPath(peer: Peer, path: DirectPath | undefined): DirectEffect[] {

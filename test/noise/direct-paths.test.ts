@@ -17,7 +17,7 @@ class SimNode {
   readonly known = new Map<string, DirectPath | undefined>();
   readonly net: Net;
   readonly nodeId: string;
-  readonly vtep: Ip;
+  vtep: Ip;
   site = 0;
   localAddress: Ip = 0;
   paths!: DirectPaths;
@@ -80,7 +80,7 @@ class Net {
   send(from: SimNode, send: Send): void {
     this.sent.push({ ...send, from, atMs: this.nowMs });
     const near = this.nodes.find((one) => one.site === from.site && one.localAddress === send.to);
-    const far = this.nodes.find(({ vtep }) => vtep === send.to);
+    const far = this.nodes.findLast(({ vtep }) => vtep === send.to);
     const to = near ?? (far?.site !== from.site || this.hasHairpin ? far : undefined);
     if (to === undefined || this.drops(from, send)) return;
     const source = near ? from.localAddress : from.vtep;
@@ -250,6 +250,24 @@ test('an address passes to the peer that proves it', async (t) => {
   net.run(1_000);
   t.same([a.direct, c.direct], [['c 10.1.0.3'], ['a 10.1.0.2']]);
 });
+
+for (const [site, local, expected] of [
+  [1, '10.1.0.9', ['c 10.1.0.9']],
+  [2, '10.2.0.9', []],
+] as const) {
+  test(`a dead peer loses its path to the heir of its advertised address at ${local}`, async (t) => {
+    const [net, a, b] = pair();
+    net.run(1_000);
+    b.isAway = true;
+    const c = net.add('c', site, local);
+    c.vtep = b.vtep;
+    net.assign();
+    net.run(1_000);
+    t.same(a.direct, expected);
+    const onlyHeir = a.paths.setPeers([c.spec]);
+    t.same(onlyHeir, [], 'the removal of the dead peer leaves the route to that address alone');
+  });
+}
 
 test("the previous agent's paths hold at once, and end with their peer", async (t) => {
   const [net, a, b] = pair();
