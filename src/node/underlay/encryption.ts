@@ -63,9 +63,10 @@ export class Encryption {
   readonly identity: HandshakeIdentity;
   readonly #deps: EncryptionDeps;
   readonly #channels: SecureChannels;
-  /** VTEPs by node id. Like the inverse, BOUNDED by the cluster's nodes. */
-  readonly #vteps = new Map<string, Ip>();
-  readonly #nodeIds = new Map<Ip, string>();
+  /** VTEPs by node id. BOUNDED by the cluster's nodes. */
+  #vteps: ReadonlyMap<string, Ip> = new Map();
+  /** Peers by VTEP. A dead node shares its address with the host that has replaced it. */
+  #peersAt: ReadonlyMap<Ip, readonly EncryptedPeer[]> = new Map();
   readonly #drops = new Map<HandshakeDrop, number>(HANDSHAKE_DROPS.map((reason) => [reason, 0]));
   #cancelTick: () => void = () => {};
 
@@ -96,12 +97,8 @@ export class Encryption {
       })),
     );
     this.#perform(effects); // Closing encrypted sessions needs the old VTEP addresses.
-    this.#vteps.clear();
-    this.#nodeIds.clear();
-    for (const { nodeId, vtep } of peers) {
-      this.#vteps.set(nodeId, vtep);
-      this.#nodeIds.set(vtep, nodeId);
-    }
+    this.#vteps = new Map(peers.map(({ nodeId, vtep }) => [nodeId, vtep]));
+    this.#peersAt = Map.groupBy(peers, ({ vtep }) => vtep);
   }
 
   /** Repeats a pending handshake with a peer whose address has changed. */
@@ -117,9 +114,11 @@ export class Encryption {
         this.#perform(channels.receive({ address, port }, bytes));
         return;
       }
-      case 'needSession':
-        this.#perform(channels.wantSession(this.#nodeIds.get(event.vtep) ?? ''));
+      case 'needSession': {
+        const peers = this.#peersAt.get(event.vtep) ?? [];
+        this.#perform(peers.flatMap(({ nodeId }) => channels.wantSession(nodeId)));
         return;
+      }
       case 'sessionConfirmed': {
         const { localIndex } = event;
         this.#apply([{ kind: 'confirmSession', localIndex }]); // Update all packet threads.

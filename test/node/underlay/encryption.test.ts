@@ -127,6 +127,16 @@ test('when the data plane needs to encrypt traffic to a peer, a handshake instal
   t.end();
 });
 
+test('a node gets a session although a dead one is listed with the same address', (t) => {
+  const { time, a, b } = makePair(t);
+  const deadAt = (nodeId: string) => new TestNode(nodeId, b.peer.vtep, time).peer;
+  a.encryption.setPeers([deadAt('before'), b.peer, deadAt('after')]);
+  a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
+  deliver(a, b);
+  t.match(a.take('installSession'), [{ vtep: b.peer.vtep, isConfirmed: true }]);
+  t.end();
+});
+
 test('an unanswered encryption handshake is retried on schedule, and an idle node runs no handshake timer', (t) => {
   const { time, a, b } = makePair(t);
   t.equal(time.pending, 0);
