@@ -20,8 +20,13 @@ import { AddressLeases } from './session/address-leases.ts';
 import { locateManagers, ManagerRequests } from './session/manager-requests.ts';
 import { NetworkLookups } from './session/network-lookups.ts';
 import { SessionClient, type SessionClientDeps } from './session/session-client.ts';
+import type { SitePaths } from './underlay/site-paths.ts';
+
+/** Interval in which a node behind NAT checks that other sites reach it. */
+const OUTSIDE_CHECK_MS = 5_000;
 
 export interface LeaderLinkDeps extends NodeDeps {
+  readonly site: Pick<SitePaths, 'isUnheard'>;
   readonly known: AssignmentCache;
   readonly peers: ClusterGossip;
   readonly features: FeatureSet;
@@ -45,6 +50,7 @@ export class LeaderLink {
   readonly #interfaces: InterfaceNames;
   #manager: string | undefined;
   #isAddressMissing: boolean;
+  #isUnheardOutside = false;
   #hostSubnets: readonly HostSubnet[] | undefined;
 
   constructor(deps: LeaderLinkDeps, options: NodeOptions) {
@@ -71,6 +77,7 @@ export class LeaderLink {
     });
     this.session = this.#makeSession();
     this.#interfaces = new InterfaceNames(scope, () => this.session.descriptionChanged());
+    if (options.identity.localAddress !== undefined) this.#checkOutside();
   }
 
   /** Address (`host:port`) of the connected manager. */
@@ -108,6 +115,18 @@ export class LeaderLink {
     if (isDeepStrictEqual(subnets, this.#hostSubnets)) return;
     this.#hostSubnets = subnets;
     this.session.descriptionChanged();
+  }
+
+  #checkOutside(): void {
+    const { scope, site, peers } = this.#deps;
+    const isUnheard = site.isUnheard((nodeId) => peers.addressOf(nodeId) !== undefined);
+    if (isUnheard !== this.#isUnheardOutside) {
+      this.#isUnheardOutside = isUnheard;
+      const { advertiseAddress: address } = this.#options.identity;
+      if (isUnheard) scope.log.warn({ address }, 'no other site reaches the advertised address');
+      this.session.descriptionChanged();
+    }
+    scope.after(OUTSIDE_CHECK_MS, () => this.#checkOutside());
   }
 
   #makeSession(): SessionClient {
@@ -148,6 +167,7 @@ export class LeaderLink {
     const own: NodeDescription = {
       ...this.#options.description,
       ...(this.#hostSubnets && { hostSubnets: this.#hostSubnets }),
+      ...(this.#isUnheardOutside && { isUnheardOutside: true }),
       ...this.#interfaces.described,
       tls: this.#deps.certificate.description,
     };

@@ -116,8 +116,8 @@ export class NodeLifecycle {
     await node.tasks.forget();
     await node.queries.close();
     await node.peers.leave();
+    await this.#fastPathWatch.close(); // It would take the restored settings for damage.
     await node.publishedPorts.remove();
-    await this.#fastPathWatch.close();
     await node.fastPath.remove();
     await node.known.removeFile();
     await node.scope.close();
@@ -209,14 +209,12 @@ export class NodeLifecycle {
   }
 
   async #define(assignments: AssignmentSet): Promise<void> {
-    const { known, transport, features, tables, leader } = this.node;
+    const { known, features, tables, leader } = this.node;
     const before = known.current;
     known.current = assignments;
     this.#warnOfPlaintext(assignments, before);
-    if (assignments.nodes !== before?.nodes || assignments.encryption !== before?.encryption) {
-      transport.define(assignments);
-      tables.routesChanged();
-    }
+    const fields = ['nodes', 'encryption', 'liveness'] as const;
+    if (fields.some((field) => assignments[field] !== before?.[field])) this.node.definePeers();
     for (const one of features.all) one.define?.(assignments, before);
     await tables.define();
     leader.networkLookups.networksChanged();

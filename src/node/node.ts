@@ -205,6 +205,20 @@ export class Node {
     this.scope.detach('tables', this.tables.follow());
   }
 
+  /**
+   * Passes the assignments' nodes to the transport. A node that leaves is no longer among them, but
+   * stays a peer until its gossip ends, because its tasks still drain. A removed node does not.
+   */
+  definePeers(): void {
+    const { assignments, peers } = this;
+    if (assignments === undefined) return;
+    const isDraining = (nodeId: string): boolean =>
+      assignments.liveness?.downNodeIds.includes(nodeId) === true &&
+      peers.addressOf(nodeId) !== undefined;
+    this.transport.define(assignments, isDraining);
+    this.tables.routesChanged();
+  }
+
   /** Queues a step behind {@link work}, and logs its failure. */
   inTurn(what: string, step: () => Promise<void>): void {
     this.scope.detach(what, this.work.run(step));
@@ -239,6 +253,7 @@ export class Node {
         onFailed: onPeerFailed,
         graceTimes: () => this.assignments?.liveness,
         onMember: (change, member) => {
+          if (this.transport.isLeaving(member.name)) this.definePeers();
           for (const one of this.features.all) one.memberChanged?.(change, member);
         },
         onSide: (nodeId, announced) => recoveries.receiveAnnouncement(nodeId, announced),
@@ -364,6 +379,6 @@ export class Node {
     const execRequested = execs.receive.bind(execs);
     const trust = () => this.caller;
     const deps = { ...this.deps, known, peers, features, reports, trust, assigned, execRequested };
-    return new LeaderLink(deps, this.options);
+    return new LeaderLink({ ...deps, site: this.transport.site }, this.options);
   }
 }

@@ -73,12 +73,15 @@ interface Peer {
  * only be restarting. The rounds to distant peers are the keepalives for the routers between.
  */
 export class DirectPaths {
+  /** Time of the last probe or reply at this node's advertised address, or of the start. */
+  heardOutsideMs: number;
   readonly #deps: DirectPathsDeps;
   /** Peers by {@link senderName}. BOUNDED by the nodes of the cluster. */
   readonly #peers = new Map<string, Peer>();
 
   constructor(deps: DirectPathsDeps) {
     this.#deps = deps;
+    this.heardOutsideMs = deps.clock.nowMs();
   }
 
   /** Time at which {@link tick} must run, on the monotonic clock. */
@@ -119,6 +122,7 @@ export class DirectPaths {
     const peer = this.#peers.get(claimedSender(bytes));
     const probe = peer?.codec.decode(bytes, { source, destination: this.#deps.address });
     if (peer === undefined || probe === undefined) return [];
+    if (!probe.isDirect) this.heardOutsideMs = this.#deps.clock.nowMs();
     if (probe.isReply) return this.#answered(peer, probe, source);
     const reply = this.#send(peer, { ...probe, isReply: true }, source);
     if (!probe.isDirect) return [reply];

@@ -90,6 +90,8 @@ export interface WayBack {
   readonly source: string;
   readonly address: string;
   readonly ports: readonly ProbedPort[];
+  /** Advertised address and gossip port of the manager, unless it is behind NAT. */
+  readonly manager?: { readonly host: string; readonly port: number };
 }
 
 /** Request of a node to renew its certificate. */

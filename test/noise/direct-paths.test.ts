@@ -291,4 +291,5 @@ test('a distant peer gets a keepalive every 25 s, and a public link no private p
   );
   t.ok(Math.max(...gaps) <= 25_000);
   t.ok(sent.length < 50);
+  t.ok(net.nowMs - b.paths.heardOutsideMs <= 25_000, 'the peer notes them');
 });

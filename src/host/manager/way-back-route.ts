@@ -43,7 +43,9 @@ export function answerWayBack(
       const ports = way.ports.filter((port) => missing.includes(probedPortName(port)));
       await sender.send(way.address, ports, nonce, ownSource(view, nodeId));
     }
-    return context.json(way);
+    const own = view.find('nodes', nodeId);
+    if (own === undefined || own.description.localAddress !== undefined) return context.json(way);
+    return context.json({ ...way, manager: { host: own.advertiseAddress, port: own.gossipPort } });
   });
   return app.fetch(request);
 }

@@ -36,7 +36,7 @@ interface Lost {
 /**
  * Finds the nodes that have a session, but that gossip holds dead or has never seen. A node with
  * outgoing connections only refutes its death about every 30 s. Its time as dead therefore adds up
- * until it answers a ping.
+ * until it answers a ping. A node that only its own site reaches says so, and counts as dead too.
  */
 export class ReachWatch {
   readonly #deps: ReachWatchDeps;
@@ -67,6 +67,7 @@ export class ReachWatch {
     );
     const peers = nodes.filter(({ id }) => isPeer(id));
     const states = new Map(gossip.members().map(({ name, state }) => [name, state]));
+    for (const { id, description } of peers) if (description.isUnheardOutside) states.delete(id);
     const returned = peers.map(({ id }) => id).filter((id) => this.#count(id, states.get(id)));
     if (returned.length > 0) gossip.ping(returned, (nodeId) => this.#clear(nodeId));
     this.#judge(nodes, peers);

@@ -20,40 +20,62 @@ export interface Blockage extends Pick<WayBack, 'source' | 'address'> {
   readonly isTotal: boolean;
 }
 
-/** Refusal of a join, because the manager cannot reach this host. The message has the token. */
+/** Refusal of a join whose node would not exchange traffic. The message may have the token. */
 export class BlockedWayBack extends LocalApiError {
   /** The message for a join by the agent's settings: one line, without the token. */
   readonly forSettings: string;
 
-  constructor(blockage: Blockage) {
-    const flags = betterFlags(blockage);
-    const { token, availability } = blockage.join;
-    const command = shellCommand([
-      ...['weft', 'join', '--token', token],
-      ...flags.flatMap(([name, value]) => [`--${name}`, value]),
-      ...(availability === 'active' ? [] : ['--availability', availability]),
-      blockage.manager,
-    ]);
-    const lines = explain(blockage, `run:\n    ${command}`, 'add --skip-port-test');
+  constructor(lines: readonly string[], forSettings: readonly string[] = lines) {
     super(400, `Cannot join: ${lines.join('\n')}`);
-    const settings = flags.map(([name, value]) => `"${name}: ${value}"`).join(' and ');
-    const change = `set ${settings}, and restart the agent`;
-    this.forSettings = explain(blockage, change, 'set "skip-port-test: true"').join('. ');
+    this.forSettings = forSettings.join('. ');
   }
+}
+
+export function blockedPorts(blockage: Blockage): BlockedWayBack {
+  const flags = betterFlags(blockage);
+  const { token, availability } = blockage.join;
+  const command = shellCommand([
+    ...['weft', 'join', '--token', token],
+    ...flags.flatMap(([name, value]) => [`--${name}`, value]),
+    ...(availability === 'active' ? [] : ['--availability', availability]),
+    blockage.manager,
+  ]);
+  const settings = flags.map(([name, value]) => `"${name}: ${value}"`).join(' and ');
+  return new BlockedWayBack(
+    explain(blockage, `run:\n    ${command}`, 'add --skip-port-test'),
+    explain(blockage, `set ${settings}, and restart the agent`, 'set "skip-port-test: true"'),
+  );
+}
+
+export function otherSource({ source, address }: WayBack): BlockedWayBack {
+  return new BlockedWayBack([
+    `the manager saw this host as ${source}, expected its advertised address ${address}`,
+    `Let the router send this host's packets from ${address}. In the manager's own site, join by the manager's local address`,
+    'If a proxy in front of the manager changes the source, use skip-port-test',
+  ]);
+}
+
+/** @param called - Address or name at which this host has reached the manager. */
+export function hiddenManager(advertised: string, called: string): BlockedWayBack {
+  return new BlockedWayBack([
+    `the manager advertises ${advertised}, where this host cannot reach its gossip port`,
+    `If ${called} is its outer address, restart the agent of each node there with --advertise-addr OUTER --listen-addr LOCAL (see guide/sites.md in the manual)`,
+    'To join before the ports are open, use skip-port-test',
+  ]);
 }
 
 function explain(blockage: Blockage, change: string, skip: string): string[] {
   const { manager, source, address, ports, isTotal } = blockage;
   const doctor = shellCommand(['weft', 'doctor', '--manager', manager]);
-  const remedy =
-    betterFlags(blockage).length > 0
-      ? `To advertise that address, ${change}`
-      : `Open these ports to the other nodes, on this host and in front of it. "${doctor}" examines this host's firewall`;
+  const hasOtherAddress = betterFlags(blockage).length > 0;
+  const remedy = hasOtherAddress
+    ? `To advertise that address, ${change}`
+    : `Open these ports to the other nodes, on this host and in front of it. "${doctor}" examines this host's firewall`;
   return [
     `the manager cannot reach this host at ${address} on ${ports.join(', ')}`,
     `The manager saw this host as ${source}. ${remedy}`,
     ...(isTotal ? [OUTGOING_ONLY] : []),
-    `To join before the ports are open, ${skip}`,
+    ...(hasOtherAddress ? [] : [`To join before the ports are open, ${skip}`]),
   ];
 }
 

@@ -34,6 +34,8 @@ import { LogAnswers, type ReadTaskLog } from './log-answers.ts';
 import { isRefusal } from './manager-requests.ts';
 import { readSide } from './recovery-watch.ts';
 
+/** HTTP status of a report for which the leader has no session. */
+const NO_SESSION_STATUS = 409;
 /** Minimum and maximum reconnection backoff, as in Swarm's agent (swarmkit `agent/agent.go`). */
 const BACKOFF_MS_MIN = 100;
 const BACKOFF_MS_MAX = 8_000;
@@ -462,6 +464,10 @@ export class SessionClient {
       if (await this.#isRemoved(error, client.manager)) return;
       this.#full = true; // After a failed status report, the next report includes every task, so that no change is lost.
       this.#scope.log.warn({ error: String(error) }, 'status report failed');
+      // The session's end has not arrived, for example because a router has lost its mapping.
+      const detail = error instanceof HttpError ? error.detail : undefined;
+      const isOver = detail?.code === 'STATUS' && detail.status === NO_SESSION_STATUS;
+      if (isOver && this.#connected === client) this.#attempt?.end.abort();
     }
     if (this.#connected !== client) return;
     this.#reportingTo = undefined;

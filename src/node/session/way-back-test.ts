@@ -3,8 +3,14 @@ import type { Log } from '../../core/capabilities.ts';
 import { HttpError, UNAUTHORIZED } from '../../io/http-client.ts';
 import { MANAGER_PORT, type ManagerClient, splitHostPort } from '../../io/manager-client.ts';
 import { ProbeListener, probedPortName, sourceTowards } from '../../io/port-probes.ts';
+import { checkTcpPort } from '../../io/tcp-checks.ts';
 import type { JoinRequest, WayBack, WayBackRequest } from '../../protocol/session-protocol.ts';
-import { BlockedWayBack } from './blocked-way-back.ts';
+import {
+  type BlockedWayBack,
+  blockedPorts,
+  hiddenManager,
+  otherSource,
+} from './blocked-way-back.ts';
 
 /** Longest wait after each request for probes. A port is blocked if all of its probes are lost. */
 const WAITS_MS = [500, 500, 1_000, 1_000, 2_000];
@@ -17,12 +23,26 @@ export type JoiningHost = WayBackRequest & Pick<JoinRequest, 'availability'>;
  * Tests whether a manager reaches this host on the ports that its node will use. The nonce tells
  * this host from another with the same address. The ports are free again afterwards.
  *
- * @throws {BlockedWayBack} if a probe does not arrive
+ * @throws {BlockedWayBack} if a probe does not arrive, or an advertised address is of no use
  * @throws {HttpError} if the manager is unreachable, or refuses the address
  */
 export async function testWayBack(client: Manager, join: JoiningHost, log: Log): Promise<void> {
   const way = await client.wayBack(join).catch(ignoreUntestable);
   if (way === undefined) return;
+  await testPorts(client, join, way, log);
+  // Peers know a node by the source of its VXLAN and of its path probes.
+  if (join.localAddress !== undefined && way.source !== way.address) throw otherSource(way);
+  const { host } = splitHostPort(client.manager, MANAGER_PORT);
+  if (way.manager === undefined || way.manager.host === host) return;
+  if ((await checkTcpPort(way.manager)) === 'silent') throw hiddenManager(way.manager.host, host);
+}
+
+async function testPorts(
+  client: Manager,
+  join: JoiningHost,
+  way: WayBack,
+  log: Log,
+): Promise<void> {
   const nonce = randomBytes(16).toString('hex');
   const listener = new ProbeListener(nonce);
   try {
@@ -61,5 +81,5 @@ async function blocked(
 ): Promise<BlockedWayBack> {
   const { host, port } = splitHostPort(manager, MANAGER_PORT);
   const local = (await sourceTowards(host, port)) ?? join.localAddress ?? join.advertiseAddress;
-  return new BlockedWayBack({ manager, join, source, address, local, ports, isTotal });
+  return blockedPorts({ manager, join, source, address, local, ports, isTotal });
 }

@@ -12,6 +12,9 @@ import type { HandshakeIdentity } from '../../noise/handshake.ts';
 /** Time for which a changed mode coexists with the old one, because nodes switch one by one. */
 const MODE_OVERLAP_MS = 5_000;
 
+/** Silence at the advertised address that outlasts the interval of the keepalives. */
+const UNHEARD_MS = 30_000;
+
 const addressSchema = z.string().refine(isIpAddress);
 /** Own local address, and the direct addresses by node ID. */
 const savedSchema = z.object({ from: addressSchema, to: z.record(z.string(), addressSchema) });
@@ -97,6 +100,18 @@ export class SitePaths {
       ...(directAddress !== vtep && { directAddress }),
       ...(isEncrypted && { isEncrypted }),
     };
+  }
+
+  /**
+   * Checks whether this node is behind NAT, and no distant peer reaches it. Gossip cannot tell,
+   * because the nodes of its site vouch for it. Older agents send no probes, so only a peer counts
+   * that is known to be newer.
+   */
+  isUnheard(isAlive: (nodeId: string) => boolean): boolean {
+    const silentMs = this.#deps.scope.clock.nowMs() - this.#paths.heardOutsideMs;
+    if (!hasNat(this.#own) || silentMs < UNHEARD_MS) return false;
+    const probing = this.#peers.filter((peer) => hasNat(peer) || this.#mode !== 'per-network');
+    return probing.some(({ nodeId, vtep }) => !this.#direct.has(vtep) && isAlive(nodeId));
   }
 
   /** Reads the previous agent's paths for the first {@link define}. Probes replace a lost file. */

@@ -8,6 +8,7 @@ import { DataPlane } from '../../dataplane/data-plane.ts';
 import type { PacketThread } from '../../dataplane/packet-thread.ts';
 import type { FdStore } from '../../io/linux/fd-store.ts';
 import { openSharedPort } from '../../io/linux/shared-port.ts';
+import type { ProbedPeer } from '../../noise/direct-paths.ts';
 import { MESSAGE_DIRECT_PROBE } from '../../noise/direct-probes.ts';
 import type { AssignmentSet, NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { type Identity, sourceAddressOf } from '../files/identity.ts';
@@ -60,6 +61,9 @@ export class UnderlayTransport {
   readonly #underlayMtuBytes: number;
   readonly #ipv6: boolean;
   readonly #hasNat: boolean;
+  /** Peers of the assignments, and former ones whose tasks still drain. */
+  #listed: readonly ProbedPeer[] = [];
+  #leaving: readonly ProbedPeer[] = [];
 
   private constructor(
     deps: UnderlayTransportDeps,
@@ -199,13 +203,22 @@ export class UnderlayTransport {
   }
 
   /** Takes the peers and the encryption mode of assignments. Must precede their networks. */
-  define(assignments: AssignmentSet): void {
-    const peers = encryptedPeers(assignments);
+  define(assignments: AssignmentSet, isDraining: (nodeId: string) => boolean): void {
+    const listed = encryptedPeers(assignments);
+    const ids = new Set(listed.map(({ nodeId }) => nodeId));
+    const before = [...this.#listed, ...this.#leaving];
+    this.#listed = listed;
+    this.#leaving = before.filter(({ nodeId }) => !ids.has(nodeId) && isDraining(nodeId));
+    const peers = [...this.#leaving, ...listed];
     this.encryption.setPeers(
       peers.map((one) => ({ ...one, isPinned: this.#hasNat || hasNat(one) })),
     );
     this.site.define(peers, encryptionOf(assignments));
     this.encryptsEveryNetwork = encryptsEveryNetwork(assignments);
+  }
+
+  isLeaving(nodeId: string): boolean {
+    return this.#leaving.some((peer) => peer.nodeId === nodeId);
   }
 
   /** Returns the drops of the packet threads, and of the queues in front of them, by reason. */

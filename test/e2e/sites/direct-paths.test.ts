@@ -118,4 +118,10 @@ test('nodes of one site', { skip: !canMakeLab() && 'needs root' }, async (t) => 
     t.ok(await echoes('direct'));
     await allReady(manager, 4);
   });
+
+  await t.test('reach a node that leaves until its tasks have drained', async (t) => {
+    await worker.weft('leave');
+    t.notMatch(worker.log, 'nodes did not confirm');
+    await manager.shows(/worker +Down/, 'node', 'ls');
+  });
 });

@@ -6,7 +6,7 @@ import { answerWayBack } from '../../../src/host/manager/way-back-route.ts';
 import { HttpError } from '../../../src/io/http-client.ts';
 import { ProbeListener, ProbeSender, probedPortName } from '../../../src/io/port-probes.ts';
 import { systemLog } from '../../../src/io/system.ts';
-import { type Blockage, BlockedWayBack } from '../../../src/node/session/blocked-way-back.ts';
+import { type Blockage, blockedPorts } from '../../../src/node/session/blocked-way-back.ts';
 import { type JoiningHost, testWayBack } from '../../../src/node/session/way-back-test.ts';
 import type { ProbedPort, WayBack } from '../../../src/protocol/session-protocol.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
@@ -105,6 +105,20 @@ test('a probe counts only with the nonce of the listener', async (t) => {
 
 const JOIN = { advertiseAddress: LOOPBACK } as JoiningHost;
 
+test('a host behind NAT must connect from its advertised address', async (t) => {
+  const join = { ...JOIN, localAddress: '192.168.70.2' };
+  const from = (source: string) => {
+    const way: WayBack = { source, address: '203.0.113.21', ports: [] };
+    return { manager: LOOPBACK, wayBack: async () => way };
+  };
+  await t.resolves(testWayBack(from('203.0.113.21'), join, log));
+  await t.resolves(testWayBack(from('203.0.113.20'), JOIN, log), 'a host without NAT need not');
+  await t.rejects(
+    testWayBack(from('203.0.113.20'), join, log),
+    /saw this host as 203\.0\.113\.20, expected its advertised address 203\.0\.113\.21/,
+  );
+});
+
 test('a host asks again for a lost probe, and skips a port that is in use', async (t) => {
   const [[tcp, udp], [taken]] = [await freePorts(), await freePorts()];
   const [holder, sender] = [new ProbeListener(NONCE), new ProbeSender()];
@@ -135,7 +149,7 @@ test('a host joins an older manager untested, but not one that fails', async (t)
 
 test('a refusal names the flags or the ports', async (t) => {
   const blocked = (fields: Partial<Blockage>) =>
-    new BlockedWayBack({
+    blockedPorts({
       manager: '203.0.113.21:2377',
       join: { token: 'SECRET', managerPort: 2377, availability: 'active' },
       source: '203.0.113.11',

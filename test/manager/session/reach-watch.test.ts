@@ -157,6 +157,23 @@ test('the verdict outlasts a change of the leader and a restart of the agent', a
   t.equal(await statusOf(gamma), 'ready', 'a leader does not judge itself');
 });
 
+test('a node that only its own site reaches is unreachable, although gossip hears it', async (t) => {
+  const { lab, gamma } = await startCluster(t);
+  const { description } = lab.manager.state.find('nodes', gamma.id)!;
+  const describe = (more: object) =>
+    gamma.request('POST', '/weft/v1/status', {
+      tasks: [],
+      portConflicts: [],
+      description: { ...description, ...more },
+    });
+  await describe({ isUnheardOutside: true });
+  await lab.time.advance(31_000);
+  t.equal(await statusOf(gamma), UNREACHABLE);
+  await describe({});
+  await lab.time.advance(1_100);
+  t.equal(await statusOf(gamma), 'ready');
+});
+
 test('the time without an agent does not count', async (t) => {
   const { lab, gossip, gamma } = await startCluster(t);
   await gamma.request('POST', '/weft/v1/restart', {});

@@ -71,6 +71,18 @@ test('private peers without NAT are one site, but between-sites wants a proof', 
   t.match(commands.at(-1), { kind: 'sendDatagram', to: peers[0]!.vtep });
 });
 
+test('a node behind NAT is unheard after 30 s without a probe of a living distant peer', async (t) => {
+  const saved = JSON.stringify({ from: '10.1.0.1', to: { near: '10.1.0.2' } });
+  const { site, advance } = await start(t, peerAt('own', '203.0.113.1', '10.1.0.1'), saved);
+  const peers = [peerAt('near', '203.0.113.2', '10.1.0.2'), peerAt('old', '203.0.113.3')];
+  site.define([...peers, peerAt('far', '203.0.113.4', '10.1.0.1')], 'per-network');
+  advance(29_000);
+  t.notOk(site.isUnheard(() => true));
+  advance(1_000);
+  t.ok(site.isUnheard(() => true));
+  t.notOk(site.isUnheard((nodeId) => nodeId !== 'far'));
+});
+
 for (const [from, expected] of [
   ['10.1.0.1', '10.1.0.2'],
   ['10.1.0.9', '203.0.113.2'],
