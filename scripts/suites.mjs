@@ -218,6 +218,7 @@ export const SUITES = {
       'e2e/docker/docker-churn',
       'e2e/network/{fairness,host-ports,packet-threads}',
       'e2e/services/{port-readiness,rolling-update}',
+      'e2e/sites/distance',
     ],
     runs: 'always',
     stage: 'serial',
