@@ -8,6 +8,8 @@ const ROLE_TAG = 'role';
 const WEFT_ROLE = 'weft';
 /** Tag with the time of a node's last address change, in epoch milliseconds. */
 export const MOVED_TAG = 'moved';
+/** Tag with the local address of a node behind NAT. */
+export const LOCAL_TAG = 'local';
 /** Name of the serf tag of a node that answers queries with TLS on its gossip port. */
 export const QUERIES_TAG = 'queries';
 const WEFT_ROLE_ENTRY: Uint8Array = roleEntry();

@@ -22,7 +22,7 @@ import { NetworkLookups } from './session/network-lookups.ts';
 import { SessionClient, type SessionClientDeps } from './session/session-client.ts';
 import type { SitePaths } from './underlay/site-paths.ts';
 
-/** Interval in which a node behind NAT checks that other sites reach it. */
+/** Interval in which a node checks that other sites reach it. */
 const OUTSIDE_CHECK_MS = 5_000;
 
 export interface LeaderLinkDeps extends NodeDeps {
@@ -77,7 +77,7 @@ export class LeaderLink {
     });
     this.session = this.#makeSession();
     this.#interfaces = new InterfaceNames(scope, () => this.session.descriptionChanged());
-    if (options.identity.localAddress !== undefined) this.#checkOutside();
+    this.#checkOutside();
   }
 
   /** Address (`host:port`) of the connected manager. */

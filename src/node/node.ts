@@ -4,6 +4,7 @@ import type { Scope } from '../core/scope.ts';
 import { Serial } from '../core/serial.ts';
 import type { PortName } from '../core/service-spec.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
+import { decodeTags, LOCAL_TAG } from '../gossip/member-tags.ts';
 import { type FdStore, openSpare } from '../io/linux/fd-store.ts';
 import { portHolders, possiblyHeld } from '../io/linux/listeners.ts';
 import { TapOpener } from '../io/linux/tap-opener.ts';
@@ -253,6 +254,8 @@ export class Node {
         onFailed: onPeerFailed,
         graceTimes: () => this.assignments?.liveness,
         onMember: (change, member) => {
+          if (member.state === 'alive')
+            this.transport.site.suggest(member.name, decodeTags(member.meta).get(LOCAL_TAG));
           if (this.transport.isLeaving(member.name)) this.definePeers();
           for (const one of this.features.all) one.memberChanged?.(change, member);
         },

@@ -109,6 +109,15 @@ export class DirectPaths {
     return effects;
   }
 
+  /** Probes a peer at another local address, of which the assignments may not know yet. */
+  suggest(nodeId: string, address: Ip): DirectEffect[] {
+    const peer = [...this.#peers.values()].find(({ spec }) => spec.nodeId === nodeId);
+    if (peer === undefined || peer.candidate === address || !this.#mayBeNear(address)) return [];
+    peer.candidate = address;
+    peer.missed = 0;
+    return this.#startRound(peer);
+  }
+
   /** Starts the rounds that are due. */
   tick(): DirectEffect[] {
     const nowMs = this.#deps.clock.nowMs();
@@ -139,17 +148,13 @@ export class DirectPaths {
   }
 
   #add(name: string, spec: ProbedPeer, proved: Ip | undefined): DirectEffect[] {
-    const { identity, clock, address: own } = this.#deps;
+    const { identity, clock } = this.#deps;
     const codec = ProbeCodec.between(identity, spec.publicKey);
     if (codec === undefined) return [];
-    const { localAddress: other } = spec;
-    // Providers take packets to private addresses on a public link for a scan.
-    const mayBeNear =
-      other !== own && isSameFamily(other, own) && isPrivate(other) === isPrivate(own);
     const peer: Peer = {
       spec,
       codec,
-      candidate: proved ?? (mayBeNear ? other : undefined),
+      candidate: proved ?? (this.#mayBeNear(spec.localAddress) ? spec.localAddress : undefined),
       path: undefined,
       nonce: undefined,
       isAnsweredOutside: false,
@@ -159,6 +164,12 @@ export class DirectPaths {
     };
     this.#peers.set(name, peer);
     return proved === undefined ? [] : this.#claim(peer, proved, true);
+  }
+
+  /** Providers take packets to private addresses on a public link for a scan. */
+  #mayBeNear(other: Ip): boolean {
+    const own = this.#deps.address;
+    return other !== own && isSameFamily(other, own) && isPrivate(other) === isPrivate(own);
   }
 
   #startRound(peer: Peer): DirectEffect[] {

@@ -240,6 +240,20 @@ test('a peer that has moved is found without new assignments', async (t) => {
   t.same(a.direct, [], 'assignments with a third address end the path');
 });
 
+test('two peers that have both moved need a suggestion', async (t) => {
+  const [net, a, b] = pair();
+  const before = [a.spec, b.spec];
+  a.start(1, '10.1.0.8');
+  b.start(1, '10.1.0.9');
+  a.perform(a.paths.setPeers([before[1]!]));
+  b.perform(b.paths.setPeers([before[0]!]));
+  net.run(60_000);
+  t.same([a.direct, b.direct], [[], []]);
+  a.perform(a.paths.suggest('b', b.localAddress));
+  net.run(100);
+  t.same([a.direct, b.direct], [['b 10.1.0.9'], ['a 10.1.0.8']]);
+});
+
 test('an address passes to the peer that proves it', async (t) => {
   const [net, a, b] = pair();
   net.run(1_000);

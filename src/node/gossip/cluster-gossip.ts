@@ -11,7 +11,7 @@ import type { SyncStats } from '../../gossip/endpoints/endpoint-sync.ts';
 import { Gossip } from '../../gossip/gossip.ts';
 import { PROFILE_TUNINGS } from '../../gossip/gossip-config.ts';
 import type { MemberView } from '../../gossip/member.ts';
-import { MOVED_TAG, QUERIES_TAG } from '../../gossip/member-tags.ts';
+import { LOCAL_TAG, MOVED_TAG, QUERIES_TAG } from '../../gossip/member-tags.ts';
 import type { PeerAddress } from '../../gossip/peer-address.ts';
 import type { Wire } from '../../gossip/wire.ts';
 import { NodeGossipCipher } from '../../io/gossip-cipher.ts';
@@ -113,6 +113,7 @@ export class ClusterGossip {
     const { identity, settings, description, memoryFile } = options;
     const { hostname, agentVersion } = description;
     const { label, compression, profile } = settings;
+    const { localAddress } = identity;
     const { movedAtMs } = identity.addressChoice ?? {};
     this.#deps = deps;
     this.#scope = new Scope(deps.scope);
@@ -133,6 +134,7 @@ export class ClusterGossip {
           ['hostname', hostname],
           ['version', agentVersion],
           ...(onQuery === undefined ? [] : [[QUERIES_TAG, '1'] as const]),
+          ...(localAddress === undefined ? [] : [[LOCAL_TAG, localAddress] as const]),
           ...(movedAtMs === undefined ? [] : [[MOVED_TAG, `${movedAtMs}`] as const]),
         ]),
       },

@@ -103,14 +103,14 @@ export class SitePaths {
   }
 
   /**
-   * Checks whether this node is behind NAT, and no distant peer reaches it. Gossip cannot tell,
+   * Checks whether the probes of living distant peers fail to reach this node. Gossip cannot tell,
    * because the nodes of its site vouch for it. Older agents send no probes, so only a peer counts
    * that is known to be newer.
    */
   isUnheard(isAlive: (nodeId: string) => boolean): boolean {
-    const silentMs = this.#deps.scope.clock.nowMs() - this.#paths.heardOutsideMs;
-    if (!hasNat(this.#own) || silentMs < UNHEARD_MS) return false;
-    const probing = this.#peers.filter((peer) => hasNat(peer) || this.#mode !== 'per-network');
+    if (this.#deps.scope.clock.nowMs() - this.#paths.heardOutsideMs < UNHEARD_MS) return false;
+    const allProbe = hasNat(this.#own) && this.#mode !== 'per-network';
+    const probing = this.#peers.filter((peer) => allProbe || hasNat(peer));
     return probing.some(({ nodeId, vtep }) => !this.#direct.has(vtep) && isAlive(nodeId));
   }
 
@@ -138,6 +138,12 @@ export class SitePaths {
     }
     this.#followPeers();
     this.#saved = undefined;
+  }
+
+  /** Takes the local address that a peer gossips. Two peers that have both moved need that. */
+  suggest(nodeId: string, address: string | undefined): void {
+    if (address === undefined || !isIpAddress(address)) return;
+    this.#perform(this.#paths.suggest(nodeId, parseIp(address)));
   }
 
   /** Handles a probe that a packet thread has received. */

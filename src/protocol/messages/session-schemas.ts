@@ -71,7 +71,7 @@ export const descriptionSchema = lazyObject(() => ({
     .exactOptional(),
   /** Address to which a router translates the advertised address. Absent without NAT. */
   localAddress: text(64).refine(isIpAddress, 'expected an IP address').exactOptional(),
-  /** Set if the node is behind NAT, and hears no peer of another site at its advertised address. */
+  /** Set if the node hears no peer of another site at its advertised address. */
   isUnheardOutside: z.literal(true).exactOptional(),
   /** Node labels that `engine.labels.*` placement constraints match. */
   labels: z.record(z.string(), text(4_096)).exactOptional(),

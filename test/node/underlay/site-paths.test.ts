@@ -83,6 +83,14 @@ test('a node behind NAT is unheard after 30 s without a probe of a living distan
   t.notOk(site.isUnheard((nodeId) => nodeId !== 'far'));
 });
 
+test('a node without NAT is unheard only by the silence of peers behind NAT', async (t) => {
+  const { site, advance } = await start(t, peerAt('own', '10.1.0.1'));
+  site.define([peerAt('plain', '10.1.0.2'), peerAt('far', '203.0.113.4', '10.2.0.1')], 'all');
+  advance(30_000);
+  t.ok(site.isUnheard(() => true));
+  t.notOk(site.isUnheard((nodeId) => nodeId === 'plain'));
+});
+
 for (const [from, expected] of [
   ['10.1.0.1', '10.1.0.2'],
   ['10.1.0.9', '203.0.113.2'],
