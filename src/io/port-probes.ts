@@ -4,12 +4,11 @@ import { createSocket, type Socket as UdpSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { connect, createServer, isIPv6, type Server, type Socket } from 'node:net';
 import type { ProbedPort } from '../protocol/session-protocol.ts';
+import { ConnectionLimit } from './connection-limit.ts';
 import { within } from './system.ts';
 
-/** Lifetime of a probe's connection. It allows for two lost SYNs. */
-const CONNECTION_MS = 4_000;
-/** Maximum number of connections on either side. A further one ends the oldest. */
-const CONNECTIONS_MAX = 256;
+/** Bounds on either side. The lifetime allows for two lost SYNs. */
+const BOUNDS = { connectionsMax: 256, idleMs: 4_000 };
 
 /** The first byte is none of VXLAN, gossip or TLS, so a node that gets a stray probe drops it. */
 function payloadOf(nonce: string): string {
@@ -24,29 +23,13 @@ function udpSocketFor(address: string): UdpSocket {
   return createSocket(isIPv6(address) ? 'udp6' : 'udp4');
 }
 
-/** Short-lived connections, BOUNDED by CONNECTIONS_MAX. */
-class Connections {
-  readonly #open = new Set<Socket>();
-
-  add(socket: Socket): Socket {
-    const [oldest] = this.#open;
-    if (oldest !== undefined && this.#open.size >= CONNECTIONS_MAX) {
-      this.#open.delete(oldest);
-      oldest.destroy();
-    }
-    this.#open.add(socket);
-    socket.on('error', () => {}); // The probe then does not arrive.
-    socket.once('close', () => this.#open.delete(socket));
-    return socket.setTimeout(CONNECTION_MS, () => socket.destroy());
-  }
-
-  close(): void {
-    for (const socket of this.#open) socket.destroy();
-  }
+function admit(connections: ConnectionLimit, socket: Socket): Socket {
+  connections.admit(socket);
+  return socket.on('error', () => {}); // The probe then does not arrive.
 }
 
 export class ProbeSender {
-  readonly #connections = new Connections();
+  readonly #connections = new ConnectionLimit(BOUNDS);
 
   /**
    * Sends one probe to each port. Neither the result nor its time tells what became of them.
@@ -62,14 +45,14 @@ export class ProbeSender {
     const payload = payloadOf(nonce);
     const sent = ports.map(async ({ port, protocol }) => {
       if (protocol === 'udp') return await sendDatagram(payload, port, to, from);
-      const socket = this.#connections.add(connect({ host: to, port, localAddress: from }));
+      const socket = admit(this.#connections, connect({ host: to, port, localAddress: from }));
       socket.end(payload, () => socket.destroy());
     });
     await Promise.all(sent);
   }
 
   close(): void {
-    this.#connections.close();
+    this.#connections.closeAll();
   }
 }
 
@@ -88,7 +71,7 @@ export class ProbeListener {
   /** Ports that listen and have had no probe. BOUNDED by the calls of `listen`. */
   readonly #missing = new Set<ProbedPort>();
   readonly #sockets: (Server | UdpSocket)[] = [];
-  readonly #connections = new Connections();
+  readonly #connections = new ConnectionLimit(BOUNDS);
   #onComplete: () => void = () => {};
 
   constructor(nonce: string) {
@@ -124,7 +107,7 @@ export class ProbeListener {
 
   /** Resolves when the ports are free. */
   async close(): Promise<void> {
-    this.#connections.close();
+    this.#connections.closeAll();
     await Promise.all(
       this.#sockets.map(
         (socket) => new Promise<unknown>((done) => socket.close(() => done(undefined))),
@@ -134,7 +117,7 @@ export class ProbeListener {
 
   #read(client: Socket, receive: (text: string) => void): void {
     let text = '';
-    this.#connections.add(client).on('data', (chunk) => {
+    admit(this.#connections, client).on('data', (chunk) => {
       text += String(chunk);
       if (text.length < this.#payload.length) return;
       client.destroy();
