@@ -92,6 +92,13 @@ async function repairs(t: Test, world: World): Promise<void> {
       command,
       async () => logged.every((one) => manager.log.includes(one)) || undefined,
     );
+    // The agent verifies a repair before it counts it, and would blame it for the next damage.
+    await eventually('the repairs are verified', async () => {
+      const { stdout } = await lab.exec(manager.host, ['curl', '-s', '127.0.0.1:9477/metrics']);
+      const counts = [...stdout.matchAll(/^weft_host_repairs_total\S+ (\d+)/gm)];
+      const counted = counts.reduce((sum, [, count]) => sum + Number(count), 0);
+      return counted >= manager.log.split('restoring it').length - 1 || undefined;
+    });
     t.ok(await connects(world, command), command);
   }
   await isSilent(t, world);
