@@ -5,9 +5,12 @@ import type { PortName } from '../../core/service-spec.ts';
 import { withNetlink } from '../routing/netlink.ts';
 import { runInNetns } from './run-in-netns.ts';
 
-/** TCP states in which the local side is still open: ESTABLISHED, SYN_RECV and CLOSE_WAIT. */
 const SYN_RECV = '03';
-const OPEN_STATES: ReadonlySet<string> = new Set(['01', SYN_RECV, '08']);
+/**
+ * TCP states in which the local side may still have to send: ESTABLISHED, SYN_RECV and CLOSE_WAIT,
+ * and after its close FIN_WAIT1, LAST_ACK and CLOSING.
+ */
+const OPEN_STATES: ReadonlySet<string> = new Set(['01', SYN_RECV, '08', '04', '09', '0B']);
 
 /**
  * Range of ephemeral ports to use if the host's range cannot be read (moby
@@ -45,7 +48,7 @@ export interface Listener {
 /** States of server sockets (include/net/tcp_states.h). Unconnected UDP has TCP_CLOSE. */
 const HOLDING_STATE = { tcp: '0A', udp: '07' } as const;
 
-/** TCP connection that the local side has not closed. */
+/** TCP connection whose local side has not closed it, or has not delivered all its data. */
 export interface Connection {
   readonly localPort: number;
   /** True if the client has not completed the handshake (SYN_RECV), and possibly never will. */
@@ -85,7 +88,7 @@ export function parseListeners(protocol: 'tcp' | 'udp', text: string): readonly 
   return listeners;
 }
 
-/** Parses /proc/net/tcp or tcp6. Returns the connections that the local side has not closed. */
+/** Parses /proc/net/tcp or tcp6. Returns the connections that still need the local side. */
 export function parseConnections(text: string): readonly Connection[] {
   return text
     .split('\n')

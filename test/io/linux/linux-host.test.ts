@@ -38,18 +38,18 @@ const PROC_NET_UDP6 = `  sl  local_address                         remote_addres
   352: 00000000000000000000000001000000:0036 00000000000000000000000001000000:0035 01 00000000:00000000 00:00000000 00000000     0        0 778 2 0000000000000000 0
 `;
 
-test('parseConnections() returns connections that the local side has not closed', (t) => {
+test('parseConnections() returns the connections that still need the local side', (t) => {
   const line = (state: string, port: string) =>
     `   0: 0100007F:${port} 0200007F:D431 ${state} 00000000:00000000 00:00000000 00000000 0 0 7 1`;
-  const states = ['01', '02', '03', '04', '05', '06', '07', '08', '09', '0A'];
+  const states = ['01', '02', '03', '04', '05', '06', '07', '08', '09', '0A', '0B'];
   const lines = states.map((state, index) => line(state, `005${index.toString(16)}`));
   const text = ['  sl  local_address rem_address   st', ...lines, ''].join('\n');
   const found = [
     { localPort: 80, isHalfOpen: false },
     { localPort: 82, isHalfOpen: true },
-    { localPort: 87, isHalfOpen: false },
+    ...[83, 87, 88, 90].map((localPort) => ({ localPort, isHalfOpen: false })),
   ];
-  t.same(parseConnections(text), found, 'established, half open, and closed by the client alone');
+  t.same(parseConnections(text), found, 'open, half open, or closed without an acknowledgment');
   t.end();
 });
 
