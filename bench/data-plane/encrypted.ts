@@ -48,7 +48,7 @@ export const ENCRYPTED_SUITES: readonly Suite[] = [
   {
     suffix: '-encrypted',
     ours: withServer(weftCluster),
-    peers: [withServer(weftNetwork), withServer(wireguardGo)],
+    peers: [weftNetwork, weftPlain, wireguardGo].map(withServer),
     measurements: [REQUESTS, CONNECTIONS],
   },
 ];
