@@ -11,7 +11,7 @@ import {
   socket,
 } from './ffi.ts';
 import { runInNetns } from './run-in-netns.ts';
-import { AF_INET, option, SOCK_CLOEXEC, SOCK_DGRAM } from './udp-socket.ts';
+import { AF_INET, SOCK_CLOEXEC, SOCK_DGRAM } from './udp-socket.ts';
 
 // Constants from linux/if_tun.h, linux/sockios.h and asm-generic/fcntl.h.
 const O_RDWR = 0x2;
@@ -23,6 +23,7 @@ const TUNGETDEVNETNS = 0x54e3;
 const TUNSETPERSIST = 0x4004_54cb;
 const TUNSETOFFLOAD = 0x4004_54d0;
 const TUNSETVNETHDRSZ = 0x4004_54d8;
+const SIOCGIFTXQLEN = 0x8942;
 const SIOCSIFTXQLEN = 0x8943;
 const IFF_TAP = 0x0002;
 const IFF_MULTI_QUEUE = 0x0100;
@@ -41,6 +42,8 @@ const IFNAME_BYTES_MAX = 15;
  * that connect at once. The kernel cannot limit the bytes, so superframes can take 1 GB.
  */
 const QUEUED_FRAMES_MAX = 16_384;
+/** Share of a queue with the most packet threads. The kernel's default is shorter. */
+const QUEUE_FRAMES_MIN = QUEUED_FRAMES_MAX / 8;
 
 /** Size of the `struct virtio_net_hdr` in front of every frame of a TAP that weft opened. */
 export const VNET_HEADER_BYTES = 10;
@@ -211,14 +214,20 @@ export function inTapNamespace(fd: number, work: (name: string) => void): void {
   }
 }
 
-/** Sets the length of a TAP's queues, which keep their frames. After a refusal, the old one stays. */
+/**
+ * Lengthens the queues of a new TAP, or of an earlier release's. Those that were sized for another
+ * number of threads stay: the kernel drops frames during a change. After a refusal, all stay.
+ */
 export function sizeQueues(fds: readonly number[]): void {
   inTapNamespace(fds[0] ?? -1, (name) => {
     const ifreq = Buffer.alloc(IFREQ_BYTES);
     ifreq.write(name);
-    ifreq.set(option(Math.ceil(QUEUED_FRAMES_MAX / fds.length)), 16);
     const any = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-    ioctlBuffer(any, SIOCSIFTXQLEN, ifreq);
+    ioctlBuffer(any, SIOCGIFTXQLEN, ifreq);
+    if (ifreq.readInt32LE(16) < QUEUE_FRAMES_MIN) {
+      ifreq.writeInt32LE(Math.ceil(QUEUED_FRAMES_MAX / fds.length), 16);
+      ioctlBuffer(any, SIOCSIFTXQLEN, ifreq);
+    }
     close(any);
   });
 }

@@ -49,6 +49,19 @@ test('a multiqueue TAP opens with the requested number of queues', { skip }, asy
   }
 });
 
+test('a TAP keeps the length of its queues when their number changes', { skip }, async (t) => {
+  const { netns, open } = await setUp(t);
+  const run = runInNetns(netns);
+  const lengthWith = async (queues: number) => {
+    closeTap(await open(queues));
+    return JSON.parse(await run(['ip', '-j', 'link', 'show', 'eth0']))[0].txqlen;
+  };
+  t.equal(await lengthWith(8), 2_048);
+  for (const queues of [1, 4]) t.equal(await lengthWith(queues), 2_048, `with ${queues}`);
+  await run(['ip', 'link', 'set', 'eth0', 'txqueuelen', '1000']);
+  t.equal(await lengthWith(2), 8_192, 'the queues of an earlier release grow');
+});
+
 test('a TAP gets the best offloads that the kernel supports', (t) => {
   // Each mask holds the TUN_F_… flags (linux/if_tun.h) that the kernel accepts.
   for (const [kernel, accepted, expected] of [
