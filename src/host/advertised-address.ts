@@ -43,7 +43,7 @@ export interface ChosenUnderlay extends Pick<AddressChoice, 'wanted' | 'flag' | 
 export interface MoveChecks {
   /** Checks whether another node advertises an address. */
   readonly isTaken: (address: string) => Promise<boolean>;
-  /** Called if the node keeps its addresses although the flags have changed. */
+  /** Called if the node keeps its addresses although the flags name others. */
   readonly onRefused: (reason: string) => void;
 }
 
@@ -91,8 +91,13 @@ export async function findMemberUnderlay(
       }
       return { ...choice, ...flags };
     } catch (error) {
-      onRefused(errorText(error));
+      onRefused(`${errorText(error)}. The node keeps its addresses until the agent's next start`);
     }
+  } else if (flags.flag !== undefined && !isInUse(flags.flag, known)) {
+    const own = known.advertiseAddress;
+    onRefused(
+      `Cannot advertise ${flags.flag}: "weft init" or "weft join" has chosen ${own} instead. Restart the agent with --advertise-addr ${own}; a later change of that setting moves the node`,
+    );
   }
   const isWithdrawn = flags.flag === undefined && flag !== undefined && wanted === flag;
   const given = {
@@ -102,6 +107,12 @@ export async function findMemberUnderlay(
   };
   const finder = new UnderlayFinder(ip, { ...known, addressChoice: { ...seen, ...given } });
   return { underlay: await finder.locate(RETURN_MS), ...given };
+}
+
+/** Checks whether `--advertise-addr` names the node's advertised address, or its interface. */
+function isInUse(flag: string, { advertiseAddress, addressChoice }: Advertised): boolean {
+  if (isIpAddress(flag)) return parseIp(flag) === parseIp(advertiseAddress);
+  return flag === addressChoice?.wanted || flag === addressChoice?.device;
 }
 
 /**

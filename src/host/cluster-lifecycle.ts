@@ -153,7 +153,7 @@ export class ClusterLifecycle {
       },
       onRefused: (error) => {
         this.#deps.scope.log.error({ error }, 'the node keeps the address that it has advertised');
-        this.#refusedMove = `${error}. The node keeps its addresses until the agent's next start`;
+        this.#refusedMove = error;
       },
     });
     return { ...known, ...chosen };

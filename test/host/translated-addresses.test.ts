@@ -118,6 +118,36 @@ for (const [title, known, flags, expected] of [
   ['takes another local address', BY_COMMAND, { listenFlag: 'eth1' }, `${OUTER} 198.51.100.1`],
   ['refuses a taken address', BY_FLAGS, { ...FLAGS, flag: TAKEN }, `${OUTER} ${LOCAL} refused`],
   ['refuses another family', BY_FLAGS, { flag: '2001:db8::1' }, `${OUTER} ${LOCAL} refused`],
+  [
+    'reports a flag that its join has replaced',
+    { ...BY_FLAGS, advertiseAddress: '203.0.113.2' },
+    FLAGS,
+    `203.0.113.2 ${LOCAL} refused`,
+  ],
+  [
+    'accepts the address of its join in place of that flag',
+    { ...BY_FLAGS, advertiseAddress: '203.0.113.2' },
+    { ...FLAGS, flag: '203.0.113.2' },
+    `203.0.113.2 ${LOCAL}`,
+  ],
+  [
+    'reports an interface that its join has replaced',
+    { ...PLAIN, addressChoice: { ...ETH0, wanted: LOCAL, flag: 'eth1' } },
+    { flag: 'eth1' },
+    `none ${LOCAL} refused`,
+  ],
+  [
+    'accepts the interface of the address that its join has named',
+    { ...PLAIN, addressChoice: { ...ETH0, wanted: LOCAL, flag: 'eth0' } },
+    { flag: 'eth0' },
+    `none ${LOCAL}`,
+  ],
+  [
+    'accepts another spelling of its address',
+    { advertiseAddress: 'fd00::2', addressChoice: { ...ETH0, flag: 'FD00:0::2' } },
+    { flag: 'FD00:0::2' },
+    'none fd00::2',
+  ],
   ['refuses NAT without a listen address', PLAIN, { flag: OUTER }, `none ${LOCAL} refused`],
 ] as const satisfies readonly (readonly [string, Advertised, object, string])[]) {
   test(`a starting node ${title}`, async (t) => {
