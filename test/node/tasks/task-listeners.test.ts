@@ -5,7 +5,7 @@ import { parseIpv4 } from '../../../src/core/net/address.ts';
 import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
 import { writeEndpointRecord } from '../../../src/node/gossip/announcements.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
-import { TaskFlows } from '../../../src/node/tasks/task-flows.ts';
+import { TaskFlows, waitUntilUnused } from '../../../src/node/tasks/task-flows.ts';
 import type { TaskAssignment } from '../../../src/protocol/session-protocol.ts';
 import { shellTask } from '../../runtime/fixtures.ts';
 import { eventually } from '../../support/lab/cluster.ts';
@@ -102,6 +102,21 @@ test('a drain waits for the clients of an unpublished port', { skip }, async (t)
   child.stdin?.write('client.end(done)\n');
   await ended;
   t.same(steps, ['closed', 'drained']);
+});
+
+test('a drain waits for the data of a socket that the task has closed', { skip }, async (t) => {
+  const { directory, run } = await start(t, [80]);
+  const { signal } = new AbortController();
+  const left = (boundMs: number) =>
+    waitUntilUnused(directory, { ports: [80], quietMs: 100, boundMs, signal });
+  // The response exceeds the window of a client that does not read.
+  const respond = `(one) => one.end(Buffer.alloc(30_000), () => { one.destroy(); done(); })`;
+  const smallWindow = `require('node:fs').writeFileSync('/proc/sys/net/ipv4/tcp_rmem', '4096 4096 4096')`;
+  await run(`${smallWindow}; net.createServer(${respond}).listen(80, done)`);
+  await run(`client = net.connect(80, '127.0.0.1').pause()`);
+  t.equal(await left(0), 1);
+  await run(`client.resume().on('end', done)`);
+  t.equal(await left(600_000), 0);
 });
 
 test('only a listening task that the API has dropped waits for proxies', { skip }, async (t) => {
