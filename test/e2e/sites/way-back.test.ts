@@ -38,6 +38,33 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
   writeFileSync(tokenFile, token);
   await hidden.start({ join: address, 'join-token-file': tokenFile });
 
+  await t.test('a host that sends from a shared address is refused', async (t) => {
+    const { address: outer, localAddress } = worker.host;
+    const outward = (verb: string) =>
+      lab.exec(far.router, [
+        'nft',
+        `${verb} element ip site outward { ${localAddress} : ${outer} }`,
+      ]);
+    await outward('delete');
+    const refusal = await worker.refused(...join, ...addressFlags(worker.host), address);
+    t.match(refusal, `as ${far.router.address}, expected its advertised address ${outer}`);
+    await outward('add');
+  });
+
+  await t.test('a manager that advertises its local address is refused', async (t) => {
+    const site = await Site.open(lab, 4, { prefix: '192.168.80' });
+    const inner = new LabAgent(lab, await site.addHost('inner'));
+    await inner.start();
+    await inner.weft('init');
+    const own = (await inner.weft('join-token', '-q', 'worker')).stdout.trim();
+    const flags = addressFlags(worker.host);
+    const refusal = await worker.refused('join', '--token', own, ...flags, inner.host.address);
+    t.match(refusal, 'the manager advertises 192.168.80.2, where this host cannot reach');
+    t.match(refusal, `If ${inner.host.address} is its outer address, restart the agent`);
+    t.equal((await inner.list('node', 'ls')).length, 1);
+    await inner.stop();
+  });
+
   await t.test('a host behind NAT is refused until it runs the printed command', async (t) => {
     const traces = async () => [
       existsSync(worker.stateDirectory),
