@@ -20,7 +20,12 @@ import {
   type SymptomGroup,
   symptomsOf,
 } from './path-symptoms.ts';
-import { isBehindRouter, pathsToPrivateNodes, privateAddressFinding } from './site-findings.ts';
+import {
+  isBehindRouter,
+  pathsToPrivateNodes,
+  privateAddressFinding,
+  translationAdvice,
+} from './site-findings.ts';
 
 type NodeDraft = Draft<SurveyedNode>;
 
@@ -342,7 +347,7 @@ function describeBlock(group: SymptomGroup, device: string | undefined) {
     return { text, words: ['weft', 'doctor'] };
   }
   const filters = new Set(ports.map((port) => port.replace(/(\d+)\/(\w+)/, '$2 port $1')));
-  const text = `${blocked}, probably by ${filter}, because no rule on the hosts explains it.`;
+  const text = `${blocked}, probably by ${filter}, because no rule on the hosts explains it.${isRouted ? translationAdvice(symptoms) : ''}`;
   return { text, words: ['tcpdump', '-ni', device, [...filters].join(' or ')] };
 }
 

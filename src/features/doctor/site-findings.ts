@@ -3,7 +3,7 @@
 import { isPrivate } from '../../core/net/cidr.ts';
 import { parseIp } from '../../core/net/ip.ts';
 import type { SurveyedNode, TestedPath } from './doctor-facts.ts';
-import { type Draft, groupsOf, listNames } from './finding-words.ts';
+import { type Draft, groupsOf, listNames, listWords } from './finding-words.ts';
 
 /** Checks whether the packets to a node's advertised address may pass a router of its site. */
 export function isBehindRouter({ address, localAddress }: SurveyedNode): boolean {
@@ -51,6 +51,16 @@ export function privateAddressFinding(
     text: `Node ${name} advertises the private address ${address}, which ${senders} cannot reach from another site.${doubt} Set advertise-addr to its public address and listen-addr to ${localAddress}, or connect the sites by a VPN.`,
     command: 'editor /etc/weft/agent.yaml && systemctl restart weft',
   };
+}
+
+/** Returns a sentence about the outer addresses of blocked paths, or '' if they have no NAT. */
+export function translationAdvice(paths: readonly Record<'from' | 'to', SurveyedNode>[]): string {
+  const ends = new Set(paths.flatMap(({ from, to }) => [from, to]));
+  const pairs = [...ends].flatMap(({ name, address, localAddress }) =>
+    localAddress === undefined ? [] : `${address} to ${localAddress} (${name})`,
+  );
+  if (pairs.length === 0) return '';
+  return ` A wrong advertise-addr has the same effect: expected NAT in both directions from ${listWords(pairs)}.`;
 }
 
 function isUnreached({ queryFailure, isGossipUdpOpen }: TestedPath): boolean {

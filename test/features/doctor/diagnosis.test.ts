@@ -371,6 +371,12 @@ const CASES: readonly (readonly [string, number, Deviations, ...string[]])[] = [
     'port-blocked host3: probably by a router or a security group',
   ],
   [
+    'a wrong outer address',
+    3,
+    { ...NAT, ...blockDataPath },
+    'port-blocked host3: A wrong advertise-addr has the same effect',
+  ],
+  [
     'a router that forwards nothing',
     3,
     { ...NAT, unexamined: [3], path: (_, to) => to === 3 && SILENT },
