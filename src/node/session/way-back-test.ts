@@ -34,7 +34,8 @@ export async function testWayBack(client: Manager, join: JoiningHost, log: Log):
   if (join.localAddress !== undefined && way.source !== way.address) throw otherSource(way);
   const { host } = splitHostPort(client.manager, MANAGER_PORT);
   if (way.manager === undefined || way.manager.host === host) return;
-  if ((await checkTcpPort(way.manager)) === 'silent') throw hiddenManager(way.manager.host, host);
+  // In a site with the same subnet, another host refuses the connection.
+  if ((await checkTcpPort(way.manager)) !== 'open') throw hiddenManager(way.manager.host, host);
 }
 
 async function testPorts(
