@@ -96,6 +96,12 @@ export class LeaderLink {
     return this.#isAddressMissing;
   }
 
+  get reachProblem(): string | undefined {
+    if (!this.#isUnheardOutside) return undefined;
+    const { advertiseAddress, dataPathPort } = this.#options.identity;
+    return `No other site reaches this node at ${advertiseAddress} on ${dataPathPort}/udp. Open its ports, or give it another --advertise-addr`;
+  }
+
   addressMissing(isMissing: boolean): void {
     this.#isAddressMissing = isMissing;
     this.session.descriptionChanged();

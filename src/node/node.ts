@@ -160,6 +160,7 @@ export class Node {
       this.session.clock.warning,
       ...(hasPorts ? closedInterfaceProblems() : []),
       this.ipv6Problem,
+      this.leader.reachProblem,
       ...this.features.all.flatMap((one) => one.problems?.() ?? []),
       ...this.scope.problems,
     ].filter((problem) => problem !== undefined);

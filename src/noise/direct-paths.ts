@@ -41,13 +41,7 @@ export interface DirectPath {
 }
 
 export type DirectEffect =
-  | {
-      readonly kind: 'send';
-      readonly to: Ip;
-      readonly port: number;
-      readonly isDirect: boolean;
-      readonly bytes: Uint8Array;
-    }
+  | { readonly kind: 'send'; readonly to: Ip; readonly port: number; readonly bytes: Uint8Array }
   | { readonly kind: 'path'; readonly peer: ProbedPeer; readonly path: DirectPath | undefined };
 
 interface Peer {
@@ -238,9 +232,8 @@ export class DirectPaths {
 
   /** @param direct - Destination of a direct probe. Any other goes to the advertised address. */
   #send({ spec, codec }: Peer, probe: Probe, direct: Ip): DirectEffect {
-    const { isDirect } = probe;
-    const to = isDirect ? direct : spec.vtep;
+    const to = probe.isDirect ? direct : spec.vtep;
     const bytes = codec.encode(probe, { source: this.#deps.address, destination: to });
-    return { kind: 'send', to, port: spec.port, isDirect, bytes };
+    return { kind: 'send', to, port: spec.port, bytes };
   }
 }

@@ -205,7 +205,7 @@ test('a direct path ends only if the advertised address answers in its place', a
   t.same(a.direct, BOTH[0], 'a silent peer keeps it');
   b.isAway = false;
   net.run(30_000);
-  net.drops = (_, { isDirect }) => isDirect;
+  net.drops = (_, { to }) => to === a.localAddress || to === b.localAddress;
   net.run(10_000);
   t.same([a.direct, b.direct], [[], []], 'both switch within 10 s');
   net.drops = () => false;

@@ -17,8 +17,8 @@ export function reachWarnings(view: StateView): string[] {
   const warnings = nodes
     .filter(isUnreachable)
     .map(
-      ({ description, advertiseAddress, gossipPort }) =>
-        `Node ${description.hostname} gets no new tasks, because its peers cannot reach it at ${advertiseAddress}, port ${gossipPort}. Open its ports, or give it another --advertise-addr. "weft doctor" tests the paths`,
+      ({ description, advertiseAddress }) =>
+        `Node ${description.hostname} gets no new tasks, because its peers cannot reach it at ${advertiseAddress}. Open its ports, or give it another --advertise-addr. "weft doctor" tests the paths`,
     );
   if (!nodes.some(({ message }) => message === UNHEARD)) return warnings;
   return [

@@ -63,6 +63,8 @@ export class SitePaths {
   #modes: readonly EncryptionMode[] = [];
   #mode: EncryptionMode | undefined;
   #saved: ReadonlyMap<string, Ip> | undefined;
+  /** Time of the last check without a living distant peer. Earlier silence means nothing. */
+  #aloneMs = Number.NEGATIVE_INFINITY;
   #cancelTick = (): void => {};
   #cancelOverlap = (): void => {};
 
@@ -108,10 +110,12 @@ export class SitePaths {
    * that is known to be newer.
    */
   isUnheard(isAlive: (nodeId: string) => boolean): boolean {
-    if (this.#deps.scope.clock.nowMs() - this.#paths.heardOutsideMs < UNHEARD_MS) return false;
+    const nowMs = this.#deps.scope.clock.nowMs();
     const allProbe = hasNat(this.#own) && this.#mode !== 'per-network';
     const probing = this.#peers.filter((peer) => allProbe || hasNat(peer));
-    return probing.some(({ nodeId, vtep }) => !this.#direct.has(vtep) && isAlive(nodeId));
+    const isAlone = !probing.some(({ nodeId, vtep }) => !this.#direct.has(vtep) && isAlive(nodeId));
+    if (isAlone) this.#aloneMs = nowMs;
+    return nowMs - Math.max(this.#paths.heardOutsideMs, this.#aloneMs) >= UNHEARD_MS;
   }
 
   /** Reads the previous agent's paths for the first {@link define}. Probes replace a lost file. */
@@ -202,8 +206,8 @@ export class SitePaths {
 
   #commandOf(effect: DirectEffect): DataPlaneCommand {
     if (effect.kind === 'send') {
-      const { to, port, bytes, isDirect } = effect;
-      return { kind: 'sendDatagram', to, port, bytes, isBound: isDirect };
+      // Probes between two data path ports would open a stateful firewall that still drops VXLAN.
+      return { ...effect, kind: 'sendDatagram', isBound: true };
     }
     const { peer, path } = effect;
     const known = path && { ...path, port: peer.port, isPrivate: this.#arePrivate(path.address) };

@@ -3,7 +3,7 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { test } from 'tap';
 import { allReady, eventually, LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
-import { addressFlags, Site } from '../../support/lab/sites.ts';
+import { addressFlags, joinSite, Site } from '../../support/lab/sites.ts';
 
 const WAIT_MS = 120_000;
 
@@ -52,14 +52,15 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
   });
 
   await t.test('a manager that advertises its local address is refused', async (t) => {
-    const site = await Site.open(lab, 4, { prefix: '192.168.80' });
+    const site = await Site.open(lab, 4);
     const inner = new LabAgent(lab, await site.addHost('inner'));
     await inner.start();
     await inner.weft('init');
+    // The joining host has that address too.
     const own = (await inner.weft('join-token', '-q', 'worker')).stdout.trim();
     const flags = addressFlags(worker.host);
     const refusal = await worker.refused('join', '--token', own, ...flags, inner.host.address);
-    t.match(refusal, 'the manager advertises 192.168.80.2, where this host cannot reach');
+    t.match(refusal, 'the manager advertises 192.168.70.2, where this host cannot reach');
     t.match(refusal, `If ${inner.host.address} is its outer address, restart the agent`);
     t.equal((await inner.list('node', 'ls')).length, 1);
     await inner.stop();
@@ -104,6 +105,12 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
     await hidden.stop();
   });
 
+  // Its own gossip passes the router in both directions, as with a cloud's security group.
+  const guarded = new LabAgent(lab, await near.addHost('guarded'));
+  await block(near, `iifname eth0 ip daddr ${guarded.host.localAddress} ct state new`);
+  await guarded.start();
+  await joinSite(manager, guarded, 'worker');
+
   await t.test('a node that gossip cannot reach gets no tasks until it can', async (t) => {
     const listed = await manager.shows(
       /fenced +Ready, unreachable at 203\.0\.113\.31/,
@@ -127,6 +134,18 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
     t.match(waited, /web\.1 is pending: .*1 node not reachable by other nodes/);
     await unfence();
     await t.resolves(manager.shows(/fenced +Running +Running/, 'service', 'ps', 'web'));
-    t.notMatch((await manager.weft('node', 'ls')).stdout, 'unreachable');
+    t.notMatch((await manager.weft('node', 'ls')).stdout, /fenced.*unreachable/);
+  });
+
+  await t.test('a node that only its own site reaches is marked', async (t) => {
+    const problem = `No other site reaches this node at ${guarded.host.address} on 4789/udp`;
+    const isMarked = async () => {
+      const node = await manager.api.json('GET', '/nodes/guarded');
+      return (node as { Status: { Unreachable?: true } }).Status.Unreachable;
+    };
+    await eventually('the leader marks the node', isMarked, WAIT_MS);
+    const { stdout: listed } = await manager.weft('node', 'ls');
+    t.same(listed.match(/unreachable at \S+/g), [`unreachable at ${guarded.host.address}`]);
+    t.match((await guarded.weft('status')).stdout, problem);
   });
 });

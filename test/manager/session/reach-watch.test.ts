@@ -71,7 +71,7 @@ test('a node that is dead in gossip for 30 s keeps its tasks, and gets no new on
   const [kept] = await tasksOn(gamma, 'all');
   await lab.time.advance(2_000);
   t.equal(await statusOf(gamma), UNREACHABLE);
-  t.match(nodeWarnings(lab.manager.state), [/^Node gamma gets no new tasks.* 192\.0\.2\.3, port/]);
+  t.match(nodeWarnings(lab.manager.state), [/^Node gamma gets no new tasks.* 192\.0\.2\.3\. Open/]);
 
   await lab.post('/services/create', serviceSpec('new', 6));
   await lab.post('/services/create', globalSpec('late'));

@@ -81,6 +81,13 @@ test('a node behind NAT is unheard after 30 s without a probe of a living distan
   advance(1_000);
   t.ok(site.isUnheard(() => true));
   t.notOk(site.isUnheard((nodeId) => nodeId !== 'far'));
+  advance(29_000);
+  t.notOk(
+    site.isUnheard(() => true),
+    'a peer that returns has time for its next probe',
+  );
+  advance(1_000);
+  t.ok(site.isUnheard(() => true));
 });
 
 test('a node without NAT is unheard only by the silence of peers behind NAT', async (t) => {
