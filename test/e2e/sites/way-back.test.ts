@@ -52,11 +52,11 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
   });
 
   await t.test('a manager that advertises its local address is refused', async (t) => {
+    // This manager has the same local address as the joining host.
     const site = await Site.open(lab, 4);
     const inner = new LabAgent(lab, await site.addHost('inner'));
     await inner.start();
     await inner.weft('init');
-    // The joining host has that address too.
     const own = (await inner.weft('join-token', '-q', 'worker')).stdout.trim();
     const flags = addressFlags(worker.host);
     const refusal = await worker.refused('join', '--token', own, ...flags, inner.host.address);
@@ -105,12 +105,6 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
     await hidden.stop();
   });
 
-  // Its own gossip passes the router in both directions, as with a cloud's security group.
-  const guarded = new LabAgent(lab, await near.addHost('guarded'));
-  await block(near, `iifname eth0 ip daddr ${guarded.host.localAddress} ct state new`);
-  await guarded.start();
-  await joinSite(manager, guarded, 'worker');
-
   await t.test('a node that gossip cannot reach gets no tasks until it can', async (t) => {
     const listed = await manager.shows(
       /fenced +Ready, unreachable at 203\.0\.113\.31/,
@@ -134,10 +128,16 @@ test('a host that the cluster cannot reach is refused, or gets no tasks', {
     t.match(waited, /web\.1 is pending: .*1 node not reachable by other nodes/);
     await unfence();
     await t.resolves(manager.shows(/fenced +Running +Running/, 'service', 'ps', 'web'));
-    t.notMatch((await manager.weft('node', 'ls')).stdout, /fenced.*unreachable/);
+    t.notMatch((await manager.weft('node', 'ls')).stdout, 'unreachable');
   });
 
   await t.test('a node that only its own site reaches is marked', async (t) => {
+    // Like a cloud's security group, the router admits only replies to this host.
+    const guarded = new LabAgent(lab, await near.addHost('guarded'));
+    await block(near, `iifname eth0 ip daddr ${guarded.host.localAddress} ct state new`);
+    await guarded.start();
+    await joinSite(manager, guarded, 'worker');
+
     const problem = `No other site reaches this node at ${guarded.host.address} on 4789/udp`;
     const isMarked = async () => {
       const node = await manager.api.json('GET', '/nodes/guarded');
