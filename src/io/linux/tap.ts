@@ -42,7 +42,7 @@ const IFNAME_BYTES_MAX = 15;
  * that connect at once. The kernel cannot limit the bytes, so superframes can take 1 GB.
  */
 const QUEUED_FRAMES_MAX = 16_384;
-/** Share of a queue with the most packet threads. The kernel's default is shorter. */
+/** Length of a queue with eight packet threads, the maximum. weft has not sized a shorter queue. */
 const QUEUE_FRAMES_MIN = QUEUED_FRAMES_MAX / 8;
 
 /** Size of the `struct virtio_net_hdr` in front of every frame of a TAP that weft opened. */
@@ -215,8 +215,8 @@ export function inTapNamespace(fd: number, work: (name: string) => void): void {
 }
 
 /**
- * Lengthens the queues of a new TAP, or of an earlier release's. Those that were sized for another
- * number of threads stay: the kernel drops frames during a change. After a refusal, all stay.
+ * Lengthens the queues of a TAP that weft has not sized yet. Any other keeps its length, because the
+ * kernel drops frames during a change. If the kernel refuses, the old length stays.
  */
 export function sizeQueues(fds: readonly number[]): void {
   inTapNamespace(fds[0] ?? -1, (name) => {
