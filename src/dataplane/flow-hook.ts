@@ -245,7 +245,9 @@ export class FlowHook {
     flow.setEnds();
     flow.isOrigin = clientPort !== undefined;
     flow.isFromHost = clientPort?.scope === HOST_SCOPE;
-    flow.isRouted = isRouted || verdict.kind === 'viaVtep';
+    const isFromProxy =
+      flow.isOrigin && !flow.isFromHost && this.#decide.isOutside(clientPort?.scope ?? 0);
+    flow.isRouted = isRouted || isFromProxy || verdict.kind === 'viaVtep';
     flow.bytes = packet.length;
     flow.status =
       firstStatus(packet.protocol, packet.tcpFlags) |

@@ -196,11 +196,26 @@ export class Switch {
     const { view, mesh } = this.#deps;
     const { verdict } = this;
     if (!this.#isOwnSource(port)) return this.decision.toNowhere(SPOOFED);
+    if (this.#usesForeignVip(port)) return this.decision.toNowhere(NO_ROUTE);
     this.#enterMesh(port.scope, needsChecksum);
     mesh.fromLocal(this.packet, view, port.scope, needsChecksum, nowMs, verdict);
     if (verdict.kind === 'pass') return this.#switchFromPort(port);
     if (verdict.kind === 'viaVtep') return this.#viaVtep(port.scope);
     return this.#balanced(port.scope);
+  }
+
+  /** Checks whether a task other than the HTTP proxy addresses a VIP of the proxy's network. */
+  #usesForeignVip(port: Port): boolean {
+    const network = this.#networks.get(port.scope);
+    if (network?.http === undefined) return false;
+    if (network.byAddress(port.address)?.serviceId === network.http.proxyId) return false;
+    this.#address.read(this.#deps.view, this.packet.destinationStart, this.packet.family);
+    return this.#deps.mesh.isVip(port.scope, this.#address);
+  }
+
+  /** Checks whether the clients in a scope are outside their backends' overlays. */
+  isOutside(scope: number): boolean {
+    return scope === HOST_SCOPE || this.#networks.get(scope)?.http !== undefined;
   }
 
   /** Notes that the routing mesh sees the current frame. */
@@ -364,6 +379,9 @@ export class Switch {
     const network = this.networks.get(port.scope);
     if (network === undefined) return this.decision.toNowhere(NO_ROUTE);
     this.#address.read(this.#deps.view, packet.destinationStart, packet.family);
+    if (network.http !== undefined && !network.isGateway(this.#address)) {
+      return this.decision.toNowhere(NO_ROUTE);
+    }
     if (!hasMacAt(this.#deps.view, packet.start, GATEWAY_MAC_WORDS)) {
       // A recreated container can have the same address with a new MAC. Its neighbors keep the
       // stale MAC while they consider it reachable, because gratuitous ARP is never forwarded.
@@ -404,9 +422,10 @@ export class Switch {
     this.#address.read(this.#deps.view, packet.destinationStart, packet.family);
     const endpoint = network?.find(this.#address);
     if (endpoint === undefined) return this.decision.toNowhere(NO_BACKEND);
-    // A packet from the host to an overlay network is routed and gets the gateway's source MAC. The
+    // A packet of the host or the HTTP proxy is routed and gets the gateway's source MAC. The
     // receiving node recognizes clients outside the overlay by that MAC.
-    return this.#toEndpoint(verdict.outScope, endpoint, scope !== verdict.outScope);
+    const isRouted = scope !== verdict.outScope || network?.http !== undefined;
+    return this.#toEndpoint(verdict.outScope, endpoint, isRouted);
   }
 
   /** Delivers the packet to the host interface, with the gateway's MAC as source. */

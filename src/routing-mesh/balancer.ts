@@ -18,6 +18,8 @@ import {
 } from '../connections/connection-status.ts';
 import { BEFORE_NAT, CLIENT_SIDE, NO_CONNECTION } from '../connections/connection-table.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../connections/flow-key.ts';
+import { AddressWords } from '../core/net/address-words.ts';
+import { GROUP_PORTS } from '../core/net/client-groups.ts';
 import { PROTO_TCP } from '../core/net/packet.ts';
 import { NO_BACKEND, withTried } from './backend-choice.ts';
 import { type ClientTable, clientHash } from './client-table.ts';
@@ -61,6 +63,7 @@ export class Balancer {
   readonly #key = new FlowKey();
   readonly #replies = new FlowKey();
   readonly #flow = new Flow();
+  readonly #group = new AddressWords();
 
   /** @param isOvertaken - Checks whether {@link Balancer.open} must keep the flow in a slot. */
   constructor(deps: BalancerDeps, isOvertaken: (slot: number) => boolean = () => false) {
@@ -154,9 +157,10 @@ export class Balancer {
     const isTcp = protocolOf(client.owner) === PROTO_TCP;
     const tcpPort = isTcp ? client.ports & 0xffff : 0;
     if (policy === 'client') {
-      const own = clients?.backendOf(service, client.source, tcpPort, now) ?? NO_BACKEND;
+      const source = service.balancing?.hasGroups ? this.#groupOf(client) : client.source;
+      const own = clients?.backendOf(service, source, tcpPort, now) ?? NO_BACKEND;
       const isUsable = own !== NO_BACKEND && tried === 0;
-      return isUsable ? own : choice.byHash(clientHash(client.source), tried, tcpPort);
+      return isUsable ? own : choice.byHash(clientHash(source), tried, tcpPort);
     }
     // The loads say nothing about the backend of a connection that is already open.
     const isNew = !isTcp || opensConnection(tcpFlags);
@@ -165,6 +169,12 @@ export class Balancer {
     }
     this.#log.fastPath?.collectNoted();
     return choice.byLoad(hashOf(client), tried, tcpPort, openFlows);
+  }
+
+  /** Returns an address that stands for the group of the HTTP proxy's clients with a flow's port. */
+  #groupOf({ ports }: FlowKey): AddressWords {
+    this.#group.setIpv4(((ports >>> 16) / GROUP_PORTS) | 0);
+    return this.#group;
   }
 
   /**
@@ -282,12 +292,13 @@ export class Balancer {
 
 /** Returns the status of a record whose NAT turns packets with `original` into packets with `key`. */
 export function withNat(status: number, key: FlowKey, original: FlowKey): number {
+  const from = scopeOf(original.owner);
   return (
     (status & ~(HAS_VIP | IS_HAIRPIN | IS_FROM_HOST | IS_ROUTED)) |
     HAS_NAT |
     (key.destination.equals(original.destination) ? 0 : HAS_VIP) |
     (key.source.equals(original.source) ? 0 : IS_HAIRPIN) |
-    (scopeOf(original.owner) === HOST_SCOPE ? IS_FROM_HOST : 0)
+    (from === HOST_SCOPE ? IS_FROM_HOST : from === scopeOf(key.owner) ? 0 : IS_ROUTED)
   );
 }
 

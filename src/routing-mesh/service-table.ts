@@ -20,6 +20,8 @@ export interface MeshBalancing {
   readonly policy?: 'least-connections' | 'client';
   /** Time for which a client keeps its backend after its last new flow, under the policy `client`. */
   readonly clientTimeoutMs?: number;
+  /** True if that policy sees the HTTP proxy's groups of clients. See `client-groups.ts`. */
+  readonly hasGroups?: true;
   /** Maximum time for which a SYN waits for a backend. */
   readonly holdMs?: number;
   /** Share of the new flows that the canary backends get together, from 0 to 1. */

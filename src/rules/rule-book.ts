@@ -17,6 +17,7 @@ export interface RuledService {
   /** VIPs of the service's published ports. */
   readonly ingressVip?: string;
   readonly ingressVip6?: string;
+  readonly http?: { readonly vip: string };
   readonly rules?: ServiceRules;
   readonly stack?: string;
 }

@@ -76,8 +76,8 @@ export class RuleCompiler {
     service: RuledService,
     networkNames: ReadonlyMap<string, string>,
   ): ServiceEntry {
-    const { id, name, names = [], vips = [], ingressVip, ingressVip6 } = service;
-    const published = [ingressVip ?? [], ingressVip6 ?? []].flat();
+    const { id, name, names = [], vips = [], ingressVip, ingressVip6, http } = service;
+    const published = [ingressVip ?? [], ingressVip6 ?? [], http?.vip ?? []].flat();
     const internal = vips.flatMap(({ address, address6 }) => [address, address6 ?? []].flat());
     const [first] = names;
     const served = book.networks.find((one) => (first ? one.id === first.networkId : one.ingress));

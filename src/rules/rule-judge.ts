@@ -99,9 +99,10 @@ export class RuleJudge implements FlowJudge {
     if (trial?.allows === false) judgment.trialRule = trial.number;
   }
 
-  /** Returns the server's network. A held client of a published port has not reached it yet. */
+  /** Returns the server's network. A held client of a published port or route has not reached it yet. */
   #scopeOf({ scope, server, isFromHost }: FlowParties): number {
-    if (!isFromHost || !this.#table.isOnIngress(server)) return scope;
+    const isPublished = isFromHost && this.#table.isOnIngress(server);
+    if (!isPublished && this.#networks.get(scope)?.http === undefined) return scope;
     return this.#table.serviceAt(server)?.publishedVni ?? scope;
   }
 
@@ -112,7 +113,8 @@ export class RuleJudge implements FlowJudge {
     question.protocol = flow.protocol;
     question.port = flow.serverPort;
     // An outside client can claim any address, but never gets the rights of that address's task.
-    const endpoint = flow.isFromHost ? undefined : fdb.find(client);
+    const isOutside = flow.isFromHost || fdb.http !== undefined;
+    const endpoint = isOutside ? undefined : fdb.find(client);
     if (endpoint !== undefined) {
       question.kind = 'endpoint';
       question.service = this.#table.service(endpoint.serviceId);
@@ -125,7 +127,7 @@ export class RuleJudge implements FlowJudge {
     this.#table.revealStandIn(question.address, network);
     question.address6.copy(question.address);
     const isHost = (flow.isFromHost || flow.isRouted) && this.#table.isOnIngress(client);
-    if (!isHost && !flow.isFromHost && (network.contains(client) || client.isLinkLocal)) {
+    if (!isHost && !isOutside && (network.contains(client) || client.isLinkLocal)) {
       question.kind = 'endpoint';
       return false;
     }

@@ -70,6 +70,11 @@ export interface NetworkAddresses {
   readonly gateway6?: Ipv6;
   /** True for the ingress network. Its hosts are not in the FDB, but behind the gateway. */
   readonly ingress?: boolean;
+  /**
+   * Present for the HTTP proxy's network. Its endpoints cannot open flows to each other. Only the
+   * service `proxyId` may use its VIPs, and the backends get these flows as from outside clients.
+   */
+  readonly http?: { readonly proxyId?: string };
   /** True if hosts can reach the network's endpoints and VIPs by address. */
   readonly hostReach?: boolean;
   /** False if the network's flows must stay on the userspace path. Default true. */
@@ -87,6 +92,7 @@ export class Network<Port, Peer> {
   readonly subnet: Ipv4Cidr;
   readonly gateway: Ipv4;
   readonly ingress: boolean;
+  readonly http: NetworkAddresses['http'];
   readonly hostReach: boolean;
   readonly hasFastPath: boolean;
   /** Subnets and gateways of the network, one per address family, IPv4 first. */
@@ -104,6 +110,7 @@ export class Network<Port, Peer> {
     this.subnet = subnet;
     this.gateway = gateway;
     this.ingress = ingress === true;
+    this.http = addresses.http;
     this.hostReach = hostReach === true;
     this.hasFastPath = addresses.hasFastPath !== false;
     this.subnets = subnet6 === undefined ? [subnet] : [subnet, subnet6];

@@ -143,7 +143,7 @@ export class FastPathFlows {
     if (network === undefined || server === undefined) return false;
     if (isLocal ? server.port !== decision.port : server.peer !== decision.peer) return false;
     if (peer !== undefined && !hasFastPathPort(peer)) return false;
-    const isRouted = peer === undefined ? port?.scope === HOST_SCOPE : origin.routed;
+    const isRouted = port === undefined ? origin.routed : decide.isOutside(port.scope);
     const client = isRouted ? undefined : network.find(from.key.source);
     const isBehindSender = client !== undefined && client.port === port && client.peer === peer;
     if (!isRouted && (!isBehindSender || this.#deps.mesh.isVip(network.vni, from.key.source)))
