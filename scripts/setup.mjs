@@ -65,11 +65,12 @@ const PROGRAMS = {
   'dbus-daemon': { package: 'dbus', for: 'tests' },
   ssh: { package: 'openssh-client', for: 'tests' },
   sshd: { package: 'openssh-server', for: 'tests' },
+  haproxy: { package: 'haproxy', for: 'tests and bench' },
+  pebble: { package: 'pebble', for: 'tests' },
   unbound: { package: 'unbound', for: 'bench' },
 };
 /** Debian package of each further program of the data plane benchmark. Tests need none of these. */
 export const BENCH_PROGRAMS = {
-  haproxy: { package: 'haproxy', for: 'bench' },
   keepalived: { package: 'keepalived', for: 'bench' },
   nginx: { package: 'nginx-light', for: 'bench' },
   wrk: { package: 'wrk', for: 'bench' },

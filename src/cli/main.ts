@@ -300,6 +300,11 @@ const OBJECT_FAMILIES: readonly Family[] = [
     load: async () => (await import('./cluster/address-commands.ts')).fillAddress,
   },
   {
+    name: 'http',
+    description: 'Route HTTP requests by host name, with certificates',
+    load: async () => (await import('./cluster/http-commands.ts')).fillHttp,
+  },
+  {
     name: 'volume',
     description: 'List the volumes of services, or release their tasks',
     load: async () => (await import('./cluster/volume-commands.ts')).fillVolume,

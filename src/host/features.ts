@@ -5,6 +5,7 @@ import { DASHBOARD } from '../features/dashboard/dashboard-feature.ts';
 import { DIAGNOSTICS } from '../features/diagnostics/diagnostics-feature.ts';
 import { DOCTOR } from '../features/doctor/doctor-feature.ts';
 import { FLOWS } from '../features/flows/flows-feature.ts';
+import { HTTP } from '../features/http/http-feature.ts';
 import { LOAD } from '../features/load/load-feature.ts';
 import { MULTICAST } from '../features/multicast/multicast-feature.ts';
 import { OUTLIERS } from '../features/outliers/outliers-feature.ts';
@@ -21,6 +22,7 @@ export const FEATURES: readonly Feature[] = [
   OUTLIERS,
   FLOWS,
   PROXIES,
+  HTTP,
   LOAD,
   DIAGNOSTICS,
   DOCTOR,

@@ -354,6 +354,7 @@ export class Node {
         view,
         hostPorts: this.publishedPorts,
         isLookedUp: (serviceId) => isLookedUp(this.peers.visible(), serviceId),
+        delayStart: (task) => this.features.delayStart(task),
         delayStop: (task) => this.features.delayStop(task),
         servesNames: this.names !== undefined,
         settled: (nodes) => this.settled(nodes),

@@ -7,6 +7,7 @@ import { FLOATING_ROUTES } from './messages/floating-messages.ts';
 import { FLOW_ROUTES } from './messages/flow-messages.ts';
 import { GOSSIP_KEY_ROUTES } from './messages/gossip-key-messages.ts';
 import { HOST_ROUTES } from './messages/host-messages.ts';
+import { HTTP_ROUTES } from './messages/http-messages.ts';
 import { RECORDER_ROUTES } from './messages/recorder-messages.ts';
 import { CONFIRMATION_ROUTES, NETWORK_ROUTES, RULE_ROUTES } from './messages/rule-messages.ts';
 import { RUN_ROUTES } from './messages/run-messages.ts';
@@ -38,6 +39,7 @@ export const MANAGER_ROUTES = {
   ...DRY_RUN_ROUTES,
   ...FLOATING_ROUTES,
   ...GOSSIP_KEY_ROUTES,
+  ...HTTP_ROUTES,
   ...LOG_ROUTES,
   ...NETWORK_ROUTES,
   ...RUN_ROUTES,

@@ -14,3 +14,12 @@ export function ingressPortsOf(service: ServicePorts): readonly PortAssignment[]
 export function nodePortsOf({ ports, restrictedPorts }: ServicePorts): readonly PortAssignment[] {
   return restrictedPorts === undefined ? ports : [...ports, ...restrictedPorts];
 }
+
+/** Lists the ports to which a service's ingress ports and HTTP routes lead. */
+export function servedTargetsOf(
+  service: ServiceAssignment,
+): Pick<PortAssignment, 'protocol' | 'targetPort'>[] {
+  const routed = new Set(service.http?.routes.map(({ port }) => port));
+  const targets = Array.from(routed, (targetPort) => ({ protocol: 'tcp', targetPort }) as const);
+  return [...ingressPortsOf(service), ...targets];
+}

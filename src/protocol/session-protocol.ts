@@ -61,6 +61,7 @@ import type { Infer } from '../core/schemas.ts';
 import type { BalancingAssignment } from './balancing-protocol.ts';
 import type { FloatingAssignment } from './floating-protocol.ts';
 import type { GossipKeysAssignment, GossipSettings } from './gossip-protocol.ts';
+import type { HttpAssignment, ProxyAssignment } from './http-protocol.ts';
 import type * as Schemas from './messages/session-schemas.ts';
 import type { Recovery } from './recovery.ts';
 
@@ -132,6 +133,8 @@ export interface NetworkAssignment {
   readonly gateway6?: string;
   /** True for the ingress network, which carries the routing mesh. */
   readonly ingress: boolean;
+  /** True for the HTTP proxy's network, on which only the proxy may open flows. */
+  readonly isHttp?: true;
   /** True if all traffic of the network must be encrypted on the underlay. */
   readonly encrypted?: boolean;
   /** True if the network gives its containers no route out of the cluster (Docker `Internal`). */
@@ -229,6 +232,10 @@ export interface ServiceAssignment {
   readonly isAutoscaled?: true;
   /** Load-balancing settings of the service. Absent if all have their defaults. */
   readonly balancing?: BalancingAssignment;
+  /** Absent if the service has no HTTP route. */
+  readonly http?: HttpAssignment;
+  /** Present only for the HTTP proxy. */
+  readonly httpProxy?: ProxyAssignment;
 }
 
 /** DNS names of a service on one network. */

@@ -9,6 +9,7 @@ import { environmentVariable } from './environment-flags.ts';
 import { fileFlag } from './file-flags.ts';
 import { HEALTH_FLAGS } from './health-flags.ts';
 import { HOST_FLAGS } from './host-flags.ts';
+import { HTTP_FLAG } from './http-flags.ts';
 import { IMAGE_FLAGS } from './image-resolver.ts';
 import { networkFlag } from './network-flags.ts';
 import { policyFlags, replicasOrRange } from './policy-flags.ts';
@@ -83,5 +84,6 @@ export const CREATE_FLAGS = [
   ...RULE_FLAGS,
   ...policyFlags('create'),
   ADDRESS_FLAG,
+  HTTP_FLAG,
 ];
 export type CreateFlags = Parsed<typeof CREATE_FLAGS> & ContainerListFlags & RolloutFlags;

@@ -7,6 +7,7 @@ import { withContainerLists } from './container-lists.ts';
 import type { CreateFlags } from './create-flags.ts';
 import { changeEnvironment } from './environment-flags.ts';
 import { withHealth } from './health-flags.ts';
+import { withRoutes } from './http-flags.ts';
 import { withPolicies } from './policy-flags.ts';
 import { joinPorts, restrictionLabel, withoutRestriction } from './publish-flags.ts';
 import { withResources } from './resource-flags.ts';
@@ -44,7 +45,7 @@ export function toServiceSpec(flags: CreateFlags, context: SpecContext): Service
     Mode: toMode(flags),
     EndpointSpec: { Mode: flags.endpointMode ?? 'vip', Ports },
   };
-  return withAddresses(withPolicies(withRollout(spec, flags), flags), flags);
+  return withRoutes(withAddresses(withPolicies(withRollout(spec, flags), flags), flags), flags);
 }
 
 function checkFlags(flags: CreateFlags): void {

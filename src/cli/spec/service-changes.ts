@@ -17,6 +17,7 @@ import {
 import type { SpecContext } from './create-spec.ts';
 import { changeEnvironment } from './environment-flags.ts';
 import { HEALTH_FLAGS, withHealth } from './health-flags.ts';
+import { HTTP_CHANGE_FLAGS, withRoutes } from './http-flags.ts';
 import { type PolicyFlags, policyFlags, replicasOrRange, withPolicies } from './policy-flags.ts';
 import {
   changePorts,
@@ -86,6 +87,7 @@ export const CHANGE_FLAGS = [
   ...ROLLOUT_FLAGS,
   ...policyFlags('update'),
   ...ADDRESS_CHANGE_FLAGS,
+  ...HTTP_CHANGE_FLAGS,
   flag('--force', 'Replace the tasks even if no changes require it'),
 ].map(withoutDefault);
 export type ChangeFlags = Parsed<typeof CHANGE_FLAGS> &
@@ -113,7 +115,7 @@ export function changeServiceSpec(
     TaskTemplate: changeTaskSpec(spec, flags, context),
     ...withEndpoint({ ...spec, Labels }, flags),
   };
-  return withAddresses(withPolicies(withRollout(changed, flags), flags), flags);
+  return withRoutes(withAddresses(withPolicies(withRollout(changed, flags), flags), flags), flags);
 }
 
 function withConcurrency(spec: ServiceSpec, maxConcurrent: number | undefined): ServiceSpec {

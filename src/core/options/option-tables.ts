@@ -4,6 +4,7 @@ import { CLUSTER_OPTIONS } from './cluster-labels.ts';
 import { DISCOVERY_OPTIONS, LABELLED_OPTION } from './discovery-labels.ts';
 import { ADDRESS_OPTION } from './floating-addresses.ts';
 import { HOST_OPTIONS } from './host-config-labels.ts';
+import { HTTP_OPTION, PROXY_OPTIONS } from './http-routes.ts';
 import { NETWORK_OPTION_ROWS } from './network-options.ts';
 import type { Gate, OptionRow } from './option.ts';
 import { RUNTIME_OPTION } from './runtimes.ts';
@@ -26,6 +27,8 @@ export const OPTIONS: Readonly<Record<OptionHolder, readonly OptionRow[]>> = {
     ...MIGRATION_OPTIONS,
     ...ACCESS_OPTIONS,
     ADDRESS_OPTION,
+    HTTP_OPTION,
+    ...Object.values(PROXY_OPTIONS),
     VOLUMES_OPTION,
     ...POLICY_ROWS,
   ],

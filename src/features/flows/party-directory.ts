@@ -6,6 +6,7 @@ import type { AddressWords } from '../../core/net/address-words.ts';
 import { parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
 import { SubnetMap } from '../../core/net/subnet-map.ts';
+import { HTTP_PROXY_NAME } from '../../core/options/http-routes.ts';
 import { shortId } from '../../core/phrases.ts';
 import { namedTask } from '../../node/common/find-named.ts';
 import type { Announced, EndpointIndex } from '../../node/gossip/endpoint-index.ts';
@@ -245,7 +246,7 @@ export class PartyDirectory {
     networks: ReadonlyMap<string, NetworkAssignment>,
     ingress: string | undefined,
   ): void {
-    const { id, vips, ingressVip, ingressVip6 } = service;
+    const { id, vips, ingressVip, ingressVip6, http } = service;
     const published = ingressPortsOf(service);
     const side = this.#services.get(id) ?? this.#unknown.side;
     const names = serviceNames(side);
@@ -254,6 +255,9 @@ export class PartyDirectory {
       for (const vip of present([address, address6])) {
         this.#fixed.set(parseIp(vip), { names, side, network, vip });
       }
+    }
+    if (http !== undefined) {
+      this.#fixed.set(parseIp(http.vip), { names, side, network: HTTP_PROXY_NAME, vip: http.vip });
     }
     for (const vip of present([ingressVip, ingressVip6])) {
       this.#fixed.set(parseIp(vip), { names, side, network: ingress, published });

@@ -5,7 +5,7 @@ import type { Loop, Scope } from '../../core/scope.ts';
 import type { WaitingClients } from '../../dataplane/waiting-clients.ts';
 import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
 import { servedPorts } from '../../node/tasks/readiness.ts';
-import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
+import { servedTargetsOf } from '../../protocol/ingress-ports.ts';
 import {
   IDLE_INTERVAL_MS,
   LOAD_INTERVAL_MS,
@@ -151,7 +151,7 @@ export class LoadReporter {
   #isServing(task: TaskAssignment): boolean {
     const { view, known } = this.#deps;
     const service = known.service(task.serviceId);
-    const ports = [...(service ? ingressPortsOf(service) : []), ...(task.hostPorts ?? [])];
+    const ports = [...(service ? servedTargetsOf(service) : []), ...(task.hostPorts ?? [])];
     const served = [
       ...servedPorts(
         view,

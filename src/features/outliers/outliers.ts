@@ -292,7 +292,7 @@ export class Outliers implements BackendResults {
   }
 }
 
-function vipsOf({ vips, ingressVip, ingressVip6 }: ServiceAssignment): string[] {
+function vipsOf({ vips, ingressVip, ingressVip6, http }: ServiceAssignment): string[] {
   const internal = vips.flatMap(({ address, address6 }) => [address, address6]);
-  return [...internal, ingressVip, ingressVip6].filter((vip) => vip !== undefined);
+  return [...internal, ingressVip, ingressVip6, http?.vip].filter((vip) => vip !== undefined);
 }

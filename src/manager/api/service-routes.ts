@@ -144,7 +144,7 @@ function readRollback(text = ''): boolean {
   );
 }
 
-function warningsOf(
+export function warningsOf(
   { state, partWarnings }: ApiContext,
   service: ServiceRecord,
   before?: ServiceRecord,
@@ -174,7 +174,7 @@ function runtimeWarnings(view: StateView, service: ServiceRecord): string[] {
 }
 
 /** Checks for occupied host ports beforehand, because a transaction cannot await that. */
-async function contextFor(
+export async function contextFor(
   context: ApiContext,
   spec: ServiceSpec,
   previous: ServiceRecord | undefined,
@@ -252,7 +252,7 @@ function numberOf(name: PortName): number {
  *
  * @throws {ManagerError} MALFORMED, which never quotes the credentials
  */
-function readRegistryAuth(header = '', source = ''): RegistryAuthChange {
+export function readRegistryAuth(header = '', source = ''): RegistryAuthChange {
   if (!['', 'spec', 'previous-spec'].includes(source)) {
     throw malformed(
       `unsupported registryAuthFrom value ${source}: expected "spec" or "previous-spec"`,

@@ -109,7 +109,7 @@ export async function initCluster(
       const hostRoutes = options.hostRoutes ?? [];
       const context = { random, nowMs, hostRoutes };
       const ingress = { Name: INGRESS_NAME, Driver: 'overlay', EnableIPv6: true } as const;
-      createNetwork(draft, ingress, context, true);
+      createNetwork(draft, ingress, context, 'first-ingress');
       return cluster;
     });
   } finally {

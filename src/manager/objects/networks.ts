@@ -45,6 +45,11 @@ import { nodeRoutes } from './node-subnets.ts';
 /** Network names that every Docker Engine reserves. */
 const PREDEFINED_NAMES: readonly string[] = ['bridge', 'host', 'none', 'default'];
 
+/** Prefix length of the HTTP proxy's network, which has a VIP for every routed service. */
+const LARGE_PREFIX = 20;
+/** That network takes at most a sixteenth of a pool, and else gets an ordinary subnet. */
+const LARGE_SHARE_BITS = 4;
+
 export interface NetworkContext {
   readonly random: Random;
   /** Current time, in milliseconds since the Unix epoch. */
@@ -57,7 +62,7 @@ export interface NetworkContext {
  * Creates a network with its subnets, gateways and VNI. A new ingress network takes the place of
  * the removed one.
  *
- * @param isFirstIngress - True for the ingress network of a new cluster.
+ * @param role - Purpose of a network that weft itself creates.
  * @throws {ManagerError} NAME_CONFLICT if the name is taken, FORBIDDEN if Docker reserves the name
  * @throws {ManagerError} INVALID if the subnet, an address or the VNI cannot be allocated
  * @throws {ManagerError} INGRESS_EXISTS for a second ingress network, or NOT_AVAILABLE for an
@@ -67,7 +72,7 @@ export function createNetwork(
   draft: Draft,
   request: NetworkCreate,
   context: NetworkContext,
-  isFirstIngress = false,
+  role?: 'first-ingress' | 'http',
 ): NetworkRecord {
   const spec = withoutUnusedSubnets(request);
   const name = spec.Name;
@@ -88,18 +93,16 @@ export function createNetwork(
   const replacesIngress = spec.Ingress === true;
   if (replacesIngress) retireIngress(draft);
   const id = newId(context.random);
+  const routes = [...context.hostRoutes, ...nodeRoutes(draft), ...floatingRoutes(draft)];
   const record: NetworkRecord = {
     id,
     createdAtMs: context.nowMs,
     updatedAtMs: context.nowMs,
     name,
     spec,
-    ...claimOrRefuse(draft, id, spec, [
-      ...context.hostRoutes,
-      ...nodeRoutes(draft),
-      ...floatingRoutes(draft),
-    ]),
-    ingress: isFirstIngress || replacesIngress,
+    ...claimOrRefuse(draft, id, spec, routes, role === 'http'),
+    ingress: role === 'first-ingress' || replacesIngress,
+    ...(role === 'http' && { isHttp: true }),
   };
   draft.put(nameKey('networks', name), id);
   draft.save('networks', record);
@@ -115,6 +118,7 @@ export function updateNetwork(
   nowMs: number,
 ): void {
   let { spec } = network;
+  if (network.isHttp) throw invalid(`Cannot change network ${network.name}: weft manages it`);
   if (DenyByDefault !== undefined) {
     const Options = { [DENY_BY_DEFAULT_OPTION]: DenyByDefault };
     admitOptions(draft, { Name: spec.Name, Options });
@@ -189,8 +193,10 @@ function claimOrRefuse(
   id: string,
   spec: NetworkCreate,
   hostRoutes: readonly HostRoute[],
+  isLarge: boolean,
 ): ReturnType<typeof claimNetwork> {
-  const pools = addressPoolsOf(clusterOf(draft));
+  const usual = addressPoolsOf(clusterOf(draft));
+  const pools = isLarge ? { ...usual, ipv4: [...largePools(usual.ipv4), ...usual.ipv4] } : usual;
   const { ipv4, ipv6: requested6 } = configsOrRefuse(spec);
   const ipv6 = spec.Ingress === true ? ingressConfig6(requested6, pools) : requested6;
   if (ipv6 !== undefined && !ipv6.Subnet && pools.ipv6.length === 0) {
@@ -205,6 +211,13 @@ function claimOrRefuse(
     if (!(error instanceof IpamError)) throw error;
     throw invalid(describeIpamError(draft, error), undefined, error);
   }
+}
+
+/** Returns the pools that can spare a large subnet, set to allocate one. */
+function largePools(pools: ClusterPools['ipv4']): ClusterPools['ipv4'] {
+  return pools
+    .filter(({ base }) => Number(base.split('/')[1]) <= LARGE_PREFIX - LARGE_SHARE_BITS)
+    .map((pool) => ({ ...pool, subnetPrefix: Math.min(pool.subnetPrefix, LARGE_PREFIX) }));
 }
 
 /**
@@ -292,7 +305,8 @@ export function visibleNetworks(view: StateView): NetworkRecord[] {
 export function userOf(view: StateView, network: NetworkRecord): string | undefined {
   if (network.ingress) return 'the routing mesh';
   for (const service of view.all('services')) {
-    if (service.networkIds.includes(network.id)) return `service ${service.spec.Name}`;
+    const isRouted = network.isHttp === true && service.routes !== undefined;
+    if (isRouted || service.networkIds.includes(network.id)) return `service ${service.spec.Name}`;
   }
   for (const task of view.all('tasks')) {
     const mayRun = isLive(task) && !isFinished(task.status.state);

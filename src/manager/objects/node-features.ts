@@ -12,6 +12,7 @@ import { isTemplate } from '../spec/content-spec.ts';
 import { hasFullTemplates } from '../spec/templates.ts';
 import { membersOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
+import { httpNetworkOf } from '../state/lookup.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { findAccessLimit } from './access-limits.ts';
@@ -94,9 +95,11 @@ export function requireAbleToLead(view: StateView, description: NodeDescription)
   }
 }
 
-/** @throws {ManagerError} PRECONDITION if the node is too old for the access limits or encryption */
+/** @throws {ManagerError} PRECONDITION if the node is too old to protect what the cluster protects */
 export function requireAbleToEnforce(view: StateView, description: NodeDescription): void {
   requireEncryptingNode(view, description, 'join');
+  if (httpNetworkOf(view) !== undefined)
+    requireFeature([{ description }], 'http-routes', 'join a cluster with HTTP routes');
   const limit = findAccessLimit(view);
   if (limit === undefined) return;
   requireFeature(

@@ -1,5 +1,6 @@
 import type { Random } from '../../core/capabilities.ts';
 import { findPredefined } from '../../core/engine-networks.ts';
+import { isHttpProxy } from '../../core/options/http-routes.ts';
 import { MIGRATION_LABEL, migrationOf } from '../../core/options/swarm-migration.ts';
 import {
   isIngressPort,
@@ -16,6 +17,7 @@ import {
   checkServiceSpec,
   checkServiceUpdate,
   needsNewTasks,
+  usesHttpNetwork,
   usesIngress,
 } from '../spec/service-rules.ts';
 import { storedSpec } from '../spec/stored-spec.ts';
@@ -37,6 +39,7 @@ import { requireFeature, requireManagerFeature } from './node-features.ts';
 import { checkPolicies } from './policy-rules.ts';
 import { claimPorts, releasePorts, resolvePorts } from './port-allocation.ts';
 import { chooseRegistryAuth, type RegistryAuthChange, withRegistryAuth } from './registry-auths.ts';
+import { admitRoutes, claimHttpNetwork } from './route-rules.ts';
 import { withScaledReplicas } from './scaled-replicas.ts';
 import {
   admitAccess,
@@ -65,7 +68,7 @@ export interface ServiceContext {
 /** Fields of a service record that are derived from its spec. */
 type ServiceParts = Pick<
   ServiceRecord,
-  'spec' | 'ports' | 'vips' | 'networkIds' | 'hasHostOptions' | 'addresses'
+  'spec' | 'ports' | 'vips' | 'networkIds' | 'hasHostOptions' | 'addresses' | 'routes'
 >;
 
 /**
@@ -146,7 +149,14 @@ export function updateService(
   const isDiscovered = staysDiscovered(service, requested);
   if (!isDiscovered) checkServiceSpec(requested);
   checkServiceUpdate(service, requested);
-  const { previous, update: _, addresses: _addresses, labelled, ...kept } = service;
+  const {
+    previous,
+    update: _,
+    addresses: _addresses,
+    routes: _routes,
+    labelled,
+    ...kept
+  } = service;
   const { registryAuth: authChange = KEPT, random } = context;
   const registryAuth = chooseRegistryAuth(service, authChange, random);
   const spec = storedSpec(withClosedAllowList(requested, service.spec), service.spec.Name ?? '');
@@ -188,7 +198,14 @@ export function revertService(
   context: ServiceContext,
   cause: { readonly kind: 'manual' | 'automatic' } & Pick<UpdateRecord, 'message' | 'verdict'>,
 ): ServiceRecord {
-  const { previous, update, hasAccessLabels: _, addresses: _addresses, ...kept } = service;
+  const {
+    previous,
+    update,
+    hasAccessLabels: _,
+    addresses: _addresses,
+    routes: _routes,
+    ...kept
+  } = service;
   if (previous === undefined) {
     throw preconditionFailed(`service ${service.id} does not have a previous spec`);
   }
@@ -296,10 +313,14 @@ function claimParts(
     service.ports === undefined ? undefined : { id: service.id, ports: service.ports };
   const floating = resolveAddresses(draft, spec, service);
   const ports = resolvePorts(draft, { spec, previous, avoid: context.heldPorts, ...floating });
-  const networkIds = networkIdsOf(draft, spec);
+  const http = admitRoutes(draft, spec, service);
+  const isOnHttp = http.routes !== undefined || isHttpProxy(spec.Labels);
+  const httpIds = isOnHttp ? [claimHttpNetwork(draft, context).id] : [];
+  const networkIds = [...(usesHttpNetwork(spec) ? httpIds : []), ...networkIdsOf(draft, spec)];
   checkOwnAddresses(draft, { spec, ports, networkIds, ...floating }, ADDRESS_FIELD);
-  const vips = claimVips(draft, service.id, { spec, ports, previous: service.vips });
-  return { spec, ports, vips, networkIds, ...grant, ...floating };
+  const others = http.routes === undefined ? [] : httpIds;
+  const vips = claimVips(draft, service.id, { spec, ports, others, previous: service.vips });
+  return { spec, ports, vips, networkIds, ...grant, ...floating, ...http };
 }
 
 /** Replaces network names by IDs, because another network may take a name later. */
@@ -313,6 +334,12 @@ function withNetworkIds(draft: Draft, spec: ServiceSpec): ServiceSpec {
     if (network.ingress) {
       throw invalid(
         `Service cannot be explicitly attached to the ingress network "${network.name}"`,
+        'TaskTemplate.Networks',
+      );
+    }
+    if (network.isHttp) {
+      throw invalid(
+        `Cannot attach a service to network ${network.name}: expected a route, such as --http shop.example.com:3000`,
         'TaskTemplate.Networks',
       );
     }
@@ -355,13 +382,15 @@ function claimVips(
   request: {
     readonly spec: ServiceSpec;
     readonly ports: readonly PortConfig[];
+    /** Further networks, to which the tasks need not attach. */
+    readonly others: readonly string[];
     readonly previous: readonly NetworkAddress[];
   },
 ): NetworkAddress[] {
-  const { spec, ports, previous } = request;
+  const { spec, ports, others, previous } = request;
   const own = overlaysOf(spec);
   const ingress = ports.some(isIngressPort) ? [ingressNetworkOf(draft).id] : [];
-  const wanted = spec.EndpointSpec?.Mode === 'dnsrr' ? [] : [...own, ...ingress];
+  const wanted = spec.EndpointSpec?.Mode === 'dnsrr' ? [] : [...own, ...others, ...ingress];
   const fresh = wanted.filter((id) => previous.every((vip) => vip.networkId !== id));
   const claimed = new Map<string, AddressPair>();
   try {

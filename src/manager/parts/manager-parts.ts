@@ -12,6 +12,7 @@ import { CanaryJudge, canaryRoutes } from './canaries/canary-judge.ts';
 import { reconcileDiscoveredServices } from './discovery/discovered-services.ts';
 import { addressRoutes } from './floating/address-routes.ts';
 import { FloatingAssignments, floatingWarnings } from './floating/floating-assignments.ts';
+import { httpRoutes, httpWarnings } from './http/http-api.ts';
 import { rebalancingWarnings } from './rebalancing/movable-services.ts';
 import { Rebalancer } from './rebalancing/rebalancer.ts';
 import { runRoutes, ServiceRuns } from './runs/service-runs.ts';
@@ -53,6 +54,7 @@ const PARTS = {
   }),
   rebalancing: part({ lead: (term) => new Rebalancer(term), warnings: rebalancingWarnings }),
   runs: part({ lead: (term) => new ServiceRuns(term), routes: runRoutes }),
+  http: part({ lead: () => ({}), routes: httpRoutes, warnings: httpWarnings }),
   volumes: part({ lead: () => ({}), routes: volumeRoutes, warnings: volumeWarnings }),
 };
 

@@ -4,6 +4,7 @@ import { type EncryptionMode, encryptionOf } from '../../core/encryption-mode.ts
 import { isSameJson } from '../../core/json-values.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
 import { graceTimesOf } from '../../core/options/cluster-labels.ts';
+import { isHttpProxy, PROXY_OPTIONS } from '../../core/options/http-routes.ts';
 import { multicastOf } from '../../core/options/network-options.ts';
 import { runtimeOf } from '../../core/options/runtimes.ts';
 import { readPolicies } from '../../core/options/service-policies.ts';
@@ -32,6 +33,7 @@ import { isEncrypted, isFastPathOff, isReachedByHosts } from '../spec/network-sp
 import { filesOf } from '../spec/task-files.ts';
 import { hostReachOf } from '../state/cluster.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
+import { httpNetworkOf } from '../state/lookup.ts';
 import { CLUSTER_KEY, type TableName, type Tables } from '../state/record-keys.ts';
 import type {
   ClusterRecord,
@@ -259,6 +261,7 @@ export function networkAssignment(
     gateway,
     ...ipv6,
     ingress,
+    ...(network.isHttp && { isHttp: true }),
     ...encryption,
     hostReach,
     ...(isFastPathOff(spec) ? { fastPath: false } : {}),
@@ -304,22 +307,30 @@ function serviceAssignment(
   const ingressVip6 = servesIpv6 ? ingressVip?.address6 : undefined;
   const migration = migrationOf(service.spec);
   const rules = rulesOf(service);
-  const stack = service.spec.Labels?.[STACK_LABEL];
+  const { spec, routes } = service;
+  const stack = spec.Labels?.[STACK_LABEL];
+  const httpId = httpNetworkOf(view)?.id;
+  const httpVip = service.vips.find((vip) => vip.networkId === httpId);
+  const isOwn = (networkId: string): boolean => networkId !== ingressId && networkId !== httpId;
   return {
     id: service.id,
     name: service.spec.Name ?? '',
-    vips: service.vips.filter((vip) => vip.networkId !== ingressId),
+    vips: service.vips.filter((vip) => isOwn(vip.networkId)),
     ...(ingressVip === undefined ? {} : { ingressVip: ingressVip.address }),
     ...(ingressVip6 === undefined ? {} : { ingressVip6 }),
     ...ingressPorts(service),
     ...wantedDevices(service),
     names: service.networkIds
-      .filter((networkId) => networkId !== ingressId)
+      .filter(isOwn)
       .map((networkId) => ({ networkId, aliases: aliasesOf(service, networkId) })),
     ...(migration === undefined ? {} : { migration }),
     ...(rules === undefined ? {} : { rules }),
     ...(stack === undefined ? {} : { stack }),
     ...(readPolicies(service.spec.Labels).replicas && { isAutoscaled: true }),
+    ...(routes && httpVip && { http: { vip: httpVip.address, routes } }),
+    ...(isHttpProxy(spec.Labels) && {
+      httpProxy: { usesAcme: spec.Labels?.[PROXY_OPTIONS.proxy.label] === 'acme' },
+    }),
   };
 }
 

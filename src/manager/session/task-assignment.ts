@@ -1,7 +1,9 @@
 import type { ContainerSpec, HealthConfig } from '../../core/container-spec.ts';
+import { isHttpProxy } from '../../core/options/http-routes.ts';
 import { runtimeOf } from '../../core/options/runtimes.ts';
 import { argvOf, type TaskSpec } from '../../core/service-spec.ts';
 import { millisecondsOf } from '../../protocol/common-spec.ts';
+import { PROXY_ADDRESS_VARIABLE } from '../../protocol/http-protocol.ts';
 import type {
   ContainerAssignment,
   HealthCheckAssignment,
@@ -53,7 +55,7 @@ export function taskAssignment(task: TaskRecord): TaskAssignment {
     ...(task.movedTo !== undefined && { move: 'leaving' }),
     runtime,
     argv: argvOf(task.spec),
-    env: [...(container.Env ?? []), ...resourceVariables(task)],
+    env: [...(container.Env ?? []), ...resourceVariables(task), ...proxyVariables(task)],
     ...(container.Dir ? { directory: container.Dir } : {}),
     ...(container.User ? { user: container.User } : {}),
     ...(container.Hostname ? { hostname: container.Hostname } : {}),
@@ -73,6 +75,10 @@ export function taskAssignment(task: TaskRecord): TaskAssignment {
           ...(dns === undefined ? {} : { dns }),
         }),
   };
+}
+
+function proxyVariables({ serviceLabels, attachments: [first] }: TaskRecord): string[] {
+  return first && isHttpProxy(serviceLabels) ? [`${PROXY_ADDRESS_VARIABLE}=${first.address}`] : [];
 }
 
 function assignedState({ desiredState }: TaskRecord): TaskAssignment['desiredState'] {

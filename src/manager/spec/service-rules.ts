@@ -1,4 +1,5 @@
 import { engineSpec } from '../../core/engine-spec.ts';
+import { isHttpProxy, readRoutes } from '../../core/options/http-routes.ts';
 import { RUNTIME_LABEL, RUNTIME_OPTION, runtimeOf } from '../../core/options/runtimes.ts';
 import {
   isIngressPort,
@@ -93,7 +94,14 @@ export function checkServiceUpdate(
 export function usesIngress(spec: ServiceSpec): boolean {
   const { Labels, TaskTemplate, EndpointSpec } = spec;
   if (overlaysOf(spec).length > 0 || usesHostNetwork(TaskTemplate)) return false;
+  if (usesHttpNetwork(spec)) return false;
   return runtimeOf(Labels) === 'process' || (EndpointSpec?.Ports ?? []).length > 0;
+}
+
+/** Checks whether tasks attach to the HTTP proxy's network. Routed tasks do for lack of another. */
+export function usesHttpNetwork(spec: ServiceSpec): boolean {
+  if (isHttpProxy(spec.Labels)) return true;
+  return overlaysOf(spec).length === 0 && readRoutes(spec.Labels).length > 0;
 }
 
 /** Checks whether a change of the spec requires replacing the service's tasks. */
@@ -118,6 +126,7 @@ function tasksOf(spec: ServiceSpec): string {
       (EndpointSpec?.Ports ?? []).filter((port) => !isIngressPort(port)),
       runtimeOf(Labels),
       usesIngress(spec),
+      usesHttpNetwork(spec),
     ]),
   );
 }

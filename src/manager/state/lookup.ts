@@ -1,8 +1,9 @@
 import type { ContentKind } from '../../core/docker-api.ts';
+import { HTTP_PROXY_NAME, isHttpProxy } from '../../core/options/http-routes.ts';
 import { ManagerError, notFound, type ObjectKind } from '../../protocol/http/manager-error.ts';
 import { CONTENT_TABLES } from '../spec/content-spec.ts';
 import type { StateView } from './cluster-state.ts';
-import type { TableName, Tables } from './record-keys.ts';
+import { nameKey, type TableName, type Tables } from './record-keys.ts';
 import type {
   ContentRecord,
   NetworkRecord,
@@ -109,4 +110,14 @@ function resolve<N extends TableName>(view: StateView, lookup: Lookup<N>): Table
     );
   }
   return match;
+}
+
+export function httpProxyOf(view: StateView): ServiceRecord | undefined {
+  const service = view.find('services', view.get(nameKey('services', HTTP_PROXY_NAME)) ?? '');
+  return isHttpProxy(service?.spec.Labels) ? service : undefined;
+}
+
+export function httpNetworkOf(view: StateView): NetworkRecord | undefined {
+  const network = view.find('networks', view.get(nameKey('networks', HTTP_PROXY_NAME)) ?? '');
+  return network?.isHttp ? network : undefined;
 }

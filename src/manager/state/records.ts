@@ -7,6 +7,7 @@ import type {
   UpdateState,
 } from '../../core/docker-api.ts';
 import type { EncryptionMode } from '../../core/encryption-mode.ts';
+import type { HttpRoute } from '../../core/options/http-routes.ts';
 import type { PortRestriction } from '../../core/options/port-restrictions.ts';
 import type {
   GenericResourceSpec,
@@ -223,6 +224,8 @@ export interface NetworkRecord extends ObjectRecord {
   readonly gateway6?: string;
   readonly vni: number;
   readonly ingress: boolean;
+  /** True for the network between the HTTP proxy and the VIPs of the routed services. */
+  readonly isHttp?: true;
   /**
    * True if the network is removed and hidden from users. The network keeps its subnet and VNI
    * until its last address is released. An ingress network stays until another one replaces it.
@@ -276,6 +279,8 @@ export interface ServiceRecord extends ObjectRecord {
   readonly vips: readonly NetworkAddress[];
   /** Floating addresses, at which alone the ingress ports then answer. Never an empty list. */
   readonly addresses?: readonly FloatingEntry[];
+  /** HTTP routes in effect. Never an empty list. */
+  readonly routes?: readonly HttpRoute[];
   /**
    * True if the container labels for host options, such as `weft.privileged`, take effect. Older
    * versions stored such labels without checking the cluster setting.

@@ -47,6 +47,8 @@ export interface Hooks {
   memberChanged?(change: MemberChange, member: MemberView): void;
   sessionChanged?(isOpen: boolean): void;
   taskChanged?(status: TaskStatusReport): void;
+  /** Keeps flows from a started task until the result resolves. */
+  delayStart?(task: TaskAssignment): Promise<void> | undefined;
   /** Keeps a drained task serving while others can replace it. Resolves to true if it has waited. */
   delayStop?(task: TaskAssignment): Promise<boolean>;
   /** Learns of a client that a restricted port has refused. Packet threads never see it. */
@@ -91,6 +93,12 @@ export class FeatureSet {
 
   get labelled(): LabelledContainers[] {
     return this.#all.flatMap((one) => one.labelled?.() ?? []);
+  }
+
+  /** See {@link Hooks.delayStart}. */
+  delayStart(task: TaskAssignment): Promise<unknown> | undefined {
+    const waits = this.#all.flatMap((one) => one.delayStart?.(task) ?? []);
+    return waits.length === 0 ? undefined : Promise.all(waits);
   }
 
   /** See {@link Hooks.delayStop}. */

@@ -81,7 +81,10 @@ export class NodeRules {
     this.#removed = [...this.#removed, ...this.#assigned]
       .filter((service) => !ids.has(service.id) && hasEndpoints(service))
       // Another service may get the VIPs.
-      .map(({ ingressVip: _v4, ingressVip6: _v6, ...service }) => ({ ...service, vips: [] }));
+      .map(({ ingressVip: _v4, ingressVip6: _v6, http: _http, ...service }) => ({
+        ...service,
+        vips: [],
+      }));
     this.#assigned = services;
     this.#book = new RuleBook([...services, ...this.#removed], networks);
     const change = this.#compiler.change(this.#book);

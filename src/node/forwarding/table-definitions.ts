@@ -43,6 +43,8 @@ export interface VipDefinition {
   /** Only backend of a port mapping's VIP. The backend then needs no announcement. */
   readonly endpoint?: MappedEndpoint;
   readonly balancing?: BalancingAssignment;
+  /** True for the VIP that the HTTP proxy uses. */
+  readonly isHttp?: true;
 }
 
 export interface TableDefinitions {
@@ -57,6 +59,8 @@ export const NO_DEFINITIONS: TableDefinitions = { networks: new Map(), vips: new
 /** Assigned networks, with the commands and VIPs derived from them. */
 interface ReadNetworks {
   readonly assigned: readonly NetworkAssignment[];
+  /** ID of the HTTP proxy's service. */
+  readonly proxyId: string | undefined;
   readonly byId: ReadonlyMap<string, NetworkAssignment>;
   readonly commands: ReadonlyMap<string, SetNetwork>;
   /** Cache of each service's parsed VIPs, valid while the assigned networks stay the same. */
@@ -69,7 +73,9 @@ export class DefinitionReader {
 
   /** @throws {RangeError} if an address or VNI is invalid */
   read({ networks, services, taskPorts }: TableSources): TableDefinitions {
-    if (networks !== this.#networks.assigned) this.#networks = readNetworks(networks);
+    const proxyId = services.find(({ httpProxy }) => httpProxy !== undefined)?.id;
+    const isKnown = networks === this.#networks.assigned && proxyId === this.#networks.proxyId;
+    if (!isKnown) this.#networks = readNetworks(networks, proxyId);
     const vips = new Map<string, VipDefinition>();
     for (const service of services) {
       for (const vip of this.#vipsOf(service)) vips.set(vip.key, vip);
@@ -85,22 +91,24 @@ export class DefinitionReader {
     const read = vips.get(service) ?? [
       ...internalVips(service, byId),
       ...ingressVips(service, assigned),
+      ...httpVips(service, assigned),
     ];
     vips.set(service, read);
     return read;
   }
 }
 
-function readNetworks(assigned: readonly NetworkAssignment[]): ReadNetworks {
+function readNetworks(assigned: readonly NetworkAssignment[], proxyId?: string): ReadNetworks {
   return {
     assigned,
+    proxyId,
     byId: new Map(assigned.map((network) => [network.id, network])),
-    commands: new Map(assigned.map((network) => [network.id, setNetwork(network)])),
+    commands: new Map(assigned.map((network) => [network.id, setNetwork(network, proxyId)])),
     vips: new WeakMap(),
   };
 }
 
-function setNetwork(network: NetworkAssignment): SetNetwork {
+function setNetwork(network: NetworkAssignment, proxyId: string | undefined): SetNetwork {
   const { vni, subnet, gateway, subnet6, gateway6, encrypted, ingress, hostReach } = network;
   const ipv6 =
     subnet6 === undefined || gateway6 === undefined
@@ -114,6 +122,7 @@ function setNetwork(network: NetworkAssignment): SetNetwork {
     ...ipv6,
     ...(encrypted === true ? { encrypted } : {}),
     ...(ingress ? { ingress } : {}),
+    ...(network.isHttp && { http: proxyId === undefined ? {} : { proxyId } }),
     ...(hostReach === true ? { hostReach } : {}),
     ...(network.fastPath === false ? { fastPath: false } : {}),
   };
@@ -144,6 +153,16 @@ function ingressVips(
   const vips = [vipDefinition({ ...common, vip: ingressVip, gateway })];
   if (ingressVip6 === undefined) return vips;
   return [...vips, vipDefinition({ ...common, vip: ingressVip6, gateway: gateway6 })];
+}
+
+function httpVips(
+  { id: serviceId, http, balancing }: ServiceAssignment,
+  networks: readonly NetworkAssignment[],
+): VipDefinition[] {
+  const network = http && networks.find(({ isHttp, removed }) => isHttp && !removed);
+  if (http === undefined || network === undefined) return [];
+  const common = { serviceId, scope: network.vni, ...(balancing && { balancing }) };
+  return [vipDefinition({ ...common, vip: http.vip, gateway: network.gateway, isHttp: true })];
 }
 
 function taskPortVips(port: TaskPort, networks: readonly NetworkAssignment[]): VipDefinition[] {

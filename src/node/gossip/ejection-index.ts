@@ -83,6 +83,11 @@ export class EjectionIndex {
     );
   }
 
+  /** Checks whether a backend of a service is ejected or in doubt. */
+  hasAny(serviceId: string): boolean {
+    return this.#doubted.has(serviceId) || this.#services.has(serviceId);
+  }
+
   /** Returns the announced ejections of a service, by task ID and node ID. */
   of(serviceId: string): ReadonlyMap<string, ReadonlyMap<string, Ejection>> | undefined {
     return this.#services.get(serviceId);
@@ -128,8 +133,8 @@ export class EjectionIndex {
     endpoints: Iterable<EjectionCandidate>,
     viewer: string,
   ): MeshService {
+    if (!this.hasAny(serviceId)) return service;
     const doubted = this.#doubted.get(serviceId);
-    if (doubted === undefined && !this.#services.has(serviceId)) return service;
     const usable = service.backends.filter(({ state, weight }) => state === 'active' && weight > 0);
     const ids = new Set(usable.map(({ id }) => id));
     const candidates = [...endpoints].filter(({ record }) => ids.has(record.taskId));

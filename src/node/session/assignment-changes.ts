@@ -1,19 +1,21 @@
 import type {
   AssignmentChange,
   AssignmentSet,
+  ServiceAssignment,
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 
 /** Applies an incremental update. The result shares its unchanged lists with `known`. */
 export function applyChange(known: AssignmentSet, change: AssignmentChange): AssignmentSet {
   const tasks = merge(known.tasks, change.tasks, change.removedTasks);
-  const used = usedContents(tasks);
+  const services = merge(known.services, change.services, change.removedServices);
+  const used = usedContents(tasks, services);
   const { contents: before = [], ...rest } = known;
   const contents = merge(before, change.contents ?? [], []).filter(({ id }) => used.has(id));
   return {
     ...rest,
     networks: merge(known.networks, change.networks, change.removedNetworks),
-    services: merge(known.services, change.services, change.removedServices),
+    services,
     tasks,
     nodes: merge(known.nodes ?? [], change.nodes, change.removedNodes),
     managers: change.managers,
@@ -30,15 +32,25 @@ export function applyChange(known: AssignmentSet, change: AssignmentChange): Ass
   };
 }
 
-/** Lists the secrets, configs and credentials of tasks that may still start. Others must go. */
-export function usedContents(tasks: readonly TaskAssignment[]): ReadonlySet<string> {
+/**
+ * Lists the secrets, configs and credentials of tasks that may still start, and the certificates if
+ * such a task is the HTTP proxy's. Other contents must go.
+ */
+export function usedContents(
+  tasks: readonly TaskAssignment[],
+  services: readonly ServiceAssignment[] = [],
+): ReadonlySet<string> {
   const wanted = tasks.filter(({ desiredState }) => desiredState === 'running');
-  return new Set(
-    wanted.flatMap(({ files = [], container }) => [
+  const proxy = services.find(({ httpProxy }) => httpProxy !== undefined);
+  const hasProxy = wanted.some(({ serviceId }) => serviceId === proxy?.id);
+  const routes = hasProxy ? services.flatMap(({ http }) => http?.routes ?? []) : [];
+  return new Set([
+    ...routes.flatMap(({ certificateId }) => certificateId ?? []),
+    ...wanted.flatMap(({ files = [], container }) => [
       ...files.map(({ contentId }) => contentId),
       ...(container?.registryAuthId === undefined ? [] : [container.registryAuthId]),
     ]),
-  );
+  ]);
 }
 
 function merge<Item extends { readonly id: string }>(

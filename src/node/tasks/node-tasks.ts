@@ -24,7 +24,7 @@ import { TaskFlows, type TaskFlowsDeps } from './task-flows.ts';
 import { resolverText } from './task-resolver.ts';
 
 export interface NodeTasksDeps
-  extends Pick<TaskFlowsDeps, 'view' | 'settled' | 'isLookedUp' | 'delayStop'> {
+  extends Pick<TaskFlowsDeps, 'view' | 'settled' | 'isLookedUp' | 'delayStart' | 'delayStop'> {
   readonly scope: Scope;
   readonly known: AssignmentCache;
   readonly transport: UnderlayTransport;
@@ -139,7 +139,7 @@ export class NodeTasks {
     tasks: readonly TaskAssignment[],
     contents: readonly ContentAssignment[],
   ): Promise<void> {
-    await this.#contents.take(contents, usedContents(tasks));
+    await this.#contents.take(contents, usedContents(tasks, this.#deps.known.services));
     this.executor.assign(tasks);
   }
 
@@ -192,6 +192,7 @@ export class NodeTasks {
       closePorts: (...closed) => ports.closePorts(...closed),
       setListens: (...listens) => ports.setListens(...listens),
       isLookedUp: this.#deps.isLookedUp,
+      delayStart: this.#deps.delayStart,
       delayStop: this.#deps.delayStop,
       processDirectory: (taskId) => this.executor.processDirectory(taskId),
       isRunning: (taskId) => this.isRunning(taskId),

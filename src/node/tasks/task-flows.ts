@@ -5,7 +5,7 @@ import { portRanges } from '../../core/net/port-ranges.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { LOCAL_TTL_SECONDS } from '../../dns/answers.ts';
 import { type Connection, parseConnections } from '../../io/linux/listeners.ts';
-import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
+import { servedTargetsOf } from '../../protocol/ingress-ports.ts';
 import type { TaskAssignment } from '../../protocol/session-protocol.ts';
 import type { TaskExecutor } from '../../runtime/task-executor.ts';
 import { pause } from '../common/pause.ts';
@@ -31,6 +31,8 @@ export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly setListens: EndpointPorts['setListens'];
   /** Checks whether a node has recently answered a DNS query with the tasks of a service. */
   readonly isLookedUp: (serviceId: string) => boolean;
+  /** Waits until the features have prepared a started task. Undefined if none must. */
+  readonly delayStart: (task: TaskAssignment) => Promise<unknown> | undefined;
   /** Waits until proxies have left a task. Resolves to false if its service needs no wait. */
   readonly delayStop: (task: TaskAssignment) => Promise<boolean>;
   /** Returns the procfs directory of a task's main process, or undefined if no process is known. */
@@ -93,11 +95,12 @@ export class TaskFlows {
    * Delays the state `running` of a started task until the task listens on the ports that its
    * service's other tasks serve. An update stops the next old task only after that state.
    *
-   * @returns undefined if the other tasks serve no port
+   * @returns undefined if the other tasks serve no port, and no feature delays the task
    */
   untilListening(task: TaskAssignment, directory: string): Promise<unknown> | undefined {
-    const { view, settled } = this.#deps;
-    if (expectedPorts(view, task, this.#publishedTargets(task)).size === 0) return undefined;
+    const { view, settled, delayStart } = this.#deps;
+    const isAlone = expectedPorts(view, task, this.#publishedTargets(task)).size === 0;
+    if (isAlone) return delayStart(task);
     // The node of the old task must know this task before that task drains.
     return Promise.all([this.#follow(task, directory).ready, settled([])]);
   }
@@ -167,11 +170,14 @@ export class TaskFlows {
     const check = { ready, isReady, end: new AbortController() };
     this.#checks.set(task.id, check);
     const signal = AbortSignal.any([this.#deps.signal, check.end.signal]);
-    const admit = (): void => {
+    const prepared = isActive ? undefined : this.#deps.delayStart(task);
+    const activate = (): void => {
+      if (signal.aborted) return;
       check.isReady = true;
       if (isRunning(task.id)) announceState(task.id, 'active');
       resolve();
     };
+    const admit = (): void => (prepared === undefined ? activate() : void prepared.then(activate));
     void followReadiness(directory, {
       ports,
       served,
@@ -224,10 +230,10 @@ export class TaskFlows {
     return isSurplus || move === 'leaving';
   }
 
-  /** Returns the TCP target ports of a task's ingress-mode and host-mode published ports. */
+  /** Returns the TCP target ports of a task's published ports and HTTP routes. */
   #publishedTargets({ serviceId, hostPorts = [] }: TaskAssignment): number[] {
     const service = this.#deps.known.service(serviceId);
-    const ports = [...(service === undefined ? [] : ingressPortsOf(service)), ...hostPorts];
+    const ports = [...(service === undefined ? [] : servedTargetsOf(service)), ...hostPorts];
     return ports.filter(({ protocol }) => protocol === 'tcp').map(({ targetPort }) => targetPort);
   }
 }

@@ -4,6 +4,7 @@
 import type { Labels } from '../../core/docker-api.ts';
 import { RULE_OPTIONS, readRules } from '../../core/options/access-labels.ts';
 import { ADDRESS_OPTION, parseAddressSources } from '../../core/options/floating-addresses.ts';
+import { formatRoutes, HTTP_OPTION, parseRoutes } from '../../core/options/http-routes.ts';
 import type { OptionRow } from '../../core/options/option.ts';
 import { NO_POLICY, POLICY_ROWS, policyProblem } from '../../core/options/service-policies.ts';
 import { formatRules, type TrafficRule } from '../../core/options/traffic-rules.ts';
@@ -41,6 +42,15 @@ export function convertAddresses(service: Section, labels: Labels): Labels {
   if (sources.length === 0) return labels[label] === undefined ? {} : { [label]: labels[label] };
   refuseBoth(service, ADDRESS_OPTION, labels);
   return { [label]: sources.join(',') };
+}
+
+export function convertRoutes(service: Section, labels: Labels): Labels {
+  const { label, composeKey: key } = HTTP_OPTION;
+  if (!service.node.entries.has(key)) return {};
+  const routes = service.parsedList(key, (texts) => parseRoutes(texts.join(',')));
+  if (routes.length === 0) return {};
+  refuseBoth(service, HTTP_OPTION, labels);
+  return { [label]: formatRoutes(routes) };
 }
 
 export function convertRules(service: Section, labels: Labels, scope: RuleScope): Labels {

@@ -37,7 +37,12 @@ import {
 } from './convert-host-config.ts';
 import { convertMounts, type VolumeDefinition } from './convert-mounts.ts';
 import { convertAttachments, type Networks } from './convert-networks.ts';
-import { convertAddresses, convertPolicies, convertRules } from './convert-options.ts';
+import {
+  convertAddresses,
+  convertPolicies,
+  convertRoutes,
+  convertRules,
+} from './convert-options.ts';
 import { convertPorts, type PortHolders } from './convert-ports.ts';
 
 /** Networks, secrets, configs and volumes of a stack that its services may refer to. */
@@ -123,6 +128,7 @@ export async function convertService(
       ...convertRules(service, ownLabels, { ...objects, networks: objects.networks.names }),
       ...convertPolicies(service, ownLabels),
       ...addresses,
+      ...convertRoutes(service, ownLabels),
       ...restrictions,
       ...(container.Image === undefined ? {} : { [IMAGE_LABEL]: container.Image }),
       ...(runtime === 'process' ? { [RUNTIME_LABEL]: 'process' } : {}),

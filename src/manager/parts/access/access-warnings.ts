@@ -31,7 +31,7 @@ export function accessWarnings(
   before?: ServiceRecord,
 ): string[] {
   const hasSameLabels = before && hasSameAccess(service.spec.Labels, before.spec.Labels);
-  const hasSamePorts = service.ports.length <= (before?.ports.length ?? 0);
+  const hasSamePorts = entriesOf(service) <= (before === undefined ? 0 : entriesOf(before));
   return [
     ...inactiveLabels(service),
     ...(before === undefined
@@ -146,14 +146,22 @@ function oneFamilyDenial(service: ServiceRecord): string[] {
     : [];
 }
 
-/** Describes published ports whose clients no rule allows. */
+/** Counts the ways in which outside clients reach a service. */
+function entriesOf({ ports, routes }: ServiceRecord): number {
+  return ports.length + Number(routes !== undefined);
+}
+
+/** Describes published ports and HTTP routes whose clients no rule allows. */
 function refusedPorts(view: StateView, service: ServiceRecord): string[] {
-  if (service.ports.length === 0) return [];
+  if (entriesOf(service) === 0) return [];
   const kinds = sourcesOf(service, ['allowFrom']).map(({ kind }) => kind);
   const isOpen =
     kinds.length === 0 && !deniesByDefault(view.find('networks', service.networkIds[0] ?? ''));
-  if (isOpen || kinds.some((kind) => ['any', 'outside', 'hosts', 'address'].includes(kind)))
-    return [];
+  if (isOpen || kinds.includes('any') || kinds.includes('outside')) return [];
+  if (service.routes !== undefined) {
+    return [`no rule allows the HTTP routes of service ${service.spec.Name}: allow "outside"`];
+  }
+  if (kinds.includes('hosts') || kinds.includes('address')) return [];
   return [
     `no rule allows the clients of the published ports of service ${service.spec.Name}: allow "outside" or their addresses`,
   ];

@@ -1,0 +1,100 @@
+import { HTTP_PROXY_IMAGE } from '../../core/options/http-routes.ts';
+import { RUNTIMES } from '../../core/options/runtimes.ts';
+import type { HttpListing } from '../../protocol/messages/http-messages.ts';
+import { refused } from '../common/cli-error.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import { choice, commaList, flag, type Parsed, repeatable } from '../common/flags.ts';
+import { constraint, nonEmpty } from '../common/values.ts';
+import { WAIT_FLAGS } from '../common/wait-flags.ts';
+import {
+  type Column,
+  type ListOptions,
+  listFormat,
+  printList,
+  type Row,
+} from '../output/output.ts';
+import { waitForServices } from '../service/service-progress.ts';
+import { ADDRESS_FLAG } from '../spec/address-flags.ts';
+import { readRegistryAuth } from '../spec/registry-auth.ts';
+
+const CA_BYTES_MAX = 32 * 1024;
+
+const ENABLE_FLAGS = [
+  flag('--email <address>', "Order certificates with this contact, and accept the CA's terms"),
+  flag('--acme-directory <url>', "ACME directory of the CA (default: Let's Encrypt)"),
+  flag('--acme-ca <file>', "Root certificates for the directory's HTTPS, in PEM", nonEmpty),
+  flag('--no-acme', 'Order no certificates, and serve hosts without one by plain HTTP'),
+  choice('--runtime <runtime>', "Run HAProxy's image, or the host's haproxy", RUNTIMES),
+  flag('--image <image>', `Image of the proxy (default: ${HTTP_PROXY_IMAGE})`, nonEmpty),
+  flag('--with-registry-auth', "Send the credentials for the image's registry to the nodes"),
+  repeatable('--constraint <expression>', 'Run the proxy only on these nodes', constraint),
+  ADDRESS_FLAG,
+  commaList('--from <subnet>', 'Admit only these clients; "any" admits all again', nonEmpty),
+  ...WAIT_FLAGS,
+];
+type EnableFlags = Parsed<typeof ENABLE_FLAGS>;
+
+const COLUMNS: readonly Column[] = [
+  ['ROUTE', 'Route'],
+  ['SERVICE', 'Service'],
+  ['PORT', 'Port'],
+];
+
+export function fillHttp(command: WeftCommand, cli: Cli): void {
+  command
+    .command('enable')
+    .description('Run the HTTP proxy on the ports 80 and 443, or change the given settings')
+    .addFlags(ENABLE_FLAGS)
+    .action((flags: EnableFlags) => enable(cli, flags));
+  command
+    .command('disable')
+    .description('Remove the HTTP proxy; routes and certificates stay')
+    .action(() => cli.client().call('POST /weft/http/disable'));
+  command
+    .command('ls')
+    .alias('list')
+    .description('List the HTTP routes, with their certificates')
+    .option('-q, --quiet', 'Only display routes')
+    .addFlags(listFormat())
+    .action(async (options: ListOptions) => {
+      const { Enabled, Routes } = (await cli.client().call('GET /weft/http')) as HttpListing;
+      printList(cli.terminal, COLUMNS, Routes.map(routeRow), options);
+      if (!Enabled) cli.terminal.writeError('Warning: no proxy runs: use "weft http enable"\n');
+    });
+}
+
+async function enable(cli: Cli, flags: EnableFlags): Promise<void> {
+  const { terminal } = cli;
+  const { email, acmeDirectory, acmeCa, image } = flags;
+  if (flags.acme === false && (email ?? acmeDirectory ?? acmeCa) !== undefined) {
+    throw refused('Cannot use --no-acme with a setting of ACME: expected one of them');
+  }
+  const unlessEmpty = (list: readonly string[]) => (list.length === 0 ? undefined : list);
+  const hasAuth = flags.withRegistryAuth === true;
+  const body = {
+    Acme: flags.acme === false ? false : undefined,
+    Email: email,
+    AcmeDirectory: acmeDirectory,
+    AcmeCA: acmeCa && (await readRoots(cli, acmeCa)),
+    Runtime: flags.runtime,
+    Image: image,
+    RegistryAuth: hasAuth ? await readRegistryAuth(terminal, image ?? HTTP_PROXY_IMAGE) : undefined,
+    Constraints: unlessEmpty(flags.constraint),
+    Addresses: unlessEmpty(flags.address),
+    From: flags.from.join() === 'any' ? [] : unlessEmpty(flags.from),
+  };
+  const client = cli.client();
+  const { ID: id = '', Warnings = [] } = await client.call('POST /weft/http/enable', { body });
+  for (const warning of Warnings) terminal.writeError(`Warning: ${warning}\n`);
+  await waitForServices(client, terminal, [{ id }], flags);
+}
+
+async function readRoots({ terminal }: Cli, file: string): Promise<string> {
+  const data = await terminal.readFile(file, CA_BYTES_MAX);
+  if (data === undefined) throw refused(`Cannot use --acme-ca ${file}: there is no such file`);
+  return new TextDecoder().decode(data);
+}
+
+function routeRow({ Route, Service, Port }: HttpListing['Routes'][number]): Row {
+  return { ID: Route, Port: String(Port), Route, Service: Service.Name };
+}

@@ -1,0 +1,155 @@
+import type { Loop, Scope } from '../../core/scope.ts';
+import type { Node } from '../../node/node.ts';
+import type { ServiceAssignment, TaskAssignment } from '../../protocol/session-protocol.ts';
+import { ProxyRefusal, ProxySocket } from './proxy-socket.ts';
+import { RouteMap } from './route-map.ts';
+
+/** Interval between attempts to reach a proxy that starts or exits. */
+const RETRY_MS = 50;
+/** Errors of a proxy that does not listen yet, or no longer. */
+const ABSENT = new Set(['ECONNREFUSED', 'ECONNRESET', 'EPIPE', 'ENOENT', 'ESRCH']);
+
+/** State of one HAProxy, as far as this agent has set it. */
+interface Proxy {
+  /** IDs of the certificates by host name, empty for an earlier agent's. BOUNDED by the routes. */
+  certificates: Map<string, string> | undefined;
+  /** Certificates that HAProxy has refused, by host name. BOUNDED by the routes. */
+  readonly refused: Map<string, { readonly id: string; readonly reason: string }>;
+  map: string | undefined;
+  readonly loaded: PromiseWithResolvers<void>;
+}
+
+export type LocalProxiesDeps = Pick<Node, 'known' | 'view' | 'tasks' | 'inNetnsOf'>;
+
+/** Loader of routes and certificates into this node's tasks of the HTTP proxy. */
+export class LocalProxies {
+  readonly #node: LocalProxiesDeps;
+  readonly #scope: Scope;
+  readonly #routeMap: RouteMap;
+  readonly #loop: Loop;
+  /** Proxies by task ID. BOUNDED by the tasks of this node. */
+  readonly #proxies = new Map<string, Proxy>();
+  #service: ServiceAssignment | undefined;
+
+  constructor(node: LocalProxiesDeps, scope: Scope) {
+    this.#node = node;
+    this.#scope = scope;
+    this.#routeMap = new RouteMap(node.view);
+    this.#loop = scope.loop('HTTP routes', () => this.#loadAll(), [RETRY_MS, 2_000]);
+  }
+
+  /** Describes the certificates that HAProxy has refused. */
+  get problems(): string[] {
+    const refused = new Map([...this.#proxies.values()].flatMap((proxy) => [...proxy.refused]));
+    return Array.from(
+      refused,
+      ([host, { reason }]) => `The certificate of ${host} is not in use; replace it. ${reason}`,
+    );
+  }
+
+  define(services: readonly ServiceAssignment[]): void {
+    this.#service = services.find(({ httpProxy }) => httpProxy !== undefined);
+  }
+
+  /** Brings the proxies up to date. Costs nothing in a cluster without a proxy. */
+  wake(): void {
+    if (this.#service !== undefined || this.#proxies.size > 0) this.#loop.wake();
+  }
+
+  /** Waits until a task has all routes and certificates. Returns undefined unless it is a proxy. */
+  untilLoaded({ id, serviceId }: TaskAssignment): Promise<void> | undefined {
+    if (serviceId !== this.#service?.id) return undefined;
+    this.wake();
+    return this.#proxyOf(id).loaded.promise;
+  }
+
+  /** Runs `work` with the socket of each started proxy. Returns false if one did not listen. */
+  async forEach(work: (socket: ProxySocket, taskId: string) => Promise<void>): Promise<boolean> {
+    const results = await Promise.all(
+      this.#started().map((taskId) =>
+        this.#node
+          .inNetnsOf(taskId, async (path) => {
+            await work(new ProxySocket(path, this.#scope.signal), taskId);
+            return true;
+          })
+          .catch((error: NodeJS.ErrnoException) => {
+            if (!ABSENT.has(error.code ?? '')) throw error;
+          }),
+      ),
+    );
+    return results.every(Boolean);
+  }
+
+  #started(): string[] {
+    const { known, tasks } = this.#node;
+    const service = this.#service;
+    if (service === undefined) return [];
+    return tasks.executor.statuses().flatMap(({ taskId, state }) => {
+      const isStarted = state === 'starting' || state === 'running';
+      const task = isStarted ? known.task(taskId) : undefined;
+      return task?.serviceId === service.id && !task.isOneOff ? taskId : [];
+    });
+  }
+
+  #proxyOf(taskId: string): Proxy {
+    const proxy = this.#proxies.get(taskId) ?? {
+      certificates: undefined,
+      refused: new Map(),
+      map: undefined,
+      loaded: Promise.withResolvers<void>(),
+    };
+    this.#proxies.set(taskId, proxy);
+    return proxy;
+  }
+
+  async #loadAll(): Promise<number | undefined> {
+    const { known } = this.#node;
+    for (const id of this.#proxies.keys()) if (!known.task(id)) this.#proxies.delete(id);
+    const settings = this.#service?.httpProxy;
+    if (settings === undefined) return undefined;
+    const { services } = known;
+    const isComplete = await this.forEach(async (socket, taskId) => {
+      const proxy = this.#proxyOf(taskId);
+      // A host must have its certificate before its clients are sent to HTTPS.
+      await this.#loadCertificates(socket, proxy, services);
+      const lines = this.#routeMap.lines(services, settings);
+      const map = lines.join('\n');
+      if (map !== proxy.map) await socket.setMap(lines);
+      proxy.map = map;
+      proxy.loaded.resolve();
+    });
+    return isComplete ? undefined : RETRY_MS;
+  }
+
+  async #loadCertificates(
+    socket: ProxySocket,
+    proxy: Proxy,
+    services: readonly ServiceAssignment[],
+  ): Promise<void> {
+    const routes = services.flatMap(({ http }) => http?.routes ?? []);
+    const wanted = new Map(routes.map(({ host, certificateId }) => [host, certificateId]));
+    const loaded = proxy.certificates ?? new Map((await socket.hosts()).map((host) => [host, '']));
+    // After a failure, HAProxy may have applied a command without an answer.
+    proxy.certificates = undefined;
+    for (const [host, { id }] of proxy.refused)
+      if (wanted.get(host) !== id) proxy.refused.delete(host);
+    for (const host of loaded.keys()) {
+      if (wanted.get(host) !== undefined) continue;
+      await socket.removeCertificate(host);
+      loaded.delete(host);
+    }
+    for (const [host, id] of wanted) {
+      if (id === undefined || loaded.get(host) === id || proxy.refused.has(host)) continue;
+      const pem = this.#node.tasks.content(id);
+      if (pem === undefined) continue;
+      try {
+        await socket.setCertificate(host, new TextDecoder().decode(pem), loaded.has(host));
+        loaded.set(host, id);
+      } catch (error) {
+        if (!(error instanceof ProxyRefusal)) throw error;
+        proxy.refused.set(host, { id, reason: error.message });
+      }
+    }
+    proxy.certificates = loaded;
+  }
+}

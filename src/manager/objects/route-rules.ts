@@ -1,0 +1,116 @@
+// Rules for the HTTP routes of services, and the network between them and the proxy.
+
+import {
+  HTTP_OPTION,
+  HTTP_PROXY_NAME,
+  type HttpRoute,
+  isHttpProxy,
+  PROXY_OPTIONS,
+  parseRoutes,
+  readRoutes,
+  routeName,
+} from '../../core/options/http-routes.ts';
+import { ENCRYPTED_OPTION, HOST_REACH_OPTION } from '../../core/options/network-options.ts';
+import { isJob, type ServiceSpec } from '../../core/service-spec.ts';
+import { invalid, type ManagerError } from '../../protocol/http/manager-error.ts';
+import { isEncrypted } from '../spec/network-spec.ts';
+import { usesHostNetwork } from '../spec/predefined-networks.ts';
+import { clusterOf } from '../state/cluster.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import { httpNetworkOf } from '../state/lookup.ts';
+import type { NetworkRecord, ServiceRecord } from '../state/records.ts';
+import type { Draft } from '../state/state-writer.ts';
+import { nodeNetworkOf } from './ingress-network.ts';
+import { createNetwork, type NetworkContext } from './networks.ts';
+import { requireFeature } from './node-features.ts';
+
+/**
+ * Validates the routes of a new or changed service, and the labels of the proxy.
+ *
+ * @throws {ManagerError} INVALID, also if another service has a route
+ */
+export function admitRoutes(
+  view: StateView,
+  spec: ServiceSpec,
+  before: Pick<ServiceRecord, 'id'> & Partial<ServiceRecord>,
+): Pick<ServiceRecord, 'routes'> {
+  checkProxyLabels(spec);
+  const { label } = HTTP_OPTION;
+  const isUnchanged = spec.Labels?.[label] === before.spec?.Labels?.[label];
+  const routes = isUnchanged ? readRoutes(spec.Labels) : parseOrRefuse(spec.Labels?.[label]);
+  if (routes.length === 0) return {};
+  const misfit = misfitOf(spec);
+  if (misfit !== undefined) throw invalidLabel(label, misfit);
+  const names = new Set(routes.map(routeName));
+  for (const other of view.all('services')) {
+    const taken = other.routes?.map(routeName).find((name) => names.has(name));
+    if (taken === undefined || other.id === before.id) continue;
+    throw invalidLabel(
+      label,
+      `service ${other.spec.Name} has the route ${taken}, expected another host name or prefix`,
+    );
+  }
+  return { routes };
+}
+
+function parseOrRefuse(text: string | undefined): HttpRoute[] {
+  try {
+    return parseRoutes(text);
+  } catch (error) {
+    if (!(error instanceof RangeError)) throw error;
+    throw invalidLabel(HTTP_OPTION.label, error.message);
+  }
+}
+
+function misfitOf(spec: ServiceSpec): string | undefined {
+  if (isHttpProxy(spec.Labels)) return 'this is the HTTP proxy, expected another service';
+  if (isJob(spec)) return 'the service is a job, expected the mode replicated or global';
+  if (usesHostNetwork(spec.TaskTemplate)) {
+    return 'the network host has no load balancer, expected an overlay network';
+  }
+  if (spec.EndpointSpec?.Mode !== 'dnsrr') return undefined;
+  return 'the endpoint mode dnsrr has no load balancer, expected the mode vip';
+}
+
+function checkProxyLabels({ Name, Labels = {} }: ServiceSpec): void {
+  if (!isHttpProxy(Labels)) return;
+  if (Name !== HTTP_PROXY_NAME) {
+    const reason = `only the service ${HTTP_PROXY_NAME} has this label, expected "weft http enable"`;
+    throw invalidLabel(PROXY_OPTIONS.proxy.label, reason);
+  }
+  for (const { label, parse, expected } of Object.values(PROXY_OPTIONS)) {
+    const text = Labels[label];
+    if (text !== undefined && parse(text) === undefined)
+      throw invalidLabel(label, `expected ${expected}`);
+  }
+}
+
+function invalidLabel(label: string, reason: string): ManagerError {
+  const field = `Labels[${JSON.stringify(label)}]`;
+  return invalid(`Invalid ${field}: ${reason}`, field);
+}
+
+/**
+ * Returns the proxy's network, and creates it for the proxy or the first route. It replaces the
+ * ingress network for services without a network, and so inherits its encryption.
+ *
+ * @throws {ManagerError} PRECONDITION if a node is too old to isolate the network's tasks
+ */
+export function claimHttpNetwork(
+  draft: Draft,
+  { random, nowMs }: Omit<NetworkContext, 'hostRoutes'>,
+): NetworkRecord {
+  const known = httpNetworkOf(draft);
+  if (known !== undefined) return known;
+  requireFeature(draft.all('nodes'), 'http-routes', 'use HTTP routes');
+  const spec = {
+    Name: HTTP_PROXY_NAME,
+    EnableIPv6: (clusterOf(draft).addressPools6 ?? []).length > 0,
+    Options: {
+      // The VIPs lead into networks that hosts may not reach.
+      [HOST_REACH_OPTION]: 'false',
+      ...(isEncrypted(nodeNetworkOf(draft).spec) && { [ENCRYPTED_OPTION]: '' }),
+    },
+  };
+  return createNetwork(draft, spec, { random, nowMs, hostRoutes: [] }, 'http');
+}

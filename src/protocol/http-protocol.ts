@@ -1,0 +1,42 @@
+// Contract between the leader, the agents and the HTTP proxy's tasks.
+
+import type { HttpRoute } from '../core/options/http-routes.ts';
+
+/** Routes of a service. */
+export interface HttpAssignment {
+  /** VIP on the proxy's network. Only the proxy can use it. It leads to the tasks' first network. */
+  readonly vip: string;
+  readonly routes: readonly RouteAssignment[];
+}
+
+export interface RouteAssignment extends HttpRoute {
+  /**
+   * ID of the content with the host's certificate chain and key, in PEM. Only nodes with a task of
+   * the proxy receive that content. Absent while the host has no certificate.
+   */
+  readonly certificateId?: string;
+}
+
+/** Settings of the HTTP proxy's service. */
+export interface ProxyAssignment {
+  /** True if the leader orders certificates. No host is then served by plain HTTP. */
+  readonly usesAcme: boolean;
+  /** Thumbprint of the ACME account's key (RFC 7638), which answers every challenge. */
+  readonly thumbprint?: string;
+}
+
+/** Paths within a task of the proxy. */
+export const PROXY_FILES = {
+  config: '/run/configs/haproxy.cfg',
+  map: '/run/configs/routes.map',
+  certificates: '/run/configs/certificates.list',
+} as const;
+
+/** Ports on which the proxy's tasks listen, without privileges. */
+export const PROXY_PORTS = { http: 8080, https: 8443 } as const;
+
+/** Name of HAProxy's command socket, in the abstract namespace of the task's network. */
+export const PROXY_SOCKET = 'weft';
+
+/** Variable with the task's own address. HAProxy ignores a range of source ports without one. */
+export const PROXY_ADDRESS_VARIABLE = 'WEFT_PROXY_ADDRESS';

@@ -1,0 +1,80 @@
+import * as z from 'zod';
+import { PROXY_OPTIONS } from '../../core/options/http-routes.ts';
+import { RUNTIMES } from '../../core/options/runtimes.ts';
+import {
+  component,
+  flag,
+  type Infer,
+  lazy,
+  optional,
+  port,
+  text,
+  texts,
+} from '../../core/schemas.ts';
+import { constraintProblem } from '../constraints.ts';
+import { closedObject } from '../http/closed-object.ts';
+import type { ApiRoutes } from '../route.ts';
+
+const given = z.string('expected a string');
+const listOf = (item: z.ZodString) => z.array(item, 'expected a list');
+const word = () => given.regex(/^[^\s,]+$/, 'expected one word');
+const labelValue = ({ parse, expected }: (typeof PROXY_OPTIONS)['email' | 'directory' | 'ca']) =>
+  given.refine((value) => parse(value) !== undefined, `expected ${expected}`);
+const constraint = () =>
+  given.superRefine((value, context) => {
+    const problem = constraintProblem(value);
+    if (problem !== undefined) context.addIssue({ code: 'custom', message: problem.expected });
+  });
+
+export type HttpSettings = Infer<typeof settingsSchema>;
+const settingsSchema = lazy(() =>
+  closedObject({
+    Acme: optional(z.boolean('expected true or false'), 'False to order no certificates.'),
+    Email: optional(labelValue(PROXY_OPTIONS.email), 'Contact of the ACME account.'),
+    AcmeDirectory: optional(labelValue(PROXY_OPTIONS.directory), "Default: Let's Encrypt."),
+    AcmeCA: optional(labelValue(PROXY_OPTIONS.ca), 'Roots for the connection to the directory.'),
+    Runtime: z.enum(RUNTIMES, 'expected docker or process').optional(),
+    Image: optional(word(), 'Image with `sh` and HAProxy 2.6 or later.'),
+    RegistryAuth: optional(given, 'Credentials for the image, as in `X-Registry-Auth`.'),
+    Constraints: optional(listOf(constraint()), "Placement constraints of the proxy's tasks."),
+    Addresses: optional(listOf(word()), 'Floating addresses or pools that alone have the ports.'),
+    From: optional(listOf(word()), 'Addresses and subnets that alone may use the ports.'),
+  }).meta({ id: 'HttpSettings' }),
+);
+
+export type HttpListing = Infer<typeof listingSchema>;
+const listingSchema = component('HttpListing', () => ({
+  Enabled: flag.describe('True if the proxy exists.'),
+  Routes: z.array(
+    z.object({
+      Route: text.describe('Host name and prefix.'),
+      Service: z.object({ ID: text, Name: text }),
+      Port: port,
+    }),
+  ),
+}));
+
+export const HTTP_ROUTES = {
+  HttpEnable: {
+    request: 'POST /weft/http/enable',
+    summary: 'Create the HTTP proxy, or change the given settings',
+    body: settingsSchema,
+    isSecret: true,
+    output: lazy(() => z.object({ ID: text, Warnings: texts })),
+    returns: "The ID of the proxy's service.",
+    errors: ['Conflict', 'NotAManager'],
+  },
+  HttpDisable: {
+    request: 'POST /weft/http/disable',
+    summary: 'Remove the HTTP proxy',
+    returns: 'The proxy is removed. Routes and certificates stay.',
+    errors: ['NotAManager'],
+  },
+  HttpList: {
+    request: 'GET /weft/http',
+    summary: 'List the HTTP routes with their certificates',
+    output: listingSchema,
+    returns: 'The routes, sorted by name.',
+    errors: ['NotAManager'],
+  },
+} as const satisfies ApiRoutes;
