@@ -48,6 +48,11 @@ export function isProtected(view: StateView, task: TaskRecord): boolean {
   return task.networkIds.some((id) => deniesByDefault(view.find('networks', id)));
 }
 
+/** Checks whether a task is on the HTTP proxy's network, which its node must isolate. */
+export function isOnHttpNetwork(view: StateView, { networkIds: [first] }: TaskRecord): boolean {
+  return view.find('networks', first ?? '')?.isHttp === true;
+}
+
 /** Names a service or network that limits access, such as `service db`. */
 export function findAccessLimit(view: StateView): string | undefined {
   const service = [...view.all('services')].find(limitsAccess);

@@ -1,6 +1,6 @@
 import { append } from '../../core/collections.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
-import { isProtected } from '../objects/access-limits.ts';
+import { isOnHttpNetwork, isProtected } from '../objects/access-limits.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -25,6 +25,8 @@ export function evictedTasks(
     if (node === undefined || node.state === 'down' || !isLive(task) || !isOnNode(task)) continue;
     // A node that was downgraded would let every client reach the task.
     if (!hasFeature(node.description, 'traffic-rules') && isProtected(draft, task))
+      evicted.add(task.id);
+    if (!hasFeature(node.description, 'http-routes') && isOnHttpNetwork(draft, task))
       evicted.add(task.id);
     if (node.availability !== 'active') continue;
     if (!mayStay(services.get(task.serviceId), task, node)) evicted.add(task.id);

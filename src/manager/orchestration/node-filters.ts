@@ -2,7 +2,7 @@ import { runtimeOf } from '../../core/options/runtimes.ts';
 import { countOf } from '../../core/phrases.ts';
 import type { Placement } from '../../core/service-spec.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
-import { isProtected } from '../objects/access-limits.ts';
+import { isOnHttpNetwork, isProtected } from '../objects/access-limits.ts';
 import { hasHostConfig } from '../objects/granted-options.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import { isUnreachable } from '../objects/node-reach.ts';
@@ -58,6 +58,11 @@ const FILTERS: readonly NodeFilter[] = [
     appliesTo: (task, view) => isProtected(view, task),
     fits: ({ node }) => hasFeature(node.description, 'traffic-rules'),
     explain: (nodes) => `weft is too old for traffic rules or restricted ports on ${nodes}`,
+  },
+  {
+    appliesTo: (task, view) => isOnHttpNetwork(view, task),
+    fits: ({ node }) => hasFeature(node.description, 'http-routes'),
+    explain: (nodes) => `weft is too old for HTTP routes on ${nodes}`,
   },
   {
     appliesTo: ({ isOneOff }) => isOneOff === true,
