@@ -133,7 +133,7 @@ function risksOf({ TaskTemplate, EndpointSpec }: ServiceSpec, networks: number):
   const risks = [
     networks === 0 && "has no network, and joins the stack's network default",
     Mounts.some(({ Source }) => Source?.endsWith('/docker.sock')) &&
-      "mounts the engine's socket, which lists no services of weft: mount the agent's socket for that",
+      "mounts the engine's socket, and gets weft's in its place, which lists no services of the Swarm",
     Mounts.some(({ Type, Source }) => Type === 'volume' && !Source) &&
       'has an anonymous volume, whose data does not move',
     EndpointSpec?.Ports?.some(({ PublishMode }) => PublishMode === 'host') &&
