@@ -8,6 +8,6 @@ client {
 
   reserved {
     # Ports of weft's agent.
-    reserved_ports = "2377,4789,4790,7946,9477"
+    reserved_ports = "2377,4789,4790,7946,9477,9478"
   }
 }
