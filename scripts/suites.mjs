@@ -228,6 +228,7 @@ export const SUITES = {
     files: [
       'e2e/cluster/ssh',
       'e2e/diagnostics/capture',
+      'e2e/http/own-certificates',
       'e2e/http/routes',
       'e2e/network/ipv6',
       'e2e/services/{canary,deployment,logs,scaling,service-run,stack}',

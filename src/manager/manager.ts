@@ -193,6 +193,7 @@ export class Manager {
       ...base,
       load,
       ejectionOf: local.ejectionOf,
+      reassign: (): void => dispatcher.planUpdate(),
       isStateShared: () => local.isStateShared(),
       managers: () => managerAddresses(this.state, local.leaderId()),
     };

@@ -1,6 +1,7 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { ContentKind } from '../../core/docker-api.ts';
 import { compareNames } from '../../core/natural-order.ts';
+import { CERTIFICATE_OPTION } from '../../core/options/http-routes.ts';
 import { capitalize } from '../../core/phrases.ts';
 import { refused } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
@@ -109,7 +110,12 @@ function addCreateCommand(kind: ContentKind, command: WeftCommand, cli: Cli): vo
         Data: toBase64(data),
         ...(options.templateDriver ? { Templating: { Name: options.templateDriver } } : {}),
       });
-      warnAboutLabels(cli.terminal, kind, options.label);
+      const isKnown = (name: string) => kind === 'secret' && name === CERTIFICATE_OPTION.label;
+      warnAboutLabels(
+        cli.terminal,
+        kind,
+        options.label.filter(([name]) => !isKnown(name)),
+      );
       cli.terminal.write(`${id ?? ''}\n`);
     });
 }

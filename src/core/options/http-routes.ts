@@ -39,6 +39,14 @@ export const HTTP_OPTION = {
   gate: GATE,
 } as const satisfies OptionRow;
 
+export const CERTIFICATE_OPTION = {
+  label: 'weft.certificate',
+  ...oneOf('true', 'false'),
+  default: 'false',
+  help: 'The secret has a certificate chain and its key in PEM, for the routed hosts that it names',
+  gate: GATE,
+} as const satisfies OptionRow;
+
 /** Labels of the proxy's service, which `weft http enable` sets. */
 export const PROXY_OPTIONS = {
   proxy: {

@@ -4,7 +4,7 @@ import { CLUSTER_OPTIONS } from './cluster-labels.ts';
 import { DISCOVERY_OPTIONS, LABELLED_OPTION } from './discovery-labels.ts';
 import { ADDRESS_OPTION } from './floating-addresses.ts';
 import { HOST_OPTIONS } from './host-config-labels.ts';
-import { HTTP_OPTION, PROXY_OPTIONS } from './http-routes.ts';
+import { CERTIFICATE_OPTION, HTTP_OPTION, PROXY_OPTIONS } from './http-routes.ts';
 import { NETWORK_OPTION_ROWS } from './network-options.ts';
 import type { Gate, OptionRow } from './option.ts';
 import { RUNTIME_OPTION } from './runtimes.ts';
@@ -14,13 +14,14 @@ import { MIGRATION_OPTIONS } from './swarm-migration.ts';
 import { VOLUMES_OPTION } from './volume-labels.ts';
 
 /** Object that stores an option. A network has driver options; the other objects have labels. */
-export type OptionHolder = 'cluster' | 'container' | 'network' | 'service';
+export type OptionHolder = 'cluster' | 'container' | 'network' | 'secret' | 'service';
 
 /** All options. Reserved labels, version gates, Compose keys and the reference derive from them. */
 export const OPTIONS: Readonly<Record<OptionHolder, readonly OptionRow[]>> = {
   cluster: CLUSTER_OPTIONS,
   container: [...DISCOVERY_OPTIONS, ...Object.values(HOST_OPTIONS), SOCKET_OPTION],
   network: NETWORK_OPTION_ROWS,
+  secret: [CERTIFICATE_OPTION],
   service: [
     RUNTIME_OPTION,
     LABELLED_OPTION,

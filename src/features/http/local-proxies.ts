@@ -111,7 +111,9 @@ export class LocalProxies {
     const isComplete = await this.forEach(async (socket, taskId) => {
       const proxy = this.#proxyOf(taskId);
       // A host must have its certificate before its clients are sent to HTTPS.
-      await this.#loadCertificates(socket, proxy, services);
+      const hasAll = await this.#loadCertificates(socket, proxy, services);
+      // Contents follow their routes, and only for a task that is to run.
+      if (!hasAll && known.task(taskId)?.desiredState === 'running') return;
       const lines = this.#routeMap.lines(services, settings);
       const map = lines.join('\n');
       if (map !== proxy.map) await socket.setMap(lines);
@@ -121,11 +123,12 @@ export class LocalProxies {
     return isComplete ? undefined : RETRY_MS;
   }
 
+  /** Returns false if a host still waits for the content with its first certificate. */
   async #loadCertificates(
     socket: ProxySocket,
     proxy: Proxy,
     services: readonly ServiceAssignment[],
-  ): Promise<void> {
+  ): Promise<boolean> {
     const routes = services.flatMap(({ http }) => http?.routes ?? []);
     const wanted = new Map(routes.map(({ host, certificateId }) => [host, certificateId]));
     const loaded = proxy.certificates ?? new Map((await socket.hosts()).map((host) => [host, '']));
@@ -151,5 +154,6 @@ export class LocalProxies {
       }
     }
     proxy.certificates = loaded;
+    return [...wanted].every(([host, id]) => !id || loaded.has(host) || proxy.refused.has(host));
   }
 }

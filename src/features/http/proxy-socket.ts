@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { runInNetns } from '../../io/linux/run-in-netns.ts';
+import { readSiteBundle } from '../../io/pki/site-bundle.ts';
 import { PROXY_FILES, PROXY_SOCKET } from '../../protocol/http-protocol.ts';
 
 /** HAProxy pads the name of an abstract socket to the whole of `sun_path`. */
@@ -9,7 +10,6 @@ const ADDRESS = `\0${PROXY_SOCKET}`.padEnd(108, '\0');
 const TIMEOUT_MS = 10_000;
 /** Maximum size of a command's payload, which must fit into one of HAProxy's buffers of 16 KiB. */
 const PAYLOAD_BYTES_MAX = 15_000;
-const PEM_BLOCK = /-----BEGIN ([A-Z ]+)-----([A-Za-z0-9+/=\s]+)-----END \1-----/g;
 
 /** Answer with which HAProxy refuses a command. */
 export class ProxyRefusal extends Error {
@@ -58,7 +58,7 @@ export class ProxySocket {
   /** Gives a host name a certificate and key. A refused one leaves the earlier one in place. */
   async setCertificate(host: string, pem: string, isListed: boolean): Promise<void> {
     const name = certificateName(host);
-    const lines = [...pem.matchAll(PEM_BLOCK)].flatMap(([block]) => block.split(/\s*\n\s*/));
+    const lines = readSiteBundle(pem).pem.trim().split('\n');
     // HAProxy has one transaction, which an earlier refusal or agent may have left open.
     const [, open] = /^\*(\S+)$/m.exec(await this.send('show ssl cert *')) ?? [];
     if (open !== undefined) await this.send(`abort ssl cert ${open}`);

@@ -5,6 +5,7 @@ import { CertificateThread } from './certificate-thread.ts';
 import { derParts } from './der.ts';
 import { requireStrongKey } from './key-rules.ts';
 import { readCertificates } from './pem.ts';
+import { readSiteBundle } from './site-bundle.ts';
 
 /** OpenSSL's names of the permitted signature algorithms. */
 const STRONG_SIGNATURE = /sha(256|384|512)/i;
@@ -22,6 +23,7 @@ export function certificateMaker(idleMs?: number): CertificateMaker {
     crossSign: async (root, by) =>
       (await thread.perform({ kind: 'cross-sign', root, by })).certificate,
     read: readFacts,
+    readSite: (pem) => readSiteBundle(pem).facts,
     check: checkAuthority,
   };
 }

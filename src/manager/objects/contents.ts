@@ -14,11 +14,14 @@ import type { ContentRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { hasCanary } from './canary-updates.ts';
 import { requireManagerFeature } from './node-features.ts';
+import { type CertificateReader, ownCertificate } from './own-certificates.ts';
 
 export interface ContentContext {
   readonly random: Random;
   /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
+  /** Present for a secret, which may be labeled as a certificate. */
+  readonly certificates?: CertificateReader;
 }
 
 /** @throws {ManagerError} INVALID, NAME_CONFLICT, or PRECONDITION if a manager cannot render it */
@@ -26,7 +29,7 @@ export function createContent(
   draft: Draft,
   kind: ContentKind,
   request: ContentRequest,
-  { random, nowMs }: ContentContext,
+  { random, nowMs, certificates }: ContentContext,
 ): ContentRecord {
   const spec = readContentSpec(kind, request);
   if (isTemplate(spec)) requireManagerFeature(draft, 'templates', 'use this template');
@@ -35,7 +38,8 @@ export function createContent(
   if (draft.get(nameKey(table, name)) !== undefined) {
     throw new ManagerError({ code: 'NAME_CONFLICT', kind, name }, `${kind} ${name} already exists`);
   }
-  const record = { id: newId(random), createdAtMs: nowMs, updatedAtMs: nowMs, spec };
+  const own = certificates && ownCertificate(draft, spec, certificates);
+  const record = { id: newId(random), createdAtMs: nowMs, updatedAtMs: nowMs, spec, ...own };
   draft.put(nameKey(table, name), record.id);
   draft.save(table, record);
   return record;
@@ -50,7 +54,7 @@ export function updateContent(
   draft: Draft,
   kind: ContentKind,
   content: ContentRecord,
-  change: { readonly request: ContentRequest; readonly nowMs: number },
+  change: { readonly request: ContentRequest } & Omit<ContentContext, 'random'>,
 ): void {
   const { Name, Labels = {}, Data } = change.request;
   const data = readData(Data);
@@ -61,7 +65,9 @@ export function updateContent(
     );
   }
   const spec = { ...content.spec, Labels };
-  draft.save(CONTENT_TABLES[kind], { ...content, spec, updatedAtMs: change.nowMs });
+  const { certificate: _, ...record } = content;
+  const own = change.certificates && ownCertificate(draft, spec, change.certificates);
+  draft.save(CONTENT_TABLES[kind], { ...record, spec, updatedAtMs: change.nowMs, ...own });
 }
 
 /** @throws {ManagerError} INVALID while services use the secret or config */

@@ -1,6 +1,7 @@
 import type { EjectionLookup } from '../../core/ejection.ts';
 import type { FloatingAssignment } from '../../protocol/floating-protocol.ts';
 import type {
+  ContentAssignment,
   NodeAssignment,
   ServiceAssignment,
   StatusReport,
@@ -14,6 +15,8 @@ import type { ReconcilePass } from './reconcile-pass.ts';
 export interface TermContext extends ManagerContext {
   readonly load: ClusterLoad;
   readonly ejectionOf: EjectionLookup | undefined;
+  /** Sends assignments that have changed without a write to the store. */
+  readonly reassign: () => void;
 }
 
 /** The assignments that are the same for every node, and that an optional part may set. */
@@ -24,6 +27,11 @@ export interface SharedAssignments {
   readonly addresses: readonly FloatingAssignment[];
   /** 0 or absent while the cluster limits no access. */
   readonly rulesRevision?: number;
+  /** Certificates with their keys, for the nodes with a task of the HTTP proxy only. */
+  readonly proxyContents?: {
+    readonly serviceId: string;
+    readonly contents: ReadonlyMap<string, () => ContentAssignment>;
+  };
 }
 
 /** Work of an optional part during one term. Each hook runs in the order of the list of parts. */

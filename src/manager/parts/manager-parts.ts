@@ -13,6 +13,7 @@ import { reconcileDiscoveredServices } from './discovery/discovered-services.ts'
 import { addressRoutes } from './floating/address-routes.ts';
 import { FloatingAssignments, floatingWarnings } from './floating/floating-assignments.ts';
 import { httpRoutes, httpWarnings } from './http/http-api.ts';
+import { HttpAssignments } from './http/http-assignments.ts';
 import { rebalancingWarnings } from './rebalancing/movable-services.ts';
 import { Rebalancer } from './rebalancing/rebalancer.ts';
 import { runRoutes, ServiceRuns } from './runs/service-runs.ts';
@@ -54,7 +55,11 @@ const PARTS = {
   }),
   rebalancing: part({ lead: (term) => new Rebalancer(term), warnings: rebalancingWarnings }),
   runs: part({ lead: (term) => new ServiceRuns(term), routes: runRoutes }),
-  http: part({ lead: () => ({}), routes: httpRoutes, warnings: httpWarnings }),
+  http: part({
+    lead: (term) => new HttpAssignments(term),
+    routes: httpRoutes,
+    warnings: httpWarnings,
+  }),
   volumes: part({ lead: () => ({}), routes: volumeRoutes, warnings: volumeWarnings }),
 };
 

@@ -108,15 +108,16 @@ export class AssignmentBuilder {
     const tasks = mapOf(records, (record) =>
       memoise(this.#tasks, record, (task) => expandedAssignment(task, node)),
     );
+    const { proxyContents, ...shared } = this.#sharedAssignments();
     return {
       networks: this.#table('networks', (networks) =>
         mapOf(networks, (record) =>
           memoise(this.#networks, record, (network) => networkAssignment(network, cluster)),
         ),
       ),
-      ...this.#sharedAssignments(),
+      ...shared,
       tasks,
-      contents: this.#contentsOf(records, node),
+      contents: this.#contentsOf(records, node, proxyContents),
       encryption: encryptionOf(cluster),
       managers: this.#managers(),
       certificate: certificateAssignment(authorityOf(this.#view), currentRole(this.#view, node)),
@@ -181,10 +182,14 @@ export class AssignmentBuilder {
   }
 
   /**
-   * Collects the secrets, configs and registry credentials of the tasks that may still start or
+   * Collects the secrets, configs, certificates and credentials of the tasks that may still start or
    * run. A node receives no other secrets, and of a template only the results.
    */
-  #contentsOf(tasks: readonly TaskRecord[], node: NodeRecord): ReadonlyMap<string, LazyContent> {
+  #contentsOf(
+    tasks: readonly TaskRecord[],
+    node: NodeRecord,
+    proxy: SharedAssignments['proxyContents'],
+  ): ReadonlyMap<string, LazyContent> {
     const contents = new Map<string, LazyContent>();
     for (const task of tasks) {
       if (!isLive(task) || isFinished(task.status.state)) continue;
@@ -195,6 +200,8 @@ export class AssignmentBuilder {
       }
       for (const [id, content] of renderedContents(this.#view, task, node))
         contents.set(id, content);
+      if (task.serviceId === proxy?.serviceId)
+        for (const [id, content] of proxy.contents) contents.set(id, content);
       const auth = this.#authOf(task);
       if (auth !== undefined) contents.set(auth.id, () => authAssignment(auth));
     }

@@ -198,7 +198,7 @@ export class Dispatcher {
   }
 
   #stateChanged(): void {
-    this.#planUpdate();
+    this.planUpdate();
     if (this.#pingMs === this.#heartbeatMs) return;
     // A node would sleep through a shorter heartbeat interval, but reports when it reconnects.
     if (this.#heartbeatMs < this.#pingMs) this.#endSessions();
@@ -206,7 +206,8 @@ export class Dispatcher {
     this.#planPing();
   }
 
-  #planUpdate(): void {
+  /** Sends each node its changed assignments, after a short delay that batches changes. */
+  planUpdate(): void {
     if (this.#isUpdatePlanned) return;
     this.#isUpdatePlanned = true;
     this.#after(ASSIGNMENT_BATCH_MS, () => {

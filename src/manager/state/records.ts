@@ -16,6 +16,7 @@ import type {
   TaskSpec,
 } from '../../core/service-spec.ts';
 import type { RootAuthority } from '../../pki/authority.ts';
+import type { SiteCertificate } from '../../pki/site-certificate.ts';
 import type {
   GossipKeyMode,
   GossipKeysReport,
@@ -246,6 +247,8 @@ export interface LeaseRecord extends ObjectRecord, NetworkAddress {
 /** A secret or config, which tasks receive as a file. Names are unique within a kind. */
 export interface ContentRecord extends ObjectRecord {
   readonly spec: ContentSpec;
+  /** Present if the HTTP proxy may use the secret. Older versions stored its label as plain text. */
+  readonly certificate?: SiteCertificate;
 }
 /** A secret. The leader sends the data only to nodes whose tasks use the secret. */
 export type SecretRecord = ContentRecord;

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { Agent, type ClientRequest, type IncomingHttpHeaders, request } from 'node:http';
 import { Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
-import { connect, type TLSSocket } from 'node:tls';
+import { connect, type PeerCertificate, type TLSSocket } from 'node:tls';
 import { openSocketIn } from '../../../src/io/linux/run-in-netns.ts';
 import { eventually, type LabAgent } from '../lab/cluster.ts';
 import type { LabHost } from '../lab/lab.ts';
@@ -83,6 +83,14 @@ export class SiteClient {
     const secured = connect({ socket, servername, ca, ALPNProtocols: protocols });
     await once(secured, 'secureConnect');
     return secured;
+  }
+
+  /** Returns the verified certificate of a host, from a new connection. */
+  async certificate(host: string): Promise<PeerCertificate> {
+    const socket = (await this.connect(443, host)) as TLSSocket;
+    const certificate = socket.getPeerCertificate();
+    socket.destroy();
+    return certificate;
   }
 
   /** Starts a request, which the caller ends. The path stays as written. */

@@ -1,3 +1,4 @@
+import { readSiteBundle } from '../../../src/io/pki/site-bundle.ts';
 import { sha256 } from '../../../src/io/system.ts';
 import type { CertificateMaker, RootAuthority } from '../../../src/pki/authority.ts';
 
@@ -48,6 +49,7 @@ export function fakeChain(text: string): readonly FakeCertificate[] {
  * connections.
  */
 export const FAKE_CERTIFICATES: CertificateMaker = {
+  readSite: (pem) => readSiteBundle(pem).facts,
   newRoot: async (nowMs) => {
     roots += 1;
     return fakeRoot(`root ${roots}`, nowMs);

@@ -1,0 +1,38 @@
+import type { ContentSpec } from '../../core/docker-api.ts';
+import { CERTIFICATE_OPTION } from '../../core/options/http-routes.ts';
+import type { CertificateMaker } from '../../pki/authority.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
+import { isTemplate } from '../spec/content-spec.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import type { SecretRecord } from '../state/records.ts';
+import { requireManagerFeature } from './node-features.ts';
+
+export type CertificateReader = Pick<CertificateMaker, 'readSite'>;
+
+/**
+ * Returns the record's field for a secret that is labeled as a certificate.
+ *
+ * @throws {ManagerError} INVALID unless the HTTP proxy can use it. No message quotes the data.
+ */
+export function ownCertificate(
+  view: StateView,
+  spec: ContentSpec,
+  certificates: CertificateReader,
+): Pick<SecretRecord, 'certificate'> {
+  const { label, parse, expected, gate } = CERTIFICATE_OPTION;
+  const value = spec.Labels?.[label] ?? 'false';
+  if (parse(value) === undefined) {
+    const given = `${JSON.stringify(value)} was given`;
+    throw invalid(`Invalid Labels["${label}"]: ${given}, expected ${expected}`, 'Labels');
+  }
+  if (value === 'false') return {};
+  const action = `use secret ${spec.Name} as a certificate`;
+  requireManagerFeature(view, gate.feature, action);
+  if (isTemplate(spec)) throw invalid(`Cannot ${action}: expected no template`, 'Templating');
+  try {
+    return { certificate: certificates.readSite(atob(spec.Data)) };
+  } catch (error) {
+    if (!(error instanceof RangeError)) throw error;
+    throw invalid(`Cannot ${action}: ${error.message}`, 'Data');
+  }
+}

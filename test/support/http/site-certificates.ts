@@ -1,0 +1,74 @@
+import 'reflect-metadata';
+import { generateKeyPairSync, type KeyObject, randomBytes } from 'node:crypto';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import {
+  BasicConstraintsExtension,
+  SubjectAlternativeNameExtension,
+  X509CertificateGenerator,
+} from '@peculiar/x509';
+import type { LabAgent } from '../lab/cluster.ts';
+import type { Lab } from '../lab/lab.ts';
+
+const DAY_MS = 86_400_000;
+const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
+const ISSUER = 'CN=Test CA';
+const ROOT_KEYS = await crypto.subtle.generateKey(ALGORITHM, false, ['sign', 'verify']);
+
+/** Root certificate in PEM, which has signed all that {@link siteCertificate} returns. */
+export const SITE_ROOT: string = `${await X509CertificateGenerator.createSelfSigned({
+  name: ISSUER,
+  keys: ROOT_KEYS,
+  signingAlgorithm: ALGORITHM,
+  notBefore: new Date(Date.now() - DAY_MS),
+  extensions: [new BasicConstraintsExtension(true, undefined, true)],
+})}\n`;
+
+export interface TestCertificate {
+  readonly certificate: string;
+  readonly key: string;
+  /** Certificate and key in one text. */
+  readonly pem: string;
+  /** Serial number, as `getPeerCertificate` spells it. */
+  readonly serial: string;
+}
+
+/** Issues a certificate, which by default has an EC key and is valid for 90 days. */
+export async function siteCertificate(
+  names: readonly string[],
+  options: {
+    readonly notBeforeMs?: number;
+    readonly notAfterMs?: number;
+    readonly keys?: { readonly publicKey: KeyObject; readonly privateKey: KeyObject };
+  } = {},
+): Promise<TestCertificate> {
+  const { notBeforeMs = Date.now() - DAY_MS, notAfterMs = notBeforeMs + 90 * DAY_MS } = options;
+  const { keys = generateKeyPairSync('ec', { namedCurve: 'P-256' }) } = options;
+  const serial = `1${randomBytes(8).toString('hex').slice(1)}`.toUpperCase();
+  const dnsNames = names.map((value) => ({ type: 'dns' as const, value }));
+  const certificate = `${await X509CertificateGenerator.create({
+    serialNumber: serial,
+    subject: 'CN=Test site',
+    issuer: ISSUER,
+    notBefore: new Date(notBeforeMs),
+    notAfter: new Date(notAfterMs),
+    publicKey: keys.publicKey.export({ type: 'spki', format: 'der' }),
+    signingKey: ROOT_KEYS.privateKey,
+    signingAlgorithm: ALGORITHM,
+    extensions: names.length === 0 ? [] : [new SubjectAlternativeNameExtension(dnsNames)],
+  })}\n`;
+  const key = keys.privateKey.export({ type: 'pkcs8', format: 'pem' }).toString();
+  return { certificate, key, pem: certificate + key, serial };
+}
+
+/** Stores a PEM text as a secret that the HTTP proxy uses. */
+export async function createCertificateSecret(
+  { lab, manager }: { readonly lab: Lab; readonly manager: LabAgent },
+  name: string,
+  pem: string,
+): Promise<string> {
+  const file = join(lab.folder, `${name}.pem`);
+  writeFileSync(file, pem);
+  const label = ['--label', 'weft.certificate=true'];
+  return (await manager.weft('secret', 'create', ...label, name, file)).stderr;
+}
