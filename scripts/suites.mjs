@@ -230,6 +230,7 @@ export const SUITES = {
       'e2e/diagnostics/capture',
       'e2e/http/own-certificates',
       'e2e/http/routes',
+      'e2e/http/visibility',
       'e2e/network/ipv6',
       'e2e/services/{canary,deployment,logs,scaling,service-run,stack}',
     ],

@@ -7,6 +7,8 @@ export interface ConnectionCounts {
   readonly good: number;
   /** Connections that the backend has refused, left without a SYN-ACK, or got while frozen. */
   readonly failed: number;
+  /** Accepted connections of the HTTP proxy whose request ended with a status of 5xx. */
+  readonly httpErrors?: number;
 }
 
 /** A node's source of {@link ConnectionCounts}. It also counts while outlier detection is off. */

@@ -33,6 +33,7 @@ export interface DashboardState {
   readonly services: readonly ServiceRow[];
   readonly usage: ClusterUsage;
   readonly floatingAddresses: readonly FloatingRow[];
+  readonly routes: readonly RouteRow[];
   readonly edges: readonly Edge[];
   readonly refusals: readonly Refusal[];
   /** The last 20 events, newest first. */
@@ -152,6 +153,21 @@ export interface ServiceRow extends Omit<ReportedService, 'running' | 'desired'>
 export interface ServiceFinding extends Finding {
   /** Cause in a few words, such as a task's error. Absent if no task has failed, and no node is down. */
   readonly reason?: string | undefined;
+}
+
+/** HTTP route of a service, with the requests of the last minute at all nodes. */
+export interface RouteRow {
+  readonly route: string;
+  readonly service: string;
+  readonly port: number;
+  /** Requests per second, in the order of `STATUS_CLASSES`. */
+  readonly rates: readonly number[];
+  /** Time until a task's response headers. Absent unless a task has answered. */
+  readonly latency?: {
+    readonly meanMs: number;
+    /** Lowest of `LATENCY_BOUNDS_MS` that 99% of the responses meet. Absent if there is none. */
+    readonly p99Ms: number | undefined;
+  };
 }
 
 /** One end of an edge. Only a party of the kind `service` has a page. */

@@ -40,3 +40,14 @@ export const PROXY_SOCKET = 'weft';
 
 /** Variable with the task's own address. HAProxy ignores a range of source ports without one. */
 export const PROXY_ADDRESS_VARIABLE = 'WEFT_PROXY_ADDRESS';
+
+/** Stick table with the counters of each route, by the route's ID. */
+export const ROUTE_TABLE = 'routes';
+/** Key of the requests that have no route. */
+export const NO_ROUTE_ID = 'none';
+
+/**
+ * Ring with a line `VIP PORT START END` for each 5xx response of a service with a canary: the
+ * source port of the connection to the VIP, and the request's times in ms since the Unix epoch.
+ */
+export const FAILURE_RING = 'failures';

@@ -20,7 +20,13 @@ const count = z.number().min(0).max(COUNT_MAX);
 
 /** Open connections of a task. During a canary update, also the results since the last report. */
 export type TaskLoad = Infer<typeof taskSchema>;
-const taskSchema = lazyObject(() => ({ taskId: id, open: count, good: count, failed: count }));
+const taskSchema = lazyObject(() => ({
+  taskId: id,
+  open: count,
+  good: count,
+  failed: count,
+  httpErrors: count.exactOptional(),
+}));
 
 export type ServiceLoad = Infer<typeof serviceSchema>;
 const serviceSchema = lazyObject(() => ({

@@ -206,6 +206,9 @@ tap.test(
     await visit(page, [hrefOf({ page: 'service', name: 'shop_api' }), '[data-task]']);
     t.match(await row('.page-title'), '3 of 3 running · canary 10%');
     t.match(await row('.update'), /api:2.5.0 .*2 of 412 connections failed.*--continue shop_api/);
+    t.match(await row('[data-route^=shop]'), '/api 8080 100/s 0 94% 1% 4% 1% 9 ms ≤ 100 ms');
+    t.match(await row('[data-route^=api]'), '2/s 5% 95% 0 0 0 3 s > 10 s');
+    t.match(await row('[data-route^=admin]'), /9000 0\/s\s*$/);
     t.match(
       await row('[data-task]:has(.tag)'),
       /shop_api.1 canary running host1 api:2.5.0 .*% .*MB/,

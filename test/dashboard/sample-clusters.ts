@@ -173,6 +173,7 @@ export function healthyCluster(size: 'small' | 'large', tick = 0): DashboardStat
       nodes: [],
     },
     floatingAddresses: [],
+    routes: [],
     edges,
     refusals: [],
     events,
@@ -263,7 +264,7 @@ export function noCluster(): DashboardState {
   const lists = { nodes: [], tasks: [], services: [], edges: [], refusals: [], events: [] };
   const usage = { tasks: [], services: [], nodes: [] };
   const viewer = { hostname: 'node-1', version: '0.1.0' };
-  return { viewer, health, ...lists, usage, floatingAddresses: [], ages: {} };
+  return { viewer, health, ...lists, usage, routes: [], floatingAddresses: [], ages: {} };
 }
 
 /** Replaces words in all texts of a state, such as the name of a service. */

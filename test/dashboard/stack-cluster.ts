@@ -122,6 +122,29 @@ function reportedService({
   };
 }
 
+const API_ROUTES = [
+  { host: 'shop.example.com', prefix: '/api', port: 8080 },
+  { host: 'api.example.com', prefix: '', port: 8080 },
+  { host: 'admin.example.com', prefix: '', port: 9000 },
+];
+/** Requests of a minute at each node. */
+const API_REQUESTS = [
+  {
+    route: 'shop.example.com/api',
+    service: 'shop_api',
+    classes: [0, 1_880, 20, 80, 20],
+    latencies: [900, 700, 300, 70, 25, 5],
+    latencySumMs: 18_000,
+  },
+  {
+    route: 'api.example.com',
+    service: 'shop_api',
+    classes: [2, 38, 0, 0, 0],
+    latencies: [30, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 10],
+    latencySumMs: 120_000,
+  },
+];
+
 function assignmentOf({ name, ports = [], canary }: Sample, index: number): ServiceAssignment {
   return {
     id: name,
@@ -132,6 +155,7 @@ function assignmentOf({ name, ports = [], canary }: Sample, index: number): Serv
       publishedPort,
       targetPort,
     })),
+    ...(name === 'shop_api' && { http: { vip: '10.0.0.9', routes: API_ROUTES } }),
     ...(canary && { balancing: { canary: { share: canary.share, taskIds: ['canary'] } } }),
   };
 }
@@ -213,6 +237,7 @@ export function stackCluster(hasFaults: boolean, more = 0): DashboardState {
       },
       tasks: own.map(({ task }) => task),
       usage: own.flatMap(({ task, usage }) => (task.state === 'running' ? usage : [])),
+      http: { periodMs: 60_000, routes: API_REQUESTS },
       ...(index === 0 && { cluster, pairs: pairsOf(all, hasFaults) }),
     });
     const node = sampleNode(name, {

@@ -6,6 +6,7 @@ import { floatingOf, shortImage, statusOf } from '../data/service-text.ts';
 import { EventsPanel } from '../panels/events-panel.tsx';
 import { OwnFindings } from '../panels/health-panel.tsx';
 import { LogPanel } from '../panels/log-panel.tsx';
+import { RoutesPanel } from '../panels/routes-panel.tsx';
 import { TasksPanel } from '../panels/tasks-panel.tsx';
 import { EdgeTable, RefusalList } from '../panels/traffic-tables.tsx';
 import { UpdatePanel } from '../panels/update-panel.tsx';
@@ -59,6 +60,7 @@ export function ServicePage({ state, name }: PageProps): VNode {
       <ServiceFacts state={state} service={service} />
       <UpdatePanel service={service} />
       <UsageCharts usage={new Map(state.usage.services).get(name)} />
+      <RoutesPanel routes={state.routes.filter(isAbout)} />
       <TasksPanel tasks={state.tasks.filter(isAbout)} state={state} without="Service" />
       <LogPanel service={name} />
       <div class="columns">

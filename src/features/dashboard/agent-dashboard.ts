@@ -99,7 +99,7 @@ function stateOutsideCluster(host: DashboardHost, viewer: Viewer): DashboardStat
   const empty = { nodes: [], tasks: [], services: [], edges: [], refusals: [], events: [] };
   const usage = { tasks: [], services: [], nodes: [] };
   const ages = { nodesAtMs: host.clock.epochMs() };
-  return { viewer, health, ...empty, usage, floatingAddresses: [], ages, notes: [] };
+  return { viewer, health, ...empty, usage, routes: [], floatingAddresses: [], ages, notes: [] };
 }
 
 function floatingRows({ addresses, assignments }: DashboardNode): FloatingRow[] {

@@ -2,6 +2,7 @@ import type { Feature } from '../../node/feature.ts';
 import { ADDRESSES } from '../addresses/addresses-feature.ts';
 import { DIAGNOSTICS } from '../diagnostics/diagnostics-feature.ts';
 import { FLOWS } from '../flows/flows-feature.ts';
+import { HTTP } from '../http/http-feature.ts';
 import { OUTLIERS } from '../outliers/outliers-feature.ts';
 import type { DashboardNode } from './dashboard-host.ts';
 import { NodeJournal } from './node-journal.ts';
@@ -31,6 +32,7 @@ export const DASHBOARD: Feature<DashboardNode> = {
         stateDir: node.options.stateDir,
         addresses: features.use(ADDRESSES),
         flows: features.use(FLOWS),
+        requests: features.use(HTTP).counters,
         diagnostics: features.use(DIAGNOSTICS),
         tasks: tasks.executor,
         taskLogs: (taskId, options) => tasks.logs(taskId, options),

@@ -13,12 +13,14 @@ import type { LogOptions, LogRecord } from '../../runtime/task-runtime.ts';
 import type { NodeAddresses } from '../addresses/node-addresses.ts';
 import type { Diagnostics } from '../diagnostics/diagnostics.ts';
 import type { Flows } from '../flows/flows.ts';
+import type { RouteCounters } from '../http/route-counters.ts';
 import type { NodeJournal } from './node-journal.ts';
 import type { UsageHistory } from './usage-history.ts';
 
 export interface DashboardNode {
   readonly queries: NodeQueries;
   readonly flows: Pick<Flows, 'pairs' | 'query'>;
+  readonly requests: Pick<RouteCounters, 'recent'>;
   readonly diagnostics: Pick<Diagnostics, 'rules' | 'checkRules'>;
   readonly journal: Pick<NodeJournal, 'events'>;
   readonly usage: Pick<UsageHistory, 'tasks'>;

@@ -21,6 +21,7 @@ import { clusterUsage } from './cluster-usage.ts';
 import { clusterHealth } from './health-findings.ts';
 import { EVENTS_MAX } from './node-journal.ts';
 import type { Observation } from './report-collector.ts';
+import { routeRows } from './route-rows.ts';
 import { serviceFinding } from './service-findings.ts';
 import { hasFailed, type KnownTask, lastFailures, taskEvents } from './task-history.ts';
 import { trafficOf } from './traffic-edges.ts';
@@ -77,6 +78,7 @@ export function dashboardState(knowledge: Knowledge): DashboardState {
     services,
     usage: clusterUsage(answering, tasks),
     floatingAddresses: knowledge.floatingAddresses,
+    routes: routeRows(knowledge.services, answering),
     edges,
     refusals,
     events: recentEvents(reported, nodes, leader, knowledge).map((event) => ({

@@ -1,6 +1,7 @@
 // Findings that follow from the facts of single hosts.
 
 import { humanDuration } from '../../core/durations.ts';
+import { HTTP_PROXY_NAME } from '../../core/options/http-routes.ts';
 import { shellCommand } from '../../core/shell-words.ts';
 import { HOST_DEVICE } from '../../node/host-network/host-interface.ts';
 import type { InspectedHost, MemberFacts } from '../../protocol/messages/doctor-examination.ts';
@@ -24,6 +25,16 @@ const WATCH_COMMANDS: Readonly<Record<string, string>> = {
   setting:
     'grep -rE "forward|route_localnet|disable_ipv6|rp_filter|src_valid_mark" /etc/sysctl.conf /etc/sysctl.d /usr/lib/sysctl.d',
 };
+
+/** Commands by the code of a feature's check. No node may choose what an operator will paste. */
+const CHECK_COMMANDS: ReadonlyMap<string, string> = new Map([
+  ['http-no-proxy', 'weft http enable --help'],
+  ['http-proxy-down', `weft service ps --no-trunc ${HTTP_PROXY_NAME}`],
+  ['http-proxy-silent', `weft service update --force ${HTTP_PROXY_NAME}`],
+  ['http-port-closed', 'weft http ls'],
+  ['http-certificate-refused', 'weft http ls'],
+  ['http-no-certificate', 'weft http ls'],
+]);
 
 /** Lists the problems that a host can have inside and outside a cluster. */
 export function hostProblems(host: InspectedHost): HostProblem[] {
@@ -105,7 +116,10 @@ export function memberProblems(host: InspectedHost, member: MemberFacts): HostPr
     const command = shellCommand(['ip', 'link', 'show', host.underlay?.device ?? 'up']);
     problems.push({ severity: 'warning', code: 'ipv6-mtu', text: member.ipv6Problem, command });
   }
-  const checks = (member.checks ?? []).map((check) => ({ ...check, command: 'weft status' }));
+  const checks = (member.checks ?? []).map((check) => ({
+    ...check,
+    command: CHECK_COMMANDS.get(check.code) ?? 'weft status',
+  }));
   return [...problems, ...lookupProblems(host, member), ...checks];
 }
 

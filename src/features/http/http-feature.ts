@@ -1,20 +1,43 @@
 import type { Feature } from '../../node/feature.ts';
+import { CanaryErrors } from './canary-errors.ts';
+import { addHttpMetrics } from './http-metrics.ts';
 import { LocalProxies } from './local-proxies.ts';
+import { RouteCounters } from './route-counters.ts';
 
-/** Routing by host name. HAProxy carries the requests, and the agent only tells it where to. */
-export const HTTP: Feature<LocalProxies> = {
+export interface HttpApi {
+  readonly counters: RouteCounters;
+  readonly errors: CanaryErrors;
+}
+
+/** Routing by host name. HAProxy carries and counts the requests, and the agent tells it where to. */
+export const HTTP: Feature<HttpApi> = {
   name: 'HTTP routes',
   create(node, scope) {
+    const { known, view, dataPlane } = node;
     const proxies = new LocalProxies(node, scope);
-    const wake = (): void => proxies.wake();
+    const deps = { scope, known, view, proxies };
+    const counters = new RouteCounters(deps);
+    const errors = new CanaryErrors({
+      ...deps,
+      listConnections: (visit) => dataPlane.flows.listRecent(visit),
+    });
+    const wake = (): void => {
+      for (const part of [proxies, counters, errors]) part.wake();
+    };
     return {
-      api: proxies,
+      api: { counters, errors },
       define: ({ services }) => proxies.define(services),
       published: wake,
-      viewChanged: wake,
+      viewChanged: () => proxies.wake(),
       taskChanged: wake,
-      delayStart: (task) => proxies.untilLoaded(task),
+      delayStart: (task) => {
+        const loaded = proxies.untilLoaded(task);
+        if (loaded !== undefined) counters.addProxy(task.id);
+        return loaded;
+      },
       problems: () => proxies.problems,
+      check: async () => await (await import('./http-checks.ts')).checkHttp(deps),
     };
   },
+  metrics: (metrics, api) => addHttpMetrics(metrics, () => api()?.counters),
 };

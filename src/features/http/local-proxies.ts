@@ -38,6 +38,15 @@ export class LocalProxies {
     this.#loop = scope.loop('HTTP routes', () => this.#loadAll(), [RETRY_MS, 2_000]);
   }
 
+  get service(): ServiceAssignment | undefined {
+    return this.#service;
+  }
+
+  /** Host names whose certificate HAProxy has refused. */
+  get refusedHosts(): string[] {
+    return [...this.#proxies.values()].flatMap(({ refused }) => [...refused.keys()]);
+  }
+
   /** Describes the certificates that HAProxy has refused. */
   get problems(): string[] {
     const refused = new Map([...this.#proxies.values()].flatMap((proxy) => [...proxy.refused]));
@@ -66,7 +75,7 @@ export class LocalProxies {
   /** Runs `work` with the socket of each started proxy. Returns false if one did not listen. */
   async forEach(work: (socket: ProxySocket, taskId: string) => Promise<void>): Promise<boolean> {
     const results = await Promise.all(
-      this.#started().map((taskId) =>
+      this.started.map((taskId) =>
         this.#node
           .inNetnsOf(taskId, async (path) => {
             await work(new ProxySocket(path, this.#scope.signal), taskId);
@@ -80,7 +89,8 @@ export class LocalProxies {
     return results.every(Boolean);
   }
 
-  #started(): string[] {
+  /** IDs of the local tasks of the proxy that have started and not ended. */
+  get started(): string[] {
     const { known, tasks } = this.#node;
     const service = this.#service;
     if (service === undefined) return [];

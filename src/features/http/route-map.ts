@@ -1,4 +1,4 @@
-// The proxy's map, from `HOST/PREFIX/` to `vip:ADDRESS:PORT:CONNECTIONS:SCHEME:ID`. The
+// The proxy's map, from `HOST/PREFIX/` to `vip:ADDRESS:PORT:CONNECTIONS:SCHEME:ID[:canary]`. The
 // configuration in `src/manager/parts/http` reads the fields by their position.
 
 import { createHash } from 'node:crypto';
@@ -42,6 +42,7 @@ export class RouteMap {
     const lines = http.routes.map((route) => {
       const scheme = route.certificateId === undefined ? (usesAcme ? 'none' : 'http') : 'https';
       const fields = ['vip', http.vip, route.port, connections, scheme, routeId(route)];
+      if (service.balancing?.canary !== undefined) fields.push('canary');
       return `${routeName(route)}/ ${fields.join(':')}`;
     });
     this.#known.set(service, { state, lines });

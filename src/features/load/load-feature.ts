@@ -1,5 +1,6 @@
 import type { Feature } from '../../node/feature.ts';
 import type { Node } from '../../node/node.ts';
+import { HTTP } from '../http/http-feature.ts';
 import { OUTLIERS } from '../outliers/outliers-feature.ts';
 import { PROXIES } from '../proxies/proxies-feature.ts';
 import { LoadReporter } from './load-reporter.ts';
@@ -14,7 +15,7 @@ export const LOAD: Feature<Node> = {
       view,
       known,
       waiting: dataPlane.waiting,
-      results: node.features.use(OUTLIERS),
+      results: node.features.use(HTTP).errors.addedTo(node.features.use(OUTLIERS)),
       directClients: node.features.use(PROXIES),
       connectionTable: () => dataPlane.flows.records,
       send: (report) => session.reportLoad(report),

@@ -181,13 +181,22 @@ function loadOf(
     const increase = (field: keyof ConnectionCounts): number =>
       Math.max(0, (counts.get(taskId)?.[field] ?? 0) - (sent.get(taskId)?.[field] ?? 0));
     const open = usages.get(taskId)?.open ?? 0;
-    return { taskId, open, good: increase('good'), failed: increase('failed') };
+    const httpErrors = increase('httpErrors');
+    return {
+      taskId,
+      open,
+      good: increase('good'),
+      failed: increase('failed'),
+      ...(httpErrors > 0 && { httpErrors }),
+    };
   });
   const all = [...usages.values()];
   return {
     // Round the sum of fractions, which could otherwise exceed a multiple of the target.
     connections: Math.round(all.reduce((sum, { average }) => sum + average, 0) * 1_000) / 1_000,
     isUsed: all.some(({ isUsed }) => isUsed),
-    tasks: tasks.filter(({ open, good, failed }) => open + good + failed > 0),
+    tasks: tasks.filter(
+      ({ open, good, failed, httpErrors = 0 }) => open + good + failed + httpErrors > 0,
+    ),
   };
 }

@@ -74,7 +74,7 @@ class PortHealth {
     this.counts = counts;
   }
 
-  settle(outcome: keyof ConnectionCounts): void {
+  settle(outcome: 'good' | 'failed'): void {
     this.counts[outcome] += this.waiting;
     this.waiting = 0;
     this.waitingSinceMs = undefined;

@@ -118,9 +118,11 @@ export class ClusterLoad {
     for (const { taskId, ...counts } of load.tasks) {
       if (state.find('tasks', taskId)?.serviceId !== service.id) continue;
       open.set(taskId, counts.open);
-      if (counts.good + counts.failed === 0) continue;
-      const { good = 0, failed = 0 } = entry.results.get(taskId) ?? {};
-      entry.results.set(taskId, { good: good + counts.good, failed: failed + counts.failed });
+      const { good = 0, failed = 0, httpErrors: known = 0 } = entry.results.get(taskId) ?? {};
+      const sums = { good: good + counts.good, failed: failed + counts.failed };
+      const httpErrors = known + (counts.httpErrors ?? 0);
+      if (httpErrors > 0) entry.results.set(taskId, { ...sums, httpErrors });
+      else if (sums.good + sums.failed > 0) entry.results.set(taskId, sums);
     }
     entry.byNode.set(nodeId, { atMs: clock.nowMs(), connections: load.connections, open });
     if (load.isUsed || load.isAwaited) entry.usedAtMs = clock.nowMs();

@@ -2,6 +2,7 @@
 // Times are by the clock of the answering node.
 import * as z from 'zod';
 import { PARTY_KINDS } from '../../core/recorded-flow.ts';
+import { ROUTE_COUNTERS } from '../../core/request-counts.ts';
 import { cutText, flag, type Infer, lazyObject } from '../../core/schemas.ts';
 import { USAGE_SAMPLES_MAX } from '../../core/usage-series.ts';
 import { TASK_STATES } from '../reported-states.ts';
@@ -140,6 +141,18 @@ const pairSchema = lazyObject(() => ({
   problems: listOf(problemSchema, 16),
 }));
 
+/** Requests of an HTTP route. The lists follow `STATUS_CLASSES` and `LATENCY_BOUNDS_MS`. */
+export type RouteCounts = Infer<typeof routeSchema>;
+const routeSchema = lazyObject(() => ({
+  route: text,
+  service: text,
+  /** Responses by status class, including those of the proxy itself. */
+  classes: listOf(amount, ROUTE_COUNTERS),
+  /** Responses of tasks by the time until their headers. The last count has no upper bound. */
+  latencies: listOf(amount, ROUTE_COUNTERS),
+  latencySumMs: amount,
+}));
+
 export type DashboardEvent = Infer<typeof eventSchema>;
 const eventSchema = lazyObject(() => ({
   atMs: amount,
@@ -203,6 +216,8 @@ export const reportSchema = lazyObject(() => ({
   pairs: listOf(pairSchema, PAIRS_MAX),
   /** Number of pairs beyond {@link PAIRS_MAX}. */
   omittedPairs: amount,
+  /** Requests of the recent period. Present if the node runs the HTTP proxy. */
+  http: z.object({ periodMs: amount, routes: listOf(routeSchema) }).optional(),
   /** Present if the node is the leader. */
   cluster: clusterSchema.optional(),
 }));

@@ -1,4 +1,5 @@
 import { type Test, test } from 'tap';
+import type { ConnectionCounts } from '../../../src/core/backend-results.ts';
 import { clusterReport } from '../../../src/features/dashboard/cluster-report.ts';
 import { rehash } from '../../../src/routing-mesh/flow-hash.ts';
 import { type Cluster, change, cluster, replicas } from '../../support/manager/manager-cluster.ts';
@@ -81,7 +82,7 @@ async function fail({ agents }: Cluster, task: Body): Promise<void> {
 /** Sends a node's load report with results for the first task of each command. */
 async function reportLoad(
   { lab, agents }: Cluster,
-  results: Readonly<Record<string, { good: number; failed: number }>>,
+  results: Readonly<Record<string, ConnectionCounts>>,
   { isAwaited = false, isBypassed = false } = {},
 ): Promise<void> {
   const tasks = [];
@@ -285,6 +286,31 @@ test('a timed canary continues after its time, which a new leader starts again',
     State: 'completed',
     Message: /^update completed: canary passed: 0 tasks failed, 1 of 100 connections failed/,
   });
+});
+
+test('5xx responses are failed connections, and those of the old tasks excuse them', async (t) => {
+  const web = await start(t, 2, labels(TIMED));
+  const { lab } = web;
+  await update(lab, command('new'));
+  // A node may report the connections before their responses.
+  await reportLoad(web, { new: { good: 20, failed: 0 }, old: { good: 180, failed: 0 } });
+  await reportLoad(web, { new: { good: 0, failed: 0, httpErrors: 20 } });
+  await lab.time.advance(3_000);
+  t.equal(
+    (await status(lab)).Message,
+    'rollback completed: canary failed: 0 tasks failed, 20 of 20 connections failed, 20 with HTTP 5xx (old tasks: 0 of 180)',
+  );
+
+  await update(lab, command('new'));
+  await reportLoad(web, {
+    new: { good: 100, failed: 0, httpErrors: 31 },
+    old: { good: 900, failed: 0, httpErrors: 270 },
+  });
+  await lab.time.advance(70_000);
+  t.match(
+    (await status(lab)).Message,
+    'canary passed: 0 tasks failed, 31 of 100 connections failed, 31 with HTTP 5xx (old tasks: 270 of 900, 270 with HTTP 5xx)',
+  );
 });
 
 test('a timed canary rolls back at once on clear failure, and at the end on slight failure', async (t) => {

@@ -33,6 +33,7 @@ import {
   failsMoreOften,
   isUnreached,
   totalOf,
+  withHttpErrors,
 } from './canary-verdict.ts';
 
 /**
@@ -105,13 +106,14 @@ export class CanaryJudge implements PartWork {
       watches.set(service.id, watch);
       const tasks = canaryTasksOf(draft, service);
       const byTask = new Map(load.resultsOf(service.id));
-      const results = sumResults(draft, service, byTask, watch);
+      const sums = sumResults(draft, service, byTask, watch);
+      const results = { canary: withHttpErrors(sums.canary), old: withHttpErrors(sums.old) };
       if (watch.upAtMs !== undefined) {
         watch.ranMs += nowMs - watch.upAtMs;
-        watch.oldMeanwhile += totalOf(results.old) - totalOf(watch.results.old);
+        watch.oldMeanwhile += totalOf(sums.old) - totalOf(watch.results.old);
       }
       watch.hadFlow ||= tasks.some(({ id }) => load.openOf(service.id, id) > 0);
-      watch.results = results;
+      watch.results = sums;
       watch.counted = byTask;
       const ejection = this.#ejectionOf(draft, service);
       const isDeaf = tasks.some((task) => isLive(task) && load.isDeaf(task.nodeId ?? '', task.id));
@@ -168,8 +170,9 @@ function sumResults(
     // The canary of an earlier update may still be draining.
     if (!isCanary && !isLive(task) && task.taskVersion !== service.previous.taskVersion) continue;
     const sum = isCanary ? sums.canary : sums.old;
-    for (const kind of ['good', 'failed'] as const) {
-      sum[kind] += (byTask.get(task.id)?.[kind] ?? 0) - (counted.get(task.id)?.[kind] ?? 0);
+    for (const kind of ['good', 'failed', 'httpErrors'] as const) {
+      const increase = (byTask.get(task.id)?.[kind] ?? 0) - (counted.get(task.id)?.[kind] ?? 0);
+      sum[kind] = (sum[kind] ?? 0) + increase;
     }
   }
   return sums;

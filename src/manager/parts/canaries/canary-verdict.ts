@@ -62,6 +62,20 @@ export function totalOf({ good, failed }: ConnectionCounts): number {
   return good + failed;
 }
 
+/**
+ * Counts the connections with a 5xx response as failed. Only sums allow that, because a node may
+ * report a connection as good before or after its response.
+ */
+export function withHttpErrors({
+  good,
+  failed,
+  httpErrors = 0,
+}: ConnectionCounts): ConnectionCounts {
+  return { good: Math.max(0, good - httpErrors), failed: failed + httpErrors, httpErrors };
+}
+
 export function describeResults({ canary, old }: CanaryResults): string {
-  return `${canary.failed} of ${totalOf(canary)} connections failed (old tasks: ${old.failed} of ${totalOf(old)})`;
+  const cause = ({ httpErrors }: ConnectionCounts): string =>
+    httpErrors ? `, ${httpErrors} with HTTP 5xx` : '';
+  return `${canary.failed} of ${totalOf(canary)} connections failed${cause(canary)} (old tasks: ${old.failed} of ${totalOf(old)}${cause(old)})`;
 }

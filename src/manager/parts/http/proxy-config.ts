@@ -2,11 +2,15 @@
 // fill the map and the list of certificates through the socket.
 
 import { GROUP_MAX, GROUP_MIN, GROUP_PORTS } from '../../../core/net/client-groups.ts';
+import { LATENCY_BOUNDS_MS, ROUTE_COUNTERS, STATUS_CLASSES } from '../../../core/request-counts.ts';
 import {
+  FAILURE_RING,
+  NO_ROUTE_ID,
   PROXY_ADDRESS_VARIABLE,
   PROXY_FILES,
   PROXY_PORTS,
   PROXY_SOCKET,
+  ROUTE_TABLE,
 } from '../../../protocol/http-protocol.ts';
 
 const HEALTH_PATH = '/.well-known/weft/health';
@@ -14,6 +18,8 @@ const HEALTH_PATH = '/.well-known/weft/health';
 const REUSE_REQUESTS_PER_SECOND = 500;
 /** Number of requests after which a reused connection ends, so that the mesh chooses again. */
 const REUSE_REQUESTS_MAX = 100;
+/** Room for about 2,500 failures between two reads of the agent. */
+const FAILURE_RING_BYTES = 131_072;
 
 /** Command of the proxy's tasks. HAProxy fails if it binds to IPv6 on a kernel without it. */
 export const PROXY_COMMAND: readonly string[] = [
@@ -41,6 +47,28 @@ function groupServers(): string {
   return groups
     .map((one) => `server g${one} 0.0.0.0:0 source "$${PROXY_ADDRESS_VARIABLE}:${ports(one)}"`)
     .join('\n  ');
+}
+
+/** Returns rules that raise the counter of the first range that holds a value, and end their list. */
+function counting(list: string, value: string, bounds: readonly number[], first: number): string {
+  const tests = [...bounds.map((bound) => `{ ${value} -m int le ${bound} } `), ''];
+  return tests
+    .map((test, at) => `${list} allow if ${test}{ sc_inc_gpc(${first + at},0) -m found }`)
+    .join('\n  ');
+}
+
+/** Returns the rules for responses. Only `http-after-response` also sees HAProxy's own. */
+function responseRules(): string {
+  return `http-response set-var(txn.ms) date(0,ms),sub(txn.start)
+  http-response sc-set-gpt(0,0) sc_get_gpt(0,0),add(txn.ms) if { var(txn.ms) -m int gt 0 }
+  ${counting('http-response', 'var(txn.ms)', LATENCY_BOUNDS_MS, STATUS_CLASSES.length)}
+  http-after-response set-var-fmt(txn.failure) "%[var(txn.route),field(2,:)] %[bc_src_port] %[var(txn.start)] %[date(0,ms)]" if { status ge 500 }
+  ${counting('http-after-response', 'status', [199, 299, 399, 499], 0)}
+
+  # No request has the ring's level unless its service has a canary, and only failures are logged.
+  log ring@${FAILURE_RING} format raw local0 emerg
+  log-format %[var(txn.failure)]
+  option dontlog-normal`;
 }
 
 export function proxyConfig(): string {
@@ -80,8 +108,9 @@ frontend web
   http-request set-var(txn.path) path
   http-request set-var(txn.route) var(txn.host),concat(,txn.path,/),${lookup} if { var(txn.host) -m found }
   http-request set-var(txn.route) var(txn.host),regsub(^[a-z0-9_-]+,*),concat(,txn.path,/),${lookup} if { var(txn.host) -m found } !{ var(txn.route) -m found }
+  http-request track-sc0 str(${NO_ROUTE_ID}) table ${ROUTE_TABLE} unless { var(txn.route) -m beg vip: }
   http-request return ${page(404, '404 No service has this host name and path')} unless { var(txn.route) -m beg vip: }
-  http-request track-sc0 var(txn.route),field(6,:) table routes
+  http-request track-sc0 var(txn.route),field(6,:) table ${ROUTE_TABLE}
   http-request redirect scheme https code 308 if !{ ssl_fc } { var(txn.route),field(5,:) -m str https }
   http-request return ${page(503, '503 This host name has no certificate yet')} if !{ ssl_fc } { var(txn.route),field(5,:) -m str none }
 
@@ -95,14 +124,26 @@ frontend web
   http-request add-header x-forwarded-proto %[ssl_fc,iif(https,http)]
   http-request add-header x-forwarded-port %[ssl_fc,iif(443,80)]
 
+  http-request set-var(txn.start) date(0,ms)
+  http-request set-log-level emerg if { var(txn.route) -m end :canary }
   http-request set-dst var(txn.route),field(2,:)
   http-request set-dst-port var(txn.route),field(3,:)
   use_backend sticky if { var(txn.route),field(4,:) -m str sticky }
   use_backend reused if { var(txn.route),field(4,:) -m str reuse } { sc0_http_req_rate gt ${REUSE_REQUESTS_PER_SECOND} }
   default_backend single
 
-backend routes
-  stick-table type string len 16 size 100k store http_req_rate(1s)
+  ${responseRules()}
+
+${backends()}`;
+}
+
+function backends(): string {
+  return `ring ${FAILURE_RING}
+  format raw
+  size ${FAILURE_RING_BYTES}
+
+backend ${ROUTE_TABLE}
+  stick-table type string len 16 size 100k store http_req_rate(1s),gpt(1),gpc(${ROUTE_COUNTERS})
 
 # With one connection per request, the routing mesh balances requests.
 backend single
