@@ -9,11 +9,13 @@ import {
   startEngineCluster,
   stopEngines,
 } from '../../support/docker/engine-hosts.ts';
+import { HAPROXY_IMAGE } from '../../support/docker/haproxy-image.ts';
 import { eventually } from '../../support/lab/cluster.ts';
 import { dashboardStateWhen, latestUsage } from '../../support/lab/dashboard-reader.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import { type PlacedTask, runningTasks, tasksOf, vipOf } from '../../support/lab/services.ts';
 import { Load } from '../../support/traffic/load.ts';
+import { checkRoutedContainers } from './routed-containers.ts';
 
 const SERVER = new URL('../../support/traffic/version-server.mjs', import.meta.url).pathname;
 const REPLICAS = 2;
@@ -93,7 +95,8 @@ async function world(t: Test): Promise<World> {
   t.teardown(() => lab.close());
   const client = lab.addHost('client');
   const agentFlags = { 'advertise-addr': 'eth0' };
-  const cluster = await startEngineCluster(lab, 2, { agentFlags });
+  const images = [BUSYBOX_IMAGE, HAPROXY_IMAGE];
+  const cluster = await startEngineCluster(lab, 2, { agentFlags, images });
   t.teardown(() => stopEngines(cluster.hosts));
   return new World(cluster, client);
 }
@@ -521,6 +524,10 @@ test('services run as containers on Docker engines', {
     );
     await all.docker('node', 'update', '--availability', 'active', 'host1');
     await all.remove('web');
+  });
+
+  await t.test('a container of HAProxy routes to containers and processes', async (t) => {
+    await all.remove(...(await checkRoutedContainers(t, all.cluster, all.client)));
   });
 
   await t.test('removed services leave no networks, mounts or TAPs behind', async (t) => {

@@ -3,6 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { HAPROXY, HAPROXY_IMAGE, HAPROXY_SETTINGS } from './haproxy-image.ts';
 import {
   POSTGRES,
   POSTGRES_ENTRYPOINT,
@@ -62,10 +63,12 @@ const SCRIPTS: Readonly<Record<string, string>> = {
   [BUSYBOX_IMAGE]: BUSYBOX,
   [TOOLS_IMAGE]: TOOLS,
   [POSTGRES_IMAGE]: BUSYBOX + POSTGRES,
+  [HAPROXY_IMAGE]: HAPROXY,
 };
 
 /** Returns the Dockerfile instructions of an image, for `docker import --change`. */
 export function imageSettings(image: string): readonly string[] {
+  if (image === HAPROXY_IMAGE) return HAPROXY_SETTINGS;
   return image === POSTGRES_IMAGE ? POSTGRES_SETTINGS : ['CMD ["sh"]'];
 }
 
