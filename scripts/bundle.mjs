@@ -42,6 +42,14 @@ const WITHOUT_DOCKERODE_EXTRAS = {
       () => ({ contents: 'module.exports = {};' }),
     ),
 };
+/** Plugin that omits acme-client's deprecated interface to node-forge, which weft does not use. */
+const WITHOUT_FORGE = {
+  name: 'without-forge',
+  setup: (build) =>
+    build.onLoad({ filter: /\/acme-client\/src\/crypto\/forge\.js$/ }, () => ({
+      contents: 'module.exports = {};',
+    })),
+};
 
 /**
  * Builds a package for tests, with the same program as the package that npm installs.
@@ -92,7 +100,7 @@ export async function bundleProgram(source, dist, { minify = false, modules = []
     target: 'node24',
     external: EXTERNAL,
     banner: { js: BANNER },
-    plugins: [WITHOUT_ZOD_LOCALES, WITHOUT_DOCKERODE_EXTRAS],
+    plugins: [WITHOUT_ZOD_LOCALES, WITHOUT_DOCKERODE_EXTRAS, WITHOUT_FORGE],
     // Remove whitespace, because V8 keeps the source text in memory. Keep names for stack traces.
     ...(minify ? { minify } : { minifyWhitespace: true, lineLimit: LINE_LENGTH }),
     metafile: true,

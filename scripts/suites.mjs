@@ -60,6 +60,7 @@ const SLOW_FILES = [
   'manager/objects/{service-access,task-templates}',
   'manager/orchestration/{canary,orchestration,rolling-update,unchanged-services,update-model}',
   'manager/orchestration/volumes',
+  'manager/parts/certificates',
   'manager/scaling/scaling',
   'manager/spec/accepted-settings',
   'multicast/hot-path',
@@ -250,7 +251,7 @@ export const SUITES = {
     shares: [
       'cli/{access-paths,concurrent-changes,cluster/*,spec/*,stack/*}',
       'cli/service/{canary,rule-progress,scaling-commands,service,service-wait}',
-      'manager/{events,api/api-swarm,objects/*,orchestration/*,scaling/*,spec/*}',
+      'manager/{events,api/api-swarm,objects/*,orchestration/*,parts/*,scaling/*,spec/*}',
       'stack/*',
     ],
     sharedSeconds: 60,

@@ -63,6 +63,7 @@ const TYPES_ONLY: readonly string[] = [
 /** npm packages that do I/O, each with the only layer that may load the package. */
 const OUTSIDE_PACKAGES: Readonly<Record<string, string>> = {
   koffi: 'io',
+  'acme-client': 'io',
   dockerode: 'io',
   '@grpc/grpc-js': 'io',
   '@grpc/proto-loader': 'io',

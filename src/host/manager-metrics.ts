@@ -46,6 +46,7 @@ export function addManagerMetrics(metrics: Metrics, membership: Membership): voi
   });
   addObjectMetrics(metrics, membership);
   addNodeHealthMetrics(metrics, membership);
+  addCertificateMetrics(metrics, membership);
   addScalingMetrics(metrics, membership);
 }
 
@@ -96,6 +97,21 @@ function addObjectMetrics(metrics: Metrics, membership: Membership): void {
     'weft_service_task_failures_total{service}': {
       help: 'Tasks of each service that failed or were rejected since this manager became the leader.',
       read: perService('failures'),
+    },
+  });
+}
+
+function addCertificateMetrics(metrics: Metrics, membership: Membership): void {
+  const hosts = () => membership.manager?.term?.health.certificates();
+  metrics.add({
+    'weft_http_certificate_expiry_seconds{host}': {
+      help: 'Expiry of the certificate of each routed host, in seconds since the Unix epoch.',
+      read: () =>
+        hosts()?.map(({ host, expiresAtMs }) => [host, expiresAtMs && expiresAtMs / 1000]),
+    },
+    'weft_http_certificate_failures{host}': {
+      help: 'Failed attempts in a row to obtain the certificate of each routed host.',
+      read: () => hosts()?.map(({ host, failures }) => [host, failures]),
     },
   });
 }

@@ -1,3 +1,4 @@
+import type { Clock } from '../core/capabilities.ts';
 import { increment } from '../core/collections.ts';
 import type { NodeState, TaskState } from '../core/docker-api.ts';
 import { isJob } from '../core/service-spec.ts';
@@ -6,8 +7,10 @@ import { TASK_STATES } from '../protocol/reported-states.ts';
 import { serviceStatus } from './api/service-object.ts';
 import { poolUsage } from './objects/addresses.ts';
 import { discoveredCounts } from './objects/discovered-rules.ts';
+import { type CertificateStatus, certificateStatuses } from './parts/http/certificate-status.ts';
 import { membersOf } from './state/cluster.ts';
 import type { ClusterState } from './state/cluster-state.ts';
+import { httpProxyOf } from './state/lookup.ts';
 import type { ManagerContext } from './state/manager-context.ts';
 import { GOSSIP_KEYS_KEY, tableOfKey } from './state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from './state/records.ts';
@@ -28,10 +31,12 @@ export interface ServiceHealth {
 /** Leader's view of the health of the cluster's services and nodes, for metrics. */
 export class ClusterHealth {
   readonly #state: ClusterState;
+  readonly #clock: Clock;
   /** Failures by service ID, which the short task history loses. BOUNDED by the services. */
   readonly #failures = new Map<string, number>();
 
-  constructor({ state, scope }: ManagerContext) {
+  constructor({ state, scope, clock }: ManagerContext) {
+    this.#clock = clock;
     this.#state = state;
     state.subscribe((changes) => {
       for (const change of changes) this.#count(change);
@@ -58,6 +63,12 @@ export class ClusterHealth {
   /** Returns the cluster's nodes, without the nodes that ran `weft leave`. */
   nodes(): readonly NodeRecord[] {
     return membersOf(this.#state);
+  }
+
+  /** Lists the routed hosts, while the HTTP proxy exists. */
+  certificates(): readonly CertificateStatus[] {
+    if (httpProxyOf(this.#state) === undefined) return [];
+    return certificateStatuses(this.#state, this.#clock.epochMs());
   }
 
   #updatedTasks({ id, update, taskVersion }: ServiceRecord): number | undefined {

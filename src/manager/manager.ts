@@ -36,7 +36,7 @@ import { type JoinTokens, joinTokensOf } from './trust/join-tokens.ts';
 export interface ManagerDeps
   extends ScopeDeps,
     HostFacilities,
-    Pick<ManagerContext, 'random' | 'sha256' | 'certificates'> {
+    Pick<ManagerContext, 'random' | 'sha256' | 'certificates' | 'acme'> {
   /** Must hold an initialized cluster. The manager does not close it. */
   readonly store: Store;
   readonly probeHost: ProbeHost;

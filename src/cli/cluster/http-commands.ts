@@ -38,6 +38,9 @@ const COLUMNS: readonly Column[] = [
   ['ROUTE', 'Route'],
   ['SERVICE', 'Service'],
   ['PORT', 'Port'],
+  ['CERTIFICATE', 'Certificate'],
+  ['EXPIRES', 'Expires'],
+  ['ERROR', 'Error'],
 ];
 
 export function fillHttp(command: WeftCommand, cli: Cli): void {
@@ -95,6 +98,21 @@ async function readRoots({ terminal }: Cli, file: string): Promise<string> {
   return new TextDecoder().decode(data);
 }
 
-function routeRow({ Route, Service, Port }: HttpListing['Routes'][number]): Row {
-  return { ID: Route, Port: String(Port), Route, Service: Service.Name };
+function routeRow({ Route, Service, Port, Certificate }: HttpListing['Routes'][number]): Row {
+  const { Source, Secret, ExpiresAt, Failures, Error: problem = '', NextAttemptAt } = Certificate;
+  const sources = { acme: 'ACME', secret: `secret ${Secret}`, none: 'none', plain: 'plain HTTP' };
+  const next = Failures > 0 ? ` Next attempt: ${wholeSeconds(NextAttemptAt)}.` : '';
+  return {
+    Certificate: sources[Source],
+    Error: problem + next,
+    Expires: wholeSeconds(ExpiresAt),
+    ID: Route,
+    Port: String(Port),
+    Route,
+    Service: Service.Name,
+  };
+}
+
+function wholeSeconds(timestamp = ''): string {
+  return timestamp.replace(/\.\d+/, '');
 }

@@ -27,6 +27,10 @@ export const HTTP: Feature<HttpApi> = {
     return {
       api: { counters, errors },
       define: ({ services }) => proxies.define(services),
+      describe: (described) => {
+        const { thumbprint } = proxies;
+        return thumbprint === undefined ? described : { ...described, acmeThumbprint: thumbprint };
+      },
       published: wake,
       viewChanged: () => proxies.wake(),
       taskChanged: wake,

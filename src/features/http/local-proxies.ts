@@ -19,7 +19,7 @@ interface Proxy {
   readonly loaded: PromiseWithResolvers<void>;
 }
 
-export type LocalProxiesDeps = Pick<Node, 'known' | 'view' | 'tasks' | 'inNetnsOf'>;
+export type LocalProxiesDeps = Pick<Node, 'known' | 'view' | 'tasks' | 'inNetnsOf' | 'session'>;
 
 /** Loader of routes and certificates into this node's tasks of the HTTP proxy. */
 export class LocalProxies {
@@ -30,6 +30,7 @@ export class LocalProxies {
   /** Proxies by task ID. BOUNDED by the tasks of this node. */
   readonly #proxies = new Map<string, Proxy>();
   #service: ServiceAssignment | undefined;
+  #thumbprint: string | undefined;
 
   constructor(node: LocalProxiesDeps, scope: Scope) {
     this.#node = node;
@@ -54,6 +55,11 @@ export class LocalProxies {
       refused,
       ([host, { reason }]) => `The certificate of ${host} is not in use; replace it. ${reason}`,
     );
+  }
+
+  /** Thumbprint with which all proxies of this node have answered challenges at the last check. */
+  get thumbprint(): string | undefined {
+    return this.#thumbprint;
   }
 
   define(services: readonly ServiceAssignment[]): void {
@@ -116,7 +122,8 @@ export class LocalProxies {
     const { known } = this.#node;
     for (const id of this.#proxies.keys()) if (!known.task(id)) this.#proxies.delete(id);
     const settings = this.#service?.httpProxy;
-    if (settings === undefined) return undefined;
+    if (settings === undefined) return this.#confirm(undefined);
+    let hasLoaded = false;
     const { services } = known;
     const isComplete = await this.forEach(async (socket, taskId) => {
       const proxy = this.#proxyOf(taskId);
@@ -129,8 +136,16 @@ export class LocalProxies {
       if (map !== proxy.map) await socket.setMap(lines);
       proxy.map = map;
       proxy.loaded.resolve();
+      hasLoaded = true;
     });
+    if (isComplete && hasLoaded) this.#confirm(settings.thumbprint);
     return isComplete ? undefined : RETRY_MS;
+  }
+
+  #confirm(thumbprint: string | undefined): undefined {
+    if (thumbprint === this.#thumbprint) return;
+    this.#thumbprint = thumbprint;
+    this.#node.session.descriptionChanged();
   }
 
   /** Returns false if a host still waits for the content with its first certificate. */

@@ -17,6 +17,7 @@ import { type InitClusterOptions, initCluster } from '../../manager/objects/init
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
 import { type AbsentNode, absentNodes } from '../../manager/objects/node-absence.ts';
 import { nodeWarnings } from '../../manager/objects/node-warnings.ts';
+import { certificateWarnings } from '../../manager/parts/http/certificate-status.ts';
 import type { SessionBindings } from '../../manager/session/session-api.ts';
 import { newId } from '../../manager/state/ids.ts';
 import { ManagerError, preconditionFailed } from '../../protocol/http/manager-error.ts';
@@ -369,12 +370,16 @@ export class ManagerHost {
     return storeReport(await this.#files.settings(), this.condition, this.#lifecycle.running);
   }
 
-  /** Warnings about other nodes. Each warning names the command that fixes the problem. */
+  /** Warnings about other nodes and certificates. Each warning names the command that fixes the problem. */
   get warnings(): readonly string[] {
     const { running } = this.#lifecycle;
     return running === undefined
       ? []
-      : [...running.unknownNodeWarnings, ...nodeWarnings(running.manager.state)];
+      : [
+          ...running.unknownNodeWarnings,
+          ...nodeWarnings(running.manager.state),
+          ...certificateWarnings(running.manager.state, Date.now()),
+        ];
   }
 
   /** Describes each loop whose last run has failed. */

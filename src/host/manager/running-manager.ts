@@ -1,6 +1,7 @@
 import type { Log } from '../../core/capabilities.ts';
 import type { RoundTripOf } from '../../core/distance.ts';
 import type { EjectionLookup } from '../../core/ejection.ts';
+import { acmeOnThread } from '../../io/acme/acme-thread.ts';
 import { hostRoutes } from '../../io/host-facts.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
@@ -115,6 +116,7 @@ export class RunningManager {
         probeHost: (host, port) => probeHost(options.reach?.(host) ?? host, port),
         gossip: options.gossip,
         certificates,
+        acme: acmeOnThread(),
         hostRoutes: () => hostRoutes(ip, HOST_DEVICE),
         taskLogs: (taskId, logOptions) => {
           const records = taskLogs(taskId, logOptions);

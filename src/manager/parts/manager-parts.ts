@@ -12,6 +12,7 @@ import { CanaryJudge, canaryRoutes } from './canaries/canary-judge.ts';
 import { reconcileDiscoveredServices } from './discovery/discovered-services.ts';
 import { addressRoutes } from './floating/address-routes.ts';
 import { FloatingAssignments, floatingWarnings } from './floating/floating-assignments.ts';
+import { AcmeOrders } from './http/acme-orders.ts';
 import { httpRoutes, httpWarnings } from './http/http-api.ts';
 import { HttpAssignments } from './http/http-assignments.ts';
 import { rebalancingWarnings } from './rebalancing/movable-services.ts';
@@ -56,7 +57,10 @@ const PARTS = {
   rebalancing: part({ lead: (term) => new Rebalancer(term), warnings: rebalancingWarnings }),
   runs: part({ lead: (term) => new ServiceRuns(term), routes: runRoutes }),
   http: part({
-    lead: (term) => new HttpAssignments(term),
+    lead: (term) => {
+      if (term.acme !== undefined) new AcmeOrders(term, term.acme);
+      return new HttpAssignments(term);
+    },
     routes: httpRoutes,
     warnings: httpWarnings,
   }),

@@ -37,6 +37,8 @@ export class ClusterState implements StateView {
     addresses: new Map(),
     'address-pools': new Map(),
     volumes: new Map(),
+    certificates: new Map(),
+    'acme-accounts': new Map(),
   };
   readonly #changedAt = new Map<TableName, number>();
   readonly #tasksByService: TaskIndex = new Map();

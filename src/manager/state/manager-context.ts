@@ -1,5 +1,6 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import type { Scope } from '../../core/scope.ts';
+import type { AcmeClient } from '../../pki/acme.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
 import type { ClusterState } from './cluster-state.ts';
 import type { StateWriter } from './state-writer.ts';
@@ -15,6 +16,8 @@ export interface ManagerContext {
   readonly log: Log;
   readonly sha256: (data: Uint8Array) => Uint8Array;
   readonly certificates: CertificateMaker;
+  /** If absent, the manager orders no certificates. */
+  readonly acme?: AcmeClient;
 }
 
 /** A log message from a transaction, which must not log because it may run again. */

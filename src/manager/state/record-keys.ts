@@ -1,5 +1,6 @@
 import type { AddressSpaceState } from '../../ipam/address-space.ts';
 import type { PoolState } from '../../ipam/pool.ts';
+import type { AcmeAccountRecord, CertificateRecord } from './acme-records.ts';
 import type { FloatingPoolRecord, SharedAddressRecord } from './floating-records.ts';
 import type {
   AuthorityRecord,
@@ -33,6 +34,8 @@ export interface Tables {
   readonly addresses: SharedAddressRecord;
   readonly 'address-pools': FloatingPoolRecord;
   readonly volumes: VolumeRecord;
+  readonly certificates: CertificateRecord;
+  readonly 'acme-accounts': AcmeAccountRecord;
 }
 /** Name of a table in the cluster store, which is also the prefix of the table's keys. */
 export type TableName = keyof Tables;
@@ -48,6 +51,8 @@ const TABLE_NAMES: readonly TableName[] = [
   'addresses',
   'address-pools',
   'volumes',
+  'certificates',
+  'acme-accounts',
 ];
 /** Cluster store tables whose objects have unique names. */
 export type NamedTable = 'networks' | 'services' | 'secrets' | 'configs';

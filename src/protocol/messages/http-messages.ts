@@ -5,11 +5,13 @@ import {
   component,
   flag,
   type Infer,
+  integer,
   lazy,
   optional,
   port,
   text,
   texts,
+  time,
 } from '../../core/schemas.ts';
 import { constraintProblem } from '../constraints.ts';
 import { closedObject } from '../http/closed-object.ts';
@@ -50,6 +52,16 @@ const listingSchema = component('HttpListing', () => ({
       Route: text.describe('Host name and prefix.'),
       Service: z.object({ ID: text, Name: text }),
       Port: port,
+      Certificate: z.object({
+        Source: z
+          .enum(['acme', 'secret', 'none', 'plain'])
+          .describe('Without a certificate, `plain` serves plain HTTP, and `none` answers 503.'),
+        Secret: optional(text, 'Name of the secret with the certificate.'),
+        ExpiresAt: optional(time, 'Absent without a certificate.'),
+        Failures: integer.describe('Failed attempts in a row to obtain a certificate.'),
+        Error: optional(text, 'Last problem, with its remedy.'),
+        NextAttemptAt: optional(time, 'Time of the next order or renewal.'),
+      }),
     }),
   ),
 }));
@@ -58,6 +70,7 @@ export const HTTP_ROUTES = {
   HttpEnable: {
     request: 'POST /weft/http/enable',
     summary: 'Create the HTTP proxy, or change the given settings',
+    description: "Also repeats failed orders at once, as far as the CA's limits allow.",
     body: settingsSchema,
     isSecret: true,
     output: lazy(() => z.object({ ID: text, Warnings: texts })),

@@ -73,6 +73,8 @@ export const descriptionSchema = lazyObject(() => ({
   localAddress: text(64).refine(isIpAddress, 'expected an IP address').exactOptional(),
   /** Set if the node hears no peer of another site at its advertised address. */
   isUnheardOutside: z.literal(true).exactOptional(),
+  /** Thumbprint of the ACME account with which the node's HTTP proxies answer challenges. */
+  acmeThumbprint: text(64).exactOptional(),
   /** Node labels that `engine.labels.*` placement constraints match. */
   labels: z.record(z.string(), text(4_096)).exactOptional(),
   /** Absent from older agents, which only run processes. */

@@ -1,6 +1,7 @@
 import 'reflect-metadata';
 import { generateKeyPairSync, type KeyObject, randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
+import { isIP } from 'node:net';
 import { join } from 'node:path';
 import {
   BasicConstraintsExtension,
@@ -45,7 +46,7 @@ export async function siteCertificate(
   const { notBeforeMs = Date.now() - DAY_MS, notAfterMs = notBeforeMs + 90 * DAY_MS } = options;
   const { keys = generateKeyPairSync('ec', { namedCurve: 'P-256' }) } = options;
   const serial = `1${randomBytes(8).toString('hex').slice(1)}`.toUpperCase();
-  const dnsNames = names.map((value) => ({ type: 'dns' as const, value }));
+  const dnsNames = names.map((value) => ({ type: isIP(value) ? 'ip' : 'dns', value }) as const);
   const certificate = `${await X509CertificateGenerator.create({
     serialNumber: serial,
     subject: 'CN=Test site',

@@ -8,9 +8,8 @@ import { type Browser, type BrowserContextOptions, chromium, type Page } from 'p
 
 /** Timeout of the browser's start, and of each wait for the page. */
 const TIMEOUT_MS = 90_000;
-/** Flag that makes every host name except loopback unknown to the browser. */
-const LOOPBACK_ONLY =
-  '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost, EXCLUDE ::1';
+/** Rules that make every host name except loopback unknown to the browser. */
+const LOOPBACK_ONLY = 'MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost, EXCLUDE ::1';
 
 /** Open page, with the problems that the browser has reported so far. */
 export interface Tab {
@@ -28,15 +27,20 @@ export function hasBrowser(): boolean {
  * Starts a headless browser. The caller closes the browser.
  *
  * @param netns - Network namespace of the browser, such as a lab host with an agent on loopback.
+ * @param hosts - Addresses by host name, which the browser knows besides loopback.
  */
-export async function launchBrowser(netns?: string): Promise<Browser> {
+export async function launchBrowser(
+  netns?: string,
+  hosts: Readonly<Record<string, string>> = {},
+): Promise<Browser> {
   const folder = mkdtempSync(join(tmpdir(), 'weft-browser-'));
   const executablePath = join(folder, 'chromium');
   const enter = netns === undefined ? '' : `nsenter --net=/run/netns/${netns}`;
   writeFileSync(executablePath, `#!/bin/sh\nexec ${enter} chromium "$@"\n`, { mode: 0o755 });
   try {
     // Playwright adds --no-sandbox, which root needs, and talks to the browser through a pipe.
-    const args = [LOOPBACK_ONLY, '--disable-gpu'];
+    const rules = Object.entries(hosts).map(([name, address]) => `MAP ${name} ${address}`);
+    const args = [`--host-resolver-rules=${[...rules, LOOPBACK_ONLY].join(', ')}`, '--disable-gpu'];
     return await chromium.launch({ executablePath, args, timeout: TIMEOUT_MS });
   } finally {
     rmSync(folder, { recursive: true });

@@ -1,6 +1,13 @@
 import { isValidAt, namesCovering, type SiteCertificate } from '../../../pki/site-certificate.ts';
 import type { ContentAssignment } from '../../../protocol/session-protocol.ts';
 import type { StateView } from '../../state/cluster-state.ts';
+import { httpProxyOf } from '../../state/lookup.ts';
+import type { NodeRecord } from '../../state/records.ts';
+import { isLive } from '../../state/task-states.ts';
+import { acmeSettingsOf } from './acme-schedule.ts';
+
+/** Longest rest of a timer that waits for a date. The wall clock may jump meanwhile. */
+export const DATE_CHECK_MS = 600_000;
 
 /** Certificate that may serve a host. `data` includes the key. */
 export interface Candidate extends SiteCertificate, ContentAssignment {
@@ -24,16 +31,32 @@ export function hostCertificates(view: StateView, nowMs: number): HostCertificat
   const byName = Map.groupBy(own, ({ name }) => name);
   const rank = (one: Candidate): number =>
     2 * Number(isValidAt(one, nowMs)) + Number(one.secret !== undefined);
+  const isOwnOnly = httpProxyOf(view) !== undefined && acmeSettingsOf(view) === undefined;
   const byHost = new Map<string, Candidate | undefined>();
   let changesAtMs = Number.POSITIVE_INFINITY;
   for (const { host } of [...view.all('services')].flatMap(({ routes = [] }) => routes)) {
+    const issued = isOwnOnly ? undefined : view.find('certificates', host)?.issued;
     const candidates = namesCovering(host)
       .flatMap((name) => byName.get(name) ?? [])
-      .map(({ candidate }) => candidate)
+      .map(({ candidate }): Candidate => candidate)
+      .concat(issued ?? [])
       .sort((a, b) => rank(b) - rank(a) || b.notAfterMs - a.notAfterMs || (a.id < b.id ? -1 : 1));
     byHost.set(host, candidates[0]);
     for (const atMs of candidates.flatMap((one) => [one.notBeforeMs, one.notAfterMs]))
       if (atMs > nowMs) changesAtMs = Math.min(changesAtMs, atMs);
   }
   return { byHost, changesAtMs };
+}
+
+/** Checks whether a host relies on ACME. HTTP-01 cannot validate a wildcard. */
+export function needsOrders(host: string, used: Candidate | undefined, nowMs: number): boolean {
+  return !host.startsWith('*') && (used?.secret === undefined || !isValidAt(used, nowMs));
+}
+
+/** Lists the ready nodes on which a task of the proxy runs. */
+export function proxyNodes(view: StateView): NodeRecord[] {
+  return [...view.tasksOfService(httpProxyOf(view)?.id ?? '')]
+    .filter((task) => isLive(task) && task.status.state === 'running')
+    .flatMap(({ nodeId = '' }) => view.find('nodes', nodeId) ?? [])
+    .filter(({ state }) => state === 'ready');
 }

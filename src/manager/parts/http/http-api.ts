@@ -7,6 +7,8 @@ import { contextFor, readRegistryAuth, warningsOf } from '../../api/service-rout
 import type { StateView } from '../../state/cluster-state.ts';
 import { httpProxyOf } from '../../state/lookup.ts';
 import type { ServiceRecord } from '../../state/records.ts';
+import { retryOrders } from './acme-schedule.ts';
+import { type CertificateStatus, certificateStatuses } from './certificate-status.ts';
 import { disableProxy, enableProxy, proxySpec } from './proxy-service.ts';
 
 export function httpRoutes(app: Hono, context: ApiContext): void {
@@ -16,27 +18,47 @@ export function httpRoutes(app: Hono, context: ApiContext): void {
       const before = httpProxyOf(state);
       const registryAuth = readRegistryAuth(body.RegistryAuth);
       const found = await contextFor(context, proxySpec(before?.spec, body), before);
-      const proxy = await writer.write((draft) =>
-        enableProxy(draft, body, { ...found, registryAuth }),
-      );
+      const proxy = await writer.write((draft) => {
+        retryOrders(draft);
+        return enableProxy(draft, body, { ...found, registryAuth });
+      });
       return { ID: proxy.id, Warnings: warningsOf(context, proxy, before) };
     },
     HttpDisable: () => writer.write((draft) => disableProxy(draft, clock.epochMs())),
-    HttpList: () => listRoutes(state),
+    HttpList: () => listRoutes(state, clock.epochMs()),
   });
 }
 
-function listRoutes(view: StateView): HttpListing {
-  const Routes = [...view.all('services')].flatMap(({ id, spec, routes = [] }) =>
-    routes.map((route) => ({
+function listRoutes(view: StateView, nowMs: number): HttpListing {
+  const all = [...view.all('services')].flatMap(({ id, spec, routes = [] }) =>
+    routes.map((route) => ({ route, Service: { ID: id, Name: spec.Name ?? '' } })),
+  );
+  const byHost = Map.groupBy(all, ({ route }) => route.host);
+  const Routes = certificateStatuses(view, nowMs).flatMap((status) =>
+    (byHost.get(status.host) ?? []).map(({ route, Service }) => ({
       Route: routeName(route),
-      Service: { ID: id, Name: spec.Name ?? '' },
+      Service,
       Port: route.port,
+      Certificate: certificateObject(status),
     })),
   );
   return {
     Enabled: httpProxyOf(view) !== undefined,
     Routes: Routes.sort((a, b) => (a.Route < b.Route ? -1 : 1)),
+  };
+}
+
+function certificateObject(
+  status: CertificateStatus,
+): HttpListing['Routes'][number]['Certificate'] {
+  const { source, secret, expiresAtMs, failures, error, nextAttemptAtMs } = status;
+  return {
+    Source: source,
+    ...(secret && { Secret: secret }),
+    ...(expiresAtMs && { ExpiresAt: new Date(expiresAtMs).toISOString() }),
+    Failures: failures,
+    ...(error && { Error: error }),
+    ...(nextAttemptAtMs && { NextAttemptAt: new Date(nextAttemptAtMs).toISOString() }),
   };
 }
 

@@ -2,14 +2,14 @@ import type { Loop } from '../../../core/scope.ts';
 import type { ServiceAssignment } from '../../../protocol/session-protocol.ts';
 import type { PartWork, SharedAssignments, TermContext } from '../../orchestration/term.ts';
 import { httpProxyOf } from '../../state/lookup.ts';
-import { type HostCertificates, hostCertificates } from './host-certificates.ts';
+import { acmeSettingsOf } from './acme-schedule.ts';
+import { DATE_CHECK_MS, type HostCertificates, hostCertificates } from './host-certificates.ts';
 
-/** Longest rest of a timer that waits for a date. The wall clock may jump meanwhile. */
-export const DATE_CHECK_MS = 600_000;
+const TABLES = ['secrets', 'certificates', 'acme-accounts'] as const;
 
 type Shared = Pick<SharedAssignments, 'services' | 'proxyContents'>;
 
-/** Builder of the certificates in the assignments. */
+/** Builder of the certificates and of the account's thumbprint in the assignments. */
 export class HttpAssignments implements PartWork {
   readonly #term: TermContext;
   readonly #dates: Loop;
@@ -34,7 +34,7 @@ export class HttpAssignments implements PartWork {
       return {};
     }
     const nowMs = clock.epochMs();
-    const revision = state.changedAt('secrets');
+    const revision = Math.max(...TABLES.map((table) => state.changedAt(table)));
     const last = this.#last;
     const isSame = last?.plain.services === plain.services && last.revision === revision;
     if (isSame && nowMs < last.untilMs) return last.result;
@@ -53,7 +53,13 @@ export class HttpAssignments implements PartWork {
   }
 
   #extend(service: ServiceAssignment, byHost: HostCertificates['byHost']): ServiceAssignment {
-    const { http } = service;
+    const { http, httpProxy } = service;
+    if (httpProxy !== undefined) {
+      const { state } = this.#term;
+      const { thumbprint } =
+        state.find('acme-accounts', acmeSettingsOf(state)?.directory ?? '') ?? {};
+      return thumbprint ? { ...service, httpProxy: { ...httpProxy, thumbprint } } : service;
+    }
     if (http === undefined) return service;
     const ids = http.routes.map(({ host }) => byHost.get(host)?.id);
     const [text, known] = this.#services.get(service) ?? [];

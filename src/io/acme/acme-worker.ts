@@ -1,0 +1,18 @@
+import type { AcmeClient, AcmeProblem } from '../../pki/acme.ts';
+import { serveRequests } from '../threads/serve-requests.ts';
+import { ACME_STEPS, problemOf } from './acme-steps.ts';
+
+export interface AcmeCall {
+  readonly method: keyof AcmeClient;
+  readonly args: readonly unknown[];
+}
+
+export type AcmeAnswer = { readonly result: unknown } | { readonly problem: AcmeProblem };
+
+serveRequests(async ({ method, args }: AcmeCall): Promise<AcmeAnswer> => {
+  try {
+    return { result: await Reflect.apply(ACME_STEPS[method], undefined, args) };
+  } catch (error) {
+    return { problem: problemOf(error) };
+  }
+});

@@ -1,0 +1,47 @@
+// Records of ACME. They have private keys, so no response, event or log shows them.
+
+import type { AcmeProblem } from '../../pki/acme.ts';
+import type { SiteCertificate } from '../../pki/site-certificate.ts';
+
+/** Failed attempts in a row. */
+export interface AcmeFailure extends Pick<AcmeProblem, 'type' | 'detail'> {
+  readonly count: number;
+  readonly retryAtMs: number;
+  /** End of the CA's limits, before which even a user cannot ask for another attempt. */
+  readonly earliestAtMs: number;
+  /** Times of the last failed validations, oldest first. BOUNDED by their hourly limit. */
+  readonly validationsAtMs: readonly number[];
+}
+
+/** Account at one CA. BOUNDED by the directories that the cluster has used. */
+export interface AcmeAccountRecord {
+  /** URL of the directory. */
+  readonly id: string;
+  readonly key: string;
+  readonly thumbprint: string;
+  /** The CA's URL of the account, and the contact that it knows. Absent until it is registered. */
+  readonly registered?: { readonly url: string; readonly email?: string };
+  /** Failure that holds up all orders. */
+  readonly failure?: AcmeFailure;
+}
+
+/** Certificate of one host name, and the work on the next. */
+export interface CertificateRecord {
+  /** Host name. */
+  readonly id: string;
+  readonly issued?: IssuedCertificate;
+  /** Directory to which `order` and `failure` apply. */
+  readonly directory: string;
+  /** Order in progress. Without `url`, the CA may have it, but its answer is not stored. */
+  readonly order?: { readonly key: string; readonly url?: string };
+  readonly failure?: AcmeFailure;
+}
+
+export interface IssuedCertificate extends SiteCertificate {
+  /** ID of the content, which is new for each certificate. */
+  readonly id: string;
+  /** Chain and key in PEM, as base64. */
+  readonly data: string;
+  readonly directory: string;
+  readonly renewAtMs: number;
+}

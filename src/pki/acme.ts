@@ -1,0 +1,58 @@
+// Contract of a client of ACME (RFC 8555). Each call is one short step, so the caller can store its
+// progress, and another caller can go on.
+
+/** Account at a CA. */
+export interface AcmeSession {
+  readonly directory: string;
+  /** Trusted roots in PEM. If absent, those of Node.js. */
+  readonly roots: string | undefined;
+  /** Private key in PEM. */
+  readonly key: string;
+  /** Absent until the account is registered. */
+  readonly url?: string;
+}
+
+export interface AcmeOrder {
+  readonly host: string;
+  readonly url: string;
+  /** Private key of the certificate, in PEM. */
+  readonly key: string;
+}
+
+/** Reason for a failed step. */
+export interface AcmeProblem {
+  /** End of the CA's error type (section 6.7), or `unreachable`, `untrusted`, `slow` or `other`. */
+  readonly type: string;
+  /** One line of printable text. */
+  readonly detail: string;
+  /** `invalid` if the order's validation has failed, and `refused` if a repetition would fail too. */
+  readonly outcome: 'invalid' | 'refused' | 'transient';
+  readonly retryAfterMs?: number;
+}
+
+export class AcmeError extends Error {
+  override readonly name = 'AcmeError';
+  readonly problem: AcmeProblem;
+
+  constructor(problem: AcmeProblem, options?: ErrorOptions) {
+    super(problem.detail, options);
+    this.problem = problem;
+  }
+}
+
+/** Every call has a timeout, and throws an {@link AcmeError}. */
+export interface AcmeClient {
+  /** Creates a P-256 key in PEM, with its thumbprint (RFC 7638). */
+  newKey(): Promise<{ readonly key: string; readonly thumbprint: string }>;
+  /** Creates the key's account or changes its contact. Returns the account's URL. */
+  register(session: AcmeSession, email: string | undefined): Promise<string>;
+  /** Returns the URL of a new order. */
+  order(session: AcmeSession, host: string): Promise<string>;
+  /** Returns the URL of an order that is not finalized, if the CA lists the account's orders. */
+  findOrder(session: AcmeSession, host: string): Promise<string | undefined>;
+  /** Takes an order's next step with HTTP-01. Returns the chain in PEM, or the CA's wish to wait. */
+  advance(
+    session: AcmeSession,
+    order: AcmeOrder,
+  ): Promise<{ readonly chain: string } | { readonly waitMs: number }>;
+}

@@ -1,0 +1,185 @@
+// Tests certificates by ACME, with pebble, HAProxy, three managers and a floating address.
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'tap';
+import { Pebble } from '../../support/http/pebble.ts';
+import { createSite, SITE_PORT, SiteClient } from '../../support/http/site-client.ts';
+import { hasBrowser, launchBrowser, openTab } from '../../support/lab/browser.ts';
+import { allowLongRestarts, allReady, eventually } from '../../support/lab/cluster.ts';
+import { floatingAddresses, holderAmong } from '../../support/lab/floating-lab.ts';
+import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { leaderOf, logOnFailure, startManagers } from '../../support/lab/manager-hosts.ts';
+
+const HOSTS = Array.from({ length: 20 }, (_, at) => `site-${at + 10}.test`);
+const SITE = 'site-10.test';
+const routes = (hosts: readonly string[]) => hosts.map((host) => `${host}:${SITE_PORT}`).join();
+
+test('the leader obtains and renews certificates', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 800_000,
+}, async (t) => {
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const { agents } = await startManagers(lab, { managers: 3, workers: 0 });
+  logOnFailure(t, agents);
+  const first = await leaderOf(agents);
+  const others = agents.filter((agent) => agent !== first);
+  const [manager = first] = others;
+  const [address] = floatingAddresses(manager.host, 200);
+  const [ca, brief] = await Promise.all([
+    Pebble.start(t, lab, 'ca', { address }),
+    Pebble.start(t, lab, 'brief', { address, validitySeconds: 24 }),
+  ]);
+  const outside = lab.addHost('outside');
+  const clientOf = (target: string) => {
+    const one = new SiteClient(outside, target, { ca: ca.root + brief.root });
+    t.teardown(() => one.close());
+    return one;
+  };
+  const client = clientOf(address);
+  const update = (...flags: string[]) => manager.weft('service', 'update', ...flags);
+  const listed = (what: string, holds: (rows: readonly Record<string, string>[]) => boolean) => {
+    const probe = async () => {
+      const rows = await manager.list('http', 'ls').catch(() => undefined);
+      return rows && holds(rows) ? rows : undefined;
+    };
+    return eventually(what, probe, 120_000);
+  };
+  await allowLongRestarts(manager);
+  await manager.weft('network', 'create', 'back');
+  const placement = ['--network', 'back', '--constraint', `node.hostname==${manager.host.name}`];
+  await createSite(manager, 'shop', '--http', routes(HOSTS), ...placement);
+
+  await t.test('20 hosts get one order each, although the leader dies during four', async (t) => {
+    // The leader has stored the URLs of two orders, and never learns those of two more.
+    let withheld = 0;
+    ca.withholds = (path) => {
+      const isLost = path.startsWith('/authZ/') || (path === '/order-plz' && ca.orders.length > 2);
+      withheld += Number(isLost);
+      return isLost;
+    };
+    const flags = ['--runtime', 'process', '--email', 'ops@example.com', '--address', address];
+    await manager.weft('http', 'enable', ...flags, ...ca.flags);
+    await eventually('four orders wait', async () => withheld === 4 || undefined, 120_000);
+    await (await leaderOf(agents)).kill();
+    ca.withholds = () => false;
+    const rows = await listed('all have one', (all) => all.every((one) => one.Expires !== ''));
+    t.match(
+      rows,
+      HOSTS.map((Route) => ({ Route, Certificate: 'ACME', Error: /^$/ })),
+    );
+    t.same(ca.orders.toSorted(), HOSTS);
+    const lines = agents.flatMap(({ log }) => log.split('\n'));
+    t.same(
+      lines.filter((line) => line.includes('cannot obtain')),
+      [],
+    );
+    for (const agent of agents) if (!agent.isRunning) await agent.start();
+    await allReady(manager, agents.length);
+  });
+
+  await t.test('HTTP leads to HTTPS, where Chromium loads the site over HTTP/2', async (t) => {
+    await holderAmong(agents, address);
+    await client.until(`https://${SITE}/`);
+    t.match(await client.get(`http://${SITE}/a?b`), {
+      status: 308,
+      responseHeaders: { location: `https://${SITE}/a?b` },
+    });
+    if (!hasBrowser()) return t.pass('Chromium loads the site', { skip: 'needs chromium' });
+    const browser = await launchBrowser(outside.netns, { [SITE]: address });
+    t.teardown(() => browser.close());
+    const { page } = await openTab(browser, `http://${SITE}/`, { ignoreHTTPSErrors: true });
+    t.match(await page.textContent('body'), '"x-forwarded-proto":"https"');
+    t.equal(await page.evaluate('performance.getEntries()[0].nextHopProtocol'), 'h2');
+  });
+
+  await t.test('a name that fails affects only itself, and is explained', async (t) => {
+    await ca.dns('add-a', 'closed.test', '127.0.0.1');
+    await ca.dns('add-a', 'elsewhere.test', ca.host.address);
+    await ca.dns('set-servfail', 'unknown.test');
+    const added = ['*.wild.test', 'closed.test', 'elsewhere.test', 'good.test', 'unknown.test'];
+    await update('--http-add', routes(added), 'shop');
+    const rows = await listed('all have a result', (all) =>
+      all.every((one) => one.Expires !== '' || one.Error !== ''),
+    );
+    t.match(
+      rows.filter(({ Route = '' }) => added.includes(Route)),
+      [
+        { Certificate: 'none', Error: /^HTTP-01 cannot validate a wildcard/ },
+        { Error: /^The CA cannot reach port 80 of closed\.test: .* Next attempt: \d{4}-/ },
+        { Error: /^Another server has answered the CA: .* of elsewhere\.test/ },
+        { Certificate: 'ACME', Error: /^$/ },
+        { Error: /^The CA finds no address for unknown\.test/ },
+      ],
+    );
+    await client.until('https://good.test/');
+    t.match((await client.get('http://closed.test/')).body, /^503 .* no certificate yet/);
+    await manager.shows(/Cannot obtain a certificate for \*\.wild\.test, closed\.test/, 'status');
+    await ca.dns('clear-a', 'closed.test');
+    await manager.weft('http', 'enable');
+    await client.until('https://closed.test/', 200, 120_000);
+  });
+
+  await t.test('no disk, log or event has a key', async (t) => {
+    const filesIn = (folder: string) =>
+      readdirSync(folder, { recursive: true, withFileTypes: true })
+        .filter((entry) => entry.isFile())
+        .map(({ parentPath, name }) => join(parentPath, name));
+    const read = (path: string) => readFileSync(path, 'latin1');
+    const inMemory = filesIn(join(manager.runDirectory, 'contents'));
+    const bundles = inMemory.map(read).filter((text) => text.includes('PRIVATE KEY'));
+    t.equal(bundles.length, HOSTS.length + 2, 'the search finds the keys in memory');
+    const { stdout } = await lab.exec(outside, ['stat', '-fc%T', ...inMemory]);
+    t.same(new Set(stdout.trim().split('\n')), new Set(['tmpfs']));
+    // The store's form of a key is the end of the base64 of its bundle.
+    const needles = bundles.flatMap((pem) => [
+      /KEY-----\n(.+)/.exec(pem)?.[1] ?? '',
+      btoa(pem).slice(-260, -180),
+    ]);
+    const patterns = needles.flatMap((needle) => ['-e', needle]);
+    const search = ['grep', '-rlF', '--devices=skip', '--exclude-dir=contents', ...patterns];
+    const found = await lab.exec(outside, [...search, lab.folder]).catch((error) => error);
+    t.equal(found.stdout, '');
+    const until = String(Math.floor(Date.now() / 1_000));
+    const events = await manager.weft('events', '--since', '1', '--until', until);
+    const listing = JSON.stringify(await manager.api.json('GET', '/weft/http'));
+    const texts = [events.stdout, listing, ...agents.map(({ log }) => log)].join();
+    t.notOk(['PRIVATE KEY', ...needles].some((needle) => texts.includes(needle)));
+  });
+
+  await t.test('another directory orders anew, and a renewal keeps a WebSocket', async (t) => {
+    const socket = await client.webSocket(`https://${SITE}/ws`);
+    await update('--http', routes([SITE]), 'shop');
+    await manager.weft('http', 'enable', ...brief.flags);
+    const serials = new Set([(await client.certificate(SITE)).serialNumber]);
+    const probe = async () => {
+      const certificate = await client.certificate(SITE).catch(() => undefined);
+      return (certificate && serials.add(certificate.serialNumber).size === 3) || undefined;
+    };
+    await eventually('the second CA has renewed its certificate', probe, 120_000);
+    t.equal(await socket.echo('still here'), 'still here');
+    socket.close();
+    t.same(brief.orders.slice(0, 2), [SITE, SITE]);
+  });
+
+  await t.test('every node serves each name, also after a restart without a manager', async (t) => {
+    const ordered = ca.orders.length;
+    await manager.weft('http', 'enable', ...ca.flags);
+    await update('--http', routes(HOSTS), 'shop');
+    await update('--label-rm', 'weft.address', 'weft-http');
+    const isLasting = ({ Expires = '' }) => Date.parse(Expires) > Date.now() + 86_400_000;
+    await listed('the first CA is back', (all) => all.every(isLasting));
+    for (const { host } of agents) {
+      const one = clientOf(host.address);
+      for (const name of HOSTS) await one.until(`https://${name}/`);
+    }
+    t.same(ca.orders.slice(ordered), [SITE], 'removed routes have kept their certificates');
+    const socket = await clientOf(manager.host.address).webSocket(`https://${SITE}/ws`);
+    await Promise.all(agents.map((agent) => agent.kill()));
+    await manager.start();
+    const alone = clientOf(manager.host.address);
+    for (const name of HOSTS) await alone.until(`https://${name}/`);
+    t.equal(await socket.echo('still here'), 'still here');
+    socket.close();
+  });
+});

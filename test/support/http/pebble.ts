@@ -1,0 +1,102 @@
+// Debian's pebble as the CA of a lab, with pebble-challtestsrv as its DNS.
+import { once } from 'node:events';
+import { writeFileSync } from 'node:fs';
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import { createServer } from 'node:https';
+import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import type { Test } from 'tap';
+import { runInNetns } from '../../../src/io/linux/run-in-netns.ts';
+import type { Lab, LabHost } from '../lab/lab.ts';
+import { SITE_ROOT, siteCertificate } from './site-certificates.ts';
+import { SiteClient } from './site-client.ts';
+
+const ACME = 'https://pebble.test:14000';
+const MANAGEMENT = 'https://pebble.test:15000';
+const DNS_MANAGEMENT = 'http://pebble.test:8055';
+
+export interface PebbleOptions {
+  /** IPv4 address to which every name resolves. */
+  readonly address: string;
+  readonly validitySeconds?: number;
+}
+
+/** CA on its own host. Its requests pass through the test's process, which counts the orders. */
+export class Pebble {
+  /** Host name of each order that pebble has created. */
+  readonly orders: string[] = [];
+  /** Decides whether the client never gets the answer to a request that pebble has handled. */
+  withholds: (path: string) => boolean = () => false;
+  /** Root of the issued certificates, in PEM. */
+  root = '';
+  /** Host of the CA. Its port 80 gives wrong answers to all challenges. */
+  readonly host: LabHost;
+  /** Flags of `weft http enable` for this CA. */
+  readonly flags: readonly string[];
+  readonly #client: SiteClient;
+
+  private constructor(host: LabHost, rootFile: string) {
+    this.host = host;
+    this.flags = ['--acme-directory', `https://${host.address}/dir`, '--acme-ca', rootFile];
+    this.#client = new SiteClient(host, '127.0.0.1', { ca: SITE_ROOT });
+  }
+
+  static async start(t: Test, lab: Lab, name: string, options: PebbleOptions): Promise<Pebble> {
+    const host = lab.addHost(name);
+    const file = (suffix: string, text: string): string => {
+      const path = join(lab.folder, `${name}-${suffix}`);
+      writeFileSync(path, text);
+      return path;
+    };
+    const { certificate, key } = await siteCertificate(['pebble.test', host.address]);
+    const settings = {
+      listenAddress: '127.0.0.1:14000',
+      managementListenAddress: '127.0.0.1:15000',
+      certificate: file('certificate.pem', certificate),
+      privateKey: file('key.pem', key),
+      httpPort: 80,
+      tlsPort: 443,
+      certificateValidityPeriod: options.validitySeconds ?? 90 * 86_400,
+    };
+    const config = file('config.json', JSON.stringify({ pebble: settings }));
+    const answers = ['-defaultIPv4', options.address, '-defaultIPv6', ''];
+    const servers = ['-http01', `${host.address}:80`, '-https01', '', '-tlsalpn01', ''];
+    lab.spawn(host, ['pebble-challtestsrv', ...answers, ...servers], { stdio: 'ignore' });
+    lab.spawn(host, ['pebble', '-config', config, '-dnsserver', '127.0.0.1:8053'], {
+      env: { ...process.env, PEBBLE_VA_NOSLEEP: '1' },
+      stdio: 'ignore',
+    });
+    const pebble = new Pebble(host, file('root.pem', SITE_ROOT));
+    const front = createServer({ cert: certificate, key }, (request, response) => {
+      pebble.#forward(request, response).catch(() => response.destroy());
+    });
+    runInNetns(`/run/netns/${host.netns}`, () => front.listen(443));
+    t.teardown(() => {
+      front.close().closeAllConnections();
+      pebble.#client.close();
+    });
+    pebble.root = (await pebble.#client.until(`${MANAGEMENT}/roots/0`)).body;
+    await pebble.#client.until(`${ACME}/dir`);
+    await pebble.#client.until(`${DNS_MANAGEMENT}/`, 404);
+    return pebble;
+  }
+
+  /** Changes the DNS, with an action of pebble-challtestsrv such as `add-a` or `set-servfail`. */
+  async dns(action: string, host: string, ...addresses: string[]): Promise<void> {
+    const body = Buffer.from(JSON.stringify({ host, addresses }));
+    const reply = await this.#client.get(`${DNS_MANAGEMENT}/${action}`, { method: 'POST', body });
+    if (reply.status !== 200) throw new Error(`Cannot ${action}: ${reply.body}`);
+  }
+
+  async #forward(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const { url = '/', method = 'GET' } = request;
+    const headers = request.headers as Record<string, string>;
+    const sent = this.#client.open(ACME + url, { method, headers }).end(await buffer(request));
+    const [answer] = (await once(sent, 'response')) as [IncomingMessage];
+    const body = await buffer(answer);
+    if (url === '/order-plz' && answer.statusCode === 201)
+      this.orders.push(JSON.parse(String(body)).identifiers[0].value);
+    if (!this.withholds(url))
+      response.writeHead(answer.statusCode ?? 502, answer.headers).end(body);
+  }
+}
