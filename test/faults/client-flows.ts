@@ -15,6 +15,13 @@ const OUTCOMES: Readonly<Record<string, Outcome>> = {
   ENETUNREACH: 'unreachable',
   ETIMEDOUT: 'unanswered',
 };
+/** Outcomes by the HTTP proxy's own statuses. Any other page means that a route is wrong. */
+const PAGE_OUTCOMES: Readonly<Record<string, Outcome>> = {
+  408: 'unanswered',
+  502: 'broken',
+  503: 'refused',
+  504: 'broken',
+};
 
 const resolver = new Resolver({ timeout: 1_000, tries: 30, maxTimeout: 1_000 });
 
@@ -130,13 +137,37 @@ export class Connection {
   }
 
   #send(): void {
-    this.#socket?.write(`${this.#number} ${this.#recorder.client} ${nowMs()}\n`);
+    const { hostName } = this.route;
+    const fields = [this.#number, this.#recorder.client, nowMs()];
+    this.#socket?.write(
+      hostName === undefined
+        ? `${fields.join(' ')}\n`
+        : `GET /${fields.join('/')} HTTP/1.1\r\nHost: ${hostName}\r\n\r\n`,
+    );
   }
 
   #receive(chunk: string): void {
     const text = this.#unread + chunk;
-    this.#unread = text.endsWith('\n') ? '' : text;
+    // The lines of an HTTP head end with CRLF, and each body is one line that ends with LF.
+    this.#unread = /[^\r]\n$/.test(text) ? '' : text;
     if (this.#unread !== '') return;
+    if (this.route.hostName === undefined) this.#takeAnswer(text);
+    else this.#takeResponse(text);
+  }
+
+  #takeResponse(text: string): void {
+    const [head = '', body = ''] = text.split('\r\n\r\n');
+    const [start = '', ...headers] = head.split('\r\n');
+    const [, status = ''] = start.split(' ');
+    if (!headers.includes(`service: ${this.route.service}`)) {
+      this.end(PAGE_OUTCOMES[status] ?? 'misdirected', `${status}: ${body.trim()}`);
+      return;
+    }
+    this.#takeAnswer(body);
+    if (headers.includes('connection: close')) this.end('answered');
+  }
+
+  #takeAnswer(text: string): void {
     const [task = '', number, client] = text.split(' ');
     if (Number(number) !== this.#number || client !== this.#recorder.client) {
       this.end('misdirected', text);

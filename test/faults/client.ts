@@ -40,6 +40,7 @@ const readOrders = () => JSON.parse(readFileSync(ordersPath, 'utf8')) as Orders;
 const isOutside = client === 'outside';
 const { sources, tcpOnly, routes: allRoutes } = readOrders();
 const routes = allRoutes[isOutside ? 'outside' : 'task'];
+const plainRoutes = routes.filter(({ hostName }) => hostName === undefined);
 /** Long and idle connections. BOUNDED by the routes. */
 const lasting = { long: new Map<Route, Connection>(), idle: new Map<Route, Connection>() };
 /** Requests without an outcome. BOUNDED by the timeout of an answer. */
@@ -81,7 +82,9 @@ async function request(connection: Connection): Promise<void> {
 
 function openConnections(orders: Orders, turn: number): void {
   for (const style of ['long', 'idle'] as const) {
-    const vacant = routes.filter((route) => lasting[style].get(route)?.isOpen !== true);
+    // The HTTP proxy closes idle connections.
+    const wanted = style === 'idle' ? plainRoutes : routes;
+    const vacant = wanted.filter((route) => lasting[style].get(route)?.isOpen !== true);
     for (const connection of open(vacant, style, orders)) {
       lasting[style].set(connection.route, connection);
       void connection.ask();
@@ -94,7 +97,7 @@ function openConnections(orders: Orders, turn: number): void {
 }
 
 function sendDatagrams({ sharesPorts }: Orders): void {
-  for (const route of routes.filter(({ service }) => !tcpOnly.includes(service))) {
+  for (const route of plainRoutes.filter(({ service }) => !tcpOnly.includes(service))) {
     const group = portGroup(route, sharesPorts);
     const port =
       datagramPorts.get(group) ??
@@ -129,7 +132,8 @@ async function becomeSteady(): Promise<void> {
   for (const port of datagramPorts.values()) port.end();
   const services: string[] = [];
   for (const connection of connections.filter(({ isOpen }) => isOpen)) {
-    if (connection.route.entrance === 'task') connection.end('answered');
+    const { entrance, hostName } = connection.route;
+    if (entrance === 'task' || hostName !== undefined) connection.end('answered');
     else {
       connection.record('answered');
       services.push(connection.route.service);
@@ -151,8 +155,10 @@ if (readOrders().phase === 'probing') await Promise.all(routes.map(probe));
 journal.record({ kind: 'ready', task: client, addresses: [] });
 while (readOrders().phase === 'probing') await delay(TICK_MS);
 for (let tick = 0, orders = readOrders(); orders.phase === 'running'; orders = readOrders()) {
-  if (tick % TICKS_PER_REQUEST === 0) openConnections(orders, tick / TICKS_PER_REQUEST);
-  for (const connection of lasting.long.values()) void connection.ask();
+  const hasRequests = tick % TICKS_PER_REQUEST === 0;
+  if (hasRequests) openConnections(orders, tick / TICKS_PER_REQUEST);
+  for (const [{ hostName }, connection] of lasting.long)
+    if (hasRequests || hostName === undefined) void connection.ask();
   sendDatagrams(orders);
   tick += 1;
   await delay(TICK_MS);

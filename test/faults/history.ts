@@ -17,6 +17,8 @@ export interface Route {
   readonly family: 4 | 6;
   /** Node whose address a published port has. */
   readonly node?: string;
+  /** Host name of HTTP requests. The port is then the proxy's, and each message is a request. */
+  readonly hostName?: string;
 }
 
 /**
@@ -27,7 +29,7 @@ export type Style = 'request' | 'long' | 'idle' | 'datagram';
 
 /**
  * Result of a message. A `late` answer ends nothing. `unresolved` is a failed lookup, and
- * `misdirected` is an answer from an address that the client has not asked.
+ * `misdirected` is an answer from an address or a service that the client has not asked.
  */
 export type Outcome =
   | 'answered'
@@ -38,6 +40,14 @@ export type Outcome =
   | 'unresolved'
   | 'broken'
   | 'misdirected';
+
+/** Names a kind of traffic. */
+export function trafficName(
+  style: string,
+  route: Pick<Route, 'service' | 'entrance' | 'hostName'>,
+): string {
+  return `${style} to ${route.service} by ${route.entrance}${route.hostName ? ' and name' : ''}`;
+}
 
 /** Last message of a connection or UDP flow, or any message that had no timely answer. */
 export interface Exchange {

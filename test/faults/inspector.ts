@@ -100,7 +100,8 @@ export async function takeCensus(bed: Testbed): Promise<void> {
 /** Records all that the nodes keep of the removed workload. */
 export async function findLeftovers(bed: Testbed, workload: Workload): Promise<void> {
   const ports = bed.plan.services.flatMap(({ publishedPort }) => publishedPort ?? []);
-  const names = [...ports, ...Object.values(workload.floating)];
+  // The proxy's other port, 80, occurs in MAC addresses.
+  const names = [...ports, 443, ...Object.values(workload.floating)];
   // A port is not the start of an IPv6 address, such as 8000::.
   const words = new RegExp(`\\b(${names.join('|')})\\b(?!::)`);
   const isTrace = (line: string) =>

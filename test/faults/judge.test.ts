@@ -46,6 +46,11 @@ const SITES_PLAN: Plan = {
 };
 const VIP: Route = { service: 'web', entrance: 'vip', host: '10.0.0.2', port: 7, family: 4 };
 const FLOATING: Route = { ...VIP, entrance: 'floating', host: '192.0.2.1' };
+/** Fields of a request by name that enters at host4, which has no server. */
+const BY_NAME = {
+  client: 'outside',
+  route: { ...VIP, entrance: 'published', node: 'host4', hostName: 'web.test' },
+};
 const UPDATE: Operation = { kind: 'update', service: 'web', order: 'stop-first' };
 
 // The builders take times in seconds.
@@ -449,6 +454,59 @@ test('2: a restart loses datagrams only on a path that the cluster encrypts', as
   t.same(brokenInSites(mode('all', 1), restart('host2'), lostDatagram(20)), []);
   const back = [mode('all', 1), mode('between-sites', 5)];
   t.same(brokenInSites(back, restart('host2'), lostDatagram(20)), [2]);
+});
+
+test('2: a request by name needs no particular task, and no planned change fails it', async (t) => {
+  const update = [operation(UPDATE, 10, 30), stop('web2', 15)];
+  const ofProxy = operation({ ...UPDATE, service: 'weft-http' }, 10, 30);
+  const route = operation({ kind: 'route', owner: 'web' }, 10, 30);
+  const restart = operation({ kind: 'restart', node: 'host4' }, 10, 30);
+  for (const change of [update, ofProxy, route, restart]) {
+    t.same(brokenBy(change, long('broken', 16, 16, BY_NAME)), [2]);
+    t.same(brokenBy(change, request('refused', 16, 16, BY_NAME)), [2]);
+  }
+  t.same(brokenBy(route, stop('web2', 15)), [5], 'a route replaces no task');
+  const lost = fault('power-cut', 'host3', 15, 30);
+  t.same(brokenBy(lost, long('broken', 16, 16, BY_NAME)), [], 'it may have gone to that task');
+  t.same(brokenBy(lost, long('broken', 50, 50, BY_NAME)), [2], 'later');
+  const cut = fault('power-cut', 'host4', 15, 30);
+  t.same(brokenBy(cut, request('refused', 16, 16, BY_NAME)), []);
+  t.same(brokenBy(cut, request('misdirected', 16, 16, BY_NAME)), [1], 'another service answers');
+});
+
+test("1: the proxy's node is on the path of a request by name", async (t) => {
+  const cut = fault('power-cut', 'host1', 50, 70);
+  const kept = (opened: number, more = {}) =>
+    long('broken', 55, 55, { ...BY_NAME, openedMs: opened * 1_000, ...more });
+  const drain = operation({ kind: 'drain', node: 'host4' }, 10, 20);
+  t.same(brokenBy(cut, kept(15)), [2], 'the entry node has its own proxy');
+  t.same(brokenBy(cut, drain, kept(15)), []);
+  t.same(brokenBy(cut, drain, kept(25)), [2], 'its proxy is back');
+  t.same(brokenBy(cut, fault('power-cut', 'host4', 1, 5), kept(15)), []);
+  t.same(brokenBy(cut, fault('sigstop', 'host4', 1, 5), kept(15)), [2], 'it has kept its proxy');
+
+  const holder = (node: string, at: number, isHeld: boolean): Event => ({
+    ...{ kind: 'holder', address: FLOATING.host },
+    ...{ node, atMs: at * 1_000, isHeld },
+  });
+  const moved = [holder('host1', 0, true), holder('host1', 20, false), holder('host4', 20, true)];
+  const floating = { route: { ...FLOATING, hostName: 'web.test' } };
+  t.same(brokenBy(moved, cut, kept(15, floating)), [], 'the proxy stays behind');
+  t.same(brokenBy(moved, cut, kept(25, floating)), [2]);
+  t.same(brokenBy(moved, cut, kept(15, { route: FLOATING })), [1], 'without a proxy');
+});
+
+test('a run with routes must have requests by name', async (t) => {
+  const services = [{ ...SERVICE, network: undefined, hostName: 'web.test' }];
+  const history = historyOf([long('answered', 1, 1, BY_NAME)], { ...PLAN, services });
+  t.same(
+    judge(history).flatMap(({ text }) => /\w+ to web.*/.exec(text) ?? []),
+    [
+      'request to web by published and name',
+      'request to web by floating and name',
+      'long to web by floating and name',
+    ],
+  );
 });
 
 test('9: a working capture between the sites has no plaintext', async (t) => {

@@ -1,6 +1,13 @@
 // Judges the history of a fault run by the nine guarantees.
-import { type Count, type Event, type Exchange, eventsOf } from './history.ts';
-import { hasSites, hasVolume, OUTSIDE } from './plan.ts';
+import {
+  type Count,
+  type Event,
+  type Exchange,
+  eventsOf,
+  type Route,
+  trafficName,
+} from './history.ts';
+import { hasSites, hasVolume, OUTSIDE, type Plan, type ServicePlan } from './plan.ts';
 import { isWithin, NEVER, overlap, type Span, Timeline } from './timeline.ts';
 import { guaranteeBrokenBy } from './traffic-judge.ts';
 
@@ -49,7 +56,7 @@ function failedTraffic(timeline: Timeline): Violation[] {
   return eventsOf(timeline.history, 'exchange').flatMap((exchange) => {
     const guarantee = guaranteeBrokenBy(timeline, exchange);
     const { style, route, outcome } = exchange;
-    const text = `${style} to ${route.service} by ${route.entrance}: ${outcome}`;
+    const text = `${trafficName(style, route)}: ${outcome}`;
     return guarantee === undefined ? [] : [{ guarantee, text, events: [exchange] }];
   });
 }
@@ -86,6 +93,8 @@ function movedClients(timeline: Timeline): Violation[] {
       style === 'request' &&
       outcome === 'answered' &&
       timeline.service(route.service)?.balance === 'client' &&
+      // The HTTP proxy remembers no client, so scaling may move one.
+      route.hostName === undefined &&
       (route.entrance === 'vip' || route.entrance === 'published') &&
       atMs - openedMs < SYN_RETRY_MS,
   );
@@ -222,21 +231,30 @@ function flawsOfRun({ history, plan }: Timeline): Violation[] {
   }
   const seen = new Set<string>(history.map(({ kind }) => kind));
   for (const { style, route, answer } of eventsOf(history, 'exchange')) {
-    if (answer !== undefined) seen.add(`${style} to ${route.service} by ${route.entrance}`);
+    if (answer !== undefined) seen.add(trafficName(style, route));
   }
   if (!eventsOf(history, 'capture').some((one) => one.packets > 0 && one.readsOutside)) {
     seen.delete('capture');
   }
-  // A floating address cannot move between sites.
-  const published = hasSites(plan) ? ['published'] : ['published', 'floating'];
-  const traffic = plan.services.flatMap(({ name, holds, isMetered, publishedPort }) => {
-    const outer = publishedPort === undefined ? [] : published;
-    const entrances = ['vip', ...(holds ? [] : ['task']), ...outer];
-    const styles = ['request', 'long', 'idle', ...(isMetered ? [] : ['datagram'])];
-    return entrances.flatMap((entrance) => styles.map((one) => `${one} to ${name} by ${entrance}`));
-  });
+  const traffic = plan.services.flatMap((service) => expectedTraffic(plan, service));
   const optional = [...(hasVolume(plan) ? ['volume'] : []), ...(hasSites(plan) ? ['capture'] : [])];
   return [...traffic, 'arrival', 'census', 'leftovers', ...optional]
     .filter((expected) => !seen.has(expected))
     .map((missing) => ({ guarantee: 'run', text: `the history has no ${missing}`, events: [] }));
+}
+
+function expectedTraffic(plan: Plan, one: ServicePlan): string[] {
+  const { name: service, network, holds, isMetered, publishedPort, hostName } = one;
+  // A floating address cannot move between sites.
+  const outer: Route['entrance'][] = hasSites(plan) ? ['published'] : ['published', 'floating'];
+  const inner: Route['entrance'][] = holds ? ['vip'] : ['vip', 'task'];
+  const styles = ['request', 'long', 'idle', ...(isMetered ? [] : ['datagram'])];
+  const plain = [...(network ? inner : []), ...(publishedPort ? outer : [])].flatMap((entrance) =>
+    styles.map((style) => trafficName(style, { service, entrance })),
+  );
+  if (hostName === undefined) return plain;
+  const byName = outer.flatMap((entrance) =>
+    ['request', 'long'].map((style) => trafficName(style, { service, entrance, hostName })),
+  );
+  return [...plain, ...byName];
 }

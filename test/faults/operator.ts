@@ -3,9 +3,10 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { NodeSpec, Service } from '../../src/core/docker-api.ts';
 import type { ServiceSpec } from '../../src/core/service-spec.ts';
 import { RELEASE_STOP_MS } from '../releases/release.ts';
-import { CLIENTS, GUARDED, type Operation } from './plan.ts';
+import { SiteClient } from '../support/http/site-client.ts';
+import { BARE, CLIENTS, GUARDED, type Operation } from './plan.ts';
 import type { Testbed } from './testbed.ts';
-import type { Workload } from './workload.ts';
+import { SERVER_PORT, type Workload } from './workload.ts';
 
 /** Time for which a canary gets traffic. */
 const CANARY_MS = 3_000;
@@ -57,6 +58,9 @@ export async function operate(
       }
       return [];
     }
+    case 'route':
+      await lendPrefix(bed, operation.owner);
+      return [];
     case 'encryption':
       await bed.until(`the encryption is ${operation.mode}`, async () => {
         await bed.manager.agent.weft('update', '--encryption', operation.mode);
@@ -110,6 +114,30 @@ async function runCanary(bed: Testbed, workload: Workload, name: string, isPromo
     await bed.call('POST', `/weft${path}/continue`, { query: { version: Version.Index } });
     return [];
   });
+}
+
+/** Routes a prefix of the host name of {@link BARE} to another service, until all nodes follow. */
+async function lendPrefix(bed: Testbed, owner: string): Promise<void> {
+  const hostOf = (name: string) => bed.plan.services.find((one) => one.name === name)!.hostName;
+  // The clients' paths begin with the number of a message, which is never 0.
+  const prefix = `${hostOf(BARE)}/0`;
+  const serviceAt = async (address: string) => {
+    const client = new SiteClient(bed.outside, address);
+    const reply = await client.get(`http://${prefix}/operator/0`).finally(() => client.close());
+    return reply.responseHeaders.service;
+  };
+  for (const expected of [owner, BARE]) {
+    const names = [hostOf(owner), ...(expected === owner ? [prefix] : [])];
+    const routes = names.map((name) => `${name}:${SERVER_PORT}`).join();
+    await editService(bed, owner, (spec) => ({
+      ...spec,
+      Labels: { ...spec.Labels, 'weft.http': routes },
+    }));
+    await bed.until(`${expected} serves ${prefix}`, async () => {
+      const services = await Promise.all(bed.nodes.map(({ host }) => serviceAt(host.address)));
+      return services.filter((name) => name !== expected).map((name) => `${name} answers`);
+    });
+  }
 }
 
 /** Uses the command line, because its success is the promise that the change is in force. */

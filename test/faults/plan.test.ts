@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { drawPlan, FAULT_KINDS, ROUTER_FAULT_KINDS, STATEFUL } from './plan.ts';
+import { drawPlan, FAULT_KINDS, hasProxy, ROUTER_FAULT_KINDS, STATEFUL } from './plan.ts';
 
 const PLANS = Array.from({ length: 30 }, (_, index) => drawPlan(index + 1, 180));
 const STEPS = PLANS.flatMap(({ steps }) => steps);
@@ -28,7 +28,7 @@ test('the default seeds draw every kind of cluster and service', async (t) => {
 });
 
 test('the default seeds draw every operation and fault', async (t) => {
-  const operations = 'canary drain forbid permit restart scale update upgrade'.split(' ');
+  const operations = 'canary drain forbid permit restart route scale update upgrade'.split(' ');
   t.same(distinct(STEPS.map(({ operation }) => operation?.kind)), operations);
   t.same(distinct(STEPS.map(({ fault }) => fault?.kind)), FAULT_KINDS.toSorted());
   t.ok(
@@ -44,6 +44,29 @@ test('the default seeds draw every operation and fault', async (t) => {
     (step) => step.operation?.kind === 'forbid' && step.isFaultFirst,
   );
   t.same(distinct(duringRules.map(({ fault }) => fault?.kind)), ['sigkill', 'sigstop']);
+});
+
+test('each run without the last release has routes, on every kind of network', async (t) => {
+  t.same(
+    PLANS.map(hasProxy),
+    PLANS.map(({ startsOld }) => !startsOld),
+  );
+  const routed = SERVICES.filter(({ hostName }) => hostName !== undefined);
+  t.same(distinct(routed.map(({ name }) => name)), [
+    'bare',
+    'hashed',
+    'holding',
+    'metered',
+    'sticky',
+  ]);
+  t.same(distinct(routed.map(({ network }) => network ?? 'none')), [
+    'encrypted',
+    'fast',
+    'none',
+    'userspace',
+  ]);
+  const updated = STEPS.map(({ operation }) => operation?.kind === 'update' && operation.service);
+  t.ok(updated.includes('weft-http') && updated.includes('bare'));
 });
 
 test('ten seeds across sites draw both modes, and the steps of sites', async (t) => {

@@ -1,4 +1,5 @@
 // Draws the cluster, the services and the steps of a fault run from a seed.
+import { HTTP_PROXY_NAME } from '../../src/core/options/http-routes.ts';
 import { seededRandom } from '../support/manager/manager-lab.ts';
 
 /** Name of the host that is no node, and whose client uses published ports and floating addresses. */
@@ -9,6 +10,8 @@ export const GUARDED = 'guarded';
 export const CLIENTS = 'client';
 /** Name of the service with a local volume, which every cluster with engines has. */
 export const STATEFUL = 'stateful';
+/** Name of the service without a network, which only the HTTP proxy reaches. */
+export const BARE = 'bare';
 
 export interface NodePlan {
   readonly name: string;
@@ -25,7 +28,7 @@ export interface NetworkPlan {
 
 export interface ServicePlan {
   readonly name: string;
-  readonly network: NetworkPlan['name'];
+  readonly network: NetworkPlan['name'] | undefined;
   /** IP version that the clients use. */
   readonly family: 4 | 6;
   readonly runtime: 'process' | 'container';
@@ -38,6 +41,8 @@ export interface ServicePlan {
   /** True if an allow list names the clients. */
   readonly hasAllowList: boolean;
   readonly publishedPort: number | undefined;
+  /** Host name of the service's HTTP route. */
+  readonly hostName?: string;
   readonly backlog: number;
   /** Time between the start of a task and its `listen`. */
   readonly listenDelayMs: number;
@@ -58,6 +63,8 @@ export type Operation =
   | { readonly kind: 'canary'; readonly service: string; readonly isPromoted: boolean }
   | { readonly kind: 'scale'; readonly service: string; readonly replicas: number }
   | { readonly kind: 'drain' | 'restart' | 'upgrade'; readonly node: string }
+  // The service `owner` gets a prefix of the host name of {@link BARE}, and loses it again.
+  | { readonly kind: 'route'; readonly owner: string }
   | { readonly kind: 'encryption'; readonly mode: Encryption }
   | { readonly kind: 'forbid' | 'permit'; readonly barrier: Barrier };
 
@@ -110,6 +117,8 @@ export interface Plan {
 
 /** Share of the runs that have operations, but no fault. */
 const FAULTLESS_SHARE = 0.1;
+/** Share of the steps that follow a change of the HTTP proxy, of a route or of {@link BARE}. */
+const HTTP_STEP_SHARE = 0.25;
 /** Usual duration of each operation, until the cluster has settled. */
 const OPERATION_MS: Readonly<Record<Operation['kind'], number>> = {
   update: 14_000,
@@ -118,6 +127,7 @@ const OPERATION_MS: Readonly<Record<Operation['kind'], number>> = {
   drain: 12_000,
   restart: 3_000,
   upgrade: 3_000,
+  route: 2_000,
   encryption: 5_000,
   forbid: 2_000,
   permit: 2_000,
@@ -177,12 +187,16 @@ export function drawPlan(seed: number, seconds: number, isAcrossSites = false): 
     name,
     hasIpv6: dice.chance(1 / 2),
   }));
-  const services = drawServices(dice, networks, engines > 0);
+  const unrouted = drawServices(dice, networks, engines > 0);
+  // The last release has no routes. Their own dice leave the other choices of a seed alone.
+  const httpDice = startsOld ? undefined : new Dice(~seed);
+  const services = httpDice === undefined ? unrouted : withRoutes(httpDice, unrouted);
   const steps: Step[] = startsOld
     ? nodes.map(({ name }) => ({ operation: { kind: 'upgrade', node: name }, calmMs: 2_000 }))
     : [];
-  for (const step of drawSteps(dice, nodes, services, encryption)) {
+  for (const step of drawSteps(dice, nodes, unrouted, encryption)) {
     if (steps.reduce((sum, one) => sum + usualMs(one), 0) >= seconds * 1_000) break;
+    if (httpDice?.chance(HTTP_STEP_SHARE)) steps.push(drawHttpStep(httpDice, services));
     steps.push(step);
     if (engines > 0 && step.operation?.kind === 'update') steps.push(STATEFUL_UPDATE);
   }
@@ -196,6 +210,10 @@ export function hasSites({ encryption }: Plan): boolean {
 
 export function hasVolume({ nodes }: Plan): boolean {
   return nodes.some(({ hasEngine }) => hasEngine);
+}
+
+export function hasProxy({ services }: Plan): boolean {
+  return services.some(({ hostName }) => hostName !== undefined);
 }
 
 function usualMs({ operation, fault, calmMs }: Step): number {
@@ -233,6 +251,33 @@ function drawServices(
     // Only the fast path forwards for an agent that is away, and so can outlive a new rule.
     draw(GUARDED, networks[0]!, { replicas: 'global', hasAllowList: false, publishedPort: 8000 }),
   ];
+}
+
+/** Adds {@link BARE}, and gives it and some other services an HTTP route. */
+function withRoutes(dice: Dice, services: readonly ServicePlan[]): ServicePlan[] {
+  const bare: ServicePlan = {
+    ...services[0]!,
+    name: BARE,
+    network: undefined,
+    family: dice.pick([4, 6] as const),
+    publishedPort: undefined,
+  };
+  // A route would lead around the restriction of the guarded service's port.
+  const open = services.filter(({ name }) => name !== GUARDED);
+  const routed = [bare, ...dice.shuffle(open).slice(0, 2)];
+  return [...services, bare].map((service) =>
+    routed.includes(service) ? { ...service, hostName: `${service.name}.test` } : service,
+  );
+}
+
+function drawHttpStep(dice: Dice, services: readonly ServicePlan[]): Step {
+  const owners = services.filter(({ name, hostName }) => hostName !== undefined && name !== BARE);
+  const operation = dice.pick<Operation>([
+    { kind: 'update', service: HTTP_PROXY_NAME, order: 'start-first' },
+    { kind: 'update', service: BARE, order: dice.pick(ORDERS) },
+    { kind: 'route', owner: dice.pick(owners).name },
+  ]);
+  return { operation, calmMs: 2_000 };
 }
 
 /** Deals the kinds of steps from a shuffled deck, so that a run repeats a kind as late as possible. */

@@ -1,7 +1,7 @@
 // Formats the result of a fault run.
 import { type Event, eventsOf } from './history.ts';
 import { GUARANTEES, type Violation } from './judge.ts';
-import { hasSites, OUTSIDE } from './plan.ts';
+import { hasProxy, hasSites, OUTSIDE } from './plan.ts';
 import { Timeline } from './timeline.ts';
 
 /** Maximum number of events that are printed for one kind of violation, and for one guarantee. */
@@ -23,6 +23,7 @@ export function summarize(history: readonly Event[], violations: readonly Violat
     plan.nodes[1]?.isManager ? '3 managers' : '1 manager',
     ...(plan.nodes.some(({ hasEngine }) => hasEngine) ? ['containers'] : []),
     ...(hasSites(plan) ? [`3 sites, encryption ${plan.encryption}`] : []),
+    ...(hasProxy(plan) ? ['HTTP routes'] : []),
     ...(plan.startsOld ? ['upgrade'] : []),
     `${operations.length} operations`,
     `${eventsOf(history, 'fault').length} faults`,

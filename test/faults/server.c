@@ -4,6 +4,7 @@
 //     server JOURNAL BACKLOG LISTEN_DELAY_MS [arrivals]
 //
 // Answers each message `NUMBER CLIENT SENT_MS` on TCP or UDP port 7 with `TASK` and the message.
+// Answers `GET /NUMBER/CLIENT/SENT_MS` with the same text as a body, and names its service.
 // Appends the events of history.ts to JOURNAL. Exits at SIGTERM without any grace of its own, so
 // that only weft's drain protects the requests. TASK, SERVICE and NODE come from the environment.
 // VOLUME_FILE, if set, names a file on a volume, which the task locks and appends one byte to.
@@ -111,10 +112,11 @@ static void use_volume(const char *path)
 // Answers one message, which always fits into one segment. Returns 0 at the end of a connection.
 static int echo(int fd)
 {
-	char message[128], answer[TEXT_BYTES], client[64];
+	char message[TEXT_BYTES], answer[2 * TEXT_BYTES], client[64];
 	struct sockaddr_in6 peer;
 	socklen_t peer_bytes = sizeof(peer);
 	long long sent_ms;
+	int number;
 	ssize_t bytes = recvfrom(fd, message, sizeof(message) - 1, 0, (struct sockaddr *)&peer, &peer_bytes);
 
 	if (bytes <= 0)
@@ -122,7 +124,14 @@ static int echo(int fd)
 	message[bytes] = 0;
 	if (records_arrivals && sscanf(message, "%*d %63s %lld", client, &sent_ms) == 2)
 		record("arrival", ",\"client\":\"%s\",\"sentMs\":%lld", client, sent_ms);
-	bytes = snprintf(answer, sizeof(answer), "%s %s", task, message);
+	if (sscanf(message, "GET /%d/%63[^/]/%lld", &number, client, &sent_ms) == 3) {
+		int body_bytes = snprintf(message, sizeof(message), "%s %d %s %lld\n", task, number, client, sent_ms);
+
+		bytes = snprintf(answer, sizeof(answer), "HTTP/1.1 200 OK\r\nservice: %s\r\ncontent-length: %d\r\n\r\n%s",
+				 getenv("SERVICE"), body_bytes, message);
+	} else {
+		bytes = snprintf(answer, sizeof(answer), "%s %s", task, message);
+	}
 	sendto(fd, answer, bytes, MSG_NOSIGNAL, peer_bytes ? (struct sockaddr *)&peer : NULL, peer_bytes);
 	return 1;
 }

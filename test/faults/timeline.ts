@@ -75,6 +75,11 @@ export function isPlanned({ cause }: Outage): boolean {
   return cause === 'restart' || cause === 'upgrade';
 }
 
+/** Checks whether an answer has shown a flow's task. Each HTTP request may get another task. */
+export function isBoundToTask({ answer, route }: Exchange): boolean {
+  return answer !== undefined && route.hostName === undefined;
+}
+
 /** Facts of one history. */
 export class Timeline {
   readonly history: readonly Event[];
@@ -168,9 +173,37 @@ export class Timeline {
     return this.outages.filter((outage) => outage.node === client || isEntry(outage));
   }
 
+  /**
+   * Returns the outages of the nodes whose HTTP proxy may carry an exchange. That is the node at
+   * which the connection has opened, unless that node then lacked a usable proxy of its own.
+   */
+  proxyOutages({ route, openedMs, answer, atMs }: Exchange): Outage[] {
+    if (route.hostName === undefined) return [];
+    // Without an answer, any retransmitted SYN may have chosen the proxy.
+    const opening = { fromMs: openedMs, toMs: answer === undefined ? atMs : openedMs };
+    const entries = this.plan.nodes
+      .map(({ name }) => name)
+      .filter((node) =>
+        route.entrance === 'floating'
+          ? [opening.fromMs, opening.toMs].some((ms) => this.#holds(node, route.host, ms))
+          : node === route.node,
+      );
+    const detours = entries.flatMap((node) => [
+      ...this.operations
+        .filter(({ operation }) => operation.kind === 'drain' && operation.node === node)
+        .map(({ beganMs, atMs }) => ({ fromMs: beganMs, toMs: atMs })),
+      ...this.outagesOf(node)
+        .filter(({ lostMs }) => lostMs < NEVER)
+        .map(({ fromMs, toMs }) => ({ fromMs, toMs: toMs + REPLACEMENT_MS })),
+    ]);
+    const isAnywhere = entries.length === 0 || detours.some((span) => overlap(span, opening));
+    return this.outages.filter(({ node }) => isAnywhere || entries.includes(node));
+  }
+
   /** Returns the task that has served an exchange, or else all tasks that may have got it. */
-  serversOf({ answer, route, address, askedMs, atMs }: Exchange): TaskLife[] {
-    if (answer !== undefined) return this.tasks.filter(({ id }) => id === answer.task);
+  serversOf(exchange: Exchange): TaskLife[] {
+    const { answer, route, address, askedMs, atMs } = exchange;
+    if (isBoundToTask(exchange)) return this.tasks.filter(({ id }) => id === answer?.task);
     const started = this.tasks.filter(
       ({ service, startedMs }) => service === route.service && startedMs <= atMs,
     );

@@ -3,6 +3,7 @@
 import { type Exchange, eventsOf } from './history.ts';
 import { GUARDED, OUTSIDE } from './plan.ts';
 import {
+  isBoundToTask,
   isPlanned,
   isWithin,
   NEVER,
@@ -25,8 +26,9 @@ const FLIGHT_MS = 1_000;
 interface Path {
   readonly servers: readonly TaskLife[];
   readonly entryOutages: readonly Outage[];
+  readonly proxyOutages: readonly Outage[];
   readonly serverOutages: readonly Outage[];
-  /** Outages of both kinds. */
+  /** Outages of all three kinds. */
   readonly outages: readonly Outage[];
   /** Times in which a barrier may refuse the client. */
   readonly closures: readonly Span[];
@@ -42,7 +44,7 @@ export function guaranteeBrokenBy(timeline: Timeline, exchange: Exchange): 1 | 2
   if (isAllowed(timeline, exchange, path) || leavesOldContainer(timeline, exchange, path)) {
     return undefined;
   }
-  const isEstablished = exchange.answer !== undefined && exchange.style !== 'datagram';
+  const isEstablished = isBoundToTask(exchange) && exchange.style !== 'datagram';
   return isEstablished || faultsDuring(exchange, path.outages).length > 0 ? 1 : 2;
 }
 
@@ -63,8 +65,9 @@ function pathOf(timeline: Timeline, exchange: Exchange): Path {
       toMs: permit?.succeededMs ?? permit?.atMs ?? NEVER,
     }),
   );
-  const outages = [...new Set([...entryOutages, ...serverOutages])];
-  return { servers, entryOutages, serverOutages, outages, closures };
+  const proxyOutages = timeline.proxyOutages(exchange);
+  const outages = [...new Set([...entryOutages, ...proxyOutages, ...serverOutages])];
+  return { servers, entryOutages, proxyOutages, serverOutages, outages, closures };
 }
 
 /** Checks whether the last release has balanced the flow. That release resets it without a need. */
@@ -105,15 +108,17 @@ function firstFatalMs(timeline: Timeline, exchange: Exchange, path: Path): numbe
   const doubtful = { fromMs: answer?.atMs ?? openedMs, toMs: atMs };
   // A floating address moves, so the loss of its holder ends nothing.
   const entryOutages = route.entrance === 'floating' ? [] : path.entryOutages;
-  const losses = [...entryOutages, ...path.serverOutages].map(({ lostMs, toMs }) => ({
-    fromMs: lostMs,
-    toMs,
-  }));
+  const losses = [...entryOutages, ...path.proxyOutages, ...path.serverOutages].map(
+    ({ lostMs, toMs }) => ({
+      fromMs: lostMs,
+      toMs,
+    }),
+  );
   return Math.min(
     timeline.task(client)?.lostMs ?? NEVER,
     ...path.servers.map(({ lostMs }) => lostMs),
     // A planned stop may end a connection that outlasts the drain, but must fail no request.
-    ...(answer === undefined ? [] : path.servers.map(({ endedMs }) => endedMs)),
+    ...(isBoundToTask(exchange) ? path.servers.map(({ endedMs }) => endedMs) : []),
     ...[...losses, ...path.closures]
       .filter((span) => overlap(span, doubtful))
       .map(({ fromMs }) => fromMs),
@@ -152,8 +157,10 @@ function mayRefuse(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   const { route, askedMs, atMs } = exchange;
   const isToOneTask = route.entrance === 'task' && exchange.address !== undefined;
   const gaps = [...gapsOf(timeline, exchange), ...(isToOneTask ? blindStarts(timeline, path) : [])];
+  // The proxy's node is the entrance of the connection to the task.
+  const entrances = [...path.entryOutages, ...path.proxyOutages];
   return (
-    faultsDuring(exchange, isToOneTask ? path.outages : path.entryOutages).length > 0 ||
+    faultsDuring(exchange, isToOneTask ? path.outages : entrances).length > 0 ||
     gaps.some((gap) => overlap(gap, { fromMs: askedMs, toMs: atMs }))
   );
 }

@@ -5,6 +5,7 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import type { Node, Service, Task } from '../../src/core/docker-api.ts';
 import { NANOSECONDS_PER_MS } from '../../src/core/durations.ts';
+import { HTTP_PROXY_NAME } from '../../src/core/options/http-routes.ts';
 import { BUSYBOX_IMAGE } from '../support/docker/docker-images.ts';
 import { floatingAddresses } from '../support/lab/floating-lab.ts';
 import { statusOf, vipOf } from '../support/lab/services.ts';
@@ -13,6 +14,7 @@ import { eventsOf, type Phase, type Route } from './history.ts';
 import {
   CLIENTS,
   GUARDED,
+  hasProxy,
   hasSites,
   hasVolume,
   OUTSIDE,
@@ -24,7 +26,8 @@ import type { Testbed } from './testbed.ts';
 const SERVER_SOURCE = fileURLToPath(new URL('./server.c', import.meta.url));
 const CLIENT = fileURLToPath(new URL('./client.ts', import.meta.url));
 /** Port of server.c. */
-const SERVER_PORT = 7;
+export const SERVER_PORT = 7;
+const HTTP_PORT = 80;
 /** Global services without traffic. With the client, they give each node twelve endpoints. */
 const FILLERS = ['filler1', 'filler2', 'filler3'];
 const NETWORK_OPTIONS = {
@@ -70,6 +73,7 @@ export class Workload {
     }
     for (const Address of Object.values(this.floating))
       await create('/weft/addresses', { Address });
+    if (hasProxy(bed.plan)) await create('/weft/http/enable', { Runtime: 'process', Acme: false });
     for (const service of bed.plan.services) await create('/services/create', this.#spec(service));
     if (hasVolume(bed.plan)) await create('/services/create', this.#statefulSpec());
     for (const name of FILLERS) {
@@ -114,6 +118,7 @@ export class Workload {
     for (const { ID } of await bed.call<readonly Service[]>('GET', '/services')) {
       await bed.call('DELETE', `/services/${ID}`);
     }
+    if (hasProxy(bed.plan)) await bed.call('POST', '/weft/http/disable');
     for (const address of Object.values(this.floating)) {
       await bed.call('DELETE', `/weft/addresses/${address}`);
     }
@@ -148,6 +153,9 @@ export class Workload {
     const filters = JSON.stringify({ 'desired-state': ['running'] });
     const desired = await bed.call<readonly Task[]>('GET', '/tasks', { query: { filters } });
     const ready = new Set(eventsOf(bed.journal.read(), 'ready').map(({ task }) => task));
+    // HAProxy records nothing. Its task runs once it has the routes.
+    const proxy = services.find(({ Spec }) => Spec.Name === HTTP_PROXY_NAME);
+    for (const { ID, ServiceID } of desired) if (ServiceID === proxy?.ID) ready.add(ID);
     const obstacles = desired
       .filter(({ Status }) => !WAITS_FOR_DRAINED_NODE.test(Status.Err ?? ''))
       .filter(({ ID, Status }) => Status.State !== 'running' || !ready.has(ID))
@@ -207,6 +215,7 @@ export class Workload {
     const Labels = {
       'weft.balance': service.balance,
       ...(service.runtime === 'process' && { 'weft.runtime': 'process' }),
+      ...(service.hostName && { 'weft.http': `${service.hostName}:${SERVER_PORT}` }),
       ...(service.holds && { 'weft.hold': '60s' }),
       ...(service.hasAllowList && { 'weft.allow-from': `${CLIENTS},outside` }),
       ...(service.isMetered && {
@@ -226,35 +235,48 @@ export class Workload {
       PublishedPort,
       TargetPort: SERVER_PORT,
     }));
+    const Networks = service.network === undefined ? [] : [{ Target: service.network }];
     return {
       Name: name,
       Labels,
       Mode: replicas === 'global' ? { Global: {} } : { Replicated: { Replicas: replicas } },
-      TaskTemplate: { ContainerSpec, Networks: [{ Target: service.network }] },
+      TaskTemplate: { ContainerSpec, Networks },
       UpdateConfig: { Parallelism: 1, Monitor: 1_000 * NANOSECONDS_PER_MS },
       EndpointSpec: { Ports },
     };
+  }
+
+  /** Returns the routes to a published port: at the floating address, and at each node. */
+  #entrances({ name: service, family: wanted }: ServicePlan, port: number): Route[] {
+    const { plan, nodes } = this.#bed;
+    // The routers of the sites translate only IPv4.
+    const family = hasSites(plan) ? 4 : wanted;
+    const outer = { service, family, port };
+    const published = nodes.map(({ name: node, host }): Route => {
+      const address = family === 4 ? host.address : host.address6;
+      return { ...outer, entrance: 'published', host: address, node };
+    });
+    const host = this.floating[family];
+    return host === undefined
+      ? published
+      : [{ ...outer, entrance: 'floating', host }, ...published];
   }
 
   async #writeFirstOrders(): Promise<void> {
     const { plan, lab, nodes, manager, outside } = this.#bed;
     const cluster = { lab, agents: nodes.map(({ agent }) => agent), manager: manager.agent };
     const routes = { task: [] as Route[], outside: [] as Route[] };
-    for (const { name: service, network, family, holds, publishedPort } of plan.services) {
+    for (const one of plan.services) {
+      const { name: service, network, family, holds, publishedPort, hostName } = one;
+      if (publishedPort !== undefined) routes.outside.push(...this.#entrances(one, publishedPort));
+      if (hostName !== undefined)
+        routes.outside.push(...this.#entrances(one, HTTP_PORT).map((to) => ({ ...to, hostName })));
+      if (network === undefined) continue;
       const { vip, vip6 } = await vipOf(cluster, service, network);
       const inner = { service, family, port: SERVER_PORT };
       routes.task.push({ ...inner, entrance: 'vip', host: family === 4 ? vip : vip6 });
       // The name of the tasks holds nothing, so a service with one task has gaps there.
       if (!holds) routes.task.push({ ...inner, entrance: 'task', host: `tasks.${service}` });
-      if (publishedPort === undefined) continue;
-      // The routers of the sites translate only IPv4.
-      const outer = { service, family: hasSites(plan) ? 4 : family, port: publishedPort } as const;
-      const floating = this.floating[family];
-      if (floating) routes.outside.push({ ...outer, entrance: 'floating', host: floating });
-      for (const { name: node, host } of nodes) {
-        const address = outer.family === 4 ? host.address : host.address6;
-        routes.outside.push({ ...outer, entrance: 'published', host: address, node });
-      }
     }
     const pairs = SOURCE_NUMBERS.map((number) => floatingAddresses(outside, number));
     const commands = pairs.flatMap(([four, six]) => [
