@@ -3,7 +3,9 @@
 //
 //   client.ts --total N URL…           sends N requests to the URLs in turn
 //   client.ts --until-stdin-ends URL…  sends a request every 50 ms until standard input closes
+//   --host NAME                        sets the header Host
 import { get } from 'node:http';
+import { parseArgs } from 'node:util';
 
 /** Timing and outcome of one HTTP request. */
 interface Result {
@@ -19,18 +21,30 @@ const TIMEOUT_MS = 5_000;
 const PACE_MS = 50;
 const CONCURRENCY = 10;
 
+const { values: flags, positionals } = parseArgs({
+  allowPositionals: true,
+  options: {
+    total: { type: 'string' },
+    'until-stdin-ends': { type: 'boolean' },
+    host: { type: 'string' },
+  },
+});
+const headers = flags.host === undefined ? {} : { host: flags.host };
+
 function request(url: string): Promise<Result> {
   const atMs = Date.now();
   return new Promise((resolve) => {
     const finish = (ok: boolean, body?: { task: string; client: string }): void =>
       resolve({ atMs, tookMs: Date.now() - atMs, ok, ...body });
-    const call = get(url, { agent: false, timeout: TIMEOUT_MS }, (response) => {
+    const call = get(url, { agent: false, headers, timeout: TIMEOUT_MS }, (response) => {
       let text = '';
       response.setEncoding('utf8');
       response.on('data', (chunk) => {
         text += chunk;
       });
-      response.on('end', () => finish(response.statusCode === 200, JSON.parse(text)));
+      response.on('end', () =>
+        response.statusCode === 200 ? finish(true, JSON.parse(text)) : finish(false),
+      );
     });
     call.on('timeout', () => call.destroy(new Error('timed out')));
     call.on('error', () => finish(false));
@@ -65,7 +79,7 @@ async function untilStdinEnds(urls: readonly string[]): Promise<Result[]> {
   return await Promise.all(results);
 }
 
-const [mode, ...rest] = process.argv.slice(2);
-const results =
-  mode === '--total' ? await total(Number(rest[0]), rest.slice(1)) : await untilStdinEnds(rest);
+const results = flags['until-stdin-ends']
+  ? await untilStdinEnds(positionals)
+  : await total(Number(flags.total), positionals);
 console.log(JSON.stringify(results));

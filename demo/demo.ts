@@ -1,7 +1,8 @@
 // Demo of weft on three hosts with one agent each: `npm run demo [-- --keep] [-- --json]`. It shows
-// a published port, a VIP, overlay throughput and failover.
+// a published port, a VIP, overlay throughput and failover. With HAProxy, it also shows a host name.
 
 import { parseArgs } from 'node:util';
+import { findExecutable, SYSTEM_PATH } from '../src/io/process.ts';
 import {
   type Cluster,
   eventually,
@@ -15,6 +16,7 @@ import { Lines } from '../test/support/lab/lines.ts';
 const REPLICAS = 3;
 const REQUESTS = 300;
 const PUBLISHED_PORT = 8080;
+const HOST_NAME = 'web.example.com';
 const GIGABYTE = 1_000_000_000;
 /** Timeout of the 1 GB transfer. An emulated machine transfers only a few megabytes per second. */
 const TRANSFER_MS = 900_000;
@@ -35,6 +37,14 @@ interface Result {
   readonly client?: string;
 }
 
+/** Results of the requests to the host name. */
+interface NameReport {
+  readonly name: string;
+  readonly requests: number;
+  readonly replicas: number;
+  readonly clientAddress: string;
+}
+
 /** Results of the demo. `--json` prints this object as one line. */
 interface Report {
   readonly nodes: number;
@@ -45,6 +55,8 @@ interface Report {
   readonly vipFailed: number;
   readonly perReplica: Readonly<Record<string, number>>;
   readonly clientAddressesSeen: readonly string[];
+  /** Absent without HAProxy. */
+  readonly byName: NameReport | undefined;
   readonly gbitPerSecond: number;
   readonly failoverMs: number;
   readonly seconds: number;
@@ -62,9 +74,9 @@ const print = flags.json ? console.error : console.log;
 async function requests(
   lab: Lab,
   from: string | LabHost,
-  urls: readonly string[],
+  args: readonly string[],
 ): Promise<readonly Result[]> {
-  const command = [NODE, CLIENT, '--total', String(REQUESTS), ...urls];
+  const command = [NODE, CLIENT, '--total', String(REQUESTS), ...args];
   return JSON.parse((await lab.exec(from, command, 120_000)).stdout) as Result[];
 }
 
@@ -159,13 +171,49 @@ async function createServices(cluster: Cluster): Promise<void> {
   await manager.weft('service', 'create', '-q', ...caller, ...process, '--', 'sleep', 'infinity');
 }
 
-/** Waits until the service responds on the published port of every host. */
-async function untilServed(lab: Lab, client: LabHost, urls: readonly string[]): Promise<void> {
+/** Waits until the service responds at every URL. */
+async function untilServed(
+  lab: Lab,
+  client: LabHost,
+  urls: readonly string[],
+  ...curlFlags: string[]
+): Promise<void> {
   for (const url of urls) {
     await eventually(`${url} answers`, async () =>
-      lab.exec(client, ['curl', '-sf', '-m', '2', url]).catch(() => undefined),
+      lab.exec(client, ['curl', '-sf', '-m', '2', ...curlFlags, url]).catch(() => undefined),
     );
   }
+}
+
+/**
+ * Routes a host name to the service, and requests that name from every host.
+ *
+ * @returns undefined if HAProxy is not installed
+ * @throws {Error} if a request fails, or a server does not learn the client's address
+ */
+async function serveByName(cluster: Cluster, client: LabHost): Promise<NameReport | undefined> {
+  const { lab, manager, agents } = cluster;
+  if (!(await findExecutable('haproxy', SYSTEM_PATH, '/')).found) return undefined;
+  print(`Enabling the HTTP proxy, and sending ${REQUESTS} requests to http://${HOST_NAME} …`);
+  await manager.weft('service', 'update', '--detach', '--http', `${HOST_NAME}:80`, 'web');
+  await manager.weft('http', 'enable', '--detach', '--runtime', 'process', '--no-acme');
+  const urls = agents.map(({ host }) => `http://${host.address}/`);
+  await untilServed(lab, client, urls, '-H', `Host: ${HOST_NAME}`);
+  const results = await requests(lab, client, ['--host', HOST_NAME, ...urls]);
+  const wrong = results.find((result) => !result.ok || result.client !== client.address);
+  if (wrong !== undefined) {
+    throw new Error(
+      `Cannot serve ${HOST_NAME}: got ${JSON.stringify(wrong)}, expected an answer to ${client.address}`,
+    );
+  }
+  const replicas = new Set(results.map(({ task }) => task)).size;
+  return { name: HOST_NAME, requests: results.length, replicas, clientAddress: client.address };
+}
+
+function describeName(byName: NameReport | undefined): string {
+  if (byName === undefined) return 'skipped, because haproxy is not installed';
+  const { name, requests, replicas, clientAddress } = byName;
+  return `${requests} to ${name}, all answered, by ${replicas} replicas that saw ${clientAddress}`;
 }
 
 async function demo(lab: Lab): Promise<Report> {
@@ -184,6 +232,7 @@ async function demo(lab: Lab): Promise<Report> {
   print(`Sending ${REQUESTS} requests from a fourth task to the VIP ${vip} …`);
   const caller = await taskOn(cluster, cluster.manager, 'caller');
   const internal = await requests(lab, caller.netns, [`http://${vip}/`]);
+  const byName = await serveByName(cluster, client);
   print('Transferring 1 GB over TCP between tasks on two hosts …');
   const gbitPerSecond = await moveGigabyte(lab, cluster);
 
@@ -210,6 +259,7 @@ async function demo(lab: Lab): Promise<Report> {
       Object.entries(perReplica).map(([task, answered]) => [task, answered?.length ?? 0]),
     ),
     clientAddressesSeen: [...new Set(published.map((result) => result.client ?? 'none'))],
+    byName,
     gbitPerSecond: Number(gbitPerSecond.toFixed(2)),
     failoverMs: cut.failoverMs,
     seconds: Number(((performance.now() - startedAt) / 1_000).toFixed(1)),
@@ -224,6 +274,7 @@ function printTable(report: Report): void {
     ['requests to VIP', `${report.vipRequests}, ${report.vipFailed} failed`],
     ...replicas.map((text, index): [string, string] => [index === 0 ? 'answered by' : '', text]),
     ['client address that the servers saw', report.clientAddressesSeen.join(', ')],
+    ['requests by host name', describeName(report.byName)],
     ['1 GB between hosts', `${report.gbitPerSecond} Gbit/s`],
     ['host killed, normal again after', `${report.failoverMs} ms`],
     ['whole demo', `${report.seconds} s`],
@@ -233,7 +284,7 @@ function printTable(report: Report): void {
 }
 
 /** Keeps the lab running until Ctrl-C, and prints commands for exploring the cluster. */
-async function keep(lab: Lab): Promise<void> {
+async function keep(lab: Lab, { byName }: Report): Promise<void> {
   const [, ...hosts] = lab.hosts;
   const weft = new URL('../bin/weft.mjs', import.meta.url).pathname;
   const socket = `${lab.folder}/${hosts[0]?.name}-run/weft.sock`;
@@ -242,9 +293,9 @@ async function keep(lab: Lab): Promise<void> {
   for (const command of ['status', 'node ls', 'service ps web', 'service logs web']) {
     print(`  ${weft} ${command}`);
   }
-  print(
-    `  ip netns exec ${lab.hosts[0]?.netns} curl http://${hosts[0]?.address}:${PUBLISHED_PORT}/`,
-  );
+  const curl = `  ip netns exec ${lab.hosts[0]?.netns} curl http://${hosts[0]?.address}`;
+  print(`${curl}:${PUBLISHED_PORT}/`);
+  if (byName !== undefined) print(`${curl}/ -H 'Host: ${byName.name}'`);
   print(`  ${weft} dashboard    # the browser must run in the namespace ${hosts[0]?.netns}`);
   for (const host of hosts) print(`  ip netns exec ${host.netns} nft list table inet weft`);
   // Wait forever. The lab cleans itself up when a signal stops the process.
@@ -261,7 +312,7 @@ try {
   const report = await demo(lab);
   printTable(report);
   if (flags.json) console.log(JSON.stringify(report));
-  if (flags.keep) await keep(lab);
+  if (flags.keep) await keep(lab, report);
 } finally {
   print('Cleaning up …');
   await lab.close();

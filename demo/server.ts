@@ -1,5 +1,5 @@
 // HTTP server of the demo. Each response contains the task's name and the client address that the
-// server saw.
+// server saw, or that the HTTP proxy has forwarded.
 import { createServer } from 'node:http';
 import { hostname } from 'node:os';
 
@@ -7,7 +7,8 @@ const port = Number(process.argv[2] ?? '80');
 const task = process.env.WEFT_TASK_NAME ?? hostname();
 
 const server = createServer((request, response) => {
-  const client = request.socket.remoteAddress?.replace(/^::ffff:/, '');
+  const peer = request.socket.remoteAddress?.replace(/^::ffff:/, '');
+  const client = request.headers['x-forwarded-for'] ?? peer;
   response.setHeader('content-type', 'application/json');
   response.end(`${JSON.stringify({ task, client })}\n`);
 });
