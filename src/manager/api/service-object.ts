@@ -72,8 +72,10 @@ function endpoint(state: ClusterState, service: ServiceRecord): ServiceEndpoint 
       const network = state.find('networks', vip.networkId);
       const addresses = withPrefixes(network, vip);
       // An ingress VIP leads to the tasks' first network, so its IPv6 side needs IPv6 there.
+      // The VIP of HTTP routes has no IPv6 side.
       const first = network?.ingress ? state.find('networks', networkIds[0] ?? '') : network;
-      const answering = first?.subnet6 === undefined ? addresses.slice(0, 1) : addresses;
+      const hasIpv6 = first?.subnet6 !== undefined && !network?.isHttp;
+      const answering = hasIpv6 ? addresses : addresses.slice(0, 1);
       return answering.map((Addr) => ({ NetworkID: vip.networkId, Addr }));
     }),
     ...floating,

@@ -1,6 +1,7 @@
 // Start and end of canary updates. During a canary, `ServiceRecord.previous` stays the spec of the
 // old tasks, whatever else changes. A canary task shares its slot with an old task.
 
+import { HTTP_OPTION, routeName } from '../../core/options/http-routes.ts';
 import { POLICIES, readPolicies } from '../../core/options/service-policies.ts';
 import { isIngressPort, replicasOf } from '../../core/service-spec.ts';
 import type { CanaryAssignment } from '../../protocol/balancing-protocol.ts';
@@ -93,7 +94,7 @@ export function applyCanary(
   const staged = withPrevious(after, previous);
   if (after.taskVersion === before.taskVersion) {
     if (!isWanted) return promoted(draft, { ...staged, update }, nowMs);
-    refuseBreakingChange(update.canary, after);
+    refuseBreakingChange(update.canary, staged);
     return { ...staged, update };
   }
   stopCanaries(draft, canaryTasksOf(draft, before), nowMs);
@@ -133,7 +134,8 @@ function started(service: ServiceRecord, canary: CanaryRecord, nowMs: number): S
 }
 
 /** Refuses a change that would cut off the old tasks, because VIPs and ports change at once. */
-function refuseBreakingChange(old: CanaryRecord, { spec, networkIds, ports }: ServiceRecord): void {
+function refuseBreakingChange(old: CanaryRecord, service: ServiceRecord): void {
+  const { spec, networkIds, ports, routes = [], previous } = service;
   const refuse = (change: string, field: string): never => {
     throw invalid(
       `Cannot run a canary of service ${spec.Name}: the update ${change}, which the old tasks need, expected that change in an update with ${POLICIES.canaryShare.label}=none`,
@@ -149,6 +151,11 @@ function refuseBreakingChange(old: CanaryRecord, { spec, networkIds, ports }: Se
   for (const port of old.ports.filter(isIngressPort)) {
     if ((targets.get(portName(port)) ?? port.TargetPort) === port.TargetPort) continue;
     refuse(`changes the target of port ${port.PublishedPort}`, 'EndpointSpec.Ports');
+  }
+  const routed = new Map(routes.map((route) => [routeName(route), route.port]));
+  for (const route of previous?.routes ?? []) {
+    if ((routed.get(routeName(route)) ?? route.port) === route.port) continue;
+    refuse(`changes the port of route ${routeName(route)}`, `Labels["${HTTP_OPTION.label}"]`);
   }
 }
 

@@ -169,9 +169,9 @@ function grant(draft: Draft, node: NodeRecord, claim: LeaseClaim, nowMs: number)
 function isNetworkOf(
   draft: Draft,
   service: string | undefined,
-  { id, ingress }: NetworkRecord,
+  { id, ingress, isHttp }: NetworkRecord,
 ): boolean {
-  if (service === undefined || ingress) return false;
+  if (service === undefined || ingress || isHttp) return false;
   const serviceId = draft.get(nameKey('services', service));
   if (serviceId === undefined) return false;
   return draft.find('services', serviceId)?.networkIds.includes(id) ?? false;
@@ -182,7 +182,8 @@ function refuse({ leaseId }: LeaseClaim, message: string): ClaimOutcome {
 }
 
 /** Returns the reason why containers that weft did not start may not attach, if any. */
-export function attachRefusal({ name, ingress, spec }: NetworkRecord): string | undefined {
+export function attachRefusal({ name, ingress, isHttp, spec }: NetworkRecord): string | undefined {
+  if (isHttp) return `Cannot attach to network ${name}: it is only for the HTTP proxy's routes`;
   if (ingress)
     return `Cannot attach to network ${name}: the routing mesh is on it, and nothing else`;
   if (spec.Attachable === true) return undefined;

@@ -24,7 +24,12 @@ import { managersOf } from './managers.ts';
  * Features whose labels say nothing about their use. Only a record or its mark puts them into
  * effect, because an older version may have stored the same labels as plain ones.
  */
-const RECORDED: readonly NodeFeature[] = ['floating-addresses', 'host-options', 'traffic-rules'];
+const RECORDED: readonly NodeFeature[] = [
+  'floating-addresses',
+  'host-options',
+  'http-routes',
+  'traffic-rules',
+];
 
 export function hasFeature({ features }: NodeDescription, feature: NodeFeature): boolean {
   return features?.includes(feature) === true;
@@ -79,6 +84,7 @@ export function requireAbleToLead(view: StateView, description: NodeDescription)
     if (node.localAddress !== undefined)
       check('local-addresses', `node ${node.hostname} behind NAT`);
   }
+  if (httpNetworkOf(view) !== undefined) check('http-routes', 'HTTP routes');
   const [floating] = floatingRanges(view);
   if (floating !== undefined) check('floating-addresses', floating.holder);
   for (const { device } of [...floatingAddressesOf(view), ...view.all('address-pools')]) {

@@ -7,17 +7,21 @@ import {
   isHttpProxy,
   PROXY_OPTIONS,
   parseRoutes,
-  readRoutes,
   routeName,
 } from '../../core/options/http-routes.ts';
 import { ENCRYPTED_OPTION, HOST_REACH_OPTION } from '../../core/options/network-options.ts';
 import { isJob, type ServiceSpec } from '../../core/service-spec.ts';
-import { invalid, type ManagerError } from '../../protocol/http/manager-error.ts';
+import {
+  invalid,
+  type ManagerError,
+  preconditionFailed,
+} from '../../protocol/http/manager-error.ts';
 import { isEncrypted } from '../spec/network-spec.ts';
 import { usesHostNetwork } from '../spec/predefined-networks.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { httpNetworkOf } from '../state/lookup.ts';
+import { nameKey } from '../state/record-keys.ts';
 import type { NetworkRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { nodeNetworkOf } from './ingress-network.ts';
@@ -25,26 +29,28 @@ import { createNetwork, type NetworkContext } from './networks.ts';
 import { requireFeature } from './node-features.ts';
 
 /**
- * Validates the routes of a new or changed service, and the labels of the proxy.
+ * Validates the routes of a new or changed service, and the labels of the proxy. A label that an
+ * older version stored has brought no route, and takes effect only when it changes.
  *
  * @throws {ManagerError} INVALID, also if another service has a route
  */
 export function admitRoutes(
   view: StateView,
+  id: string,
   spec: ServiceSpec,
-  before: Pick<ServiceRecord, 'id'> & Partial<ServiceRecord>,
+  before: Partial<ServiceRecord>,
 ): Pick<ServiceRecord, 'routes'> {
-  checkProxyLabels(spec);
+  checkProxyLabels(spec, before.spec);
   const { label } = HTTP_OPTION;
   const isUnchanged = spec.Labels?.[label] === before.spec?.Labels?.[label];
-  const routes = isUnchanged ? readRoutes(spec.Labels) : parseOrRefuse(spec.Labels?.[label]);
+  const routes = isUnchanged ? (before.routes ?? []) : parseOrRefuse(spec.Labels?.[label]);
   if (routes.length === 0) return {};
   const misfit = misfitOf(spec);
   if (misfit !== undefined) throw invalidLabel(label, misfit);
   const names = new Set(routes.map(routeName));
   for (const other of view.all('services')) {
     const taken = other.routes?.map(routeName).find((name) => names.has(name));
-    if (taken === undefined || other.id === before.id) continue;
+    if (taken === undefined || other.id === id) continue;
     throw invalidLabel(
       label,
       `service ${other.spec.Name} has the route ${taken}, expected another host name or prefix`,
@@ -72,7 +78,11 @@ function misfitOf(spec: ServiceSpec): string | undefined {
   return 'the endpoint mode dnsrr has no load balancer, expected the mode vip';
 }
 
-function checkProxyLabels({ Name, Labels = {} }: ServiceSpec): void {
+function checkProxyLabels({ Name, Labels = {} }: ServiceSpec, before?: ServiceSpec): void {
+  if (isHttpProxy(before?.Labels) && !isHttpProxy(Labels)) {
+    const reason = 'the HTTP proxy needs this label, expected "weft http disable" to remove it';
+    throw invalidLabel(PROXY_OPTIONS.proxy.label, reason);
+  }
   if (!isHttpProxy(Labels)) return;
   if (Name !== HTTP_PROXY_NAME) {
     const reason = `only the service ${HTTP_PROXY_NAME} has this label, expected "weft http enable"`;
@@ -94,7 +104,8 @@ function invalidLabel(label: string, reason: string): ManagerError {
  * Returns the proxy's network, and creates it for the proxy or the first route. It replaces the
  * ingress network for services without a network, and so inherits its encryption.
  *
- * @throws {ManagerError} PRECONDITION if a node is too old to isolate the network's tasks
+ * @throws {ManagerError} PRECONDITION if a node is too old to isolate the network's tasks, or if a
+ *   user's network has the name
  */
 export function claimHttpNetwork(
   draft: Draft,
@@ -103,6 +114,11 @@ export function claimHttpNetwork(
   const known = httpNetworkOf(draft);
   if (known !== undefined) return known;
   requireFeature(draft.all('nodes'), 'http-routes', 'use HTTP routes');
+  if (draft.get(nameKey('networks', HTTP_PROXY_NAME)) !== undefined) {
+    throw preconditionFailed(
+      `Cannot use HTTP routes: they need the name ${HTTP_PROXY_NAME} for their network, expected no other network of that name`,
+    );
+  }
   const spec = {
     Name: HTTP_PROXY_NAME,
     EnableIPv6: (clusterOf(draft).addressPools6 ?? []).length > 0,

@@ -169,8 +169,7 @@ export function updateService(
   const lastTaskVersion = service.lastTaskVersion ?? service.taskVersion;
   const isAsNow = !needsNewTasks(service, changed);
   // A return to the previous definition reuses its version, so that its tasks keep running.
-  const isAsBefore =
-    !isAsNow && previous !== undefined && !needsNewTasks({ ...service, ...previous }, changed);
+  const isAsBefore = !isAsNow && previous !== undefined && !needsNewTasks(previous, changed);
   const newVersion = isAsBefore ? previous.taskVersion : lastTaskVersion + 1;
   const taskVersion = isAsNow ? service.taskVersion : newVersion;
   const record: ServiceRecord = {
@@ -210,7 +209,7 @@ export function revertService(
     throw preconditionFailed(`service ${service.id} does not have a previous spec`);
   }
   const { nowMs } = context;
-  const parts = claimParts(draft, service, previous.spec, context);
+  const parts = claimParts(draft, service, previous.spec, context, previous);
   if (hasCanary(service)) stopCanaries(draft, canaryTasksOf(draft, service), nowMs);
   const isManual = cause.kind === 'manual';
   const rollback: UpdateRecord = {
@@ -236,10 +235,11 @@ export function revertService(
 
 /** Returns the parts of a service that a later rollback restores. */
 function rollbackTargetOf(service: ServiceRecord): NonNullable<ServiceRecord['previous']> {
-  const { spec, taskVersion, registryAuthId, hasAccessLabels } = service;
+  const { spec, taskVersion, registryAuthId, hasAccessLabels, routes } = service;
   return {
     spec,
     taskVersion,
+    ...(routes && { routes }),
     ...(registryAuthId === undefined ? {} : { registryAuthId }),
     ...(hasAccessLabels === true ? { hasAccessLabels } : {}),
   };
@@ -293,12 +293,17 @@ export function deleteService(draft: Draft, service: ServiceRecord, nowMs: numbe
   draft.drop('services', service.id);
 }
 
-/** Resolves a spec's networks, ports and VIPs. After a refusal, nothing stays allocated. */
+/**
+ * Resolves a spec's networks, ports and VIPs. After a refusal, nothing stays allocated.
+ *
+ * @param origin - Stored state whose routes stay unless `requested` changes their label.
+ */
 function claimParts(
   draft: Draft,
   service: Pick<ServiceRecord, 'id' | 'vips'> & Partial<ServiceRecord>,
   requested: ServiceSpec,
   context: ServiceContext,
+  origin: Partial<ServiceRecord> = service,
 ): ServiceParts {
   const spec = withScaledReplicas(withNetworkIds(draft, requested), service.spec);
   checkContents(draft, spec);
@@ -313,10 +318,12 @@ function claimParts(
     service.ports === undefined ? undefined : { id: service.id, ports: service.ports };
   const floating = resolveAddresses(draft, spec, service);
   const ports = resolvePorts(draft, { spec, previous, avoid: context.heldPorts, ...floating });
-  const http = admitRoutes(draft, spec, service);
+  const http = admitRoutes(draft, service.id, spec, origin);
   const isOnHttp = http.routes !== undefined || isHttpProxy(spec.Labels);
   const httpIds = isOnHttp ? [claimHttpNetwork(draft, context).id] : [];
-  const networkIds = [...(usesHttpNetwork(spec) ? httpIds : []), ...networkIdsOf(draft, spec)];
+  const networkIds = usesIngress({ spec, ...http })
+    ? [ingressNetworkOf(draft).id]
+    : [...(usesHttpNetwork({ spec, ...http }) ? httpIds : []), ...ownNetworkIds(draft, spec)];
   checkOwnAddresses(draft, { spec, ports, networkIds, ...floating }, ADDRESS_FIELD);
   const others = http.routes === undefined ? [] : httpIds;
   const vips = claimVips(draft, service.id, { spec, ports, others, previous: service.vips });
@@ -358,15 +365,13 @@ function withNetworkIds(draft: Draft, spec: ServiceSpec): ServiceSpec {
 }
 
 /**
- * Returns the networks of a service's tasks: the service's own networks, or else the ingress
- * network if the tasks need one. Published ports need no interface on the ingress network, because
- * the routing mesh forwards to the tasks' first network.
+ * Returns a service's own networks. With one of them, published ports and HTTP routes need no further
+ * interface, because the routing mesh forwards to the tasks' first network.
  *
  * Networks of the service's stack come first, and tasks resolve names in this order. Thus `db`
  * resolves within the task's own stack, even if another stack on a shared network has a `db`.
  */
-function networkIdsOf(draft: Draft, spec: ServiceSpec): readonly string[] {
-  if (usesIngress(spec)) return [ingressNetworkOf(draft).id];
+function ownNetworkIds(draft: Draft, spec: ServiceSpec): readonly string[] {
   const ids = overlaysOf(spec);
   const stack = spec.Labels?.[STACK_LABEL];
   if (stack === undefined) return ids;

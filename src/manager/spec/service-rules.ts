@@ -1,5 +1,5 @@
 import { engineSpec } from '../../core/engine-spec.ts';
-import { isHttpProxy, readRoutes } from '../../core/options/http-routes.ts';
+import { type HttpRoute, isHttpProxy } from '../../core/options/http-routes.ts';
 import { RUNTIME_LABEL, RUNTIME_OPTION, runtimeOf } from '../../core/options/runtimes.ts';
 import {
   isIngressPort,
@@ -85,36 +85,38 @@ export function checkServiceUpdate(
   }
 }
 
+/** Spec of a service, with the routes that are in effect. */
+interface Definition {
+  readonly spec: ServiceSpec;
+  readonly routes?: readonly HttpRoute[];
+}
+
 /**
  * Checks whether a service's tasks attach to the ingress network. They do if the service has no
  * overlay network, and either publishes ports or runs host processes. Containers on the network
  * `host` never do. Other containers without networks use Docker's default bridge (moby
  * `daemon/cluster/executor/container`).
  */
-export function usesIngress(spec: ServiceSpec): boolean {
-  const { Labels, TaskTemplate, EndpointSpec } = spec;
-  if (overlaysOf(spec).length > 0 || usesHostNetwork(TaskTemplate)) return false;
-  if (usesHttpNetwork(spec)) return false;
+export function usesIngress(service: Definition): boolean {
+  const { Labels, TaskTemplate, EndpointSpec } = service.spec;
+  if (overlaysOf(service.spec).length > 0 || usesHostNetwork(TaskTemplate)) return false;
+  if (usesHttpNetwork(service)) return false;
   return runtimeOf(Labels) === 'process' || (EndpointSpec?.Ports ?? []).length > 0;
 }
 
 /** Checks whether tasks attach to the HTTP proxy's network. Routed tasks do for lack of another. */
-export function usesHttpNetwork(spec: ServiceSpec): boolean {
-  if (isHttpProxy(spec.Labels)) return true;
-  return overlaysOf(spec).length === 0 && readRoutes(spec.Labels).length > 0;
+export function usesHttpNetwork({ spec, routes }: Definition): boolean {
+  return isHttpProxy(spec.Labels) || (routes !== undefined && overlaysOf(spec).length === 0);
 }
 
 /** Checks whether a change of the spec requires replacing the service's tasks. */
-export function needsNewTasks(
-  before: { readonly spec: ServiceSpec },
-  after: { readonly spec: ServiceSpec },
-): boolean {
-  return tasksOf(before.spec) !== tasksOf(after.spec);
+export function needsNewTasks(before: Definition, after: Definition): boolean {
+  return tasksOf(before) !== tasksOf(after);
 }
 
 /** Serializes the parts of a spec that define its tasks. Equivalent specs give equal text. */
-function tasksOf(spec: ServiceSpec): string {
-  const { TaskTemplate, EndpointSpec, Labels } = engineSpec(spec);
+function tasksOf(service: Definition): string {
+  const { TaskTemplate, EndpointSpec, Labels } = engineSpec(service.spec);
   const { ContainerSpec, ...rest } = TaskTemplate;
   return JSON.stringify(
     normalise([
@@ -125,8 +127,8 @@ function tasksOf(spec: ServiceSpec): string {
       { given: ContainerSpec.StopGracePeriod !== undefined },
       (EndpointSpec?.Ports ?? []).filter((port) => !isIngressPort(port)),
       runtimeOf(Labels),
-      usesIngress(spec),
-      usesHttpNetwork(spec),
+      usesIngress(service),
+      usesHttpNetwork(service),
     ]),
   );
 }

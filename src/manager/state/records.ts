@@ -296,7 +296,7 @@ export interface ServiceRecord extends ObjectRecord {
   /** State before the last update, which a rollback restores. Absent if there is none. */
   readonly previous?: Pick<
     ServiceRecord,
-    'spec' | 'taskVersion' | 'registryAuthId' | 'hasAccessLabels'
+    'spec' | 'taskVersion' | 'registryAuthId' | 'hasAccessLabels' | 'routes'
   >;
   /** Highest `taskVersion` so far. If absent, the current one is the highest. */
   readonly lastTaskVersion?: number;

@@ -7,6 +7,7 @@ import {
   accessLabelsOf,
   hasSameAccess,
 } from '../../../core/options/access-labels.ts';
+import { HTTP_PROXY_NAME, isHttpProxy } from '../../../core/options/http-routes.ts';
 import { formatRestriction, restrictionKey } from '../../../core/options/port-restrictions.ts';
 import {
   parseRules,
@@ -20,7 +21,9 @@ import {
   rulesOf,
   unknownInterfaces,
 } from '../../objects/access-limits.ts';
+import { nodeNetworkOf } from '../../objects/ingress-network.ts';
 import { isSuccessor } from '../../objects/service-access.ts';
+import { usesHttpNetwork } from '../../spec/service-rules.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import { nameKey } from '../../state/record-keys.ts';
 import type { ServiceRecord } from '../../state/records.ts';
@@ -45,7 +48,9 @@ export function accessWarnings(
           ...oneFamilyDenial(service),
           ...unknownInterfaces(view, [service]),
         ]),
-    ...(hasSameLabels && hasSamePorts ? [] : refusedPorts(view, service)),
+    ...(hasSameLabels && hasSamePorts
+      ? []
+      : [...refusedPorts(view, service), ...proxyRules(view, service)]),
   ].map((warning) => ACCESS_WARNING + warning);
 }
 
@@ -115,9 +120,13 @@ function distantClients(view: StateView, service: ServiceRecord): string[] {
   const names = sourcesOf(service, ['allowFrom']).flatMap((source) =>
     source.kind === 'service' ? source.name : [],
   );
-  const overlays = service.networkIds.filter((id) => view.find('networks', id)?.ingress !== true);
+  const overlays = service.networkIds.filter((id) => {
+    const network = view.find('networks', id);
+    return !network?.ingress && !network?.isHttp;
+  });
   return [...view.all('services')]
     .filter(({ id, spec }) => id !== service.id && names.includes(spec.Name ?? ''))
+    .filter(({ spec }) => !isHttpProxy(spec.Labels))
     .filter(({ networkIds }) => !networkIds.some((id) => overlays.includes(id)))
     .map(
       ({ spec }) =>
@@ -165,6 +174,28 @@ function refusedPorts(view: StateView, service: ServiceRecord): string[] {
   return [
     `no rule allows the clients of the published ports of service ${service.spec.Name}: allow "outside" or their addresses`,
   ];
+}
+
+/** Describes protection that HTTP requests bypass, because rules see the proxy as `outside`. */
+function proxyRules(view: StateView, service: ServiceRecord): string[] {
+  const { routes, spec } = service;
+  const namesProxy = sourcesOf(service, Object.keys(RULE_LABELS) as RuleList[]).some(
+    (source) => 'name' in source && source.name === HTTP_PROXY_NAME,
+  );
+  const deniesAddress = sourcesOf(service, ['denyFrom']).some(({ kind }) => kind === 'address');
+  const leavesDenial =
+    usesHttpNetwork(service) &&
+    deniesByDefault(nodeNetworkOf(view)) &&
+    sourcesOf(service, ['allowFrom']).length === 0;
+  return [
+    namesProxy &&
+      `a rule for ${HTTP_PROXY_NAME} matches no HTTP request: for the proxy, use "outside"`,
+    routes !== undefined &&
+      deniesAddress &&
+      `a rule for a client's address refuses no HTTP request to service ${spec.Name}: it sees only the proxy, use "weft http enable --from"`,
+    leavesDenial &&
+      `the ingress network denies by default, but service ${spec.Name} is on the open network ${HTTP_PROXY_NAME}: give it an allow list`,
+  ].filter((warning) => warning !== false);
 }
 
 function sourcesOf(service: ServiceRecord, lists: readonly RuleList[]): RuleSource[] {

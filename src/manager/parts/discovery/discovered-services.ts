@@ -186,7 +186,7 @@ function chooseNetworks(
   const placed: LabelRequest[] = [];
   for (const request of requests) {
     const network: NetworkRecord | undefined = byName.get(request.container.network);
-    if (network === undefined || network.ingress) {
+    if (network === undefined || network.ingress || network.isHttp) {
       refusals.add(
         request,
         `network ${request.container.network} ${network ? 'does not accept containers' : 'not found'}`,

@@ -1,5 +1,10 @@
 import type { Hono } from 'hono';
-import { HTTP_OPTION, HTTP_WARNING, routeName } from '../../../core/options/http-routes.ts';
+import {
+  HTTP_OPTION,
+  HTTP_WARNING,
+  readRoutes,
+  routeName,
+} from '../../../core/options/http-routes.ts';
 import { serveRoutes } from '../../../protocol/http/route-server.ts';
 import { HTTP_ROUTES, type HttpListing } from '../../../protocol/messages/http-messages.ts';
 import type { ApiContext } from '../../api/api-context.ts';
@@ -67,8 +72,14 @@ export function httpWarnings(
   { spec, routes }: ServiceRecord,
   before?: ServiceRecord,
 ): string[] {
-  const isNew = spec.Labels?.[HTTP_OPTION.label] !== before?.spec.Labels?.[HTTP_OPTION.label];
-  if (routes === undefined || !isNew || httpProxyOf(view) !== undefined) return [];
+  if (routes === undefined && readRoutes(spec.Labels).length > 0) {
+    return [
+      `${HTTP_WARNING}the label ${HTTP_OPTION.label} has no effect until you change it, because an older weft stored it`,
+    ];
+  }
+  const known = new Set(before?.routes?.map(routeName));
+  const hasNew = routes?.some((route) => !known.has(routeName(route)));
+  if (!hasNew || httpProxyOf(view) !== undefined) return [];
   return [
     `${HTTP_WARNING}no proxy serves the routes of service ${spec.Name}: run "weft http enable"`,
   ];

@@ -11,7 +11,7 @@ import { PUBLISH_LABEL } from '../../../core/options/port-restrictions.ts';
 import { RUNTIME_LABEL, runtimeOf } from '../../../core/options/runtimes.ts';
 import { POLICIES } from '../../../core/options/service-policies.ts';
 import type { PortConfig, ServiceSpec } from '../../../core/service-spec.ts';
-import { invalid } from '../../../protocol/http/manager-error.ts';
+import { invalid, ManagerError } from '../../../protocol/http/manager-error.ts';
 import { PROXY_FILES, PROXY_PORTS } from '../../../protocol/http-protocol.ts';
 import type { HttpSettings } from '../../../protocol/messages/http-messages.ts';
 import { type ContentContext, createContent, deleteContent } from '../../objects/contents.ts';
@@ -121,8 +121,26 @@ export function enableProxy(
     }),
   ];
   const TaskTemplate = { ...spec.TaskTemplate, ContainerSpec: { ...ContainerSpec, Configs } };
-  if (before === undefined) return createService(draft, { ...spec, TaskTemplate }, context);
-  return updateService(draft, before, { ...spec, TaskTemplate }, context);
+  try {
+    if (before === undefined) return createService(draft, { ...spec, TaskTemplate }, context);
+    return updateService(draft, before, { ...spec, TaskTemplate }, context);
+  } catch (error) {
+    throw namingSetting(error);
+  }
+}
+
+/** Turns the refusal of a label into that of the setting from which the label comes. */
+function namingSetting(error: unknown): unknown {
+  if (!(error instanceof ManagerError && 'field' in error.detail)) return error;
+  const settings = {
+    [`Labels["${ADDRESS_LABEL}"]`]: 'Addresses',
+    [`Labels["${PUBLISH_LABEL}"]`]: 'From',
+  };
+  const { field = '' } = error.detail;
+  const setting = settings[field];
+  if (setting === undefined) return error;
+  const reason = error.message.replace(`Invalid ${field}: `, '');
+  return invalid(`Invalid ${setting}: ${reason}`, setting, error);
 }
 
 /** Removes the proxy and its configs. Routes and certificates stay. */
