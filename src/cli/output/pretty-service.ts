@@ -3,6 +3,7 @@
  * Docker's layout.
  */
 
+import { formatRoutes, readRoutes } from '../../core/options/http-routes.ts';
 import { restrictionFinder } from '../../core/options/port-restrictions.ts';
 import { POLICY_ROWS, readPolicy } from '../../core/options/service-policies.ts';
 import { serviceRulesOf } from '../../core/options/traffic-rules.ts';
@@ -52,6 +53,10 @@ export function prettyService(
     `Endpoint Mode:\t${spec.EndpointSpec?.Mode ?? ''}`,
     lineIfSet('Floating Addresses:\t', floating.join(', ')),
     section('Ports:', withFinalSpace(ports)),
+    section(
+      'HTTP Routes:',
+      readRoutes(spec.Labels).map((route) => ` ${formatRoutes([route])}`),
+    ),
     healthLines(container),
     ruleLines(spec),
     policyLines(spec),

@@ -4,6 +4,7 @@ import { toBase64 } from '../../core/base64.ts';
 import type { ContentKind, ContentSpec } from '../../core/docker-api.ts';
 import { PREDEFINED_NETWORKS } from '../../core/engine-networks.ts';
 import { engineSpec } from '../../core/engine-spec.ts';
+import { readRoutes, routeName } from '../../core/options/http-routes.ts';
 import { readPolicies } from '../../core/options/service-policies.ts';
 import type * as Api from '../../core/service-spec.ts';
 import {
@@ -15,6 +16,7 @@ import {
 import type { StackPlan } from '../../stack/stack-plan.ts';
 import type { Content, Service } from '../common/docker-types.ts';
 import { isSameSpec } from '../common/same-spec.ts';
+import { withRoutes } from '../spec/http-flags.ts';
 import type { Found } from './stack-checks.ts';
 
 /** Step of a stack's deployment. A service's spec refers to other objects by name. */
@@ -30,7 +32,8 @@ export type StackChange =
   | { readonly kind: 'service'; readonly action: 'create'; readonly spec: ServiceSpec }
   | {
       readonly kind: 'service';
-      readonly action: 'update' | 'keep';
+      /** A `release` only removes the routes that other services of the stack take over. */
+      readonly action: 'update' | 'keep' | 'release';
       readonly spec: ServiceSpec;
       readonly existing: Service;
     }
@@ -72,8 +75,25 @@ export function listChanges(
       .filter(({ Name }) => !found.networks.has(Name))
       .map((spec) => ({ kind: 'network', action: 'create', spec }) as const),
     ...contents.filter(({ action }) => action === 'create'),
+    ...routeReleases(plan, found),
     ...plan.services.map(({ spec }) => serviceChange(spec, found.services.get(spec.Name), ids)),
   ];
+}
+
+/** Lists the steps after which the routes that move between services are free, in any order. */
+function routeReleases({ services }: StackPlan, found: Found): StackChange[] {
+  const namesOf = ({ Labels }: ServiceSpec) => readRoutes(Labels).map(routeName);
+  const planned = new Set(services.flatMap(({ spec }) => namesOf(spec)));
+  return services.flatMap(({ spec: next }) => {
+    const existing = found.services.get(next.Name);
+    const stored = existing?.Spec as ServiceSpec | undefined;
+    if (existing === undefined || stored === undefined) return [];
+    const kept = new Set(namesOf(next));
+    const httpRm = namesOf(stored).filter((name) => planned.has(name) && !kept.has(name));
+    if (httpRm.length === 0) return [];
+    const spec = withRoutes(stored, { httpRm }) as ServiceSpec;
+    return { kind: 'service', action: 'release', spec, existing };
+  });
 }
 
 function contentChange(

@@ -5,6 +5,7 @@ import type { StackPlan } from '../../stack/stack-plan.ts';
 import { type AgentClient, isNameTaken } from '../common/agent-client.ts';
 import { mapInBatches } from '../common/batches.ts';
 import { isExpected, refused } from '../common/cli-error.ts';
+import type { Service } from '../common/docker-types.ts';
 import type { Terminal } from '../common/terminal.ts';
 import type { WaitTarget } from '../service/service-progress.ts';
 import type { ImageResolver } from '../spec/image-resolver.ts';
@@ -133,12 +134,19 @@ export class StackDeployment {
 
   async #apply(changes: readonly StackChange[], ids: ObjectIds): Promise<WaitTarget[]> {
     const deployed: WaitTarget[] = [];
+    const released = new Map<string, Service>(); // The map is BOUNDED by the stack's services.
     for (const change of changes) {
-      if (change.action === 'remove') {
+      if (change.action === 'release') {
+        this.#print(`Moving HTTP routes away from service ${change.spec.Name}`);
+        await this.#client.updateService(change.existing, change.spec);
+        released.set(change.spec.Name, await this.#client.service(change.existing.ID ?? ''));
+      } else if (change.action === 'remove') {
         this.#print(`Removing service ${change.existing.Spec?.Name}`);
         await this.#client.removeService(change.existing.ID ?? '');
       } else if (change.kind === 'service') {
-        deployed.push(await this.#deployService(change, bindReferences(change.spec, ids)));
+        const existing = released.get(change.spec.Name);
+        const current = existing === undefined ? change : { ...change, existing };
+        deployed.push(await this.#deployService(current, bindReferences(change.spec, ids)));
       } else if (change.action === 'update') {
         await this.#client.updateContent(change.kind, change.existing, change.spec);
       } else {

@@ -79,7 +79,8 @@ async function dryRun(
 function requestOf(change: StackChange, index: number, ids: ObjectIds): DryRunChange {
   const Kind = change.kind;
   if (change.action === 'remove') return { Action: 'remove', Kind, ID: change.existing.ID ?? '' };
-  const Spec = change.kind === 'service' ? bindReferences(change.spec, ids) : change.spec;
+  const hasNames = change.kind === 'service' && change.action !== 'release';
+  const Spec = hasNames ? bindReferences(change.spec, ids) : change.spec;
   if (change.action !== 'create') {
     return { Action: 'update', Kind, ID: change.existing.ID ?? '', Spec };
   }

@@ -1,6 +1,7 @@
 /** Output of `stack deploy --dry-run`. It omits data of secrets and configs, and values of variables. */
 
 import { engineSpec } from '../../core/engine-spec.ts';
+import { HTTP_OPTION } from '../../core/options/http-routes.ts';
 import type * as Api from '../../core/service-spec.ts';
 import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
 import { compareTexts } from '../../stack/stack-error.ts';
@@ -10,7 +11,14 @@ import type { ObjectIds, StackChange } from './stack-changes.ts';
 export function previewChange(change: StackChange, ids: ObjectIds): string[] {
   if (change.action === 'remove') return [`Would remove service ${change.existing.Spec?.Name}`];
   const subject = `${change.kind} ${change.spec.Name}`;
-  if (change.action === 'create') return [`Would create ${subject}`];
+  if (change.action === 'release') return [];
+  if (change.action === 'create') {
+    const routes = change.kind === 'service' && change.spec.Labels?.[HTTP_OPTION.label];
+    return [
+      `Would create ${subject}`,
+      ...(routes ? [`  Labels.${HTTP_OPTION.label}: ${routes}`] : []),
+    ];
+  }
   if (change.kind !== 'service') return [`Would update the labels of ${subject}`];
   if (change.action === 'keep') return [`Service ${change.spec.Name} is up to date`];
   const before = fieldsOf(change.existing.Spec as ServiceSpec, ids);
