@@ -1,5 +1,6 @@
 import { constants } from 'node:os';
 import type { Clock, Log } from '../core/capabilities.ts';
+import { HTTP_OPTION } from '../core/options/http-routes.ts';
 import type { EngineClient } from '../io/docker/engine-client.ts';
 import type { EngineContainer, EngineEvent } from '../io/docker/engine-objects.ts';
 import type { EngineListener } from '../io/docker/engine-watcher.ts';
@@ -133,6 +134,12 @@ export class DiscoveredContainers implements EngineListener {
       return;
     }
     if (!this.#seen.has(id) && this.#seen.size >= CONTAINERS_MAX) return;
+    if (!this.#seen.has(id) && Object.hasOwn(seen.container.labels, HTTP_OPTION.label)) {
+      this.#deps.log.warn(
+        { container: seen.container.name },
+        'the label weft.http has no effect on a container: use "weft service update --http"',
+      );
+    }
     // A restarted container has a new process, which did not receive the earlier stop signal.
     if (this.#seen.get(id)?.container.pid !== seen.container.pid) this.#cancelLeaving(id);
     this.#seen.set(id, seen);

@@ -221,6 +221,11 @@ function chooseNetwork(
   const usable = networks.filter(({ removed }) => removed !== true);
   if (asked !== undefined) {
     const known = usable.find(({ name }) => name === asked);
+    if (known?.isHttp) {
+      return {
+        reason: `Cannot join service ${serviceName} on network ${asked}: it is only for the HTTP proxy's routes`,
+      };
+    }
     return known?.ingress === true
       ? {
           reason: `Cannot join service ${serviceName} on network ${asked}: the routing mesh is on it, and nothing else`,

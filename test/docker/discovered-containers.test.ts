@@ -18,6 +18,7 @@ class World {
   /** Containers of the fake engine, by ID. */
   readonly containers = new Map<string, EngineContainer>();
   changes = 0;
+  readonly warnings: string[] = [];
   /** Labels of the fake engine's images, by ID. */
   readonly images = new Map<string, Record<string, string>>([['sha256:1', {}]]);
   readonly followed = new DiscoveredContainers({
@@ -29,7 +30,7 @@ class World {
       container: async (id) => this.containers.get(id),
     },
     clock: this.time,
-    log: SILENT_LOG,
+    log: { ...SILENT_LOG, warn: (_: object, message: string) => void this.warnings.push(message) },
     schedule: this.time.schedule,
     changed: () => {
       this.changes += 1;
@@ -261,4 +262,13 @@ test('an agent that allows the labels of images applies them', async (t) => {
   });
   await followed.connected();
   t.same(placesOf(followed), ['web with 0 ports']);
+});
+
+test('a container with the label weft.http joins its service, with one warning', async (t) => {
+  const world = new World();
+  await world.followed.connected();
+  const container = engineContainer({ id: 'a', labels: { ...LABELS, 'weft.http': 'a.test:80' } });
+  for (const action of ['start', 'rename']) await world.tell(action, container);
+  t.same(world.seen, ['a 7']);
+  t.match(world.warnings, { length: 1, 0: /weft.http has no effect on a container/ });
 });

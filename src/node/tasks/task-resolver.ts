@@ -42,7 +42,7 @@ export function resolverText(
   if (servers.length === 0 && dns === undefined) return undefined;
   const isOurs = first !== undefined && servers === gateways;
   const domains = isOurs
-    ? own.filter(({ ingress }) => !ingress).map(({ name }) => domainOf(name))
+    ? own.filter(({ ingress, isHttp }) => !ingress && !isHttp).map(({ name }) => domainOf(name))
     : [];
   const search = [...domains, ...(dns?.search.length ? dns.search : hostSearch)];
   const options = dns?.options.length ? dns.options : isOurs ? RESOLVER_OPTIONS : [];

@@ -580,3 +580,31 @@ test('a host-mode port forwards only to its own task, over IPv4 and IPv6', (t) =
   t.same(servicesOf({ taskPorts: [] }), [['240.86.31.144', 'removed']]);
   t.end();
 });
+
+test("a route's VIP leads to the tasks' first network, and only there are clients in groups", (t) => {
+  const network = { ...BLUE, id: 'http', vni: 4098, subnet: '10.0.16.0/20', gateway: '10.0.16.1' };
+  const networks = [INGRESS, BLUE, { ...network, isHttp: true as const }];
+  const web = {
+    ...WEB,
+    balancing: { policy: 'client' as const },
+    http: { vip: '10.0.16.2', routes: [] },
+  };
+  const proxy = {
+    id: 'proxy',
+    name: 'weft-http',
+    vips: [],
+    ports: [],
+    httpProxy: { usesAcme: false },
+  };
+  const endpoints = [placed({ address: '10.0.1.5', taskId: 'a', vtep: VTEP_B })];
+  const harness = new Harness();
+  const update = (...services: ServiceAssignment[]) =>
+    harness.update(sources({ networks, services, endpoints }));
+  const grouped = update(web).flatMap((one) =>
+    one.kind === 'setService' && one.service.balancing?.hasGroups ? one.service : [],
+  );
+  t.match(grouped, { length: 1, 0: { scope: 4098, backends: [{ id: 'a', scope: BLUE.vni }] } });
+  const changed = update(web, proxy).filter(({ kind }) => kind === 'setNetwork');
+  t.match(changed, { length: 1, 0: { vni: 4098, http: { proxyId: 'proxy' } } }, 'a later proxy');
+  t.end();
+});

@@ -1,3 +1,5 @@
+import { once } from 'node:events';
+import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
@@ -29,6 +31,7 @@ async function stepsOfEnd(task: TaskAssignment, hasService: boolean): Promise<re
     closePorts: () => {},
     setListens: () => {},
     isLookedUp: () => false,
+    delayStart: () => undefined,
     delayStop: async () => false,
     processDirectory: () => undefined,
     isRunning: () => true,
@@ -44,3 +47,44 @@ test("a task's connections are drained only if its service exists or the task ha
   t.same(await stepsOfEnd(shellTask('true', { hostPorts: [HOST_PORT] }), false), drained);
   t.same(await stepsOfEnd(shellTask('true'), false), [], 'the task of a removed service');
 });
+
+for (const isStopped of [false, true]) {
+  const outcome = isStopped ? 'no flow if it stops before' : 'flows only after';
+  test(`a listening task gets ${outcome} a feature has prepared it`, async (t) => {
+    const server = createServer().listen(0, '127.0.0.1');
+    await once(server, 'listening');
+    const ended = new AbortController();
+    t.teardown(() => {
+      ended.abort();
+      server.close();
+    });
+    const targetPort = (server.address() as AddressInfo).port;
+    const task = shellTask('true', { hostPorts: [{ ...HOST_PORT, targetPort }] });
+    const [listens, prepared] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const states: string[] = [];
+    const flows = new TaskFlows({
+      log: SILENT_LOG,
+      view: new EndpointIndex('self'),
+      known: { task: () => task, service: () => undefined },
+      dataPlane: { status: async () => ({}) as DataPlaneStatus },
+      announceState: (_, state) => void states.push(state),
+      settled: async () => [],
+      closePorts: () => listens.resolve(),
+      setListens: () => {},
+      isLookedUp: () => false,
+      delayStart: () => prepared.promise,
+      delayStop: async () => false,
+      processDirectory: () => '/proc/self',
+      isRunning: () => true,
+      signal: ended.signal,
+    });
+    t.equal(flows.untilListening(task, '/proc/self'), prepared.promise, 'delays the state running');
+    flows.begin(task.id);
+    await listens.promise;
+    t.same(states, []);
+    if (isStopped) flows.forget(task.id);
+    prepared.resolve();
+    await prepared.promise;
+    t.same(states, isStopped ? [] : ['active']);
+  });
+}

@@ -11,6 +11,7 @@ const networks = [
   network('blue', '10.0.1'),
   network('red', '10.0.2'),
   network('ingress', '10.0.0', true),
+  { ...network('weft-http', '10.0.16'), isHttp: true as const },
 ];
 const on = (...ids: string[]) => ({
   attachments: ids.map((networkId) => ({ networkId, address: '10.0.0.9' })),
@@ -30,6 +31,7 @@ test("a task sends DNS queries to its first network's gateway and searches the d
     text('nameserver 10.0.0.1', OPTIONS),
     'on the ingress network nothing has a name',
   );
+  t.notMatch(resolverText(on('weft-http'), sources), 'weft-http', "nor on the HTTP proxy's");
   t.end();
 });
 
