@@ -129,10 +129,15 @@ export class SwitchedCluster {
     for (const node of this.nodes) node.apply(commandsOf(node), this.nowMs);
   }
 
-  addTask(node: SwitchedNode): Place {
+  /** Adds a task to the network 240.0.1.0/24, or to the one with the next VNI and subnet. */
+  addTask(node: SwitchedNode, vni: number = BLUE, serviceId = ''): Place {
     this.#lastTask += 1;
-    const task = { node, portId: this.#lastTask, address: `240.0.1.${this.#lastTask}` };
-    const names = { vni: BLUE, ...namesOf(task.address) };
+    const task = {
+      node,
+      portId: this.#lastTask,
+      address: `240.0.${1 + vni - BLUE}.${this.#lastTask}`,
+    };
+    const names = { vni, serviceId, ...namesOf(task.address) };
     this.applyAll((one) => [
       one === node
         ? { kind: 'addPort', id: task.portId, fds: [-1], ...names }
@@ -141,11 +146,11 @@ export class SwitchedCluster {
     return task;
   }
 
-  removeTask({ node, portId, address }: Place): void {
+  removeTask({ node, portId, address }: Place, vni: number = BLUE): void {
     this.applyAll((one) => [
       one === node
         ? { kind: 'removePort', id: portId }
-        : { kind: 'removeEndpoint', vni: BLUE, address: parseIpv4(address), vtep: node.vtep },
+        : { kind: 'removeEndpoint', vni, address: parseIpv4(address), vtep: node.vtep },
     ]);
   }
 
@@ -177,11 +182,17 @@ export class SwitchedCluster {
 
   /** Sends a packet from a switch port. Returns undefined if a node drops the packet. */
   send(sender: Place, spec: FrameSpec): Arrival | undefined {
+    const subnet = /^(240\.0\.\d\.)[1-9]\d:/.exec(spec.to)?.[1];
+    const isToTask = subnet !== undefined && sender.address.startsWith(subnet);
+    const fromMac = namesOf(sender.address).mac;
+    const macs = { fromMac, toMac: isToTask ? macOf(spec.to) : GATEWAY_MAC };
+    return this.sendFrame(sender, ethernetFrame(frameIn(this.#family, { ...spec, ...macs })));
+  }
+
+  sendFrame(sender: Place, frame: Uint8Array): Arrival | undefined {
     const port = sender.node.tables.port(sender.portId);
     if (port === undefined) throw new Error(`${sender.address} has no switch port`);
-    const isToTask = sender.portId !== HOST_PORT && /^240\.0\.1\.[1-9]\d:/.test(spec.to);
-    const macs = { fromMac: port.mac, toMac: isToTask ? macOf(spec.to) : GATEWAY_MAC };
-    const frame = ethernetFrame(frameIn(this.#family, { ...spec, ...macs }));
+    let vni = BLUE;
     arena.bytes.set(frame, FRAME);
     let [node, previous] = [sender.node, sender.node];
     let decision = node.decide.fromPort(port, FRAME, frame.length, false, this.nowMs);
@@ -192,14 +203,15 @@ export class SwitchedCluster {
       if (action !== 'vtep' && action !== 'back') return undefined;
       const next =
         action === 'back' ? previous : this.nodes.find((one) => one.vtep === peer?.address);
-      const network = next?.decide.networks.get(BLUE);
+      if (action === 'vtep') vni = decision.vni;
+      const network = next?.decide.networks.get(vni);
       if (next === undefined || network === undefined) return undefined;
       [node, previous] = [next, node];
       node.decide.origin.vtep.setIpv4(previous.vtep | 0);
       node.decide.origin.vtepPort = VTEP_PORT;
       decision = node.decide.fromVtep(network, FRAME, frame.length, false, this.nowMs);
     }
-    throw new Error(`The packet from ${spec.from} to ${spec.to} circles between nodes`);
+    throw new Error(`A packet from ${sender.address} circles between nodes`);
   }
 }
 

@@ -17,10 +17,12 @@ import { BLUE, FAMILIES, namesOf, toIpv6, VIPS } from '../dataplane/world.ts';
 import { canMakeLab } from '../support/lab/lab.ts';
 import { NodeUnderTest } from './node-under-test.ts';
 import {
+  aliceAsProxy,
   cluster,
   type Delivery,
   deliveryText,
   OTHER_VIP,
+  PROXY_VIPS,
   setService,
   TestThread,
   VTEPS,
@@ -32,14 +34,24 @@ import {
   frameOf,
   kindText,
   mssOption,
+  proxyKinds,
   replyTo,
   request,
 } from './traffic.ts';
 import { Wiring } from './wiring.ts';
 
 const RUNS = Number(process.env.FAST_PATH_RUNS ?? 8);
-const KINDS = FAMILIES.flatMap(allKinds).filter(({ protocol }) => protocol === 'tcp');
-const ALL_VIPS = [VIPS.bob, OTHER_VIP, VIPS.publishedBob, VIPS.remote, VIPS.publishedRemote];
+const KINDS = [...FAMILIES.flatMap(allKinds), ...proxyKinds(4)].filter(
+  ({ protocol }) => protocol === 'tcp',
+);
+const ALL_VIPS = [
+  VIPS.bob,
+  OTHER_VIP,
+  VIPS.publishedBob,
+  VIPS.remote,
+  VIPS.publishedRemote,
+  ...Object.values(PROXY_VIPS),
+];
 const BACKENDS = (['alice', 'bob', 'remote'] as const).flatMap((name) => {
   const { address } = namesOf(name);
   return [address, toIpv6(address)].map((one) => AddressWords.of(one));
@@ -154,6 +166,8 @@ class Run {
   constructor(wiring: Wiring, kinds: readonly FlowKind[], hasFastPath: boolean) {
     const thread = new TestThread(wiring.table, { hasFastPath, isComplete: true });
     thread.apply(cluster(kinds[0]?.underlay ?? 4));
+    const route = kinds[0]?.route ?? '';
+    if (route.startsWith('proxy')) thread.apply(aliceAsProxy(route.includes('across')));
     this.node = new NodeUnderTest(thread, hasFastPath ? wiring : undefined);
     this.#flows = kinds.map((kind) => request(kind));
     this.#replies = kinds.map(() => []);

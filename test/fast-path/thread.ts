@@ -20,12 +20,23 @@ import { OPEN_FLOWS_BYTES, OpenFlows } from '../../src/routing-mesh/open-flows.t
 import type { MeshBackend } from '../../src/routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
 import { TestTracking, TRACKED } from '../dataplane/test-tracking.ts';
-import { BLUE, type Family, GATEWAY, NOW_MS, namesOf, toIpv6, VIPS } from '../dataplane/world.ts';
+import {
+  BLUE,
+  type Family,
+  GATEWAY,
+  NOW_MS,
+  namesOf,
+  RED,
+  toIpv6,
+  VIPS,
+} from '../dataplane/world.ts';
 
 export const FAST_PATH_PORT = 4790;
 export const PATH_MTU_BYTES = 1400;
 /** Second VIP of bob's service. */
 export const OTHER_VIP = '240.0.1.104';
+/** VIPs on the red network, which lead into the blue one. */
+export const PROXY_VIPS = { bob: '240.0.2.100', remote: '240.0.2.101' } as const;
 /** IDs of the switch ports, which are also the indexes of their interfaces. */
 export const PORTS = { alice: 101, bob: 102, host: 103 } as const;
 export type PortName = keyof typeof PORTS;
@@ -284,6 +295,7 @@ export function setService(
 }
 
 export function scopeOfVip(vip: string): number {
+  if (vip.startsWith('240.0.2.')) return RED;
   return vip.startsWith('240.255.') ? HOST_SCOPE : BLUE;
 }
 
@@ -298,5 +310,22 @@ export function cluster(underlay: Family): TableCommand[] {
     { kind: 'setEndpoint', vni: BLUE, ...namesOf('remote'), vtep: peer },
     ...[VIPS.bob, OTHER_VIP, VIPS.publishedBob].flatMap((vip) => setService(vip, ['bob'])),
     ...[VIPS.remote, VIPS.publishedRemote].flatMap((vip) => setService(vip, ['remote'])),
+  ];
+}
+
+/** Returns the commands that make alice the HTTP proxy: on the red network, or on the blue one. */
+export function aliceAsProxy(isApart: boolean): TableCommand[] {
+  const http = { proxyId: 'proxy' };
+  const mark = { kind: 'setPortService', id: PORTS.alice, serviceId: 'proxy' } as const;
+  if (!isApart) return [setNetwork({ http }), mark];
+  const { address, mac } = namesOf('carol');
+  const subnet = parseCidr('240.0.2.0/24');
+  return [
+    { kind: 'setNetwork', vni: RED, subnet, gateway: parseIpv4('240.0.2.1'), http },
+    { kind: 'removePort', id: PORTS.alice },
+    { kind: 'addPort', id: PORTS.alice, fds: [-1], ifindex: PORTS.alice, vni: RED, address, mac },
+    mark,
+    ...setService(PROXY_VIPS.bob, ['bob']),
+    ...setService(PROXY_VIPS.remote, ['remote']),
   ];
 }

@@ -5,7 +5,14 @@ import { ethernetFrame, type FrameSpec, parsedAt } from '../dataplane/frames.ts'
 import { BLUE, type Family, frameIn, GATEWAY, namesOf, VIPS } from '../dataplane/world.ts';
 import { endpointText } from '../routing-mesh/packets.ts';
 import { readMac } from '../support/samples/macs.ts';
-import { type Delivery, OTHER_VIP, type Side, type TestThread, VTEPS } from './thread.ts';
+import {
+  type Delivery,
+  OTHER_VIP,
+  PROXY_VIPS,
+  type Side,
+  type TestThread,
+  VTEPS,
+} from './thread.ts';
 
 const ALICE = formatIpv4(namesOf('alice').address);
 const BOB = formatIpv4(namesOf('bob').address);
@@ -33,6 +40,11 @@ interface Route {
 
 const toVip = { toMac: GATEWAY_MAC, isBalanced: true } as const;
 const fromHost = { sender: 'host', fromMac: namesOf('host').mac, toMac: GATEWAY_MAC } as const;
+const fromProxy = {
+  sender: 'alice',
+  from: formatIpv4(namesOf('carol').address),
+  ...toVip,
+} as const;
 const routed = { from: CLIENT, to: BOB, fromMac: GATEWAY_MAC } as const;
 
 /** Paths of a client's packets, by name. */
@@ -52,6 +64,14 @@ const ROUTES: Readonly<Record<string, Route>> = {
   'host to local task': { ...fromHost, from: HOST, to: BOB },
   'host to remote task': { ...fromHost, from: HOST, to: REMOTE },
   'host to VIP': { ...fromHost, from: HOST, to: VIPS.remote, ...toVip },
+};
+
+/** Paths of the HTTP proxy. Alice is the proxy, on the red network or with her backends. */
+const PROXY_ROUTES: Readonly<Record<string, Route>> = {
+  'proxy across networks to local task': { ...fromProxy, to: PROXY_VIPS.bob },
+  'proxy across networks to remote task': { ...fromProxy, to: PROXY_VIPS.remote },
+  'proxy to local task': { sender: 'alice', from: ALICE, to: VIPS.bob, ...toVip },
+  'proxy to remote task': { sender: 'alice', from: ALICE, to: VIPS.remote, ...toVip },
 };
 
 const PROTOCOLS = { tcp: PROTO_TCP, udp: PROTO_UDP, ping: PROTO_ICMP } as const;
@@ -76,13 +96,22 @@ export function allKinds(underlay: Family): FlowKind[] {
   );
 }
 
+export function proxyKinds(underlay: Family): FlowKind[] {
+  return Object.keys(PROXY_ROUTES).map((route) => ({
+    route,
+    protocol: 'tcp',
+    family: 4,
+    underlay,
+  }));
+}
+
 export function kindText({ route, protocol, family, underlay }: FlowKind): string {
   return `${route}, ${protocol}, IPv${family} over IPv${underlay}`;
 }
 
 /** Returns the client's direction of a flow. A ping uses `sourcePort` as its identifier. */
 export function request(kind: FlowKind, sourcePort = 40_000, port = 80): Direction {
-  const route = ROUTES[kind.route];
+  const route = ROUTES[kind.route] ?? PROXY_ROUTES[kind.route];
   if (route === undefined) throw new Error(`There is no route ${kind.route}`);
   const { sender, from, to, isBalanced: _, ...macs } = route;
   const protocol = PROTOCOLS[kind.protocol];
@@ -106,7 +135,10 @@ export function replyTo({ to, frame }: Delivery): Direction {
   const source = new AddressWords();
   source.read(view, packet.sourceStart, packet.family);
   // A task resolves the gateway's address, which is the source of a hairpin.
-  const toMac = source.w3 >>> 0 === parseIpv4(GATEWAY) ? GATEWAY_MAC : readMac(view, 6);
+  const sender = source.w3 >>> 0 === parseIpv4(GATEWAY) ? GATEWAY_MAC : readMac(view, 6);
+  // It also resolves the address of a proxy on its own network, whose packets arrive as routed.
+  const isNeighbor = typeof to === 'string' && source.w3 >>> 0 === parseIpv4(ALICE);
+  const toMac = isNeighbor && sender === GATEWAY_MAC ? namesOf('alice').mac : sender;
   // A peer routes the reply to a routed packet.
   const isRouted = typeof to !== 'string' && toMac === GATEWAY_MAC;
   const spec = {
