@@ -1,4 +1,5 @@
 import { hostBitsOf, type IpCidr, parseIpCidr } from '../core/net/cidr.ts';
+import { HTTP_PROXY_NAME } from '../core/options/http-routes.ts';
 import {
   type DenyByDefault,
   formatRule,
@@ -18,6 +19,8 @@ export interface RuledService {
   readonly ingressVip?: string;
   readonly ingressVip6?: string;
   readonly http?: { readonly vip: string };
+  /** Present for the HTTP proxy. */
+  readonly httpProxy?: object;
   readonly rules?: ServiceRules;
   readonly stack?: string;
 }
@@ -30,6 +33,7 @@ export interface RuledNetwork {
   readonly subnet: string;
   readonly subnet6?: string;
   readonly ingress: boolean;
+  readonly isHttp?: true;
   readonly hostReach?: boolean;
   readonly removed?: boolean;
   readonly denyByDefault?: DenyByDefault;
@@ -107,10 +111,22 @@ export class RuleBook {
     }
   }
 
-  /** Returns a service's networks, in order. A service without networks is on the ingress network. */
-  networksOf({ names = [] }: RuledService): RuledNetwork[] {
-    if (names.length === 0) return this.networks.filter(({ ingress }) => ingress);
-    return names.flatMap(({ networkId }) => this.networks.filter(({ id }) => id === networkId));
+  /** Returns a service's networks, in order. Without its own, it is on the proxy's or the ingress network. */
+  networksOf({ names = [], http, httpProxy }: RuledService): RuledNetwork[] {
+    const own = names.flatMap(({ networkId }) =>
+      this.networks.filter(({ id }) => id === networkId),
+    );
+    if (httpProxy !== undefined || (http !== undefined && names.length === 0)) {
+      return [...this.networks.filter(({ isHttp, removed }) => isHttp && !removed), ...own];
+    }
+    return names.length === 0 ? this.networks.filter(({ ingress }) => ingress) : own;
+  }
+
+  /** Checks whether a rule names the HTTP proxy or its network, although its flows are `outside`. */
+  namesProxy({ source }: TrafficRule): boolean {
+    if (!('name' in source) || source.name !== HTTP_PROXY_NAME) return false;
+    if (source.kind === 'network') return this.networks.some(({ isHttp }) => isHttp);
+    return this.services.some(({ httpProxy, names = [] }) => httpProxy && names.length === 0);
   }
 
   /** Checks whether the service or network that a rule names exists. Other sources always exist. */

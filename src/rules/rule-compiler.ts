@@ -79,15 +79,14 @@ export class RuleCompiler {
     const { id, name, names = [], vips = [], ingressVip, ingressVip6, http } = service;
     const published = [ingressVip ?? [], ingressVip6 ?? [], http?.vip ?? []].flat();
     const internal = vips.flatMap(({ address, address6 }) => [address, address6 ?? []].flat());
-    const [first] = names;
-    const served = book.networks.find((one) => (first ? one.id === first.networkId : one.ingress));
+    const [served] = published.length > 0 ? book.networksOf(service) : [];
     const numbered = (rules: readonly NamedRule[]) => rules.map((rule) => this.#numbered(rule));
     return {
       id,
       name,
       networks: names.flatMap(({ networkId }) => networkNames.get(networkId) ?? []),
       vips: [...internal, ...published].map(parseIp),
-      ...(served && published.length > 0 && { publishedVni: served.vni }),
+      ...(served && { publishedVni: served.vni }),
       enforced: numbered(book.rulesOf(service, 'enforced')),
       ...(hasTrial(service) ? { trial: numbered(book.rulesOf(service, 'trial')) } : {}),
     };

@@ -9,6 +9,8 @@ import { isWithin, OTHER_PROTOCOLS, outcomesOf, type RulePair } from './rule-out
 export interface ExplainedPair extends RulePair {
   readonly from: string;
   readonly source: RuleSource;
+  /** True if the client is the HTTP proxy, and uses a route of the server. */
+  readonly isRouted?: true;
 }
 
 /** Entries to add to and remove from a service's lists, by the flag of `weft service update`. */
@@ -28,6 +30,7 @@ export function explainPair(book: RuleBook, pair: ExplainedPair): RuleCheck {
   const edit = editFor(book, pair, outcomes);
   const explanation = [
     `Traffic from ${from} to ${to} is ${verdict}.`,
+    ...(pair.isRouted ? ['Rules see the HTTP proxy as "outside", and not its clients.'] : []),
     ...sentencesOf(outcomes, pair),
     ...remarksOf(book, pair),
   ];
@@ -55,9 +58,11 @@ function adviceFor(service: RuledService, edit: Edit): Pick<RuleCheck, 'command'
 }
 
 function unreachable(book: RuleBook, { from, server, client }: ExplainedPair): RuleCheck {
-  const explanation = [`Traffic from ${from} cannot reach ${server.name}: they share no network.`];
-  const network = book.networksOf(server).find(({ ingress }) => !ingress);
-  if (network === undefined || client.service === undefined) {
+  const isProxy = client.service?.httpProxy !== undefined;
+  const reason = isProxy ? 'the service has no HTTP route' : 'they share no network';
+  const explanation = [`Traffic from ${from} cannot reach ${server.name}: ${reason}.`];
+  const network = book.networksOf(server).find(({ ingress, isHttp }) => !ingress && !isHttp);
+  if (network === undefined || client.service === undefined || isProxy) {
     return { result: 'unreachable', outcomes: [], explanation };
   }
   const advice = adviceFor(client.service, { 'network-add': [network.name] });
@@ -112,6 +117,7 @@ function remarksOf(book: RuleBook, { client, server, networks }: RulePair): stri
     const { source, name } = rule;
     if (!book.hasSource(rule))
       return `Rule ${name} matches nothing: no ${source.kind} has that name.`;
+    if (book.namesProxy(rule)) return `Rule ${name} matches nothing: the HTTP proxy is "outside".`;
     if (source.kind !== 'address') return [];
     const isInside = own.some((subnet) => isWithin(source.subnet, subnet));
     if (client.kind === 'endpoint' && !isInside) {

@@ -10,17 +10,18 @@ import { RuleJudge } from '../../src/rules/rule-judge.ts';
 import { RuleNames } from '../../src/rules/rule-names.ts';
 import type { RuleChange } from '../../src/rules/rule-table.ts';
 import { Endpoint, Network } from '../../src/vxlan/fdb.ts';
-import { NETWORKS } from './sample-cluster.ts';
+import { HTTP_NETWORK, NETWORKS } from './sample-cluster.ts';
 
 /** Judge of a packet thread, with the control thread's compiler and the FDBs of {@link NETWORKS}. */
 export class JudgeRig {
   readonly names: RuleNames = new RuleNames();
   readonly #fdbs = new Map(
-    NETWORKS.map(({ vni, subnet, gateway }) => [
+    [...NETWORKS, HTTP_NETWORK].map(({ vni, subnet, gateway, isHttp }) => [
       vni,
       new Network<unknown, unknown>(vni, {
         subnet: parseCidr(subnet),
         gateway: parseIpv4(gateway),
+        ...(isHttp && { http: {} }),
       }),
     ]),
   );

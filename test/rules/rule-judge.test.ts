@@ -3,7 +3,7 @@ import { PROTO_ICMPV6 } from '../../src/core/net/packet.ts';
 import type { ServiceRules } from '../../src/core/options/traffic-rules.ts';
 import { JOINING_SERVICE } from '../../src/vxlan/fdb.ts';
 import { JudgeRig } from './judge-rig.ts';
-import { NETWORKS, network, service } from './sample-cluster.ts';
+import { HTTP_NETWORK, NETWORKS, network, PROXY, routed, service } from './sample-cluster.ts';
 
 const [WEB, DB] = ['10.0.2.5', '10.0.2.6'];
 const OUTSIDE = { isFromHost: true };
@@ -170,5 +170,23 @@ test('packet threads receive only changed services, and nothing without rules', 
     removedServices: [web.id, db.id],
     networks: [],
   });
+  t.end();
+});
+
+test('the HTTP proxy is an outside client, also while its SYN waits at the VIP', (t) => {
+  for (const [networks, index, allowFrom, expected] of [
+    ['back', 2, 'outside:80', 'allow shop/allow-from=outside:80'],
+    ['back', 2, 'weft-http,network:weft-http,hosts', 'deny shop/not-in-allow-from'],
+    ['', 4, 'outside:80', 'allow shop/allow-from=outside:80'],
+    ['', 4, 'weft-http,network:weft-http,hosts', 'deny shop/not-in-allow-from'],
+    ['vault', 3, '', 'deny vault/deny-by-default'],
+  ] as const) {
+    const rig = new JudgeRig();
+    rig.assign([PROXY, routed('shop', networks, 2, { allowFrom })], [...NETWORKS, HTTP_NETWORK]);
+    rig.place('weft-http', 4, 5);
+    rig.place('shop', index, 6);
+    t.equal(rig.ask('10.0.4.5', `10.0.${index}.6`, { isRouted: true }), expected);
+    t.equal(rig.ask('10.0.4.5', '10.0.4.2'), expected, 'held');
+  }
   t.end();
 });

@@ -35,6 +35,24 @@ export const NETWORKS: readonly NetworkAssignment[] = [
   network('vault', 3, 'enforced'),
 ];
 
+export const HTTP_NETWORK: NetworkAssignment = { ...network('weft-http', 4), isHttp: true };
+export const PROXY: ServiceAssignment = {
+  ...service('weft-http', ''),
+  names: [],
+  httpProxy: { usesAcme: false },
+};
+
+/** Returns a service with a route, whose VIP is 10.0.4.HOST. `networks` may be empty. */
+export function routed(
+  name: string,
+  networks: string,
+  host: number,
+  rules?: ServiceRules,
+): ServiceAssignment {
+  const http = { vip: `10.0.4.${host}`, routes: [{ host: `${name}.test`, prefix: '', port: 80 }] };
+  return { ...service(name, networks, rules), ...(networks === '' && { names: [] }), http };
+}
+
 export const SAMPLE_BOOK: RuleBook = new RuleBook(
   [
     service('web', 'front back', { denyFrom: 'outside:22,10.0.1.9' }),

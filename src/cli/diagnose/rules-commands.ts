@@ -1,4 +1,5 @@
 import { CommanderError } from 'commander';
+import { HTTP_PROXY_NAME } from '../../core/options/http-routes.ts';
 import type { ListedRule, RuleCheck } from '../../protocol/messages/rule-messages.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { listFormat, printRecords } from '../output/output.ts';
@@ -55,7 +56,7 @@ export function fillRules(command: WeftCommand, cli: Cli): void {
 
 function formatRuleList(rules: readonly ListedRule[]): string {
   const rows = rules.map(({ to, mode, action, from, isUnmatched, ports, name }) => [
-    ...[to, mode, action, isUnmatched ? `${from} (not found)` : from, ports, name],
+    ...[to, mode, action, isUnmatched ? unmatched(from) : from, ports, name],
   ]);
   return formatTable(['TO', 'MODE', 'ACTION', 'FROM', 'PORTS', 'NAME'], rows);
 }
@@ -70,4 +71,9 @@ function formatCheck({ result, explanation, command, composeEdit }: RuleCheck): 
   const step = composeEdit ?? command;
   const advice = step === undefined ? [] : ['', `To ${goal} this traffic:`, `  ${step}`];
   return [...explanation, ...advice].map((line) => `${line}\n`).join('');
+}
+
+function unmatched(from: string): string {
+  const isProxy = from.split(':').at(-1) === HTTP_PROXY_NAME;
+  return `${from} (${isProxy ? 'never matches, use outside' : 'not found'})`;
 }

@@ -6,6 +6,7 @@ import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 export interface NamedNetwork extends Named {
   readonly vni: number;
   readonly ingress: boolean;
+  readonly isHttp?: true;
   readonly gateway?: string;
   readonly gateway6?: string;
 }
@@ -14,6 +15,7 @@ export interface NamedService extends Named {
   readonly vips: readonly { networkId: string; address: string; address6?: string }[];
   readonly ingressVip?: string;
   readonly ingressVip6?: string;
+  readonly http?: { readonly vip: string };
   /** Host-local VIPs through which this host forwards the service's host-mode published ports. */
   readonly hostVips?: readonly string[];
 }
@@ -61,12 +63,14 @@ export class AddressOwners {
     for (const { vni, gateway, gateway6 } of networks) {
       this.#add(vni, parseAll(gateway, gateway6), { kind: 'gateway' });
     }
+    const proxied = networks.filter(({ isHttp }) => isHttp);
     for (const service of services) {
       const { vips, ingressVip, ingressVip6, hostVips = [] } = service;
       const owner = { kind: 'vip', service } as const;
       for (const { networkId, address, address6 } of vips) {
         this.#add(vnis.get(networkId), parseAll(address, address6), owner);
       }
+      for (const { vni } of proxied) this.#add(vni, parseAll(service.http?.vip), owner);
       this.#add(HOST_SCOPE, parseAll(ingressVip, ingressVip6, ...hostVips), owner);
     }
     for (const { networkId, address, address6, mac, taskId: id, ...more } of endpoints) {

@@ -25,7 +25,7 @@ import { serviceSeenFrom } from './service-aliases.ts';
 
 type View = Pick<EndpointIndex, 'announced'>;
 type Networks = ExplainedPair['networks'];
-type Client = Pick<ExplainedPair, 'client' | 'source' | 'networks'>;
+type Client = Pick<ExplainedPair, 'client' | 'source' | 'networks' | 'isRouted'>;
 
 /** Lists all rules, or those of a known `service`, in order of precedence, and its networks. */
 export function listRules(book: RuleBook, service?: string): ListedRule[] {
@@ -38,7 +38,7 @@ export function listRules(book: RuleBook, service?: string): ListedRule[] {
     from: formatRule({ source: rule.source }),
     ports: formatRulePorts(rule) || 'all',
     mode,
-    isUnmatched: !book.hasSource(rule),
+    isUnmatched: !book.hasSource(rule) || book.namesProxy(rule),
   });
   const ofServices = services.flatMap((server) => {
     const modes: RuleMode[] = hasTrial(server) ? ['enforced', 'trial'] : ['enforced'];
@@ -58,7 +58,23 @@ export function listRules(book: RuleBook, service?: string): ListedRule[] {
 export function checkRules(book: RuleBook, view: View, { from, to, ports }: RuleQuery): RuleCheck {
   const server = findServer(book, view, from, to);
   const traffic = ports === undefined ? {} : readTraffic(ports, `${to}:${ports}`);
-  return explainPair(book, { ...findClient(book, view, from, server), from, server, traffic });
+  const client = withProxyNetwork(book, findClient(book, view, from, server), server);
+  return explainPair(book, { ...client, from, server, traffic });
+}
+
+/** Applies the rule of the HTTP proxy's network: only the proxy opens flows, and only to routes. */
+function withProxyNetwork(book: RuleBook, found: Client, server: RuledService): Client {
+  const { kind, service, addresses } = found.client;
+  if (kind !== 'endpoint') return found;
+  if (service?.httpProxy === undefined || server.http === undefined) {
+    return { ...found, networks: found.networks.filter(({ isHttp }) => !isHttp) };
+  }
+  return {
+    client: { kind: 'outside', ...(addresses && { addresses: addresses.slice(0, 1) }) },
+    source: { kind: 'outside' },
+    networks: book.networksOf(server).slice(0, 1),
+    isRouted: true,
+  };
 }
 
 /** Finds a service as the client's DNS does, or else by one of its tasks or by its own name. */

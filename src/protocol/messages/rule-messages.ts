@@ -13,7 +13,9 @@ const ruleSchema = lazyObject(() => ({
   from: text,
   ports: text.describe('Ports and protocol, or `all`.'),
   mode: z.enum(['enforced', 'trial']),
-  isUnmatched: flag.describe('True if no service or network has the name in `from`.'),
+  isUnmatched: flag.describe(
+    'True if no service or network has the name in `from`, or if it is the HTTP proxy.',
+  ),
 }));
 
 /** Result for the part of the traffic that one rule decides. */

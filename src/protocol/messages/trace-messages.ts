@@ -98,7 +98,10 @@ export type TracedPacket = Infer<typeof TRACE_QUERIES.send.body>;
 export const TRACE_QUERIES = {
   watch: {
     request: 'POST /trace/:id/watch',
-    body: lazyObject(() => ({ vni: integer.min(1).max(0xff_ffff), clientPort: port })),
+    body: lazyObject(() => {
+      const vni = integer.min(1).max(0xff_ffff);
+      return { vni, backendVni: vni.optional(), clientPort: port };
+    }),
   },
   /** Sends the packet, and waits for the reply or its timeout. */
   send: {

@@ -271,3 +271,20 @@ test('paging through the table returns every flow exactly once for any page size
   t.same(pageOf({ cursor: 1e9 }), { flows: [] }, 'a cursor past the end returns no flows');
   t.end();
 });
+
+test("a flow of the HTTP proxy has the name of its route's service", (t) => {
+  const names: FlowNames = {
+    ...NAMES,
+    networks: [
+      ...NAMES.networks,
+      { id: 'h', name: 'weft-http', vni: 9, ingress: false, isHttp: true },
+    ],
+    services: [{ id: 'svc-web', name: 'web', vips: [], http: { vip: '10.0.16.2' } }],
+  };
+  const routed = { ...VIP_FLOW, scope: 9, source: 0x0a00_1003, destination: 0x0a00_1002 };
+  const request = { service: 'web', cursor: 0, limit: FLOWS_PER_PAGE };
+  t.has(flowPage(tableOf([routed]), names, request, NOW_MS).flows, [
+    { way: 'vip', vip: '10.0.16.2:80', service: 'web', taskId: 'task-b', network: 'web' },
+  ]);
+  t.end();
+});

@@ -2,7 +2,14 @@ import { test } from 'tap';
 import { checkRules, listRules } from '../../../src/features/diagnostics/rule-report.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { RuleBook } from '../../../src/rules/rule-book.ts';
-import { SAMPLE_BOOK } from '../../rules/sample-cluster.ts';
+import {
+  HTTP_NETWORK,
+  NETWORKS,
+  PROXY,
+  routed,
+  SAMPLE_BOOK,
+  service,
+} from '../../rules/sample-cluster.ts';
 
 const view = new EndpointIndex('self');
 const value = {
@@ -136,5 +143,30 @@ test("lists a service's rules in order of precedence, and the defaults of its ne
     'trial db/not-in-allow-from',
   ]);
   t.strictSame(names('keys'), ['enforced vault/deny-by-default']);
+  t.end();
+});
+
+test('the HTTP proxy counts as outside, and its network connects nobody else', (t) => {
+  const services = [
+    ...[PROXY, routed('blog', '', 2), routed('wiki', '', 3), service('db', 'back')],
+    routed('shop', 'back', 4, { allowFrom: 'weft-http' }),
+  ];
+  const book = new RuleBook(services, [...NETWORKS, HTTP_NETWORK]);
+  const ask = (from: string, to: string) => checkRules(book, view, { from, to, ports: '80/tcp' });
+  t.has(ask('weft-http', 'shop'), {
+    explanation: [
+      'Traffic from weft-http to shop:80/tcp is refused.',
+      'Rules see the HTTP proxy as "outside", and not its clients.',
+      'Rule shop/not-in-allow-from refuses this traffic.',
+      'Rule shop/allow-from=weft-http matches nothing: the HTTP proxy is "outside".',
+    ],
+    command: 'weft service update --allow-from-add outside:80/tcp shop',
+  });
+  t.equal(ask('weft-http', 'blog').result, 'allowed');
+  t.match(ask('weft-http', 'db'), { explanation: [/has no HTTP route/], command: undefined });
+  for (const to of ['wiki', 'weft-http']) {
+    t.match(ask('blog', to), { result: 'unreachable', command: undefined }, to);
+  }
+  t.has(listRules(book, 'shop')[0], { from: 'weft-http', isUnmatched: true });
   t.end();
 });

@@ -21,6 +21,8 @@ export interface TraceNames extends Pick<AssignmentSet, 'networks' | 'services'>
 
 export interface TracePlan {
   readonly network: NetworkAssignment;
+  /** VNI of the backends' network, for a packet from the HTTP proxy to a route's VIP. */
+  readonly backendVni?: number;
   /** Endpoint that sends the packet, and the name of its task. */
   readonly source: Announced;
   readonly sourceName: string;
@@ -58,6 +60,9 @@ export function planTrace(request: TraceRequest, names: TraceNames): TracePlan {
   const usable = wanted.filter((network) => !network.ingress && !network.removed);
   for (const network of usable) {
     const source = from.endpoints.find(({ record }) => record.networkId === network.id);
+    const routed = source && network.isHttp && planRouted(network, source, to, names);
+    if (routed) return routed;
+    if (network.isHttp) continue;
     const addresses = to === undefined ? [reference] : addressesOf(to, network.id);
     if (source === undefined || addresses.length === 0) continue;
     if (isIpAddress(reference) && !addresses.includes(reference)) continue;
@@ -76,6 +81,22 @@ export function planTrace(request: TraceRequest, names: TraceNames): TracePlan {
     409,
     `Cannot trace from ${from.name} to ${to?.name ?? reference}: they share ${shared}`,
   );
+}
+
+/** Plans the only flow that the HTTP proxy's network allows: from the proxy to a routed service. */
+function planRouted(
+  network: NetworkAssignment,
+  source: Announced,
+  to: Party | undefined,
+  { services, networks }: TraceNames,
+): TracePlan | undefined {
+  const isProxy = services.some(({ id, httpProxy }) => httpProxy && id === source.record.serviceId);
+  const { http, names: [first] = [] } = to?.service ?? {};
+  if (!isProxy || to === undefined || http === undefined) return undefined;
+  const { vni: backendVni } = networks.find(({ id }) => id === first?.networkId) ?? network;
+  const nodeIds = [...new Set([source, ...to.endpoints].map(({ by }) => by.node))];
+  const sourceName = taskOf(source).name;
+  return { network, backendVni, source, sourceName, address: http.vip, nodeIds };
 }
 
 /** Returns the ID of the service or container that the source's DNS finds, or else the given text. */
@@ -105,7 +126,10 @@ function partiesOf({ services, endpoints }: TraceNames): Party[] {
   const serviceParties = services.map((service) => ({
     id: service.id,
     name: service.name,
-    aliases: service.vips.flatMap(({ address, address6 }) => [address, address6 ?? []].flat()),
+    aliases: [
+      ...service.vips.flatMap(({ address, address6 }) => [address, address6 ?? []].flat()),
+      ...(service.http ? [service.http.vip] : []),
+    ],
     endpoints: ofService.get(service.id) ?? [],
     service,
   }));

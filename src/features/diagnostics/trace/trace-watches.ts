@@ -52,9 +52,9 @@ export class TraceWatches {
   }
 
   /** Observes a flow, once per trace. Throws a `LocalApiError` if too many captures run. */
-  async start(id: string, { vni, clientPort }: WatchedFlow): Promise<void> {
+  async start(id: string, { vni, backendVni = vni, clientPort }: WatchedFlow): Promise<void> {
     if (this.#watches.has(id)) return;
-    const filter = { scopes: [vni], clientPort, snaplen: SNAPLEN };
+    const filter = { scopes: [...new Set([vni, backendVni])], clientPort, snaplen: SNAPLEN };
     const capture = await this.#deps.dataPlane.capture(filter).catch(() => {
       throw tooManyCaptures();
     });

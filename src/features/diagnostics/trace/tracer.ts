@@ -66,12 +66,12 @@ export class Tracer {
     const { random, queries, view, assignments } = this.#deps;
     const { networks = [], services = [] } = assignments() ?? {};
     const plan = planTrace(request, { networks, services, endpoints: [...view.announced()] });
-    const { network, address, source, sourceName } = plan;
+    const { network, backendVni, address, source, sourceName } = plan;
     const { destination, protocol, port, timeoutMs = REPLY_TIMEOUT_MS_DEFAULT } = request;
     const clientPort = tracePort(random);
     const nodes = queries.nodes().filter(({ id }) => plan.nodeIds.includes(id));
     const calls = new TraceCalls(queries, Buffer.from(random.bytes(8)).toString('hex'));
-    const watching = await calls.watch(nodes, { vni: network.vni, clientPort });
+    const watching = await calls.watch(nodes, { vni: network.vni, backendVni, clientPort });
     const origin = watching.find(({ id }) => id === source.by.node);
     const sender = { networkId: network.id, taskId: source.record.taskId, clientPort };
     if (origin) await calls.send(origin, { ...sender, address, protocol, port, timeoutMs });
