@@ -13,13 +13,14 @@ import { benchDns, dnsPeers, dnsRows } from './dns/dns.ts';
 import { benchDocker, dockerPeers, dockerRows } from './docker/docker.ts';
 import { benchFailover, failoverPeers, failoverRows } from './failover.ts';
 import { benchGossip, gossipPeers, gossipRows } from './gossip/gossip.ts';
+import { benchHttp, httpPeers, httpRows } from './http-routes/http-routes.ts';
 import { describeMachine } from './machine.ts';
 import type { BenchOptions, Row } from './rows.ts';
 import { printMarkdown, printRow, printTable } from './rows.ts';
 import { benchStart, startPeers, startRows } from './start-time.ts';
 import { benchTables, tablePeers, tableRows } from './tables.ts';
 
-const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns|failover|start|visibility|balance [FLAG…]
+const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns|failover|start|visibility|balance|http [FLAG…]
 
   --seconds N         length of one throughput run (3)
   --runs N            runs of each measurement; rows show the median (5)
@@ -49,6 +50,7 @@ const AREAS = {
   failover: { bench: benchFailover, rows: failoverRows, peers: failoverPeers },
   start: { bench: benchStart, rows: startRows, peers: startPeers },
   balance: { bench: benchBalance, rows: balanceRows, peers: balancePeers },
+  http: { bench: benchHttp, rows: httpRows, peers: httpPeers },
   visibility: { bench: benchVisibility, rows: visibilityRows, peers: () => ['baseline'] },
 };
 

@@ -20,7 +20,8 @@ export const HTTP_PROGRAMS: Readonly<Record<string, string>> = {
 /** Number of server processes, and of client threads. Each side gets half of the CPUs. */
 const WORKERS = Math.max(1, Math.min(8, availableParallelism() >> 1));
 const CLIENTS = 64;
-const MANY_CLIENTS = ['-t', String(WORKERS), '-c', String(CLIENTS)];
+/** Flags of wrk for 64 connections. */
+export const MANY_CLIENTS = ['-t', String(WORKERS), '-c', String(CLIENTS)];
 const CLOSE = ['-H', 'Connection: close'];
 /** Maximum number of connections of a server process, and of those that wait for it. */
 const SERVER_CONNECTIONS = 18_000;

@@ -8,18 +8,19 @@ import type { DockerEngine } from './docker-engine.ts';
 
 export const TRAEFIK_IMAGE = 'traefik';
 
-/** Start of the command line. The flags keep Traefik from calling its makers. */
-const ENTRYPOINT = [
-  '/traefik',
+/** Flags that keep Traefik from calling its makers. */
+export const TRAEFIK_OFFLINE: readonly string[] = [
   '--global.checkNewVersion=false',
   '--global.sendAnonymousUsage=false',
 ];
+const ENTRYPOINT = ['/traefik', ...TRAEFIK_OFFLINE];
 /** Dynamic loader, which the program names although it needs no library. */
 const LOADER =
   process.arch === 'arm64' ? 'lib/ld-linux-aarch64.so.1' : 'lib64/ld-linux-x86-64.so.2';
 const IMPORT_MS = 300_000;
 
-function installTraefik(): string {
+/** Installs Traefik, and returns the prefix of the installation. */
+export function installTraefik(): string {
   return installFromCondaForge(['traefik=3.7.1']);
 }
 

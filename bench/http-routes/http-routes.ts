@@ -1,0 +1,195 @@
+// Requests over TLS through weft's HTTP proxy: beside Traefik, and with many routes.
+import { existsSync } from 'node:fs';
+import { HTTP_OPTION, HTTP_PROXY_NAME } from '../../src/core/options/http-routes.ts';
+import { eventually } from '../../test/support/lab/cluster.ts';
+import { Lab } from '../../test/support/lab/lab.ts';
+import { tasksOf } from '../../test/support/lab/services.ts';
+import { Ground } from '../ground.ts';
+import { type BenchOptions, type Row, row } from '../rows.ts';
+import { loadSite, type SiteLoad, untilAnswered } from './site-load.ts';
+import {
+  hostOf,
+  PROXY_PORT,
+  routeOf,
+  type Site,
+  startServers,
+  startSite,
+  startTraefik,
+  startWeftProxy,
+} from './sites.ts';
+
+const PEER = 'traefik';
+const MANY_ROUTES = 1_000;
+const WARM_UP_SECONDS = 1;
+/** Maximum number of new connections per request, for a proxy that reuses connections. */
+const REUSED_CONNECTIONS_MAX = 0.2;
+
+/** Figures of a new proxy task with a given number of routes. */
+interface RoutedLoad extends SiteLoad {
+  /** Time from `weft http enable` until the site answers. */
+  readonly startMs: number;
+  /** Time from `weft service update --http` until the new host name answers. */
+  readonly newRouteMs: number;
+}
+
+type Figures<Load> = Readonly<Record<string, readonly [unit: string, field: keyof Load]>>;
+type Report = (side: string, load: SiteLoad) => void;
+
+const KEPT: Figures<SiteLoad> = {
+  requests: ['requests/s', 'requestsPerSecond'],
+  p99: ['ms', 'p99Ms'],
+  'request-cpu': ['µs', 'cpuUs'],
+  memory: ['MB', 'megabytes'],
+};
+const SINGLE: Figures<SiteLoad> = { 'requests-single': ['requests/s', 'requestsPerSecond'] };
+const ROUTED: Figures<RoutedLoad> = {
+  [`requests-${MANY_ROUTES}`]: ['requests/s', 'requestsPerSecond'],
+  [`request-cpu-${MANY_ROUTES}`]: ['µs', 'cpuUs'],
+  [`memory-${MANY_ROUTES}`]: ['MB', 'megabytes'],
+  [`new-route-${MANY_ROUTES}`]: ['ms', 'newRouteMs'],
+  [`proxy-start-${MANY_ROUTES}`]: ['ms', 'startMs'],
+};
+
+export function httpRows(): readonly string[] {
+  return Object.keys({ ...KEPT, ...SINGLE, ...ROUTED });
+}
+
+export function httpPeers(): readonly string[] {
+  return [PEER];
+}
+
+export async function* benchHttp(
+  options: BenchOptions,
+  complain: (text: string, isFailure: boolean) => void,
+): AsyncGenerator<Row> {
+  const isWanted = (name: string) => options.only?.includes(name) ?? true;
+  const report: Report = (side, { requestsPerSecond, p99Ms }) =>
+    complain(`${side}: ${requestsPerSecond.toFixed()} requests/s, p99 ${p99Ms} ms`, false);
+  const lab = new Lab();
+  try {
+    const site = await startSite(new Ground(lab, options.packetThreads));
+    // A service with a policy never gets reused connections.
+    await startServers(site.cluster, 'single', ['--balance', 'least-connections']);
+    for (const [figures, measure] of [
+      [{ ...KEPT, ...SINGLE }, besideTraefik],
+      [ROUTED, withManyRoutes],
+    ] as const) {
+      if (!Object.keys(figures).some(isWanted)) continue;
+      yield* (await measure(site, options, report)).filter(({ name }) => isWanted(name));
+    }
+  } catch (error) {
+    complain(`http: ${error instanceof Error ? error.message : error}`, true);
+  } finally {
+    await lab.close();
+  }
+}
+
+async function besideTraefik(
+  site: Site,
+  { runs, seconds }: BenchOptions,
+  report: Report,
+): Promise<Row[]> {
+  await setRoutes(site, 'single', ['single']);
+  const [weft, traefik] = [await startWeftProxy(site), await startTraefik(site)];
+  const sides = [
+    { name: 'weft', proxy: weft, host: hostOf('site'), loads: [] as SiteLoad[] },
+    { name: PEER, proxy: traefik, host: hostOf('site'), loads: [] as SiteLoad[] },
+    { name: 'weft-single', proxy: weft, host: hostOf('single'), loads: [] as SiteLoad[] },
+  ] as const;
+  const [ours, theirs, single] = sides;
+  for (const { proxy, host } of sides) {
+    await untilAnswered(site, proxy.port, host);
+    await loadSite(site, proxy, host, WARM_UP_SECONDS);
+  }
+  for (let round = 0; round < runs; round++) {
+    for (const side of sides) {
+      const load = await loadSite(site, side.proxy, side.host, seconds);
+      checkReuse(side.name, load, side !== single);
+      report(side.name, load);
+      side.loads.push(load);
+    }
+  }
+  await site.cluster.manager.weft('service', 'rm', PEER);
+  return [
+    ...rowsOf(KEPT, ours.loads, PEER, theirs.loads),
+    ...rowsOf(SINGLE, single.loads, PEER, theirs.loads),
+  ];
+}
+
+async function withManyRoutes(
+  site: Site,
+  { runs, seconds }: BenchOptions,
+  report: Report,
+): Promise<Row[]> {
+  const sides = [
+    { name: `${MANY_ROUTES}-routes`, routes: MANY_ROUTES, loads: [] as RoutedLoad[] },
+    { name: 'one-route', routes: 1, loads: [] as RoutedLoad[] },
+  ] as const;
+  for (let round = 0; round < runs; round++) {
+    for (const { name, routes, loads } of sides) {
+      const load = await loadNewProxy(site, routes, seconds);
+      checkReuse(name, load, true);
+      report(name, load);
+      loads.push(load);
+    }
+  }
+  const [many, one] = sides;
+  return rowsOf(ROUTED, many.loads, one.name, one.loads);
+}
+
+/** Measures a new proxy, which has no memory of the other side's routes. */
+async function loadNewProxy(site: Site, routes: number, seconds: number): Promise<RoutedLoad> {
+  await stopWeftProxy(site);
+  // The load goes to the last route, which a scan of the routes would find last.
+  const others = Array.from({ length: routes - 1 }, (_, index) => `other${index}`);
+  await setRoutes(site, 'site', [...others, 'site']);
+  await setRoutes(site, 'single', []);
+  const [startMs, proxy] = await timeToAnswer(site, 'site', () => startWeftProxy(site));
+  await loadSite(site, proxy, hostOf('site'), WARM_UP_SECONDS);
+  const load = await loadSite(site, proxy, hostOf('site'), seconds);
+  const [newRouteMs] = await timeToAnswer(site, 'new', () => setRoutes(site, 'single', ['new']));
+  return { ...load, startMs, newRouteMs };
+}
+
+/** Returns the time from the start of `change` until a host answers, and the result of `change`. */
+async function timeToAnswer<Result>(
+  site: Site,
+  name: string,
+  change: () => Promise<Result>,
+): Promise<readonly [ms: number, result: Result]> {
+  const beganMs = performance.now();
+  const answered = untilAnswered(site, PROXY_PORT, hostOf(name));
+  const [answeredMs, result] = await Promise.all([answered, change()]);
+  return [answeredMs - beganMs, result];
+}
+
+async function setRoutes({ cluster }: Site, service: string, names: readonly string[]) {
+  const label = `${HTTP_OPTION.label}=${names.map(routeOf).join(',')}`;
+  await cluster.manager.weft('service', 'update', '--detach', '--label-add', label, service);
+}
+
+async function stopWeftProxy({ cluster }: Site): Promise<void> {
+  const tasks = await tasksOf(cluster, HTTP_PROXY_NAME);
+  await cluster.manager.weft('http', 'disable');
+  const isGone = () => tasks.every(({ pid }) => !existsSync(`/proc/${pid}`));
+  await eventually('the proxies have exited', async () => isGone() || undefined);
+}
+
+/** Fails unless a proxy has used its connections to the tasks as its row says. */
+function checkReuse(side: string, { connections }: SiteLoad, isReused: boolean): void {
+  if (isReused ? connections < REUSED_CONNECTIONS_MAX : connections >= 1) return;
+  const expected = isReused ? 'reused connections' : 'one connection per request';
+  throw new Error(`expected ${expected}, but ${side} opened ${connections} per request`);
+}
+
+function rowsOf<Load extends Record<keyof Load, number>>(
+  figures: Figures<Load>,
+  ours: readonly Load[],
+  peer: string,
+  theirs: readonly Load[],
+): Row[] {
+  return Object.entries(figures).map(([name, [unit, field]]) => {
+    const values = (loads: readonly Load[]) => loads.map((load) => load[field]);
+    return row(name, unit, values(ours), peer, values(theirs));
+  });
+}

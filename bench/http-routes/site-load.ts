@@ -1,0 +1,80 @@
+import { readFileSync } from 'node:fs';
+import { setTimeout as delay } from 'node:timers/promises';
+import { SiteClient } from '../../test/support/http/site-client.ts';
+import { cpuMs, megabytes } from '../cluster/process-usage.ts';
+import { MANY_CLIENTS } from '../http.ts';
+import type { Site, SiteProxy } from './sites.ts';
+
+const SCRIPT = new URL('./site-load.lua', import.meta.url).pathname;
+/** Interval between the requests of {@link untilAnswered}, and so the precision of its time. */
+const PROBE_INTERVAL_MS = 10;
+const PROBE_TIMEOUT_MS = 60_000;
+
+export interface SiteLoad {
+  readonly requestsPerSecond: number;
+  readonly p99Ms: number;
+  /** CPU time of the proxy's process for one request. */
+  readonly cpuUs: number;
+  /** Resident memory of the proxy's process after the load. */
+  readonly megabytes: number;
+  /** Number of connections that the proxy has opened, per request. */
+  readonly connections: number;
+}
+
+/**
+ * Sends requests for a host name over kept TLS connections, as fast as the proxy answers.
+ *
+ * @throws {Error} if a request fails, or a response has another status than 200
+ */
+export async function loadSite(
+  { cluster: { lab, manager }, client }: Site,
+  { port, task: { pid } }: SiteProxy,
+  host: string,
+  seconds: number,
+): Promise<SiteLoad> {
+  const url = `https://${host}:${port}/`;
+  const wrk = ['wrk', '-d', String(seconds), ...MANY_CLIENTS, '-s', SCRIPT, url];
+  const command = ['env', `PROXY_ADDRESS=${manager.host.address}`, ...wrk];
+  const [beforeMs, opened] = [cpuMs(pid), openedConnections(pid)];
+  const { stdout } = await lab.exec(client, command, (seconds + 20) * 1_000);
+  const { requests, failed, durationUs, p99Us } = JSON.parse(stdout.slice(stdout.indexOf('{')));
+  if (failed > 0 || requests === 0)
+    throw new Error(`expected 200 from ${url}, but ${failed} of ${requests} requests failed`);
+  return {
+    requestsPerSecond: (requests / durationUs) * 1e6,
+    p99Ms: p99Us / 1e3,
+    cpuUs: ((cpuMs(pid) - beforeMs) * 1e3) / requests,
+    megabytes: megabytes(pid, 'Rss'),
+    connections: (openedConnections(pid) - opened) / requests,
+  };
+}
+
+/** Counts the TCP connections that clients in a process's network namespace have opened. */
+function openedConnections(pid: number): number {
+  const lines = readFileSync(`/proc/${pid}/net/snmp`, 'utf8').match(/^Tcp: .*/gm) ?? [];
+  const [names = [], values = []] = lines.map((line) => line.split(' '));
+  return Number(values[names.indexOf('ActiveOpens')]);
+}
+
+/**
+ * Waits until a host name answers with 200 and the site's certificate.
+ *
+ * @returns the time of that answer, on the clock of `performance.now`
+ */
+export async function untilAnswered(site: Site, port: number, host: string): Promise<number> {
+  const ca = readFileSync(site.certificate, 'utf8');
+  const client = new SiteClient(site.client, site.cluster.manager.host.address, { ca });
+  const deadline = performance.now() + PROBE_TIMEOUT_MS;
+  try {
+    for (;;) {
+      const answer = await client
+        .get(`https://${host}:${port}/`)
+        .then(({ status }) => status, String);
+      if (answer === 200) return performance.now();
+      if (performance.now() > deadline) throw new Error(`expected 200 from ${host}: ${answer}`);
+      await delay(PROBE_INTERVAL_MS);
+    }
+  } finally {
+    client.close();
+  }
+}

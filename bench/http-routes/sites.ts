@@ -1,0 +1,114 @@
+// One site with two nginx tasks, behind weft's HTTP proxy and behind Traefik.
+import { execFileSync } from 'node:child_process';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { HTTP_PROXY_NAME } from '../../src/core/options/http-routes.ts';
+import { installTraefik, TRAEFIK_OFFLINE } from '../../test/support/docker/traefik-image.ts';
+import type { Cluster } from '../../test/support/lab/cluster.ts';
+import type { LabHost } from '../../test/support/lab/lab.ts';
+import { type PlacedTask, runningTasks } from '../../test/support/lab/services.ts';
+import { fastPathIsOpen } from '../../test/support/traffic/established-flows.ts';
+import type { Ground } from '../ground.ts';
+import { SERVER_PORT, startHttpServer } from '../http.ts';
+import { startPair } from '../weft.ts';
+
+export const PROXY_PORT = 443;
+const DOMAIN = 'bench.test';
+const NETWORK = 'sites';
+const TRAEFIK_PORT = 8443;
+const GLOBAL_PROCESS = ['--runtime', 'process', '--mode', 'global', '--detach'];
+
+export interface Site {
+  readonly cluster: Cluster;
+  /** Host outside the cluster. It calls the manager's host. */
+  readonly client: LabHost;
+  /** Path of a wildcard certificate for {@link DOMAIN}, with its key. */
+  readonly certificate: string;
+  readonly backends: readonly PlacedTask[];
+}
+
+/** Global service in front of the site. */
+export interface SiteProxy {
+  /** Published port for HTTPS. */
+  readonly port: number;
+  /** Task on the manager's host, which gets all connections. */
+  readonly task: PlacedTask;
+}
+
+/** Starts a cluster of two nodes with the service `site`, and gives it a certificate. */
+export async function startSite(ground: Ground): Promise<Site> {
+  const { lab } = ground;
+  const client = ground.addHost('client');
+  const cluster = await startPair(ground, 'weft', ({ address }) => address);
+  await cluster.manager.weft('network', 'create', NETWORK);
+  const backends = await startServers(cluster, 'site', ['--http', routeOf('site')]);
+  await fastPathIsOpen(cluster);
+  const certificate = makeCertificate(lab.folder);
+  const label = ['--label', 'weft.certificate=true'];
+  await cluster.manager.weft('secret', 'create', ...label, 'site', certificate);
+  return { cluster, client, certificate, backends };
+}
+
+export function hostOf(name: string): string {
+  return `${name}.${DOMAIN}`;
+}
+
+export function routeOf(name: string): string {
+  return `${hostOf(name)}:${SERVER_PORT}`;
+}
+
+/** Creates a service with nginx on each node. */
+export async function startServers(
+  cluster: Cluster,
+  service: string,
+  flags: readonly string[],
+): Promise<readonly PlacedTask[]> {
+  await cluster.manager.weft(
+    ...['service', 'create', '--name', service, ...GLOBAL_PROCESS, '--network', NETWORK],
+    ...[...flags, 'sleep', 'infinity'],
+  );
+  const tasks = await runningTasks(cluster, service, cluster.agents.length);
+  for (const { netns } of tasks) await startHttpServer(cluster.lab, netns);
+  return tasks;
+}
+
+function makeCertificate(folder: string): string {
+  const [chain, key, both] = [`${folder}/site.crt`, `${folder}/site.key`, `${folder}/site.pem`];
+  const request = [
+    ...['req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes'],
+    ...['-subj', `/CN=${DOMAIN}`, '-addext', `subjectAltName=DNS:*.${DOMAIN}`, '-days', '90'],
+  ];
+  execFileSync('openssl', [...request, '-keyout', key, '-out', chain], { stdio: 'pipe' });
+  writeFileSync(both, readFileSync(chain, 'utf8') + readFileSync(key, 'utf8'));
+  return both;
+}
+
+export async function startWeftProxy({ cluster }: Site): Promise<SiteProxy> {
+  await cluster.manager.weft('http', 'enable', '--runtime', 'process', '--no-acme');
+  return await proxyOf(cluster, HTTP_PROXY_NAME, PROXY_PORT);
+}
+
+/** Starts Traefik with the tasks' addresses as its servers, as its provider for Swarm sets them. */
+export async function startTraefik({ cluster, certificate, backends }: Site): Promise<SiteProxy> {
+  const servers = backends.map(({ address }) => ({ url: `http://${address}:${SERVER_PORT}` }));
+  const settings = {
+    http: {
+      routers: { site: { rule: `Host(\`${hostOf('site')}\`)`, service: 'site', tls: {} } },
+      services: { site: { loadBalancer: { servers } } },
+    },
+    tls: { certificates: [{ certFile: certificate, keyFile: certificate }] },
+  };
+  const file = `${cluster.lab.folder}/traefik.yml`;
+  writeFileSync(file, JSON.stringify(settings));
+  await cluster.manager.weft(
+    ...['service', 'create', '--name', 'traefik', ...GLOBAL_PROCESS, '--network', NETWORK],
+    ...['--publish', `${TRAEFIK_PORT}:${TRAEFIK_PORT}`, '--prefer', 'same-node'],
+    ...[`${installTraefik()}/bin/traefik`, ...TRAEFIK_OFFLINE],
+    ...[`--entryPoints.https.address=:${TRAEFIK_PORT}`, `--providers.file.filename=${file}`],
+  );
+  return await proxyOf(cluster, 'traefik', TRAEFIK_PORT);
+}
+
+async function proxyOf(cluster: Cluster, service: string, port: number): Promise<SiteProxy> {
+  const tasks = await runningTasks(cluster, service, cluster.agents.length);
+  return { port, task: tasks.find(({ agent }) => agent === cluster.manager)! };
+}
