@@ -85,6 +85,8 @@ defaults
   retries 0
   timeout connect 125s
   timeout http-request 30s
+  # A load balancer in front, which usually keeps an idle connection for 60 s, must close first.
+  timeout http-keep-alive 2m
   timeout client 2m
   timeout client-fin 30s
   timeout server 1h
