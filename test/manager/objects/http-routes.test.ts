@@ -161,12 +161,12 @@ test("weft alone manages the proxy's network", async (t) => {
   const update = await lab.post('/weft/networks/weft-http/update', { Attachable: true });
   t.match(update, refusal(/weft manages it/));
   t.match((await lab.delete('/networks/weft-http')).body.message, /in use by service shop/);
-  await lab.post('/networks/prune');
-  await lab.post('/weft/http/disable');
+  await lab.post('/networks/prune', {});
+  await lab.post('/weft/http/disable', {});
   t.same(await names('networks'), ['weft-http'], 'a route keeps it');
   await settle();
   await lab.delete('/services/shop');
-  await lab.post('/networks/prune');
+  await lab.post('/networks/prune', {});
   t.same(await names('networks'), []);
   t.match(await create('next', 'a.test:80'), { status: 201 }, 'while the old task stops');
   t.not(httpNetworkOf(lab.manager.state)?.id, network?.id);
@@ -190,7 +190,7 @@ test("a user's service or network with the proxy's name stays untouched", async 
   t.match(await enable(), { status: 409, body: { message: /service weft-http already exists/ } });
   await lab.post('/networks/create', { Name: 'weft-http' });
   t.match(await create('shop', 'a.test:80'), refusal(/they need the name weft-http/));
-  await lab.post('/weft/http/disable');
+  await lab.post('/weft/http/disable', {});
   t.same([await names('services'), await names('networks')], [['weft-http'], ['weft-http']]);
   t.equal((await lab.get('/weft/http')).body.Enabled, false);
 });
@@ -230,7 +230,7 @@ test('the proxy keeps its label, takes no route, and survives `service rm`', asy
   t.match(await enable(), { status: 200 });
   t.same(await names('configs'), configs);
   await lab.delete('/services/weft-http');
-  for (const _ of [1, 2]) t.match(await lab.post('/weft/http/disable'), { status: 204 });
+  for (const _ of [1, 2]) t.match(await lab.post('/weft/http/disable', {}), { status: 204 });
   t.same(await Promise.all(['networks', 'configs'].map(names)), [[], []]);
 });
 

@@ -58,6 +58,7 @@ async function start(t: Test, listens: readonly number[], fields: Partial<TaskAs
     closePorts: () => {},
     setListens: (_, ports) => void steps.push(`listens ${ports}`),
     isLookedUp: () => false,
+    delayStart: () => undefined,
     delayStop: async () => steps.push('delayed') > 0,
     processDirectory: () => directory,
     isRunning: () => true,
