@@ -22,11 +22,20 @@ export function licenseTexts(libraries) {
   return libraries
     .flatMap(({ folder, name, version, license }) => [
       `== ${name} ${version} (${license})`,
-      ...readdirSync(folder)
-        .filter((file) => /^(licen[sc]e|notice)/i.test(file))
-        .map((file) => readFileSync(join(folder, file), 'utf8')),
+      ...noticesIn(folder),
     ])
     .join('\n\n');
+}
+
+/** Reads a package's license files, or else the end of its README, from the heading "License". */
+function noticesIn(folder) {
+  const read = (pattern) =>
+    readdirSync(folder)
+      .filter((file) => pattern.test(file))
+      .map((file) => readFileSync(join(folder, file), 'utf8'));
+  const files = read(/^(licen[sc]e|notice)/i);
+  if (files.length > 0) return files;
+  return read(/^readme/i).flatMap((text) => /^#* *licen[sc]e$.*/ims.exec(text) ?? []);
 }
 
 /** Returns a CycloneDX document. It has no time and no serial number, so that builds are equal. */

@@ -50,6 +50,7 @@ const SLOW_FILES = [
   'io/linux/{datagram-fallback,datagram-queue,fast-path-host,interrupted-calls,linux-network}',
   'io/linux/{port-activity,service-readiness}',
   'io/nftables/container-rules',
+  'io/acme/acme-thread',
   'io/pki/{certificate-thread,certificates,tls}',
   'io/routing/{conntrack,ip-forwarding}',
   'io/store/{state-key,store-backup,store-copy,store-etcd,store-sqlite}',

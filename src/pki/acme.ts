@@ -17,6 +17,8 @@ export interface AcmeOrder {
   readonly url: string;
   /** Private key of the certificate, in PEM. */
   readonly key: string;
+  /** True if an earlier step has asked for the validation. A CA may count each request. */
+  readonly isAsked: boolean;
 }
 
 /** Reason for a failed step. */

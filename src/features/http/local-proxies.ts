@@ -174,7 +174,7 @@ export class LocalProxies {
         await socket.setCertificate(host, new TextDecoder().decode(pem), loaded.has(host));
         loaded.set(host, id);
       } catch (error) {
-        if (!(error instanceof ProxyRefusal)) throw error;
+        if (!(error instanceof ProxyRefusal || error instanceof RangeError)) throw error;
         proxy.refused.set(host, { id, reason: error.message });
       }
     }

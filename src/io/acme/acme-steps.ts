@@ -31,7 +31,7 @@ interface Step {
 }
 
 const steps = new AsyncLocalStorage<Step>();
-/** Last session's client, which has the directory and open connections. */
+/** Last session's client, which has read the directory. */
 let last: { readonly id: string; readonly client: acme.Client; readonly agent: Agent } | undefined;
 
 // The library's own interceptors sleep through Retry-After, which a new leader would not know of.
@@ -109,7 +109,8 @@ function withClient<T>(
   // A registration changes its client.
   if (last?.id !== id || url === undefined) {
     const options = { directoryUrl: directory, accountKey: key, ...(url && { accountUrl: url }) };
-    const agent = new Agent({ keepAlive: true, timeout: 5_000, ...(roots && { ca: roots }) });
+    // A kept connection that the CA closes would look like an outage.
+    const agent = new Agent({ keepAlive: false, ...(roots && { ca: roots }) });
     last = { id, client: new acme.Client(options), agent };
   }
   return steps.run({ agent: last.agent, headers: {} }, work, last.client);
@@ -122,7 +123,7 @@ async function read<Resource = acme.Order>(client: acme.Client, url: string): Pr
 
 async function advance(
   client: acme.Client,
-  { host, url, key }: AcmeOrder,
+  { host, url, key, isAsked }: AcmeOrder,
 ): ReturnType<AcmeClient['advance']> {
   const order = await read(client, url);
   if (order.status === 'valid') return { chain: await client.getCertificate(order) };
@@ -141,9 +142,12 @@ async function advance(
     if (order.status !== 'pending') {
       throw refusal(order.error ?? { detail: `the order is ${order.status}` }, 'refused');
     }
-    if (authorization?.status === 'pending') {
+    if (authorization?.status === 'pending' && !isAsked) {
       if (challenge === undefined) throw refusal({ detail: 'it offers no HTTP-01' }, 'refused');
-      if (challenge.status === 'pending') await client.completeChallenge(challenge);
+      await client.completeChallenge(challenge).catch((error: unknown) => {
+        // An earlier leader's validation may run or have just ended. The next step sees its result.
+        if (!['malformed', 'conflict'].includes(problemOf(error).type)) throw error;
+      });
     }
   }
   return { waitMs: retryAfterMs() ?? 0 };

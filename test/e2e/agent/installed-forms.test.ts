@@ -203,5 +203,6 @@ function checkNpmFiles(t: Test, { home, modules }: Installation): void {
   }
   const licenses = readFileSync(join(home, 'dist/src/LICENSES.txt'), 'utf8');
   t.match(licenses, /== zod .*\n\nMIT License/);
+  t.match(licenses, /== agent-base .*\n\nLicense\n/, 'a notice that only the README has');
   t.match(licenses, /== preact .*\n\nThe MIT License/);
 }

@@ -115,6 +115,11 @@ test('the leader obtains and renews certificates', {
     await client.until('https://good.test/');
     t.match((await client.get('http://closed.test/')).body, /^503 .* no certificate yet/);
     await manager.shows(/Cannot obtain a certificate for \*\.wild\.test, closed\.test/, 'status');
+    const scrape = ['curl', '-fsS', 'http://127.0.0.1:9477/metrics'];
+    const { stdout } = await lab.exec((await leaderOf(agents)).host, scrape);
+    t.match(stdout, /^weft_http_certificate_failures\{host="closed\.test"\} [1-9]$/m);
+    t.match(stdout, /^weft_http_certificate_expiry_seconds\{host="good\.test"\} \d{10}$/m);
+    t.notMatch(stdout, 'expiry_seconds{host="closed.test"}');
     await ca.dns('clear-a', 'closed.test');
     await manager.weft('http', 'enable');
     await client.until('https://closed.test/', 200, 120_000);
@@ -166,9 +171,9 @@ test('the leader obtains and renews certificates', {
     const ordered = ca.orders.length;
     await manager.weft('http', 'enable', ...ca.flags);
     await update('--http', routes(HOSTS), 'shop');
-    await update('--label-rm', 'weft.address', 'weft-http');
     const isLasting = ({ Expires = '' }) => Date.parse(Expires) > Date.now() + 86_400_000;
     await listed('the first CA is back', (all) => all.every(isLasting));
+    await update('--label-rm', 'weft.address', 'weft-http');
     for (const { host } of agents) {
       const one = clientOf(host.address);
       for (const name of HOSTS) await one.until(`https://${name}/`);

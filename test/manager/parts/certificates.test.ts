@@ -286,6 +286,16 @@ test('an account that the CA has lost is registered again', async (t) => {
   t.ok(served('a.test'));
 });
 
+test('a refused contact is reported before a renewal needs the account', async (t) => {
+  const { ca, serve, enable, status } = await start(t, 'a.test');
+  await serve();
+  ca.onStep = () => ({ type: 'invalidContact', detail: 'no', outcome: 'refused' });
+  await enable({ Email: 'ops@example.invalid' });
+  t.match(await status('a.test'), { Source: 'acme', Error: /with another --email/ });
+  await enable();
+  t.notOk((await status('a.test')).Error);
+});
+
 test('a certificate that has expired on arrival causes no flood of orders', async (t) => {
   const { ca, time, serve, status } = await start(t, 'a.test');
   ca.lifeMs = 0;

@@ -95,7 +95,7 @@ export class AcmeAttempts {
     const untilMs = clock.nowMs() + ORDER_MS_MAX;
     for (let turn = 1; ; turn += 1) {
       scope.signal.throwIfAborted();
-      const step = await this.#client.advance(session, { host, url, key });
+      const step = await this.#client.advance(session, { host, url, key, isAsked: turn > 1 });
       if ('chain' in step) return this.#issued(host, `${step.chain}\n${key}`);
       const waitMs = Math.max(step.waitMs, Math.min(turn * POLL_MS, POLL_MS_MAX));
       if (clock.nowMs() + waitMs > untilMs) {

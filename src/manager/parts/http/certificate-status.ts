@@ -4,7 +4,7 @@ import { HTTP_PROXY_NAME } from '../../../core/options/http-routes.ts';
 import type { AcmeFailure } from '../../state/acme-records.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import { httpProxyOf } from '../../state/lookup.ts';
-import { acmeSettingsOf, certificateAt, dueAtMs } from './acme-schedule.ts';
+import { type AcmeSettings, acmeSettingsOf, certificateAt, dueAtMs } from './acme-schedule.ts';
 import { type Candidate, hostCertificates, needsOrders, proxyNodes } from './host-certificates.ts';
 
 /** A certificate deserves a warning in the last sixth of its life, but no earlier than this. */
@@ -35,7 +35,7 @@ export function certificateStatuses(view: StateView, nowMs: number): Certificate
   const hasProxy = proxyNodes(view).length > 0;
   return Array.from(hostCertificates(view, nowMs).byHost, ([host, used]) => {
     const isOrdered = settings !== undefined && needsOrders(host, used, nowMs);
-    const orders = isOrdered ? ordersOf(view, host, settings.directory, nowMs) : { failures: 0 };
+    const orders = isOrdered ? ordersOf(view, host, settings, nowMs) : { failures: 0 };
     const isDue = (orders.nextAttemptAtMs ?? Number.POSITIVE_INFINITY) <= nowMs;
     const error =
       orders.error ??
@@ -78,11 +78,15 @@ function isExpiring({ notBeforeMs, notAfterMs }: Candidate, nowMs: number): bool
   return notAfterMs - nowMs < Math.min((notAfterMs - notBeforeMs) / 6, EXPIRY_WARNING_MS_MAX);
 }
 
-function ordersOf(view: StateView, host: string, directory: string, nowMs: number): Orders {
+function ordersOf(view: StateView, host: string, settings: AcmeSettings, nowMs: number): Orders {
+  const { directory, email } = settings;
   const record = certificateAt(view, host, directory);
   const { failure: own } = record;
   const dueMs = dueAtMs(record);
-  const shared = dueMs <= nowMs ? view.find('acme-accounts', directory)?.failure : undefined;
+  const account = view.find('acme-accounts', directory);
+  // A contact that the CA has not accepted would hold up the renewal.
+  const isHeldUp = dueMs <= nowMs || account?.registered?.email !== email;
+  const shared = isHeldUp ? account?.failure : undefined;
   const failure = shared ?? own;
   return {
     failures: (own?.count ?? 0) + (shared?.count ?? 0),
