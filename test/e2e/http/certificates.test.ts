@@ -78,14 +78,17 @@ test('the leader obtains and renews certificates', {
     await allReady(manager, agents.length);
   });
 
-  await t.test('HTTP leads to HTTPS, where Chromium loads the site over HTTP/2', async (t) => {
+  await t.test('HTTP leads to HTTPS', async (t) => {
     await holderAmong(agents, address);
     await client.until(`https://${SITE}/`);
     t.match(await client.get(`http://${SITE}/a?b`), {
       status: 308,
       responseHeaders: { location: `https://${SITE}/a?b` },
     });
-    if (!hasBrowser()) return t.pass('Chromium loads the site', { skip: 'needs chromium' });
+  });
+
+  const skip = !hasBrowser() && 'needs chromium';
+  await t.test('Chromium loads a site over HTTP/2', { skip }, async (t) => {
     const browser = await launchBrowser(outside.netns, { [SITE]: address });
     t.teardown(() => browser.close());
     const { page } = await openTab(browser, `http://${SITE}/`, { ignoreHTTPSErrors: true });

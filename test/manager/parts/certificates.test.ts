@@ -42,7 +42,9 @@ class FakeCa implements AcmeClient {
     return number < 0 ? undefined : String(number);
   };
   advance: AcmeClient['advance'] = async (_, { host, url }) => {
-    this.orders[Number(url)].isOpen = false;
+    const order = this.orders[Number(url)];
+    if (order?.host !== host) throw new RangeError(`No order ${url} is for ${host}`);
+    order.isOpen = false;
     await this.#answer('advance', host);
     return { chain: bundle([host], this.nowMs(), this.lifeMs) };
   };
@@ -64,13 +66,13 @@ function bundle(names: readonly string[], notBeforeMs: number, lifeMs: number): 
 /** Starts a cluster of two nodes, with the hosts as routes. Only the first node gets a proxy. */
 async function start(t: Test, ...hosts: string[]) {
   const ca = new FakeCa();
-  const readSite = (pem: string) => JSON.parse(pem.split('\n')[0]);
+  const readSite = (pem: string) => JSON.parse(pem.replace(/\n.*/s, ''));
   const deps = { acme: ca, certificates: { ...FAKE_CERTIFICATES, readSite } };
   const lab = await ManagerLab.start({ deps });
   t.teardown(() => lab.stop());
   const { time } = lab;
   ca.nowMs = () => time.epochMs();
-  const agents = [await FakeAgent.join(lab, 'edge'), await FakeAgent.join(lab, 'inner')];
+  const agents = [await FakeAgent.join(lab, 'edge'), await FakeAgent.join(lab, 'inner')] as const;
   const [edge, inner] = agents;
   const labels = (names: string[]) => ({
     Labels: { 'weft.runtime': 'process', 'weft.http': names.map((one) => `${one}:80`).join() },
@@ -237,7 +239,7 @@ test('the back-off grows, and survives a leader and a removed route', async (t) 
   }
   t.equal(times().length, 5, 'a user may retry at once, but only five validations fail in an hour');
   const { NextAttemptAt } = await status('bad.test');
-  t.equal(Date.parse(NextAttemptAt), times()[0] + HOUR_MS);
+  t.equal(Date.parse(NextAttemptAt) - HOUR_MS, times()[0]);
 });
 
 test('a rate limit holds its hosts, also against a user and a new leader', async (t) => {
