@@ -115,10 +115,10 @@ test('the proxy routes requests by host name', {
         () => [target],
         () => [],
       );
-    const reached = await Promise.all([...vips, ...tasks].map((one) => reaches(blog.netns, one)));
+    const reached = await Promise.all([...vips, ...tasks].map((one) => reaches(blog!.netns, one)));
     t.same([vips.length, reached.flat()], [3, []]);
     const [proxy] = await runningTasks(cluster, 'weft-http', 2);
-    const control = await Promise.all(vips.map((one) => reaches(proxy.netns, one)));
+    const control = await Promise.all(vips.map((one) => reaches(proxy!.netns, one)));
     t.equal(control.flat().length, 2, 'the proxy reaches the VIP of each route');
   });
 
@@ -126,7 +126,7 @@ test('the proxy routes requests by host name', {
     for (const [name, url] of [
       ['api', `${SHOP}/api`],
       ['shop', SHOP],
-    ]) {
+    ] as const) {
       t.match(
         (await update('--allow-from', 'hosts', name)).stderr,
         /no rule allows the HTTP routes/,
@@ -136,6 +136,31 @@ test('the proxy routes requests by host name', {
       for (let turn = 0; turn < 10; turn++) t.has(await client.get(url), { service: name });
       await update('--allow-from', '', name);
     }
+  });
+
+  await t.test("a task on the proxy's network also serves a published port", async (t) => {
+    await update('--publish-add', `8088:${SITE_PORT}`, 'blog');
+    for (const { host } of agents) {
+      const ask = () => lab.exec(outside, ['curl', '-fsS', `${host.address}:8088`]);
+      const { stdout } = await eventually('the port answers', () => ask().catch(() => undefined));
+      t.has(JSON.parse(stdout), { service: 'blog' });
+    }
+  });
+
+  await t.test('diagnostics follow a request from the proxy to the task', async (t) => {
+    const shown = async (...words: string[]) => (await manager.weft(...words)).stdout;
+    for (const name of ['api', 'shop']) {
+      t.match(await shown('trace', 'weft-http', route(name)), RegExp(`${name}\\.\\d\\S* answered`));
+      t.match(await shown('rules', 'check', 'weft-http', route(name)), /is allowed/);
+    }
+    await t.rejects(shown('trace', 'blog', route('shop')), /they share no network/);
+    const socket = await client.webSocket(`${SHOP}/api/ws`);
+    t.match(await manager.list('flows', '--service', 'api'), { 0: { way: 'vip', service: 'api' } });
+    socket.close();
+    await manager.shows(/weft-http.*api/, 'flows', '--from', 'weft-http', '--to', 'api');
+    t.match(await shown('endpoints'), /weft-http/);
+    t.match(await shown('network', 'inspect', '--verbose', 'weft-http'), /blog/);
+    t.equal(await shown('service', 'run', 'blog', 'echo', 'ran'), 'ran\n');
   });
 
   await t.test('one connection is balanced by request, and a sticky client is not', async (t) => {
@@ -171,7 +196,8 @@ test('the proxy routes requests by host name', {
   await t.test('a request waits for a service that has scaled to zero', async (t) => {
     await update('--replicas', '0', 'blog');
     await everywhere('http://a.blog.test', 503);
-    await update('--replicas', '0..2', '--target-connections', '10', 'blog');
+    const scaled = ['--replicas', '0..2', '--target-connections', '10'];
+    await update(...scaled, '--allow-from', 'outside', 'blog');
     await client.until('http://a.blog.test');
     t.equal((await runningTasks(cluster, 'blog', 1)).length, 1);
   });
