@@ -556,3 +556,52 @@ tests:
         eval_time: 26m
         exp_samples:
           - {labels: '{alertname="WeftDiskNearlyFull", job="weft", instance="a", directory="state"}', value: 1}
+
+  - name: lasting errors of a route fire once for all nodes; a burst, a small share and a rare error do not
+    interval: 1m
+    input_series:
+      - *up
+      - *leader
+      - {series: 'weft_http_requests_total{job="weft", instance="a", service="shop", route="shop.test", class="5xx"}', values: 0x2 900x17 960+60x40}
+      - {series: 'weft_http_requests_total{job="weft", instance="b", service="shop", route="shop.test", class="2xx"}', values: 0+540x60}
+      - {series: 'weft_http_requests_total{job="weft", instance="a", service="api", route="api.test", class="5xx"}', values: 0+60x60}
+      - {series: 'weft_http_requests_total{job="weft", instance="b", service="api", route="api.test", class="2xx"}', values: 0+6000x60}
+      - {series: 'weft_http_requests_total{job="weft", instance="a", service="blog", route="blog.test", class="5xx"}', values: 0+0.5x60}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
+      - expr: *firing
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="WeftHttpErrors", job="weft", service="shop", route="shop.test"}', value: 1}
+
+  - name: failing orders fire across a change of the leader, and two failures do not
+    interval: 1m
+    input_series:
+      - *up
+      - *leader
+      - {series: 'weft_http_certificate_failures{job="weft", instance="a", host="shop.test"}', values: 3x19 stale}
+      - {series: 'weft_http_certificate_failures{job="weft", instance="b", host="shop.test"}', values: _x22 4x10 0x20}
+      - {series: 'weft_http_certificate_failures{job="weft", instance="a", host="blog.test"}', values: 2x60}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="WeftHttpOrdersFailing", job="weft", host="shop.test"}', value: 1}
+      - {expr: *firing, eval_time: 35m, exp_samples: []}
+
+  - name: a host's certificate warns on its last day, and is critical once it has expired
+    interval: 1m
+    input_series:
+      - *up
+      - *leader
+      - {series: 'weft_http_certificate_expiry_seconds{job="weft", instance="a", host="shop.test"}', values: 1800x60}
+      - {series: 'weft_http_certificate_expiry_seconds{job="weft", instance="a", host="blog.test"}', values: 172800x60}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="WeftHttpCertificateExpiring", job="weft", host="shop.test"}', value: 1}
+      - expr: *firing
+        eval_time: 31m
+        exp_samples:
+          - {labels: '{alertname="WeftHttpCertificateExpired", job="weft", host="shop.test"}', value: 1}

@@ -163,6 +163,49 @@ groups:
           summary: Network {{ $labels.network }} uses {{ $value | humanizePercentage }} of its addresses.
           runbook: Remove unused services, or move services to a network with a larger subnet.
 
+  - name: weft-http
+    rules:
+      # The window is shorter than "for", so a single burst of errors does not fire.
+      - alert: WeftHttpErrors
+        expr: |
+          (sum by (cluster, job, service, route) (rate(weft_http_requests_total{class="5xx"}[5m])) > 1 / 60)
+          / sum by (cluster, job, service, route) (rate(weft_http_requests_total[5m]))
+          > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The route {{ $labels.route }} answers {{ $value | humanizePercentage }} of its requests with a 5xx.
+          runbook: Run "weft doctor", "weft service ps {{ $labels.service }}" and "weft service logs {{ $labels.service }}".
+
+      - alert: WeftHttpOrdersFailing
+        expr: max by (cluster, job, host) (last_over_time(weft_http_certificate_failures[5m])) >= 3
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The last {{ $value }} orders of a certificate for {{ $labels.host }} have failed.
+          runbook: Run "weft http ls" for the error and its remedy.
+
+      - record: weft:http_certificate_expiry_seconds
+        expr: max by (cluster, job, host) (last_over_time(weft_http_certificate_expiry_seconds[5m]))
+
+      # Lifetimes range from six days to a year. Both cases lie well after the time of a renewal.
+      - alert: WeftHttpCertificateExpiring
+        expr: |
+          0 < weft:http_certificate_expiry_seconds - time() < 86400
+          or 0 < (weft:http_certificate_expiry_seconds == weft:http_certificate_expiry_seconds offset 14d) - time() < 7 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate of {{ $labels.host }} has {{ $value | humanizeDuration }} left.
+          runbook: Run "weft http ls". Follow the remedy of a failed order, or replace your own certificate.
+
+      - alert: WeftHttpCertificateExpired
+        expr: weft:http_certificate_expiry_seconds <= time()
+        labels: {severity: critical}
+        annotations:
+          summary: The certificate of {{ $labels.host }} has expired, so clients refuse the site.
+          runbook: Run "weft http ls". Follow the remedy of a failed order, or replace your own certificate.
+
   - name: weft-network
     rules:
       # A path that never answered has no round-trip time and reports no loss. Kernel VTEPs never

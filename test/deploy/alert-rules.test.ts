@@ -10,7 +10,7 @@ const alerts = shippedRules().filter(({ alert }) => alert !== undefined);
 for (const command of [
   'check config prometheus.yml',
   'check rules --lint-fatal alerts.yml',
-  'test rules alerts.test.yml',
+  'test rules alerts.test.yml alerts-by-day.test.yml',
 ]) {
   test(`promtool ${command} succeeds`, { timeout: 120_000 }, async (t) => {
     const options = { cwd: MONITORING, encoding: 'utf8' } as const;

@@ -29,7 +29,7 @@ type Table = Map<string, readonly number[]>;
 export interface RouteCountersDeps {
   readonly scope: Scope;
   readonly known: Pick<AssignmentCache, 'services' | 'task'>;
-  readonly proxies: Pick<LocalProxies, 'forEach' | 'started' | 'service'>;
+  readonly proxies: Pick<LocalProxies, 'forEach' | 'started'>;
 }
 
 /**
@@ -150,11 +150,10 @@ export class RouteCounters {
 
   /** Returns the routes by ID, and forgets those that are gone or have another service. */
   #names(): ReadonlyMap<string, Names> {
-    const { known, proxies } = this.#deps;
-    const { services } = known;
+    const { services } = this.#deps.known;
     if (services === this.#index.services) return this.#index.names;
     const names = new Map<string, Names>();
-    if (proxies.service !== undefined) {
+    if (services.some(({ httpProxy }) => httpProxy !== undefined)) {
       names.set(NO_ROUTE_ID, NO_ROUTE);
       for (const { name: service, http } of services) {
         for (const one of http?.routes ?? [])

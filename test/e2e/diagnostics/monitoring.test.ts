@@ -5,6 +5,7 @@ import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { type Test, test } from 'tap';
+import { createCertificateSecret, siteCertificate } from '../../support/http/site-certificates.ts';
 import {
   allReady,
   type Cluster,
@@ -110,11 +111,18 @@ async function startMonitored(lab: Lab): Promise<Monitored> {
   await createService(cluster, 'web', SERVER_COMMAND, onManager, {
     ...replicas(2),
     ...published(8080),
+    Labels: { 'weft.runtime': 'process', 'weft.http': `web.test:${HTTP_PORT}` },
   });
+  await createCertificateSecret(cluster, 'web', (await siteCertificate(['web.test'])).pem);
+  const proxy = ['--runtime', 'process', '--no-acme', '--constraint', 'node.role==manager'];
+  await manager.weft('http', 'enable', '--detach', ...proxy);
   await createService(cluster, 'client', [process.execPath, '-e', CLIENT], onManager);
   await createService(cluster, 'db', ['sleep', 'infinity'], placed('node.hostname==worker'));
   await runningTasks(cluster, 'web', 2, TIMEOUT_MS);
   await runningTasks(cluster, 'db', 1, TIMEOUT_MS);
+  await runningTasks(cluster, 'weft-http', 1, TIMEOUT_MS);
+  const site = ['--resolve', `web.test:443:${manager.host.address}`, 'https://web.test/?[1-9999]'];
+  lab.spawn(monitor, ['curl', '-sk', '--rate', '2/s', ...site], { stdio: 'ignore' });
   const prometheus = new LabPrometheus(
     lab,
     monitor,
