@@ -205,12 +205,12 @@ export const SUITES = {
     install: installForTools,
   },
   guide: {
-    about: 'the commands of docs/guide/first-site.md, with Traefik and a current Docker Engine',
+    about: 'the commands of docs/guide/first-site.md, with pebble and a current Docker Engine',
     files: ['e2e/tools/first-site'],
     runs: 'matrix',
     stage: 'parallel',
     variants: [{ WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
-    install: installForTools,
+    install: installCurrentEngine,
   },
   serial: {
     about: 'system tests with heavy traffic; no other system test runs beside them',

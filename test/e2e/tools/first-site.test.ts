@@ -1,13 +1,14 @@
-// Runs the files and commands of docs/guide/first-site.md as they stand there. Only the address of
-// the node differs, and the test takes the place of the reboot.
+// Runs the files and commands of docs/guide/first-site.md as they stand there. Only the node's
+// address and the CA differ, and the test takes the place of the reboot.
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { DockerEngine } from '../../support/docker/docker-engine.ts';
 import { type EngineHost, startEngineCluster } from '../../support/docker/engine-hosts.ts';
+import { HAPROXY_IMAGE } from '../../support/docker/haproxy-image.ts';
 import { POSTGRES_IMAGE } from '../../support/docker/postgres-image.ts';
-import { importTraefik, TRAEFIK_IMAGE } from '../../support/docker/traefik-image.ts';
 import { readGuide, stepRunner, stepsOf } from '../../support/guide-steps.ts';
+import { Pebble } from '../../support/http/pebble.ts';
 import { allReady, eventually, WEFT } from '../../support/lab/cluster.ts';
 import { resetHost } from '../../support/lab/host-reset.ts';
 import { canMakeLab, Lab, type Output } from '../../support/lab/lab.ts';
@@ -47,18 +48,24 @@ async function start(t: Test) {
   const lab = new Lab();
   const engines: DockerEngine[] = [];
   t.teardown(() => Promise.all(engines.map((engine) => engine.stop())).finally(() => lab.close()));
-  const { hosts, manager } = await startEngineCluster(lab, 3, { images: [POSTGRES_IMAGE] });
+  const { hosts, manager } = await startEngineCluster(lab, 3, {
+    images: [POSTGRES_IMAGE, HAPROXY_IMAGE],
+  });
   engines.push(...hosts.map(({ engine }) => engine));
-  await Promise.all([importTraefik(engines[0]!), ...hosts.map(addImages)]);
-  await engines[0]!.docker(['tag', TRAEFIK_IMAGE, 'traefik:v3.7']);
+  await Promise.all(hosts.map(addImages));
   const folder = join(lab.folder, 'site');
   mkdirSync(folder);
   const variables = join(lab.folder, 'variables');
-  writeFileSync(variables, 'export no_proxy=*');
+  const { address } = hosts[1]!.host;
+  const pebble = await Pebble.start(t, lab, 'ca', { address });
+  const root = join(lab.folder, 'root.pem');
+  writeFileSync(root, pebble.root);
+  writeFileSync(variables, `export no_proxy=* CURL_CA_BUNDLE=${root}`);
+  const enable = ['http enable', ...pebble.flags].join(' ');
   const shell = (line: string): Promise<Output> => {
     const script = `weft() { '${process.execPath}' '${WEFT}' -H unix://${manager.socket} "$@"; }
       exec </dev/null; set -ae; cd ${folder}; . ${variables}; trap 'export -p >${variables}' EXIT
-      ${line.replaceAll('192.0.2.12', hosts[1]!.host.address)}`;
+      ${line.replaceAll('192.0.2.12', address).replace('http enable', enable)}`;
     return lab.exec(manager.host, ['sh', '-c', script], STEP_MS);
   };
   const reboot = async (name: string): Promise<void> => {
@@ -71,22 +78,24 @@ async function start(t: Test) {
     engines[engines.indexOf(engine)] = await DockerEngine.start(lab, host, { images: [] });
     await allReady(manager, hosts.length);
   };
-  return { manager, shell, reboot, folder };
+  return { manager, shell, reboot, folder, pebble };
 }
 
 test('the guide leads to a site that survives an update and a reboot', {
   skip: !canMakeLab() && 'needs root',
   timeout: 900_000,
 }, async (t) => {
-  const { manager, shell, reboot, folder } = await start(t);
-  const commands = stepsOf(readGuide('first-site.md'));
+  const { manager, shell, reboot, folder, pebble } = await start(t);
+  // traefik.test.ts runs the last section.
+  const commands = stepsOf(readGuide('first-site.md').split('## Use Traefik instead')[0]!);
   const upTo = stepRunner(t, commands, shell);
   const request = commands.find((line) => line.startsWith('curl'))!.replace(/--retry.*errors/, '');
   const visit = async () => (await shell(request)).stdout;
 
   t.equal(await upTo('migrate'), 'migrated\n');
-  t.match(await upTo('stack services'), /shop_db .* 1\/1.*shop_traefik .* 1\/1.*shop_web .* 2\/2/s);
+  t.match(await upTo('stack services'), /shop_db .* 1\/1.*shop_web .* 2\/2/s);
   t.match(await upTo('curl'), /^shop 1, visit 1\n/);
+  t.match(await upTo('http ls'), /shop.example.com +shop_web +8000 /);
   t.match(await upTo('stack logs'), /shop_db.1.*ready to accept connections/);
   t.match(await upTo('\\dt'), /visits +\| table/);
   t.match(await upTo('volume ls'), /shop_data +host[23] +wait +shop_db.1/);
@@ -122,5 +131,6 @@ test('the guide leads to a site that survives an update and a reboot', {
   t.equal(commands.shift(), 'ssh "$NODE" systemctl reboot');
   await reboot(node);
   t.match(await upTo('curl'), `shop 2, visit ${visits + 1}\n`, 'the database has all rows');
+  t.same(pebble.orders, ['shop.example.com'], 'one certificate has served throughout');
   t.same(commands, [], 'all commands have run');
 });

@@ -1,13 +1,14 @@
-// Runs the real Traefik with its default settings. It polls the tasks' addresses every 15 s through
-// the engine's socket, and connects to those addresses.
+// Runs the real Traefik with the stack file of docs/guide/first-site.md. It polls the tasks'
+// addresses every 15 s through the engine's socket, and connects to those addresses.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
 import type { Task } from '../../../src/core/docker-api.ts';
 import { BUSYBOX_IMAGE } from '../../support/docker/docker-images.ts';
 import { startEngineCluster, stopEngines } from '../../support/docker/engine-hosts.ts';
-import { importTraefik, TRAEFIK_IMAGE } from '../../support/docker/traefik-image.ts';
-import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
+import { importTraefik } from '../../support/docker/traefik-image.ts';
+import { readGuide, stepsOf } from '../../support/guide-steps.ts';
+import { eventually, type LabAgent, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { runningTasks } from '../../support/lab/services.ts';
 import { Load } from '../../support/traffic/load.ts';
@@ -37,19 +38,10 @@ function siteOf(name: string, deploy: string): string {
     deploy: {labels: ${JSON.stringify(labelsOf(name))}, ${deploy}}`;
 }
 
-const STACK = `
+const SITES = `
 networks:
-  public: {name: public}
+  public: {external: true}
 services:
-  traefik:
-    image: ${TRAEFIK_IMAGE}
-    command:
-      - --providers.swarm.exposedByDefault=false
-      - --entrypoints.web.address=:80
-    ports: ["80:80"]
-    volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro"]
-    networks: [public]
-    deploy: {placement: {constraints: [node.role==manager]}}
 ${siteOf('blog', 'replicas: 2')}
 ${siteOf('shop', 'replicas: 3, update_config: {order: start-first}')}
 `;
@@ -79,9 +71,14 @@ test('Traefik works with the usual stack file', {
   t.teardown(() => stopEngines(hosts));
   await importTraefik(hosts[0]!.engine);
   const client = lab.addHost('client');
-  const file = join(lab.folder, 'edge.yml');
-  writeFileSync(file, STACK);
-  await manager.weft('stack', 'deploy', '--resolve-image', 'never', '-c', file, 'edge');
+  const script = [
+    `weft() { '${process.execPath}' '${WEFT}' -H unix://${manager.socket} "$@"; }; cd ${lab.folder}`,
+    ...stepsOf(readGuide('first-site.md', 'Use Traefik instead')),
+  ];
+  await lab.exec(manager.host, ['sh', '-ec', script.join('\n')], STEP_MS);
+  const file = join(lab.folder, 'sites.yml');
+  writeFileSync(file, SITES);
+  await manager.weft('stack', 'deploy', '--resolve-image', 'never', '-c', file, 'site');
   const urlOf = (name: string): string => `http://${manager.host.address}/${name}`;
   const reach = (name: string) => {
     const curl = ['curl', '-fsS', '--noproxy', '*', '-m', '3', `${urlOf(name)}/`];
@@ -122,13 +119,13 @@ test('Traefik works with the usual stack file', {
     };
     const to = (version: number): string => `--env-add=VERSION=v${version}`;
     await Promise.all([
-      change('edge_shop', to(1), to(2), to(3), to(4)),
-      change('edge_blog', to(1), to(2)),
+      change('site_shop', to(1), to(2), to(3), to(4)),
+      change('site_blog', to(1), to(2)),
       change('api', to(1), to(2), to(3), '--rollback'),
     ]);
-    await manager.weft('service', 'scale', '--detach', 'edge_shop=2');
+    await manager.weft('service', 'scale', '--detach', 'site_shop=2');
     await manager.weft('node', 'update', '--availability', 'drain', agents[1]!.host.name);
-    for (const [service, count] of Object.entries({ edge_shop: 2, edge_blog: 2, api: 1 })) {
+    for (const [service, count] of Object.entries({ site_shop: 2, site_blog: 2, api: 1 })) {
       await runningTasks(cluster, service, count, STEP_MS);
       await settle(manager, service);
     }

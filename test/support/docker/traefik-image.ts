@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import { installFromCondaForge } from '../../../scripts/conda-forge.ts';
 import type { DockerEngine } from './docker-engine.ts';
 
-export const TRAEFIK_IMAGE = 'traefik';
+const TRAEFIK_IMAGE = 'traefik:v3.7';
 
 /** Flags that keep Traefik from calling its makers. */
 export const TRAEFIK_OFFLINE: readonly string[] = [
@@ -25,8 +25,8 @@ export function installTraefik(): string {
 }
 
 /**
- * Imports Traefik into an engine. As with the official image, a service's command lists only flags.
- * The program has 266 MB, so import it only where it runs.
+ * Imports `traefik:v3.7` into an engine. As with the official image, a service's command lists only
+ * flags. The program has 266 MB, so import it only where it runs.
  *
  * @throws {Error} without micromamba; a test that calls this belongs to the suite `tools`
  */
