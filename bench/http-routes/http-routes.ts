@@ -20,7 +20,6 @@ import {
 
 const PEER = 'traefik';
 const MANY_ROUTES = 1_000;
-const WARM_UP_SECONDS = 1;
 /** Maximum number of new connections per request, for a proxy that reuses connections. */
 const REUSED_CONNECTIONS_MAX = 0.2;
 
@@ -97,10 +96,7 @@ async function besideTraefik(
     { name: 'weft-single', proxy: weft, host: hostOf('single'), loads: [] as SiteLoad[] },
   ] as const;
   const [ours, theirs, single] = sides;
-  for (const { proxy, host } of sides) {
-    await untilAnswered(site, proxy.port, host);
-    await loadSite(site, proxy, host, WARM_UP_SECONDS);
-  }
+  for (const { proxy, host } of sides) await untilAnswered(site, proxy.port, host);
   for (let round = 0; round < runs; round++) {
     for (const side of sides) {
       const load = await loadSite(site, side.proxy, side.host, seconds);
@@ -145,7 +141,6 @@ async function loadNewProxy(site: Site, routes: number, seconds: number): Promis
   await setRoutes(site, 'site', [...others, 'site']);
   await setRoutes(site, 'single', []);
   const [startMs, proxy] = await timeToAnswer(site, 'site', () => startWeftProxy(site));
-  await loadSite(site, proxy, hostOf('site'), WARM_UP_SECONDS);
   const load = await loadSite(site, proxy, hostOf('site'), seconds);
   const [newRouteMs] = await timeToAnswer(site, 'new', () => setRoutes(site, 'single', ['new']));
   return { ...load, startMs, newRouteMs };

@@ -6,9 +6,14 @@ import { MANY_CLIENTS } from '../http.ts';
 import type { Site, SiteProxy } from './sites.ts';
 
 const SCRIPT = new URL('./site-load.lua', import.meta.url).pathname;
+/** Duration of the load before each run. A proxy that has rested must open its connections again. */
+const WARM_UP_SECONDS = 1;
 /** Interval between the requests of {@link untilAnswered}, and so the precision of its time. */
 const PROBE_INTERVAL_MS = 10;
 const PROBE_TIMEOUT_MS = 60_000;
+
+/** Output of {@link SCRIPT}. */
+type WrkReport = Readonly<Record<'requests' | 'failed' | 'durationUs' | 'p99Us', number>>;
 
 export interface SiteLoad {
   readonly requestsPerSecond: number;
@@ -27,19 +32,15 @@ export interface SiteLoad {
  * @throws {Error} if a request fails, or a response has another status than 200
  */
 export async function loadSite(
-  { cluster: { lab, manager }, client }: Site,
+  site: Site,
   { port, task: { pid } }: SiteProxy,
   host: string,
   seconds: number,
 ): Promise<SiteLoad> {
   const url = `https://${host}:${port}/`;
-  const wrk = ['wrk', '-d', String(seconds), ...MANY_CLIENTS, '-s', SCRIPT, url];
-  const command = ['env', `PROXY_ADDRESS=${manager.host.address}`, ...wrk];
+  await runWrk(site, url, WARM_UP_SECONDS);
   const [beforeMs, opened] = [cpuMs(pid), openedConnections(pid)];
-  const { stdout } = await lab.exec(client, command, (seconds + 20) * 1_000);
-  const { requests, failed, durationUs, p99Us } = JSON.parse(stdout.slice(stdout.indexOf('{')));
-  if (failed > 0 || requests === 0)
-    throw new Error(`expected 200 from ${url}, but ${failed} of ${requests} requests failed`);
+  const { requests, durationUs, p99Us } = await runWrk(site, url, seconds);
   return {
     requestsPerSecond: (requests / durationUs) * 1e6,
     p99Ms: p99Us / 1e3,
@@ -47,6 +48,18 @@ export async function loadSite(
     megabytes: megabytes(pid, 'Rss'),
     connections: (openedConnections(pid) - opened) / requests,
   };
+}
+
+async function runWrk({ cluster, client }: Site, url: string, seconds: number): Promise<WrkReport> {
+  const wrk = ['wrk', '-d', String(seconds), ...MANY_CLIENTS, '-s', SCRIPT, url];
+  const command = ['env', `PROXY_ADDRESS=${cluster.manager.host.address}`, ...wrk];
+  const { stdout } = await cluster.lab.exec(client, command, (seconds + 20) * 1_000);
+  const report = JSON.parse(stdout.slice(stdout.indexOf('{'))) as WrkReport;
+  const { failed, requests } = report;
+  if (failed === 0 && requests > 0) return report;
+  throw new Error(
+    `expected only 200 from ${url}, but got ${requests} responses and ${failed} failures`,
+  );
 }
 
 /** Counts the TCP connections that clients in a process's network namespace have opened. */
