@@ -76,6 +76,8 @@ export function proxyConfig(): string {
   return `global
   stats socket abns@${PROXY_SOCKET} level admin
   fd-hard-limit 131072
+  # The map is a tree and each condition has one pattern, so the cache costs more than it saves.
+  tune.pattern.cache-size 0
   ssl-default-bind-options ssl-min-ver TLSv1.2
 
 defaults
