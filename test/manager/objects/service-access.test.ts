@@ -124,6 +124,17 @@ test('nothing can be restricted while a node is too old', async (t) => {
   t.match(await lab.post('/weft/networks/ingress/update', { DenyByDefault: 'true' }), refusal);
 });
 
+test("a downgraded node loses its tasks on the HTTP proxy's network", async (t) => {
+  const world = await cluster(t, 2);
+  const { lab, agents } = world;
+  await lab.post('/services/create', serviceSpec('shop', 2, labels({ 'weft.http': 'a.test:80' })));
+  await assigned(world);
+  t.equal(await spread(world, 'shop'), '1 1');
+  await agents[1]?.report([], { description: older('host-2') });
+  await assigned(world);
+  t.equal(await spread(world, 'shop'), '2 0');
+});
+
 test('an old node cannot join, and a downgraded node loses its protected tasks', async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;
