@@ -12,12 +12,18 @@ import {
 } from './doctor-facts.ts';
 import { type Draft, finish, type HostProblem, mergeProblems } from './finding-words.ts';
 import {
+  CHECK_COMMANDS,
   hostProblems,
   isConntrackFull,
   memberProblems,
   sharedStatusFindings,
 } from './host-findings.ts';
-import { addressFindings, duplicateAddress, identityFindings } from './identity-findings.ts';
+import {
+  addressFindings,
+  duplicateAddress,
+  identityFindings,
+  managerOf,
+} from './identity-findings.ts';
 import { joinProblems } from './join-findings.ts';
 import { PathDiagnosis } from './path-findings.ts';
 import { testedPaths } from './path-symptoms.ts';
@@ -50,10 +56,13 @@ export function diagnose(survey: Survey): DoctorReport {
     ),
     ...controlProblems(nodes, paths, troubled),
   ];
+  const merged = mergeProblems(problems).map((one) =>
+    CHECK_COMMANDS.has(one.code) ? { ...one, runOn: [managerOf(nodes)] } : one,
+  );
   const identities = identityFindings(survey).filter((one) => one.nodes.some(isSelected));
   const others = nodes.length - 1;
   return {
-    findings: finish([...causes, ...mergeProblems(problems), ...status, ...identities]),
+    findings: finish([...causes, ...merged, ...status, ...identities]),
     hosts: examined.filter(({ node }) => node.isSelected).map(({ node }) => node.name),
     missing: nodes.flatMap(({ name, examination, failure: reason = '' }) =>
       examination === undefined ? { name, reason } : [],

@@ -26,8 +26,8 @@ const WATCH_COMMANDS: Readonly<Record<string, string>> = {
     'grep -rE "forward|route_localnet|disable_ipv6|rp_filter|src_valid_mark" /etc/sysctl.conf /etc/sysctl.d /usr/lib/sysctl.d',
 };
 
-/** Commands by the code of a feature's check. No node may choose what an operator will paste. */
-const CHECK_COMMANDS: ReadonlyMap<string, string> = new Map([
+/** Commands for a manager, by the code of a check. No node may choose what an operator pastes. */
+export const CHECK_COMMANDS: ReadonlyMap<string, string> = new Map([
   ['http-no-proxy', 'weft http enable --help'],
   ['http-proxy-down', `weft service ps --no-trunc ${HTTP_PROXY_NAME}`],
   ['http-proxy-silent', `weft service update --force ${HTTP_PROXY_NAME}`],

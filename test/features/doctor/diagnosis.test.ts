@@ -540,6 +540,14 @@ test('before a join, each obstacle on the way to the manager gives one finding',
   t.end();
 });
 
+test('a failed check of several workers is one finding, with a command for a manager', async (t) => {
+  const checks = [{ severity: 'fault', code: 'http-proxy-silent', text: 'it is silent' }] as const;
+  const survey = surveyOf(3, { member: (host) => host > 1 && { checks: [...checks] } });
+  t.match(diagnose(survey).findings, [
+    { text: 'On host2 and host3, it is silent.', command: /--force weft-http$/, runOn: ['host1'] },
+  ]);
+});
+
 test('the sample of peers is mutual and bounded, and complete up to 33 nodes', (t) => {
   for (const count of [2, 33, 34, 100]) {
     const ids = Array.from({ length: count }, (_, index) => `${index}`);
