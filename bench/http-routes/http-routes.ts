@@ -20,8 +20,8 @@ import {
 
 const PEER = 'traefik';
 const MANY_ROUTES = 1_000;
-/** Maximum number of new connections per request, for a proxy that reuses connections. */
-const REUSED_CONNECTIONS_MAX = 0.2;
+/** Ranges of a proxy's new connections per request. weft ends a reused one after about 100. */
+const CONNECTIONS = { kept: [0, 0.2], reused: [0.005, 0.2], single: [1, 2] } as const;
 
 /** Figures of a new proxy task with a given number of routes. */
 interface RoutedLoad extends SiteLoad {
@@ -91,16 +91,16 @@ async function besideTraefik(
   await setRoutes(site, 'single', ['single']);
   const [weft, traefik] = [await startWeftProxy(site), await startTraefik(site)];
   const sides = [
-    { name: 'weft', proxy: weft, host: hostOf('site'), loads: [] as SiteLoad[] },
-    { name: PEER, proxy: traefik, host: hostOf('site'), loads: [] as SiteLoad[] },
-    { name: 'weft-single', proxy: weft, host: hostOf('single'), loads: [] as SiteLoad[] },
+    { name: 'weft', use: 'reused', proxy: weft, host: hostOf('site'), loads: [] as SiteLoad[] },
+    { name: PEER, use: 'kept', proxy: traefik, host: hostOf('site'), loads: [] as SiteLoad[] },
+    { name: 'single', use: 'single', proxy: weft, host: hostOf('single'), loads: [] as SiteLoad[] },
   ] as const;
   const [ours, theirs, single] = sides;
   for (const { proxy, host } of sides) await untilAnswered(site, proxy.port, host);
   for (let round = 0; round < runs; round++) {
     for (const side of sides) {
       const load = await loadSite(site, side.proxy, side.host, seconds);
-      checkReuse(side.name, load, side !== single);
+      checkReuse(side.name, load, side.use);
       report(side.name, load);
       side.loads.push(load);
     }
@@ -124,7 +124,7 @@ async function withManyRoutes(
   for (let round = 0; round < runs; round++) {
     for (const { name, routes, loads } of sides) {
       const load = await loadNewProxy(site, routes, seconds);
-      checkReuse(name, load, true);
+      checkReuse(name, load, 'reused');
       report(name, load);
       loads.push(load);
     }
@@ -171,10 +171,10 @@ async function stopWeftProxy({ cluster }: Site): Promise<void> {
 }
 
 /** Fails unless a proxy has used its connections to the tasks as its row says. */
-function checkReuse(side: string, { connections }: SiteLoad, isReused: boolean): void {
-  if (isReused ? connections < REUSED_CONNECTIONS_MAX : connections >= 1) return;
-  const expected = isReused ? 'reused connections' : 'one connection per request';
-  throw new Error(`expected ${expected}, but ${side} opened ${connections} per request`);
+function checkReuse(side: string, { connections }: SiteLoad, use: keyof typeof CONNECTIONS): void {
+  const [min, max] = CONNECTIONS[use];
+  if (connections >= min && connections <= max) return;
+  throw new Error(`expected ${use} connections, but ${side} opened ${connections} per request`);
 }
 
 function rowsOf<Load extends Record<keyof Load, number>>(

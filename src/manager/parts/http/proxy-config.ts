@@ -16,8 +16,8 @@ import {
 const HEALTH_PATH = '/.well-known/weft/health';
 /** Rate of a route at one proxy above which a service at rest gets reused connections. */
 const REUSE_REQUESTS_PER_SECOND = 500;
-/** Number of requests after which a reused connection ends, so that the mesh chooses again. */
-const REUSE_REQUESTS_MAX = 100;
+/** Mean number of requests after which a reused connection ends, so that the mesh chooses again. */
+const REUSE_REQUESTS_MEAN = 100;
 /** Room for about 2,500 failures between two reads of the agent. */
 const FAILURE_RING_BYTES = 131_072;
 
@@ -157,7 +157,9 @@ backend single
 
 backend reused
   http-reuse safe
-  server vip 0.0.0.0:0 max-reuse ${REUSE_REQUESTS_MAX} pool-purge-delay 500ms
+  # HAProxy ignores max-reuse for HTTP/1.
+  http-request set-header connection close if { rand(${REUSE_REQUESTS_MEAN}) eq 0 } !{ req.hdr(upgrade) -m found }
+  server vip 0.0.0.0:0 pool-purge-delay 500ms
 
 # The routing mesh recognizes a group of clients by the source port.
 backend sticky
