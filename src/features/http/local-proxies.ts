@@ -1,11 +1,15 @@
+import { HTTP_PROXY_NAME } from '../../core/options/http-routes.ts';
 import type { Loop, Scope } from '../../core/scope.ts';
 import type { Node } from '../../node/node.ts';
 import type { ServiceAssignment, TaskAssignment } from '../../protocol/session-protocol.ts';
 import { ProxyRefusal, ProxySocket } from './proxy-socket.ts';
 import { RouteMap } from './route-map.ts';
 
-/** Interval between attempts to reach a proxy that starts or exits. */
+/** Intervals between attempts to reach a proxy that starts, and one that has worked before. */
 const RETRY_MS = 50;
+const STOPPING_RETRY_MS = 500;
+/** Time after which a proxy without a socket counts as a fault. */
+const START_MS_MAX = 30_000;
 /** Errors of a proxy that does not listen yet, or no longer. */
 const ABSENT = new Set(['ECONNREFUSED', 'ECONNRESET', 'EPIPE', 'ENOENT', 'ESRCH']);
 
@@ -31,6 +35,7 @@ export class LocalProxies {
   readonly #proxies = new Map<string, Proxy>();
   #service: ServiceAssignment | undefined;
   #thumbprint: string | undefined;
+  #absentSinceMs: number | undefined;
 
   constructor(node: LocalProxiesDeps, scope: Scope) {
     this.#node = node;
@@ -45,16 +50,19 @@ export class LocalProxies {
 
   /** Host names whose certificate HAProxy has refused. */
   get refusedHosts(): string[] {
-    return [...this.#proxies.values()].flatMap(({ refused }) => [...refused.keys()]);
+    return [...this.#refused.keys()];
   }
 
   /** Describes the certificates that HAProxy has refused. */
   get problems(): string[] {
-    const refused = new Map([...this.#proxies.values()].flatMap((proxy) => [...proxy.refused]));
     return Array.from(
-      refused,
+      this.#refused,
       ([host, { reason }]) => `The certificate of ${host} is not in use; replace it. ${reason}`,
     );
+  }
+
+  get #refused(): Proxy['refused'] {
+    return new Map(this.started.flatMap((id) => [...(this.#proxies.get(id)?.refused ?? [])]));
   }
 
   /** Thumbprint with which all proxies of this node have answered challenges at the last check. */
@@ -80,19 +88,18 @@ export class LocalProxies {
 
   /** Runs `work` with the socket of each started proxy. Returns false if one did not listen. */
   async forEach(work: (socket: ProxySocket, taskId: string) => Promise<void>): Promise<boolean> {
-    const results = await Promise.all(
+    // One failure must not end the call, or the next one would run beside the remaining work.
+    const results = await Promise.allSettled(
       this.started.map((taskId) =>
-        this.#node
-          .inNetnsOf(taskId, async (path) => {
-            await work(new ProxySocket(path, this.#scope.signal), taskId);
-            return true;
-          })
-          .catch((error: NodeJS.ErrnoException) => {
-            if (!ABSENT.has(error.code ?? '')) throw error;
-          }),
+        this.#node.inNetnsOf(taskId, async (path) => {
+          await work(new ProxySocket(path, this.#scope.signal), taskId);
+          return true;
+        }),
       ),
     );
-    return results.every(Boolean);
+    for (const one of results)
+      if (one.status === 'rejected' && !ABSENT.has(one.reason?.code)) throw one.reason;
+    return results.every((one) => one.status === 'fulfilled' && one.value === true);
   }
 
   /** IDs of the local tasks of the proxy that have started and not ended. */
@@ -139,7 +146,19 @@ export class LocalProxies {
       hasLoaded = true;
     });
     if (isComplete && hasLoaded) this.#confirm(settings.thumbprint);
-    return isComplete ? undefined : RETRY_MS;
+    const nowMs = this.#scope.clock.nowMs();
+    this.#absentSinceMs = isComplete ? undefined : (this.#absentSinceMs ?? nowMs);
+    if (this.#absentSinceMs === undefined) return undefined;
+    // A task that stops has closed its socket, and may finish its requests for a long time.
+    const isAwaited = this.started.some(
+      (id) =>
+        known.task(id)?.desiredState === 'running' && this.#proxies.get(id)?.map === undefined,
+    );
+    if (!isAwaited || nowMs - this.#absentSinceMs < START_MS_MAX)
+      return isAwaited ? RETRY_MS : STOPPING_RETRY_MS;
+    throw new Error(
+      `HAProxy has not opened its socket: see "weft service logs ${HTTP_PROXY_NAME}"`,
+    );
   }
 
   #confirm(thumbprint: string | undefined): undefined {
@@ -156,6 +175,7 @@ export class LocalProxies {
   ): Promise<boolean> {
     const routes = services.flatMap(({ http }) => http?.routes ?? []);
     const wanted = new Map(routes.map(({ host, certificateId }) => [host, certificateId]));
+    if (proxy.certificates === undefined) await socket.abortTransaction();
     const loaded = proxy.certificates ?? new Map((await socket.hosts()).map((host) => [host, '']));
     // After a failure, HAProxy may have applied a command without an answer.
     proxy.certificates = undefined;

@@ -55,16 +55,24 @@ export class ProxySocket {
     return lines.flatMap((line) => /^\/host\/\S+ (\S+)$/.exec(line)?.[1] ?? []);
   }
 
+  /** Ends an unfinished change of a certificate. HAProxy would add any other certificate to it. */
+  async abortTransaction(): Promise<void> {
+    const [, open] = /^\*(\S+)$/m.exec(await this.send('show ssl cert')) ?? [];
+    if (open !== undefined) await this.send(`abort ssl cert ${open}`);
+  }
+
   /** Gives a host name a certificate and key. A refused one leaves the earlier one in place. */
   async setCertificate(host: string, pem: string, isListed: boolean): Promise<void> {
     const name = certificateName(host);
     const lines = readSiteBundle(pem).pem.trim().split('\n');
-    // HAProxy has one transaction, which an earlier refusal or agent may have left open.
-    const [, open] = /^\*(\S+)$/m.exec(await this.send('show ssl cert *')) ?? [];
-    if (open !== undefined) await this.send(`abort ssl cert ${open}`);
     if (!isListed) await this.send(`new ssl cert ${name}`);
-    await this.#expect(/^Transaction (created|updated)/m, `set ssl cert ${name}`, lines);
-    await this.#expect(/Success!/, `commit ssl cert ${name}`);
+    try {
+      await this.#expect(/^Transaction created/m, `set ssl cert ${name}`, lines);
+      await this.#expect(/Success!/, `commit ssl cert ${name}`);
+    } catch (error) {
+      if (error instanceof ProxyRefusal) await this.abortTransaction();
+      throw error;
+    }
     if (isListed) return;
     const entry = [`${name} ${host}`];
     await this.#expect(/Success!/, `add ssl crt-list ${PROXY_FILES.certificates}`, entry);
@@ -84,6 +92,7 @@ export class ProxySocket {
     const answer = await this.send(command, payload);
     const match = pattern.exec(answer);
     if (match !== null) return match;
+    if (answer === '') throw Object.assign(new Error('HAProxy has exited'), { code: 'ECONNRESET' });
     throw new ProxyRefusal(`HAProxy refuses "${command}": ${answer.replaceAll('\n', ' ')}`);
   }
 }

@@ -3,6 +3,7 @@ import { generateKeyPairSync } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
+import { ProxySocket } from '../../../src/features/http/proxy-socket.ts';
 import {
   createCertificateSecret,
   SITE_ROOT,
@@ -11,6 +12,7 @@ import {
 import { createSite, SITE_COMMAND, SITE_PORT, SiteClient } from '../../support/http/site-client.ts';
 import { eventually } from '../../support/lab/cluster.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
+import { runningTasks } from '../../support/lab/services.ts';
 import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 
 const HOSTS = ['shop.test', 'weak.test', 'a.blog.test', '*.blog.test', 'stack.test', 'z.test'];
@@ -85,6 +87,18 @@ test('the proxy serves certificates from secrets', {
     socket.close();
     await store('shop', shop.pem);
     await served('z.test', shop.serial);
+  });
+
+  await t.test('an unfinished change of a certificate can be ended', async (t) => {
+    const proxy = (await runningTasks(cluster, 'weft-http', 2)).find((one) => one.agent === worker);
+    const socket = new ProxySocket(`/run/netns/${proxy?.netns}`, new AbortController().signal);
+    await socket.send('set ssl cert /host/z.test.pem', shop.pem.trim().split(/\n+/));
+    t.match(await socket.send('show ssl cert'), /^\*\/host\/z\.test/m);
+    await socket.abortTransaction();
+    const next = await siteCertificate(['*.blog.test']);
+    await socket.setCertificate('a.blog.test', next.pem, true);
+    t.equal((await client.certificate('a.blog.test')).serialNumber, next.serial);
+    t.equal((await client.certificate('z.test')).serialNumber, shop.serial);
   });
 
   await t.test('a stack renews its certificate with a deployment', async (t) => {
