@@ -59,9 +59,12 @@ export function requireOutsideNetworks(
   }
 }
 
-function refusal(subject: string, subnet: string, { name, ingress }: NetworkRecord): Error {
+function refusal(subject: string, subnet: string, { name, ingress, isHttp }: NetworkRecord): Error {
   const create = `weft network create ${ingress ? '--ingress ' : ''}--subnet SUBNET ${name}`;
+  const remedy = isHttp
+    ? 'remove the HTTP routes, run "weft http disable", join, and add them again'
+    : `remove the network, and run "${create}"`;
   return preconditionFailed(
-    `Cannot join: ${subject} ${subnet} of network ${name}, expected separate subnets: remove the network, and run "${create}"`,
+    `Cannot join: ${subject} ${subnet} of network ${name}, expected separate subnets: ${remedy}`,
   );
 }
