@@ -70,10 +70,17 @@ async function enable(cli: Cli, flags: EnableFlags): Promise<void> {
   const { terminal } = cli;
   const { email, acmeDirectory, acmeCa, image } = flags;
   if (flags.acme === false && (email ?? acmeDirectory ?? acmeCa) !== undefined) {
-    throw refused('Cannot use --no-acme with a setting of ACME: expected one of them');
+    throw refused(
+      'Cannot use --no-acme with --email, --acme-directory or --acme-ca: expected one kind',
+    );
   }
   const unlessEmpty = (list: readonly string[]) => (list.length === 0 ? undefined : list);
   const hasAuth = flags.withRegistryAuth === true;
+  if (hasAuth && image === undefined) {
+    throw refused(
+      'Cannot use --with-registry-auth alone: expected --image, which names the registry',
+    );
+  }
   const body = {
     Acme: flags.acme === false ? false : undefined,
     Email: email,
@@ -81,7 +88,7 @@ async function enable(cli: Cli, flags: EnableFlags): Promise<void> {
     AcmeCA: acmeCa && (await readRoots(cli, acmeCa)),
     Runtime: flags.runtime,
     Image: image,
-    RegistryAuth: hasAuth ? await readRegistryAuth(terminal, image ?? HTTP_PROXY_IMAGE) : undefined,
+    RegistryAuth: hasAuth && image ? await readRegistryAuth(terminal, image) : undefined,
     Constraints: unlessEmpty(flags.constraint),
     Addresses: unlessEmpty(flags.address),
     From: flags.from.join() === 'any' ? [] : unlessEmpty(flags.from),

@@ -126,7 +126,7 @@ function parseRoute(text: string): HttpRoute {
     new RangeError(`Cannot use the route ${JSON.stringify(text)}: expected ${expected}`);
   const [, given, path = '', digits] = ROUTE.exec(text) ?? [];
   if (given === undefined) {
-    throw refusal('HOST[/PREFIX]:PORT without a scheme, such as shop.example.com:3000');
+    throw refusal('HOST[/PREFIX]:PORT, such as shop.example.com:3000 or shop.example.com/api:80');
   }
   const host = asciiName(given).replace(/\.$/, '');
   if (!HOST.test(host) || host.length > HOST_CHARS_MAX) {

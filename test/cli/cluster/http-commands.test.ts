@@ -58,7 +58,8 @@ test('`http enable` passes its flags on, and refuses contradictions', async (t) 
   t.match((await run('http ls')).stderr, /no proxy runs/);
   for (const [flags, message] of [
     ['', 'expected --email or --no-acme'],
-    [' --no-acme --email a@b.test', 'Cannot use --no-acme with a setting of ACME'],
+    [' --no-acme --email a@b.test', 'Cannot use --no-acme with --email'],
+    [' --with-registry-auth', 'Cannot use --with-registry-auth alone: expected --image'],
     [' --email nobody', 'expected an address such as'],
     [' --email a@b.test --acme-directory http://ca.test', 'expected an https URL'],
     [' --email a@b.test --acme-ca missing.pem', 'there is no such file'],
