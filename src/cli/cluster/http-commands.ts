@@ -1,4 +1,4 @@
-import { HTTP_PROXY_IMAGE } from '../../core/options/http-routes.ts';
+import { HTTP_PROXY_IMAGE, HTTP_PROXY_NAME } from '../../core/options/http-routes.ts';
 import { RUNTIMES } from '../../core/options/runtimes.ts';
 import type { HttpListing } from '../../protocol/messages/http-messages.ts';
 import { refused } from '../common/cli-error.ts';
@@ -23,7 +23,7 @@ const ENABLE_FLAGS = [
   flag('--email <address>', "Order certificates with this contact, and accept the CA's terms"),
   flag('--acme-directory <url>', "ACME directory of the CA (default: Let's Encrypt)"),
   flag('--acme-ca <file>', "Root certificates for the directory's HTTPS, in PEM", nonEmpty),
-  flag('--no-acme', 'Order no certificates, and serve hosts without one by plain HTTP'),
+  flag('--no-acme', 'Use only own certificates, and serve the other hosts by plain HTTP'),
   choice('--runtime <runtime>', "Run HAProxy's image, or the host's haproxy", RUNTIMES),
   flag('--image <image>', `Image of the proxy (default: ${HTTP_PROXY_IMAGE})`, nonEmpty),
   flag('--with-registry-auth', "Send the credentials for the image's registry to the nodes"),
@@ -60,9 +60,13 @@ export function fillHttp(command: WeftCommand, cli: Cli): void {
     .option('-q, --quiet', 'Only display routes')
     .addFlags(listFormat())
     .action(async (options: ListOptions) => {
-      const { Enabled, Routes } = (await cli.client().call('GET /weft/http')) as HttpListing;
-      printList(cli.terminal, COLUMNS, Routes.map(routeRow), options);
-      if (!Enabled) cli.terminal.writeError('Warning: no proxy runs: use "weft http enable"\n');
+      const listing = (await cli.client().call('GET /weft/http')) as HttpListing;
+      printList(cli.terminal, COLUMNS, listing.Routes.map(routeRow), options);
+      if (listing.RunningProxies > 0) return;
+      const remedy = listing.Enabled
+        ? `see "weft service ps ${HTTP_PROXY_NAME}"`
+        : 'use "weft http enable"';
+      cli.terminal.writeError(`Warning: no proxy runs: ${remedy}\n`);
     });
 }
 
@@ -107,7 +111,8 @@ async function readRoots({ terminal }: Cli, file: string): Promise<string> {
 
 function routeRow({ Route, Service, Port, Certificate }: HttpListing['Routes'][number]): Row {
   const { Source, Secret, ExpiresAt, Failures, Error: problem = '', NextAttemptAt } = Certificate;
-  const sources = { acme: 'ACME', secret: `secret ${Secret}`, none: 'none', plain: 'plain HTTP' };
+  const none = NextAttemptAt !== undefined && problem === '' ? 'ordering' : 'none';
+  const sources = { acme: 'ACME', secret: `secret ${Secret}`, none, plain: 'plain HTTP' };
   const next = Failures > 0 ? ` Next attempt: ${wholeSeconds(NextAttemptAt)}.` : '';
   return {
     Certificate: sources[Source],

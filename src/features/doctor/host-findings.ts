@@ -32,7 +32,7 @@ export const CHECK_COMMANDS: ReadonlyMap<string, string> = new Map([
   ['http-proxy-down', `weft service ps --no-trunc ${HTTP_PROXY_NAME}`],
   ['http-proxy-silent', `weft service update --force ${HTTP_PROXY_NAME}`],
   ['http-port-closed', 'weft http ls'],
-  ['http-certificate-refused', 'weft http ls'],
+  ['http-certificate-refused', 'weft status'],
   ['http-no-certificate', 'weft http ls'],
 ]);
 

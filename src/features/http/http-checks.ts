@@ -41,15 +41,13 @@ export async function checkHttp(deps: HttpChecksDeps): Promise<FailedCheck[]> {
       proxies.refusedHosts,
       'fault',
       'http-certificate-refused',
-      (names) =>
-        `HAProxy has refused the certificate of ${names}, so replace it; "weft status" has the reason`,
+      (names) => `HAProxy has refused the certificate of ${names}, so replace it`,
     ),
     ...about(
       bare.filter((host) => !host.startsWith('*')),
       'warning',
       'http-no-certificate',
-      (names) =>
-        `there is no certificate for ${names} yet, so check that the name leads to this cluster, and that the CA can reach port 80`,
+      (names) => `there is no certificate for ${names} yet, so look up the reason and its remedy`,
     ),
     ...about(
       bare.filter((host) => host.startsWith('*')),

@@ -4,6 +4,8 @@ import { readCertificates, toPem } from './pem.ts';
 
 /** Maximum size of a bundle, which must fit into one of HAProxy's buffers of 16 KiB. */
 const BUNDLE_BYTES_MAX = 15_000;
+/** Size below which OpenSSL's security level 2 refuses a key. */
+const RSA_BITS_MIN = 2_048;
 const KEY_PATTERN = /-----BEGIN ([A-Z]+ )?PRIVATE KEY-----[^-]+-----END \1PRIVATE KEY-----/g;
 const ENCRYPTED_PATTERN = /BEGIN ENCRYPTED PRIVATE KEY|Proc-Type: *4,ENCRYPTED/;
 
@@ -21,6 +23,10 @@ export interface SiteBundle {
 export function readSiteBundle(text: string): SiteBundle {
   const certificates = certificatesIn(text);
   const key = keyIn(text);
+  const { modulusLength = RSA_BITS_MIN } = key.asymmetricKeyDetails ?? {};
+  if (modulusLength < RSA_BITS_MIN) {
+    throw new RangeError(`its key has ${modulusLength} bits, expected at least ${RSA_BITS_MIN}`);
+  }
   const leaf = certificates.find((certificate) => certificate.checkPrivateKey(key));
   if (leaf === undefined) {
     throw new RangeError("its key matches no certificate, expected the certificate's own key");

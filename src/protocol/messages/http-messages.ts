@@ -47,6 +47,7 @@ const settingsSchema = lazy(() =>
 export type HttpListing = Infer<typeof listingSchema>;
 const listingSchema = component('HttpListing', () => ({
   Enabled: flag.describe('True if the proxy exists.'),
+  RunningProxies: integer.describe('Number of ready nodes on which a task of the proxy runs.'),
   Routes: z.array(
     z.object({
       Route: text.describe('Host name and prefix.'),

@@ -76,7 +76,10 @@ test('`http enable` passes its flags on, and refuses contradictions', async (t) 
   });
   await must('http enable -d --from any');
   t.notOk(record('weft-http').spec.Labels?.['weft.publish']);
-  t.equal((await run('http ls')).stderr, '');
+  t.equal(
+    (await run('http ls')).stderr,
+    'Warning: no proxy runs: see "weft service ps weft-http"\n',
+  );
   await must('http disable');
   t.equal((await run('service ls -q')).stdout, '');
 });

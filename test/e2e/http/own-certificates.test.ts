@@ -42,9 +42,9 @@ test('the proxy serves certificates from secrets', {
 
   const shop = await siteCertificate(['SHOP.test', 'z.test']);
   const blog = await siteCertificate(['*.blog.test']);
-  const keys = generateKeyPairSync('rsa', { modulusLength: 512 });
+  const hash = 'SHA-1';
   t.equal(await store('shop', shop.key + SITE_ROOT + shop.certificate), '', 'no warning');
-  await store('weak', (await siteCertificate(['weak.test'], { keys })).pem);
+  await store('weak', (await siteCertificate(['weak.test'], { hash })).pem);
   await store('blog', `subject=blog\n\n${blog.pem}`.replaceAll('\n', '\r\n'));
   const routes = HOSTS.map((host) => `${host}:${SITE_PORT}`).join();
   await createSite(manager, 'shop', '--http', routes, '--constraint', 'node.role==worker');
@@ -70,7 +70,7 @@ test('the proxy serves certificates from secrets', {
   await t.test('a new secret replaces a certificate, and closes no connection', async (t) => {
     const socket = await client.webSocket('https://shop.test/ws');
     const notBeforeMs = Date.now() - 1_000;
-    const tooWeak = await siteCertificate(['shop.test'], { notBeforeMs: notBeforeMs - 9e4, keys });
+    const tooWeak = await siteCertificate(['shop.test'], { notBeforeMs: notBeforeMs - 9e4, hash });
     await store('too-weak', tooWeak.pem);
     await worker.shows(/The certificate of shop\.test is not in use/, 'status');
     await served('shop.test', shop.serial);

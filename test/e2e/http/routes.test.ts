@@ -209,6 +209,7 @@ test('the proxy routes requests by host name', {
       await eventually('the shorter prefix applies', probe);
       one.close();
     }
+    t.equal((await manager.weft('http', 'ls')).stderr, '', 'no warning while a proxy runs');
     await manager.weft('http', 'disable');
     t.same(await manager.list('config', 'ls'), []);
     t.match(await manager.list('http', 'ls'), [

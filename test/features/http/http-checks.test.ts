@@ -53,7 +53,7 @@ test('with ACME, every host needs a certificate that HAProxy accepts', async (t)
   node.refusedHosts = ['own.test'];
   t.match((await findings(node)).split('\n'), [
     /^fault http-certificate-refused: .* of own.test, so replace it/,
-    /^warning http-no-certificate: .* for shop.test yet, .*port 80/,
+    /^warning http-no-certificate: .* for shop.test yet, so look up the reason/,
     /^fault http-no-certificate: .* for \*.shop.test, .*add your own/,
   ]);
 });

@@ -31,6 +31,14 @@ test('the manager refuses a certificate that the proxy cannot use', async (t) =>
     [certificate + key.replace(/\n.{8}/, '\n'), /its key is malformed/],
     [certificate.replace(/\n.{8}/, '\n') + key, /a certificate is malformed/],
     [other.pem, /names no host/],
+    [
+      (
+        await siteCertificate(['a.test'], {
+          keys: generateKeyPairSync('rsa', { modulusLength: 1_024 }),
+        })
+      ).pem,
+      /has 1024 bits, expected at least 2048/,
+    ],
     [pem + SITE_ROOT.repeat(40), /bytes, expected 15000 at most/],
   ];
   for (const [at, [text, reason]] of cases.entries()) {

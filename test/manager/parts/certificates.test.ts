@@ -179,6 +179,8 @@ test('orders wait for the proxy, and are only for hosts that need them', async (
   await enable({ Email: 'new@example.com' });
   t.same(ca.contacts, ['ops@example.com', 'new@example.com']);
   t.notMatch(JSON.stringify([await lab.get('/weft/http'), lab.manager.events]), 'PRIVATE');
+  const { Warnings } = (await lab.post('/weft/http/enable', { Acme: false })).body;
+  t.match(Warnings.at(-1), /plain HTTP replaces the ACME certificates of 2 host names/);
   await enable({ Acme: false });
   t.equal(served('a.test'), undefined);
 });

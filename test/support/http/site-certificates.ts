@@ -40,6 +40,7 @@ export async function siteCertificate(
   options: {
     readonly notBeforeMs?: number;
     readonly notAfterMs?: number;
+    readonly hash?: string;
     readonly keys?: { readonly publicKey: KeyObject; readonly privateKey: KeyObject };
   } = {},
 ): Promise<TestCertificate> {
@@ -55,7 +56,7 @@ export async function siteCertificate(
     notAfter: new Date(notAfterMs),
     publicKey: keys.publicKey.export({ type: 'spki', format: 'der' }),
     signingKey: ROOT_KEYS.privateKey,
-    signingAlgorithm: ALGORITHM,
+    signingAlgorithm: { ...ALGORITHM, hash: options.hash ?? ALGORITHM.hash },
     extensions: names.length === 0 ? [] : [new SubjectAlternativeNameExtension(dnsNames)],
   })}\n`;
   const key = keys.privateKey.export({ type: 'pkcs8', format: 'pem' }).toString();

@@ -5,6 +5,7 @@ import {
   readRoutes,
   routeName,
 } from '../../../core/options/http-routes.ts';
+import { countOf } from '../../../core/phrases.ts';
 import { serveRoutes } from '../../../protocol/http/route-server.ts';
 import { HTTP_ROUTES, type HttpListing } from '../../../protocol/messages/http-messages.ts';
 import type { ApiContext } from '../../api/api-context.ts';
@@ -14,6 +15,7 @@ import { httpProxyOf } from '../../state/lookup.ts';
 import type { ServiceRecord } from '../../state/records.ts';
 import { retryOrders } from './acme-schedule.ts';
 import { type CertificateStatus, certificateStatuses } from './certificate-status.ts';
+import { proxyNodes } from './host-certificates.ts';
 import { disableProxy, enableProxy, proxySpec } from './proxy-service.ts';
 
 export function httpRoutes(app: Hono, context: ApiContext): void {
@@ -23,15 +25,24 @@ export function httpRoutes(app: Hono, context: ApiContext): void {
       const before = httpProxyOf(state);
       const registryAuth = readRegistryAuth(body.RegistryAuth);
       const found = await contextFor(context, proxySpec(before?.spec, body), before);
+      const lost = body.Acme === false ? lostCertificates(state, clock.epochMs()) : [];
       const proxy = await writer.write((draft) => {
         retryOrders(draft);
         return enableProxy(draft, body, { ...found, registryAuth });
       });
-      return { ID: proxy.id, Warnings: warningsOf(context, proxy, before) };
+      return { ID: proxy.id, Warnings: [...warningsOf(context, proxy, before), ...lost] };
     },
     HttpDisable: () => writer.write((draft) => disableProxy(draft, clock.epochMs())),
     HttpList: () => listRoutes(state, clock.epochMs()),
   });
+}
+
+function lostCertificates(view: StateView, nowMs: number): string[] {
+  const { length } = certificateStatuses(view, nowMs).filter(({ source }) => source === 'acme');
+  if (length === 0) return [];
+  return [
+    `${HTTP_WARNING}plain HTTP replaces the ACME certificates of ${countOf(length, 'host name')}, which browsers may refuse: --email brings them back`,
+  ];
 }
 
 function listRoutes(view: StateView, nowMs: number): HttpListing {
@@ -49,6 +60,7 @@ function listRoutes(view: StateView, nowMs: number): HttpListing {
   );
   return {
     Enabled: httpProxyOf(view) !== undefined,
+    RunningProxies: proxyNodes(view).length,
     Routes: Routes.sort((a, b) => (a.Route < b.Route ? -1 : 1)),
   };
 }
