@@ -164,6 +164,8 @@ async function setRoutes({ cluster }: Site, service: string, names: readonly str
 }
 
 async function stopWeftProxy({ cluster }: Site): Promise<void> {
+  const services = await cluster.manager.list('service', 'ls');
+  if (!services.some(({ Name }) => Name === HTTP_PROXY_NAME)) return;
   const tasks = await tasksOf(cluster, HTTP_PROXY_NAME);
   await cluster.manager.weft('http', 'disable');
   const isGone = () => tasks.every(({ pid }) => !existsSync(`/proc/${pid}`));
