@@ -251,6 +251,7 @@ export class Switch {
       return this.multicast?.fromVtep(network) ?? decision.toNowhere(MULTICAST);
     }
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
+    if (network.http !== undefined && !origin.routed) return decision.toNowhere(NO_ROUTE);
     if (this.dropsSyns && opensConnection(packet.tcpFlags)) return decision.toNowhere(STALE_SYN);
     this.#enterMesh(network.vni, needsChecksum);
     const receiver = origin.routed ? network.byMacAt(view, start) : undefined;

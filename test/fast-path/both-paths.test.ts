@@ -294,6 +294,16 @@ test('both paths', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, as
     }
   });
 
+  await t.test("agree that a peer's task opens no flow on the HTTP proxy's network", async (t) => {
+    const kindOf = (route: string) =>
+      KINDS.filter((one) => one.route.startsWith(route) && one.family === 4 && one.underlay === 4);
+    for (const proxy of kindOf('proxy').filter(({ route }) => !route.includes('across'))) {
+      const steps: Step[] = [{ segments: HANDSHAKE, flow: 1 }];
+      t.same(compare(wiring, [proxy, ...kindOf('remote task to task')], steps).frames[0], 'syn: ');
+    }
+    t.ok(t.count > 0);
+  });
+
   await t.test('agree on the least connections before the news are collected', async (t) => {
     const [first, ...others] = KINDS.filter(
       ({ route, family, underlay }) => route.includes('VIP of') && family === 4 && underlay === 4,
