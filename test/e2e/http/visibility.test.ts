@@ -66,16 +66,22 @@ test('HTTP routes are counted and checked, and a canary is judged by its respons
   });
 
   await t.test('each class of responses is counted, also those of the proxy', async (t) => {
-    const before = await requests('2xx');
+    // The agent's totals continue from the earlier tests of this cluster.
+    const timed = () => metric(`weft_http_response_seconds_count{${LABELS}}`);
+    const [before, upgrades, timedBefore] = [
+      await requests('2xx'),
+      await requests('1xx'),
+      await timed(),
+    ];
     await send(20);
     await send(3, 'http://unknown.test');
     (await client.webSocket(`${SHOP}/ws`)).close();
     t.has(await client.get('http://wrong.test'), { status: 503 });
     t.equal((await requests('2xx')) - before, 20);
-    t.equal(await requests('1xx'), 1);
+    t.equal((await requests('1xx')) - upgrades, 1);
     t.equal(await requests('5xx', 'route="wrong.test",service="shop"'), 1);
     t.ok((await requests('4xx', 'route="(none)",service="(none)"')) >= 3);
-    t.equal(await metric(`weft_http_response_seconds_count{${LABELS}}`), before + 21);
+    t.equal((await timed()) - timedBefore, 21);
     t.ok((await metric(`weft_http_response_seconds_sum{${LABELS}}`)) > 0);
   });
 
