@@ -213,11 +213,13 @@ export const SUITES = {
     install: installCurrentEngine,
   },
   serial: {
-    about: 'system tests with heavy traffic; no other system test runs beside them',
+    about:
+      'system tests with heavy traffic or an exact sequence of leaders; no other system test runs beside them',
     files: [
       'e2e/agent/{host-repair,restart,upgrade}',
       'e2e/cluster/fault-run',
       'e2e/docker/docker-churn',
+      'e2e/http/certificates',
       'e2e/network/{fairness,host-ports,packet-threads}',
       'e2e/services/{port-readiness,rolling-update}',
       'e2e/sites/distance',

@@ -40,7 +40,9 @@ test('the leader obtains and renews certificates', {
   const update = (...flags: string[]) => manager.weft('service', 'update', ...flags);
   const listed = (what: string, holds: (rows: readonly Record<string, string>[]) => boolean) => {
     const probe = async () => {
-      const rows = await manager.list('http', 'ls').catch(() => undefined);
+      // A busy machine can make any manager the leader that the test kills.
+      const asked = manager.isRunning ? manager : first;
+      const rows = await asked.list('http', 'ls').catch(() => undefined);
       return rows && holds(rows) ? rows : undefined;
     };
     return eventually(what, probe, 120_000);
@@ -60,7 +62,7 @@ test('the leader obtains and renews certificates', {
     };
     const flags = ['--runtime', 'process', '--email', 'ops@example.com', '--address', address];
     await manager.weft('http', 'enable', ...flags, ...ca.flags);
-    await eventually('four orders wait', async () => withheld === 4 || undefined, 120_000);
+    await eventually('four orders wait', async () => withheld >= 4 || undefined, 120_000);
     await (await leaderOf(agents)).kill();
     ca.withholds = () => false;
     const rows = await listed('all have one', (all) => all.every((one) => one.Expires !== ''));
