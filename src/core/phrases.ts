@@ -33,3 +33,9 @@ export function capitalize(text: string): string {
 export function shortId(id: string): string {
   return id.slice(0, 12);
 }
+
+/** Lists the first names, and counts the others: `a, b, c and 2 more`. */
+export function shortList(names: readonly string[], max = 3): string {
+  const more = names.length > max ? ` and ${names.length - max} more` : '';
+  return names.slice(0, max).join(', ') + more;
+}

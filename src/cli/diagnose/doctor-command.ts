@@ -1,6 +1,6 @@
 import { hostname } from 'node:os';
 import { CommanderError } from 'commander';
-import { countOf } from '../../core/phrases.ts';
+import { countOf, shortList } from '../../core/phrases.ts';
 import { HttpError } from '../../io/http-client.ts';
 import type { DoctorFinding, DoctorReport } from '../../protocol/messages/doctor-messages.ts';
 import { refused } from '../common/cli-error.ts';
@@ -71,7 +71,8 @@ export function formatReport({ findings, hosts, missing, manager, paths }: Docto
     if (tested < total && missing.length === 0) lines.push('Use --all-pairs to test the rest.');
   }
   for (const [reason, nodes] of Map.groupBy(missing, (one) => one.reason)) {
-    lines.push(`Could not examine ${abbreviated(nodes.map(({ name }) => name))}: ${reason}.`);
+    const names = nodes.map(({ name }) => name);
+    lines.push(`Could not examine ${shortList(names, NAMES_MAX)}: ${reason}.`);
   }
   const faults = findings.filter(({ severity }) => severity === 'fault').length;
   const found = [countOf(faults, 'fault'), countOf(findings.length - faults, 'warning')];
@@ -82,13 +83,8 @@ export function formatReport({ findings, hosts, missing, manager, paths }: Docto
 function formatFinding({ severity, text, command, runOn }: DoctorFinding): string[] {
   return [
     `${severity.toUpperCase()}: ${text}`,
-    `  Run on ${abbreviated(runOn)}:`,
+    `  Run on ${shortList(runOn, NAMES_MAX)}:`,
     `    ${command}`,
     '',
   ];
-}
-
-function abbreviated(names: readonly string[]): string {
-  const hidden = names.length - NAMES_MAX;
-  return names.slice(0, NAMES_MAX).join(', ') + (hidden > 0 ? ` and ${hidden} more` : '');
 }

@@ -31,15 +31,15 @@ function route(text: string): string {
 export function withRoutes(spec: ServiceSpec, flags: HttpFlags): ServiceSpec {
   const { http = [], httpAdd = [], httpRm = [] } = flags;
   if (http.length + httpAdd.length + httpRm.length === 0) return spec;
-  const [given, added] = [http, httpAdd].map(parseAll);
-  const before = http.length > 0 ? (given ?? []) : readRoutes(spec.Labels);
+  const [given, added] = [parseAll(http), parseAll(httpAdd)];
+  const before = http.length > 0 ? given : readRoutes(spec.Labels);
   const routes = new Map(before.map((one) => [routeName(one), one]));
   for (const name of new Set(httpRm)) {
     if (routes.delete(name)) continue;
     const known = before.length === 0 ? 'no route' : before.map(routeName).join(', ');
     throw refused(`Cannot use --http-rm ${name}: the service has ${known}`);
   }
-  for (const one of added ?? []) routes.set(routeName(one), one);
+  for (const one of added) routes.set(routeName(one), one);
   const { [HTTP_OPTION.label]: _, ...others } = spec.Labels ?? {};
   const label =
     routes.size === 0 ? {} : { [HTTP_OPTION.label]: formatRoutes([...routes.values()]) };

@@ -2,15 +2,13 @@
 
 import { isInRanges } from '../../core/net/port-ranges.ts';
 import { routeName } from '../../core/options/http-routes.ts';
+import { shortList } from '../../core/phrases.ts';
 import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
 import { type EndpointRecord, LISTENS_MAX } from '../../node/gossip/announcements.ts';
 import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
 import type { FailedCheck } from '../../protocol/messages/doctor-examination.ts';
 import type { ServiceAssignment } from '../../protocol/session-protocol.ts';
 import type { LocalProxies } from './local-proxies.ts';
-
-/** Maximum number of names in one finding. */
-const NAMES_MAX = 3;
 
 export interface HttpChecksDeps {
   readonly known: Pick<AssignmentCache, 'services'>;
@@ -126,9 +124,4 @@ function about(
   return names.length === 0
     ? []
     : [{ severity, code, text: word(shortList([...new Set(names)].sort())) }];
-}
-
-function shortList(names: readonly string[]): string {
-  const more = names.length > NAMES_MAX ? ` and ${names.length - NAMES_MAX} more` : '';
-  return names.slice(0, NAMES_MAX).join(', ') + more;
 }

@@ -9,7 +9,7 @@ import {
   readPolicy,
 } from '../../core/options/service-policies.ts';
 import { isJob, type ServiceSpec } from '../../core/service-spec.ts';
-import { invalid, type ManagerError } from '../../protocol/http/manager-error.ts';
+import { invalidLabel } from '../../protocol/http/manager-error.ts';
 import { usesHostNetwork } from '../spec/predefined-networks.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';
@@ -33,23 +33,23 @@ export function checkPolicies(
     if (isContainerWeight(row.label, text)) return false;
     const problem = policyProblem(row, text);
     if (problem === undefined) return true;
-    throw invalidPolicy(row, `${JSON.stringify(text)}, ${problem}`);
+    throw invalidLabel(row.label, `${JSON.stringify(text)}, ${problem}`);
   });
   for (const row of POLICY_ROWS) {
     if ((readPolicy(row, spec.Labels) ?? false) === false) continue;
     const reason = misfitOf(row, spec, labelled !== undefined);
-    if (reason !== undefined) throw invalidPolicy(row, reason);
+    if (reason !== undefined) throw invalidLabel(row.label, reason);
   }
   const policies = readPolicies(spec.Labels);
   if (policies.replicas !== undefined && policies.targetConnections === undefined) {
-    throw invalidPolicy(
-      POLICIES.replicas,
+    throw invalidLabel(
+      POLICIES.replicas.label,
       `the range has no target, expected --target-connections or the label ${POLICIES.targetConnections.label}`,
     );
   }
   if (policies.replicas?.min === 0 && policies.holdMs === 0) {
-    throw invalidPolicy(
-      POLICIES.holdMs,
+    throw invalidLabel(
+      POLICIES.holdMs.label,
       'the service scales to zero, expected time for a task to start',
     );
   }
@@ -82,9 +82,4 @@ function misfitOf(
     return 'the service is global or a job, expected the mode replicated';
   }
   return undefined;
-}
-
-function invalidPolicy({ label }: Policy, reason: string): ManagerError {
-  const field = `Labels[${JSON.stringify(label)}]`;
-  return invalid(`Invalid ${field}: ${reason}`, field);
 }

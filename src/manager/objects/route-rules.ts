@@ -11,11 +11,7 @@ import {
 } from '../../core/options/http-routes.ts';
 import { ENCRYPTED_OPTION, HOST_REACH_OPTION } from '../../core/options/network-options.ts';
 import { isJob, type ServiceSpec } from '../../core/service-spec.ts';
-import {
-  invalid,
-  type ManagerError,
-  preconditionFailed,
-} from '../../protocol/http/manager-error.ts';
+import { invalidLabel, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import { isEncrypted } from '../spec/network-spec.ts';
 import { usesHostNetwork } from '../spec/predefined-networks.ts';
 import { clusterOf } from '../state/cluster.ts';
@@ -93,11 +89,6 @@ function checkProxyLabels({ Name, Labels = {} }: ServiceSpec, before?: ServiceSp
     if (text !== undefined && parse(text) === undefined)
       throw invalidLabel(label, `expected ${expected}`);
   }
-}
-
-function invalidLabel(label: string, reason: string): ManagerError {
-  const field = `Labels[${JSON.stringify(label)}]`;
-  return invalid(`Invalid ${field}: ${reason}`, field);
 }
 
 /**

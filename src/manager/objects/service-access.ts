@@ -18,7 +18,7 @@ import {
 } from '../../core/options/port-restrictions.ts';
 import { RULE_LABELS } from '../../core/options/traffic-rules.ts';
 import type { PortConfig, ServiceSpec } from '../../core/service-spec.ts';
-import { invalid, type ManagerError } from '../../protocol/http/manager-error.ts';
+import { invalidLabel } from '../../protocol/http/manager-error.ts';
 import { usesHostNetwork } from '../spec/predefined-networks.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord, TaskPortRecord } from '../state/records.ts';
@@ -129,11 +129,6 @@ export function isSuccessor(before: PortConfig, after: PortConfig): boolean {
 
 function keysOf({ EndpointSpec }: ServiceSpec): string[] {
   return (EndpointSpec?.Ports ?? []).map(restrictionKey);
-}
-
-function invalidLabel(name: string, reason: string): ManagerError {
-  const field = `Labels[${JSON.stringify(name)}]`;
-  return invalid(`Invalid ${field}: ${reason}`, field);
 }
 
 /**

@@ -150,3 +150,8 @@ export function isLogUnavailable(error: unknown): error is ManagerError {
 export function notFound(kind: ObjectKind, reference: string): ManagerError {
   return new ManagerError({ code: 'NOT_FOUND', kind, reference }, `${kind} ${reference} not found`);
 }
+
+export function invalidLabel(label: string, reason: string): ManagerError {
+  const field = `Labels[${JSON.stringify(label)}]`;
+  return invalid(`Invalid ${field}: ${reason}`, field);
+}

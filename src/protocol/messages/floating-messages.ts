@@ -29,7 +29,7 @@ export const HOLDERS_MAX = 256;
 const given = z.string('expected a string');
 const range = given.max(RANGE_LENGTH_MAX, 'expected a shorter text');
 const device = given.refine(isInterfaceName, 'expected an interface such as eth1');
-const constraint = given.superRefine((value, context) => {
+export const constraint = given.superRefine((value, context) => {
   const problem = constraintProblem(value);
   if (problem !== undefined) context.addIssue({ code: 'custom', message: problem.expected });
 });

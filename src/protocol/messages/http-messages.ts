@@ -13,20 +13,15 @@ import {
   texts,
   time,
 } from '../../core/schemas.ts';
-import { constraintProblem } from '../constraints.ts';
 import { closedObject } from '../http/closed-object.ts';
 import type { ApiRoutes } from '../route.ts';
+import { constraint } from './floating-messages.ts';
 
 const given = z.string('expected a string');
 const listOf = (item: z.ZodString) => z.array(item, 'expected a list');
 const word = () => given.regex(/^[^\s,]+$/, 'expected one word');
 const labelValue = ({ parse, expected }: (typeof PROXY_OPTIONS)['email' | 'directory' | 'ca']) =>
   given.refine((value) => parse(value) !== undefined, `expected ${expected}`);
-const constraint = () =>
-  given.superRefine((value, context) => {
-    const problem = constraintProblem(value);
-    if (problem !== undefined) context.addIssue({ code: 'custom', message: problem.expected });
-  });
 
 export type HttpSettings = Infer<typeof settingsSchema>;
 const settingsSchema = lazy(() =>
@@ -38,7 +33,7 @@ const settingsSchema = lazy(() =>
     Runtime: z.enum(RUNTIMES, 'expected docker or process').optional(),
     Image: optional(word(), 'Image with `sh` and HAProxy 2.6 or later.'),
     RegistryAuth: optional(given, 'Credentials for the image, as in `X-Registry-Auth`.'),
-    Constraints: optional(listOf(constraint()), "Placement constraints of the proxy's tasks."),
+    Constraints: optional(listOf(constraint), "Placement constraints of the proxy's tasks."),
     Addresses: optional(listOf(word()), 'Floating addresses or pools that alone have the ports.'),
     From: optional(listOf(word()), 'Addresses and subnets that alone may use the ports.'),
   }).meta({ id: 'HttpSettings' }),

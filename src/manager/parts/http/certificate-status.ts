@@ -1,6 +1,7 @@
 // State of each host's certificate, for `weft http ls`, the warnings and the metrics.
 
 import { HTTP_PROXY_NAME } from '../../../core/options/http-routes.ts';
+import { shortList } from '../../../core/phrases.ts';
 import type { AcmeFailure } from '../../state/acme-records.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import { httpProxyOf } from '../../state/lookup.ts';
@@ -9,7 +10,6 @@ import { type Candidate, hostCertificates, needsOrders, proxyNodes } from './hos
 
 /** A certificate deserves a warning in the last sixth of its life, but no earlier than this. */
 const EXPIRY_WARNING_MS_MAX = 14 * 24 * 3_600_000;
-const NAMED_HOSTS_MAX = 3;
 const RETRY = 'then run "weft http enable"';
 const OWN = 'a secret with the label weft.certificate=true';
 
@@ -67,10 +67,7 @@ export function certificateWarnings(view: StateView, nowMs: number): string[] {
   };
   return Object.entries(groups).flatMap(([text, statuses]) => {
     const hosts = statuses.map(({ host }) => host).sort();
-    const more = hosts.length - NAMED_HOSTS_MAX;
-    const named =
-      hosts.slice(0, NAMED_HOSTS_MAX).join(', ') + (more > 0 ? ` and ${more} more` : '');
-    return hosts.length === 0 ? [] : `${text} ${named}. For the remedy: weft http ls`;
+    return hosts.length === 0 ? [] : `${text} ${shortList(hosts)}. For the remedy: weft http ls`;
   });
 }
 
