@@ -63,6 +63,7 @@ const MESH_DROPS: Readonly<Record<MeshDrop, number>> = {
   'unsupported-protocol': dropIndex('unsupported-protocol'),
   'no-flow': NO_FLOW,
   'no-port': dropIndex('no-port'),
+  'stale-syn': STALE_SYN,
   'table-full': dropIndex('table-full'),
 };
 

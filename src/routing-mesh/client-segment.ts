@@ -30,6 +30,7 @@ const HAS_SACK = 0x20;
 const ECN_FLAGS = 0x01c0;
 const HAS_TIMESTAMP = 0x0200;
 const IS_SYN = 0x0400;
+const WAS_SYN = 0x0800;
 
 /** Maximum amount of data that a SYN can carry, as with TCP Fast Open. */
 const SYN_DATA_BYTES_MAX = 0xffff;
@@ -43,8 +44,15 @@ const FLIGHT_BYTES_MAX = 2 ** 27;
 
 /** Replaces the SYN in a record with NAT by the SYN-ACK that has this sequence number. */
 export function saveAnswer(entries: ConnectionEntries, slot: number, sequence: number): void {
+  const traits = entries.get(slot, SEGMENT + 3);
+  if ((traits & IS_SYN) !== 0) entries.set(slot, SEGMENT + 1, entries.get(slot, SEGMENT));
   entries.set(slot, SEGMENT, sequence);
-  entries.set(slot, SEGMENT + 3, 0);
+  entries.set(slot, SEGMENT + 3, (traits & (IS_SYN | WAS_SYN)) === 0 ? 0 : WAS_SYN);
+}
+
+/** Checks whether a SYN with this sequence number has opened a record, and has had its answer. */
+export function wasOpenedBy(entries: ConnectionEntries, slot: number, sequence: number): boolean {
+  return entries.get(slot, SEGMENT + 3) === WAS_SYN && entries.get(slot, SEGMENT + 1) === sequence;
 }
 
 /**
@@ -57,7 +65,7 @@ export function saveAnswer(entries: ConnectionEntries, slot: number, sequence: n
  */
 export class ClientSegment {
   sequence = 0;
-  /** Timestamp of a SYN, or acknowledgment number of any other segment. */
+  /** Timestamp of a SYN, that SYN's sequence number after its answer, or else the acknowledgment. */
   stamp = 0;
   /** MSS in the high 16 bits, or 0 without that option. Window in the low 16 bits. */
   sizes = 0;

@@ -49,7 +49,7 @@ import {
   OPEN_NO_ROOM,
   OPEN_OVERTAKEN,
 } from './balancer.ts';
-import type { ClientSegment } from './client-segment.ts';
+import { type ClientSegment, wasOpenedBy } from './client-segment.ts';
 import { ACTION_FORWARD, ACTION_NONE, ACTION_RETURN, ACTION_REVERSE, Flow } from './flow.ts';
 import type { FragmentTable } from './fragment-table.ts';
 import { isIcmpError, QuotedPacket, readQuotedPacket, rewriteIcmpError } from './icmp-error.ts';
@@ -341,13 +341,26 @@ export class PacketPath {
     this.#tracker.read(this.#key, flow);
     if (flow.action === ACTION_NONE) return this.#dropAbandonedAnswer();
     if (flow.action === ACTION_FORWARD) {
-      this.#followForward();
+      if (this.#isLateSyn()) this.#drop('stale-syn');
+      else this.#followForward();
     } else {
       if (flow.action === ACTION_REVERSE) this.#observeBackend();
       else if (this.#mayLeave) this.#tracker.follow(this.#key, flow, this.#packet);
       this.#applyFlow();
     }
     return true;
+  }
+
+  /**
+   * Checks whether the packet is a copy of the SYN of a connection that has run and ended. After a
+   * pause, the fast path can finish a connection while the copies still wait. The client would
+   * contradict the second SYN-ACK, and so start a search that displaces other connections.
+   */
+  #isLateSyn(): boolean {
+    const { status, slot } = this.#flow;
+    const { tcpFlags, l4Start } = this.#packet;
+    if (!opensConnection(tcpFlags) || !isClosing(status) || isHalfOpen(status)) return false;
+    return wasOpenedBy(this.#table.entries, slot, this.#view.getInt32(l4Start + 4));
   }
 
   /**

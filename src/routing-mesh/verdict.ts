@@ -36,6 +36,7 @@ export type MeshDrop =
   | 'unsupported-protocol'
   | 'no-flow'
   | 'no-port'
+  | 'stale-syn'
   | 'table-full';
 
 /**

@@ -196,6 +196,28 @@ for (const family of FAMILIES) {
   });
 }
 
+for (const end of [TCP_FIN | TCP_ACK, TCP_RST]) {
+  test(`a copy of a SYN does not open its connection again after flags ${end}`, async (t) => {
+    const thread = new Thread(4, ['active']);
+    const syn = thread.frame(SYN);
+    thread.send(syn);
+    for (let copy = 0; copy < 2; copy++) thread.answer({ ...SYN_ACK, sequence: 899 });
+    thread.send(thread.frame(ACK));
+    thread.send(thread.frame({ ...ACK, tcpFlags: end }));
+    thread.answer({ tcpFlags: end });
+    t.equal(thread.send(syn), 'drop stale-syn');
+    t.equal(thread.send(thread.frame({ ...SYN, sequence: 5 })), 'forwarded', 'a new one passes');
+  });
+}
+
+test('a SYN passes again if its client has missed the answer and the reset', async (t) => {
+  const thread = new Thread(4, ['active']);
+  thread.send(thread.frame(SYN));
+  thread.answer(SYN_ACK);
+  thread.answer({ tcpFlags: TCP_RST });
+  t.equal(thread.send(thread.frame(SYN)), 'forwarded');
+});
+
 test('the client gets the reset of the last backend', async (t) => {
   for (const [segment, reset] of [
     [SYN, REFUSAL],
