@@ -3,6 +3,7 @@ import {
   HAS_NAT,
   HAS_RETURN,
   IS_FROM_HOST,
+  IS_SERVER_LOCAL,
   IS_TCP,
   isHalfOpen,
   isLive,
@@ -52,6 +53,7 @@ const CONNECTIONS_PER_TURN = 512;
 
 export interface MovedConnectionsDeps {
   readonly scope: Scope;
+  readonly nodeId: string;
   readonly queries: Pick<NodeQueries, 'serve' | 'json'>;
   readonly known: Pick<AssignmentCache, 'current'>;
   readonly view: Pick<EndpointIndex, 'ofService'>;
@@ -97,30 +99,30 @@ export class MovedConnections {
 
   /** Recovers connections from the nodes that held `addresses` before. Logs any failure. */
   async recover(addresses: readonly string[], from: readonly string[]): Promise<void> {
-    const { known, scope } = this.#deps;
+    const { scope } = this.#deps;
     const { log, signal } = scope;
     const failed = (error: unknown): void => {
       if (!signal.aborted) log.warn({ error: String(error) }, 'cannot recover moved connections');
     };
-    const nodes = known.current?.nodes.filter(({ id }) => from.includes(id)) ?? [];
-    const vteps = nodes.map(({ address }) => address).slice(0, HOLDERS_MAX);
     // Conntrack entries from an earlier hold have outdated sequence numbers.
     const earlier = (await relaxTcpFlows(new Set(addresses.map(parseIp))).catch(failed)) ?? [];
-    if (vteps.length === 0) return;
+    if (this.#vtepsOf(from).length === 0) return;
     const budget = { left: PROBES_MAX };
     for (const address of addresses) this.#latest.set(address, budget);
     const own = (): string[] => addresses.filter((address) => this.#latest.get(address) === budget);
+    const held = (): string[] => own().filter(this.#deps.holds);
+    const probe = (ends: Iterable<FlowEnds>): Promise<void> =>
+      this.#pacer.send(probesOf(ends), budget);
     for (const pauseMs of PAUSES_MS) {
       await scope.pause(pauseMs);
       if (signal.aborted) return;
-      await this.#probeClients(own().filter(this.#deps.holds), vteps, budget).catch(failed);
+      await this.#askBackends(held(), from, probe).catch(failed);
       if (budget.left > 0) continue;
       log.warn({ addresses, probes: PROBES_MAX }, 'too many moved connections to probe');
       break;
     }
     // Connections of an earlier hold may have ended elsewhere. A probe then draws a reset.
-    const held = new Set(own().filter(this.#deps.holds).map(parseIp));
-    await this.#pacer.send(probesOfTracked(earlier, held), budget).catch(failed);
+    await this.#doubtful(earlier, held()).then(probe).catch(failed);
     for (const address of own()) this.#latest.delete(address);
   }
 
@@ -159,20 +161,50 @@ export class MovedConnections {
     return kept;
   }
 
-  async #probeClients(
+  /** Passes the connections whose replies go through the nodes `via` to `take`, node by node. */
+  async #askBackends(
     addresses: readonly string[],
-    vteps: readonly string[],
-    budget: ProbeBudget,
+    via: readonly string[],
+    take: (connections: Iterable<FlowEnds>) => Promise<void> | void,
   ): Promise<void> {
     const { queries, scope } = this.#deps;
     const { nodes, fronts } = this.#backendsOf(addresses);
-    const options = { body: { vteps }, timeoutMs: QUERY_TIMEOUT_MS, signal: scope.signal };
+    const body = { vteps: this.#vtepsOf(via) };
+    const options = { body, timeoutMs: QUERY_TIMEOUT_MS, signal: scope.signal };
     await mapConcurrently([...nodes], QUERIES_MAX, async (node) => {
       const connections = await queries
         .json(node, FLOATING_QUERIES.connections, options)
         .catch(() => []); // The node may be the failed holder, or too old.
-      await this.#pacer.send(probesOf(connections, fronts), budget);
+      await take(endsOf(connections, fronts));
     });
+  }
+
+  #vtepsOf(ids: readonly string[]): string[] {
+    const nodes = this.#deps.known.current?.nodes.filter(({ id }) => ids.includes(id)) ?? [];
+    return nodes.map(({ address }) => address).slice(0, HOLDERS_MAX);
+  }
+
+  /**
+   * Returns those outside clients' connections to `addresses` that may have ended at another node.
+   * A probe would endanger the others: a server that has lost the end of a handshake with a SYN
+   * cookie, as in the burst after a hold, resets the client's answer.
+   */
+  async #doubtful(flows: readonly TrackedFlow[], addresses: string[]): Promise<FlowEnds[]> {
+    if (flows.length === 0) return [];
+    const running = new Set<string>(); // The set is BOUNDED by the connection table.
+    await this.#askBackends(addresses, [this.#deps.nodeId], (connections) => {
+      for (const ends of connections) running.add(nameOf(ends));
+    });
+    const local = HAS_NAT | IS_FROM_HOST | IS_TCP | IS_SERVER_LOCAL;
+    for await (const flow of this.#flows(({ status }) => (status & local) === local))
+      running.add(nameOf(flow));
+    const held = new Set(addresses.map(parseIp));
+    const isLocal = localClientTest();
+    const isRunning = ({ original, reply }: TrackedFlow): boolean =>
+      running.has(nameOf(original)) || running.has(nameOf(reversed(reply)));
+    return flows
+      .filter((flow) => held.has(flow.original.destination) && !isLocal(flow) && !isRunning(flow))
+      .map(({ original }) => original);
   }
 
   /** Finds the nodes with backends of the addresses, and the fronts by backend address and port. */
@@ -241,37 +273,27 @@ function nameOf({ source, sourcePort, destination, destinationPort }: FlowEnds):
   return `${source} ${sourcePort} ${destination} ${destinationPort}`;
 }
 
-/** Yields a probe for each connection and each front that leads to its backend's port. */
-function* probesOf(
+/** Yields the client's ends of each connection, once for each front that leads to its backend's port. */
+function* endsOf(
   connections: readonly Connection[],
   fronts: ReadonlyMap<string, readonly Front[]>,
-): Generator<Probe> {
-  for (const [client, clientPort, backend, targetPort] of connections) {
-    for (const front of fronts.get(`${backend} ${targetPort}`) ?? []) {
-      yield* probeOf(front, parseIp(client), clientPort);
+): Generator<FlowEnds> {
+  for (const [client, sourcePort, backend, targetPort] of connections) {
+    for (const { address, port } of fronts.get(`${backend} ${targetPort}`) ?? []) {
+      yield { source: parseIp(client), sourcePort, destination: address, destinationPort: port };
     }
   }
 }
 
-/** Yields a probe for each connection of an outside client to one of `addresses`. */
-function* probesOfTracked(
-  flows: readonly TrackedFlow[],
-  addresses: ReadonlySet<Ip>,
-): Generator<Probe> {
-  const isLocal = localClientTest();
-  for (const flow of flows) {
-    const { source, sourcePort, destination: address, destinationPort: port } = flow.original;
-    if (addresses.has(address) && !isLocal(flow))
-      yield* probeOf({ address, port }, source, sourcePort);
+/** Yields an IP packet with an empty TCP segment for each client of its front's address family. */
+function* probesOf(connections: Iterable<FlowEnds>): Generator<Probe> {
+  for (const { source, sourcePort, destination, destinationPort } of connections) {
+    if (isIpv6(source) !== isIpv6(destination)) continue;
+    const key = new FlowKey();
+    const ports = packPorts(destinationPort, sourcePort);
+    key.set(0, AddressWords.of(destination), AddressWords.of(source), ports);
+    const frame = new Uint8Array(TCP_RESET_FRAME_BYTES_MAX);
+    const bytes = writeEmptySegment(new DataView(frame.buffer), 0, key, 0, TCP_ACK);
+    yield { to: source, packet: frame.subarray(ETHERNET_HEADER_BYTES, bytes) };
   }
-}
-
-/** Builds an IP packet with an empty TCP segment, unless the client has another address family. */
-function probeOf(front: Front, client: Ip, port: number): Probe[] {
-  if (isIpv6(client) !== isIpv6(front.address)) return [];
-  const key = new FlowKey();
-  key.set(0, AddressWords.of(front.address), AddressWords.of(client), packPorts(front.port, port));
-  const frame = new Uint8Array(TCP_RESET_FRAME_BYTES_MAX);
-  const bytes = writeEmptySegment(new DataView(frame.buffer), 0, key, 0, TCP_ACK);
-  return [{ to: client, packet: frame.subarray(ETHERNET_HEADER_BYTES, bytes) }];
 }

@@ -32,7 +32,7 @@ const LINGER_MS = 250;
 /** Pause between two ticks after which a standby may have taken over. */
 const ASLEEP_MS = 3 * TICK_MS;
 
-export interface NodeAddressesDeps extends Omit<MovedConnectionsDeps, 'holds' | 'view'> {
+export interface NodeAddressesDeps extends Omit<MovedConnectionsDeps, 'holds' | 'view' | 'nodeId'> {
   readonly random: Random;
   readonly peers: ClusterGossip;
   readonly roundTripOf: RoundTripOf;
@@ -81,7 +81,7 @@ export class NodeAddresses {
       searched: (address) => election.searched(address),
       echoed: (nonce) => election.echoed(nonce),
     });
-    this.#connections = new MovedConnections({ ...deps, view: deps.peers.view, holds });
+    this.#connections = new MovedConnections({ ...deps, view: deps.peers.view, holds, nodeId });
     deps.peers.watch(ADDRESSES_KEY, (node, offer) => this.#offerChanged(node, offer));
     deps.peers.onDirect = (message, from) => this.#receive(message, from);
   }

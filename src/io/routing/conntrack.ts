@@ -21,6 +21,8 @@ const IPCTNL_MSG_CT_DELETE = 2;
 const NFGENMSG_BYTES = 4;
 const CTA_TUPLE_ORIG = 1;
 const CTA_TUPLE_REPLY = 2;
+const CTA_STATUS = 3;
+const IPS_SEEN_REPLY = 2;
 const CTA_PROTOINFO = 4;
 const CTA_PROTOINFO_TCP = 1;
 const CTA_PROTOINFO_TCP_STATE = 1;
@@ -113,7 +115,7 @@ export async function forgetTcpFlows(
  * A connection of which this host has seen only the SYN becomes established. Its handshake may have
  * ended through another node, and conntrack would reject all further segments.
  *
- * @returns the connections whose end conntrack has not seen
+ * @returns the connections with a reply, whose end conntrack has not seen
  * @throws {SyscallError} if the kernel refuses to list entries
  */
 export async function relaxTcpFlows(destinations: ReadonlySet<Ip>): Promise<TrackedFlow[]> {
@@ -127,10 +129,12 @@ export async function relaxTcpFlows(destinations: ReadonlySet<Ip>): Promise<Trac
   const open: TrackedFlow[] = []; // The list is BOUNDED by the conntrack table.
   await withNetlink(NETLINK_NETFILTER, async (socket) => {
     for await (const { family, entry, flow } of tcpFlowsTo(socket, destinations)) {
-      const info = attributesOf(entry.body, NFGENMSG_BYTES).get(CTA_PROTOINFO) ?? NOTHING;
+      const attributes = attributesOf(entry.body, NFGENMSG_BYTES);
+      const info = attributes.get(CTA_PROTOINFO) ?? NOTHING;
       const tcp = attributesOf(attributesOf(info).get(CTA_PROTOINFO_TCP) ?? NOTHING);
       const state = tcp.get(CTA_PROTOINFO_TCP_STATE)?.[0] ?? 0;
-      if (state < TCP_CONNTRACK_TIME_WAIT) open.push(flow);
+      const hasReply = ((attributes.get(CTA_STATUS)?.at(-1) ?? 0) & IPS_SEEN_REPLY) !== 0;
+      if (hasReply && state < TCP_CONNTRACK_TIME_WAIT) open.push(flow);
       const isHalfOpen = state === TCP_CONNTRACK_SYN_SENT;
       const change = nested(CTA_PROTOINFO_TCP, isHalfOpen ? [established, ...flags] : flags);
       const body = [header(family), ...identityOf(entry), nested(CTA_PROTOINFO, [change])];

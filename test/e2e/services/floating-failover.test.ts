@@ -84,6 +84,13 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     // A reset's sequence number decides whether conntrack accepts it, so one sample is too few.
     const ending = Array.from({ length: 16 }, (_, index) => `ending${index}`);
     for (const id of ['paused', ...ending]) await client.open(id, address, 8);
+    await client.open('stayed', address, 81);
+    // The standby's probes would move this connection.
+    const mac = await macOf(lab, manager.host);
+    const probe = 'tcp sport 81 tcp window 0';
+    const rules = `${probe} ether saddr ${mac} counter; ${probe} drop`;
+    const chain = `chain in { type filter hook input priority 0; ${rules}; }`;
+    await lab.exec(outside, ['nft', `table inet probes { ${chain}; }`]);
     process.kill(manager.pid, 'SIGSTOP');
     try {
       await holderAmong(workers, address);
@@ -95,7 +102,6 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     } finally {
       process.kill(manager.pid, 'SIGCONT');
     }
-    const mac = await macOf(lab, manager.host);
     await eventually('the client sends to the manager again', async () => {
       const { stdout } = await lab.exec(outside, ['ip', 'neighbor', 'show', address]);
       return stdout.includes(mac) || undefined;
@@ -103,9 +109,13 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     t.match(await client.say('paused', 'back'), / back$/);
     await eventually('the connections that ended elsewhere count no more', async () => {
       const flows = await manager.list('flows', '--service', 'echo');
-      return flows.filter(({ state }) => state === 'established').length === 1 || undefined;
+      return flows.filter(({ state }) => state === 'established').length === 2 || undefined;
     });
     t.match(await client.say('paused', 'again'), / again$/);
+    const { stdout } = await lab.exec(outside, ['nft', 'list table inet probes']);
+    t.match(stdout, /packets 0 /, 'a connection that has not moved gets no probe');
+    await lab.exec(outside, ['nft', 'delete table inet probes']);
+    await client.close('stayed', 'reset');
   });
 
   await t.test('an address leaves a holder that cannot serve its second link', async (t) => {

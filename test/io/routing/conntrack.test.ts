@@ -122,7 +122,12 @@ test('relaxTcpFlows() completes a handshake that went on elsewhere', { skip }, a
     t.teardown(() => socket.destroy());
     await once(socket, 'connectionAttempt');
   }
-  await relaxTcpFlows(new Set([parseIp('127.0.0.2')]));
+  for (const turn of ['first', 'second'])
+    t.same(
+      await relaxTcpFlows(new Set([parseIp('127.0.0.2')])),
+      [],
+      `no reply at the ${turn} call`,
+    );
   const entries = readFileSync('/proc/thread-self/net/nf_conntrack', 'utf8');
   t.match(entries, /ESTABLISHED src=\S+ dst=127.0.0.2 /);
   t.match(entries, /SYN_SENT src=\S+ dst=127.0.0.3 /);
