@@ -117,6 +117,10 @@ export async function hostStates({ lab, nodes }: RuntimeCluster): Promise<object
     attachments: (await attachmentsOf(node)).map(({ name }) => name).sort(),
     kernel: (await lab.exec(node.host, ['sh', '-c', NETWORK_STATE])).stdout
       .replace(/^table ip6? (nat|filter) \{$.*?^\}\n/gms, '')
+      // nft lists tables in the order of their creation, and the agent replaces them one by one.
+      .split(/^(table .*?^\}\n)/ms)
+      .sort()
+      .join('')
       .split('\n')
       .filter((line) => !/\bcni-/.test(line)),
   });
