@@ -68,7 +68,7 @@ const FURTHER: readonly Fault[] = [
     finding: {
       code: 'port-blocked',
       nodes: ['host3'],
-      text: /7946\/tcp are blocked .* or on host3/,
+      text: /7946\/tcp are blocked .* or by a rule on host3/,
     },
   },
   {
