@@ -362,6 +362,14 @@ test('4: all nodes agree on the task of a sticky client', async (t) => {
   t.same(afterOldVisits(visits('sticky2', 0, 5), visits('sticky3', 5, 10)), [], 'moved before');
   t.same(afterOldVisits(visits('sticky3', 0, 5), visits('sticky2', 5, 10)), [4], 'moved after');
   t.same(afterOldVisits(visits('sticky3', 0, 10)), [4], 'never moved');
+
+  const withNewTaskAt = (at: number) => {
+    const later = [visits('sticky2', 40, 50), visits('next', 40, 50).map(atHost4)];
+    const history = [upgrades, task('next', 'sticky', 'host4', at), ...later];
+    return brokenIn(historyOf(history, { ...PLAN, startsOld: true }));
+  };
+  t.same(withNewTaskAt(10.5), [], 'the last release has started the task');
+  t.same(withNewTaskAt(20), [4], 'an upgraded leader has started the task');
 });
 
 test('5: no short fault stops a healthy task', async (t) => {

@@ -104,11 +104,21 @@ function movedClients(timeline: Timeline): Violation[] {
   return [...stays.flatMap(({ violations }) => violations), ...disagreements(timeline, homes)];
 }
 
-/** Finds the clients that end at different tasks. Only scaling lets the nodes' memories differ. */
-function disagreements({ operations }: Timeline, homes: readonly Exchange[]): Violation[] {
-  const scaled = operations.flatMap(({ operation: one }) =>
-    one.kind === 'scale' ? one.service : [],
-  );
+/**
+ * Finds the clients that end at different tasks. Only scaling lets the nodes' memories differ. A
+ * leader with the last release knows no slots, so its replacement of a task counts as scaling.
+ */
+function disagreements(timeline: Timeline, homes: readonly Exchange[]): Violation[] {
+  const { operations, tasks, plan } = timeline;
+  const managers = plan.nodes.filter(({ isManager }) => isManager);
+  const underOldLeader = {
+    fromMs: operations[0]?.beganMs ?? NEVER,
+    toMs: Math.max(...managers.map(({ name }) => timeline.upgradedMs(name))),
+  };
+  const scaled = [
+    ...operations.flatMap(({ operation: one }) => (one.kind === 'scale' ? one.service : [])),
+    ...tasks.flatMap((task) => (isWithin(task.startedMs, underOldLeader) ? task.service : [])),
+  ];
   const unscaled = homes.filter(({ route }) => !scaled.includes(route.service));
   return [...Map.groupBy(unscaled, ({ client, source }) => `${client} ${source}`).values()]
     .filter((events) => new Set(events.map(({ answer }) => answer?.task)).size > 1)
