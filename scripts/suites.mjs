@@ -112,9 +112,9 @@ export const SUITES = {
   kernels: {
     about: 'both packet paths at full size under Linux 6.1 and 6.12, or under $KERNELS',
     repeats: ['e2e/network/kernels'],
-    variants: [
-      { KERNELS: process.env.KERNELS ?? '6.1 6.12', PACKET_SHARE: process.env.PACKET_SHARE ?? '1' },
-    ],
+    variants: (process.env.KERNELS ?? '6.1 6.12')
+      .split(' ')
+      .map((KERNELS) => ({ KERNELS, PACKET_SHARE: process.env.PACKET_SHARE ?? '1' })),
     timeoutSeconds: 3_600,
   },
   arm64: {

@@ -70,6 +70,15 @@ async function setUp(lab: Lab, threads: number): Promise<Setup> {
     return (replies.every(({ ok }) => ok) && tasks.size === 4) || undefined;
   };
   await eventually('all tasks answer', allAnswer, STEP_MS);
+  // A slow machine moves SYNs on. Their first backends repeat a SYN-ACK that the agents drop.
+  const isCalm = async ({ netns }: PlacedTask) =>
+    (await lab.exec(netns, ['ss', '-Htn', 'state', 'syn-recv'])).stdout === '';
+  for (const task of tasks)
+    await eventually(
+      'no handshake is open',
+      async () => (await isCalm(task)) || undefined,
+      STEP_MS,
+    );
   await fastPathIsOpen(cluster, STEP_MS);
   return { cluster, client, first, remote, tasks, vips, outside };
 }
