@@ -1,6 +1,7 @@
 import { ATTEMPT } from '../connections/connection-entries.ts';
 import type { ConnectionLog } from '../connections/connection-log.ts';
 import {
+  BRIEF_TICKS,
   HAS_NAT,
   IS_DOUBTED,
   IS_GONE,
@@ -360,6 +361,8 @@ export class PacketPath {
     const { status, slot } = this.#flow;
     const { tcpFlags, l4Start } = this.#packet;
     if (!opensConnection(tcpFlags) || !isClosing(status) || isHalfOpen(status)) return false;
+    // No copy waits longer, and a simple client may use one sequence number for all connections.
+    if (this.#log.closedTicks(slot) >= BRIEF_TICKS) return false;
     return wasOpenedBy(this.#table.entries, slot, this.#view.getInt32(l4Start + 4));
   }
 

@@ -198,15 +198,19 @@ for (const family of FAMILIES) {
 
 for (const end of [TCP_FIN | TCP_ACK, TCP_RST]) {
   test(`a copy of a SYN does not open its connection again after flags ${end}`, async (t) => {
-    const thread = new Thread(4, ['active']);
-    const syn = thread.frame(SYN);
-    thread.send(syn);
-    for (let copy = 0; copy < 2; copy++) thread.answer({ ...SYN_ACK, sequence: 899 });
-    thread.send(thread.frame(ACK));
-    thread.send(thread.frame({ ...ACK, tcpFlags: end }));
-    thread.answer({ tcpFlags: end });
-    t.equal(thread.send(syn), 'drop stale-syn');
-    t.equal(thread.send(thread.frame({ ...SYN, sequence: 5 })), 'forwarded', 'a new one passes');
+    const afterEnd = (sequence: number, waitMs: number) => {
+      const thread = new Thread(4, ['active']);
+      thread.send(thread.frame(SYN));
+      for (let copy = 0; copy < 2; copy++) thread.answer({ ...SYN_ACK, sequence: 899 });
+      thread.send(thread.frame(ACK));
+      thread.send(thread.frame({ ...ACK, tcpFlags: end }));
+      thread.answer({ tcpFlags: end });
+      thread.nowMs += waitMs;
+      return thread.send(thread.frame({ ...SYN, sequence }));
+    };
+    t.equal(afterEnd(SEQUENCE, 9_000), 'drop stale-syn');
+    t.equal(afterEnd(5, 0), 'forwarded', 'a new one passes');
+    t.equal(afterEnd(SEQUENCE, 11_000), 'forwarded', 'a client with a fixed number passes later');
   });
 }
 

@@ -58,6 +58,8 @@ class Model {
   #servers: Place[];
   #clients: Place[];
   #open: Connection[] = [];
+  /** Initial sequence number of the newest connection. */
+  #sequence = 0;
 
   constructor(seed: number, family: Family, protocol: number) {
     const cluster = new SwitchedCluster(family);
@@ -129,7 +131,9 @@ class Model {
   }
 
   #send(sender: Place, from: string, to: string, tcpFlags: number): Arrival | undefined {
-    const arrival = this.#cluster.send(sender, { from, to, tcpFlags, protocol: this.#protocol });
+    const spec = { from, to, tcpFlags, protocol: this.#protocol };
+    const syn = tcpFlags === TCP_SYN && { sequence: this.#sequence };
+    const arrival = this.#cluster.send(sender, { ...spec, ...syn });
     const fate = arrival === undefined ? 'dropped' : `${arrival.from} > ${arrival.to}`;
     this.history.push(`at ${sender.address}, flags ${tcpFlags}: ${from} > ${to}: ${fate}`);
     return arrival;
@@ -172,6 +176,7 @@ class Model {
     const socket = this.#drawSocket();
     if (this.#open.some((one) => isSameSocket(one, socket))) return;
     const loss = this.#pick(['none', 'none', 'SYN', 'one SYN-ACK', 'every SYN-ACK']);
+    this.#sequence += 1;
     let connection = this.#begin(socket, this.#open);
     if (loss === 'SYN') {
       this.#wait(2_000);
