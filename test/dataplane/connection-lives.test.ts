@@ -35,6 +35,8 @@ class Clients {
   readonly tracking = new TestTracking(this.world);
   readonly table = this.world.mesh.table;
   nowMs = NOW_MS;
+  /** Client's initial sequence number. */
+  initial = 100;
   readonly #family: Family;
 
   constructor(kind: Kind, family: Family) {
@@ -54,14 +56,15 @@ class Clients {
       ...(sender !== 'alice' && { fromMac: sender === 'host' ? namesOf('host').mac : GATEWAY_MAC }),
       ...(target !== BOB && { toMac: GATEWAY_MAC }),
     };
-    const numbers = { sequence: tcpFlags === TCP_SYN ? 100 : 101, acknowledgment: 501 };
+    const numbers = { sequence: this.initial + Number(tcpFlags !== TCP_SYN), acknowledgment: 501 };
     const spec = { from: `${client}:${port}`, to: `${target}:80`, tcpFlags, ...macs, ...numbers };
     return this.#send(sender, spec);
   }
 
   reply(tcpFlags: number, port = PORT): string {
     const { sender, client } = this.kind;
-    const numbers = { sequence: tcpFlags === SYN_ACK ? 500 : 501, acknowledgment: 101 };
+    const acknowledgment = this.initial + 1;
+    const numbers = { sequence: tcpFlags === SYN_ACK ? 500 : 501, acknowledgment };
     const spec = { from: `${BOB}:80`, to: `${client}:${port}`, tcpFlags, ...numbers };
     return this.#send('bob', { ...spec, ...(sender !== 'alice' && { toMac: GATEWAY_MAC }) });
   }
@@ -170,6 +173,7 @@ forEachKind('a SYN replaces an open connection only after the SYN-ACK', (t, clie
 forEachKind('a reused port meets a closed record', (t, clients) => {
   for (const pauseMs of [0, 1_000, 30_000]) {
     clients.wait(pauseMs);
+    clients.initial += 1_000;
     clients.connect();
     t.same([clients.open, usedSlots(clients.table).length], [[clients.nowMs - NOW_MS], 1]);
     clients.request(FIN);
