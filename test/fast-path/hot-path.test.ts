@@ -22,12 +22,12 @@ for (const family of FAMILIES) {
       const thread = new TestThread(table).apply(cluster(6));
       const { entries, mesh, tracking } = thread;
       const forward = request(kindOf(route));
-      const syn = frameOf(forward, { tcpFlags: TCP_SYN });
+      const syns = [1, 2].map((sequence) => frameOf(forward, { tcpFlags: TCP_SYN, sequence }));
       const event = new FlowEvent();
       const seen = { rounds: 0, opened: 0, closed: 0 };
       const bytes = bytesPerCall(5_000, (calls) => {
         for (let call = 0; call < calls; call++) {
-          thread.switchFrame(forward.sender, syn, false, NOW_MS);
+          thread.switchFrame(forward.sender, syns[seen.rounds % 2]!, false, NOW_MS);
           const { slot, log } = mesh.tracker;
           const client = mesh.table.entries.get(slot, ENTRY_PAIR) * 2;
           table.note(client + 1, noteSynAck);
