@@ -1,7 +1,7 @@
 /** Maximum number of clock reads of one measurement. They take about 10 ms. */
 const READS_MAX = 50_000;
-/** Maximum error of a measurement that ends the wait. */
-const ERROR_MS_MAX = 0.005;
+/** Maximum error of a measurement that ends the wait. The fast path crosses a link in a few µs. */
+const ERROR_MS_MAX = 0.001;
 
 /**
  * Converter from the monotonic clock to the wall clock. `Date.now` has whole milliseconds, which

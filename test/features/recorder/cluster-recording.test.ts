@@ -125,15 +125,16 @@ test('a capture fails only if no node answers, or no node knows a name', async (
   );
 });
 
-test('the wall clock is exact to microseconds, also after a step', (t) => {
+test('the wall clock is exact to a microsecond, also after a step', (t) => {
   let [nowMs, originMs] = [0, 1_000.123];
   const clock = new PreciseClock(
-    () => (nowMs += 0.001),
+    // Code is slow before V8 has compiled it.
+    () => (nowMs += nowMs < 2 ? 0.0023 : 0.0003),
     () => Math.floor(originMs + nowMs),
   );
   for (const stepMs of [0, 5_000.5, -70.25]) {
     originMs += stepMs;
-    t.ok(Math.abs(clock.read().originUs - originMs * 1_000) <= 5);
+    t.ok(Math.abs(clock.read().originUs - originMs * 1_000) <= 1);
   }
   t.end();
 });
