@@ -40,7 +40,7 @@ export interface TaskWorkerDeps {
   /** Undefined if this node lacks the required runtime. */
   readonly runtime: TaskRuntime | undefined;
   readonly network: TaskNetwork;
-  /** Callback that receives every new task status after the attempt to save it. */
+  /** Callback that receives every new task status. A new state follows the attempt to save it. */
   readonly report: (status: TaskStatusReport) => void;
 }
 
@@ -304,8 +304,11 @@ export class TaskWorker {
 
   /** @param atMs - Time of an exit that happened while no agent ran. */
   async #finish(exit: TaskExit, atMs?: number): Promise<void> {
+    // The release takes seconds on a busy node. A waiting command must not count them as uptime.
+    const { exitCode } = exit;
+    if (exitCode && atMs === undefined) this.#deps.report({ ...this.status, exitCode });
     await this.#release();
-    const lastErrorLine = isExecFailure(exit.exitCode) ? await this.#lastErrorLine() : undefined;
+    const lastErrorLine = isExecFailure(exitCode) ? await this.#lastErrorLine() : undefined;
     await this.#become(statusOfExit(exit, lastErrorLine), atMs);
   }
 

@@ -219,7 +219,8 @@ test('a task’s exit is reported with its reason, after its network interfaces 
     await until('running');
     node.exit(task.id, exitCode);
     await until(exitCode === 0 ? 'complete' : 'failed');
-    t.same(reported, [...STARTED, expected]);
+    const notice = exitCode ? [`running: started, pid 42, exit ${exitCode}`] : [];
+    t.same(reported, [...STARTED, ...notice, expected]);
     t.same(node.calls.slice(-2), ['detach', 'release']);
   }
 });

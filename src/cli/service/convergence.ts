@@ -100,8 +100,9 @@ function slotProgress(
   const state = current?.Status?.State ?? 'new';
   const ofThisSpec = history.filter(isUpToDate);
   const isCurrent = current !== undefined && isUpToDate(current);
-  const isRunning =
-    state === 'running' && current?.DesiredState === 'running' && !isJob(service.Spec);
+  // A node reports a failure's exit code at once, and the state after it has cleaned up.
+  const isUp = state === 'running' && !current?.Status?.ContainerStatus?.ExitCode;
+  const isRunning = isUp && current?.DesiredState === 'running' && !isJob(service.Spec);
   return {
     name,
     state,

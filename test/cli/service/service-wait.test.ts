@@ -163,6 +163,16 @@ test('a failure within the monitor period is reported as a rollback, also with -
   t.match(await update(t, '-q', stateAt), { code: 1, stdout: /^web\n$/, stderr });
 });
 
+test('a task that has exited is not verified while its node cleans up', async (t) => {
+  const ContainerStatus = { ContainerID: '', PID: 7, ExitCode: 1 };
+  const exited: Task = { ...task('running'), Status: { State: 'running', ContainerStatus } };
+  const failed = task('failed', 'task: non-zero exit (1)');
+  const result = await update(t, '--force', (poll) => ({
+    tasks: [poll < 3 * SECOND ? task('running') : poll < 9 * SECOND ? exited : failed],
+  }));
+  t.match(result, { code: 1, stderr: 'task web.1 failed: task: non-zero exit (1)' });
+});
+
 test('a rollback is a success only if the command asked for it', async (t) => {
   const UpdateStatus = { State: 'rollback_completed', CompletedAt: secondsAgo(60) } as const;
   const state = {
