@@ -1,4 +1,3 @@
-import { InvalidArgumentError } from 'commander';
 import type { SwarmSpec } from '../../core/docker-api.ts';
 import type { EncryptionMode } from '../../core/encryption-mode.ts';
 import {
@@ -17,7 +16,7 @@ import {
   type Parsed,
   unsupported,
 } from '../common/flags.ts';
-import { duration, integer } from '../common/values.ts';
+import { duration, integer, textOf } from '../common/values.ts';
 
 export const EXTERNAL_CA = unsupported(
   '--external-ca <spec>',
@@ -67,10 +66,7 @@ function settingFlag(row: ClusterOption): Flag {
     const option = choice(row.flag, row.help, row.choices);
     return option.optional ? option.preset('on') : option;
   }
-  return flag(row.flag, helpOf(row), (text) => {
-    if (row.parse(text) === undefined) throw new InvalidArgumentError(`expected ${row.expected}`);
-    return text;
-  });
+  return flag(row.flag, helpOf(row), textOf(row));
 }
 
 /** Returns a copy of the cluster's spec with `settings` applied. */

@@ -1,10 +1,14 @@
-import { HTTP_PROXY_IMAGE, HTTP_PROXY_NAME } from '../../core/options/http-routes.ts';
+import {
+  HTTP_PROXY_IMAGE,
+  HTTP_PROXY_NAME,
+  PROXY_OPTIONS,
+} from '../../core/options/http-routes.ts';
 import { RUNTIMES } from '../../core/options/runtimes.ts';
 import type { HttpListing } from '../../protocol/messages/http-messages.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { choice, commaList, flag, type Parsed, repeatable } from '../common/flags.ts';
-import { constraint, nonEmpty } from '../common/values.ts';
+import { constraint, nonEmpty, textOf } from '../common/values.ts';
 import { WAIT_FLAGS } from '../common/wait-flags.ts';
 import {
   type Column,
@@ -20,8 +24,16 @@ import { readRegistryAuth } from '../spec/registry-auth.ts';
 const CA_BYTES_MAX = 32 * 1024;
 
 const ENABLE_FLAGS = [
-  flag('--email <address>', "Order certificates with this contact, and accept the CA's terms"),
-  flag('--acme-directory <url>', "ACME directory of the CA (default: Let's Encrypt)"),
+  flag(
+    '--email <address>',
+    "Order certificates with this contact, and accept the CA's terms",
+    textOf(PROXY_OPTIONS.email),
+  ),
+  flag(
+    '--acme-directory <url>',
+    "ACME directory of the CA (default: Let's Encrypt)",
+    textOf(PROXY_OPTIONS.directory),
+  ),
   flag('--acme-ca <file>', "Root certificates for the directory's HTTPS, in PEM", nonEmpty),
   flag('--no-acme', 'Use only own certificates, and serve the other hosts by plain HTTP'),
   choice('--runtime <runtime>', "Run HAProxy's image, or the host's haproxy", RUNTIMES),
@@ -106,7 +118,10 @@ async function enable(cli: Cli, flags: EnableFlags): Promise<void> {
 async function readRoots({ terminal }: Cli, file: string): Promise<string> {
   const data = await terminal.readFile(file, CA_BYTES_MAX);
   if (data === undefined) throw refused(`Cannot use --acme-ca ${file}: there is no such file`);
-  return new TextDecoder().decode(data);
+  const { parse, expected } = PROXY_OPTIONS.ca;
+  const roots = parse(new TextDecoder().decode(data));
+  if (roots === undefined) throw refused(`Cannot use --acme-ca ${file}: expected ${expected}`);
+  return roots;
 }
 
 function routeRow({ Route, Service, Port, Certificate }: HttpListing['Routes'][number]): Row {

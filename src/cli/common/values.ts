@@ -21,6 +21,14 @@ export function nonEmpty(text: string): string {
   return text;
 }
 
+/** Returns a parser that checks a text with the syntax of an option. */
+export function textOf(syntax: { parse(text: string): unknown; expected: string }): Parse<string> {
+  return (text) => {
+    if (syntax.parse(text) !== undefined) return text;
+    throw new InvalidArgumentError(`expected ${syntax.expected}`);
+  };
+}
+
 /** Returns a parser for a decimal integer in `[min, max]`. */
 export function integer(min: number, max: number = Number.MAX_SAFE_INTEGER): Parse<number> {
   const range = max === Number.MAX_SAFE_INTEGER ? `of at least ${min}` : `from ${min} to ${max}`;

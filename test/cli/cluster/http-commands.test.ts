@@ -60,10 +60,13 @@ test('`http enable` passes its flags on, and refuses contradictions', async (t) 
     ['', 'expected --email or --no-acme'],
     [' --no-acme --email a@b.test', 'Cannot use --no-acme with --email'],
     [' --with-registry-auth', 'Cannot use --with-registry-auth alone: expected --image'],
-    [' --email nobody', 'expected an address such as'],
-    [' --email a@b.test --acme-directory http://ca.test', 'expected an https URL'],
+    [' --email nobody', /--email.*expected an address such as/],
+    [
+      ' --email a@b.test --acme-directory http://ca.test',
+      /--acme-directory.*expected an https URL/,
+    ],
     [' --email a@b.test --acme-ca missing.pem', 'there is no such file'],
-    [' --email a@b.test --acme-ca /home/user/stack.yml', 'expected certificates in PEM'],
+    [' --email a@b.test --acme-ca /home/user/stack.yml', /--acme-ca.*expected certificates in PEM/],
   ] as const) {
     t.match(await run(`http enable -d${flags}`, 'text'), { code: 1, stderr: message });
   }
