@@ -89,6 +89,13 @@ export const MAPPING: number = HAS_NAT | HAS_RETURN | IS_GONE | ON_TRIAL;
 export const PARTIES: number =
   IS_ORIGIN | IS_FROM_HOST | IS_ROUTED | IS_GUESSED | HAS_VIP | IS_SERVER_LOCAL | IS_HAIRPIN;
 
+/**
+ * Lag from which a packet thread drops every SYN. The handshake's ACK would wait behind the other
+ * old packets, and Linux forgets the half-open connections of a full backlog after 7 s. The
+ * client would then get a reset, whereas it repeats a lost SYN. It would also take the wait for its
+ * round-trip time, and repeat a lost segment only after three times as long.
+ */
+export const LAG_TICKS_MAX: number = toTicks(10_000);
 /** Timeout of an unanswered SYN, and of an ended flow without a mapping. */
 export const BRIEF_TICKS: number = toTicks(10_000);
 /** Timeout of a flow that is no stream, equal to Linux's `nf_conntrack_udp_timeout`. */

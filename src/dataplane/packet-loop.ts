@@ -1,5 +1,5 @@
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
-import { SYN_RETRY_TICKS } from '../connections/connection-status.ts';
+import { LAG_TICKS_MAX, SYN_RETRY_TICKS } from '../connections/connection-status.ts';
 import type { Sharing } from '../connections/connection-table.ts';
 import { FlowEventRing } from '../connections/flow-event-ring.ts';
 import { toTicks } from '../connections/ticks.ts';
@@ -43,7 +43,7 @@ import { PeerCounters } from './peer-counters.ts';
 import { Peers } from './peers.ts';
 import type { Port } from './port.ts';
 import { PortWriter } from './port-writer.ts';
-import { LAG_TICKS_MAX, QueueLag } from './queue-lag.ts';
+import { QueueLag } from './queue-lag.ts';
 import { JOINER_BYTES } from './secure/pieces.ts';
 import { isSecureCommand, SecureControl } from './secure/secure-control.ts';
 import { SecureSessions } from './secure/secure-sessions.ts';

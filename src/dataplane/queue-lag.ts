@@ -4,13 +4,6 @@ import { ticksBetween, toTicks } from '../connections/ticks.ts';
 const CHECK_TICKS: number = toTicks(100);
 /** Number of turns of the packet loop that read a whole queue of small frames, even under load. */
 const QUEUE_TURNS = 512;
-/**
- * Lag from which a thread drops every SYN. The handshake's ACK would wait behind the other old
- * packets, and Linux forgets the half-open connections of a full backlog after 7 s. The client
- * would then get a reset, whereas it repeats a lost SYN. It would also take the wait for its
- * round-trip time, and repeat a lost segment only after three times as long.
- */
-export const LAG_TICKS_MAX: number = toTicks(10_000);
 
 /**
  * Time by which a packet thread may be behind its queues, after a pause or on a busy host. A queue

@@ -1,7 +1,6 @@
 import { ATTEMPT } from '../connections/connection-entries.ts';
 import type { ConnectionLog } from '../connections/connection-log.ts';
 import {
-  BRIEF_TICKS,
   HAS_NAT,
   IS_DOUBTED,
   IS_GONE,
@@ -15,6 +14,7 @@ import {
   isLive,
   isMapped,
   isOpen,
+  LAG_TICKS_MAX,
   mayOpenFlow,
   NEW,
   ON_TRIAL,
@@ -362,7 +362,7 @@ export class PacketPath {
     const { tcpFlags, l4Start } = this.#packet;
     if (!opensConnection(tcpFlags) || !isClosing(status) || isHalfOpen(status)) return false;
     // No copy waits longer, and a simple client may use one sequence number for all connections.
-    if (this.#log.closedTicks(slot) >= BRIEF_TICKS) return false;
+    if (this.#log.closedTicks(slot) >= LAG_TICKS_MAX) return false;
     return wasOpenedBy(this.#table.entries, slot, this.#view.getInt32(l4Start + 4));
   }
 
