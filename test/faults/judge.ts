@@ -105,8 +105,9 @@ function movedClients(timeline: Timeline): Violation[] {
 }
 
 /**
- * Finds the clients that end at different tasks. Only scaling lets the nodes' memories differ. A
- * leader with the last release knows no slots, so its replacement of a task counts as scaling.
+ * Finds the clients that end at different tasks. Only scaling lets the nodes' memories differ. The
+ * last release knows no slots, and the history names no leader. A task that starts before all
+ * managers are upgraded therefore counts as scaling of its service.
  */
 function disagreements(timeline: Timeline, homes: readonly Exchange[]): Violation[] {
   const { operations, tasks, plan } = timeline;
