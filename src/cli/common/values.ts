@@ -2,6 +2,7 @@ import { InvalidArgumentError } from 'commander';
 import { parseBase64 } from '../../core/base64.ts';
 import { formatIpCidr, parseIpCidr } from '../../core/net/cidr.ts';
 import { formatHostPort, formatIp, isIpAddress, parseIp } from '../../core/net/ip.ts';
+import type { Syntax } from '../../core/options/option.ts';
 import { parseDurationNs, parseNanoCpus, parseSizeBytes } from '../../core/units.ts';
 import { usageError } from './cli-error.ts';
 
@@ -22,7 +23,7 @@ export function nonEmpty(text: string): string {
 }
 
 /** Returns a parser that checks a text with the syntax of an option. */
-export function textOf(syntax: { parse(text: string): unknown; expected: string }): Parse<string> {
+export function textOf(syntax: Syntax<unknown>): Parse<string> {
   return (text) => {
     if (syntax.parse(text) !== undefined) return text;
     throw new InvalidArgumentError(`expected ${syntax.expected}`);
