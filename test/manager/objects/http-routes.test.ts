@@ -84,6 +84,13 @@ test('a route needs a load balancer, and a refusal leaves nothing behind', async
     t.match(await create('shop', 'a.test:80', fields), refusal(message));
   }
   t.match(await enable({}), refusal(/expected --email or --no-acme/));
+  for (const [settings, message] of [
+    [{ Email: 'nobody' }, /Email.*expected an address such as/],
+    [{ AcmeDirectory: 'http://ca.test' }, /AcmeDirectory.*expected an https URL/],
+    [{ AcmeCA: 'text' }, /AcmeCA.*expected certificates in PEM/],
+  ] as const) {
+    t.match(await enable({ Email: 'a@b.test', ...settings }), refusal(message));
+  }
   t.match(await enable({ ...PLAIN, Image: 'x' }), refusal(/image for the runtime process/));
   t.match(await enable({ ...PLAIN, From: ['x'] }), refusal(/^Invalid From: /));
   t.match(await enable({ ...PLAIN, Addresses: ['x'] }), refusal(/^Invalid Addresses: /));
