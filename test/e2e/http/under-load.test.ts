@@ -161,7 +161,12 @@ test('no change fails a request', {
   });
 
   await step('holding covers the stop-first update of a single task', async (t) => {
-    await update('--replicas', '1', '--hold', '30s', '--update-order', 'stop-first', 'shop');
+    await update(
+      ...['--replicas', '1', '--hold', '30s', '--update-order', 'stop-first'],
+      ...['--http-add', route('held.test'), 'shop'],
+    );
+    // The command waits only for tasks. A node that serves the new route also holds.
+    await everywhere('http://held.test');
     await update('--env-add', 'VERSION=3', 'shop');
     await allRun(t, '3');
   });

@@ -216,7 +216,8 @@ export async function startCluster(
 }
 
 /**
- * Waits until `count` nodes have a session with the manager. Only nodes with a session get tasks.
+ * Waits until the manager lists `count` nodes as ready. A manager that has just restarted also lists
+ * the nodes that have yet to reconnect.
  */
 export async function allReady({ api }: LabAgent, count: number): Promise<void> {
   await eventually(
