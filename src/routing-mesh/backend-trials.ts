@@ -31,6 +31,11 @@ export function hasUntried(service: Service, tried: number, tcpPort: number): bo
   return tried < SYN_TRIES_MAX && tried < service.choices(tcpPort);
 }
 
+/** Checks whether a search that has asked `asked` backends may ask a further one. */
+export function hasUnasked(service: Service, asked: number): boolean {
+  return asked < Math.min(service.targets.length, GUESSES_MAX);
+}
+
 /** Returns the backend that follows a flow's backend in the service's order, even if it drains. */
 export function backendAfter({ targets }: Service, flow?: Flow): BackendTarget | undefined {
   for (let index = 0; flow !== undefined && index < targets.length - 1; index++) {
@@ -92,7 +97,7 @@ export class BackendTrials {
     if (isGuess && !client.segment.isAnsweredBy(view, packet)) {
       // The backend has another connection with these ports, which entered at another node.
       const followUp = this.#reject();
-      return this.#mayGuessAgain(client) ? followUp : 'discard';
+      return isSearching(status) ? followUp : 'discard';
     }
     // A SYN-ACK can have another sequence number than an earlier one that carried a SYN cookie.
     const answersSyn = (status & IS_TRYING) !== 0 || (tcpFlags & TCP_SYN) !== 0;
@@ -125,10 +130,8 @@ export class BackendTrials {
 
   #mayGuessAgain(client: FollowedClient): boolean {
     const { status, attempt } = this.#forward;
-    const mayGoOn = isLive(status) || (status & IS_REJECTED) !== 0;
-    const isGuess = mayGoOn && (status & IS_SEARCHING) !== 0;
-    const backends = this.#serviceOf(client)?.targets.length ?? 0;
-    return isGuess && attempt + 1 < Math.min(backends, GUESSES_MAX);
+    const service = this.#serviceOf(client);
+    return isSearching(status) && service !== undefined && hasUnasked(service, attempt + 1);
   }
 
   /** Finds a client's service. The host also reaches the VIPs of a backend's network. */
@@ -138,4 +141,9 @@ export class BackendTrials {
       this.#services.find(this.#forward.outScope, destination)
     );
   }
+}
+
+/** Checks whether a flow is a guess whose client has not given up. */
+function isSearching(status: number): boolean {
+  return (status & IS_SEARCHING) !== 0 && (isLive(status) || (status & IS_REJECTED) !== 0);
 }

@@ -42,7 +42,13 @@ import {
   TCP_RST,
   TCP_SYN,
 } from '../core/net/packet.ts';
-import { BackendTrials, backendAfter, decidesTrial, hasUntried } from './backend-trials.ts';
+import {
+  BackendTrials,
+  backendAfter,
+  decidesTrial,
+  hasUnasked,
+  hasUntried,
+} from './backend-trials.ts';
 import {
   Balancer,
   type BalancerDeps,
@@ -479,7 +485,9 @@ export class PacketPath {
     if (isTrying || !isMidStream(tcpFlags)) return false;
     // Another thread can see the refusal before this thread has sent its keepalive.
     if (this.#savedSegment().isOfKeepalive(this.#acknowledged())) return false;
-    this.#guess(service, backendAfter(service, this.#flow), attempt + 1);
+    // Without a reset, each retransmission would displace the connections that have these ports.
+    const next = hasUnasked(service, attempt + 1) ? backendAfter(service, this.#flow) : undefined;
+    this.#guess(service, next, attempt + 1);
     return true;
   }
 

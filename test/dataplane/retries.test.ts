@@ -287,9 +287,8 @@ test('another connection with the same ports confirms no guess', async (t) => {
     while (!thread.retries.isEmpty) thread.send(thread.repeated());
     t.equal(thread.backend, REMOTE, 'the search goes on');
     t.equal(thread.answer({ ...own, ...other }), 'keep');
-    t.same([thread.states(), thread.retries.isEmpty], [['closing'], true], 'and ends');
-    thread.send(thread.frame(DATA));
-    t.equal(thread.answer(STRANGER), 'port alice', 'the retransmission gets a reset');
+    t.equal(thread.send(thread.repeated()), 'reset', 'and ends, so the client repeats nothing');
+    t.same([thread.states(), thread.retries.isEmpty], [[], true]);
   }
 });
 
