@@ -338,11 +338,17 @@ tap.test('the keyboard reaches every page, and the focus survives updates', OPTI
       await page.keyboard.press('Tab');
     }
   };
-  const enter = async (element: Locator, title: string): Promise<void> => {
-    await tabTo(element);
-    await page.keyboard.press('Enter');
+  const reach = async (title: string, act: () => Promise<unknown>): Promise<void> => {
+    // Two pages share the title Overview, so only the removal of the heading shows the change.
+    const heading = await page.locator('h1').elementHandle();
+    await act();
+    await page.waitForFunction((element) => !element!.isConnected, heading);
     await page.getByRole('heading', { level: 1, name: title }).waitFor();
     t.ok(await isFocused(page.locator('main')), `the page ${title} gets the focus`);
+  };
+  const enter = async (element: Locator, title: string): Promise<void> => {
+    await tabTo(element);
+    await reach(title, () => page.keyboard.press('Enter'));
   };
   await tabTo(page.getByRole('button', { name: 'Copy weft service logs api' }));
   await page.keyboard.press('Enter');
@@ -360,7 +366,7 @@ tap.test('the keyboard reaches every page, and the focus survives updates', OPTI
   t.match(await page.locator('[data-node]').last().textContent(), 'node-3', 'the row has moved');
   t.ok(await isFocused(node), 'and has kept the focus');
   await enter(node, 'node-3');
-  await page.goBack();
+  await reach('Overview', () => page.goBack());
   await enter(page.getByRole('link', { name: 'Traffic' }), 'Overview');
   await page.locator('[data-party]').first().waitFor();
   await enter(page.locator('[data-party=db]'), 'db');
