@@ -16,6 +16,11 @@ const PROGRAMS = [
 ];
 /** Timeout for one kernel's tests. Allows for the full traffic volume on a busy machine. */
 const TIMEOUT_MS = 3_600_000;
+/**
+ * Node, without freeing WebAssembly code. Under the emulator, V8 can abort while Node's type stripper
+ * loads the tests, because a frame on the stack refers to code that V8 does not know.
+ */
+const NODE = `'${process.execPath}' --no-wasm-code-gc`;
 
 const environment = [
   `PACKET_SHARE=${PACKET_SHARE}`,
@@ -34,7 +39,7 @@ test('the data plane forwards packets under each selected Linux kernel version',
 }, async (t) => {
   for (const series of KERNELS.split(' ')) {
     // One process runs all files, because booting and loading modules take most of the time.
-    const command = `${environment} '${process.execPath}' scripts/import-tests.mjs`;
+    const command = `${environment} ${NODE} scripts/import-tests.mjs`;
     const options = { timeout: TIMEOUT_MS, buffered: false };
     await t.spawn(process.execPath, [MACHINE, series, command], options, `Linux ${series}`);
   }
