@@ -39,6 +39,11 @@ export const HTTP: Feature<HttpApi> = {
         if (loaded !== undefined) counters.addProxy(task.id);
         return loaded;
       },
+      delayStop: async ({ serviceId }) => {
+        // A short drain can end before the first timed read.
+        if (serviceId === proxies.service?.id) await counters.catchUp();
+        return false;
+      },
       problems: () => proxies.problems,
       check: async () => await (await import('./http-checks.ts')).checkHttp(deps),
     };

@@ -15,8 +15,8 @@ const READ_INTERVAL_MS = 10_000;
 const WATCHED_INTERVAL_MS = 2_000;
 /** Interval while a proxy drains. It closes its socket at the stop signal. */
 const DRAINING_INTERVAL_MS = 100;
-/** Maximum time for which a scrape waits for a proxy. */
-const SCRAPE_WAIT_MS = 1_000;
+/** Maximum time for which a scrape or a stop waits for a proxy. */
+const READ_WAIT_MS = 1_000;
 /** Length of the recent past, which consists of steps of {@link READ_INTERVAL_MS}. */
 const RECENT_MS = 60_000;
 /** Route and service of the requests without a route. No name has parentheses. */
@@ -68,10 +68,15 @@ export class RouteCounters {
     if (!this.#readings.has(taskId)) this.#readings.set(taskId, new Map());
   }
 
+  /** Adds the proxies' latest requests to the totals, unless a proxy is slow to answer. */
+  async catchUp(): Promise<void> {
+    const { scope, proxies } = this.#deps;
+    if (proxies.started.length > 0) await Promise.race([this.#read(), scope.pause(READ_WAIT_MS)]);
+  }
+
   /** Returns the current totals of the routes that have had a request. */
   async totals(): Promise<RouteCounts[]> {
-    const { scope, proxies } = this.#deps;
-    if (proxies.started.length > 0) await Promise.race([this.#read(), scope.pause(SCRAPE_WAIT_MS)]);
+    await this.catchUp();
     return this.#describe([this.#totals]);
   }
 
