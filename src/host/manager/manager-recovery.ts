@@ -216,11 +216,12 @@ function supersededBy({ recovery, managers }: RecoveredSide): string {
  */
 export async function requireNoLeader(managers: readonly string[], trust: Caller): Promise<void> {
   const answers = managers.map(async (manager) => {
-    await readSide(manager, () => trust).catch((error: unknown) => {
+    const side = await readSide(manager, () => trust).catch((error: unknown) => {
       const status = error instanceof HttpError && error.detail.code === 'STATUS';
       if (!status || error.detail.status !== UNKNOWN_PATH) throw error;
     });
-    return manager;
+    // Any manager may answer first. Its list starts with the leader.
+    return side?.managers[0] ?? manager;
   });
   const manager = await within(
     ANSWER_TIMEOUT_MS,
