@@ -86,10 +86,10 @@ test('a task can write output while the disk is full, and its log resumes when d
   await free();
   await untilLogged(next, task.id, DROPPED_LINE);
   const after = await written();
-  const isLater = ({ line }: LogRecord) => Number(/^line (\d+)/.exec(line)?.[1]) > after + 1;
-  await until(async () =>
-    (await logRecords(next, task.id, { follow: false, tail: 5 })).some(isLater),
-  );
+  // Each stream resumes on its own, up to a second after the other.
+  const isLater = ({ stream, line }: LogRecord) =>
+    stream === 'stdout' && Number(/^line (\d+)/.exec(line)?.[1]) > after + 1;
+  await until(async () => (await logRecords(next, task.id)).some(isLater));
   await writeFile(join(place.directory, 'stop'), '');
   t.match(await next.wait(task.id), { exitCode: 3 }, 'no write was refused');
   t.match(

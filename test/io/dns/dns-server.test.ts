@@ -75,19 +75,30 @@ test('the DNS server responds correctly to dig across transports, options and re
 
 test('the DNS server’s responses follow updates to nodes, networks and name visibility', async (t) => {
   const { server, port } = await start(t);
+  // An update is a message to the DNS thread, and a query may overtake it.
+  const untilChanged = (name: string, before: string) =>
+    eventually(
+      `the response for ${name} changes`,
+      async () => (await digShort(port, name)).join() !== before || undefined,
+    );
   t.equal(await digStatus(port, 'node1.weft'), 'NXDOMAIN');
   server.setNodes([{ hostname: 'node1', addresses: [parseIp('192.0.2.7')] }]);
+  await untilChanged('node1.weft', '');
   t.same(await digShort(port, 'node1.weft'), ['192.0.2.7']);
   server.setNetwork({ ...BACKEND, services: [service('api', { vips: '10.0.1.9' })] });
+  await untilChanged('api', '');
   t.same(await digShort(port, 'api'), ['10.0.1.9']);
   t.equal(await digStatus(port, 'web.backend.weft'), 'NXDOMAIN');
   t.equal(await digStatus(port, 'web.front.weft'), 'NXDOMAIN');
   server.setVisible(LOOPBACK, [FRONT.id]);
+  await untilChanged('web.front.weft', '');
   t.same(await digShort(port, 'web.front.weft'), ['10.0.2.2']);
   t.same(await digShort(port, 'web'), ['10.0.2.2']);
   server.setVisible(LOOPBACK, []);
+  await untilChanged('web.front.weft', '10.0.2.2');
   t.equal(await digStatus(port, 'web.front.weft'), 'NXDOMAIN');
   server.removeNetwork(BACKEND.id);
+  await untilChanged('api.backend.weft', '10.0.1.9');
   t.equal(await digStatus(port, 'api.backend.weft'), 'NXDOMAIN');
 });
 
@@ -228,9 +239,12 @@ test('the DNS server forwards queries over UDP and TCP, and caches the responses
   const { server, port } = await start(t, { forward: { upstreams: [upstream] } });
   t.same(await digShort(port, 'www.example.com'), ['192.0.2.1', '192.0.2.2']);
   t.same(await digShort(port, '+tcp', 'WWW.example.com'), ['192.0.2.1', '192.0.2.2']);
-  t.equal(upstream.udpQueries, 1);
+  // The server repeats a query whose response is late.
+  const repeats = () => server.counters().upstream_timeouts;
+  t.equal(upstream.udpQueries, 1 + repeats());
   t.equal((await digShort(port, 'long.example.com')).length, 100, 'dig came over TCP');
-  t.equal(upstream.tcpQueries, 1, 'the server also retried over TCP');
+  const { tcpQueries } = upstream;
+  t.ok(tcpQueries >= 1 && tcpQueries <= 1 + repeats(), 'the server also retried over TCP');
   t.match(await dig(port, 'web.example.com', 'TXT'), /NOERROR(.|\n)*ANSWER: 0/);
   t.equal(server.counters().cache_hits, 2);
   server.setForward({ upstreams: [upstream], forwardsSingleLabels: false });

@@ -125,6 +125,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     path.mend();
     t.same(await fourth, { ok: true, revision: 7 }, 'also if it was not sent at first');
     const all = ['1 a=1', '2 a=2', '3 a=3', '4 b=1', '5 b=2', '6 b=3', '7 -a'];
+    await received.until((text) => text === '7 -a');
     t.same(received.all, all);
     t.same(own.all, all);
   });
@@ -136,7 +137,9 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     const client = await cluster.client(t);
     const compact = async (): Promise<void> => {
       const { header } = await client.call('Maintenance/Status', {});
-      await client.call('KV/Compact', { revision: Number(header.revision), physical: true });
+      // `call` would resend a slow compaction, and etcd refuses the second one.
+      const compaction = { revision: Number(header.revision), physical: true };
+      await client.callAt(server.url, 'KV/Compact', compaction, 60_000);
     };
     const received = follow(follower);
     await writer.transact([], [put('a', 1)]);

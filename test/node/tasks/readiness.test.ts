@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { type AddressInfo, createServer, type Server } from 'node:net';
+import { type AddressInfo, connect, createServer, type Server } from 'node:net';
 import { type Test, test } from 'tap';
 import { parseIpv4, parseMac } from '../../../src/core/net/address.ts';
 import {
@@ -33,12 +33,13 @@ function portOf(server: Server): number {
   return (server.address() as AddressInfo).port;
 }
 
+/** Returns a port without a listener. A bound client keeps other tests from getting that port. */
 async function closedPort(t: Test): Promise<number> {
-  const server = await listen(t, '127.0.0.1');
-  const port = portOf(server);
-  server.close();
-  await once(server, 'close');
-  return port;
+  const host = '127.0.0.1';
+  const client = connect({ host, port: portOf(await listen(t, host)), localAddress: host });
+  t.teardown(() => client.destroy());
+  await once(client, 'connect');
+  return (client.address() as AddressInfo).port;
 }
 
 /** Starts a readiness check on this process's ports. `next` returns the reports one by one. */
