@@ -163,6 +163,11 @@ async function followsUdp(t: Test, { lab, manager }: Cluster, client: LabHost): 
   const load = new SteadyLoad(lab, client, `udp://${manager.host.address}:${PUBLISHED_UDP}`);
   const publish = ['--publish', `${PUBLISHED_UDP}:${UDP_PORT}/udp`];
   const create = () => manager.weft(...CREATE, 'syslog', ...publish, ...SERVER_COMMAND);
+  // The client's process can start later than the service's task.
+  await eventually('the client sends datagrams', async () => {
+    const { stdout } = await lab.exec(client, ['nstat', '-asz', 'UdpOutDatagrams']);
+    return /UdpOutDatagrams +[1-9]/.test(stdout) || undefined;
+  });
   await create();
   t.ok(
     (await load.steady()).failed > 0,

@@ -57,6 +57,8 @@ test('a new host can replace a lost manager', {
       lab.setLink(third.host, false);
       await losePower(third);
       await join(await leaderOf([first, second]), fourth, 'manager');
+      // etcd can admit the new member before the leader misses the heartbeats of the lost one.
+      await fourth.shows(/host3 +\S+ +Unreachable/, 'store', 'status');
       t.match(await fourth.shows(healthyRow(fourth), 'store', 'status'), /host3 +\S+ +Unreachable/);
       lab.setLink(third.host, true);
       await third.start();

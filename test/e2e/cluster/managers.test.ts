@@ -13,7 +13,7 @@ import {
   startManagers,
   WriteLedger,
 } from '../../support/lab/manager-hosts.ts';
-import { HTTP_PORT, SERVER_COMMAND, TestClient } from '../../support/lab/services.ts';
+import { aliveMembers, HTTP_PORT, SERVER_COMMAND, TestClient } from '../../support/lab/services.ts';
 
 const PUBLISHED = 8080;
 const REPLICAS = 4;
@@ -183,6 +183,11 @@ test('a cluster with three managers survives the loss of managers', {
   await t.test(
     'the cluster clears an etcd NOSPACE alarm automatically and accepts writes again',
     async (t) => {
+      // A manager also clears the alarm of a peer that it still suspects after the partition.
+      await eventually('all managers see all nodes alive', async () => {
+        const seen = await Promise.all(managers.map(aliveMembers));
+        return seen.every(({ length }) => length === cluster.agents.length) || undefined;
+      });
       const client = await etcdOf(t, first);
       const { header } = await client.call('Maintenance/Status', {});
       // Raises the alarm that a member raises when its database reaches the quota. All members then

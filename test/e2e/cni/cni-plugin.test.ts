@@ -40,7 +40,15 @@ test('weft-cni attaches containers on two hosts', OPTIONS, async (t) => {
       ),
     );
   const resolve = ({ netns }: CniContainer, { dns }: CniResult, name: string): Promise<string> =>
-    output(netns, 'dig', '+short', '+time=1', `@${(dns.nameservers as string[])[0]}`, name);
+    output(
+      netns,
+      'dig',
+      '+short',
+      '+time=1',
+      '+tries=1',
+      `@${(dns.nameservers as string[])[0]}`,
+      name,
+    );
   const fetchPage = (netns: string, host: string): Promise<string> =>
     output(netns, 'curl', '--silent', '--http0.9', '--max-time', '2', `http://${host}`);
   const addressOf = ({ ips }: CniResult, index = 0): string =>

@@ -121,7 +121,8 @@ async function exchangeDatagrams(t: Test, scene: Scene): Promise<void> {
     t.match(flow, { destination: { task: 'server.1', port: undefined }, via: undefined });
   }
   for (const { network, vip } of scene.routes) {
-    await caller.echo(vip, UDP_PORT, [1_000]);
+    // Unlike `echo`, this never repeats the datagram.
+    await caller.sayByUdp(vip, vip, UDP_PORT, 'x'.repeat(1_000));
     const flow = await recordOf(scene, `to:${vip} protocol:udp`, (one) => one.receivedBytes > 0);
     t.match(flow, { network, end: 'open', destination: { task: 'server.1', port: UDP_PORT } });
     t.equal(flow.receivedBytes, 1_000 + (vip.includes(':') ? 62 : 42), 'one datagram with headers');

@@ -356,7 +356,10 @@ test('containers on two hosts join services through their labels', { skip }, asy
     }
     await t.resolves(world.hasReplicas('web', '0/0'), 'the service stays for some minutes');
     for (const name of ['web', 'echo', 'shop', 'till']) await agent.weft('service', 'rm', name);
-    await agent.weft('network', 'rm', 'backend');
+    // A node saves the release of an address before it tells the manager.
+    await eventually('the network is removed', () =>
+      agent.weft('network', 'rm', 'backend').catch(() => undefined),
+    );
   });
 });
 

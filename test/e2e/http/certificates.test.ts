@@ -136,8 +136,14 @@ test('the leader obtains and renews certificates', {
         .filter((entry) => entry.isFile())
         .map(({ parentPath, name }) => join(parentPath, name));
     const read = (path: string) => readFileSync(path, 'latin1');
-    const inMemory = filesIn(join(manager.runDirectory, 'contents'));
-    const bundles = inMemory.map(read).filter((text) => text.includes('PRIVATE KEY'));
+    const hasKey = (text: string) => text.includes('PRIVATE KEY');
+    // The holder of the address may get the last certificate before this node.
+    const inMemory = await eventually('the node has stored every certificate', async () => {
+      const files = filesIn(join(manager.runDirectory, 'contents'));
+      if (files.some((file) => file.endsWith('.new'))) return undefined;
+      return files.map(read).filter(hasKey).length >= HOSTS.length + 2 ? files : undefined;
+    });
+    const bundles = inMemory.map(read).filter(hasKey);
     t.equal(bundles.length, HOSTS.length + 2, 'the search finds the keys in memory');
     const { stdout } = await lab.exec(outside, ['stat', '-fc%T', ...inMemory]);
     t.same(new Set(stdout.trim().split('\n')), new Set(['tmpfs']));

@@ -1,5 +1,6 @@
 // Tests what the real HAProxy lets weft see: metrics, dashboard, doctor, and a canary's responses.
 import { test } from 'tap';
+import type { Task } from '../../../src/core/docker-api.ts';
 import { createSite, SITE_PORT, SiteClient } from '../../support/http/site-client.ts';
 import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
@@ -48,7 +49,9 @@ test('HTTP routes are counted and checked, and a canary is judged by its respons
   };
 
   await t.test('the doctor finds routes without a proxy, and a proxy without a task', async (t) => {
-    await createSite(manager, 'shop', '--http', `shop.test:${SITE_PORT},wrong.test:81`);
+    const routes = `shop.test:${SITE_PORT},wrong.test:81`;
+    // A node avoids a task that stalls, which would change the canary's share.
+    await createSite(manager, 'shop', '--http', routes, '--outlier-detection', 'off');
     t.match(await doctor(), /no proxy serves the HTTP routes of shop, so run "weft http enable"/);
     const nowhere = ['--detach', '--constraint', 'node.hostname==none'];
     await manager.weft('http', 'enable', '--runtime', 'process', '--no-acme', ...nowhere);
@@ -176,6 +179,12 @@ test('HTTP routes are counted and checked, and a canary is judged by its respons
         );
       }
       await runningTasks(cluster, 'shop', 1);
+      // The rollback completes before the nodes apply it. A task stops only after all have left it.
+      await eventually('the canary has stopped', async () => {
+        const query = { filters: JSON.stringify({ service: ['shop'] }) };
+        const tasks = (await manager.api.json('GET', '/tasks', { query })) as readonly Task[];
+        return tasks.filter(({ Status }) => Status.State === 'running').length === 1 || undefined;
+      });
       t.has(await client.get(SHOP), { status: 200, version: '3' });
     },
   );

@@ -123,6 +123,7 @@ test('an encrypted network never sends plaintext between hosts', {
     for (let turn = 0; turn < 3; turn += 1) {
       t.equal(await ping(lab, here, there.address, 1, 30), 1);
     }
+    await task.firstAnswer(`http://${there.address}`);
     for (const [name, base, from] of [
       ['between tasks', `http://${there.address}`, task],
       ['to the VIP', `http://${vip}`, task],
@@ -181,8 +182,13 @@ test('an encrypted network never sends plaintext between hosts', {
     });
     const before = await seen(lab, second.host);
     t.equal(await ping(lab, there, here.address, 10), 0);
-    const { dataPlane } = await statusOf(second);
-    t.ok((dataPlane?.drops['no-session'] ?? 0) > 0, 'frames are dropped for lack of a session');
+    // A frame waits a second for a session, and only the next sweep counts it.
+    const dropped = async () =>
+      (await statusOf(second)).dataPlane?.drops['no-session'] || undefined;
+    t.ok(
+      await eventually('the waiting frames expire', dropped),
+      'frames are dropped for lack of a session',
+    );
     const { plain, sealed, handshakes = 0 } = await seen(lab, second.host);
     t.same([plain, sealed], [0, before.sealed]);
     t.ok(handshakes > 0, 'the host has sent handshakes');

@@ -85,6 +85,12 @@ test('every service, task and node has a DNS name that resolves on every node', 
   const full = (task: PlacedTask, ...question: string[]): Promise<string> =>
     within(task, 'dig', '+tries=5', '+time=2', ...question);
   const addresses = (tasks: readonly PlacedTask[]) => tasks.map(({ address }) => address).sort();
+  /** Repeats a lookup until it has `count` records. DNS omits the tasks of a suspected node. */
+  const whole = (count: number, lookUp: () => Promise<readonly string[]>) =>
+    eventually(`a lookup has ${count} records`, async () => {
+      const found = await lookUp();
+      return found.length >= count ? found : undefined;
+    });
   const on = (agent: LabAgent): PlacedTask => {
     const found = both.find((task) => task.agent === agent);
     if (found === undefined) throw new Error(`No task runs on ${agent.host.name}`);
@@ -111,12 +117,16 @@ test('every service, task and node has a DNS name that resolves on every node', 
     t.match(vip6, /^fd/);
     for (const agent of agents) {
       const node = agent.host.name;
-      t.same(await names(agent, 'tasks.web'), addresses(web), `tasks.web on ${node}`);
-      t.same(await names(agent, 'rr'), addresses(rr), `rr on ${node}`);
+      t.same(
+        await whole(3, () => names(agent, 'tasks.web')),
+        addresses(web),
+        `tasks.web on ${node}`,
+      );
+      t.same(await whole(2, () => names(agent, 'rr')), addresses(rr), `rr on ${node}`);
       for (const name of ['www', 'web.example.com', 'web.backend', 'WeB.Backend.WEFT']) {
         t.same(await names(agent, name), [vip], `${name} on ${node}`);
       }
-      t.same(await names(agent, 'tasks.web.backend.weft'), addresses(web));
+      t.same(await whole(3, () => names(agent, 'tasks.web.backend.weft')), addresses(web));
       for (const { host } of agents) {
         t.same(await names(agent, `${host.name}.weft`), [host.address], `${host.name} on ${node}`);
       }
@@ -130,7 +140,10 @@ test('every service, task and node has a DNS name that resolves on every node', 
     }
     t.same(await dig(caller, '-x', vip ?? ''), ['web.backend.weft.']);
     t.same(await dig(caller, '-x', vip6 ?? ''), ['web.backend.weft.']);
-    const places = await full(caller, `_${HTTP_PORT}._tcp.web`, 'SRV');
+    const places = await eventually('all tasks have SRV records', async () => {
+      const text = await full(caller, `_${HTTP_PORT}._tcp.web`, 'SRV');
+      return web.every(({ id }) => text.includes(id)) ? text : undefined;
+    });
     for (const { id, slot, address } of web) {
       t.match(
         places,
@@ -148,7 +161,10 @@ test('every service, task and node has a DNS name that resolves on every node', 
   t.test('a task cannot resolve the names of networks that it is not attached to', async (t) => {
     t.match(await full(alone, 'web.backend.weft'), 'status: NXDOMAIN');
     t.match(await full(alone, '-x', web[0]?.address ?? ''), 'status: NXDOMAIN');
-    t.same(await dig(alone, 'tasks.both'), await dig(caller, 'tasks.both.front'));
+    t.same(
+      await whole(3, () => dig(alone, 'tasks.both')),
+      await whole(3, () => dig(caller, 'tasks.both.front')),
+    );
     t.not((await dig(caller, 'tasks.both')).join(), (await dig(alone, 'tasks.both')).join());
   });
 
@@ -170,7 +186,7 @@ test('every service, task and node has a DNS name that resolves on every node', 
       t.same(await lookUp('web'), vips);
       t.same(await lookUp('www'), vips);
       t.same(await lookUp('web.example.com'), vips);
-      t.same(await lookUp('tasks.web'), tasks);
+      t.same(await whole(tasks.length, () => lookUp('tasks.web')), tasks);
       t.same(await lookUp('web.backend'), vips);
       t.same(await lookUp('alone.front'), await dig(alone, 'alone'));
       t.same(await lookUp('www.example'), ['198.51.100.7', '2001:db8::7']);
@@ -251,7 +267,7 @@ test('every service, task and node has a DNS name that resolves on every node', 
       await upstream.until(new RegExp(name));
       const ended: string[] = [];
       for (const one of slow) void one.then(() => ended.push(name));
-      t.equal((await dig(caller, 'tasks.web')).length, 3);
+      t.equal((await whole(3, () => dig(caller, 'tasks.web'))).length, 3);
       // On a busy machine, the slow queries can time out before `dig` starts. The test then repeats
       // the round.
       const isFirst = ended.length === 0;

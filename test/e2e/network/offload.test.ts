@@ -1,6 +1,6 @@
 // Tests that hosts carry the same traffic when their kernel, device or settings lack offloads.
 import { test } from 'tap';
-import { type LabAgent, startCluster } from '../../support/lab/cluster.ts';
+import { allReady, type LabAgent, startCluster } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import {
   type PlacedTask,
@@ -29,6 +29,8 @@ test('TCP and UDP traffic arrives intact without offloads', {
   await lab.exec(first.host, ['ethtool', '-K', 'eth0', 'tx', 'off']);
   await second.stop();
   await second.start({ 'udp-segmentation': 'off' });
+  // The scheduler avoids a node until its restarted agent has reconnected.
+  await allReady(manager, agents.length);
 
   for (const [network, ...options] of [
     ['plain', '--opt', 'fast-path=off'],

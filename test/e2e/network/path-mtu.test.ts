@@ -150,6 +150,7 @@ for (const [name, isSilent, isEncrypted] of [
       return isReady || undefined;
     });
     t.same(await pathMtus(cluster), [1500, 1500]);
+    await fromHere.firstAnswer(`http://${there.address}`);
     await moves(t, fromHere, `http://${there.address}`, 'before the change');
     t.equal(await fromHere.open('old', there.address, ECHO_PORT), true);
 

@@ -97,7 +97,8 @@ class Site {
       ContainerSpec: { Command: SERVER_COMMAND },
       Networks: [{ Target: name }],
     };
-    const Labels = { 'weft.runtime': 'process' };
+    // A node avoids a task that stalls, which would change the shares.
+    const Labels = { 'weft.runtime': 'process', 'weft.outlier-detection': 'off' };
     await manager.api.json('POST', '/services/create', {
       body: { Name: name, Labels, TaskTemplate, EndpointSpec: { Ports } },
     });
@@ -124,7 +125,7 @@ class Site {
 
   /** Replaces the policies, and waits until the settings on every node contain the text `settings`. */
   async use(policies: Readonly<Record<string, string>>, settings: string): Promise<void> {
-    const labels = Object.entries({ runtime: 'process', ...policies });
+    const labels = Object.entries({ runtime: 'process', 'outlier-detection': 'off', ...policies });
     const Labels = Object.fromEntries(labels.map(([name, value]) => [`weft.${name}`, value]));
     await change(this.#cluster, `/services/${this.name}`, { Labels });
     await assigned(this.#cluster, ({ services }) => {

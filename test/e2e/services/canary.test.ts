@@ -19,6 +19,8 @@ test('a canary gets its share of the connections until it continues or rolls bac
   // One node runs the tasks and takes the requests, so no share depends on the delay of gossip.
   const service = { port: 8080, replicas: 1, constraint: 'node.role==manager' };
   const urls = await createVersionedService({ ...cluster, agents: [manager] }, outside, service);
+  // A node avoids a task that stalls, which would change the share.
+  await manager.weft('service', 'update', '--detach', '--outlier-detection', 'off', 'web');
   const client = await TestClient.start(lab, outside);
   const taskIds = async (): Promise<string[]> =>
     (await tasksOf(cluster, 'web')).map(({ id }) => id);

@@ -108,7 +108,9 @@ test("a task receives its secret, and the task's health check determines the sta
   writeFileSync(join(lab.folder, 'ok'), '');
   await reported('first', 'running');
   await inState('active');
-  t.equal(readFileSync(join(lab.folder, 'first-read'), 'utf8'), SECRET);
+  const copy = join(lab.folder, 'first-read');
+  const copied = async () => (existsSync(copy) && readFileSync(copy, 'utf8')) || undefined;
+  t.equal(await eventually('the task has copied its secret', copied), SECRET);
 
   // The manager is paused, so the restarted agent must take over the task and its health state
   // unaided.
