@@ -14,7 +14,7 @@ import {
 } from '../../support/recordings/docker-cli-golden.ts';
 import { SCRIPT } from '../../support/recordings/docker-cli-script/script.ts';
 
-const TIMEOUT_MS = 280_000;
+const TIMEOUT_MS = 400_000;
 
 /** Major version of the docker CLI on the PATH. Undefined if the CLI is not installed. */
 const cliMajor = await cliMajorOf('docker').catch(() => undefined);

@@ -8,8 +8,10 @@ export const UPDATES: Chapter = {
     step('network create -d overlay app'),
     step('network create -d overlay other'),
     step('secret create token -', { input: 'secret' }),
+    // The CLI omits its last lines if an update completes between two of its polls. The monitor
+    // periods must thus outlast a stall.
     step(
-      `service create -d ${QUICK} --name web --replicas 2 --update-parallelism 0 --update-monitor 1s --rollback-monitor 1s --rollback-parallelism 0 ${IDLE}`,
+      `service create -d ${QUICK} --name web --replicas 2 --update-parallelism 0 --update-monitor 5s --rollback-monitor 5s --rollback-parallelism 0 ${IDLE}`,
     ),
     step('service ls', { until: /2\/2/ }),
     step('service update --no-resolve-image --env-add A=1 web'),
@@ -73,9 +75,14 @@ export const UPDATES: Chapter = {
     step(`service create -d ${QUICK} --name fresh --replicas 1 ${IDLE}`),
     step('service rollback fresh'),
     step(
-      "service update --no-resolve-image --restart-condition none --update-monitor 2s --update-failure-action pause --args 'nonsense' fresh",
-      // The error text depends on the task runtime.
-      { masks: { patterns: [[/^1\/1:.*$/gm, '1/1: <ERROR>']] } },
+      "service update --force --no-resolve-image --restart-condition none --update-monitor 2s --update-failure-action pause --args 'nonsense' fresh",
+      {
+        // The CLI shows no progress if the update pauses before its first poll. With `--force`,
+        // each repetition starts a new update.
+        until: /overall progress/,
+        // The error text depends on the task runtime.
+        masks: { patterns: [[/^1\/1:.*$/gm, '1/1: <ERROR>']] },
+      },
     ),
     step("service inspect fresh --format '{{.UpdateStatus.State}} {{.UpdateStatus.Message}}'", {
       until: /paused/,
