@@ -341,6 +341,8 @@ export async function statusOf(agent: LabAgent): Promise<AgentStatus> {
 
 /** Drop reasons of the packets that each interface's network stack sends on its own. */
 const EXPECTED_DROPS = ['multicast', 'nd-unknown', 'arp-unknown'];
+// An emulated handshake can take more than a second. The client then repeats a SYN that has passed.
+if (process.env.IS_EMULATED !== undefined) EXPECTED_DROPS.push('stale-syn');
 
 /**
  * Counts the packets that the agents dropped, by process and reason. Ignores {@link EXPECTED_DROPS}.
