@@ -77,9 +77,11 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     ).find((one) => rankNodes(one, ids)[0] === managerId)!;
     await manager.weft(
       ...['service', 'create', '--runtime', 'process', '--name', 'echo', ...onWorkers],
-      ...['--address', address, '-p', `8:${ECHO_PORT}`, '-p', `81:${HTTP_PORT}`, ...SERVER_COMMAND],
+      ...['--address', address, '-p', `8:${ECHO_PORT}`, '-p', `81:${HTTP_PORT}`],
+      ...['-p', `82:${HTTP_PORT}`, ...SERVER_COMMAND],
     );
-    await taskAt(client, address, 81);
+    // Conntrack may still list this request when the address moves, so it avoids the counted port.
+    await taskAt(client, address, 82);
     t.equal(await holderAmong(agents, address), manager);
     // A reset's sequence number decides whether conntrack accepts it, so one sample is too few.
     const ending = Array.from({ length: 16 }, (_, index) => `ending${index}`);
