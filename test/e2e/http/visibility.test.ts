@@ -1,11 +1,10 @@
 // Tests what the real HAProxy lets weft see: metrics, dashboard, doctor, and a canary's responses.
 import { test } from 'tap';
-import type { Task } from '../../../src/core/docker-api.ts';
 import { createSite, SITE_PORT, SiteClient } from '../../support/http/site-client.ts';
 import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 import { Lines } from '../../support/lab/lines.ts';
-import { runningTasks } from '../../support/lab/services.ts';
+import { oneTaskIsLeft, runningTasks } from '../../support/lab/services.ts';
 import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 
 const SHOP = 'http://shop.test';
@@ -180,11 +179,7 @@ test('HTTP routes are counted and checked, and a canary is judged by its respons
       }
       await runningTasks(cluster, 'shop', 1);
       // The rollback completes before the nodes apply it. A task stops only after all have left it.
-      await eventually('the canary has stopped', async () => {
-        const query = { filters: JSON.stringify({ service: ['shop'] }) };
-        const tasks = (await manager.api.json('GET', '/tasks', { query })) as readonly Task[];
-        return tasks.filter(({ Status }) => Status.State === 'running').length === 1 || undefined;
-      });
+      await oneTaskIsLeft(manager, 'shop');
       t.has(await client.get(SHOP), { status: 200, version: '3' });
     },
   );

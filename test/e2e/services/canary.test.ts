@@ -1,10 +1,9 @@
 // Tests canary updates of a service with one replica, and measures the share.
 import { test } from 'tap';
-import type { Task } from '../../../src/core/docker-api.ts';
 import { DEBIAN_DOCKER, docker } from '../../support/docker/docker-command.ts';
 import { eventually } from '../../support/lab/cluster.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
-import { runningTasks, TestClient, tasksOf } from '../../support/lab/services.ts';
+import { oneTaskIsLeft, runningTasks, TestClient, tasksOf } from '../../support/lab/services.ts';
 import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 import { createVersionedService } from '../../support/traffic/load.ts';
 
@@ -40,11 +39,6 @@ test('a canary gets its share of the connections until it continues or rolls bac
     eventually(`${version} answers`, async () =>
       (await client.get(urls, 20)).find((reply) => 'version' in reply && reply.version === version),
     );
-  const oneTaskIsLeft = (): Promise<unknown> =>
-    eventually('the other task has stopped', async () => {
-      const tasks = (await manager.api.json('GET', '/tasks')) as readonly Task[];
-      return tasks.filter(({ Status }) => Status.State === 'running').length === 1 || undefined;
-    });
   const old = await taskIds();
 
   const flags = ['--canary', '20%', '--env-add', 'VERSION=v2'];
@@ -56,7 +50,7 @@ test('a canary gets its share of the connections until it continues or rolls bac
   t.ok(Math.abs(share - 0.2) < 0.1, 'the canary gets its share, and not half');
 
   await docker(manager.socket, ['service', 'rollback', '--detach', 'web'], { cli: DEBIAN_DOCKER });
-  await oneTaskIsLeft();
+  await oneTaskIsLeft(manager, 'web');
   t.equal(await shareOf('v1', 100), 1);
   t.same(await taskIds(), old, 'the old task still runs');
 
@@ -68,7 +62,7 @@ test('a canary gets its share of the connections until it continues or rolls bac
   const canary = (await taskIds()).filter((id) => !old.includes(id));
   await reaches('v3');
   await manager.weft('service', 'update', '--continue', '--detach', 'web');
-  await oneTaskIsLeft();
+  await oneTaskIsLeft(manager, 'web');
   t.equal(await shareOf('v3', 100), 1);
   t.same(
     (await runningTasks(cluster, 'web', 1)).map(({ id }) => id),
