@@ -24,7 +24,7 @@ export const REKEY_ATTEMPT_MS = 90_000;
 export const KEEPALIVE_MS = 10_000;
 /** Lifetime of a cookie, and of the secret from which a node derives its cookies. */
 export const COOKIE_MS = 120_000;
-/** Minimum interval between two accepted Noise handshake initiations from one peer. */
+/** Minimum interval between two answered Noise handshake initiations from one peer. */
 export const INITIATION_INTERVAL_MS = 20;
 
 // Local limits, which can be tuned without affecting compatibility between nodes.

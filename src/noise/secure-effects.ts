@@ -28,7 +28,7 @@ export const HANDSHAKE_DROPS = [
   'unknown-peer',
   /** The initiation's timestamp is not newer than the peer's previous one. */
   'replayed',
-  /** The handshake initiation came too soon after the same peer's previous initiation. */
+  /** The initiation came too soon after the peer's previous one, and a newer one has followed. */
   'flood',
   /** Both peers initiated a handshake simultaneously, and this node's initiation wins. */
   'crossed',

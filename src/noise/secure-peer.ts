@@ -74,9 +74,19 @@ interface Attempt {
   readonly retryAtMs: number;
 }
 
+/** Authenticated initiation of the peer. */
+interface Initiation {
+  readonly handshake: ResponderHandshake;
+  readonly sender: number;
+  readonly from: Endpoint;
+}
+
 /**
  * State of the Noise handshakes and sessions with one peer. Implements WireGuard's timers
  * (whitepaper section 6) as deadlines that the caller polls.
+ *
+ * An initiation may be stale, because the socket queues datagrams while the agent is away. Only
+ * data on the new session proves that the peer still awaited the response.
  */
 export class SecurePeer {
   readonly spec: PeerSpec;
@@ -89,9 +99,12 @@ export class SecurePeer {
   /** Source of the latest initiation. Becomes the peer's address once data confirms the session. */
   #nextEndpoint: Endpoint | undefined;
   #attempt: Attempt | undefined;
-  #lastHandshakeSentMs = DISTANT_PAST;
+  /** Time at which this node last initiated, or the peer last confirmed a session. */
+  #lastHandshakeMs = DISTANT_PAST;
   #lastTimestamp: Uint8Array = new Uint8Array(TAI64N_BYTES);
-  #lastInitiationMs = DISTANT_PAST;
+  /** Newest initiation, while it waits for `#mayAnswerAtMs`. */
+  #unanswered: Initiation | undefined;
+  #mayAnswerAtMs = DISTANT_PAST;
   /** Number of messages sent on the session `#countedIndex`. A high total triggers a rekey. */
   #sentTotal = 0;
   #countedIndex = 0;
@@ -129,6 +142,7 @@ export class SecurePeer {
     const retryAtMs = this.#attempt?.retryAtMs ?? NEVER;
     return Math.min(
       retryAtMs,
+      this.#unanswered === undefined ? NEVER : this.#mayAnswerAtMs,
       this.#keepaliveAtMs,
       this.#newHandshakeAtMs,
       oldest + REJECT_AFTER_MS,
@@ -151,11 +165,11 @@ export class SecurePeer {
     return this.#attempt === undefined ? [] : this.#retry(this.#attempt, this.#deps.clock.nowMs());
   }
 
-  /** Runs the timers that are due: session expiry, keepalive, new handshake and handshake retry. */
+  /** Runs the timers that are due: session expiry, response, keepalive, new handshake and retry. */
   tick(): SecureEffect[] {
     const nowMs = this.#deps.clock.nowMs();
     const ended = this.#keypairs.end((pair) => nowMs - pair.createdAtMs >= REJECT_AFTER_MS);
-    const effects = this.#ended(ended);
+    const effects = [...this.#ended(ended), ...this.#answerIfDue(nowMs)];
     if (nowMs >= this.#keepaliveAtMs) {
       this.#keepaliveAtMs = NEVER;
       if (this.session !== undefined) effects.push({ kind: 'keepalive', peerId: this.spec.id });
@@ -196,6 +210,8 @@ export class SecurePeer {
   /** Starts to use a session that the peer initiated, after its first authenticated data. */
   confirmed(localIndex: number): SecureEffect[] {
     if (this.#keypairs.next?.localIndex !== localIndex) return [];
+    this.#abandon();
+    this.#lastHandshakeMs = this.#deps.clock.nowMs();
     const effects = this.#ended(this.#keypairs.confirmNext());
     if (this.#nextEndpoint !== undefined) effects.push(...this.moved(this.#nextEndpoint));
     this.#nextEndpoint = undefined;
@@ -209,31 +225,38 @@ export class SecurePeer {
     return [{ kind: 'move', peerId: this.spec.id, to: endpoint }];
   }
 
-  /** Handles an authenticated initiation and creates the response. */
+  /** Answers an authenticated initiation. Of a burst, it answers the first and the newest. */
   receiveInitiation(
     handshake: ResponderHandshake,
     sender: number,
     timestamp: Uint8Array,
     from: Endpoint,
   ): SecureEffect[] {
-    const nowMs = this.#deps.clock.nowMs();
     if (!isLater(timestamp, this.#lastTimestamp)) return dropped('replayed');
-    if (nowMs - this.#lastInitiationMs < INITIATION_INTERVAL_MS) return dropped('flood');
     this.#lastTimestamp = timestamp;
-    this.#lastInitiationMs = nowMs;
+    const displaced = this.#unanswered === undefined ? [] : dropped('flood');
+    this.#unanswered = { handshake, sender, from };
+    return [...displaced, ...this.#answerIfDue(this.#deps.clock.nowMs())];
+  }
+
+  #answerIfDue(nowMs: number): SecureEffect[] {
+    if (this.#unanswered === undefined || nowMs < this.#mayAnswerAtMs) return [];
+    const { handshake, sender, from } = this.#unanswered;
+    this.#unanswered = undefined;
+    this.#mayAnswerAtMs = nowMs + INITIATION_INTERVAL_MS;
     const attempt = this.#attempt;
     if (this.#winsTie && attempt !== undefined && nowMs - attempt.sentAtMs < CROSSING_MS) {
       return dropped('crossed');
     }
     const response = handshake.respond(this.#deps.identity.crypto.generateKeyPair(), EMPTY);
     if (response === undefined) return dropped('not-authentic');
-    this.#abandon();
+    // If both peers answer, exactly one must give up its own handshake.
+    if (this.#winsTie) this.#abandon();
     const index = this.#deps.newIndex(this);
     const keypair = sessionOf(response.keys, index, sender, false, nowMs);
     const effects = this.#ended(this.#keypairs.addAnswered(keypair));
     const bytes = encodeResponse(index, sender, response.message);
     this.#cookies.addMacs(bytes);
-    this.#lastHandshakeSentMs = nowMs;
     this.#nextEndpoint = from;
     // Install the keys first, because the initiator may send data as soon as it has the response.
     effects.push(this.#install(keypair, false));
@@ -298,7 +321,7 @@ export class SecurePeer {
   #initiate(): SecureEffect[] {
     const nowMs = this.#deps.clock.nowMs();
     if (this.#attempt !== undefined) return [];
-    if (nowMs - this.#lastHandshakeSentMs < REKEY_TIMEOUT_MS) return [];
+    if (nowMs - this.#lastHandshakeMs < REKEY_TIMEOUT_MS) return [];
     return this.#sendInitiation(nowMs, nowMs);
   }
 
@@ -320,7 +343,7 @@ export class SecurePeer {
     const index = newIndex(this);
     const bytes = encodeInitiation(index, handshake.message);
     this.#cookies.addMacs(bytes);
-    this.#lastHandshakeSentMs = nowMs;
+    this.#lastHandshakeMs = nowMs;
     const retryAtMs = nowMs + REKEY_TIMEOUT_MS + this.#jitterMs();
     this.#attempt = { handshake, index, startedAtMs, sentAtMs: nowMs, retryAtMs };
     return [{ kind: 'send', to: this.#endpoint, bytes }];

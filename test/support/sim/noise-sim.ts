@@ -1,7 +1,7 @@
 import type { Clock, Random } from '../../../src/core/capabilities.ts';
 import { formatIpPort, type Ip } from '../../../src/core/net/ip.ts';
 import { NODE_NOISE_CRYPTO as crypto } from '../../../src/io/noise-crypto.ts';
-import type { KeyPair } from '../../../src/noise/crypto.ts';
+import { KEY_BYTES, type KeyPair } from '../../../src/noise/crypto.ts';
 import type { Keypair } from '../../../src/noise/keypairs.ts';
 import { SecureChannels } from '../../../src/noise/secure-channels.ts';
 import type { Endpoint, HandshakeDrop, SecureEffect } from '../../../src/noise/secure-effects.ts';
@@ -52,12 +52,13 @@ export class SimNode {
 
   constructor(id: string, address: Ip, sim: NoiseSim, seed: number) {
     this.id = id;
-    this.keys = crypto.generateKeyPair();
+    const random = seeded(seed);
+    this.keys = crypto.keyPair(random.bytes(KEY_BYTES));
     this.endpoint = { address, port: PORT };
     this.channels = new SecureChannels({
       identity: { crypto, staticKeys: this.keys, prologue: new Uint8Array() },
       clock: sim.clock,
-      random: seeded(seed),
+      random,
       timestampFloorMs: 0,
     });
   }
