@@ -75,6 +75,7 @@ async function check(projects, linted) {
     ['scripts/generate-reference.ts', '--check'],
     ['test/layers.test.ts'],
     ['test/comments.test.ts'],
+    ['test/chance.test.ts'],
     ['scripts/check-selection.mjs'],
   ];
   const results = await Promise.all(commands.map(capture));

@@ -84,6 +84,7 @@ const SLOW_FILES = [
   'scripts/{bundle-libraries,check-selection,run,run-pool}',
   'stack/{cases,config,deployed}',
   'support/churn/name-watch',
+  'support/seed',
   'swarm-import/{import-command,swarm-import}',
 ];
 

@@ -6,7 +6,8 @@
 import { type GossipTuning, LAN_TUNING } from '../../src/gossip/config.ts';
 import type { GossipEvent } from '../../src/gossip/effects.ts';
 import { Gossip } from '../../src/gossip/gossip.ts';
-import { GossipSim, type SimNode, seededRandom } from '../../test/support/sim/gossip-sim.ts';
+import { seededRandom } from '../../test/support/seed.ts';
+import { GossipSim, type SimNode } from '../../test/support/sim/gossip-sim.ts';
 import type { SimFigures } from './gossip-sim.ts';
 
 const SEED = 1;

@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http';
-import { createServer as createTcpServer } from 'node:net';
 import { test } from 'tap';
 import { formatHttpAddress, HttpClient, HttpError } from '../../src/io/http-client.ts';
+import { reservePort } from '../support/unique.ts';
 import { Refusal, startFakeAgent } from './fake-agent.ts';
 
 function clientOf(agent: { readonly socket: string }, timeoutMs?: number): HttpClient {
@@ -96,10 +96,7 @@ test('HttpClient reports why a server is unreachable', async (t) => {
   const gone = await failure(clientOf({ socket: `${agent.socket}.gone` }).json('GET', '/'));
   t.same(gone.detail, { code: 'UNREACHABLE', systemCode: 'ENOENT' });
   t.equal(gone.message, `Cannot reach the peer at ${agent.socket}.gone: there is no such socket`);
-  const closed = createTcpServer();
-  await new Promise<void>((fulfil) => closed.listen(0, '127.0.0.1', fulfil));
-  const { port } = closed.address() as { port: number };
-  await new Promise((fulfil) => closed.close(fulfil));
+  const port = await reservePort();
   const tcp = new HttpClient({ kind: 'tcp', host: '127.0.0.1', port }, { peerName: 'the peer' });
   t.equal(
     (await failure(tcp.json('GET', '/'))).message,

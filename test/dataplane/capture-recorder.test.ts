@@ -102,7 +102,7 @@ test("a record never has bytes from behind the frame's end", (t) => {
   const frames = [tcp(1), tcp(1, { from: '[fd00::2]:1', to: '[fd00::3]:2' }), tcp(1).with(13, 6)];
   const small = fc.nat(PAYLOAD_BYTE - 1);
   const damage = fc.tuple(fc.constantFrom(...frames), fc.nat(74), fc.nat(53), small);
-  for (const [frame, length, at, value] of fc.sample(damage, { numRuns: 2_000, seed: 1 })) {
+  for (const [frame, length, at, value] of fc.sample(damage, { numRuns: 2_000 })) {
     rig.time[0]! += 100;
     rig.bytes.fill(PAYLOAD_BYTE);
     rig.send(frame.with(at, value).subarray(0, length));

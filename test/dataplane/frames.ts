@@ -33,7 +33,7 @@ const DESTINATION_OPTIONS = 60;
 
 /** Returns a seeded xorshift32 generator, so that runs are reproducible. */
 export function makeRandom(seed: number): (below: number) => number {
-  let state = seed;
+  let state = seed || -1; // The state 0 would never change.
   return (below) => {
     state ^= state << 13;
     state ^= state >>> 17;

@@ -5,8 +5,10 @@ import { macOfIpv4, parseCidr, parseIpv4 } from '../../src/core/net/address.ts';
 import type { DataPlaneCommand } from '../../src/dataplane/commands.ts';
 import { DataPlane } from '../../src/dataplane/data-plane.ts';
 import { openSharedPort } from '../../src/io/linux/shared-port.ts';
-import { SYSTEM_RANDOM } from '../../src/io/system.ts';
 import { toVni } from '../../src/vxlan/header.ts';
+import { seededRandom } from '../support/seed.ts';
+
+const RANDOM = seededRandom();
 
 const LOOPBACK = parseIpv4('127.0.0.1');
 const NETWORK: DataPlaneCommand = {
@@ -24,7 +26,7 @@ function endpoint(vni: number, text: string): DataPlaneCommand {
 for (const threads of [1, 2]) {
   test(`${threads} packet threads apply fire-and-forget commands in order, and report rejected commands`, async (t) => {
     const refusals: string[] = [];
-    const dataPlane = await DataPlane.start(SYSTEM_RANDOM, {
+    const dataPlane = await DataPlane.start(RANDOM, {
       vtepAddress: LOOPBACK,
       sockets: Array.from({ length: threads }, () => openSharedPort(LOOPBACK, 0, 1)).flat(),
       linkMtuBytes: 1500,

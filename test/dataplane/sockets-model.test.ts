@@ -1,5 +1,5 @@
 // Model test: clients use two local ports for VIPs, tasks' addresses and the published port of all
-// nodes, while handshakes fail and tasks end. NAT_SEED sets the first seed, NAT_RUNS their number.
+// nodes, while handshakes fail and tasks end. NAT_RUNS sets the number of seeds.
 
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import { test } from 'tap';
@@ -14,11 +14,11 @@ import {
   TCP_SYN,
 } from '../../src/core/net/packet.ts';
 import { flowsOf } from '../routing-mesh/meshes.ts';
+import { SEED } from '../support/seed.ts';
 import { makeRandom } from './frames.ts';
 import { type Arrival, type Place, SwitchedCluster } from './switched-cluster.ts';
 import { BLUE, FAMILIES, type Family } from './world.ts';
 
-const FIRST_SEED = Number(process.env.NAT_SEED ?? 1);
 const RUNS = Number(process.env.NAT_RUNS ?? 5);
 const STEPS = 300;
 const VIPS = ['240.0.1.200', '240.0.1.201'];
@@ -278,14 +278,14 @@ for (const [name, protocol] of [
 ] as const) {
   for (const family of FAMILIES) {
     test(`${name} over IPv${family}: replies find their sockets, and ended flows count nowhere`, (t) => {
-      for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
+      for (let seed = SEED; seed < SEED + RUNS; seed++) {
         const model = new Model(seed, family, protocol);
         try {
           for (let step = 0; step < STEPS; step++) model.step();
           model.finish();
           t.ok(model.translated > 0, `seed ${seed}: ${model.translated} ports were in conflict`);
         } catch (error) {
-          t.fail(`NAT_SEED=${seed}`, { error: String(error), history: model.history.slice(-20) });
+          t.fail(`seed ${seed}`, { error: String(error), history: model.history.slice(-20) });
         }
       }
       t.end();

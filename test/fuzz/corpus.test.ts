@@ -2,12 +2,11 @@
 // corpus.
 import { test } from 'tap';
 import { makeRandom } from '../dataplane/frames.ts';
+import { SEED } from '../support/seed.ts';
 import { Corpus } from './corpus.ts';
 import { check, fuzz } from './engine.ts';
 import { TARGETS } from './targets.ts';
 
-/** Seed for the mutations. The fixed default makes the test deterministic. */
-const SEED = Number(process.env.FUZZ_SEED ?? 1);
 /** Number of mutated inputs per target. */
 const RUNS = Number(process.env.FUZZ_RUNS ?? 500);
 /** Maximum total size of the corpus files of all targets. */

@@ -5,7 +5,8 @@ import { MachineTime } from '../../src/gossip/machine-time.ts';
 import { SEEDS_MAX } from '../../src/gossip/reconnector.ts';
 import { Wire } from '../../src/gossip/wire.ts';
 import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
-import { GossipSim, seededRandom } from '../support/sim/gossip-sim.ts';
+import { seededRandom } from '../support/seed.ts';
+import { GossipSim } from '../support/sim/gossip-sim.ts';
 
 /** Creates an idle cluster without periodic push/pulls. */
 function idleCluster(count: number): GossipSim {

@@ -1,8 +1,8 @@
 // Gossip with default settings between three sites, in virtual time.
 import { test } from 'tap';
+import { SEED } from '../support/seed.ts';
 import { GossipSim } from '../support/sim/gossip-sim.ts';
 
-const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const TEN_MINUTES_MS = 600_000;
 
 const siteOf = (name: string): number => Number(name.slice(1)) % 3;

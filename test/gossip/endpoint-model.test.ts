@@ -10,7 +10,7 @@ import { EndpointTable } from '../../src/gossip/endpoints/endpoint-table.ts';
 import { HashTree, TREE_FANOUT } from '../../src/gossip/endpoints/hash-tree.ts';
 import type { OwnerState } from '../../src/gossip/endpoints/record-store.ts';
 import { MESSAGE_TYPE } from '../../src/gossip/messages.ts';
-import { seededRandom } from '../support/sim/gossip-sim.ts';
+import { seededRandom } from '../support/seed.ts';
 
 const NAMES = ['a', 'b', 'c', 'd'];
 /** Entry keys. Each key has one message, so that entry sizes are easy to compute. */

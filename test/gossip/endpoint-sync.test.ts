@@ -8,7 +8,7 @@ import { encodeEndpointPayload } from '../../src/gossip/endpoints/endpoint-encod
 import { encodeDeltas } from '../../src/gossip/endpoints/endpoint-packing.ts';
 import { EndpointRecord } from '../../src/gossip/endpoints/endpoint-record.ts';
 import { EndpointSync } from '../../src/gossip/endpoints/endpoint-sync.ts';
-import { seededRandom } from '../support/sim/gossip-sim.ts';
+import { seededRandom } from '../support/seed.ts';
 import { content, dumpTable, newTable } from './endpoint-tables.ts';
 
 const PEER = { address: '10.0.0.9', port: 7946 };

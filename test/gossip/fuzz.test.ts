@@ -4,9 +4,8 @@ import type { Alive, Message } from '../../src/gossip/messages.ts';
 import { encodeMessage } from '../../src/gossip/messages.ts';
 import { encodePacket } from '../../src/gossip/packet-codec.ts';
 import { StreamReader } from '../../src/gossip/push-pull.ts';
-import { seededRandom } from '../support/sim/gossip-sim.ts';
+import { SEED, seededRandom } from '../support/seed.ts';
 
-const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const PACKETS = 100_000;
 const MEMBERS_MAX = 64;
 

@@ -17,7 +17,7 @@ import { Gossip } from '../../src/gossip/gossip.ts';
 import { encodeMessage } from '../../src/gossip/messages.ts';
 import { decodeMsgpack, MSGPACK_VALUES_MAX } from '../../src/gossip/msgpack.ts';
 import type { PeerAddress } from '../../src/gossip/peer-address.ts';
-import { seededRandom } from '../support/sim/gossip-sim.ts';
+import { seededRandom } from '../support/seed.ts';
 
 const PEER: PeerAddress = { address: '10.0.0.9', port: 7946 };
 

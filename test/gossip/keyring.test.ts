@@ -12,7 +12,7 @@ import {
   sealedBytes,
 } from '../../src/gossip/sealing.ts';
 import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
-import { seededRandom } from '../support/sim/gossip-sim.ts';
+import { seededRandom } from '../support/seed.ts';
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values);
 const filled = (length: number, value: number): Uint8Array => new Uint8Array(length).fill(value);

@@ -18,7 +18,7 @@ import { type Alive, decodeMessage, type MemberUpdate } from '../../src/gossip/m
 import type { PeerAddress } from '../../src/gossip/peer-address.ts';
 import { Prober, RELAYS_MAX } from '../../src/gossip/prober.ts';
 import { Suspicion, suspicionMinMs, suspicionTimeoutMs } from '../../src/gossip/suspicion.ts';
-import { seededRandom } from '../support/sim/gossip-sim.ts';
+import { seededRandom } from '../support/seed.ts';
 
 const VERSIONS = Uint8Array.of(1, 5, 2, 2, 5, 5);
 

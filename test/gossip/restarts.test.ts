@@ -2,9 +2,9 @@
 import { test } from 'tap';
 import { PADDING } from '../../src/node/gossip/announcements.ts';
 import { TASK } from '../support/samples/endpoint-value.ts';
+import { SEED } from '../support/seed.ts';
 import { GossipSim, type SimNode } from '../support/sim/gossip-sim.ts';
 
-const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const SEEDS = 5;
 const NETWORKS = {
   'a good network': {},

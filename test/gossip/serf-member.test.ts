@@ -16,9 +16,9 @@ import {
   encodeUserState,
   type SerfState,
 } from '../../src/gossip/serf-messages.ts';
-import { GossipSim, seededRandom } from '../support/sim/gossip-sim.ts';
+import { SEED, seededRandom } from '../support/seed.ts';
+import { GossipSim } from '../support/sim/gossip-sim.ts';
 
-const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const WEFT: PeerAddress = { address: '10.0.0.2', port: 7946 };
 const SERF: PeerAddress = { address: '10.0.0.3', port: 7946 };
 const SERF_META = Uint8Array.of(0xff, ...oracleEncode({ role: 'web' }));

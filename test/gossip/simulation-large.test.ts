@@ -1,9 +1,8 @@
 import { test } from 'tap';
+import { SEED } from '../support/seed.ts';
 import { GossipChaos } from '../support/sim/gossip-chaos.ts';
 import { GossipSim } from '../support/sim/gossip-sim.ts';
 
-/** Seed that determines the run. Set GOSSIP_SEED to replay a run or to try other runs. */
-const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const NODES = 1_000;
 const ENDPOINTS = 100;
 
@@ -30,7 +29,7 @@ test(`${NODES} nodes with ${ENDPOINTS} endpoints each converge after loss, resta
   });
   chaos.run();
   const healMs = sim.runUntil(() => sim.converged(), 180_000);
-  t.ok(healMs !== undefined, `equal ${healMs} ms after it ended (replay with GOSSIP_SEED=${SEED})`);
+  t.ok(healMs !== undefined, `equal ${healMs} ms after it ended (replay with --seed ${SEED})`);
   const expected = chaos.expected();
   for (const name of ['n0', 'n1', `n${NODES - 1}`]) {
     t.ok(sim.visible(name) === expected, `${name} sees exactly the announced endpoints`);

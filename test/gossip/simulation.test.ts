@@ -1,9 +1,8 @@
 import { test } from 'tap';
+import { SEED } from '../support/seed.ts';
 import { GossipChaos } from '../support/sim/gossip-chaos.ts';
 import { GossipSim } from '../support/sim/gossip-sim.ts';
 
-/** Seed that determines the run. Set GOSSIP_SEED to replay a run or to try other runs. */
-const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const LIMIT_MS = 60_000;
 
 /** Creates a cluster of `count` nodes with one endpoint each. */
@@ -19,7 +18,7 @@ function cluster(
 
 /** Adds replay instructions to an assertion message. */
 const seedOf = (seed: number, what: string): string =>
-  `${what} (seed ${seed}; replay all with GOSSIP_SEED=${SEED})`;
+  `${what} (seed ${seed}; replay all with --seed ${SEED})`;
 
 /** Checks whether all running nodes have the same visible endpoints. */
 function sameEndpoints(sim: GossipSim): boolean {

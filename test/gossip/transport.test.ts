@@ -1,6 +1,6 @@
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { connect, createServer } from 'node:net';
+import { connect } from 'node:net';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import type { GossipTuning } from '../../src/gossip/config.ts';
@@ -11,7 +11,10 @@ import { encodeMessage } from '../../src/gossip/messages.ts';
 import { StreamReader } from '../../src/gossip/push-pull.ts';
 import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
 import { GossipTransport } from '../../src/io/gossip-transport.ts';
-import { seededRandom } from '../support/sim/gossip-sim.ts';
+import { seededRandom } from '../support/seed.ts';
+import { reservePort } from '../support/unique.ts';
+
+const RANDOM = seededRandom();
 
 const HOST = '127.0.0.1';
 const clock = { nowMs: () => performance.now(), epochMs: () => Date.now() };
@@ -25,29 +28,11 @@ const FAST: Partial<GossipTuning> = {
   joinRetryMs: 50,
 };
 
-/** Finds a port that is currently free for both UDP and TCP. */
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, HOST);
-  await once(server, 'listening');
-  const address = server.address();
-  await new Promise((resolve) => server.close(resolve));
-  if (address === null || typeof address === 'string') throw new Error('No port');
-  const { port } = address;
-  const socket = createSocket('udp4');
-  socket.bind(port, HOST);
-  const isFree = await once(socket, 'listening').then(
-    () => true,
-    () => false,
-  );
-  socket.close();
-  return isFree ? port : await freePort();
-}
-
 /** Starts a node on loopback, with helpers to wait for its events and counters. */
 async function startNode(t: Test, name: string, change: Partial<GossipConfig> = {}) {
-  const port = await freePort();
+  const port = await reservePort();
   const config = { name, address: HOST, port, generation: 1, tuning: FAST, ...change };
-  const deps = { random: seededRandom(port), cipher: new NodeGossipCipher() };
+  const deps = { random: RANDOM, cipher: new NodeGossipCipher() };
   const gossip = new Gossip(deps, config, clock.nowMs());
   const events: GossipEvent[] = [];
   let wake = (): void => {};
@@ -202,7 +187,7 @@ test('a gossip ping over TCP gets an ack, and binding a port in use causes a des
 });
 
 test('A connection with a TLS handshake leaves gossip unread', async (t) => {
-  const config = { name: 'a', address: HOST, port: await freePort(), generation: 1 };
+  const config = { name: 'a', address: HOST, port: await reservePort(), generation: 1 };
   const gossip = new Gossip({ random: seededRandom(1) }, config, clock.nowMs());
   const transport = new GossipTransport(
     { gossip, clock, log: SILENT_LOG },

@@ -17,7 +17,7 @@ import { readBackup, restoreBackup } from '../../src/io/store/backup.ts';
 import { MemoryStore } from '../../src/io/store/memory.ts';
 import { SealedStore } from '../../src/io/store/sealed.ts';
 import { StateKeyFile } from '../../src/io/store/state-key.ts';
-import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemSchedule } from '../../src/io/system.ts';
+import { SYSTEM_CLOCK, sha256, systemSchedule } from '../../src/io/system.ts';
 import { Manager } from '../../src/manager/manager.ts';
 import { RecordFormats } from '../../src/manager/state/record-formats.ts';
 import { NodeFiles } from '../../src/node/files/node-files.ts';
@@ -27,7 +27,10 @@ import { TaskStore } from '../../src/runtime/task-store.ts';
 import { FIRST_RELEASE, RELEASES, unpackFixture } from '../releases/release.ts';
 import { FAKE_CERTIFICATES } from '../support/manager/fake-certificates.ts';
 import { timerScope } from '../support/scopes.ts';
+import { seededRandom } from '../support/seed.ts';
 import { dropAddedValues, dropOmittedValues, dropUnstored } from './recorded-objects.ts';
+
+const RANDOM = seededRandom();
 
 /** Backup passphrase that `test/releases/record-state.ts` uses. */
 const PASSPHRASE = 'correct horse';
@@ -62,7 +65,7 @@ async function sameObjects(
   const deps = {
     store,
     clock: SYSTEM_CLOCK,
-    random: SYSTEM_RANDOM,
+    random: RANDOM,
     schedule: systemSchedule,
     probeHost: async () => false,
     sha256,

@@ -3,7 +3,7 @@
 // Only the DNS server has its own thread, whose timeouts take their real time.
 import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
-import { connect, createServer, Socket } from 'node:net';
+import { connect, Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { mock } from 'node:test';
@@ -21,9 +21,13 @@ import { Engine } from '../../src/io/engine.ts';
 import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
 import { GossipTransport } from '../../src/io/gossip-transport.ts';
 import { serveHttp, serveTls, tlsAcceptor } from '../../src/io/http-server.ts';
-import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../../src/io/system.ts';
+import { SYSTEM_CLOCK } from '../../src/io/system.ts';
 import { query } from '../dns/queries.ts';
 import { identityFrom, MAKER } from '../support/manager/certificates.ts';
+import { seededRandom } from '../support/seed.ts';
+import { reservePort } from '../support/unique.ts';
+
+const RANDOM = seededRandom();
 
 const HOST = '127.0.0.1';
 const GET = 'GET / HTTP/1.1\r\nHost: localhost\r\n\r\n';
@@ -86,23 +90,15 @@ async function httpSocket(t: Test, hasEngine: boolean): Promise<Open> {
 }
 
 async function gossipPort(t: Test, onTls?: (socket: Socket) => void): Promise<number> {
-  const finder = createServer().listen(0, HOST);
-  await once(finder, 'listening');
-  const { port } = finder.address() as { readonly port: number };
-  await once(finder.close(), 'close');
+  const port = await reservePort();
   const config = { name: 'a', address: HOST, port, generation: 1 };
-  const deps = { random: SYSTEM_RANDOM, cipher: new NodeGossipCipher() };
+  const deps = { random: RANDOM, cipher: new NodeGossipCipher() };
   const gossip = new Gossip(deps, config, SYSTEM_CLOCK.nowMs());
   const transport = new GossipTransport(
     { gossip, clock: SYSTEM_CLOCK, log: SILENT_LOG },
     { onEvent: () => {}, ...(onTls && { onTls }) },
   );
-  try {
-    await transport.start();
-  } catch (error) {
-    if (!String(error).includes('EADDRINUSE')) throw error;
-    return await gossipPort(t, onTls);
-  }
+  await transport.start();
   t.teardown(() => transport.close());
   return port;
 }
@@ -131,7 +127,7 @@ async function dnsPort(t: Test, clients: number): Promise<Open> {
   const server = DnsServer.start({ log: SILENT_LOG, forward: { upstreams: [] } });
   t.teardown(() => server.close());
   const scope = { kind: 'network', networkId: 'backend' } as const;
-  const [state] = server.listen([{ address: parseIpv4(HOST), port: 0, scope }]);
+  const [state] = server.listen([{ address: parseIpv4(HOST), port: await reservePort(), scope }]);
   let count = 0;
   return () => {
     const localAddress = `127.0.0.${1 + (count++ % clients)}`;

@@ -1,4 +1,4 @@
-import { createHash, randomBytes } from 'node:crypto';
+import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdtempSync, renameSync, rmSync, symlinkSync } from 'node:fs';
 import {
@@ -20,6 +20,9 @@ import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { Engine } from '../../src/io/engine.ts';
 import { serveHttp } from '../../src/io/http-server.ts';
+import { seededBytes } from '../support/seed.ts';
+
+const randomBytes = seededBytes();
 
 /** An agent's API server that proxies to an engine socket. */
 interface Front {

@@ -1,18 +1,18 @@
 // Reads the underlay and the routes of a network namespace from the kernel.
-import { randomBytes } from 'node:crypto';
 import { type Test, test } from 'tap';
 import { findUnderlay, hostRoutes } from '../../src/io/host-facts.ts';
 import { createNetns, deleteNetns, runInNetns, writeSysctls } from '../../src/io/linux/netns.ts';
 import { IpCommand } from '../../src/io/routing/ip-command.ts';
 import { canMakeLab } from '../support/lab/lab.ts';
 import { enterNetns } from '../support/lab/own-netns.ts';
+import { uniqueHex } from '../support/unique.ts';
 
 const AS_ROOT = { skip: !canMakeLab() && 'needs root' };
 const ip = new IpCommand();
 
 /** Enters a new namespace with the uplinks `up1` and `up2`. */
 async function enterHost(t: Test): Promise<void> {
-  const name = `weft-t${randomBytes(4).toString('hex')}-routes`;
+  const name = `weft-t${uniqueHex(4)}-routes`;
   await createNetns(name);
   t.teardown(() => deleteNetns(name));
   enterNetns(t, name);

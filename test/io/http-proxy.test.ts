@@ -5,13 +5,14 @@ import { type Test, test } from 'tap';
 import { type ForwardTarget, forward, NotSentError } from '../../src/io/http-proxy.ts';
 import { tlsClientOptions, tlsServerOptions } from '../../src/io/pki/tls-options.ts';
 import { identityFrom, MAKER } from '../support/manager/certificates.ts';
+import { reservePort } from '../support/unique.ts';
 
 const root = await MAKER.newRoot(Date.now());
 const identity = await identityFrom(root, { role: 'manager', nodeId: 'manager1' });
 
 /** Starts `server` on a loopback port and returns the server as a forwarding target. */
 async function serve(t: Test, server: Server, failover: Promise<void>): Promise<ForwardTarget> {
-  server.listen(0, '127.0.0.1');
+  server.listen(await reservePort(), '127.0.0.1');
   await once(server, 'listening');
   t.teardown(() => {
     server.closeAllConnections();

@@ -10,6 +10,7 @@ import { ManagerClient } from '../../src/io/manager-client.ts';
 import type { TlsIdentity } from '../../src/io/pki/tls-identity.ts';
 import { tlsClientOptions, tlsServerOptions } from '../../src/io/pki/tls-options.ts';
 import { identityFrom, MAKER } from '../support/manager/certificates.ts';
+import { reservePort } from '../support/unique.ts';
 
 const HOST = '127.0.0.1';
 const REPORT = { tasks: [], portConflicts: [] };
@@ -36,7 +37,7 @@ async function record(t: Test, identity: TlsIdentity = manager): Promise<Recorde
   const stop = (): void => server.close().closeAllConnections();
   const recorder: Recorder = { port: 0, sockets: [], drops: 0, stop };
   server.keepAliveTimeout = 0;
-  await once(server.listen(0, HOST), 'listening');
+  await once(server.listen(await reservePort(), HOST), 'listening');
   t.teardown(stop);
   recorder.port = (server.address() as AddressInfo).port;
   return recorder;

@@ -1,7 +1,6 @@
 import { test } from 'tap';
 import { formatIp, type Ip, parseIp } from '../../src/core/net/ip.ts';
 import { NODE_NOISE_CRYPTO as crypto } from '../../src/io/noise-crypto.ts';
-import { SYSTEM_RANDOM as random } from '../../src/io/system.ts';
 import { labelBytes } from '../../src/noise/crypto.ts';
 import {
   type DirectEffect,
@@ -9,6 +8,9 @@ import {
   DirectPaths,
   type ProbedPeer,
 } from '../../src/noise/direct-paths.ts';
+import { seededRandom } from '../support/seed.ts';
+
+const random = seededRandom();
 
 type Send = Extract<DirectEffect, { kind: 'send' }>;
 

@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import { test } from 'tap';
 import {
   COOKIE_REPLY_BYTES,
@@ -13,6 +12,9 @@ import {
   RESPONSE_BYTES,
   tai64n,
 } from '../../src/noise/handshake-messages.ts';
+import { seededBytes } from '../support/seed.ts';
+
+const randomBytes = seededBytes();
 
 test('Noise protocol messages have the same sizes as in WireGuard', (t) => {
   t.same([INITIATION_BYTES, RESPONSE_BYTES, COOKIE_REPLY_BYTES], [148, 92, 64]);

@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import { test } from 'tap';
 import { NODE_NOISE_CRYPTO as crypto } from '../../src/io/noise-crypto.ts';
 import { CookieJar } from '../../src/noise/cookie.ts';
@@ -13,7 +12,10 @@ import {
 } from '../../src/noise/handshake-messages.ts';
 import { SecureChannels } from '../../src/noise/secure-channels.ts';
 import type { SecureEffect } from '../../src/noise/secure-effects.ts';
+import { seededBytes, seededRandom } from '../support/seed.ts';
 import { NoiseSim, type SimNode } from '../support/sim/noise-sim.ts';
+
+const randomBytes = seededBytes();
 
 function pair(seed = 1): readonly [NoiseSim, SimNode, SimNode] {
   const sim = new NoiseSim(2, seed);
@@ -442,7 +444,7 @@ test('100,000 corrupted messages cause no exception and do not change an encrypt
     [MESSAGE_INITIATION, MESSAGE_RESPONSE].flatMap((type) => sentTo(node, type)),
   );
   const macs = new CookieJar(
-    { crypto, clock: sim.clock, random: { next: Math.random, bytes: randomBytes } },
+    { crypto, clock: sim.clock, random: seededRandom() },
     b.keys.publicKey,
   );
   const before = [...b.sessions.keys()];

@@ -134,7 +134,7 @@ test('clampMss() changes only the MSS and the checksum, which stays correct', (t
       t.ok(differs.every((at) => at === TCP + 16 || at === TCP + 17 || at >= TCP + 22));
       t.ok(differs.filter((at) => at >= TCP + 20).length <= 2);
     }),
-    { numRuns: 3000, seed: 7 },
+    { numRuns: 3000 },
   );
   t.ok(changed > 300, `${changed} of them were lowered`);
   t.end();

@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -8,6 +7,7 @@ import { killProcess } from '../../src/io/process.ts';
 import type { TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import type { LogOptions, LogRecord, TaskRuntime } from '../../src/runtime/task-runtime.ts';
 import { removeControlGroups, unmountBelow } from '../support/lab/leftovers.ts';
+import { uniqueHex } from '../support/unique.ts';
 
 export const SYSTEM_CLOCK: Clock = { nowMs: () => performance.now(), epochMs: () => Date.now() };
 
@@ -23,7 +23,7 @@ export interface Scratch {
  */
 export async function scratch(t: { teardown(fn: () => Promise<void>): void }): Promise<Scratch> {
   const directory = await mkdtemp(join(tmpdir(), 'weft-test-'));
-  const netnsPrefix = `weft-t${randomBytes(4).toString('hex')}-`;
+  const netnsPrefix = `weft-t${uniqueHex(4)}-`;
   t.teardown(async () => {
     for (const name of await listNetns(netnsPrefix)) {
       for (const pid of await processesInNetns(name)) killProcess(pid);

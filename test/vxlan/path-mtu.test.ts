@@ -2,22 +2,11 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import type { Random } from '../../src/core/capabilities.ts';
 import { PathMtu, type PathState } from '../../src/vxlan/path-mtu.ts';
+import { seededRandom } from '../support/seed.ts';
 
 const START_MS = 5_000;
 const OUTER_IPV4_BYTES = 28;
 const OUTER_IPV6_BYTES = 48;
-
-/** Returns a seeded mulberry32 generator, so that runs are reproducible. */
-function seeded(seed: number): Random {
-  let state = seed;
-  const next = (): number => {
-    state = (state + 0x6d2b_79f5) | 0;
-    let mixed = Math.imul(state ^ (state >>> 15), 1 | state);
-    mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), 61 | mixed);
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
-  };
-  return { next, bytes: (length) => Uint8Array.from({ length }, () => next() * 256) };
-}
 
 /** Simulated path and peer. Tests may change the fields during a run. */
 interface Path {
@@ -52,8 +41,8 @@ class Simulation {
     this.path = { carriesBytes: 1500, rttMs: 1, loss: 0, answers: true, ...path };
     const ipv6 = options.ipv6 ?? false;
     this.#headerBytes = ipv6 ? OUTER_IPV6_BYTES : OUTER_IPV4_BYTES;
-    const random = seeded(options.seed ?? 1);
-    this.#chance = seeded((options.seed ?? 1) + 77);
+    const random = seededRandom(options.seed ?? 1);
+    this.#chance = seededRandom((options.seed ?? 1) + 77);
     this.prober = new PathMtu(random, { linkMtuBytes: options.link ?? 1500, ipv6 }, this.nowMs);
   }
 

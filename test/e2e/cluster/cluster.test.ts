@@ -3,6 +3,7 @@ import { existsSync, readdirSync } from 'node:fs';
 import { test } from 'tap';
 import { eventually, type LabAgent, startCluster, taskNetns } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { hasNftPort } from '../../support/lab/nft-ports.ts';
 import {
   aliveMembers,
   HTTP_PORT,
@@ -356,8 +357,8 @@ test('a cluster of three hosts runs, scales and removes services', {
       return netnsOf.every((name) => !existsSync(`/run/netns/${name}`)) || undefined;
     });
     await eventually('nft rules are gone', async () => {
-      const texts = await Promise.all(agents.map(({ host }) => ruleset(host)));
-      return texts.every((text) => !text.includes(String(PUBLISHED))) || undefined;
+      const found = await Promise.all(agents.map(({ host }) => hasNftPort(lab, host, PUBLISHED)));
+      return !found.includes(true) || undefined;
     });
     const [reply] = await client.get(urls, 1);
     t.equal(reply?.ok, false, 'the port is closed');

@@ -3,7 +3,7 @@
 // cluster with `--force-new-cluster` or from a backup. In the end, every acknowledged write must
 // exist, unless a recovery has listed the write as lost.
 //
-// CHAOS_SEED and CHAOS_SECONDS select a different or longer run:
+// CHAOS_SECONDS selects a longer run:
 // `TAP_TIMEOUT=1500 CHAOS_SECONDS=600 npm test -- test/e2e/cluster/manager-chaos.test.ts`.
 import { setTimeout as delay } from 'node:timers/promises';
 import { type Test, test } from 'tap';
@@ -20,10 +20,9 @@ import {
   WriteLedger,
 } from '../../support/lab/manager-hosts.ts';
 import { statusOf } from '../../support/lab/services.ts';
-import { seededRandom } from '../../support/manager/manager-lab.ts';
+import { SEED, seededRandom } from '../../support/seed.ts';
 import { Recoveries, watchLeaders } from './recoveries.ts';
 
-const SEED = Number(process.env.CHAOS_SEED ?? 1);
 const SECONDS = Number(process.env.CHAOS_SECONDS ?? 20);
 const REPLICAS = 6;
 const WAIT_MS = 120_000;

@@ -1,9 +1,12 @@
 // Tests weft nodes and agents of Debian's serf in one gossip cluster.
 import { spawnSync } from 'node:child_process';
-import { randomBytes } from 'node:crypto';
 import { type Test, test } from 'tap';
 import { eventually } from '../../support/lab/cluster.ts';
+import { seededBytes } from '../../support/seed.ts';
+import { reserveNumber } from '../../support/unique.ts';
 import { MixedCluster, type MixedMember, type SerfAgent, type WeftNode } from './mixed-cluster.ts';
+
+const randomBytes = seededBytes();
 
 const TIMEOUT_MS = 240_000;
 const WAIT_MS = 60_000;
@@ -214,20 +217,16 @@ const KINDS = [
   { name: 'compressed and encrypted', encrypted: true, compressed: true },
 ];
 const skip = spawnSync('serf', ['version']).error !== undefined && 'needs serf';
-/**
- * First address block of this run, as the octet after 127. It depends on the process ID, because
- * several checkouts may run this test at once.
- */
-const FIRST_OCTET = 4 + (process.pid % 60) * KINDS.length;
 
 test('weft nodes and serf agents form one gossip cluster', { skip }, async (t) => {
   t.jobs = KINDS.length;
   t.setTimeout(TIMEOUT_MS);
   await Promise.all(
-    KINDS.map(async ({ name, encrypted, compressed }, index) => {
+    KINDS.map(async ({ name, encrypted, compressed }) => {
       const key = encrypted ? randomBytes(32).toString('base64') : undefined;
       await t.test(name, { timeout: TIMEOUT_MS, buffered: true }, async (sub) => {
-        const cluster = new MixedCluster({ prefix: `127.${FIRST_OCTET + index}`, compressed, key });
+        const octet = await reserveNumber('loopback-block', 4, 254);
+        const cluster = new MixedCluster({ prefix: `127.${octet}`, compressed, key });
         sub.teardown(() => cluster.close());
         await life(sub, cluster);
       });

@@ -1,5 +1,5 @@
 // Tests `-H ssh://` with OpenSSH's client and server.
-import { createHash, randomBytes } from 'node:crypto';
+import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { buffer, text } from 'node:stream/consumers';
@@ -8,7 +8,10 @@ import { eventually, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab, type Output } from '../../support/lab/lab.ts';
 import { Lines } from '../../support/lab/lines.ts';
 import { borrowCluster } from '../../support/lab/shared-cluster.ts';
+import { seededBytes } from '../../support/seed.ts';
 import { startSshServer } from './ssh-server.ts';
+
+const randomBytes = seededBytes();
 
 const STACK = `
 services:

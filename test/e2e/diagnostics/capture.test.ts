@@ -185,7 +185,7 @@ test('the CLI shows packets, flows and peer counters', {
       );
       const elsewhere = Object.keys(pingsIn(await runs.other.interrupted()));
       t.equal(elsewhere.length, 4);
-      t.notOk(elsewhere.some((one) => one.includes(here.address)));
+      t.notOk(elsewhere.some((one) => one.split(/[^\d.]/).includes(here.address)));
       t.match(runs.all.errors, new RegExp(`^${all.packets.length} frames captured, 0 dropped\n$`));
       readByWireshark(t, `${lab.folder}/all.pcapng`, all.packets.length);
       const nowUs = Date.now() * 1_000;

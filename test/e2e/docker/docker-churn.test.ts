@@ -1,7 +1,7 @@
 // Starts and stops containers of all kinds at random on three hosts. Then checks that nothing is
 // missing or leaked.
 //
-// CHURN_SEED, CHURN_SECONDS and CHURN_CONTAINERS select a different or longer run:
+// CHURN_SECONDS and CHURN_CONTAINERS select a longer or larger run:
 // `TAP_TIMEOUT=900 CHURN_SECONDS=300 CHURN_CONTAINERS=50 npm test --
 // test/e2e/docker/docker-churn.test.ts`.
 import { test } from 'tap';
@@ -10,10 +10,10 @@ import { Observer } from '../../support/churn/observer.ts';
 import { startEngineCluster, stopEngines } from '../../support/docker/engine-hosts.ts';
 import { startScript } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { SEED } from '../../support/seed.ts';
 
 const HOSTS = 3;
 const NETWORKS = { first: 'shop', second: 'more' };
-const SEED = numberOf('CHURN_SEED', 1);
 const SECONDS = numberOf('CHURN_SECONDS', 12);
 const CONTAINERS = numberOf('CHURN_CONTAINERS', 18);
 /**

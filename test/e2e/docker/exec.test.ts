@@ -1,7 +1,7 @@
 // Tests `weft service exec` and `docker exec`. The tasks run on the worker host2. host1 leads, host3
 // follows and has no engine, and host4 is a worker of the last release.
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
-import { createHash, randomBytes } from 'node:crypto';
+import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { Readable } from 'node:stream';
@@ -24,6 +24,10 @@ import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { join } from '../../support/lab/manager-hosts.ts';
 import { runningTasks } from '../../support/lab/services.ts';
 import { TlsClient } from '../../support/manager/tls-manager.ts';
+import { seededBytes } from '../../support/seed.ts';
+import { uniqueHex } from '../../support/unique.ts';
+
+const randomBytes = seededBytes();
 
 const SERVICES = ['box', 'bare'] as const;
 const BULK_MEGABYTES = 100;
@@ -65,7 +69,7 @@ async function begun(child: ChildProcess) {
 }
 
 function uniqueSeconds(): string {
-  return `9${randomBytes(3).readUIntBE(0, 3)}`;
+  return `9${Number.parseInt(uniqueHex(3), 16)}`;
 }
 
 function isSleeping(seconds: string): boolean {

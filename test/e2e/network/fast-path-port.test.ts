@@ -1,9 +1,11 @@
 // Blocks the fast path port of two agents with nftables while a TCP connection runs between them.
-import { randomBytes } from 'node:crypto';
 import { test } from 'tap';
 import { eventually, LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { ECHO_PORT, runningTasks, SERVER_COMMAND, TestClient } from '../../support/lab/services.ts';
+import { seededBytes } from '../../support/seed.ts';
+
+const randomBytes = seededBytes();
 
 /** Default fast path port: the data path port plus 1. */
 const PORT = 4790;

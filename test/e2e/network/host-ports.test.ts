@@ -9,6 +9,7 @@ import {
   startCluster,
 } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { hasNftPort } from '../../support/lab/nft-ports.ts';
 import {
   ECHO_PORT,
   HTTP_PORT,
@@ -157,10 +158,6 @@ async function flowsTo(agent: LabAgent, service: string): Promise<readonly (stri
   return flows.map(({ way, service: to }) => `${way} ${to}`);
 }
 
-async function rules({ lab }: Setup, { host }: LabAgent): Promise<string> {
-  return (await lab.exec(host, ['nft', 'list', 'table', 'inet', 'weft'])).stdout;
-}
-
 /**
  * Checks that an agent restart breaks no connection, loses no datagram and keeps the assigned port
  * numbers.
@@ -307,11 +304,13 @@ test('host-mode ports lead to the task on the same host', {
 
   t.test('host-mode ports close when their task is removed', async (t) => {
     const { agent } = web[0]!;
-    t.match(await rules(setup, agent), String(PUBLISHED));
+    t.ok(await hasNftPort(setup.lab, agent.host, PUBLISHED));
     await manager.weft('service', 'rm', 'web');
     await eventually('the port is closed', async () => {
-      const rest = await Promise.all(agents.map((one) => rules(setup, one)));
-      return rest.every((text) => !text.includes(String(PUBLISHED))) || undefined;
+      const found = await Promise.all(
+        agents.map(({ host }) => hasNftPort(setup.lab, host, PUBLISHED)),
+      );
+      return !found.includes(true) || undefined;
     });
     for (const { agent } of web) t.ok(await refuses(client, agent, PUBLISHED));
     t.not((await chosenPorts(setup, 'any')).length, 0, 'the ports of other services remain');

@@ -13,10 +13,10 @@ import {
   TestClient,
   vipOf,
 } from '../../support/lab/services.ts';
+import { SEED } from '../../support/seed.ts';
 import type { HostileAddresses } from '../../support/traffic/hostile.ts';
 import type { Storm } from '../../support/traffic/packet-storm.ts';
 
-const SEED = Number(process.env.WEFT_SEED ?? 1);
 const PUBLISHED = 8080;
 const MEGABYTES_4 = 4 * 1024 * 1024;
 /**

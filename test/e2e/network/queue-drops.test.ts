@@ -58,6 +58,22 @@ test('drops in front of the agent are counted', {
     process.kill(agent.pid, 'SIGSTOP');
     await work().finally(() => process.kill(agent.pid, 'SIGCONT'));
   };
+  /** Counts the frames that the agent has read from its TAPs, or that the TAPs have dropped. */
+  const dequeued = async (): Promise<number> => {
+    let frames = 0;
+    for (const netns of [agent.host, withTap]) {
+      const { stdout } = await lab.exec(netns, ['ip', '-j', '-s', 'link', 'show', 'type', 'tun']);
+      for (const { stats64 } of JSON.parse(stdout))
+        frames += stats64.tx.packets + stats64.tx.dropped;
+    }
+    return frames;
+  };
+  /** Overflows a TAP, and waits until it is empty. Frames left there would add to later drops. */
+  const overflow = async (...target: Parameters<typeof flood>): Promise<void> => {
+    const all = (await dequeued()) + QUEUE_FRAMES + EXCESS;
+    await whileStopped(() => flood(...target));
+    await eventually('the queue is empty', async () => (await dequeued()) >= all || undefined);
+  };
   const overflows = async () => {
     const drops = Object.entries((await statusOf(agent)).dataPlane?.drops ?? {});
     return Object.fromEntries(drops.filter(([reason]) => reason.startsWith('overflow-')));
@@ -73,13 +89,13 @@ test('drops in front of the agent are counted', {
   t.same(await overflows(), {}, 'a quiet node drops nothing');
   t.equal((await metrics()).match(/^weft_drops_total\{reason="overflow-\w+"\} 0$/gm)?.length, 5);
 
-  await whileStopped(() => flood(agent.host));
+  await overflow(agent.host);
   await expectExcess('overflow-host', 1);
-  await whileStopped(() => flood(withVeth));
+  await overflow(withVeth);
   await expectExcess('overflow-task', 1);
-  await whileStopped(() => flood(withTap));
+  await overflow(withTap);
   await expectExcess('overflow-task', 2);
-  await whileStopped(() => flood(outside, agent.host.address, 4790));
+  await overflow(outside, agent.host.address, 4790);
   await expectExcess('overflow-miss', 1);
   await whileStopped(() => flood(outside, agent.host.address, 4789));
   t.ok(((await overflows())['overflow-underlay'] ?? 0) > EXCESS, 'overflow-underlay');

@@ -5,6 +5,7 @@ import { existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { test } from 'tap';
 import { eventually, LabAgent, startCluster, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { hasNftPort } from '../../support/lab/nft-ports.ts';
 import {
   HTTP_PORT,
   runningTasks,
@@ -229,9 +230,8 @@ test('invalid user input is refused with a clear message', {
       );
       t.match(portConflicts, [{ port: 9090, holder: new RegExp(`\\(pid ${other.pid}\\)`) }]);
       t.match((await spare.weft('status')).stdout, new RegExp(`9090/tcp.*pid ${other.pid}`));
-      const { stdout } = await lab.exec(spare.host, ['nft', 'list', 'table', 'inet', 'weft']);
-      t.notMatch(stdout, '9090', 'the process keeps its port');
-      t.match(stdout, '8080', 'the other service keeps its published port');
+      t.notOk(await hasNftPort(lab, spare.host, 9090), 'the process keeps its port');
+      t.ok(await hasNftPort(lab, spare.host, 8080), 'the other service keeps its published port');
       await manager.weft('service', 'rm', 'taken');
       other.kill();
     },

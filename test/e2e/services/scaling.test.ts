@@ -2,6 +2,7 @@
 import { type Test, test } from 'tap';
 import { type Cluster, eventually } from '../../support/lab/cluster.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
+import { hasNftPort } from '../../support/lab/nft-ports.ts';
 import { runningTasks, tasksOf, vipOf } from '../../support/lab/services.ts';
 import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 import { ConcurrentLoad, DELAYING_SERVER } from '../../support/traffic/concurrent-load.ts';
@@ -25,10 +26,7 @@ async function scales(t: Test, cluster: Cluster): Promise<void> {
   const worker = agents[1] ?? manager;
   await eventually(
     'the worker publishes the port',
-    async () => {
-      const { stdout } = await lab.exec(worker.host, ['nft', 'list', 'ruleset']);
-      return stdout.includes('8080') || undefined;
-    },
+    async () => (await hasNftPort(lab, worker.host, 8080)) || undefined,
     TIMEOUT_MS,
   );
   t.same(await tasksOf(cluster, 'web'), [], 'starts without a task');

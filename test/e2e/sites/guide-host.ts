@@ -1,10 +1,10 @@
 import type { ChildProcess } from 'node:child_process';
-import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { WEFT } from '../../support/lab/cluster.ts';
 import { IsolatedHost } from '../../support/lab/isolated-host.ts';
 import type { Lab, LabHost, Output } from '../../support/lab/lab.ts';
+import { uniqueHex } from '../../support/unique.ts';
 
 const PID_FILE = '/run/weft-agent.pid';
 
@@ -40,7 +40,7 @@ export class GuideHost {
   /** Starts the host without an agent. Close it before the lab. */
   static async start(lab: Lab, host: LabHost): Promise<GuideHost> {
     const isolated = await IsolatedHost.start(lab, host);
-    isolated.write('/etc/machine-id', `${randomBytes(16).toString('hex')}\n`);
+    isolated.write('/etc/machine-id', `${uniqueHex(16)}\n`);
     isolated.write('/etc/weft/agent.yaml', '');
     return new GuideHost(isolated);
   }

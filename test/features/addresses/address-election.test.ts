@@ -3,7 +3,7 @@ import { AddressElection } from '../../../src/features/addresses/address-electio
 import { AddressOffers, rankNodes } from '../../../src/features/addresses/address-offers.ts';
 import { PeerLiveness, TICK_MS } from '../../../src/features/addresses/peer-liveness.ts';
 import { vacancyWarnings } from '../../../src/protocol/address-holders.ts';
-import { seededRandom } from '../../support/sim/gossip-sim.ts';
+import { seededRandom } from '../../support/seed.ts';
 import { AddressSim, placeOf, SUSPICION_TICKS } from './address-sim.ts';
 
 const ADDRESS = '192.0.2.100';

@@ -1,7 +1,7 @@
 // Tests dead links and the rates of ARP and ND. The simulator itself asserts the limits of each frame.
 import { test } from 'tap';
 import { rankNodes } from '../../../src/features/addresses/address-offers.ts';
-import { seededRandom } from '../../support/sim/gossip-sim.ts';
+import { seededRandom } from '../../support/seed.ts';
 import { AddressSim, DEAD_LINK_TICKS, SECOND_TICKS } from './address-sim.ts';
 
 const [ADDRESS, ADDRESS6] = ['192.0.2.100', '2001:db8::100'];

@@ -7,7 +7,7 @@ import type { Offer } from '../../../src/features/addresses/address-offers.ts';
 import type { Place } from '../../../src/features/addresses/address-places.ts';
 import type { LinkQuery } from '../../../src/features/addresses/link-watch.ts';
 import { TICK_MS } from '../../../src/features/addresses/peer-liveness.ts';
-import { seededRandom } from '../../support/sim/gossip-sim.ts';
+import { seededRandom } from '../../support/seed.ts';
 
 /** Ticks after which the simulated gossip hides the offer of an unreachable node. */
 export const SUSPICION_TICKS = 24;

@@ -16,6 +16,7 @@ import type { QueriedNode, QueryEnv } from '../../../src/node/queries/node-queri
 import { serveRoutes } from '../../../src/protocol/http/route-server.ts';
 import { splitRequest } from '../../../src/protocol/route.ts';
 import type { ServiceAssignment } from '../../../src/protocol/session-protocol.ts';
+import { seededRandom } from '../../support/seed.ts';
 
 export const START_MS: number = Date.UTC(2026, 0, 1);
 export const WEB = '10.0.1.5';
@@ -156,7 +157,7 @@ export class RigNode {
     this.view = new EndpointIndex(`${name}-id`);
     this.flows = new Flows({
       clock: rig.clock,
-      random: { next: Math.random, bytes: (length) => new Uint8Array(length) },
+      random: { next: seededRandom().next, bytes: (length) => new Uint8Array(length) },
       source: source ?? this.source,
       view: this.view,
       assignments: () => ({

@@ -15,7 +15,7 @@ import {
   MESSAGE_INITIATION,
   RESPONSE_BYTES,
 } from '../../../src/noise/handshake-messages.ts';
-import { seededRandom } from '../../support/sim/gossip-sim.ts';
+import { seededRandom } from '../../support/seed.ts';
 import { NoiseSim, type SimNode } from '../../support/sim/noise-sim.ts';
 import { type FuzzTarget, require } from '../target.ts';
 

@@ -1,6 +1,3 @@
-// test/e2e/sites/way-back.test.ts has real firewalls and routers.
-import { once } from 'node:events';
-import { type AddressInfo, createServer } from 'node:net';
 import { type Test, test } from 'tap';
 import { answerWayBack } from '../../../src/host/manager/way-back-route.ts';
 import { HttpError } from '../../../src/io/http-client.ts';
@@ -11,6 +8,7 @@ import { type JoiningHost, testWayBack } from '../../../src/node/session/way-bac
 import type { ProbedPort, WayBack } from '../../../src/protocol/session-protocol.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
 import { ManagerLab } from '../../support/manager/manager-lab.ts';
+import { reservePort } from '../../support/unique.ts';
 
 const log = systemLog('silent');
 const NONCE = 'a'.repeat(32);
@@ -78,12 +76,9 @@ test('a manager sends no probe for a bad request', async (t) => {
   t.same(sent, []);
 });
 
-/** Returns a TCP and a UDP port with a number that is free on loopback. */
-async function freePorts(): Promise<[ProbedPort, ProbedPort]> {
-  const server = createServer().listen(0, LOOPBACK);
-  await once(server, 'listening');
-  const { port } = server.address() as AddressInfo;
-  await once(server.close(), 'close');
+/** Reserves a TCP and a UDP port with the same number. */
+async function reservePorts(): Promise<[ProbedPort, ProbedPort]> {
+  const port = await reservePort();
   return [
     { port, protocol: 'tcp' },
     { port, protocol: 'udp' },
@@ -91,7 +86,7 @@ async function freePorts(): Promise<[ProbedPort, ProbedPort]> {
 }
 
 test('a probe counts only with the nonce of the listener', async (t) => {
-  const [tcp, udp] = await freePorts();
+  const [tcp, udp] = await reservePorts();
   const [listener, sender] = [new ProbeListener(NONCE), new ProbeSender()];
   t.teardown(() => Promise.all([listener.close(), sender.close()]));
   for (const port of [tcp, udp]) await listener.listen(LOOPBACK, port);
@@ -120,7 +115,7 @@ test('a host behind NAT must connect from its advertised address', async (t) => 
 });
 
 test('a host asks again for a lost probe, and skips a port that is in use', async (t) => {
-  const [[tcp, udp], [taken]] = [await freePorts(), await freePorts()];
+  const [[tcp, udp], [taken]] = [await reservePorts(), await reservePorts()];
   const [holder, sender] = [new ProbeListener(NONCE), new ProbeSender()];
   t.teardown(() => Promise.all([holder.close(), sender.close()]));
   await holder.listen(LOOPBACK, taken);

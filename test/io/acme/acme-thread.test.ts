@@ -7,6 +7,7 @@ import { test } from 'tap';
 import { acmeOnThread } from '../../../src/io/acme/acme-thread.ts';
 import type { AcmeError } from '../../../src/pki/acme.ts';
 import { SITE_ROOT, siteCertificate } from '../../support/http/site-certificates.ts';
+import { reservePort } from '../../support/unique.ts';
 
 type Answer = readonly [status: number, body: unknown, headers?: Record<string, string>];
 
@@ -29,7 +30,7 @@ test('the client reports what a CA answers', async (t) => {
     const directory = { newNonce: `${at}/nonce`, newAccount: `${at}/new`, newOrder: `${at}/order` };
     const [status, body, headers] = answers[url]?.shift() ?? [200, directory];
     response.writeHead(status, { 'replay-nonce': 'n', ...headers }).end(JSON.stringify(body));
-  }).listen(0, '127.0.0.1');
+  }).listen(await reservePort(), '127.0.0.1');
   t.teardown(() => server.close().closeAllConnections());
   await once(server, 'listening');
   const at = `https://127.0.0.1:${(server.address() as AddressInfo).port}`;

@@ -1,10 +1,13 @@
-import { createCipheriv, randomBytes } from 'node:crypto';
+import { createCipheriv } from 'node:crypto';
 import { gcm } from '@noble/ciphers/aes.js';
 import fc from 'fast-check';
 import { test } from 'tap';
 import type { AeadProvider } from '../../../src/io/aead/aead.ts';
 import { aeadProviders, chooseAead } from '../../../src/io/aead/choose.ts';
 import { Arena } from '../../../src/io/linux/arena.ts';
+import { seededBytes } from '../../support/seed.ts';
+
+const randomBytes = seededBytes();
 
 const KEY = new Uint8Array(randomBytes(32));
 const HEADER = Uint8Array.of(4, 0, 0, 0, 9, 8, 7, 6);

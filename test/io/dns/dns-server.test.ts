@@ -15,6 +15,8 @@ import { collectGarbage } from '../../../src/io/idle-gc.ts';
 import { makeRandom } from '../../dataplane/frames.ts';
 import { endpoint, network, parseMessage, query, service, summarize } from '../../dns/queries.ts';
 import { eventually } from '../../support/lab/cluster.ts';
+import { SEED } from '../../support/seed.ts';
+import { reservePort } from '../../support/unique.ts';
 import { dig, digShort, digStatus } from './dig.ts';
 import { blackHole, TestUpstream } from './upstream.ts';
 
@@ -41,7 +43,9 @@ async function start(
   const server = DnsServer.start({ log: SILENT_LOG, forward: { upstreams: [] }, ...options });
   t.teardown(() => server.close());
   for (const one of [BACKEND, FRONT]) server.setNetwork(one);
-  const [state] = server.listen([{ address: LOOPBACK, port: 0, scope: scopeOf(BACKEND.id) }]);
+  const [state] = server.listen([
+    { address: LOOPBACK, port: await reservePort(), scope: scopeOf(BACKEND.id) },
+  ]);
   t.equal(state?.failure, undefined);
   return { server, port: state?.port ?? 0 };
 }
@@ -131,7 +135,7 @@ test('each listen address of the DNS server resolves names for its own network o
 test('an unassigned or busy listen address does not block the DNS server’s other addresses', async (t) => {
   const { server, port } = await start(t);
   const other = createSocket('udp4');
-  other.bind(0, '127.0.0.3');
+  other.bind(await reservePort(), '127.0.0.3');
   await once(other, 'listening');
   const taken = {
     address: parseIp('127.0.0.3'),
@@ -347,7 +351,7 @@ test(`the DNS server survives ${CAMPAIGN} mutated queries over UDP and TCP`, asy
   const upstream = await new TestUpstream().start();
   t.teardown(() => upstream.close());
   const { server, port } = await start(t, { forward: { upstreams: [upstream] } });
-  const below = makeRandom(Number(process.env.FUZZ_SEED ?? 1));
+  const below = makeRandom(SEED);
   const seeds = [
     query('web', { edns: 1_232 }),
     query('tasks.web.backend.weft'),

@@ -5,6 +5,7 @@ import { type Question, readMessage } from '../../../src/dns/message-reader.ts';
 import { MessageWriter } from '../../../src/dns/message-writer.ts';
 import { FLAG, MESSAGE_BYTES_MAX, TYPE } from '../../../src/dns/protocol.ts';
 import { StreamFrames, streamFrame } from '../../../src/dns/stream-frames.ts';
+import { reservePort } from '../../support/unique.ts';
 
 /**
  * Policy of the test server: the number of A records to return, or no response. A negative number
@@ -18,7 +19,7 @@ export type Behavior = (question: Question) => 'silent' | number;
  */
 export class TestUpstream {
   readonly address = '127.0.0.1';
-  #udp = createSocket('udp4');
+  readonly #udp = createSocket('udp4');
   readonly #tcp = createServer();
   readonly #behaviour: Behavior;
   port = 0;
@@ -30,7 +31,9 @@ export class TestUpstream {
   }
 
   async start(): Promise<this> {
-    await this.#listen();
+    this.port = await reservePort();
+    await once(this.#udp.bind(this.port, this.address), 'listening');
+    await once(this.#tcp.listen(this.port, this.address), 'listening');
     this.#udp.on('message', (bytes, { address, port }) => {
       this.udpQueries += 1;
       const answer = this.#answer(bytes, 'udp');
@@ -49,21 +52,6 @@ export class TestUpstream {
       });
     });
     return this;
-  }
-
-  /** Binds both protocols to one port. A port that is free for UDP may be taken for TCP. */
-  async #listen(): Promise<void> {
-    this.#udp.bind(0, '127.0.0.1');
-    await once(this.#udp, 'listening');
-    this.port = this.#udp.address().port;
-    try {
-      await once(this.#tcp.listen(this.port, '127.0.0.1'), 'listening');
-    } catch (error) {
-      this.#udp.close();
-      if ((error as NodeJS.ErrnoException).code !== 'EADDRINUSE') throw error;
-      this.#udp = createSocket('udp4');
-      await this.#listen();
-    }
   }
 
   close(): void {

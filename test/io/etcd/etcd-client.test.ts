@@ -1,6 +1,4 @@
-import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
-import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import * as grpc from '@grpc/grpc-js';
 import { load } from '@grpc/proto-loader';
@@ -18,6 +16,7 @@ import type { EtcdStatus } from '../../../src/io/etcd/etcd-protocol.ts';
 import type { TlsIdentity } from '../../../src/io/pki/tls-identity.ts';
 import { ETCD_MISSING, EtcdCluster } from '../../support/lab/etcd.ts';
 import { identityFrom, MAKER } from '../../support/manager/certificates.ts';
+import { reservePort } from '../../support/unique.ts';
 
 const skip = ETCD_MISSING;
 const KEY = Buffer.from('key');
@@ -26,15 +25,6 @@ async function open(t: Test, options: Omit<EtcdClientOptions, 'log'>): Promise<E
   const client = await EtcdClient.open({ ...options, log: SILENT_LOG });
   t.teardown(() => client.close());
   return client;
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address() as AddressInfo;
-  server.close();
-  await once(server, 'close');
-  return port;
 }
 
 test('EtcdClient: validates endpoints, and names each unreachable endpoint with the reason', async (t) => {
@@ -46,7 +36,7 @@ test('EtcdClient: validates endpoints, and names each unreachable endpoint with 
     );
   }
   await t.rejects(EtcdClient.open({ endpoints: [], log: SILENT_LOG }), RangeError);
-  const port = await freePort();
+  const port = await reservePort();
   const endpoints = ['unix:/nowhere/etcd', `http://127.0.0.1:${port}`];
   const client = await open(t, { endpoints, timeoutMs: 300 });
   const reason =
@@ -64,7 +54,7 @@ test('EtcdClient: uses mutual TLS with a server name that differs from the addre
   const node = await identityFrom(root, { role: 'manager' });
   const stranger = await identityFrom(await MAKER.newRoot(Date.now()), { role: 'manager' });
   const directory = t.testdir({ cert: server.certificate, key: server.key, ca: root.certificate });
-  const url = `https://127.0.0.1:${await freePort()}`;
+  const url = `https://127.0.0.1:${await reservePort()}`;
   await EtcdCluster.start(t, 1, [
     `--listen-client-urls=unix://client-n1:0,${url}`,
     `--cert-file=${join(directory, 'cert')}`,

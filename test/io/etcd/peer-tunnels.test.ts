@@ -1,4 +1,4 @@
-import { createHash, randomBytes } from 'node:crypto';
+import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import {
   existsSync,
@@ -17,6 +17,9 @@ import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { PeerTunnels } from '../../../src/io/etcd/peer-tunnels.ts';
 import { eventually } from '../../support/lab/cluster.ts';
+import { seededBytes } from '../../support/seed.ts';
+
+const randomBytes = seededBytes();
 
 /**
  * Tunnels of two managers. A connection to `ann/bob:0` arrives at `bob/bob:0`, where the test

@@ -1,5 +1,4 @@
 // Host settings on which the fast path depends, each in a network namespace of its own.
-import { randomBytes } from 'node:crypto';
 import { writeSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { parseIp } from '../../../src/core/net/ip.ts';
@@ -9,6 +8,7 @@ import { hasIpsecPolicy } from '../../../src/io/routing/ipsec-policies.ts';
 import { enableLoopbackForwarding } from '../../../src/io/routing/loopback-forwarding.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 import { enterNetns } from '../../support/lab/own-netns.ts';
+import { uniqueHex } from '../../support/unique.ts';
 
 const NEEDS_ROOT = { skip: !canMakeLab() && 'needs root' };
 
@@ -26,7 +26,7 @@ const ADVERTISEMENT = Buffer.from(
 
 /** Moves the test into a new namespace. Returns a function that runs a shell script there. */
 async function enterNewNetns(t: Test): Promise<(script: string) => Promise<string>> {
-  const name = `weft-t${randomBytes(4).toString('hex')}`;
+  const name = `weft-t${uniqueHex(4)}`;
   await createNetns(name);
   t.teardown(() => deleteNetns(name));
   enterNetns(t, name);

@@ -27,6 +27,7 @@ import {
   toSignal,
 } from '../../../src/io/process.ts';
 import { parseInterfaces } from '../../../src/io/routing/ip-command.ts';
+import { reservePort } from '../../support/unique.ts';
 
 const PROC_NET_TCP = `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 20510 1 0000000000000000 100 0 0 10 0
@@ -83,17 +84,17 @@ test('portHolders() names the process that holds a port', async (t) => {
     port: number,
     ...rest: [isExempt?: (listener: Listener) => boolean]
   ) => (await portHolders([`${protocol}/${port}`], ...rest)).get(`${protocol}/${port}`);
+  const tcpPort = await reservePort();
   const me = new RegExp(`^\\S.* \\(pid ${process.pid}\\)$`);
-  const server = createServer().listen(0, '127.0.0.1');
+  const server = createServer().listen(tcpPort, '127.0.0.1');
   await once(server, 'listening');
-  const tcpPort = (server.address() as AddressInfo).port;
   t.match(await portHolder('tcp', tcpPort), me);
   const isExempt = ({ address }: { readonly address: string }) => address === '127.0.0.1';
   t.equal(await portHolder('tcp', tcpPort, isExempt), undefined);
   server.close();
   await once(server, 'close');
   t.equal(await portHolder('tcp', tcpPort), undefined);
-  const socket = createSocket('udp6').bind(0, '::1');
+  const socket = createSocket('udp6').bind(await reservePort(), '::1');
   await once(socket, 'listening');
   t.match(await portHolder('udp', socket.address().port), me);
   t.equal(await portHolder('tcp', socket.address().port), undefined);

@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -28,6 +27,7 @@ import { killProcess, type RunCommand, runCommand } from '../../../src/io/proces
 import { IpCommand } from '../../../src/io/routing/ip-command.ts';
 import { KernelChanges } from '../../../src/io/routing/kernel-changes.ts';
 import { enterNetns } from '../../support/lab/own-netns.ts';
+import { uniqueHex } from '../../support/unique.ts';
 
 if (process.getuid?.() !== 0) {
   test('the agent manages network namespaces and nftables rules', { skip: 'needs root' }, (t) =>
@@ -37,7 +37,7 @@ if (process.getuid?.() !== 0) {
 }
 
 function newPrefix(t: Test): string {
-  const prefix = `weft-t${randomBytes(4).toString('hex')}-`;
+  const prefix = `weft-t${uniqueHex(4)}-`;
   t.teardown(() => sweepNetns(prefix, new Set()));
   return prefix;
 }

@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import { type Test, test } from 'tap';
 import { parseIpv4 } from '../../../src/core/net/address.ts';
 import {
@@ -10,11 +9,12 @@ import {
 } from '../../../src/io/linux/netns.ts';
 import { closeTap, negotiateOffloads, tapName } from '../../../src/io/linux/tap.ts';
 import { TapOpener } from '../../../src/io/linux/tap-opener.ts';
+import { uniqueHex } from '../../support/unique.ts';
 
 const skip = process.getuid?.() !== 0 && 'needs root';
 
 async function setUp(t: Test) {
-  const prefix = `weft-t${randomBytes(4).toString('hex')}-`;
+  const prefix = `weft-t${uniqueHex(4)}-`;
   const netns = `${prefix}a`;
   const opener = new TapOpener();
   t.teardown(async () => {

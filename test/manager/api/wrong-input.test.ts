@@ -1,15 +1,15 @@
 // Sends invalid values for every field and parameter of every operation in the OpenAPI document. By
 // default, only a random share of the combinations runs. WRONG_INPUT_SHARE=1 runs all combinations,
-// and WRONG_INPUT_SEED selects a different share.
+// and the seed selects a different share.
 import fc from 'fast-check';
 import { test } from 'tap';
-import { seededRandom } from '../../support/manager/manager-lab.ts';
 import {
   ApiDocument,
   type Operation,
   type Parameter,
   type Schema,
 } from '../../support/manager/openapi.ts';
+import { SEED, seededRandom } from '../../support/seed.ts';
 import type { ApiRequest, HostRole } from './api-lab.ts';
 import { Campaign } from './campaign.ts';
 import { BODIES, REQUESTS } from './sound-requests.ts';
@@ -30,7 +30,6 @@ import {
 } from './wrong-input.ts';
 
 const SHARE = Number(process.env.WRONG_INPUT_SHARE ?? '0.1');
-const SEED = Number(process.env.WRONG_INPUT_SEED ?? '1');
 
 /** Engine messages that refuse a field without naming it, each with that field's name. */
 const ENGINE_WORDS: readonly (readonly [RegExp, string])[] = [
@@ -232,7 +231,7 @@ test('when two request fields get unusual values, the API either stores the valu
       await tryBody(campaign, operation, text, [first[0], second[0]]);
       if (campaign.problems.length > 0) throw new Error(campaign.problems.join('\n'));
     }),
-    { numRuns: Math.ceil(1_200 * SHARE), seed: SEED },
+    { numRuns: Math.ceil(1_200 * SHARE) },
   );
 });
 

@@ -3,7 +3,8 @@ import { MemoryStore } from '../../../src/io/store/memory.ts';
 import { type InitGossipOptions, initCluster } from '../../../src/manager/objects/init-cluster.ts';
 import { FAKE_CERTIFICATES } from '../../support/manager/fake-certificates.ts';
 import { FakeAgent, joinRequest } from '../../support/manager/manager-agent.ts';
-import { FakeTime, ManagerLab, seededRandom, sha256 } from '../../support/manager/manager-lab.ts';
+import { FakeTime, ManagerLab, sha256 } from '../../support/manager/manager-lab.ts';
+import { seededRandom } from '../../support/seed.ts';
 
 const MINUTE_MS = 60_000;
 const KEY_16 = Buffer.alloc(16, 1).toString('base64');

@@ -27,7 +27,8 @@ import { ManagerError } from '../../../src/protocol/http/manager-error.ts';
 import { parseBody } from '../../../src/protocol/http/request-body.ts';
 import { TASK_STATES } from '../../../src/protocol/reported-states.ts';
 import { FAKE_CERTIFICATES } from '../../support/manager/fake-certificates.ts';
-import { FakeTime, seededRandom, serviceSpec, sha256 } from '../../support/manager/manager-lab.ts';
+import { FakeTime, serviceSpec, sha256 } from '../../support/manager/manager-lab.ts';
+import { seededRandom } from '../../support/seed.ts';
 
 const S = 1_000_000_000;
 const NODES = 4;

@@ -7,7 +7,8 @@ import { LogRelay } from '../../../src/manager/session/log-relay.ts';
 import { Session } from '../../../src/manager/session/session-stream.ts';
 import type { NodeRecord } from '../../../src/manager/state/records.ts';
 import type { LogSessionMessage } from '../../../src/protocol/session-protocol.ts';
-import { FakeTime, seededRandom } from '../../support/manager/manager-lab.ts';
+import { FakeTime } from '../../support/manager/manager-lab.ts';
+import { seededRandom } from '../../support/seed.ts';
 
 const NODE = { id: 'n1', state: 'ready', description: { hostname: 'alpha' } } as NodeRecord;
 

@@ -5,7 +5,7 @@ import {
   NodeLiveness,
   type Verdict,
 } from '../../../src/manager/session/node-liveness.ts';
-import { seededRandom } from '../../support/manager/manager-lab.ts';
+import { seededRandom } from '../../support/seed.ts';
 
 const DEFAULTS: LivenessTimes = { heartbeatMs: 5_000, ...graceTimesOf() };
 const STEP_MS = 100;

@@ -21,7 +21,8 @@ import { WriteBatcher } from '../../../src/manager/state/write-batcher.ts';
 import { meetsConstraints, parseConstraint } from '../../../src/protocol/constraints.ts';
 import { ManagerError } from '../../../src/protocol/http/manager-error.ts';
 import { FAKE_CERTIFICATES } from '../../support/manager/fake-certificates.ts';
-import { FakeTime, LAB_HOST, seededRandom, sha256 } from '../../support/manager/manager-lab.ts';
+import { FakeTime, LAB_HOST, sha256 } from '../../support/manager/manager-lab.ts';
+import { seededRandom } from '../../support/seed.ts';
 
 const COUNTER: Key<number> = 'counter';
 

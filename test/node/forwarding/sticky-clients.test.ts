@@ -25,8 +25,8 @@ import { Service } from '../../../src/routing-mesh/service-table.ts';
 import { makeTable } from '../../connections/records.ts';
 import { type Cluster, change, cluster, replicas } from '../../support/manager/manager-cluster.ts';
 import { serviceSpec } from '../../support/manager/manager-lab.ts';
+import { SEED } from '../../support/seed.ts';
 
-const SEED = Number(process.env.STICKY_SEED ?? 1);
 const RUNS = Number(process.env.STICKY_RUNS ?? 3);
 const VNI = 4096;
 const VIP = parseIpv4('10.1.0.2');

@@ -4,10 +4,13 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { parseIpv4 } from '../../../src/core/net/address.ts';
 import { GossipTransport } from '../../../src/io/gossip-transport.ts';
-import { SYSTEM_RANDOM, systemScope } from '../../../src/io/system.ts';
+import { systemScope } from '../../../src/io/system.ts';
 import type { Identity } from '../../../src/node/files/identity.ts';
 import { ClusterGossip } from '../../../src/node/gossip/cluster-gossip.ts';
 import { TASK } from '../../support/samples/endpoint-value.ts';
+import { seededRandom } from '../../support/seed.ts';
+
+const RANDOM = seededRandom();
 
 /** Creates the gossip of a node `name` on a loopback address, without starting it. */
 function makePeers(memoryFile: string, name: string, address: string) {
@@ -27,7 +30,7 @@ function makePeers(memoryFile: string, name: string, address: string) {
   const peers = new ClusterGossip(
     {
       scope: systemScope(SILENT_LOG),
-      random: SYSTEM_RANDOM,
+      random: RANDOM,
       applied: async () => {},
       onChanged: () => onChange(),
       onMoved: () => {},

@@ -14,11 +14,11 @@ import { EndpointCache } from '../../../src/node/gossip/endpoint-cache.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { TASK } from '../../support/samples/endpoint-value.ts';
 import { timerScope } from '../../support/scopes.ts';
+import { SEED } from '../../support/seed.ts';
 import { GossipSim } from '../../support/sim/gossip-sim.ts';
 import { placedEndpoints, vtepRecords } from '../oracles/gossip-view.ts';
 import { desiredTables } from '../oracles/tables.ts';
 
-const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const SELF = 'n0';
 const OTHERS = ['n1', 'n2', 'n3'];
 const LIVES = 12;
@@ -164,6 +164,6 @@ test('the forwarding tables match the endpoint table while nodes die and return'
     announce(sim, name, life);
     await run(10_000, `${name} is back in life ${life}`);
   }
-  t.equal(wrong, undefined, `replay with GOSSIP_SEED=${SEED}`);
+  t.equal(wrong, undefined, `replay with --seed ${SEED}`);
   t.ok(returned.length > 0, `${returned.length} had been declared dead`);
 });

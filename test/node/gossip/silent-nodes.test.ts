@@ -18,9 +18,9 @@ import { Verdict, VtepOrigin } from '../../../src/routing-mesh/verdict.ts';
 import { frame, parsed } from '../../routing-mesh/packets.ts';
 import { TASK } from '../../support/samples/endpoint-value.ts';
 import { STOPPED_CLOCK } from '../../support/scopes.ts';
+import { SEED } from '../../support/seed.ts';
 import { GossipSim } from '../../support/sim/gossip-sim.ts';
 
-const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const SELF = 'n0';
 const OTHERS = ['n1', 'n2', 'n3'];
 const TASKS = 12;
@@ -126,7 +126,7 @@ class Observer {
   }
 
   #apply(): void {
-    const when = `at ${this.sim?.nowMs} ms, replay with GOSSIP_SEED=${SEED}`;
+    const when = `at ${this.sim?.nowMs} ms, replay with --seed ${SEED}`;
     for (const command of this.#desired.changes()) {
       ok(this.#isGivingUp || !command.kind.startsWith('remove'), `${command.kind} ${when}`);
       if (command.kind === 'setService') this.#mesh.setService(command.service);

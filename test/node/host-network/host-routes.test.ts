@@ -1,6 +1,5 @@
 // Tests of the gateway addresses, routes and rules that a host gets for networks, alongside its own
 // configuration.
-import { randomBytes } from 'node:crypto';
 import { type Test, test } from 'tap';
 import { type LogFields, SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { parseCidr, parseIpv4 } from '../../../src/core/net/address.ts';
@@ -13,6 +12,7 @@ import { OVERLAY_MARK } from '../../../src/io/routing/route-marks.ts';
 import { HostRoutes } from '../../../src/node/host-network/host-routes.ts';
 import type { NetworkAssignment } from '../../../src/protocol/session-protocol.ts';
 import { enterNetns } from '../../support/lab/own-netns.ts';
+import { uniqueHex } from '../../support/unique.ts';
 
 const HOST = {
   device: 'weft0',
@@ -48,7 +48,7 @@ const MARKED = ['mark', `${OVERLAY_MARK}`];
  * log.
  */
 async function newHost(t: Test, before: readonly string[] = []) {
-  const netns = `weft-t${randomBytes(3).toString('hex')}`;
+  const netns = `weft-t${uniqueHex(3)}`;
   await createNetns(netns);
   t.teardown(() => deleteNetns(netns));
   const ip = new IpCommand();

@@ -9,6 +9,7 @@ import { LocalApiError } from '../../../src/node/common/local-api-error.ts';
 import { ClusterQueries } from '../../../src/node/queries/cluster-queries.ts';
 import type { QueryHandlers } from '../../../src/node/queries/node-queries.ts';
 import { identityFrom, MAKER, type NodeWish } from '../../support/manager/certificates.ts';
+import { reservePort } from '../../support/unique.ts';
 
 const ROOT = await MAKER.newRoot(Date.now());
 const ROUTES = {
@@ -51,7 +52,10 @@ class Nodes {
       members: () => [...this.members.values()],
       assigned: () => Array.from(this.assigned, (one) => ({ id: one, address: '127.0.0.1' })),
     });
-    const server = createServer((socket) => queries.accept(socket)).listen(0, '127.0.0.1');
+    const server = createServer((socket) => queries.accept(socket)).listen(
+      await reservePort(),
+      '127.0.0.1',
+    );
     await once(server, 'listening');
     this.list(id, { port: (server.address() as AddressInfo).port });
     queries.serve(ROUTES, this.#handlers(id));

@@ -17,7 +17,7 @@ import type {
   LeaseClaim,
   NetworkAssignment,
 } from '../../../src/protocol/session-protocol.ts';
-import { seededRandom } from '../../support/manager/manager-lab.ts';
+import { seededRandom } from '../../support/seed.ts';
 
 const NET: NetworkAssignment = {
   id: 'n1',

@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { type AddressInfo, connect, createServer, type Server } from 'node:net';
+import { type AddressInfo, createServer, type Server } from 'node:net';
 import { type Test, test } from 'tap';
 import { parseIpv4, parseMac } from '../../../src/core/net/address.ts';
 import {
@@ -17,6 +17,7 @@ import {
   type Readiness,
   servedPorts,
 } from '../../../src/node/tasks/readiness.ts';
+import { reservePort } from '../../support/unique.ts';
 
 const NEVER = new AbortController().signal;
 const OWN = `/proc/${process.pid}`;
@@ -31,15 +32,6 @@ async function listen(t: Test, host: string, port = 0): Promise<Server> {
 
 function portOf(server: Server): number {
   return (server.address() as AddressInfo).port;
-}
-
-/** Returns a port without a listener. A bound client keeps other tests from getting that port. */
-async function closedPort(t: Test): Promise<number> {
-  const host = '127.0.0.1';
-  const client = connect({ host, port: portOf(await listen(t, host)), localAddress: host });
-  t.teardown(() => client.destroy());
-  await once(client, 'connect');
-  return (client.address() as AddressInfo).port;
 }
 
 /** Starts a readiness check on this process's ports. `next` returns the reports one by one. */
@@ -82,7 +74,7 @@ test('a task that listens on all its ports is ready, on IPv4 or IPv6', async (t)
 
 test('a task that listens on only some of its ports becomes ready, and ports that open later are reported', async (t) => {
   const first = await listen(t, '127.0.0.1');
-  const port = await closedPort(t);
+  const port = await reservePort();
   const { done, next } = follow([portOf(first), port]);
   t.same(await next(), { isReady: true, closed: [port] });
   await listen(t, '127.0.0.1', port);
@@ -92,7 +84,7 @@ test('a task that listens on only some of its ports becomes ready, and ports tha
 
 test("a task is not ready until it listens on the ports that its service's other tasks serve", async (t) => {
   const first = await listen(t, '127.0.0.1');
-  const port = await closedPort(t);
+  const port = await reservePort();
   const { done, next } = follow([portOf(first), port], [port]);
   t.same(
     await next(),
@@ -105,7 +97,7 @@ test("a task is not ready until it listens on the ports that its service's other
 });
 
 test('a task that already gets traffic stays ready after an agent restart', async (t) => {
-  const port = await closedPort(t);
+  const port = await reservePort();
   const controller = new AbortController();
   const { done, next } = follow([port], [port], { signal: controller.signal, isActive: true });
   t.same(await next(), { isReady: true, closed: [port] }, 'closed ports are reported immediately');
@@ -115,7 +107,7 @@ test('a task that already gets traffic stays ready after an agent restart', asyn
 
 test('a readiness check stops when its signal aborts or the task exits', async (t) => {
   const controller = new AbortController();
-  const { done, reports } = follow([await closedPort(t)], [1], { signal: controller.signal });
+  const { done, reports } = follow([await reservePort()], [1], { signal: controller.signal });
   controller.abort();
   await done;
   t.same(reports, []);

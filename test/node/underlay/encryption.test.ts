@@ -4,7 +4,6 @@ import type { Ip } from '../../../src/core/net/ip.ts';
 import { Scope } from '../../../src/core/scope.ts';
 import type { DataPlaneCommand, SecureCommand } from '../../../src/dataplane/commands.ts';
 import { NODE_NOISE_CRYPTO as crypto } from '../../../src/io/noise-crypto.ts';
-import { SYSTEM_RANDOM } from '../../../src/io/system.ts';
 import {
   type EncryptedPeer,
   Encryption,
@@ -13,6 +12,9 @@ import {
 import { SESSION_LANES_MAX } from '../../../src/noise/keypairs.ts';
 import { REPLAY_WINDOW_WORDS } from '../../../src/noise/replay-window.ts';
 import type { AssignmentSet } from '../../../src/protocol/session-protocol.ts';
+import { seededRandom } from '../../support/seed.ts';
+
+const RANDOM = seededRandom();
 
 const PORT = 4789;
 
@@ -36,7 +38,7 @@ class TestNode {
     this.encryption = new Encryption(
       {
         scope: this.scope,
-        random: SYSTEM_RANDOM,
+        random: RANDOM,
         apply: async (commands) => {
           this.commands.push(...commands);
         },

@@ -5,7 +5,7 @@ import type { Ip } from '../../../src/core/net/ip.ts';
 import { Scope } from '../../../src/core/scope.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
 import { PathMonitor, type Vtep } from '../../../src/node/underlay/path-monitor.ts';
-import { seededRandom } from '../../support/sim/gossip-sim.ts';
+import { seededRandom } from '../../support/seed.ts';
 
 const PORT = 4790;
 const OUTER_IPV4_BYTES = 28;

@@ -7,8 +7,10 @@ import { parseIp } from '../../../src/core/net/ip.ts';
 import { Scope } from '../../../src/core/scope.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
 import { NODE_NOISE_CRYPTO as crypto } from '../../../src/io/noise-crypto.ts';
-import { SYSTEM_RANDOM as random } from '../../../src/io/system.ts';
 import { SitePaths } from '../../../src/node/underlay/site-paths.ts';
+import { seededRandom } from '../../support/seed.ts';
+
+const random = seededRandom();
 
 function peerAt(nodeId: string, vtep: string, local = vtep) {
   const { publicKey } = crypto.generateKeyPair();

@@ -3,7 +3,7 @@ import type { Random } from '../../../src/core/capabilities.ts';
 import { SERVICE_LABEL } from '../../../src/core/options/discovery-labels.ts';
 import { BUSYBOX_IMAGE } from '../docker/docker-images.ts';
 import { eventually } from '../lab/cluster.ts';
-import { seededRandom } from '../sim/gossip-sim.ts';
+import { seededRandom } from '../seed.ts';
 import { type Baseline, differences } from './checker.ts';
 import type { ContainerBody, EngineApi } from './engine-api.ts';
 import type { NamespaceFact } from './facts.ts';
@@ -68,7 +68,8 @@ export async function prepareServices(
   await Promise.all(anchors.map((one) => host.api.run(one.name, bodyOf(one, networks))));
   const baseline = await eventually('all hosts have the published port', async () => {
     const found = await observer.baseline();
-    const isReady = ({ table }: NamespaceFact) => table.join().includes(String(PUBLISHED_PORT));
+    const isReady = ({ table }: NamespaceFact) =>
+      table.join(' ').split(/[\s,]/).includes(String(PUBLISHED_PORT));
     return [...found.values()].every(isReady) ? found : undefined;
   });
   for (const { name } of anchors) await host.api.remove(name);

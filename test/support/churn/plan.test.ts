@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { seededRandom } from '../sim/gossip-sim.ts';
+import { seededRandom } from '../seed.ts';
 import { applyVerb, chooseVerb, KINDS, makeSlots, namesOf, verbsFor } from './plan.ts';
 
 const NETWORKS = { first: 'shop', second: 'more' };

@@ -1,5 +1,5 @@
 import 'reflect-metadata';
-import { generateKeyPairSync, type KeyObject, randomBytes } from 'node:crypto';
+import { generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { join } from 'node:path';
@@ -10,6 +10,9 @@ import {
 } from '@peculiar/x509';
 import type { LabAgent } from '../lab/cluster.ts';
 import type { Lab } from '../lab/lab.ts';
+import { seededBytes } from '../seed.ts';
+
+const randomBytes = seededBytes();
 
 const DAY_MS = 86_400_000;
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };

@@ -1,7 +1,6 @@
 // Real faults for `weft doctor`, on a cluster of three hosts. host1 is the manager.
 
 import { execFileSync } from 'node:child_process';
-import { randomBytes } from 'node:crypto';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import type { Test } from 'tap';
 import { formatHostPort } from '../../../src/core/net/ip.ts';
@@ -9,6 +8,7 @@ import type {
   DoctorFinding,
   DoctorReport,
 } from '../../../src/protocol/messages/doctor-messages.ts';
+import { uniqueHex } from '../unique.ts';
 import { allReady, eventually, LabAgent, WEFT } from './cluster.ts';
 import { giveOwnClock, setClock } from './faults.ts';
 import { Lab, type LabHost, type LabOptions } from './lab.ts';
@@ -51,7 +51,7 @@ export async function startWard(
   t.teardown(() => lab.close());
   const agentAt = (index: number): LabAgent => {
     const host = lab.addHost(`host${index + 1}`);
-    setMachineId(lab, host, randomBytes(16).toString('hex'));
+    setMachineId(lab, host, uniqueHex(16));
     // The mount is private to the agent. The overlay also works on a host without a machine ID.
     const etc = `mount -t overlay -o lowerdir=${etcOf(lab, host)}:/etc weft-test /etc && exec "$@"`;
     const ownEtc = ['unshare', '--mount', '--propagation', 'slave', 'sh', '-c', etc, 'sh'];
@@ -310,9 +310,9 @@ export const FAULTS: readonly Fault[] = [
   {
     name: 'two hosts have the same machine ID',
     begin: async ({ lab, agents }) => {
-      const id = randomBytes(16).toString('hex');
+      const id = uniqueHex(16);
       for (const { host } of agents.slice(1)) setMachineId(lab, host, id);
-      return () => setMachineId(lab, agents[2].host, randomBytes(16).toString('hex'));
+      return () => setMachineId(lab, agents[2].host, uniqueHex(16));
     },
     finding: {
       code: 'duplicate-machine-id',

@@ -1,10 +1,11 @@
 import { type ChildProcess, execFile, execFileSync, spawn } from 'node:child_process';
-import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { formatMac } from '../../../src/core/net/address.ts';
+import { uniqueHex } from '../unique.ts';
 import { type Crash, isCrash, reportCrash, withCoreFile } from './agent-crash.ts';
 import { removeControlGroups, unmountBelow } from './leftovers.ts';
 
@@ -34,6 +35,8 @@ export interface LabHost {
 
 const UNDERLAY_PREFIX = '172.30.0';
 const UNDERLAY_PREFIX6 = 'fd30:0:0:30';
+/** Locally administered MAC. The kernel would draw MACs, and thus link-local addresses. */
+const FIRST_MAC = 0x0600_001a_b001;
 /** Minimum MTU of an IPv6 link (RFC 8200 section 5). */
 const IPV6_MTU_MIN = 1280;
 
@@ -59,7 +62,7 @@ export class Lab {
    * Name prefix of the form `weft-xxxxxx-`. Agents in this lab must use the prefix for their
    * namespaces too.
    */
-  readonly prefix: string = `weft-${randomBytes(3).toString('hex')}-`;
+  readonly prefix: string = `weft-${uniqueHex(3)}-`;
   /** Temporary directory for the state of the lab's processes. */
   readonly folder: string = mkdtempSync(join(tmpdir(), 'weft-lab-'));
   readonly hosts: LabHost[] = [];
@@ -77,6 +80,7 @@ export class Lab {
   /** Signal handler that exits the process normally, so the exit hook cleans up the lab. */
   readonly #signalHook = (): void => process.exit(1);
   #nextHost = 1;
+  #nextMac = FIRST_MAC;
 
   constructor({ ipv4 = true }: LabOptions = {}) {
     this.#hasIpv4 = ipv4;
@@ -108,7 +112,7 @@ export class Lab {
     };
     this.#batch([
       `netns add ${host.netns}`,
-      `link add eth0 netns ${host.netns} type veth peer name p${index} netns ${this.#switch}`,
+      `link add eth0 address ${this.#newMac()} netns ${host.netns} type veth peer name p${index} netns ${this.#switch}`,
     ]);
     this.#batch([`link set p${index} mtu ${mtu} master br0 up`], this.#switch);
     const addresses = [
@@ -128,7 +132,7 @@ export class Lab {
 
   /** Adds a bridge beside the underlay's, and connects it to a new interface `name` of `router`. */
   addSegment(name: string, router: LabHost): void {
-    const link = `link add to-${name} type veth peer name ${name} netns ${router.netns}`;
+    const link = `link add to-${name} type veth peer name ${name} address ${this.#newMac()} netns ${router.netns}`;
     const bridge = [`link add ${name} up type bridge`, `link set to-${name} master ${name} up`];
     this.#batch([link, ...bridge], this.#switch);
   }
@@ -164,6 +168,10 @@ export class Lab {
     start('wirefilter', ...filter);
     const isForwarding = `bridge link show dev ${far} | grep -q 'state forwarding'`;
     await this.exec(this.#switch, ['sh', '-c', `until ${isForwarding}; do sleep 0.02; done`]);
+  }
+
+  #newMac(): string {
+    return formatMac(this.#nextMac++);
   }
 
   #portOf({ netns }: LabHost): string {

@@ -9,7 +9,10 @@ import { MemoryStore } from '../../../src/io/store/memory.ts';
 import type { HostFacts } from '../../../src/manager/api/system-objects.ts';
 import { Manager, type ManagerDeps } from '../../../src/manager/manager.ts';
 import { type InitClusterOptions, initCluster } from '../../../src/manager/objects/init-cluster.ts';
+import { seededRandom } from '../seed.ts';
 import { FAKE_CERTIFICATES } from './fake-certificates.ts';
+
+export { seededRandom };
 
 /** Wall-clock time at which every manager lab starts. */
 const EPOCH_MS = Date.UTC(2026, 0, 1);
@@ -67,21 +70,6 @@ export function jsonBody(value: unknown, headers: Record<string, string> = {}): 
   if (value === undefined) return {};
   const body = JSON.stringify(value);
   return { body, headers: { ...headers, 'content-length': String(Buffer.byteLength(body)) } };
-}
-
-/** Creates a seeded random generator (mulberry32). The same seed reproduces the same run. */
-export function seededRandom(seed: number): Random {
-  let state = seed >>> 0;
-  const next = (): number => {
-    state = (state + 0x6d2b79f5) >>> 0;
-    let mixed = Math.imul(state ^ (state >>> 15), state | 1);
-    mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61);
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
-  };
-  return {
-    next,
-    bytes: (length) => Uint8Array.from({ length }, () => Math.floor(next() * 256)),
-  };
 }
 
 export function sha256(data: Uint8Array): Uint8Array {

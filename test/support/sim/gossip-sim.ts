@@ -11,24 +11,13 @@ import type {
 import { Gossip } from '../../../src/gossip/gossip.ts';
 import type { PeerAddress } from '../../../src/gossip/peer-address.ts';
 import { type StreamMessage, StreamReader } from '../../../src/gossip/push-pull.ts';
+import { seededRandom } from '../seed.ts';
 import { EventHeap } from './event-heap.ts';
 import { SimSharing } from './sim-sharing.ts';
 
 /** Transfer time of a TCP stream per megabyte, added to the fixed latency {@link STREAM_MS}. */
 const STREAM_MS_PER_MEGABYTE = 10;
 const STREAM_MS = 4;
-
-/** Creates a seeded random generator (mulberry32). The same seed reproduces the same run. */
-export function seededRandom(seed: number): Random {
-  let state = seed >>> 0;
-  const next = (): number => {
-    state = (state + 0x6d2b_79f5) >>> 0;
-    let mixed = Math.imul(state ^ (state >>> 15), state | 1);
-    mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61);
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 0x1_0000_0000;
-  };
-  return { next, bytes: (length) => Uint8Array.from({ length }, () => Math.floor(next() * 256)) };
-}
 
 /** One simulated host. */
 export interface SimNode {

@@ -2,9 +2,7 @@
 // pairs in place of TAPs. The test takes the leader's place. A test file that imports this module
 // needs a process of its own.
 
-import { once } from 'node:events';
 import { closeSync, mkdirSync, mkdtempSync, readSync, rmSync, writeSync } from 'node:fs';
-import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { Hono } from 'hono';
 import type { Test } from 'tap';
@@ -17,7 +15,7 @@ import { describeHost, type HostOptions } from '../../../src/host/host-options.t
 import { socketPair } from '../../../src/io/linux/fd-queue.ts';
 import { VNET_HEADER_BYTES } from '../../../src/io/linux/tap.ts';
 import { Metrics } from '../../../src/io/metrics.ts';
-import { SYSTEM_RANDOM, systemScope } from '../../../src/io/system.ts';
+import { systemScope } from '../../../src/io/system.ts';
 import type { Feature, FeatureHost } from '../../../src/node/feature.ts';
 import { NodeCertificate } from '../../../src/node/files/node-certificate.ts';
 import { NodeFiles } from '../../../src/node/files/node-files.ts';
@@ -30,6 +28,10 @@ import type { AssignmentSet, NetworkAssignment } from '../../../src/protocol/ses
 import { macOf } from '../../dataplane/frames.ts';
 import { eventually } from '../lab/cluster.ts';
 import { identityFrom, MAKER } from '../manager/certificates.ts';
+import { seededRandom } from '../seed.ts';
+import { reservePort } from '../unique.ts';
+
+const RANDOM = seededRandom();
 
 // A node with root's rights would tidy the host's network, so root starts again without them.
 if (process.getuid?.() === 0 && process.env.WEFT_TEST_UNPRIVILEGED === undefined) {
@@ -97,10 +99,10 @@ export class LocalHost {
     };
     this.#scope ??= systemScope(log);
     const scope = this.#scope;
-    const base = { scope, random: SYSTEM_RANDOM };
+    const base = { scope, random: RANDOM };
     const never = () => Promise.reject(new Error('there is no manager'));
-    this.gossipPort ||= await freePort();
-    this.dataPathPort ||= await freePort();
+    this.gossipPort ||= await reservePort();
+    this.dataPathPort ||= await reservePort();
     this.#files ??= new NodeFiles(`${directory}/state`, log);
     this.#certificate ??= new NodeCertificate(
       { ...base, file: this.#files.certificate, renew: never, changed() {} },
@@ -247,12 +249,4 @@ function readFrame(fd: number): Buffer | undefined {
     if ((error as NodeJS.ErrnoException).code === 'EAGAIN') return undefined;
     throw error;
   }
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address() as AddressInfo;
-  await once(server.close(), 'close');
-  return port;
 }

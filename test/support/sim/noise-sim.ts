@@ -1,4 +1,4 @@
-import type { Clock, Random } from '../../../src/core/capabilities.ts';
+import type { Clock } from '../../../src/core/capabilities.ts';
 import { formatIpPort, type Ip } from '../../../src/core/net/ip.ts';
 import { NODE_NOISE_CRYPTO as crypto } from '../../../src/io/noise-crypto.ts';
 import { KEY_BYTES, type KeyPair } from '../../../src/noise/crypto.ts';
@@ -6,22 +6,11 @@ import type { Keypair } from '../../../src/noise/keypairs.ts';
 import { SecureChannels } from '../../../src/noise/secure-channels.ts';
 import type { Endpoint, HandshakeDrop, SecureEffect } from '../../../src/noise/secure-effects.ts';
 import type { PeerSpec, SessionActivity } from '../../../src/noise/secure-peer.ts';
+import { seededRandom } from '../seed.ts';
 
 const PORT = 4789;
 const START_EPOCH_MS = 1_790_000_000_000;
 const SECOND_MS = 1_000;
-
-/** Creates a seeded random generator (mulberry32). */
-function seeded(seed: number): Random {
-  let state = seed;
-  const next = (): number => {
-    state = (state + 0x6d2b_79f5) | 0;
-    let mixed = Math.imul(state ^ (state >>> 15), 1 | state);
-    mixed = (mixed + Math.imul(mixed ^ (mixed >>> 7), 61 | mixed)) ^ mixed;
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
-  };
-  return { next, bytes: (length) => Uint8Array.from({ length }, () => next() * 256) };
-}
 
 interface Session {
   readonly peerId: string;
@@ -52,7 +41,7 @@ export class SimNode {
 
   constructor(id: string, address: Ip, sim: NoiseSim, seed: number) {
     this.id = id;
-    const random = seeded(seed);
+    const random = seededRandom(seed);
     this.keys = crypto.keyPair(random.bytes(KEY_BYTES));
     this.endpoint = { address, port: PORT };
     this.channels = new SecureChannels({

@@ -10,7 +10,10 @@ import { Resolver } from 'node:dns/promises';
 import { once } from 'node:events';
 import { isIP } from 'node:net';
 import { text } from 'node:stream/consumers';
+import { seededRandom } from '../seed.ts';
 import type { LoadReport } from './load.ts';
+
+const random = seededRandom();
 
 // An import would load undici, which doubles the start time.
 const { get } = process.getBuiltinModule('node:http');
@@ -42,7 +45,7 @@ async function addressOf(name: string): Promise<string> {
     answer = { addresses: records.map(({ address }) => address), endMs };
     answers.set(name, answer);
   }
-  return answer.addresses[Math.floor(Math.random() * answer.addresses.length)] ?? '';
+  return answer.addresses[Math.floor(random.next() * answer.addresses.length)] ?? '';
 }
 
 async function ask(query: string): Promise<string> {

@@ -10,7 +10,7 @@ import { encodePacket } from '../../../src/gossip/packet-codec.ts';
 import { bind, check, setsockopt, socket, writeBuffer } from '../../../src/io/linux/ffi.ts';
 import { writeVxlanHeader } from '../../../src/vxlan/header.ts';
 import { ethernetFrame } from '../../dataplane/frames.ts';
-import { seededRandom } from '../sim/gossip-sim.ts';
+import { seededRandom } from '../seed.ts';
 import { type HostileAddresses, hostileFrames, mutated } from './hostile.ts';
 
 /** Kind, amount and destination of the traffic to send. */
