@@ -1,9 +1,8 @@
 // Generates test/kubernetes/kubernetes-schema.json:
 //
-//   go mod download -json k8s.io/kubernetes@v1.34.3
 //   node scripts/extract-kubernetes-schema.ts DIR/api/openapi-spec/swagger.json v1.34.3
 //
-// The input is Kubernetes' OpenAPI document (https://github.com/kubernetes/kubernetes, Apache-2.0).
+// DIR is a checkout of that version of Kubernetes (https://github.com/kubernetes/kubernetes, Apache-2.0).
 // The output is a JSON Schema that also refuses unknown fields, like `kubectl --validate=strict`.
 import { readFileSync, writeFileSync } from 'node:fs';
 

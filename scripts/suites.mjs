@@ -1,8 +1,8 @@
 // The table of test suites: `npm test -- --suite NAME`. This file loads before any package is
 // installed.
 import { spawnSync } from 'node:child_process';
+import { existsSync } from 'node:fs';
 import { installCnitool } from './cnitool.mjs';
-import { CURRENT_ENGINE, installCurrentEngine } from './current-engine.mjs';
 import {
   installDebianPackages,
   PACKAGE_PROGRAMS,
@@ -10,6 +10,13 @@ import {
   PINNED_NODE,
   runNode,
 } from './setup.mjs';
+
+/**
+ * Debian release of the second Docker Engine. Debian 13 has only Docker 26, whose DNS and firewall
+ * rules differ from those since 28. For a new engine version, review `src/io/docker/api-version.ts`.
+ */
+const ENGINE_RELEASE = 'forky';
+const CURRENT_ENGINE = `/var/cache/weft-tests/dockerd-${ENGINE_RELEASE}`;
 
 const SLOW_FILES = [
   'cli/{access-paths,completion,concurrent-changes,docker-parity,process}',
@@ -291,6 +298,13 @@ function runWithIpvs([file]) {
   const preload = 'containerd --version >/dev/null';
   const test = `WEFT_PROGRAM='${process.env.WEFT_PROGRAM}' TAP_TIMEOUT=0 '${PINNED_NODE}' ${file}`;
   return runNode('scripts/kernel-machine.mjs', '6.1', `${forward} && ${preload} && ${test}`);
+}
+
+function installCurrentEngine() {
+  if (existsSync(CURRENT_ENGINE)) return;
+  if (runNode('scripts/current-engine.ts', ENGINE_RELEASE, CURRENT_ENGINE) !== 0) {
+    throw new Error(`Cannot install the Docker Engine of Debian ${ENGINE_RELEASE}`);
+  }
 }
 
 function installForAnsible() {

@@ -94,8 +94,7 @@ export class DebianRoot {
 }
 
 /**
- * Downloads packages and their dependencies from this machine's apt sources. apt verifies the
- * signatures. apt keeps its state in `folder`, so the machine's own state stays unchanged.
+ * Downloads packages and their dependencies from this machine's apt sources.
  *
  * @returns the paths of the archives
  */
@@ -104,9 +103,28 @@ export function downloadPackages(
   architecture: Architecture,
   names: readonly string[],
 ): string[] {
+  const settings = [`APT::Architecture=${architecture}`, `APT::Architectures=${architecture}`];
+  const apt = privateApt(folder, settings);
+  apt('install', '--download-only', '--no-install-recommends', '--yes', ...names);
   const archives = join(folder, 'archives');
-  for (const path of [archives, join(folder, 'lists')]) {
-    mkdirSync(join(path, 'partial'), { recursive: true });
+  return readdirSync(archives)
+    .filter((name) => name.endsWith('.deb'))
+    .sort()
+    .map((name) => join(archives, name));
+}
+
+/**
+ * Fetches the package lists, and returns a function that runs apt-get in `folder`. apt verifies the
+ * signatures. It keeps its state in that folder, so the machine's own state stays unchanged.
+ *
+ * @param folder - Absolute path.
+ */
+export function privateApt(
+  folder: string,
+  settings: readonly string[],
+): (...args: string[]) => string {
+  for (const name of ['archives', 'lists']) {
+    mkdirSync(join(folder, name, 'partial'), { recursive: true });
   }
   put(join(folder, 'status'), '');
   // The machine's hooks would act on the machine's own state.
@@ -116,19 +134,14 @@ export function downloadPackages(
     `Dir::State=${folder}`,
     `Dir::State::status=${folder}/status`,
     `Dir::Cache=${folder}`,
-    `APT::Architecture=${architecture}`,
-    `APT::Architectures=${architecture}`,
+    ...settings,
     'Acquire::Languages=none',
     'Acquire::Retries=3',
   ].map((option) => `--option=${option}`);
   const apt = (...args: string[]) =>
-    run('apt-get', [`--config-file=${folder}/apt.conf`, ...options, ...args]);
+    run('apt-get', [`--config-file=${folder}/apt.conf`, ...options, ...args], { cwd: folder });
   apt('update');
-  apt('install', '--download-only', '--no-install-recommends', '--yes', ...names);
-  return readdirSync(archives)
-    .filter((name) => name.endsWith('.deb'))
-    .sort()
-    .map((name) => join(archives, name));
+  return apt;
 }
 
 /** Creates the top-level links of a root file system with a merged /usr. */
