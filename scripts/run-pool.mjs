@@ -5,6 +5,7 @@ import { once } from 'node:events';
 import { availableParallelism, cpus } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
+import { JobRecord } from './job-record.mjs';
 import { environment, PINNED_NODE, say } from './setup.mjs';
 import { readReport } from './tap-report.mjs';
 import { bundleTestLibraries } from './test-libraries.mjs';
@@ -13,52 +14,58 @@ import { bundleTestLibraries } from './test-libraries.mjs';
 const { TAP_TIMEOUT = '900' } = process.env;
 /** Time in which a process that timed out may print its state and remove its lab. */
 const GRACE_MS = 30_000;
-/** Time over which the cores must be partly idle before a job starts on the spare lane. */
-const IDLE_WINDOW_MS = 3_000;
-const IDLE_CORES_MIN = 0.5;
+const IDLE_WINDOW_MS = 1_000;
+/** Unused capacity from which a second counts as idle. */
+const IDLE_CORES_MIN = 0.25;
+/** Prefix that gives a command 2.4 times the CPU share of others. Only root may use it. */
+const PREFERRED = process.geteuid?.() === 0 ? ['nice', '-n', '-4'] : [];
+/** Number of characters of a failed job's comments, and of its standard error, in its report. */
+const TAIL_CHARS = 8_000;
 /** Number of jobs from which {@link precompile} saves more time than it takes. */
 const PRECOMPILED_JOBS_MIN = 50;
 const NODE_FLAGS = [`--import=${import.meta.resolve('./test-preload.mjs')}`];
 
 /**
- * Runs a pool `{ lanes, jobs, stages }`. A job is one process: `{ files, env?, timeoutSeconds? }`.
+ * Runs stages in turn. A job is one process: `{ files, suite?, env?, timeoutSeconds?, isPreferred? }`.
  *
- * Stages run in turn. A stage `{ lanes, concurrency?, jobs }` runs at most `concurrency` of its
- * jobs at a time. The pool's own jobs fill the rest of its `lanes`, and those that remain run last.
- * Each stage has one spare lane, in which a job starts only while cores are idle.
+ * A stage `{ jobs, lanes, spareLanes?, concurrency?, fillers? }` runs at most `concurrency` of its
+ * jobs at a time, and ends with the last one. Its `fillers` are jobs of later stages that may start
+ * early in free lanes. `spareLanes` has a number for each further lane: the idle seconds in a row
+ * after which a job starts there.
  *
  * @returns the report of each job
  */
-export async function runPool({ lanes, jobs, stages }) {
+export async function runPool(stages) {
   await bundleTestLibraries();
-  const fillers = [...jobs];
-  const all = [...stages.flatMap((stage) => stage.jobs), ...jobs];
-  const total = all.length;
-  if (total >= PRECOMPILED_JOBS_MIN) precompile(all.flatMap(({ files }) => files));
+  const waiting = new Set(stages.flatMap(({ jobs }) => jobs));
+  const files = [...waiting].flatMap((job) => job.files);
+  if (waiting.size >= PRECOMPILED_JOBS_MIN) precompile(files);
   const reports = [];
-  const running = new Set();
-  const start = (job, ...sets) => {
-    const promise = runJob(job, total === 1).then((report) => {
-      reports.push(report);
-      printProgress(report, `${reports.length}/${total}`);
-      for (const set of sets) set.delete(promise);
-    });
-    for (const set of sets) set.add(promise);
+  const running = new Map();
+  let ended = 0;
+  const run = async (job) => {
+    const report = await runJob(job, files.length === 1);
+    reports.push(report);
+    for (const line of report.lines) say(`[${++ended}/${files.length}] ${line}`);
+    if (report.failed > 0) console.error([...report.failures, report.evidence].join('\n'));
+    running.delete(job);
   };
-  for (const stage of [...stages, { lanes, jobs: fillers }]) {
-    const waiting = stage.jobs === fillers ? fillers : [...stage.jobs];
-    const own = new Set();
-    let spare = 0;
-    while (waiting.length > 0 || own.size > 0) {
-      const mayStartOwn = waiting.length > 0 && own.size < (stage.concurrency ?? Infinity);
-      const queue = mayStartOwn ? waiting : fillers;
-      if (running.size >= stage.lanes + spare || queue.length === 0) {
-        spare = await Promise.race([...running, spareLanes()]).then((count) => count ?? 0);
-      } else if (mayStartOwn) start(queue.shift(), running, own);
-      else start(queue.shift(), running);
+  for (const { jobs, lanes, spareLanes = [], concurrency = Infinity, fillers = [] } of stages) {
+    let idleSeconds = 0;
+    while (jobs.some((job) => waiting.has(job) || running.has(job))) {
+      const mayStartOwn = jobs.filter((job) => running.has(job)).length < concurrency;
+      const next = [...(mayStartOwn ? jobs : []), ...fillers].find((job) => waiting.has(job));
+      const spare = spareLanes.filter((seconds) => seconds <= idleSeconds).length;
+      if (next !== undefined && running.size < lanes + spare) {
+        idleSeconds = 0;
+        waiting.delete(next);
+        running.set(next, run(next));
+      } else {
+        const isIdle = await Promise.race([...running.values(), hasIdleCores()]);
+        idleSeconds = isIdle ? idleSeconds + 1 : 0;
+      }
     }
   }
-  await Promise.all(running);
   return reports;
 }
 
@@ -74,41 +81,83 @@ function precompile(files) {
   });
 }
 
-/** Watches the cores for a while. Returns 1 if they have room for another job, and otherwise 0. */
-async function spareLanes() {
+/** Watches the cores for a while. Returns true if they have room for another job. */
+async function hasIdleCores() {
   const idleMs = () => cpus().reduce((sum, { times }) => sum + times.idle, 0);
   const beforeMs = idleMs();
   await delay(IDLE_WINDOW_MS, undefined, { ref: false });
   const idleCores = (idleMs() - beforeMs) / IDLE_WINDOW_MS;
   // In a container, the idle cores may belong to others.
-  return idleCores >= IDLE_CORES_MIN && cpus().length === availableParallelism() ? 1 : 0;
+  return idleCores >= IDLE_CORES_MIN && cpus().length === availableParallelism();
 }
 
 /** @param isLive - True to print the output as it arrives. */
-async function runJob({ files, env = {}, timeoutSeconds = Number(TAP_TIMEOUT) }, isLive) {
-  const isSingle = files.length === 1;
+async function runJob(job, isLive) {
+  const { files, suite, env = {} } = job;
   const variables = Object.entries(env).map(([name, value]) => `${name}=${value}`);
-  const name = isSingle ? [...variables, ...files].join(' ') : `${files[0]} to ${files.at(-1)}`;
+  const nameOf = (file) => [...variables, file].join(' ');
+  const record = new JobRecord();
+  const { stdout, stderr, ending, seconds } = await runProcess(job, record, isLive);
+  const { passed, failed, failures, files: announced } = readReport(stdout, ending);
+  const results = files.length === 1 ? { [files[0]]: { seconds, ok: failed === 0 } } : announced;
+  const lines = files.map((file) => `${describe(results[file])}: ${nameOf(file)}`);
+  if (failed === 0) {
+    record.discard();
+    const measured = variables.length === 0 ? Object.entries(results) : [];
+    const durations = Object.fromEntries(measured.map(([file, one]) => [file, one.seconds]));
+    return { passed, failed, failures, lines, durations };
+  }
+  const culprits = files.filter((file) => !results[file]?.ok);
+  const named = culprits.length > 0 ? culprits : files;
+  const name = nameOf(named.length === 1 ? named[0] : `${named[0]} to ${named.at(-1)}`);
+  const flags = `${suite ? `--suite ${suite} ` : ''}--seed ${process.env.WEFT_TEST_SEED ?? 1}`;
+  const summary = record.keep(`npm test -- ${flags} ${named.join(' ')}`);
+  // A CI machine keeps only the printed text.
+  const comments = stdout.match(/^ *# (?!Subtest|file: ).*/gm)?.join('\n') ?? '';
+  const tails = isLive ? [] : [comments, stderr].map((text) => text.slice(-TAIL_CHARS).trimEnd());
+  const evidence = [...tails.filter(Boolean), summary].join('\n');
+  return {
+    passed,
+    failed,
+    lines,
+    evidence,
+    failures: failures.map((text) => `${name} > ${text}`),
+  };
+}
+
+function describe(result) {
+  if (result === undefined) return 'NO RESULT';
+  return `${result.ok ? 'passed' : 'FAILED'} in ${result.seconds.toFixed(1)} s`;
+}
+
+async function runProcess(job, record, isLive) {
+  const { files, env, isPreferred, timeoutSeconds = Number(TAP_TIMEOUT) } = job;
   // tap injects its own modules through NODE_OPTIONS.
   const { NODE_OPTIONS: _, ...inherited } = environment();
   const tap = { TAP: '1', TAP_CHILD_ID: '1', TAP_TIMEOUT: String(timeoutSeconds) };
+  const own = { TEST_FILES: files.join(' '), WEFT_TEST_RECORD: record.folder };
+  const script = files.length === 1 ? files[0] : 'scripts/import-tests.mjs';
+  const [program, ...args] = [
+    ...(isPreferred ? PREFERRED : []),
+    PINNED_NODE,
+    ...NODE_FLAGS,
+    script,
+  ];
   const startMs = performance.now();
-  const script = isSingle ? files[0] : 'scripts/import-tests.mjs';
-  const child = spawn(PINNED_NODE, [...NODE_FLAGS, script], {
-    env: { ...inherited, ...tap, TEST_FILES: files.join(' '), ...env },
-    stdio: ['ignore', 'pipe', 'inherit'],
+  const child = spawn(program, args, {
+    env: { ...inherited, ...tap, ...own, ...env },
+    stdio: ['ignore', 'pipe', 'pipe'],
   });
-  let text = '';
-  child.stdout.setEncoding('utf8').on('data', (chunk) => {
-    text += chunk;
-    if (isLive) process.stdout.write(chunk);
-  });
+  const output = { stdout: '', stderr: '' };
+  for (const stream of Object.keys(output)) {
+    child[stream].setEncoding('utf8').on('data', (chunk) => {
+      output[stream] += chunk;
+      record.append(`${stream}.txt`, chunk);
+      if (isLive) process[stream].write(chunk);
+    });
+  }
   const ending = await endOf(child, timeoutSeconds);
-  const seconds = (performance.now() - startMs) / 1_000;
-  if (!isLive && !process.stdout.isTTY) process.stdout.write(`# ${name}\n${text}\n`);
-  const { failures, ...report } = readReport(text, ending);
-  if (isSingle && variables.length === 0) report.durations = { [files[0]]: seconds };
-  return { ...report, name, seconds, failures: failures.map((text) => `${name} > ${text}`) };
+  return { ...output, ending, seconds: (performance.now() - startMs) / 1_000 };
 }
 
 /** Waits until a process has ended. Returns the description of an abnormal end. */
@@ -126,14 +175,9 @@ async function endOf(child, timeoutSeconds) {
       }, GRACE_MS);
     }, timeoutSeconds * 1_000);
   }
+  // A process that the test left behind may hold its standard error open.
+  child.once('exit', () => setTimeout(() => child.stderr.destroy(), GRACE_MS).unref());
   const [code, signal] = await once(child, 'close');
   clearTimeout(timer);
   return timeout ?? (code === 0 ? undefined : (signal ?? `exit code ${code}`));
-}
-
-function printProgress({ name, seconds, failed, failures }, position) {
-  const result = failed > 0 ? 'FAILED' : 'passed';
-  const line = `[${position}] ${result} in ${seconds.toFixed(1)} s: ${name}`;
-  // One write keeps the output of running jobs out of the report.
-  say([line, ...failures].join('\n'));
 }

@@ -1,10 +1,15 @@
 // Implements `npm test`, and the tests of `npm run ok`. This file loads before any package is
 // installed.
+import { randomInt } from 'node:crypto';
 import { relative } from 'node:path';
 import { bundleWeft } from './bundle.mjs';
 import { keepMeasured, recordedDurations, recordMeasured } from './durations.mjs';
-import { installPrograms, say } from './setup.mjs';
+import { CORE_PROGRAMS, installMissing, PROGRAMS, say } from './setup.mjs';
 import { assignFiles, listTests, planPool, testsOfChanges } from './test-plan.mjs';
+
+/** Values of a suite's `runs` that each flag selects. */
+const GROUPS = { '--all': ['always', 'ci'], '--matrix': ['always', 'ci'], '--rest': ['ci'] };
+const SEED_MAX = 2 ** 31 - 1;
 
 /** Runs `npm test` with its arguments, and returns the exit status. */
 export async function runTests(args) {
@@ -13,8 +18,9 @@ export async function runTests(args) {
     return 0;
   }
   const isRoot = process.geteuid?.() === 0;
-  const { suites, rest } = selectSuites(args, isRoot);
-  const complete = installPrograms(Object.assign({}, ...suites.map(({ programs }) => programs)));
+  const { suites, rest } = selectSuites(applySeed(args), isRoot);
+  const common = suites.every(({ runs }) => runs === 'always') ? CORE_PROGRAMS : PROGRAMS;
+  const complete = installMissing(Object.assign({}, common, ...suites.map((one) => one.programs)));
   if (!isRoot) say('not root: tests that need network namespaces are skipped');
   else if (!complete) return 1;
   const ready = suites.filter(install);
@@ -44,16 +50,33 @@ export async function runQuickTests() {
   return summarize([...reports, ...(await runSuites([{ ...quick, files: rest }]))]);
 }
 
+/** Passes the value of `--seed` to the tests, and returns the other arguments. */
+function applySeed(args) {
+  const at = args.indexOf('--seed');
+  if (at < 0) return args;
+  const given = args[at + 1] ?? '';
+  const seed = given === 'new' ? String(randomInt(SEED_MAX)) : given;
+  if (!/^\d+$/.test(seed) || Number(seed) > SEED_MAX) {
+    throw new Error(
+      `Cannot use --seed "${given}": expected an integer from 0 to ${SEED_MAX}, or new`,
+    );
+  }
+  process.env.WEFT_TEST_SEED = seed;
+  say(`seed ${seed}`);
+  return args.toSpliced(at, 2);
+}
+
 /**
- * Selects suites by `--suite NAME` and `--matrix`. Named files narrow the selection. Without
+ * Selects suites by `--suite NAME` and {@link GROUPS}. Named files narrow the selection. Without
  * `--suite`, a named file runs in the suite that owns it.
  *
  * @returns the suites, and the arguments for a suite with its own `run`
  */
-function selectSuites(args, isRoot) {
+export function selectSuites(args, isRoot) {
   const names = args.flatMap((arg, index) => (arg === '--suite' ? [args[index + 1]] : []));
   const rest = args.filter(
-    (arg, index) => arg !== '--suite' && arg !== '--matrix' && args[index - 1] !== '--suite',
+    (arg, index) =>
+      arg !== '--suite' && !Object.hasOwn(GROUPS, arg) && args[index - 1] !== '--suite',
   );
   const all = assignFiles(listTests());
   const named = names.map((name) => {
@@ -66,14 +89,17 @@ function selectSuites(args, isRoot) {
 
   const flag = rest.find((arg) => arg.startsWith('-'));
   if (flag !== undefined) {
-    throw new Error(`Cannot use ${flag}: expected --suite NAME, --matrix, --record or test files`);
+    throw new Error(
+      `Cannot use ${flag}: expected --all, --rest, --suite NAME, --seed N, --record or test files`,
+    );
   }
   const files = rest.map((file) => relative('.', file));
-  const isMatrix = isRoot && args.includes('--matrix');
-  const isSelected = ({ name, runs, own }) => {
-    if (runs === 'matrix' && isMatrix) return true;
+  const groups = Object.entries(GROUPS).flatMap(([arg, runs]) => (args.includes(arg) ? runs : []));
+  const isSelected = ({ name, runs, own, install }) => {
+    // Only root can install into the cache, and the tests of such suites need root too.
+    if (groups.includes(runs) && (isRoot || install === undefined)) return true;
     if (names.length > 0) return names.includes(name);
-    return runs === 'always' || own.some((file) => files.includes(file));
+    return (groups.length === 0 && runs === 'always') || own.some((file) => files.includes(file));
   };
   const suites = assignFiles(
     listTests().filter((file) => rest.length === 0 || files.includes(file)),
@@ -114,8 +140,9 @@ async function runSuites(suites) {
 /** Repeats the failures and prints the closing line. Returns the exit status. */
 export function summarize(reports) {
   const sum = (field) => reports.reduce((total, report) => total + report[field], 0);
-  for (const failure of reports.flatMap(({ failures }) => failures)) {
-    console.log(`\nfailed: ${failure}`);
+  for (const { failures, evidence } of reports) {
+    for (const failure of failures) console.log(`\nfailed: ${failure}`);
+    if (evidence !== undefined) console.log(evidence);
   }
   console.log(`${sum('passed')} passed, ${sum('failed')} failed`);
   return sum('failed') > 0 || sum('passed') === 0 ? 1 : 0;

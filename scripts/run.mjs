@@ -13,9 +13,9 @@ import {
   installDebianPackages,
   installMissing,
   installPackages,
-  installPrograms,
   PACKAGE_PROGRAMS,
   PINNED_NODE,
+  PROGRAMS,
   requireNode,
   runNode,
   say,
@@ -32,7 +32,7 @@ const TASKS = {
     return runNode('demo/demo.ts', ...args);
   },
   bench: (args) => {
-    installPrograms(BENCH_PROGRAMS);
+    installMissing({ ...PROGRAMS, ...BENCH_PROGRAMS });
     return runNode('bench/bench.ts', ...args);
   },
   test: runTests,

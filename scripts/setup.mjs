@@ -15,20 +15,15 @@ export const DEMO_PROGRAMS = {
   iperf3: { package: 'iperf3', for: 'tests, demo and bench' },
   curl: { package: 'curl', for: 'tests and demo' },
 };
-/** Debian package of each program that weft or its tests call. */
-const PROGRAMS = {
+/** Debian package of each program that the suites of a plain `npm test` call. */
+export const CORE_PROGRAMS = {
   ...DEMO_PROGRAMS,
+  sysctl: { package: 'procps', for: 'tests' },
   ping: { package: 'iputils-ping', for: 'tests and bench' },
-  arping: { package: 'iputils-arping', for: 'tests' },
-  ndisc6: { package: 'ndisc6', for: 'tests' },
-  git: { package: 'git', for: 'tests' },
-  ethtool: { package: 'ethtool', for: 'tests' },
   promtool: { package: 'prometheus', for: 'tests' },
-  serf: { package: 'serf', for: 'tests and bench' },
   etcd: { package: 'etcd-server', for: 'tests' },
   docker: { package: 'docker.io', for: 'tests and bench' },
   dockerd: { package: 'docker.io', for: 'tests and bench' },
-  'docker-compose': { package: 'docker-compose', for: 'tests' },
   socat: { package: 'socat', for: 'tests and bench' },
   dig: { package: 'bind9-dnsutils', for: 'tests' },
   openssl: { package: 'openssl', for: 'tests' },
@@ -36,16 +31,28 @@ const PROGRAMS = {
   chromium: { package: 'chromium', for: 'tests' },
   '/usr/share/fonts/truetype/liberation': { package: 'fonts-liberation', for: 'tests' },
   mandoc: { package: 'mandoc', for: 'tests' },
-  tmux: { package: 'tmux', for: 'tests' },
   zsh: { package: 'zsh', for: 'tests' },
   fish: { package: 'fish', for: 'tests' },
   'iptables-legacy': { package: 'iptables', for: 'tests' },
+  busybox: { package: 'busybox-static', for: 'tests and bench' },
+  '/usr/lib/postgresql': { package: 'postgresql', for: 'tests' },
+  haproxy: { package: 'haproxy', for: 'tests and bench' },
+};
+/** Debian package of each program that weft or its tests call. */
+export const PROGRAMS = {
+  ...CORE_PROGRAMS,
+  arping: { package: 'iputils-arping', for: 'tests' },
+  ndisc6: { package: 'ndisc6', for: 'tests' },
+  git: { package: 'git', for: 'tests' },
+  ethtool: { package: 'ethtool', for: 'tests' },
+  serf: { package: 'serf', for: 'tests and bench' },
+  'docker-compose': { package: 'docker-compose', for: 'tests' },
+  tmux: { package: 'tmux', for: 'tests' },
   faketime: { package: 'faketime', for: 'tests' },
   gcc: { package: 'gcc', for: 'tests and bench' },
   gdb: { package: 'gdb', for: 'stacks of crashed agents in tests' },
   strip: { package: 'binutils', for: 'tests' },
   'musl-gcc': { package: 'musl-tools', for: 'tests' },
-  busybox: { package: 'busybox-static', for: 'tests and bench' },
   'qemu-system-x86_64': { package: 'qemu-system-x86', for: 'tests under other kernels' },
   modprobe: { package: 'kmod', for: 'tests under other kernels' },
   cpio: { package: 'cpio', for: 'tests under other kernels' },
@@ -55,7 +62,6 @@ const PROGRAMS = {
   dnsmasq: { package: 'dnsmasq-base', for: 'tests and bench' },
   'avahi-daemon': { package: 'avahi-daemon', for: 'tests' },
   'redis-server': { package: 'redis-server', for: 'tests' },
-  '/usr/lib/postgresql': { package: 'postgresql', for: 'tests' },
   vde_switch: { package: 'vde-switch', for: 'tests and bench' },
   wirefilter: { package: 'vde-wirefilter', for: 'tests and bench' },
   wg: { package: 'wireguard-tools', for: 'tests and bench' },
@@ -65,7 +71,6 @@ const PROGRAMS = {
   'dbus-daemon': { package: 'dbus', for: 'tests' },
   ssh: { package: 'openssh-client', for: 'tests' },
   sshd: { package: 'openssh-server', for: 'tests' },
-  haproxy: { package: 'haproxy', for: 'tests and bench' },
   pebble: { package: 'pebble', for: 'tests' },
   unbound: { package: 'unbound', for: 'bench' },
 };
@@ -121,14 +126,8 @@ export function installPackages() {
  * Installs the missing Debian packages. Without root or apt-get, prints the missing programs
  * instead.
  *
- * @param more - Further programs that the task needs, such as {@link BENCH_PROGRAMS}.
  * @returns true if all programs are installed
  */
-export function installPrograms(more = {}) {
-  return installMissing({ ...PROGRAMS, ...more });
-}
-
-/** Installs the missing ones of `programs` alone, like {@link installPrograms}. */
 export function installMissing(programs) {
   const missing = Object.entries(programs).filter(([program]) => !isOnPath(program));
   if (missing.length === 0) return true;

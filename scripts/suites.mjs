@@ -88,7 +88,7 @@ const SLOW_FILES = [
   'rules/rule-table',
   'runtime/{confinement,docker-runtime,full-disk,killed-agent,older-supervisor,oom-score}',
   'runtime/{process-runtime,task-executor,task-log,task-privileges}',
-  'scripts/{bundle-libraries,check-selection,run,run-pool}',
+  'scripts/{bundle-libraries,check-selection,run,run-pool,run-tests}',
   'stack/{cases,config,deployed}',
   'support/churn/name-watch',
   'support/seed',
@@ -102,8 +102,8 @@ const SLOW_FILES = [
  * - `repeats`: patterns of other suites' files, which this suite runs again.
  * - `shares`: patterns of files that may share a process. They must leave no global state behind.
  * - `sharedSeconds`: target duration of such a process, which loads and optimizes its modules once.
- * - `runs`: `always` for `npm test`, `matrix` for `--matrix`. Other suites run only on request.
- * - `stage`: a stage of `test-plan.mjs`. By default, one file runs at a time.
+ * - `runs`: `always` for `npm test`, `ci` for the rest of `--all`. Other suites run only on request.
+ * - `stage`: a stage of `test-plan.mjs`. By default, nothing runs beside a file.
  * - `together`: true to run all files in one process, in the order of their paths.
  * - `variants`: environment variables. Each file runs once per entry.
  * - `programs`, `install`: further Debian programs, and a function that installs anything else.
@@ -113,7 +113,7 @@ export const SUITES = {
   kernel: {
     about: 'a smoke test of both packet paths under Linux 6.1, in a VM',
     files: ['e2e/network/kernels'],
-    runs: 'matrix',
+    runs: 'ci',
     stage: 'filler',
     timeoutSeconds: 3_600,
   },
@@ -199,7 +199,7 @@ export const SUITES = {
       'e2e/docker/docker-{api,forwarding,names,network,plugin,story,tasks}',
       'e2e/docker/{exec,front-ends,host-config,labels,private-registry,templates,tool-socket}',
     ],
-    runs: 'matrix',
+    runs: 'ci',
     stage: 'parallel',
     variants: [{ WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
     install: installCurrentEngine,
@@ -207,7 +207,7 @@ export const SUITES = {
   tools: {
     about: 'the real Traefik from conda-forge, as a container on both engines',
     files: ['e2e/tools/traefik'],
-    runs: 'matrix',
+    runs: 'ci',
     stage: 'parallel',
     variants: [{}, { WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
     install: installForTools,
@@ -215,24 +215,52 @@ export const SUITES = {
   guide: {
     about: 'the commands of docs/guide/first-site.md, with pebble and a current Docker Engine',
     files: ['e2e/tools/first-site'],
-    runs: 'matrix',
+    runs: 'ci',
     stage: 'parallel',
     variants: [{ WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
     install: installCurrentEngine,
+  },
+  core: {
+    about: 'system tests of the main features, of restarts and of lost managers',
+    files: [
+      'e2e/agent/restart',
+      'e2e/cluster/managers',
+      'e2e/docker/volumes',
+      'e2e/http/routes',
+      'e2e/network/{packet-path,traffic-rules}',
+    ],
+    runs: 'always',
+    stage: 'preferred',
+  },
+  alone: {
+    about: 'one short fault run; nothing runs beside it',
+    files: ['e2e/cluster/fault-run'],
+    runs: 'ci',
+  },
+  managers: {
+    about: 'system tests with three managers, which get more CPU time than the tests beside them',
+    files: [
+      'e2e/agent/upgrade',
+      'e2e/cluster/{address-change-managers,address-renumbering,existing-etcd}',
+      'e2e/cluster/{host-replacement,manager-chaos,recovery}',
+      'e2e/sites/three-sites',
+    ],
+    runs: 'ci',
+    stage: 'preferred',
+    timeoutSeconds: Number(process.env.TAP_TIMEOUT ?? 1_500),
   },
   serial: {
     about:
       'system tests with heavy traffic or an exact sequence of leaders; no other system test runs beside them',
     files: [
-      'e2e/agent/{host-repair,restart,upgrade}',
-      'e2e/cluster/fault-run',
+      'e2e/agent/host-repair',
       'e2e/docker/docker-churn',
       'e2e/http/certificates',
       'e2e/network/{fairness,host-ports,packet-threads}',
       'e2e/services/{port-readiness,rolling-update}',
       'e2e/sites/distance',
     ],
-    runs: 'always',
+    runs: 'ci',
     stage: 'serial',
   },
   'shared-cluster': {
@@ -241,19 +269,18 @@ export const SUITES = {
       'e2e/cluster/ssh',
       'e2e/diagnostics/capture',
       'e2e/http/own-certificates',
-      'e2e/http/routes',
       'e2e/http/visibility',
       'e2e/network/ipv6',
       'e2e/services/{canary,deployment,logs,scaling,service-run,stack}',
     ],
-    runs: 'always',
+    runs: 'ci',
     stage: 'parallel',
     together: true,
   },
   system: {
     about: 'system tests with agents on several hosts',
     files: ['e2e/*'],
-    runs: 'always',
+    runs: 'ci',
     stage: 'parallel',
   },
   slow: {

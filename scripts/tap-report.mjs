@@ -10,18 +10,22 @@ const FILE_COMMENT = /^# file: (\S+)/;
  * that fails outside its tests, or that ends early, counts as one failed test.
  *
  * @param ending - Description of an abnormal end of the process.
- * @returns the counts, a text for each innermost failure, and the seconds of each announced file
+ * @returns the counts, a text for each innermost failure, and `{ seconds, ok }` of each announced file
  */
 export function readReport(text, ending) {
-  const report = { passed: 0, failed: 0, failures: [], durations: {} };
+  const report = { passed: 0, failed: 0, failures: [], files: {} };
   const parser = new Parser();
   follow(parser, [], report);
-  let file;
+  let file = { seconds: 0, ok: true };
   parser.on('comment', (comment) => {
-    file = FILE_COMMENT.exec(comment)?.[1] ?? file;
+    const name = FILE_COMMENT.exec(comment)?.[1];
+    if (name === undefined) return;
+    file = { seconds: 0, ok: true };
+    report.files[name] = file;
   });
-  parser.on('assert', ({ time }) => {
-    if (file) report.durations[file] = (report.durations[file] ?? 0) + (time ?? 0) / 1_000;
+  parser.on('assert', ({ time, ok, todo, skip }) => {
+    file.seconds += (time ?? 0) / 1_000;
+    if (!ok && !todo && !skip) file.ok = false;
   });
   parser.end(text);
   // The parser reports output without tests as skipped.
@@ -32,6 +36,8 @@ export function readReport(text, ending) {
     report.failures.push(ending ?? 'the output is not valid TAP');
   }
   if (!isWhole || (report.failures.length > 0 && report.failed === 0)) report.failed += 1;
+  // A crash loses the last output, so its cause may lie in the last announced file or in a later one.
+  if (!isWhole && file.ok) delete report.files[Object.keys(report.files).at(-1)];
   return report;
 }
 

@@ -8,7 +8,7 @@ import { SUITES } from './suites.mjs';
 const ARGUMENTS = {
   demo: '[--keep] [--json]',
   bench: 'AREA [FLAG…]',
-  test: '[--matrix] [--suite NAME]… [FILE…] | --record',
+  test: '[--all | --rest] [--suite NAME]… [--seed N|new] [FILE…] | --record',
   package: '[--arch NAME…] [--format NAME…] [--output DIR] [--fast]',
 };
 /** Programs of the tasks that have a longer help. The programs need the npm packages. */
@@ -28,7 +28,7 @@ export function printHelp(task) {
 function printSuites() {
   const groups = [
     ['always', 'Suites of npm test:'],
-    ['matrix', 'Suites that --matrix adds:'],
+    ['ci', 'Suites that --all (or --matrix) adds, and that --rest runs:'],
     [undefined, 'Suites that run only with --suite:'],
   ];
   for (const [when, heading] of groups) {
@@ -37,5 +37,6 @@ function printSuites() {
       if (runs === when) console.log(`  ${name.padEnd(16)}${about}`);
     }
   }
+  console.log('--seed sets the seed of generated input, which is 1 by default.');
   console.log('--record copies the durations of the last runs to test/durations.json.');
 }

@@ -9,6 +9,8 @@ import { SUITES } from './suites.mjs';
 const UNRECORDED_SECONDS = { shared: 0.5, other: 120 };
 /** Maximum number of cores in use. Each system test runs several agents, which need memory. */
 const CORES_MAX = 8;
+/** Idle seconds in a row that show that the running tests mostly wait. */
+const QUIET_SECONDS = 5;
 
 export function listTests() {
   return readdirSync('test', { recursive: true, encoding: 'utf8' })
@@ -67,31 +69,35 @@ export function changedFiles() {
 }
 
 /**
- * Plans the run of suites. System tests form the stages, and the VM and unit tests fill the lanes that
- * those leave idle. Long jobs start first, so that each stage ends with short ones.
+ * Plans the stages of suites, with one lane per core. Long jobs start first, so that each stage ends
+ * with short ones.
  *
  * @param durations - Seconds by file.
  */
-export function planPool(suites, durations) {
-  const cores = Math.min(availableParallelism(), CORES_MAX);
+export function planPool(suites, durations, cores = availableParallelism()) {
+  const lanes = Math.min(cores, CORES_MAX);
+  const half = Math.ceil(lanes / 2);
   const jobsOf = (stage) =>
     suites
       .filter((suite) => suite.stage === stage)
       .flatMap((suite) => [...ownJobs(suite, durations), ...sharedJobs(suite, durations)])
       .sort((a, b) => b.seconds - a.seconds);
-  return {
-    lanes: cores,
-    jobs: jobsOf('filler'),
-    stages: [
-      { concurrency: 1, lanes: cores, jobs: jobsOf('serial') },
-      // System tests spend a third of their time waiting for agents.
-      { lanes: Math.ceil(cores * 1.5), jobs: jobsOf('parallel') },
-      { concurrency: 1, lanes: 1, jobs: jobsOf(undefined) },
-    ],
-  };
+  const [fillers, parallel] = [jobsOf('filler'), jobsOf('parallel')];
+  const preferred = jobsOf('preferred').map((job) => ({ ...job, isPreferred: true }));
+  const [ifIdle, ifQuiet] = [1, QUIET_SECONDS].map((seconds) => Array(half).fill(seconds));
+  // The shortest system tests have the smallest clusters.
+  const light = [...fillers, ...parallel.toReversed()];
+  return [
+    { jobs: jobsOf(undefined), lanes: 1 },
+    { jobs: jobsOf('serial'), lanes, concurrency: 1, fillers },
+    { jobs: preferred, lanes, spareLanes: ifQuiet, concurrency: half, fillers: light },
+    // System tests spend a third of their time waiting for agents.
+    { jobs: parallel, lanes, spareLanes: [...ifIdle, ...ifQuiet], fillers },
+    { jobs: fillers, lanes, spareLanes: [...ifIdle, ...ifIdle] },
+  ];
 }
 
-function ownJobs({ files, shares, variants = [{}], timeoutSeconds, together }, durations) {
+function ownJobs({ name, files, shares, variants = [{}], timeoutSeconds, together }, durations) {
   const shared = matching(files, shares);
   const own = files.filter((file) => !shared.includes(file));
   const groups = together && own.length > 0 ? [own] : own.map((file) => [file]);
@@ -100,7 +106,7 @@ function ownJobs({ files, shares, variants = [{}], timeoutSeconds, together }, d
       (sum, file) => sum + (durations[file] ?? UNRECORDED_SECONDS.other),
       0,
     );
-    return variants.map((env) => ({ files: group, env, timeoutSeconds, seconds }));
+    return variants.map((env) => ({ files: group, suite: name, env, timeoutSeconds, seconds }));
   });
 }
 

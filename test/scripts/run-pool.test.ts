@@ -1,5 +1,6 @@
 import { spawnSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
+import { dirname } from 'node:path';
 import { test } from 'tap';
 
 /** Test that logs its start and its end. In between, the test waits for a line in the log. */
@@ -17,7 +18,9 @@ const JOB = `
 const RUN = `
   import { runPool } from './scripts/run-pool.mjs';
   import { summarize } from './scripts/run-tests.mjs';
-  process.exitCode = summarize(await runPool(JSON.parse(process.argv[1])));
+  const stages = JSON.parse(process.argv[1]);
+  for (const stage of stages) if (stage.isFilled) stage.fillers = stages.at(-1).jobs;
+  process.exitCode = summarize(await runPool(stages));
 `;
 
 /** Runs a pool, and appends its standard error to `log`. Returns its status and its last line. */
@@ -25,6 +28,7 @@ function run(pool: object, log: string) {
   const command = [process.execPath, '--input-type=module', '-e', RUN, JSON.stringify(pool)];
   const { status, stdout } = spawnSync('sh', ['-c', 'exec "$@" 2>>"$0"', log, ...command], {
     encoding: 'utf8',
+    env: { ...process.env, TMPDIR: dirname(log), WEFT_TEST_SEED: '7' },
   });
   return [status, stdout.trimEnd().split('\n').at(-1)];
 }
@@ -37,14 +41,12 @@ test('stages run in turn, other jobs fill their lanes, and a failure shows at on
     env: { LOG, UNTIL, NAME },
     timeoutSeconds: 120,
   });
-  const pool = {
-    lanes: 2,
-    jobs: [job('bad'), job('filler', 'last-ends')],
-    stages: [
-      { concurrency: 1, lanes: 2, jobs: [job('first', 'FAILED'), job('second', 'filler-starts')] },
-      { lanes: 2, jobs: [job('last')] },
-    ],
-  };
+  const serial = [job('first', 'FAILED'), job('second', 'filler-starts')];
+  const pool = [
+    { concurrency: 1, lanes: 2, jobs: serial, isFilled: true },
+    { lanes: 2, jobs: [job('last')] },
+    { lanes: 2, jobs: [job('bad'), job('filler', 'last-ends')] },
+  ];
   t.strictSame(run(pool, LOG), [1, '4 passed, 1 failed']);
   const log = readFileSync(LOG, 'utf8');
   t.match(log, /\[1\/5\] FAILED in [\d.]+ s: .*NAME=bad .*job\.mjs\n.*its claim/);
@@ -72,7 +74,7 @@ test('the closing line counts tests, and every other failure of a file', async (
   ] as const;
   for (const [name, code, passed, failed] of cases) {
     const folder = t.testdir({ 'job.mjs': `import { t } from 'tap'; ${code}` });
-    const pool = { lanes: 1, jobs: [{ files: [`${folder}/job.mjs`] }], stages: [] };
+    const pool = [{ lanes: 1, jobs: [{ files: [`${folder}/job.mjs`] }] }];
     t.strictSame(run(pool, `${folder}/log`), [failed, `${passed} passed, ${failed} failed`], name);
   }
 });
@@ -94,7 +96,7 @@ test('an uncaught error fails the test that caused it, and the next test still r
         t.test('good', async (t) => t.pass());
       `,
     });
-    const pool = { lanes: 1, jobs: [{ files: [`${folder}/job.mjs`] }], stages: [] };
+    const pool = [{ lanes: 1, jobs: [{ files: [`${folder}/job.mjs`] }] }];
     t.strictSame(run(pool, `${folder}/log`), [1, '1 passed, 1 failed'], name);
     t.match(readFileSync(`${folder}/log`, 'utf8'), /job\.mjs > bad > stray\n/, name);
   }
@@ -103,6 +105,59 @@ test('an uncaught error fails the test that caused it, and the next test still r
 test('a file that hangs fails at its timeout', async (t) => {
   const folder = t.testdir({ 'job.mjs': 'setInterval(() => {}, 1_000);' });
   const jobs = [{ files: [`${folder}/job.mjs`], timeoutSeconds: 0.1 }];
-  t.strictSame(run({ lanes: 1, jobs, stages: [] }, `${folder}/log`), [1, '0 passed, 1 failed']);
+  t.strictSame(run([{ lanes: 1, jobs }], `${folder}/log`), [1, '0 passed, 1 failed']);
   t.match(readFileSync(`${folder}/log`, 'utf8'), /timed out after 0.1 s/);
+});
+
+test('each file of a shared process gets its own line', async (t) => {
+  const file = (code: string) =>
+    `import { t } from 'tap'; await t.test('a', async (t) => ${code});`;
+  const sources = {
+    'a.mjs': file('t.fail()'),
+    'b.mjs': file('t.pass()'),
+    'c.mjs': file('t.pass() && new Promise(() => setTimeout(process.reallyExit))'),
+    'd.mjs': file('t.pass()'),
+  };
+  const folder = t.testdir({ ...sources });
+  const files = Object.keys(sources).map((name) => `${folder}/${name}`);
+  t.strictSame(run([{ lanes: 1, jobs: [{ files }] }], `${folder}/log`), [1, '1 passed, 2 failed']);
+  t.strictSame(readFileSync(`${folder}/log`, 'utf8').match(/(?<=\/4\] )(NO RESULT|\w+)/g), [
+    'FAILED',
+    'passed',
+    'NO RESULT',
+    'NO RESULT',
+  ]);
+});
+
+test('only a failure keeps its seed, logs, the CPU pressure and the longest stalls', async (t) => {
+  const folder = t.testdir({
+    'agent.mjs': `
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_300);
+      setTimeout(() => {}, 1);
+    `,
+    'good.mjs': "import { t } from 'tap'; t.test('a', async (t) => t.pass());",
+    'bad.mjs': `
+      import { execFileSync } from 'node:child_process';
+      import { recordLog, withStallProbe } from '${import.meta.resolve('../support/lab/agent-record.ts')}';
+      const agent = [process.execPath, import.meta.dirname + '/agent.mjs'];
+      execFileSync('env', withStallProbe('host1', agent));
+      withStallProbe('host2', agent);
+      recordLog('host1', 'ready');
+      throw new Error('broken');
+    `,
+  });
+  const jobs = ['good', 'bad'].map((name) => ({ files: [`${folder}/${name}.mjs`] }));
+  run([{ lanes: 1, jobs }], `${folder}/log`);
+  const kept = readdirSync(folder).filter((name) => name.startsWith('weft-test-'));
+  t.equal(kept.length, 1);
+  const read = (name: string) => readFileSync(`${folder}/${kept[0]}/${name}`, 'utf8');
+  t.match(read('summary.txt').split('\n'), [
+    `repeat: npm test -- --seed 7 ${folder}/bad.mjs`,
+    /^CPU pressure: (\d+ %|unknown), load up to \d/,
+    /^longest stall of host1: \d{4,} ms/,
+    'longest stall of host2: none',
+  ]);
+  t.equal(read('host1.log'), 'ready');
+  t.match(read('stderr.txt'), 'Error: broken');
+  t.match(readFileSync(`${folder}/log`, 'utf8'), read('summary.txt'));
 });

@@ -1,4 +1,4 @@
-// Smoke test that runs weft's main job from each form in which users get weft. `npm test` covers
+// Smoke test that runs weft's main job from each form in which users get weft. CI covers
 // npm's global installations and the Debian package. WEFT_FORMS=all adds the other forms.
 import { existsSync, mkdtempSync, readdirSync, readFileSync, realpathSync } from 'node:fs';
 import { join } from 'node:path';

@@ -7,6 +7,7 @@ import { promisify } from 'node:util';
 import { formatMac } from '../../../src/core/net/address.ts';
 import { uniqueHex } from '../unique.ts';
 import { type Crash, isCrash, reportCrash, withCoreFile } from './agent-crash.ts';
+import { recordLog, withStallProbe } from './agent-record.ts';
 import { removeControlGroups, unmountBelow } from './leftovers.ts';
 
 const run = promisify(execFile);
@@ -236,9 +237,11 @@ export class Lab {
     env: NodeJS.ProcessEnv = process.env,
   ): ChildProcess {
     const directory = mkdtempSync(join(this.folder, 'agent-'));
-    const child = this.spawn(host, withCoreFile(command, directory), { env });
+    const probed = withStallProbe(host.netns, command);
+    const child = this.spawn(host, withCoreFile(probed, directory), { env });
     let log = '';
     child.stderr?.on('data', (chunk) => {
+      recordLog(host.netns, String(chunk));
       log = (log + String(chunk)).slice(-CRASH_LOG_CHARS);
     });
     child.once('exit', (_, signal) => {
