@@ -118,6 +118,10 @@ export function installPackages() {
     // Only the package "node" needs its install script, which installs the Node binary.
     run('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund']);
     run('npm', ['rebuild', 'node', '--ignore-scripts=false', '--no-audit', '--no-fund']);
+    // A minimal Debian lacks this library, which Node 20 does not need.
+    if (spawnSync(PINNED_NODE, ['--version']).stderr?.includes('libatomic.so.1')) {
+      installMissing({ 'libatomic.so.1': { package: 'libatomic1', for: 'the pinned Node' } });
+    }
     writeFileSync(STAMP, lockHash());
   }
 }
