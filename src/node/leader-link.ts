@@ -34,7 +34,7 @@ export interface LeaderLinkDeps extends NodeDeps {
   /** Sources of the status reports. */
   readonly reports: Pick<
     SessionClientDeps,
-    'allStatuses' | 'portConflicts' | 'gossipKeys' | 'rules' | 'taskLog'
+    'allStatuses' | 'portConflicts' | 'gossipKeys' | 'revision' | 'taskLog'
   >;
   readonly assigned: (assignments: AssignmentSet) => void;
   readonly execRequested: (request: ExecSessionMessage) => void;

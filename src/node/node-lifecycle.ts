@@ -183,7 +183,7 @@ export class NodeLifecycle {
   /** Applies assignments. Gossip keys, secrets and configs stay out of the copy on disk. */
   async #assigned({ gossipKeys, contents = [], ...given }: AssignmentSet): Promise<void> {
     const { node } = this;
-    const { deps, scope, gossip, publishedPorts, rulesInForce } = node;
+    const { deps, scope, gossip, publishedPorts } = node;
     if (scope.isClosed) return;
     const assignments = withKeptEncryption(
       withKeptAccess(given, node.assignments),
@@ -193,19 +193,21 @@ export class NodeLifecycle {
     await deps.onAssigned(assignments, node.assignments);
     await gossip.takeKeys(gossipKeys);
     gossip.compareSettings(assignments.gossip);
-    rulesInForce.begin();
-    // Save first, so that a crash cannot take back a rule. A failed write must not delay a rule.
-    await node.known.write(assignments).catch((error) => scope.failed('saved assignments', error));
-    // Networks, DNS names and the host's `weft0` interface must exist before tasks start.
-    await this.#define(assignments);
-    void node.leader.leases.tend();
-    await this.#defineNames(assignments);
-    await publishedPorts.prepare(assignments);
-    node.peers.join(assignments.gossipSeeds);
-    await node.tasks.assign(assignments.tasks, contents);
-    await publishedPorts.publish(assignments);
-    if (rulesInForce.applied(assignments)) node.session.stateChanged();
-    for (const one of node.features.all) one.published?.(assignments);
+    await node.revision.apply(assignments, async () => {
+      // Save first, so that a crash cannot take back a rule. A failed write must not delay a rule.
+      await node.known
+        .write(assignments)
+        .catch((error) => scope.failed('saved assignments', error));
+      // Networks, DNS names and the host's `weft0` interface must exist before tasks start.
+      await this.#define(assignments);
+      void node.leader.leases.tend();
+      await this.#defineNames(assignments);
+      await publishedPorts.prepare(assignments);
+      node.peers.join(assignments.gossipSeeds);
+      await node.tasks.assign(assignments.tasks, contents);
+      await publishedPorts.publish(assignments);
+      for (const one of node.features.all) one.published?.(assignments);
+    });
   }
 
   async #define(assignments: AssignmentSet): Promise<void> {

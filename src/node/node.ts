@@ -16,7 +16,6 @@ import type { AssignmentSet } from '../protocol/session-protocol.ts';
 import { FeatureSet } from './common/feature-set.ts';
 import type { AssignmentCache } from './files/assignment-cache.ts';
 import { NodeTables } from './forwarding/node-tables.ts';
-import { RulesInForce } from './forwarding/rules-in-force.ts';
 import type { ClusterGossip } from './gossip/cluster-gossip.ts';
 import type { EndpointIndex } from './gossip/endpoint-index.ts';
 import { NodeGossip } from './gossip/node-gossip.ts';
@@ -29,6 +28,7 @@ import { Names } from './names/names.ts';
 import { isLookedUp } from './names/task-lookups.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { ClusterQueries } from './queries/cluster-queries.ts';
+import { AppliedRevision } from './session/applied-revision.ts';
 import type { SessionClient } from './session/session-client.ts';
 import { EndpointPorts } from './tasks/endpoint-ports.ts';
 import { ExecAnswers } from './tasks/exec-answers.ts';
@@ -69,7 +69,7 @@ export class Node {
   /** Undefined if DNS is off. */
   readonly names: Names | undefined;
   readonly publishedPorts: PortPublisher;
-  readonly rulesInForce: RulesInForce;
+  readonly revision: AppliedRevision;
   readonly ports: EndpointPorts;
   readonly tasks: NodeTasks;
   readonly leader: LeaderLink;
@@ -107,7 +107,12 @@ export class Node {
     // The packet threads stop before the descriptors above close.
     scope.own(transport);
     scope.own(peers);
-    this.rulesInForce = new RulesInForce(known, this.publishedPorts);
+    this.revision = new AppliedRevision({
+      file: known,
+      ports: this.publishedPorts,
+      featuresApplied: () => this.features.applied(),
+      onApplied: () => this.session.stateChanged(),
+    });
     this.tasks = this.#makeTasks();
     this.leader = this.#makeLeaderLink(resources.assigned);
     scope.own(this.leader.leases);
@@ -240,6 +245,7 @@ export class Node {
 
   /** Waits until this node has applied all assignments and gossip received so far. */
   async #applied(): Promise<void> {
+    this.names?.flush();
     await this.work.idle;
     await this.tables.apply();
   }
@@ -373,7 +379,7 @@ export class Node {
       allStatuses: () => tasks.executor.statuses(),
       portConflicts: () => this.publishedPorts.conflicts,
       gossipKeys: () => this.gossip.keys.report,
-      rules: () => this.rulesInForce.report(),
+      revision: () => this.revision.report(),
       taskLog: tasks.logs.bind(tasks),
     };
     const execs = new ExecAnswers({

@@ -1,6 +1,7 @@
 // Clients import only the types of this file, because the schemas would slow their start.
 
 import { ATTACHMENT_ROUTES } from './messages/attachment-messages.ts';
+import { CONFIRMATION_ROUTES } from './messages/confirmation-messages.ts';
 import { DIAGNOSTIC_ROUTES } from './messages/diagnostic-messages.ts';
 import { DOCTOR_ROUTES } from './messages/doctor-messages.ts';
 import { FLOATING_ROUTES } from './messages/floating-messages.ts';
@@ -9,7 +10,7 @@ import { GOSSIP_KEY_ROUTES } from './messages/gossip-key-messages.ts';
 import { HOST_ROUTES } from './messages/host-messages.ts';
 import { HTTP_ROUTES } from './messages/http-messages.ts';
 import { RECORDER_ROUTES } from './messages/recorder-messages.ts';
-import { CONFIRMATION_ROUTES, NETWORK_ROUTES, RULE_ROUTES } from './messages/rule-messages.ts';
+import { NETWORK_ROUTES, RULE_ROUTES } from './messages/rule-messages.ts';
 import { RUN_ROUTES } from './messages/run-messages.ts';
 import {
   CANARY_ROUTES,

@@ -406,7 +406,10 @@ export interface ContainerAssignment {
 export interface AssignmentSet {
   /** `NODE_FEATURES` of the leader. Older leaders omit the field. */
   readonly leaderFeatures?: readonly string[];
-  /** Number that the node reports once these assignments are in force. See {@link RulesReport}. */
+  /**
+   * Store revision that the node reports once it has applied these assignments. It covers all
+   * changes; under this name, older agents confirm it too. See {@link RevisionReport}.
+   */
   readonly rulesRevision?: number;
   readonly clusterId: string;
   readonly nodeId: string;
@@ -481,7 +484,7 @@ export interface AssignmentChange {
   readonly removedServices: readonly string[];
   readonly removedTasks: readonly string[];
   readonly removedNodes: readonly string[];
-  /** Absent if no traffic rule, port restriction, network default or encryption has changed. */
+  /** Absent if unchanged. */
   readonly rulesRevision?: number;
   /** Absent if unchanged. */
   readonly encryption?: EncryptionMode;
@@ -550,8 +553,8 @@ export type LogRefusal = Infer<typeof Schemas.logRefusalSchema>;
 /** Observed state of one task, as its node reports it. */
 export type TaskStatusReport = Infer<typeof Schemas.taskStatusSchema>;
 
-/** Confirmation of the traffic rules, port restrictions and network defaults. */
-export type RulesReport = Infer<typeof Schemas.rulesSchema>;
+/** Confirmation of the assignments that a node has applied. */
+export type RevisionReport = Infer<typeof Schemas.revisionSchema>;
 
 /** Changes since a node's last report. A report without changes is a plain heartbeat. */
 export type StatusReport = Infer<typeof Schemas.reportSchema>;

@@ -6,7 +6,7 @@ import type { Test } from 'tap';
 import { serveHttp } from '../../src/io/http-server.ts';
 import { FakeAgent } from '../support/manager/manager-agent.ts';
 import { type LabOptions, ManagerLab } from '../support/manager/manager-lab.ts';
-import { type WeftResult, weft } from './fake-agent.ts';
+import { type WeftOptions, type WeftResult, weft } from './fake-agent.ts';
 
 /** Real manager on the node `alpha`, served on a Unix socket. */
 export interface RealManager {
@@ -18,11 +18,22 @@ export interface RealManager {
   /** Path of the Unix socket. */
   readonly socket: string;
   /** Runs a command line. `stack` is the content of `stack.yml`. */
-  readonly run: (line: string, stack?: string) => Promise<WeftResult>;
+  readonly run: (line: string, stack?: string, options?: WeftOptions) => Promise<WeftResult>;
   /** Runs a command line that must succeed. */
   readonly must: (line: string, stack?: string) => Promise<void>;
   /** Delays the next POST request, other than a dry run, until `action` has finished. */
   readonly beforeNextWrite: (action: () => Promise<unknown>) => void;
+}
+
+/** Lets the manager's time pass until it has answered a request that waits. */
+export async function answerInTime(lab: ManagerLab, request: Request): Promise<Response> {
+  let isAnswered = false;
+  const answer = Promise.resolve(lab.manager.api.fetch(request)).finally(() => {
+    isAnswered = true;
+  });
+  // The steps are short for a quick answer, and few for a late one.
+  for (let stepMs = 100; !isAnswered; stepMs *= 3) await lab.time.advance(Math.min(stepMs, 1_000));
+  return await answer;
 }
 
 /** Serves a manager until the test ends. */
@@ -33,6 +44,7 @@ export async function startRealManager(t: Test, options: LabOptions = {}): Promi
   const path = join(directory, 'agent.sock');
   const actions: (() => Promise<unknown>)[] = [];
   const answer = async (request: Request): Promise<Response> => {
+    if (request.url.endsWith('/weft/changes/wait')) return await answerInTime(lab, request);
     const isWrite = request.method === 'POST' && !request.url.endsWith('/weft/dry-run');
     if (isWrite) await actions.shift()?.();
     return await lab.manager.api.fetch(request);
@@ -43,10 +55,11 @@ export async function startRealManager(t: Test, options: LabOptions = {}): Promi
     lab.stop();
     rmSync(directory, { recursive: true });
   });
-  const run = (line: string, stack = ''): Promise<WeftResult> =>
+  const run = (line: string, stack = '', more: WeftOptions = {}): Promise<WeftResult> =>
     weft(undefined, line.split(' '), {
       env: { WEFT_HOST: `unix://${path}` },
       files: { '/home/user/stack.yml': stack, '-': 'data' },
+      ...more,
     });
   const must = async (line: string, stack?: string): Promise<void> => {
     const { code, stderr } = await run(line, stack);

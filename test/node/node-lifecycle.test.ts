@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs';
+import { setImmediate } from 'node:timers/promises';
 import { test } from 'tap';
 import type { Feature } from '../../src/node/feature.ts';
 import { eventually } from '../support/lab/cluster.ts';
@@ -80,4 +81,31 @@ test("a feature's findings and failing loops are problems of the node", async (t
   t.strictSame(await problems(2), ['Replace the cable', 'The job "polling" fails: no socket']);
   isBroken = false;
   t.strictSame(await problems(1), ['Replace the cable']);
+});
+
+test('a node confirms a revision only after all its steps and features', async (t) => {
+  let gate: PromiseWithResolvers<void> | undefined;
+  const seen: number[] = [];
+  const slow: Feature = {
+    name: 'slow',
+    create(node) {
+      const look = () => void seen.push(node.revision.report().revision);
+      return { api: undefined, defined: look, published: look, applied: () => gate?.promise };
+    },
+  };
+  const [host] = await localNodes(t, 1, {}, [slow]);
+  const { node, lifecycle } = host!;
+  const assign = async (rulesRevision: number) => {
+    seen.length = 0;
+    lifecycle.assign({ ...node.assignments!, rulesRevision });
+    await node.work.idle;
+    await setImmediate();
+    return [...seen, node.revision.report().revision];
+  };
+  t.strictSame(await assign(7), [0, 0, 7]);
+  gate = Promise.withResolvers();
+  t.strictSame(await assign(8), [7, 7, 7]);
+  gate.resolve();
+  await setImmediate();
+  t.strictSame(node.revision.report(), { revision: 8 });
 });

@@ -6,8 +6,10 @@ import type { Cli, WeftCommand } from '../common/command.ts';
 import type { Node, Swarm } from '../common/docker-types.ts';
 import { flag, type Parsed } from '../common/flags.ts';
 import { readPem } from '../common/input-file.ts';
-import { interruptible, type Terminal } from '../common/terminal.ts';
+import type { Terminal } from '../common/terminal.ts';
 import { nonEmpty } from '../common/values.ts';
+import { waitForChange } from '../service/change-progress.ts';
+import { runWait } from '../service/wait-clock.ts';
 import { CERT_EXPIRY, EXTERNAL_CA, withSettings } from './cluster-settings.ts';
 
 const POLL_MS = 250;
@@ -77,7 +79,7 @@ async function givenRoot(
 
 /** Waits until all nodes use the new root CA, and prints it. Ctrl-C stops only the wait. */
 async function waitForNodes(agent: AgentClient, terminal: Terminal, quiet: boolean): Promise<void> {
-  await interruptible(terminal, async (interrupt) => {
+  await runWait(agent, terminal, async (deps) => {
     let shown = '';
     for (;;) {
       const swarm = await agent.swarm();
@@ -86,10 +88,10 @@ async function waitForNodes(agent: AgentClient, terminal: Terminal, quiet: boole
       shown = line;
       if (swarm.RootRotationInProgress !== true) {
         terminal.write(rootOf(swarm));
+        await waitForChange(deps);
         return;
       }
-      await terminal.sleep(POLL_MS, interrupt);
-      if (interrupt.aborted) {
+      if (!(await deps.clock.pause(POLL_MS))) {
         terminal.write('Operation continuing in background.\nUse `weft ca` to check progress.\n');
         return;
       }

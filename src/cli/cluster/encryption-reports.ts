@@ -5,9 +5,9 @@ import type { WeftStatus } from '../../protocol/messages/status-messages.ts';
 import { unlessMissing } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli } from '../common/command.ts';
-import { interruptible, type Terminal } from '../common/terminal.ts';
-import { waitForRules } from '../service/rule-progress.ts';
-import { WaitClock } from '../service/wait-clock.ts';
+import type { Terminal } from '../common/terminal.ts';
+import { waitForChange } from '../service/change-progress.ts';
+import { runWait } from '../service/wait-clock.ts';
 
 type ClusterStatus = Partial<WeftStatus['cluster']>;
 
@@ -23,11 +23,8 @@ export async function reportEncryption(cli: Cli, wanted: string | undefined): Pr
 
 /** Waits until the nodes apply a mode. Throws a `CliError` that names those that do not. */
 export async function waitForEncryption(cli: Cli, clusterId: string, mode: string): Promise<void> {
-  const { terminal } = cli;
-  await interruptible(terminal, async (interrupt) => {
-    const clock = new WaitClock(terminal, undefined, interrupt);
-    await waitForRules({ client: cli.client(), terminal, clock }, [clusterId], false, 'encryption');
-  });
+  const change = { protects: [clusterId], limits: 'encryption' } as const;
+  await runWait(cli.client(), cli.terminal, (deps) => waitForChange(deps, change));
   await requireMode(cli, mode);
 }
 

@@ -4,9 +4,11 @@ import type { GossipKeys } from '../common/api-types.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { flag, type Parsed } from '../common/flags.ts';
-import { interruptible, type Terminal } from '../common/terminal.ts';
+import type { Terminal } from '../common/terminal.ts';
 import { gossipKey, nonEmpty } from '../common/values.ts';
 import { type Column, listFormat, ONLY_IDS, printList, type Row } from '../output/output.ts';
+import { waitForChange } from '../service/change-progress.ts';
+import { runWait } from '../service/wait-clock.ts';
 
 const POLL_MS = 250;
 
@@ -107,7 +109,7 @@ async function change(
 
 /** Throws with the nodes that did not confirm the change. Ctrl-C stops only the wait. */
 async function waitForKeys(client: AgentClient, terminal: Terminal): Promise<void> {
-  await interruptible(terminal, async (interrupt) => {
+  await runWait(client, terminal, async (deps) => {
     let shown = '';
     for (;;) {
       const keys = await client.call('GET /weft/gossip/keys');
@@ -116,10 +118,10 @@ async function waitForKeys(client: AgentClient, terminal: Terminal): Promise<voi
       shown = line;
       if (keys.changing !== true) {
         finish(terminal, keys);
+        await waitForChange(deps);
         return;
       }
-      await terminal.sleep(POLL_MS, interrupt);
-      if (interrupt.aborted) {
+      if (!(await deps.clock.pause(POLL_MS))) {
         terminal.write(
           'Operation continuing in background.\nUse `weft gossip key list` to check progress.\n',
         );

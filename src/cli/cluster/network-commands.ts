@@ -24,7 +24,8 @@ import {
   printList,
   type Row,
 } from '../output/output.ts';
-import { waitForServices } from '../service/service-progress.ts';
+import { type Change, waitForChange } from '../service/change-progress.ts';
+import { runWait } from '../service/wait-clock.ts';
 
 const NETWORK_COLUMNS: readonly Column[] = [
   ['NETWORK ID', 'ID'],
@@ -193,10 +194,15 @@ function addUpdateCommand(network: WeftCommand, cli: Cli): void {
       const client = cli.client();
       await client.updateNetwork(reference, value, options.attachable);
       cli.terminal.write(`${reference}\n`);
-      if (options.detach === true || value === undefined) return;
+      if (options.detach === true) return;
       const { Id: id = reference } = await client.network(reference);
-      const target = { id, only: 'rules', isNetwork: true } as const;
-      await waitForServices(client, cli.terminal, [target], options);
+      const change: Change = value === undefined ? {} : { protects: [id], limits: 'rules' };
+      await runWait(
+        client,
+        cli.terminal,
+        (deps) => waitForChange(deps, change),
+        options.waitTimeout,
+      );
     });
 }
 

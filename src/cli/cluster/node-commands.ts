@@ -3,12 +3,12 @@ import { compareNames } from '../../core/natural-order.ts';
 import { capitalize } from '../../core/phrases.ts';
 import { HttpError } from '../../io/http-client.ts';
 import type { AgentClient } from '../common/agent-client.ts';
-import { refused } from '../common/cli-error.ts';
+import { refused, usageError } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
 import type { Node, NodeSpec, SystemInfo } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
-import { choice, type Parsed, repeatable } from '../common/flags.ts';
-import { label, nonEmpty, type Pair } from '../common/values.ts';
+import { choice, flag, type Parsed, repeatable } from '../common/flags.ts';
+import { duration, label, nonEmpty, type Pair } from '../common/values.ts';
 import { changeSpec } from '../common/version-conflicts.ts';
 import {
   type Column,
@@ -22,6 +22,7 @@ import {
   type Row,
 } from '../output/output.ts';
 import { prettyNode } from '../output/pretty-objects.ts';
+import { waitForChange } from '../service/change-progress.ts';
 import {
   printTasks,
   readTasks,
@@ -29,7 +30,9 @@ import {
   TASK_LIST_FLAGS,
   type TaskListOptions,
 } from '../service/task-table.ts';
+import { runWait, type WaitDeps } from '../service/wait-clock.ts';
 import { AVAILABILITY } from './cluster-settings.ts';
+import { readMovingTasks, waitForDrain } from './drain-progress.ts';
 import { warnAboutLabels } from './label-warnings.ts';
 import { readVolumesOn, warnAboutVolumes } from './volume-commands.ts';
 
@@ -55,6 +58,15 @@ const UPDATE_FLAGS = [
   choice('--role <role>', 'Role of the node', ['worker', 'manager']),
   repeatable('--label-add <name=value>', 'Add or update a node label', label),
   repeatable('--label-rm <name>', 'Remove a node label', nonEmpty),
+  flag(
+    '--wait',
+    'Wait until the change is in force; for a drain, until the tasks have stopped and their replacements serve',
+  ),
+  flag(
+    '--wait-timeout <duration>',
+    'Maximum time for --wait; 0 for no limit (default: until 5m pass without progress)',
+    duration,
+  ),
 ];
 type UpdateOptions = Parsed<typeof UPDATE_FLAGS>;
 
@@ -143,18 +155,31 @@ function addUpdateCommand(node: WeftCommand, cli: Cli): void {
     .description('Update a node')
     .argument('<node>', 'Hostname or ID, or "self" for this node')
     .addFlags(UPDATE_FLAGS)
-    .action(async (reference: string, options: UpdateOptions) => {
-      const client = cli.client();
-      const current =
-        options.role === undefined
-          ? await readNode(client, reference)
-          : await findNodeForRole(client, await resolveSelf(client, reference), options.role);
-      const volumes = options.availability === 'drain' ? await readVolumesOn(cli, current.ID) : [];
-      await changeNode(client, current, (spec) => updateNodeSpec(spec, options));
-      warnAboutVolumes(cli, volumes);
-      warnAboutLabels(cli.terminal, 'node', options.labelAdd);
-      cli.terminal.write(`${reference}\n`);
-    });
+    .action((reference: string, options: UpdateOptions) => updateNode(cli, reference, options));
+}
+
+async function updateNode(cli: Cli, reference: string, options: UpdateOptions): Promise<void> {
+  if (options.waitTimeout !== undefined && options.wait !== true) {
+    throw usageError('Cannot use --wait-timeout alone: expected --wait with it');
+  }
+  const client = cli.client();
+  const node =
+    options.role === undefined
+      ? await readNode(client, reference)
+      : await findNodeForRole(client, await resolveSelf(client, reference), options.role);
+  const drains = options.availability === 'drain';
+  const volumes = drains ? await readVolumesOn(cli, node.ID) : [];
+  const moving = drains && options.wait === true ? await readMovingTasks(client, node) : [];
+  await changeNode(client, node, (spec) => updateNodeSpec(spec, options));
+  warnAboutVolumes(cli, volumes);
+  warnAboutLabels(cli.terminal, 'node', options.labelAdd);
+  cli.terminal.write(`${reference}\n`);
+  if (options.wait !== true) return;
+  const wait = (deps: WaitDeps): Promise<void> =>
+    drains
+      ? waitForDrain(deps, { node, moving, volumes })
+      : waitForChange(deps, { ends: [node.ID ?? ''] });
+  await runWait(client, cli.terminal, wait, options.waitTimeout);
 }
 
 function updateNodeSpec(spec: NodeSpec, options: UpdateOptions): NodeSpec {

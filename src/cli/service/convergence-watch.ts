@@ -93,6 +93,16 @@ export class ConvergenceWatch {
     return this.failure === undefined && !this.#isVerified;
   }
 
+  /** True if the tasks run steadily, even if only after a rollback. */
+  get isVerified(): boolean {
+    return this.#isVerified;
+  }
+
+  /** Withdraws a success, because an old task has not stopped. */
+  reopen(): void {
+    this.#isVerified = false;
+  }
+
   /** True while tasks are on their way, and none of them has failed or found no node. */
   get isStarting(): boolean {
     const progress = this.view?.progress;
@@ -123,6 +133,7 @@ export class ConvergenceWatch {
       if (!isExpected(error)) throw error;
       if (clock.isInterrupted) return;
       if (error.detail.code === 'UNREACHABLE') throw error;
+      this.#isVerified = false;
       this.failure = { outcome: 'cannot be watched', reason: error.message, report: error.message };
     }
   }

@@ -7,7 +7,7 @@ import type { WaitClock } from './wait-clock.ts';
 
 /** Maximum number of polls (15 s) until a port accepts connections. */
 const FIRST_POLLS = 60;
-/** Maximum number of polls (3 s) for the other ports after that. */
+/** Maximum number of polls (3 s) for the other ports and tasks after that. */
 const REST_POLLS = 12;
 
 /** Describes the published ports on which a task does not listen, or returns ''. */
@@ -29,9 +29,13 @@ export async function readClosedPorts(
   );
 }
 
+export function hasPorts({ Endpoint }: Service): boolean {
+  return (Endpoint?.Ports?.length ?? 0) > 0;
+}
+
 /**
- * Waits until every node serves the published ports of a running service. The wait is bounded, so a
- * port without a listener delays the command only briefly.
+ * Waits until every node sends flows to the tasks of a running service, and serves its published
+ * ports. The wait is bounded, so a port without a listener delays the command only briefly.
  *
  * @returns one message for each port and node that is not ready
  */
@@ -40,9 +44,10 @@ export async function waitForPorts(
   service: Service,
   clock: WaitClock,
 ): Promise<readonly string[]> {
-  const { ID: id = '', Endpoint: { Ports: ports = [] } = {}, Spec: spec } = service;
+  const { ID: id = '', Spec: spec } = service;
+  const ports = service.Endpoint?.Ports ?? [];
   const hasTasks = isGlobal(spec) || replicasOf(spec) > 0;
-  if (ports === null || ports.length === 0 || isJob(spec) || !hasTasks) return [];
+  if (isJob(spec) || !hasTasks) return [];
   const targets = ports.flatMap(({ Protocol, TargetPort = 0 }) =>
     (Protocol ?? 'tcp') === 'tcp' ? [TargetPort] : [],
   );
@@ -52,17 +57,25 @@ export async function waitForPorts(
     if (endpoints === undefined) return []; // This agent cannot list endpoints, so skip the wait.
     const active = endpoints.filter(({ state }) => state === 'active');
     closed = targets.filter((port) => active.every((endpoint) => isClosed(endpoint, port)));
-    if (active.length > 0 && closed.length === 0) break;
-    if (closed.length < targets.length) restPolls += 1;
+    const isServed = ports.length === 0 || (active.length > 0 && closed.length === 0);
+    if (isServed && !endpoints.some(({ state }) => state === 'warm')) break;
+    const hasBegun = targets.length === 0 ? active.length > 0 : closed.length < targets.length;
+    if (hasBegun) restPolls += 1;
     if (polls >= FIRST_POLLS || restPolls >= REST_POLLS) break;
     if (!(await clock.pause())) return [];
   }
   const late = closed.map((port) => `port ${port}/tcp: no task listens on it yet`);
-  const { missing = [] } =
-    (await client
-      .call('POST /weft/endpoints/confirm', { query: { service: id } })
-      .catch(ignoreAbsence)) ?? {};
+  const missing = await confirmEndpoints(client, id);
   return [...late, ...missing.map((node) => `node ${node}: it has not confirmed the ports yet`)];
+}
+
+/** Waits briefly until all nodes know a service's endpoints. Returns the names of the others. */
+export async function confirmEndpoints(
+  client: AgentClient,
+  service: string,
+): Promise<readonly string[]> {
+  const request = client.call('POST /weft/endpoints/confirm', { query: { service } });
+  return (await request.catch(ignoreAbsence))?.missing ?? [];
 }
 
 function isClosed({ closedPorts = [] }: Endpoint, port: number): boolean {
@@ -73,7 +86,7 @@ function isClosed({ closedPorts = [] }: Endpoint, port: number): boolean {
 }
 
 /** Returns undefined if the agent cannot report the endpoints. */
-async function readEndpoints(
+export async function readEndpoints(
   client: AgentClient,
   service: string,
 ): Promise<readonly Endpoint[] | undefined> {

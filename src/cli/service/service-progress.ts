@@ -3,26 +3,28 @@ import { countOf } from '../../core/phrases.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { mapInBatches } from '../common/batches.ts';
 import { describeFailure, refused } from '../common/cli-error.ts';
-import { interruptible, type Terminal } from '../common/terminal.ts';
+import type { Service } from '../common/docker-types.ts';
+import type { Terminal } from '../common/terminal.ts';
 import type { WaitFlags } from '../common/wait-flags.ts';
+import { ChangeWatch } from './change-progress.ts';
 import { ConvergenceWatch, type WatchTarget } from './convergence-watch.ts';
-import { waitForPorts } from './port-progress.ts';
+import { hasPorts, waitForPorts } from './port-progress.ts';
 import { ProgressDisplay } from './progress-display.ts';
-import { waitForRules } from './rule-progress.ts';
-import { WaitClock } from './wait-clock.ts';
+import { runWait, type WaitClock, type WaitDeps } from './wait-clock.ts';
 
 export interface WaitTarget extends WatchTarget {
-  /** Part of the wait to which the target is limited. */
-  readonly only?: 'tasks' | 'rules';
-  readonly isNetwork?: true;
+  /** True if only the number of replicas has changed, so that unconfirmed rules are no failure. */
+  readonly isScaled?: true;
+  /** Last state of a service that the command has removed. */
+  readonly removed?: Service;
 }
 
 /**
  * Watches services together, until each has failed or runs its spec steadily, and shows the
- * progress. Then waits for the published ports and the traffic rules, and prints the results.
+ * progress. Then waits until the changes are in force, and prints the results.
  * Returns at once with `--detach`. Ctrl-C stops waiting and leaves the services running.
  *
- * @throws {CliError} if a service has failed or was rolled back, or a node lacks a rule
+ * @throws {CliError} if a service has failed or was rolled back, or a change is not in force
  */
 export async function waitForServices(
   client: AgentClient,
@@ -31,35 +33,62 @@ export async function waitForServices(
   flags: WaitFlags,
 ): Promise<void> {
   if (flags.detach === true) return;
-  await interruptible(terminal, async (interrupt) => {
-    const clock = new WaitClock(terminal, flags.waitTimeout, interrupt);
-    const deps = { client, terminal, clock };
-    const isList = targets.some(({ name }) => name !== undefined);
-    const display = new ProgressDisplay(terminal, flags.quiet === true, isList);
-    const watches = [...new Map(targets.map((target) => [target.id, target])).values()]
-      .filter(({ only }) => only !== 'rules')
-      .map((target) => new ConvergenceWatch(deps, target, flags.waitCanary === true));
-    await watchTasks(watches, clock, display);
-    const failed = watches.filter(({ failure }) => failure !== undefined);
-    try {
-      await mapInBatches(watches, async ({ service, name, isOpen, failure }) => {
-        if (service === undefined || isOpen || failure !== undefined) return;
-        const late = await clock.patiently(() => waitForPorts(client, service, clock));
-        for (const text of late) display.note(isList ? `${name}: ${text}` : text);
-      });
-      const ruled = targets.filter(({ only }) => only !== 'tasks');
-      const hasLimits = watches.some(hasRules) || ruled.some(({ isNetwork }) => isNetwork);
-      const ids = ruled.map(({ id }) => id);
-      if (failed.length === 0 && ids.length > 0) await waitForRules(deps, ids, hasLimits);
-    } finally {
-      if (isList) printList(watches, terminal, display);
-      else for (const watch of watches) printOne(watch, display);
-    }
-    if (failed.length === 0) return;
-    const names = failed.map(({ name }) => name).join(', ');
-    const summary = `${failed.length} of ${countOf(watches.length, 'service')} failed: ${names}`;
-    throw refused(isList ? summary : (failed[0]?.failure?.report ?? ''));
+  const wait = (deps: WaitDeps): Promise<void> => watchServices(deps, targets, flags);
+  await runWait(client, terminal, wait, flags.waitTimeout);
+}
+
+async function watchServices(
+  deps: WaitDeps,
+  targets: readonly WaitTarget[],
+  flags: WaitFlags,
+): Promise<void> {
+  const { client, terminal, clock } = deps;
+  const isList = targets.some(({ name }) => name !== undefined);
+  const display = new ProgressDisplay(terminal, flags.quiet === true, isList);
+  const watches = [...new Map(targets.map((target) => [target.id, target])).values()]
+    .filter(({ removed }) => removed === undefined)
+    .map((target) => new ConvergenceWatch(deps, target, flags.waitCanary === true));
+  await watchTasks(watches, clock, display);
+  const failed = watches.filter(({ failure }) => failure !== undefined);
+  try {
+    await mapInBatches(watches, async ({ service, name, isVerified }) => {
+      if (service === undefined || !isVerified) return;
+      const late = await clock.patiently(() => waitForPorts(client, service, clock));
+      for (const text of late) display.note(isList ? `${name}: ${text}` : text);
+    });
+    await confirm(deps, targets, watches);
+  } finally {
+    if (isList) printList(watches, terminal, display);
+    else for (const watch of watches) printOne(watch, display);
+  }
+  if (failed.length === 0) return;
+  const names = failed.map(({ name }) => name).join(', ');
+  const summary = `${failed.length} of ${countOf(watches.length, 'service')} failed: ${names}`;
+  throw refused(isList ? summary : (failed[0]?.failure?.report ?? ''));
+}
+
+/** Waits for the nodes, and for the old tasks of the services that are verified or removed. */
+async function confirm(
+  deps: WaitDeps,
+  targets: readonly WaitTarget[],
+  watches: readonly ConvergenceWatch[],
+): Promise<void> {
+  const verified = watches.flatMap(({ isVerified, service }) => (isVerified && service) || []);
+  const removed = targets.flatMap((target) => target.removed ?? []);
+  const ends = [...verified, ...removed].map(({ ID = '' }) => ID);
+  const hasFailure = watches.some(({ failure }) => failure !== undefined);
+  if (targets.length === 0 || (hasFailure && ends.length === 0)) return;
+  const change = new ChangeWatch(deps, {
+    ends,
+    protects: targets.filter(({ isScaled }) => !isScaled).map(({ id }) => id),
+    limits: watches.some(hasRules) ? 'rules' : undefined,
+    closesPorts: removed.some(hasPorts),
   });
+  await change.wait();
+  const stopping = new Set(change.stopping.map(({ ServiceID }) => ServiceID));
+  for (const watch of watches) if (stopping.has(watch.service?.ID ?? '')) watch.reopen();
+  // The failure of a service must remain the command's error.
+  change.conclude({ onlyWarns: hasFailure });
 }
 
 async function watchTasks(

@@ -130,7 +130,7 @@ async function scaleServices(
       const id = await changeService(cli, reference, (spec) =>
         withReplicas(refuseAutoscaled(spec), count),
       );
-      targets.push({ id, only: 'tasks', ...(replicas.size > 1 ? { name: reference } : {}) });
+      targets.push({ id, isScaled: true, ...(replicas.size > 1 ? { name: reference } : {}) });
       cli.terminal.write(`${reference} scaled to ${count}\n`);
     });
   const wait = () => waitForServices(cli.client(), cli.terminal, targets, options);

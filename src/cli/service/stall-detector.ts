@@ -4,7 +4,7 @@ import { isGlobal, isJob } from '../spec/service-mode.ts';
 import type { Convergence, SlotProgress } from './convergence.ts';
 
 /** Timeout without progress. A task that waits for a rebooting node needs this time. */
-const STALL_TIMEOUT_MS = 300_000;
+export const STALL_TIMEOUT_MS = 300_000;
 /**
  * Timeout for a slot's first task to pull its image or to pass its health check. The API does not
  * show the progress of either step.

@@ -1,7 +1,7 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { type AgentClient, isUnavailable } from '../common/agent-client.ts';
 import { isExpected } from '../common/cli-error.ts';
-import type { Terminal } from '../common/terminal.ts';
+import { interruptible, type Terminal } from '../common/terminal.ts';
 
 const POLL_MS = 250;
 /** Time for which the agent or the leader may be away, as during a restart or an election. */
@@ -11,6 +11,18 @@ export interface WaitDeps {
   readonly client: AgentClient;
   readonly terminal: Terminal;
   readonly clock: WaitClock;
+}
+
+/** Runs a command's wait, which Ctrl-C interrupts. `timeoutNs` is the value of `--wait-timeout`. */
+export async function runWait(
+  client: AgentClient,
+  terminal: Terminal,
+  wait: (deps: WaitDeps) => Promise<void>,
+  timeoutNs?: number,
+): Promise<void> {
+  await interruptible(terminal, (interrupt) =>
+    wait({ client, terminal, clock: new WaitClock(terminal, timeoutNs, interrupt) }),
+  );
 }
 
 /** Time of one command's wait, which all its services and steps share. */

@@ -142,7 +142,9 @@ export class StackDeployment {
         released.set(change.spec.Name, await this.#client.service(change.existing.ID ?? ''));
       } else if (change.action === 'remove') {
         this.#print(`Removing service ${change.existing.Spec?.Name}`);
-        await this.#client.removeService(change.existing.ID ?? '');
+        const { ID: id = '' } = change.existing;
+        await this.#client.removeService(id);
+        deployed.push({ id, removed: change.existing });
       } else if (change.kind === 'service') {
         const existing = released.get(change.spec.Name);
         const current = existing === undefined ? change : { ...change, existing };

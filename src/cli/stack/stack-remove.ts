@@ -4,6 +4,9 @@ import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import { forEachTarget } from '../common/command.ts';
 import { interruptible, type Terminal } from '../common/terminal.ts';
+import { waitForChange } from '../service/change-progress.ts';
+import { hasPorts } from '../service/port-progress.ts';
+import { runWait } from '../service/wait-clock.ts';
 
 const POLL_MS = 250;
 
@@ -55,6 +58,8 @@ export async function removeStack(
       remove: () => client.removeNetwork(network.Id ?? ''),
     })),
   );
+  const closesPorts = services.some(hasPorts);
+  await runWait(client, terminal, (deps) => waitForChange(deps, { closesPorts }));
 }
 
 interface Step {

@@ -1,6 +1,7 @@
 import type { EjectedBackend } from '../../core/ejection.ts';
 import { formatIp } from '../../core/net/ip.ts';
 import type { TrafficCounter } from '../../dataplane/counters.ts';
+import { CONFIRM_RECORDS_MAX } from '../../gossip/endpoints/record-confirmation.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import { namedTask } from '../../node/common/find-named.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
@@ -115,8 +116,12 @@ export class Diagnostics {
    * that did not confirm, and throws a `LocalApiError` for an unknown service.
    */
   async confirm(service: string): Promise<readonly string[]> {
-    const holders = new Set(this.endpoints({ service }).map(({ nodeId }) => nodeId));
-    const missing = await this.#node.settled([...holders]);
+    const holders = [...new Set(this.endpoints({ service }).map(({ nodeId }) => nodeId))];
+    const requests: Promise<readonly string[]>[] = [];
+    // Each request also names this node's own record.
+    do requests.push(this.#node.settled(holders.splice(0, CONFIRM_RECORDS_MAX - 1)));
+    while (holders.length > 0);
+    const missing = [...new Set((await Promise.all(requests)).flat())];
     const names = new Map(
       announcingNodes(this.#node.peers.visible()).map(({ id, name }) => [id, name]),
     );

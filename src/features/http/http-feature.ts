@@ -32,6 +32,7 @@ export const HTTP: Feature<HttpApi> = {
         return thumbprint === undefined ? described : { ...described, acmeThumbprint: thumbprint };
       },
       published: wake,
+      applied: () => proxies.untilCurrent(),
       viewChanged: () => proxies.wake(),
       taskChanged: wake,
       delayStart: (task) => {

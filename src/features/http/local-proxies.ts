@@ -36,6 +36,8 @@ export class LocalProxies {
   #service: ServiceAssignment | undefined;
   #thumbprint: string | undefined;
   #absentSinceMs: number | undefined;
+  /** Callers of {@link untilCurrent}. BOUNDED by the assignments since the last complete load. */
+  readonly #waiting: (() => void)[] = [];
 
   constructor(node: LocalProxiesDeps, scope: Scope) {
     this.#node = node;
@@ -77,6 +79,13 @@ export class LocalProxies {
   /** Brings the proxies up to date. Costs nothing in a cluster without a proxy. */
   wake(): void {
     if (this.#service !== undefined || this.#proxies.size > 0) this.#loop.wake();
+  }
+
+  /** Waits until each listening proxy has the current routes. Returns undefined without a proxy. */
+  untilCurrent(): Promise<void> | undefined {
+    if (this.started.length + this.#waiting.length === 0) return undefined;
+    this.#loop.wake();
+    return new Promise((resolve) => this.#waiting.push(resolve));
   }
 
   /** Waits until a task has all routes and certificates. Returns undefined unless it is a proxy. */
@@ -129,7 +138,12 @@ export class LocalProxies {
     const { known } = this.#node;
     for (const id of this.#proxies.keys()) if (!known.task(id)) this.#proxies.delete(id);
     const settings = this.#service?.httpProxy;
-    if (settings === undefined) return this.#confirm(undefined);
+    // A caller that arrives during this run may have newer assignments.
+    const callers = this.#waiting.length;
+    if (settings === undefined) {
+      this.#release(callers);
+      return this.#confirm(undefined);
+    }
     let hasLoaded = false;
     const { services } = known;
     const isComplete = await this.forEach(async (socket, taskId) => {
@@ -145,6 +159,7 @@ export class LocalProxies {
       proxy.loaded.resolve();
       hasLoaded = true;
     });
+    this.#release(callers);
     if (isComplete && hasLoaded) this.#confirm(settings.thumbprint);
     const nowMs = this.#scope.clock.nowMs();
     this.#absentSinceMs = isComplete ? undefined : (this.#absentSinceMs ?? nowMs);
@@ -159,6 +174,10 @@ export class LocalProxies {
     throw new Error(
       `HAProxy has not opened its socket: see "weft service logs ${HTTP_PROXY_NAME}"`,
     );
+  }
+
+  #release(callers: number): void {
+    for (const resolve of this.#waiting.splice(0, callers)) resolve();
   }
 
   #confirm(thumbprint: string | undefined): undefined {

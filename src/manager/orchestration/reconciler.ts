@@ -57,13 +57,15 @@ export class Reconciler {
   }
 
   async #run(): Promise<number | undefined> {
-    const { clock, writer, log } = this.#term;
+    const { clock, state, writer, log } = this.#term;
     const restMs = this.#restUntilMs - clock.nowMs();
     if (restMs > 0) return Math.max(DEBOUNCE_MS, restMs);
-    const { pass, startedAtMs, workedMs } = await writer.write((draft) => {
+    const { pass, revision, startedAtMs, workedMs } = await writer.write((draft) => {
       const startedAtMs = clock.nowMs(); // The wait behind other writes does not count.
-      return { pass: this.#pass(draft), startedAtMs, workedMs: clock.nowMs() - startedAtMs };
+      const pass = this.#pass(draft);
+      return { pass, revision: state.revision, startedAtMs, workedMs: clock.nowMs() - startedAtMs };
     });
+    for (const part of this.#parts) part.reconciled?.(revision);
     this.seconds.observe((clock.nowMs() - startedAtMs) / 1_000);
     this.#restUntilMs = clock.nowMs() + Math.min(workedMs, REST_MS_MAX);
     for (const { message, fields, isWarning } of pass.notices) {

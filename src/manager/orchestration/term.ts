@@ -25,8 +25,8 @@ export interface SharedAssignments {
   readonly nodes: ReadonlyMap<string, NodeAssignment>;
   /** Keeps its identity while its contents are the same. */
   readonly addresses: readonly FloatingAssignment[];
-  /** 0 or absent while the cluster limits no access. */
-  readonly rulesRevision?: number;
+  /** Store revision that the nodes are to confirm. 0 or absent if there is none. */
+  readonly revision?: number;
   /** Certificates with their keys, for the nodes with a task of the HTTP proxy only. */
   readonly proxyContents?: {
     readonly serviceId: string;
@@ -40,6 +40,8 @@ export interface PartWork {
   beforeTasks?(draft: Draft, pass: ReconcilePass): void;
   /** Runs in the same transaction, after the tasks are planned and scheduled. */
   afterTasks?(draft: Draft, pass: ReconcilePass): void;
+  /** Runs when a pass is committed, with the store revision that the pass has read. */
+  reconciled?(revision: number): void;
   /** Returns the fields to replace. Runs for each node and update, so it must cache. */
   assign?(plain: SharedAssignments): Partial<SharedAssignments>;
   /** Receives each status report, before it is stored. */

@@ -4,11 +4,11 @@ import type { PartWork, TermContext } from '../orchestration/term.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import { accessWarnings } from './access/access-warnings.ts';
-import { confirmationRoutes, RuleConfirmations } from './access/rule-confirmations.ts';
 import { Autoscaling, autoscalingRoutes, autoscalingWarnings } from './autoscaling/autoscaling.ts';
 import { BalancingAssignments } from './balancing/balancing-assignment.ts';
 import { policyWarnings } from './balancing/policy-warnings.ts';
 import { CanaryJudge, canaryRoutes } from './canaries/canary-judge.ts';
+import { Confirmations, confirmationRoutes } from './confirmation/confirmations.ts';
 import { reconcileDiscoveredServices } from './discovery/discovered-services.ts';
 import { addressRoutes } from './floating/address-routes.ts';
 import { FloatingAssignments, floatingWarnings } from './floating/floating-assignments.ts';
@@ -35,11 +35,8 @@ interface ManagerPart<Work extends object> {
 const PARTS = {
   discovery: part({ lead: (): PartWork => ({ beforeTasks: reconcileDiscoveredServices }) }),
   canaries: part({ lead: (term) => new CanaryJudge(term), routes: canaryRoutes }),
-  access: part({
-    lead: ({ state }) => new RuleConfirmations(state),
-    routes: confirmationRoutes,
-    warnings: accessWarnings,
-  }),
+  access: part({ lead: () => ({}), warnings: accessWarnings }),
+  confirmation: part({ lead: (term) => new Confirmations(term), routes: confirmationRoutes }),
   floating: part({
     lead: ({ state }) => new FloatingAssignments(state),
     routes: addressRoutes,

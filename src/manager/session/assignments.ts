@@ -388,7 +388,7 @@ export function completeSet(
 ): AssignmentSet {
   return {
     leaderFeatures: NODE_FEATURES,
-    ...(assignments.rulesRevision ? { rulesRevision: assignments.rulesRevision } : {}),
+    ...(assignments.revision ? { rulesRevision: assignments.revision } : {}),
     clusterId,
     nodeId: node.id,
     ingressAddress: node.ingressAddress,
@@ -440,8 +440,8 @@ export function changeBetween(
     removedServices: removed(before.services, after.services),
     removedTasks: removed(before.tasks, after.tasks),
     removedNodes: removed(before.nodes, after.nodes),
-    ...(before.rulesRevision !== after.rulesRevision && {
-      rulesRevision: after.rulesRevision ?? 0,
+    ...(before.revision !== after.revision && {
+      rulesRevision: after.revision ?? 0,
     }),
     ...(before.encryption !== after.encryption && { encryption: after.encryption }),
     managers: after.managers,

@@ -60,10 +60,7 @@ export function taskAssignment(task: TaskRecord): TaskAssignment {
     ...(container.User ? { user: container.User } : {}),
     ...(container.Hostname ? { hostname: container.Hostname } : {}),
     stopSignal: parseSignal(container.StopSignal ?? STOP_SIGNAL) ?? STOP_SIGNAL,
-    stopGraceMs:
-      container.StopGracePeriod === undefined
-        ? STOP_GRACE_MS
-        : millisecondsOf(container.StopGracePeriod),
+    stopGraceMs: stopGraceMsOf(container),
     attachments: task.attachments,
     ...settings,
     ...(files.length === 0 ? {} : { files }),
@@ -199,4 +196,8 @@ function limitsOf({ Resources }: TaskSpec): LimitsAssignment | undefined {
     ...(MemoryBytes === 0 ? {} : { memoryBytes: MemoryBytes }),
     ...(Pids <= 0 ? {} : { pids: Pids }),
   };
+}
+
+export function stopGraceMsOf({ StopGracePeriod }: ContainerSpec): number {
+  return StopGracePeriod === undefined ? STOP_GRACE_MS : millisecondsOf(StopGracePeriod);
 }

@@ -37,6 +37,8 @@ export interface Hooks {
   /** Runs when the packet threads have the assignments, and before tasks start. */
   defined?(): void;
   published?(assignments: AssignmentSet): void;
+  /** Delays the node's confirmation of the published assignments. Must not reject. */
+  applied?(): Promise<void> | undefined;
   /** Runs before the node stops or leaves, while all of it still works. May run twice. */
   handOver?(): Promise<void>;
   /** Removes what would outlive the agent, after the tasks and in reverse order of the list. */
@@ -93,6 +95,11 @@ export class FeatureSet {
 
   get labelled(): LabelledContainers[] {
     return this.#all.flatMap((one) => one.labelled?.() ?? []);
+  }
+
+  /** See {@link Hooks.applied}. */
+  applied(): Promise<unknown> {
+    return Promise.all(this.#all.map((one) => one.applied?.()));
   }
 
   /** See {@link Hooks.delayStart}. */

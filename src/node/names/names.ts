@@ -103,10 +103,15 @@ export class Names {
   viewChanged(): void {
     if (this.#cancelUpdate !== undefined) return;
     if (this.#zones === undefined && !this.#hasEndpoint()) return;
-    this.#cancelUpdate = this.#deps.scope.at(this.#updatedMs + UPDATE_INTERVAL_MS, () => {
-      this.#updateServer(this.zones());
-      this.#prepareForTasks();
-    });
+    const dueMs = this.#updatedMs + UPDATE_INTERVAL_MS;
+    this.#cancelUpdate = this.#deps.scope.at(dueMs, () => this.flush());
+  }
+
+  /** Runs a scheduled update of the zones now. */
+  flush(): void {
+    if (this.#cancelUpdate === undefined || this.#deps.scope.isClosed) return;
+    this.#updateServer(this.zones());
+    this.#prepareForTasks();
   }
 
   /** Checks whether a socket is the DNS server's, and so no conflict for a published port. */

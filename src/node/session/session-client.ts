@@ -22,7 +22,7 @@ import type {
   ExecSessionMessage,
   LabelRefusal,
   NodeDescription,
-  RulesReport,
+  RevisionReport,
   SessionMessage,
   StatusReport,
   TaskStatusReport,
@@ -72,7 +72,7 @@ export interface SessionClientDeps {
   readonly allStatuses: () => readonly TaskStatusReport[];
   readonly portConflicts: () => StatusReport['portConflicts'];
   readonly gossipKeys: () => GossipKeysReport;
-  readonly rules?: () => RulesReport;
+  readonly revision?: () => RevisionReport;
   /** Returns the IDs of the address leases, if used, for the first report of a session. */
   readonly leases?: () => readonly string[] | undefined;
   /** Returns the containers that join a service by labels, or undefined while unknown. */
@@ -202,7 +202,7 @@ export class SessionClient {
     this.#wake.abort();
   }
 
-  /** Reports soon, because the gossip keys, the rules in force or the manager's state changed. */
+  /** Reports soon, because the gossip keys, the applied revision or the manager's state changed. */
   stateChanged(): void {
     this.#hasPendingChanges = true;
     this.#reportIn(REPORT_DELAY_MS);
@@ -451,7 +451,7 @@ export class SessionClient {
         ...(managerState !== undefined && { managerState }),
         portConflicts: this.#deps.portConflicts(),
         gossipKeys: this.#deps.gossipKeys(),
-        ...(this.#deps.rules && { rules: this.#deps.rules() }),
+        ...(this.#deps.revision && { rules: this.#deps.revision() }),
         ...labelled,
         ...(describes ? this.#described() : {}),
         ...(full ? this.#leases() : {}),

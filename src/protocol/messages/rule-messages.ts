@@ -71,28 +71,6 @@ export const RULE_ROUTES = {
   },
 } as const satisfies ApiRoutes;
 
-export type UnconfirmedNode = Infer<typeof unconfirmedSchema>;
-const unconfirmedSchema = lazyObject(() => ({
-  ID: text,
-  Hostname: text,
-  State: z.enum(['awaited', 'down', 'too-old']).describe('Commands wait only for an awaited node.'),
-  Reason: text,
-  Objects: texts.describe(
-    'IDs of the services and networks with unconfirmed rules, and of the cluster for its encryption.',
-  ),
-}));
-
-export const CONFIRMATION_ROUTES = {
-  RuleUnconfirmedList: {
-    request: 'GET /weft/rules/unconfirmed',
-    summary:
-      'List the nodes that have not confirmed the current traffic rules and restricted ports',
-    output: z.array(unconfirmedSchema),
-    returns: 'Nodes without a confirmation. All other nodes have saved and applied the rules.',
-    errors: ['NotAManager'],
-  },
-} as const satisfies ApiRoutes;
-
 export const NETWORK_ROUTES = {
   NetworkUpdate: {
     request: 'POST /weft/networks/:id/update',

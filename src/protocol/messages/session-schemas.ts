@@ -263,10 +263,12 @@ export const restartSchema = lazyObject(() => ({
   advertised: advertisedSchema.exactOptional(),
 }));
 
-export const rulesSchema = lazyObject(() => ({
+export const revisionSchema = lazyObject(() => ({
   /** `rulesRevision` of the last assignments that the node has both saved and applied. */
   revision: z.int().min(0),
-  /** Reason why later assignments are not saved or not applied. */
+  /** Revision of the last assignments, if a step has failed. Older agents omit the field. */
+  failedRevision: z.int().min(0).exactOptional(),
+  /** Reason why the last assignments are not saved or not applied. */
   fault: cutText(256).exactOptional(),
 }));
 
@@ -308,8 +310,8 @@ export const reportSchema = lazyObject(() => ({
    * session. Agents that do not support leases omit the field.
    */
   leases: z.array(leaseIdSchema).max(LEASES_MAX).exactOptional(),
-  /** Rules that are in force on this node. Older agents omit the field. */
-  rules: rulesSchema.exactOptional(),
+  /** Confirmation of the assignments, named like `rulesRevision`. Older agents omit the field. */
+  rules: revisionSchema.exactOptional(),
 }));
 
 export const logRecordSchema = lazyObject(() => ({

@@ -92,11 +92,10 @@ test('a mode needs encrypted gossip', async (t) => {
 });
 
 test('update names the nodes that have not confirmed the mode', async (t) => {
-  const { lab, agent, run, setLabels } = await start(t);
-  await FakeAgent.join(lab, 'beta');
+  const { lab, run, setLabels } = await start(t);
+  (await FakeAgent.join(lab, 'beta')).confirmsChanges = false;
   await setLabels({ [LABEL]: 'all' });
-  await agent.report([], { rules: { revision: agent.assignments?.rulesRevision ?? 0 } });
-  const { code, stderr } = await run('update --encryption all');
+  const { code, stderr } = await run('update --encryption all', '', { clock: lab.time });
   t.equal(code, 1);
   t.match(stderr, /encryption is not in force yet\n.*node beta has not confirmed the encryption/);
   t.notMatch(stderr, 'node alpha');

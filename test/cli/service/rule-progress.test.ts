@@ -1,6 +1,6 @@
 // Tests that commands wait for the nodes to confirm rules, with a real manager.
 import { type Test, test } from 'tap';
-import type { RulesReport } from '../../../src/protocol/session-protocol.ts';
+import type { RevisionReport } from '../../../src/protocol/session-protocol.ts';
 import { describeHost, FakeAgent } from '../../support/manager/manager-agent.ts';
 import { startFakeAgent, weft } from '../fake-agent.ts';
 import { startRealManager } from '../real-manager.ts';
@@ -22,12 +22,14 @@ async function start(t: Test) {
   await must('network create app');
   for (const flags of ['--name db --network app', '--name web'])
     await must(`service create --runtime process --replicas 0 ${flags} x`);
-  const confirm = async (agent: FakeAgent, rules: Partial<RulesReport> = {}): Promise<void> => {
+  for (const agent of [alpha, beta]) agent.confirmsChanges = false;
+  const confirm = async (agent: FakeAgent, rules: Partial<RevisionReport> = {}): Promise<void> => {
     await lab.time.advance(200);
     const revision = agent.assignments?.rulesRevision ?? 0;
     await agent.report([], { rules: { revision, ...rules } });
   };
-  return { ...manager, alpha, beta, confirm };
+  const run = (line: string, stack?: string) => manager.run(line, stack, { clock: lab.time });
+  return { ...manager, run, alpha, beta, confirm };
 }
 
 for (const line of [
@@ -44,10 +46,10 @@ for (const line of [
     const { code, stderr } = await again();
     t.equal(code, 1, 'a repeated command changes nothing, and still waits');
     t.match(stderr, 'node beta has not confirmed the rules: its agent has not answered');
-    t.notMatch(stderr, 'node alpha');
+    t.notMatch(stderr, 'node alpha has not confirmed the rules');
     t.equal((await run(`${line} --detach`, STACK)).code, 0);
-    t.equal((await run('service update --label-add a=b web')).code, 0, 'another service');
-    t.equal((await run('service scale db=0')).code, 0, 'a command that changes no rule');
+    t.equal((await run(`service update ${WAIT} --label-add a=b web`)).code, 0, 'another service');
+    t.equal((await run(`service scale ${WAIT} db=0`)).code, 0, 'a command that changes no rule');
     await confirm(beta);
     t.equal((await again()).code, 0);
   });
@@ -84,6 +86,7 @@ test("the command names a node's fault, and a new leader asks the nodes again", 
   for (const agent of [alpha, beta]) await agent.connect();
   await confirm(beta);
   t.match(await update(), { code: 1, stderr: 'node alpha has not confirmed' });
+  for (const agent of [alpha, beta]) agent.confirmsChanges = true;
   await confirm(alpha);
   t.match(await update(), { code: 0, stderr: '' });
 });

@@ -229,8 +229,9 @@ test('`service create` waits until the tasks run and keep running', async (t) =>
     ),
   );
   t.equal(plain.sleeps, 5 + 20, 'the last task has run for 5 s');
-  t.same(agent.requests.at(-2)?.query, { filters: `{"service":["${ID}"]}` });
-  t.same(agent.requests.at(-1), { request: 'GET /weft/rules/unconfirmed' });
+  t.same(agent.requests.at(-4)?.query, { filters: `{"service":["${ID}"]}` });
+  t.has(agent.requests.at(-2), { request: 'POST /weft/changes/wait', body: { Objects: [ID] } });
+  t.same(agent.requests.at(-1), { request: 'GET /weft/rules/unconfirmed' }, 'an older leader');
 });
 
 test('the CLI redraws service progress on a terminal, and hides the progress with --quiet', async (t) => {
@@ -282,7 +283,7 @@ test('`service create` waits until all nodes serve the published ports', async (
   t.match(stdout, /1 out of 1 tasks\nverify: Waiting.*\nverify: Service converged\n$/);
   const sent = agent.requests.map(({ request }) => request);
   t.equal(sent.filter((request) => request === 'GET /weft/endpoints').length, 3);
-  t.same(sent.slice(-2), ['POST /weft/endpoints/confirm', 'GET /weft/rules/unconfirmed']);
+  t.same(sent.slice(-3, -1), ['POST /weft/endpoints/confirm', 'POST /weft/changes/wait']);
 
   const silent = {
     ...routes,

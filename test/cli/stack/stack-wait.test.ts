@@ -86,7 +86,7 @@ test('an unchanged stack returns at once, unless a service is crashing', async (
   const sound = { a: run('serve'), b: run('serve') };
   t.equal((await deploy(sound)).seconds >= 5, true, 'new tasks are verified');
   const verdicts = ['verify: 2 services unchanged and converged'];
-  t.has(await deploy(sound), { code: 0, seconds: 0.75, verdicts });
+  t.has(await deploy(sound), { code: 0, seconds: 0.85, verdicts });
   const crashing = { ...sound, c: run('crash 12') };
   await deploy(crashing, ['--detach']);
   // The third task has then run for 7 s.

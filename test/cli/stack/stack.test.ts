@@ -41,7 +41,7 @@ const CREATES: Routes = {
 const DEPLOY = ['stack', 'deploy', '-d', '-c', 'stack.yml', 'st'];
 
 function written(agent: FakeAgent) {
-  return agent.requests.filter(({ request }) => !/^GET|dry-run$/.test(request));
+  return agent.requests.filter(({ request }) => !/^GET|dry-run$|wait$/.test(request));
 }
 
 /** Deploys the stack to a fake agent and returns routes that describe the resulting cluster. */

@@ -273,6 +273,8 @@ const STEPS: readonly Step[] = [
   { operation: 'NodeVolumeRelease', status: 404 },
   { operation: 'LogsMerged', query: { tasks: 'gone' }, status: 200 },
   { operation: 'LogsMerged', query: { services: 'missing' }, status: 404 },
+  { operation: 'ChangeWait', body: { TimeoutMs: 0 }, status: 200 },
+  { operation: 'ChangeWait', body: { Revision: 'x' }, status: 400 },
   { operation: 'RuleUnconfirmedList', status: 200 },
   { operation: 'GossipMembers', status: 200 },
   { operation: 'GossipKeyInstall', body: { Key: 'x' }, status: 400 },

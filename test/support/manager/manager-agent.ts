@@ -39,6 +39,9 @@ export class FakeAgent {
   stopsTasks = true;
   /** True if the agent confirms the gossip keys in its assignments. */
   confirmsKeys = false;
+  /** True if the agent confirms the revision of its assignments. */
+  confirmsChanges = true;
+  #confirmed = 0;
   /** Gossip keys that the agent last reported. */
   gossipKeys: GossipKeysReport | undefined;
   assignments: AssignmentSet | undefined;
@@ -103,6 +106,7 @@ export class FakeAgent {
     if (response.status !== 200 || response.body === null) return response.status;
     this.#reader = response.body.getReader();
     this.#isConnected = true;
+    this.#confirmed = 0;
     void this.#follow(this.#reader);
     this.#beat();
     await settle();
@@ -223,11 +227,12 @@ export class FakeAgent {
   }
 
   /**
-   * Confirms gossip keys if enabled, and reports the task states that follow from the current
-   * assignments.
+   * Confirms gossip keys and changes if enabled, and reports the task states that follow from the
+   * current assignments.
    */
   async react(): Promise<void> {
     await this.#confirmKeys();
+    await this.#confirmChanges();
     for (const task of this.assignments?.tasks ?? []) {
       const state = this.states.get(task.id);
       if (task.desiredState === 'running' && state === undefined) {
@@ -237,6 +242,13 @@ export class FakeAgent {
           await this.reportState(task.id, 'shutdown');
       }
     }
+  }
+
+  async #confirmChanges(): Promise<void> {
+    const revision = this.assignments?.rulesRevision ?? 0;
+    if (!this.confirmsChanges || revision === this.#confirmed) return;
+    this.#confirmed = revision;
+    await this.report([], { rules: { revision } });
   }
 
   async #confirmKeys(): Promise<void> {

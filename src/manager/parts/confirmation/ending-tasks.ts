@@ -1,0 +1,42 @@
+import { POLICIES, proxyDelayBoundMs, readPolicy } from '../../../core/options/service-policies.ts';
+import type { EndingTask } from '../../../protocol/messages/confirmation-messages.ts';
+import { hasCanary } from '../../objects/canary-updates.ts';
+import { isOutdated } from '../../orchestration/slots.ts';
+import { stopGraceMsOf } from '../../session/task-assignment.ts';
+import type { StateView } from '../../state/cluster-state.ts';
+import type { TaskRecord } from '../../state/records.ts';
+import { isLive, occupiesNode, slotKeyOf } from '../../state/task-states.ts';
+
+/** Lists the tasks that are to end, of the services and nodes in `objectIds` or else of all. */
+export function endingTasks(view: StateView, objectIds?: readonly string[]): EndingTask[] {
+  const tasks = objectIds?.flatMap((id) => [...view.tasksOfService(id), ...view.tasksOfNode(id)]);
+  return [...new Set(tasks ?? view.all('tasks'))]
+    .filter((task) => isEnding(view, task))
+    .map((task) => ({
+      ID: task.id,
+      Name: `${task.serviceName}.${slotKeyOf(task)}`,
+      ServiceID: task.serviceId,
+      NodeID: task.nodeId ?? '',
+      StopMs: stopMsOf(view, task),
+    }));
+}
+
+/** Includes the tasks whose turn in a drain or a rolling update has not come yet. */
+function isEnding(view: StateView, task: TaskRecord): boolean {
+  // Listings show a removed task until the pass after its end.
+  if (task.desiredState === 'remove') return true;
+  if (!occupiesNode(task)) return false;
+  const node = view.find('nodes', task.nodeId ?? '');
+  if (!isLive(task) || node?.availability === 'drain') return true;
+  const service = view.find('services', task.serviceId);
+  if (service === undefined || task.isOneOff || hasCanary(service)) return false;
+  const { state } = service.update ?? {};
+  return (state === 'updating' || state === 'rollback_started') && isOutdated(task, node, service);
+}
+
+/** Connections get half of the grace period before the stop signal, and the program all of it. */
+function stopMsOf(view: StateView, { serviceId, spec }: TaskRecord): number {
+  const labels = view.find('services', serviceId)?.spec.Labels;
+  const proxyMs = proxyDelayBoundMs(readPolicy(POLICIES.proxyDelayMs, labels));
+  return Math.ceil(proxyMs + 1.5 * stopGraceMsOf(spec.ContainerSpec));
+}
