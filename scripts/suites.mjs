@@ -271,7 +271,7 @@ export const SUITES = {
       'e2e/http/own-certificates',
       'e2e/http/visibility',
       'e2e/network/ipv6',
-      'e2e/services/{canary,deployment,logs,scaling,service-run,stack}',
+      'e2e/services/{canary,deployment,in-force,logs,scaling,service-run,stack}',
     ],
     runs: 'ci',
     stage: 'parallel',

@@ -1,7 +1,9 @@
 // Tests the life cycle of services on three hosts, with a client outside the cluster.
+
 import { existsSync, readdirSync } from 'node:fs';
 import { test } from 'tap';
 import { eventually, type LabAgent, startCluster, taskNetns } from '../../support/lab/cluster.ts';
+import { inForce } from '../../support/lab/in-force.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import { hasNftPort } from '../../support/lab/nft-ports.ts';
 import {
@@ -297,21 +299,16 @@ test('a cluster of three hosts runs, scales and removes services', {
 
   t.test('a service scales up and down', async (t) => {
     await manager.weft('service', 'scale', 'web=5');
-    await runningTasks(cluster, 'web', 5);
-    const all = await eventually('five replicas serve', async () => {
-      const seen = taskNumbers(await client.get(urls, 90));
-      return seen.length === 5 ? seen : undefined;
-    });
-    t.same(all, [...names, 'web.4', 'web.5']);
+    t.same(taskNumbers(await client.get(urls, 180)), [...names, 'web.4', 'web.5']);
     const before = await tasksOf(cluster, 'web');
     await manager.weft('service', 'scale', 'web=2');
     const left = await runningTasks(cluster, 'web', 2);
     const gone = before.filter(({ id }) => left.every((task) => task.id !== id));
     t.equal(gone.length, 3);
-    await eventually('namespaces of stopped tasks are gone', async () => {
-      const rest = gone.filter(({ netns }) => existsSync(`/run/netns/${netns}`));
-      return rest.length === 0 || undefined;
-    });
+    t.same(
+      gone.filter(({ netns }) => existsSync(`/run/netns/${netns}`)),
+      [],
+    );
     const replies = await client.get(urls, 30);
     t.same(
       replies.filter(({ ok }) => !ok),
@@ -353,13 +350,12 @@ test('a cluster of three hosts runs, scales and removes services', {
   t.test('removing a service frees all its resources', async (t) => {
     const netnsOf = (await tasksOf(cluster, 'web')).map(({ netns }) => netns);
     await manager.weft('service', 'rm', 'web');
-    await eventually('namespaces are gone', async () => {
-      return netnsOf.every((name) => !existsSync(`/run/netns/${name}`)) || undefined;
-    });
-    await eventually('nft rules are gone', async () => {
-      const found = await Promise.all(agents.map(({ host }) => hasNftPort(lab, host, PUBLISHED)));
-      return !found.includes(true) || undefined;
-    });
+    await inForce(manager);
+    t.same(
+      netnsOf.filter((name) => existsSync(`/run/netns/${name}`)),
+      [],
+    );
+    for (const { host } of agents) t.notOk(await hasNftPort(lab, host, PUBLISHED));
     const [reply] = await client.get(urls, 1);
     t.equal(reply?.ok, false, 'the port is closed');
     t.equal(taskNamespaces().length, 1, 'only the fourth task is left');
@@ -368,14 +364,9 @@ test('a cluster of three hosts runs, scales and removes services', {
       return all.every(({ dataPlane }) => dataPlane?.endpoints === 1) || undefined;
     });
     await manager.weft('service', 'rm', 'fourth');
-    await eventually(
-      'all namespaces are gone',
-      async () => taskNamespaces().length === 0 || undefined,
-    );
-    await eventually(
-      'the network can be removed',
-      async () => (await manager.weft('network', 'rm', 'app').catch(() => undefined)) && true,
-    );
+    await inForce(manager);
+    t.same(taskNamespaces(), []);
+    await manager.weft('network', 'rm', 'app');
     for (const { host } of agents) {
       // The agent deletes the interfaces of a task in the background.
       const own = await eventually('the interfaces of all tasks are gone', async () => {

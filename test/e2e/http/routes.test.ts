@@ -38,7 +38,7 @@ test('the proxy routes requests by host name', {
   await t.test('a new route closes no connection, and replaces no task', async (t) => {
     const socket = await client.webSocket(`${SHOP}/ws`);
     await update('--http', `${route('shop.test/api')},${route(`api.test${odd}`)}`, 'api');
-    await everywhere(`http://api.test${odd}/x`);
+    for (const one of clients) t.has(await one.get(`http://api.test${odd}/x`), { service: 'api' });
     t.equal(await socket.echo('still here'), 'still here');
     socket.close();
     t.same(await runningTasks(cluster, 'api', 2), apiTasks);
@@ -141,8 +141,7 @@ test('the proxy routes requests by host name', {
   await t.test("a task on the proxy's network also serves a published port", async (t) => {
     await update('--publish-add', `8088:${SITE_PORT}`, 'blog');
     for (const { host } of agents) {
-      const ask = () => lab.exec(outside, ['curl', '-fsS', `${host.address}:8088`]);
-      const { stdout } = await eventually('the port answers', () => ask().catch(() => undefined));
+      const { stdout } = await lab.exec(outside, ['curl', '-fsS', `${host.address}:8088`]);
       t.has(JSON.parse(stdout), { service: 'blog' });
     }
   });
@@ -205,8 +204,7 @@ test('the proxy routes requests by host name', {
   await t.test('a removed route is gone, and the proxy goes without its routes', async (t) => {
     await update('--http-rm', 'shop.test/api', 'api');
     for (const one of clients) {
-      const probe = async () => (await one.get(`${SHOP}/api`)).service === 'shop' || undefined;
-      await eventually('the shorter prefix applies', probe);
+      t.has(await one.get(`${SHOP}/api`), { service: 'shop' }, 'the shorter prefix applies');
       one.close();
     }
     t.equal((await manager.weft('http', 'ls')).stderr, '', 'no warning while a proxy runs');

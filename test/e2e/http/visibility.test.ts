@@ -1,10 +1,12 @@
 // Tests what the real HAProxy lets weft see: metrics, dashboard, doctor, and a canary's responses.
+
 import { test } from 'tap';
 import { createSite, SITE_PORT, SiteClient } from '../../support/http/site-client.ts';
 import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
+import { inForce } from '../../support/lab/in-force.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 import { Lines } from '../../support/lab/lines.ts';
-import { oneTaskIsLeft, runningTasks } from '../../support/lab/services.ts';
+import { runningTasks } from '../../support/lab/services.ts';
 import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 
 const SHOP = 'http://shop.test';
@@ -179,7 +181,7 @@ test('HTTP routes are counted and checked, and a canary is judged by its respons
       }
       await runningTasks(cluster, 'shop', 1);
       // The rollback completes before the nodes apply it. A task stops only after all have left it.
-      await oneTaskIsLeft(manager, 'shop');
+      await inForce(manager);
       t.has(await client.get(SHOP), { status: 200, version: '3' });
     },
   );

@@ -1,5 +1,6 @@
 // Tests ports published in host mode. Each port leads to the task on the same node, from outside
 // and from the host. The port survives agent restarts and closes when the task is removed.
+
 import { once } from 'node:events';
 import { type Test, test } from 'tap';
 import {
@@ -8,6 +9,7 @@ import {
   type LabAgent,
   startCluster,
 } from '../../support/lab/cluster.ts';
+import { inForce } from '../../support/lab/in-force.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import { hasNftPort } from '../../support/lab/nft-ports.ts';
 import {
@@ -306,12 +308,8 @@ test('host-mode ports lead to the task on the same host', {
     const { agent } = web[0]!;
     t.ok(await hasNftPort(setup.lab, agent.host, PUBLISHED));
     await manager.weft('service', 'rm', 'web');
-    await eventually('the port is closed', async () => {
-      const found = await Promise.all(
-        agents.map(({ host }) => hasNftPort(setup.lab, host, PUBLISHED)),
-      );
-      return !found.includes(true) || undefined;
-    });
+    await inForce(manager);
+    for (const { host } of agents) t.notOk(await hasNftPort(setup.lab, host, PUBLISHED));
     for (const { agent } of web) t.ok(await refuses(client, agent, PUBLISHED));
     t.not((await chosenPorts(setup, 'any')).length, 0, 'the ports of other services remain');
   });

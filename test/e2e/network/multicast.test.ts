@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import type { Service } from '../../../src/core/docker-api.ts';
 import { type Cluster, eventually, startCluster, WEFT } from '../../support/lab/cluster.ts';
+import { inForce } from '../../support/lab/in-force.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import { Lines } from '../../support/lab/lines.ts';
 import { type PlacedTask, runningTasks, statusOf } from '../../support/lab/services.ts';
@@ -218,10 +219,7 @@ async function checkRules(t: Test, { cluster, a, b, extra }: Setup) {
   const { Spec, Version } = (await api.json('GET', '/services/extra')) as Service;
   const body = { ...Spec, Labels: { ...Spec.Labels, 'weft.allow-from': rule } };
   await api.json('POST', '/services/extra/update', { query: { version: Version.Index }, body });
-  await eventually('the rule applies', async () => {
-    await b.run('send', group, 1, 1, '.');
-    return (await drops(extra, 'rule')) > 0 || undefined;
-  });
+  await inForce(cluster.manager);
   const before = await drops(extra, 'rule');
   for (const sender of [a, b]) await sender.run('send', group, 4, 100, 'x');
   const refused = async () => (await drops(extra, 'rule')) >= before + 8 || undefined;

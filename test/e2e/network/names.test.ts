@@ -304,12 +304,9 @@ test('every service, task and node has a DNS name that resolves on every node', 
     });
     await follow('the replacement has a record', () => addresses(healed));
 
-    await manager.weft('service', 'scale', '--detach', 'web=2');
-    await eventually('the service has two tasks', async () =>
-      (await runningTasks(cluster, 'web', 2)).length === 2 ? true : undefined,
-    );
+    await manager.weft('service', 'scale', 'web=2');
     const two = await runningTasks(cluster, 'web', 2);
-    await follow('the removed task’s record is gone', () => addresses(two));
+    for (const agent of agents) t.same(await dig(on(agent), 'tasks.web'), addresses(two));
 
     const victim = two[1];
     process.kill(victim?.pid ?? 0, 'SIGKILL');
@@ -318,18 +315,13 @@ test('every service, task and node has a DNS name that resolves on every node', 
     await runningTasks(cluster, 'web', 2, 60_000);
   });
 
-  t.test('DNS records follow the tasks that move off a drained node', async () => {
+  t.test('DNS records follow the tasks that move off a drained node', async (t) => {
     const [one] = await runningTasks(cluster, 'web', 2);
-    await manager.weft('node', 'update', '--availability', 'drain', String(one?.nodeId));
-    const moved = await eventually('the tasks have left the drained node', async () => {
-      const tasks = await runningTasks(cluster, 'web', 2, 60_000);
-      return tasks.every(({ nodeId }) => nodeId !== one?.nodeId) ? tasks : undefined;
-    });
-    const callers = await runningTasks(cluster, 'both', 2);
-    await eventually('the other nodes return the new addresses', async () => {
-      const found = await Promise.all(callers.map((task) => dig(task, 'tasks.web')));
-      return found.every((one) => one.join() === addresses(moved).join()) ? true : undefined;
-    });
+    await manager.weft('node', 'update', '--availability', 'drain', '--wait', String(one?.nodeId));
+    const moved = await runningTasks(cluster, 'web', 2);
+    t.notOk(moved.some(({ nodeId }) => nodeId === one?.nodeId));
+    for (const task of await runningTasks(cluster, 'both', 2))
+      t.same(await dig(task, 'tasks.web'), addresses(moved));
     await manager.weft('node', 'update', '--availability', 'active', String(one?.nodeId));
     await runningTasks(cluster, 'both', 3);
   });

@@ -241,13 +241,13 @@ async function checkNarrowing(t: Test, world: World): Promise<void> {
     ...['service', 'update', 'web', '--publish-add', `7000:${ECHO_PORT},${INSIDE}`],
     ...['--publish-add', `7001:${ECHO_PORT},mode=host,on=eth1`],
   );
-  await eventually('new connections are refused', async () => {
-    const targets = ports.map(
-      (port): ProbeTarget => ({ protocol: 'tcp', host: node.host.address, port }),
-    );
-    const results = await probers.outside({ do: 'probe', targets });
-    return results.every((result) => result === REFUSED) || undefined;
-  });
+  const targets = ports.map(
+    (port): ProbeTarget => ({ protocol: 'tcp', host: node.host.address, port }),
+  );
+  t.same(
+    await probers.outside({ do: 'probe', targets }),
+    ports.map(() => REFUSED),
+  );
   for (const port of ports) {
     t.equal(
       await outside.say(`${port}`, 'after'),

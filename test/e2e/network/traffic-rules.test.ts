@@ -285,11 +285,9 @@ async function checkDefault(t: Test, world: World): Promise<void> {
       async () => (await refusals(world, 'slow/deny-by-default', mode)) || undefined,
     );
   await manager.weft('network', 'update', '--deny-by-default', '--trial', 'slow');
-  await enforced(world, /slow\/deny-by-default/);
   t.strictSame(await results(), ['ok', 'ok', 'ok'], 'a trial refuses nothing');
   t.ok(await counted('trial'));
   await manager.weft('network', 'update', '--deny-by-default', 'slow');
-  await enforced(world, /slow\/deny-by-default[^}]*"enforced"/);
   t.strictSame(
     await results(),
     ['reset', 'ok', 'ok'],
@@ -303,7 +301,8 @@ async function checkDefault(t: Test, world: World): Promise<void> {
     .catch((error: unknown) => error);
   t.match(check, { code: 3, stdout: /slow\/deny-by-default refuses this traffic on network slow/ });
   await manager.weft('network', 'update', '--deny-by-default=false', 'slow');
-  await enforced(world, /^(?!.*deny-by-default)/);
+  for (const { api } of world.workers)
+    t.notMatch(JSON.stringify(await api.json('GET', '/weft/rules')), 'deny-by-default');
 }
 
 async function checkNewTasks(t: Test, world: World): Promise<void> {

@@ -1,9 +1,11 @@
 // Tests canary updates of a service with one replica, and measures the share.
+
 import { test } from 'tap';
 import { DEBIAN_DOCKER, docker } from '../../support/docker/docker-command.ts';
 import { eventually } from '../../support/lab/cluster.ts';
+import { inForce } from '../../support/lab/in-force.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
-import { oneTaskIsLeft, runningTasks, TestClient, tasksOf } from '../../support/lab/services.ts';
+import { runningTasks, TestClient, tasksOf } from '../../support/lab/services.ts';
 import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 import { createVersionedService } from '../../support/traffic/load.ts';
 
@@ -50,7 +52,7 @@ test('a canary gets its share of the connections until it continues or rolls bac
   t.ok(Math.abs(share - 0.2) < 0.1, 'the canary gets its share, and not half');
 
   await docker(manager.socket, ['service', 'rollback', '--detach', 'web'], { cli: DEBIAN_DOCKER });
-  await oneTaskIsLeft(manager, 'web');
+  await inForce(manager);
   t.equal(await shareOf('v1', 100), 1);
   t.same(await taskIds(), old, 'the old task still runs');
 
@@ -62,7 +64,7 @@ test('a canary gets its share of the connections until it continues or rolls bac
   const canary = (await taskIds()).filter((id) => !old.includes(id));
   await reaches('v3');
   await manager.weft('service', 'update', '--continue', '--detach', 'web');
-  await oneTaskIsLeft(manager, 'web');
+  await inForce(manager);
   t.equal(await shareOf('v3', 100), 1);
   t.same(
     (await runningTasks(cluster, 'web', 1)).map(({ id }) => id),

@@ -135,20 +135,17 @@ async function checkEntrances(t: Test, setup: Setup): Promise<void> {
   }
   await converge('--env-add', 'VERSION=v2');
   const [{ agent: victim = manager } = {}] = await tasksOf(cluster, 'single');
-  await manager.weft('node', 'update', '--availability', 'drain', victim.host.name);
-  for (const { name, replicas } of services) await runningTasks(cluster, name, replicas, 60_000);
-  const isSettled = async () => {
+  await manager.weft('node', 'update', '--availability', 'drain', '--wait', victim.host.name);
+  const unsettled = async () => {
     const tasks = (await manager.api.json('GET', '/tasks')) as readonly {
       DesiredState: string;
       Status: { State: string };
     }[];
-    const isDone = ({ DesiredState, Status }: (typeof tasks)[number]) =>
-      DesiredState === Status.State;
-    return tasks.every(isDone) || undefined;
+    return tasks.filter(({ DesiredState, Status }) => DesiredState !== Status.State);
   };
-  await eventually('the drained node has no task', isSettled, 60_000);
+  t.same(await unsettled(), [], 'the tasks have moved');
   await manager.weft('service', 'scale', 'checked=2', 'dnsrr=1', 'floating=2');
-  await eventually('the surplus tasks have stopped', isSettled, 60_000);
+  t.same(await unsettled(), [], 'the surplus tasks have stopped');
   const reports = await Promise.all(loads.map(([, load]) => load.stop()));
   for (const [index, { errors, last, requests }] of reports.entries()) {
     t.same({ errors, last }, { errors: [], last: 'v2' }, `${requests} to ${loads[index]?.[0]}`);

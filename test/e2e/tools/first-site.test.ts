@@ -123,11 +123,7 @@ test('the guide leads to a site that survives an update and a reboot', {
 
   t.match(await upTo('drain'), /task shop_db.1 waits for volume shop_data/);
   const node = (await shell('echo "$NODE"')).stdout.trim();
-  const isEmpty = async () => {
-    const { stdout } = await shell(`weft node ps "$NODE" --format '{{.CurrentState}}'`);
-    return !stdout.includes('Running') || undefined;
-  };
-  await eventually('the node runs no task', isEmpty, STEP_MS);
+  t.notMatch((await shell(`weft node ps "$NODE" --format '{{.CurrentState}}'`)).stdout, 'Running');
   t.equal(commands.shift(), 'ssh "$NODE" systemctl reboot');
   await reboot(node);
   t.match(await upTo('curl'), `shop 2, visit ${visits + 1}\n`, 'the database has all rows');

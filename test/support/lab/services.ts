@@ -1,5 +1,4 @@
 import type { ChildProcess } from 'node:child_process';
-import type { Task } from '../../../src/core/docker-api.ts';
 import { type Cluster, eventually, type LabAgent, taskNetns } from './cluster.ts';
 import type { Lab, LabHost } from './lab.ts';
 import { Lines } from './lines.ts';
@@ -358,15 +357,6 @@ export async function dropsOf({ agents }: Cluster): Promise<ReadonlyMap<string, 
     }
   }
   return drops;
-}
-
-/** Waits until a service has one running task. Unlike `runningTasks`, counts those that are to stop. */
-export async function oneTaskIsLeft({ api }: LabAgent, service: string): Promise<void> {
-  const query = { filters: JSON.stringify({ service: [service] }) };
-  await eventually(`one task of ${service} is left`, async () => {
-    const tasks = (await api.json('GET', '/tasks', { query })) as readonly Task[];
-    return tasks.filter(({ Status }) => Status.State === 'running').length === 1 || undefined;
-  });
 }
 
 /** Returns the sorted names of the gossip members that an agent considers alive. */

@@ -1,8 +1,10 @@
 // Lends one cluster to the tests of a process, in turn. Starting an agent costs seconds of CPU time.
+
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { t as root, type Test } from 'tap';
 import { type Cluster, eventually, type LabAgent, startCluster } from './cluster.ts';
+import { inForce } from './in-force.ts';
 import { Lab, type LabHost } from './lab.ts';
 import { statusOf } from './services.ts';
 
@@ -92,15 +94,11 @@ async function removeObjects({ lab, manager, agents }: Cluster): Promise<void> {
     }
   };
   await removeAll(manager, 'services');
+  await inForce(manager);
   await everywhere('has no task and no service', async (agent) => {
     const { tasks, dataPlane } = await statusOf(agent);
     return tasks?.length === 0 && dataPlane?.services === 0 && dataPlane.endpoints === 0;
   });
-  await eventually(
-    'the manager has no task',
-    async () => ((await manager.api.json('GET', '/tasks')) as unknown[]).length === 0 || undefined,
-    REMOVAL_MS,
-  );
   for (const kind of ['networks', 'secrets', 'configs']) await removeAll(manager, kind);
   await everywhere('has only the ingress network, and publishes no port', async (agent) => {
     const { dataPlane } = await statusOf(agent);
