@@ -110,7 +110,7 @@ export class Node {
     this.revision = new AppliedRevision({
       file: known,
       ports: this.publishedPorts,
-      featuresApplied: () => this.features.applied(),
+      features: this.features,
       onApplied: () => this.session.stateChanged(),
     });
     this.tasks = this.#makeTasks();

@@ -6,6 +6,7 @@ import type { Node, Service, Task } from '../common/docker-types.ts';
 import { waitForChange } from '../service/change-progress.ts';
 import { confirmEndpoints, readEndpoints } from '../service/port-progress.ts';
 import { STALL_TIMEOUT_MS } from '../service/stall-detector.ts';
+import { newestFirst } from '../service/task-references.ts';
 import type { WaitDeps } from '../service/wait-clock.ts';
 
 /** States of a task that has ended. */
@@ -96,16 +97,26 @@ async function lateReplacements(
     if (user.Service === name) slots.delete(user.Slot);
   }
   const [tasks, endpoints] = await Promise.all([
-    client.tasks({ service: [id], 'desired-state': ['ready', 'running'] }),
+    client.tasks({ service: [id] }),
     readEndpoints(client, id),
   ]);
   const getsFlows = ({ ID, NetworksAttachments }: Task): boolean =>
     endpoints === undefined ||
     !NetworksAttachments?.length ||
     endpoints.some(({ taskId, state }) => taskId === ID && state === 'active');
-  return tasks.flatMap((task) => {
+  const history = newestFirst(tasks).filter(({ DesiredState }) => DesiredState !== 'remove');
+  return [...slots].flatMap((slot) => {
+    const ofSlot = history.filter(({ Slot }) => Slot === slot);
+    const task = ofSlot.find(({ DesiredState }) => DesiredState !== 'shutdown') ?? ofSlot[0];
+    if (task === undefined) return []; // The service was scaled down.
     const { State, Err } = task.Status ?? {};
-    if (!slots.has(task.Slot) || (State === 'running' && getsFlows(task))) return [];
+    if (State === 'complete' || (State === 'running' && getsFlows(task))) return [];
+    if (task.DesiredState === 'shutdown') {
+      return {
+        text: `task ${name}.${slot} has no replacement: see its restart policy`,
+        isStuck: true,
+      };
+    }
     const state = State === 'running' ? 'does not listen on its ports' : `is ${State}`;
     const text = `task ${name}.${task.Slot} ${state}${Err ? `: ${Err}` : ''}`;
     return { text, isStuck: State === 'pending' && Boolean(Err) };

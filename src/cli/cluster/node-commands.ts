@@ -162,6 +162,9 @@ async function updateNode(cli: Cli, reference: string, options: UpdateOptions): 
   if (options.waitTimeout !== undefined && options.wait !== true) {
     throw usageError('Cannot use --wait-timeout alone: expected --wait with it');
   }
+  if (options.wait === true && options.role !== undefined) {
+    throw usageError('Cannot use --wait with --role: expected --availability or labels only');
+  }
   const client = cli.client();
   const node =
     options.role === undefined

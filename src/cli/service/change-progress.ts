@@ -63,7 +63,9 @@ export class ChangeWatch {
     let tasksUntilMs = 0;
     let fewestTasks = Number.POSITIVE_INFINITY;
     for (;;) {
-      await clock.patiently(() => this.#read());
+      const dueMs = clock.elapsedMs + REQUEST_MS;
+      await clock.patiently(() => this.refresh());
+      nodesUntilMs += Math.max(0, clock.elapsedMs - dueMs); // No node can confirm without a leader.
       if (this.#progress === undefined) return;
       const { Reconciled, Nodes, Tasks } = this.#progress;
       const awaitsNodes =
@@ -106,7 +108,8 @@ export class ChangeWatch {
       ...this.stopping.map(({ Name }) => `task ${Name} has not stopped`),
     ];
     const reasons = exposed.map((node) => this.#describe(node));
-    if (!clock.isInterrupted) reasons.push(...late);
+    if (clock.isInterrupted) for (const reason of late) warn(reason);
+    else reasons.push(...late);
     if (onlyWarns) for (const reason of reasons) warn(reason);
     if (onlyWarns || reasons.length === 0) return;
     const subject = this.#subjectOf(exposed);
@@ -117,16 +120,18 @@ export class ChangeWatch {
     throw refused([state, ...reasons, `The cluster keeps the change. ${advice}`].join('\n'));
   }
 
-  async #read(): Promise<void> {
-    const { client } = this.#deps;
+  /** Reads the progress again. */
+  async refresh(): Promise<void> {
+    const { client, clock } = this.#deps;
     const { ends = [], protects = [] } = this.#change;
     const body = { Revision: this.#revision, Objects: ends, TimeoutMs: REQUEST_MS };
     const answer = await unlessMissing(client.call('POST /weft/changes/wait', { body }));
     this.#revision = answer?.Revision;
     this.#progress =
       (answer as ChangeProgress | undefined) ?? (await readRuleProgress(client, protects));
-    for (const { ID, State } of this.#progress?.Nodes ?? []) {
-      if (State === 'awaited' || State === 'failed') this.#expected.add(ID);
+    for (const { ID, State, DownMs = Infinity } of this.#progress?.Nodes ?? []) {
+      const wasUp = DownMs < clock.elapsedMs; // The clock includes the wait for the new tasks.
+      if (State === 'awaited' || State === 'failed' || wasUp) this.#expected.add(ID);
     }
   }
 

@@ -66,6 +66,7 @@ export class ConvergenceWatch {
   readonly #verifier: TaskVerifier;
   readonly #stalls = new StallDetector();
   #isVerified = false;
+  #hasNewTasks = false;
   #mayRollBack: boolean | undefined;
   /** Cause of a rollback that the command did not ask for. */
   #rollback: Failure | undefined;
@@ -96,6 +97,11 @@ export class ConvergenceWatch {
   /** True if the tasks run steadily, even if only after a rollback. */
   get isVerified(): boolean {
     return this.#isVerified;
+  }
+
+  /** True if a task has started just before or during the wait. */
+  get hasNewTasks(): boolean {
+    return this.#hasNewTasks;
   }
 
   /** Withdraws a success, because an old task has not stopped. */
@@ -152,6 +158,7 @@ export class ConvergenceWatch {
     const isStalled = this.#stalls.record(service.Spec ?? {}, progress, passedMs);
     this.#polledAtMs = elapsedMs;
     const verifyMs = this.#verifier.remainingMs(service, progress, elapsedMs);
+    this.#hasNewTasks ||= verifyMs > 0;
     this.#stablePolls = progress.isConverged ? this.#stablePolls + 1 : 0;
     // A short --wait-timeout shortens the verification, unless a task has failed.
     const isCut = isLate && progress.isConverged && !this.#stalls.hasExits;

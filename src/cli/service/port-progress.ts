@@ -47,7 +47,7 @@ export async function waitForPorts(
   const { ID: id = '', Spec: spec } = service;
   const ports = service.Endpoint?.Ports ?? [];
   const hasTasks = isGlobal(spec) || replicasOf(spec) > 0;
-  if (isJob(spec) || !hasTasks) return [];
+  if (isJob(spec) || !hasTasks || (ports.length === 0 && clock.isLate)) return [];
   const targets = ports.flatMap(({ Protocol, TargetPort = 0 }) =>
     (Protocol ?? 'tcp') === 'tcp' ? [TargetPort] : [],
   );
@@ -66,7 +66,8 @@ export async function waitForPorts(
   }
   const late = closed.map((port) => `port ${port}/tcp: no task listens on it yet`);
   const missing = await confirmEndpoints(client, id);
-  return [...late, ...missing.map((node) => `node ${node}: it has not confirmed the ports yet`)];
+  const what = ports.length > 0 ? 'ports' : 'tasks';
+  return [...late, ...missing.map((node) => `node ${node}: it has not confirmed the ${what} yet`)];
 }
 
 /** Waits briefly until all nodes know a service's endpoints. Returns the names of the others. */

@@ -51,8 +51,8 @@ async function watchServices(
   await watchTasks(watches, clock, display);
   const failed = watches.filter(({ failure }) => failure !== undefined);
   try {
-    await mapInBatches(watches, async ({ service, name, isVerified }) => {
-      if (service === undefined || !isVerified) return;
+    await mapInBatches(watches, async ({ service, name, isVerified, hasNewTasks }) => {
+      if (service === undefined || !isVerified || !(hasNewTasks || hasPorts(service))) return;
       const late = await clock.patiently(() => waitForPorts(client, service, clock));
       for (const text of late) display.note(isList ? `${name}: ${text}` : text);
     });

@@ -3,19 +3,18 @@ import { NAMESPACE_LABEL } from '../../stack/namespace.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import { forEachTarget } from '../common/command.ts';
-import { interruptible, type Terminal } from '../common/terminal.ts';
-import { waitForChange } from '../service/change-progress.ts';
+import type { Terminal } from '../common/terminal.ts';
+import { ChangeWatch } from '../service/change-progress.ts';
 import { hasPorts } from '../service/port-progress.ts';
-import { runWait } from '../service/wait-clock.ts';
-
-const POLL_MS = 250;
+import { STALL_TIMEOUT_MS } from '../service/stall-detector.ts';
+import { runWait, type WaitDeps } from '../service/wait-clock.ts';
 
 /**
  * Removes all objects of a stack. Removes the networks last, because they are in use until the
  * stack's tasks have exited.
  *
  * @param detach - False to wait for the tasks even if the stack has no networks.
- * @throws {CliError} if an object cannot be removed, or Ctrl-C interrupts the wait
+ * @throws {CliError} if an object cannot be removed, a task or a port stays, or Ctrl-C interrupts
  */
 export async function removeStack(
   client: AgentClient,
@@ -50,16 +49,27 @@ export async function removeStack(
   ];
   await removeEach(terminal, steps);
   if (networks.length === 0 && detach) return;
-  await waitForTasks(client, terminal, stack);
-  await removeEach(
-    terminal,
-    networks.map((network) => ({
-      label: `network ${network.Name}`,
-      remove: () => client.removeNetwork(network.Id ?? ''),
-    })),
-  );
-  const closesPorts = services.some(hasPorts);
-  await runWait(client, terminal, (deps) => waitForChange(deps, { closesPorts }));
+  await runWait(client, terminal, async (deps) => {
+    const ends = services.map(({ ID = '' }) => ID);
+    const change = new ChangeWatch(deps, { ends, closesPorts: services.some(hasPorts) });
+    await change.wait();
+    if (!(await waitForTasks(deps, filters))) {
+      change.conclude({ onlyWarns: true });
+      throw refused(
+        `Tasks of stack ${stack} have not exited yet, so its networks were not removed: ` +
+          `run \`weft stack rm ${stack}\` again`,
+      );
+    }
+    await removeEach(
+      terminal,
+      networks.map((network) => ({
+        label: `network ${network.Name}`,
+        remove: () => client.removeNetwork(network.Id ?? ''),
+      })),
+    );
+    await change.refresh();
+    change.conclude();
+  });
 }
 
 interface Step {
@@ -81,17 +91,14 @@ function compareKinds(a: string, b: string): number {
   return rank(a) - rank(b) || compareNames(a, b);
 }
 
-async function waitForTasks(client: AgentClient, terminal: Terminal, stack: string): Promise<void> {
-  await interruptible(terminal, async (interrupt) => {
-    const filters = { label: [`${NAMESPACE_LABEL}=${stack}`] };
-    while ((await client.tasks(filters)).length > 0) {
-      if (interrupt.aborted) {
-        throw refused(
-          `Tasks of stack ${stack} have not exited yet, so its networks were not removed: ` +
-            `run \`weft stack rm ${stack}\` again`,
-        );
-      }
-      await terminal.sleep(POLL_MS, interrupt);
-    }
-  });
+/** Waits for the tasks of down nodes, and of services that were removed earlier. False if any stay. */
+async function waitForTasks(
+  { client, clock }: WaitDeps,
+  filters: { readonly label: string[] },
+): Promise<boolean> {
+  const untilMs = clock.elapsedMs + STALL_TIMEOUT_MS;
+  while ((await client.tasks(filters)).length > 0) {
+    if (clock.elapsedMs >= untilMs || !(await clock.pause())) return false;
+  }
+  return true;
 }

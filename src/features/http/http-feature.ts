@@ -33,6 +33,8 @@ export const HTTP: Feature<HttpApi> = {
       },
       published: wake,
       applied: () => proxies.untilCurrent(),
+      applyFault: () =>
+        proxies.hasFailed ? 'it cannot load its HTTP routes; see its status' : undefined,
       viewChanged: () => proxies.wake(),
       taskChanged: wake,
       delayStart: (task) => {

@@ -36,18 +36,24 @@ export class LocalProxies {
   #service: ServiceAssignment | undefined;
   #thumbprint: string | undefined;
   #absentSinceMs: number | undefined;
-  /** Callers of {@link untilCurrent}. BOUNDED by the assignments since the last complete load. */
+  #hasFailed = false;
+  /** Callers of {@link untilCurrent}. BOUNDED by the assignments during one run and its back-off. */
   readonly #waiting: (() => void)[] = [];
 
   constructor(node: LocalProxiesDeps, scope: Scope) {
     this.#node = node;
     this.#scope = scope;
     this.#routeMap = new RouteMap(node.view);
-    this.#loop = scope.loop('HTTP routes', () => this.#loadAll(), [RETRY_MS, 2_000]);
+    this.#loop = scope.loop('HTTP routes', () => this.#run(), [RETRY_MS, 2_000]);
   }
 
   get service(): ServiceAssignment | undefined {
     return this.#service;
+  }
+
+  /** True if the last attempt to load the routes has failed. */
+  get hasFailed(): boolean {
+    return this.#hasFailed;
   }
 
   /** Host names whose certificate HAProxy has refused. */
@@ -81,7 +87,7 @@ export class LocalProxies {
     if (this.#service !== undefined || this.#proxies.size > 0) this.#loop.wake();
   }
 
-  /** Waits until each listening proxy has the current routes. Returns undefined without a proxy. */
+  /** Waits for an attempt to load the current routes. Returns undefined without a proxy. */
   untilCurrent(): Promise<void> | undefined {
     if (this.started.length + this.#waiting.length === 0) return undefined;
     this.#loop.wake();
@@ -134,16 +140,25 @@ export class LocalProxies {
     return proxy;
   }
 
+  async #run(): Promise<number | undefined> {
+    // A caller that arrives during this run may have newer assignments.
+    const callers = this.#waiting.length;
+    let hasFailed = true;
+    try {
+      const delayMs = await this.#loadAll();
+      hasFailed = false;
+      return delayMs;
+    } finally {
+      this.#hasFailed = hasFailed;
+      for (const resolve of this.#waiting.splice(0, callers)) resolve();
+    }
+  }
+
   async #loadAll(): Promise<number | undefined> {
     const { known } = this.#node;
     for (const id of this.#proxies.keys()) if (!known.task(id)) this.#proxies.delete(id);
     const settings = this.#service?.httpProxy;
-    // A caller that arrives during this run may have newer assignments.
-    const callers = this.#waiting.length;
-    if (settings === undefined) {
-      this.#release(callers);
-      return this.#confirm(undefined);
-    }
+    if (settings === undefined) return this.#confirm(undefined);
     let hasLoaded = false;
     const { services } = known;
     const isComplete = await this.forEach(async (socket, taskId) => {
@@ -159,7 +174,6 @@ export class LocalProxies {
       proxy.loaded.resolve();
       hasLoaded = true;
     });
-    this.#release(callers);
     if (isComplete && hasLoaded) this.#confirm(settings.thumbprint);
     const nowMs = this.#scope.clock.nowMs();
     this.#absentSinceMs = isComplete ? undefined : (this.#absentSinceMs ?? nowMs);
@@ -174,10 +188,6 @@ export class LocalProxies {
     throw new Error(
       `HAProxy has not opened its socket: see "weft service logs ${HTTP_PROXY_NAME}"`,
     );
-  }
-
-  #release(callers: number): void {
-    for (const resolve of this.#waiting.splice(0, callers)) resolve();
   }
 
   #confirm(thumbprint: string | undefined): undefined {

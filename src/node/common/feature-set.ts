@@ -37,8 +37,10 @@ export interface Hooks {
   /** Runs when the packet threads have the assignments, and before tasks start. */
   defined?(): void;
   published?(assignments: AssignmentSet): void;
-  /** Delays the node's confirmation of the published assignments. Must not reject. */
+  /** Resolves, in the order of the calls, once the feature has tried the published assignments. */
   applied?(): Promise<void> | undefined;
+  /** Returns the reason why that has failed, such as "it cannot …", until a retry succeeds. */
+  applyFault?(): string | undefined;
   /** Runs before the node stops or leaves, while all of it still works. May run twice. */
   handOver?(): Promise<void>;
   /** Removes what would outlive the agent, after the tasks and in reverse order of the list. */
@@ -95,6 +97,10 @@ export class FeatureSet {
 
   get labelled(): LabelledContainers[] {
     return this.#all.flatMap((one) => one.labelled?.() ?? []);
+  }
+
+  get applyFault(): string | undefined {
+    return this.#all.flatMap((one) => one.applyFault?.() ?? [])[0];
   }
 
   /** See {@link Hooks.applied}. */

@@ -1,18 +1,21 @@
-import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
+import { nodePortsOf } from '../../protocol/ingress-ports.ts';
 import type {
   AssignmentSet,
   PortAssignment,
   RevisionReport,
 } from '../../protocol/session-protocol.ts';
+import type { FeatureSet } from '../common/feature-set.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 
 type Assignments = Pick<AssignmentSet, 'rulesRevision' | 'services' | 'tasks'>;
 
+/** Published ports, by their place, numbers and protocol. */
+type Ports = ReadonlyMap<string, PortAssignment>;
+
 export interface AppliedRevisionDeps {
-  readonly file: Pick<AssignmentCache, 'problem'>;
+  readonly file: Pick<AssignmentCache, 'problem' | 'current'>;
   readonly ports: { readonly hasFailed: boolean };
-  /** Waits until the features have applied the current assignments. Resolves in the order of calls. */
-  readonly featuresApplied: () => Promise<unknown>;
+  readonly features: Pick<FeatureSet, 'applied' | 'applyFault'>;
   /** Called when the leader awaits a report. */
   readonly onApplied: () => void;
 }
@@ -24,12 +27,12 @@ export interface AppliedRevisionDeps {
 export class AppliedRevision {
   readonly #deps: AppliedRevisionDeps;
   /** Assignments whose steps were all tried. Undefined while the node applies newer ones. */
-  #tried: { readonly revision: number; readonly ports: readonly PortAssignment[] } | undefined;
+  #tried: { readonly revision: number; readonly ports: Ports } | undefined;
   /** Result of those steps, without the features. */
   #result: RevisionReport = { revision: 0 };
   #featuresRevision = 0;
-  /** Ports of the last successful update of nftables. */
-  #published: readonly PortAssignment[] = [];
+  /** Ports of the last successful update of nftables, which may be an earlier agent's. */
+  #published: Ports | undefined;
 
   constructor(deps: AppliedRevisionDeps) {
     this.#deps = deps;
@@ -38,11 +41,12 @@ export class AppliedRevision {
   /** Runs the `steps` that save and apply assignments. Does not wait for the features. */
   async apply(assignments: Assignments, steps: () => Promise<void>): Promise<void> {
     const revision = assignments.rulesRevision ?? 0;
+    this.#published ??= portsOf(this.#deps.file.current ?? assignments);
     this.#tried = undefined;
     await steps();
     this.#tried = { revision, ports: portsOf(assignments) };
     this.#assess(); // The next assignments may begin before the report is sent.
-    void this.#deps.featuresApplied().then(() => {
+    void this.#deps.features.applied().then(() => {
       if (revision === this.#featuresRevision) return;
       this.#featuresRevision = revision;
       this.#deps.onApplied();
@@ -53,12 +57,15 @@ export class AppliedRevision {
   report(): RevisionReport {
     this.#assess();
     const revision = this.#featuresRevision;
-    if (revision >= this.#result.revision) return this.#result;
-    return { revision, fault: 'it is still applying the change; see its "weft status"' };
+    if (revision < this.#result.revision)
+      return { revision, fault: 'it is still applying its assignments' };
+    const fault = this.#deps.features.applyFault;
+    // A feature's fault must not hold back the rules.
+    return { ...(fault !== undefined && { fault, failedRevision: revision }), ...this.#result };
   }
 
   #assess(): void {
-    if (this.#tried === undefined) return;
+    if (this.#tried === undefined || this.#published === undefined) return;
     const { revision, ports } = this.#tried;
     const { problem } = this.#deps.file;
     const { hasFailed } = this.#deps.ports;
@@ -66,7 +73,7 @@ export class AppliedRevision {
     const failed = { revision: this.#result.revision, failedRevision: revision };
     if (problem !== undefined) {
       this.#result = { ...failed, fault: `it cannot save them. ${problem}` };
-    } else if (hasFailed && ports.length + this.#published.length > 0) {
+    } else if (hasFailed && ports.size + this.#published.size > 0) {
       const fault = 'it cannot update its published ports; see its log';
       // A port that stays shut exposes nothing, and must not hold back the rules.
       this.#result = { ...failed, fault, ...(opensOnly(this.#published, ports) && { revision }) };
@@ -74,13 +81,19 @@ export class AppliedRevision {
   }
 }
 
-function portsOf({ services, tasks }: Assignments): PortAssignment[] {
-  return [...services.flatMap(ingressPortsOf), ...tasks.flatMap((one) => one.hostPorts ?? [])];
+function portsOf({ services, tasks }: Assignments): Ports {
+  const at = (place: string, ports: readonly PortAssignment[] = []) =>
+    ports.map(
+      (one) => [[place, one.publishedPort, one.targetPort, one.protocol].join(), one] as const,
+    );
+  return new Map([
+    ...services.flatMap((service) => at('nodes', nodePortsOf(service))),
+    ...services.flatMap(({ id, floatingPorts }) => at(id, floatingPorts)),
+    ...tasks.flatMap(({ hostPorts }) => at('host', hostPorts)),
+  ]);
 }
 
-function opensOnly(before: readonly PortAssignment[], after: readonly PortAssignment[]): boolean {
-  const names = (ports: readonly PortAssignment[]): Set<string> =>
-    new Set(ports.map(({ publishedPort, protocol }) => `${publishedPort}/${protocol}`));
-  const isRestricted = after.some(({ restriction }) => restriction !== undefined);
-  return !isRestricted && names(before).isSubsetOf(names(after));
+function opensOnly(before: Ports, after: Ports): boolean {
+  const isRestricted = after.values().some(({ restriction }) => restriction !== undefined);
+  return !isRestricted && before.keys().every((key) => after.has(key));
 }

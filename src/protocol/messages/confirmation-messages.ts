@@ -32,6 +32,7 @@ const unconfirmedSchema = lazyObject(() => ({
     .enum(['awaited', 'failed', 'down', 'too-old'])
     .describe('Only an awaited node prolongs the wait. A failed one has tried, and tries again.'),
   OpenPorts: texts.describe('IDs of the services whose removed ports the node may still serve.'),
+  DownMs: optional(integer, 'Time for which the node has been down.'),
 }));
 
 export type EndingTask = Infer<typeof endingSchema>;

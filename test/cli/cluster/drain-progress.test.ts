@@ -52,3 +52,10 @@ test('a drain does not succeed while a task may run on the node', async (t) => {
   t.match(await run(`${DRAIN} --wait-timeout 5s beta`), { code: 1, stderr: 'not stopped' });
   t.match(await run('node update --wait-timeout 5s beta'), { stderr: 'expected --wait with it' });
 });
+
+test('a replacement that fails for good fails the drain', async (t) => {
+  const { alpha, run, create } = await startTimedCluster(t);
+  await create('web', '--replicas 2 --restart-max-attempts 1');
+  alpha.behaviour = () => ['starting', 'failed'];
+  t.match(await run(`${DRAIN} beta`), { code: 1, stderr: /task web.\d has no replacement/ });
+});

@@ -161,3 +161,25 @@ test('a wait outlasts a change of the leader', async (t) => {
   t.has(await run('service scale db=0'), { code: 0, stderr: '' });
   t.equal(alive(beta), 0);
 });
+
+test('a closed port fails if a node goes down while the tasks are replaced', async (t) => {
+  const { beta, run, create } = await startTimedCluster(t);
+  await create('web', '-p 8080:80 --constraint node.hostname==alpha');
+  beta.freeze();
+  const stderr = 'node beta has not confirmed the change: it is down';
+  t.match(await run('service update --publish-rm 80 --force --update-monitor 40s web'), {
+    code: 1,
+    stderr,
+  });
+  t.match(await run('service update --update-monitor 1s web'), { code: 0, stderr });
+});
+
+test('the removal of a stack gives up on the tasks of a down node, and names it', async (t) => {
+  const { beta, run } = await startTimedCluster(t);
+  await run(DEPLOY, stack('a'));
+  beta.kill();
+  t.match(await run('stack rm st'), {
+    code: 1,
+    stderr: /node beta.*st_a.*\n.*have not exited yet/,
+  });
+});

@@ -66,8 +66,7 @@ test('no change fails a request', {
   const addresses = agents.map(({ host }) => host.address);
   const clients = addresses.map((address) => new SiteClient(outside, address, { ca }));
   const [client = undefined as never] = clients;
-  const everywhere = (url: string, status?: number) =>
-    Promise.all(clients.map((one) => one.until(url, status)));
+  const everywhere = (url: string) => Promise.all(clients.map((one) => one.until(url)));
   await Promise.all([everywhere(PLAIN), everywhere(SECURE)]);
   const load = new SteadyLoad(outside, addresses, { plainHost, secureHost, ca });
   t.teardown(() => load.close());
@@ -93,11 +92,11 @@ test('no change fails a request', {
     await eventually('they are reused again', async () => (await isReused()) || undefined);
   });
 
-  await step('a new route, and a removed route', async () => {
+  await step('a new route, and a removed route', async (t) => {
     await update('--http-add', route('blog.test'), 'blog');
-    await everywhere('http://blog.test');
+    for (const one of clients) t.has(await one.get('http://blog.test'), { status: 200 });
     await update('--http-rm', 'blog.test', 'blog');
-    await everywhere('http://blog.test', 404);
+    for (const one of clients) t.has(await one.get('http://blog.test'), { status: 404 });
   });
 
   await step('a rolling update of the proxy', async (t) => {
@@ -161,12 +160,7 @@ test('no change fails a request', {
   });
 
   await step('holding covers the stop-first update of a single task', async (t) => {
-    await update(
-      ...['--replicas', '1', '--hold', '30s', '--update-order', 'stop-first'],
-      ...['--http-add', route('held.test'), 'shop'],
-    );
-    // The command waits only for tasks. A node that serves the new route also holds.
-    await everywhere('http://held.test');
+    await update('--replicas', '1', '--hold', '30s', '--update-order', 'stop-first', 'shop');
     await update('--env-add', 'VERSION=3', 'shop');
     await allRun(t, '3');
   });
@@ -174,12 +168,8 @@ test('no change fails a request', {
   await step('a node without a proxy still serves', async (t) => {
     const bare = agents.at(-1)!;
     await enable('--constraint', `node.hostname!=${bare.host.name}`);
-    const isBare = async () => {
-      const { tasks = [] } = await statusOf(bare);
-      const runs = tasks.some((one) => one.name.startsWith('weft-http') && one.state === 'running');
-      return !runs || undefined;
-    };
-    await eventually('the proxy has left', isBare, TIMEOUT_MS);
+    const { tasks = [] } = await statusOf(bare);
+    t.notOk(tasks.some((one) => one.name.startsWith('weft-http') && one.state === 'running'));
     const { headers } = await clients.at(-1)!.get(SECURE);
     t.has(headers, { 'x-forwarded-for': outside.address });
   });

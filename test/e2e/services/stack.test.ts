@@ -84,10 +84,7 @@ test('a stack is deployed, updated and removed', {
     t.match(stderr, 'services.web.build is not honoured');
     await runningTasks(cluster, 'st_web', 2);
     const urls = agents.map(({ host }) => `http://${host.address}:8080`);
-    await eventually('every host serves the published port', async () => {
-      const replies = await client.get(urls, 2);
-      return replies.every(({ ok }) => ok) || undefined;
-    });
+    t.match(await client.get(urls, 2), [{ ok: true }, { ok: true }], 'every host serves the port');
     const output = await eventually('the task has its secret and config', async () => {
       const logs = await manager.weft('service', 'logs', '--raw', 'st_teller');
       return logs.stdout === '' ? undefined : logs.stdout;

@@ -10,18 +10,19 @@ const RESTRICTED = shellTask('true', {
 });
 
 function start() {
-  const file: { problem: string | undefined } = { problem: undefined };
+  const file = { problem: undefined as string | undefined, current: undefined };
+  const features = { applied: async () => {}, applyFault: undefined as string | undefined };
   const ports = { hasFailed: false };
   const reported: number[] = [];
   const applied: AppliedRevision = new AppliedRevision({
     file,
     ports,
-    featuresApplied: async () => {},
+    features,
     onApplied: () => reported.push(applied.report().revision),
   });
   const apply = (rulesRevision: number, tasks = [RESTRICTED], steps = async () => {}) =>
     applied.apply({ rulesRevision, services: [], tasks }, steps);
-  return { file, ports, reported, applied, apply };
+  return { file, features, ports, reported, applied, apply };
 }
 
 test('a node confirms a revision only when it is saved and applied', async (t) => {
@@ -56,4 +57,21 @@ test('a failure of nftables holds back a closed port, and only reports an opened
     await apply(revision, [OPEN]);
     t.match(applied.report(), { revision: 3, failedRevision: revision });
   }
+});
+
+test('a restarted agent knows the ports that its predecessor has left open', async (t) => {
+  const { file, ports, applied, apply } = start();
+  Object.assign(file, { current: { services: [], tasks: [OPEN] } });
+  ports.hasFailed = true;
+  await apply(1, []);
+  t.match(applied.report(), { revision: 0, failedRevision: 1 });
+});
+
+test("a feature's fault is reported, and holds back no rule", async (t) => {
+  const { features, applied, apply } = start();
+  features.applyFault = 'no routes';
+  await apply(1);
+  t.same(applied.report(), { revision: 1, failedRevision: 1, fault: 'no routes' });
+  features.applyFault = undefined;
+  t.same(applied.report(), { revision: 1 });
 });

@@ -78,9 +78,12 @@ export class Confirmations implements PartWork {
   /** @throws {ManagerError} UNAVAILABLE if the term ends first */
   async wait(query: ChangeQuery, signal: AbortSignal): Promise<ChangeProgress> {
     const { state, scope, clock } = this.#term;
-    const revision = Math.min(query.Revision ?? state.revision, state.revision);
+    let revision = Math.min(query.Revision ?? state.revision, state.revision);
     const untilMs = clock.nowMs() + (query.TimeoutMs ?? WAIT_MS_MAX);
+    let isFixed = query.Revision !== undefined;
     while (!scope.isClosed) {
+      // The nodes must also confirm what the pass has written because of the change.
+      if (!isFixed && this.#reconciled >= revision) [revision, isFixed] = [state.revision, true];
       const Reconciled = this.#reconciled >= revision;
       if (Reconciled) this.#askNodes(revision);
       const Nodes = this.#unconfirmed(revision);
@@ -101,7 +104,7 @@ export class Confirmations implements PartWork {
   unconfirmedRules(): Output<typeof CONFIRMATION_ROUTES.RuleUnconfirmedList> {
     return this.#unconfirmed(this.#protective.revision)
       .filter(({ Objects }) => Objects.length > 0)
-      .map(({ OpenPorts: _, State, ...node }) => ({
+      .map(({ OpenPorts: _ports, DownMs: _down, State, ...node }) => ({
         ...node,
         State: State === 'failed' ? 'awaited' : State,
       }));
@@ -118,12 +121,14 @@ export class Confirmations implements PartWork {
   }
 
   #unconfirmed(revision: number): UnconfirmedNode[] {
+    const nowMs = this.#term.clock.epochMs();
     return membersOf(this.#term.state).flatMap((node) => {
       const report = this.#reports.get(node.id) ?? { revision: 0 };
       const obstacle = obstacleOf(node, report, revision);
       if (obstacle === undefined) return [];
       const missed = this.#protective.since(report.revision);
-      return { ID: node.id, Hostname: node.description.hostname, ...obstacle, ...missed };
+      const down = node.state === 'down' && { DownMs: Math.round(nowMs - node.stateSinceMs) };
+      return { ID: node.id, Hostname: node.description.hostname, ...obstacle, ...missed, ...down };
     });
   }
 
