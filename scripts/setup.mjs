@@ -30,6 +30,8 @@ export const CORE_PROGRAMS = {
   tshark: { package: 'tshark', for: 'tests' },
   chromium: { package: 'chromium', for: 'tests' },
   '/usr/share/fonts/truetype/liberation': { package: 'fonts-liberation', for: 'tests' },
+  // With Liberation alone, the system's default font has a fixed width.
+  '/usr/share/fonts/truetype/dejavu': { package: 'fonts-dejavu-core', for: 'tests' },
   mandoc: { package: 'mandoc', for: 'tests' },
   zsh: { package: 'zsh', for: 'tests' },
   fish: { package: 'fish', for: 'tests' },
