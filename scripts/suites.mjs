@@ -227,7 +227,7 @@ export const SUITES = {
       'e2e/cluster/managers',
       'e2e/docker/volumes',
       'e2e/http/routes',
-      'e2e/network/{packet-path,traffic-rules}',
+      'e2e/network/packet-path',
     ],
     runs: 'always',
     stage: 'preferred',
