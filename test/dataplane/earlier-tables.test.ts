@@ -20,6 +20,7 @@ import { openTableFiles } from '../../src/dataplane/table-files.ts';
 import { type FlowRecord, readFlow } from '../../src/routing-mesh/flow-listing.ts';
 import { makeTable, sweepTable, usedSlots } from '../connections/records.ts';
 import { prepareWorld, type RecordedTables } from '../releases/record-tables.ts';
+import { FIRST_RELEASE, RELEASES } from '../releases/release.ts';
 import { flowsOf } from '../routing-mesh/meshes.ts';
 import { ethernetFrame } from './frames.ts';
 import { refusing, TestTracking } from './test-tracking.ts';
@@ -92,9 +93,9 @@ function convert(files: Files, table: ConnectionTable): void {
   importFlows(viewOf('flows'), table);
 }
 
-for (const release of ['f6d55af', 'da68d87']) {
+for (const release of RELEASES) {
   const { files, packets } = load(release);
-  const hasConnections = 'flows.connections' in files;
+  const hasConnections = release !== FIRST_RELEASE;
   const decisions = packets.map(({ flow, decision }) => `${flow}: ${decision}`);
   const decide = (world: World): string[] =>
     packets.map(
@@ -153,6 +154,8 @@ for (const release of ['f6d55af', 'da68d87']) {
     const others = (lines: string[]) => lines.filter((line) => !line.startsWith('hairpin'));
     t.same(others(decide(world)), others(decisions));
   });
+
+  if (files.flows === undefined) continue; // The table has today's format, and needs no conversion.
 
   test(`a conversion from ${release} that is killed at any write can be repeated`, async (t) => {
     const listing = (table: ConnectionTable) =>

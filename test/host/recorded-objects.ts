@@ -70,13 +70,24 @@ export function dropAddedValues({ services, tasks }: Body): void {
 /**
  * Removes the fields of floating addresses that no manager stores: the holder, which the nodes
  * elect, and the restrictions, which repeat the services' labels and which no release has listed.
+ * Also removes the networks of the host's engine.
  */
 export function dropUnstored(objects: Body): void {
+  objects.networks = objects.networks.filter(({ Scope }: Body) => Scope !== 'local');
   for (const address of objects['weft/addresses']) {
     delete address.Node;
     delete address.Message;
     delete address.Restrictions;
   }
+}
+
+/** Adds the restart that a manager's agent has announced at its stop, after the recording. */
+export function addRestart(recorded: Body, current: Body, nodeId: string): void {
+  const own = ({ nodes }: Body) => nodes.find(({ ID }: Body) => ID === nodeId);
+  const { Version, UpdatedAt, Status } = own(current);
+  if (Status.Absence === undefined) return;
+  Object.assign(own(recorded), { Version, UpdatedAt });
+  Object.assign(own(recorded).Status, { Absence: 'restarting', Message: 'agent is restarting' });
 }
 
 function dropIfZero(object: Body, name: string): void {

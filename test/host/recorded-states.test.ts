@@ -2,17 +2,19 @@
 // `test/releases/record-state.ts` recorded. Every directory must open, and the API must return the
 // recorded objects.
 
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import type { Service } from '../../src/core/docker-api.ts';
+import { encryptsEveryNetwork } from '../../src/core/encryption-mode.ts';
 import type { Store } from '../../src/core/store.ts';
 import { CniAttachments, type CniAttachmentsDeps } from '../../src/features/cni/cni-attachments.ts';
 import { hostFacts } from '../../src/host/host-options.ts';
 import { ClusterStore } from '../../src/host/manager/cluster-store.ts';
 import { ManagerFiles } from '../../src/host/manager/manager-files.ts';
+import { readBootId } from '../../src/io/process.ts';
 import { readBackup, restoreBackup } from '../../src/io/store/backup.ts';
 import { MemoryStore } from '../../src/io/store/memory.ts';
 import { SealedStore } from '../../src/io/store/sealed.ts';
@@ -24,16 +26,22 @@ import { NodeFiles } from '../../src/node/files/node-files.ts';
 import { AddressLeases, type AddressLeasesDeps } from '../../src/node/session/address-leases.ts';
 import type { Attachment } from '../../src/protocol/messages/attachment-messages.ts';
 import { TaskStore } from '../../src/runtime/task-store.ts';
-import { FIRST_RELEASE, RELEASES, unpackFixture } from '../releases/release.ts';
+import { FIRST_RELEASE, RELEASES, SITE_RELEASES, unpackFixture } from '../releases/release.ts';
 import { FAKE_CERTIFICATES } from '../support/manager/fake-certificates.ts';
 import { timerScope } from '../support/scopes.ts';
 import { seededRandom } from '../support/seed.ts';
-import { dropAddedValues, dropOmittedValues, dropUnstored } from './recorded-objects.ts';
+import {
+  addRestart,
+  dropAddedValues,
+  dropOmittedValues,
+  dropUnstored,
+} from './recorded-objects.ts';
 
 const RANDOM = seededRandom();
 
 /** Backup passphrase that `test/releases/record-state.ts` uses. */
 const PASSPHRASE = 'correct horse';
+const BOOT_ID = await readBootId();
 
 type Objects = Readonly<Record<string, unknown>>;
 
@@ -47,6 +55,13 @@ interface Recording {
 function readJson(path: string): Objects {
   const { version: _, ...content } = JSON.parse(readFileSync(path, 'utf8'));
   return content;
+}
+
+/** Gives a task's file this boot's ID, as in an upgrade without a reboot. Returns the task. */
+function adoptTask(path: string): Objects {
+  const { bootId, ...task } = readJson(path);
+  if (bootId) writeFileSync(path, readFileSync(path, 'utf8').replace(String(bootId), BOOT_ID));
+  return task;
 }
 
 /**
@@ -91,8 +106,10 @@ async function sameObjects(
     } else {
       dropUnstored(recorded);
       dropUnstored(objects);
+      addRestart(recorded, objects, String(nodeId));
       hasFeatures(t, objects);
     }
+    if (SITE_RELEASES.includes(release)) hasSite(t, objects);
     for (const [path, expected] of Object.entries(recorded)) {
       t.ok(Array.isArray(expected) ? expected.length > 0 : expected, `there are ${path}`);
       t.same(objects[path], expected, path);
@@ -111,6 +128,15 @@ function hasFeatures(t: Test, objects: Objects): void {
   t.match(JSON.stringify(guarded?.Spec), '192.0.2.0/24', 'a restricted port');
   t.match(guarded?.UpdateStatus, { State: 'paused', Canary: Object }, 'a running canary');
   t.match(objects['weft/addresses'], { length: 2 }, 'floating addresses');
+}
+
+/** Checks that the objects have the site of `test/releases/release-site.ts`. */
+function hasSite(t: Test, objects: Objects): void {
+  const Routes = ['acme', 'secret'].map((Source) => ({
+    Certificate: { Source, ExpiresAt: String },
+  }));
+  t.match(objects['weft/http'], { Enabled: true, Routes }, 'routes with certificates');
+  t.match(objects['weft/volumes'], [{ Name: 'pages', Binding: 'wait' }], 'a bound volume');
 }
 
 /** Compares the CNI attachments in a run directory with the recorded list, and with the leases. */
@@ -228,12 +254,21 @@ async function openAll(t: Test, release: string): Promise<void> {
       t.equal(`${Buffer.from(await files.encryptionKey.load()).toString('base64')}\n`, key);
       const tasks = readdirSync(join(directory, 'assigned-tasks')).sort();
       t.ok(tasks.length > 0, 'it has tasks');
+      const saved = tasks.map((file) => adoptTask(join(directory, 'assigned-tasks', file)));
       t.same(
         await new TaskStore({ log: SILENT_LOG }, join(directory, 'assigned-tasks')).list(),
-        tasks.map((file) => readJson(join(directory, 'assigned-tasks', file))),
+        saved,
       );
     }
   });
+
+  if (SITE_RELEASES.includes(release)) {
+    t.test('a worker of an earlier release still encrypts all networks', async (t) => {
+      const files = new NodeFiles(join(folder, 'worker/state'), SILENT_LOG);
+      const assignments = await files.assignments.read();
+      t.ok(assignments && encryptsEveryNetwork(assignments));
+    });
+  }
 
   if (release === FIRST_RELEASE) return;
   t.test('the current version reads the CNI attachments of an earlier release', async (t) => {

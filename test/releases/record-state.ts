@@ -15,13 +15,14 @@ import { Lab } from '../support/lab/lab.ts';
 import { join as joinCluster } from '../support/lab/manager-hosts.ts';
 import { releaseProgram } from './release.ts';
 import { createFeatures, FeatureProbe } from './release-features.ts';
+import { createReleaseSite } from './release-site.ts';
 
 /** Passphrase of the recorded backup. */
 const PASSPHRASE = 'correct horse';
 /** API paths whose responses are recorded. */
 const PATHS = [
   ...['swarm', 'nodes', 'networks', 'services', 'tasks', 'secrets', 'configs'],
-  ...['weft/addresses', 'weft/address-pools'],
+  ...['weft/addresses', 'weft/address-pools', 'weft/http', 'weft/volumes'],
 ];
 
 const [commit] = process.argv.slice(2);
@@ -31,6 +32,7 @@ const lab = new Lab();
 const target = join(lab.folder, 'states');
 mkdirSync(target);
 const outside = lab.addHost('client');
+const cleanups: (() => unknown)[] = [];
 try {
   const agents = ['host1', 'host2', 'host3'].map(
     (name) => new LabAgent(lab, lab.addHost(name), program),
@@ -40,7 +42,9 @@ try {
   if (manager === undefined || worker === undefined || shared === undefined) {
     throw new RangeError('Cannot record states: expected three agents');
   }
-  await manager.weft('init', '--default-addr-pool', '10.20.0.0/16', '--host-reach', 'off');
+  const pool = ['--default-addr-pool', '10.20.0.0/16'];
+  // This mode has its own file formats. The second cluster keeps the default.
+  await manager.weft('init', ...pool, '--host-reach', 'off', '--encryption', 'all');
   await joinCluster(manager, worker, 'worker');
   await fill({ lab, manager, agents: [manager, worker] });
   await manager.weft('store', 'backup', join(target, 'passphrase.backup'), ...passphrase());
@@ -56,6 +60,7 @@ try {
   await keep('etcd', shared);
   pack(join('test/fixtures/states', `${commit}.tar.br`));
 } finally {
+  for (const cleanup of cleanups) await cleanup();
   await lab.close();
 }
 
@@ -66,6 +71,7 @@ function passphrase(): readonly string[] {
 /** Creates objects of every kind. */
 async function fill(cluster: Cluster): Promise<void> {
   const agent = cluster.manager;
+  await createReleaseSite({ teardown: (cleanup) => cleanups.unshift(cleanup) }, cluster, outside);
   await FeatureProbe.start(cluster, await createFeatures(cluster, outside, program));
   const file = join(lab.folder, 'content');
   writeFileSync(file, 'a text that nobody sees');

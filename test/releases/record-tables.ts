@@ -1,4 +1,4 @@
-// Records the tables of a release that had a flow table, for earlier-tables.test.ts:
+// Records the tables of a release, for earlier-tables.test.ts:
 //
 //     node test/releases/record-tables.ts CHECKOUT_OF_THE_RELEASE test/fixtures/tables/NAME.json.br
 
@@ -130,9 +130,11 @@ async function record(checkout: string): Promise<RecordedTables> {
   tracking?.thread.serve(NOW_MS);
   const next = FAMILIES.flatMap((family) => beginFlows(world, family));
   const text = (memory: Uint8Array): string => Buffer.from(memory).toString('base64');
+  // The first release had only flows, and the second kept its connections beside them.
+  const hasOneTable = tracking !== undefined && tracking.memory === undefined;
   const files = {
-    flows: text(world.flows),
-    ...(tracking && { 'flows.connections': text(tracking.memory) }),
+    [hasOneTable ? 'flows.4096' : 'flows']: text(world.flows),
+    ...(tracking?.memory && { 'flows.connections': text(tracking.memory) }),
   };
   const packets = next.map((packet) => {
     return { ...packet, decision: world.sendBytes(packet.sender, ethernetFrame(packet.spec)) };

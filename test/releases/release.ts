@@ -13,11 +13,15 @@ const CACHE = fileURLToPath(new URL('../../node_modules/.cache/weft/releases', i
 
 /** First commit whose state and program are stored as fixtures. */
 export const FIRST_RELEASE = 'f6d55af';
+/** Last commit without volumes, HTTP routes, `exec` and the encryption of all networks. */
+export const SECOND_RELEASE = 'da68d87';
 /** Latest commit whose state and program are stored as fixtures. */
-export const LATEST_RELEASE = 'da68d87';
+export const LATEST_RELEASE = '30dc63b';
 /** All commits whose state is stored as a fixture. */
-export const RELEASES: readonly string[] = [FIRST_RELEASE, LATEST_RELEASE];
-/** Time that an agent of a release gets to exit. Those agents have no timeout of their own. */
+export const RELEASES: readonly string[] = [FIRST_RELEASE, SECOND_RELEASE, LATEST_RELEASE];
+/** Releases that can run the site of release-site.ts, and encrypt all networks. */
+export const SITE_RELEASES: readonly string[] = RELEASES.slice(2);
+/** Time that an agent of a release gets to exit. The first two have no timeout of their own. */
 export const RELEASE_STOP_MS = 5_000;
 
 /** Unpacks a `.tar.br` file of `test/fixtures` into a directory. */

@@ -3,14 +3,17 @@
 // task uses the VIPs. restart-sizes.ts has the sizes. UPGRADE_FROM and UPGRADE_MANAGERS select runs.
 import { readFile } from 'node:fs/promises';
 import { type Test, test } from 'tap';
+import type { AgentStatus } from '../../../src/cli/common/api-types.ts';
 import type { Service, Task } from '../../../src/core/docker-api.ts';
 import {
   FIRST_RELEASE,
   RELEASE_STOP_MS,
   RELEASES,
   releaseProgram,
+  SITE_RELEASES,
 } from '../../releases/release.ts';
 import { createFeatures, FeatureProbe } from '../../releases/release-features.ts';
+import { createReleaseSite, type ReleaseSite } from '../../releases/release-site.ts';
 import {
   allowLongRestarts,
   type Cluster,
@@ -66,10 +69,11 @@ interface Entrance {
 interface Setup {
   readonly cluster: Cluster;
   readonly entrances: readonly Entrance[];
-  /** Hosts that run the current program. */
-  readonly upgraded: Set<LabHost>;
+  /** Hosts whose agent keeps its connections while another node restarts. */
+  readonly patient: Set<LabHost>;
   /** Absent for the first release, which lacks the features. */
   readonly features: FeatureProbe | undefined;
+  readonly site: ReleaseSite | undefined;
 }
 
 /**
@@ -77,10 +81,15 @@ interface Setup {
  *
  * @param managers - Number of managers: 1 or 3.
  */
-async function setUp(lab: Lab, release: string, managers: number): Promise<Setup> {
+async function setUp(t: Test, lab: Lab, release: string, managers: number): Promise<Setup> {
   const outside = lab.addHost('client');
   const program = releaseProgram(release);
-  const cluster = await startCluster(lab, 3, managers > 1 ? ['--ha'] : [], program);
+  const isLater = SITE_RELEASES.includes(release);
+  // With three managers, both versions lead in turn. The other run stays on the fast path.
+  const hasSite = isLater && managers > 1;
+  const init = managers > 1 ? ['--ha', ...(hasSite ? ['--encryption', 'all'] : [])] : [];
+  const cluster = await startCluster(lab, 3, init, program);
+  const site = hasSite ? await createReleaseSite(t, cluster, outside) : undefined;
   const { manager, agents } = cluster;
   for (const agent of agents.slice(1, managers)) {
     await setRole(manager, agent, 'manager');
@@ -97,7 +106,7 @@ async function setUp(lab: Lab, release: string, managers: number): Promise<Setup
   const urls = await createVersionedService(cluster, outside, options);
   await manager.weft(
     ...['service', 'create', '--name', 'caller', '--runtime', 'process', '--network', 'app'],
-    ...['--constraint', 'node.hostname==host3', 'sleep', 'infinity'],
+    ...['--detach', '--constraint', 'node.hostname==host3', 'sleep', 'infinity'],
   );
   await manager.weft(
     ...['service', 'create', '--detach', '--name', 'echo', '--runtime', 'process'],
@@ -110,7 +119,8 @@ async function setUp(lab: Lab, release: string, managers: number): Promise<Setup
   const features = created ? await FeatureProbe.start(cluster, created) : undefined;
   const entrances = await openEntrances(cluster, outside, urls);
   startBusyLoops(lab, outside);
-  return { cluster, entrances, upgraded: new Set(), features };
+  const patient = new Set(isLater ? agents.map(({ host }) => host) : []);
+  return { cluster, entrances, patient, features, site };
 }
 
 /**
@@ -227,13 +237,13 @@ async function checkOldAndNewTask(t: Test, cluster: Cluster): Promise<void> {
 /**
  * Restarts an agent with another program under load, and checks that nothing fails.
  *
- * One exception remains. The agent of an earlier release may reset its connections to the tasks of
- * another node while that node restarts. The test only counts those connections.
+ * One exception remains. An agent of the first two releases may reset its connections to the tasks
+ * of another node while that node restarts. The test only counts those connections.
  *
  * @returns the new agent
  */
 async function replace(t: Test, setup: Setup, agent: LabAgent, program: string): Promise<LabAgent> {
-  const { cluster, entrances, upgraded } = setup;
+  const { cluster, entrances, patient, site } = setup;
   const { lab } = cluster;
   const own = (await tasksOf(cluster, 'echo')).filter((task) => task.agent.host === agent.host);
   const isOnRestarted = ({ task }: BrokenConnection) => own.some(({ id }) => task.endsWith(id));
@@ -248,16 +258,21 @@ async function replace(t: Test, setup: Setup, agent: LabAgent, program: string):
   const stopMs = performance.now();
   await agent.stop(program === WEFT ? RELEASE_STOP_MS : undefined);
   t.comment(`the stop took ${Math.round(performance.now() - stopMs)} ms`);
-  await next.start();
+  await next.start(site?.flagsOf(agent.host));
   t.comment(`the restart took ${Math.round(performance.now() - stopMs)} ms`);
   await eventually('the new agent has a session', async () => {
-    const { stdout } = await next.weft('status');
-    return /Session: +connected/.test(stdout) || undefined;
+    const status = (await next.api.json('GET', '/weft/status')) as AgentStatus;
+    return status.cluster?.connected || undefined;
   });
-  for (const { name, node, load, chat } of clients) {
-    const { requests, failed, errors } = await load.stop();
-    const { tasks, broken } = await chat.report();
-    if (node === agent.host || upgraded.has(node)) {
+  const reports = await Promise.all(
+    clients.map(async (one) => ({
+      ...one,
+      ...(await one.load.stop()),
+      ...(await one.chat.report()),
+    })),
+  );
+  for (const { name, node, requests, failed, errors, tasks, broken } of reports) {
+    if (node === agent.host || patient.has(node)) {
       t.same(errors, [], `${name}: all of ${requests} requests are answered`);
       t.same(broken, [], `${name}: none of ${tasks.length} connections breaks`);
       continue;
@@ -270,8 +285,9 @@ async function replace(t: Test, setup: Setup, agent: LabAgent, program: string):
       `${name}: the old agent broke ${broken.length} of ${tasks.length} connections, and ${failed} requests`,
     );
   }
-  if (program === WEFT) upgraded.add(agent.host);
+  if (program === WEFT) patient.add(agent.host);
   await setup.features?.check(t);
+  await site?.check(t);
   return next;
 }
 
@@ -288,7 +304,7 @@ for (const { release, managers } of RUNS) {
     const lab = new Lab();
     t.teardown(() => lab.close());
     const old = releaseProgram(release);
-    const setup = await setUp(lab, release, managers);
+    const setup = await setUp(t, lab, release, managers);
     const { cluster } = setup;
     const services = (await cluster.manager.api.json('GET', '/services')) as readonly Service[];
     const serviceIds = services.map(({ ID }) => ID);
@@ -323,12 +339,14 @@ for (const { release, managers } of RUNS) {
     await t.test('a manager is rolled back to the earlier weft version', async (t) => {
       const [manager] = upgraded;
       if (manager === undefined) return;
+      const configs = async (agent: LabAgent) =>
+        (await agent.list('config', 'ls')).map(({ Name }) => Name).sort();
+      const earlier = await configs(manager);
       await manager.weft('config', 'create', 'made-later', '/etc/hostname');
       const back = await replace(t, setup, manager, old);
-      const names = (await back.list('config', 'ls')).map(({ Name }) => Name);
       t.same(
-        names,
-        ['made-later'],
+        await configs(back),
+        [...earlier, 'made-later'].sort(),
         'the old release reads the config that the new release created',
       );
       const { Spec } = (await back.api.json('GET', '/services/checked')) as Service;

@@ -9,7 +9,7 @@ import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { type Test, test } from 'tap';
 import { DockerExec } from '../../../src/io/exec/docker-exec.ts';
-import { LATEST_RELEASE, releaseProgram } from '../../releases/release.ts';
+import { releaseProgram, SECOND_RELEASE } from '../../releases/release.ts';
 import { docker, spawnDocker } from '../../support/docker/docker-command.ts';
 import { BUSYBOX_IMAGE } from '../../support/docker/docker-images.ts';
 import { startEngineCluster, stopEngines } from '../../support/docker/engine-hosts.ts';
@@ -160,7 +160,7 @@ test('commands run in the tasks of other nodes', {
   t.teardown(() => stopEngines(started.hosts).finally(() => lab.close()));
   const [leader, worker] = started.agents as [LabAgent, LabAgent];
   const follower = new LabAgent(lab, lab.addHost('host3'));
-  const old = new LabAgent(lab, lab.addHost('host4'), releaseProgram(LATEST_RELEASE));
+  const old = new LabAgent(lab, lab.addHost('host4'), releaseProgram(SECOND_RELEASE));
   await Promise.all([follower.start(), old.start()]);
   await join(leader, follower, 'manager');
   await join(leader, old, 'worker');

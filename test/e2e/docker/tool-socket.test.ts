@@ -10,7 +10,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { type Test, test } from 'tap';
-import { LATEST_RELEASE, RELEASE_STOP_MS, releaseProgram } from '../../releases/release.ts';
+import { RELEASE_STOP_MS, releaseProgram, SECOND_RELEASE } from '../../releases/release.ts';
 import { docker } from '../../support/docker/docker-command.ts';
 import { TOOLS_IMAGE } from '../../support/docker/docker-images.ts';
 import {
@@ -211,7 +211,7 @@ const skip = !canMakeLab() && 'needs root';
 test('containers that mount a Docker socket', { skip, timeout: 600_000 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
-  const program = releaseProgram(LATEST_RELEASE);
+  const program = releaseProgram(SECOND_RELEASE);
   const { hosts } = await startEngineCluster(lab, 2, { program, images: [TOOLS_IMAGE] });
   t.teardown(() => stopEngines(hosts));
   let world: World = { lab, manager: hosts[0]!, worker: hosts[1]! };

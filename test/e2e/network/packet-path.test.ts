@@ -4,7 +4,7 @@
 import { isIPv6 } from 'node:net';
 import { release } from 'node:os';
 import { type Test, test } from 'tap';
-import { LATEST_RELEASE, releaseProgram } from '../../releases/release.ts';
+import { releaseProgram, SECOND_RELEASE } from '../../releases/release.ts';
 import { type Cluster, eventually, startPacketCluster, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import {
@@ -182,7 +182,7 @@ test(`packets pass between two agents on Linux ${release()}`, options, (t) =>
   checkPacketPath(t, WEFT),
 );
 if (process.env.IS_EMULATED === undefined) {
-  test(`packets pass to and from an agent of ${LATEST_RELEASE}`, options, (t) =>
-    checkPacketPath(t, releaseProgram(LATEST_RELEASE)),
+  test(`packets pass to and from an agent of ${SECOND_RELEASE}`, options, (t) =>
+    checkPacketPath(t, releaseProgram(SECOND_RELEASE)),
   );
 }

@@ -1,7 +1,7 @@
 // Tests that the last release cannot take part in a cluster that encrypts every network.
 import { rmSync } from 'node:fs';
 import { test } from 'tap';
-import { LATEST_RELEASE, releaseProgram } from '../../releases/release.ts';
+import { releaseProgram, SECOND_RELEASE } from '../../releases/release.ts';
 import { eventually, LabAgent, startCluster } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 
@@ -12,7 +12,7 @@ test('an encrypted cluster', { skip: !canMakeLab() && 'needs root' }, async (t) 
   t.teardown(() => lab.close());
   const { agents } = await startCluster(lab, 2, ['--encryption', 'all']);
   const [manager, worker] = agents as [LabAgent, LabAgent];
-  const older = ({ host }: LabAgent) => new LabAgent(lab, host, releaseProgram(LATEST_RELEASE));
+  const older = ({ host }: LabAgent) => new LabAgent(lab, host, releaseProgram(SECOND_RELEASE));
   const [olderManager, olderWorker] = [older(manager), older(worker)];
   const backup = `${lab.folder}/cluster.weft-backup`;
   await manager.api.json('POST', '/weft/store/backup', { body: { Path: backup } });

@@ -41,7 +41,12 @@ export class Pebble {
     this.#client = new SiteClient(host, '127.0.0.1', { ca: SITE_ROOT });
   }
 
-  static async start(t: Test, lab: Lab, name: string, options: PebbleOptions): Promise<Pebble> {
+  static async start(
+    t: Pick<Test, 'teardown'>,
+    lab: Lab,
+    name: string,
+    options: PebbleOptions,
+  ): Promise<Pebble> {
     const host = lab.addHost(name);
     const file = (suffix: string, text: string): string => {
       const path = join(lab.folder, `${name}-${suffix}`);
