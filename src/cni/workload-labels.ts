@@ -1,10 +1,11 @@
 import {
   ACCESS_LABELS,
   INSTEAD_OF_EMPTY,
+  isOwnLookalike,
   protectiveNameOf,
 } from '../core/options/access-labels.ts';
 import { type CniCall, cniArguments } from './cni-call.ts';
-import { invalidValue, unknownName } from './cni-error.ts';
+import { CniError, invalidValue, unknownName } from './cni-error.ts';
 import { isJsonObject, readObject, valueAt } from './json-fields.ts';
 import { ANNOTATIONS_CAPABILITY } from './plugin-config.ts';
 
@@ -58,27 +59,36 @@ export function readWorkloadLabels(call: CniCall): WorkloadLabels {
   return Object.fromEntries([...labels].filter(([name, value]) => value !== '' || isKept(name)));
 }
 
-/** Lists the container's `weft.*` labels, in rising precedence. Never throws. */
-function containerLabels({ env, config }: CniCall): GivenLabel[] {
+/** Describes the container's own labels that look like rules. */
+export function labelWarnings(call: CniCall): CniError[] {
+  return allLabels(call)
+    .filter(({ name }) => isOwnLookalike(name))
+    .map(({ kind, name }) => `The ${kind} ${name} has no effect: weft's labels begin with "weft."`)
+    .map((message) => new CniError(message, { code: 'unsupportedField' }));
+}
+
+function containerLabels(call: CniCall): GivenLabel[] {
+  return allLabels(call).filter(({ name }) => isMeantForWeft(name));
+}
+
+/** Lists the container's labels, in rising precedence. Never throws. */
+function allLabels({ env, config }: CniCall): GivenLabel[] {
   const listed = valueAt(config, 'args', 'cni', 'labels');
   const pairs = (Array.isArray(listed) ? listed : []).map(
     (label) => [valueAt(label, 'key'), valueAt(label, 'value')] as const,
   );
   return [
-    ...weftLabels('CNI argument', [...cniArguments(env)]),
-    ...weftLabels('label', pairs),
+    ...labelsOf('CNI argument', [...cniArguments(env)]),
+    ...labelsOf('label', pairs),
     // Multus puts the `cni-args` of a pod here.
-    ...weftLabels('CNI argument', entriesOf(valueAt(config, 'args', 'cni'))),
-    ...weftLabels(
-      'annotation',
-      entriesOf(valueAt(config, 'runtimeConfig', ANNOTATIONS_CAPABILITY)),
-    ),
+    ...labelsOf('CNI argument', entriesOf(valueAt(config, 'args', 'cni'))),
+    ...labelsOf('annotation', entriesOf(valueAt(config, 'runtimeConfig', ANNOTATIONS_CAPABILITY))),
   ];
 }
 
-function weftLabels(kind: string, pairs: readonly (readonly [unknown, unknown])[]): GivenLabel[] {
+function labelsOf(kind: string, pairs: readonly (readonly [unknown, unknown])[]): GivenLabel[] {
   return pairs.flatMap(([name, value]) =>
-    typeof name === 'string' && isMeantForWeft(name) ? [{ kind, name, value }] : [],
+    typeof name === 'string' ? [{ kind, name, value }] : [],
   );
 }
 

@@ -1,5 +1,6 @@
 import { constants } from 'node:os';
 import type { Clock, Log } from '../core/capabilities.ts';
+import { isOwnLookalike } from '../core/options/access-labels.ts';
 import { HTTP_OPTION } from '../core/options/http-routes.ts';
 import type { EngineClient } from '../io/docker/engine-client.ts';
 import type { EngineContainer, EngineEvent } from '../io/docker/engine-objects.ts';
@@ -149,6 +150,13 @@ export class DiscoveredContainers implements EngineListener {
   async #read(id: string): Promise<Inspected | undefined> {
     const container = await this.#deps.client.container(id);
     if (container === undefined) return undefined;
+    const labels = this.#seen.has(id) ? [] : Object.keys(container.labels).filter(isOwnLookalike);
+    if (labels.length > 0) {
+      this.#deps.log.warn(
+        { container: container.name, labels },
+        'a label without the prefix "weft." sets no rule',
+      );
+    }
     if (this.#deps.allowsImageLabels) return { container };
     const inherited = this.#seen.get(id)?.inherited ?? (await this.#findInherited(container));
     return { container, inherited };

@@ -1,8 +1,10 @@
 // Sends the same protective settings through every path on which weft reads them.
+
 import { type Test, test } from 'tap';
 import { planAttachments } from '../../src/cni/attachment-plan.ts';
 import { CniError } from '../../src/cni/cni-error.ts';
 import { readPluginConfig } from '../../src/cni/plugin-config.ts';
+import { labelWarnings } from '../../src/cni/workload-labels.ts';
 import { accessLabelsOf } from '../../src/core/options/access-labels.ts';
 import { placeContainer } from '../../src/docker/label-placement.ts';
 import { attachSchema } from '../../src/features/cni/attachment-api.ts';
@@ -190,6 +192,22 @@ test('every path reads a protective setting alike, and a doubtful one opens noth
       if (got !== undefined) check(t, row, path, got);
     }
   }
+});
+
+test("a label without a prefix is the user's own, and sets no rule", async (t) => {
+  const paths = managerPaths(await startRealManager(t));
+  for (const name of ['allow-from', 'deny_from', 'AllowFrom', 'deny-by-default']) {
+    for (const path of ['label', 'deploy.labels']) {
+      const got = await paths[path]?.(name, 'office');
+      t.strictSame(got?.access, {}, `${path}: ${name}`);
+      t.match(got?.message, `label ${name} has no effect on a service`);
+    }
+    for (const path of [discover, attach])
+      t.strictSame(path({ ...MEMBER, [name]: 'a' }).access, {});
+    const call = callWith({}, { CNI_ARGS: `team=a;${name}=office` });
+    t.match(labelWarnings(call), { length: 1, 0: { message: `${name} has no effect` } });
+  }
+  t.match(await paths.label?.('allow-from', 'office'), { message: `did you mean ${ALLOW}?` });
 });
 
 test('a container with access labels, but without a service, is refused', (t) => {

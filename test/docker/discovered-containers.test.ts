@@ -272,3 +272,13 @@ test('a container with the label weft.http joins its service, with one warning',
   t.same(world.seen, ['a 7']);
   t.match(world.warnings, { length: 1, 0: /weft.http has no effect on a container/ });
 });
+
+test('each container with an own label like a rule gets one warning', async (t) => {
+  const world = new World();
+  const labels = { ...LABELS, 'allow-from': 'office' };
+  world.containers.set('a', engineContainer({ id: 'a', labels }));
+  await world.followed.connected();
+  const later = engineContainer({ id: 'b', labels });
+  for (const action of ['start', 'rename']) await world.tell(action, later);
+  t.match(world.warnings, { length: 2, 0: /sets no rule/, 1: /sets no rule/ });
+});

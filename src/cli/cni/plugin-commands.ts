@@ -30,7 +30,7 @@ import {
   readAgentTarget,
   readPluginConfig,
 } from '../../cni/plugin-config.ts';
-import { readWorkloadLabels } from '../../cni/workload-labels.ts';
+import { labelWarnings, readWorkloadLabels } from '../../cni/workload-labels.ts';
 import type {
   Attachment,
   AttachmentKey,
@@ -65,6 +65,7 @@ async function add(call: CniCall, warn: Warn): Promise<JsonObject> {
   const config = readPluginConfig(call.config);
   const previous = readPreviousResult(call.config);
   const requests = planAttachments(call, config);
+  for (const warning of labelWarnings(call)) warn(warning);
   const netnsPath = readNetnsPath(call.env);
   if (!existsSync(netnsPath)) {
     throw invalidValue('CNI_NETNS', netnsPath, 'an existing namespace', 'invalidEnvironment');

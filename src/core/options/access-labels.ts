@@ -196,13 +196,14 @@ const SYNONYMS: readonly (readonly [RegExp, string])[] = [
 
 /**
  * Finds the protective setting that the name of a label or key means, such as `weft.allow-from` for
- * `weft_allow_from` and `x-wetf-allow-from`. A name with another program's prefix means none.
+ * `weft_allow_from` and `x-wetf-allow-from`. A name with another program's prefix, or without a
+ * prefix, means none.
  *
  * @param others - Further protective names that begin with `weft.`.
  */
 export function protectiveNameOf(name: string, others: readonly string[] = []): string | undefined {
   // A name with "/" has a domain as its prefix, and so another owner.
-  if (/\..*\//.test(name)) return undefined;
+  if (/\..*\//.test(name) || isOwnLookalike(name)) return undefined;
   const lower = name.toLowerCase().trim();
   const [, first = '', rest = ''] = /^(?:x[-_.])?(weft|wetf|[a-z]*)(.*)$/s.exec(lower) ?? [];
   const known = new Map(
@@ -217,6 +218,11 @@ export function protectiveNameOf(name: string, others: readonly string[] = []): 
   return /allow|deny/.test(bare) ? known.get(bare) : undefined;
 }
 
+/** Checks for a protective name without any prefix. It is the user's own, but needs a warning. */
+export function isOwnLookalike(name: string): boolean {
+  return /^((trial)?(allow|deny)from|denybydefault)$/.test(lettersOf(name.toLowerCase()));
+}
+
 function lettersOf(text: string): string {
   return text.replaceAll(/[^a-z]/g, '');
 }
@@ -228,7 +234,7 @@ export function endsLikeRules(name: string): boolean {
 
 /** Checks whether a user may expect weft to act on a label of this name. */
 export function looksLikeSetting(name: string): boolean {
-  return /^(weft\.|x-weft-)/i.test(name) || endsLikeRules(name);
+  return /^(weft\.|x-weft-)/i.test(name) || endsLikeRules(name) || isOwnLookalike(name);
 }
 
 /** Finds the first label whose name resembles that of a protective setting. */

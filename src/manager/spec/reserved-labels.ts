@@ -1,6 +1,7 @@
 import type { Labels } from '../../core/docker-api.ts';
 import { nearestName } from '../../core/nearest-name.ts';
 import {
+  isOwnLookalike,
   LABEL_WARNING,
   looksLikeSetting,
   protectiveNameOf,
@@ -83,7 +84,8 @@ export function unusedLabelWarnings(
       return `${warning} with the value ${value}: expected rules such as slot=1:${value}`;
     }
     if (known.includes(name)) return [];
-    const meant = nearestName(name.replace(/^x-weft-/, 'weft.'), ALL_NAMES);
+    const prefixed = isOwnLookalike(name) ? `weft.${name}` : name.replace(/^x-weft-/, 'weft.');
+    const meant = nearestName(prefixed, ALL_NAMES);
     return meant === undefined
       ? warning
       : `${warning}: did you mean ${placeOf(kind, meant, name)}?`;
