@@ -22,7 +22,7 @@ const SLOW_FILES = [
   'cli/{access-paths,completion,concurrent-changes,docker-parity,process}',
   'cli/cluster/{address-commands,drain-progress,encryption-modes}',
   'cli/host/agent-settings',
-  'cli/service/{canary,change-progress,rule-progress,scaling-commands,service,service-parity,service-wait}',
+  'cli/service/{canary,change-progress,earlier-scripts,rule-progress,scaling-commands,service,service-parity,service-wait}',
   'cli/spec/{access-flags,policy-flags,service-host-flags}',
   'cli/stack/{content-versions,stack-adoption,stack-dry-run,stack-redeploy,stack-wait}',
   'connections/{connection-table,shared-connections,shared-table}',
@@ -288,7 +288,7 @@ export const SUITES = {
     files: SLOW_FILES,
     shares: [
       'cli/{access-paths,concurrent-changes,cluster/*,spec/*,stack/*}',
-      'cli/service/{canary,change-progress,rule-progress,scaling-commands,service,service-wait}',
+      'cli/service/{canary,change-progress,earlier-scripts,rule-progress,scaling-commands,service,service-wait}',
       'manager/{events,api/api-swarm,objects/*,orchestration/*,parts/*,scaling/*,spec/*}',
       'stack/*',
     ],

@@ -492,7 +492,7 @@ test('`status` prints a section for each part of the agent’s status report', a
     ],
   };
   const agent = await startFakeAgent(t, {
-    'GET /weft/status': (times: number) => (times < 3 ? status : { version: '0.1.0' }),
+    'GET /weft/status': (times: number) => (times < 4 ? status : { version: '0.1.0' }),
   });
   t.equal(
     (await weft(agent, ['status'])).stdout,
@@ -552,6 +552,12 @@ test('`status` prints a section for each part of the agent’s status report', a
       'app       10.0.1.0/24   eth0                 DNS, host access',
       'db        10.0.2.0/24   10.0.0.0/8 dev wg0   host access',
     ),
+  );
+  const earlier = await weft(agent, ['status'], { env: { WEFT_COMPAT: 'da68d879' } });
+  t.same(
+    earlier.stdout.match(/(?<=^(Paths|Encrypted channels|Members)\n.*\n)\S+/gm),
+    [status.paths[0]?.node, status.sessions[0]?.node, NODE_ID],
+    'an earlier script gets IDs',
   );
   const json = await weft(agent, ['status', '--format', 'json']);
   t.equal(json.stdout, `${JSON.stringify(status)}\n`);

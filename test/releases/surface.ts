@@ -18,12 +18,14 @@ export type Run = (...args: string[]) => Promise<string>;
 /** Pattern of a flag in a help text: short name, long name, the value's bracket and the rest. */
 const FLAG = /^ {2}(?:(-\w), | {4})?(--[\w-]+)(?: ([<[]))?(.*)$/gm;
 
-export function fixtureOf(release: string): string {
-  return fileURLToPath(new URL(`../fixtures/surfaces/${release}.txt`, import.meta.url));
+type Fixtures = 'surfaces' | 'scripts';
+
+export function fixtureOf(release: string, kind: Fixtures = 'surfaces'): string {
+  return fileURLToPath(new URL(`../fixtures/${kind}/${release}.txt`, import.meta.url));
 }
 
-export function recordedSurface(release: string): string[] {
-  return readFileSync(fixtureOf(release), 'utf8').trimEnd().split('\n');
+export function recordedSurface(release: string, kind?: Fixtures): string[] {
+  return readFileSync(fixtureOf(release, kind), 'utf8').trimEnd().split('\n');
 }
 
 /** Lists the commands and flags of all help texts, with the flags' literal defaults. */

@@ -12,6 +12,7 @@ import type { HttpRequestOptions, Tunnel } from '../../io/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http-client.ts';
 import type { HttpAddress } from '../../io/http-request.ts';
 import type { Api } from '../../protocol/api-routes.ts';
+import { COMPAT_HEADER, COMPAT_RELEASE } from '../../protocol/compat-setting.ts';
 import { type AnySent, type Output, type Sent, splitRequest } from '../../protocol/route.ts';
 import { SOCKET_DEFAULT } from './agent-paths.ts';
 import type { InitRequest } from './api-types.ts';
@@ -30,6 +31,7 @@ import type {
   Task,
 } from './docker-types.ts';
 import type { Filters } from './filters.ts';
+import { isEarlierScript } from './release-da68d879-scripts.ts';
 import { respell } from './release-f6d55af-spelling.ts';
 import { parseHostAndPort } from './values.ts';
 import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
@@ -65,9 +67,15 @@ export class AgentClient {
   readonly #http: HttpClient;
 
   /** `onWait` is called while an agent is starting. `localSocket` is that of this host's agent. */
-  constructor(address: HttpAddress | Tunnel, onWait: () => void, localSocket: string) {
+  constructor(
+    address: HttpAddress | Tunnel,
+    env: Readonly<Record<string, string | undefined>>,
+    onWait: () => void,
+    localSocket: string,
+  ) {
     this.#http = new HttpClient(address, {
       peerName: 'the weft agent',
+      headers: isEarlierScript({ env }) ? { [COMPAT_HEADER]: COMPAT_RELEASE } : {},
       retryTimeoutMs: START_TIMEOUT_MS,
       isStarting: () => isStarting(address, localSocket),
       onWait,
@@ -371,7 +379,7 @@ export function connect(
   onWait: () => void,
   localSocket: string = SOCKET_DEFAULT,
 ): AgentClient {
-  return new AgentClient(agentAddress(host, env, localSocket), onWait, localSocket);
+  return new AgentClient(agentAddress(host, env, localSocket), env, onWait, localSocket);
 }
 
 /** Returns the address that {@link connect} uses. Throws a `CliError` if it is invalid. */

@@ -36,7 +36,7 @@ export async function createCli(
     client: () => {
       tunnel ??= ssh && tunnels && new tunnels.SshTunnel(ssh, terminal.env);
       return tunnel
-        ? new AgentClient(tunnel, onWait, '')
+        ? new AgentClient(tunnel, terminal.env, onWait, '')
         : connect(host, terminal.env, onWait, socket);
     },
     checkHost: () => {

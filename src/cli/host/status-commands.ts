@@ -6,10 +6,15 @@ import type { AgentStatus, ManagerCondition } from '../common/api-types.ts';
 import { isExpected } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import type { SystemVersion } from '../common/docker-types.ts';
+import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
+import type { Terminal } from '../common/terminal.ts';
 import { formatOption, SHORT_FORMAT } from '../output/format-flag.ts';
 import { printObjects } from '../output/output.ts';
 import { formatPairs, formatTable } from '../output/table.ts';
 import { closedPortsText } from '../service/port-progress.ts';
+
+/** Function that gives the first column of a table of nodes. */
+type NodeNamer = (id?: string) => string;
 
 interface FormatOptions {
   /** Output format: `json` or a Go template. */
@@ -22,7 +27,7 @@ export function fillStatus(command: WeftCommand, cli: Cli): void {
     .action(async (options: FormatOptions) => {
       const status = await cli.client().call('GET /weft/status');
       if (options.format !== undefined) await printObjects(cli.terminal, [status], options.format);
-      else cli.terminal.write(formatStatus(status, cli.terminal.epochMs()));
+      else cli.terminal.write(formatStatus(status, cli.terminal));
     });
 }
 
@@ -33,20 +38,21 @@ export function fillVersion(command: WeftCommand, cli: Cli): void {
 }
 
 /** Formats the agent's status as sections with headings. Omits sections without data. */
-export function formatStatus(status: AgentStatus, nowMs: number): string {
+function formatStatus(status: AgentStatus, terminal: Terminal): string {
+  const name: NodeNamer = (id = '') => (isEarlierScript(terminal) ? id : nameOf(status, id));
   return [
     nodeSection(status),
     problemsSection(status),
-    certificateSection(status, nowMs),
+    certificateSection(status, terminal.epochMs()),
     clusterSection(status),
     absentSection(status),
     recoverySection(status),
     dataPlaneSection(status),
     fastPathSection(status),
-    pathsSection(status),
+    pathsSection(status, name),
     blockedPortsSection(status),
-    sessionsSection(status),
-    membersSection(status),
+    sessionsSection(status, name),
+    membersSection(status, name),
     peersSection(status),
     tasksSection(status),
     discoveredSection(status),
@@ -198,11 +204,11 @@ function nameOf({ node, peers = [] }: AgentStatus, id = ''): string {
   return (id === node?.id ? node.hostname : peers.find((peer) => peer.id === id)?.name) ?? id;
 }
 
-function pathsSection(status: AgentStatus): string {
+function pathsSection(status: AgentStatus, name: NodeNamer): string {
   const { paths = [] } = status;
   if (paths.length === 0) return '';
   const rows = paths.map((path) => [
-    nameOf(status, path.node),
+    name(path.node),
     `${path.address ?? ''}${path.directAddress ? ` (direct: ${path.directAddress})` : ''}`,
     path.state ?? '',
     path.mtuBytes === undefined ? '' : String(path.mtuBytes),
@@ -233,11 +239,11 @@ function blockedPortsSection({ paths = [], peers = [] }: AgentStatus): string {
 }
 
 /** Formats the encrypted channels. Omits idle ones, because most peers need none. */
-function sessionsSection(status: AgentStatus): string {
+function sessionsSection(status: AgentStatus, name: NodeNamer): string {
   const rows = (status.sessions ?? [])
     .filter(({ state }) => state !== 'idle')
     .map(({ node, address = '', state = '', ageSeconds }) => [
-      nameOf(status, node),
+      name(node),
       address,
       state,
       ageSeconds === undefined ? '' : `${ageSeconds} s`,
@@ -250,14 +256,10 @@ function formatRoundTrip(ms: number | undefined): string {
   return ms === undefined ? '' : `${ms.toFixed(ms < 10 ? 2 : 0)} ms`;
 }
 
-function membersSection(status: AgentStatus): string {
+function membersSection(status: AgentStatus, name: NodeNamer): string {
   const members = status.gossip?.members ?? [];
   if (members.length === 0) return '';
-  const rows = members.map(({ name, address = '', state = '' }) => [
-    nameOf(status, name),
-    address,
-    state,
-  ]);
+  const rows = members.map(({ name: id, address = '', state = '' }) => [name(id), address, state]);
   return `Members\n${formatTable(['NAME', 'ADDRESS', 'STATE'], rows)}`;
 }
 

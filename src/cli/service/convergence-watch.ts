@@ -1,6 +1,7 @@
 import type { AgentClient } from '../common/agent-client.ts';
 import { isExpected } from '../common/cli-error.ts';
 import type { Service, Task } from '../common/docker-types.ts';
+import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
 import { isSameSpec } from '../common/same-spec.ts';
 import { isJob } from '../spec/service-mode.ts';
 import {
@@ -116,6 +117,18 @@ export class ConvergenceWatch {
     return !isBlocked(progress) && progress.slots.every((one) => one.isDone || !one.lastEnded);
   }
 
+  /** Cause of a finished rollback that the command did not ask for. */
+  get revertedBy(): Failure | undefined {
+    return this.#isVerified ? this.#rollback : undefined;
+  }
+
+  /** Last line for a service that runs one spec steadily. It does not name the service. */
+  get verdict(): string | undefined {
+    if (this.revertedBy) return 'verify: Service rolled back to its previous spec';
+    if (this.failure || this.isOpen || hasCanary(this.service)) return undefined;
+    return 'verify: Service converged';
+  }
+
   /** End of a sentence that begins with the service's name. */
   get result(): string {
     if (this.failure !== undefined) return `${this.failure.outcome}: ${this.failure.reason}`;
@@ -169,6 +182,7 @@ export class ConvergenceWatch {
     this.#isVerified = isSteady && !isUndecided;
     this.view = { name: this.name, progress, verifyMs, ...this.#newsOf(service) };
 
+    if (this.revertedBy && isEarlierScript(this.#deps.terminal)) return undefined;
     if (this.#isVerified) return this.#rollback ?? this.#replacedCanary(service);
     const limit = this.#limit(isStalled && !(isUndecided && this.#advice));
     if (isSteady && isLate) return notConverged(undecidedReason(service), undefined, limit);
@@ -217,6 +231,7 @@ export class ConvergenceWatch {
     const { reason, task } = this.#stalls.explain(spec, progress);
     if (limit !== undefined) return notConverged(reason, task, limit);
     if (calmMs < PATIENCE_MS || this.#deps.clock.limitMs === Infinity) return undefined;
+    if (isEarlierScript(this.#deps.terminal)) return undefined;
     if (this.#stalls.isRepeating) return notConverged(reason, task, 'after repeated failures');
     if (NO_ENGINE.test(reason)) return notConverged(reason, task, 'for an engine');
     // A node may still return, but the command has failed in any case.

@@ -7,6 +7,7 @@ import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/
 import type { Service, ServiceStatus, Task } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
 import { flag, type Parsed } from '../common/flags.ts';
+import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
 import {
   type Column,
   type InspectOptions,
@@ -168,10 +169,10 @@ export async function showServices(
   // Before Engine API 1.41, managers report no task counts, so the CLI counts the tasks itself.
   const isCounted = services.every((service) => service.ServiceStatus !== undefined);
   const tasks = isCounted ? [] : await client.tasks({ 'desired-state': ['running'] });
+  const uncounted = isEarlierScript(cli.terminal) && { FailedTasks: 0, RetriedTasks: 0 };
+  const statusOf = (service: Service) => service.ServiceStatus ?? countTasks(service, tasks);
   const rows = services
-    .map((service) =>
-      serviceRow(service, service.ServiceStatus ?? countTasks(service, tasks), options),
-    )
+    .map((service) => serviceRow(service, { ...statusOf(service), ...uncounted }, options))
     .sort((a, b) => compareNames(String(a.Name), String(b.Name)));
   printList(cli.terminal, SERVICE_COLUMNS, rows, options);
 }

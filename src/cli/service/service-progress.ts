@@ -4,12 +4,14 @@ import type { AgentClient } from '../common/agent-client.ts';
 import { mapInBatches } from '../common/batches.ts';
 import { describeFailure, refused } from '../common/cli-error.ts';
 import type { Service } from '../common/docker-types.ts';
+import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
 import type { Terminal } from '../common/terminal.ts';
 import type { WaitFlags } from '../common/wait-flags.ts';
 import { ChangeWatch } from './change-progress.ts';
 import { ConvergenceWatch, type WatchTarget } from './convergence-watch.ts';
 import { hasPorts, waitForPorts } from './port-progress.ts';
 import { ProgressDisplay } from './progress-display.ts';
+import { earlierLines, rollbackWarning } from './release-da68d879-results.ts';
 import { runWait, type WaitClock, type WaitDeps } from './wait-clock.ts';
 
 export interface WaitTarget extends WatchTarget {
@@ -60,6 +62,8 @@ async function watchServices(
   } finally {
     if (isList) printList(watches, terminal, display);
     else for (const watch of watches) printOne(watch, display);
+    const tolerated = watches.filter(({ revertedBy, failure }) => revertedBy && !failure);
+    for (const watch of tolerated) terminal.writeError(rollbackWarning(watch));
   }
   if (failed.length === 0) return;
   const names = failed.map(({ name }) => name).join(', ');
@@ -119,8 +123,8 @@ function hasRules({ service }: ConvergenceWatch): boolean {
   return Object.values(accessLabelsOf(service?.Spec?.Labels)).some(Boolean);
 }
 
-function printOne({ name, isOpen, result }: ConvergenceWatch, display: ProgressDisplay): void {
-  if (result === 'converged') display.note('verify: Service converged');
+function printOne({ name, isOpen, verdict }: ConvergenceWatch, display: ProgressDisplay): void {
+  if (verdict !== undefined) display.note(verdict);
   if (!isOpen) return;
   display.note('Operation continuing in background.');
   display.note(`Use \`weft service ps ${name}\` to check progress.`);
@@ -137,6 +141,11 @@ function printList(
     if (watch.failure)
       terminal.writeError(describeFailure(refused(watch.failure.report), undefined));
   }
+  const isEarlier = isEarlierScript(terminal);
+  if (isEarlier || !terminal.isInteractive) {
+    for (const line of watches.flatMap(earlierLines)) display.note(line);
+  }
+  if (isEarlier) return;
   const changed = watches.filter(({ result }) => result !== 'is unchanged');
   const unchanged = watches.length - changed.length;
   if (unchanged > 0)

@@ -1,5 +1,6 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import type { Service, Task } from '../common/docker-types.ts';
+import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { isJob } from '../spec/service-mode.ts';
 import { hasCanary } from './canary-progress.ts';
@@ -29,6 +30,7 @@ export class TaskVerifier {
   /** Records a poll. Returns the time for which the running tasks must still run. */
   remainingMs(service: Service, { slots }: Convergence, elapsedMs: number): number {
     if (isJob(service.Spec)) return 0;
+    if (isEarlierScript(this.#terminal) && !isMonitored(service)) return 0;
     const known = this.#starts;
     const startOf = (task: Task | undefined): number =>
       known ? (known.get(task?.ID) ?? elapsedMs) : elapsedMs - this.#ageMs(service, task);
@@ -59,10 +61,15 @@ export class TaskVerifier {
   }
 
   #monitorMs(service: Service): number {
-    const { Spec, UpdateStatus: { State } = {} } = service;
+    const { Spec } = service;
     const policy = isRollingBack(service) ? Spec?.RollbackConfig : Spec?.UpdateConfig;
-    const isMonitored = hasCanary(service) || State === 'updating' || State === 'rollback_started';
-    const defaultMs = isMonitored ? MONITOR_MS : (this.#terminal.verifyMs ?? MONITOR_MS);
+    const defaultMs = isMonitored(service) ? MONITOR_MS : (this.#terminal.verifyMs ?? MONITOR_MS);
     return (policy?.Monitor ?? 0) / NANOSECONDS_PER_MS || defaultMs;
   }
+}
+
+/** Checks whether the manager would still pause or revert an update for a task's exit. */
+function isMonitored(service: Service): boolean {
+  const state = service.UpdateStatus?.State;
+  return hasCanary(service) || state === 'updating' || state === 'rollback_started';
 }

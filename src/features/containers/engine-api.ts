@@ -6,6 +6,7 @@ import { isOurDriver } from '../../docker/engine-follower.ts';
 import { type Engine, EngineError, type EngineRequest } from '../../io/engine.ts';
 import type { FetchHandler } from '../../io/http-server.ts';
 import { withoutVersion } from '../../manager/api/version-routing.ts';
+import { COMPAT_HEADER, COMPAT_RELEASE } from '../../protocol/compat-setting.ts';
 import { mergeLines } from './merged-lines.ts';
 
 export type EngineConnection = Pick<Engine, 'fetch' | 'hasSent' | 'socketPath'>;
@@ -88,7 +89,7 @@ export function withEngine(
       case '/_ping':
         return await ping(await weft(request), engine, role());
       case '/version':
-        return await version(await weft(request), engine);
+        return await version(await weft(request), engine, request);
       case '/info':
         return await info(await weft(request), engine, request);
       case '/events':
@@ -134,7 +135,11 @@ async function ping(ours: Response, engine: EngineConnection, role: SwarmRole): 
   return new Response(ours.body, { status: ours.status, headers });
 }
 
-async function version(ours: Response, engine: EngineConnection): Promise<Response> {
+async function version(
+  ours: Response,
+  engine: EngineConnection,
+  { headers }: Request,
+): Promise<Response> {
   const theirs = await forward(engine, new Request('http://weft/version'), {
     timeoutMs: ENGINE_TIMEOUT_MS,
   });
@@ -149,7 +154,8 @@ async function version(ours: Response, engine: EngineConnection): Promise<Respon
   );
   return Response.json({
     ...own,
-    Version: engineVersion, // Installers check it for the engine's features.
+    // Installers check it for the engine's features.
+    Version: headers.get(COMPAT_HEADER) === COMPAT_RELEASE ? own.Version : engineVersion,
     ApiVersion: apis[0],
     MinAPIVersion: minimums.sort(compareVersions).at(-1),
     Components: [

@@ -22,6 +22,7 @@ import { findService, taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
 import { isFinished, newestFirst, wasDispatched } from '../state/task-states.ts';
 import type { ApiContext } from './api-context.ts';
+import { taskFilterOf } from './release-da68d879-jobs.ts';
 import { isFlagSet, parseCount } from './request-query.ts';
 
 /** Maximum number of reasons in one error. Each node can fail for a different one. */
@@ -69,13 +70,14 @@ async function streamLogs(
   streams: Streams,
 ): Promise<ReadableStream<Uint8Array>> {
   const request = readLogRequest(c, streams);
+  const isListed = taskFilterOf(c, api.state);
   const abort = new AbortController();
   // The client may disconnect before the response stream exists.
   c.req.raw.signal.addEventListener('abort', () => abort.abort());
   const { signal } = abort;
   const later = request.follow ? new LaterTasks(api, serviceIds, signal) : undefined;
   const present = later?.take() ?? serviceIds.flatMap((id) => [...api.state.tasksOfService(id)]);
-  const tasks = new Set([...present, ...named]);
+  const tasks = new Set([...present.filter(isListed), ...named]);
   const dispatched = [...tasks].filter(wasDispatched).sort((a, b) => newestFirst(b, a));
   const follows = (task: TaskRecord) => request.follow && !isFinished(task.status.state);
   const open = (task: TaskRecord): Promise<LogRecords> => {

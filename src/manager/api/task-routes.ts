@@ -24,6 +24,7 @@ import { driverOptions, listsIpv6, objectHeader, withPrefixes } from './docker-o
 import { JsonCache } from './json-cache.ts';
 import { logsResponse } from './log-requests.ts';
 import { predefinedAttachments } from './predefined-objects.ts';
+import { taskFilterOf } from './release-da68d879-jobs.ts';
 
 /** `_up-to-date` selects the tasks with the current spec, for the docker CLI's progress. */
 const FILTERS = [
@@ -55,7 +56,7 @@ export function taskRoutes(app: Hono, context: ApiContext): void {
   );
 
   app.get('/tasks', (c) => {
-    const tasks = selectTasks(state, c.req.query('filters'));
+    const tasks = selectTasks(state, c.req.query('filters')).filter(taskFilterOf(c, state));
     return c.body(texts.list(tasks), 200, { 'content-type': 'application/json' });
   });
 

@@ -464,6 +464,7 @@ test('`service scale` updates all named services, then waits for each to converg
       'web scaled to 3',
       'web: 3 out of 3 tasks',
       `web: ${VERIFYING}`,
+      ...['web:', 'overall progress: 3 out of 3 tasks', 'verify: Service converged'],
       'verify: Service web converged',
     ),
   );

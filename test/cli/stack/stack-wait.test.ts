@@ -35,7 +35,7 @@ async function start(t: Test) {
       clock: lab.time,
       isInteractive,
     });
-    const verdicts = result.stdout.split('\n').filter((line) => line.startsWith('verify: '));
+    const verdicts = result.stdout.match(/^verify: (?:\d|Service st_).*/gm) ?? [];
     return { ...result, verdicts, seconds: (lab.time.nowMs() - startMs) / 1_000 };
   };
   return { lab, agent, deploy };

@@ -333,6 +333,8 @@ test('`stack deploy` also waits for a service whose creation returned a warning'
       'st_a: verify: Waiting to verify that tasks are stable...',
       'st_b: 1 out of 1 tasks',
       'st_b: verify: Waiting to verify that tasks are stable...',
+      ...['st_a:', 'overall progress: 1 out of 1 tasks', 'verify: Service converged'],
+      ...['st_b:', 'overall progress: 1 out of 1 tasks', 'verify: Service converged'],
       'verify: Service st_a converged',
       'verify: Service st_b converged',
     ),

@@ -1,14 +1,15 @@
 import { test } from 'tap';
-import { compare, lostLines } from '../../releases/differences.ts';
-import { RELEASES } from '../../releases/release.ts';
+import { COMPAT_RELEASES, compare, lostLines } from '../../releases/differences.ts';
+import { LATEST_RELEASE, RELEASES, SECOND_RELEASE } from '../../releases/release.ts';
 import { runningSurface, scrape, startSample } from '../../releases/running-surface.ts';
+import { runScript } from '../../releases/script.ts';
 import { recordedSurface } from '../../releases/surface.ts';
 import { eventually } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 
 const options = { skip: !canMakeLab() && 'needs root', timeout: 240_000 };
 
-test('a running cluster has the JSON fields and metrics of each release', options, async (t) => {
+test('a running cluster has the surface of each release', options, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const cluster = await startSample(lab);
@@ -31,4 +32,20 @@ test('a running cluster has the JSON fields and metrics of each release', option
     'a proxied browser',
   );
   t.match(await scrape(cluster, browser), '# TYPE weft_', 'a browser on this host');
+
+  await t.test("each release's script gets its exit codes and lines", async (t) => {
+    const results = new Set(await runScript(cluster, LATEST_RELEASE, 'plain'));
+    for (const one of RELEASES) compare(t, one, recordedSurface(one, 'scripts'), results);
+    if (!t.passing()) t.comment([...results].join('\n'));
+  });
+
+  await t.test('WEFT_COMPAT restores the earlier exit codes and listings', async (t) => {
+    process.env.WEFT_COMPAT = 'da68d879';
+    t.teardown(() => delete process.env.WEFT_COMPAT);
+    const results = new Set(await runScript(cluster, SECOND_RELEASE, 'compat'));
+    for (const one of COMPAT_RELEASES) {
+      compare(t, one, recordedSurface(one, 'scripts'), results, true);
+    }
+    if (!t.passing()) t.comment([...results].join('\n'));
+  });
 });
