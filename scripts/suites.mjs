@@ -72,7 +72,7 @@ const SLOW_FILES = [
   'manager/scaling/scaling',
   'manager/spec/accepted-settings',
   'multicast/hot-path',
-  'node/node-lifecycle',
+  'node/{node-lifecycle,node-wiring}',
   'node/files/node-certificate',
   'node/forwarding/{sticky-clients,table-model}',
   'node/gossip/{returning-nodes,silent-nodes}',

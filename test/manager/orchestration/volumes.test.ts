@@ -11,6 +11,7 @@ import { startRealManager } from '../../cli/real-manager.ts';
 import { describeHost, FakeAgent } from '../../support/manager/manager-agent.ts';
 
 const DATA = '--mount source=data,target=/data';
+const LOG = '--mount source=log,target=/log';
 const NFS = `${DATA},volume-opt=type=nfs,volume-opt=device=:/export`;
 const RELEASE = 'make that node available, or start without its data: weft volume release --node';
 const STACK = `
@@ -111,7 +112,7 @@ test('a task stays with its volume through updates, restarts, rollbacks and cana
 
 test('a drain names the task, which waits until the node returns or the volume is released', async (t) => {
   const { run, weft, places, createOn, list } = await start(t);
-  await createOn('b', 'db', `${DATA} --mount source=log,target=/log`);
+  await createOn('b', 'db', `${DATA} ${LOG}`);
   t.match((await run('volume release data')).stderr, /service db uses it on node b; drain/);
   const warnings = await weft('node update --availability drain b');
   t.match(warnings, /^Warning: task db.1 waits for volume data on b; .* release --node b data\n/);
@@ -163,6 +164,47 @@ test('a task that is still stopping is listed, and prevents a release', async (t
     t.same(await list(), ['data b wait db.1 (stopped)']);
     await weft('volume release data');
   }
+});
+
+test('a task needs all its volumes on one node', async (t) => {
+  const { weft, places, create } = await start(t);
+  await create('one', `--constraint node.hostname==a ${DATA}`);
+  await create('two', `--constraint node.hostname==b ${LOG}`);
+  await weft('service rm one two');
+  await create('db', `${DATA} ${LOG}`);
+  t.same(await places('db'), [
+    `no suitable node (volume data is on node a; volume log is on node b); ${RELEASE} b log`,
+  ]);
+  await weft('volume release log');
+  t.same(await places('db'), ['a']);
+});
+
+test('a task waits for each removed service that still writes to one of its volumes', async (t) => {
+  const { lab, weft, tasks, places, create, agent } = await start(t);
+  await create('one', `--constraint node.hostname==b ${DATA}`);
+  await create('two', `--constraint node.hostname==b --mount source=own,target=/own ${LOG}`);
+  const writers = { one: (await tasks('one'))[0].ID, two: (await tasks('two'))[0].ID };
+  agent('b').stopsTasks = false;
+  await weft('service rm one two');
+  await create('db', `${DATA} ${LOG}`);
+  for (const [name, id] of Object.entries(writers)) {
+    t.match(await places('db'), [/^waiting for (one|two)\.1\./], `while ${name} writes`);
+    await agent('b').reportState(id, 'shutdown');
+    await lab.time.advance(1_000);
+  }
+  t.same(await places('db'), ['b']);
+});
+
+test('a release forgets one copy of one volume, and only if no task uses it', async (t) => {
+  const { run, weft, create, list } = await start(t);
+  const copies = async () => (await list()).map((row) => row.split(' ', 2).join(' '));
+  await create('db', `--replicas 3 ${DATA} ${LOG}`);
+  t.match((await run('volume release --node b log')).stderr, /service db uses it on node b/);
+  await weft('service scale -d db=0');
+  await weft('volume release --node b log');
+  t.same(await copies(), ['data a', 'data b', 'data c', 'log a', 'log c']);
+  await weft('volume release --node c data log');
+  t.same(await copies(), ['data a', 'data b', 'log a']);
 });
 
 test('pausing the other nodes moves one slot, and leaves the others', async (t) => {

@@ -204,6 +204,19 @@ test('a renewal follows two thirds of the lifetime, and its failure changes noth
   t.same(warnings(), []);
 });
 
+test('the certificate of every host is renewed again and again', async (t) => {
+  const hosts = ['a.test', 'b.test'];
+  const { ca, serve, skip, served } = await start(t, ...hosts);
+  await serve();
+  const ids = hosts.map(served);
+  for (const _ of [1, 2]) {
+    await skip(61 * DAY_MS);
+    ids.push(...hosts.map(served));
+  }
+  t.equal(new Set(ids.filter(Boolean)).size, 6);
+  t.equal(ca.orders.length, 6);
+});
+
 test('a new leader resumes every order', async (t) => {
   for (const lost of ['order', 'advance']) {
     const hosts = ['a', 'b', 'c', 'd', 'e', 'f'].map((name) => `${name}.test`);

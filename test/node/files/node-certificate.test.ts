@@ -6,6 +6,7 @@ import { Scope } from '../../../src/core/scope.ts';
 import { certificateMaker } from '../../../src/io/pki/certificate-maker.ts';
 import { type TlsIdentity, TlsIdentityFile } from '../../../src/io/pki/tls-identity.ts';
 import { NodeCertificate } from '../../../src/node/files/node-certificate.ts';
+import { validityFrom } from '../../../src/pki/certificate-life.ts';
 import type { NodeIdentity } from '../../../src/pki/node-identity.ts';
 import type { CertificateAssignment } from '../../../src/protocol/session-protocol.ts';
 import { FakeTime } from '../../support/manager/manager-lab.ts';
@@ -60,8 +61,9 @@ class Lab {
           this.told.add('asked');
           if (!this.isReachable) throw new Error('no manager answers');
           const identity = { ...WORKER, role: this.role };
+          const validity = validityFrom(this.time.epochMs(), HOUR_MS);
           return {
-            certificate: await this.authority.issue(certificateRequest, identity),
+            certificate: await this.authority.issue(certificateRequest, identity, validity),
             trust: this.authority.root.certificate,
           };
         },
@@ -96,6 +98,7 @@ class Lab {
   }
 }
 
+const FAILED = 'certificate cannot be renewed yet';
 const RENEWED = ['asked', 'changed', 'certificate renewed'];
 
 test('a node certificate is renewed with a new key in the second half of its lifetime', async (t) => {
@@ -112,6 +115,29 @@ test('a node certificate is renewed with a new key in the second half of its lif
   t.same(await lab.until('certificate renewed'), RENEWED);
   t.not(lab.certificate.identity.key, identity.key);
   t.not(lab.certificate.identity.certificate, identity.certificate);
+});
+
+test('each renewal plans the next, and a success resets the backoff', async (t) => {
+  const lab = await Lab.start(t);
+  for (const round of [1, 2, 3]) {
+    lab.isReachable = false;
+    const { notAfterMs } = lab.certificate.validity;
+    await lab.time.advance(HOUR_MS / 2);
+    t.same(await lab.until(FAILED), ['asked', FAILED], `round ${round}`);
+    lab.isReachable = true;
+    await lab.time.advance(5 * SECOND_MS);
+    t.same(await lab.until('certificate renewed'), RENEWED);
+    t.equal(lab.certificate.validity.notAfterMs - notAfterMs, HOUR_MS / 2 + 5 * SECOND_MS);
+    t.same(await new TlsIdentityFile(lab.path).read(), lab.certificate.identity);
+  }
+});
+
+test('a certificate from a new join is renewed by its own lifetime', async (t) => {
+  const lab = await Lab.start(t);
+  const validity = validityFrom(lab.time.epochMs(), HOUR_MS / 2);
+  await lab.certificate.replace(await present.identify(WORKER, validity));
+  await lab.time.advance(HOUR_MS / 4);
+  t.same(await lab.until('certificate renewed'), ['changed', ...RENEWED]);
 });
 
 test('a node certificate is renewed immediately when the leader assigns another role or CA', async (t) => {
@@ -146,7 +172,6 @@ test('a failed certificate renewal is retried with exponential backoff', async (
   const before = lab.certificate.identity;
   lab.isReachable = false;
   lab.role = 'manager';
-  const FAILED = 'certificate cannot be renewed yet';
   lab.certificate.expect(assignment(present, 'manager'));
   t.same(await lab.until(FAILED), ['asked', FAILED]);
   for (const waitMs of [5, 10, 20, 40].map((seconds) => seconds * SECOND_MS)) {
