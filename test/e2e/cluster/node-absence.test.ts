@@ -63,7 +63,9 @@ test('a node keeps its tasks until its host is silent or its grace ends', {
   await t.test('an announced restart outlasts a restart of the only manager', async (t) => {
     await second.stop();
     await manager.stop();
-    t.equal(manager.log.match(/node restarts its agent/g)?.length, 2);
+    // The last lines of a log can arrive after the exit.
+    const announcements = () => manager.log.match(/node restarts its agent/g)?.length;
+    await eventually('both have announced it', async () => announcements() === 2 || undefined);
     await manager.start();
     await shows(t, cluster, second, 'Restarting');
     await second.start();
@@ -79,12 +81,14 @@ test('a node keeps its tasks until its host is silent or its grace ends', {
   });
 
   await t.test('a frozen agent keeps its tasks for the grace, and stops them later', async (t) => {
-    const frozenMs = performance.now();
+    // The grace counts from the node's last report, so make it confirm a change now.
+    const heardMs = performance.now();
+    await manager.weft('network', 'create', 'marker');
     process.kill(second.pid, 'SIGSTOP');
     await shows(t, cluster, second, 'Silent');
     await manager.weft('update', '--silence-grace', `${SILENCE_GRACE_MS}ms`);
     await manager.shows(/^host2 +down +heartbeat failure/m, 'status');
-    t.ok(performance.now() - frozenMs >= SILENCE_GRACE_MS, 'the node is not down earlier');
+    t.ok(performance.now() - heardMs >= SILENCE_GRACE_MS, 'the node is not down earlier');
     // A node that returns before the leader's next pass keeps its task.
     await runningTasks(cluster, 'web', 3);
     process.kill(second.pid, 'SIGCONT');

@@ -126,6 +126,12 @@ async function reachesAll(t: Test, setup: Setup, { tasks, vips }: Served): Promi
       [vips.vip, (task: PlacedTask) => task.address],
       [vips.vip6, (task: PlacedTask) => task.address6],
     ] as const) {
+      for (const task of tasks) {
+        await reachesOne(t, setup, index, own(task));
+        const [reply] = await client.get([url(own(task))], 1);
+        t.match(reply?.task, new RegExp(`\\.${task.slot}\\.`), 'the addressed task responds');
+      }
+      // The host now knows every backend, and has finished its handshake with each node.
       await reachesOne(t, setup, index, vip);
       const replies = await client.get([url(vip)], 60);
       t.equal(
@@ -133,11 +139,6 @@ async function reachesAll(t: Test, setup: Setup, { tasks, vips }: Served): Promi
         3,
         'every task gets requests',
       );
-      for (const task of tasks) {
-        await reachesOne(t, setup, index, own(task));
-        const [reply] = await client.get([url(own(task))], 1);
-        t.match(reply?.task, new RegExp(`\\.${task.slot}\\.`), 'the addressed task responds');
-      }
     }
   }
 }

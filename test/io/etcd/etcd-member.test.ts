@@ -73,6 +73,16 @@ if (ETCD_MISSING) {
   const store = await openStore(first);
   const writer = new Writer(store);
   const roster = await hosts.roster(first);
+  /** Takes the leadership from the first member, once no election or restart can interfere. */
+  const handOver = async (): Promise<boolean> => {
+    for (const host of hosts.all) {
+      const client = await hosts.client(host);
+      await eventually(`${host.name} serves reads`, () =>
+        client.call('KV/Range', { key: Buffer.from(PREFIX) }).catch(() => undefined),
+      );
+    }
+    return await roster.handOver(first.member?.endpoint ?? '');
+  };
 
   test('an etcd cluster grows from one member to three during writes', async (t) => {
     await hosts.join(second, first);
@@ -85,14 +95,14 @@ if (ETCD_MISSING) {
   });
 
   test('writes continue when the etcd leader is killed or partitioned', async (t) => {
-    t.ok(await roster.handOver(first.member?.endpoint ?? ''));
+    t.ok(await handOver());
     const leader = await hosts.leader();
     t.not(leader, first);
     const other = await openStore(leader === second ? third : second);
     killProcess((await leader.member?.pid()) ?? 0);
     await writer.progress();
 
-    await roster.handOver(first.member?.endpoint ?? '');
+    t.ok(await handOver());
     const next = await hosts.leader();
     hosts.setCut(next, true);
     await writer.progress();
@@ -128,7 +138,7 @@ if (ETCD_MISSING) {
     });
     t.same(readdirSync(socketDirectory).sort(), sockets);
     t.not(await second.member?.pid(), pid, 'etcd cannot make its sockets again while it runs');
-    t.ok(await roster.handOver(first.member?.endpoint ?? ''));
+    t.ok(await handOver());
     await writer.progress();
   });
 
