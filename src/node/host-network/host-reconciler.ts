@@ -30,7 +30,7 @@ export interface HostPart {
   readonly intervalMs: number;
   /** Subsystem whose change events trigger a check at once. */
   readonly subsystem?: KernelSubsystem;
-  /** True if the part is the host's own. Nothing waits for a repair, so slow checks may be rare. */
+  /** True if the part is the host's own. Its checks become rare if they are always slow. */
   readonly isObserved?: true;
   /** Compares the observed with the desired state, without starting a child process. */
   readonly differences: () => Promise<readonly HostDifference[]>;
@@ -65,6 +65,8 @@ const COST_RATIO = 0.02;
 const THROTTLE_MS_MAX = 1_500;
 /** Duration up to which a check of the host's own state counts as fast, as on a busy host. */
 const FAST_CHECK_MS = 300;
+/** Number of slow checks in a row that show a large routing table, rather than a busy moment. */
+const SLOW_CHECKS_MIN = 5;
 /** Interval between looks at the host's own state. A new resolver causes no kernel event. */
 const OBSERVE_INTERVAL_MS = 30_000;
 
@@ -73,6 +75,8 @@ interface Watched {
   dueMs: number;
   /** Earliest time of the next check, after a failed repair or a slow check. */
   pausedUntilMs: number;
+  /** Number of slow checks since the last fast one. */
+  slowChecks: number;
   failure: FailedRepair | undefined;
 }
 
@@ -114,7 +118,7 @@ export class HostReconciler {
   /** Watches a part. The returned function ends that, and waits for a running check. */
   add(part: HostPart): () => Promise<void> {
     const dueMs = this.#deps.scope.clock.nowMs() + part.intervalMs;
-    this.#watched.set(part, { part, dueMs, pausedUntilMs: 0, failure: undefined });
+    this.#watched.set(part, { part, dueMs, pausedUntilMs: 0, slowChecks: 0, failure: undefined });
     return async () => {
       this.#watched.delete(part);
       await this.#checking;
@@ -171,7 +175,8 @@ export class HostReconciler {
       const differences = await part.differences();
       const endMs = clock.nowMs();
       watched.dueMs = endMs + part.intervalMs;
-      const isRare = part.isObserved === true && endMs - startMs > FAST_CHECK_MS;
+      watched.slowChecks = endMs - startMs > FAST_CHECK_MS ? watched.slowChecks + 1 : 0;
+      const isRare = part.isObserved === true && watched.slowChecks >= SLOW_CHECKS_MIN;
       const pauseMsMax = isRare ? OBSERVE_INTERVAL_MS : THROTTLE_MS_MAX;
       watched.pausedUntilMs = endMs + Math.min(pauseMsMax, (endMs - startMs) / COST_RATIO);
       if (differences.length > 0) {

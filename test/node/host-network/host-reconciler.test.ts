@@ -135,3 +135,23 @@ test('a failed repair of the host’s network configuration is reported and retr
   await after(60_000);
   t.same(reconciler.failures, []);
 });
+
+test('only lasting slowness delays the look at a change of the host’s routes', async (t) => {
+  const { host, reconciler, after } = world();
+  let [looks, lookMs] = [0, 1_000];
+  reconciler.observe('routes', async () => {
+    looks += 1;
+    host.nowMs += lookMs;
+  });
+  host.isChanged = true;
+  const looksAfter = async (changes: number) => {
+    looks = 0;
+    for (let change = 0; change < changes; change++) await after(2_000);
+    return looks;
+  };
+  t.equal(await looksAfter(4), 4, 'a busy moment');
+  lookMs = 10;
+  t.equal(await looksAfter(1), 1);
+  lookMs = 1_000;
+  t.equal(await looksAfter(10), 5, 'a large routing table');
+});
