@@ -239,11 +239,13 @@ export class NodeLiveness {
       this.#outageMs ??= nowMs;
       return;
     }
+    if (this.#outageMs === undefined) return;
     this.#outageMs = undefined;
     for (const node of known) {
-      if (node.verdict !== 'outage') continue;
-      node.fromMs = nowMs;
-      node.hostFromMs = Math.max(node.hostFromMs, nowMs);
+      const isHeld = node.verdict === 'outage';
+      if (isHeld) node.fromMs = nowMs;
+      // A probe that failed in the outage says nothing about a node that is not held yet, either.
+      if (isHeld || node.isHostSilent) node.hostFromMs = Math.max(node.hostFromMs, nowMs);
     }
   }
 }

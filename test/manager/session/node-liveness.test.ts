@@ -321,6 +321,21 @@ test('the nodes that return last from an outage keep their tasks, and a dead hos
   t.same(living.filter(downAtMs), []);
 });
 
+test('an outage that ends just before the timeouts costs no task', async (t) => {
+  const world = new World(4);
+  // Gossip on an isolated leader is slow to declare its peers dead.
+  world.hasGossip = false;
+  const workers = world.hosts.slice(1);
+  for (const host of workers) world.cut(host);
+  world.run(14_900);
+  for (const host of workers) host.isHostUp = true;
+  for (const host of workers) {
+    world.heal(host);
+    world.run(4_000);
+  }
+  t.same(workers.filter(downAtMs), []);
+});
+
 /** Faults of the model, with the longest duration that must cost no task. */
 const HARMLESS_MS = { restart: 59_900, silence: 30_000, cut: 4_900 } as const;
 
