@@ -6,9 +6,11 @@ import { type Exchange, nowMs, type Outcome, type Route, type Style } from './hi
 import type { Journal } from './journal.ts';
 
 /** Time after which an answer is recorded as late. The judge decides whether that was allowed. */
-const LATE_MS = 5_000;
-/** Timeout of an answer. Exceeds the longest fault. */
-const ANSWER_TIMEOUT_MS = 40_000;
+const LATE_MS = 1_000;
+/** Time that the last datagrams of a run get for their answers. */
+const DATAGRAM_TIMEOUT_MS = 5_000;
+/** Timeout of an answer. Outlasts TCP's backoff after the longest faults, so the connection is dead. */
+const ANSWER_TIMEOUT_MS = 110_000;
 const OUTCOMES: Readonly<Record<string, Outcome>> = {
   ECONNREFUSED: 'refused',
   EHOSTUNREACH: 'unreachable',
@@ -17,7 +19,7 @@ const OUTCOMES: Readonly<Record<string, Outcome>> = {
 };
 /** Outcomes by the HTTP proxy's own statuses. Any other page means that a route is wrong. */
 const PAGE_OUTCOMES: Readonly<Record<string, Outcome>> = {
-  408: 'unanswered',
+  408: 'unreachable',
   502: 'broken',
   503: 'refused',
   504: 'broken',
@@ -57,6 +59,7 @@ export class Connection {
   #socket: Socket | undefined;
   #address: string | undefined;
   #localAddress: string | undefined;
+  #connectedMs: number | undefined;
   #answer: Exchange['answer'];
   #number = 0;
   /** Start of an answer that TCP has split. */
@@ -70,6 +73,10 @@ export class Connection {
     this.route = route;
     this.#style = style;
     this.#source = source;
+  }
+
+  get address(): string | undefined {
+    return this.#address;
   }
 
   /**
@@ -112,6 +119,7 @@ export class Connection {
       sourcePort: this.#source.port,
       address: this.#address,
       openedMs: this.#openedMs,
+      connectedMs: this.#connectedMs,
       askedMs: this.#question?.askedMs ?? nowMs(),
       answer: this.#answer,
       outcome,
@@ -126,6 +134,7 @@ export class Connection {
     this.#address = host;
     this.#socket = connect({ host, port: this.route.port, noDelay: true, ...local })
       .on('connect', () => {
+        this.#connectedMs = nowMs();
         this.#localAddress = this.#socket?.localAddress;
         this.#send();
       })
@@ -251,7 +260,9 @@ export class DatagramPort {
 
   /** Checks whether a datagram is still young enough for a timely answer. */
   get isWaiting(): boolean {
-    return [...this.#unanswered.values()].some(({ askedMs }) => nowMs() - askedMs < LATE_MS);
+    return [...this.#unanswered.values()].some(
+      ({ askedMs }) => nowMs() - askedMs < DATAGRAM_TIMEOUT_MS,
+    );
   }
 
   /** Records the lost datagrams, and the flows that have had an answer. */

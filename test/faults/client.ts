@@ -7,14 +7,15 @@
 import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Connection, DatagramPort, type Source } from './client-flows.ts';
+import { runControlFlow } from './control-flow.ts';
 import type { Phase, Route, Style } from './history.ts';
 import { Journal } from './journal.ts';
 
 /** Content of the file ORDERS. */
 export interface Orders {
   readonly phase: Phase;
-  /** True if a client uses one source port at several entrances of a service, as Linux may. */
-  readonly sharesPorts: boolean;
+  /** Addresses of the tasks that have ended. No answer from there is worth a wait. */
+  readonly gone: readonly string[];
   /** Routes of the tasks and of the outside host. */
   readonly routes: Readonly<Record<'task' | 'outside', readonly Route[]>>;
   /** Services that get no datagrams. */
@@ -44,7 +45,7 @@ const plainRoutes = routes.filter(({ hostName }) => hostName === undefined);
 /** Long and idle connections. BOUNDED by the routes. */
 const lasting = { long: new Map<Route, Connection>(), idle: new Map<Route, Connection>() };
 /** Requests without an outcome. BOUNDED by the timeout of an answer. */
-const requests = new Set<Promise<void>>();
+const requests = new Map<Connection, Promise<void>>();
 /** UDP sockets by {@link portGroup}. BOUNDED by the routes. */
 const datagramPorts = new Map<string, DatagramPort>();
 // A replacement can have the address of an earlier client, and must not repeat its ports.
@@ -60,15 +61,15 @@ function nextSource({ family }: Route, turn = 0): Source {
  * Returns a name that the routes with a common source port share. A floating address has a port of
  * its own, because a connection with a translated port does not survive a move of the address.
  */
-function portGroup({ service, entrance, host }: Route, sharesPorts: boolean): string {
-  return sharesPorts && entrance !== 'floating' ? service : `${service} ${host}`;
+function portGroup({ service, entrance, host }: Route): string {
+  return entrance !== 'floating' ? service : `${service} ${host}`;
 }
 
 /** Opens a connection on each route, in random order. */
-function open(on: readonly Route[], style: Style, orders: Orders, turn = 0) {
+function open(on: readonly Route[], style: Style, turn = 0) {
   const shuffled = on.map((route) => ({ route, rank: Math.random() }));
   shuffled.sort((a, b) => a.rank - b.rank);
-  const groups = Map.groupBy(shuffled, ({ route }) => portGroup(route, orders.sharesPorts));
+  const groups = Map.groupBy(shuffled, ({ route }) => portGroup(route));
   return [...groups.values()].flatMap((group) => {
     const source = nextSource(group[0]!.route, turn);
     return group.map(({ route }) => new Connection(recorder, route, style, source));
@@ -78,27 +79,27 @@ function open(on: readonly Route[], style: Style, orders: Orders, turn = 0) {
 async function request(connection: Connection): Promise<void> {
   await connection.ask();
   connection.end('answered');
+  requests.delete(connection);
 }
 
-function openConnections(orders: Orders, turn: number): void {
+function openConnections(turn: number): void {
   for (const style of ['long', 'idle'] as const) {
     // The HTTP proxy closes idle connections.
     const wanted = style === 'idle' ? plainRoutes : routes;
     const vacant = wanted.filter((route) => lasting[style].get(route)?.isOpen !== true);
-    for (const connection of open(vacant, style, orders)) {
+    for (const connection of open(vacant, style)) {
       lasting[style].set(connection.route, connection);
       void connection.ask();
     }
   }
-  for (const connection of open(routes, 'request', orders, turn)) {
-    const done: Promise<void> = request(connection).then(() => void requests.delete(done));
-    requests.add(done);
+  for (const connection of open(routes, 'request', turn)) {
+    requests.set(connection, request(connection));
   }
 }
 
-function sendDatagrams({ sharesPorts }: Orders): void {
+function sendDatagrams(): void {
   for (const route of plainRoutes.filter(({ service }) => !tcpOnly.includes(service))) {
-    const group = portGroup(route, sharesPorts);
+    const group = portGroup(route);
     const port =
       datagramPorts.get(group) ??
       new DatagramPort(recorder, route.family, nextSource(route), () =>
@@ -125,7 +126,11 @@ async function probe(route: Route): Promise<void> {
 /** Tests each lasting connection once more, and keeps those open that weft counts. */
 async function becomeSteady(): Promise<void> {
   const connections = [...lasting.long.values(), ...lasting.idle.values()];
-  await Promise.all([...requests, ...connections.map((connection) => connection.ask())]);
+  const { gone } = readOrders();
+  for (const connection of [...requests.keys(), ...connections]) {
+    if (gone.includes(connection.address ?? '')) connection.end('unanswered');
+  }
+  await Promise.all([...requests.values(), ...connections.map((connection) => connection.ask())]);
   // The search for a dead connection can displace a flow with the same port, until its next segment.
   await Promise.all(connections.map((connection) => connection.ask()));
   while ([...datagramPorts.values()].some((port) => port.isWaiting)) await delay(TICK_MS);
@@ -154,16 +159,18 @@ journal.record({ kind: 'started', task: client, service, node });
 if (readOrders().phase === 'probing') await Promise.all(routes.map(probe));
 journal.record({ kind: 'ready', task: client, addresses: [] });
 while (readOrders().phase === 'probing') await delay(TICK_MS);
-for (let tick = 0, orders = readOrders(); orders.phase === 'running'; orders = readOrders()) {
+let isSteady = false;
+void runControlFlow(journal, client, () => !isSteady);
+for (let tick = 0; readOrders().phase === 'running'; tick++) {
   const hasRequests = tick % TICKS_PER_REQUEST === 0;
-  if (hasRequests) openConnections(orders, tick / TICKS_PER_REQUEST);
+  if (hasRequests) openConnections(tick / TICKS_PER_REQUEST);
   for (const [{ hostName }, connection] of lasting.long)
     if (hasRequests || hostName === undefined) void connection.ask();
-  sendDatagrams(orders);
-  tick += 1;
+  sendDatagrams();
   await delay(TICK_MS);
 }
 await becomeSteady();
+isSteady = true;
 datagramPorts.clear();
 // An exit would make weft restart the task.
 for (;;) await delay(60_000);

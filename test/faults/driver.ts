@@ -5,10 +5,10 @@ import { basename, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { WireCapture } from '../support/lab/wire-capture.ts';
 import { type Event, nowMs } from './history.ts';
-import { findLeftovers, searchCapture, takeCensus } from './inspector.ts';
+import { findLeftovers, searchCapture, takeCensus, takeInventory } from './inspector.ts';
 import { judge, type Violation } from './judge.ts';
 import { inject } from './nemesis.ts';
-import { operate, shortenProxyDelays } from './operator.ts';
+import { operate } from './operator.ts';
 import { hasSites, type Plan, type Step } from './plan.ts';
 import { Testbed } from './testbed.ts';
 import { Workload } from './workload.ts';
@@ -21,11 +21,11 @@ const EVIDENCE = join(tmpdir(), 'weft-fault-runs');
 export interface RunResult {
   readonly history: readonly Event[];
   readonly violations: readonly Violation[];
-  /** Folder with the history and the agents' logs, if the run has failed. */
+  /** Folder with the history and the agents' logs, if the run has failed or keeps them. */
   readonly evidence?: string;
 }
 
-export async function run(plan: Plan): Promise<RunResult> {
+export async function run(plan: Plan, keepsEvidence = false): Promise<RunResult> {
   const bed = await Testbed.open(plan);
   const violations: Violation[] = [];
   try {
@@ -35,7 +35,8 @@ export async function run(plan: Plan): Promise<RunResult> {
     });
     const history = bed.journal.read();
     violations.push(...judge(history));
-    return { history, violations, ...(violations.length > 0 && { evidence: saveEvidence(bed) }) };
+    const isKept = keepsEvidence || violations.length > 0;
+    return { history, violations, ...(isKept && { evidence: saveEvidence(bed) }) };
   } finally {
     // The lab reports the stacks of crashed agents when it closes.
     await bed.close().catch((error: Error & { readonly crashes?: string }) => {
@@ -48,13 +49,12 @@ async function execute(bed: Testbed): Promise<void> {
   const workload = new Workload(bed);
   const capture = hasSites(bed.plan) ? await WireCapture.start(bed.lab) : undefined;
   await bed.formCluster();
+  await workload.settle();
+  const before = await takeInventory(bed);
   await workload.deploy();
   workload.enter('running');
   await delay(WARM_UP_MS);
-  const firstOfNewAgents = bed.plan.steps.find(({ operation }) => operation?.kind !== 'upgrade');
   for (const step of bed.plan.steps) {
-    if (step === firstOfNewAgents) await shortenProxyDelays(bed);
-    if (step.operation?.kind !== 'upgrade') workload.order({ sharesPorts: true });
     await takeStep(bed, workload, step);
     await delay(step.calmMs);
   }
@@ -62,13 +62,13 @@ async function execute(bed: Testbed): Promise<void> {
   await takeCensus(bed);
   workload.enter('removal');
   await workload.remove();
-  await findLeftovers(bed, workload);
+  await findLeftovers(bed, before);
   if (capture !== undefined) await searchCapture(bed, capture);
 }
 
 async function takeStep(bed: Testbed, workload: Workload, step: Step): Promise<void> {
-  const { operation, fault, isFaultFirst } = step;
-  const suffer = async () => fault && (await inject(bed, fault));
+  const { operation, faults = [], isFaultFirst } = step;
+  const suffer = () => Promise.all(faults.map((fault) => inject(bed, fault)));
   if (operation === undefined) {
     await suffer();
     return await workload.settle();

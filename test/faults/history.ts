@@ -62,6 +62,8 @@ export interface Exchange {
   /** Address that the route's host stood for. */
   readonly address?: string | undefined;
   readonly openedMs: number;
+  /** Time at which TCP's handshake ended. */
+  readonly connectedMs?: number | undefined;
   /** Time since which the client has waited for this outcome. */
   readonly askedMs: number;
   /** Task and time of the latest answer. */
@@ -126,6 +128,12 @@ export type Event =
       | { readonly kind: 'ready'; readonly task: string; readonly addresses: readonly string[] }
       // A task has got its stop signal, and exits at once.
       | { readonly kind: 'signalled'; readonly task: string }
+      // A fault kills a task.
+      | { readonly kind: 'crashed'; readonly task: string }
+      // An echo of a client's control flow has been due since `beganMs`.
+      | { readonly kind: 'stall'; readonly client: string; readonly beganMs: number }
+      // A control flow has lasted until the end of the traffic.
+      | { readonly kind: 'control'; readonly client: string; readonly echoes: number }
       // A task that has neither got a signal nor lost its power no longer runs.
       | { readonly kind: 'vanished'; readonly task: string }
       | { readonly kind: 'sockets'; readonly task: string; readonly count: number }
@@ -151,6 +159,8 @@ export type Event =
           readonly address: string;
           readonly isHeld: boolean;
         }
+      // The gossip of a node has begun to suspect a peer.
+      | { readonly kind: 'suspicion'; readonly node: string }
       // A node avoids a task of the service, at most until `untilMs`.
       | {
           readonly kind: 'ejection';

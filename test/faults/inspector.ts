@@ -7,23 +7,18 @@ import { controlGroups } from '../support/lab/leftovers.ts';
 import { isBetweenSites } from '../support/lab/sites.ts';
 import { findReadable, type WireCapture } from '../support/lab/wire-capture.ts';
 import { type Count, eventsOf, nowMs } from './history.ts';
+import { listKernelObjects } from './host-state.ts';
 import { isBalanced } from './judge.ts';
 import type { LabNode } from './lab-node.ts';
 import { CLIENTS, OUTSIDE } from './plan.ts';
 import type { Testbed } from './testbed.ts';
 import { Timeline } from './timeline.ts';
-import { OVERLAY_ADDRESS, type Workload } from './workload.ts';
 
 /** Time that weft's tables get to follow the world. */
 const SOON_MS = 30_000;
 const POLL_MS = 1_000;
 /** Time for which a closed TCP flow stays, like a socket in TIME_WAIT. Includes the sweep. */
 const TIME_WAIT_MS = 140_000;
-/** Pattern of the names of the endpoints' interfaces. */
-const ENDPOINT_INTERFACE = /\bweft[vt][0-9a-z]{4,}/;
-/** Commands that list the state of a host's kernel, one object per line. */
-const LISTINGS = `ip -o link; ip -o addr; ss -Hanu; ss -Hlnt; nft list ruleset
-  for family in -4 -6; do ip $family rule; ip $family route show table all; done`;
 /** Patterns of a message of client-flows.ts, of gossip's tags, and of the names of services. */
 const PLAINTEXT = [/\d (outside|[a-z\d]{25}) \d+\n/, /hostname/, /guarded|metered|holding/];
 
@@ -97,18 +92,10 @@ export async function takeCensus(bed: Testbed): Promise<void> {
   journal.record({ kind: 'census', counts: await soon(count, (all) => all.every(isBalanced)) });
 }
 
-/** Records all that the nodes keep of the removed workload. */
-export async function findLeftovers(bed: Testbed, workload: Workload): Promise<void> {
-  const ports = bed.plan.services.flatMap(({ publishedPort }) => publishedPort ?? []);
-  // The proxy's other port, 80, occurs in MAC addresses.
-  const names = [...ports, 443, ...Object.values(workload.floating)];
-  // A port is not the start of an IPv6 address, such as 8000::.
-  const words = new RegExp(`\\b(${names.join('|')})\\b(?!::)`);
-  const isTrace = (line: string) =>
-    [OVERLAY_ADDRESS, ENDPOINT_INTERFACE, words].some((pattern) => pattern.test(line));
-  const leftoversOf = async (node: LabNode): Promise<string[]> => {
+/** Lists the objects of all hosts that a workload can add. */
+export async function takeInventory(bed: Testbed): Promise<string[]> {
+  const objectsOf = async (node: LabNode): Promise<string[]> => {
     const { api, pid } = node.agent;
-    const { stdout } = await bed.lab.exec(node.host, ['sh', '-ec', LISTINGS]);
     const { dataPlane } = (await api.json('GET', '/weft/status')) as { dataPlane: DataPlaneStatus };
     const { endpoints } = (await api.json('GET', '/weft/endpoints')) as { endpoints: object[] };
     const { entries = 0 } = dataPlane.fastPath;
@@ -116,16 +103,21 @@ export async function findLeftovers(bed: Testbed, workload: Workload): Promise<v
       ({ state, idleMs }) => state !== 'closing' || idleMs > TIME_WAIT_MS,
     );
     return [
-      ...stdout.split('\n').filter(isTrace),
+      ...(await listKernelObjects(bed.lab, node.host)),
       ...node.taskNamespaces().map((name) => `namespace ${name}`),
       ...controlGroups(`${node.host.netns}-`).map((path) => `cgroup ${path}`),
-      ...descriptorsOf(pid).filter((text) => /\/tasks\/|\/netns\//.test(text) || isTrace(text)),
-      ...endpoints.map((endpoint) => `endpoint ${JSON.stringify(endpoint)}`).filter(isTrace),
+      ...descriptorsOf(pid),
+      ...endpoints.map((endpoint) => `endpoint ${JSON.stringify(endpoint)}`),
       ...flows.map((flow) => `flow ${JSON.stringify(flow)}`),
       ...(entries > 0 ? [`${entries} entries of the fast path`] : []),
-    ].map((text) => `${node.name}: ${text.trim()}`);
+    ].map((text) => `${node.name}: ${text}`);
   };
-  const look = async () => (await Promise.all(bed.nodes.map(leftoversOf))).flat();
+  return (await Promise.all(bed.nodes.map(objectsOf))).flat();
+}
+
+/** Records the objects that the hosts did not have `before` the workload. */
+export async function findLeftovers(bed: Testbed, before: readonly string[]): Promise<void> {
+  const look = async () => (await takeInventory(bed)).filter((one) => !before.includes(one));
   bed.journal.record({ kind: 'leftovers', found: await soon(look, (all) => all.length === 0) });
 }
 
@@ -148,13 +140,14 @@ async function flowsOf({ agent, name }: LabNode): Promise<Flow[]> {
   return all;
 }
 
-/** Describes each descriptor of a process by its file, and a TAP also by its interface. */
+/** Lists the TAPs, and the files of tasks and namespaces, that a process keeps open. */
 function descriptorsOf(pid: number): string[] {
   return readdirSync(`/proc/${pid}/fd`).flatMap((number) => {
     try {
-      const [tap = ''] =
-        /^iff:.*/m.exec(readFileSync(`/proc/${pid}/fdinfo/${number}`, 'utf8')) ?? [];
-      return `descriptor ${readlinkSync(`/proc/${pid}/fd/${number}`)} ${tap}`;
+      const tap = /^iff:\s*(.*)/m.exec(readFileSync(`/proc/${pid}/fdinfo/${number}`, 'utf8'))?.[1];
+      const path = readlinkSync(`/proc/${pid}/fd/${number}`);
+      const isOfTask = path.split('/').some((name) => name === 'tasks' || name === 'netns');
+      return tap !== undefined || isOfTask ? `descriptor ${tap ?? path}` : [];
     } catch {
       return []; // The process has closed the descriptor meanwhile.
     }

@@ -76,6 +76,21 @@ function stop(id: string, at: number): Event {
   return { kind: 'signalled', atMs: at * 1_000, task: id };
 }
 
+function stall(from: number, to: number): Event {
+  return { kind: 'stall', client: 'client1', beganMs: from * 1_000, atMs: to * 1_000 };
+}
+
+function traffic(from: number, to: number): Event[] {
+  return [
+    { kind: 'phase', phase: 'running', atMs: from * 1_000 },
+    { kind: 'phase', phase: 'steady', atMs: to * 1_000 },
+  ];
+}
+
+function directTo(id: string): object {
+  return { route: { ...VIP, entrance: 'task' }, address: `address of ${id}` };
+}
+
 function request(outcome: Exchange['outcome'], asked: number, at = asked, more = {}): Exchange {
   const times = { openedMs: asked * 1_000, askedMs: asked * 1_000, atMs: at * 1_000 };
   const fields = { client: 'client1', route: VIP, sourcePort: 1, outcome };
@@ -123,7 +138,9 @@ function brokenBy(...events: readonly (Event | Event[])[]): number[] {
 }
 
 function brokenIn(history: readonly Event[]): number[] {
-  const numbers = judge(history).flatMap(({ guarantee }) => (guarantee === 'run' ? [] : guarantee));
+  const numbers = judge(history).flatMap(({ guarantee }) =>
+    typeof guarantee === 'number' ? guarantee : [],
+  );
   return [...new Set(numbers)];
 }
 
@@ -149,12 +166,20 @@ test('1: a connection breaks only with an end, by a rule, or beyond a grace time
   t.same(brokenBy(broken, operation(UPDATE, 10, 30), stop('web2', 21)), [1], 'its task ends later');
 
   t.same(brokenBy(broken, operation(UPDATE, 10, 30), stop('web2', 19)), []);
-  t.same(brokenBy(broken, fault('partition', 'host2', 10, 40)), []);
+  const replaced = stop('sticky2', 51);
+  t.same(brokenBy(broken, fault('partition', 'host2', 10, 40), replaced), []);
+  t.same(brokenBy(broken, fault('partition', 'host2', 10, 40)), [1], 'its node keeps its tasks');
+  t.same(brokenBy(broken, fault('partition', 'host2', 15.5, 40), replaced), [1], 'too early');
+  t.same(brokenBy(broken, { kind: 'phase', atMs: 19_000, phase: 'removal' }), []);
   t.same(brokenBy(broken, fault('power-cut', 'host2', 19, 21)), []);
-  t.same(brokenBy(long('broken', 40), fault('sigkill', 'host2', 1, 50)), []);
+  t.same(brokenBy(long('broken', 40), fault('sigkill', 'host2', 1, 50), replaced), []);
   t.same(brokenBy(long('broken', 40), fault('sigterm', 'host2', 1, 50)), [1]);
   const idle = long('broken', 90, 90, { answer: { task: 'web2', atMs: 0 } });
-  t.same(brokenBy(idle, fault('partition', 'host2', 10, 40)), [], 'an idle one notices it late');
+  t.same(
+    brokenBy(idle, fault('partition', 'host2', 10, 40), replaced),
+    [],
+    'an idle one notices it late',
+  );
 });
 
 test('1: a rule ends only the connections that it forbids', async (t) => {
@@ -172,19 +197,116 @@ test('1: a rule ends only the connections that it forbids', async (t) => {
 
 test('1: a connection waits only as long as an outage and TCP explain', async (t) => {
   t.same(brokenBy(long('unanswered', 10, 50)), [1]);
-  t.same(brokenBy(long('late', 10, 16)), [], 'a busy machine');
-  t.same(brokenBy(long('unanswered', 10, 50), fault('sigstop', 'host2', 10, 13)), [1]);
-  t.same(brokenBy(long('unanswered', 10, 50), fault('sigstop', 'host2', 10, 35)), []);
-  t.same(brokenBy(long('unanswered', 10, 50), fault('sigstop', 'host3', 10, 35)), [1]);
-  t.same(brokenBy(long('unanswered', 10, 50), fault('sigstop', 'host2', 25, 50)), [1]);
-  t.same(brokenBy(long('unanswered', 10, 50), fault('full-run-directory', 'host2', 9, 35)), [1]);
+  t.same(brokenBy(long('late', 10, 16)), [1]);
+  const late = long('late', 10, 50);
+  t.same(brokenBy(late, fault('sigstop', 'host2', 10, 30)), []);
+  t.same(brokenBy(late, fault('sigstop', 'host2', 10, 28)), [1]);
+  t.same(brokenBy(late, fault('sigstop', 'host3', 10, 35)), [1]);
+  t.same(brokenBy(late, fault('sigstop', 'host2', 25, 50)), [1]);
+  t.same(brokenBy(late, fault('full-run-directory', 'host2', 9, 35)), [1]);
 
-  const outage = fault('sigkill', 'host2', 10, 32);
-  const next = long('late', 30.2, 59);
-  t.same(brokenBy(outage, long('late', 10, 30), next), [], 'a slow answer raises the timeout');
-  t.same(brokenBy(outage, next), [1]);
-  t.same(brokenBy(outage, long('late', 10, 30), long('late', 30.2, 80)), [1]);
-  t.same(brokenBy(outage, long('late', 10, 40), long('late', 40.2, 69)), [1], 'on a free path');
+  const restart = fault('sigterm', 'host2', 10, 30);
+  t.same(brokenBy(restart, long('unanswered', 10.2, 50.2)), [1], 'it never answers again');
+  t.same(brokenBy(restart, long('late', 30, 34.7)), [1], 'a slow recovery');
+  t.same(brokenBy(restart, long('late', 10, 29), long('late', 29.2, 49)), [1], 'a second delay');
+  t.same(
+    brokenBy(fault('power-cut', 'host2', 10, 12), long('broken', 10, 50)),
+    [1],
+    'a late reset',
+  );
+});
+
+test('1: only a small backlog delays the connections that have waited for an agent', async (t) => {
+  const events = [fault('sigstop', 'host1', 10, 20), request('late', 10, 40)];
+  t.same(brokenBy(events), []);
+  t.same(brokenIn(historyOf(events, { ...PLAN, services: [{ ...SERVICE, backlog: 128 }] })), [1]);
+});
+
+test('2: only a measured stall excuses a delay on a free path', async (t) => {
+  t.same(brokenBy(request('late', 10, 19.9)), [2]);
+  const late = request('late', 10, 15);
+  t.same(brokenBy(late, stall(1, 2), stall(9, 11), stall(13, 14.5), stall(20, 21)), []);
+  t.same(brokenBy(late, stall(8, 10.5), stall(14.5, 17)), [2], 'mostly at another time');
+  t.same(brokenBy(late, stall(11, 12.5), stall(11, 12.5)), [2], 'two clients see one stall');
+  t.same(brokenBy(request('refused', 12), stall(11, 13)), [2], 'a failure');
+});
+
+test('an overloaded run does not pass', async (t) => {
+  const verdict = (...stalls: Event[]) => {
+    const history = historyOf([traffic(0, 20), stalls]);
+    return summarize(
+      history,
+      judge(history).filter(({ guarantee }) => guarantee !== 'run'),
+    );
+  };
+  t.match(verdict(stall(1, 3)), 'seed 7: ok');
+  t.match(verdict(stall(1, 4.5)), 'seed 7: OVERLOADED');
+  t.match(verdict(stall(1, 3), stall(5, 7), stall(9, 11)), 'seed 7: OVERLOADED');
+});
+
+test('1: a new connection goes to another task', async (t) => {
+  const crash = fault('sigkill', 'host3', 10, 30);
+  t.same(brokenBy(fault('power-cut', 'host3', 10, 30), request('refused', 29)), [1]);
+  t.same(brokenBy(crash, request('unanswered', 18, 58)), [1]);
+  t.same(brokenBy(crash, request('late', 10, 14)), []);
+  const late = (asked: number, more = {}) => request('late', asked, 31, more);
+  t.same(brokenBy(crash, late(10)), [1]);
+  t.same(brokenBy(crash, late(10, { connectedMs: 10_000 })), [], 'it was open already');
+  t.same(brokenBy(crash, late(18, { connectedMs: 18_000 })), [1]);
+  t.same(brokenBy(crash, late(18, directTo('web3'))), [], 'the client has chosen the task');
+  t.same(brokenBy(crash, late(18), fault('sigstop', 'host2', 12, 29)), [], 'no task is left');
+  t.same(brokenBy(crash, late(18), operation(UPDATE, 9, 40), stop('web2', 22)), [], 'one drains');
+});
+
+test('1: a crash ends only the connections of its task', async (t) => {
+  const crash = (task: string): Event => ({ kind: 'crashed', atMs: 20_000, task });
+  t.same(brokenBy(crash('web2'), long('broken', 20)), []);
+  t.same(brokenBy(crash('web3'), long('broken', 20)), [1]);
+  t.same(brokenBy(crash('web2'), long('unanswered', 20, 60)), [1], 'no reset');
+  t.same(brokenBy(crash('web2'), request('refused', 20)), [2]);
+  t.same(brokenBy(crash('web2'), crash('web3'), request('refused', 20)), []);
+  t.same(brokenBy(crash('web2'), request('unanswered', 20, 60, directTo('web2'))), []);
+  t.same(
+    brokenBy(crash('web2'), request('refused', 30, 30, directTo('web2'))),
+    [2],
+    'a stale name',
+  );
+});
+
+test('1, 5: the loss of the only manager leaves the workers alone', async (t) => {
+  const between = [
+    ...task('client4', 'client', 'host4'),
+    long('broken', 20, 20, { client: 'client4' }),
+  ];
+  for (const kind of ['partition', 'lost-quorum'] as const) {
+    t.same(brokenBy(fault(kind, 'host1', 10, 30), stop('web2', 20), stop('web3', 20)), [5]);
+    t.same(brokenBy(fault(kind, 'host1', 10, 30), between), [1]);
+  }
+});
+
+test("1: a change of a host's routing concerns only the clients that enter there", async (t) => {
+  const vpn = fault('vpn', 'host4', 10, 30);
+  t.same(brokenBy(vpn, request('late', 10, 17, BY_NAME)), []);
+  t.same(brokenBy(vpn, request('late', 20, 30, BY_NAME)), [2], 'no repair');
+  t.same(brokenBy(fault('no-forwarding', 'host4', 10, 30), request('late', 20, 30, BY_NAME)), []);
+  for (const node of ['host1', 'host2']) {
+    t.same(brokenBy(fault('no-forwarding', node, 10, 30), long('late', 20, 30)), [1]);
+  }
+});
+
+test('1, 5: an operation stops only the tasks that it must, after their drain', async (t) => {
+  const scale = (replicas: number) =>
+    operation({ kind: 'scale', service: 'web', replicas }, 10, 30);
+  const ended = [stop('web2', 20), long('broken', 20.1)];
+  t.same(brokenBy(scale(5), ended), [1, 5]);
+  t.same(brokenBy(scale(1), ended), []);
+  t.same(brokenBy(scale(1), ended, stop('web3', 21)), [5]);
+  t.same(brokenBy(operation(UPDATE, 18, 30), ended), [1], 'a short drain');
+  const successor = [...task('next', 'web', 'host4', 12), stop('next', 25)];
+  t.same(brokenBy(operation(UPDATE, 10, 30), successor), [5]);
+  const rollback = operation({ kind: 'canary', service: 'web', isPromoted: false }, 10, 30);
+  t.same(brokenBy(rollback, successor), []);
+  t.same(brokenBy(rollback, stop('web2', 20)), [5]);
 });
 
 test('1: a floating address carries its connections beyond the loss of its holder', async (t) => {
@@ -199,7 +321,19 @@ test('1: a floating address carries its connections beyond the loss of its holde
   const cut = fault('power-cut', 'host4', 10, 30);
   t.same(brokenBy(holder, cut, long('broken', 12, 12, floating)), [1]);
   t.same(brokenBy(holder, cut, request('unreachable', 11, 14, floating)), []);
-  t.same(brokenBy(cut, request('unreachable', 11, 14, floating)), [2], 'another node has failed');
+  t.same(
+    brokenBy({ ...holder, node: 'host1' }, cut, request('unreachable', 11, 14, floating)),
+    [2],
+    'another node has failed',
+  );
+  const frozen = [
+    holder,
+    fault('sigstop', 'host4', 10, 13),
+    { ...holder, node: 'host1', atMs: 11_500 },
+  ];
+  const opened = (at: number) => request('broken', at, 14, { ...floating, connectedMs: 13_000 });
+  t.same(brokenBy(frozen, opened(11)), [], 'both holders have got its SYN');
+  t.same(brokenBy(frozen, opened(12)), [1]);
   const route = { ...VIP, entrance: 'published', node: 'host4' };
   t.same(brokenBy(cut, long('broken', 31, 31, { ...floating, route })), []);
 });
@@ -207,48 +341,23 @@ test('1: a floating address carries its connections beyond the loss of its holde
 test('1: a new connection is refused only if a fault has left no task or entrance', async (t) => {
   const refused = request('refused', 15);
   t.same(brokenBy(refused, fault('sigstop', 'host2', 10, 20)), [1], 'another task is left');
-  t.same(brokenBy(refused, fault('partition', 'host1', 14, 17)), []);
-  t.same(brokenBy(request('broken', 15), fault('sigstop', 'host1', 12, 15)), [1], 'a reset');
-  const held = request('refused', 15, 15, { route: vipOf('holding') });
-  t.same(brokenBy(held, fault('sigstop', 'host2', 10, 20)), []);
+  const absent = fault('sigstop', 'host1', 12, 17);
+  t.same(brokenBy(refused, absent), [1], 'an absent agent refuses nothing');
+  t.same(brokenBy(request('unreachable', 12, 15), absent), []);
+  t.same(brokenBy(request('broken', 15), absent), [1], 'a reset');
+  const both = (kind: Fault['kind']) => ['host2', 'host3'].map((node) => fault(kind, node, 10, 20));
+  t.same(brokenBy(refused, both('power-cut')), []);
+  t.same(brokenBy(refused, both('sigstop')), [1], 'the tasks are only silent');
+  t.same(brokenBy({ ...refused, route: vipOf('holding') }, both('power-cut')), [1]);
 });
 
-test('1: the last release is excused until its upgrade', async (t) => {
-  const upgrade = operation({ kind: 'upgrade', node: 'host1' }, 10, 12);
+test('1: an upgrade excuses no more than a restart', async (t) => {
+  const upgrade = operation({ kind: 'upgrade', node: 'host2' }, 10, 20);
   const judged = (event: Event) =>
     brokenIn(historyOf([upgrade, event], { ...PLAN, startsOld: true }));
-  t.same(judged(long('broken', 5)), []);
-  t.same(judged(long('broken', 15)), [1]);
-
-  const misdirected = lostDatagram(15, { outcome: 'misdirected' });
-  const containers: Plan = {
-    ...{ ...PLAN, startsOld: true },
-    services: [{ ...SERVICE, runtime: 'container' }],
-  };
-  const second = operation({ kind: 'upgrade', node: 'host2' }, 1, 2);
-  t.same(brokenIn(historyOf([upgrade, misdirected], containers)), []);
-  t.same(brokenIn(historyOf([second, upgrade, misdirected], containers)), [2]);
-  t.same(judged(misdirected), [2], 'a process');
-});
-
-test('2: a task may refuse while only the last release knows its port', async (t) => {
-  const starting: Event[] = [
-    { kind: 'started', atMs: 20_000, task: 'web4', service: 'web', node: 'host4' },
-    { kind: 'ready', atMs: 22_000, task: 'web4', addresses: ['address of web4'] },
-  ];
-  const direct = { route: { ...VIP, entrance: 'task' }, address: 'address of web4' };
-  const judged = (upgraded: readonly string[], event: Event, plan = PLAN) => {
-    const upgrades = upgraded.map((node) => operation({ kind: 'upgrade', node }, 1, 2));
-    return brokenIn(historyOf([upgrades, starting, event], { ...plan, startsOld: true }));
-  };
-  const early = request('refused', 21, 21, direct);
-  t.same(judged(['host1', 'host4'], early), []);
-  t.same(judged(['host1', 'host2', 'host3'], early), [], 'on the last release itself');
-  t.same(judged(['host1', 'host2', 'host4'], early), [2], 'host2 announces the port');
-  t.same(judged(['host1', 'host4'], request('refused', 23, 23, direct)), [2], 'it listens');
-  t.same(judged(['host1', 'host4'], request('refused', 21)), [2], 'the VIP has other tasks');
-  const published = { ...PLAN, services: [{ ...SERVICE, publishedPort: 80 }] };
-  t.same(judged(['host1', 'host4'], early, published), [2], 'a published port');
+  t.same(judged(long('late', 10, 20)), []);
+  t.same(judged(long('broken', 18)), [1]);
+  t.same(judged(stop('web2', 21)), [5]);
 });
 
 test('2: a planned operation fails no request', async (t) => {
@@ -311,6 +420,16 @@ test('3: no forbidden packet arrives after the command has succeeded', async (t)
   t.same(brokenBy(closure('rule'), arrival(13, 13, 'outside')), [], 'another client');
   t.same(brokenBy(closure('rule', { succeededMs: undefined }), arrival(13)), [], 'a failure');
   t.same(brokenBy(closure('rule', { unconfirmed: ['host1', 'host2'] }), arrival(13)), []);
+
+  const partial = closure('restriction', { unconfirmed: ['host2'] });
+  const enteredAt = (node: string) =>
+    request('answered', 13, 13, {
+      client: 'outside',
+      route: { ...vipOf('guarded'), entrance: 'published', node },
+      answer: { task: 'guarded2', atMs: 13_000 },
+    });
+  t.same(brokenBy(partial, enteredAt('host2')), []);
+  t.same(brokenBy(partial, enteredAt('host3')), [3], 'a node that has confirmed');
 });
 
 test('4: a sticky client keeps a living task', async (t) => {
@@ -321,7 +440,14 @@ test('4: a sticky client keeps a living task', async (t) => {
   t.same(brokenBy(home, fault('sigstop', 'host4', 10, 30), visits('sticky3', 10, 30)), [4]);
 
   t.same(brokenBy(home, pause, visits('sticky3', 10, 35), visits('sticky2', 35, 50)), []);
-  t.same(brokenBy(home, visits('sticky3', 10, 13), visits('sticky2', 13, 30)), [], 'a suspicion');
+  const detour = [...visits('sticky3', 10, 13), ...visits('sticky2', 13, 30)];
+  t.same(brokenBy(home, detour), [4], 'a short move');
+  t.same(brokenBy(home, detour, { kind: 'suspicion', node: 'host1', atMs: 10_000 }), []);
+  const byName = (visit: Exchange): Exchange => ({
+    ...visit,
+    route: { ...visit.route, hostName: 'a' },
+  });
+  t.same(brokenBy([...home, ...detour].map(byName)), [4], 'a client of a route');
   const ejection = { kind: 'ejection', node: 'host1', service: 'sticky', atMs: 10_000 } as const;
   const ejected = { ...ejection, untilMs: 25_000 };
   t.same(brokenBy(home, ejected, visits('sticky3', 10, 25), visits('sticky2', 25, 40)), []);
@@ -352,24 +478,6 @@ test('4: all nodes agree on the task of a sticky client', async (t) => {
   t.same(brokenBy(visits('sticky2', 20, 30), elsewhere('sticky3')), [4]);
   t.same(brokenBy(visits('sticky2', 20, 30), elsewhere('sticky2')), []);
   t.same(brokenBy(visits('sticky2', 20, 30), elsewhere('sticky3'), scale), []);
-
-  const upgrades = PLAN.nodes.map(({ name }) => operation({ kind: 'upgrade', node: name }, 10, 11));
-  const afterOldVisits = (...old: Exchange[][]) => {
-    const later = [visits('sticky2', 40, 50), visits('sticky3', 40, 50).map(atHost4)];
-    const history = [upgrades, old.flat().map(atHost4), ...later];
-    return brokenIn(historyOf(history, { ...PLAN, startsOld: true }));
-  };
-  t.same(afterOldVisits(visits('sticky2', 0, 5), visits('sticky3', 5, 10)), [], 'moved before');
-  t.same(afterOldVisits(visits('sticky3', 0, 5), visits('sticky2', 5, 10)), [4], 'moved after');
-  t.same(afterOldVisits(visits('sticky3', 0, 10)), [4], 'never moved');
-
-  const withNewTaskAt = (at: number) => {
-    const later = [visits('sticky2', 40, 50), visits('next', 40, 50).map(atHost4)];
-    const history = [upgrades, task('next', 'sticky', 'host4', at), ...later];
-    return brokenIn(historyOf(history, { ...PLAN, startsOld: true }));
-  };
-  t.same(withNewTaskAt(10.5), [], 'the last release has started the task');
-  t.same(withNewTaskAt(20), [4], 'an upgraded leader has started the task');
 });
 
 test('5: no short fault stops a healthy task', async (t) => {
@@ -383,12 +491,11 @@ test('5: no short fault stops a healthy task', async (t) => {
   t.same(brokenBy({ kind: 'vanished', atMs: 40_000, task: 'web2' }), [5]);
 
   const lost = fault('partition', 'host2', 1, 10);
-  t.same(brokenBy(stop('web2', 90), lost), [5], 'long after the return of its node');
-  t.same(brokenBy(stop('web2', 80), lost), [], 'it has waited for direct clients');
+  t.same(brokenBy(stop('web2', 60), lost), [5], 'long after the return of its node');
+  t.same(brokenBy(stop('web2', 50), lost), [], 'it has waited for direct clients');
 
   t.same(brokenBy(stopped, fault('sigstop', 'host2', 1, 38)), []);
   t.same(brokenBy(stopped, fault('partition', 'host2', 30, 38)), []);
-  t.same(brokenBy(stopped, fault('partition', 'host1', 30, 38)), [], 'the only manager');
   t.same(brokenBy(stopped, operation({ kind: 'drain', node: 'host2' }, 30, 50)), []);
   t.same(brokenBy(stopped, operation(UPDATE, 30, 50)), []);
   t.same(brokenBy(stopped, { kind: 'phase', atMs: 39_000, phase: 'removal' }), []);
@@ -424,11 +531,6 @@ test('8: a task stays with its volume, and is alone there', async (t) => {
   t.same(brokenBy(first, use('web3', 20, 2)), [], 'a task has died before its event');
   t.same(brokenBy(first, use('web3', 20, 0), fault('power-cut', 'host2', 5, 30)), [8]);
   t.same(brokenBy(first, use('web3', 20, 1, true), fault('partition', 'host2', 5, 19)), [8]);
-  const upgrades = PLAN.nodes.map(({ name }) => operation({ kind: 'upgrade', node: name }, 10, 15));
-  const upgraded = (moved: Event) =>
-    brokenIn(historyOf([first, upgrades, moved], { ...PLAN, startsOld: true }));
-  t.same(upgraded(use('web3', 12, 0)), [], 'before the last upgrade');
-  t.same(upgraded(use('web3', 20, 0)), [8]);
   const nodes = PLAN.nodes.map((node) => ({ ...node, hasEngine: true }));
   const flaws = judge(historyOf([], { ...PLAN, nodes })).map(({ text }) => text);
   t.ok(flaws.includes('the history has no volume'));
@@ -441,7 +543,7 @@ test('1: a cut uplink excuses only the traffic that needs it', async (t) => {
   t.same(brokenInSites(cut('host4'), lostDatagram(20, far(20))), [2], 'a third site');
   t.same(brokenInSites(cut('host2'), lostDatagram(20)), [2], 'within the site');
   t.same(brokenInSites(cut('host3'), long('broken', 21, 21, far(21))), [1], 'within the grace');
-  t.same(brokenInSites(cut('host3', 40), long('broken', 30, 30, far(30))), []);
+  t.same(brokenInSites(cut('host3', 40), stop('web3', 41), long('broken', 30, 30, far(30))), []);
   t.same(brokenInSites(cut('host1', 40), stop('web2', 41)), []);
   t.same(brokenInSites(cut('host1', 40), stop('web3', 41)), [5]);
 });
@@ -542,6 +644,7 @@ test('a run must be complete, and have traffic of each kind', async (t) => {
       ),
     ),
     { kind: 'arrival', atMs: 0, task: 'guarded2', client: 'client1', sentMs: 0 },
+    { kind: 'control', atMs: 0, client: 'client1', echoes: 1 },
     { kind: 'census', atMs: 0, counts: [] },
     { kind: 'leftovers', atMs: 0, found: [] },
   ];
@@ -549,6 +652,31 @@ test('a run must be complete, and have traffic of each kind', async (t) => {
   t.same(flaws(...complete.slice(1)), ['the history has no request to web by vip']);
   t.same(flaws(...complete.slice(0, -1)), ['the history has no leftovers']);
   t.same(flaws(...complete, { kind: 'problem', atMs: 0, text: 'a crash' }), ['a crash']);
+  t.same(flaws(...complete.filter(({ kind }) => kind !== 'control')), [
+    'the history has no control',
+  ]);
+
+  const requests = (length: number, more = {}) =>
+    Array.from({ length }, () => request('answered', 1, 1, more));
+  const inMinute = (...events: Event[][]) =>
+    flaws(...complete, ...traffic(0, 60), ...events.flat());
+  const direct = requests(50, directTo('web2'));
+  t.same(inMinute(requests(1_200), direct), []);
+  t.same(inMinute(requests(50), direct), ['all requests: 102 answers, expected at least 1200']);
+  t.same(inMinute(requests(1_200)), ['request to web by task: 1 answers, expected at least 15']);
+});
+
+test('the work of the judge grows only linearly with the failures', async (t) => {
+  const readsOf = (length: number) => {
+    let reads = 0;
+    const get = (target: Exchange, key: keyof Exchange) => {
+      reads += 1;
+      return target[key];
+    };
+    judge(historyOf(Array.from({ length }, () => new Proxy(long('late', 10, 30), { get }))));
+    return reads;
+  };
+  t.ok(readsOf(200) <= 2 * readsOf(100));
 });
 
 test('a report has the seed, the command, and the events of a violation', async (t) => {

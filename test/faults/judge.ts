@@ -1,14 +1,9 @@
 // Judges the history of a fault run by the nine guarantees.
-import {
-  type Count,
-  type Event,
-  type Exchange,
-  eventsOf,
-  type Route,
-  trafficName,
-} from './history.ts';
-import { hasSites, hasVolume, OUTSIDE, type Plan, type ServicePlan } from './plan.ts';
-import { isWithin, NEVER, overlap, type Span, Timeline } from './timeline.ts';
+import { type Count, type Event, eventsOf, type Route, trafficName } from './history.ts';
+import { GUARDED, hasSites, hasVolume, OUTSIDE, type Plan, type ServicePlan } from './plan.ts';
+import { coveredMs, NEVER, type Span } from './spans.ts';
+import { movedClients } from './sticky-judge.ts';
+import { Timeline } from './timeline.ts';
 import { guaranteeBrokenBy } from './traffic-judge.ts';
 
 export const GUARANTEES = {
@@ -21,7 +16,8 @@ export const GUARANTEES = {
   7: 'Nothing is left after the removal of all services',
   8: 'A task finds the data of all its predecessors on its volume, and none of them still runs',
   9: 'No plaintext travels between sites',
-  run: 'The run is complete, has traffic of each kind, and no agent crashes',
+  run: 'The run is complete, has enough traffic of each kind, and no agent crashes',
+  overloaded: 'The machine keeps up with the run',
 } as const;
 
 export interface Violation {
@@ -31,10 +27,12 @@ export interface Violation {
   readonly events: readonly Event[];
 }
 
-/** Time for which a client must meet the same task before that task counts as the client's own. */
-const STAY_MS = 8_000;
-/** Time after which a client repeats its SYN, which diverts the connection. */
-const SYN_RETRY_MS = 1_000;
+/** Minimum numbers of answered requests per second. The clients send at least 50, and 1.6 per kind. */
+const REQUEST_RATE_MIN = 20;
+const KIND_RATE_MIN = 0.25;
+/** Limits of the machine's stalls. Longer ones are faults that the plan does not have. */
+const STALL_MS_MAX = 3_000;
+const STALLED_SHARE_MAX = 0.2;
 
 export function judge(history: readonly Event[]): Violation[] {
   const timeline = new Timeline(history);
@@ -48,6 +46,8 @@ export function judge(history: readonly Event[]): Violation[] {
     lostVolumes,
     plaintext,
     flawsOfRun,
+    thinTraffic,
+    overload,
   ];
   return checks.flatMap((check) => check(timeline));
 }
@@ -67,127 +67,46 @@ function forbiddenArrivals(timeline: Timeline): Violation[] {
   return (['rule', 'restriction'] as const).flatMap((barrier) =>
     timeline.closures(barrier).flatMap(({ forbid, permit }): Violation[] => {
       const { succeededMs = NEVER, unconfirmed = [] } = forbid;
-      const events = arrivals.filter(({ client, task, sentMs, atMs }) => {
+      const permittedMs = permit?.beganMs ?? NEVER;
+      const events: Event[] = arrivals.filter(({ client, task, sentMs, atMs }) => {
         if ((client === OUTSIDE) !== (barrier === 'restriction')) return false;
-        if (sentMs <= succeededMs || atMs >= (permit?.beganMs ?? NEVER)) return false;
+        if (sentMs <= succeededMs || atMs >= permittedMs) return false;
         // The entry node alone enforces a restriction. Either end's node enforces a rule.
         const guards = [client, task].map((id) => timeline.task(id)?.node ?? '');
         return barrier === 'restriction'
           ? unconfirmed.length === 0
           : !guards.every((node) => unconfirmed.includes(node));
       });
+      if (barrier === 'restriction' && unconfirmed.length > 0) {
+        events.push(...admitted(timeline, { fromMs: succeededMs, toMs: permittedMs }, unconfirmed));
+      }
       const text = `${events.length} messages passed a ${barrier}`;
       return events.length === 0 ? [] : [{ guarantee: 3, text, events }];
     }),
   );
 }
 
-/**
- * Finds the clients that have settled with another task although their own task lives. A suspicion,
- * an ejection or an update may divert connections, so a client must only return afterwards. Each node
- * remembers clients on its own, so each entrance counts separately.
- */
-function movedClients(timeline: Timeline): Violation[] {
-  const visits = eventsOf(timeline.history, 'exchange').filter(
-    ({ style, outcome, route, atMs, openedMs }) =>
-      style === 'request' &&
-      outcome === 'answered' &&
-      timeline.service(route.service)?.balance === 'client' &&
-      // The HTTP proxy remembers no client, so scaling may move one.
-      route.hostName === undefined &&
-      (route.entrance === 'vip' || route.entrance === 'published') &&
-      atMs - openedMs < SYN_RETRY_MS,
+/** Finds the connections that a confirmed node has let in. An arrival does not show its entry node. */
+function admitted({ history }: Timeline, closed: Span, unconfirmed: readonly string[]): Event[] {
+  return eventsOf(history, 'exchange').filter(
+    ({ route: { service, node }, openedMs, answer }) =>
+      service === GUARDED &&
+      node !== undefined &&
+      !unconfirmed.includes(node) &&
+      closed.fromMs < openedMs &&
+      (answer?.atMs ?? NEVER) < closed.toMs,
   );
-  const clients = Map.groupBy(visits, (one) => `${one.client} ${one.source} ${one.route.host}`);
-  const stays = [...clients.values()].map((own) => follow(timeline, own));
-  const homes = stays.flatMap(({ home }) => home ?? []);
-  return [...stays.flatMap(({ violations }) => violations), ...disagreements(timeline, homes)];
-}
-
-/**
- * Finds the clients that end at different tasks. Only scaling lets the nodes' memories differ. The
- * last release knows no slots, and the history names no leader. A task that starts before all
- * managers are upgraded therefore counts as scaling of its service.
- */
-function disagreements(timeline: Timeline, homes: readonly Exchange[]): Violation[] {
-  const { operations, tasks, plan } = timeline;
-  const managers = plan.nodes.filter(({ isManager }) => isManager);
-  const underOldLeader = {
-    fromMs: operations[0]?.beganMs ?? NEVER,
-    toMs: Math.max(...managers.map(({ name }) => timeline.upgradedMs(name))),
-  };
-  const scaled = [
-    ...operations.flatMap(({ operation: one }) => (one.kind === 'scale' ? one.service : [])),
-    ...tasks.flatMap((task) => (isWithin(task.startedMs, underOldLeader) ? task.service : [])),
-  ];
-  const unscaled = homes.filter(({ route }) => !scaled.includes(route.service));
-  return [...Map.groupBy(unscaled, ({ client, source }) => `${client} ${source}`).values()]
-    .filter((events) => new Set(events.map(({ answer }) => answer?.task)).size > 1)
-    .map((events) => ({ guarantee: 4, text: "nodes disagree on a client's task", events }));
-}
-
-/** Returns the moves of a client at one entrance, and its last visit if that met its slot's task. */
-function follow(timeline: Timeline, visits: readonly Exchange[]) {
-  const violations: Violation[] = [];
-  const entryOutages = timeline.entryOutages(visits[0]!);
-  const entry = visits[0]!.route.node ?? timeline.task(visits[0]!.client)?.node ?? '';
-  const ejections = eventsOf(timeline.history, 'ejection')
-    .filter(({ node, service }) => node === entry && service === visits[0]!.route.service)
-    .map(({ atMs, untilMs }) => ({ fromMs: atMs, toMs: untilMs }));
-  /** Latest visit to the client's own task. */
-  let home: Exchange | undefined;
-  /** First of the undisturbed visits that have met the same task. */
-  let since: Exchange | undefined;
-  for (const visit of visits.filter(({ openedMs }) => openedMs > timeline.upgradedMs(entry))) {
-    const own = timeline.task(home?.answer?.task);
-    const away = { fromMs: home?.atMs ?? NEVER, toMs: visit.atMs };
-    const isForgotten = entryOutages.some((one) => one.cause === 'power-cut' && overlap(one, away));
-    if (isForgotten || (own !== undefined && Math.min(own.lostMs, own.endedMs) <= visit.atMs))
-      home = undefined;
-    // Without a task of its own, the client may be on a substitute for any task of the service.
-    const concerned = timeline.tasks.filter(({ id, service }) =>
-      home === undefined ? service === visit.route.service : id === own?.id,
-    );
-    const disturbances: Span[] = [
-      ...entryOutages,
-      ...ejections,
-      ...concerned.flatMap((task) => [
-        ...timeline.changesOf(task),
-        ...timeline.awaitedSpans(task),
-        ...timeline.outagesOf(task.node),
-      ]),
-    ];
-    const stay = { fromMs: since?.openedMs ?? NEVER, toMs: visit.atMs };
-    const isSame = since?.answer?.task === visit.answer?.task;
-    if (since === undefined || !isSame || disturbances.some((span) => overlap(span, stay))) {
-      since = visit;
-    }
-    const isAtHome = home?.answer?.task === visit.answer?.task;
-    if (!isAtHome && visit.openedMs - since.openedMs < STAY_MS) continue;
-    if (!isAtHome && home !== undefined) {
-      const text = `a client of ${visit.route.service} has left its living task`;
-      violations.push({ guarantee: 4, text, events: [home, since, visit] });
-    }
-    home = visit;
-  }
-  // The last release overwrites a client's task on a suspicion, and its successor keeps that task.
-  const oldTasks = visits
-    .filter(({ openedMs }) => openedMs <= timeline.upgradedMs(entry))
-    .map(({ answer }) => answer?.task);
-  const isInherited = new Set(oldTasks).size > 1 && oldTasks.at(-1) === home?.answer?.task;
-  return { violations, home: home === visits.at(-1) && !isInherited ? home : undefined };
 }
 
 function stoppedTasks(timeline: Timeline): Violation[] {
   const { history } = timeline;
-  const removal = eventsOf(history, 'phase').find(({ phase }) => phase === 'removal');
   const stops = [...eventsOf(history, 'signalled'), ...eventsOf(history, 'vanished')];
   return stops.flatMap((stop): Violation[] => {
     const task = timeline.task(stop.task)!;
     const isAllowed =
-      stop.atMs >= (removal?.atMs ?? NEVER) ||
+      stop.atMs >= timeline.removalMs ||
       task.lostMs < NEVER ||
-      (stop.kind === 'signalled' && timeline.changesOf(task).some((op) => isWithin(stop.atMs, op)));
+      (stop.kind === 'signalled' && task.stoppedBy !== undefined);
     const text = `a task on ${task.node} has ${stop.kind === 'signalled' ? 'been stopped' : 'vanished'}`;
     return isAllowed ? [] : [{ guarantee: 5, text, events: [stop] }];
   });
@@ -216,12 +135,10 @@ function leftovers({ history }: Timeline): Violation[] {
     .map((event) => ({ guarantee: 7, text: `${event.found.length} leftovers`, events: [event] }));
 }
 
-/** Checks the tasks with a volume. An upgraded cluster may move them until its last upgrade. */
 function lostVolumes(timeline: Timeline): Violation[] {
-  const boundMs = Math.max(...timeline.plan.nodes.map(({ name }) => timeline.upgradedMs(name)));
   return eventsOf(timeline.history, 'volume').flatMap((use, index, all): Violation[] => {
     const before = all[index - 1];
-    if (before === undefined || use.atMs < boundMs) return [];
+    if (before === undefined) return [];
     if (!use.isShared && use.earlier > before.earlier) return [];
     const text = use.isShared ? 'two tasks write to one volume' : 'a task has lost its data';
     return [{ guarantee: 8, text, events: [before, use] }];
@@ -249,9 +166,51 @@ function flawsOfRun({ history, plan }: Timeline): Violation[] {
   }
   const traffic = plan.services.flatMap((service) => expectedTraffic(plan, service));
   const optional = [...(hasVolume(plan) ? ['volume'] : []), ...(hasSites(plan) ? ['capture'] : [])];
-  return [...traffic, 'arrival', 'census', 'leftovers', ...optional]
+  return [...traffic, 'control', 'arrival', 'census', 'leftovers', ...optional]
     .filter((expected) => !seen.has(expected))
     .map((missing) => ({ guarantee: 'run', text: `the history has no ${missing}`, events: [] }));
+}
+
+/** Returns the time in which the clients open connections. */
+function trafficSpan({ history }: Timeline): Span {
+  const [fromMs, toMs] = ['running', 'steady'].map(
+    (name) =>
+      (eventsOf(history, 'phase').find(({ phase }) => phase === name) ?? history.at(-1)!).atMs,
+  ) as [number, number];
+  return { fromMs, toMs };
+}
+
+function thinTraffic(timeline: Timeline): Violation[] {
+  const { fromMs, toMs } = trafficSpan(timeline);
+  const requests = eventsOf(timeline.history, 'exchange').filter(
+    ({ style, outcome }) => style === 'request' && outcome === 'answered',
+  );
+  const demand = (name: string, count: number, rate: number): Violation[] => {
+    const min = Math.floor((rate * (toMs - fromMs)) / 1_000);
+    const text = `${name}: ${count} answers, expected at least ${min}`;
+    return count < min ? [{ guarantee: 'run', text, events: [] }] : [];
+  };
+  const kinds = Map.groupBy(requests, ({ style, route }) => trafficName(style, route));
+  return [
+    ...demand('all requests', requests.length, REQUEST_RATE_MIN),
+    ...[...kinds].flatMap(([name, { length }]) => demand(name, length, KIND_RATE_MIN)),
+  ];
+}
+
+/** Returns the longest stall of the machine, and the stalled share of the traffic's time. */
+export function measureStalls(timeline: Timeline): { longestMs: number; share: number } {
+  const span = trafficSpan(timeline);
+  return {
+    longestMs: Math.max(0, ...timeline.stalls.map(({ fromMs, toMs }) => toMs - fromMs)),
+    share: coveredMs(span, timeline.stalls) / Math.max(span.toMs - span.fromMs, 1),
+  };
+}
+
+function overload(timeline: Timeline): Violation[] {
+  const { longestMs, share } = measureStalls(timeline);
+  if (longestMs <= STALL_MS_MAX && share <= STALLED_SHARE_MAX) return [];
+  const text = `expected stalls of at most ${STALL_MS_MAX} ms, in ${100 * STALLED_SHARE_MAX}% of the time`;
+  return [{ guarantee: 'overloaded', text, events: [] }];
 }
 
 function expectedTraffic(plan: Plan, one: ServicePlan): string[] {

@@ -118,6 +118,9 @@ export class LabNode {
         const untilMs = nowMs() + Date.parse(until) - Date.now();
         this.#journal.record({ kind: 'ejection', node: this.name, service, untilMs });
       }
+      if (line.includes('"change":"suspected"')) {
+        this.#journal.record({ kind: 'suspicion', node: this.name });
+      }
       const change = /"floating address (taken|released)"/.exec(line)?.[1];
       if (change === undefined) return;
       this.#recordHolder((JSON.parse(line) as { address: string }).address, change === 'taken');

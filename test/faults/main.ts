@@ -22,6 +22,7 @@ const { values: flags } = parseArgs({
     'busy-loops': { type: 'string', default: '0' },
     jobs: { type: 'string', default: '1' },
     sites: { type: 'boolean', default: false },
+    keep: { type: 'boolean', default: false },
     judge: { type: 'string' },
   },
 });
@@ -61,6 +62,7 @@ async function runInProcesses(seeds: readonly number[], seconds: number, jobs: n
   const work = async () => {
     for (let seed = waiting.shift(); seed !== undefined; seed = waiting.shift()) {
       const args = [import.meta.filename, '--seeds', `${seed}`, '--seconds', `${seconds}`];
+      if (flags.keep) args.push('--keep');
       if (flags.sites) args.push('--sites');
       const [status] = await once(spawn(process.execPath, args, { stdio: 'inherit' }), 'exit');
       if (status !== 0) failed.push(seed);
@@ -87,7 +89,8 @@ if (flags.judge !== undefined) {
     spawn('sh', ['-c', BUSY_LOOP], { stdio: 'ignore' }).unref();
   if (seeds.length > 1) await runInProcesses(seeds, seconds, jobs);
   else {
-    const { history, violations, evidence } = await run(drawPlan(seeds[0]!, seconds, flags.sites));
+    const plan = drawPlan(seeds[0]!, seconds, flags.sites);
+    const { history, violations, evidence } = await run(plan, flags.keep);
     print(history, violations, evidence);
   }
 }

@@ -1,13 +1,16 @@
 // Injects the faults of a plan.
-import { rmSync, statfsSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync, statfsSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import type { Task } from '../../src/core/docker-api.ts';
 import { killMember } from '../support/lab/faults.ts';
 import { nowMs } from './history.ts';
 import type { LabNode } from './lab-node.ts';
 import type { Fault } from './plan.ts';
+import { NEVER } from './spans.ts';
 import type { Testbed } from './testbed.ts';
+import { Timeline } from './timeline.ts';
 
 /** Times for which a slowly starting agent runs and stands still, in turn. */
 const SLOW_RUN_MS = 20;
@@ -17,7 +20,7 @@ const FLUSH_INTERVAL_MS = 3_000;
 /** Ruleset of a client that gets no answers, but still finds its neighbors. */
 const DEAF = `add table inet deaf
   add chain inet deaf input { type filter hook input priority 0; }
-  add rule inet deaf input meta l4proto { tcp, udp } drop`;
+  add rule inet deaf input iif != lo meta l4proto { tcp, udp } drop`;
 /** Routing rules of wg-quick for a full tunnel. */
 const VPN_RULES = ['not fwmark 51820 table 51820', 'table main suppress_prefixlength 0'];
 
@@ -37,10 +40,9 @@ const INJECTIONS: Readonly<Record<Fault['kind'], Injection>> = {
     };
     await Promise.all([node.start(), throttle()]);
   },
-  'lost-leader': (_, node, durationMs) => {
-    killMember(node.agent);
-    return keepAway(node, 'SIGKILL', durationMs);
-  },
+  'lost-leader': loseManager,
+  'lost-quorum': loseManager,
+  'task-crash': crashServers,
   partition: async ({ lab }, node, durationMs) => {
     lab.cut([node.host]);
     await delay(durationMs);
@@ -89,6 +91,42 @@ const INJECTIONS: Readonly<Record<Fault['kind'], Injection>> = {
     await lab.exec(host, ['sysctl', '-qw', 'net.ipv4.conf.eth0.forwarding=1']);
   },
 };
+
+function loseManager(_: Testbed, node: LabNode, durationMs: number): Promise<void> {
+  killMember(node.agent);
+  return keepAway(node, 'SIGKILL', durationMs);
+}
+
+/** Kills the tasks of a node that have clients, and waits until the leader knows of their end. */
+async function crashServers(bed: Testbed, { name }: LabNode): Promise<void> {
+  const timeline = new Timeline(bed.journal.read());
+  const victims = timeline.tasks.filter(
+    ({ node, service, endedMs }) => node === name && endedMs === NEVER && timeline.service(service),
+  );
+  for (const [task, pid] of serverPids(bed)) {
+    if (!victims.some(({ id }) => id === task)) continue;
+    bed.journal.record({ kind: 'crashed', task });
+    process.kill(pid, 'SIGKILL');
+  }
+  await bed.until(`the tasks of ${name} have failed`, async () => {
+    const tasks = await Promise.all(victims.map(({ id }) => bed.call<Task>('GET', `/tasks/${id}`)));
+    return tasks.filter(({ Status }) => Status.State !== 'failed').map(({ ID }) => ID);
+  });
+}
+
+/** Returns the task and the process of each server of this run, also of those in containers. */
+function serverPids({ journal }: Testbed): [task: string, pid: number][] {
+  return readdirSync('/proc').flatMap((pid): [string, number][] => {
+    const read = (name: string) => readFileSync(`/proc/${pid}/${name}`, 'utf8').split('\0');
+    try {
+      if (read('cmdline')[1] !== journal.path) return [];
+      const variable = read('environ').find((text) => text.startsWith('TASK='))!;
+      return [[variable.slice('TASK='.length), Number(pid)]];
+    } catch {
+      return []; // The entry is no process, or the process has ended meanwhile.
+    }
+  });
+}
 
 async function keepAway(node: LabNode, signal: 'SIGTERM' | 'SIGKILL', durationMs: number) {
   await node.stop(signal);

@@ -1,6 +1,6 @@
 // Carries out the planned operations of a plan.
 import { setTimeout as delay } from 'node:timers/promises';
-import type { NodeSpec, Service } from '../../src/core/docker-api.ts';
+import type { Service } from '../../src/core/docker-api.ts';
 import type { ServiceSpec } from '../../src/core/service-spec.ts';
 import { RELEASE_STOP_MS } from '../releases/release.ts';
 import { SiteClient } from '../support/http/site-client.ts';
@@ -39,9 +39,8 @@ export async function operate(
       return [];
     }
     case 'drain':
-      for (const Availability of ['drain', 'active'] as const) {
-        await bed.edit<NodeSpec>(`/nodes/${operation.node}`, (spec) => ({ ...spec, Availability }));
-        await workload.settle();
+      for (const flags of [['drain', '--wait'], ['active']]) {
+        await bed.manager.agent.weft('node', 'update', '--availability', ...flags, operation.node);
       }
       return [];
     case 'restart':
@@ -50,12 +49,6 @@ export async function operate(
       await node.stop('SIGTERM', operation.kind === 'upgrade' ? RELEASE_STOP_MS : undefined);
       node.install();
       await node.start();
-      if (operation.kind === 'upgrade' && node === bed.nodes.at(-1)) {
-        await bed.until('tasks wait for their volumes', async () => {
-          await bed.manager.agent.weft('update', '--local-volumes', 'wait');
-          return [];
-        });
-      }
       return [];
     }
     case 'route':
@@ -70,19 +63,6 @@ export async function operate(
     case 'forbid':
     case 'permit':
       return await changeBarrier(bed, operation);
-  }
-}
-
-/**
- * Keeps each stop as short as the plan assumes, although the clients of `tasks.SERVICE` never leave.
- * The last release refuses the label.
- */
-export async function shortenProxyDelays(bed: Testbed): Promise<void> {
-  for (const { name } of bed.plan.services) {
-    await editService(bed, name, (spec) => ({
-      ...spec,
-      Labels: { ...spec.Labels, 'weft.proxy-delay': '1s' },
-    }));
   }
 }
 

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { drawPlan, FAULT_KINDS, hasProxy, ROUTER_FAULT_KINDS, STATEFUL } from './plan.ts';
+import { drawPlan, FAULT_KINDS, ROUTER_FAULT_KINDS, STATEFUL, type Step } from './plan.ts';
 
 const PLANS = Array.from({ length: 30 }, (_, index) => drawPlan(index + 1, 180));
 const STEPS = PLANS.flatMap(({ steps }) => steps);
@@ -7,6 +7,10 @@ const SERVICES = PLANS.flatMap(({ services }) => services);
 
 function distinct(values: readonly unknown[]): string[] {
   return [...new Set(values.filter((value) => value !== undefined).map(String))].sort();
+}
+
+function kindsOf(steps: readonly Step[]): string[] {
+  return steps.flatMap(({ faults = [] }) => faults.map(({ kind }) => kind));
 }
 
 test('a seed determines its plan, and a shorter plan is the start of a longer one', async (t) => {
@@ -30,27 +34,35 @@ test('the default seeds draw every kind of cluster and service', async (t) => {
 test('the default seeds draw every operation and fault', async (t) => {
   const operations = 'canary drain forbid permit restart route scale update upgrade'.split(' ');
   t.same(distinct(STEPS.map(({ operation }) => operation?.kind)), operations);
-  t.same(distinct(STEPS.map(({ fault }) => fault?.kind)), FAULT_KINDS.toSorted());
+  t.same(distinct(kindsOf(STEPS)), FAULT_KINDS.toSorted());
   t.ok(
-    PLANS.some(({ steps }) => steps.every(({ fault }) => fault === undefined)),
+    PLANS.some(({ steps }) => steps.every(({ faults }) => faults === undefined)),
     'no fault',
   );
   t.ok(
     STEPS.some(({ operation }) => operation?.kind === 'update' && operation.service === STATEFUL),
   );
-  const durations = STEPS.flatMap(({ fault }) => fault?.durationMs ?? []);
+  const durations = STEPS.flatMap(({ faults = [] }) => faults)
+    .filter(({ kind }) => kind !== 'task-crash')
+    .map(({ durationMs }) => durationMs);
   t.ok(Math.min(...durations) >= 1_000 && Math.max(...durations) <= 25_000);
   const duringRules = STEPS.filter(
     (step) => step.operation?.kind === 'forbid' && step.isFaultFirst,
   );
-  t.same(distinct(duringRules.map(({ fault }) => fault?.kind)), ['sigkill', 'sigstop']);
+  t.same(distinct(kindsOf(duringRules)), ['sigkill', 'sigstop']);
 });
 
-test('each run without the last release has routes, on every kind of network', async (t) => {
-  t.same(
-    PLANS.map(hasProxy),
-    PLANS.map(({ startsOld }) => !startsOld),
-  );
+test('even short plans have faults during an update, two faults, crashes and a lost quorum', async (t) => {
+  const steps = PLANS.flatMap(({ seed }) => drawPlan(seed, 60).steps);
+  const pairs = steps.filter(({ faults }) => faults?.length === 2);
+  t.not(kindsOf(steps.filter(({ operation }) => operation?.kind === 'update')).length, 0);
+  t.ok(kindsOf(steps).includes('task-crash'));
+  t.ok(kindsOf(pairs).includes('lost-quorum'));
+  t.ok(pairs.some((step) => distinct(kindsOf([step])).length === 2));
+  t.ok(pairs.every(({ faults = [] }) => faults[0]?.node !== faults[1]?.node));
+});
+
+test('the default seeds draw routes on every kind of network', async (t) => {
   const routed = SERVICES.filter(({ hostName }) => hostName !== undefined);
   t.same(distinct(routed.map(({ name }) => name)), [
     'bare',
@@ -76,7 +88,7 @@ test('ten seeds across sites draw both modes, and the steps of sites', async (t)
   const layouts = plans.map(({ nodes }) => nodes.map((n) => `${n.site}${n.isManager ? 'm' : ''}`));
   t.same(distinct(layouts), ['1m,2m,3m,2', '1m,2m,3m,2,1']);
   const faults = [...FAULT_KINDS, ...ROUTER_FAULT_KINDS].sort();
-  t.same(distinct(steps.map(({ fault }) => fault?.kind)), faults);
+  t.same(distinct(kindsOf(steps)), faults);
   const modes = steps.map(({ operation }) =>
     operation?.kind === 'encryption' ? operation.mode : undefined,
   );

@@ -12,6 +12,8 @@ export const CLIENTS = 'client';
 export const STATEFUL = 'stateful';
 /** Name of the service without a network, which only the HTTP proxy reaches. */
 export const BARE = 'bare';
+/** Backlog that a burst of connections overflows. */
+export const SMALL_BACKLOG = 5;
 
 export interface NodePlan {
   readonly name: string;
@@ -74,6 +76,8 @@ export const FAULT_KINDS = [
   'sigstop',
   'slow-start',
   'lost-leader',
+  'lost-quorum',
+  'task-crash',
   'partition',
   'lost-replies',
   'full-run-directory',
@@ -81,6 +85,9 @@ export const FAULT_KINDS = [
   'vpn',
   'no-forwarding',
 ] as const;
+
+/** Faults of one node, which can accompany an update or each other. */
+const COMBINED_KINDS = ['sigterm', 'sigkill', 'sigstop', 'partition', 'power-cut'] as const;
 
 /** Faults of the router of a host's site. */
 export const ROUTER_FAULT_KINDS = ['cut-uplink', 'lost-conntrack'] as const;
@@ -92,11 +99,12 @@ export interface Fault {
   readonly durationMs: number;
 }
 
-/** Operation, fault, or both. The cluster settles after each step. */
+/** Operation, faults, or both. The cluster settles after each step. */
 export interface Step {
   readonly operation?: Operation;
-  readonly fault?: Fault;
-  /** True if the operation begins during the fault. Otherwise the fault follows its command. */
+  /** Faults that begin together, on different nodes. */
+  readonly faults?: readonly Fault[];
+  /** True if the operation begins during the faults. Otherwise they follow its command. */
   readonly isFaultFirst?: boolean;
   /** Time without a change after the cluster has settled. */
   readonly calmMs: number;
@@ -180,7 +188,6 @@ export function drawPlan(seed: number, seconds: number, isAcrossSites = false): 
     hasEngine: index >= count - engines,
     ...(isAcrossSites && { site: SITES[index]! }),
   }));
-  // The last release cannot advertise the address of a router.
   const startsOld = !isAcrossSites && dice.chance(1 / 4);
   const encryption = isAcrossSites ? dice.pick(ENCRYPTIONS) : undefined;
   const networks = (['fast', 'userspace', 'encrypted'] as const).map((name) => ({
@@ -188,15 +195,14 @@ export function drawPlan(seed: number, seconds: number, isAcrossSites = false): 
     hasIpv6: dice.chance(1 / 2),
   }));
   const unrouted = drawServices(dice, networks, engines > 0);
-  // The last release has no routes. Their own dice leave the other choices of a seed alone.
-  const httpDice = startsOld ? undefined : new Dice(~seed);
-  const services = httpDice === undefined ? unrouted : withRoutes(httpDice, unrouted);
+  const httpDice = new Dice(~seed);
+  const services = withRoutes(httpDice, unrouted);
   const steps: Step[] = startsOld
     ? nodes.map(({ name }) => ({ operation: { kind: 'upgrade', node: name }, calmMs: 2_000 }))
     : [];
   for (const step of drawSteps(dice, nodes, unrouted, encryption)) {
     if (steps.reduce((sum, one) => sum + usualMs(one), 0) >= seconds * 1_000) break;
-    if (httpDice?.chance(HTTP_STEP_SHARE)) steps.push(drawHttpStep(httpDice, services));
+    if (httpDice.chance(HTTP_STEP_SHARE)) steps.push(drawHttpStep(httpDice, services));
     steps.push(step);
     if (engines > 0 && step.operation?.kind === 'update') steps.push(STATEFUL_UPDATE);
   }
@@ -212,13 +218,9 @@ export function hasVolume({ nodes }: Plan): boolean {
   return nodes.some(({ hasEngine }) => hasEngine);
 }
 
-export function hasProxy({ services }: Plan): boolean {
-  return services.some(({ hostName }) => hostName !== undefined);
-}
-
-function usualMs({ operation, fault, calmMs }: Step): number {
+function usualMs({ operation, faults = [], calmMs }: Step): number {
   const operationMs = operation === undefined ? 0 : OPERATION_MS[operation.kind];
-  return Math.max(operationMs, fault === undefined ? 0 : fault.durationMs + SETTLING_MS) + calmMs;
+  return Math.max(operationMs, ...faults.map((one) => one.durationMs + SETTLING_MS)) + calmMs;
 }
 
 function drawServices(
@@ -238,7 +240,7 @@ function drawServices(
     isMetered: false,
     hasAllowList: dice.chance(1 / 2),
     publishedPort: dice.chance(1 / 2) ? ++port : undefined,
-    backlog: dice.pick([5, 128]),
+    backlog: dice.pick([SMALL_BACKLOG, 128]),
     listenDelayMs: dice.pick([0, 2_000]),
     ...fixed,
   });
@@ -293,26 +295,21 @@ function* drawSteps(
   // A run deals only about half of the deck, so the cards of the sites count twice.
   const deck = [
     ...operations,
-    ...(hasFaults ? FAULT_KINDS : []),
+    ...(hasFaults ? ([...FAULT_KINDS, 'disturbed-update', 'two-faults'] as const) : []),
     ...(firstMode === undefined ? [] : [...ofSites, ...ofSites]),
   ];
   let mode = firstMode;
   const anyNode = () => dice.pick(nodes).name;
   const nameOf = (test: (service: ServicePlan) => boolean) =>
     dice.pick(services.filter((service) => service.name !== GUARDED && test(service))).name;
-  const fault = (kind: Fault['kind'], node: string): Fault => ({
-    kind,
-    node: kind === 'lost-replies' ? OUTSIDE : node,
-    durationMs: dice.chance(1 / 2) ? dice.between(1_000, 4_000) : dice.between(4_000, 25_000),
-  });
   for (;;) {
     for (const card of dice.shuffle(deck)) {
       const calmMs = dice.between(2_000, 6_000);
-      if (card === 'update') {
+      if (card === 'update' || card === 'disturbed-update') {
         const order = dice.pick(ORDERS);
-        const operation = { kind: card, service: nameOf(() => true), order };
-        const losesLeader = hasFaults && dice.chance(1 / 4);
-        yield { operation, ...(losesLeader && { fault: fault('lost-leader', anyNode()) }), calmMs };
+        const operation = { kind: 'update', service: nameOf(() => true), order } as const;
+        const faults = [drawFault(dice, dice.pick(['lost-leader', ...COMBINED_KINDS]), anyNode())];
+        yield { operation, ...(card === 'disturbed-update' && { faults }), calmMs };
       } else if (card === 'canary') {
         const service = nameOf(({ holds }) => !holds);
         yield { operation: { kind: card, service, isPromoted: dice.chance(1 / 2) }, calmMs };
@@ -327,13 +324,42 @@ function* drawSteps(
       } else if (card === 'rule') {
         const barrier = dice.chance(3 / 4) ? 'rule' : 'restriction';
         // The first node takes the command, and so must stay.
-        const away = fault(dice.pick(['sigstop', 'sigkill']), dice.pick(nodes.slice(1)).name);
-        const beside = hasFaults && { fault: away, isFaultFirst: dice.chance(3 / 4) };
+        const away = drawFault(
+          dice,
+          dice.pick(['sigstop', 'sigkill']),
+          dice.pick(nodes.slice(1)).name,
+        );
+        const beside = hasFaults && { faults: [away], isFaultFirst: dice.chance(3 / 4) };
         yield { operation: { kind: 'forbid', barrier }, ...beside, calmMs: 2_000 };
         yield { operation: { kind: 'permit', barrier }, calmMs };
       } else {
-        yield { fault: fault(card, anyNode()), calmMs };
+        yield { faults: drawFaults(dice, card, nodes), calmMs };
       }
     }
   }
+}
+
+function drawFaults(
+  dice: Dice,
+  card: Fault['kind'] | 'two-faults',
+  nodes: readonly NodePlan[],
+): Fault[] {
+  if (card === 'two-faults') {
+    const kinds = dice.shuffle(COMBINED_KINDS);
+    const pair = dice.shuffle(nodes).slice(0, 2);
+    return pair.map(({ name }, index) => drawFault(dice, kinds[index]!, name));
+  }
+  const fault = drawFault(dice, card, dice.pick(nodes).name);
+  if (card !== 'lost-quorum') return [fault];
+  const majority = dice.shuffle(nodes.filter(({ isManager }) => isManager)).slice(0, 2);
+  return majority.map(({ name }) => ({ ...fault, node: name }));
+}
+
+function drawFault(dice: Dice, kind: Fault['kind'], node: string): Fault {
+  const durationMs = dice.chance(1 / 2) ? dice.between(1_000, 4_000) : dice.between(4_000, 25_000);
+  return {
+    kind,
+    node: kind === 'lost-replies' ? OUTSIDE : node,
+    durationMs: kind === 'task-crash' ? 0 : durationMs,
+  };
 }

@@ -1,7 +1,7 @@
 // Formats the result of a fault run.
 import { type Event, eventsOf } from './history.ts';
-import { GUARANTEES, type Violation } from './judge.ts';
-import { hasProxy, hasSites, OUTSIDE } from './plan.ts';
+import { GUARANTEES, measureStalls, type Violation } from './judge.ts';
+import { hasSites, OUTSIDE } from './plan.ts';
 import { Timeline } from './timeline.ts';
 
 /** Maximum number of events that are printed for one kind of violation, and for one guarantee. */
@@ -14,7 +14,9 @@ const CONTEXT_MS = 20_000;
 
 /** Returns one line with the seed, the verdict and the size of a run. */
 export function summarize(history: readonly Event[], violations: readonly Violation[]): string {
-  const { plan, operations } = new Timeline(history);
+  const timeline = new Timeline(history);
+  const { plan, operations } = timeline;
+  const { longestMs, share } = measureStalls(timeline);
   const broken = [...new Set(violations.map(({ guarantee }) => guarantee))].sort();
   const exchanges = eventsOf(history, 'exchange').filter(({ style }) => style !== 'datagram');
   const failures = exchanges.filter(({ outcome }) => outcome !== 'answered' && outcome !== 'late');
@@ -23,14 +25,15 @@ export function summarize(history: readonly Event[], violations: readonly Violat
     plan.nodes[1]?.isManager ? '3 managers' : '1 manager',
     ...(plan.nodes.some(({ hasEngine }) => hasEngine) ? ['containers'] : []),
     ...(hasSites(plan) ? [`3 sites, encryption ${plan.encryption}`] : []),
-    ...(hasProxy(plan) ? ['HTTP routes'] : []),
     ...(plan.startsOld ? ['upgrade'] : []),
     `${operations.length} operations`,
     `${eventsOf(history, 'fault').length} faults`,
     `${exchanges.length} connections (${failures.length} refused or ended)`,
+    `stalls of up to ${longestMs} ms in ${Math.round(100 * share)}% of the time`,
     `${Math.round((history.at(-1)!.atMs - history[0]!.atMs) / 1_000)} s`,
   ];
-  const verdict = broken.length === 0 ? 'ok' : `FAILED (${broken.join(', ')})`;
+  const failure = broken.includes('overloaded') ? 'OVERLOADED' : `FAILED (${broken.join(', ')})`;
+  const verdict = broken.length === 0 ? 'ok' : failure;
   return `seed ${plan.seed}: ${verdict}; ${facts.join(', ')}`;
 }
 
@@ -56,7 +59,8 @@ export function explain(history: readonly Event[], violations: readonly Violatio
   });
   const layout = hasSites(timeline.plan) ? ' --sites' : '';
   const command = `npm test -- --suite faults${layout} --seeds ${seed} --seconds ${seconds}`;
-  return [...lines, `Repeat: ${command}`].join('\n');
+  // A plan without a duration has steps that no seed draws.
+  return [...lines, ...(seconds > 0 ? [`Repeat: ${command}`] : [])].join('\n');
 }
 
 function startOf(event: Event): number {

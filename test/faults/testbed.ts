@@ -95,7 +95,7 @@ export class Testbed {
     return (await this.manager.agent.api.json(method, path, options)) as Body;
   }
 
-  /** Changes the spec of a service or node. Starts again if the object has changed meanwhile. */
+  /** Changes the spec of a service. Starts again if the object has changed meanwhile. */
   async edit<Spec>(path: string, change: (spec: Spec) => Spec, query = {}): Promise<void> {
     await this.until(`${path} is updated`, async () => {
       const { Version, Spec } = await this.call<{ Version: { Index: number }; Spec: Spec }>(

@@ -1,53 +1,24 @@
-// Derives from a history the facts on which the guarantees depend: the life of each task, and the
-// times at which each node was away.
-import { type Event, type Exchange, eventsOf, type OperationEvent } from './history.ts';
-import type { Barrier, Fault, Plan, ServicePlan } from './plan.ts';
+// Derives from a history the facts on which the guarantees depend. Only the constructor reads the
+// traffic, so the time to judge an exchange does not grow with their number.
+import { DRAIN_MS, PROXY_DELAY_MS, REACTION_MS } from './bounds.ts';
+import { type Event, eventsOf, type OperationEvent } from './history.ts';
+import { findOutages, lossOf, type Outage, silencesNode } from './outages.ts';
+import type { Barrier, Plan, ServicePlan } from './plan.ts';
+import {
+  complement,
+  isWithin,
+  NEVER,
+  overlap,
+  prolong,
+  type Span,
+  spanOf,
+  uncovered,
+} from './spans.ts';
 
-export const NEVER: number = Number.POSITIVE_INFINITY;
-/** Time that gossip and sessions get to notice that an outage has ended. */
-export const RECOVERY_MS = 5_000;
-/** Time that a returning node gets to learn of its replaced tasks, and to drain them. */
-const REPLACEMENT_MS = 30_000;
-/** Maximum time for which a stopping task first serves the clients of its own address. */
-const PROXY_DELAY_MS = 40_000;
-/** Times for which a node keeps its tasks. These are the cluster's defaults. */
-const ANNOUNCED_RESTART_MS = 60_000;
-const SILENT_AGENT_MS = 30_000;
-/** Shortest time in which gossip finds a host dead. The leader acts after about 6 s. */
-const SILENT_HOST_MS = 4_000;
+export { isWithin };
+
 /** Time after a command in which nodes may still encrypt by the earlier mode. */
 const CHANGE_OF_MODE_MS = 6_000;
-
-/** Grace time of each fault that keeps a host from forwarding. Other faults excuse nothing. */
-const GRACE_MS: Readonly<Record<Fault['kind'], number | undefined>> = {
-  sigterm: ANNOUNCED_RESTART_MS,
-  'slow-start': ANNOUNCED_RESTART_MS,
-  sigkill: SILENT_AGENT_MS,
-  sigstop: SILENT_AGENT_MS,
-  'lost-leader': SILENT_AGENT_MS,
-  partition: SILENT_HOST_MS,
-  'cut-uplink': SILENT_HOST_MS,
-  'power-cut': 0,
-  'lost-replies': NEVER,
-  // The rules of a new VPN precede weft's until the agent has moved its own.
-  vpn: NEVER,
-  'no-forwarding': NEVER,
-  'full-run-directory': undefined,
-  'lost-conntrack': undefined,
-};
-
-export interface Span {
-  readonly fromMs: number;
-  readonly toMs: number;
-}
-
-/** Time in which a host forwards nothing, up to the end of its recovery. */
-export interface Outage extends Span {
-  readonly node: string;
-  readonly cause: Fault['kind'] | 'restart' | 'upgrade';
-  /** Time at which the outage outlasts its grace time, or {@link NEVER}. */
-  readonly lostMs: number;
-}
 
 /** Life of a task. A time that has not come is {@link NEVER}. */
 export interface TaskLife {
@@ -57,27 +28,26 @@ export interface TaskLife {
   readonly addresses: readonly string[];
   readonly startedMs: number;
   readonly readyMs: number;
-  /** Time of the stop signal, or of the loss of power. */
+  /** Time of the stop signal, the crash, or the loss of power. */
   readonly endedMs: number;
   /** Time from which a fault allows weft to give the task up, if the task has then ended. */
   readonly lostMs: number;
+  /** Operation that had to stop the task. */
+  readonly stoppedBy?: OperationEvent | undefined;
 }
 
-export function overlap(a: Span, b: Span): boolean {
-  return a.fromMs <= b.toMs && b.fromMs <= a.toMs;
+/** Times in which faults have left a service without a task. */
+export interface Gaps {
+  /** No task can be reached. */
+  readonly silent: readonly Span[];
+  /** No task is left, not even on a silent node. */
+  readonly empty: readonly Span[];
 }
 
-export function isWithin(atMs: number, { fromMs, toMs }: Span): boolean {
-  return fromMs <= atMs && atMs <= toMs;
-}
-
-export function isPlanned({ cause }: Outage): boolean {
-  return cause === 'restart' || cause === 'upgrade';
-}
-
-/** Checks whether an answer has shown a flow's task. Each HTTP request may get another task. */
-export function isBoundToTask({ answer, route }: Exchange): boolean {
-  return answer !== undefined && route.hostName === undefined;
+/** Time in which a node holds a floating address. */
+export interface Tenure extends Span {
+  readonly node: string;
+  readonly address: string;
 }
 
 /** Facts of one history. */
@@ -87,15 +57,29 @@ export class Timeline {
   readonly operations: readonly OperationEvent[];
   readonly outages: readonly Outage[];
   readonly tasks: readonly TaskLife[];
-  readonly #holders: readonly Extract<Event, { readonly kind: 'holder' }>[];
+  readonly tenures: readonly Tenure[];
+  /** Stalls of the machine, sorted and disjoint. */
+  readonly stalls: readonly Span[];
+  /** Time at which the removal of all services began. */
+  readonly removalMs: number;
+  readonly #tasksById: ReadonlyMap<string | undefined, TaskLife>;
+  readonly #gaps: ReadonlyMap<string, Gaps>;
 
   constructor(history: readonly Event[]) {
     this.history = history;
     this.plan = eventsOf(history, 'plan')[0]!.plan;
     this.operations = eventsOf(history, 'operation');
-    this.#holders = eventsOf(history, 'holder');
-    this.outages = this.#findOutages();
-    this.tasks = this.#findTasks();
+    this.outages = findOutages(history, this.plan);
+    this.tasks = this.#findTasks().map((task, _, all) => ({
+      ...task,
+      stoppedBy: this.operations.find((event) => mustStop(event, task, all)),
+    }));
+    this.removalMs =
+      eventsOf(history, 'phase').find(({ phase }) => phase === 'removal')?.atMs ?? NEVER;
+    this.tenures = findTenures(history);
+    this.stalls = complement(complement(eventsOf(history, 'stall').map(spanOf)));
+    this.#tasksById = new Map(this.tasks.map((task) => [task.id, task]));
+    this.#gaps = new Map(this.plan.services.map(({ name }) => [name, this.#findGaps(name)]));
   }
 
   service(name: string): ServicePlan | undefined {
@@ -103,7 +87,20 @@ export class Timeline {
   }
 
   task(id: string | undefined): TaskLife | undefined {
-    return this.tasks.find((task) => task.id === id);
+    return this.#tasksById.get(id);
+  }
+
+  tasksOf(service: string): TaskLife[] {
+    return this.tasks.filter((task) => task.service === service);
+  }
+
+  gapsOf(service: string): Gaps {
+    return this.#gaps.get(service)!;
+  }
+
+  /** Returns the outages in which a node's tasks cannot be reached. */
+  outagesOf(node: string): Outage[] {
+    return this.outages.filter((outage) => outage.node === node && silencesNode(outage));
   }
 
   /** Returns the number of a node's site. Undefined for the outside host, and without sites. */
@@ -124,33 +121,6 @@ export class Timeline {
     return modes.includes('all') || this.siteOf(from) !== this.siteOf(to);
   }
 
-  /** Returns the time until which a node runs the last release. */
-  upgradedMs(node: string): number {
-    if (!this.plan.startsOld || !this.plan.nodes.some(({ name }) => name === node)) return -NEVER;
-    const upgrade = this.operations.find(
-      ({ operation }) => operation.kind === 'upgrade' && operation.node === node,
-    );
-    return upgrade === undefined ? NEVER : (upgrade.succeededMs ?? upgrade.atMs);
-  }
-
-  /** Returns the operations that may stop a task: those on its service, and drains of its node. */
-  changesOf({ service, node }: Pick<TaskLife, 'service' | 'node'>): Span[] {
-    return this.operations
-      .filter(({ operation }) =>
-        'service' in operation
-          ? operation.service === service
-          : operation.kind === 'drain' && operation.node === node,
-      )
-      .map(({ beganMs, atMs }) => ({ fromMs: beganMs, toMs: atMs }));
-  }
-
-  /** Returns the time in which a task's clients have waited for it, if a fault has started it. */
-  awaitedSpans({ startedMs, readyMs }: TaskLife): Span[] {
-    const loss = this.outages.findLast(({ lostMs }) => lostMs < startedMs);
-    const isReplacement = loss !== undefined && startedMs <= loss.toMs + REPLACEMENT_MS;
-    return isReplacement ? [{ fromMs: loss.fromMs, toMs: readyMs + RECOVERY_MS }] : [];
-  }
-
   /** Returns each command that has raised a barrier, with the command that has lifted it. */
   closures(barrier: Barrier): { forbid: OperationEvent; permit: OperationEvent | undefined }[] {
     const changes = this.operations.filter(
@@ -161,126 +131,96 @@ export class Timeline {
     );
   }
 
-  /**
-   * Returns the outages of the node at which an exchange enters the cluster. For a floating
-   * address, these are the outages that have hit its holder.
-   */
-  entryOutages({ client, route }: Exchange): Outage[] {
-    const isEntry = ({ node, fromMs }: Outage) =>
-      route.entrance === 'floating'
-        ? this.#holds(node, route.host, fromMs)
-        : node === (route.node ?? this.task(client)?.node);
-    return this.outages.filter((outage) => outage.node === client || isEntry(outage));
+  /** Returns the operations on a task's service, and the drains of its node. */
+  changesOf({ service, node }: Pick<TaskLife, 'service' | 'node'>): Span[] {
+    return this.operations
+      .filter(({ operation }) =>
+        'service' in operation
+          ? operation.service === service
+          : operation.kind === 'drain' && operation.node === node,
+      )
+      .map(spanOf);
   }
 
-  /**
-   * Returns the outages of the nodes whose HTTP proxy may carry an exchange. That is the node at
-   * which the connection has opened, unless that node then lacked a usable proxy of its own.
-   */
-  proxyOutages({ route, openedMs, answer, atMs }: Exchange): Outage[] {
-    if (route.hostName === undefined) return [];
-    // Without an answer, any retransmitted SYN may have chosen the proxy.
-    const opening = { fromMs: openedMs, toMs: answer === undefined ? atMs : openedMs };
-    const entries = this.plan.nodes
-      .map(({ name }) => name)
-      .filter((node) =>
-        route.entrance === 'floating'
-          ? [opening.fromMs, opening.toMs].some((ms) => this.#holds(node, route.host, ms))
-          : node === route.node,
-      );
-    const detours = entries.flatMap((node) => [
-      ...this.operations
-        .filter(({ operation }) => operation.kind === 'drain' && operation.node === node)
-        .map(({ beganMs, atMs }) => ({ fromMs: beganMs, toMs: atMs })),
-      ...this.outagesOf(node)
-        .filter(({ lostMs }) => lostMs < NEVER)
-        .map(({ fromMs, toMs }) => ({ fromMs, toMs: toMs + REPLACEMENT_MS })),
-    ]);
-    const isAnywhere = entries.length === 0 || detours.some((span) => overlap(span, opening));
-    return this.outages.filter(({ node }) => isAnywhere || entries.includes(node));
-  }
-
-  /** Returns the task that has served an exchange, or else all tasks that may have got it. */
-  serversOf(exchange: Exchange): TaskLife[] {
-    const { answer, route, address, askedMs, atMs } = exchange;
-    if (isBoundToTask(exchange)) return this.tasks.filter(({ id }) => id === answer?.task);
-    const started = this.tasks.filter(
-      ({ service, startedMs }) => service === route.service && startedMs <= atMs,
-    );
-    if (route.entrance === 'task' && address !== undefined) {
-      return started.filter(({ addresses }) => addresses.includes(address)).slice(-1);
-    }
-    // Peers keep a task that has lost its power until they find its node dead.
-    const isKnown = ({ node, endedMs, lostMs }: TaskLife) =>
-      askedMs <= endedMs + RECOVERY_MS ||
-      this.outagesOf(node).some((outage) => outage.lostMs === lostMs && askedMs <= outage.toMs);
-    return started.filter(isKnown);
-  }
-
-  outagesOf(node: string): Outage[] {
-    return this.outages.filter((outage) => outage.node === node);
-  }
-
-  #holds(node: string, address: string, atMs: number): boolean {
-    const last = this.#holders.findLast(
-      (event) => event.node === node && event.address === address && event.atMs < atMs,
-    );
-    return last?.isHeld === true;
-  }
-
-  #findOutages(): Outage[] {
-    const managers = this.plan.nodes.filter(({ isManager }) => isManager).map(({ name }) => name);
-    const outage = (node: string, cause: Outage['cause'], span: Span, graceMs: number): Outage => {
-      // The last release announces no restart, and its leader takes any silence for death.
-      const isOld = [node, ...managers].some((name) => this.upgradedMs(name) > span.fromMs);
-      const lostMs = span.fromMs + (isOld ? Math.min(graceMs, SILENT_HOST_MS) : graceMs);
-      const toMs = span.toMs + RECOVERY_MS;
-      return {
-        node,
-        cause,
-        fromMs: span.fromMs,
-        toMs,
-        lostMs: lostMs < span.toMs ? lostMs : NEVER,
-      };
+  #findGaps(service: string): Gaps {
+    const tasks = this.tasksOf(service);
+    const gapsWithout = (awayOf: (task: TaskLife) => Span[]) => {
+      const faults = tasks.flatMap((task) => [
+        ...awayOf(task).filter(({ fromMs }) => fromMs <= task.endedMs),
+        ...(task.lostMs < NEVER ? [{ fromMs: task.lostMs, toMs: task.lostMs }] : []),
+      ]);
+      const serving = tasks.flatMap((task) => uncovered(dutyOf(task), awayOf(task)));
+      // An operation alone must leave no gap, so a gap begins with a fault.
+      return complement(serving).flatMap((gap) => {
+        const firstMs = Math.min(
+          ...faults.filter((one) => overlap(one, gap)).map((one) => one.fromMs),
+        );
+        return firstMs < NEVER ? { ...gap, fromMs: Math.max(gap.fromMs, firstMs) } : [];
+      });
     };
-    const planned = this.operations.flatMap(({ operation, beganMs, succeededMs, atMs }) => {
-      if (operation.kind !== 'restart' && operation.kind !== 'upgrade') return [];
-      const span = { fromMs: beganMs, toMs: succeededMs ?? atMs };
-      return outage(operation.node, operation.kind, span, ANNOUNCED_RESTART_MS);
-    });
-    const faults = eventsOf(this.history, 'fault').flatMap(({ fault, beganMs, atMs }) => {
-      const graceMs = GRACE_MS[fault.kind];
-      if (graceMs === undefined) return [];
-      const own = outage(fault.node, fault.kind, { fromMs: beganMs, toMs: atMs }, graceMs);
-      if (fault.kind === 'cut-uplink') {
-        const behind = this.plan.nodes.filter(({ site }) => site === this.siteOf(fault.node));
-        return behind.map(({ name }) => ({ ...own, node: name }));
-      }
-      // A partition around the only manager makes all other hosts silent for the leader.
-      const losesAll =
-        fault.kind === 'partition' && own.lostMs < NEVER && `${managers}` === own.node;
-      return losesAll ? this.plan.nodes.map(({ name }) => ({ ...own, node: name })) : [own];
-    });
-    return [...planned, ...faults].sort((a, b) => a.fromMs - b.fromMs);
+    const empty = gapsWithout(({ node }) => this.outagesOf(node).flatMap(lossOf));
+    return {
+      silent: gapsWithout(({ node }) => this.outagesOf(node)),
+      empty: empty.map((gap) => prolong(gap, REACTION_MS)),
+    };
   }
 
   #findTasks(): TaskLife[] {
-    const byTask = <Kind extends 'ready' | 'signalled' | 'vanished'>(kind: Kind) =>
+    const byTask = <Kind extends 'ready' | 'signalled' | 'vanished' | 'crashed'>(kind: Kind) =>
       new Map(
         eventsOf(this.history, kind).map((event) => [(event as { task: string }).task, event]),
       );
-    const [ready, signalled, vanished] = [byTask('ready'), byTask('signalled'), byTask('vanished')];
+    const [ready, crashed] = [byTask('ready'), byTask('crashed')];
+    const [signalled, vanished] = [byTask('signalled'), byTask('vanished')];
+    const cuts = eventsOf(this.history, 'fault').filter(({ fault }) => fault.kind === 'power-cut');
     return eventsOf(this.history, 'started').map(({ task: id, service, node, atMs: startedMs }) => {
-      const outages = this.outagesOf(node).filter(({ toMs }) => toMs - RECOVERY_MS > startedMs);
-      const stoppedMs = (signalled.get(id) ?? vanished.get(id))?.atMs ?? NEVER;
-      const cut = outages.find(({ cause, fromMs }) => cause === 'power-cut' && startedMs < fromMs);
-      const endedMs = Math.min(stoppedMs, cut?.fromMs ?? NEVER);
-      const loss = outages.find(({ lostMs, toMs }) =>
-        isWithin(endedMs, { fromMs: lostMs, toMs: toMs + REPLACEMENT_MS + PROXY_DELAY_MS }),
+      // A task can still start while the processes of its host are being killed.
+      const cut = cuts.find(
+        ({ fault, beganMs }) => fault.node === node && startedMs < beganMs + fault.durationMs,
       );
+      const killedMs = Math.min(crashed.get(id)?.atMs ?? NEVER, cut?.beganMs ?? NEVER);
+      const endedMs = Math.min(killedMs, (signalled.get(id) ?? vanished.get(id))?.atMs ?? NEVER);
+      const loss = this.outagesOf(node)
+        .flatMap(lossOf)
+        .find(
+          (span) =>
+            startedMs < span.toMs - REACTION_MS && isWithin(endedMs, prolong(span, PROXY_DELAY_MS)),
+        );
       const { addresses = [], atMs: readyMs = NEVER } = ready.get(id) ?? {};
-      const lostMs = loss?.lostMs ?? NEVER;
+      const lostMs = endedMs === killedMs ? killedMs : (loss?.fromMs ?? NEVER);
       return { id, service, node, addresses, startedMs, readyMs, endedMs, lostMs };
     });
   }
+}
+
+/** Returns the time in which a task must take new connections. No event marks a drain's start. */
+export function dutyOf({ readyMs, endedMs, lostMs, stoppedBy }: TaskLife): Span {
+  const drainedMs = stoppedBy
+    ? Math.max(stoppedBy.beganMs, endedMs - DRAIN_MS - PROXY_DELAY_MS)
+    : endedMs;
+  return { fromMs: readyMs, toMs: Math.min(lostMs, drainedMs) };
+}
+
+/** Checks whether a task has ended during an operation that calls for its end. */
+function mustStop(event: OperationEvent, task: TaskLife, all: readonly TaskLife[]): boolean {
+  const { operation, beganMs } = event;
+  const isOld = task.startedMs < beganMs;
+  if (!isWithin(task.endedMs, spanOf(event))) return false;
+  if (operation.kind === 'drain') return isOld && operation.node === task.node;
+  if (!('service' in operation) || operation.service !== task.service) return false;
+  if (operation.kind === 'update') return isOld;
+  if (operation.kind === 'canary') return isOld === operation.isPromoted;
+  const staying = all.filter(
+    (one) => one.service === task.service && one.startedMs < beganMs && one.endedMs > task.endedMs,
+  );
+  return isOld && staying.length >= operation.replicas;
+}
+
+function findTenures(history: readonly Event[]): Tenure[] {
+  const changes = Map.groupBy(eventsOf(history, 'holder'), (one) => `${one.node} ${one.address}`);
+  return [...changes.values()].flatMap((own) =>
+    own.flatMap(({ node, address, isHeld, atMs }, index) =>
+      isHeld ? { node, address, fromMs: atMs, toMs: own[index + 1]?.atMs ?? NEVER } : [],
+    ),
+  );
 }

@@ -1,92 +1,40 @@
-// Decides whether the guarantees allow the failure of a connection, request or datagram. Only the
-// tasks and nodes on its own path can excuse a failure.
-import { type Exchange, eventsOf } from './history.ts';
-import { GUARDED, OUTSIDE } from './plan.ts';
+// Decides whether docs/reference/guarantees.md allows the failure or the delay of a connection,
+// request or datagram. Each exception here has its sentence there.
+import { ANSWER_MS, DRAIN_MS, REACTION_MS } from './bounds.ts';
+import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
+import type { Exchange } from './history.ts';
+import { isPlanned, lossOf } from './outages.ts';
+import { SMALL_BACKLOG } from './plan.ts';
 import {
-  isBoundToTask,
-  isPlanned,
+  coveredMs,
   isWithin,
   NEVER,
-  type Outage,
   overlap,
-  RECOVERY_MS,
+  prolong,
   type Span,
-  type TaskLife,
-  type Timeline,
-} from './timeline.ts';
+  spanOf,
+  uncovered,
+} from './spans.ts';
+import type { TaskLife, Timeline } from './timeline.ts';
 
-/** Time within which a working path answers, also on a busy machine. */
-const PATIENCE_MS = 10_000;
-/** Time within which a busy connection asks its next question. */
-const NEXT_QUESTION_MS = 1_000;
-/** Time for which a datagram or its answer can be on the way. */
+/** Time for which a message or its answer can be on the way. */
 const FLIGHT_MS = 1_000;
-
-/** Tasks and outages on the path of one exchange. */
-interface Path {
-  readonly servers: readonly TaskLife[];
-  readonly entryOutages: readonly Outage[];
-  readonly proxyOutages: readonly Outage[];
-  readonly serverOutages: readonly Outage[];
-  /** Outages of all three kinds. */
-  readonly outages: readonly Outage[];
-  /** Times in which a barrier may refuse the client. */
-  readonly closures: readonly Span[];
-}
 
 /**
  * Returns the guarantee that an exchange breaks, if any: 2 for a request or datagram that fails
  * without a fault on its path, and otherwise 1.
  */
 export function guaranteeBrokenBy(timeline: Timeline, exchange: Exchange): 1 | 2 | undefined {
-  if (exchange.outcome === 'answered' || entersAtOldAgent(timeline, exchange)) return undefined;
+  if (exchange.outcome === 'answered') return undefined;
   const path = pathOf(timeline, exchange);
-  if (isAllowed(timeline, exchange, path) || leavesOldContainer(timeline, exchange, path)) {
-    return undefined;
-  }
+  if (isAllowed(timeline, exchange, path)) return undefined;
   const isEstablished = isBoundToTask(exchange) && exchange.style !== 'datagram';
-  return isEstablished || faultsDuring(exchange, path.outages).length > 0 ? 1 : 2;
+  const hasFault = path.outages.some((one) => !isPlanned(one) && overlap(one, waitOf(exchange)));
+  return isEstablished || hasFault ? 1 : 2;
 }
 
-function pathOf(timeline: Timeline, exchange: Exchange): Path {
-  const servers = timeline.serversOf(exchange);
-  const site = timeline.siteOf(timeline.task(exchange.client)?.node);
-  const staysInSite =
-    site !== undefined && servers.every(({ node }) => timeline.siteOf(node) === site);
-  // Traffic within a site needs no uplink, until the leader gives up the site's tasks.
-  const isOnPath = ({ cause, lostMs }: Outage) =>
-    !(staysInSite && cause === 'cut-uplink' && lostMs === NEVER);
-  const entryOutages = timeline.entryOutages(exchange).filter(isOnPath);
-  const serverOutages = servers.flatMap(({ node }) => timeline.outagesOf(node)).filter(isOnPath);
-  const barrier = exchange.client === OUTSIDE ? 'restriction' : 'rule';
-  const closures = (exchange.route.service === GUARDED ? timeline.closures(barrier) : []).map(
-    ({ forbid, permit }) => ({
-      fromMs: forbid.beganMs,
-      toMs: permit?.succeededMs ?? permit?.atMs ?? NEVER,
-    }),
-  );
-  const proxyOutages = timeline.proxyOutages(exchange);
-  const outages = [...new Set([...entryOutages, ...proxyOutages, ...serverOutages])];
-  return { servers, entryOutages, proxyOutages, serverOutages, outages, closures };
-}
-
-/** Checks whether the last release has balanced the flow. That release resets it without a need. */
-function entersAtOldAgent(timeline: Timeline, exchange: Exchange): boolean {
-  const { client, route, answer, askedMs } = exchange;
-  const entries =
-    route.entrance === 'floating'
-      ? timeline.plan.nodes.map(({ name }) => name)
-      : [route.node ?? timeline.task(client)?.node ?? ''];
-  const sinceMs = Math.min(answer?.atMs ?? NEVER, askedMs);
-  return entries.some((node) => sinceMs < timeline.upgradedMs(node));
-}
-
-/** Checks whether the last release has let a container's UDP reply take the engine's network. */
-function leavesOldContainer(timeline: Timeline, exchange: Exchange, { servers }: Path): boolean {
-  const { route, style, outcome, askedMs } = exchange;
-  if (style !== 'datagram' || outcome !== 'misdirected') return false;
-  const isContainer = timeline.service(route.service)?.runtime === 'container';
-  return isContainer && servers.some(({ node }) => askedMs < timeline.upgradedMs(node));
+function waitOf({ askedMs, atMs, style }: Exchange): Span {
+  return { fromMs: askedMs, toMs: style === 'datagram' ? askedMs : atMs };
 }
 
 function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean {
@@ -94,91 +42,136 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   // A client discards a datagram from a wrong address, so that datagram counts as lost.
   if (style === 'datagram') return mayLoseDatagram(timeline, exchange, path);
   if (outcome === 'misdirected') return false;
-  const fatalMs = firstFatalMs(timeline, exchange, path);
-  if (outcome === 'late' || outcome === 'unanswered') {
-    const blocked = [...path.outages, ...gapsOf(timeline, exchange), ...heldSpans(timeline, path)];
-    return !hasHung(timeline, exchange, [...blocked, { fromMs: fatalMs, toMs: NEVER }]);
-  }
-  return fatalMs <= atMs || (outcome !== 'broken' && mayRefuse(timeline, exchange, path));
+  if (outcome === 'broken' && atMs >= timeline.removalMs) return true;
+  const orphanedMs = firstOrphanedMs(exchange, path);
+  if (hasHung(timeline, exchange, path, orphanedMs)) return false;
+  if (outcome === 'late' || orphanedMs <= atMs) return true;
+  if (outcome === 'unanswered') return false;
+  return outcome === 'broken'
+    ? mayBreak(exchange, path) || hasMetTwoHolders(timeline, exchange)
+    : mayRefuse(timeline, exchange, path);
 }
 
-/** Returns the time from which guarantee 1 no longer protects a connection. */
-function firstFatalMs(timeline: Timeline, exchange: Exchange, path: Path): number {
-  const { answer, openedMs, atMs, route, client } = exchange;
-  const doubtful = { fromMs: answer?.atMs ?? openedMs, toMs: atMs };
-  // A floating address moves, so the loss of its holder ends nothing.
-  const entryOutages = route.entrance === 'floating' ? [] : path.entryOutages;
-  const losses = [...entryOutages, ...path.proxyOutages, ...path.serverOutages].map(
-    ({ lostMs, toMs }) => ({
-      fromMs: lostMs,
-      toMs,
-    }),
+/** Returns the time from which a connection may fail in any way, because nobody owes it a reset. */
+function firstOrphanedMs(exchange: Exchange, path: Path): number {
+  const { answer, openedMs } = exchange;
+  // A client does not repeat a message that was acknowledged before the host failed.
+  const inFlight = path.keeperOutages.filter(
+    ({ cause, fromMs }) => cause === 'power-cut' && path.sentMs <= fromMs + FLIGHT_MS,
   );
-  return Math.min(
-    timeline.task(client)?.lostMs ?? NEVER,
-    ...path.servers.map(({ lostMs }) => lostMs),
-    // A planned stop may end a connection that outlasts the drain, but must fail no request.
-    ...(isBoundToTask(exchange) ? path.servers.map(({ endedMs }) => endedMs) : []),
-    ...[...losses, ...path.closures]
-      .filter((span) => overlap(span, doubtful))
-      .map(({ fromMs }) => fromMs),
-  );
-}
-
-/**
- * Checks whether a client has waited although its path was free. TCP doubles its timeout, so the
- * next retransmission can take as long as the wait so far. If an outage has delayed the previous
- * answer, TCP takes that delay for a round trip, and starts with a timeout of that length.
- */
-function hasHung(timeline: Timeline, exchange: Exchange, blocked: readonly Span[]): boolean {
-  const { client, sourcePort, openedMs, askedMs, atMs } = exchange;
-  const previous = eventsOf(timeline.history, 'exchange').find(
-    (one) =>
-      one.outcome === 'late' &&
-      one.client === client &&
-      one.sourcePort === sourcePort &&
-      one.openedMs === openedMs &&
-      one.atMs <= askedMs &&
-      one.atMs > askedMs - NEXT_QUESTION_MS,
-  );
-  const mayLose = blocked.some((span) => isWithin(askedMs, span));
-  const timeoutMs = previous !== undefined && mayLose ? previous.atMs - previous.askedMs : 0;
-  let freeMs = askedMs;
-  const spans = [...blocked, { fromMs: atMs, toMs: NEVER }].sort((a, b) => a.fromMs - b.fromMs);
-  for (const { fromMs, toMs } of spans) {
-    if (fromMs - freeMs > freeMs - askedMs + timeoutMs + PATIENCE_MS) return true;
-    freeMs = Math.max(freeMs, toMs);
-  }
-  return false;
-}
-
-/** Checks whether a fault has left a new connection without an entrance, or without any task. */
-function mayRefuse(timeline: Timeline, exchange: Exchange, path: Path): boolean {
-  const { route, askedMs, atMs } = exchange;
-  const isToOneTask = route.entrance === 'task' && exchange.address !== undefined;
-  const gaps = [...gapsOf(timeline, exchange), ...(isToOneTask ? blindStarts(timeline, path) : [])];
-  // The proxy's node is the entrance of the connection to the task.
-  const entrances = [...path.entryOutages, ...path.proxyOutages];
-  return (
-    faultsDuring(exchange, isToOneTask ? path.outages : entrances).length > 0 ||
-    gaps.some((gap) => overlap(gap, { fromMs: askedMs, toMs: atMs }))
-  );
-}
-
-/**
- * Returns the times in which a new task gets traffic before it listens. The last release neither
- * announces unpublished ports nor waits for them.
- */
-function blindStarts(timeline: Timeline, { servers }: Path): Span[] {
-  return servers.flatMap(({ service, node, startedMs, readyMs }) => {
-    const isOld = (name: string) => timeline.upgradedMs(name) > startedMs;
-    const others = timeline.tasks.filter(
-      (task) => task.service === service && task.readyMs < startedMs && startedMs < task.endedMs,
+  // A client keeps the address that it has resolved. A fault can hide the task's end from it.
+  const sinceMs = answer?.atMs ?? openedMs;
+  const isHidden = ({ lostMs, endedMs }: TaskLife) =>
+    (lostMs === endedMs && sinceMs <= endedMs + REACTION_MS) ||
+    path.outages.some(
+      (outage) =>
+        outage.fromMs <= endedMs + REACTION_MS &&
+        sinceMs <= outage.toMs + REACTION_MS &&
+        // The retransmission after the outage comes too late.
+        endedMs <= 2 * outage.toMs - Math.min(outage.toMs, exchange.askedMs) + REACTION_MS,
     );
-    const isBlind = isOld(node) || (others.length > 0 && others.every((task) => isOld(task.node)));
-    const isPublished = timeline.service(service)?.publishedPort !== undefined;
-    return isBlind && !isPublished ? { fromMs: startedMs, toMs: readyMs } : [];
+  const ended = isDirect(exchange) ? path.servers.filter(isHidden) : [];
+  return Math.min(...inFlight.map(({ lostMs }) => lostMs), ...ended.map(({ endedMs }) => endedMs));
+}
+
+/**
+ * Checks whether a client has waited although its path was free, and the machine did not stall. TCP
+ * doubles its timeout, so the next retransmission can take as long as the wait so far.
+ */
+function hasHung(timeline: Timeline, exchange: Exchange, path: Path, orphanedMs: number): boolean {
+  const wait = waitOf(exchange);
+  const isNew = !isBoundToTask(exchange);
+  const { silent, empty } = timeline.gapsOf(exchange.route.service);
+  const blocked = [
+    ...[...path.shut, ...path.proxyOutages, ...path.serverOutages, ...path.closures],
+    ...(isNew ? [...silent, ...empty, ...heldSpans(timeline, exchange)] : []),
+    { fromMs: orphanedMs, toMs: NEVER },
+  ];
+  const detours = [
+    ...path.outages,
+    ...path.servers.map(({ lostMs }) => ({ fromMs: lostMs, toMs: lostMs + REACTION_MS })),
+  ];
+  // Waiting connections arrive in one burst. After an overflow, a client waits twice as long again.
+  const { backlog } = timeline.service(exchange.route.service)!;
+  const backoff = isNew && backlog === SMALL_BACKLOG ? 2 : 1;
+  // A fault explains a dead connection only if it has struck the message on its way.
+  const isDead = exchange.outcome === 'unanswered';
+  return uncovered(wait, blocked).some((free) => {
+    const waitedMs = free.fromMs - wait.fromMs;
+    const isDiverted =
+      isNew &&
+      detours.some((span) => isWithin(free.fromMs, { ...span, fromMs: span.fromMs - FLIGHT_MS }));
+    const patienceMs = isDiverted ? REACTION_MS : ANSWER_MS;
+    const allowedMs = isDead && waitedMs === 0 ? FLIGHT_MS : backoff * waitedMs + patienceMs;
+    return free.toMs - free.fromMs - coveredMs(free, timeline.stalls) > allowedMs;
   });
+}
+
+/** Checks whether a connection's task has ended or was given up, or a barrier has closed. */
+function mayBreak(exchange: Exchange, path: Path): boolean {
+  const { answer, openedMs, askedMs, atMs } = exchange;
+  const doubtful = { fromMs: answer?.atMs ?? openedMs, toMs: atMs };
+  const sinceMs = isBoundToTask(exchange) ? openedMs : askedMs;
+  const hasEnded = (task: TaskLife) =>
+    task.lostMs <= atMs
+      ? // A reset can overtake the client's notice of the handshake.
+        Math.min(path.boundMs, atMs) <= task.endedMs + ONSET_MS
+      : task.endedMs <= atMs && hasDrained(task, sinceMs, path);
+  const spans = [
+    ...[...path.serverOutages, ...path.keeperOutages].flatMap(lossOf),
+    ...path.closures,
+  ];
+  return path.servers.some(hasEnded) || spans.some((span) => overlap(span, doubtful));
+}
+
+/** Checks whether two holders have forwarded copies of a SYN, so that one had to translate its port. */
+function hasMetTwoHolders({ tenures }: Timeline, exchange: Exchange): boolean {
+  const { route, answer, openedMs, connectedMs } = exchange;
+  if (answer !== undefined || connectedMs === undefined) return false;
+  const holders = tenures.filter(
+    (one) => one.address === route.host && isWithin(connectedMs, prolong(one, FLIGHT_MS)),
+  );
+  return (
+    connectedMs - openedMs >= FLIGHT_MS &&
+    holders.length > 1 &&
+    holders.some(({ fromMs }) => openedMs < fromMs)
+  );
+}
+
+/** Checks whether a needed stop has given its time to a connection that was open since `sinceMs`. */
+function hasDrained({ stoppedBy, endedMs }: TaskLife, sinceMs: number, path: Path): boolean {
+  if (stoppedBy === undefined) return false;
+  // An absent node learns late of the drain.
+  const wasAbsent = path.entryOutages.some((outage) => overlap(outage, spanOf(stoppedBy)));
+  return Math.max(stoppedBy.beganMs, wasAbsent ? -NEVER : sinceMs) + DRAIN_MS <= endedMs;
+}
+
+/** Checks whether a new connection had no entrance, no task or no permission. */
+function mayRefuse(timeline: Timeline, exchange: Exchange, path: Path): boolean {
+  const { route, outcome, error, connectedMs } = exchange;
+  const wait = waitOf(exchange);
+  // An absent agent refuses nothing, but ARP and DNS give up on it. The proxy then answers 503.
+  const hasGivenUp = outcome === 'unreachable' || error === 'ETIMEOUT' || connectedMs !== undefined;
+  const isUnplanned = timeline.outages.some((one) => !isPlanned(one) && overlap(one, wait));
+  return [
+    ...(hasGivenUp && isUnplanned ? [...path.shut, ...path.proxyOutages] : []),
+    ...[...path.keeperOutages, ...(isDirect(exchange) ? path.serverOutages : [])].flatMap(lossOf),
+    ...(timeline.service(route.service)?.holds ? [] : timeline.gapsOf(route.service).empty),
+    ...path.closures,
+  ].some((span) => overlap(span, wait));
+}
+
+/** Returns the times in which an operation replaces the only task of a service that holds its clients. */
+function heldSpans(timeline: Timeline, { route }: Exchange): Span[] {
+  if (!timeline.service(route.service)?.holds) return [];
+  return timeline
+    .tasksOf(route.service)
+    .flatMap(({ stoppedBy }) => (stoppedBy ? spanOf(stoppedBy) : []));
+}
+
+/** Returns the time in which a task loses its flows. */
+function endOf({ lostMs, endedMs }: TaskLife): Span {
+  return { fromMs: Math.min(lostMs, endedMs), toMs: endedMs };
 }
 
 /**
@@ -187,18 +180,13 @@ function blindStarts(timeline: Timeline, { servers }: Path): Span[] {
  */
 function apparentMoves(timeline: Timeline, { route, outcome }: Exchange): Span[] {
   if (route.entrance !== 'published' || outcome !== 'misdirected') return [];
-  const tasks = timeline.tasks.filter(({ service }) => service === route.service);
   return [
     ...timeline.outages.filter((outage) => !isPlanned(outage) || outage.lostMs < NEVER),
-    ...tasks.map(endOf),
+    ...timeline.tasksOf(route.service).map(endOf),
   ];
 }
 
-/** Returns the time in which the flows of a task go to other tasks. */
-function endOf({ lostMs, endedMs }: TaskLife): Span {
-  return { fromMs: Math.min(lostMs, endedMs), toMs: endedMs + RECOVERY_MS };
-}
-
+/** Demands more than the guarantees, which cover no datagram: a loss needs an event on its path. */
 function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): boolean {
   const { askedMs, client, route } = exchange;
   // Packets wait for a restarting agent. But the next agent cannot decrypt them, and a floating
@@ -208,37 +196,22 @@ function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): bo
     timeline.service(route.service)?.network === 'encrypted' ||
     path.servers.some(({ node }) => timeline.encrypts(entry, node, askedMs)) ||
     route.entrance === 'floating';
-  const ends = [...path.servers, timeline.task(client)!].map(endOf);
-  return [
-    ...path.outages.filter((outage) => isFragile || !isPlanned(outage) || outage.lostMs < NEVER),
-    ...[...ends, ...path.closures, ...gapsOf(timeline, exchange), ...heldSpans(timeline, path)],
-    ...(exchange.answer === undefined ? blindStarts(timeline, path) : []),
+  // A flow whose task has ended can go to any other task.
+  const hasMoved = path.servers.some((task) => endOf(task).fromMs <= askedMs);
+  const others = hasMoved ? timeline.tasksOf(route.service) : [];
+  const outages = [...path.outages, ...others.flatMap(({ node }) => timeline.outagesOf(node))];
+  const events = [
+    ...outages.filter((outage) => isFragile || !isPlanned(outage) || outage.lostMs < NEVER),
+    ...(route.entrance === 'floating' ? path.shut : []),
+    ...[...path.servers, timeline.task(client)!].map(endOf),
     ...apparentMoves(timeline, exchange),
+  ];
+  return [
+    ...events.map((span) => prolong(span, REACTION_MS)),
+    ...[
+      ...path.closures,
+      ...timeline.gapsOf(route.service).empty,
+      ...heldSpans(timeline, exchange),
+    ],
   ].some(({ fromMs, toMs }) => isWithin(askedMs, { fromMs: fromMs - FLIGHT_MS, toMs }));
-}
-
-function faultsDuring({ askedMs, atMs, style }: Exchange, outages: readonly Outage[]): Outage[] {
-  const span = { fromMs: askedMs, toMs: style === 'datagram' ? askedMs : atMs };
-  return outages.filter((outage) => !isPlanned(outage) && overlap(outage, span));
-}
-
-/** Returns the times in which a fault has hit all tasks of a service, until another task serves. */
-function gapsOf(timeline: Timeline, { route }: Exchange): Span[] {
-  const tasks = timeline.tasks.filter(({ service }) => service === route.service);
-  const faults = timeline.outages.filter((outage) => !isPlanned(outage) || outage.lostMs < NEVER);
-  return faults.flatMap(({ fromMs, toMs }) => {
-    const hit = faults.filter((other) => other.fromMs === fromMs).map(({ node }) => node);
-    const serving = tasks.filter((task) => task.readyMs <= fromMs && fromMs <= task.endedMs);
-    if (serving.length === 0 || !serving.every(({ node }) => hit.includes(node))) return [];
-    if (serving.some(({ lostMs }) => lostMs === NEVER)) return [{ fromMs, toMs }];
-    const later = tasks.map(({ readyMs }) => readyMs).filter((readyMs) => readyMs > fromMs);
-    return [{ fromMs, toMs: Math.max(toMs, Math.min(...later) + RECOVERY_MS) }];
-  });
-}
-
-/** Returns the operations during which a service with one task lets its clients wait. */
-function heldSpans(timeline: Timeline, { servers }: Path): Span[] {
-  return servers
-    .filter(({ service }) => timeline.service(service)?.holds)
-    .flatMap((task) => timeline.changesOf(task));
 }

@@ -14,14 +14,15 @@ import { eventsOf, type Phase, type Route } from './history.ts';
 import {
   CLIENTS,
   GUARDED,
-  hasProxy,
   hasSites,
   hasVolume,
   OUTSIDE,
   type ServicePlan,
   STATEFUL,
 } from './plan.ts';
+import { NEVER } from './spans.ts';
 import type { Testbed } from './testbed.ts';
+import { Timeline } from './timeline.ts';
 
 const SERVER_SOURCE = fileURLToPath(new URL('./server.c', import.meta.url));
 const CLIENT = fileURLToPath(new URL('./client.ts', import.meta.url));
@@ -40,8 +41,6 @@ const FLOATING_NUMBER = 200;
 const SOURCE_NUMBERS = [101, 102, 103, 104];
 const IDENTITY = ['TASK={{.Task.ID}}', 'SERVICE={{.Service.Name}}', 'NODE={{.Node.Hostname}}'];
 const WAITS_FOR_DRAINED_NODE = /volume state is on node \w+, which is drained/;
-/** Pattern of the addresses of the run's networks. */
-export const OVERLAY_ADDRESS: RegExp = /\b(10\.77\.|fd77:)/;
 
 /** Networks, services, floating addresses and clients of a run. */
 export class Workload {
@@ -73,7 +72,7 @@ export class Workload {
     }
     for (const Address of Object.values(this.floating))
       await create('/weft/addresses', { Address });
-    if (hasProxy(bed.plan)) await create('/weft/http/enable', { Runtime: 'process', Acme: false });
+    await create('/weft/http/enable', { Runtime: 'process', Acme: false });
     for (const service of bed.plan.services) await create('/services/create', this.#spec(service));
     if (hasVolume(bed.plan)) await create('/services/create', this.#statefulSpec());
     for (const name of FILLERS) {
@@ -94,10 +93,13 @@ export class Workload {
 
   enter(phase: Phase): void {
     this.#bed.journal.record({ kind: 'phase', phase });
-    this.order({ phase });
+    const { tasks } = new Timeline(this.#bed.journal.read());
+    const owners = new Map(tasks.flatMap((task) => task.addresses.map((one) => [one, task])));
+    const gone = [...owners].flatMap(([address, { endedMs }]) => (endedMs < NEVER ? address : []));
+    this.#order({ phase, gone });
   }
 
-  order(change: Partial<Orders>): void {
+  #order(change: Partial<Orders>): void {
     this.#orders = { ...this.#orders!, ...change };
     writeFileSync(`${this.#ordersPath}.new`, JSON.stringify(this.#orders));
     renameSync(`${this.#ordersPath}.new`, this.#ordersPath);
@@ -118,7 +120,7 @@ export class Workload {
     for (const { ID } of await bed.call<readonly Service[]>('GET', '/services')) {
       await bed.call('DELETE', `/services/${ID}`);
     }
-    if (hasProxy(bed.plan)) await bed.call('POST', '/weft/http/disable');
+    await bed.call('POST', '/weft/http/disable');
     for (const address of Object.values(this.floating)) {
       await bed.call('DELETE', `/weft/addresses/${address}`);
     }
@@ -214,6 +216,8 @@ export class Workload {
     const Command = [this.#server, journal.path, `${backlog}`, `${listenDelayMs}`];
     const Labels = {
       'weft.balance': service.balance,
+      // Keeps each stop short, although the clients of `tasks.SERVICE` never leave.
+      'weft.proxy-delay': '1s',
       ...(service.runtime === 'process' && { 'weft.runtime': 'process' }),
       ...(service.hostName && { 'weft.http': `${service.hostName}:${SERVER_PORT}` }),
       ...(service.holds && { 'weft.hold': '60s' }),
@@ -284,10 +288,9 @@ export class Workload {
       `addr add ${six}/64 dev eth0 nodad`,
     ]);
     lab.ip(commands, outside);
-    this.order({
+    this.#order({
       phase: 'probing',
-      // The last release confuses the flows of a shared port.
-      sharesPorts: !plan.startsOld,
+      gone: [],
       routes,
       // The autoscaler counts UDP flows too, for which a task has no sockets.
       tcpOnly: plan.services.filter(({ isMetered }) => isMetered).map(({ name }) => name),

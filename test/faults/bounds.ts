@@ -1,0 +1,14 @@
+// The times of docs/reference/guarantees.md. A change here needs a change there.
+
+/** Time within which a working path answers. */
+export const ANSWER_MS = 3_000;
+/** Time within which weft reacts: it avoids a task, uses it again, or repairs a host. */
+export const REACTION_MS = 5_000;
+/** Times for which a node keeps its tasks. */
+export const ANNOUNCED_RESTART_MS = 60_000;
+export const SILENT_AGENT_MS = 30_000;
+export const SILENT_HOST_MS = 5_000;
+/** Time that the open connections of a stopping task get: half of the stop grace period. */
+export const DRAIN_MS = 5_000;
+/** Maximum time for which a stopping task first serves the clients of its own address. */
+export const PROXY_DELAY_MS = 40_000;
