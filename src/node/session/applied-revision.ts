@@ -94,6 +94,6 @@ function portsOf({ services, tasks }: Assignments): Ports {
 }
 
 function opensOnly(before: Ports, after: Ports): boolean {
-  const isRestricted = after.values().some(({ restriction }) => restriction !== undefined);
-  return !isRestricted && before.keys().every((key) => after.has(key));
+  const isRestricted = [...after.values()].some(({ restriction }) => restriction !== undefined);
+  return !isRestricted && [...before.keys()].every((key) => after.has(key));
 }

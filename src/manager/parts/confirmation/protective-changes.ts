@@ -64,7 +64,9 @@ export class ProtectiveChanges {
       const known = this.#protections.get(id) ?? unprotected(previous);
       const ports = portsOf(spec);
       const limitedAt = known.limits === limits ? known.limitedAt : revision;
-      const closedAt = known.ports.isSubsetOf(ports) ? known.closedAt : revision;
+      const closedAt = [...known.ports].every((port) => ports.has(port))
+        ? known.closedAt
+        : revision;
       protections.set(id, { limits, limitedAt, ports, closedAt });
       this.#revision = Math.max(this.#revision, limitedAt, closedAt);
     };
