@@ -606,6 +606,16 @@ test("1: the proxy's node is on the path of a request by name", async (t) => {
   t.same(brokenBy(moved, cut, kept(15, { route: FLOATING })), [1], 'without a proxy');
 });
 
+test('1: a reboot can displace a kept connection that waits for its response', async (t) => {
+  const waiting = long('unanswered', 10, 120, {
+    ...BY_NAME,
+    route: { ...BY_NAME.route, service: 'holding' },
+  });
+  t.same(brokenBy(waiting, fault('power-cut', 'host2', 10, 30)), []);
+  t.same(brokenBy(waiting, fault('sigkill', 'host2', 10, 30)), [1]);
+  t.same(brokenBy(waiting, fault('power-cut', 'host3', 10, 30)), [2], 'it had no reason to wait');
+});
+
 test('a run with routes must have requests by name', async (t) => {
   const services = [{ ...SERVICE, network: undefined, hostName: 'web.test' }];
   const history = historyOf([long('answered', 1, 1, BY_NAME)], { ...PLAN, services });

@@ -43,7 +43,7 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   if (style === 'datagram') return mayLoseDatagram(timeline, exchange, path);
   if (outcome === 'misdirected') return false;
   if (outcome === 'broken' && atMs >= timeline.removalMs) return true;
-  const orphanedMs = firstOrphanedMs(exchange, path);
+  const orphanedMs = Math.min(firstOrphanedMs(exchange, path), displacedMs(timeline, exchange));
   if (hasHung(timeline, exchange, path, orphanedMs)) return false;
   if (outcome === 'late' || orphanedMs <= atMs) return true;
   if (outcome === 'unanswered') return false;
@@ -72,6 +72,22 @@ function firstOrphanedMs(exchange: Exchange, path: Path): number {
     );
   const ended = isDirect(exchange) ? path.servers.filter(isHidden) : [];
   return Math.min(...inFlight.map(({ lostMs }) => lostMs), ...ended.map(({ endedMs }) => endedMs));
+}
+
+/**
+ * Returns the time by which a rebooted node may have displaced a connection with the source port of a
+ * dead one. The client sends nothing more if a proxy has acknowledged its request.
+ */
+function displacedMs(
+  { outages }: Timeline,
+  { route, answer, openedMs, askedMs }: Exchange,
+): number {
+  if (route.entrance !== 'published' || route.hostName === undefined || !answer) return NEVER;
+  const reboot = outages.find(
+    ({ cause, node, fromMs, toMs }) =>
+      cause === 'power-cut' && node !== route.node && openedMs < fromMs && askedMs < toMs,
+  );
+  return reboot?.toMs ?? NEVER;
 }
 
 /**
