@@ -25,17 +25,6 @@ export interface RealManager {
   readonly beforeNextWrite: (action: () => Promise<unknown>) => void;
 }
 
-/** Lets the manager's time pass until it has answered a request that waits. */
-export async function answerInTime(lab: ManagerLab, request: Request): Promise<Response> {
-  let isAnswered = false;
-  const answer = Promise.resolve(lab.manager.api.fetch(request)).finally(() => {
-    isAnswered = true;
-  });
-  // The steps are short for a quick answer, and few for a late one.
-  for (let stepMs = 100; !isAnswered; stepMs *= 3) await lab.time.advance(Math.min(stepMs, 1_000));
-  return await answer;
-}
-
 /** Serves a manager until the test ends. */
 export async function startRealManager(t: Test, options: LabOptions = {}): Promise<RealManager> {
   const lab = await ManagerLab.start({ isStateShared: true, ...options });
@@ -44,10 +33,9 @@ export async function startRealManager(t: Test, options: LabOptions = {}): Promi
   const path = join(directory, 'agent.sock');
   const actions: (() => Promise<unknown>)[] = [];
   const answer = async (request: Request): Promise<Response> => {
-    if (request.url.endsWith('/weft/changes/wait')) return await answerInTime(lab, request);
-    const isWrite = request.method === 'POST' && !request.url.endsWith('/weft/dry-run');
+    const isWrite = request.method === 'POST' && !/\/(dry-run|wait)$/.test(request.url);
     if (isWrite) await actions.shift()?.();
-    return await lab.manager.api.fetch(request);
+    return await lab.answer(request);
   };
   const server = await serveHttp(answer, { kind: 'unix', path });
   t.teardown(async () => {

@@ -2,7 +2,6 @@
 import { test } from 'tap';
 import type { ChangeProgress } from '../../../src/protocol/messages/confirmation-messages.ts';
 import type { ManagerLab } from '../../support/manager/manager-lab.ts';
-import { answerInTime } from '../real-manager.ts';
 import { alive, startTimedCluster } from '../timed-cluster.ts';
 
 const SILENT = 'node beta has not confirmed the change: its agent has not answered';
@@ -19,7 +18,7 @@ function stack(...names: string[]): string {
 async function wait(lab: ManagerLab, body: object = {}): Promise<ChangeProgress> {
   const headers = { 'content-type': 'application/json' };
   const init = { method: 'POST', headers, body: JSON.stringify(body) };
-  const response = await answerInTime(lab, new Request('http://manager/weft/changes/wait', init));
+  const response = await lab.answer(new Request('http://manager/weft/changes/wait', init));
   return (await response.json()) as ChangeProgress;
 }
 

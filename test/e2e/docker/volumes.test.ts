@@ -132,6 +132,7 @@ test('PostgreSQL keeps every acknowledged row, and its volume exists on one node
   await weft(deploy);
   t.equal(await nextTask(), 'host2', 'a new deployment');
 
+  await weft('service rm load'); // Its tasks can run nowhere else, which would fail the drain.
   const { stderr } = await weft('node update --availability drain --wait host2');
   t.match(stderr, 'task shop_db.1 waits for volume shop_data on host2');
   await shows(/shop_data is on node host2, which is drained/, 'service ps --no-trunc shop_db');

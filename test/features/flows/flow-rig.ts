@@ -18,6 +18,9 @@ import { splitRequest } from '../../../src/protocol/route.ts';
 import type { ServiceAssignment } from '../../../src/protocol/session-protocol.ts';
 import { seededRandom } from '../../support/seed.ts';
 
+/** Generator of all nodes, so that a restarted node does not draw its predecessor's ID. */
+const RANDOM = seededRandom();
+
 export const START_MS: number = Date.UTC(2026, 0, 1);
 export const WEB = '10.0.1.5';
 export const DB = '10.0.1.6';
@@ -157,7 +160,7 @@ export class RigNode {
     this.view = new EndpointIndex(`${name}-id`);
     this.flows = new Flows({
       clock: rig.clock,
-      random: { next: seededRandom().next, bytes: (length) => new Uint8Array(length) },
+      random: { next: RANDOM.next, bytes: (length) => new Uint8Array(length) },
       source: source ?? this.source,
       view: this.view,
       assignments: () => ({

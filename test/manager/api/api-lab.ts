@@ -299,7 +299,7 @@ function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
     weftVersion: '0.1.0',
     apiDocument: readApiDocument,
     managerApi: () =>
-      role === 'manager' ? (request) => lab.manager.api.fetch(request) : undefined,
+      role === 'manager' ? (request) => lab.answer(request) : undefined,
     hasStarted: async () => true,
     isInCluster: () => isInCluster,
     obstacle: () => undefined,

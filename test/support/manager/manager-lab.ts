@@ -218,6 +218,17 @@ export class ManagerLab {
   stop(): void {
     this.manager.stop();
   }
+
+  /** Serves a request of the API. While it waits for a change, the time passes. */
+  async answer(request: Request): Promise<Response> {
+    let isWaiting = request.url.endsWith('/weft/changes/wait');
+    const answer = Promise.resolve(this.manager.api.fetch(request)).finally(() => {
+      isWaiting = false;
+    });
+    // The steps are short for a quick answer, and few for a late one.
+    for (let stepMs = 100; isWaiting; stepMs *= 3) await this.time.advance(Math.min(stepMs, 1_000));
+    return await answer;
+  }
 }
 
 /** Builds the spec of a replicated service that uses the process runtime. */
