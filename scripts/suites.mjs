@@ -55,7 +55,7 @@ const SLOW_FILES = [
   'io/etcd/{etcd-client,etcd-failures,etcd-member,late-failure,leadership,member-process}',
   'io/etcd/peer-tunnels',
   'io/linux/{datagram-fallback,datagram-queue,fast-path-host,interrupted-calls,linux-network}',
-  'io/linux/{port-activity,service-readiness}',
+  'io/linux/{control-groups,port-activity,service-readiness}',
   'io/nftables/container-rules',
   'io/acme/acme-thread',
   'io/pki/{certificate-thread,certificates,tls}',

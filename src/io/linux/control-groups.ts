@@ -17,6 +17,8 @@ const CPU_QUOTA_US_MIN = 1_000;
 /** Maximum number of attempts to remove a cgroup. A killed process stays in its cgroup briefly. */
 const REMOVE_ROUNDS_MAX = 100;
 const REMOVE_ROUND_MS = 20;
+/** Maximum number of attempts to create a cgroup. */
+const CREATE_ROUNDS_MAX = 100;
 
 /** Controllers that weft uses. With cgroup v1, each may have its own hierarchy (cgroups(7)). */
 export type Controller = 'cpu' | 'memory' | 'pids';
@@ -112,7 +114,7 @@ export class ControlGroups {
       }
       const directory = join(hierarchy.path, parent, name);
       try {
-        await mkdir(directory, { recursive: true });
+        await createGroup(directory);
         if (hierarchy.version === 2) {
           // cgroup v2 needs the controller at each level. systemd owns the levels above its scope.
           if (!isDelegated) await enable(hierarchy.path, controller);
@@ -210,6 +212,19 @@ export async function readHostMounts(): Promise<string> {
   if (!seesContainerHost()) return await readFile('/proc/self/mountinfo', 'utf8');
   const mountinfo = await readFile('/proc/1/mountinfo', 'utf8');
   return mountinfo.replaceAll(/^(?:\S+ ){4}/gm, `$&${HOST_ROOT}`);
+}
+
+/** Tries again if the end of another task removes the parent, while that is still empty. */
+async function createGroup(directory: string): Promise<void> {
+  for (let round = 1; ; round += 1) {
+    try {
+      await mkdir(directory, { recursive: true });
+      return;
+    } catch (error) {
+      const { code } = error as NodeJS.ErrnoException;
+      if ((code !== 'ENOENT' && code !== 'ENODEV') || round >= CREATE_ROUNDS_MAX) throw error;
+    }
+  }
 }
 
 async function removeGroup(directory: string): Promise<void> {

@@ -2,6 +2,7 @@ import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { fromBigInt, INT64_MAX } from '../../../src/core/int64.ts';
 import { ControlGroups } from '../../../src/io/linux/control-groups.ts';
 
@@ -119,4 +120,26 @@ test('ControlGroups rejects a resource limit that cannot be set, and explains wh
   });
   t.same(await none.list(), []);
   await none.remove('one');
+});
+
+test('ControlGroups creates a cgroup while other tasks end', {
+  skip: process.geteuid?.() !== 0 && 'needs root',
+}, async (t) => {
+  const groups = await ControlGroups.find(SILENT_LOG);
+  const name = `weft-test-${process.pid}`;
+  let isDone = false;
+  const endTasks = async () => {
+    while (!isDone) await groups.remove(`${name}-other`);
+  };
+  const startTasks = async () => {
+    try {
+      for (let round = 0; round < 100; round += 1) {
+        await groups.create(name, { pids: 5 });
+        await groups.remove(name);
+      }
+    } finally {
+      isDone = true;
+    }
+  };
+  await t.resolves(Promise.all([startTasks(), endTasks()]));
 });
