@@ -3,7 +3,7 @@
 // packet that arrives.
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { readFile, rename, rm } from 'node:fs/promises';
+import { mkdir, readFile, rename, rm, rmdir } from 'node:fs/promises';
 import { isIPv6 } from 'node:net';
 import { type Test, test } from 'tap';
 import {
@@ -443,7 +443,7 @@ async function checkPausedNode(t: Test, { manager, workers, tasks }: World): Pro
   t.strictSame(await bulkFrom(proxy, [near]), passed, 'no packet passed after the success');
 }
 
-/** Adds a rule while a FIFO blocks a node's write. The write then fails, as on a broken disk. */
+/** Adds a rule while a FIFO blocks a node's write. Writes then fail, as on a broken disk. */
 async function checkSlowDisk(t: Test, world: World): Promise<void> {
   const { manager, workers } = world;
   const path = `${workers[0].stateDirectory}/assignments.json.new`;
@@ -453,9 +453,11 @@ async function checkSlowDisk(t: Test, world: World): Promise<void> {
   await workers[1].shows(/proxy:7/, 'rules', 'ls', 'web');
   t.notMatch(JSON.stringify(await workers[0].api.json('GET', '/weft/rules')), /proxy:7/);
   await rename(path, `${path}.moved`);
+  await mkdir(path); // Each wait makes the node write again.
   await readFile(`${path}.moved`);
   await enforced(world, /deny-from=proxy:7/);
   await manager.shows(/cannot save them/, ...deny);
+  await rmdir(path);
   await manager.weft('service', 'update', '--deny-from', '', 'web');
 }
 

@@ -298,8 +298,7 @@ function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
   return {
     weftVersion: '0.1.0',
     apiDocument: readApiDocument,
-    managerApi: () =>
-      role === 'manager' ? (request) => lab.answer(request) : undefined,
+    managerApi: () => (role === 'manager' ? (request) => lab.answer(request) : undefined),
     hasStarted: async () => true,
     isInCluster: () => isInCluster,
     obstacle: () => undefined,
