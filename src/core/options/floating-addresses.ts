@@ -16,7 +16,7 @@ export const ADDRESS_OPTION = {
 export const ADDRESS_LABEL = ADDRESS_OPTION.label;
 
 /** Pattern of a pool's name. No address matches, because the name has no dot or colon. */
-export const POOL_NAME: RegExp = /^[a-z][\w-]{0,62}$/i;
+export const POOL_NAME: RegExp = /^[A-Za-z][\w-]{0,62}$/;
 
 /** Checks whether the result of {@link parseAddressSource} is the name of a pool. */
 export function isPoolName(source: string): boolean {
