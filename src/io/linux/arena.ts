@@ -3,7 +3,6 @@ import {
   addressOf,
   check,
   close,
-  EEXIST,
   errno,
   ftruncate,
   mapAt,
@@ -91,10 +90,10 @@ function mapLow(address: number, length: number): number {
   }
 }
 
+/** Tries every range: V8 allocates mmap's result, and a garbage collection can overwrite errno. */
 function findLow(length: number, fd: number): number {
   for (let at = LOW_START; at + length <= LOW_END; at += length) {
     if (mapAt(at, length, PROT_READ_WRITE, MAP_SHARED | MAP_FIXED_NOREPLACE, fd)) return at;
-    if (errno() !== EEXIST) break;
   }
   throw new SyscallError('mmap', 'map an arena below 2 GiB', errno());
 }
