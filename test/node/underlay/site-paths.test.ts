@@ -1,4 +1,5 @@
-import { writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
@@ -31,11 +32,16 @@ async function start(t: Test, own: ReturnType<typeof peerAt>, saved = '') {
     },
   });
   const commands: DataPlaneCommand[] = [];
-  const file = join(t.testdir(), 'direct-paths.json');
+  const folder = mkdtempSync(join(tmpdir(), 'weft-paths-'));
+  const file = join(folder, 'direct-paths.json');
   writeFileSync(file, saved);
   const identity = { crypto, staticKeys: crypto.generateKeyPair(), prologue: new Uint8Array() };
   const apply = (more: readonly DataPlaneCommand[]) => void commands.push(...more);
   const site = new SitePaths({ scope, random, identity, apply }, { own, file });
+  t.teardown(async () => {
+    await site.removeFile(); // This waits for a write in the background.
+    rmSync(folder, { recursive: true });
+  });
   await site.loadSaved();
   const advance = (ms: number) => {
     nowMs += ms;
