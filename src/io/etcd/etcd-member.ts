@@ -22,6 +22,8 @@ import {
 const ADOPTION_MS = 10_000;
 /** Timeout for a new etcd to respond. It loads its data, or tries each peer for up to 10 s. */
 const START_MS = 120_000;
+/** Time in which a joining etcd is started again. One lost SYN can make it give up. */
+const JOIN_MS = 15_000;
 const ANSWER_TIMEOUT_MS = 1_000;
 const ANSWER_INTERVAL_MS = 20;
 /** Minimum and maximum delay between restarts of an etcd process that keeps exiting. */
@@ -112,7 +114,7 @@ export class EtcdMember {
     const { start } = this.#options;
     if (start.kind === 'force-new' || !(await this.#adopt())) {
       await this.#process.stop();
-      await this.#launch(start);
+      await this.#launchUntilJoined(start);
     }
     const supervision = this.#supervise();
     this.#scope.defer(() => supervision);
@@ -138,6 +140,19 @@ export class EtcdMember {
     if (isAnswering) await this.#version.noteFirst();
     if (!isAnswering) log.warn({ pid }, 'restarting etcd: it does not respond');
     return isAnswering;
+  }
+
+  async #launchUntilJoined(start: MemberStart): Promise<void> {
+    const untilMs = SYSTEM_CLOCK.nowMs() + JOIN_MS;
+    do {
+      try {
+        return await this.#launch(start);
+      } catch (error) {
+        const isAlone = error instanceof MemberError && error.detail.code === 'PEERS_UNREACHABLE';
+        if (!isAlone || SYSTEM_CLOCK.nowMs() >= untilMs) throw error;
+      }
+      await this.#scope.pause(RESTART_MS_MIN);
+    } while (!this.#scope.isClosed);
   }
 
   /** Starts etcd and waits for its response. Throws a `MemberError` if it exits or is silent. */

@@ -6,6 +6,8 @@ export type MemberErrorDetail =
   | { readonly code: 'MEMBER_REMOVED' }
   /** The data is missing or corrupt. The member must be removed, and the host must rejoin. */
   | { readonly code: 'MEMBER_DATA_LOST'; readonly reason: string }
+  /** A joining member has reached no other member. It has stored nothing, and may start again. */
+  | { readonly code: 'PEERS_UNREACHABLE' }
   /** Any other failure. `reason` is usually etcd's last logged error. */
   | { readonly code: 'MEMBER_FAILED'; readonly reason: string };
 
@@ -33,6 +35,8 @@ function describe(detail: MemberErrorDetail): string {
       return 'Cannot run as a manager with this state: the other managers have removed this one';
     case 'MEMBER_DATA_LOST':
       return `Cannot run as a manager with this state: it is lost (${detail.reason})`;
+    case 'PEERS_UNREACHABLE':
+      return 'Cannot start etcd: no other manager answers at its advertised address';
     case 'MEMBER_FAILED':
       return `Cannot start etcd: ${detail.reason}`;
   }
@@ -40,6 +44,8 @@ function describe(detail: MemberErrorDetail): string {
 
 /** Message that a member logs when it learns of its removal (etcdserver/server.go). */
 const REMOVAL = 'the member has been permanently removed from the cluster';
+/** Error of a joining member, which asks each peer only once (etcdserver/cluster_util.go). */
+const NO_PEER = 'could not retrieve cluster information';
 /** Substrings of etcd's corruption errors (wal/wal.go, raft/log.go, bbolt/errors.go). */
 const DAMAGES = [
   'crc mismatch',
@@ -57,6 +63,7 @@ export function classifyExit(log: string): MemberErrorDetail {
   if (log.includes(REMOVAL)) return { code: 'MEMBER_REMOVED' };
   const lines = log.split('\n').flatMap((line) => parseLine(line));
   const reason = lines.at(-1) ?? 'it exited without logging an error, as happens on a full disk';
+  if (reason.includes(NO_PEER)) return { code: 'PEERS_UNREACHABLE' };
   const isDamaged = DAMAGES.some((text) => log.includes(text));
   return { code: isDamaged ? 'MEMBER_DATA_LOST' : 'MEMBER_FAILED', reason };
 }

@@ -85,7 +85,9 @@ if (ETCD_MISSING) {
   };
 
   test('an etcd cluster grows from one member to three during writes', async (t) => {
+    second.failingConnections = 2;
     await hosts.join(second, first);
+    t.equal(second.failingConnections, 0, 'a member joins although its first connections fail');
     await hosts.join(third, first);
     t.match(
       await roster.list(),

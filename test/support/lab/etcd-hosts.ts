@@ -72,6 +72,8 @@ export class EtcdHost {
   member: EtcdMember | undefined;
   tunnels: PeerTunnels | undefined;
   isCut = false;
+  /** Number of this host's next connections that fail. */
+  failingConnections = 0;
   readonly #hosts: EtcdHosts;
 
   constructor(hosts: EtcdHosts, place: MemberPlace) {
@@ -211,6 +213,10 @@ export class EtcdHosts {
     const to = this.all.find((host) => host.name === name);
     if (to?.tunnels === undefined) {
       throw new Error(`Cannot connect to ${name}: the host has no peer tunnels`);
+    }
+    if (from.failingConnections > 0) {
+      from.failingConnections -= 1;
+      throw new Error(`Cannot connect to ${name}: the SYN is lost`);
     }
     while (from.isCut || to.isCut) await new Promise((resolve) => setTimeout(resolve, 20));
     const [near, one] = await this.#pair();
