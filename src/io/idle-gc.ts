@@ -13,10 +13,11 @@ const BUSY_SHARE_MAX = 0.1;
 const GROWTH_BYTES_MIN = 3_000_000;
 /** The same minimum, as a share of the heap size after the last collection. */
 const GROWTH_SHARE_MIN = 0.1;
-/** Number of idle checks between a thread's first and second collection. */
-const CHECKS_BETWEEN = 3;
-/** Idle checks in a row before a later collection. Work comes in bursts, with short pauses. */
-const IDLE_CHECKS_MIN = 10;
+/**
+ * Idle checks in a row before the first collection, and before later ones. Work comes in bursts,
+ * with short pauses. The helper threads of a start exit meanwhile, and V8 then frees their memory.
+ */
+const IDLE_CHECKS_MIN = { first: 5, later: 10 };
 /** Parameter of mallopt(3) that sets how much free memory glibc keeps at the end of an arena. */
 const M_TRIM_THRESHOLD = -1;
 /** Free memory that glibc may keep at the end of an arena. This is its initial threshold. */
@@ -25,16 +26,10 @@ const TRIM_THRESHOLD_BYTES = 128 * 1024;
 /**
  * Policy that decides when an idle thread is forced to collect garbage. V8 itself collects only
  * when the heap must grow, so an idle thread would keep its garbage.
- *
- * The first collection runs as soon as the thread is idle. A second collection soon follows, to
- * free memory that V8 keeps from exited threads. Later collections wait for a longer idle period,
- * because they cost much CPU time.
  */
 export class IdleGc {
   /** Heap size after the last garbage collection, in bytes. */
   #leftBytes = 0;
-  /** Idle checks until the second collection, or 0 if none is planned. */
-  #checksLeft = 0;
   /** Checks in a row that found the thread idle and its heap grown since the last collection. */
   #idleChecks = 0;
   #wasCollected: boolean;
@@ -53,15 +48,7 @@ export class IdleGc {
     const growth = heapBytes - this.#leftBytes;
     const hasGrown = growth >= Math.max(GROWTH_BYTES_MIN, this.#leftBytes * GROWTH_SHARE_MIN);
     this.#idleChecks = isIdle && hasGrown ? this.#idleChecks + 1 : 0;
-    if (!isIdle) return false;
-    if (hasGrown && !this.#wasCollected) {
-      this.#checksLeft = CHECKS_BETWEEN;
-      return true;
-    }
-    if (hasGrown) return this.#idleChecks >= IDLE_CHECKS_MIN;
-    if (this.#checksLeft === 0) return false;
-    this.#checksLeft -= 1;
-    return this.#checksLeft === 0;
+    return this.#idleChecks >= IDLE_CHECKS_MIN[this.#wasCollected ? 'later' : 'first'];
   }
 
   collected(heapBytes: number): void {
@@ -80,18 +67,17 @@ export function limitFreeMemory(): void {
 }
 
 /**
- * Makes the agent's main thread collect garbage whenever the thread is idle. Each collection also
- * saves the Node.js compile cache, so that a restart is fast even after SIGKILL. Finally, each
- * collection releases the resident pages of the Node.js binary.
+ * Makes the agent's main thread collect garbage whenever the thread is idle, and then release the
+ * resident pages of the Node.js binary.
  */
 export function collectWhenIdle(): void {
-  collectGarbageWhenIdle(() => {
-    flushCompileCache();
-    releaseProgramPages();
-  });
+  collectGarbageWhenIdle(releaseProgramPages);
 }
 
-/** Collects the calling thread's garbage whenever it is idle and its heap has grown. */
+/**
+ * Collects the calling thread's garbage whenever it is idle and its heap has grown. Also saves the
+ * compiled code of new modules, so that a restart is fast even after SIGKILL.
+ */
 export function collectGarbageWhenIdle(onCollected: () => void): void {
   const heap = new IdleGc();
   let before: EventLoopUtilization = performance.eventLoopUtilization();
@@ -99,6 +85,7 @@ export function collectGarbageWhenIdle(onCollected: () => void): void {
     const now = performance.eventLoopUtilization();
     const { utilization } = performance.eventLoopUtilization(now, before);
     before = now;
+    flushCompileCache();
     if (collectIfDue(heap, utilization)) onCollected();
   };
   setInterval(look, CHECK_INTERVAL_MS).unref();

@@ -23,14 +23,14 @@ test('IdleGc collects garbage when the thread is idle and the heap has grown eno
   t.end();
 });
 
-test('a thread that stays idle gets two garbage collections and no more', (t) => {
+test('a thread that stays idle gets one garbage collection and no more', (t) => {
   const heap = new IdleGc();
-  const looks = [0, 0, 0.5, 0, 0, 0, 0].map((busyShare) => {
-    const isDue = heap.look(busyShare, 20 * MB);
+  const due = Array.from({ length: 40 }, (_, at) => at).filter((at) => {
+    const isDue = heap.look(at === 2 ? 0.5 : 0, 20 * MB);
     if (isDue) heap.collected(20 * MB);
     return isDue;
   });
-  t.same(looks, [true, false, false, false, true, false, false], 'a busy check does not count');
+  t.same(due, [7], 'five idle checks must follow the busy one');
   const later = Array.from({ length: 20 }, (_, at) => heap.look(at === 4 ? 0.5 : 0, 25 * MB));
   t.equal(
     later.indexOf(true),
