@@ -20,7 +20,7 @@ import type { ClusterGossip } from './gossip/cluster-gossip.ts';
 import type { EndpointIndex } from './gossip/endpoint-index.ts';
 import { NodeGossip } from './gossip/node-gossip.ts';
 import { SlowStart } from './gossip/slow-start.ts';
-import { closedInterfaceProblems } from './host-network/closed-interfaces.ts';
+import { closedInterfaceProblem } from './host-network/closed-interfaces.ts';
 import { ipv6MtuProblem } from './host-network/ipv6-mtu.ts';
 import { PortPublisher } from './host-network/port-publisher.ts';
 import { LeaderLink } from './leader-link.ts';
@@ -163,7 +163,7 @@ export class Node {
     const hasPorts = this.known.services.some((one) => ingressPortsOf(one).length > 0);
     return [
       this.session.clock.warning,
-      ...(hasPorts ? closedInterfaceProblems() : []),
+      ...(hasPorts ? this.publishedPorts.closedInterfaces.map(closedInterfaceProblem) : []),
       this.ipv6Problem,
       this.leader.reachProblem,
       ...this.features.all.flatMap((one) => one.problems?.() ?? []),

@@ -7,7 +7,6 @@ import { readRoutingState, routesThrough } from '../../io/routing/routing-state.
 import { isDefaultRoute } from '../../ipam/address-space.ts';
 import { mapConcurrently } from '../../node/common/map-concurrently.ts';
 import { sourceAddressOf } from '../../node/files/identity.ts';
-import { closedInterfaces } from '../../node/host-network/closed-interfaces.ts';
 import { findUplinks } from '../../node/host-network/uplinks.ts';
 import type { Node } from '../../node/node.ts';
 import type { NodeOptions } from '../../node/node-options.ts';
@@ -184,7 +183,7 @@ async function memberFacts(deps: DoctorDeps, options: NodeOptions): Promise<Memb
     fastPathPort: fastPath.port,
     fastPathFault: isWanted && reason !== undefined ? { reason, isActive } : undefined,
     ipv6Problem: deps.node.ipv6Problem,
-    closedInterfaces: hasPorts ? closedInterfaces().slice(0, ITEMS_MAX) : [],
+    closedInterfaces: hasPorts ? publishedPorts.closedInterfaces.slice(0, ITEMS_MAX) : [],
     strictUplinks: hasPorts ? (await strictUplinks()).slice(0, ITEMS_MAX) : [],
     portConflicts: publishedPorts.conflicts.slice(0, ITEMS_MAX),
     networkConflicts: publishedPorts.networkConflicts.slice(0, ITEMS_MAX),

@@ -17,12 +17,9 @@ export function isClosedInterface(device: string): boolean {
   return readOwnSysctl(settingOf(device)) === '0';
 }
 
-/** Returns one message per closed interface, including the command that enables forwarding. */
-export function closedInterfaceProblems(): readonly string[] {
-  return closedInterfaces().map(
-    (name) =>
-      `Clients cannot reach published ports through ${name}, where forwarding is off: sysctl -w ${settingOf(name)}=1`,
-  );
+/** Describes a closed interface, with the command that enables forwarding. */
+export function closedInterfaceProblem(name: string): string {
+  return `Clients cannot reach published ports through ${name}, where forwarding is off: sysctl -w ${settingOf(name)}=1`;
 }
 
 /** Returns the name of the sysctl. The name uses slashes, because interface names can contain dots. */

@@ -19,6 +19,7 @@ import {
   TaskPorts,
   withAssignedRestrictions,
 } from '../forwarding/task-ports.ts';
+import { closedInterfaces } from './closed-interfaces.ts';
 import {
   HOST_DEVICE,
   HostInterface,
@@ -68,6 +69,7 @@ export class PortPublisher implements HostPorts {
   #opened: Promise<void> = Promise.resolve();
   readonly #retries: Loop;
   #hasFailed = false;
+  #wasUp = false;
   /** Each function ends one of the reconciler's checks. */
   #watches: readonly (() => Promise<void>)[] = [];
 
@@ -101,6 +103,11 @@ export class PortPublisher implements HostPorts {
   /** True while the nftables rules may be outdated, because their last update has failed. */
   get hasFailed(): boolean {
     return this.#hasFailed;
+  }
+
+  /** Interfaces without IP forwarding. Empty until this node has tried to enable it. */
+  get closedInterfaces(): readonly string[] {
+    return this.#wasUp || this.#hasFailed ? closedInterfaces() : [];
   }
 
   get networkConflicts(): readonly NetworkConflict[] {
@@ -156,6 +163,7 @@ export class PortPublisher implements HostPorts {
     await this.#hostInterface?.reach(assignments.networks, this.#needed());
     await this.#publish(assignments);
     this.#hasFailed = false;
+    this.#wasUp = true;
   }
 
   /** Sets up the host interface, and makes the reconciler watch its addresses, routes and rules. */

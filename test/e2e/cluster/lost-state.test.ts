@@ -1,5 +1,6 @@
 // Tests a manager whose files are missing or damaged. The agent must overwrite nothing, and each
 // error must name the command that fixes the problem.
+
 import {
   existsSync,
   readdirSync,
@@ -11,6 +12,7 @@ import {
 import { type Test, test } from 'tap';
 import { parseBackupName } from '../../../src/io/store/rotating-backups.ts';
 import { eventually, type LabAgent, startCluster } from '../../support/lab/cluster.ts';
+import { inForce } from '../../support/lab/in-force.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { HTTP_PORT, SERVER_COMMAND, statusOf, TestClient } from '../../support/lab/services.ts';
 
@@ -41,6 +43,16 @@ async function restoreAsAdvised(t: Test, { agent }: Setup, message: string) {
   const [, command = ''] = /"weft (init --restore [^\s"]+)"/.exec(message) ?? [];
   t.match(command, `${agent.stateDirectory}/manager/backups/`, 'the newest backup is named');
   await agent.weft(...command.split(' '));
+  const during = new Set<string>();
+  let isWaiting = true;
+  const watch = async () => {
+    while (isWaiting) for (const text of (await statusOf(agent)).problems ?? []) during.add(text);
+  };
+  const confirmed = inForce(agent).finally(() => {
+    isWaiting = false;
+  });
+  await Promise.all([confirmed, watch()]);
+  t.notMatch([...during].join(), 'forwarding is off', 'no advice on what the agent is about to do');
   const names = (await agent.list('service', 'ls')).map(({ Name }) => Name);
   t.same(names.sort(), ['late', 'web'], 'all services are back');
   t.same((await statusOf(agent)).problems, []);
