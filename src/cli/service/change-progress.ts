@@ -64,12 +64,11 @@ export class ChangeWatch {
     let fewestTasks = Number.POSITIVE_INFINITY;
     for (;;) {
       const dueMs = clock.elapsedMs + REQUEST_MS;
-      await clock.patiently(() => this.refresh());
+      await clock.patiently(() => this.#refresh());
       nodesUntilMs += Math.max(0, clock.elapsedMs - dueMs); // No node can confirm without a leader.
       if (this.#progress === undefined) return;
-      const { Reconciled, Nodes, Tasks } = this.#progress;
-      const awaitsNodes =
-        !Reconciled || Nodes.some((node) => node.State === 'awaited' || this.#mayRecover(node));
+      const { Tasks } = this.#progress;
+      const awaitsNodes = this.#awaitsNodes();
       // A new leader asks the nodes again, which may be long after their first confirmation.
       if (!awaitsNodes) nodesUntilMs = clock.elapsedMs + CONFIRM_TIMEOUT_MS;
       if (Tasks.length > 0 && Tasks.length < fewestTasks) {
@@ -83,6 +82,14 @@ export class ChangeWatch {
         (this.stopping.length > 0 && hasTime(tasksUntilMs));
       if (!isOpen || clock.isInterrupted || !(await clock.pause(PAUSE_MS))) return;
     }
+  }
+
+  /** Also waits for the changes since {@link wait}, unless the nodes have already used up their time. */
+  async waitForLaterChanges(): Promise<void> {
+    await this.#deps.clock.patiently(() => this.#refresh());
+    if (this.#awaitsNodes()) return;
+    this.#revision = undefined;
+    await this.wait();
   }
 
   /**
@@ -120,8 +127,7 @@ export class ChangeWatch {
     throw refused([state, ...reasons, `The cluster keeps the change. ${advice}`].join('\n'));
   }
 
-  /** Reads the progress again. */
-  async refresh(): Promise<void> {
+  async #refresh(): Promise<void> {
     const { client, clock } = this.#deps;
     const { ends = [], protects = [] } = this.#change;
     const body = { Revision: this.#revision, Objects: ends, TimeoutMs: REQUEST_MS };
@@ -133,6 +139,11 @@ export class ChangeWatch {
       const wasUp = DownMs < clock.elapsedMs; // The clock includes the wait for the new tasks.
       if (State === 'awaited' || State === 'failed' || wasUp) this.#expected.add(ID);
     }
+  }
+
+  #awaitsNodes(): boolean {
+    const { Reconciled = true, Nodes = [] } = this.#progress ?? {};
+    return !Reconciled || Nodes.some((node) => node.State === 'awaited' || this.#mayRecover(node));
   }
 
   /** Checks whether a node's next attempt is worth the wait, since the command fails without it. */

@@ -80,5 +80,7 @@ async function deployStack(cli: Cli, name: string, options: DeployOptions): Prom
   const images = new ImageResolver(client, terminal, options);
   const deployment = new StackDeployment(client, terminal, images, plan);
   const deployed = await deployment.run(options);
-  await waitForServices(client, terminal, deployed, options);
+  const awaitsPruned = options.prune && !options.dryRun && !options.detach;
+  const leftovers = awaitsPruned ? await deployment.leftovers(deployed) : [];
+  await waitForServices(client, terminal, [...deployed, ...leftovers], options);
 }

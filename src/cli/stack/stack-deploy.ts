@@ -1,6 +1,7 @@
 import { DENY_BY_DEFAULT_OPTION } from '../../core/options/traffic-rules.ts';
 import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
 import type { ServicePlan } from '../../stack/convert/convert-service.ts';
+import { NAMESPACE_LABEL } from '../../stack/namespace.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';
 import { type AgentClient, isNameTaken } from '../common/agent-client.ts';
 import { mapInBatches } from '../common/batches.ts';
@@ -96,6 +97,14 @@ export class StackDeployment {
       if (!hasStack(this.#plan.name, found)) await this.#removeAfter(error);
       throw error;
     }
+  }
+
+  /** Returns the services that an earlier run has removed, and whose tasks have yet to stop. */
+  async leftovers(targets: readonly WaitTarget[]): Promise<WaitTarget[]> {
+    const tasks = await this.#client.tasks({ label: [`${NAMESPACE_LABEL}=${this.#plan.name}`] });
+    const ids = new Set(tasks.map(({ ServiceID = '' }) => ServiceID));
+    for (const { id } of targets) ids.delete(id);
+    return [...ids].map((id) => ({ id, removed: { ID: id } }));
   }
 
   #preview(changes: readonly StackChange[], unused: readonly Version[], found: Found): void {

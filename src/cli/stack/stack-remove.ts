@@ -67,7 +67,7 @@ export async function removeStack(
         remove: () => client.removeNetwork(network.Id ?? ''),
       })),
     );
-    await change.refresh();
+    await change.waitForLaterChanges();
     change.conclude();
   });
 }

@@ -58,7 +58,7 @@ export const CONFIRMATION_ROUTES = {
           "An object's `Version.Index`, or an earlier response's. Default and maximum: the newest.",
         ),
         Objects: optional(
-          z.array(z.string('expected an ID'), 'expected a list of IDs'),
+          z.array(z.string('expected a full ID').regex(/^[0-9a-z]{25}$/), 'expected a list of IDs'),
           'Full IDs of the services and nodes whose ending tasks count. Default: all.',
         ),
         TimeoutMs: optional(

@@ -95,6 +95,29 @@ test('a stack waits for the tasks and ports of the services that it removes', as
   t.match(await run('stack rm st'), { code: 1, stderr: SILENT });
 });
 
+test('a repeated deployment waits for the tasks that the first one has pruned', async (t) => {
+  const { alpha, beta, run, delay } = await startTimedCluster(t);
+  await run(DEPLOY, stack('a', 'b', 'c'));
+  delay(beta, 'stopsTasks', 20);
+  t.match(await run(`${DEPLOY} --wait-timeout 2s`, stack('a')), { code: 1, stderr: 'not stopped' });
+  t.has(await run(DEPLOY, stack('a')), { code: 0 });
+  t.equal(alive(alpha) + alive(beta), 2);
+});
+
+test('the route refuses a name, which would match no task', async (t) => {
+  const { lab } = await startTimedCluster(t);
+  t.match(await wait(lab, { Objects: ['web'] }), { message: /Objects.*expected a full ID/ });
+});
+
+test('stack rm waits until the nodes have removed the networks too', async (t) => {
+  const { beta, run, after, delay } = await startTimedCluster(t);
+  await run(DEPLOY, stack('a'));
+  delay(beta, 'stopsTasks', 10);
+  after(5, () => delay(beta, 'confirmsChanges', 20));
+  t.has(await run('stack rm st'), { code: 0, stderr: '' });
+  t.ok(beta.confirmsChanges);
+});
+
 test('a node that fails during the wait is named with its tasks', async (t) => {
   const { beta, run, create, after } = await startTimedCluster(t);
   await create('db', '--constraint node.hostname==beta');

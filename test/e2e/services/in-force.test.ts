@@ -16,4 +16,17 @@ test('old tasks have written their last data when a command returns', OPTIONS, a
   t.equal(readFileSync(file, 'utf8'), 'xx');
   t.has(await weft('service scale db=0'), { stderr: '' });
   t.equal(readFileSync(file, 'utf8'), 'xxxx');
+
+  await weft('service scale db=1');
+  await weft('service rm db');
+  const curl = [
+    'curl',
+    '--unix-socket',
+    manager.socket,
+    '--json',
+    '{}',
+    'http://weft/weft/changes/wait',
+  ];
+  t.has(JSON.parse((await lab.exec(manager.host, curl)).stdout), { InForce: true });
+  t.equal(readFileSync(file, 'utf8'), 'xxxxx', 'the route waits for a command that does not');
 });

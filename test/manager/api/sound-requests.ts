@@ -81,7 +81,7 @@ export const BODIES: Readonly<Record<string, unknown>> = {
     Addresses: ['198.51.100.2'],
     From: ['192.0.2.0/24'],
   },
-  ChangeWait: { Revision: 1, Objects: ['id'], TimeoutMs: 0 },
+  ChangeWait: { Revision: 1, Objects: ['a'.repeat(25)], TimeoutMs: 0 },
   NetworkUpdate: { DenyByDefault: 'trial' },
   StoreMigrate: { Etcd: ETCD },
   StoreBackup: { Path: '/var/backups/weft', Secret: 'SWMKEY-1-x' },
