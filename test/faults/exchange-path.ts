@@ -17,6 +17,8 @@ import type { TaskLife, Timeline } from './timeline.ts';
 
 /** Uncertainty of a fault's recorded start. An agent, for example, forwards while it shuts down. */
 export const ONSET_MS = 2_000;
+/** Causes of an outage after which another node takes a floating address. */
+const FAILURES: readonly Outage['cause'][] = ['power-cut', 'partition', 'sigkill', 'sigstop'];
 
 export interface Path {
   /** Task that has served the exchange, or else all tasks that may have got it. */
@@ -133,7 +135,13 @@ function floatingPauses(
         ofHolders.filter(({ node }) => node === tenure.node),
       ),
     );
-  const vacancies = complement(served).filter((span) => outages.some((one) => overlap(one, span)));
+  const vacancies = complement(served).flatMap((span) => {
+    const [first, second] = outages.filter((one) => overlap(one, span));
+    if (first === undefined) return [];
+    const mustMove = second === undefined && FAILURES.includes(first.cause);
+    const dueMs = Math.max(span.fromMs, first.fromMs) + REACTION_MS;
+    return mustMove ? { ...span, toMs: Math.min(span.toMs, dueMs) } : span;
+  });
   // The next holder searches for an open connection, and needs the agents of the tasks for that.
   const searches = outages.filter(
     (one) => strikesAfter(one, connectedMs) && vacancies.some((span) => overlap(span, one)),
@@ -171,8 +179,11 @@ function serversOf(timeline: Timeline, exchange: Exchange): TaskLife[] {
   const { answer, route, address = '', askedMs, atMs } = exchange;
   if (isBoundToTask(exchange)) return [timeline.task(answer?.task)!];
   const started = timeline.tasksOf(route.service).filter(({ startedMs }) => startedMs <= atMs);
-  if (isDirect(exchange))
-    return started.filter((task) => task.addresses.includes(address)).slice(-1);
+  if (isDirect(exchange)) {
+    // A successor can get the address while the client waits.
+    const owners = started.filter((task) => task.addresses.includes(address));
+    return owners.filter((_, at) => (owners[at + 1]?.startedMs ?? NEVER) > exchange.openedMs);
+  }
   // Peers keep a task that has lost its power until they find its node dead.
   return started.filter(
     ({ node, endedMs }) =>

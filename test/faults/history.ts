@@ -160,7 +160,7 @@ export type Event =
           readonly isHeld: boolean;
         }
       // The gossip of a node has begun to suspect a peer.
-      | { readonly kind: 'suspicion'; readonly node: string }
+      | { readonly kind: 'suspicion'; readonly node: string; readonly peer: string | undefined }
       // A node avoids a task of the service, at most until `untilMs`.
       | {
           readonly kind: 'ejection';

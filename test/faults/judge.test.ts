@@ -216,6 +216,12 @@ test('1: a connection waits only as long as an outage and TCP explain', async (t
   );
 });
 
+test('1: a host that was cut off serves again within 5 s, also with its old tasks', async (t) => {
+  const cut = fault('partition', 'host1', 10, 20);
+  t.same(brokenBy(cut, request('unreachable', 21, 24)), []);
+  t.same(brokenBy(cut, request('unreachable', 26, 29)), [2]);
+});
+
 test('1: only a small backlog delays the connections that have waited for an agent', async (t) => {
   const events = [fault('sigstop', 'host1', 10, 20), request('late', 10, 40)];
   t.same(brokenBy(events), []);
@@ -263,6 +269,10 @@ test('1: a crash ends only the connections of its task', async (t) => {
   t.same(brokenBy(crash('web2'), long('broken', 20)), []);
   t.same(brokenBy(crash('web3'), long('broken', 20)), [1]);
   t.same(brokenBy(crash('web2'), long('unanswered', 20, 60)), [1], 'no reset');
+  t.same(brokenBy(crash('web2'), long('unanswered', 20, 60, directTo('web2'))), [1]);
+  const idle = (at: number) => long('broken', at, at, { style: 'idle' });
+  t.same(brokenBy(crash('web2'), idle(22)), []);
+  t.same(brokenBy(crash('web2'), idle(60)), [1], 'no reset until its client asks');
   t.same(brokenBy(crash('web2'), request('refused', 20)), [2]);
   t.same(brokenBy(crash('web2'), crash('web3'), request('refused', 20)), []);
   t.same(brokenBy(crash('web2'), request('unanswered', 20, 60, directTo('web2'))), []);
@@ -321,6 +331,7 @@ test('1: a floating address carries its connections beyond the loss of its holde
   const cut = fault('power-cut', 'host4', 10, 30);
   t.same(brokenBy(holder, cut, long('broken', 12, 12, floating)), [1]);
   t.same(brokenBy(holder, cut, request('unreachable', 11, 14, floating)), []);
+  t.same(brokenBy(holder, cut, request('unreachable', 20, 23, floating)), [1], 'no failover');
   t.same(
     brokenBy({ ...holder, node: 'host1' }, cut, request('unreachable', 11, 14, floating)),
     [2],
@@ -374,6 +385,8 @@ test('2: a planned operation fails no request', async (t) => {
   const gap = [operation({ ...UPDATE, service: 'holding' }, 10, 30), stop('holding2', 15)];
   const holding = { route: vipOf('holding') };
   t.same(brokenBy(gap, request('late', 11, 25, holding)), []);
+  const next = task('next', 'holding', 'host3', 16);
+  t.same(brokenBy(gap, next, request('late', 22, 29, holding)), [2], 'the successor is ready');
   t.same(brokenBy(gap, request('refused', 16, 16, holding)), [2]);
 });
 
@@ -442,7 +455,9 @@ test('4: a sticky client keeps a living task', async (t) => {
   t.same(brokenBy(home, pause, visits('sticky3', 10, 35), visits('sticky2', 35, 50)), []);
   const detour = [...visits('sticky3', 10, 13), ...visits('sticky2', 13, 30)];
   t.same(brokenBy(home, detour), [4], 'a short move');
-  t.same(brokenBy(home, detour, { kind: 'suspicion', node: 'host1', atMs: 10_000 }), []);
+  const suspicion = { kind: 'suspicion', node: 'host1', atMs: 10_000 } as const;
+  t.same(brokenBy(home, detour, { ...suspicion, peer: 'host2' }), []);
+  t.same(brokenBy(home, detour, { ...suspicion, peer: 'host4' }), [4], 'another node is suspected');
   const byName = (visit: Exchange): Exchange => ({
     ...visit,
     route: { ...visit.route, hostName: 'a' },
@@ -611,9 +626,13 @@ test('1: a reboot can displace a kept connection that waits for its response', a
     ...BY_NAME,
     route: { ...BY_NAME.route, service: 'holding' },
   });
-  t.same(brokenBy(waiting, fault('power-cut', 'host2', 10, 30)), []);
-  t.same(brokenBy(waiting, fault('sigkill', 'host2', 10, 30)), [1]);
-  t.same(brokenBy(waiting, fault('power-cut', 'host3', 10, 30)), [2], 'it had no reason to wait');
+  const twinAt = (node: string) =>
+    long('answered', 9, 9, { ...BY_NAME, route: { ...waiting.route, node } });
+  const events = [waiting, twinAt('host2'), twinAt('host3')];
+  t.same(brokenBy(events, fault('power-cut', 'host2', 10, 30)), []);
+  t.same(brokenBy(waiting, fault('power-cut', 'host2', 10, 30)), [1], 'its source port is unique');
+  t.same(brokenBy(events, fault('sigkill', 'host2', 10, 30)), [1]);
+  t.same(brokenBy(events, fault('power-cut', 'host3', 10, 30)), [2], 'it had no reason to wait');
 });
 
 test('a run with routes must have requests by name', async (t) => {

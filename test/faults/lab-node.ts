@@ -119,7 +119,9 @@ export class LabNode {
         this.#journal.record({ kind: 'ejection', node: this.name, service, untilMs });
       }
       if (line.includes('"change":"suspected"')) {
-        this.#journal.record({ kind: 'suspicion', node: this.name });
+        const { address } = JSON.parse(line) as { address: string };
+        const peer = this.#lab.hosts.find((host) => host.address === address)?.name;
+        this.#journal.record({ kind: 'suspicion', node: this.name, peer });
       }
       const change = /"floating address (taken|released)"/.exec(line)?.[1];
       if (change === undefined) return;

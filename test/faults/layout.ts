@@ -18,12 +18,13 @@ export interface Layout {
 
 export async function buildLayout(lab: Lab, plan: Plan): Promise<Layout> {
   const layout = hasSites(plan) ? await inSites(lab, plan) : onOneLink(lab, plan);
-  for (const [index, { host, routes }] of layout.places.entries()) {
+  const places = layout.places.map(({ host, routes }, index) => ({
+    host,
     // Every second host has two uplinks, so the replies of its published ports depend on marks.
-    const uplinks = index % 2 === 1 ? twoUplinks(host, layout.outside) : [];
-    lab.ip([...routes, ...uplinks], host);
-  }
-  return layout;
+    routes: [...routes, ...(index % 2 === 1 ? twoUplinks(host, layout.outside) : [])],
+  }));
+  for (const { host, routes } of places) lab.ip(routes, host);
+  return { ...layout, places };
 }
 
 function onOneLink(lab: Lab, { nodes }: Plan): Layout {

@@ -71,7 +71,10 @@ export function findOutages(history: readonly Event[], plan: Plan): Outage[] {
     // No task is replaced without the only manager.
     if (`${managers}` === node && cause !== 'power-cut')
       graceMs = Math.max(graceMs, ANNOUNCED_RESTART_MS);
-    if (fromMs + graceMs >= toMs) return { ...absence, lostMs: NEVER };
+    const isCutOff = GRACE_MS[cause] === SILENT_HOST_MS && fromMs + SILENT_HOST_MS < toMs;
+    // Peers that have found a host dead need their time to take it back.
+    const kept = { ...absence, toMs: toMs + (isCutOff ? REACTION_MS : 0), lostMs: NEVER };
+    if (fromMs + graceMs >= toMs) return kept;
     const reunitedMs = Math.max(toMs, ...beside.map((one) => one.toMs));
     const loss = { fromMs: fromMs + graceMs, toMs: reunitedMs + REACTION_MS };
     const isReplaced =
@@ -80,9 +83,7 @@ export function findOutages(history: readonly Event[], plan: Plan): Outage[] {
         ({ task, atMs }) =>
           nodeOf.get(task) === node && isWithin(atMs, prolong(loss, PROXY_DELAY_MS)),
       );
-    return isReplaced
-      ? { ...absence, lostMs: loss.fromMs, toMs: loss.toMs }
-      : { ...absence, lostMs: NEVER };
+    return isReplaced ? { ...absence, lostMs: loss.fromMs, toMs: loss.toMs } : kept;
   });
 }
 

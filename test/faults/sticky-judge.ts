@@ -52,18 +52,23 @@ function follow(timeline: Timeline, visits: readonly Exchange[]) {
   const isByName = route.hostName !== undefined;
   const entry = route.node ?? timeline.task(client)?.node;
   const entryOutages = entryOutagesOf(timeline, visits[0]!);
-  const guesses = [
-    ...eventsOf(timeline.history, 'ejection').filter(({ service }) => service === route.service),
-    ...eventsOf(timeline.history, 'suspicion').map((one) => ({ ...one, untilMs: one.atMs })),
-  ]
-    .filter(({ node }) => isByName || node === entry)
-    .map(({ atMs, untilMs }) => ({ fromMs: atMs - LOG_LAG_MS, toMs: untilMs }));
+  const ejections = eventsOf(timeline.history, 'ejection');
+  const suspicions = eventsOf(timeline.history, 'suspicion');
+  const guessesAbout = (task: TaskLife) =>
+    [
+      ...ejections.filter(({ service }) => service === route.service),
+      ...suspicions
+        .filter(({ peer = task.node }) => peer === task.node)
+        .map((one) => ({ ...one, untilMs: one.atMs })),
+    ]
+      .filter(({ node }) => isByName || node === entry)
+      .map(({ atMs, untilMs }) => ({ fromMs: atMs - LOG_LAG_MS, toMs: untilMs }));
   const diversions = new Map(
     timeline
       .tasksOf(route.service)
       .map((task) => [
         task,
-        [...entryOutages, ...guesses, ...unusableSpans(timeline, task)].map((span) =>
+        [...entryOutages, ...guessesAbout(task), ...unusableSpans(timeline, task)].map((span) =>
           prolong(span, REACTION_MS),
         ),
       ]),

@@ -1,7 +1,7 @@
 // Derives from a history the facts on which the guarantees depend. Only the constructor reads the
 // traffic, so the time to judge an exchange does not grow with their number.
 import { DRAIN_MS, PROXY_DELAY_MS, REACTION_MS } from './bounds.ts';
-import { type Event, eventsOf, type OperationEvent } from './history.ts';
+import { type Event, type Exchange, eventsOf, type OperationEvent } from './history.ts';
 import { findOutages, lossOf, type Outage, silencesNode } from './outages.ts';
 import type { Barrier, Plan, ServicePlan } from './plan.ts';
 import {
@@ -63,6 +63,7 @@ export class Timeline {
   /** Time at which the removal of all services began. */
   readonly removalMs: number;
   readonly #tasksById: ReadonlyMap<string | undefined, TaskLife>;
+  readonly #entriesByPort = new Map<string, Set<string>>();
   readonly #gaps: ReadonlyMap<string, Gaps>;
 
   constructor(history: readonly Event[]) {
@@ -80,6 +81,16 @@ export class Timeline {
     this.stalls = complement(complement(eventsOf(history, 'stall').map(spanOf)));
     this.#tasksById = new Map(this.tasks.map((task) => [task.id, task]));
     this.#gaps = new Map(this.plan.services.map(({ name }) => [name, this.#findGaps(name)]));
+    for (const exchange of eventsOf(history, 'exchange')) {
+      if (exchange.route.node === undefined) continue;
+      const entries = this.#entriesByPort.get(portOf(exchange)) ?? new Set();
+      this.#entriesByPort.set(portOf(exchange), entries.add(exchange.route.node));
+    }
+  }
+
+  /** Returns the nodes at whose published port the client of an exchange has used its source port. */
+  entriesOfPort(exchange: Exchange): string[] {
+    return [...(this.#entriesByPort.get(portOf(exchange)) ?? [])];
   }
 
   service(name: string): ServicePlan | undefined {
@@ -191,6 +202,10 @@ export class Timeline {
       return { id, service, node, addresses, startedMs, readyMs, endedMs, lostMs };
     });
   }
+}
+
+function portOf({ client, sourcePort, route }: Exchange): string {
+  return `${client} ${sourcePort} ${route.family} ${route.port}`;
 }
 
 /** Returns the time in which a task must take new connections. No event marks a drain's start. */

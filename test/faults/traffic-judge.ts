@@ -46,7 +46,7 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   const orphanedMs = Math.min(firstOrphanedMs(exchange, path), displacedMs(timeline, exchange));
   if (hasHung(timeline, exchange, path, orphanedMs)) return false;
   if (outcome === 'late' || orphanedMs <= atMs) return true;
-  if (outcome === 'unanswered') return false;
+  if (outcome === 'unanswered' || hasMissedReset(timeline, exchange, path)) return false;
   return outcome === 'broken'
     ? mayBreak(exchange, path) || hasMetTwoHolders(timeline, exchange)
     : mayRefuse(timeline, exchange, path);
@@ -62,7 +62,7 @@ function firstOrphanedMs(exchange: Exchange, path: Path): number {
   // A client keeps the address that it has resolved. A fault can hide the task's end from it.
   const sinceMs = answer?.atMs ?? openedMs;
   const isHidden = ({ lostMs, endedMs }: TaskLife) =>
-    (lostMs === endedMs && sinceMs <= endedMs + REACTION_MS) ||
+    (answer === undefined && lostMs === endedMs && sinceMs <= endedMs + REACTION_MS) ||
     path.outages.some(
       (outage) =>
         outage.fromMs <= endedMs + REACTION_MS &&
@@ -78,14 +78,13 @@ function firstOrphanedMs(exchange: Exchange, path: Path): number {
  * Returns the time by which a rebooted node may have displaced a connection with the source port of a
  * dead one. The client sends nothing more if a proxy has acknowledged its request.
  */
-function displacedMs(
-  { outages }: Timeline,
-  { route, answer, openedMs, askedMs }: Exchange,
-): number {
+function displacedMs(timeline: Timeline, exchange: Exchange): number {
+  const { route, answer, openedMs, askedMs } = exchange;
   if (route.entrance !== 'published' || route.hostName === undefined || !answer) return NEVER;
-  const reboot = outages.find(
+  const others = timeline.entriesOfPort(exchange).filter((node) => node !== route.node);
+  const reboot = timeline.outages.find(
     ({ cause, node, fromMs, toMs }) =>
-      cause === 'power-cut' && node !== route.node && openedMs < fromMs && askedMs < toMs,
+      cause === 'power-cut' && others.includes(node) && openedMs < fromMs && askedMs < toMs,
   );
   return reboot?.toMs ?? NEVER;
 }
@@ -121,6 +120,16 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, orphanedMs:
     const allowedMs = isDead && waitedMs === 0 ? FLIGHT_MS : backoff * waitedMs + patienceMs;
     return free.toMs - free.fromMs - coveredMs(free, timeline.stalls) > allowedMs;
   });
+}
+
+/** Checks whether an idle connection has outlived its task, although its path was free. */
+function hasMissedReset({ stalls }: Timeline, exchange: Exchange, path: Path): boolean {
+  if (exchange.style !== 'idle' || !isBoundToTask(exchange)) return false;
+  const wait = { fromMs: path.servers[0]!.endedMs, toMs: exchange.atMs };
+  const dueMs = wait.fromMs + REACTION_MS;
+  if (wait.toMs <= dueMs || path.outages.some((one) => overlap(one, { ...wait, toMs: dueMs })))
+    return false;
+  return wait.toMs - coveredMs(wait, stalls) > dueMs;
 }
 
 /** Checks whether a connection's task has ended or was given up, or a barrier has closed. */
@@ -180,9 +189,13 @@ function mayRefuse(timeline: Timeline, exchange: Exchange, path: Path): boolean 
 /** Returns the times in which an operation replaces the only task of a service that holds its clients. */
 function heldSpans(timeline: Timeline, { route }: Exchange): Span[] {
   if (!timeline.service(route.service)?.holds) return [];
-  return timeline
-    .tasksOf(route.service)
-    .flatMap(({ stoppedBy }) => (stoppedBy ? spanOf(stoppedBy) : []));
+  const tasks = timeline.tasksOf(route.service);
+  return tasks.flatMap(({ stoppedBy, startedMs }) => {
+    if (stoppedBy === undefined) return [];
+    const successors = tasks.filter((task) => task.startedMs > startedMs);
+    const readyMs = Math.min(...successors.map((task) => task.readyMs));
+    return { fromMs: stoppedBy.beganMs, toMs: Math.min(stoppedBy.atMs, readyMs + REACTION_MS) };
+  });
 }
 
 /** Returns the time in which a task loses its flows. */

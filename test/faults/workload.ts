@@ -40,6 +40,12 @@ const NETWORK_OPTIONS = {
 const FLOATING_NUMBER = 200;
 const SOURCE_NUMBERS = [101, 102, 103, 104];
 const IDENTITY = ['TASK={{.Task.ID}}', 'SERVICE={{.Service.Name}}', 'NODE={{.Node.Hostname}}'];
+/** A fault may end a new task. A paused update would resume in the midst of a later step. */
+const UPDATE_CONFIG = {
+  Parallelism: 1,
+  Monitor: 1_000 * NANOSECONDS_PER_MS,
+  FailureAction: 'continue',
+};
 const WAITS_FOR_DRAINED_NODE = /volume state is on node \w+, which is drained/;
 
 /** Networks, services, floating addresses and clients of a run. */
@@ -205,7 +211,7 @@ export class Workload {
     return {
       Name: STATEFUL,
       TaskTemplate: { ContainerSpec, Networks: [{ Target: 'fast' }] },
-      UpdateConfig: { Parallelism: 1, Monitor: 1_000 * NANOSECONDS_PER_MS },
+      UpdateConfig: UPDATE_CONFIG,
     };
   }
 
@@ -245,7 +251,7 @@ export class Workload {
       Labels,
       Mode: replicas === 'global' ? { Global: {} } : { Replicated: { Replicas: replicas } },
       TaskTemplate: { ContainerSpec, Networks },
-      UpdateConfig: { Parallelism: 1, Monitor: 1_000 * NANOSECONDS_PER_MS },
+      UpdateConfig: UPDATE_CONFIG,
       EndpointSpec: { Ports },
     };
   }
