@@ -21,6 +21,7 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs';
+import { getCompileCacheDir } from 'node:module';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 
@@ -40,8 +41,11 @@ const MEMORY = '4G';
  * memory by single bytes. LA57 adds a level to each page walk.
  */
 const X86_CPU = 'max,erms=off,fsrm=off,la57=off';
-/** Kernel flags for speed. The guest would otherwise read its clock from an emulated device. */
-const FAST_KERNEL = 'mitigations=off tsc=reliable clocksource=tsc';
+/**
+ * Kernel flags for speed. The guest would otherwise read its clock from an emulated device, and QEMU
+ * would translate each library again for every random address.
+ */
+const FAST_KERNEL = 'mitigations=off tsc=reliable clocksource=tsc norandmaps';
 
 /**
  * Virtual x86-64 machine. `hardware` has QEMU's arguments, which include the serial port for the
@@ -107,6 +111,18 @@ sync
 echo o >/proc/sysrq-trigger
 sleep 60
 `;
+
+/**
+ * Returns the commands that give the guest this process's compile cache. Node names the cache's
+ * folder after the processor's features, on which bytecode does not depend.
+ */
+function shareCompileCache() {
+  const folder = getCompileCacheDir();
+  if (folder === undefined) return '';
+  return `export NODE_COMPILE_CACHE=/run/compile-cache
+own=$('${process.execPath}' -p 'require("node:module").getCompileCacheDir()')
+mount --bind '${folder}' "$own"`;
+}
 
 /**
  * Finds the newest kernel package of a series.
@@ -192,7 +208,10 @@ async function runUnder(series, command) {
   const [release] = readdirSync(join(kernel, 'kernel/lib/modules'));
   const folder = mkdtempSync(join(tmpdir(), 'weft-kernel-'));
   try {
-    writeFileSync(join(folder, 'command'), `${arm64?.installNode() ?? ''}\n${command}`);
+    writeFileSync(
+      join(folder, 'command'),
+      `${arm64?.installNode() ?? shareCompileCache()}\n${command}`,
+    );
     const modules = join(kernel, 'kernel/lib/modules', release);
     writeFileSync(join(folder, 'guest'), guestScript({ release, modules, folder, output }));
     const console = join(folder, 'console');

@@ -1,11 +1,11 @@
 // Runs test files in parallel processes. Unlike the `tap` command, it loads no coverage or mock
 // modules, and can run several files in one process.
-import { spawn, spawnSync } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { availableParallelism, cpus } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
-import { pathToFileURL } from 'node:url';
 import { JobRecord } from './job-record.mjs';
+import { PRELOAD, precompile } from './precompile.mjs';
 import { environment, PINNED_NODE, say } from './setup.mjs';
 import { readReport } from './tap-report.mjs';
 import { bundleTestLibraries } from './test-libraries.mjs';
@@ -23,7 +23,6 @@ const PREFERRED = process.geteuid?.() === 0 ? ['nice', '-n', '-4'] : [];
 const TAIL_CHARS = 8_000;
 /** Number of jobs from which {@link precompile} saves more time than it takes. */
 const PRECOMPILED_JOBS_MIN = 50;
-const NODE_FLAGS = [`--import=${import.meta.resolve('./test-preload.mjs')}`];
 
 /**
  * Runs stages in turn. A job is one process: `{ files, suite?, env?, timeoutSeconds?, isPreferred? }`.
@@ -67,18 +66,6 @@ export async function runPool(stages) {
     }
   }
   return reports;
-}
-
-/**
- * Fills the compile cache, so that no job of a fresh checkout must load Node's type stripper. The
- * import of a missing name makes Node stop after it has compiled all modules, and before it runs any.
- */
-function precompile(files) {
-  const imports = files.map((file) => `import '${pathToFileURL(file)}';`);
-  spawnSync(PINNED_NODE, [...NODE_FLAGS, '--input-type=module'], {
-    input: ["import { missing } from 'node:os';", ...imports].join('\n'),
-    env: environment(),
-  });
 }
 
 /** Watches the cores for a while. Returns true if they have room for another job. */
@@ -137,12 +124,7 @@ async function runProcess(job, record, isLive) {
   const tap = { TAP: '1', TAP_CHILD_ID: '1', TAP_TIMEOUT: String(timeoutSeconds) };
   const own = { TEST_FILES: files.join(' '), WEFT_TEST_RECORD: record.folder };
   const script = files.length === 1 ? files[0] : 'scripts/import-tests.mjs';
-  const [program, ...args] = [
-    ...(isPreferred ? PREFERRED : []),
-    PINNED_NODE,
-    ...NODE_FLAGS,
-    script,
-  ];
+  const [program, ...args] = [...(isPreferred ? PREFERRED : []), PINNED_NODE, PRELOAD, script];
   const startMs = performance.now();
   const child = spawn(program, args, {
     env: { ...inherited, ...tap, ...own, ...env },

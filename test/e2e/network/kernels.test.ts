@@ -3,11 +3,13 @@
 //   KERNELS       space-separated kernel series (default 6.1, the oldest that weft supports)
 //   PACKET_SHARE  fraction of the full traffic volume to send (default 0.04). Only the full
 //                 volume selects all kinds of networks, and the longer test of the fast path.
+import { execFileSync } from 'node:child_process';
 import { test } from 'tap';
 import { canMakeLab } from '../../support/lab/lab.ts';
 
 const { KERNELS = '6.1', PACKET_SHARE = '0.04' } = process.env;
 const MACHINE = 'scripts/kernel-machine.mjs';
+const PRELOAD = '--import=./scripts/test-preload.mjs';
 const IS_FULL = Number(PACKET_SHARE) >= 1;
 const PROGRAMS = [
   'test/fast-path/programs.test.ts',
@@ -16,11 +18,8 @@ const PROGRAMS = [
 ];
 /** Timeout for one kernel's tests. Allows for the full traffic volume on a busy machine. */
 const TIMEOUT_MS = 3_600_000;
-/**
- * Node, without freeing WebAssembly code. Under the emulator, V8 can abort while Node's type stripper
- * loads the tests, because a frame on the stack refers to code that V8 does not know.
- */
-const NODE = `'${process.execPath}' --no-wasm-code-gc`;
+/** Programs that those tests start. Under the emulator, Node's type stripper takes minutes, and can abort. */
+const HELPERS = ['test-client', 'traffic-server'].map((name) => `test/support/traffic/${name}.ts`);
 
 const environment = [
   `PACKET_SHARE=${PACKET_SHARE}`,
@@ -30,16 +29,16 @@ const environment = [
   `IS_SMOKE_TEST=${!IS_FULL}`,
   `TAP_TIMEOUT=${TIMEOUT_MS / 1_000}`,
   `WEFT_PROGRAM='${process.env.WEFT_PROGRAM ?? ''}'`,
-  `NODE_COMPILE_CACHE='${process.env.NODE_COMPILE_CACHE ?? ''}'`,
 ].join(' ');
 
 test('the data plane forwards packets under each selected Linux kernel version', {
   skip: !canMakeLab() && 'needs root',
   timeout: 0,
 }, async (t) => {
+  execFileSync(process.execPath, ['scripts/precompile.mjs', ...PROGRAMS, ...HELPERS]);
   for (const series of KERNELS.split(' ')) {
     // One process runs all files, because booting and loading modules take most of the time.
-    const command = `${environment} ${NODE} scripts/import-tests.mjs`;
+    const command = `${environment} '${process.execPath}' ${PRELOAD} scripts/import-tests.mjs`;
     const options = { timeout: TIMEOUT_MS, buffered: false };
     await t.spawn(process.execPath, [MACHINE, series, command], options, `Linux ${series}`);
   }
