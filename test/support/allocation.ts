@@ -31,7 +31,8 @@ export function bytesPerCall(calls: number, round: (calls: number) => void): num
   let quietest = Number.POSITIVE_INFINITY;
   for (let attempt = 0; attempt < ATTEMPTS_MAX && quietest >= NOISE_BYTES; attempt++) {
     if (attempt > 0) Atomics.wait(never, 0, 0, COMPILE_MS);
-    for (let warm = 0; warm < WARM_UP_ROUNDS; warm++) round(calls);
+    // An earlier case has often optimized the code already.
+    for (let warm = attempt === 0 ? 1 : WARM_UP_ROUNDS; warm > 0; warm--) round(calls);
     // The compiler allocates a few kilobytes regardless of the number of calls. Each attempt runs
     // more calls to dilute that noise.
     const measured = calls * (attempt + 1);

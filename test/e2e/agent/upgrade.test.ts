@@ -45,7 +45,6 @@ const PORT = 8080;
 const TARGET = 80;
 const REPLICAS = 3;
 const PUBLISHED_ECHO = 7007;
-const ECHO_REPLICAS = 3 * TASKS_PER_NODE;
 /** Request rate of each client, per second. */
 const LOAD = { rate: 10 };
 /** Pattern of the error of a request whose connection was reset. */
@@ -101,6 +100,8 @@ async function setUp(t: Test, lab: Lab, release: string, managers: number): Prom
   // With several managers, an old leader judges the restarts. It would replace the tasks of a node
   // whose agent is away for 6 s.
   if (managers > 1) await allowLongRestarts(manager);
+  // The run with one manager covers the endpoints that need several gossip packets.
+  const echoReplicas = 3 * Math.ceil(TASKS_PER_NODE / managers);
   await manager.weft('network', 'create', 'app');
   const options = { port: PORT, replicas: REPLICAS, network: 'app' };
   const urls = await createVersionedService(cluster, outside, options);
@@ -110,10 +111,10 @@ async function setUp(t: Test, lab: Lab, release: string, managers: number): Prom
   );
   await manager.weft(
     ...['service', 'create', '--detach', '--name', 'echo', '--runtime', 'process'],
-    ...['--network', 'app', '--replicas', `${ECHO_REPLICAS}`],
+    ...['--network', 'app', '--replicas', `${echoReplicas}`],
     ...['--publish', `${PUBLISHED_ECHO}:${ECHO_PORT}`, ...SERVER_COMMAND],
   );
-  await runningTasks(cluster, 'echo', ECHO_REPLICAS, START_TIMEOUT_MS);
+  await runningTasks(cluster, 'echo', echoReplicas, START_TIMEOUT_MS);
   await createCheckedService(cluster);
   const created = release !== FIRST_RELEASE && (await createFeatures(cluster, outside, program));
   const features = created ? await FeatureProbe.start(cluster, created) : undefined;

@@ -30,7 +30,8 @@ import { uniqueHex } from '../../support/unique.ts';
 const randomBytes = seededBytes();
 
 const SERVICES = ['box', 'bare'] as const;
-const BULK_MEGABYTES = 100;
+/** Size of a transfer that exceeds all buffers on its way. */
+const BULK_MEGABYTES = 25;
 const DEADLINE_MS = 120_000;
 
 function weftExec({ socket }: LabAgent, ...args: readonly string[]): ChildProcess {

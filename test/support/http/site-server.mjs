@@ -1,7 +1,7 @@
 // Web application of the HTTP tests: site-server.mjs PORT. It describes each request as JSON, with
 // the status in $STATUS. /stream sends a line per line of the upload, and an upgrade echoes bytes.
-import { createServer } from 'node:http';
 
+const { createServer } = process.getBuiltinModule('node:http');
 const { WEFT_TASK_ID: task, WEFT_SERVICE_NAME: service, VERSION: version, STATUS } = process.env;
 
 const server = createServer({ keepAliveTimeout: 60_000 }, (request, response) => {

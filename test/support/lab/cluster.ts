@@ -306,10 +306,11 @@ export async function eventually<Value>(
     const value = await probing.run(true, probe);
     if (value !== undefined) return value;
     if (performance.now() > deadline) throw new Error(`Timed out waiting until: ${what}`);
-    // Probes take CPU time from the agents. The pause thus lasts at least as long as the probe, and
-    // grows with the time waited.
+    // Probes take CPU time from the agents. The pause thus lasts at least as long as the probe,
+    // three times as long as a quick one, and grows with the time waited.
     const nowMs = performance.now();
-    const grownMs = Math.min((nowMs - beganMs) / 10, POLL_INTERVAL_MS_MAX);
-    await delay(Math.max(POLL_INTERVAL_MS_MIN, grownMs, nowMs - startMs));
+    const probeMs = nowMs - startMs;
+    const grownMs = Math.min(Math.max((nowMs - beganMs) / 10, 3 * probeMs), POLL_INTERVAL_MS_MAX);
+    await delay(Math.max(POLL_INTERVAL_MS_MIN, grownMs, probeMs));
   }
 }

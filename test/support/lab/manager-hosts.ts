@@ -1,4 +1,5 @@
 import { randomUUID } from 'node:crypto';
+import { setTimeout as delay } from 'node:timers/promises';
 import type { Test } from 'tap';
 import { formatHostPort } from '../../../src/core/net/ip.ts';
 import { allReady, eventually, LabAgent } from './cluster.ts';
@@ -111,6 +112,8 @@ interface Write {
 
 /** Number of concurrent writes. */
 const LOOPS = 2;
+/** Pause of a loop after a manager has failed it. */
+const BACKOFF_MS = 20;
 
 /**
  * Client that continuously writes to the cluster through each manager in turn and records the
@@ -175,7 +178,7 @@ export class WriteLedger {
     for (let turn = 0; !this.#isOver; turn += 1) {
       const agent = this.#agents[(loop + turn) % this.#agents.length];
       if (agent?.isRunning !== true) {
-        await new Promise((resolve) => setTimeout(resolve, 20)); // Backs off like a real client.
+        await delay(BACKOFF_MS);
         continue;
       }
       const name = `${this.#name}-${loop}-${turn}`;
@@ -185,6 +188,7 @@ export class WriteLedger {
         .json('POST', '/configs/create', { body })
         .then(() => 'acknowledged' as const, outcomeOf);
       this.writes.push({ name, outcome, tookMs: performance.now() - startedAt });
+      if (outcome !== 'acknowledged') await delay(BACKOFF_MS);
     }
   }
 }

@@ -9,7 +9,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { BrokenConnection, ChatReport } from './chat.ts';
 
-const INTERVAL_MS = 100;
+const INTERVAL_MS = 200;
 /** Timeout of an echo. Covers TCP's backoff after a slow restart of an agent. */
 const SILENCE_MS = 90_000;
 

@@ -101,10 +101,17 @@ function startDue(): void {
   }
 }
 
-const timer = setInterval(startDue, 2);
+let timer: NodeJS.Timeout | undefined;
+function startInTurn(): void {
+  startDue();
+  const nextMs = Math.min(due * intervalMs, slowEveryMs > 0 ? slowDue * slowEveryMs : Infinity);
+  timer = setTimeout(startInTurn, Math.max(2, Math.ceil(startMs + nextMs - performance.now())));
+}
+
+startInTurn();
 process.stdin.resume();
 await once(process.stdin, 'end');
-clearInterval(timer);
+clearTimeout(timer);
 startDue(); // The timer may be late on a busy host.
 const seconds = (performance.now() - startMs) / 1_000;
 await Promise.all(open);

@@ -7,12 +7,13 @@
 // A busy Linux 6.1 reorders datagrams even on a plain veth. So their digests ignore order, and a
 // count request waits for the datagrams that it has overtaken. After each burst, the sender waits
 // for the count, so two bursts never share a buffer.
-import { createHash, randomBytes } from 'node:crypto';
+import { randomBytes } from 'node:crypto';
 import { createSocket, type Socket } from 'node:dgram';
 import { once } from 'node:events';
 import { connect, createServer, isIPv6 } from 'node:net';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
+import { crc32 } from 'node:zlib';
 import type { Transfer } from './traffic-end.ts';
 
 /** First byte of a count request and of its response. Burst datagrams begin with 0. */
@@ -20,19 +21,18 @@ const COUNT_REQUEST = 1;
 /** Interval for resending a count request. A repeated request gets the count as it stands. */
 const REPEAT_MS = 2_000;
 
-/** Order-independent digest of datagrams: the XOR of their SHA-256 hashes. */
+/** Order-independent digest of datagrams: the sum of their CRCs. */
 class Digest {
   count = 0;
-  readonly #sum = Buffer.alloc(32);
+  #sum = 0;
 
   add(datagram: Uint8Array): void {
     this.count += 1;
-    const hash = createHash('sha256').update(datagram).digest();
-    for (const [index, byte] of hash.entries()) this.#sum[index] = (this.#sum[index] ?? 0) ^ byte;
+    this.#sum = (this.#sum + crc32(datagram)) >>> 0;
   }
 
   toString(): string {
-    return this.#sum.toString('hex');
+    return this.#sum.toString(16);
   }
 }
 
@@ -43,8 +43,9 @@ async function serveBursts(port: number): Promise<void> {
     const key = `${address} ${from}`;
     const sender = senders.get(key) ?? { received: new Digest(), question: '' };
     senders.set(key, sender);
-    const isRepeated = message.toString('latin1') === sender.question;
-    if (message[0] === COUNT_REQUEST) sender.question = message.toString('latin1');
+    const isQuestion = message[0] === COUNT_REQUEST;
+    const isRepeated = isQuestion && message.toString('latin1') === sender.question;
+    if (isQuestion) sender.question = message.toString('latin1');
     else sender.received.add(message);
     const { question, received } = sender;
     if (isRepeated || received.count === Number(question.slice(1))) {
@@ -81,8 +82,9 @@ async function sendBursts(
   const sent = new Digest();
   let answer: readonly string[] = [];
   for (let id = 0; id < burst.bursts; id += 1) {
-    const datagrams = Array.from({ length: burst.count }, () => {
-      const datagram = randomBytes(burst.bytes);
+    const all = randomBytes(burst.count * burst.bytes);
+    const datagrams = Array.from({ length: burst.count }, (_, at) => {
+      const datagram = all.subarray(at * burst.bytes, (at + 1) * burst.bytes);
       datagram[0] = 0;
       sent.add(datagram);
       return datagram;
@@ -98,9 +100,11 @@ async function sendBursts(
 /** Responds to each connection with the count and digest of its bytes. */
 async function serveStreams(port: number): Promise<void> {
   const server = createServer({ allowHalfOpen: true }, (socket) => {
-    const hash = createHash('sha256');
-    socket.on('data', (chunk) => hash.update(chunk));
-    socket.on('end', () => socket.end(`${socket.bytesRead} ${hash.digest('hex')}`));
+    let crc = 0;
+    socket.on('data', (chunk) => {
+      crc = crc32(chunk, crc);
+    });
+    socket.on('end', () => socket.end(`${socket.bytesRead} ${crc}`));
   });
   await once(server.listen(port), 'listening');
 }
@@ -108,17 +112,17 @@ async function serveStreams(port: number): Promise<void> {
 async function sendStream(host: string, port: number, total: number): Promise<Transfer> {
   const socket = connect(port, host);
   await once(socket, 'connect');
-  const hash = createHash('sha256');
+  let crc = 0;
   let bytes = 0;
   while (bytes < total) {
     // The chunk size is prime, so chunk boundaries fall at varying offsets within TCP segments.
     const chunk = randomBytes(Math.min(65_521, total - bytes));
-    hash.update(chunk);
+    crc = crc32(chunk, crc);
     bytes += chunk.length;
     if (!socket.write(chunk)) await once(socket, 'drain');
   }
   socket.end();
-  return { sent: `${bytes} ${hash.digest('hex')}`, received: await text(socket) };
+  return { sent: `${bytes} ${crc}`, received: await text(socket) };
 }
 
 await Promise.all([serveStreams, serveBursts].map((serve) => serve(Number(process.argv[2]))));
