@@ -232,6 +232,13 @@ export const SUITES = {
     runs: 'always',
     stage: 'preferred',
   },
+  'old-peer': {
+    about: 'both packet paths to an agent of an earlier release',
+    repeats: ['e2e/network/packet-path'],
+    runs: 'ci',
+    stage: 'preferred',
+    variants: [{ PEER_RELEASE: 'da68d87' }],
+  },
   alone: {
     about: 'one short fault run; nothing runs beside it',
     files: ['e2e/cluster/fault-run'],
@@ -251,7 +258,7 @@ export const SUITES = {
   },
   serial: {
     about:
-      'system tests with heavy traffic or an exact sequence of leaders; no other system test runs beside them',
+      'system tests with heavy traffic or an exact sequence of leaders, which also get more CPU time',
     files: [
       'e2e/agent/host-repair',
       'e2e/docker/docker-churn',
@@ -261,7 +268,7 @@ export const SUITES = {
       'e2e/sites/distance',
     ],
     runs: 'ci',
-    stage: 'serial',
+    stage: 'preferred',
   },
   'shared-cluster': {
     about: 'system tests without faults, which borrow one cluster in turn',
@@ -291,6 +298,16 @@ export const SUITES = {
       'cli/service/{canary,change-progress,earlier-scripts,rule-progress,scaling-commands,service,service-wait}',
       'manager/{events,api/api-swarm,objects/*,orchestration/*,parts/*,scaling/*,spec/*}',
       'stack/*',
+      'swarm-import/*',
+      'gossip/{cost,distant-members,endpoint-*,fuzz,record-confirmation,restarts,simulation,wire}',
+      'node/{forwarding/*,gossip/*,names/*,tasks/draining,tasks/readiness}',
+      'node/session/{manager-requests,session-client,session-logs}',
+      'routing-mesh/{leaks,maglev,mesh,mss-clamp}',
+      'io/store/{state-key,store-backup,store-copy,store-sqlite}',
+      'features/{addresses/*,diagnostics/pcapng,flows/flow-follower,recorder/*}',
+      'runtime/{docker-runtime,task-executor}',
+      '{connections/connection-table,core/go-template-bytes,dashboard/map-layout,dns/zone-model}',
+      '{docker/container-labels,host/auto-join,kubernetes/manifests,noise/*,releases/surface}',
     ],
     sharedSeconds: 60,
     runs: 'always',

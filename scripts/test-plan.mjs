@@ -10,7 +10,7 @@ const UNRECORDED_SECONDS = { shared: 0.5, other: 120 };
 /** Maximum number of cores in use. Each system test runs several agents, which need memory. */
 const CORES_MAX = 8;
 /** Idle seconds in a row that show that the running tests mostly wait. */
-const QUIET_SECONDS = 5;
+const QUIET_SECONDS = 3;
 
 export function listTests() {
   return readdirSync('test', { recursive: true, encoding: 'utf8' })
@@ -89,7 +89,6 @@ export function planPool(suites, durations, cores = availableParallelism()) {
   const light = [...fillers, ...parallel.toReversed()];
   return [
     { jobs: jobsOf(undefined), lanes: 1 },
-    { jobs: jobsOf('serial'), lanes, concurrency: 1, fillers },
     { jobs: preferred, lanes, spareLanes: ifQuiet, concurrency: half, fillers: light },
     // System tests spend a third of their time waiting for agents.
     { jobs: parallel, lanes, spareLanes: [...ifIdle, ...ifQuiet], fillers },

@@ -37,7 +37,7 @@ test('the fault run has the machine to itself, and three managers get room', asy
   t.has(stageOf('fault-run'), { lanes: 1, spareLanes: undefined });
   t.has(stageOf('recovery'), {
     lanes: 2,
-    spareLanes: [5],
+    spareLanes: [3],
     concurrency: 1,
     jobs: [{ isPreferred: true }],
   });

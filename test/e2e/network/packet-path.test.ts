@@ -4,7 +4,7 @@
 import { isIPv6 } from 'node:net';
 import { release } from 'node:os';
 import { type Test, test } from 'tap';
-import { releaseProgram, SECOND_RELEASE } from '../../releases/release.ts';
+import { releaseProgram } from '../../releases/release.ts';
 import { type Cluster, eventually, startPacketCluster, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import {
@@ -178,11 +178,8 @@ async function checkPacketPath(t: Test, peer: string): Promise<void> {
 }
 
 const options = { skip: !canMakeLab() && 'needs root', timeout: 4 * STEP_MS };
-test(`packets pass between two agents on Linux ${release()}`, options, (t) =>
-  checkPacketPath(t, WEFT),
+const { PEER_RELEASE } = process.env;
+const ends = PEER_RELEASE ? `to and from an agent of ${PEER_RELEASE}` : 'between two agents';
+test(`packets pass ${ends} on Linux ${release()}`, options, (t) =>
+  checkPacketPath(t, PEER_RELEASE ? releaseProgram(PEER_RELEASE) : WEFT),
 );
-if (process.env.IS_EMULATED === undefined) {
-  test(`packets pass to and from an agent of ${SECOND_RELEASE}`, options, (t) =>
-    checkPacketPath(t, releaseProgram(SECOND_RELEASE)),
-  );
-}
