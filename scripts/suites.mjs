@@ -114,7 +114,7 @@ export const SUITES = {
     about: 'a smoke test of both packet paths under Linux 6.1, in a VM',
     files: ['e2e/network/kernels'],
     runs: 'ci',
-    stage: 'filler',
+    stage: 'preferred',
     timeoutSeconds: 3_600,
   },
   kernels: {

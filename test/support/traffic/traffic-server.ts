@@ -20,6 +20,8 @@ import type { Transfer } from './traffic-end.ts';
 const COUNT_REQUEST = 1;
 /** Interval for resending a count request. A repeated request gets the count as it stands. */
 const REPEAT_MS = 2_000;
+/** Time until a datagram counts as lost. On the fast path, requests overtake those that wait for an agent. */
+const LOSS_MS = 30_000;
 
 /** Order-independent digest of datagrams: the sum of their CRCs. */
 class Digest {
@@ -59,12 +61,14 @@ async function serveBursts(port: number): Promise<void> {
 async function ask(socket: Socket, sent: number): Promise<readonly string[]> {
   const question = `${String.fromCharCode(COUNT_REQUEST)}${sent}`;
   const repeat = setInterval(() => socket.send(question), REPEAT_MS);
+  const lostAtMs = performance.now() + LOSS_MS;
   socket.send(question);
   try {
     for (;;) {
       const [answer] = (await once(socket, 'message')) as [Buffer];
       const [asked, ...words] = answer.toString('latin1').split(' ');
-      if (asked === question) return words;
+      const isFinal = Number(words[0]) >= sent || performance.now() >= lostAtMs;
+      if (asked === question && isFinal) return words;
     }
   } finally {
     clearInterval(repeat);
