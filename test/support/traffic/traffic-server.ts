@@ -20,7 +20,7 @@ import type { Transfer } from './traffic-end.ts';
 const COUNT_REQUEST = 1;
 /** Interval for resending a count request. A repeated request gets the count as it stands. */
 const REPEAT_MS = 2_000;
-/** Time until a datagram counts as lost. On the fast path, requests overtake those that wait for an agent. */
+/** Time until a datagram counts as lost. A count request can overtake it on the fast path. */
 const LOSS_MS = 30_000;
 
 /** Order-independent digest of datagrams: the sum of their CRCs. */
