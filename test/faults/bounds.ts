@@ -12,3 +12,5 @@ export const SILENT_HOST_MS = 5_000;
 export const DRAIN_MS = 5_000;
 /** Maximum time for which a stopping task first serves the clients of its own address. */
 export const PROXY_DELAY_MS = 40_000;
+/** The same time for the services of a plan, which set `--proxy-delay`. */
+export const PLANNED_PROXY_DELAY_MS = 1_000;

@@ -18,7 +18,14 @@ import type { TaskLife, Timeline } from './timeline.ts';
 /** Uncertainty of a fault's recorded start. An agent, for example, forwards while it shuts down. */
 export const ONSET_MS = 2_000;
 /** Causes of an outage after which another node takes a floating address. */
-const FAILURES: readonly Outage['cause'][] = ['power-cut', 'partition', 'sigkill', 'sigstop'];
+const FAILURES: readonly Outage['cause'][] = [
+  'power-cut',
+  'partition',
+  'sigkill',
+  'sigstop',
+  'lost-leader',
+  'lost-quorum',
+];
 
 export interface Path {
   /** Task that has served the exchange, or else all tasks that may have got it. */
@@ -105,10 +112,11 @@ export function entryOutagesOf(timeline: Timeline, { client, route }: Exchange):
     route.entrance === 'floating'
       ? holdersOf(timeline, route.host, outage).includes(outage.node)
       : outage.node === (route.node ?? timeline.task(client)?.node);
-  // The host routes the packets of outside clients, and the answers of its DNS server.
+  // The host routes the packets of outside clients, and the answers of its DNS server. The faults of
+  // its routing concern only IPv4.
   const isHit = (outage: Outage) =>
     silencesNode(outage) ||
-    client === OUTSIDE ||
+    (client === OUTSIDE && route.family === 4) ||
     (outage.cause === 'vpn' && route.entrance === 'task');
   return timeline.outages.filter((one) => one.node === client || (isEntry(one) && isHit(one)));
 }

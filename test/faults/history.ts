@@ -160,12 +160,13 @@ export type Event =
           readonly isHeld: boolean;
         }
       // The gossip of a node has begun to suspect a peer.
-      | { readonly kind: 'suspicion'; readonly node: string; readonly peer: string | undefined }
-      // A node avoids a task of the service, at most until `untilMs`.
+      | { readonly kind: 'suspicion'; readonly node: string; readonly peer: string }
+      // A node avoids a task of the service, at most until `untilMs`. A release logs no task ID.
       | {
           readonly kind: 'ejection';
           readonly node: string;
           readonly service: string;
+          readonly task?: string | undefined;
           readonly untilMs: number;
         }
       | { readonly kind: 'census'; readonly counts: readonly Count[] }

@@ -1,5 +1,6 @@
 // Lists the objects in a host's kernel that a workload can add. Each has only the fields that
 // identify it, and that a reboot does not change.
+import { GUARD_TABLE } from '../../src/io/nftables/forward-guard-rules.ts';
 import type { Lab, LabHost } from '../support/lab/lab.ts';
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -35,7 +36,8 @@ export async function listKernelObjects(lab: Lab, host: LabHost): Promise<string
   };
   const firewall = nftables
     .flatMap(firewallObjectsOf)
-    .filter(({ table }) => String(table).startsWith('weft'));
+    // The guard depends only on who enables forwarding first at a boot: weft or the engine.
+    .filter(({ table }) => String(table).startsWith('weft') && table !== GUARD_TABLE);
   const sockets = (await run('ss -Hlntu')).split('\n').filter(Boolean).map(socketOf);
   return [...objects, ...firewall, ...sockets].map((one) => JSON.stringify(one));
 }

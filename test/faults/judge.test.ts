@@ -262,6 +262,7 @@ test('1: a new connection goes to another task', async (t) => {
   t.same(brokenBy(crash, late(18, directTo('web3'))), [], 'the client has chosen the task');
   t.same(brokenBy(crash, late(18), fault('sigstop', 'host2', 12, 29)), [], 'no task is left');
   t.same(brokenBy(crash, late(18), operation(UPDATE, 9, 40), stop('web2', 22)), [], 'one drains');
+  t.same(brokenBy(crash, late(18), operation(UPDATE, 9, 50), stop('web2', 45)), [1], 'not yet');
 });
 
 test('1: a crash ends only the connections of its task', async (t) => {
@@ -298,6 +299,8 @@ test("1: a change of a host's routing concerns only the clients that enter there
   const vpn = fault('vpn', 'host4', 10, 30);
   t.same(brokenBy(vpn, request('late', 10, 17, BY_NAME)), []);
   t.same(brokenBy(vpn, request('late', 20, 30, BY_NAME)), [2], 'no repair');
+  const byIpv6 = { ...BY_NAME, route: { ...BY_NAME.route, family: 6 } };
+  t.same(brokenBy(vpn, request('late', 10, 17, byIpv6)), [2], 'the VPN takes only IPv4');
   t.same(brokenBy(fault('no-forwarding', 'host4', 10, 30), request('late', 20, 30, BY_NAME)), []);
   for (const node of ['host1', 'host2']) {
     t.same(brokenBy(fault('no-forwarding', node, 10, 30), long('late', 20, 30)), [1]);
@@ -332,6 +335,8 @@ test('1: a floating address carries its connections beyond the loss of its holde
   t.same(brokenBy(holder, cut, long('broken', 12, 12, floating)), [1]);
   t.same(brokenBy(holder, cut, request('unreachable', 11, 14, floating)), []);
   t.same(brokenBy(holder, cut, request('unreachable', 20, 23, floating)), [1], 'no failover');
+  const leader = fault('lost-leader', 'host4', 10, 30);
+  t.same(brokenBy(holder, leader, request('unreachable', 20, 23, floating)), [1]);
   t.same(
     brokenBy({ ...holder, node: 'host1' }, cut, request('unreachable', 11, 14, floating)),
     [2],
@@ -464,7 +469,8 @@ test('4: a sticky client keeps a living task', async (t) => {
   });
   t.same(brokenBy([...home, ...detour].map(byName)), [4], 'a client of a route');
   const ejection = { kind: 'ejection', node: 'host1', service: 'sticky', atMs: 10_000 } as const;
-  const ejected = { ...ejection, untilMs: 25_000 };
+  const ejected = { ...ejection, task: 'sticky2', untilMs: 25_000 };
+  t.same(brokenBy(home, detour, { ...ejected, task: 'sticky3' }), [4], 'another task is ejected');
   t.same(brokenBy(home, ejected, visits('sticky3', 10, 25), visits('sticky2', 25, 40)), []);
   t.same(
     brokenBy(home, ejected, visits('sticky3', 10, 40)),

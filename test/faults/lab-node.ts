@@ -9,13 +9,19 @@ import { resetHost, taskNamespaces } from '../support/lab/host-reset.ts';
 import type { Lab, LabHost } from '../support/lab/lab.ts';
 import { nowMs } from './history.ts';
 import type { Journal } from './journal.ts';
-import type { Place } from './layout.ts';
+import type { Layout, Place } from './layout.ts';
 import type { NodePlan } from './plan.ts';
 
 /** Size of the run directory. Has room for the agent's tables at their maximum. */
 const RUN_DIRECTORY_MIB = 64;
 /** Interval of the check for a crashed agent. */
 const SUPERVISION_MS = 200;
+
+interface EjectionLine {
+  readonly service: string;
+  readonly taskId?: string;
+  readonly until: string;
+}
 
 /** Host of a node, with its agent and engine. Restarts a crashed agent, as systemd does. */
 export class LabNode {
@@ -28,19 +34,22 @@ export class LabNode {
   readonly #lab: Lab;
   readonly #journal: Journal;
   readonly #routes: Place['routes'];
+  readonly #peers: readonly LabHost[];
   /** Floating addresses that the agent holds. BOUNDED by the addresses of the run. */
   readonly #held = new Set<string>();
   #engine: DockerEngine | undefined;
   #supervision: NodeJS.Timeout | undefined;
 
   /** @param program - Path of the `weft.mjs` that runs until {@link install}. */
-  constructor(lab: Lab, journal: Journal, plan: NodePlan, place: Place, program: string) {
+  constructor(lab: Lab, journal: Journal, plan: NodePlan, { places }: Layout, program: string) {
+    const place = places.find(({ host }) => host.name === plan.name)!;
     this.name = plan.name;
     this.plan = plan;
     this.#lab = lab;
     this.#journal = journal;
     this.host = place.host;
     this.#routes = place.routes;
+    this.#peers = places.map(({ host }) => host);
     this.logPath = join(lab.folder, `${plan.name}.log`);
     this.agent = this.#agentOf(program);
   }
@@ -114,13 +123,13 @@ export class LabNode {
     agent.onLog = (line) => {
       appendFileSync(this.logPath, `${line}\n`);
       if (line.includes('"backend is ejected"')) {
-        const { service, until } = JSON.parse(line) as { service: string; until: string };
+        const { service, taskId: task, until } = JSON.parse(line) as EjectionLine;
         const untilMs = nowMs() + Date.parse(until) - Date.now();
-        this.#journal.record({ kind: 'ejection', node: this.name, service, untilMs });
+        this.#journal.record({ kind: 'ejection', node: this.name, service, task, untilMs });
       }
       if (line.includes('"change":"suspected"')) {
         const { address } = JSON.parse(line) as { address: string };
-        const peer = this.#lab.hosts.find((host) => host.address === address)?.name;
+        const peer = this.#peers.find((host) => host.address === address)?.name ?? address;
         this.#journal.record({ kind: 'suspicion', node: this.name, peer });
       }
       const change = /"floating address (taken|released)"/.exec(line)?.[1];

@@ -56,9 +56,11 @@ function follow(timeline: Timeline, visits: readonly Exchange[]) {
   const suspicions = eventsOf(timeline.history, 'suspicion');
   const guessesAbout = (task: TaskLife) =>
     [
-      ...ejections.filter(({ service }) => service === route.service),
+      ...ejections.filter(
+        (one) => one.service === route.service && (one.task ?? task.id) === task.id,
+      ),
       ...suspicions
-        .filter(({ peer = task.node }) => peer === task.node)
+        .filter(({ peer }) => peer === task.node)
         .map((one) => ({ ...one, untilMs: one.atMs })),
     ]
       .filter(({ node }) => isByName || node === entry)

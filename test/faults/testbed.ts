@@ -22,15 +22,13 @@ export class Testbed {
   readonly nodes: readonly LabNode[];
   readonly outside: LabHost;
 
-  private constructor(plan: Plan, lab: Lab, { places, outside }: Layout) {
+  private constructor(plan: Plan, lab: Lab, layout: Layout) {
     this.plan = plan;
     this.lab = lab;
     this.journal = new Journal(join(lab.folder, 'history.jsonl'));
     const program = plan.startsOld ? releaseProgram(LATEST_RELEASE) : WEFT;
-    this.nodes = plan.nodes.map(
-      (node, index) => new LabNode(lab, this.journal, node, places[index]!, program),
-    );
-    this.outside = outside;
+    this.nodes = plan.nodes.map((node) => new LabNode(lab, this.journal, node, layout, program));
+    this.outside = layout.outside;
   }
 
   static async open(plan: Plan): Promise<Testbed> {

@@ -43,10 +43,12 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   if (style === 'datagram') return mayLoseDatagram(timeline, exchange, path);
   if (outcome === 'misdirected') return false;
   if (outcome === 'broken' && atMs >= timeline.removalMs) return true;
-  const orphanedMs = Math.min(firstOrphanedMs(exchange, path), displacedMs(timeline, exchange));
-  if (hasHung(timeline, exchange, path, orphanedMs)) return false;
+  const orphanedMs = firstOrphanedMs(exchange, path);
+  const silencedMs = Math.min(orphanedMs, displacedMs(timeline, exchange));
+  if (hasHung(timeline, exchange, path, silencedMs)) return false;
   if (outcome === 'late' || orphanedMs <= atMs) return true;
-  if (outcome === 'unanswered' || hasMissedReset(timeline, exchange, path)) return false;
+  if (outcome === 'unanswered') return silencedMs <= atMs;
+  if (hasMissedReset(timeline, exchange, path)) return false;
   return outcome === 'broken'
     ? mayBreak(exchange, path) || hasMetTwoHolders(timeline, exchange)
     : mayRefuse(timeline, exchange, path);
@@ -93,14 +95,14 @@ function displacedMs(timeline: Timeline, exchange: Exchange): number {
  * Checks whether a client has waited although its path was free, and the machine did not stall. TCP
  * doubles its timeout, so the next retransmission can take as long as the wait so far.
  */
-function hasHung(timeline: Timeline, exchange: Exchange, path: Path, orphanedMs: number): boolean {
+function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs: number): boolean {
   const wait = waitOf(exchange);
   const isNew = !isBoundToTask(exchange);
   const { silent, empty } = timeline.gapsOf(exchange.route.service);
   const blocked = [
     ...[...path.shut, ...path.proxyOutages, ...path.serverOutages, ...path.closures],
     ...(isNew ? [...silent, ...empty, ...heldSpans(timeline, exchange)] : []),
-    { fromMs: orphanedMs, toMs: NEVER },
+    { fromMs: silencedMs, toMs: NEVER },
   ];
   const detours = [
     ...path.outages,

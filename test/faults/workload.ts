@@ -9,6 +9,7 @@ import { HTTP_PROXY_NAME } from '../../src/core/options/http-routes.ts';
 import { BUSYBOX_IMAGE } from '../support/docker/docker-images.ts';
 import { floatingAddresses } from '../support/lab/floating-lab.ts';
 import { statusOf, vipOf } from '../support/lab/services.ts';
+import { PLANNED_PROXY_DELAY_MS } from './bounds.ts';
 import type { Orders } from './client.ts';
 import { eventsOf, type Phase, type Route } from './history.ts';
 import {
@@ -223,7 +224,7 @@ export class Workload {
     const Labels = {
       'weft.balance': service.balance,
       // Keeps each stop short, although the clients of `tasks.SERVICE` never leave.
-      'weft.proxy-delay': '1s',
+      'weft.proxy-delay': `${PLANNED_PROXY_DELAY_MS / 1_000}s`,
       ...(service.runtime === 'process' && { 'weft.runtime': 'process' }),
       ...(service.hostName && { 'weft.http': `${service.hostName}:${SERVER_PORT}` }),
       ...(service.holds && { 'weft.hold': '60s' }),

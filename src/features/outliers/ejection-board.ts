@@ -92,7 +92,7 @@ export class EjectionBoard {
       if (before.get(taskId)?.ejection.Since === since) continue;
       const totals = this.#totals.get(serviceId) ?? new Map<EjectionReason, number>();
       this.#totals.set(serviceId, totals.set(reason, (totals.get(reason) ?? 0) + 1));
-      log.warn({ service, task, reason, port, until, onlyOn }, 'backend is ejected');
+      log.warn({ service, task, reason, port, until, onlyOn, taskId }, 'backend is ejected');
       this.onChange(backend, true);
     }
   }
