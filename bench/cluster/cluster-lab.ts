@@ -6,7 +6,7 @@ import { NETWORK } from './cluster-changes.ts';
 /** Maximum number of agents that start at a time. */
 const STARTS_MAX = 5;
 /** Delay after the last agent has started, so that V8 can collect the garbage from startup. */
-const REST_MS = 15_000;
+const REST_MS = 30_000;
 /** Timeout of one join. */
 const JOIN_TIMEOUT_MS = 240_000;
 

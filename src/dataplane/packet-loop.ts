@@ -139,7 +139,7 @@ export class PacketLoop {
   #underlayBurst = 1;
   #nextSweepMs = 0;
   #nextSegmentRetryMs = 0;
-  readonly #heap = new IdleGc(true);
+  readonly #heap = new IdleGc();
   /** Number of epoll events since the packet loop's last periodic cleanup. */
   #events = 0;
   #running = true;

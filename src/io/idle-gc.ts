@@ -14,10 +14,10 @@ const GROWTH_BYTES_MIN = 3_000_000;
 /** The same minimum, as a share of the heap size after the last collection. */
 const GROWTH_SHARE_MIN = 0.1;
 /**
- * Idle checks in a row before the first collection, and before later ones. Work comes in bursts,
- * with short pauses. The helper threads of a start exit meanwhile, and V8 then frees their memory.
+ * Idle checks in a row before a collection. Work comes in bursts, with short pauses. The helper
+ * threads of a start exit meanwhile, and V8 then frees their memory.
  */
-const IDLE_CHECKS_MIN = { first: 5, later: 10 };
+const IDLE_CHECKS_MIN = 10;
 /** Parameter of mallopt(3) that sets how much free memory glibc keeps at the end of an arena. */
 const M_TRIM_THRESHOLD = -1;
 /** Free memory that glibc may keep at the end of an arena. This is its initial threshold. */
@@ -32,12 +32,6 @@ export class IdleGc {
   #leftBytes = 0;
   /** Checks in a row that found the thread idle and its heap grown since the last collection. */
   #idleChecks = 0;
-  #wasCollected: boolean;
-
-  /** @param wasCollected - True if the thread has already collected its startup garbage. */
-  constructor(wasCollected = false) {
-    this.#wasCollected = wasCollected;
-  }
 
   /**
    * Returns true if the thread should collect garbage now. `busyShare` (0 to 1) covers the time
@@ -48,12 +42,11 @@ export class IdleGc {
     const growth = heapBytes - this.#leftBytes;
     const hasGrown = growth >= Math.max(GROWTH_BYTES_MIN, this.#leftBytes * GROWTH_SHARE_MIN);
     this.#idleChecks = isIdle && hasGrown ? this.#idleChecks + 1 : 0;
-    return this.#idleChecks >= IDLE_CHECKS_MIN[this.#wasCollected ? 'later' : 'first'];
+    return this.#idleChecks >= IDLE_CHECKS_MIN;
   }
 
   collected(heapBytes: number): void {
     this.#leftBytes = heapBytes;
-    this.#wasCollected = true;
     this.#idleChecks = 0;
   }
 }

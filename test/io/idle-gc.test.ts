@@ -30,7 +30,7 @@ test('a thread that stays idle gets one garbage collection and no more', (t) => 
     if (isDue) heap.collected(20 * MB);
     return isDue;
   });
-  t.same(due, [7], 'five idle checks must follow the busy one');
+  t.same(due, [12], 'ten idle checks must follow the busy one');
   const later = Array.from({ length: 20 }, (_, at) => heap.look(at === 4 ? 0.5 : 0, 25 * MB));
   t.equal(
     later.indexOf(true),
