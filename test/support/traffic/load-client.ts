@@ -4,19 +4,17 @@
 //
 // With the variable NAME_SERVER, resolves names there, and uses each answer for its whole TTL.
 // Sends RATE requests per second to the URLs in turn. Every SLOW_EVERY_MS (0 for never), adds a
-// request that the server delays by SLOW_MS. Prints `ready` after the first response. When stdin
-// closes, waits for all pending responses and prints a LoadReport as one JSON line.
+// request that the server delays by SLOW_MS. Prints `ready` after the first response. At a line or the
+// end of stdin, waits for all pending responses and prints a LoadReport as one JSON line. A further
+// line starts the next run.
 import { Resolver } from 'node:dns/promises';
-import { once } from 'node:events';
 import { isIP } from 'node:net';
-import { text } from 'node:stream/consumers';
+import { createInterface } from 'node:readline';
 import { seededRandom } from '../seed.ts';
+import { getText } from './get-text.ts';
 import type { LoadReport } from './load.ts';
 
 const random = seededRandom();
-
-// An import would load undici, which doubles the start time.
-const { get } = process.getBuiltinModule('node:http');
 
 const [rateText, slowEveryText, slowText, timeoutText, ...urls] = process.argv.slice(2);
 const intervalMs = 1_000 / Number(rateText);
@@ -28,9 +26,11 @@ const errors: string[] = [];
 const versions = new Map<string, number>();
 const open = new Set<Promise<void>>();
 let last = '';
-let sent = 0;
 let failed = 0;
 let turn = 0;
+let startMs = 0;
+let due = 0;
+let slowDue = 0;
 
 const resolver = new Resolver();
 if (process.env.NAME_SERVER) resolver.setServers([process.env.NAME_SERVER]);
@@ -51,9 +51,7 @@ async function addressOf(name: string): Promise<string> {
 async function ask(query: string): Promise<string> {
   const url = new URL(`${urls[turn++ % urls.length]}/${query}`);
   if (process.env.NAME_SERVER && !isIP(url.hostname)) url.hostname = await addressOf(url.hostname);
-  const request = get(url, { agent: false, signal: AbortSignal.timeout(Number(timeoutText)) });
-  const [response] = await once(request, 'response');
-  const { version } = JSON.parse(await text(response)) as { version: string };
+  const { version } = JSON.parse(await getText(url, Number(timeoutText))) as { version: string };
   return version;
 }
 
@@ -64,7 +62,6 @@ async function ask(query: string): Promise<string> {
  *   late.
  */
 async function measure(query: string, dueMs: number, serviceMs: number): Promise<void> {
-  sent += 1;
   try {
     last = await ask(query);
     latenciesMs.push(performance.now() - dueMs - serviceMs);
@@ -87,11 +84,6 @@ function quantile(part: number): number {
   return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * part))] ?? Number.NaN;
 }
 
-await ask('');
-console.log('ready');
-const startMs = performance.now();
-let due = 0;
-let slowDue = 0;
 /** Starts all requests that are due. */
 function startDue(): void {
   const nowMs = performance.now();
@@ -108,21 +100,29 @@ function startInTurn(): void {
   timer = setTimeout(startInTurn, Math.max(2, Math.ceil(startMs + nextMs - performance.now())));
 }
 
-startInTurn();
-process.stdin.resume();
-await once(process.stdin, 'end');
-clearTimeout(timer);
-startDue(); // The timer may be late on a busy host.
-const seconds = (performance.now() - startMs) / 1_000;
-await Promise.all(open);
-const report: LoadReport = {
-  requests: sent,
-  failed,
-  p50Ms: quantile(0.5),
-  p99Ms: quantile(0.99),
-  seconds,
-  versions: Object.fromEntries(versions),
-  last,
-  errors,
-};
-console.log(JSON.stringify(report));
+const input = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
+do {
+  await ask('');
+  console.log('ready');
+  startMs = performance.now();
+  startInTurn();
+  await input.next();
+  clearTimeout(timer);
+  startDue(); // The timer may be late on a busy host.
+  const seconds = (performance.now() - startMs) / 1_000;
+  await Promise.all(open);
+  const report: LoadReport = {
+    requests: due + slowDue,
+    failed,
+    p50Ms: quantile(0.5),
+    p99Ms: quantile(0.99),
+    seconds,
+    versions: Object.fromEntries(versions),
+    last,
+    errors: errors.splice(0),
+  };
+  console.log(JSON.stringify(report));
+  [due, slowDue, failed] = [0, 0, 0];
+  latenciesMs.length = 0;
+  versions.clear();
+} while (!(await input.next()).done);

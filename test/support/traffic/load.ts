@@ -74,6 +74,18 @@ export class Load {
     this.#child.stdin?.end();
     return JSON.parse(await this.#lines.next()) as LoadReport;
   }
+
+  /** Works like {@link stop}, but keeps the process for {@link resume}. */
+  async pause(): Promise<LoadReport> {
+    this.#child.stdin?.write('\n');
+    return JSON.parse(await this.#lines.next()) as LoadReport;
+  }
+
+  /** Starts another run with its own report, and waits for the first response. */
+  async resume(): Promise<void> {
+    this.#child.stdin?.write('\n');
+    await this.#lines.until(/^ready$/);
+  }
 }
 
 /**

@@ -6,19 +6,16 @@
 // datagrams to an echo server. After each stdin line, waits for one second of consecutive
 // successful requests. Then prints the Outage since the previous report as a JSON line.
 import { createSocket } from 'node:dgram';
-import { once } from 'node:events';
 import { createInterface } from 'node:readline';
+import { getText } from './get-text.ts';
 import type { Outage } from './steady-load.ts';
-
-// An import would load undici, which doubles the start time.
-const { get } = process.getBuiltinModule('node:http');
 
 const TIMEOUT_MS = 1_000;
 
 const [rateText = '', text = ''] = process.argv.slice(2);
 const rate = Number(rateText);
 const url = new URL(text);
-const ask = url.protocol === 'udp:' ? askByUdp() : askByHttp;
+const ask = url.protocol === 'udp:' ? askByUdp() : () => getText(url, TIMEOUT_MS);
 
 /** Start times of pending requests. */
 const open = new Set<number>();
@@ -29,13 +26,6 @@ let lastFailureMs = Number.NEGATIVE_INFINITY;
 let succeeded: number[] = [];
 /** Time from which successes count toward a steady second. Undefined while no report is pending. */
 let waitingSinceMs: number | undefined;
-
-async function askByHttp(): Promise<void> {
-  const request = get(url, { agent: false, signal: AbortSignal.timeout(TIMEOUT_MS) });
-  const [response] = await once(request, 'response');
-  response.resume();
-  await once(response, 'end');
-}
 
 function askByUdp(): () => Promise<void> {
   const socket = createSocket('udp4');

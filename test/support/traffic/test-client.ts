@@ -6,7 +6,6 @@ import { once } from 'node:events';
 import type { IncomingMessage } from 'node:http';
 import { connect, isIPv6, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
-import { check, socket as openSocket, setsockopt } from '../../../src/io/linux/ffi.ts';
 
 // An import would load undici, which doubles the start time.
 const { request: httpRequest } = process.getBuiltinModule('node:http');
@@ -190,6 +189,8 @@ async function ask(
  * socket option but can adopt a file descriptor.
  */
 async function socketWithOptions(): Promise<UdpSocket> {
+  // Few clients need this module, which would add a quarter to each start.
+  const { check, socket: openSocket, setsockopt } = await import('../../../src/io/linux/ffi.ts');
   const fd = check(openSocket(AF_INET6, SOCK_DGRAM, 0), 'socket', 'AF_INET6');
   const { length } = DESTINATION_OPTIONS;
   const result = setsockopt(fd, IPPROTO_IPV6, IPV6_DSTOPTS, DESTINATION_OPTIONS, length);
