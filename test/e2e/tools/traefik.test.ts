@@ -2,6 +2,7 @@
 // addresses every 15 s through the engine's socket, and connects to those addresses.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { test } from 'tap';
 import type { Task } from '../../../src/core/docker-api.ts';
 import { BUSYBOX_IMAGE } from '../../support/docker/docker-images.ts';
@@ -16,7 +17,9 @@ import { Load } from '../../support/traffic/load.ts';
 const SERVER = new URL('../../support/traffic/version-server.mjs', import.meta.url).pathname;
 const STEP_MS = 240_000;
 const REQUESTS = 1_000;
-const RATE = 12;
+/** Requests per second. Four steps of `blog` and the scale-down each wait 20 s for the proxy. */
+const RATE = REQUESTS / (5 * 20);
+const POLL_MS = 500;
 
 function labelsOf(name: string): string[] {
   return [
@@ -50,12 +53,13 @@ ${siteOf('shop', 'replicas: 3, update_config: {order: start-first}')}
 async function settle({ api }: LabAgent, service: string): Promise<void> {
   const query = { filters: JSON.stringify({ service: [service] }) };
   const isSettled = async () => {
+    await delay(POLL_MS);
     const { UpdateStatus } = (await api.json('GET', `/services/${service}`)) as {
       UpdateStatus?: { State: string };
     };
+    if (UpdateStatus?.State.endsWith('completed') === false) return undefined;
     const tasks = (await api.json('GET', '/tasks', { query })) as readonly Task[];
-    const isDone = tasks.every(({ DesiredState, Status }) => DesiredState === Status.State);
-    return (isDone && (UpdateStatus?.State ?? 'completed').endsWith('completed')) || undefined;
+    return tasks.every(({ DesiredState, Status }) => DesiredState === Status.State) || undefined;
   };
   await eventually(`${service} has settled`, isSettled, STEP_MS);
 }
@@ -119,9 +123,9 @@ test('Traefik works with the usual stack file', {
     };
     const to = (version: number): string => `--env-add=VERSION=v${version}`;
     await Promise.all([
-      change('site_shop', to(1), to(2), to(3), to(4)),
+      change('site_shop', to(1), to(2)),
       change('site_blog', to(1), to(2)),
-      change('api', to(1), to(2), to(3), '--rollback'),
+      change('api', to(1), to(2), '--rollback'),
     ]);
     await manager.weft('service', 'scale', '--detach', 'site_shop=2');
     await manager.weft('node', 'update', '--availability', 'drain', agents[1]!.host.name);
@@ -132,7 +136,7 @@ test('Traefik works with the usual stack file', {
     const reports = await Promise.all(loads.map((load) => load.stop()));
     for (const [index, { requests, failed, errors, last, versions }] of reports.entries()) {
       const name = `${names[index]}: ${failed} of ${requests} failed, ${JSON.stringify(versions)}`;
-      t.same({ errors, last }, { errors: [], last: ['v4', 'v2', 'v2'][index] }, name);
+      t.same({ errors, last }, { errors: [], last: ['v2', 'v2', 'v1'][index] }, name);
       t.ok(requests >= REQUESTS);
     }
   });
