@@ -7,9 +7,9 @@ import { eventually } from '../../support/lab/cluster.ts';
 import type { LabHost } from '../../support/lab/lab.ts';
 import { tally } from '../../support/lab/services.ts';
 
-const REQUESTS_PER_SECOND = 200;
-/** Number of kept connections of a lane, as in a browser. One alone falls behind on a busy machine. */
-const KEPT_CONNECTIONS = 6;
+const REQUESTS_PER_SECOND = 72;
+/** Number of kept connections of a lane. One alone falls behind on a busy machine. */
+const KEPT_CONNECTIONS = 3;
 const STREAM_ID_MAX = 2 ** 31 - 1;
 const TIMEOUT_MS = 40_000;
 

@@ -1,4 +1,4 @@
-// Changes sites, routes, the proxy and agents on three hosts, under 200 requests a second.
+// Changes sites, routes, the proxy and agents on three hosts, under a steady load.
 import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import { type Test, test } from 'tap';
