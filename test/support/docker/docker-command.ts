@@ -11,6 +11,13 @@ export const DEBIAN_DOCKER = '/usr/bin/docker';
 
 const TIMEOUT_MS = 60_000;
 
+/**
+ * Variables that save a third of the CPU time with which a Go program starts. An engine starts
+ * several for each container. Only tests get them, so benchmarks measure an unchanged Docker.
+ */
+export const GO_SETTINGS: Readonly<Record<string, string>> =
+  process.env.TAP === undefined ? {} : { GOGC: '400', GOMAXPROCS: '1' };
+
 export interface DockerOptions {
   /** Path or name of the CLI. Defaults to the first `docker` on the PATH. */
   readonly cli?: string;
@@ -71,7 +78,7 @@ export function spawnDocker(
   // that the tap test runner adds to child processes.
   const DOCKER_CONFIG = '/proc/none';
   return spawn(cli, ['--host', `unix://${socket}`, ...args], {
-    env: { PATH: path, HOME: DOCKER_CONFIG, DOCKER_CONFIG, ...env },
+    env: { PATH: path, HOME: DOCKER_CONFIG, DOCKER_CONFIG, ...GO_SETTINGS, ...env },
   });
 }
 

@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { get } from 'node:http';
 import { join } from 'node:path';
+import { json } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Lab, LabHost, Output } from '../lab/lab.ts';
 import { type DockerOptions, docker } from './docker-command.ts';
@@ -14,7 +15,7 @@ import { childrenOf, EngineNamespaces } from './engine-namespaces.ts';
  */
 const DAEMON = process.env.WEFT_TEST_DOCKERD ?? 'dockerd';
 const READY_MS = 60_000;
-const POLL_MS = 20;
+const POLL_MS = 50;
 /**
  * IPv6 subnet of the engine's default bridge. A documentation prefix cannot collide with real
  * networks.
@@ -38,6 +39,12 @@ export interface EngineOptions {
 export interface StopOptions {
   /** Signal for the daemon. SIGKILL simulates a crash and skips the daemon's cleanup. */
   readonly signal?: 'SIGTERM' | 'SIGKILL';
+}
+
+/** Entry of an engine's list of containers. */
+export interface ListedContainer {
+  readonly Id: string;
+  readonly Labels: Readonly<Record<string, string>>;
 }
 
 /** Returns the lab directory that holds all files of a host's engine. */
@@ -106,7 +113,7 @@ export class DockerEngine {
       // mistake them for running processes.
       rmSync(join(folder, 'exec'), { recursive: true, force: true });
       await engine.startDaemon();
-      await Promise.all((options.images ?? [BUSYBOX_IMAGE]).map((image) => engine.#import(image)));
+      await engine.importMissing(options.images ?? [BUSYBOX_IMAGE]);
       return engine;
     } catch (error) {
       await engine.stop();
@@ -117,6 +124,39 @@ export class DockerEngine {
   /** Runs the docker CLI against this engine. @throws {DockerError} if the command fails */
   async docker(args: readonly string[], options: DockerOptions = {}): Promise<Output> {
     return await docker(this.socket, args, options);
+  }
+
+  /** Reads from the engine's API, which costs a wait far less than the CLI. */
+  async get<Body>(path: string): Promise<Body> {
+    const [response] = await once(get({ socketPath: this.socket, path, agent: false }), 'response');
+    const body = await json(response);
+    if (response.statusCode !== 200) throw new Error(`Cannot get ${path}: ${JSON.stringify(body)}`);
+    return body as Body;
+  }
+
+  /** Lists containers, as `docker ps` does. */
+  async containers(
+    filters: Readonly<Record<string, readonly string[]>>,
+    { all = false } = {},
+  ): Promise<readonly ListedContainer[]> {
+    const query = new URLSearchParams({ all: String(all), filters: JSON.stringify(filters) });
+    return await this.get(`/containers/json?${query}`);
+  }
+
+  /**
+   * Runs shell scripts in a container with one `docker exec`, and returns the trimmed output of each.
+   *
+   * @throws {DockerError} if a script fails
+   */
+  async runScripts(container: string, scripts: readonly string[]): Promise<string[]> {
+    const all = scripts.map((script) => `( ${script} )`).join(" && printf '\\0' && ");
+    const { stdout } = await this.docker(['exec', container, 'sh', '-c', all]);
+    return stdout.split('\0').map((output) => output.trim());
+  }
+
+  /** Imports those images of docker-images.ts that the engine lacks. */
+  async importMissing(images: readonly string[]): Promise<void> {
+    await Promise.all(images.map((image) => this.#import(image)));
   }
 
   /** Returns the combined log of dockerd and containerd. */
@@ -193,8 +233,7 @@ export class DockerEngine {
     if (this.pid === undefined) return;
     process.kill(this.pid, 'SIGHUP');
     await this.#until('the engine has read its settings', async () => {
-      const { stdout } = await this.docker(['info', '--format', '{{.LiveRestoreEnabled}}']);
-      return stdout.trim() === String(live);
+      return (await this.get<{ LiveRestoreEnabled: boolean }>('/info')).LiveRestoreEnabled === live;
     });
   }
 
@@ -242,8 +281,7 @@ export class DockerEngine {
   }
 
   async #import(image: string): Promise<void> {
-    const { stdout } = await this.docker(['image', 'ls', '--quiet', image]);
-    if (stdout !== '') return;
+    if (await this.get(`/images/${image}/json`).catch(() => false)) return;
     const input = await imageFiles(image);
     const changes = imageSettings(image).flatMap((line) => ['--change', line]);
     await this.docker(['import', ...changes, '-', image], { input });

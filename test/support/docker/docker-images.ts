@@ -30,7 +30,8 @@ trap 'exit 0' TERM INT
 httpd -f -p "\${1:-80}" -h /www &
 wait`;
 const WHO = `#!/bin/sh
-printf 'Content-Type: text/plain\\r\\n\\r\\n%s %s\\n' "$(hostname)" "$REMOTE_ADDR"`;
+read -r name </proc/sys/kernel/hostname
+printf 'Content-Type: text/plain\\r\\n\\r\\n%s %s\\n' "$name" "$REMOTE_ADDR"`;
 
 /** Shell script that creates the files that every image needs: a root user entry and /tmp. */
 const PREPARE = `
@@ -43,7 +44,7 @@ const PREPARE = `
 /** Shell script that installs busybox, a symlink for each of its commands, and `serve`. */
 const BUSYBOX = `
   cp "$(command -v busybox)" "$1/bin/busybox"
-  for name in $(busybox --list); do [ -e "$1/bin/$name" ] || ln -s busybox "$1/bin/$name"; done
+  busybox sh -ec 'for name in $(busybox --list); do [ -e "$0/$name" ] || ln -s busybox "$0/$name"; done' "$1/bin"
   mkdir -p "$1/www/cgi-bin"
   printf '%s\\n' "$SERVE" >"$1/bin/serve"
   printf '%s\\n' "$WHO" >"$1/www/cgi-bin/index.cgi"
@@ -53,10 +54,9 @@ const BUSYBOX = `
 const TOOLS = `
   echo 'hosts: files dns' >"$1/etc/nsswitch.conf"
   for name in dash iperf3 socat curl dig getent ping ip cat sleep hostname; do
-    path=$(command -v "$name")
-    cp -L "$path" "$1/bin/$name"
-    ldd "$path" | grep -o '/[^ ]*' | while read -r library; do cp -L -n --parents "$library" "$1"; done
+    cp -L "$(command -v "$name")" "$1/bin/$name"
   done
+  cp -L --parents $(ldd "$1"/bin/* | grep -o '[[:space:]]/[^ ]*' | tr -d '[:blank:]' | sort -u) "$1"
   ln -s dash "$1/bin/sh"`;
 
 const SCRIPTS: Readonly<Record<string, string>> = {

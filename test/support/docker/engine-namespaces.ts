@@ -11,6 +11,7 @@ import {
 import { join } from 'node:path';
 import type { Lab, LabHost } from '../lab/lab.ts';
 import { Lines } from '../lab/lines.ts';
+import { GO_SETTINGS } from './docker-command.ts';
 
 const CGROUPS = '/sys/fs/cgroup';
 const PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
@@ -127,7 +128,8 @@ export class EngineNamespaces {
    * runner hooks.
    */
   #environment(): string[] {
-    return ['env', '-i', `PATH=${PATH}`, 'HOME=/run', `LOG=${this.#log}`];
+    const go = Object.entries(GO_SETTINGS).map(([name, value]) => `${name}=${value}`);
+    return ['env', '-i', ...go, `PATH=${PATH}`, 'HOME=/run', `LOG=${this.#log}`];
   }
 
   /** Kills the init process. `unshare` exits once all processes in the namespaces have exited. */
