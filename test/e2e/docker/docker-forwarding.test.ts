@@ -3,9 +3,9 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
 import { BUSYBOX_IMAGE } from '../../support/docker/docker-images.ts';
-import { startEngineCluster, stopEngines } from '../../support/docker/engine-hosts.ts';
+import { borrowEngines } from '../../support/docker/shared-engines.ts';
 import { eventually } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
 import { Lines } from '../../support/lab/lines.ts';
 
 const ECHO = `const socket = require('node:dgram').createSocket('udp4').bind(7);
@@ -14,18 +14,15 @@ const ECHO = `const socket = require('node:dgram').createSocket('udp4').bind(7);
 
 const skip = !canMakeLab() && 'needs root';
 test('a new engine network loses no datagram', { skip, timeout: 300_000 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const client = lab.addHost('client');
-  const { manager, hosts } = await startEngineCluster(lab, 1, {
-    agentFlags: { 'advertise-addr': 'eth0' },
-  });
-  t.teardown(() => stopEngines(hosts));
+  const { lab, manager, hosts, client } = await borrowEngines(t);
   const { engine, host } = hosts[0]!;
-  await lab.exec(host, ['iptables', '-P', 'FORWARD', 'DROP']);
+  const iptables = async (line: string) =>
+    (await lab.exec(host, ['iptables', ...line.split(' ')])).stdout;
+  const [policy = ''] = (await iptables('-S FORWARD')).split('\n');
+  await iptables('-P FORWARD DROP');
   const create =
     'service create --runtime process --name echo --publish 7:7/udp --publish 8:8'.split(' ');
-  await manager.weft(...create, process.execPath, '-e', ECHO);
+  await manager.weft(...create, '--constraint=node.hostname==host1', process.execPath, '-e', ECHO);
   const open = `exec 3<>/dev/udp/${host.address}/7; ask() { echo >&3; read -t $1 <&3; }`;
   await eventually('the task answers', () =>
     lab.exec(client, ['bash', '-c', `${open}; ask 1`]).catch(() => undefined),
@@ -68,9 +65,11 @@ test('a new engine network loses no datagram', { skip, timeout: 300_000 }, async
     const ask = (from: typeof host) =>
       lab.exec(from, ['timeout', '1', 'bash', '-c', `cat </dev/tcp/${host.address}/8`]);
     await eventually('the port answers', () => ask(client).catch(() => undefined));
-    const rule = `-I DOCKER-USER -o weft0 -s ${client.address} -m conntrack --ctorigdstport 8 -j DROP`;
-    await lab.exec(host, ['iptables', ...rule.split(' ')]);
+    const rule = `DOCKER-USER -o weft0 -s ${client.address} -m conntrack --ctorigdstport 8 -j DROP`;
+    await iptables(`-I ${rule}`);
     await t.rejects(ask(client));
-    t.notMatch((await lab.exec(host, ['iptables', '-S', 'DOCKER-USER'])).stdout, 'ACCEPT');
+    t.notMatch(await iptables('-S DOCKER-USER'), 'ACCEPT');
+    await iptables(`-D ${rule}`);
   });
+  await iptables(policy);
 });

@@ -13,18 +13,19 @@ import {
   reaches,
   refusal,
   start,
-  startHosts,
   taps,
   WEFT,
 } from '../../support/docker/network-containers.ts';
+import { borrowEngines } from '../../support/docker/shared-engines.ts';
 import { eventually } from '../../support/lab/cluster.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
-import { runningTasks } from '../../support/lab/services.ts';
+import { runningTasks, vipOf } from '../../support/lab/services.ts';
 
 const skip = !canMakeLab() && 'needs root';
 
 test('containers of two hosts share networks of the cluster', { skip }, async (t) => {
-  const { lab, hosts } = await startHosts(t, 2);
+  const cluster = await borrowEngines(t);
+  const { lab, hosts } = cluster;
   const [one, two] = hosts;
   if (one === undefined || two === undefined) throw new Error('Expected two hosts');
 
@@ -63,10 +64,13 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
           () => undefined,
         ),
       );
-      const routes = await docker(one, 'exec', 'c1', 'ip', 'route');
+      const [routes, link, rules] = await one.engine.runScripts('c1', [
+        'ip route',
+        'ip link show eth0',
+        'ip rule',
+      ]);
       t.match(routes, /default via .* dev eth1/, 'the engine provides the default route');
-      t.match(await docker(one, 'exec', 'c1', 'ip', 'link', 'show', 'eth0'), 'mtu 1450');
-      const rules = await docker(one, 'exec', 'c1', 'ip', 'rule');
+      t.match(link, 'mtu 1450');
       t.match(
         rules,
         /from 10\.\S+ lookup 4789/,
@@ -79,8 +83,7 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
     const command = ['busybox', 'httpd', '-f', '-p', '80', '-h', '/etc'];
     const flags = ['--runtime', 'process', '--name', 'web', '--network', 'net', '--replicas', '2'];
     await one.agent.weft('service', 'create', ...flags, ...command);
-    const { stdout } = await one.agent.weft('service', 'inspect', 'web');
-    const [, vip = ''] = /"Addr": "(10\.[\d.]+)\/\d+"/.exec(stdout) ?? [];
+    const { vip } = await vipOf(cluster, 'web', 'net');
     for (const [host, name] of [
       [one, 'c1'],
       [two, 'c2'],
@@ -196,12 +199,13 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
 test('tasks and containers share user-created networks and resolve names on all their networks', {
   skip,
 }, async (t) => {
-  const cluster = await startHosts(t, 1);
+  const cluster = await borrowEngines(t);
   const [one] = cluster.hosts;
   if (one === undefined) throw new Error('Expected a host');
   const service = async (name: string, networks: readonly string[], ...more: string[]) => {
     const on = networks.flatMap((network) => ['--network', network]);
-    await one.agent.weft('service', 'create', '--detach', '--name', name, ...on, ...more);
+    const flags = ['--detach', '--constraint=node.hostname==host1', '--stop-grace-period=0s'];
+    await one.agent.weft('service', 'create', ...flags, '--name', name, ...on, ...more);
   };
   const sleep = ['sleep', '10000'];
   await createNetwork(one, 'front');

@@ -4,15 +4,12 @@ import { type Test, test } from 'tap';
 import { docker } from '../../support/docker/docker-command.ts';
 import type { DockerEngine } from '../../support/docker/docker-engine.ts';
 import { BUSYBOX_IMAGE, readWho } from '../../support/docker/docker-images.ts';
-import {
-  type EngineCluster,
-  startEngineCluster,
-  stopEngines,
-} from '../../support/docker/engine-hosts.ts';
+import type { EngineCluster } from '../../support/docker/engine-hosts.ts';
 import { HAPROXY_IMAGE } from '../../support/docker/haproxy-image.ts';
+import { borrowEngines } from '../../support/docker/shared-engines.ts';
 import { eventually } from '../../support/lab/cluster.ts';
 import { dashboardStateWhen, latestUsage } from '../../support/lab/dashboard-reader.ts';
-import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { canMakeLab, type LabHost } from '../../support/lab/lab.ts';
 import { type PlacedTask, runningTasks, tasksOf, vipOf } from '../../support/lab/services.ts';
 import { Load } from '../../support/traffic/load.ts';
 import { checkRoutedContainers } from './routed-containers.ts';
@@ -55,7 +52,10 @@ class World {
 
   /** Returns the ID of a task's container, as the API reports it. */
   async containerOf({ id }: PlacedTask): Promise<string> {
-    return await this.docker('inspect', '--format', '{{.Status.ContainerStatus.ContainerID}}', id);
+    const { Status } = (await this.cluster.manager.api.json('GET', `/tasks/${id}`)) as {
+      Status: { ContainerStatus: { ContainerID: string } };
+    };
+    return Status.ContainerStatus.ContainerID;
   }
 
   /**
@@ -63,23 +63,29 @@ class World {
    * bodies.
    */
   async ask(port: number, count: number): Promise<readonly string[]> {
-    const answers: string[] = [];
-    for (let at = 0; at < count; at += 1) {
-      const { address } = this.cluster.agents[at % this.cluster.agents.length]?.host ?? this.client;
-      const url = `http://${address}:${port}/`;
-      const command = ['curl', '-fsS', '--max-time', '5', '--noproxy', '*', url];
-      answers.push((await this.cluster.lab.exec(this.client, command)).stdout);
-    }
-    return answers;
+    const { lab, agents } = this.cluster;
+    const urls = Array.from(
+      { length: count },
+      (_, at) => `http://${agents[at % agents.length]?.host.address}:${port}/`,
+    );
+    const curl = ['curl', '-fsS', '--fail-early', '--max-time', '5', '--noproxy', '*'];
+    const { stdout } = await lab.exec(this.client, [
+      ...curl,
+      '-H',
+      'Connection: close',
+      '-w',
+      '\t',
+      ...urls,
+    ]);
+    return stdout.split('\t').slice(0, -1);
   }
 
   /** Lists the IDs of task containers on all engines, including stopped containers. */
   async containers(): Promise<readonly string[]> {
-    const lists = this.cluster.hosts.map(async ({ engine }) => {
-      const { stdout } = await engine.docker(['ps', '-aq', '--no-trunc', '-f', 'label=weft.task']);
-      return stdout.split('\n').filter((line) => line !== '');
-    });
-    return (await Promise.all(lists)).flat();
+    const lists = this.cluster.hosts.map(({ engine }) =>
+      engine.containers({ label: ['weft.task'] }, { all: true }),
+    );
+    return (await Promise.all(lists)).flat().map(({ Id }) => Id);
   }
 
   async remove(...services: readonly string[]): Promise<void> {
@@ -88,17 +94,6 @@ class World {
       (await this.containers()).length === 0 ? true : undefined,
     );
   }
-}
-
-async function world(t: Test): Promise<World> {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const client = lab.addHost('client');
-  const agentFlags = { 'advertise-addr': 'eth0' };
-  const images = [BUSYBOX_IMAGE, HAPROXY_IMAGE];
-  const cluster = await startEngineCluster(lab, 2, { agentFlags, images });
-  t.teardown(() => stopEngines(cluster.hosts));
-  return new World(cluster, client);
 }
 
 async function checkWeb(t: Test, all: World): Promise<void> {
@@ -149,13 +144,16 @@ async function checkContainer(t: Test, all: World): Promise<void> {
     },
     NetworkSettings: { Networks: { backend: { IPAddress: task.address } } },
   });
-  t.equal(await all.exec(task, 'cat /run/secrets/password'), 'hunter2');
-  t.equal(await all.exec(task, 'stat -c %a:%u /settings'), '440:7');
-  t.equal(await all.exec(task, 'cat /settings'), 'color=blue');
-  t.equal(await all.exec(task, 'touch /scratch/x; ls /scratch'), 'x', 'the tmpfs is writable');
-  t.match(await all.exec(task, 'touch /x 2>&1 || true'), /Read-only/);
-  t.match(await all.exec(task, 'ls /data'), /^$/, 'the volume is mounted and empty');
-  t.equal(await all.exec(task, `printf '%s' "$COLOR $WEFT_SERVICE_NAME"`), 'blue web');
+  const outputs = {
+    'cat /run/secrets/password': 'hunter2',
+    'stat -c %a:%u /settings': '440:7',
+    'cat /settings': 'color=blue',
+    'touch /scratch/x; ls /scratch': 'x',
+    'touch /x 2>&1 | grep -o Read-only': 'Read-only',
+    'ls /data': '',
+    'echo "$COLOR $WEFT_SERVICE_NAME"': 'blue web',
+  };
+  t.strictSame(await engine.runScripts(id, Object.keys(outputs)), Object.values(outputs));
   const stats = ['stats', '--no-stream', '--format', '{{.Name}}', id];
   t.match((await engine.docker(stats)).stdout, /^web\./);
   const log = await eventually('the log has the line of every task', async () => {
@@ -260,8 +258,9 @@ test('services run as containers on Docker engines', {
   skip: !canMakeLab() && 'needs root',
   timeout: 800_000,
 }, async (t) => {
-  const all = await world(t);
-  const { manager, lab } = all.cluster;
+  const cluster = await borrowEngines(t, [BUSYBOX_IMAGE, HAPROXY_IMAGE]);
+  const all = new World(cluster, cluster.client);
+  const { manager, lab } = cluster;
   await all.docker('network', 'create', '--driver', 'overlay', 'backend');
   const engines = await all.docker(
     'node',
@@ -274,19 +273,8 @@ test('services run as containers on Docker engines', {
   t.match(engines, /^\d+\.\d+\.\d+.*\n\d+\.\d+\.\d+/, 'nodes report their engine versions');
 
   await t.test('containers get every setting of the service spec', async (t) => {
-    const { stdout: password } = await lab.exec(manager.host, [
-      'sh',
-      '-c',
-      'f=$(mktemp); printf hunter2 >$f; echo $f',
-    ]);
-    await all.docker('secret', 'create', 'password', password.trim());
-    const { stdout: settings } = await lab.exec(manager.host, [
-      'sh',
-      '-c',
-      'f=$(mktemp); printf color=blue >$f; echo $f',
-    ]);
-    await all.docker('config', 'create', 'settings', settings.trim());
-    await lab.exec(manager.host, ['rm', password.trim(), settings.trim()]);
+    await docker(manager.socket, ['secret', 'create', 'password', '-'], { input: 'hunter2' });
+    await docker(manager.socket, ['config', 'create', 'settings', '-'], { input: 'color=blue' });
     await all.create(
       'web',
       [
@@ -316,7 +304,7 @@ test('services run as containers on Docker engines', {
           'printer:192.0.2.7',
         ],
         ...['--stop-grace-period', '2s', '--replicas-max-per-node', '1'],
-        ...['--health-cmd', 'wget -qO- http://127.0.0.1/', '--health-interval', '1s'],
+        ...['--health-cmd', 'wget -qO- http://127.0.0.1/', '--health-interval', '3s'],
       ],
       ['sh', '-c', 'echo "started by $(id -un)"; exec serve'],
     );
@@ -489,14 +477,10 @@ test('services run as containers on Docker engines', {
     await eventually(
       'the update is done',
       async () => {
-        const state = await all.docker(
-          'service',
-          'inspect',
-          '--format',
-          '{{with .UpdateStatus}}{{.State}}{{end}}',
-          'web',
-        );
-        return state === 'completed' ? true : undefined;
+        const { UpdateStatus } = (await manager.api.json('GET', '/services/web')) as {
+          UpdateStatus?: { State: string };
+        };
+        return UpdateStatus?.State === 'completed' || undefined;
       },
       SLOW_MS,
     );

@@ -4,13 +4,10 @@ import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { DEBIAN_DOCKER, docker } from '../../support/docker/docker-command.ts';
 import { BUSYBOX_IMAGE } from '../../support/docker/docker-images.ts';
-import {
-  type EngineCluster,
-  startEngineCluster,
-  stopEngines,
-} from '../../support/docker/engine-hosts.ts';
+import type { EngineCluster } from '../../support/docker/engine-hosts.ts';
+import { borrowEngines } from '../../support/docker/shared-engines.ts';
 import { eventually } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { canMakeLab, type LabHost } from '../../support/lab/lab.ts';
 import { runningTasks } from '../../support/lab/services.ts';
 
 const SLOW_MS = 60_000;
@@ -44,7 +41,12 @@ class World {
   /** Writes the Compose file of a stack with one service, `app`, and returns its path. */
   stackFile(name: string, keys: object, networks: object = {}): string {
     const path = `${this.cluster.lab.folder}/${name}.yaml`;
-    const app = { image: BUSYBOX_IMAGE, command: ['sleep', '1000'], ...keys };
+    const app = {
+      image: BUSYBOX_IMAGE,
+      command: ['sleep', '1000'],
+      stop_signal: 'SIGKILL',
+      ...keys,
+    };
     writeFileSync(path, JSON.stringify({ version: '3.8', services: { app }, networks }));
     return path;
   }
@@ -119,7 +121,7 @@ async function checkNetworks(t: Test, all: World): Promise<void> {
         '--health-cmd',
         'true',
         '--health-interval',
-        '200ms',
+        '2s',
       ],
       DEBIAN_DOCKER,
     ),
@@ -225,12 +227,8 @@ test('host options of containers', {
   skip: !canMakeLab() && 'needs root',
   timeout: 300_000,
 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const client = lab.addHost('client');
-  const cluster = await startEngineCluster(lab, 2, { agentFlags: { 'advertise-addr': 'eth0' } });
-  t.teardown(() => stopEngines(cluster.hosts));
-  const all = new World(cluster, client);
+  const cluster = await borrowEngines(t);
+  const all = new World(cluster, cluster.client);
   const { engine } = cluster.hosts[1]!;
   const version = await engine.docker(['version', '-f', '{{.Server.APIVersion}}']);
   // An engine lists its CDI devices since Docker 28.2.

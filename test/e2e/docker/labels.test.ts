@@ -4,13 +4,11 @@ import type { ChildProcess } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { test } from 'tap';
 import { BUSYBOX_IMAGE, readWho } from '../../support/docker/docker-images.ts';
-import {
-  type EngineHost,
-  startEngineCluster,
-  stopEngines,
-} from '../../support/docker/engine-hosts.ts';
+import type { EngineHost } from '../../support/docker/engine-hosts.ts';
+import { borrowEngines, type EnginesWithClient } from '../../support/docker/shared-engines.ts';
 import { eventually } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { canMakeLab, type Lab, type LabHost } from '../../support/lab/lab.ts';
+import { vipOf } from '../../support/lab/services.ts';
 
 const skip = !canMakeLab() && 'needs root';
 const DOCKER_MS = 120_000;
@@ -23,13 +21,13 @@ class World {
   readonly two: EngineHost;
   readonly client: LabHost;
 
-  constructor(lab: Lab, hosts: readonly EngineHost[]) {
+  constructor({ lab, hosts, client }: EnginesWithClient) {
     const [one, two] = hosts;
     if (one === undefined || two === undefined) throw new Error('Expected two hosts');
     this.lab = lab;
     this.one = one;
     this.two = two;
-    this.client = lab.addHost('client');
+    this.client = client;
   }
 
   get hosts(): readonly EngineHost[] {
@@ -121,15 +119,9 @@ const WEB = ['--label', 'weft.service=web', '--label', 'weft.network=backend'];
 const PUBLISHED = ['--label', 'weft.port=8080:80'];
 
 test('containers on two hosts join services through their labels', { skip }, async (t) => {
-  const lab = new Lab();
-  const cluster = await startEngineCluster(lab, 2, { agentFlags: { 'advertise-addr': 'eth0' } });
-  t.teardown(async () => {
-    if (!t.passing()) for (const { agent } of cluster.hosts) t.comment(agent.log.slice(-6_000));
-    await stopEngines(cluster.hosts);
-    await lab.close();
-  });
-  const world = new World(lab, cluster.hosts);
-  const { one, two, client } = world;
+  const cluster = await borrowEngines(t);
+  const world = new World(cluster);
+  const { lab, one, two, client } = world;
   const { agent } = one;
 
   await t.test('containers on the default bridge serve a VIP and a published port', async (t) => {
@@ -147,15 +139,9 @@ test('containers on two hosts join services through their labels', { skip }, asy
       );
     }
     await t.resolves(world.hasReplicas('web', '2/2'));
-    const { stdout } = await agent.weft('service', 'inspect', 'web', '--format', 'json');
-    const { Endpoint } = JSON.parse(stdout);
-    const vip = Endpoint.VirtualIPs[0].Addr.split('/')[0];
-    const asked = new Set<string>();
-    for (let i = 0; i < 20; i += 1) {
-      asked.add(
-        readWho(await world.docker(two, 'exec', 'w2', 'wget', '-qO-', `http://${vip}/`)).hostname,
-      );
-    }
+    const { vip } = await vipOf(cluster, 'web', 'backend');
+    const pages = await two.engine.runScripts('w2', Array(20).fill(`wget -qO- http://${vip}/`));
+    const asked = new Set(pages.map((page) => readWho(page).hostname));
     t.same([...asked].sort(), ['w1', 'w2'], 'a container reaches both backends through the VIP');
     const named = await world.docker(two, 'exec', 'w2', 'wget', '-qO-', 'http://web/');
     t.match(readWho(named).hostname, /^w[12]$/, 'a container reaches the service by name');
@@ -182,7 +168,7 @@ test('containers on two hosts join services through their labels', { skip }, asy
   await t.test(
     'unhealthy, paused and killed containers get no flows until they recover',
     async (t) => {
-      const check = ['--health-cmd', 'test -e /tmp/ok', '--health-interval', '200ms'];
+      const check = ['--health-cmd', 'test -e /tmp/ok', '--health-interval', '1s'];
       await world.run(one, 'sick', ...WEB, ...check, '--health-retries', '1');
       await eventually('the container is unhealthy', async () =>
         (await world.docker(one, 'inspect', '-f', '{{.State.Health.Status}}', 'sick')) ===

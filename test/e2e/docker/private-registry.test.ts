@@ -2,9 +2,9 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { test } from 'tap';
 import { docker } from '../../support/docker/docker-command.ts';
-import { startEngineCluster, stopEngines } from '../../support/docker/engine-hosts.ts';
+import { borrowEngines } from '../../support/docker/shared-engines.ts';
 import { startScript, WEFT } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
 
 const HELPER = `#!/bin/sh\necho '{"Username":"ann","Secret":"secret"}'\n`;
 
@@ -12,10 +12,9 @@ test('the CLI pins a private image to its digest, and the node pulls the image',
   skip: !canMakeLab() && 'needs root',
   timeout: 300_000,
 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const { manager, hosts } = await startEngineCluster(lab, 1, { images: [] });
-  t.teardown(() => stopEngines(hosts));
+  const { lab, manager, hosts } = await borrowEngines(t, []);
+  // The engine would not pull a layer that another image has.
+  await hosts[0]!.engine.docker(['image', 'prune', '--all', '--force']);
   const registry = await startScript(lab, manager.host, 'registry-server.ts', []);
   const address = await registry.next();
   const image = `${address}/team/app:1`;
@@ -32,12 +31,17 @@ test('the CLI pins a private image to its digest, and the node pulls the image',
       ...[process.execPath, WEFT, '-H', `unix://${manager.socket}`, ...line.split(' ')],
     ]);
   const imageOf = async (name: string) => {
-    const [{ Spec }] = JSON.parse((await weft(`service inspect ${name}`)).stdout);
+    const { Spec } = (await manager.api.json('GET', `/services/${name}`)) as {
+      Spec: {
+        TaskTemplate: { ContainerSpec: { Image: string }; Placement?: { Platforms?: object[] } };
+      };
+    };
     return [Spec.TaskTemplate.ContainerSpec.Image, Spec.TaskTemplate.Placement?.Platforms];
   };
   const tasksOf = async (name: string) => (await weft(`service ps -q ${name}`)).stdout;
 
-  const created = await weft(`service create --name web --with-registry-auth ${image}`);
+  const here = '--constraint node.hostname==host1';
+  const created = await weft(`service create --name web ${here} --with-registry-auth ${image}`);
   t.match(created, { stdout: 'verify: Service converged', stderr: /^$/ });
   t.match(await imageOf('web'), [`${image}@${first}`, { length: 2 }]);
   const theirs = `service create -d --name theirs --replicas 0 --with-registry-auth ${image}`;
