@@ -51,12 +51,12 @@ test('two clusters share an external etcd', {
       const ledger = new WriteLedger(agents);
       await ledger.nextAcknowledged();
       const leader = await leaderOf(agents);
-      await leader.kill();
+      await ledger.interrupt(() => leader.kill());
       await ledger.nextAcknowledged();
       const [other] = agents.filter((agent) => agent !== leader) as [LabAgent];
       // The cluster survives the loss of two managers, because the state is in the external etcd.
       const rest = agents.filter((agent) => agent !== leader && agent !== other);
-      await other.kill();
+      await ledger.interrupt(() => other.kill());
       await ledger.nextAcknowledged();
       t.same(await ledger.end(rest[0] as LabAgent), { missing: [], phantoms: [] });
     },

@@ -59,11 +59,11 @@ test('random faults lose no acknowledged writes and no tasks', {
   const addresses = new AddressWatch(agents);
   t.teardown(() => addresses.end());
   const random = seededRandom(SEED);
-  const recoveries = new Recoveries(lab, managers, random);
+  const recoveries = new Recoveries(lab, managers, random, ledger);
   const over = new AbortController();
   t.teardown(() => over.abort());
   const rivals = watchLeaders(recoveries, over.signal);
-  const done = await trouble(t, cluster, random, recoveries);
+  const done = await trouble(t, cluster, random, recoveries, ledger);
   await leaderOf(managers);
   await ledger.nextAcknowledged();
   const { missing, phantoms } = await ledger.end(first);
@@ -99,6 +99,7 @@ async function trouble(
   { lab, managers, agents }: ManagedCluster,
   random: Random,
   recoveries: Recoveries,
+  ledger: WriteLedger,
 ): Promise<Readonly<Record<string, number>>> {
   const pick = <T>(all: readonly T[]): T => all[Math.floor(random.next() * all.length)] as T;
   const done: Record<string, number> = {};
@@ -125,15 +126,15 @@ async function trouble(
     const first = random.next() < 0.4 ? leader : pick(agents);
     const victims = new Set([first, ...(random.next() < 0.3 ? [pick(managers)] : [])]);
     const isQuorumLost = managers.filter((manager) => victims.has(manager)).length > 1;
-    const begun = [...victims].map(async (victim) => {
+    const hit = async (victim: LabAgent) => {
       const { name, begin } = pick(MISHAPS);
       const what = `${name}${victim === leader ? ' (leader)' : ''}`;
       done[what] = (done[what] ?? 0) + 1;
       t.comment(`${turn}: ${victim.host.name} ${what}`);
       return await begin(lab, victim);
-    });
+    };
     if (isQuorumLost) done['two managers at once'] = (done['two managers at once'] ?? 0) + 1;
-    const ends = await Promise.all(begun);
+    const ends = await ledger.interrupt(() => Promise.all([...victims].map(hit)));
     await delay(500 + random.next() * 6_000);
     for (const end of ends) await end();
     await delay(random.next() * 2_000);

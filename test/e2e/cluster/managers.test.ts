@@ -16,7 +16,7 @@ import {
 import { aliveMembers, HTTP_PORT, SERVER_COMMAND, TestClient } from '../../support/lab/services.ts';
 
 const PUBLISHED = 8080;
-const REPLICAS = 4;
+const REPLICAS = 2;
 /**
  * Timeout for steps that start several agents or wait for etcd, which adds members one at a time.
  */
@@ -135,10 +135,10 @@ test('a cluster with three managers survives the loss of managers', {
     'another manager takes over from a killed leader, and no write is lost',
     async (t) => {
       const ledger = new WriteLedger(managers);
-      await ledger.nextAcknowledged();
+      await ledger.nextAcknowledged(20);
       const leader = await leaderOf(managers);
       const before = await runs(leader);
-      await leader.kill();
+      await ledger.interrupt(() => leader.kill());
       t.comment(`a write was accepted after ${Math.round(await ledger.nextAcknowledged())} ms`);
       const rest = others(managers, leader);
       t.not(await leaderOf(rest), leader);
@@ -160,7 +160,7 @@ test('a cluster with three managers survives the loss of managers', {
     const rest = others(managers, leader);
     const ledger = new WriteLedger(rest);
     await ledger.nextAcknowledged();
-    lab.setLink(leader.host, false);
+    await ledger.interrupt(() => lab.setLink(leader.host, false));
     t.comment(`a write was accepted after ${Math.round(await ledger.nextAcknowledged())} ms`);
     const alone = leader.api.json('POST', '/configs/create', {
       body: { Name: 'alone', Data: 'eA==' },
@@ -238,7 +238,7 @@ test('a cluster with three managers survives the loss of managers', {
     await ledger.nextAcknowledged();
     const leader = await leaderOf(managers);
     const [lost, staying] = others(managers, leader) as [LabAgent, LabAgent];
-    await Promise.all([leader.kill(), lost.kill()]);
+    await ledger.interrupt(() => Promise.all([leader.kill(), lost.kill()]));
     t.comment(`a write was accepted after ${Math.round(await ledger.nextAcknowledged())} ms`);
     t.same(await ledger.end(staying), { missing: [], phantoms: [] });
     await Promise.all([leader.start(), lost.start()]);

@@ -3,7 +3,7 @@ import type { AgentStatus } from '../../../src/cli/common/api-types.ts';
 import type { Random } from '../../../src/core/capabilities.ts';
 import { eventually, LabAgent } from '../../support/lab/cluster.ts';
 import type { Lab } from '../../support/lab/lab.ts';
-import { isManager, leaderOf, setRole } from '../../support/lab/manager-hosts.ts';
+import { isManager, leaderOf, setRole, type WriteLedger } from '../../support/lab/manager-hosts.ts';
 
 /** Timeout of steps that start agents and etcd members on a busy host. */
 const WAIT_MS = 180_000;
@@ -27,14 +27,16 @@ export class Recoveries {
   readonly #lab: Lab;
   readonly #managers: readonly LabAgent[];
   readonly #random: Random;
+  readonly #ledger: WriteLedger;
   readonly #spare: LabAgent;
   #backups = 0;
   #isSplit = false;
 
-  constructor(lab: Lab, managers: readonly LabAgent[], random: Random) {
+  constructor(lab: Lab, managers: readonly LabAgent[], random: Random, ledger: WriteLedger) {
     this.#lab = lab;
     this.#managers = managers;
     this.#random = random;
+    this.#ledger = ledger;
     this.#spare = new LabAgent(lab, lab.addHost('spare'));
     for (const agent of [...managers, this.#spare]) agent.onLog = (text) => this.#read(text);
   }
@@ -69,7 +71,7 @@ export class Recoveries {
    */
   async force(): Promise<void> {
     const alone = this.#pick();
-    this.#lab.setLink(alone.host, false);
+    await this.#ledger.interrupt(() => this.#lab.setLink(alone.host, false));
     await this.#pause();
     this.#isSplit = true;
     await alone.weft('init', '--force-new-cluster');
@@ -86,9 +88,9 @@ export class Recoveries {
     this.#backups += 1;
     const backup = `${this.#lab.folder}/backup-${this.#backups}`;
     const leader = await leaderOf(this.#managers);
-    await leader.weft('store', 'backup', backup);
+    await this.#ledger.interrupt(() => leader.weft('store', 'backup', backup));
     await this.#pause();
-    await Promise.all(this.#managers.map((agent) => agent.kill()));
+    await this.#ledger.interrupt(() => Promise.all(this.#managers.map((agent) => agent.kill())));
     await this.#spare.start();
     this.#isSplit = true;
     await this.#spare.weft('init', '--ha', '--restore', backup);

@@ -114,6 +114,10 @@ interface Write {
 const LOOPS = 2;
 /** Pause of a loop after a manager has failed it. */
 const BACKOFF_MS = 20;
+/** Pause of a loop after an acknowledged write. Without it, the managers use a whole core. */
+const PAUSE_MS = 400;
+/** Time at full speed before a fault, in which the loops fall out of step. */
+const RUN_UP_MS = 200;
 
 /**
  * Client that continuously writes to the cluster through each manager in turn and records the
@@ -125,6 +129,8 @@ export class WriteLedger {
   readonly #name: string = `write-${randomUUID()}`;
   readonly #loops: Promise<void>;
   #isOver = false;
+  /** Aborted while the loops must not pause. */
+  #pauses = new AbortController();
 
   /** @param agents - Managers to write through. Each write goes to the next running manager. */
   constructor(agents: readonly LabAgent[]) {
@@ -134,18 +140,23 @@ export class WriteLedger {
   }
 
   /**
-   * Waits until a write that began after this call is acknowledged. Returns the wait in
+   * Waits until `count` writes that began after this call are acknowledged. Returns the wait in
    * milliseconds.
    */
-  async nextAcknowledged(): Promise<number> {
+  async nextAcknowledged(count = 1): Promise<number> {
     const startedAt = performance.now();
-    const known = this.#acknowledged().length;
-    await eventually(
-      'a write is acknowledged',
-      async () => (this.#acknowledged().length > known + LOOPS ? true : undefined),
-      60_000,
-    );
+    const wanted = this.#acknowledged().length + LOOPS + count;
+    const areThere = async () => this.#acknowledged().length >= wanted || undefined;
+    await this.#withoutPauses(() => eventually('a write is acknowledged', areThere, 60_000));
     return performance.now() - startedAt;
+  }
+
+  /** Injects a fault while the loops write at full speed, so that it hits writes in progress. */
+  async interrupt<Result>(fault: () => Result | Promise<Result>): Promise<Result> {
+    return await this.#withoutPauses(async () => {
+      await delay(RUN_UP_MS);
+      return await fault();
+    });
   }
 
   /**
@@ -170,6 +181,15 @@ export class WriteLedger {
     };
   }
 
+  async #withoutPauses<Result>(work: () => Promise<Result>): Promise<Result> {
+    this.#pauses.abort();
+    try {
+      return await work();
+    } finally {
+      this.#pauses = new AbortController();
+    }
+  }
+
   #acknowledged(): readonly Write[] {
     return this.writes.filter(({ outcome }) => outcome === 'acknowledged');
   }
@@ -189,6 +209,7 @@ export class WriteLedger {
         .then(() => 'acknowledged' as const, outcomeOf);
       this.writes.push({ name, outcome, tookMs: performance.now() - startedAt });
       if (outcome !== 'acknowledged') await delay(BACKOFF_MS);
+      else await delay(PAUSE_MS, undefined, { signal: this.#pauses.signal }).catch(() => {});
     }
   }
 }
