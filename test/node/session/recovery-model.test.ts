@@ -5,7 +5,7 @@
 import { setImmediate } from 'node:timers/promises';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import type { Json, StoreEntry } from '../../../src/core/store.ts';
+import type { StoreEntry } from '../../../src/core/store.ts';
 import { MemoryStore } from '../../../src/io/store/memory.ts';
 import { systemScope } from '../../../src/io/system.ts';
 import { claimAddress, claimNetwork } from '../../../src/manager/objects/addresses.ts';
@@ -16,7 +16,7 @@ import {
 } from '../../../src/manager/objects/recover-cluster.ts';
 import { clusterOf } from '../../../src/manager/state/cluster.ts';
 import { ClusterState } from '../../../src/manager/state/cluster-state.ts';
-import { StateWriter } from '../../../src/manager/state/state-writer.ts';
+import { type Draft, StateWriter } from '../../../src/manager/state/state-writer.ts';
 import { RecoveryWatch } from '../../../src/node/session/recovery-watch.ts';
 import { type ClusterSide, isBefore, type Recovery } from '../../../src/protocol/recovery.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
@@ -28,53 +28,30 @@ type Entries = readonly StoreEntry[];
 const CLOCKS = [0, -3_600_000, 5_000, 0];
 const POOLS = { ipv4: [{ base: '10.0.0.0/8', subnetPrefix: 24 }], ipv6: [] };
 
-/** Group of managers that share one cluster state. */
-class Side {
-  readonly state: ClusterState;
-  /** Number of voting managers. */
-  readonly votes: number;
-  readonly #store: MemoryStore;
-  readonly #writer: StateWriter;
+/** Immutable cluster state. Thousands of orders make the same write to it, which runs only once. */
+class Version {
+  readonly recovery: Recovery | undefined;
+  /** Addresses, subnet and VNI that the last write allocated. */
+  readonly allocated: readonly string[];
+  readonly #entries: Entries;
+  readonly #successors = new Map<string, Version>();
 
-  private constructor(store: MemoryStore, state: ClusterState, votes: number) {
-    this.#store = store;
-    this.state = state;
-    this.votes = votes;
-    this.#writer = new StateWriter(store, state);
+  constructor(entries: Entries, recovery?: Recovery, allocated: readonly string[] = []) {
+    this.#entries = entries;
+    this.recovery = recovery;
+    this.allocated = allocated;
   }
 
-  static async open(entries: Entries, votes: number): Promise<Side> {
-    const store = new MemoryStore();
-    await store.transact(
-      [],
-      entries.map(({ key, value }) => ({ kind: 'put', key, value })),
-    );
-    const state = new ClusterState(store);
-    await state.start();
-    return new Side(store, state, votes);
+  recover(request: RecoveryRequest, nowMs: number): Promise<Version> {
+    return this.#write([request, nowMs], (draft) => {
+      recoverCluster(draft, request, { nowMs, id: `${nowMs}${request.hostname}` });
+      return [];
+    });
   }
 
-  static async recover(entries: Entries, request: RecoveryRequest, nowMs: number): Promise<Side> {
-    const side = await Side.open(entries, 1);
-    const id = `${nowMs}${request.hostname}`;
-    await side.#writer.write((draft) => recoverCluster(draft, request, { nowMs, id }));
-    return side;
-  }
-
-  get recovery(): Recovery | undefined {
-    return clusterOf(this.state).recovery;
-  }
-
-  async entries(): Promise<Entries> {
-    return (await this.#store.list('')).entries;
-  }
-
-  /**
-   * Allocates addresses on the shared network and creates a network. Returns the allocated
-   * addresses, subnet and VNI.
-   */
-  async give(network: string, holder: string): Promise<readonly string[]> {
-    return await this.#writer.write((draft) => {
+  /** Allocates addresses on the shared network and creates a network. */
+  give(network: string, holder: string): Promise<Version> {
+    return this.#write([network, holder], (draft) => {
       const addresses = [1, 2, 3].map(
         (turn) =>
           claimAddress(draft, network, { holder: `${holder}-${turn}`, kind: 'task' }).address,
@@ -84,14 +61,31 @@ class Side {
       return [...addresses, subnet, `VNI ${vni}`];
     });
   }
+
+  /** @param inputs - All values besides the state on which `build` depends. */
+  async #write(inputs: unknown[], build: (draft: Draft) => string[]): Promise<Version> {
+    const name = JSON.stringify(inputs);
+    const known = this.#successors.get(name);
+    if (known !== undefined) return known;
+    const store = new MemoryStore();
+    await store.transact(
+      [],
+      this.#entries.map(({ key, value }) => ({ kind: 'put', key, value })),
+    );
+    const state = new ClusterState(store);
+    await state.start();
+    const allocated = await new StateWriter(store, state).write(build);
+    const next = new Version((await store.list('')).entries, clusterOf(state).recovery, allocated);
+    this.#successors.set(name, next);
+    return next;
+  }
 }
 
-const GOSSIPED = new WeakMap<object, Json>();
-
-/** Returns an immutable value as it arrives by gossip. */
-function gossiped(value: object): Json | undefined {
-  if (!GOSSIPED.has(value)) GOSSIPED.set(value, JSON.parse(JSON.stringify(value)));
-  return GOSSIPED.get(value);
+/** Group of managers that share one cluster state. */
+interface Side {
+  version: Version;
+  /** Number of voting managers. */
+  readonly votes: number;
 }
 
 /** Modeled host. `side` is the cluster that the host manages, if any. */
@@ -99,7 +93,10 @@ interface Host {
   readonly id: string;
   side: Side | undefined;
   /** Copy of the cluster state that the host holds while it is partitioned. */
-  snapshot: Entries | undefined;
+  snapshot: Version | undefined;
+  isCutOff: boolean;
+  /** Last announcement that `watch` got from each host. Gossip delivers only changes. */
+  readonly heard: Map<Host, RecoveryWatch['followed']>;
   watch: RecoveryWatch;
 }
 
@@ -109,34 +106,36 @@ class Model {
   readonly given = new Map<string, string>();
   readonly doubled: string[] = [];
   readonly recoveries: Recovery[] = [];
-  readonly #backup: Entries;
+  readonly #backup: Version;
   readonly #network: string;
   #turn = 0;
 
-  private constructor(ids: readonly string[], side: Side, backup: Entries, network: string) {
+  constructor(ids: readonly string[], backup: Version, network: string) {
+    const side = { version: backup, votes: ids.length };
     this.#backup = backup;
     this.#network = network;
-    this.hosts = [...ids, 'spare'].map((id) => {
-      const host = { id, side: id === 'spare' ? undefined : side, snapshot: undefined };
-      return Object.assign(host, { watch: this.#watch(() => this.#host(id)) });
-    });
+    this.hosts = [...ids, 'spare'].map((id) => ({
+      id,
+      side: id === 'spare' ? undefined : side,
+      snapshot: undefined,
+      isCutOff: false,
+      heard: new Map(),
+      watch: this.#watch(() => this.#host(id)),
+    }));
   }
 
-  static async start(ids: readonly string[], backup: Entries, network: string): Promise<Model> {
-    return new Model(ids, await Side.open(backup, ids.length), backup, network);
-  }
-
-  async cut(index: number): Promise<void> {
+  cut(index: number): void {
     const host = this.hosts[index] as Host;
-    host.snapshot = (await host.side?.entries()) ?? [];
+    host.isCutOff = true;
+    host.snapshot = host.side?.version;
   }
 
   async force(index: number): Promise<void> {
     const host = this.hosts[index] as Host;
     if (host.side === undefined) return; // A worker cannot force a new cluster.
-    const entries = host.snapshot?.length ? host.snapshot : await host.side.entries();
+    const version = host.snapshot ?? host.side.version;
     const known = host.watch.followed?.recovery;
-    await this.#recover(index, entries, { kind: 'force', nodeId: host.id, known });
+    await this.#recover(index, version, { kind: 'force', nodeId: host.id, known });
   }
 
   async restore(index: number): Promise<void> {
@@ -146,11 +145,15 @@ class Model {
   restart(index: number): void {
     const host = this.hosts[index] as Host;
     host.watch.close();
+    host.heard.clear();
     host.watch = this.#watch(() => host, host.watch.followed);
   }
 
   heal(): void {
-    for (const host of this.hosts) host.snapshot = undefined;
+    for (const host of this.hosts) {
+      host.isCutOff = false;
+      host.snapshot = undefined;
+    }
   }
 
   /**
@@ -164,7 +167,12 @@ class Model {
         for (const other of this.hosts) {
           if (other === host) continue;
           const { followed } = this.#reaches(host, other) ? other.watch : {};
-          host.watch.receiveAnnouncement(other.id, followed && gossiped(followed));
+          if (followed === host.heard.get(other)) continue;
+          host.heard.set(other, followed);
+          host.watch.receiveAnnouncement(
+            other.id,
+            followed && JSON.parse(JSON.stringify(followed)),
+          );
         }
       }
       await setImmediate();
@@ -173,7 +181,8 @@ class Model {
     this.#turn += 1;
     for (const [index, side] of [...this.leading.keys()].entries()) {
       const holder = `${this.#turn}-${index}`;
-      for (const name of await side.give(this.#network, holder)) {
+      side.version = await side.version.give(this.#network, holder);
+      for (const name of side.version.allocated) {
         if (this.given.has(name)) this.doubled.push(`${name}: ${this.given.get(name)}, ${holder}`);
         this.given.set(name, holder);
       }
@@ -200,15 +209,15 @@ class Model {
 
   async #recover(
     index: number,
-    entries: Entries,
+    version: Version,
     request: Pick<RecoveryRequest, 'kind' | 'nodeId' | 'known'>,
   ): Promise<void> {
     const host = this.hosts[index] as Host;
     const nowMs = 1e12 + this.recoveries.length * 1_000 + (CLOCKS[index] ?? 0);
     const facts = { ...request, hostname: host.id, revision: 0 };
-    host.side = await Side.recover(entries, facts, nowMs);
-    if (host.snapshot !== undefined) host.snapshot = await host.side.entries();
-    const { recovery } = host.side;
+    host.side = { version: await version.recover(facts, nowMs), votes: 1 };
+    if (host.isCutOff) host.snapshot = host.side.version;
+    const { recovery } = host.side.version;
     if (recovery === undefined) throw new Error('The recovery is not noted');
     this.recoveries.push(recovery);
     await host.watch.follow({ recovery, managers: [host.id] });
@@ -223,7 +232,7 @@ class Model {
         onFollow: async ({ recovery }) => {
           const host = hostOf();
           // A manager from before the recovery stops, and its host becomes a worker.
-          if (isBefore(host.side?.recovery, recovery)) host.side = undefined;
+          if (isBefore(host.side?.version.recovery, recovery)) host.side = undefined;
         },
       },
       followed,
@@ -236,7 +245,7 @@ class Model {
     if (side === undefined || !this.#reaches(host, manager) || !voters?.includes(manager)) {
       throw new Error('It does not answer');
     }
-    const { recovery } = side;
+    const { recovery } = side.version;
     return {
       managers: voters.map(({ id }) => id),
       ...(recovery === undefined ? {} : { recovery }),
@@ -248,7 +257,7 @@ class Model {
   }
 
   #reaches(one: Host, other: Host): boolean {
-    return one === other || (one.snapshot === undefined && other.snapshot === undefined);
+    return one === other || (!one.isCutOff && !other.isCutOff);
   }
 
   #view(): string {
@@ -288,11 +297,11 @@ test('exactly one cluster remains after any sequence of network partitions and d
   const { body: network } = await lab.post('/networks/create', { Name: 'app', Driver: 'overlay' });
   const ids = managersOf(lab.manager.state).map(({ id }) => id);
   lab.stop();
-  const { entries } = await lab.store.list('');
+  const backup = new Version((await lab.store.list('')).entries);
   const faults: string[] = [];
   let count = 0;
   for (const order of ordersOf(Object.keys(EVENTS))) {
-    const model = await Model.start(ids, entries, network.id ?? network.Id);
+    const model = new Model(ids, backup, network.id ?? network.Id);
     for (const name of [...order, 'heal']) {
       await EVENTS[name]?.(model);
       await model.settle();
@@ -312,7 +321,7 @@ test('exactly one cluster remains after any sequence of network partitions and d
  */
 function faultsOf(model: Model): readonly string[] {
   const last = model.recoveries.reduce((one, other) => (isBefore(one, other) ? other : one));
-  const left = [...model.leading.keys()].map(({ recovery }) => recovery?.id);
+  const left = [...model.leading.keys()].map(({ version }) => version.recovery?.id);
   const followed = model.hosts.map(({ watch }) => watch.followed?.recovery.id);
   return [
     ...(left.join() === last.id ? [] : [`${left.join()} lead in place of ${last.id}`]),
