@@ -492,6 +492,13 @@ test('parsing virtio-net headers, detecting partial checksums and updating count
 /** Size of the largest frame that these cases generate in the scratch buffer. */
 const SCRATCH_BYTES = NEIGHBOR_ADVERTISEMENT_FRAME_BYTES;
 
+const FILLER = Buffer.alloc(2048, 0xee);
+
+/** Checks whether a range still has only the byte 0xee. */
+function isFiller(bytes: Uint8Array, start: number, end: number): boolean {
+  return FILLER.compare(bytes, start, end, 0, end - start) === 0;
+}
+
 test('the switch stays within its buffers for 100,000 mutated frames', (t) => {
   const random = makeRandom(0x5eed);
   const world = new World();
@@ -511,9 +518,9 @@ test('the switch stays within its buffers for 100,000 mutated frames', (t) => {
     const decision = decideOnce(world, input.from, length, NOW_MS + number);
     seen.add(decision.action === 'back' ? decision.answer : decision.action);
     const untouched =
-      behind.every((byte, at) => byte === bytes[start + length + at]) &&
-      bytes.subarray(0, scratch).every((byte) => byte === 0xee) &&
-      bytes.subarray(scratch + SCRATCH_BYTES, start).every((byte) => byte === 0xee);
+      Buffer.compare(behind, bytes.subarray(start + length, start + whole + guard)) === 0 &&
+      isFiller(bytes, 0, scratch) &&
+      isFiller(bytes, scratch + SCRATCH_BYTES, start);
     if (!untouched) t.fail(`Frame ${number}: written outside of frame and scratch`);
     if (!isSane(decision)) t.fail(`Frame ${number}: ${JSON.stringify(decision)}`);
   }
@@ -563,10 +570,8 @@ test('software GRO stays within its buffers for 100,000 mutated batches of datag
     seen.set(segments, (seen.get(segments) ?? 0) + 1);
     // Only the headers of the first datagram may change, and only if segments were coalesced.
     const after = arena.bytes.subarray(at - guard, at + run.length + guard);
-    const changed = before.findIndex((byte, place) => byte !== after[place]);
-    const last = before.findLastIndex((byte, place) => byte !== after[place]);
-    const inHeaders = changed >= guard + 8 && last < guard + 8 + headerBytes;
-    if (changed !== -1 && !(segments > 1 && inHeaders)) t.fail(`Run ${number}: bytes changed`);
+    if (segments > 1) before.set(after.subarray(guard + 8, guard + 8 + headerBytes), guard + 8);
+    if (Buffer.compare(before, after) !== 0) t.fail(`Run ${number}: bytes changed`);
     let joined = gsoBytes;
     for (let index = 1; index < segments; index++) {
       const vector = iovecs + index * 16;
@@ -616,9 +621,8 @@ test('the VXLAN send path stays within its buffers for 20,000 mutated GSO superf
     mtuReports += egress.send(packet, offload, BLUE, peer) === 0 ? 0 : 1;
     egress.flush();
     while (underlay.receiver.receive() >= 0);
-    const front = arena.bytes.subarray(at - guard, at - 8);
-    const behind = arena.bytes.subarray(at + input.length, at + input.length + guard);
-    if (![...front, ...behind].every((byte) => byte === 0xee)) {
+    const end = at + input.length;
+    if (!isFiller(arena.bytes, at - guard, at - 8) || !isFiller(arena.bytes, end, end + guard)) {
       t.fail(`Frame ${number}: written outside of frame and VXLAN header`);
     }
   }

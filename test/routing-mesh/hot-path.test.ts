@@ -251,7 +251,7 @@ test('the routing mesh stays within its buffers for 100,000 mutated packets', (t
     }
     const outcome = fault === 'none' ? verdict.kind : fault;
     seen.set(outcome, (seen.get(outcome) ?? 0) + 1);
-    if (!guard.every((byte, at) => arena[length + at] === byte))
+    if (Buffer.compare(guard, arena.subarray(length)) !== 0)
       t.fail(`Packet ${number} wrote behind its end`);
     if (number % 5000 === 0) {
       sweep(mesh, nowMs);
