@@ -30,13 +30,7 @@ import {
   startBusyLoops,
   TASKS_PER_NODE,
 } from '../../support/lab/restart-sizes.ts';
-import {
-  ECHO_PORT,
-  runningTasks,
-  SERVER_COMMAND,
-  tasksOf,
-  vipOf,
-} from '../../support/lab/services.ts';
+import { ECHO_PORT, runningTasks, tasksOf, vipOf } from '../../support/lab/services.ts';
 import { type BrokenConnection, Chat } from '../../support/traffic/chat.ts';
 import { fastPathIsOpen, fastPathStatusOf } from '../../support/traffic/established-flows.ts';
 import { createVersionedService, Load } from '../../support/traffic/load.ts';
@@ -50,17 +44,23 @@ const LOAD = { rate: 10 };
 /** Pattern of the error of a request whose connection was reset. */
 const RESET = /ECONNRESET|ECONNREFUSED|socket hang up/;
 
+/** Server that answers like the echo port of test-server.mjs, but starts no Node for each task. */
+const ECHO_SERVER = [
+  'socat',
+  `TCP4-LISTEN:${ECHO_PORT},fork,backlog=511`,
+  'SYSTEM:while read line; do echo $WEFT_TASK_NAME $line; done,nofork',
+];
+
 /** Health check of the service `checked`. */
-const CHECK = { Test: ['CMD', 'true'], Interval: 500_000_000, Retries: 7 };
+const CHECK = { Test: ['CMD', 'true'], Interval: 2_000_000_000, Retries: 2 };
 
 /** Way into the cluster, with the clients that use it. */
 interface Entrance {
   readonly name: string;
   /** Host whose agent translates the clients' connections. */
   readonly node: LabHost;
-  /** Host or task that sends the requests. */
-  readonly from: LabHost;
-  readonly url: string;
+  /** Requests on new connections, which pause between the restarts. */
+  readonly load: Load;
   /** Busy connections, which stay open through all steps. */
   readonly chat: Chat;
 }
@@ -93,7 +93,7 @@ async function setUp(t: Test, lab: Lab, release: string, managers: number): Prom
   for (const agent of agents.slice(1, managers)) {
     await setRole(manager, agent, 'manager');
     await eventually(`${agent.host.name} is a manager`, async () => {
-      const nodes = await agent.list('node', 'ls').catch(() => []);
+      const nodes = (await agent.api.json('GET', '/nodes').catch(() => [])) as readonly unknown[];
       return nodes.length === agents.length || undefined;
     });
   }
@@ -104,19 +104,21 @@ async function setUp(t: Test, lab: Lab, release: string, managers: number): Prom
   const echoReplicas = 3 * Math.ceil(TASKS_PER_NODE / managers);
   await manager.weft('network', 'create', 'app');
   const options = { port: PORT, replicas: REPLICAS, network: 'app' };
-  const urls = await createVersionedService(cluster, outside, options);
-  await manager.weft(
-    ...['service', 'create', '--name', 'caller', '--runtime', 'process', '--network', 'app'],
-    ...['--detach', '--constraint', 'node.hostname==host3', 'sleep', 'infinity'],
-  );
-  await manager.weft(
-    ...['service', 'create', '--detach', '--name', 'echo', '--runtime', 'process'],
-    ...['--network', 'app', '--replicas', `${echoReplicas}`],
-    ...['--publish', `${PUBLISHED_ECHO}:${ECHO_PORT}`, ...SERVER_COMMAND],
-  );
+  const [urls, created] = await Promise.all([
+    createVersionedService(cluster, outside, options),
+    release !== FIRST_RELEASE && createFeatures(cluster, outside, program),
+    createCheckedService(cluster),
+    manager.weft(
+      ...['service', 'create', '--name', 'caller', '--runtime', 'process', '--network', 'app'],
+      ...['--detach', '--constraint', 'node.hostname==host3', 'sleep', 'infinity'],
+    ),
+    manager.weft(
+      ...['service', 'create', '--detach', '--name', 'echo', '--runtime', 'process'],
+      ...['--network', 'app', '--replicas', `${echoReplicas}`],
+      ...['--publish', `${PUBLISHED_ECHO}:${ECHO_PORT}`, ...ECHO_SERVER],
+    ),
+  ]);
   await runningTasks(cluster, 'echo', echoReplicas, START_TIMEOUT_MS);
-  await createCheckedService(cluster);
-  const created = release !== FIRST_RELEASE && (await createFeatures(cluster, outside, program));
   const features = created ? await FeatureProbe.start(cluster, created) : undefined;
   const entrances = await openEntrances(cluster, outside, urls);
   startBusyLoops(lab, outside);
@@ -150,7 +152,7 @@ async function openEntrances(
     {
       name: 'the VIPs',
       node: caller.agent.host,
-      from: { ...outside, netns: caller.netns },
+      from: caller.netns,
       url: `http://${web.vip}:${TARGET}`,
       chat: new Chat(lab, caller.netns, { address: echo.vip, port: ECHO_PORT }, count),
     },
@@ -159,7 +161,13 @@ async function openEntrances(
     const reports = await Promise.all(entrances.map(({ chat }) => chat.report()));
     return reports.every(({ tasks }) => tasks.length === count) || undefined;
   });
-  return entrances;
+  return await Promise.all(
+    entrances.map(async ({ from, url, ...entrance }) => {
+      const load = await Load.start(lab, from, [url], LOAD);
+      await load.pause();
+      return { ...entrance, load };
+    }),
+  );
 }
 
 /** Creates a service with the settings that the two versions spell or read differently. */
@@ -173,7 +181,7 @@ async function createCheckedService(cluster: Cluster): Promise<void> {
     EndpointSpec: { Ports: [{ TargetPort: TARGET }] },
   };
   await cluster.manager.api.json('POST', '/services/create', { body });
-  await runningTasks(cluster, 'checked', 1);
+  await runningTasks(cluster, 'checked', 1, START_TIMEOUT_MS);
 }
 
 /** Checks a new manager against the command line and the workers of a release. */
@@ -248,12 +256,7 @@ async function replace(t: Test, setup: Setup, agent: LabAgent, program: string):
   const { lab } = cluster;
   const own = (await tasksOf(cluster, 'echo')).filter((task) => task.agent.host === agent.host);
   const isOnRestarted = ({ task }: BrokenConnection) => own.some(({ id }) => task.endsWith(id));
-  const clients = await Promise.all(
-    entrances.map(async (one) => ({
-      ...one,
-      load: await Load.start(lab, one.from, [one.url], LOAD),
-    })),
-  );
+  await Promise.all(entrances.map(({ load }) => load.resume()));
   const next = new LabAgent(lab, agent.host, program);
   logOnFailure(t, [agent, next]);
   const stopMs = performance.now();
@@ -266,9 +269,9 @@ async function replace(t: Test, setup: Setup, agent: LabAgent, program: string):
     return status.cluster?.connected || undefined;
   });
   const reports = await Promise.all(
-    clients.map(async (one) => ({
+    entrances.map(async (one) => ({
       ...one,
-      ...(await one.load.stop()),
+      ...(await one.load.pause()),
       ...(await one.chat.report()),
     })),
   );
