@@ -22,10 +22,12 @@ export interface QueryShape {
   readonly edns?: number;
 }
 
+/** Writer of all queries. Each new one would allocate 64 KiB. */
+const writer = new MessageWriter();
+
 /** Builds a client query in wire format. */
 export function query(name: string, shape: QueryShape = {}): Uint8Array {
   const { id = 7, type = 'a', flags = FLAG.recursionDesired, edns } = shape;
-  const writer = new MessageWriter();
   writer.begin(id, flags, MESSAGE_BYTES_MAX);
   writer.question(name, typeof type === 'number' ? type : TYPE[type]);
   if (edns !== undefined) writer.edns(edns, 0);

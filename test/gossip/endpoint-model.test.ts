@@ -137,14 +137,23 @@ function same(a: ReadonlyMap<string, string>, b: ReadonlyMap<string, string>): b
   return a.size === b.size && [...a].every(([key, value]) => b.get(key) === value);
 }
 
+const EMPTY_LEAVES = new HashTree().leaves(0);
+
 function sameTree(table: EndpointTable): boolean {
   const tree = new HashTree();
-  for (const record of table.records()) tree.add(record.clone().fingerprint);
-  const bytesOf = (one: EndpointTable['tree']): Buffer => {
-    const leaves = Array.from({ length: TREE_FANOUT }, (_, branch) => one.leaves(branch));
-    return Buffer.concat([one.branches(), ...leaves]);
-  };
-  return tree.root === table.tree.root && bytesOf(tree).equals(bytesOf(table.tree));
+  const used = new Set<number>();
+  for (const record of table.records()) {
+    const { fingerprint } = record.clone();
+    tree.add(fingerprint);
+    used.add(Math.floor(fingerprint.leaf / TREE_FANOUT));
+  }
+  for (let branch = 0; branch < TREE_FANOUT; branch++) {
+    const expected = used.has(branch) ? tree.leaves(branch) : EMPTY_LEAVES;
+    if (Buffer.compare(table.tree.leaves(branch), expected) !== 0) return false;
+  }
+  return (
+    tree.root === table.tree.root && Buffer.compare(tree.branches(), table.tree.branches()) === 0
+  );
 }
 
 class World {

@@ -46,6 +46,8 @@ export class Campaign {
   #stored = '';
   #ids: Readonly<Record<string, string>> = {};
   #changes = 0;
+  /** Last version that an inspection gave. It holds until the next write to the store. */
+  #version: { readonly key: string; readonly index: string } | undefined;
 
   constructor(t: Test, document: ApiDocument, role: HostRole = 'manager') {
     this.#document = document;
@@ -65,6 +67,7 @@ export class Campaign {
     await lab.settle();
     this.#lab = lab;
     this.#changes = 0;
+    this.#version = undefined;
     this.#stored = await lab.everything();
     return lab;
   }
@@ -106,8 +109,12 @@ export class Campaign {
     const shown = SHOWN_BY[id]?.show;
     const isVersioned = parameters.some(({ name }) => name === 'version');
     if (!isVersioned || shown === undefined || 'version' in (request.query ?? {})) return request;
-    const { body } = await lab.call(shown, request.id === undefined ? {} : { id: request.id });
-    return { ...request, query: { ...request.query, version: String(body?.Version?.Index) } };
+    const key = `${shown} ${request.id} ${lab.lab.manager.state.revision}`;
+    if (this.#version?.key !== key) {
+      const { body } = await lab.call(shown, request.id === undefined ? {} : { id: request.id });
+      this.#version = { key, index: String(body?.Version?.Index) };
+    }
+    return { ...request, query: { ...request.query, version: this.#version.index } };
   }
 
   /**

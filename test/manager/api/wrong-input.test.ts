@@ -61,8 +61,9 @@ async function tryBody(
 ): Promise<void> {
   const text = await campaign.fill(body);
   const request = { ...REQUESTS[operation.id], rawBody: text };
+  const parsed = JSON.parse(text);
   const about = fields
-    .map(({ path }) => `${formatPath(path)}=${JSON.stringify(valueAt(JSON.parse(text), path))}`)
+    .map(({ path }) => `${formatPath(path)}=${JSON.stringify(valueAt(parsed, path))}`)
     .join(' ');
   const answer = await campaign.ask(operation, request, about);
   const { status, body: answered } = answer;
@@ -82,7 +83,7 @@ async function tryBody(
     }
     return;
   }
-  const whole = withoutNulls(JSON.parse(text));
+  const whole = withoutNulls(parsed);
   // Docker's operations ignore unknown fields. weft's own operations refuse them.
   const sent = operation.path.startsWith('/weft/')
     ? whole

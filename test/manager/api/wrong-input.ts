@@ -85,7 +85,7 @@ export function bodyWith(
   body: unknown,
   changes: readonly (readonly [FieldPath, string])[],
 ): string {
-  let changed = structuredClone(body);
+  let changed = body;
   for (const [index, [path]] of changes.entries()) changed = put(changed, path, `${PLACE}${index}`);
   return changes.reduce(
     (text, [, raw], index) => text.replace(JSON.stringify(`${PLACE}${index}`), () => raw),
@@ -95,7 +95,7 @@ export function bodyWith(
 
 /** Serializes `body` without the field at `path`. */
 export function bodyWithout(body: unknown, path: FieldPath): string {
-  return JSON.stringify(put(structuredClone(body), path, undefined));
+  return JSON.stringify(put(body, path, undefined));
 }
 
 function put(into: unknown, [head, ...rest]: FieldPath, value: unknown): unknown {

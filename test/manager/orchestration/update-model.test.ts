@@ -138,11 +138,14 @@ class World {
     await this.lab.time.advance(120_000);
   }
 
-  /** Advances time in steps of 500 ms, and runs `check` after each step. */
+  /** Advances time in steps of 500 ms, and runs `check` on each new cluster state. */
   async run(forMs: number, check: () => Promise<void>): Promise<void> {
+    let checked: number | undefined;
     for (let goneMs = 0; goneMs < forMs; goneMs += 500) {
       await this.lab.time.advance(Math.min(500, forMs - goneMs));
-      await check();
+      const { revision } = this.lab.manager.state;
+      if (revision !== checked) await check();
+      checked = revision;
     }
   }
 }
