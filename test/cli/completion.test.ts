@@ -102,7 +102,8 @@ const TYPED: readonly (readonly [typed: string, completed: string])[] = [
 /** Creates a directory with the program `weft` and a file, and the environment of a shell there. */
 async function shellHome(t: Test) {
   const agent = await startFakeAgent(t, ROUTES);
-  const program = fileURLToPath(new URL('../../bin/weft.mjs', import.meta.url));
+  const program =
+    process.env.WEFT_PROGRAM ?? fileURLToPath(new URL('../../bin/weft.mjs', import.meta.url));
   const cwd = t.testdir({
     'stack.yml': '',
     weft: `#!/bin/sh\nexec '${process.execPath}' '${program}' "$@"\n`,

@@ -1,5 +1,6 @@
 // Sends the same command lines through Docker's CLI and weft's CLI to one manager, and compares the
 // stored specs.
+import { deepStrictEqual } from 'node:assert';
 import { writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { type Test, test } from 'tap';
@@ -27,6 +28,9 @@ const FULL = `--replicas 2 -l a=1 --label b --container-label c=1 --container-la
   --reserve-cpu .25 --health-cmd true --health-retries 2 -u nobody -w /srv --hostname h -t --read-only
   --entrypoint "sh -c" --log-driver syslog --log-opt tag=x --update-delay 1s --restart-delay 1s
   app:1 serve --port 80`;
+
+const CREATE = 'create -d --name web';
+const CREATE_FULL = `${CREATE} ${FULL}`;
 
 /** Arguments of `service create`. */
 const CREATES = [
@@ -136,7 +140,7 @@ function words(line: string): string[] {
 
 /** Starts a manager, and returns a function that compares the clients' results of some commands. */
 async function startComparison(t: Test, cli: string) {
-  const { lab, must, run, socket } = await startRealManager(t);
+  const { lab, must, socket } = await startRealManager(t);
   for (const name of ['front', 'back']) await must(`network create ${name}`);
   for (const name of ['one', 'two']) {
     await must(`secret create ${name} -`);
@@ -150,12 +154,23 @@ async function startComparison(t: Test, cli: string) {
     if (code !== 0) throw new Error(`weft ${argv.join(' ')}: ${stderr}`);
   };
   const runDocker = (argv: readonly string[]) => docker(socket, argv, { cli, env: ENV });
+  const storedSpec = async () => (await lab.get('/services/web')).body.Spec;
+  /** Result of {@link CREATE_FULL} by client. The API repeats it for each further update. */
+  const fullSpecs = new Map<unknown, unknown>();
   const specAfter = async (send: typeof runDocker | typeof runWeft, lines: readonly string[]) => {
-    for (const line of lines) await send(['service', ...words(line.replace('ENV_FILE', file))]);
-    const response = await lab.manager.api.fetch(new Request('http://manager/services/web'));
-    const { Spec } = JSON.parse(await response.text());
-    await run('service rm web');
-    return canonical(Spec);
+    for (const line of lines) {
+      if (line === CREATE_FULL && fullSpecs.has(send)) {
+        await lab.post('/services/create', fullSpecs.get(send));
+        deepStrictEqual(await storedSpec(), fullSpecs.get(send));
+      } else {
+        await send(['service', ...words(line.replace('ENV_FILE', file))]);
+        if (line === CREATE_FULL) fullSpecs.set(send, await storedSpec());
+      }
+    }
+    const spec = await storedSpec();
+    await lab.delete('/services/web');
+    await lab.time.advance(1_000);
+    return canonical(spec);
   };
   const { stdout: help } = await runDocker(['service', 'create', '--help']);
   const unknown = LATER_FLAGS.filter((flag) => !help.includes(flag));
@@ -169,8 +184,6 @@ async function startComparison(t: Test, cli: string) {
   };
 }
 
-const CREATE = 'create -d --name web';
-
 for (const cli of CLIENTS) {
   test(`\`service create\` stores the same spec as ${cli}`, async (t) => {
     const compare = await startComparison(t, cli);
@@ -179,15 +192,14 @@ for (const cli of CLIENTS) {
 
   test(`the commands that change a service store the same spec as ${cli}`, async (t) => {
     const compare = await startComparison(t, cli);
-    const full = `${CREATE} ${FULL}`;
-    for (const line of UPDATES) await compare(full, `update -d ${line} web`);
+    for (const line of UPDATES) await compare(CREATE_FULL, `update -d ${line} web`);
     await compare(
       `${CREATE} --network host app`,
       'update -d --network-rm host --network-add back web',
     );
-    await compare(full, 'scale -d web=5');
-    await compare(full, 'update -d --image other web', 'rollback -d web');
-    await compare(full, 'update -d --image other web', 'update -d --rollback web');
+    await compare(CREATE_FULL, 'scale -d web=5');
+    await compare(CREATE_FULL, 'update -d --image other web', 'rollback -d web');
+    await compare(CREATE_FULL, 'update -d --image other web', 'update -d --rollback web');
   });
 }
 
