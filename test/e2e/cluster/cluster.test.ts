@@ -118,10 +118,14 @@ test('a cluster of three hosts runs, scales and removes services', {
    * Repeats the requests until every replica of `web` has responded. A replica whose agent stalls
    * temporarily gets no new flows.
    */
-  const allServe = async (what: string, ask: () => Promise<readonly Reply[]>): Promise<void> => {
-    await eventually(`all replicas serve ${what}`, async () => {
-      return taskNumbers(await ask()).join() === names.join() || undefined;
-    });
+  const allServe = async (
+    what: string,
+    ask: () => Promise<readonly Reply[]>,
+    earlier: readonly Reply[] = [],
+  ): Promise<void> => {
+    const areAll = (replies: readonly Reply[]) => taskNumbers(replies).join() === names.join();
+    if (areAll(earlier)) return;
+    await eventually(`all replicas serve ${what}`, async () => areAll(await ask()) || undefined);
   };
 
   t.test('every host serves the published port and preserves the client’s address', async (t) => {
@@ -133,7 +137,7 @@ test('a cluster of three hosts runs, scales and removes services', {
         `no request to host ${index + 1} fails`,
       );
       t.same(tally(replies.map((reply) => reply.client)), { [outside.address]: 60 });
-      await allServe(url, () => client.get([url], 60));
+      await allServe(url, () => client.get([url], 60), replies);
     }
     for (const address of addresses) {
       const replies = await client.who(address, PUBLISHED_UDP, 12);
@@ -170,7 +174,7 @@ test('a cluster of three hosts runs, scales and removes services', {
       [],
     );
     t.same(tally(replies.map((reply) => reply.client)), { [fourth!.address]: 90 });
-    await allServe('the VIP', () => task.get([`http://${vip}`], 90));
+    await allServe('the VIP', () => task.get([`http://${vip}`], 90), replies);
     await allServe('the VIP by UDP', () => task.who(vip, UDP_PORT, 30));
     t.same(await task.echo(vip, UDP_PORT, DATAGRAM_BYTES), DATAGRAM_BYTES, 'fragments included');
     await t.resolves(pings(fourth!.netns, vip), 'ping of the VIP');
@@ -256,11 +260,10 @@ test('a cluster of three hosts runs, scales and removes services', {
 
   t.test('metrics are complete and pass promtool', async (t) => {
     const url = 'http://127.0.0.1:9477/metrics';
-    const script = `process.stdout.write(await (await fetch('${url}')).text())`;
     const stdout = await eventually(
       'the metrics show three active backends and three alive members',
       async () => {
-        const metrics = await lab.exec(manager.host, [process.execPath, '-e', script]);
+        const metrics = await lab.exec(manager.host, ['curl', '-fsS', url]);
         const areThree = [
           /^weft_service_backends\{service="web",state="active"\} 3$/m,
           /^weft_members\{state="alive"\} 3$/m,

@@ -29,7 +29,6 @@ test('a new host can replace a lost manager', {
   const { managers } = await startManagers(lab, { managers: 3, workers: 0 });
   const [first, second, third] = managers as [LabAgent, LabAgent, LabAgent];
   const fourth = new LabAgent(lab, lab.addHost('host4'));
-  await fourth.start();
   logOnFailure(t, [...managers, fourth]);
 
   await t.test(
@@ -43,9 +42,9 @@ test('a new host can replace a lost manager', {
       await Promise.all([leader, other].map(losePower));
       const advice = /start or unlock the others.*weft init --force-new-cluster/;
       t.match(await survivor.refused('network', 'create', 'app'), advice);
-      for (const command of [['node', 'ls'], ['store', 'status'], ['status']]) {
-        t.notMatch(await survivor.shows(advice, ...command), /Leader|Reachable|Ready|following/);
-      }
+      const commands = [['node', 'ls'], ['store', 'status'], ['status']];
+      const outputs = await Promise.all(commands.map((words) => survivor.shows(advice, ...words)));
+      for (const output of outputs) t.notMatch(output, /Leader|Reachable|Ready|following/);
       await Promise.all([leader.start(), other.start()]);
       for (const agent of managers) await survivor.shows(healthyRow(agent), 'store', 'status');
     },
@@ -54,6 +53,7 @@ test('a new host can replace a lost manager', {
   await t.test(
     'a new manager joins while a lost manager is still listed, and the lost manager can return',
     async (t) => {
+      await fourth.start();
       lab.setLink(third.host, false);
       await losePower(third);
       await join(await leaderOf([first, second]), fourth, 'manager');

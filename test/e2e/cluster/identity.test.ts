@@ -82,6 +82,8 @@ test('certificates, join tokens and autolock protect the cluster', {
   const [, worker, leaving] = agents as [LabAgent, LabAgent, LabAgent];
   const host = manager.host.address;
   const client = await TlsClient.start(lab, outside);
+  const web = await TestClient.start(lab, outside);
+  const urls = [manager, worker].map((agent) => `http://${agent.host.address}:${PUBLISHED}/`);
   const authority = await TestAuthority.make();
   const { ID: clusterId, TLSInfo: before, JoinTokens: firstTokens } = await swarmOf(manager);
   const idOf = async (agent: LabAgent): Promise<string> =>
@@ -220,8 +222,6 @@ test('certificates, join tokens and autolock protect the cluster', {
         ...['service', 'create', '--name', 'web', '--runtime', 'process', '--replicas', '2'],
         ...['--secret', 'password', '-p', `${PUBLISHED}:${HTTP_PORT}`, ...SERVER_COMMAND],
       );
-      const web = await TestClient.start(lab, outside);
-      const urls = [manager, worker].map((agent) => `http://${agent.host.address}:${PUBLISHED}/`);
       await web.firstAnswer(urls[0] as string);
       t.same(
         agents.flatMap(({ stateDirectory }) => filesWith(stateDirectory, SECRET)),
@@ -265,8 +265,6 @@ test('certificates, join tokens and autolock protect the cluster', {
   );
 
   await t.test('services keep serving while the cluster state migrates to etcd', async (t) => {
-    const web = await TestClient.start(lab, outside);
-    const urls = [manager, worker].map((agent) => `http://${agent.host.address}:${PUBLISHED}/`);
     const tasks = await taskIds(manager);
     const asked = web.get(urls, 1_000);
     await manager.api.json('POST', '/weft/store/migrate', { body: { HighlyAvailable: true } });
@@ -304,7 +302,6 @@ test('certificates, join tokens and autolock protect the cluster', {
         },
         60_000,
       );
-      const web = await TestClient.start(lab, outside);
       await web.firstAnswer(`http://${worker.host.address}:${PUBLISHED}/`);
     },
   );

@@ -29,13 +29,14 @@ test('services, DNS and published ports keep working without a manager', {
   const { manager } = cluster;
   const [first, second, lost] = cluster.agents.slice(1) as [LabAgent, LabAgent, LabAgent];
   await manager.weft('network', 'create', 'app');
-  const create = ['service', 'create', '--runtime', 'process', '--network', 'app', '--mode=global'];
-  const onWorkers = ['--constraint', 'node.role==worker'];
+  const create = ['service', 'create', '--runtime', 'process', '--network', 'app'];
+  const onWorkers = ['--mode=global', '--constraint', 'node.role==worker'];
+  const onFirst = ['--constraint', `node.hostname==${first.host.name}`];
   const publish = ['-p', `${PUBLISHED}:${HTTP_PORT}`];
   await manager.weft(...create, ...onWorkers, '--name', 'web', ...publish, ...SERVER_COMMAND);
-  await manager.weft(...create, ...onWorkers, '--name', 'asker', 'sleep', 'infinity');
+  await manager.weft(...create, ...onFirst, '--name', 'asker', 'sleep', 'infinity');
   const tasks = await runningTasks(cluster, 'web', 3);
-  const caller = (await runningTasks(cluster, 'asker', 3)).find(({ agent }) => agent === first);
+  const [caller] = await runningTasks(cluster, 'asker', 1);
   if (caller === undefined) throw new Error('The first worker has no task to send queries from');
 
   const within = async (task: PlacedTask, ...command: string[]): Promise<string> => {
@@ -59,7 +60,7 @@ test('services, DNS and published ports keep working without a manager', {
     const failures: unknown[] = [];
     const untilMs = performance.now() + seconds * 1_000;
     while (performance.now() < untilMs) {
-      const replies = await client.get(urls, 20);
+      const replies = await client.get(urls, 2 * urls.length);
       failures.push(...replies.filter(({ ok }) => !ok));
       await within(caller, 'curl', '-fsS', '--max-time', '5', 'http://web/').catch((error) =>
         failures.push(error),

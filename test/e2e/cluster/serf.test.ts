@@ -35,20 +35,19 @@ async function allSee(
   names: readonly string[],
   state: string,
 ): Promise<void> {
-  await Promise.all(
-    observers.map(async (observer) => {
-      let seen = '';
-      const holds = async (): Promise<true | undefined> => {
-        const known = await observer.known();
-        seen = JSON.stringify([...known].map(([name, member]) => [name, member.state]));
-        return names.every((name) => known.get(name)?.state === state) || undefined;
-      };
-      const what = `${observer.name} sees ${names.join()} ${state}`;
-      await eventually(what, holds, WAIT_MS).catch((error: Error) => {
-        throw new Error(`${error.message}; it sees ${seen}`, { cause: error });
-      });
-    }),
-  );
+  // Each look at a serf agent starts a process, so the weft nodes, which come last, do the waiting.
+  for (const observer of observers.toReversed()) {
+    let seen = '';
+    const holds = async (): Promise<true | undefined> => {
+      const known = await observer.known();
+      seen = JSON.stringify([...known].map(([name, member]) => [name, member.state]));
+      return names.every((name) => known.get(name)?.state === state) || undefined;
+    };
+    const what = `${observer.name} sees ${names.join()} ${state}`;
+    await eventually(what, holds, WAIT_MS).catch((error: Error) => {
+      throw new Error(`${error.message}; it sees ${seen}`, { cause: error });
+    });
+  }
 }
 
 async function tablesAreEqual(t: Test, { weft }: Pick<Mixed, 'weft'>): Promise<void> {
