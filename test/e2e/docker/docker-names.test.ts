@@ -3,6 +3,7 @@
 // In these tests, the engine queries the host's resolver from the host's network namespace. Engines
 // before 28.0 do so only for a stub resolver such as systemd-resolved. Later engines always do.
 import { execFileSync } from 'node:child_process';
+import { isDeepStrictEqual } from 'node:util';
 import { type Test, test } from 'tap';
 import { TOOLS_IMAGE } from '../../support/docker/docker-images.ts';
 import {
@@ -13,9 +14,12 @@ import {
 import { addressOf, createNetwork, docker } from '../../support/docker/network-containers.ts';
 import { eventually, startScript } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { vipOf } from '../../support/lab/services.ts';
 
 const STUB = '127.0.0.53';
 const OUTSIDE = '198.51.100.7';
+/** Time that each name may take to resolve. */
+const NAME_MS = 30_000;
 const MUSL_SOURCE = new URL('../../support/traffic/getaddrinfo.c', import.meta.url).pathname;
 
 /** Runs a lookup command in a container. Returns the address, or undefined if the lookup fails. */
@@ -29,12 +33,15 @@ const getent = (name: string) => ['getent', 'ahostsv4', name];
 const dig = (name: string, ...more: string[]) => ['dig', '+short', '+tries=1', ...more, name];
 
 async function finds(t: Test, host: EngineHost, container: string, expected: object) {
-  for (const [name, address] of Object.entries(expected)) {
-    await eventually(`${container} resolves ${name} to ${address}`, async () =>
-      (await lookUp(host, container, ...getent(name))) === address ? true : undefined,
-    );
-    t.pass(`${container} resolves ${name}`);
-  }
+  const scripts = Object.keys(expected).map((name) => getent(name).join(' '));
+  const what = `${container} resolves ${JSON.stringify(expected)}`;
+  const probe = async () => {
+    const outputs = await host.engine.runScripts(container, scripts).catch(() => []);
+    const addresses = outputs.map((output) => output.split(' ')[0]);
+    return isDeepStrictEqual(addresses, Object.values(expected)) || undefined;
+  };
+  await eventually(what, probe, scripts.length * NAME_MS);
+  for (const name of Object.keys(expected)) t.pass(`${container} resolves ${name}`);
 }
 
 test('containers resolve cluster names, names of local Docker containers and external names', {
@@ -68,8 +75,7 @@ test('containers resolve cluster names, names of local Docker containers and ext
   const service = async (name: string, network: string): Promise<string> => {
     const flags = ['--detach', '--runtime', 'process', '--name', name, '--network', network];
     await one.agent.weft('service', 'create', ...flags, 'sleep', 'infinity');
-    const { stdout } = await one.agent.weft('service', 'inspect', name);
-    return /"Addr": "(10\.[\d.]+)\/\d+"/.exec(stdout)?.[1] ?? '';
+    return (await vipOf(cluster, name, network)).vip;
   };
   await createNetwork(one, 'backend');
   await createNetwork(one, 'front');

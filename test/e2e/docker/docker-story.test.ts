@@ -57,6 +57,11 @@ networks:
     name: ${NETWORK}
 `;
 
+interface Inspected {
+  readonly Name: string;
+  readonly Config: { readonly Hostname: string };
+}
+
 interface RunningContainer {
   readonly engineHost: EngineHost;
   readonly name: string;
@@ -76,12 +81,12 @@ async function docker({ engine }: EngineHost, ...args: string[]): Promise<string
 /** Lists the running containers on all hosts whose names start with `prefix`. */
 async function containers(story: Story, prefix: string): Promise<readonly RunningContainer[]> {
   const lists = story.hosts.map(async (engineHost) => {
-    const words = ['ps', '--filter', `name=^${prefix}`, '--format', '{{.Names}}'];
-    const names = (await docker(engineHost, ...words)).split('\n').filter(Boolean);
+    const { engine } = engineHost;
+    const listed = await engine.containers({ name: [`^${prefix}`] });
     return await Promise.all(
-      names.map(async (name) => {
-        const format = ['--format', '{{.Config.Hostname}}'];
-        return { engineHost, name, hostname: await docker(engineHost, 'inspect', ...format, name) };
+      listed.map(async ({ Id }) => {
+        const { Name, Config } = await engine.get<Inspected>(`/containers/${Id}/json`);
+        return { engineHost, name: Name.slice(1), hostname: Config.Hostname };
       }),
     );
   });
@@ -96,8 +101,9 @@ async function untilAllRun(story: Story): Promise<void> {
       async () => {
         const services = await story.manager.list('service', 'ls');
         const replicas = services.find(({ Name }) => Name === `shop_${service}`)?.Replicas;
+        if (replicas !== `${count}/${count}`) return undefined;
         const running = await containers(story, `shop_${service}\\.`).catch(() => []);
-        return (replicas === `${count}/${count}` && running.length === count) || undefined;
+        return running.length === count || undefined;
       },
       90_000,
     );
@@ -109,16 +115,19 @@ async function untilAllRun(story: Story): Promise<void> {
 }
 
 /**
- * Requests a service by name from inside a container. Retries, because the service may have just
+ * Requests each service by name from inside a container. Retries, because a service may have just
  * restarted.
  */
-async function ask({ engineHost, name }: RunningContainer, service: string): Promise<Who> {
-  return await eventually(`${service} answers ${name} on ${engineHost.host.name}`, async () => {
-    const words = ['exec', name, 'timeout', '3', 'wget', '-qO-', `http://${service}/`];
-    return await docker(engineHost, ...words).then(readWho, (error: unknown) => {
-      if (error instanceof DockerError) return undefined;
-      throw error;
-    });
+async function ask({ engineHost, name }: RunningContainer): Promise<readonly Who[]> {
+  const scripts = Object.keys(REPLICAS).map((service) => `timeout 3 wget -qO- http://${service}/`);
+  return await eventually(`all services answer ${name} on ${engineHost.host.name}`, async () => {
+    return await engineHost.engine.runScripts(name, scripts).then(
+      (pages) => pages.map(readWho),
+      (error: unknown) => {
+        if (error instanceof DockerError) return undefined;
+        throw error;
+      },
+    );
   });
 }
 
@@ -134,8 +143,9 @@ async function checkNames(t: Test, story: Story, when: string): Promise<void> {
     all.push(...found);
   }
   all.push(...(await containers(story, 'beside')));
-  for (const service of Object.keys(REPLICAS)) {
-    const answers = await Promise.all(all.map((container) => ask(container, service)));
+  const pages = await Promise.all(all.map(ask));
+  for (const [index, service] of Object.keys(REPLICAS).entries()) {
+    const answers = pages.map((ofContainer) => ofContainer[index]!);
     const known = hostnames.get(service) ?? [];
     const wrong = answers.filter(({ hostname }) => !known.includes(hostname));
     t.same(wrong, [], `${service} is reached by name from all ${all.length} containers ${when}`);
@@ -198,7 +208,7 @@ test('a stack and Compose containers on three Docker hosts survive agent and eng
   const story = await startStory(t, lab);
   await untilAllRun({ ...story, projects: [] });
   for (const host of story.hosts) await joinNetwork(host);
-  for (const project of story.projects) await project.run('up', '-d');
+  await Promise.all(story.projects.map((project) => project.run('up', '-d')));
   await check(t, story, 'at first');
 
   for (const { agent } of story.hosts) {
@@ -214,7 +224,7 @@ test('a stack and Compose containers on three Docker hosts survive agent and eng
   }
   await check(t, story, 'after each engine was restarted once');
 
-  for (const project of story.projects) await project.run('down');
+  await Promise.all(story.projects.map((project) => project.run('down')));
   await story.manager.weft('stack', 'rm', 'shop');
   await eventually('nothing of the stack is left', async () => {
     return (await containers(story, 'shop_')).length === 0 || undefined;

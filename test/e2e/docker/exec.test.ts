@@ -1,5 +1,5 @@
 // Tests `weft service exec` and `docker exec`. The tasks run on the worker host2. host1 leads, host3
-// follows and has no engine, and host4 is a worker of the last release.
+// follows and has no engine, and host4 joins briefly as a worker of an earlier release.
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -9,7 +9,7 @@ import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { type Test, test } from 'tap';
 import { DockerExec } from '../../../src/io/exec/docker-exec.ts';
-import { releaseProgram, SECOND_RELEASE } from '../../releases/release.ts';
+import { RELEASE_STOP_MS, releaseProgram, SECOND_RELEASE } from '../../releases/release.ts';
 import { docker, spawnDocker } from '../../support/docker/docker-command.ts';
 import { BUSYBOX_IMAGE } from '../../support/docker/docker-images.ts';
 import { startEngineCluster, stopEngines } from '../../support/docker/engine-hosts.ts';
@@ -22,7 +22,7 @@ import {
 } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { join } from '../../support/lab/manager-hosts.ts';
-import { runningTasks } from '../../support/lab/services.ts';
+import { type PlacedTask, runningTasks } from '../../support/lab/services.ts';
 import { TlsClient } from '../../support/manager/tls-manager.ts';
 import { seededBytes } from '../../support/seed.ts';
 import { uniqueHex } from '../../support/unique.ts';
@@ -162,10 +162,9 @@ test('commands run in the tasks of other nodes', {
   const [leader, worker] = started.agents as [LabAgent, LabAgent];
   const follower = new LabAgent(lab, lab.addHost('host3'));
   const old = new LabAgent(lab, lab.addHost('host4'), releaseProgram(SECOND_RELEASE));
-  await Promise.all([follower.start(), old.start()]);
+  await follower.start();
   await join(leader, follower, 'manager');
-  await join(leader, old, 'worker');
-  await allReady(leader, 4);
+  await allReady(leader, 3);
   await allowLongRestarts(leader);
   const cluster = { lab, manager: leader, agents: [leader, worker, follower, old] };
   await leader.api.json('POST', '/secrets/create', { body: { Name: 'key', Data: btoa('horse') } });
@@ -192,14 +191,10 @@ test('commands run in the tasks of other nodes', {
     create('box', 'host2', ...asContainer),
     create('bare', 'host2', ...asProcess),
     create('near', 'host1', ...asContainer),
-    create('aged', 'host4', ...asProcess),
   ]);
   const descriptors = descriptorsOf(worker);
 
-  for (const [service, task] of [
-    ['box', box],
-    ['bare', bare],
-  ] as const) {
+  const checkCommands = async (service: string, task: PlacedTask): Promise<void> => {
     await t.test(
       `${service}: a command has the task's surroundings, and its exit code`,
       async (t) => {
@@ -259,7 +254,10 @@ test('commands run in the tasks of other nodes', {
       await gone(seconds);
       t.notOk(isSleeping(late));
     });
-  }
+  };
+  t.jobs = 2;
+  await Promise.all([checkCommands('box', box), checkCommands('bare', bare)]);
+  t.jobs = 1;
 
   await t.test("a process's command shares its cgroups, and can reopen its streams", async (t) => {
     const script = 'cat /dev/stdin /proc/self/cgroup >/dev/stdout';
@@ -416,11 +414,17 @@ test('commands run in the tasks of other nodes', {
         message: /is not a manager/,
       });
     }
+    await old.start();
+    await join(leader, old, 'worker');
+    await create('aged', 'host4', ...asProcess);
     t.match(await outcome(weftExec(follower, 'aged', 'true')), {
       code: 1,
       stderr:
         /node host4 runs an older weft, expected an upgrade of that node for commands in tasks/,
     });
+    await old.weft('leave');
+    await old.stop(RELEASE_STOP_MS);
+    await leader.weft('node', 'rm', '--force', 'host4');
   });
 
   /** Starts a command in each service through both clients, injects a fault, and expects the ends. */

@@ -60,10 +60,10 @@ async function create(
 
 /** Waits until a service has one container on a host, other than `old`. Returns its ID. */
 async function containerOf({ engine }: EngineHost, service: string, old = ''): Promise<string> {
-  const filter = `label=com.docker.swarm.service.name=${service}`;
+  const label = [`com.docker.swarm.service.name=${service}`];
   const find = async () => {
-    const id = (await engine.docker(['ps', '-q', '-f', filter])).stdout.trim();
-    return id === '' || id.includes('\n') || id === old ? undefined : id;
+    const [first, second] = await engine.containers({ label });
+    return second === undefined && first?.Id !== old ? first?.Id : undefined;
   };
   return await eventually(`${service} has a new container`, find, SLOW_MS);
 }
@@ -81,17 +81,15 @@ async function ask(
 }
 
 async function discovers({ manager }: World, prometheus: string, service: string): Promise<void> {
-  const curl = ['exec', prometheus, 'curl', '-s', 'http://127.0.0.1:9090/api/v1/targets'];
-  const find = async () => {
-    const { stdout } = await manager.engine.docker(curl).catch(() => ({ stdout: '' }));
-    return stdout.includes(`"__meta_dockerswarm_service_name":"${service}"`) || undefined;
-  };
-  await eventually(`Prometheus discovers ${service}`, find, SLOW_MS).catch(
-    async (cause: unknown) => {
+  const targets = '$(curl -s http://127.0.0.1:9090/api/v1/targets)';
+  const label = `"__meta_dockerswarm_service_name":"${service}"`;
+  const wait = `while :; do case ${targets} in *'${label}'*) exit 0; esac; sleep 0.5; done`;
+  await manager.engine
+    .docker(['exec', prometheus, 'sh', '-c', wait], { timeoutMs: SLOW_MS })
+    .catch(async (cause: unknown) => {
       const { stderr } = await manager.engine.docker(['logs', '--tail=10', prometheus]);
       throw new Error(`Prometheus did not discover ${service}: ${stderr}`, { cause });
-    },
-  );
+    });
 }
 
 async function upgrade(t: Test, old: World): Promise<World> {
