@@ -4,17 +4,16 @@ import { test } from 'tap';
 import type { CniResult } from '../../../src/cni/cni-result.ts';
 import { parseInterfaces } from '../../../src/io/routing/ip-command.ts';
 import type { Attachment } from '../../../src/protocol/messages/attachment-messages.ts';
-import { eventually, type LabAgent, startCluster } from '../../support/lab/cluster.ts';
+import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
 import { CniChain, type CniContainer } from '../../support/lab/cni-chain.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
+import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 
 const ANNOTATIONS = 'io.kubernetes.cri.pod-annotations';
 const OPTIONS = { skip: !canMakeLab() && 'needs root', timeout: 600_000 };
 
 test('weft-cni attaches containers on two hosts', OPTIONS, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const { manager, agents } = await startCluster(lab, 2);
+  const { lab, manager, agents } = await borrowCluster(t);
   const worker = agents[1] as LabAgent;
   await manager.weft('network', 'create', '--attachable', '--ipv6', 'shop');
   await manager.weft('network', 'create', '--attachable', 'back');
@@ -168,4 +167,7 @@ test('weft-cni attaches containers on two hosts', OPTIONS, async (t) => {
     await onWorker.forgetAll();
     t.strictSame(await attachments(worker), []);
   });
+
+  await onManager.del(server);
+  lab.ip(['link delete pods', 'link delete outside'], worker.host);
 });

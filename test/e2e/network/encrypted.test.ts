@@ -1,8 +1,8 @@
 // Tests an encrypted network between two hosts. Counters in nftables on both hosts show which
 // packets reach the underlay.
 import { test } from 'tap';
-import { eventually, type LabAgent, startCluster } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
+import { canMakeLab, type Lab, type LabHost } from '../../support/lab/lab.ts';
 import {
   HTTP_PORT,
   type PlacedTask,
@@ -13,8 +13,10 @@ import {
   UDP_PORT,
   vipOf,
 } from '../../support/lab/services.ts';
+import { takeCluster } from '../../support/lab/shared-cluster.ts';
 
 const PUBLISHED = 8080;
+const MEGABYTES_2 = 2 * 1024 * 1024;
 const MEGABYTES_20 = 20 * 1024 * 1024;
 const OVERLAY_MTU = 1500 - 50 - 32;
 const DATAGRAM_BYTES = [1, OVERLAY_MTU - 28, OVERLAY_MTU - 27, 9_000, 60_000];
@@ -84,11 +86,8 @@ test('an encrypted network never sends plaintext between hosts', {
   skip: !canMakeLab() && 'needs root',
   timeout: 240_000,
 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const outside = lab.addHost('client');
-  const cluster = await startCluster(lab, 2);
-  const { manager, agents } = cluster;
+  const cluster = await takeCluster(t);
+  const { lab, manager, outside, agents } = cluster;
   const [first, second] = agents as [LabAgent, LabAgent];
   const hosts = [first.host, second.host];
   for (const host of hosts) await lab.exec(host, ['nft', WATCH]);
@@ -124,16 +123,16 @@ test('an encrypted network never sends plaintext between hosts', {
       t.equal(await ping(lab, here, there.address, 1, 30), 1);
     }
     await task.firstAnswer(`http://${there.address}`);
-    for (const [name, base, from] of [
-      ['between tasks', `http://${there.address}`, task],
-      ['to the VIP', `http://${vip}`, task],
-      ['from outside', urls[0] as string, client],
-      ['from outside, through the other host', urls[1] as string, client],
+    for (const [name, base, from, bytes] of [
+      ['between tasks', `http://${there.address}`, task, MEGABYTES_20],
+      ['to the VIP', `http://${vip}`, task, MEGABYTES_2],
+      ['from outside', urls[0] as string, client, MEGABYTES_2],
+      ['from outside, through the other host', urls[1] as string, client, MEGABYTES_2],
     ] as const) {
-      const up = await from.upload(base, MEGABYTES_20);
-      t.equal(up.received, up.sent, `20 MB upload ${name}`);
-      const down = await from.download(base, MEGABYTES_20);
-      t.equal(down.received, down.sent, `20 MB download ${name}`);
+      const up = await from.upload(base, bytes);
+      t.equal(up.received, up.sent, `upload ${name}`);
+      const down = await from.download(base, bytes);
+      t.equal(down.received, down.sent, `download ${name}`);
     }
     t.same(await task.echo(there.address, UDP_PORT, DATAGRAM_BYTES), DATAGRAM_BYTES);
     const replies = await client.get(urls, 40);

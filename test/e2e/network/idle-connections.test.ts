@@ -1,8 +1,9 @@
 // Tests that a new rule resets idle TCP connections in the kernels at both ends.
 import { test } from 'tap';
-import { eventually, startCluster, startScript } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { eventually, startScript } from '../../support/lab/cluster.ts';
+import { canMakeLab, type LabHost } from '../../support/lab/lab.ts';
 import { runningTasks, vipOf } from '../../support/lab/services.ts';
+import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 
 const DEADLINE_MS = 60_000;
 
@@ -10,10 +11,8 @@ test('a new rule resets idle connections at both ends', {
   skip: !canMakeLab() && 'needs root',
   timeout: 300_000,
 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const cluster = await startCluster(lab, 2, [], undefined, { 'packet-threads': '2' });
-  const { manager } = cluster;
+  const cluster = await borrowCluster(t, { flags: { 'packet-threads': '2' } });
+  const { lab, manager, outside } = cluster;
   const worker = cluster.agents[1]!;
   await manager.weft('network', 'create', '--ipv6', 'net');
   const place = async (name: string, role: string, more: readonly string[] = []) => {
@@ -35,7 +34,6 @@ test('a new rule resets idle connections at both ends', {
   };
   const server = await run(db.netns, /listening/, 'listen');
   const { vip, vip6 } = await vipOf(cluster, 'db', 'net');
-  const outside = lab.addHost('outside');
   const inside = [db.address, db.address6, vip, vip6];
   const clients = [
     { netns: far.netns, to: inside },

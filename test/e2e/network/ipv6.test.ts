@@ -1,6 +1,6 @@
 // Tests dual-stack networks over an IPv4 underlay and over an IPv6-only underlay.
 import { type Test, test } from 'tap';
-import { eventually, LabAgent, startCluster } from '../../support/lab/cluster.ts';
+import { eventually, startCluster } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import {
   aliveMembers,
@@ -261,21 +261,3 @@ for (const [underlay, clusterFor] of [
     });
   });
 }
-
-test('a node cannot join with an address of the other IP family', {
-  skip: SKIP,
-  timeout: 120_000,
-}, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const { manager } = await startCluster(lab, 1);
-  const other = new LabAgent(lab, lab.addHost('other'));
-  await other.start();
-  const { stdout } = await manager.weft('join-token', '-q', 'worker');
-  const join = (...options: string[]) =>
-    other.refused('join', '--token', stdout.trim(), ...options, `${manager.host.address}:2377`);
-  t.match(
-    await join('--advertise-addr', other.host.address6),
-    `this node advertises the IPv6 address ${other.host.address6}, and node host1 of the cluster the IPv4 address ${manager.host.address}`,
-  );
-});

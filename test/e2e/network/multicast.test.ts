@@ -4,11 +4,12 @@ import { connect, isIPv6 } from 'node:net';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import type { Service } from '../../../src/core/docker-api.ts';
-import { type Cluster, eventually, startCluster, WEFT } from '../../support/lab/cluster.ts';
+import { type Cluster, eventually } from '../../support/lab/cluster.ts';
 import { inForce } from '../../support/lab/in-force.ts';
-import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { canMakeLab, type Lab, type LabHost } from '../../support/lab/lab.ts';
 import { Lines } from '../../support/lab/lines.ts';
 import { type PlacedTask, runningTasks, statusOf } from '../../support/lab/services.ts';
+import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 
 const STEP_MS = 120_000;
 const SYSCTLS = '/proc/sys/net';
@@ -185,6 +186,8 @@ async function checkMembership(t: Test, { cluster: { lab }, a, b, c, extra }: Se
   t.ok((await atOtherNode()) > 20, 'the node of an IGMPv2 member receives the datagrams');
   t.equal(await atNode(), 0, 'a node without members receives no datagram');
   t.equal(await atTask(), 0, 'a task that has not joined receives no frame');
+  for (const { task } of [b, c])
+    await lab.exec(task.agent.host, ['nft', 'delete table inet group']);
   await b.run('leave', group);
   const before = await drops(a, 'no-members');
   await eventually('the sender has no receivers after the leave', async () => {
@@ -237,9 +240,8 @@ async function checkRestart(t: Test, { a, b, c }: Setup) {
   t.pass('the member receives and sends again');
 }
 
-async function setUp(lab: Lab): Promise<Setup> {
-  const cluster = await startCluster(lab, 3, [], WEFT, { 'packet-threads': '2' });
-  const { manager, agents } = cluster;
+async function setUp(cluster: Cluster): Promise<Setup> {
+  const { lab, manager, agents } = cluster;
   for (const network of NETWORKS) {
     await manager.api.json('POST', '/networks/create', {
       body: { ...network, Driver: 'overlay', EnableIPv6: true },
@@ -278,9 +280,7 @@ test('multicast reaches the members of a group on three hosts', {
   skip: !canMakeLab() && 'needs root',
   timeout: 5 * STEP_MS,
 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const setup = await setUp(lab);
+  const setup = await setUp(await borrowCluster(t, { hosts: 3, flags: { 'packet-threads': '2' } }));
   await t.test('avahi in three tasks finds the others', (t) => checkAvahi(t, setup));
   await t.test('datagrams, fragments and superframes arrive once', async (t) => {
     await checkDelivery(t, setup, '239.1.1.1', 'abc');

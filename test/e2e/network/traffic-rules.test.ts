@@ -6,15 +6,11 @@ import { once } from 'node:events';
 import { mkdir, readFile, rename, rm, rmdir } from 'node:fs/promises';
 import { isIPv6 } from 'node:net';
 import { type Test, test } from 'tap';
-import {
-  type Cluster,
-  eventually,
-  type LabAgent,
-  startCluster,
-} from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { type Cluster, eventually, type LabAgent } from '../../support/lab/cluster.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
 import { Lines } from '../../support/lab/lines.ts';
 import { type PlacedTask, runningTasks, statusOf, vipOf } from '../../support/lab/services.ts';
+import { type ClusterWithClient, takeCluster } from '../../support/lab/shared-cluster.ts';
 import { fastPathIsOpen } from '../../support/traffic/established-flows.ts';
 import { RuleParty } from './rule-party.ts';
 import type { Probe } from './rule-probe.ts';
@@ -66,7 +62,7 @@ interface Task extends PlacedTask {
   readonly on: Readonly<Record<NetworkName, readonly string[]>>;
 }
 
-interface World extends Cluster {
+interface World extends ClusterWithClient {
   readonly workers: readonly [LabAgent, LabAgent];
   /** Tasks of each service: on the first worker, and on the second. */
   readonly tasks: Readonly<Record<Name, readonly [Task, Task]>>;
@@ -86,8 +82,7 @@ async function recordOf<Key extends string, Value>(
   return Object.fromEntries(entries) as Record<Key, Value>;
 }
 
-async function startWorld(lab: Lab): Promise<World> {
-  const cluster = await startCluster(lab, 3, [], undefined, { 'packet-threads': '2' });
+async function startWorld(cluster: ClusterWithClient): Promise<World> {
   const { manager } = cluster;
   const workers = cluster.agents.slice(1) as [LabAgent, LabAgent];
   await manager.weft('network', 'create', '--ipv6', 'fast');
@@ -230,8 +225,7 @@ async function checkPairs(
   );
 }
 
-async function checkOutside(t: Test, { lab, workers, tasks, vips }: World): Promise<void> {
-  const outside = lab.addHost('outside');
+async function checkOutside(t: Test, { lab, outside, workers, tasks, vips }: World): Promise<void> {
   const [{ host }] = workers;
   const connects = (from: typeof host, address: string, port: number): Promise<boolean> =>
     lab.exec(from, ['bash', '-c', `exec 3<>/dev/tcp/${address}/${port}`], DEADLINE_MS).then(
@@ -481,9 +475,9 @@ async function checkStaleNode(t: Test, world: World): Promise<void> {
 }
 
 test('traffic rules', { skip: !canMakeLab() && 'needs root', timeout: 900_000 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const world = await startWorld(lab);
+  const world = await startWorld(
+    await takeCluster(t, { hosts: 3, flags: { 'packet-threads': '2' } }),
+  );
   const { manager, workers, tasks } = world;
 
   await t.test('all pairs match the table', (t) => checkPairs(t, world, 0, SERVICES));

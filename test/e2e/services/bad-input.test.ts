@@ -3,7 +3,7 @@
 import { once } from 'node:events';
 import { existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { test } from 'tap';
-import { eventually, LabAgent, startCluster, WEFT } from '../../support/lab/cluster.ts';
+import { allReady, eventually, LabAgent, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import { hasNftPort } from '../../support/lab/nft-ports.ts';
 import {
@@ -42,23 +42,47 @@ test('invalid user input is refused with a clear message', {
 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
-  const cluster = await startCluster(lab, 1);
-  const { manager } = cluster;
+  const manager = new LabAgent(lab, lab.addHost('host1'));
   const spare = new LabAgent(lab, lab.addHost('spare'));
-  await spare.start();
+  lab.ip(['route add 10.79.1.0/24 dev eth0', 'route add 10.66.0.0/16 dev eth0'], manager.host);
 
+  await t.test('init fails cleanly while another program uses the VXLAN port', async (t) => {
+    const listener = `require('dgram').createSocket('udp4').bind(4789, () => console.log('bound'))`;
+    const holder = lab.spawn(manager.host, [process.execPath, '-e', listener]);
+    await new Promise((resolve) => holder.stdout?.once('data', resolve));
+    await Promise.all([manager.start(), spare.start()]);
+    t.match(await manager.refused('init'), /4789/, 'the error names the VXLAN port');
+    t.equal(
+      (await statusOf(manager)).cluster,
+      undefined,
+      'the failed init leaves no cluster behind',
+    );
+    holder.kill();
+    await once(holder, 'exit');
+    await t.resolves(manager.weft('init'), 'init succeeds once the port is free');
+  });
+
+  await allReady(manager, 1);
   await manager.weft('network', 'create', '--subnet', '10.50.0.0/24', 'app');
   await manager.weft(
     ...[...CREATE, '--name', 'web', '--network', 'app', '-p', '8080:80'],
     ...SERVER_COMMAND,
   );
-  await runningTasks(cluster, 'web', 1);
-  lab.ip(['route add 10.66.0.0/16 dev eth0'], manager.host);
+  await runningTasks({ lab, manager, agents: [manager] }, 'web', 1);
 
+  const list = async (path: string, ...keys: readonly string[]): Promise<unknown> => {
+    const objects = (await manager.api.json('GET', path)) as readonly Record<string, unknown>[];
+    return objects.map((object) => keys.map((key) => object[key]));
+  };
+  const nodes = async () =>
+    (await manager.api.json('GET', '/nodes')) as {
+      ID: string;
+      Description: { Hostname: string };
+    }[];
   const lists = async (): Promise<unknown> => ({
-    networks: (await manager.list('network', 'ls')).map(({ ID, Name }) => [ID, Name]),
-    services: (await manager.list('service', 'ls')).map(({ ID, Name, Ports }) => [ID, Name, Ports]),
-    nodes: (await manager.list('node', 'ls')).map(({ ID, Hostname }) => [ID, Hostname]),
+    networks: await list('/networks', 'Id', 'Name'),
+    services: await list('/services', 'ID', 'Spec', 'Endpoint'),
+    nodes: (await nodes()).map(({ ID, Description }) => [ID, Description.Hostname]),
     namespaces: readdirSync('/run/netns').filter((name) => name.startsWith(lab.prefix)),
     spare: (await statusOf(spare)).cluster,
   });
@@ -135,6 +159,12 @@ test('invalid user input is refused with a clear message', {
           ['join', '--token', wrong, '172.30.0.1:9'],
           /172\.30\.0\.1:9/,
         ],
+        [
+          'an address of the other IP family',
+          spare,
+          ['join', '--token', token, '--advertise-addr', spare.host.address6, address],
+          /this node advertises the IPv6 address fd30:0:0:30::2, and node host1 of the cluster the IPv4 address 172\.30\.0\.1/,
+        ],
         ['no cluster', spare, ['service', 'ls'], /not a swarm manager/],
         ['nothing to leave', spare, ['leave'], /not part of a swarm/],
         [
@@ -145,9 +175,10 @@ test('invalid user input is refused with a clear message', {
         ],
       ];
     for (const [what, agent, args, says] of cases) {
-      const url = `unix://${agent.socket}`;
-      const command = [process.execPath, WEFT, '-H', url, ...args];
-      const found = await refusal(lab, agent.host, command);
+      const found = await agent.weft(...args).then(
+        () => undefined,
+        (error: Refusal) => error,
+      );
       t.match(found, { code: 1, stdout: '', stderr: says }, `${what}: ${found?.stderr.trim()}`);
       t.notMatch(found?.stderr, /\n\s+at /, 'no stack trace');
     }
@@ -169,17 +200,10 @@ test('invalid user input is refused with a clear message', {
   });
 
   await t.test('a subnet that overlaps a route of the host is refused', async (t) => {
-    // The manager reads the host's routes only when it creates the cluster, so this test needs a
-    // new cluster.
-    const host = lab.addHost('routed');
-    lab.ip(['route add 10.79.1.0/24 dev eth0', 'route add 10.66.0.0/16 dev eth0'], host);
-    const agent = new LabAgent(lab, host);
-    await agent.start();
-    await agent.weft('init');
-    const stderr = await agent.refused('network', 'create', '--subnet', '10.66.7.0/24', 'n');
+    const stderr = await manager.refused('network', 'create', '--subnet', '10.66.7.0/24', 'n');
     t.match(stderr, /10\.66\.7\.0\/24.*10\.66\.0\.0\/16/s, stderr.trim());
-    await agent.weft('network', 'create', 'free');
-    const { stdout } = await agent.weft('network', 'inspect', 'free');
+    await manager.weft('network', 'create', 'free');
+    const { stdout } = await manager.weft('network', 'inspect', 'free');
     const [network] = JSON.parse(stdout) as {
       readonly IPAM: { readonly Config: readonly { readonly Subnet: string }[] };
     }[];
@@ -188,8 +212,6 @@ test('invalid user input is refused with a clear message', {
       '10.79.1.0/24',
       'automatic allocation also avoids routed subnets',
     );
-    await agent.weft('leave', '--force');
-    await agent.kill();
   });
 
   await t.test(
@@ -285,23 +307,8 @@ test('invalid user input is refused with a clear message', {
     t.match((await lab.exec(host, ['ip', '-br', 'link'])).stdout, /^lo.*\neth0\S*.*\n$/);
   });
 
-  await t.test('init fails cleanly while another program uses the VXLAN port', async (t) => {
-    const host = lab.addHost('busy');
-    const listener = `require('dgram').createSocket('udp4').bind(4789, () => console.log('bound'))`;
-    const holder = lab.spawn(host, [process.execPath, '-e', listener]);
-    await new Promise((resolve) => holder.stdout?.once('data', resolve));
-    const agent = new LabAgent(lab, host);
-    await agent.start();
-    t.match(await agent.refused('init'), /4789/, 'the error names the VXLAN port');
-    t.equal((await statusOf(agent)).cluster, undefined, 'the failed init leaves no cluster behind');
-    holder.kill();
-    await eventually('init succeeds once the port is free', async () => {
-      return (await agent.weft('init').catch(() => undefined)) && true;
-    });
-    await agent.kill();
-  });
-
   const client = await TestClient.start(lab, spare.host);
   const [reply] = await client.get([`http://${manager.host.address}:8080`], 1);
   t.equal(reply?.ok, true, 'the service still responds');
+  await manager.weft('leave', '--force');
 });

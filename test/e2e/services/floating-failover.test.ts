@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap';
 import { rankNodes } from '../../../src/features/addresses/address-offers.ts';
-import { eventually, startCluster } from '../../support/lab/cluster.ts';
+import { eventually } from '../../support/lab/cluster.ts';
 import {
   Download,
   floatingAddresses,
@@ -10,17 +10,15 @@ import {
   taskAt,
   viewOf,
 } from '../../support/lab/floating-lab.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
 import { ECHO_PORT, HTTP_PORT, SERVER_COMMAND, TestClient } from '../../support/lab/services.ts';
+import { takeCluster } from '../../support/lab/shared-cluster.ts';
 
 const IPERF_PORT = 5201;
 
 test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const { manager, agents } = await startCluster(lab, 3);
+  const { lab, manager, agents, outside } = await takeCluster(t, { hosts: 3 });
   const workers = agents.slice(1);
-  const outside = lab.addHost('client');
   const [shared] = floatingAddresses(outside, 100);
   const [ofMail, ofMail6] = floatingAddresses(outside, 101);
   const create = (name: string, ...rest: readonly string[]) =>

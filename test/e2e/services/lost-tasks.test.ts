@@ -1,8 +1,9 @@
 // Tests that idle TCP connections outlast a silent agent, and get a reset when their task is lost.
 import { test } from 'tap';
-import { eventually, startCluster, startScript } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { eventually, startScript } from '../../support/lab/cluster.ts';
+import { canMakeLab, type LabHost } from '../../support/lab/lab.ts';
 import { aliveMembers, runningTasks, statusOf, vipOf } from '../../support/lab/services.ts';
+import { takeCluster } from '../../support/lab/shared-cluster.ts';
 
 const DEADLINE_MS = 60_000;
 
@@ -10,10 +11,8 @@ test('idle connections outlast a silent agent, and end with their task’s host'
   skip: !canMakeLab() && 'needs root',
   timeout: 240_000,
 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const cluster = await startCluster(lab, 2, [], undefined, { 'packet-threads': '2' });
-  const { manager } = cluster;
+  const cluster = await takeCluster(t, { flags: { 'packet-threads': '2' } });
+  const { lab, manager, outside } = cluster;
   const worker = cluster.agents[1]!;
   await manager.weft('network', 'create', '--ipv6', 'net');
   const place = async (name: string, role: string, more: readonly string[] = []) => {
@@ -37,7 +36,7 @@ test('idle connections outlast a silent agent, and end with their task’s host'
   const clients = await Promise.all(
     [
       { name: 'a task', netns: client.netns, to: [vip, vip6] },
-      { name: 'an outside client', netns: lab.addHost('outside'), to: [manager.host.address] },
+      { name: 'an outside client', netns: outside, to: [manager.host.address] },
       { name: 'a host', netns: manager.host, to: [manager.host.address, vip] },
     ].map(async (one) => {
       const probe = one.to.map((address) => `exec 3<>/dev/tcp/${address}/5432`).join(' && ');

@@ -2,9 +2,10 @@
 // list does. The suite `tools` runs the real Traefik.
 import { test } from 'tap';
 import type { Task } from '../../../src/core/docker-api.ts';
-import { type Cluster, eventually, startCluster } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { type Cluster, eventually } from '../../support/lab/cluster.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
 import { type PlacedTask, runningTasks, statusOf, vipOf } from '../../support/lab/services.ts';
+import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 
 const SERVER = new URL('../../support/traffic/version-server.mjs', import.meta.url).pathname;
 const DELAY_MS = 6_000;
@@ -31,10 +32,8 @@ test('a stopping task serves the clients of its own address', {
   skip: !canMakeLab() && 'needs root',
   timeout: 300_000,
 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const cluster = await startCluster(lab, 2);
-  const { manager } = cluster;
+  const cluster = await borrowCluster(t);
+  const { lab, manager } = cluster;
   await manager.weft('network', 'create', 'fast');
   await manager.weft('network', 'create', '--opt', 'fast-path=off', 'userspace');
   await manager.weft(
@@ -98,8 +97,11 @@ test('a stopping task serves the clients of its own address', {
       const servedMs = Number((await client).stdout) - updatedMs;
       t.ok(servedMs > 1.75 * DELAY_MS, `the ${network} path: served for ${servedMs} ms`);
     };
+    const fastBytes = async () =>
+      (await statusOf(manager)).dataPlane?.packets['fast-path-bytes'] ?? 0;
+    const before = await fastBytes();
     await Promise.all(['fast', 'userspace'].map(check));
-    t.ok((await statusOf(manager)).dataPlane?.packets['fast-path-bytes'], 'the fast path works');
+    t.ok((await fastBytes()) > before, 'the fast path works');
   });
 
   await t.test('a canary says that direct connections bypass its share', async (t) => {

@@ -3,8 +3,8 @@
 import { test } from 'tap';
 import { weft } from '../../cli/fake-agent.ts';
 import { DEBIAN_DOCKER, docker } from '../../support/docker/docker-command.ts';
-import { LabAgent } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
+import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 
 /** Spec fields whose list order is significant. */
 const ORDERED: readonly string[] = ['Args', 'Command', 'Test', 'Hosts'];
@@ -79,39 +79,43 @@ test('weft and the docker CLI store the same service specs for the same flags', 
   skip,
   timeout: 280_000,
 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  // A published port can belong to only one service per cluster, so each CLI gets its own cluster.
-  const [dockerCluster, weftCluster] = await Promise.all([
-    startCluster(lab, 'host1'),
-    startCluster(lab, 'host2'),
-  ]);
+  const { socket } = (await borrowCluster(t)).manager;
+  const host = { host: `unix://${socket}`, socket, requests: [] };
+  const run = async (...args: readonly string[]): Promise<string> => {
+    const { code, stdout, stderr } = await weft(host, args, { files: { '-': 'data' } });
+    if (code !== 0) throw new Error(`weft ${args.join(' ')}: ${stderr}`);
+    return stdout.trim();
+  };
+  const spec = async (): Promise<unknown> =>
+    comparable('', JSON.parse(await run('service', 'inspect', '--format', 'json', 'web')).Spec);
+  await run('network', 'create', 'one');
+  await run('network', 'create', 'two');
+  await run('secret', 'create', 'password', '-');
+  await run('config', 'create', 'site', '-');
+
+  const steps = [
+    ['create', `--name web ${CREATE.join(' ')} nginx:1 -c "sleep 9"`] as const,
+    ...UPDATES.map((flags) => ['update', `${flags} web`] as const),
+  ];
+  const specsOfWeft: unknown[] = [];
+  for (const [verb, line] of steps) {
+    await run('service', verb, '--detach', ...wordsOf(line));
+    specsOfWeft.push(await spec());
+  }
+  await run('service', 'rm', 'web');
+
   for (const cli of [DEBIAN_DOCKER, 'docker']) {
-    const both = async (ofDocker: readonly string[], ofWeft: readonly string[]): Promise<void> => {
-      await Promise.all([
-        docker(dockerCluster.agent.socket, ['service', ...ofDocker], { cli }),
-        weftCluster.run('service', ...ofWeft),
-      ]);
-    };
-    const flags = ['--detach', '--name', 'web', ...CREATE.flatMap(wordsOf)];
-    const create = [...flags, 'nginx:1', '-c', 'sleep 9'];
-    await both(['create', '--no-resolve-image', ...create], ['create', ...create]);
-    t.same(await weftCluster.spec(), await dockerCluster.spec(), `${cli}: create`);
-    for (const update of UPDATES) {
-      const words = ['--detach', ...wordsOf(update), 'web'];
-      await both(['update', '--no-resolve-image', ...words], ['update', ...words]);
-      t.same(await weftCluster.spec(), await dockerCluster.spec(), `${cli}: ${update}`);
+    for (const [index, [verb, line]] of steps.entries()) {
+      const words = ['service', verb, '--detach', '--no-resolve-image', ...wordsOf(line)];
+      await docker(socket, words, { cli });
+      t.same(specsOfWeft[index], await spec(), `${cli}: ${verb} ${line}`);
     }
     for (const [command, format] of FORMATS) {
       const words = [...command.split(' '), '--format', format];
-      const printed = await docker(dockerCluster.agent.socket, words, { cli });
-      t.equal(
-        await dockerCluster.run(...words),
-        printed.stdout.trim(),
-        `${cli}: ${command} ${format}`,
-      );
+      const printed = await docker(socket, words, { cli });
+      t.equal(await run(...words), printed.stdout.trim(), `${cli}: ${command} ${format}`);
     }
-    await both(['rm', 'web'], ['rm', 'web']);
+    await docker(socket, ['service', 'rm', 'web'], { cli });
   }
 });
 
@@ -120,43 +124,17 @@ function wordsOf(line: string): string[] {
   return Array.from(line.matchAll(/"([^"]*)"|\S+/g), ([word, quoted]) => quoted ?? word);
 }
 
-async function startCluster(lab: Lab, name: string) {
-  const agent = new LabAgent(lab, lab.addHost(name));
-  await agent.start();
-  const host = { host: `unix://${agent.socket}`, socket: agent.socket, requests: [] };
-  const run = async (...args: readonly string[]): Promise<string> => {
-    const { code, stdout, stderr } = await weft(host, args, { files: { '-': 'data' } });
-    if (code !== 0) throw new Error(`weft ${args.join(' ')}: ${stderr}`);
-    return stdout.trim();
-  };
-  await run('init', '--advertise-addr', agent.host.address);
-  const names = new Map<string, string>();
-  names.set(await run('network', 'create', 'one'), 'one');
-  names.set(await run('network', 'create', 'two'), 'two');
-  names.set(await run('secret', 'create', 'password', '-'), 'password');
-  names.set(await run('config', 'create', 'site', '-'), 'site');
-  const spec = async (): Promise<unknown> => {
-    const { Spec } = JSON.parse(await run('service', 'inspect', '--format', 'json', 'web'));
-    return comparable('', Spec, names);
-  };
-  return { agent, run, spec };
-}
-
-/**
- * Normalizes a spec for comparison: drops empty values, sorts unordered lists and replaces IDs with
- * names.
- */
-function comparable(key: string, value: unknown, names: ReadonlyMap<string, string>): unknown {
-  if (typeof value === 'string') return names.get(value) ?? value;
+/** Normalizes a spec for comparison: drops empty values, and sorts unordered lists. */
+function comparable(key: string, value: unknown): unknown {
   if (typeof value !== 'object' || value === null) return value;
   if (Array.isArray(value)) {
-    const items = value.map((item) => comparable('', item, names));
+    const items = value.map((item) => comparable('', item));
     return ORDERED.includes(key)
       ? items
       : items.sort((a, b) => JSON.stringify(a).localeCompare(JSON.stringify(b)));
   }
   const entries = Object.entries(value)
-    .map(([name, inner]) => [name, comparable(name, inner, names)] as const)
+    .map(([name, inner]) => [name, comparable(name, inner)] as const)
     .filter(([, inner]) => !isNothing(inner));
   return Object.fromEntries(entries.sort(([a], [b]) => a.localeCompare(b)));
 }

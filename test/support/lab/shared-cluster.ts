@@ -2,6 +2,7 @@
 
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
+import { isDeepStrictEqual } from 'node:util';
 import { t as root, type Test } from 'tap';
 import { type Cluster, eventually, type LabAgent, startCluster } from './cluster.ts';
 import { inForce } from './in-force.ts';
@@ -12,7 +13,7 @@ const REMOVAL_MS = 120_000;
 /** Pattern of an nftables map that holds a published port. */
 const PUBLISHED_PORT = /map \w+-(ports|addresses) \{[^}]*elements/;
 
-/** Lab that remembers the processes that it starts. */
+/** Lab that remembers the processes that it starts, except the agents. */
 class SharedLab extends Lab {
   readonly spawned: ChildProcess[] = [];
 
@@ -21,9 +22,23 @@ class SharedLab extends Lab {
     this.spawned.push(child);
     return child;
   }
+
+  override spawnAgent(...args: Parameters<Lab['spawnAgent']>): ChildProcess {
+    const agent = super.spawnAgent(...args);
+    this.spawned.pop();
+    return agent;
+  }
+}
+
+interface Shape {
+  /** Number of hosts, 2 by default. */
+  readonly hosts?: number;
+  /** Agent flags, without leading dashes. */
+  readonly flags?: Readonly<Record<string, string>>;
 }
 
 interface SharedCluster extends Cluster {
+  readonly shape: Shape;
   readonly lab: SharedLab;
 }
 
@@ -36,17 +51,18 @@ let shared: SharedCluster | undefined;
 let closesAtEnd = false;
 
 /**
- * Lends a default cluster of `host1` and `host2` to a top-level test, with empty agent logs and a
- * new host outside the cluster. Counters, events and allocated addresses continue from earlier tests.
+ * Lends a cluster of `host1`, `host2`, … to a top-level test, with empty agent logs and a new host
+ * outside the cluster. Counters, events and allocated addresses continue from the previous test, if
+ * that test borrowed the same shape.
  *
  * Afterwards, the test's processes, services, networks, secrets and configs are removed. The test
- * must change nothing else. A failed test takes the cluster with it, so the next one gets a new one.
+ * may restart an agent with the same flags, and must undo any other change. A failed test takes the
+ * cluster with it, so the next one gets a new one.
  */
-export async function borrowCluster(t: Test): Promise<ClusterWithClient> {
+export async function borrowCluster(t: Test, shape: Shape = {}): Promise<ClusterWithClient> {
   if (!closesAtEnd) root.teardown(close);
   closesAtEnd = true;
-  shared ??= await start();
-  const cluster = shared;
+  const cluster = await open(shape);
   t.teardown(async () => {
     let isClean = false;
     try {
@@ -58,17 +74,28 @@ export async function borrowCluster(t: Test): Promise<ClusterWithClient> {
       if (!isClean) await close();
     }
   });
-  for (const agent of cluster.agents) agent.log = '';
-  // A new address keeps the test's connections apart from the flows that earlier tests left.
-  return { ...cluster, outside: cluster.lab.addHost(`client${cluster.lab.hosts.length}`) };
+  return cluster;
 }
 
-async function start(): Promise<SharedCluster> {
+/** Works like {@link borrowCluster}, but the cluster ends with the test, which may change anything. */
+export async function takeCluster(t: Test, shape: Shape = {}): Promise<ClusterWithClient> {
+  t.teardown(close);
+  return await open(shape);
+}
+
+async function open(shape: Shape): Promise<SharedCluster & ClusterWithClient> {
+  if (!isDeepStrictEqual(shared?.shape, shape)) await close();
+  shared ??= await start(shape);
+  for (const agent of shared.agents) agent.log = '';
+  // A new address keeps the test's connections apart from the flows that earlier tests left.
+  return { ...shared, outside: shared.lab.addHost(`client${shared.lab.hosts.length}`) };
+}
+
+async function start(shape: Shape): Promise<SharedCluster> {
   const lab = new SharedLab();
   try {
-    const cluster = await startCluster(lab, 2);
-    lab.spawned.length = 0; // The agents outlive each test.
-    return { ...cluster, lab };
+    const cluster = await startCluster(lab, shape.hosts ?? 2, [], undefined, shape.flags);
+    return { ...cluster, lab, shape };
   } catch (error) {
     await lab.close();
     throw error;

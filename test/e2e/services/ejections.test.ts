@@ -1,9 +1,10 @@
 // Tests outlier detection on three hosts, with real faults of a service's four tasks.
 import { test } from 'tap';
 import type { TaskEjection } from '../../../src/core/ejection.ts';
-import { eventually, type LabAgent, startCluster } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
 import { runningTasks, TestClient } from '../../support/lab/services.ts';
+import { borrowCluster } from '../../support/lab/shared-cluster.ts';
 
 const SERVER = new URL('../../support/traffic/faulty-server.ts', import.meta.url).pathname;
 const SLOW_MS = 1_500;
@@ -28,11 +29,8 @@ async function ejectedOn(agent: LabAgent): Promise<Record<string, string>> {
 }
 
 test('outlier detection', { skip: !canMakeLab() && 'needs root', timeout: 400_000 }, async (t) => {
-  const lab = new Lab();
-  t.teardown(() => lab.close());
-  const outside = lab.addHost('outside');
-  const cluster = await startCluster(lab, 3);
-  const { manager, agents } = cluster;
+  const cluster = await borrowCluster(t, { hosts: 3 });
+  const { lab, manager, outside, agents } = cluster;
   await manager.weft(
     ...['service', 'create', '--runtime', 'process', '--name', 'web', '--replicas', '4'],
     ...['--publish', '8080:80', process.execPath, SERVER, '80', String(SLOW_MS)],
