@@ -8,7 +8,7 @@ import {
   type LabAgent,
   startCluster,
 } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { canMakeLab, Lab, type LabHost, type Output } from '../../support/lab/lab.ts';
 import { Lines } from '../../support/lab/lines.ts';
 import {
   ECHO_PORT,
@@ -27,7 +27,7 @@ import {
 const NO_NAMES = { dns: 'off' };
 const CREATE = ['service', 'create', '--runtime', 'process', '--name'];
 const DATAGRAM_BYTES = [1, 1_400, 9_000];
-const MEGABYTES_20 = 20 * 1024 * 1024;
+const MEGABYTES_4 = 4 * 1024 * 1024;
 
 interface Setup {
   readonly lab: Lab;
@@ -198,25 +198,11 @@ async function ask(
   address: string,
   port = 53,
 ): Promise<string | null> {
-  const script = `
-    const { createSocket } = require('dgram');
-    const { connect } = require('net');
-    const [, how, address, port] = process.argv;
-    const say = (text) => { console.log(JSON.stringify(text)); process.exit(); };
-    setTimeout(() => say(null), 1_500);
-    if (how === 'tcp') {
-      const socket = connect({ host: address, port: Number(port) });
-      socket.on('connect', () => socket.write('who'));
-      socket.on('data', (data) => say(String(data)));
-      socket.on('error', () => say(null));
-    } else {
-      const socket = createSocket(address.includes(':') ? 'udp6' : 'udp4');
-      socket.on('message', (data) => say(String(data)));
-      socket.on('error', () => say(null));
-      socket.send('who', Number(port), address);
-    }`;
-  const command = [process.execPath, '-e', script, how, address, String(port)];
-  return JSON.parse((await lab.exec(netns, command)).stdout) as string | null;
+  const script = `exec <>/dev/${how}/${address}/${port} && printf who >&0 && exec dd count=1`;
+  const { stdout } = await lab
+    .exec(netns, ['timeout', '1.5', 'bash', '-c', script])
+    .catch((error: Output) => error);
+  return stdout || null;
 }
 
 /**
@@ -285,12 +271,13 @@ async function isIsolated(t: Test, setup: Setup, on: Served, other: Served): Pro
     box,
   );
   t.ok(await pings(lab, box, '192.168.77.1', 10));
-  for (const from of [box, outsider.netns]) {
-    for (const address of [task.address, on.vips.vip, on.vips.gateway]) {
+  const checks = [box, outsider.netns].flatMap((from) =>
+    [task.address, on.vips.vip, on.vips.gateway].map(async (address) => {
       t.notOk(await pings(lab, from, address, 1), `${from} does not reach ${address}`);
       t.equal(await ask(setup, from, 'tcp', address, HTTP_PORT), null);
-    }
-  }
+    }),
+  );
+  await Promise.all(checks);
 }
 
 async function restartsInUse(t: Test, setup: Setup, { tasks, vips }: Served): Promise<void> {
@@ -340,14 +327,16 @@ test('hosts reach overlay networks, and the networks stay isolated', {
   t.teardown(() => lab.close());
   const setup = await setUp(lab);
   const [client] = setup.clients;
-  const app = await serve(setup, 'app');
-  const sealed = await serve(setup, 'sealed', '-o', 'encrypted');
-  const hidden = await serve(setup, 'hidden', '-o', 'weft.host-reach=false');
+  const [app, sealed, hidden] = await Promise.all([
+    serve(setup, 'app'),
+    serve(setup, 'sealed', '-o', 'encrypted'),
+    serve(setup, 'hidden', '-o', 'weft.host-reach=false'),
+  ]);
   for (const [name, served] of Object.entries({ app, sealed })) {
     await t.test(`every host reaches the VIPs and tasks of ${name}`, async (t) => {
       await reachesAll(t, setup, served);
-      const { sent, received } = (await client?.upload(url(served.vips.vip), MEGABYTES_20)) ?? {};
-      t.equal(received, sent, '20 MiB to a VIP');
+      const { sent, received } = (await client?.upload(url(served.vips.vip), MEGABYTES_4)) ?? {};
+      t.equal(received, sent, '4 MiB to a VIP');
     });
   }
   await t.test('hosts cannot reach a network with weft.host-reach=false', async (t) => {

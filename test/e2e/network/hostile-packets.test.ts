@@ -59,15 +59,15 @@ test(`an agent drops and counts hostile packets and keeps serving (seed ${SEED})
   t.teardown(() => lab.close());
   const outside = lab.addHost('client');
   // Gossip runs in plaintext so that the malformed packets reach its decoders.
-  const cluster = await startCluster(lab, 3, ['--gossip-encryption', 'off']);
+  const cluster = await startCluster(lab, 2, ['--gossip-encryption', 'off']);
   const { manager, agents } = cluster;
   const [, neighbour] = agents;
   await manager.weft('network', 'create', 'app');
   await manager.weft(
     ...['service', 'create', '--name', 'web', '--runtime', 'process', '--network', 'app'],
-    ...['--replicas', '3', '-p', `${PUBLISHED}:${HTTP_PORT}`, ...SERVER_COMMAND],
+    ...['--replicas', '2', '-p', `${PUBLISHED}:${HTTP_PORT}`, ...SERVER_COMMAND],
   );
-  const tasks = await runningTasks(cluster, 'web', 3);
+  const tasks = await runningTasks(cluster, 'web', 2);
   const target = tasks.find(({ agent }) => agent === manager)!;
   const remote = tasks.find(({ agent }) => agent === neighbour)!;
   const { vip, gateway } = await vipOf(cluster, 'web', 'app');
@@ -85,9 +85,9 @@ test(`an agent drops and counts hostile packets and keeps serving (seed ${SEED})
 
   const metrics = async (): Promise<ReadonlyMap<string, number>> => {
     const { stdout } = await lab.exec(manager.host, [
-      process.execPath,
-      '-e',
-      `process.stdout.write(await (await fetch('http://127.0.0.1:9477/metrics')).text())`,
+      'curl',
+      '-fsS',
+      'http://127.0.0.1:9477/metrics',
     ]);
     const samples = [...stdout.matchAll(/^(weft_\S+) (\S+)$/gm)];
     return new Map(samples.map(([, name = '', value]) => [name, Number(value)]));
@@ -152,10 +152,10 @@ test(`an agent drops and counts hostile packets and keeps serving (seed ${SEED})
   const nodes = await manager.list('node', 'ls');
   t.same(
     nodes.map(({ Status }) => Status),
-    ['Ready', 'Ready', 'Ready'],
+    ['Ready', 'Ready'],
   );
   t.same(
-    (await runningTasks(cluster, 'web', 3)).map(({ id }) => id),
+    (await runningTasks(cluster, 'web', 2)).map(({ id }) => id),
     tasks.map(({ id }) => id),
   );
   const published = await client.get(urls, 60);

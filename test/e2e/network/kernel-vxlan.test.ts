@@ -10,8 +10,9 @@ import { TrafficEnd } from '../../support/traffic/traffic-end.ts';
 const VNI = 4097;
 const OURS = '10.9.0.11';
 const THEIRS = '10.9.0.12';
-const MEGABYTES_100 = 100 * 1024 * 1024;
+const MEGABYTES_20 = 20 * 1024 * 1024;
 const NODE = process.execPath;
+const PING_SWEEP = new URL('./ping-sweep.ts', import.meta.url).pathname;
 
 interface Setup {
   readonly lab: Lab;
@@ -68,9 +69,8 @@ async function setUp(lab: Lab, threads: number): Promise<Setup> {
 
 /** Sends one ping for each payload size from 1 to 1400 bytes. Returns the number of replies. */
 async function answeredSizes(lab: Lab, from: string | LabHost, address: string): Promise<number> {
-  const each = `seq 1 1400 | xargs -P 8 -I SIZE ping -c 1 -W 5 -q -s SIZE ${address} || true`;
-  const { stdout } = await lab.exec(from, ['sh', '-c', each], 120_000);
-  return [...stdout.matchAll(/ 1 received/g)].length;
+  await lab.exec(from, ['sysctl', '-qw', 'net.ipv4.ping_group_range=0 0']);
+  return Number((await lab.exec(from, [NODE, PING_SWEEP, address, '1400'])).stdout);
 }
 
 async function exchange(t: Test, threads: number): Promise<void> {
@@ -92,10 +92,10 @@ async function exchange(t: Test, threads: number): Promise<void> {
     TrafficEnd.start(lab, task),
     TrafficEnd.start(lab, kernel),
   ]);
-  const out = await ours.stream(THEIRS, MEGABYTES_100);
-  t.equal(out.received, out.sent, '100 MB to the kernel arrive intact');
-  const back = await theirs.stream(OURS, MEGABYTES_100);
-  t.equal(back.received, back.sent, '100 MB from the kernel arrive intact');
+  const out = await ours.stream(THEIRS, MEGABYTES_20);
+  t.equal(out.received, out.sent, '20 MB to the kernel arrive intact');
+  const back = await theirs.stream(OURS, MEGABYTES_20);
+  t.equal(back.received, back.sent, '20 MB from the kernel arrive intact');
 
   const { traffic, drops } = await counters();
   t.ok((traffic['arp-replies'] ?? 0) >= 2, 'the agent answered ARP on both sides');

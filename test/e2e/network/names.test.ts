@@ -54,7 +54,7 @@ test('every service, task and node has a DNS name that resolves on every node', 
     ['name=backend,alias=www,alias=web.example.com'],
     ...['--replicas', '3', '--publish', `8080:${HTTP_PORT}`, '--stop-grace-period', '1s'],
     ...['--health-cmd', `test -e ${health} || test $WEFT_TASK_SLOT != 1`],
-    ...['--health-interval', '300ms', '--health-retries', '1', '--restart-delay', '20s'],
+    ...['--health-interval', '3s', '--health-retries', '1', '--restart-delay', '20s'],
     ...SERVER_COMMAND,
   );
   await create('rr', ['backend'], '--endpoint-mode', 'dnsrr', '--replicas', '2', ...SLEEP);

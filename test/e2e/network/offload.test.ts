@@ -1,6 +1,6 @@
 // Tests that hosts carry the same traffic when their kernel, device or settings lack offloads.
 import { test } from 'tap';
-import { allReady, type LabAgent, startCluster } from '../../support/lab/cluster.ts';
+import { allReady, LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import {
   type PlacedTask,
@@ -22,15 +22,17 @@ test('TCP and UDP traffic arrives intact without offloads', {
 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
-  const cluster = await startCluster(lab, 2);
+  const first = new LabAgent(lab, lab.addHost('host1'));
+  const second = new LabAgent(lab, lab.addHost('host2'));
+  const cluster = { lab, manager: first, agents: [first, second] };
   const { manager, agents } = cluster;
-  const [first, second] = agents as [LabAgent, LabAgent];
+  await Promise.all([first.start(), second.start({ 'udp-segmentation': 'off' })]);
+  await manager.weft('init');
+  const token = (await manager.weft('join-token', '-q', 'worker')).stdout.trim();
+  await second.weft('join', '--token', token, manager.host.address);
+  await allReady(manager, agents.length);
   // Before Linux 6.11, UDP_SEGMENT fails with EIO on a device without checksum offload.
   await lab.exec(first.host, ['ethtool', '-K', 'eth0', 'tx', 'off']);
-  await second.stop();
-  await second.start({ 'udp-segmentation': 'off' });
-  // The scheduler avoids a node until its restarted agent has reconnected.
-  await allReady(manager, agents.length);
 
   for (const [network, ...options] of [
     ['plain', '--opt', 'fast-path=off'],

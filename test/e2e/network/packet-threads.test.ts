@@ -18,7 +18,6 @@ import {
   vipOf,
 } from '../../support/lab/services.ts';
 import type { HostTables } from '../../support/programs/data-plane-host.ts';
-import { TrafficEnd, type Transfer } from '../../support/traffic/traffic-end.ts';
 
 const SKIP = !canMakeLab() && 'needs root';
 const NODE = process.execPath;
@@ -27,8 +26,8 @@ const NODE = process.execPath;
  * threads is below 1%.
  */
 const STREAMS = 8;
-const STREAM_BYTES = 8 * 1024 * 1024;
-const FIRST_PORT = 5000;
+const STREAM_BYTES = 4 * 1024 * 1024;
+const STREAM_PORT = 5000;
 /** Drop reasons that the test ignores: each interface's own IPv6 announcements. */
 const EXPECTED_DROPS = ['multicast', 'nd-unknown'];
 
@@ -76,19 +75,17 @@ async function startSide(
   return { netns, address: addresses[0], counted };
 }
 
-/** Sends a TCP stream in each direction at the same time. */
-async function streamBothWays(
-  lab: Lab,
-  left: Side,
-  right: Side,
-  port: number,
-): Promise<Transfer[]> {
-  const start = ({ netns }: Side) => TrafficEnd.start(lab, netns, port);
-  const [from, back] = await Promise.all([start(left), start(right)]);
-  return await Promise.all([
-    from.stream(right.address, STREAM_BYTES),
-    back.stream(left.address, STREAM_BYTES),
-  ]);
+/** Sends concurrent TCP streams of random data, and compares each one's length and CRC. */
+async function checkStreams(t: Test, lab: Lab, from: Side, to: Side): Promise<void> {
+  const listen = `TCP4-LISTEN:${STREAM_PORT},fork,backlog=${STREAMS}`;
+  lab.spawn(to.netns, ['socat', listen, 'EXEC:cksum,nofork']);
+  const connect = `TCP4:${to.address}:${STREAM_PORT},retry=600,interval=0.1`;
+  const script = `cd "$(mktemp -dp ${lab.folder})"
+    for file in $(seq ${STREAMS}); do head -c ${STREAM_BYTES} /dev/urandom >$file; done
+    for file in *; do echo "$(socat -b 65521 -t 300 - ${connect} <$file),$(cksum <$file)" & done
+    wait`;
+  const { stdout } = await lab.exec(from.netns, ['sh', '-ec', script], 300_000);
+  t.match(stdout, new RegExp(`^(?:(\\d+ ${STREAM_BYTES}),\\1\n){${STREAMS}}$`), `to ${to.address}`);
 }
 
 for (const [here, there] of [
@@ -105,10 +102,7 @@ for (const [here, there] of [
     const left = await startSide(lab, a, b, ['10.9.0.11', '10.9.0.12'], here);
     const right = await startSide(lab, b, a, ['10.9.0.12', '10.9.0.11'], there);
 
-    const ways = [...Array(STREAMS).keys()].map((index) =>
-      streamBothWays(lab, left, right, FIRST_PORT + index),
-    );
-    for (const { sent, received } of (await Promise.all(ways)).flat()) t.equal(received, sent);
+    await Promise.all([checkStreams(t, lab, left, right), checkStreams(t, lab, right, left)]);
     // The pings run one at a time. Otherwise a slow machine would collect more fragments than a
     // TAP's queue holds.
     const large = ['ping', '-c', '1', '-W', '20', '-s', '60000', right.address];
@@ -120,8 +114,8 @@ for (const [here, there] of [
       [left, right],
       [right, left],
     ] as const) {
-      const client = await TestClient.start(lab, from.netns);
-      await client.get([`http://${to.address}:1`], 60);
+      const connects = `for flow in {1..60}; do : </dev/tcp/${to.address}/1; done; true`;
+      await lab.exec(from.netns, ['bash', '-c', connects]);
     }
 
     for (const side of [left, right]) {

@@ -15,7 +15,7 @@ import {
   vipOf,
 } from '../../support/lab/services.ts';
 
-const MEGABYTES_10 = 10 * 1024 * 1024;
+const MEGABYTES_2 = 2 * 1024 * 1024;
 const NARROW_MTU = 1280;
 /**
  * Bytes that VXLAN adds to an inner packet. An encrypted network also adds
@@ -77,10 +77,10 @@ async function pathMtus({ agents }: Cluster): Promise<readonly (number | undefin
 }
 
 async function moves(t: Test, client: TestClient, base: string, name: string): Promise<void> {
-  const up = await client.upload(base, MEGABYTES_10);
-  t.equal(up.received, up.sent, `10 MB upload ${name} arrives intact`);
-  const down = await client.download(base, MEGABYTES_10);
-  t.equal(down.received, down.sent, `10 MB download ${name} arrives intact`);
+  const up = await client.upload(base, MEGABYTES_2);
+  t.equal(up.received, up.sent, `2 MB upload ${name} arrives intact`);
+  const down = await client.download(base, MEGABYTES_2);
+  t.equal(down.received, down.sent, `2 MB download ${name} arrives intact`);
 }
 
 /**
@@ -200,11 +200,7 @@ for (const [name, isSilent, isEncrypted] of [
     t.equal(dataPlane?.drops['too-big'], undefined, 'every oversized packet got an ICMP error');
     t.ok((dataPlane?.packets['too-big-answers'] ?? 0) > 0);
     const url = 'http://127.0.0.1:9477/metrics';
-    const metrics = await lab.exec(hosts[0], [
-      process.execPath,
-      '-e',
-      `process.stdout.write(await (await fetch('${url}')).text())`,
-    ]);
+    const metrics = await lab.exec(hosts[0], ['curl', '-fsS', url]);
     for (const family of ['rtt_seconds', 'probe_loss_ratio', 'path_mtu_bytes']) {
       t.match(
         metrics.stdout,

@@ -1,4 +1,6 @@
 // Overflows each queue in front of a stopped agent, and reads the counts.
+
+import { writeFileSync } from 'node:fs';
 import { test } from 'tap';
 import { eventually, startCluster, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
@@ -11,14 +13,9 @@ const STRAYS = 50;
 /** Address that the test routes into the agent's interfaces. */
 const SINK = '198.51.100.1';
 
-/** Script that sends datagrams of 1,400 bytes with a VXLAN header and an Ethernet header. */
-const FLOOD = `
-  const [address, port, count] = process.argv.slice(1);
-  const datagram = Buffer.alloc(1400);
-  datagram.write('0800000000100100' + '020000000001' + '020000000002' + '88b5', 'hex');
-  const socket = require('dgram').createSocket('udp4');
-  const send = (left) => left === 0 ? socket.close() : socket.send(datagram, port, address, () => send(left - 1));
-  send(Number(count));`;
+/** Datagram with a VXLAN header and an Ethernet header. */
+const DATAGRAM = Buffer.alloc(1_400);
+DATAGRAM.write(['0800000000100100', '020000000001', '020000000002', '88b5'].join(''), 'hex');
 
 test('drops in front of the agent are counted', {
   skip: !canMakeLab() && 'needs root',
@@ -52,8 +49,10 @@ test('drops in front of the agent are counted', {
   ];
   routeSink(agent.host, 'weft0');
 
+  const file = `${lab.folder}/datagrams`;
+  writeFileSync(file, Buffer.alloc((QUEUE_FRAMES + EXCESS) * DATAGRAM.length, DATAGRAM));
   const flood = (from: string | LabHost, address = SINK, port = 9) =>
-    lab.exec(from, [process.execPath, '-e', FLOOD, address, `${port}`, `${QUEUE_FRAMES + EXCESS}`]);
+    lab.exec(from, ['socat', '-u', `-b${DATAGRAM.length}`, file, `UDP4-SENDTO:${address}:${port}`]);
   const whileStopped = async (work: () => Promise<unknown>): Promise<void> => {
     process.kill(agent.pid, 'SIGSTOP');
     await work().finally(() => process.kill(agent.pid, 'SIGCONT'));

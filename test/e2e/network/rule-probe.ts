@@ -96,9 +96,16 @@ async function runAll(probes: readonly Probe[]): Promise<readonly ProbeResult[]>
   );
 }
 
+const floods: (() => void)[] = [];
+
+/** Adds a flood. All share one timer, so that the agent wakes up once for their datagrams. */
 function flood(host: string): void {
   const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4');
-  setInterval(() => socket.send('x', FLOOD_PORT, host, () => {}), 4 * DATAGRAM_INTERVAL_MS);
+  floods.push(() => socket.send('x', FLOOD_PORT, host, () => {}));
+  if (floods.length > 1) return;
+  setInterval(() => {
+    for (const send of floods) send();
+  }, 4 * DATAGRAM_INTERVAL_MS);
 }
 
 for (const port of [80, 5432]) {

@@ -1,6 +1,5 @@
 // Tests each load-balancing policy on two hosts, on the fast path and on the userspace path.
 // Connections stay open across all changes.
-import { randomUUID } from 'node:crypto';
 import { type Test, test } from 'tap';
 import { AssignmentFile } from '../../../src/node/files/assignment-cache.ts';
 import type { AssignmentSet } from '../../../src/protocol/session-protocol.ts';
@@ -10,6 +9,7 @@ import {
   type LabAgent,
   startCluster,
 } from '../../support/lab/cluster.ts';
+import { inForce } from '../../support/lab/in-force.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import {
   ECHO_PORT,
@@ -41,24 +41,17 @@ async function change({ manager: { api } }: Cluster, path: string, fields: objec
   });
 }
 
-/** Waits until every node has saved assignments that pass `check`. */
-async function saved({ agents }: Cluster, check: (set: AssignmentSet) => boolean): Promise<void> {
+/** Waits until every node has saved and applied assignments that pass `check`. */
+async function assigned(
+  { manager, agents }: Cluster,
+  check: (set: AssignmentSet) => boolean,
+): Promise<void> {
   for (const { stateDirectory } of agents) {
     const file = new AssignmentFile(`${stateDirectory}/assignments.json`);
     const passes = async () => check((await file.read())!) || undefined;
     await eventually('the nodes save a change', passes, DEADLINE_MS);
   }
-}
-
-/** Waits until every node has applied assignments that pass `check`. */
-async function assigned(cluster: Cluster, check: (set: AssignmentSet) => boolean): Promise<void> {
-  await saved(cluster, check);
-  // A node saves a change before applying it, and saves a later change only afterwards.
-  const Name = `marker-${randomUUID()}`;
-  const { api } = cluster.manager;
-  await api.json('POST', '/networks/create', { body: { Name, Driver: 'overlay' } });
-  await saved(cluster, ({ networks }) => networks.some(({ name }) => name === Name));
-  await api.json('DELETE', `/networks/${Name}`);
+  await inForce(manager);
 }
 
 function slotOf(taskName: string | null | undefined): number {
@@ -198,18 +191,21 @@ class Site {
   /** Returns the slot that each of 16 client addresses reaches through a node. */
   async slotsOfClients(entry: LabAgent): Promise<number[]> {
     const { lab } = this.#cluster;
-    const route = `${entry.host.address} dev eth0`;
-    const slots: number[] = [];
-    for (let client = 0; client < 16; client++) {
-      const source = this.#host.address.replace(/\d+$/, `${this.#port / 100 + client}`);
-      lab.ip(
-        [`addr replace ${source}/24 dev eth0`, `route replace ${route} src ${source}`],
-        this.#host,
-      );
-      slots.push(...(await this.get(1, entry)));
-    }
-    lab.ip([`route del ${route}`], this.#host);
-    return slots;
+    const url = `http://${entry.host.address}:${this.#port + HTTP_PORT}/`;
+    const sources = Array.from({ length: 16 }, (_, client) =>
+      this.#host.address.replace(/\d+$/, `${this.#port / 100 + client}`),
+    );
+    lab.ip(
+      sources.map((source) => `addr replace ${source}/24 dev eth0`),
+      this.#host,
+    );
+    const requests = sources.map((source) => `-f --http1.0 -w \\n --interface ${source} ${url}`);
+    const curl = `curl --fail-early ${requests.join(' --next ')}`;
+    const { stdout } = await lab.exec(this.#host, curl.split(' '));
+    return stdout
+      .trim()
+      .split('\n')
+      .map((line) => slotOf(JSON.parse(line).task));
   }
 }
 

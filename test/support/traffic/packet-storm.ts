@@ -10,7 +10,7 @@ import { encodePacket } from '../../../src/gossip/packet-codec.ts';
 import { bind, check, setsockopt, socket, writeBuffer } from '../../../src/io/linux/ffi.ts';
 import { writeVxlanHeader } from '../../../src/vxlan/header.ts';
 import { ethernetFrame } from '../../dataplane/frames.ts';
-import { seededRandom } from '../seed.ts';
+import { seededBytes, seededRandom } from '../seed.ts';
 import { type HostileAddresses, hostileFrames, mutated } from './hostile.ts';
 
 /** Kind, amount and destination of the traffic to send. */
@@ -220,7 +220,7 @@ function frames(device: string, count: number, next: () => Uint8Array, random: R
 }
 
 async function perform(storm: Storm): Promise<number> {
-  const random = seededRandom(storm.seed);
+  const random = { ...seededRandom(storm.seed), bytes: seededBytes() };
   switch (storm.kind) {
     case 'vxlan': {
       const next = hostileVxlan(storm.vni, storm.addresses, random);
