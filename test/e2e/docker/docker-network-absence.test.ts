@@ -13,21 +13,34 @@ import {
   reaches,
   refusal,
   start,
-  startHosts,
   taps,
   WEFT,
 } from '../../support/docker/network-containers.ts';
-import { eventually } from '../../support/lab/cluster.ts';
+import { allReady, eventually } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
-
-const skip = !canMakeLab() && 'needs root';
+import { join, logOnFailure } from '../../support/lab/manager-hosts.ts';
 
 test('containers survive outages of the agent and the engine, and nothing leaks', {
-  skip,
+  skip: !canMakeLab() && 'needs root',
 }, async (t) => {
-  const { lab, hosts } = await startHosts(t, 2);
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const hosts = await startEngineHosts(lab, 2, options);
+  t.teardown(() => stopEngines(hosts));
   const [one, two] = hosts;
   if (one === undefined || two === undefined) throw new Error('Expected two hosts');
+  logOnFailure(t, [one.agent, two.agent]);
+
+  await t.test('the driver refuses to create networks outside a cluster', async (t) => {
+    t.match(
+      await refusal(one, 'network', 'create', ...WEFT, 'net'),
+      'this host is in no weft cluster: make one with weft init',
+    );
+  });
+
+  await one.agent.weft('init');
+  await join(one.agent, two.agent, 'worker');
+  await allReady(one.agent, hosts.length);
   for (const host of hosts) {
     await docker(host, 'network', 'create', ...WEFT, '--subnet', '10.88.0.0/24', 'net');
   }
@@ -84,11 +97,11 @@ test('containers survive outages of the agent and the engine, and nothing leaks'
 
   await t.test('a container removed while the agent is down is cleaned up later', async (t) => {
     await two.agent.kill();
-    t.match(
-      await refusal(two, 'run', '--rm', '--network', 'net', BUSYBOX_IMAGE, 'true'),
-      /weft\.sock.*connection refused/,
-    );
-    await docker(two, 'rm', '-f', 'c2');
+    const [words] = await Promise.all([
+      refusal(two, 'run', '--rm', '--network', 'net', BUSYBOX_IMAGE, 'true'),
+      docker(two, 'rm', '-f', 'c2'),
+    ]);
+    t.match(words, /weft\.sock.*connection refused/);
     await two.agent.start();
     await eventually('the other host drops the container’s endpoint', async () =>
       (await endpoints(one)).length === 1 ? true : undefined,
@@ -127,29 +140,13 @@ test('containers survive outages of the agent and the engine, and nothing leaks'
       return words.includes('network net has been removed from the cluster') ? true : undefined;
     });
   });
-});
 
-test('the network driver refuses to create networks outside a cluster, and allows cleanup after the node leaves', {
-  skip,
-}, async (t) => {
-  const lab = new Lab();
-  const hosts = await startEngineHosts(lab, 1, options);
-  const [host] = hosts;
-  if (host === undefined) throw new Error('Expected a host');
-  t.teardown(async () => {
-    if (!t.passing()) t.comment(host.agent.log.slice(-5_000));
-    await stopEngines(hosts);
-    await lab.close();
+  await t.test('the driver allows cleanup after the node leaves', async (t) => {
+    await docker(one, 'network', 'create', ...WEFT, 'last');
+    await start(one, 'c5', '--network', 'last');
+    await one.agent.weft('leave', '--force');
+    await docker(one, 'rm', '-f', 'c5');
+    await docker(one, 'network', 'rm', 'last');
+    t.same(await taps(lab, one), []);
   });
-  t.match(
-    await refusal(host, 'network', 'create', ...WEFT, 'net'),
-    'this host is in no weft cluster: make one with weft init',
-  );
-  await host.agent.weft('init');
-  await docker(host, 'network', 'create', ...WEFT, 'net');
-  await start(host, 'c1', '--network', 'net');
-  await host.agent.weft('leave', '--force');
-  await docker(host, 'rm', '-f', 'c1');
-  await docker(host, 'network', 'rm', 'net');
-  t.same(await taps(lab, host), []);
 });
