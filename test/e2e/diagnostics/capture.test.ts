@@ -307,11 +307,8 @@ test('the CLI shows packets, flows and peer counters', {
     t.ok((after?.datagrams.out ?? 0) - (before?.datagrams.out ?? 0) >= PINGS);
     t.ok((after?.bytes.out ?? 0) - (before?.bytes.out ?? 0) >= PINGS * 106);
     t.match((await manager.weft('status')).stdout, /^Peers\nNAME .*\nhost2 +172\./m);
-    const { stdout } = await lab.exec(manager.host, [
-      process.execPath,
-      '-e',
-      `process.stdout.write(await (await fetch('http://127.0.0.1:9477/metrics')).text())`,
-    ]);
+    const scrape = ['curl', '-fsS', '--noproxy', '*', 'http://127.0.0.1:9477/metrics'];
+    const { stdout } = await lab.exec(manager.host, scrape);
     const label = `node="${there.nodeId}",vtep="${worker!.host.address}"`;
     t.match(stdout, new RegExp(`^weft_peer_rx_datagrams_total{${label}} [1-9]`, 'm'));
     t.match(stdout, new RegExp(`^weft_peer_tx_bytes_total{${label}} [1-9]`, 'm'));

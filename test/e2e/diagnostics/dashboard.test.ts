@@ -34,13 +34,6 @@ const WORKER = `globalThis.held = Buffer.alloc(150e6, 1);
   const usedMs = () => (process.cpuUsage().user + process.cpuUsage().system) / 1e3;
   const [startMs, beforeMs] = [performance.now(), usedMs()];
   setInterval(() => { while (usedMs() - beforeMs < (performance.now() - startMs) / 10); }, 100);`;
-/** Script that requests a URL of the dashboard, and prints the body. */
-const READER = `const [url, path] = process.argv.slice(1);
-  const headers = { authorization: 'Bearer ' + new URL(url).hash.slice(7) };
-  fetch(new URL(path, url), { headers }).then(async ({ status, body }) => {
-    console.log('status', status);
-    for await (const chunk of body) process.stdout.write(chunk);
-  });`;
 
 interface Scene extends Cluster {
   /** Worker whose dashboard is open. */
@@ -170,7 +163,9 @@ async function navigate({ page, url }: Scene, route: string): Promise<void> {
 
 /** Requests a path of an agent's dashboard from the agent's host. */
 function request({ lab }: Scene, { host }: LabAgent, url: string, path: string) {
-  const child = lab.spawn(host, [process.execPath, '-e', READER, url, path]);
+  const token = new URL(url).hash.slice('#token='.length);
+  const curl = ['curl', '-fsSN', '--noproxy', '*', '--oauth2-bearer', token];
+  const child = lab.spawn(host, [...curl, new URL(path, url).href]);
   return { lines: new Lines(child), close: () => child.kill() };
 }
 

@@ -1,6 +1,7 @@
 // Tests `weft capture --since` and `--failed` on a real cluster. tshark reads the files.
 import { execFile } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { setTimeout as delay } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { test } from 'tap';
 import { eventually, type LabAgent, startCluster } from '../../support/lab/cluster.ts';
@@ -16,6 +17,7 @@ const PINGS = 20;
  * as superframes of 64 KiB, these bytes are many times the recorder's burst.
  */
 const BULK = ['-N', '-l', '8000', '-b', '256M', '-n', '64M'];
+const SEND_INTERVAL_MS = 100;
 const STEP_MS = 120_000;
 /** Time span of all captures. A slow machine needs more than a minute. */
 const SINCE = ['--since', '10m'];
@@ -184,7 +186,7 @@ test('the recorder', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, 
     const live = capture(manager, 'live', 'open', '--task', 'web.1', '--count', '20');
     let isOver = false;
     void live.finally(() => (isOver = true)).catch(() => {});
-    while (!isOver) await send('tcp', db.address6, 22);
+    while (!isOver) await Promise.all([send('tcp', db.address6, 22), delay(SEND_INTERVAL_MS)]);
     const refused = (await live).packets.filter(({ port }) => port === '22');
     t.same(
       [...new Set(refused.map(({ comment }) => comment))],
