@@ -7,6 +7,7 @@
 import { test } from 'tap';
 import { Churn, prepareServices } from '../../support/churn/churn.ts';
 import { Observer } from '../../support/churn/observer.ts';
+import { KINDS } from '../../support/churn/plan.ts';
 import { startEngineCluster, stopEngines } from '../../support/docker/engine-hosts.ts';
 import { startScript } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
@@ -15,7 +16,7 @@ import { SEED } from '../../support/seed.ts';
 const HOSTS = 3;
 const NETWORKS = { first: 'shop', second: 'more' };
 const SECONDS = numberOf('CHURN_SECONDS', 12);
-const CONTAINERS = numberOf('CHURN_CONTAINERS', 18);
+const CONTAINERS = numberOf('CHURN_CONTAINERS', HOSTS * KINDS.length);
 /**
  * Number of churn periods. After each period, the test pauses and checks the state of all hosts.
  */

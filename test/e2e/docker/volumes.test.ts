@@ -10,8 +10,9 @@ import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import { tasksOf } from '../../support/lab/services.ts';
 
-const UPDATES = 10;
-const INSERT_PAUSE_MS = 100;
+/** Number of updates, above the default history of five tasks per slot. */
+const UPDATES = 6;
+const INSERT_PAUSE_MS = 250;
 const TIMEOUT_MS = 120_000;
 const STACK = `
 services:
