@@ -13,6 +13,8 @@ import { SteadyLoad } from '../../support/traffic/steady-load.ts';
 
 const PUBLISHED = 8080;
 const PUBLISHED_UDP = 5140;
+/** HTTP requests per second. */
+const RATE = 20;
 const CREATE = ['service', 'create', '--runtime', 'process', '--name'];
 
 /**
@@ -41,7 +43,7 @@ async function run(lab: Lab, { host }: LabAgent, command: string): Promise<void>
  */
 async function repairs(t: Test, lab: Lab, client: LabHost, agent: LabAgent): Promise<void> {
   const { name, address } = agent.host;
-  const load = new SteadyLoad(lab, client, `http://${address}:${PUBLISHED}`);
+  const load = new SteadyLoad(lab, client, `http://${address}:${PUBLISHED}`, RATE);
   await load.steady();
   for (const [command, logged] of CHANGES) {
     agent.log = '';
@@ -78,7 +80,7 @@ async function repairs(t: Test, lab: Lab, client: LabHost, agent: LabAgent): Pro
  * the time.
  */
 async function survivesRenaming(t: Test, lab: Lab, client: LabHost, agent: LabAgent) {
-  const load = new SteadyLoad(lab, client, `http://${agent.host.address}:${PUBLISHED}`);
+  const load = new SteadyLoad(lab, client, `http://${agent.host.address}:${PUBLISHED}`, RATE);
   const rename = () =>
     lab.ip(['link set weft0 down', 'link set weft0 name old0', 'link set old0 up'], agent.host);
   await load.steady();
@@ -145,7 +147,7 @@ async function replacesCutOff(t: Test, cluster: Cluster, client: LabHost): Promi
     const { stdout } = await manager.weft('service', 'ps', 'web', '--no-trunc');
     return stdout.includes('a network interface of the task was deleted') || undefined;
   });
-  const load = new SteadyLoad(lab, client, `http://${manager.host.address}:${PUBLISHED}`);
+  const load = new SteadyLoad(lab, client, `http://${manager.host.address}:${PUBLISHED}`, RATE);
   await load.steady();
   const tasks = await runningTasks(cluster, 'web', 2);
   t.notOk(

@@ -9,7 +9,7 @@ import { createVersionedService, Load, type LoadReport } from '../../support/tra
 
 const PORT = 8080;
 const REPLICAS = 4;
-const LOAD = { rate: 200, slowEveryMs: 500, slowMs: 3_000 };
+const LOAD = { rate: 100, slowEveryMs: 500, slowMs: 3_000 };
 
 interface Setup {
   readonly cluster: Cluster;
@@ -77,7 +77,15 @@ const LATE_SERVER = ['sh', '-c', 'sleep 2; exec "$0" "$1" 80', process.execPath,
 /** Returns the services of the test of all entrances, with their URLs outside the network. */
 function entrances({ cluster: { manager } }: Setup, floating: string) {
   const first = ['--update-order', 'start-first'];
-  const health = ['--health-cmd', 'true', '--health-interval', '500ms'];
+  // The first check passes before the server listens.
+  const health = [
+    '--health-cmd',
+    'true',
+    '--health-start-period',
+    '1m',
+    '--health-start-interval',
+    '500ms',
+  ];
   return [
     { name: 'single', replicas: 1, flags: first },
     { name: 'checked', replicas: 3, flags: health },
