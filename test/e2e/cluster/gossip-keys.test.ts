@@ -47,8 +47,7 @@ async function seen(lab: Lab, host: LabHost): Promise<{ plain: number; sealed: n
 
 /** Fetches the agent's metrics, keyed by name and labels. */
 async function metricsOf(lab: Lab, agent: LabAgent): Promise<ReadonlyMap<string, number>> {
-  const script = `process.stdout.write(await (await fetch('http://127.0.0.1:9477/metrics')).text())`;
-  const { stdout } = await lab.exec(agent.host, [process.execPath, '-e', script]);
+  const { stdout } = await lab.exec(agent.host, ['curl', '-fsS', 'http://127.0.0.1:9477/metrics']);
   const samples = [...stdout.matchAll(/^(weft_\S+) (\S+)$/gm)];
   return new Map(samples.map(([, name = '', value]) => [name, Number(value)]));
 }
@@ -170,7 +169,10 @@ test('gossip keys are distributed, rotated and removed', {
 
   t.test('no gossip packet is sent in plaintext', async (t) => {
     for (const { host } of agents) {
-      const { plain, sealed } = await seen(lab, host);
+      const { plain, sealed } = await eventually(`${host.name} has gossiped`, async () => {
+        const counts = await seen(lab, host);
+        return counts.plain + counts.sealed > 0 ? counts : undefined;
+      });
       t.equal(plain, 0, `${host.name} sent nothing in plaintext`);
       t.ok(sealed > 0, `${host.name} sent ${sealed} encrypted packets`);
     }

@@ -37,15 +37,13 @@ function namesOf(agents: readonly LabAgent[]): readonly string[] {
 
 async function allShow(agents: readonly LabAgent[], nodes: readonly LabAgent[]): Promise<void> {
   const expected = namesOf(nodes).join();
-  await Promise.all(
-    agents.map((agent) =>
-      eventually(
-        `${agent.host.name} shows only the endpoints of ${expected}`,
-        async () => (await nodesShown(agent)).join() === expected || undefined,
-        WAIT_MS,
-      ),
-    ),
-  );
+  for (const agent of agents) {
+    await eventually(
+      `${agent.host.name} shows only the endpoints of ${expected}`,
+      async () => (await nodesShown(agent)).join() === expected || undefined,
+      WAIT_MS,
+    );
+  }
 }
 
 /** Returns the sorted IDs of the tasks that an agent runs. */
