@@ -73,7 +73,9 @@ export interface Outcome {
  * tasks.
  */
 const REPEAT_MS = 60_000;
-const PAUSE_MS = 100;
+/** Bounds of the pause between attempts, which doubles. Each attempt starts a process. */
+const PAUSE_MS_MIN = 250;
+const PAUSE_MS_MAX = 1_000;
 /** Timeout of a single docker command. */
 const COMMAND_MS = 90_000;
 
@@ -103,13 +105,13 @@ export class DockerCliRunner {
    */
   async run(step: Step): Promise<Outcome> {
     const deadlineMs = performance.now() + this.#repeatMs;
-    for (;;) {
+    for (let pauseMs = PAUSE_MS_MIN; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX)) {
       const raw = await this.#once(step);
       const isDone = step.until === undefined || step.until.test(raw.stdout + raw.stderr);
       // The CLI reads an object, then updates it. A running update may change the version between.
       const hasConflict = raw.stderr.includes('update out of sequence');
       if ((!isDone || hasConflict) && performance.now() < deadlineMs) {
-        await delay(PAUSE_MS);
+        await delay(pauseMs);
         continue;
       }
       for (const [name, pattern] of Object.entries(step.keep ?? {})) {
