@@ -25,7 +25,8 @@ import {
 import { allReady, eventually } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 
-const REQUESTS_PER_SECOND = 5;
+/** Rate at each host. A request starts about twenty processes in the stack. */
+const REQUESTS_PER_SECOND = 2;
 const PASSWORD = 'open$esame';
 
 /** Returns a Compose service that runs {@link CGI} and has no VIP. */
