@@ -9,8 +9,8 @@ import {
 import { ConnectionTracker } from '../../src/connections/connection-tracker.ts';
 import { FlowKey, packOwner, packPorts } from '../../src/connections/flow-key.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
-import { parseIp } from '../../src/core/net/ip.ts';
 import { withNat } from '../../src/routing-mesh/balancer.ts';
+import { addressOf } from '../routing-mesh/packets.ts';
 
 export const HASH_KEY: Uint8Array = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 export const START_MS = 1_790_000_000_000;
@@ -32,8 +32,8 @@ export function parseKey(scope: number, protocol: number, text: string): FlowKey
   const key = new FlowKey();
   key.set(
     packOwner(scope, protocol),
-    AddressWords.of(parseIp(source)),
-    AddressWords.of(parseIp(destination)),
+    AddressWords.of(addressOf(source)),
+    AddressWords.of(addressOf(destination)),
     packPorts(Number(sourcePort), Number(destinationPort)),
   );
   return key;

@@ -41,11 +41,22 @@ export interface PacketSpec {
   readonly partial?: boolean;
 }
 
+const ADDRESSES_MAX = 1_000;
+/** Parsed addresses, because IPv6 parses slowly. BOUNDED by {@link ADDRESSES_MAX}. */
+const known = new Map<string, Ip>();
+
+export function addressOf(text: string): Ip {
+  const address = known.get(text) ?? parseIp(text);
+  if (known.size === ADDRESSES_MAX) known.clear();
+  known.set(text, address);
+  return address;
+}
+
 /** Parses `10.0.0.1:80`, `[fd00::1]:80` or a bare address. The port defaults to 0. */
 export function endpoint(text: string): { address: Ip; port: number } {
   const [, bracketed, rest, port = '0'] =
     /^(?:\[(.*)\]|([^:]*|.*:.*:.*))(?::(\d+))?$/.exec(text) ?? [];
-  return { address: parseIp(bracketed ?? rest ?? ''), port: Number(port) };
+  return { address: addressOf(bracketed ?? rest ?? ''), port: Number(port) };
 }
 
 /** Formats an address and port. Omits the port if it is 0. */

@@ -106,7 +106,7 @@ test("arbitrary packets read back unchanged from pcapng, however often the write
           name: one.interface.name,
           timeUs: one.timeUs,
           direction: one.direction,
-          bytes: [...one.bytes],
+          bytes: Buffer.from(one.bytes),
           originalBytes: one.originalBytes,
           lost: one.lost,
         }));
@@ -114,7 +114,7 @@ test("arbitrary packets read back unchanged from pcapng, however often the write
           name: `${name}${one.interfaceId}`,
           timeUs: one.timeUs,
           direction: one.direction === 1 ? 'in' : 'out',
-          bytes: [...one.bytes],
+          bytes: Buffer.from(one.bytes),
           originalBytes: one.bytes.length + one.extraBytes,
           lost: one.lost,
         }));
