@@ -107,7 +107,9 @@ for (const { name, ipv4 = true, prepare } of HOST_PROFILES) {
       for (const cleanup of site.cleanups) await cleanup();
       await lab.close();
     });
+    const plainHost = site.manager;
     await prepare(site);
+    const isManagerPlain = ipv4 && site.manager === plainHost;
     await settles(t, 'connections before weft init', () => deviations(site), []);
     const manager = new LabAgent(lab, site.manager);
     const worker = new LabAgent(lab, site.host, WEFT, site.agentFlags);
@@ -126,7 +128,11 @@ for (const { name, ipv4 = true, prepare } of HOST_PROFILES) {
       async () => (await doctor(worker)).findings,
       [],
     );
-    await Promise.all([cleanUp(lab, worker), cleanUp(lab, manager)]);
+    // A cleanup costs as much as a start, and removal.test.ts covers a manager on a plain host.
+    await Promise.all([
+      cleanUp(lab, worker),
+      isManagerPlain ? manager.stop() : cleanUp(lab, manager),
+    ]);
     t.same(await deviations(site), [], 'connections after weft cleanup');
   });
 }

@@ -125,8 +125,11 @@ async function npmInstall(folder: string, ...args: readonly string[]): Promise<v
 async function commitCheckout(folder: string): Promise<string> {
   const repository = join(folder, 'weft.git');
   await git(folder, 'init', '--bare', repository);
+  // git streams big files into one pack, and a clone searches no deltas for them.
+  await git(repository, 'config', 'core.bigFileThreshold', '1');
+  await git(repository, 'config', 'core.compression', '0');
   const places = [`--git-dir=${repository}`, `--work-tree=${ROOT}`];
-  await git(ROOT, ...places, '-c', 'core.compression=0', 'add', '--all');
+  await git(ROOT, ...places, 'add', '--all');
   const author = ['-c', 'user.name=test', '-c', 'user.email=test@weft.invalid'];
   await git(ROOT, ...places, ...author, 'commit', '--quiet', '--message=test');
   return repository;
