@@ -28,7 +28,7 @@ export const CORE_PROGRAMS = {
   dig: { package: 'bind9-dnsutils', for: 'tests' },
   openssl: { package: 'openssl', for: 'tests' },
   tshark: { package: 'tshark', for: 'tests' },
-  chromium: { package: 'chromium', for: 'tests' },
+  'chromium-headless-shell': { package: 'chromium-headless-shell', for: 'tests' },
   '/usr/share/fonts/truetype/liberation': { package: 'fonts-liberation', for: 'tests' },
   // With Liberation alone, the system's default font has a fixed width.
   '/usr/share/fonts/truetype/dejavu': { package: 'fonts-dejavu-core', for: 'tests' },

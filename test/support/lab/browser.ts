@@ -6,6 +6,8 @@ import { join } from 'node:path';
 import axe from 'axe-core';
 import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core';
 
+/** Chromium without its user interface, which takes half the CPU time. */
+const PROGRAM = 'chromium-headless-shell';
 /** Timeout of the browser's start, and of each wait for the page. */
 const TIMEOUT_MS = 90_000;
 /** Rules that make every host name except loopback unknown to the browser. */
@@ -20,7 +22,7 @@ export interface Tab {
 
 /** Checks whether chromium is installed. */
 export function hasBrowser(): boolean {
-  return spawnSync('sh', ['-c', 'command -v chromium']).status === 0;
+  return spawnSync('sh', ['-c', `command -v ${PROGRAM}`]).status === 0;
 }
 
 /**
@@ -36,7 +38,7 @@ export async function launchBrowser(
   const folder = mkdtempSync(join(tmpdir(), 'weft-browser-'));
   const executablePath = join(folder, 'chromium');
   const enter = netns === undefined ? '' : `nsenter --net=/run/netns/${netns}`;
-  writeFileSync(executablePath, `#!/bin/sh\nexec ${enter} chromium "$@"\n`, { mode: 0o755 });
+  writeFileSync(executablePath, `#!/bin/sh\nexec ${enter} ${PROGRAM} "$@"\n`, { mode: 0o755 });
   try {
     // Playwright adds --no-sandbox, which root needs, and talks to the browser through a pipe.
     const rules = Object.entries(hosts).map(([name, address]) => `MAP ${name} ${address}`);
