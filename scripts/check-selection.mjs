@@ -5,7 +5,7 @@
 // helper needs only the framework's types. Shared tests run if a selected test imports them.
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { SUITES } from './suites.mjs';
+import { CLUSTER_GROUPS, SUITES } from './suites.mjs';
 import { assignFiles, expand, importsOf, listTests, matching } from './test-plan.mjs';
 
 const FOLDERS = ['test', 'src', 'bench', 'demo'];
@@ -33,7 +33,8 @@ const unselected = FOLDERS.filter((folder) => existsSync(folder))
 const problems = unselected.map(
   (file) => `${file}: no suite runs this test: expected the name test/**/*.test.ts`,
 );
-for (const [name, { files = [], repeats = [], shares = [] }] of Object.entries(SUITES)) {
+const tables = { ...SUITES, CLUSTER_GROUPS: { files: CLUSTER_GROUPS.flat() } };
+for (const [name, { files = [], repeats = [], shares = [] }] of Object.entries(tables)) {
   for (const pattern of expand([...files, ...repeats, ...shares])) {
     if (matching(tests, [pattern]).length > 0) continue;
     problems.push(`scripts/suites.mjs: ${name} names ${pattern}: expected a matching test file`);

@@ -96,6 +96,27 @@ const SLOW_FILES = [
 ];
 
 /**
+ * Groups of system tests that borrow a cluster in turn. Each group runs in one process, in the order
+ * of its paths. A file inherits the cluster of the file before it, if both ask for the same shape.
+ */
+export const CLUSTER_GROUPS = [
+  [
+    'e2e/{cluster/ssh,diagnostics/capture,http/own-certificates,http/visibility,network/ipv6}',
+    'e2e/services/{canary,deployment,in-force,logs,proxies,scaling,service-flags,service-run,stack}',
+  ],
+  [
+    'e2e/cni/cni-plugin',
+    'e2e/network/{encrypted,multicast,traffic-rules}',
+    'e2e/services/{ejections,floating-failover}',
+  ],
+  ['e2e/network/idle-connections', 'e2e/services/lost-tasks'],
+  [
+    'e2e/docker/docker-{forwarding,network,tasks}',
+    'e2e/docker/{host-config,labels,private-registry}',
+  ],
+];
+
+/**
  * Suites by name. A pattern is a path below `test` without `.test.ts`, and may have `*` and `{a,b}`.
  *
  * - `files`: patterns of the suite's own files. A file belongs to the first suite that matches.
@@ -104,7 +125,6 @@ const SLOW_FILES = [
  * - `sharedSeconds`: target duration of such a process, which loads and optimizes its modules once.
  * - `runs`: `always` for `npm test`, `ci` for the rest of `--all`. Other suites run only on request.
  * - `stage`: a stage of `test-plan.mjs`. By default, nothing runs beside a file.
- * - `together`: true to run all files in one process, in the order of their paths.
  * - `variants`: environment variables. Each file runs once per entry.
  * - `programs`, `install`: further Debian programs, and a function that installs anything else.
  * - `run`: replaces the runner. Takes the files and the remaining arguments; returns the exit status.
@@ -248,7 +268,7 @@ export const SUITES = {
     about: 'system tests with three managers, which get more CPU time than the tests beside them',
     files: [
       'e2e/agent/upgrade',
-      'e2e/cluster/{address-change-managers,address-renumbering,existing-etcd}',
+      'e2e/cluster/{address-change-managers,existing-etcd}',
       'e2e/cluster/{host-replacement,manager-chaos,recovery}',
       'e2e/sites/three-sites',
     ],
@@ -269,20 +289,6 @@ export const SUITES = {
     ],
     runs: 'ci',
     stage: 'preferred',
-  },
-  'shared-cluster': {
-    about: 'system tests without faults, which borrow one cluster in turn',
-    files: [
-      'e2e/cluster/ssh',
-      'e2e/diagnostics/capture',
-      'e2e/http/own-certificates',
-      'e2e/http/visibility',
-      'e2e/network/ipv6',
-      'e2e/services/{canary,deployment,in-force,logs,scaling,service-run,stack}',
-    ],
-    runs: 'ci',
-    stage: 'parallel',
-    together: true,
   },
   system: {
     about: 'system tests with agents on several hosts',

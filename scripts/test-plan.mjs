@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
-import { SUITES } from './suites.mjs';
+import { CLUSTER_GROUPS, SUITES } from './suites.mjs';
 
 /** Assumed duration of a file without a record. A new system test thus starts early. */
 const UNRECORDED_SECONDS = { shared: 0.5, other: 120 };
@@ -96,11 +96,13 @@ export function planPool(suites, durations, cores = availableParallelism()) {
   ];
 }
 
-function ownJobs({ name, files, shares, variants = [{}], timeoutSeconds, together }, durations) {
+function ownJobs({ name, files, shares, variants = [{}], timeoutSeconds }, durations) {
   const shared = matching(files, shares);
   const own = files.filter((file) => !shared.includes(file));
-  const groups = together && own.length > 0 ? [own] : own.map((file) => [file]);
-  return groups.flatMap((group) => {
+  const groupOf = (file) => CLUSTER_GROUPS.find((group) => matching([file], group).length > 0);
+  const groups = new Set(own.map((file) => groupOf(file) ?? file));
+  return [...groups].flatMap((key) => {
+    const group = Array.isArray(key) ? matching(own, key) : [key];
     const seconds = group.reduce(
       (sum, file) => sum + (durations[file] ?? UNRECORDED_SECONDS.other),
       0,

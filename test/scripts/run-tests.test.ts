@@ -43,6 +43,17 @@ test('the fault run has the machine to itself, and three managers get room', asy
   });
 });
 
+test('files that borrow one cluster share a process, once per engine', async (t) => {
+  const [exec, ...borrowers] = ['exec', 'host-config', 'labels'].map(
+    (name) => `test/e2e/docker/${name}.test.ts`,
+  );
+  const jobs = plan('--all', exec!, ...borrowers).flatMap((stage) => stage.jobs);
+  t.strictSame(
+    jobs.map(({ files }) => files),
+    [borrowers, borrowers, [exec], [exec]],
+  );
+});
+
 test('--seed takes an integer or draws one', async (t) => {
   // The unknown file ends the run before it installs anything.
   const run = (seed: string) =>

@@ -21,7 +21,7 @@ export function seededRandom(seed: number = SEED): Random {
     mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61);
     return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
   };
-  return { next, bytes: (length) => Uint8Array.from({ length }, () => Math.floor(next() * 256)) };
+  return { next, bytes: (length) => new Uint8Array(length).map(() => Math.floor(next() * 256)) };
 }
 
 /** Creates a replacement for Node's `randomBytes`, which is fast enough for megabytes. */

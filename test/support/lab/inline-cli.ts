@@ -10,7 +10,7 @@ import type { Output } from './lab.ts';
 
 /** Pattern of the commands that change a cluster through the agent's socket alone. */
 const CHANGES =
-  /^(init|join|join-token|leave|update|gossip key|stack (deploy|rm)|(network|node|service) (create|update|scale|rm))( |$)/;
+  /^(init|join|join-token|leave|update|gossip key|http (enable|disable)|stack (deploy|rm)|(network|node|service) (create|update|scale|rollback|rm))( |$)/;
 /** Pattern of the commands that only read from the agent's socket, and so need no lab host. */
 const ONLY_ASKS = /^(status|endpoints|flows|\w+ (ls|ps|inspect|logs|members|status))( |$)/;
 
