@@ -22,7 +22,7 @@ const NODES = 3;
 const REPLICAS = 6;
 const REPLICAS_SCALED = 12;
 /** Delay before the memory measurement, so that both clusters are idle. */
-const REST_MS = 20_000;
+const REST_MS = 30_000;
 
 const MEMORY_ROWS = ['node-memory', 'node-memory-manager', 'node-memory-worker'] as const;
 const SCALE_ROWS = [`create${REPLICAS}`, `scale${REPLICAS}-${REPLICAS_SCALED}`] as const;

@@ -15,7 +15,7 @@ import { type Row, row } from '../rows.ts';
 import { agents, plainTasks } from '../weft.ts';
 
 /** Delay without traffic after which an agent counts as idle. */
-export const REST_SECONDS = 15;
+export const REST_SECONDS = 30;
 /** Duration of the first load, which grows the buffers to their full size. */
 const WARM_UP_SECONDS = 5;
 /**

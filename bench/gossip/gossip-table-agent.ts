@@ -17,7 +17,7 @@ const SUBNET = '10.64.0.0/14';
  */
 const FIRST_ADDRESS = '10.65.0.0';
 const POLL_MS = 100;
-const REST_MS = 15_000;
+const REST_MS = 30_000;
 const APPLIED_MS_MAX = 120_000;
 const PING_COUNT = 3_000;
 const PING_EVERY_SECONDS = 0.01;
