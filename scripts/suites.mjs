@@ -97,7 +97,7 @@ const SLOW_FILES = [
 
 /**
  * Groups of system tests that borrow a cluster in turn. Each group runs in one process, in the order
- * of its paths. A file inherits the cluster of the file before it, if both ask for the same shape.
+ * of its paths. A file inherits the cluster that the file before it has borrowed, if it fits.
  */
 export const CLUSTER_GROUPS = [
   [

@@ -7,6 +7,8 @@ import { CLUSTER_GROUPS, SUITES } from './suites.mjs';
 
 /** Assumed duration of a file without a record. A new system test thus starts early. */
 const UNRECORDED_SECONDS = { shared: 0.5, other: 120 };
+/** Timeout of the process in which several files share a cluster. */
+const GROUP_TIMEOUT_SECONDS = 1_800;
 /** Maximum number of cores in use. Each system test runs several agents, which need memory. */
 const CORES_MAX = 8;
 /** Idle seconds in a row that show that the running tests mostly wait. */
@@ -107,7 +109,14 @@ function ownJobs({ name, files, shares, variants = [{}], timeoutSeconds }, durat
       (sum, file) => sum + (durations[file] ?? UNRECORDED_SECONDS.other),
       0,
     );
-    return variants.map((env) => ({ files: group, suite: name, env, timeoutSeconds, seconds }));
+    const timeout = group.length > 1 ? GROUP_TIMEOUT_SECONDS : timeoutSeconds;
+    return variants.map((env) => ({
+      files: group,
+      suite: name,
+      env,
+      timeoutSeconds: timeout,
+      seconds,
+    }));
   });
 }
 

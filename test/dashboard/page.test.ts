@@ -14,7 +14,7 @@ import { edgeOf, healthyCluster, noCluster, renamed, withFaults } from './sample
 import { SimulatedAgent } from './simulated-agent.ts';
 import { stackCluster } from './stack-cluster.ts';
 
-const OPTIONS = { skip: !hasBrowser() && 'needs chromium', timeout: 600_000 };
+const OPTIONS = { skip: !hasBrowser() && 'needs chromium-headless-shell', timeout: 600_000 };
 const LAPTOP = { width: 1440, height: 820 };
 const PHONE = { width: 400, height: 800 };
 /** Number of updates whose cost the test prints. */

@@ -25,8 +25,8 @@ export function seededRandom(seed: number = SEED): Random {
 }
 
 /** Creates a replacement for Node's `randomBytes`, which is fast enough for megabytes. */
-export function seededBytes(): (length: number) => Buffer {
-  const key = hash('sha256', String(SEED), 'buffer');
+export function seededBytes(seed: number = SEED): (length: number) => Buffer {
+  const key = hash('sha256', String(seed), 'buffer');
   const stream = createCipheriv('aes-256-ctr', key, Buffer.alloc(16));
   return (length) => stream.update(Buffer.alloc(length));
 }

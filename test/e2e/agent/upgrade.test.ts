@@ -112,12 +112,12 @@ async function setUp(t: Test, lab: Lab, release: string, managers: number): Prom
       ...['service', 'create', '--name', 'caller', '--runtime', 'process', '--network', 'app'],
       ...['--detach', '--constraint', 'node.hostname==host3', 'sleep', 'infinity'],
     ),
-    manager.weft(
-      ...['service', 'create', '--detach', '--name', 'echo', '--runtime', 'process'],
-      ...['--network', 'app', '--replicas', `${echoReplicas}`],
-      ...['--publish', `${PUBLISHED_ECHO}:${ECHO_PORT}`, ...ECHO_SERVER],
-    ),
   ]);
+  await manager.weft(
+    ...['service', 'create', '--detach', '--name', 'echo', '--runtime', 'process'],
+    ...['--network', 'app', '--replicas', `${echoReplicas}`],
+    ...['--publish', `${PUBLISHED_ECHO}:${ECHO_PORT}`, ...ECHO_SERVER],
+  );
   await runningTasks(cluster, 'echo', echoReplicas, START_TIMEOUT_MS);
   const features = created ? await FeatureProbe.start(cluster, created) : undefined;
   const entrances = await openEntrances(cluster, outside, urls);

@@ -37,11 +37,12 @@ function namesOf(agents: readonly LabAgent[]): readonly string[] {
 
 async function allShow(agents: readonly LabAgent[], nodes: readonly LabAgent[]): Promise<void> {
   const expected = namesOf(nodes).join();
+  const deadlineMs = performance.now() + WAIT_MS;
   for (const agent of agents) {
     await eventually(
       `${agent.host.name} shows only the endpoints of ${expected}`,
       async () => (await nodesShown(agent)).join() === expected || undefined,
-      WAIT_MS,
+      deadlineMs - performance.now(),
     );
   }
 }

@@ -134,8 +134,12 @@ async function trouble(
       return await begin(lab, victim);
     };
     if (isQuorumLost) done['two managers at once'] = (done['two managers at once'] ?? 0) + 1;
-    const ends = await ledger.interrupt(() => Promise.all([...victims].map(hit)));
-    await delay(500 + random.next() * 6_000);
+    const ends = await ledger.interrupt(async () => {
+      const repairs = await Promise.all([...victims].map(hit));
+      await delay(500); // A full disk or a clock jump strikes only the following writes.
+      return repairs;
+    });
+    await delay(random.next() * 6_000);
     for (const end of ends) await end();
     await delay(random.next() * 2_000);
   }

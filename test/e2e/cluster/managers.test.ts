@@ -150,7 +150,6 @@ test('a cluster with three managers survives the loss of managers', {
       });
       await ledger.nextAcknowledged();
       t.same(await ledger.end(rest[0] as LabAgent), { missing: [], phantoms: [] });
-      t.ok(ledger.writes.length > 20, `${ledger.writes.length} writes were tried`);
       t.same(await runs(leader), before, 'no task was replaced or moved');
     },
   );

@@ -35,6 +35,7 @@ async function allSee(
   names: readonly string[],
   state: string,
 ): Promise<void> {
+  const deadlineMs = performance.now() + WAIT_MS;
   // Each look at a serf agent starts a process, so the weft nodes, which come last, do the waiting.
   for (const observer of observers.toReversed()) {
     let seen = '';
@@ -44,7 +45,7 @@ async function allSee(
       return names.every((name) => known.get(name)?.state === state) || undefined;
     };
     const what = `${observer.name} sees ${names.join()} ${state}`;
-    await eventually(what, holds, WAIT_MS).catch((error: Error) => {
+    await eventually(what, holds, deadlineMs - performance.now()).catch((error: Error) => {
       throw new Error(`${error.message}; it sees ${seen}`, { cause: error });
     });
   }

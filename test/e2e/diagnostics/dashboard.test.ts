@@ -46,7 +46,7 @@ interface Scene extends Cluster {
 }
 
 test('the dashboard follows a real cluster', {
-  skip: (!canMakeLab() && 'needs root') || (!hasBrowser() && 'needs chromium'),
+  skip: (!canMakeLab() && 'needs root') || (!hasBrowser() && 'needs chromium-headless-shell'),
   timeout: 900_000,
 }, async (t) => {
   const lab = new Lab();

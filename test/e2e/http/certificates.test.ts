@@ -89,7 +89,7 @@ test('the leader obtains and renews certificates', {
     });
   });
 
-  const skip = !hasBrowser() && 'needs chromium';
+  const skip = !hasBrowser() && 'needs chromium-headless-shell';
   await t.test('Chromium loads a site over HTTP/2', { skip }, async (t) => {
     const browser = await launchBrowser(outside.netns, { [SITE]: address });
     t.teardown(() => browser.close());

@@ -12,7 +12,6 @@ import { canMakeLab, Lab, type LabHost, type Output } from '../../support/lab/la
 import { Lines } from '../../support/lab/lines.ts';
 import {
   ECHO_PORT,
-  HTTP_PORT,
   type PlacedTask,
   runningTasks,
   SERVER_COMMAND,
@@ -274,7 +273,7 @@ async function isIsolated(t: Test, setup: Setup, on: Served, other: Served): Pro
   const checks = [box, outsider.netns].flatMap((from) =>
     [task.address, on.vips.vip, on.vips.gateway].map(async (address) => {
       t.notOk(await pings(lab, from, address, 1), `${from} does not reach ${address}`);
-      t.equal(await ask(setup, from, 'tcp', address, HTTP_PORT), null);
+      t.equal(await ask(setup, from, 'tcp', address, ECHO_PORT), null);
     }),
   );
   await Promise.all(checks);

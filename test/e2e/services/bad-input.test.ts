@@ -175,10 +175,8 @@ test('invalid user input is refused with a clear message', {
         ],
       ];
     for (const [what, agent, args, says] of cases) {
-      const found = await agent.weft(...args).then(
-        () => undefined,
-        (error: Refusal) => error,
-      );
+      const command = [process.execPath, WEFT, '-H', `unix://${agent.socket}`, ...args];
+      const found = await refusal(lab, agent.host, command);
       t.match(found, { code: 1, stdout: '', stderr: says }, `${what}: ${found?.stderr.trim()}`);
       t.notMatch(found?.stderr, /\n\s+at /, 'no stack trace');
     }

@@ -17,8 +17,7 @@ import { Load } from '../../support/traffic/load.ts';
 const SERVER = new URL('../../support/traffic/version-server.mjs', import.meta.url).pathname;
 const STEP_MS = 240_000;
 const REQUESTS = 1_000;
-/** Requests per second. Four steps of `blog` and the scale-down each wait 20 s for the proxy. */
-const RATE = REQUESTS / (5 * 20);
+const RATE = 12;
 const POLL_MS = 500;
 
 function labelsOf(name: string): string[] {

@@ -1,17 +1,13 @@
 // Helpers for tests of the network driver. The helpers start containers on cluster networks, check
 // connectivity, and check for leftovers.
+
 import { readFileSync } from 'node:fs';
 import type { Test } from 'tap';
 import { eventually } from '../lab/cluster.ts';
-import { Lab } from '../lab/lab.ts';
+import type { Lab } from '../lab/lab.ts';
 import { DockerError } from './docker-command.ts';
 import { BUSYBOX_IMAGE } from './docker-images.ts';
-import {
-  type EngineCluster,
-  type EngineHost,
-  startEngineCluster,
-  stopEngines,
-} from './engine-hosts.ts';
+import type { EngineHost } from './engine-hosts.ts';
 
 /**
  * Timeout of a docker command. The engine retries an absent driver for 15 s, and `docker rm` calls
@@ -113,16 +109,4 @@ export async function nothingLeft(t: Test, lab: Lab, hosts: readonly EngineHost[
       (await endpoints(host)).length === 0 ? true : undefined,
     );
   }
-}
-
-/** Starts a cluster of hosts with engines. Test teardown stops the hosts. */
-export async function startHosts(t: Test, count: number): Promise<EngineCluster> {
-  const lab = new Lab();
-  const cluster = await startEngineCluster(lab, count, options);
-  t.teardown(async () => {
-    if (!t.passing()) for (const { agent } of cluster.hosts) t.comment(agent.log.slice(-5_000));
-    await stopEngines(cluster.hosts);
-    await lab.close();
-  });
-  return cluster;
 }

@@ -1,9 +1,11 @@
 // Lends one cluster with engines to the tests of a process, in turn.
+
 import { t as root, type Test } from 'tap';
-import { eventually, type LabAgent } from '../lab/cluster.ts';
+import { eventually } from '../lab/cluster.ts';
 import { inForce } from '../lab/in-force.ts';
 import { Lab, type LabHost } from '../lab/lab.ts';
 import { statusOf } from '../lab/services.ts';
+import { removeAll } from '../lab/shared-cluster.ts';
 import { BUSYBOX_IMAGE } from './docker-images.ts';
 import { type EngineCluster, startEngineCluster, stopEngines } from './engine-hosts.ts';
 
@@ -86,17 +88,4 @@ async function removeObjects({ manager, hosts }: EngineCluster): Promise<true | 
   }
   for (const kind of ['networks', 'secrets', 'configs']) left += await removeAll(manager, kind);
   return left === 0 || undefined;
-}
-
-/** @returns the number of removed objects */
-async function removeAll({ api }: LabAgent, kind: string): Promise<number> {
-  const objects = (await api.json('GET', `/${kind}`)) as readonly {
-    readonly ID?: string;
-    readonly Id?: string;
-    readonly Ingress?: boolean;
-    readonly Scope?: string;
-  }[];
-  const own = objects.filter(({ Ingress, Scope }) => !Ingress && Scope !== 'local');
-  for (const { ID, Id } of own) await api.json('DELETE', `/${kind}/${ID ?? Id}`);
-  return own.length;
 }

@@ -134,13 +134,15 @@ async function removeObjects({ lab, manager, agents }: Cluster): Promise<void> {
   });
 }
 
-async function removeAll({ api }: LabAgent, kind: string): Promise<void> {
+/** @returns the number of removed objects */
+export async function removeAll({ api }: LabAgent, kind: string): Promise<number> {
   const objects = (await api.json('GET', `/${kind}`)) as readonly {
     readonly ID?: string;
     readonly Id?: string;
     readonly Ingress?: boolean;
+    readonly Scope?: string;
   }[];
-  for (const { ID, Id, Ingress } of objects) {
-    if (!Ingress) await api.json('DELETE', `/${kind}/${ID ?? Id}`);
-  }
+  const own = objects.filter(({ Ingress, Scope }) => !Ingress && Scope !== 'local');
+  for (const { ID, Id } of own) await api.json('DELETE', `/${kind}/${ID ?? Id}`);
+  return own.length;
 }

@@ -220,7 +220,7 @@ function frames(device: string, count: number, next: () => Uint8Array, random: R
 }
 
 async function perform(storm: Storm): Promise<number> {
-  const random = { ...seededRandom(storm.seed), bytes: seededBytes() };
+  const random = { ...seededRandom(storm.seed), bytes: seededBytes(storm.seed) };
   switch (storm.kind) {
     case 'vxlan': {
       const next = hostileVxlan(storm.vni, storm.addresses, random);
