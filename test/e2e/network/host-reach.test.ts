@@ -270,10 +270,13 @@ async function isIsolated(t: Test, setup: Setup, on: Served, other: Served): Pro
     box,
   );
   t.ok(await pings(lab, box, '192.168.77.1', 10));
+  const connect = (from: string, address: string, seconds: number) =>
+    lab.exec(from, ['timeout', `${seconds}`, 'bash', '-c', `: <>/dev/tcp/${address}/${ECHO_PORT}`]);
+  await t.resolves(connect(agent.host.netns, task.address, 30), 'the host itself connects');
   const checks = [box, outsider.netns].flatMap((from) =>
     [task.address, on.vips.vip, on.vips.gateway].map(async (address) => {
       t.notOk(await pings(lab, from, address, 1), `${from} does not reach ${address}`);
-      t.equal(await ask(setup, from, 'tcp', address, ECHO_PORT), null);
+      await t.rejects(connect(from, address, 1.5), `${from} cannot connect to ${address}`);
     }),
   );
   await Promise.all(checks);
