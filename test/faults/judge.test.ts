@@ -209,6 +209,10 @@ test('1: a connection waits only as long as an outage and TCP explain', async (t
   t.same(brokenBy(restart, long('unanswered', 10.2, 50.2)), [1], 'it never answers again');
   t.same(brokenBy(restart, long('late', 30, 34.7)), [1], 'a slow recovery');
   t.same(brokenBy(restart, long('late', 10, 29), long('late', 29.2, 49)), [1], 'a second delay');
+  const probed = long('late', 29.2, 35);
+  t.same(brokenBy(restart, long('late', 10, 29), probed), [], 'TCP expects a long round trip');
+  t.same(brokenBy(restart, long('late', 10, 29, { sourcePort: 2 }), probed), [1]);
+  t.same(brokenBy(restart, long('late', 10, 31), long('late', 31.2, 37)), [1], 'on a free path');
   t.same(
     brokenBy(fault('power-cut', 'host2', 10, 12), long('broken', 10, 50)),
     [1],

@@ -64,6 +64,7 @@ export class Timeline {
   readonly removalMs: number;
   readonly #tasksById: ReadonlyMap<string | undefined, TaskLife>;
   readonly #entriesByPort = new Map<string, Set<string>>();
+  readonly #delaysByConnection = new Map<string, Span[]>();
   readonly #gaps: ReadonlyMap<string, Gaps>;
 
   constructor(history: readonly Event[]) {
@@ -82,6 +83,10 @@ export class Timeline {
     this.#tasksById = new Map(this.tasks.map((task) => [task.id, task]));
     this.#gaps = new Map(this.plan.services.map(({ name }) => [name, this.#findGaps(name)]));
     for (const exchange of eventsOf(history, 'exchange')) {
+      if (exchange.style === 'long' && exchange.outcome === 'late') {
+        const delay = { fromMs: exchange.askedMs, toMs: exchange.atMs };
+        this.#delaysByConnection.set(connectionOf(exchange), [...this.delaysOf(exchange), delay]);
+      }
       if (exchange.route.node === undefined) continue;
       const entries = this.#entriesByPort.get(portOf(exchange)) ?? new Set();
       this.#entriesByPort.set(portOf(exchange), entries.add(exchange.route.node));
@@ -91,6 +96,11 @@ export class Timeline {
   /** Returns the nodes at whose published port the client of an exchange has used its source port. */
   entriesOfPort(exchange: Exchange): string[] {
     return [...(this.#entriesByPort.get(portOf(exchange)) ?? [])];
+  }
+
+  /** Returns the waits for all late answers on the connection of an exchange. */
+  delaysOf(exchange: Exchange): readonly Span[] {
+    return this.#delaysByConnection.get(connectionOf(exchange)) ?? [];
   }
 
   service(name: string): ServicePlan | undefined {
@@ -206,6 +216,10 @@ export class Timeline {
 
 function portOf({ client, sourcePort, route }: Exchange): string {
   return `${client} ${sourcePort} ${route.family} ${route.port}`;
+}
+
+function connectionOf(exchange: Exchange): string {
+  return `${portOf(exchange)} ${exchange.route.host} ${exchange.openedMs}`;
 }
 
 /** Returns the time in which a task must take new connections. No event marks a drain's start. */

@@ -119,9 +119,21 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
       isNew &&
       detours.some((span) => isWithin(free.fromMs, { ...span, fromMs: span.fromMs - FLIGHT_MS }));
     const patienceMs = isDiverted ? REACTION_MS : ANSWER_MS;
-    const allowedMs = isDead && waitedMs === 0 ? FLIGHT_MS : backoff * waitedMs + patienceMs;
+    const probeMs = waitedMs > 0 ? lossProbeMs(timeline, exchange) - waitedMs : 0;
+    const resentMs = Math.max(backoff * waitedMs, probeMs);
+    const allowedMs = isDead && waitedMs === 0 ? FLIGHT_MS : resentMs + patienceMs;
     return free.toMs - free.fromMs - coveredMs(free, timeline.stalls) > allowedMs;
   });
+}
+
+/**
+ * Returns the time after which TCP repeats a message that directly follows a late answer. An eighth of
+ * that delay enters the smoothed round trip (RFC 6298), and a loss probe waits for two (RFC 8985).
+ */
+function lossProbeMs(timeline: Timeline, exchange: Exchange): number {
+  const justBefore = { fromMs: exchange.askedMs - FLIGHT_MS, toMs: exchange.askedMs };
+  const delay = timeline.delaysOf(exchange).find(({ toMs }) => isWithin(toMs, justBefore));
+  return delay === undefined ? 0 : (delay.toMs - delay.fromMs) / 4;
 }
 
 /** Checks whether an idle connection has outlived its task, although its path was free. */
