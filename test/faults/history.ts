@@ -121,6 +121,8 @@ export type Event =
       | {
           readonly kind: 'started';
           readonly task: string;
+          /** Slot of a server. */
+          readonly slot?: string;
           readonly service: string;
           readonly node: string;
         }
@@ -166,7 +168,8 @@ export type Event =
           readonly kind: 'ejection';
           readonly node: string;
           readonly service: string;
-          readonly task?: string | undefined;
+          /** ID of the task. An older agent logs only `SERVICE.SLOT`. */
+          readonly task: string;
           readonly untilMs: number;
         }
       | { readonly kind: 'census'; readonly counts: readonly Count[] }

@@ -57,7 +57,7 @@ const UPDATE: Operation = { kind: 'update', service: 'web', order: 'stop-first' 
 
 function task(id: string, service: string, node: string, at = 0): Event[] {
   return [
-    { kind: 'started', atMs: at * 1_000, task: id, service, node },
+    { kind: 'started', atMs: at * 1_000, task: id, slot: id.slice(-1), service, node },
     { kind: 'ready', atMs: at * 1_000, task: id, addresses: [`address of ${id}`] },
   ];
 }
@@ -213,6 +213,10 @@ test('1: a connection waits only as long as an outage and TCP explain', async (t
   t.same(brokenBy(restart, long('late', 10, 29), probed), [], 'TCP expects a long round trip');
   t.same(brokenBy(restart, long('late', 10, 29, { sourcePort: 2 }), probed), [1]);
   t.same(brokenBy(restart, long('late', 10, 31), long('late', 31.2, 37)), [1], 'on a free path');
+  const twice = [fault('sigterm', 'host2', 10, 28), fault('sigstop', 'host2', 29, 30)];
+  t.same(brokenBy(twice, long('late', 10, 29), probed), [1], 'another outage loses the message');
+  const cut = fault('partition', 'host2', 10, 25);
+  t.same(brokenBy(cut, long('late', 10, 29), probed), [1], 'no answer has waited for an agent');
   t.same(
     brokenBy(fault('power-cut', 'host2', 10, 12), long('broken', 10, 50)),
     [1],
@@ -475,6 +479,8 @@ test('4: a sticky client keeps a living task', async (t) => {
   const ejection = { kind: 'ejection', node: 'host1', service: 'sticky', atMs: 10_000 } as const;
   const ejected = { ...ejection, task: 'sticky2', untilMs: 25_000 };
   t.same(brokenBy(home, detour, { ...ejected, task: 'sticky3' }), [4], 'another task is ejected');
+  t.same(brokenBy(home, detour, { ...ejected, task: 'sticky.2' }), [], 'by an older agent');
+  t.same(brokenBy(home, detour, { ...ejected, task: 'sticky.3' }), [4], 'another slot');
   t.same(brokenBy(home, ejected, visits('sticky3', 10, 25), visits('sticky2', 25, 40)), []);
   t.same(
     brokenBy(home, ejected, visits('sticky3', 10, 40)),

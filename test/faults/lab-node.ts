@@ -19,6 +19,7 @@ const SUPERVISION_MS = 200;
 
 interface EjectionLine {
   readonly service: string;
+  readonly task: string;
   readonly taskId?: string;
   readonly until: string;
 }
@@ -123,7 +124,12 @@ export class LabNode {
     agent.onLog = (line) => {
       appendFileSync(this.logPath, `${line}\n`);
       if (line.includes('"backend is ejected"')) {
-        const { service, taskId: task, until } = JSON.parse(line) as EjectionLine;
+        const {
+          service,
+          task: name,
+          taskId: task = name,
+          until,
+        } = JSON.parse(line) as EjectionLine;
         const untilMs = nowMs() + Date.parse(until) - Date.now();
         this.#journal.record({ kind: 'ejection', node: this.name, service, task, untilMs });
       }

@@ -110,3 +110,8 @@ function findAbsences(history: readonly Event[], { nodes }: Plan): Absence[] {
   });
   return [...planned, ...faults];
 }
+
+/** Checks whether the host keeps running, so that packets wait for its agent. */
+export function lacksOnlyAgent({ cause }: Outage): boolean {
+  return GRACE_MS[cause] === ANNOUNCED_RESTART_MS || GRACE_MS[cause] === SILENT_AGENT_MS;
+}

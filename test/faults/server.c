@@ -6,7 +6,7 @@
 // Answers each message `NUMBER CLIENT SENT_MS` on TCP or UDP port 7 with `TASK` and the message.
 // Answers `GET /NUMBER/CLIENT/SENT_MS` with the same text as a body, and names its service.
 // Appends the events of history.ts to JOURNAL. Exits at SIGTERM without any grace of its own, so
-// that only weft's drain protects the requests. TASK, SERVICE and NODE come from the environment.
+// that only weft's drain protects the requests. The environment has TASK, SLOT, SERVICE and NODE.
 // VOLUME_FILE, if set, names a file on a volume, which the task locks and appends one byte to.
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -152,7 +152,8 @@ int main(int count, char **arguments)
 	sigaddset(&signals, SIGTERM);
 	sigprocmask(SIG_BLOCK, &signals, NULL);
 	stop = watch(must(signalfd(-1, &signals, 0), "signalfd"));
-	record("started", ",\"service\":\"%s\",\"node\":\"%s\"", getenv("SERVICE"), getenv("NODE"));
+	record("started", ",\"slot\":\"%s\",\"service\":\"%s\",\"node\":\"%s\"", getenv("SLOT"),
+	       getenv("SERVICE"), getenv("NODE"));
 	if (getenv("VOLUME_FILE"))
 		use_volume(getenv("VOLUME_FILE"));
 	due_ms = now_ms() + atoi(arguments[3]);

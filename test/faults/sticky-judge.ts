@@ -57,7 +57,7 @@ function follow(timeline: Timeline, visits: readonly Exchange[]) {
   const guessesAbout = (task: TaskLife) =>
     [
       ...ejections.filter(
-        (one) => one.service === route.service && (one.task ?? task.id) === task.id,
+        (one) => one.task === task.id || one.task === `${task.service}.${task.slot}`,
       ),
       ...suspicions
         .filter(({ peer }) => peer === task.node)

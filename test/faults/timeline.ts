@@ -23,6 +23,7 @@ const CHANGE_OF_MODE_MS = 6_000;
 /** Life of a task. A time that has not come is {@link NEVER}. */
 export interface TaskLife {
   readonly id: string;
+  readonly slot?: string | undefined;
   readonly service: string;
   readonly node: string;
   readonly addresses: readonly string[];
@@ -194,7 +195,8 @@ export class Timeline {
     const [ready, crashed] = [byTask('ready'), byTask('crashed')];
     const [signalled, vanished] = [byTask('signalled'), byTask('vanished')];
     const cuts = eventsOf(this.history, 'fault').filter(({ fault }) => fault.kind === 'power-cut');
-    return eventsOf(this.history, 'started').map(({ task: id, service, node, atMs: startedMs }) => {
+    return eventsOf(this.history, 'started').map((started) => {
+      const { task: id, slot, service, node, atMs: startedMs } = started;
       // A task can still start while the processes of its host are being killed.
       const cut = cuts.find(
         ({ fault, beganMs }) => fault.node === node && startedMs < beganMs + fault.durationMs,
@@ -209,7 +211,7 @@ export class Timeline {
         );
       const { addresses = [], atMs: readyMs = NEVER } = ready.get(id) ?? {};
       const lostMs = endedMs === killedMs ? killedMs : (loss?.fromMs ?? NEVER);
-      return { id, service, node, addresses, startedMs, readyMs, endedMs, lostMs };
+      return { id, slot, service, node, addresses, startedMs, readyMs, endedMs, lostMs };
     });
   }
 }
@@ -225,7 +227,7 @@ function connectionOf(exchange: Exchange): string {
 /** Returns the time in which a task must take new connections. No event marks a drain's start. */
 export function dutyOf({ readyMs, endedMs, lostMs, stoppedBy }: TaskLife): Span {
   const drainedMs = stoppedBy
-    ? Math.max(stoppedBy.beganMs, endedMs - DRAIN_MS - PLANNED_PROXY_DELAY_MS - REACTION_MS)
+    ? Math.max(stoppedBy.beganMs, endedMs - DRAIN_MS - PLANNED_PROXY_DELAY_MS)
     : endedMs;
   return { fromMs: readyMs, toMs: Math.min(lostMs, drainedMs) };
 }

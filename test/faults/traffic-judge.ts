@@ -3,7 +3,7 @@
 import { ANSWER_MS, DRAIN_MS, REACTION_MS } from './bounds.ts';
 import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
 import type { Exchange } from './history.ts';
-import { isPlanned, lossOf } from './outages.ts';
+import { isPlanned, lacksOnlyAgent, lossOf } from './outages.ts';
 import { SMALL_BACKLOG } from './plan.ts';
 import {
   coveredMs,
@@ -119,7 +119,7 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
       isNew &&
       detours.some((span) => isWithin(free.fromMs, { ...span, fromMs: span.fromMs - FLIGHT_MS }));
     const patienceMs = isDiverted ? REACTION_MS : ANSWER_MS;
-    const probeMs = waitedMs > 0 ? lossProbeMs(timeline, exchange) - waitedMs : 0;
+    const probeMs = lossProbeMs(timeline, exchange, path) - waitedMs;
     const resentMs = Math.max(backoff * waitedMs, probeMs);
     const allowedMs = isDead && waitedMs === 0 ? FLIGHT_MS : resentMs + patienceMs;
     return free.toMs - free.fromMs - coveredMs(free, timeline.stalls) > allowedMs;
@@ -127,13 +127,17 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
 }
 
 /**
- * Returns the time after which TCP repeats a message that directly follows a late answer. An eighth of
- * that delay enters the smoothed round trip (RFC 6298), and a loss probe waits for two (RFC 8985).
+ * Returns the time after which TCP repeats a message that an agent's outage loses, if that outage has
+ * delayed the previous answer. An eighth of the delay enters the smoothed round trip (RFC 6298), and a
+ * loss probe waits for two (RFC 8985).
  */
-function lossProbeMs(timeline: Timeline, exchange: Exchange): number {
-  const justBefore = { fromMs: exchange.askedMs - FLIGHT_MS, toMs: exchange.askedMs };
+function lossProbeMs(timeline: Timeline, exchange: Exchange, path: Path): number {
+  const { askedMs } = exchange;
+  const justBefore = { fromMs: askedMs - FLIGHT_MS, toMs: askedMs };
   const delay = timeline.delaysOf(exchange).find(({ toMs }) => isWithin(toMs, justBefore));
-  return delay === undefined ? 0 : (delay.toMs - delay.fromMs) / 4;
+  if (delay === undefined) return 0;
+  const outages = path.outages.filter((one) => lacksOnlyAgent(one) && isWithin(askedMs, one));
+  return Math.max(0, ...outages.map((outage) => coveredMs(delay, [outage]) / 4));
 }
 
 /** Checks whether an idle connection has outlived its task, although its path was free. */

@@ -40,7 +40,12 @@ const NETWORK_OPTIONS = {
 /** Host numbers, on the underlay, of the floating addresses and of the outside clients. */
 const FLOATING_NUMBER = 200;
 const SOURCE_NUMBERS = [101, 102, 103, 104];
-const IDENTITY = ['TASK={{.Task.ID}}', 'SERVICE={{.Service.Name}}', 'NODE={{.Node.Hostname}}'];
+const IDENTITY = [
+  'TASK={{.Task.ID}}',
+  'SLOT={{.Task.Slot}}',
+  'SERVICE={{.Service.Name}}',
+  'NODE={{.Node.Hostname}}',
+];
 /** A fault may end a new task. A paused update would resume in the midst of a later step. */
 const UPDATE_CONFIG = {
   Parallelism: 1,
