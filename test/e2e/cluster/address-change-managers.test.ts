@@ -57,6 +57,7 @@ test('managers reconnect after their addresses change', { skip, timeout: 600_000
       const token = (await first.weft('join-token', '-q', 'worker')).stdout.trim();
       for (const agent of agents) hosts.remove(agent);
       for (const agent of agents) hosts.add(agent);
+      const deadlineMs = performance.now() + 120_000;
       for (const agent of agents) {
         const isAlone = async () => {
           const status = await agent.api.json('GET', '/weft/status').catch(() => ({}));
@@ -64,7 +65,11 @@ test('managers reconnect after their addresses change', { skip, timeout: 600_000
           const hasMoved = node?.advertiseAddress.startsWith(hosts.addressOf(agent));
           return (hasMoved && cluster?.connected === false) || undefined;
         };
-        await eventually(`${agent.host.name} has its new address and no session`, isAlone, 120_000);
+        await eventually(
+          `${agent.host.name} has its new address and no session`,
+          isAlone,
+          deadlineMs - performance.now(),
+        );
       }
       for (const agent of agents.slice(1)) {
         await agent.weft('join', '--token', token, `${hosts.addressOf(first)}:2377`);
