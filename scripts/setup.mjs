@@ -118,7 +118,7 @@ export function installPackages() {
   if (!hasPackages()) {
     say('installing npm packages');
     // Only the package "node" needs its install script, which installs the Node binary.
-    run('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund']);
+    run('npm', ['ci', '--prefer-offline', '--ignore-scripts', '--no-audit', '--no-fund']);
     run('npm', ['rebuild', 'node', '--ignore-scripts=false', '--no-audit', '--no-fund']);
     // A minimal Debian lacks this library, which Node 20 does not need.
     if (spawnSync(PINNED_NODE, ['--version']).stderr?.includes('libatomic.so.1')) {
