@@ -1,6 +1,6 @@
 // Runs test files in parallel processes. Unlike the `tap` command, it loads no coverage or mock
 // modules, and can run several files in one process.
-import { spawn } from 'node:child_process';
+
 import { once } from 'node:events';
 import { availableParallelism, cpus } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -9,6 +9,7 @@ import { PRELOAD, precompile } from './precompile.mjs';
 import { environment, PINNED_NODE, say } from './setup.mjs';
 import { readReport } from './tap-report.mjs';
 import { bundleTestLibraries } from './test-libraries.mjs';
+import { startTestProcess } from './test-process.mjs';
 
 /** Timeout of one test process, in seconds. Only a hanging test reaches this limit. */
 const { TAP_TIMEOUT = '900' } = process.env;
@@ -17,8 +18,6 @@ const GRACE_MS = 30_000;
 const IDLE_WINDOW_MS = 1_000;
 /** Unused capacity from which a second counts as idle. */
 const IDLE_CORES_MIN = 0.25;
-/** Prefix that gives a command 2.4 times the CPU share of others. Only root may use it. */
-const PREFERRED = process.geteuid?.() === 0 ? ['nice', '-n', '-4'] : [];
 /** Number of characters of a failed job's comments, and of its standard error, in its report. */
 const TAIL_CHARS = 8_000;
 /** Number of jobs from which {@link precompile} saves more time than it takes. */
@@ -124,12 +123,9 @@ async function runProcess(job, record, isLive) {
   const tap = { TAP: '1', TAP_CHILD_ID: '1', TAP_TIMEOUT: String(timeoutSeconds) };
   const own = { TEST_FILES: files.join(' '), WEFT_TEST_RECORD: record.folder };
   const script = files.length === 1 ? files[0] : 'scripts/import-tests.mjs';
-  const [program, ...args] = [...(isPreferred ? PREFERRED : []), PINNED_NODE, PRELOAD, script];
+  const variables = { ...inherited, ...tap, ...own, ...env };
   const startMs = performance.now();
-  const child = spawn(program, args, {
-    env: { ...inherited, ...tap, ...own, ...env },
-    stdio: ['ignore', 'pipe', 'pipe'],
-  });
+  const child = startTestProcess([PINNED_NODE, PRELOAD, script], variables, isPreferred);
   const output = { stdout: '', stderr: '' };
   for (const stream of Object.keys(output)) {
     child[stream].setEncoding('utf8').on('data', (chunk) => {

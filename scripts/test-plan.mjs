@@ -8,11 +8,13 @@ import { CLUSTER_GROUPS, SUITES } from './suites.mjs';
 /** Assumed duration of a file without a record. A new system test thus starts early. */
 const UNRECORDED_SECONDS = { shared: 0.5, other: 120 };
 /** Timeout of the process in which several files share a cluster. */
-const GROUP_TIMEOUT_SECONDS = 1_800;
+const GROUP_TIMEOUT_SECONDS = Number(process.env.TAP_TIMEOUT ?? 1_800);
 /** Maximum number of cores in use. Each system test runs several agents, which need memory. */
 const CORES_MAX = 8;
 /** Idle seconds in a row that show that the running tests mostly wait. */
 const QUIET_SECONDS = 3;
+/** Duration up to which a system test is kept for the end of a run, where it fills the last gaps. */
+const BRIEF_SECONDS = 20;
 
 export function listTests() {
   return readdirSync('test', { recursive: true, encoding: 'utf8' })
@@ -88,9 +90,13 @@ export function planPool(suites, durations, cores = availableParallelism()) {
   const preferred = jobsOf('preferred').map((job) => ({ ...job, isPreferred: true }));
   const [ifIdle, ifQuiet] = [1, QUIET_SECONDS].map((seconds) => Array(half).fill(seconds));
   // The shortest system tests have the smallest clusters.
-  const light = [...fillers, ...parallel.toReversed()];
+  const light = [
+    ...fillers,
+    ...parallel.filter(({ seconds }) => seconds > BRIEF_SECONDS).reverse(),
+  ];
   return [
     { jobs: jobsOf(undefined), lanes: 1 },
+    // A test with heavy traffic needs more than a core, so further lanes would starve its agents.
     { jobs: preferred, lanes, spareLanes: ifQuiet, concurrency: half, fillers: light },
     // System tests spend a third of their time waiting for agents.
     { jobs: parallel, lanes, spareLanes: [...ifIdle, ...ifQuiet], fillers },

@@ -1,5 +1,7 @@
-import { spawnSync } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import { readdirSync, readFileSync } from 'node:fs';
+import { type AddressInfo, createServer } from 'node:net';
 import { dirname } from 'node:path';
 import { test } from 'tap';
 
@@ -99,6 +101,32 @@ test('an uncaught error fails the test that caused it, and the next test still r
     const pool = [{ lanes: 1, jobs: [{ files: [`${folder}/job.mjs`] }] }];
     t.strictSame(run(pool, `${folder}/log`), [1, '1 passed, 1 failed'], name);
     t.match(readFileSync(`${folder}/log`, 'utf8'), /job\.mjs > bad > stray\n/, name);
+  }
+});
+
+test('a job has its own session, and ends with an interrupted runner', async (t) => {
+  const folder = t.testdir({
+    'job.mjs': `
+      import { connect } from 'node:net';
+      const socket = connect(Number(process.env.PORT), '127.0.0.1');
+      socket.write(String(process.pid));
+      process.on('SIGTERM', () => socket.end('cleaned up'));
+    `,
+  });
+  const server = createServer().listen(0, '127.0.0.1');
+  t.teardown(() => server.close());
+  await once(server, 'listening');
+  const pool = JSON.stringify([{ lanes: 1, jobs: [{ files: [`${folder}/job.mjs`] }] }]);
+  const env = { ...process.env, TMPDIR: folder, PORT: `${(server.address() as AddressInfo).port}` };
+  for (const signal of ['SIGINT', 'SIGHUP'] as const) {
+    const runner = spawn(process.execPath, ['--input-type=module', '-e', RUN, pool], { env });
+    const [job] = await once(server, 'connection');
+    const [pid] = await once(job.setEncoding('utf8'), 'data');
+    const [, , , session] = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1]!.split(' ');
+    t.equal(session, pid);
+    runner.kill(signal);
+    const ends = await Promise.all([once(runner, 'exit'), once(job, 'data')]);
+    t.strictSame(ends.flat(), [null, signal, 'cleaned up']);
   }
 });
 

@@ -16,5 +16,6 @@ export function withStallProbe(agent: string, command: readonly string[]): reado
   const file = join(FOLDER, `${agent}.stalls`);
   appendFileSync(file, '');
   const probe = new URL(`./stall-probe.mjs?${new URLSearchParams({ file })}`, import.meta.url);
-  return command.toSpliced(at + 1, 0, `--import=${probe}`);
+  // The runner keeps all cores busy, so V8's four helper threads would only wait for each other.
+  return command.toSpliced(at + 1, 0, '--v8-pool-size=1', `--import=${probe}`);
 }
