@@ -119,7 +119,7 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
       isNew &&
       detours.some((span) => isWithin(free.fromMs, { ...span, fromMs: span.fromMs - FLIGHT_MS }));
     const patienceMs = isDiverted ? REACTION_MS : ANSWER_MS;
-    const probeMs = lossProbeMs(timeline, exchange, path) - waitedMs;
+    const probeMs = waitedMs > 0 ? lossProbeMs(timeline, exchange, path) - waitedMs : 0;
     const resentMs = Math.max(backoff * waitedMs, probeMs);
     const allowedMs = isDead && waitedMs === 0 ? FLIGHT_MS : resentMs + patienceMs;
     return free.toMs - free.fromMs - coveredMs(free, timeline.stalls) > allowedMs;
