@@ -12,7 +12,7 @@ const INTERRUPTS = ['SIGINT', 'SIGTERM', 'SIGHUP'];
 
 const running = new Set();
 
-/** Starts a command in a new session. A signal that ends this process also reaches the command. */
+/** Starts a command in a new session. It gets SIGTERM if this process is interrupted. */
 export function startTestProcess(command, env, isPreferred) {
   const isRaised = isPreferred && process.geteuid?.() === 0;
   const [program, ...args] = [...(isRaised ? ['nice', '-n', PREFERRED_NICE] : []), ...command];
