@@ -53,6 +53,8 @@ export const ENTRY_PAIR = 36;
 export const CLOSED_AT = 37;
 export const MADE = 38;
 export const CLAIMED = 39;
+/** Position, for TCP, of the service's `backendsHash` when the backend was chosen. Any value is safe. */
+export const BACKENDS_HASH = 39;
 /** Positions of the number of backends tried before the current one, and of their bit set. */
 export const ATTEMPT = 40;
 export const TRIED = 41;

@@ -1,3 +1,4 @@
+import { BACKENDS_HASH, type ConnectionEntries } from '../connections/connection-entries.ts';
 import type { ConnectionLog } from '../connections/connection-log.ts';
 import {
   IS_HELD,
@@ -24,6 +25,18 @@ const GUESSES_MAX = 64;
 /** Checks whether a backend's packet needs {@link BackendTrials.judge}. Most packets do not. */
 export function decidesTrial(status: number, tcpFlags: number): boolean {
   return (tcpFlags & TCP_SYN) !== 0 || (status & (ON_TRIAL | IS_TRYING)) !== 0;
+}
+
+/**
+ * Checks whether a service's backends have changed since a TCP flow got its backend. The flow's count
+ * of tries then says nothing about the remaining backends, so a new round must begin.
+ */
+export function hasChangedSince(
+  service: Service,
+  entries: ConnectionEntries,
+  slot: number,
+): boolean {
+  return entries.get(slot, BACKENDS_HASH) !== service.backendsHash;
 }
 
 /** Checks whether a SYN that `tried` backends have not accepted may go to a further backend. */
@@ -120,18 +133,22 @@ export class BackendTrials {
   #mayTryAgain(view: DataView, { tcpFlags, l4Start }: Packet, client: FollowedClient): boolean {
     // A host without the connection sets ACK only in its answer to a SYN (RFC 9293 section 3.10.7.1).
     if ((tcpFlags & TCP_ACK) === 0) return this.#mayGuessAgain(client);
-    const { status, attempt } = this.#forward;
+    const { slot, status, attempt } = this.#forward;
     const service = this.#serviceOf(client);
     if (service === undefined || (status & IS_TRYING) === 0) return false;
     if (!client.segment.isSynOf(view.getInt32(l4Start + 8))) return false;
     if (service.holdMs > 0 || (status & IS_SLOW) !== 0) return true;
+    if (hasChangedSince(service, this.#log.table.entries, slot)) return true;
     return hasUntried(service, attempt + 1, client.key.ports & 0xffff);
   }
 
   #mayGuessAgain(client: FollowedClient): boolean {
-    const { status, attempt } = this.#forward;
+    const { slot, status, attempt } = this.#forward;
     const service = this.#serviceOf(client);
-    return isSearching(status) && service !== undefined && hasUnasked(service, attempt + 1);
+    if (service === undefined || !isSearching(status)) return false;
+    return (
+      hasUnasked(service, attempt + 1) || hasChangedSince(service, this.#log.table.entries, slot)
+    );
   }
 
   /** Finds a client's service. The host also reaches the VIPs of a backend's network. */

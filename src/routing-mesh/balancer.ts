@@ -1,4 +1,10 @@
-import { ATTEMPT, CLIENT_PORT, MADE, TRIED } from '../connections/connection-entries.ts';
+import {
+  ATTEMPT,
+  BACKENDS_HASH,
+  CLIENT_PORT,
+  MADE,
+  TRIED,
+} from '../connections/connection-entries.ts';
 import type { ConnectionLog } from '../connections/connection-log.ts';
 import {
   firstStatus,
@@ -146,7 +152,10 @@ export class Balancer {
     const source = target.address.equals(client.source) ? service.gatewayWords : client.source;
     const owner = packOwner(target.scope, protocolOf(client.owner));
     this.#key.set(owner, source, target.address, packPorts(port, client.ports & 0xffff));
-    return this.#map(client, tcpFlags);
+    const slot = this.#map(client, tcpFlags);
+    if (slot >= 0 && protocolOf(owner) === PROTO_TCP)
+      this.#log.table.entries.set(slot, BACKENDS_HASH, service.backendsHash);
+    return slot;
   }
 
   /** Applies a service's policy. Returns the index of a backend, or {@link NO_BACKEND}. */

@@ -46,6 +46,7 @@ import {
   BackendTrials,
   backendAfter,
   decidesTrial,
+  hasChangedSince,
   hasUnasked,
   hasUntried,
 } from './backend-trials.ts';
@@ -471,7 +472,7 @@ export class PacketPath {
    * no repetition of the refused segment.
    */
   #followRefused(): boolean {
-    const { status, attempt } = this.#flow;
+    const { slot, status, attempt } = this.#flow;
     const { tcpFlags } = this.#packet;
     const service = this.#targetService();
     const isTrying = (status & IS_TRYING) !== 0;
@@ -485,17 +486,20 @@ export class PacketPath {
     if (isTrying || !isMidStream(tcpFlags)) return false;
     // Another thread can see the refusal before this thread has sent its keepalive.
     if (this.#savedSegment().isOfKeepalive(this.#acknowledged())) return false;
+    const asked = hasChangedSince(service, this.#table.entries, slot) ? 0 : attempt + 1;
     // Without a reset, each retransmission would displace the connections that have these ports.
-    const next = hasUnasked(service, attempt + 1) ? backendAfter(service, this.#flow) : undefined;
-    this.#guess(service, next, attempt + 1);
+    const next = hasUnasked(service, asked) ? backendAfter(service, this.#flow) : undefined;
+    this.#guess(service, next, asked);
     return true;
   }
 
   /** Passes a refused SYN to the next backend, unless all have refused the SYN. */
   #retry(service: Service): void {
-    const { status, attempt } = this.#flow;
+    const { slot, status, attempt } = this.#flow;
     const marks = status & (IS_HELD | IS_SLOW);
-    if (hasUntried(service, attempt + 1, this.#packet.destinationPort)) {
+    if (hasChangedSince(service, this.#table.entries, slot)) {
+      this.#openFlow(service, 0, marks);
+    } else if (hasUntried(service, attempt + 1, this.#packet.destinationPort)) {
       this.#openFlow(service, attempt + 1, marks);
     } else if ((marks & IS_SLOW) !== 0) {
       // A backend that was only slow has not refused, so a second round begins.

@@ -74,6 +74,8 @@ export class Service {
   readonly gatewayWords: AddressWords;
   /** Backends sorted by ID. */
   readonly backends: readonly MeshBackend[];
+  /** Hash of the backends, and of the traits that decide which of them a SYN visits. */
+  readonly backendsHash: number;
   readonly balancing: MeshBalancing | undefined;
   /** Maximum time for which a SYN waits for a backend. 0 if the service holds no SYN. */
   readonly holdMs: number;
@@ -108,6 +110,7 @@ export class Service {
     checkFamilies(spec);
     this.gatewayWords = AddressWords.of(spec.gateway);
     this.backends = sortedById(spec);
+    this.backendsHash = this.backends.reduce(hashBackend, 0);
     this.targets = this.backends.map(({ id, scope, address }) => ({
       id,
       scope,
@@ -219,6 +222,10 @@ export class ServiceTable {
   *values(): Generator<Service> {
     for (const services of this.#byScope.values()) yield* services.values();
   }
+}
+
+function hashBackend(hash: number, { id, state, weight, closedPorts = [] }: MeshBackend): number {
+  return hashString(`${id} ${state} ${weight > 0} ${closedPorts}`, hash) | 0;
 }
 
 function nameOf(spec: MeshService): string {

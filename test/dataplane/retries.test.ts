@@ -77,6 +77,17 @@ class Thread {
     this.world.mesh.setService({ ...names, scope: BLUE, backends, balancing: { holdMs } });
   }
 
+  /** Changes the backend that got the last packet. */
+  replaceBackend(change: (backend: MeshBackend) => MeshBackend[]): void {
+    const { mesh } = this.world;
+    for (const service of [...mesh.services()]) {
+      const backends = service.backends.flatMap((one) =>
+        one.id === this.backend ? change(one) : one,
+      );
+      mesh.setService({ ...service, backends });
+    }
+  }
+
   frame(extra: Extra, from = ALICE, to = SERVICE): Uint8Array {
     return ethernetFrame(frameIn(this.#family, { from, to, toMac: GATEWAY_MAC, ...extra }));
   }
@@ -220,6 +231,45 @@ test('a SYN passes again if its client has missed the answer and the reset', asy
   thread.answer(SYN_ACK);
   thread.answer({ tcpFlags: TCP_RST });
   t.equal(thread.send(thread.frame(SYN)), 'forwarded');
+});
+
+test('a backend that leaves while it refuses does not count as the last one', async (t) => {
+  const departures: Record<string, (backend: MeshBackend) => MeshBackend[]> = {
+    removed: () => [],
+    draining: (backend) => [{ ...backend, state: 'draining' }],
+    'not listening': (backend) => [{ ...backend, closedPorts: [[80, 80]] }],
+  };
+  for (const [name, depart] of Object.entries(departures)) {
+    for (const moment of ['before', 'after']) {
+      const thread = new Thread(4, ['active', 'active']);
+      thread.send(thread.frame(SYN));
+      const first = thread.backend;
+      if (moment === 'before') thread.replaceBackend(depart);
+      t.equal(thread.answer(REFUSAL), 'keep', `${name} ${moment} its reset`);
+      if (moment === 'after') thread.replaceBackend(depart);
+      t.equal(thread.send(thread.repeated()), 'forwarded');
+      t.not(thread.backend, first);
+      t.equal(thread.answer(REFUSAL), 'port alice', 'the remaining backend is the last one');
+    }
+  }
+});
+
+test('a SYN reaches the successor of the last backend that refuses it', async (t) => {
+  const thread = new Thread(4, ['active', 'draining']);
+  thread.send(thread.frame(SYN));
+  thread.setService(['draining', 'active'], 0);
+  t.equal(thread.answer(REFUSAL), 'keep');
+  thread.send(thread.repeated());
+  t.equal(thread.backend, REMOTE);
+});
+
+test('a search goes on if the asked backend is removed before its reset', async (t) => {
+  const thread = new Thread(4, ['active', 'draining']);
+  thread.send(thread.frame(DATA));
+  thread.replaceBackend(() => []);
+  t.equal(thread.answer(STRANGER), 'keep');
+  thread.send(thread.repeated());
+  t.equal(thread.backend, REMOTE);
 });
 
 test('the client gets the reset of the last backend', async (t) => {
