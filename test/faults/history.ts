@@ -163,11 +163,10 @@ export type Event =
         }
       // The gossip of a node has begun to suspect a peer.
       | { readonly kind: 'suspicion'; readonly node: string; readonly peer: string }
-      // A node avoids a task of the service, at most until `untilMs`. A release logs no task ID.
+      // A node avoids a task, at most until `untilMs`.
       | {
           readonly kind: 'ejection';
           readonly node: string;
-          readonly service: string;
           /** ID of the task. An older agent logs only `SERVICE.SLOT`. */
           readonly task: string;
           readonly untilMs: number;

@@ -476,11 +476,13 @@ test('4: a sticky client keeps a living task', async (t) => {
     route: { ...visit.route, hostName: 'a' },
   });
   t.same(brokenBy([...home, ...detour].map(byName)), [4], 'a client of a route');
-  const ejection = { kind: 'ejection', node: 'host1', service: 'sticky', atMs: 10_000 } as const;
+  const ejection = { kind: 'ejection', node: 'host1', atMs: 10_000 } as const;
   const ejected = { ...ejection, task: 'sticky2', untilMs: 25_000 };
   t.same(brokenBy(home, detour, { ...ejected, task: 'sticky3' }), [4], 'another task is ejected');
   t.same(brokenBy(home, detour, { ...ejected, task: 'sticky.2' }), [], 'by an older agent');
   t.same(brokenBy(home, detour, { ...ejected, task: 'sticky.3' }), [4], 'another slot');
+  const earlier = { ...ejected, task: 'sticky.2', atMs: -60_000 };
+  t.same(brokenBy(earlier, home, detour), [4], 'an earlier task of its slot');
   t.same(brokenBy(home, ejected, visits('sticky3', 10, 25), visits('sticky2', 25, 40)), []);
   t.same(
     brokenBy(home, ejected, visits('sticky3', 10, 40)),

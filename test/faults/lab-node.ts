@@ -18,7 +18,6 @@ const RUN_DIRECTORY_MIB = 64;
 const SUPERVISION_MS = 200;
 
 interface EjectionLine {
-  readonly service: string;
   readonly task: string;
   readonly taskId?: string;
   readonly until: string;
@@ -124,14 +123,9 @@ export class LabNode {
     agent.onLog = (line) => {
       appendFileSync(this.logPath, `${line}\n`);
       if (line.includes('"backend is ejected"')) {
-        const {
-          service,
-          task: name,
-          taskId: task = name,
-          until,
-        } = JSON.parse(line) as EjectionLine;
+        const { task: name, taskId: task = name, until } = JSON.parse(line) as EjectionLine;
         const untilMs = nowMs() + Date.parse(until) - Date.now();
-        this.#journal.record({ kind: 'ejection', node: this.name, service, task, untilMs });
+        this.#journal.record({ kind: 'ejection', node: this.name, task, untilMs });
       }
       if (line.includes('"change":"suspected"')) {
         const { address } = JSON.parse(line) as { address: string };

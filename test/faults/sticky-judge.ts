@@ -57,7 +57,9 @@ function follow(timeline: Timeline, visits: readonly Exchange[]) {
   const guessesAbout = (task: TaskLife) =>
     [
       ...ejections.filter(
-        (one) => one.task === task.id || one.task === `${task.service}.${task.slot}`,
+        (one) =>
+          one.task === task.id ||
+          (one.task === `${task.service}.${task.slot}` && task.startedMs <= one.atMs),
       ),
       ...suspicions
         .filter(({ peer }) => peer === task.node)
