@@ -9,8 +9,11 @@ export function recordLog(agent: string, text: string): void {
   if (FOLDER !== undefined) appendFileSync(join(FOLDER, `${agent}.log`), text);
 }
 
-/** Makes an agent's command record its stalls, unless it runs an installed weft with its own Node. */
-export function withStallProbe(agent: string, command: readonly string[]): readonly string[] {
+/**
+ * Makes an agent record its stalls, and use one helper thread of V8. Leaves the command alone without
+ * the runner, or if it runs an installed weft with its own Node.
+ */
+export function withRunnerFlags(agent: string, command: readonly string[]): readonly string[] {
   const at = command.indexOf(process.execPath);
   if (FOLDER === undefined || at < 0) return command;
   const file = join(FOLDER, `${agent}.stalls`);

@@ -7,7 +7,7 @@ import { promisify } from 'node:util';
 import { formatMac } from '../../../src/core/net/address.ts';
 import { uniqueHex } from '../unique.ts';
 import { type Crash, isCrash, reportCrash, withCoreFile } from './agent-crash.ts';
-import { recordLog, withStallProbe } from './agent-record.ts';
+import { recordLog, withRunnerFlags } from './agent-record.ts';
 import { removeControlGroups, unmountBelow } from './leftovers.ts';
 
 const run = promisify(execFile);
@@ -237,8 +237,8 @@ export class Lab {
     env: NodeJS.ProcessEnv = process.env,
   ): ChildProcess {
     const directory = mkdtempSync(join(this.folder, 'agent-'));
-    const probed = withStallProbe(host.netns, command);
-    const child = this.spawn(host, withCoreFile(probed, directory), { env });
+    const flagged = withRunnerFlags(host.netns, command);
+    const child = this.spawn(host, withCoreFile(flagged, directory), { env });
     let log = '';
     child.stderr?.on('data', (chunk) => {
       recordLog(host.netns, String(chunk));
