@@ -250,13 +250,13 @@ export const SUITES = {
       'e2e/network/packet-path',
     ],
     runs: 'always',
-    stage: 'preferred',
+    stage: 'heavy',
   },
   'old-peer': {
     about: 'both packet paths to an agent of an earlier release',
     repeats: ['e2e/network/packet-path'],
     runs: 'ci',
-    stage: 'preferred',
+    stage: 'heavy',
     variants: [{ PEER_RELEASE: 'da68d87' }],
   },
   alone: {
@@ -288,7 +288,7 @@ export const SUITES = {
       'e2e/sites/distance',
     ],
     runs: 'ci',
-    stage: 'preferred',
+    stage: 'heavy',
   },
   system: {
     about: 'system tests with agents on several hosts',

@@ -87,18 +87,23 @@ export function planPool(suites, durations, cores = availableParallelism()) {
       .flatMap((suite) => [...ownJobs(suite, durations), ...sharedJobs(suite, durations)])
       .sort((a, b) => b.seconds - a.seconds);
   const [fillers, parallel] = [jobsOf('filler'), jobsOf('parallel')];
-  const preferred = jobsOf('preferred').map((job) => ({ ...job, isPreferred: true }));
   const [ifIdle, ifQuiet] = [1, QUIET_SECONDS].map((seconds) => Array(half).fill(seconds));
   // The shortest system tests have the smallest clusters.
   const light = [
     ...fillers,
     ...parallel.filter(({ seconds }) => seconds > BRIEF_SECONDS).reverse(),
   ];
+  const preferred = (stage) => ({
+    jobs: jobsOf(stage).map((job) => ({ ...job, isPreferred: true })),
+    concurrency: half,
+    fillers: light,
+  });
   return [
     { jobs: jobsOf(undefined), lanes: 1 },
     // A test with heavy traffic needs more than a core, so further lanes would starve its agents.
-    { jobs: preferred, lanes, spareLanes: ifQuiet, concurrency: half, fillers: light },
-    // System tests spend a third of their time waiting for agents.
+    { ...preferred('heavy'), lanes, spareLanes: ifQuiet },
+    // Other system tests spend a third of their time waiting for agents.
+    { ...preferred('preferred'), lanes, spareLanes: [...ifIdle, ...ifQuiet] },
     { jobs: parallel, lanes, spareLanes: [...ifIdle, ...ifQuiet], fillers },
     { jobs: fillers, lanes, spareLanes: [...ifIdle, ...ifIdle] },
   ];

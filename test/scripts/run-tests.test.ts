@@ -3,6 +3,7 @@ import { chmodSync } from 'node:fs';
 import { test } from 'tap';
 
 interface Stage {
+  readonly spareLanes?: readonly number[];
   readonly jobs: readonly { readonly files: readonly string[]; readonly env?: object }[];
 }
 
@@ -33,14 +34,13 @@ test('npm test and --rest together run each test of --all once', async (t) => {
 test('the fault run has the machine to itself, and three managers get room', async (t) => {
   const stages = plan('--all');
   const stageOf = (name: string) =>
-    stages.find((stage) => runsOf([stage]).includes(`test/e2e/cluster/${name}.test.ts`));
-  t.has(stageOf('fault-run'), { lanes: 1, spareLanes: undefined });
-  t.has(stageOf('recovery'), {
-    lanes: 2,
-    spareLanes: [3],
-    concurrency: 1,
-    jobs: [{ isPreferred: true }],
-  });
+    stages.find((stage) => runsOf([stage]).includes(`test/e2e/${name}.test.ts`));
+  t.has(stageOf('cluster/fault-run'), { lanes: 1, spareLanes: undefined });
+  const room = { lanes: 2, concurrency: 1, jobs: [{ isPreferred: true }] };
+  t.has(stageOf('cluster/recovery'), room);
+  t.has(stageOf('services/rolling-update'), room);
+  t.strictSame(stageOf('cluster/recovery')?.spareLanes, [1, 3]);
+  t.strictSame(stageOf('services/rolling-update')?.spareLanes, [3], 'heavy traffic gets more');
 });
 
 test('files that borrow one cluster share a process, once per engine', async (t) => {
