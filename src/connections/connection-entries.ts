@@ -53,7 +53,10 @@ export const ENTRY_PAIR = 36;
 export const CLOSED_AT = 37;
 export const MADE = 38;
 export const CLAIMED = 39;
-/** Position, for TCP, of the service's `backendsHash` when the backend was chosen. Any value is safe. */
+/**
+ * Position of the service's `backendsHash` at the choice of a TCP flow's backend. TCP has no claim, so
+ * both share a word. An older agent leaves a time here, which costs one more round of tries.
+ */
 export const BACKENDS_HASH = 39;
 /** Positions of the number of backends tried before the current one, and of their bit set. */
 export const ATTEMPT = 40;
