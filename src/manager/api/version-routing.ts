@@ -22,10 +22,12 @@ export function engineApi(serverVersion: string): MiddlewareHandler {
     const refusal = versionRefusal(c.req.path);
     if (refusal === undefined) await next();
     else c.res = c.json({ message: refusal }, 400);
-    c.header('Api-Version', API_VERSION);
-    c.header('Docker-Experimental', 'false');
-    c.header('Ostype', 'linux');
-    c.header('Server', `weft/${serverVersion} (linux)`);
+    // Each `c.header` would copy the finished response through a stream.
+    const { headers } = c.res;
+    headers.set('Api-Version', API_VERSION);
+    headers.set('Docker-Experimental', 'false');
+    headers.set('Ostype', 'linux');
+    headers.set('Server', `weft/${serverVersion} (linux)`);
   };
 }
 

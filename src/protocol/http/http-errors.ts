@@ -1,4 +1,4 @@
-import type { Context, Env, Hono, MiddlewareHandler } from 'hono';
+import type { Context, Env, Hono, HonoRequest, MiddlewareHandler } from 'hono';
 import { bodyLimit } from 'hono/body-limit';
 import type { Log } from '../../core/capabilities.ts';
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
@@ -78,9 +78,22 @@ export function limitBody(
 }
 
 function limitTo(bytesMax: number): MiddlewareHandler {
-  return bodyLimit({
+  const limit = bodyLimit({
     maxSize: bytesMax,
     onError: (context: Context) =>
       context.json({ message: `the request body is too large: ${bytesMax} bytes at most` }, 413),
   });
+  return (context, next) => (surelyFits(context.req, bytesMax) ? next() : limit(context, next));
+}
+
+/** Decides by the request's head. Any access to `raw.body` creates a costly stream. */
+function surelyFits(request: HonoRequest, bytesMax: number): boolean {
+  if (!mayHaveBody(request)) return true;
+  const isChunked = request.header('transfer-encoding') !== undefined;
+  return !isChunked && Number(request.header('content-length')) <= bytesMax;
+}
+
+/** A handler never sees the body of a GET or HEAD request (Fetch standard, section 5.4). */
+export function mayHaveBody({ method }: HonoRequest): boolean {
+  return method !== 'GET' && method !== 'HEAD';
 }

@@ -1,4 +1,5 @@
 import type { MiddlewareHandler } from 'hono';
+import { mayHaveBody } from './http-errors.ts';
 import { invalid } from './manager-error.ts';
 
 /**
@@ -7,7 +8,7 @@ import { invalid } from './manager-error.ts';
  * UTF-8 would silently change characters.
  */
 export const requireJson: MiddlewareHandler = async (c, next) => {
-  if (c.req.raw.body !== null) {
+  if (mayHaveBody(c.req)) {
     const bytes = await c.req.arrayBuffer();
     if (bytes.byteLength > 0) {
       checkMediaType(c.req.header('content-type'));
