@@ -1,4 +1,4 @@
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync, readFileSync, statSync } from 'node:fs';
 import { mkdir, readdir, stat } from 'node:fs/promises';
 import { invariant } from '../../core/invariant.ts';
 import { formatIpv4, formatMac, type Ipv4, type Mac } from '../../core/net/address.ts';
@@ -178,14 +178,15 @@ export async function processesInNetns(name: string): Promise<readonly number[]>
   if (!(await netnsExists(name))) return [];
   const wanted = await stat(netnsPath(name));
   const pids = (await readdir('/proc')).map(Number).filter((pid) => pid > 0 && pid !== process.pid);
-  const inside = await Promise.all(
-    pids.map(async (pid) => {
-      // A process may exit during the scan, and a zombie has no network namespace.
-      const netns = await stat(`/proc/${pid}/ns/net`).catch(() => undefined);
-      return netns?.ino === wanted.ino && netns.dev === wanted.dev;
-    }),
-  );
-  return pids.filter((_, index) => inside[index]);
+  return pids.filter((pid) => {
+    try {
+      // procfs answers from memory, faster than this thread could pass the call to the pool.
+      const { ino, dev } = statSync(`/proc/${pid}/ns/net`);
+      return ino === wanted.ino && dev === wanted.dev;
+    } catch {
+      return false; // The process has exited. A zombie has no network namespace either.
+    }
+  });
 }
 
 export interface InterfaceConfig {
