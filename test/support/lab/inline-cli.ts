@@ -11,16 +11,18 @@ import type { Output } from './lab.ts';
 /** Pattern of the commands that change a cluster through the agent's socket alone. */
 const CHANGES =
   /^(init|join|join-token|leave|update|gossip key|http (enable|disable)|stack (deploy|rm)|(network|node|service) (create|update|scale|rollback|rm))( |$)/;
+/** Pattern of the commands that print the managers' objects. */
+const LISTS = /^(network|node|service|stack) (ls|ps|inspect)( |$)/;
 /** Pattern of the commands that only read from the agent's socket, and so need no lab host. */
 const ONLY_ASKS = /^(status|endpoints|flows|\w+ (ls|ps|inspect|logs|members|status))( |$)/;
 
 /** Set during each probe of a wait. */
 export const probing: AsyncLocalStorage<true> = new AsyncLocalStorage();
 
-/** Checks whether a command runs inline. A query outside a wait runs as a process. */
+/** Checks whether a command runs inline. Outside a wait, only {@link LISTS} among the queries do. */
 export function runsInline(args: readonly string[]): boolean {
   const line = args.join(' ');
-  return CHANGES.test(line) || (probing.getStore() === true && ONLY_ASKS.test(line));
+  return CHANGES.test(line) || (probing.getStore() ? ONLY_ASKS : LISTS).test(line);
 }
 
 /**
