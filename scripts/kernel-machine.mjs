@@ -24,13 +24,17 @@ import {
 import { getCompileCacheDir } from 'node:module';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
+import { V8_FLAGS } from '../test/support/lab/tuned-v8.ts';
 
 /**
- * Settings from the environment: the folder of unpacked kernels, which all checkouts share, and
- * QEMU's accelerator.
+ * Settings from the environment: the folder of unpacked kernels, which all checkouts share, QEMU's
+ * accelerator, and the cores of an x86 guest.
  */
-const { KERNEL_CACHE = '/var/cache/weft-tests/kernels', KERNEL_ACCELERATOR = 'tcg,thread=multi' } =
-  process.env;
+const {
+  KERNEL_CACHE = '/var/cache/weft-tests/kernels',
+  KERNEL_ACCELERATOR = 'tcg',
+  KERNEL_CORES = '2',
+} = process.env;
 /** Kernel modules that the guest needs to mount the host's files. */
 const BOOT_MODULES = ['virtio_pci', '9pnet_virtio', '9p', 'overlay'];
 /** Kernel modules that weft and its tests use. The kernel also loads most of them on demand. */
@@ -38,9 +42,9 @@ const MODULES = ['tun', 'veth', 'bridge', 'vxlan', 'nf_tables', 'nft_chain_nat',
 const MEMORY = '4G';
 /**
  * Processor without the features that cost QEMU much time. With ERMS and FSRM, the guest copies
- * memory by single bytes. LA57 adds a level to each page walk.
+ * memory by single bytes. LA57 adds a level to each page walk, and V8's use of PKU flushes the TLB.
  */
-const X86_CPU = 'max,erms=off,fsrm=off,la57=off';
+const X86_CPU = 'max,erms=off,fsrm=off,la57=off,pku=off';
 /**
  * Kernel flags for speed. The guest would otherwise read its clock from an emulated device, and QEMU
  * would translate each library again for every random address.
@@ -53,7 +57,16 @@ const FAST_KERNEL = 'mitigations=off tsc=reliable clocksource=tsc norandmaps';
  */
 const X86_MACHINE = {
   emulator: 'qemu-system-x86_64',
-  hardware: ['-accel', KERNEL_ACCELERATOR, '-cpu', X86_CPU, '-smp', '2', '-serial', 'stdio'],
+  hardware: [
+    '-accel',
+    KERNEL_ACCELERATOR,
+    '-cpu',
+    X86_CPU,
+    '-smp',
+    KERNEL_CORES,
+    '-serial',
+    'stdio',
+  ],
   console: 'ttyS0',
   output: 'ttyS1',
 };
@@ -114,14 +127,16 @@ sleep 60
 
 /**
  * Returns the commands that give the guest this process's compile cache. Node names the cache's
- * folder after the processor's features, on which bytecode does not depend.
+ * folder after V8's flags, and after the processor's features, on which bytecode does not depend.
  */
 function shareCompileCache() {
-  const folder = getCompileCacheDir();
-  if (folder === undefined) return '';
-  return `export NODE_COMPILE_CACHE=/run/compile-cache
-own=$('${process.execPath}' -p 'require("node:module").getCompileCacheDir()')
-mount --bind '${folder}' "$own"`;
+  if (getCompileCacheDir() === undefined) return '';
+  const mounts = [[], V8_FLAGS].map((flags) => {
+    const ask = `'${process.execPath}' ${flags.join(' ')} -p 'require("node:module").getCompileCacheDir()'`;
+    const folder = execFileSync('sh', ['-c', ask], { encoding: 'utf8' }).trim();
+    return `mount --bind '${folder}' "$(${ask})"`;
+  });
+  return ['export NODE_COMPILE_CACHE=/run/compile-cache', ...mounts].join('\n');
 }
 
 /**
@@ -201,7 +216,6 @@ function buildInitramfs(work, release, run, busybox) {
  * off.
  */
 async function runUnder(series, command) {
-  // Only an arm64 guest needs a Node that runs TypeScript.
   const arm64 = series === 'arm64' ? await import('./arm64-programs.ts') : undefined;
   const { emulator, hardware, output, ...ports } = arm64 ? ARM64_MACHINE : X86_MACHINE;
   const kernel = prepareKernel(series, arm64);

@@ -166,10 +166,10 @@ test('only a failure keeps its seed, logs, the CPU pressure and the longest stal
     'good.mjs': "import { t } from 'tap'; t.test('a', async (t) => t.pass());",
     'bad.mjs': `
       import { execFileSync } from 'node:child_process';
-      import { recordLog, withRunnerFlags } from '${import.meta.resolve('../support/lab/agent-record.ts')}';
+      import { recordLog, withStallProbe } from '${import.meta.resolve('../support/lab/agent-record.ts')}';
       const agent = [process.execPath, import.meta.dirname + '/agent.mjs'];
-      execFileSync('env', withRunnerFlags('host1', agent));
-      withRunnerFlags('host2', agent);
+      execFileSync('env', withStallProbe('host1', agent));
+      withStallProbe('host2', agent);
       recordLog('host1', 'ready');
       throw new Error('broken');
     `,

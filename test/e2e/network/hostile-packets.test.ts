@@ -55,7 +55,7 @@ test(`an agent drops and counts hostile packets and keeps serving (seed ${SEED})
   skip: !canMakeLab() && 'needs root',
   timeout: 240_000,
 }, async (t) => {
-  const lab = new Lab();
+  const lab = new Lab({ tunesV8: false });
   t.teardown(() => lab.close());
   const outside = lab.addHost('client');
   // Gossip runs in plaintext so that the malformed packets reach its decoders.

@@ -10,15 +10,14 @@ export function recordLog(agent: string, text: string): void {
 }
 
 /**
- * Makes an agent record its stalls, and use one helper thread of V8. Leaves the command alone without
- * the runner, or if it runs an installed weft with its own Node.
+ * Makes an agent record its stalls. Leaves the command alone without the runner, or if it runs an
+ * installed weft with its own Node.
  */
-export function withRunnerFlags(agent: string, command: readonly string[]): readonly string[] {
+export function withStallProbe(agent: string, command: readonly string[]): readonly string[] {
   const at = command.indexOf(process.execPath);
   if (FOLDER === undefined || at < 0) return command;
   const file = join(FOLDER, `${agent}.stalls`);
   appendFileSync(file, '');
   const probe = new URL(`./stall-probe.mjs?${new URLSearchParams({ file })}`, import.meta.url);
-  // The runner keeps all cores busy, so V8's four helper threads would only wait for each other.
-  return command.toSpliced(at + 1, 0, '--v8-pool-size=1', `--import=${probe}`);
+  return command.toSpliced(at + 1, 0, `--import=${probe}`);
 }

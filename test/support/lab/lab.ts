@@ -7,8 +7,9 @@ import { promisify } from 'node:util';
 import { formatMac } from '../../../src/core/net/address.ts';
 import { uniqueHex } from '../unique.ts';
 import { type Crash, isCrash, reportCrash, withCoreFile } from './agent-crash.ts';
-import { recordLog, withRunnerFlags } from './agent-record.ts';
+import { recordLog, withStallProbe } from './agent-record.ts';
 import { removeControlGroups, unmountBelow } from './leftovers.ts';
+import { withTunedV8 } from './tuned-v8.ts';
 
 const run = promisify(execFile);
 
@@ -47,10 +48,11 @@ const TAP_QUEUE_FRAMES = 10_000;
 /** Number of characters of an agent's log in the report of its crash. */
 const CRASH_LOG_CHARS = 4_000;
 
-/** Settings of a lab's underlay. */
 export interface LabOptions {
   /** True if hosts get IPv4 addresses in addition to IPv6 addresses. True by default. */
   readonly ipv4?: boolean;
+  /** False for a test that judges an agent's memory or pauses, and so needs V8's defaults. */
+  readonly tunesV8?: boolean;
 }
 
 /**
@@ -68,6 +70,7 @@ export class Lab {
   readonly folder: string = mkdtempSync(join(tmpdir(), 'weft-lab-'));
   readonly hosts: LabHost[] = [];
   readonly #hasIpv4: boolean;
+  readonly #tunesV8: boolean;
   readonly #children = new Set<ChildProcess>();
   /** Bridges by port, for the ports that are not on the underlay's bridge. */
   readonly #bridges = new Map<string, string>();
@@ -83,8 +86,9 @@ export class Lab {
   #nextHost = 1;
   #nextMac = FIRST_MAC;
 
-  constructor({ ipv4 = true }: LabOptions = {}) {
+  constructor({ ipv4 = true, tunesV8 = true }: LabOptions = {}) {
     this.#hasIpv4 = ipv4;
+    this.#tunesV8 = tunesV8;
     process.once('exit', this.#exitHook);
     for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, this.#signalHook);
     this.#batch([`netns add ${this.#switch}`]);
@@ -237,7 +241,7 @@ export class Lab {
     env: NodeJS.ProcessEnv = process.env,
   ): ChildProcess {
     const directory = mkdtempSync(join(this.folder, 'agent-'));
-    const flagged = withRunnerFlags(host.netns, command);
+    const flagged = withStallProbe(host.netns, this.#tunesV8 ? withTunedV8(command) : command);
     const child = this.spawn(host, withCoreFile(flagged, directory), { env });
     let log = '';
     child.stderr?.on('data', (chunk) => {
@@ -352,7 +356,7 @@ function processesIn(netns: string): number[] {
 /**
  * Returns the command line that runs `command` in a network namespace, without entering other
  * namespaces. Unsets NODE_OPTIONS, through which the tap test runner hooks into child processes, so
- * agents run as in production.
+ * agents run as in production. No lab host needs the machine's extra CAs, which are slow to load.
  */
 export function inNamespace(
   netns: string | LabHost,
@@ -360,7 +364,17 @@ export function inNamespace(
 ): [string, ...string[]] {
   const name = typeof netns === 'object' ? netns.netns : netns;
   const net = `--net=/run/netns/${name}`;
-  return ['nsenter', net, '--', 'env', '-u', 'NODE_OPTIONS', ...command];
+  return [
+    'nsenter',
+    net,
+    '--',
+    'env',
+    '-u',
+    'NODE_OPTIONS',
+    '-u',
+    'NODE_EXTRA_CA_CERTS',
+    ...command,
+  ];
 }
 
 /** Checks whether this process runs as root, which a lab needs to create network namespaces. */

@@ -1,0 +1,24 @@
+/**
+ * Flags of V8 that save an eighth of an agent's CPU time. Its defaults suit a process that lives for
+ * months beside an idle core; a test's agent lives for a minute, and all cores are busy.
+ */
+export const V8_FLAGS: readonly string[] = [
+  '--v8-pool-size=1',
+  '--single-threaded-gc',
+  '--no-incremental-marking',
+  '--no-memory-reducer',
+  '--no-flush-bytecode',
+  '--initial-old-space-size=128',
+  '--no-concurrent-sparkplug',
+  '--invocation-count-for-maglev=5000',
+  '--invocation-count-for-turbofan=15000',
+];
+
+/** True under the test runner and in the VM. Benchmarks and the demo must see V8's defaults. */
+const IS_TEST = (process.env.WEFT_TEST_RECORD ?? process.env.IS_EMULATED) !== undefined;
+
+/** Adds {@link V8_FLAGS} to an agent's command, unless it runs an installed weft with its own Node. */
+export function withTunedV8(command: readonly string[]): readonly string[] {
+  const at = command.indexOf(process.execPath);
+  return IS_TEST && at >= 0 ? command.toSpliced(at + 1, 0, ...V8_FLAGS) : command;
+}
