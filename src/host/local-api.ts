@@ -16,7 +16,8 @@ import {
   unlockSchema,
 } from '../node/common/swarm-requests.ts';
 import type { Feature, FeatureHost } from '../node/feature.ts';
-import { boundedMessage, engineMessage, limitBody } from '../protocol/http/http-errors.ts';
+import { limitBody } from '../protocol/http/body-limit.ts';
+import { boundedMessage, engineMessage } from '../protocol/http/http-errors.ts';
 import { requireJson } from '../protocol/http/json-content.ts';
 import { httpStatusOf, ManagerError } from '../protocol/http/manager-error.ts';
 import { parseDockerBody } from '../protocol/http/request-body.ts';

@@ -4,7 +4,8 @@ import { type ProbeSender, probedPortName } from '../../io/port-probes.ts';
 import { PEER_HEADER } from '../../manager/session/session-api.ts';
 import { planWayBack } from '../../manager/session/way-back.ts';
 import type { StateView } from '../../manager/state/cluster-state.ts';
-import { answerErrors, limitBody } from '../../protocol/http/http-errors.ts';
+import { limitBody } from '../../protocol/http/body-limit.ts';
+import { answerErrors } from '../../protocol/http/http-errors.ts';
 import { parseBody } from '../../protocol/http/request-body.ts';
 import { wayBackSchema } from '../../protocol/messages/session-schemas.ts';
 

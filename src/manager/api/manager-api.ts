@@ -1,5 +1,6 @@
 import { Hono } from 'hono';
-import { answerErrors, limitBody } from '../../protocol/http/http-errors.ts';
+import { limitBody } from '../../protocol/http/body-limit.ts';
+import { answerErrors } from '../../protocol/http/http-errors.ts';
 import { requireJson } from '../../protocol/http/json-content.ts';
 import type { ApiContext } from './api-context.ts';
 import { contentRoutes } from './content-routes.ts';

@@ -1,5 +1,5 @@
 import { Hono } from 'hono';
-import { limitBody } from '../../protocol/http/http-errors.ts';
+import { limitBody } from '../../protocol/http/body-limit.ts';
 import { requireJson } from '../../protocol/http/json-content.ts';
 import { type Handlers, serveRoutes } from '../../protocol/http/route-server.ts';
 import { type Routes, splitRequest } from '../../protocol/route.ts';

@@ -13,7 +13,8 @@ import { type TlsAcceptor, tlsAcceptor } from '../../io/http-server.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import { type Reach, tlsClientOptions } from '../../io/pki/tls-options.ts';
 import type { NodeIdentity, Peer } from '../../pki/node-identity.ts';
-import { boundedMessage, limitBody } from '../../protocol/http/http-errors.ts';
+import { limitBody } from '../../protocol/http/body-limit.ts';
+import { boundedMessage } from '../../protocol/http/http-errors.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { serveRoutes } from '../../protocol/http/route-server.ts';
 import {

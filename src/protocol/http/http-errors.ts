@@ -1,5 +1,4 @@
-import type { Context, Env, Hono, HonoRequest, MiddlewareHandler } from 'hono';
-import { bodyLimit } from 'hono/body-limit';
+import type { Env, Hono } from 'hono';
 import type { Log } from '../../core/capabilities.ts';
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
 import { httpStatusOf, ManagerError, type ManagerErrorDetail } from './manager-error.ts';
@@ -64,36 +63,4 @@ export function answerErrors<E extends Env>(app: Hono<E>, log: Log): void {
     return context.json({ message: 'internal error: the log of the manager has the details' }, 500);
   });
   app.notFound((context) => context.json({ message: 'page not found' }, 404));
-}
-
-/** Refuses bodies larger than `bytesMax`. `exceptions` are paths with another limit. */
-export function limitBody(
-  bytesMax: number,
-  ...exceptions: readonly { readonly path: RegExp; readonly bytesMax: number }[]
-): MiddlewareHandler {
-  const standard = limitTo(bytesMax);
-  const special = exceptions.map(({ path, bytesMax }) => ({ path, limit: limitTo(bytesMax) }));
-  return (context, next) =>
-    (special.find(({ path }) => path.test(context.req.path))?.limit ?? standard)(context, next);
-}
-
-function limitTo(bytesMax: number): MiddlewareHandler {
-  const limit = bodyLimit({
-    maxSize: bytesMax,
-    onError: (context: Context) =>
-      context.json({ message: `the request body is too large: ${bytesMax} bytes at most` }, 413),
-  });
-  return (context, next) => (surelyFits(context.req, bytesMax) ? next() : limit(context, next));
-}
-
-/** Decides by the request's head. Any access to `raw.body` creates a costly stream. */
-function surelyFits(request: HonoRequest, bytesMax: number): boolean {
-  if (!mayHaveBody(request)) return true;
-  const isChunked = request.header('transfer-encoding') !== undefined;
-  return !isChunked && Number(request.header('content-length')) <= bytesMax;
-}
-
-/** A handler never sees the body of a GET or HEAD request (Fetch standard, section 5.4). */
-export function mayHaveBody({ method }: HonoRequest): boolean {
-  return method !== 'GET' && method !== 'HEAD';
 }

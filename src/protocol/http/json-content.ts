@@ -1,5 +1,5 @@
 import type { MiddlewareHandler } from 'hono';
-import { mayHaveBody } from './http-errors.ts';
+import { mayHaveBody } from './body-limit.ts';
 import { invalid } from './manager-error.ts';
 
 /**

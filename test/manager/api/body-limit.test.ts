@@ -1,6 +1,6 @@
 import { Hono } from 'hono';
 import { test } from 'tap';
-import { limitBody } from '../../../src/protocol/http/http-errors.ts';
+import { limitBody } from '../../../src/protocol/http/body-limit.ts';
 
 const app = new Hono()
   .use(limitBody(4, { path: /^\/large/, bytesMax: 8 }))
