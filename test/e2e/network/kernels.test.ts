@@ -39,7 +39,7 @@ test('the data plane forwards packets under each selected Linux kernel version',
   for (const series of KERNELS.split(' ')) {
     // One process runs all files, because booting and loading modules take most of the time.
     const command = `${environment} '${process.execPath}' ${PRELOAD} scripts/import-tests.mjs`;
-    // One emulated core needs a third less CPU time than two.
+    // With one emulated core, the smoke test leaves the host's other core to the tests beside it.
     const env = { ...process.env, ...(!IS_FULL && { KERNEL_CORES: '1' }) };
     const options = { env, timeout: TIMEOUT_MS, buffered: false };
     await t.spawn(process.execPath, [MACHINE, series, command], options, `Linux ${series}`);

@@ -19,7 +19,7 @@ const ONLY_ASKS = /^(status|endpoints|flows|\w+ (ls|ps|inspect|logs|members|stat
 /** Set during each probe of a wait. */
 export const probing: AsyncLocalStorage<true> = new AsyncLocalStorage();
 
-/** Checks whether a command runs inline. Outside a wait, only {@link LISTS} among the queries do. */
+/** Checks whether a command runs inline. Any other command runs as a process on its lab host. */
 export function runsInline(args: readonly string[]): boolean {
   const line = args.join(' ');
   return CHANGES.test(line) || (probing.getStore() ? ONLY_ASKS : LISTS).test(line);
