@@ -20,13 +20,16 @@ export interface Keypair {
 }
 
 /**
- * Previous, current and next Noise session with one peer (wireguard-go `Keypairs`,
- * `BeginSymmetricSession`). Data is sent with the current session and accepted with all three, so a
- * rekey loses no packets. A responder's new session becomes current only when the initiator's first
- * data message confirms it.
+ * Previous, current and next Noise sessions with one peer. Data is sent with the current session and
+ * accepted with all, so a rekey loses no packets. A responder's new session becomes current only when
+ * the initiator's first data message confirms it.
+ *
+ * WireGuard keeps one previous session, and ends it when it answers an initiation. That loses packets
+ * if both peers rekey at once, as they do after 15 s of silence.
  */
 export class Keypairs {
-  #previous: Keypair | undefined;
+  /** Sessions with which the peer may still send. BOUNDED to two. */
+  #previous: Keypair[] = [];
   #current: Keypair | undefined;
   #next: Keypair | undefined;
 
@@ -38,9 +41,8 @@ export class Keypairs {
     return this.#next;
   }
 
-  /** Returns the previous, current and next Noise session with the peer, as far as they exist. */
   all(): Keypair[] {
-    return [this.#previous, this.#current, this.#next].filter((pair) => pair !== undefined);
+    return [...this.#previous, this.#current, this.#next].filter((pair) => pair !== undefined);
   }
 
   find(localIndex: number): Keypair | undefined {
@@ -49,35 +51,19 @@ export class Keypairs {
 
   /** Adds a session that this node initiated. Returns the sessions that it displaces. */
   addInitiated(pair: Keypair): Keypair[] {
-    const ended = [this.#previous];
-    if (this.#next === undefined) {
-      this.#previous = this.#current;
-    } else {
-      // The peer is about to send with the unconfirmed session, so keep that instead of this one.
-      ended.push(this.#current);
-      this.#previous = this.#next;
-      this.#next = undefined;
-    }
-    this.#current = pair;
-    return ended.filter((each) => each !== undefined);
+    return this.#makeCurrent(pair);
   }
 
   /** Adds a session that the peer initiated. Returns the sessions that it displaces. */
   addAnswered(pair: Keypair): Keypair[] {
-    const ended = [this.#previous, this.#next];
-    this.#previous = undefined;
+    const ended = this.#next === undefined ? [] : [this.#next];
     this.#next = pair;
-    return ended.filter((each) => each !== undefined);
+    return ended;
   }
 
-  /** Makes `next` current after the peer has sent data with it. Returns any displaced session. */
+  /** Makes `next` current after the peer has sent data with it. Returns the displaced sessions. */
   confirmNext(): Keypair[] {
-    if (this.#next === undefined) return [];
-    const ended = [this.#previous];
-    this.#previous = this.#current;
-    this.#current = this.#next;
-    this.#next = undefined;
-    return ended.filter((each) => each !== undefined);
+    return this.#next === undefined ? [] : this.#makeCurrent(this.#next);
   }
 
   /** Removes and returns the sessions that `isOver` selects. */
@@ -85,9 +71,17 @@ export class Keypairs {
     const ended = this.all().filter(isOver);
     const keep = (pair: Keypair | undefined): Keypair | undefined =>
       pair === undefined || ended.includes(pair) ? undefined : pair;
-    this.#previous = keep(this.#previous);
+    this.#previous = this.#previous.filter(keep);
     this.#current = keep(this.#current);
     this.#next = keep(this.#next);
+    return ended;
+  }
+
+  #makeCurrent(pair: Keypair): Keypair[] {
+    const ended = this.#previous;
+    this.#previous = this.all().filter((other) => other !== pair && !ended.includes(other));
+    this.#current = pair;
+    this.#next = undefined;
     return ended;
   }
 }

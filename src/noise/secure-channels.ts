@@ -69,7 +69,7 @@ export class SecureChannels {
   /** Peers by node ID. BOUNDED by the number of nodes that the manager authorizes. */
   readonly #peers = new Map<string, SecurePeer>();
   readonly #byKey = new Map<string, SecurePeer>();
-  /** Peers by the local index of each session or pending handshake. BOUNDED to four per peer. */
+  /** Peers by the local index of each session or pending handshake. BOUNDED to five per peer. */
   readonly #byIndex = new Map<number, SecurePeer>();
   #lastTimestampMs: number;
 

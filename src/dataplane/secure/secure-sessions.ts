@@ -44,7 +44,7 @@ export class SecureSessions {
   /** VNIs whose underlay traffic must be encrypted. BOUNDED by the number of networks. */
   readonly encryptedVnis: Set<number> = new Set();
   readonly #deps: SecureSessionsDeps;
-  /** Sessions by receiver index. BOUNDED: the control thread keeps at most three per peer. */
+  /** Sessions by receiver index. BOUNDED: the control thread keeps at most four per peer. */
   readonly #sessions = new Map<number, SecureSession>();
   /** Peers whose frames are queued until an encryption session exists. */
   readonly #waitedFor = new Set<Peer>();
