@@ -28,8 +28,8 @@ export class NodeCertificate {
   #identity: TlsIdentity;
   /** Role, issuer and trusted CAs that the leader last required for this node's certificate. */
   #assignment: CertificateAssignment | undefined;
-  /** Last certificate that met the requirement. Parsing one takes milliseconds. */
-  #matching: TlsIdentity | undefined;
+  /** Parts of `#identity`. Parsing takes milliseconds, and each status and assignment needs them. */
+  #parsed: { owner?: NodeIdentity; description?: NodeTls; validity?: Validity } = {};
   #cancel = (): void => {};
   #requestedAtMs = -Infinity;
   #failures = 0;
@@ -47,24 +47,19 @@ export class NodeCertificate {
   }
 
   get owner(): NodeIdentity {
-    const [certificate] = readCertificates(this.#identity.certificate);
-    const owner = identityOf(certificate?.toLegacyObject().subject ?? {});
-    if (owner !== undefined) return owner;
-    throw new Error('Cannot use the certificate of this node: it names no node');
+    this.#parsed.owner ??= ownerOf(this.#identity);
+    return this.#parsed.owner;
   }
 
   /** Issuer and trusted root CAs, as reported to the managers. */
   get description(): NodeTls {
-    const { subject, publicKey } = issuerOf(this.#identity);
-    return { trustRoot: this.#identity.trust, issuerSubject: subject, issuerPublicKey: publicKey };
+    this.#parsed.description ??= descriptionOf(this.#identity);
+    return this.#parsed.description;
   }
 
   get validity(): Validity {
-    const [certificate] = readCertificates(this.#identity.certificate);
-    return {
-      notBeforeMs: certificate?.validFromDate.getTime() ?? 0,
-      notAfterMs: certificate?.validToDate.getTime() ?? 0,
-    };
+    this.#parsed.validity ??= validityOf(this.#identity);
+    return this.#parsed.validity;
   }
 
   /**
@@ -78,9 +73,7 @@ export class NodeCertificate {
         role !== this.#assignment?.role || issuerPublicKey !== this.#assignment.issuerPublicKey;
       this.#assignment = assignment;
       const isMatching =
-        (!hasChanged && this.#matching === this.#identity) ||
-        (this.owner.role === role && issuerOf(this.#identity).publicKey === issuerPublicKey);
-      this.#matching = isMatching ? this.#identity : undefined;
+        this.owner.role === role && this.description.issuerPublicKey === issuerPublicKey;
       if (trust !== this.#identity.trust) await this.#keep({ ...this.#identity, trust });
       if (!isMatching && (hasChanged || this.#failures === 0)) await this.#renew();
     });
@@ -115,6 +108,7 @@ export class NodeCertificate {
   async #keep(identity: TlsIdentity): Promise<void> {
     await this.#deps.file.keep(identity);
     this.#identity = identity;
+    this.#parsed = {};
     this.#deps.changed();
   }
 
@@ -135,4 +129,24 @@ export class NodeCertificate {
       this.#deps.scope.log.error({ error: String(error) }, 'cannot update the certificate');
     });
   }
+}
+
+function ownerOf(identity: TlsIdentity): NodeIdentity {
+  const [certificate] = readCertificates(identity.certificate);
+  const owner = identityOf(certificate?.toLegacyObject().subject ?? {});
+  if (owner !== undefined) return owner;
+  throw new Error('Cannot use the certificate of this node: it names no node');
+}
+
+function descriptionOf(identity: TlsIdentity): NodeTls {
+  const { subject, publicKey } = issuerOf(identity);
+  return { trustRoot: identity.trust, issuerSubject: subject, issuerPublicKey: publicKey };
+}
+
+function validityOf(identity: TlsIdentity): Validity {
+  const [certificate] = readCertificates(identity.certificate);
+  return {
+    notBeforeMs: certificate?.validFromDate.getTime() ?? 0,
+    notAfterMs: certificate?.validToDate.getTime() ?? 0,
+  };
 }
