@@ -9,6 +9,7 @@ import {
   truncateSync,
   writeFileSync,
 } from 'node:fs';
+import { setTimeout as delay } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { parseBackupName } from '../../../src/io/store/rotating-backups.ts';
 import { eventually, type LabAgent, startCluster } from '../../support/lab/cluster.ts';
@@ -46,7 +47,10 @@ async function restoreAsAdvised(t: Test, { agent }: Setup, message: string) {
   const during = new Set<string>();
   let isWaiting = true;
   const watch = async () => {
-    while (isWaiting) for (const text of (await statusOf(agent)).problems ?? []) during.add(text);
+    // The agent configures the host first. The later wait for the old tasks needs fewer probes.
+    for (let pauseMs = 0; isWaiting; await delay(pauseMs++)) {
+      for (const text of (await statusOf(agent)).problems ?? []) during.add(text);
+    }
   };
   const confirmed = inForce(agent).finally(() => {
     isWaiting = false;

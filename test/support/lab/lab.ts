@@ -1,6 +1,6 @@
 import { type ChildProcess, execFile, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
@@ -8,7 +8,7 @@ import { formatMac } from '../../../src/core/net/address.ts';
 import { uniqueHex } from '../unique.ts';
 import { type Crash, isCrash, reportCrash, withCoreFile } from './agent-crash.ts';
 import { recordLog, withStallProbe } from './agent-record.ts';
-import { removeControlGroups, unmountBelow } from './leftovers.ts';
+import { processesIn, removeControlGroups, unmountBelow } from './leftovers.ts';
 import { withTunedV8 } from './tuned-v8.ts';
 
 const run = promisify(execFile);
@@ -266,7 +266,7 @@ export class Lab {
 
   /** Returns the IDs of the processes in a network namespace. */
   pids(netns: string | LabHost): readonly number[] {
-    return processesIn(typeof netns === 'object' ? netns.netns : netns);
+    return processesIn([typeof netns === 'object' ? netns.netns : netns]);
   }
 
   /**
@@ -291,9 +291,8 @@ export class Lab {
   #removeNow(): readonly string[] {
     this.#killAll();
     const reports = this.#crashes.splice(0).map(reportCrash);
-    for (const netns of this.#namespaces()) {
-      execFileSync('ip', ['netns', 'delete', netns], { stdio: 'ignore' });
-    }
+    const deletions = this.#namespaces().map((netns) => `netns delete ${netns}\n`);
+    execFileSync('ip', ['-force', '-batch', '-'], { input: deletions.join('') });
     removeControlGroups(this.prefix);
     unmountBelow(this.folder);
     rmSync(this.folder, { recursive: true, force: true });
@@ -306,13 +305,11 @@ export class Lab {
 
   #killAll(): void {
     for (const child of this.#children) child.kill('SIGKILL');
-    for (const netns of this.#namespaces()) {
-      for (const pid of processesIn(netns)) {
-        try {
-          process.kill(pid, 'SIGKILL');
-        } catch {
-          // The process has already exited.
-        }
+    for (const pid of processesIn(this.#namespaces())) {
+      try {
+        process.kill(pid, 'SIGKILL');
+      } catch {
+        // The process has already exited.
       }
     }
   }
@@ -334,23 +331,6 @@ function savingCompileCache(command: readonly string[]): readonly string[] {
   if (program !== process.execPath || !script.endsWith('.ts')) return command;
   const save = "setTimeout(process.getBuiltinModule('module').flushCompileCache,500).unref()";
   return [program, `--import=data:text/javascript,${save}`, ...command.slice(1)];
-}
-
-/**
- * Returns the process IDs in a network namespace, or an empty list if the namespace was deleted. An
- * `ip` command that outlives its agent can delete a namespace at any time.
- */
-function processesIn(netns: string): number[] {
-  try {
-    const pids = execFileSync('ip', ['netns', 'pids', netns], { encoding: 'utf8', stdio: 'pipe' });
-    return pids
-      .split('\n')
-      .filter((line) => line !== '')
-      .map(Number);
-  } catch (error) {
-    if (existsSync(`/run/netns/${netns}`)) throw error;
-    return [];
-  }
 }
 
 /**

@@ -1,6 +1,15 @@
 import { execFileSync } from 'node:child_process';
-import { readdirSync, readFileSync, rmdirSync } from 'node:fs';
+import { readdirSync, readFileSync, rmdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
+
+/** Returns the IDs of the processes in those of the named network namespaces that still exist. */
+export function processesIn(namespaces: readonly string[]): number[] {
+  const wanted = new Set(namespaces.map((name) => inodeOf(`/run/netns/${name}`)));
+  wanted.delete(undefined);
+  return readdirSync('/proc')
+    .map(Number)
+    .filter((pid) => pid > 0 && wanted.has(inodeOf(`/proc/${pid}/ns/net`)));
+}
 
 /** Returns the directories of weft's cgroups whose names start with `prefix`. */
 export function controlGroups(prefix: string): string[] {
@@ -32,6 +41,15 @@ export function mountsBelow(folder: string): string[] {
 /** Unmounts everything at or below `folder`, so that the folder can be deleted. */
 export function unmountBelow(folder: string): void {
   for (const path of mountsBelow(folder)) execFileSync('umount', ['--lazy', path]);
+}
+
+function inodeOf(path: string): string | undefined {
+  try {
+    const { dev, ino } = statSync(path);
+    return `${dev}:${ino}`;
+  } catch {
+    return undefined; // The process has exited, or the namespace was deleted.
+  }
 }
 
 function mounts(): { readonly path: string; readonly type: string }[] {

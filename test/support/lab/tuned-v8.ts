@@ -9,6 +9,7 @@ export const V8_FLAGS: readonly string[] = [
   '--no-memory-reducer',
   '--no-flush-bytecode',
   '--initial-old-space-size=128',
+  '--external-memory-accounted-in-global-limit',
   '--no-concurrent-sparkplug',
   '--invocation-count-for-maglev=5000',
   '--invocation-count-for-turbofan=15000',
