@@ -104,7 +104,7 @@ export function planPool(suites, durations, cores = availableParallelism()) {
     { ...preferred('heavy'), lanes, spareLanes: ifQuiet },
     // Other system tests spend a third of their time waiting for agents.
     { ...preferred('preferred'), lanes, spareLanes: [...ifIdle, ...ifQuiet] },
-    { jobs: parallel, lanes, spareLanes: [...ifIdle, ...ifQuiet], fillers },
+    { jobs: parallel, lanes, spareLanes: [...ifIdle, ...ifQuiet, ...ifQuiet], fillers },
     { jobs: fillers, lanes, spareLanes: [...ifIdle, ...ifIdle] },
   ];
 }
