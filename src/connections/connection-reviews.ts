@@ -1,6 +1,7 @@
 import { PROTO_TCP } from '../core/net/packet.ts';
 import { JUDGED, LAST_SEEN, NEVER_JUDGED, STATUS } from './connection-entries.ts';
 import {
+  awaitsBackend,
   CLOSED,
   crowdedIdleLimit,
   FORBIDDEN,
@@ -90,13 +91,22 @@ export class ConnectionReviews {
    * Ends the connections that have lost an endpoint, for which `endOf` returns a reason.
    *
    * @param mayResume - Selects the connections that may become dormant.
+   * @param onLostSyn - Gets each record whose SYN another backend may take, before its removal.
    */
-  endOrphans(endOf: EndOfOrphan, mayResume: (flow: FlowParties) => boolean): void {
+  endOrphans(
+    endOf: EndOfOrphan,
+    mayResume: (flow: FlowParties) => boolean,
+    onLostSyn: (slot: number) => void,
+  ): void {
     const { table, log } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
       if (this.#endOf(slot, endOf) === 'none') continue;
       table.lock();
       const end = table.isUsed(slot) ? this.#endOf(slot, endOf) : 'none';
+      if (end === 'server-gone') {
+        log.leaveFastPath(slot); // The fast path may have noted an answer.
+        if (awaitsBackend(log.status(slot))) onLostSyn(slot);
+      }
       if (end !== 'none') log.orphan(slot, end, mayResume(this.#flow));
       table.unlock();
     }

@@ -227,6 +227,12 @@ export function isHalfOpen(status: number): boolean {
   return isAnswered || (status & (IS_TRYING | CLOSED_EARLY)) !== 0;
 }
 
+/** Checks whether a SYN to a VIP has had no answer, and neither a retry nor a hold will repeat it. */
+export function awaitsBackend(status: number): boolean {
+  const awaiting = HAS_NAT | HAS_VIP | IS_TRYING;
+  return (status & (awaiting | ON_TRIAL)) === awaiting;
+}
+
 /** Checks whether a record may stem from leftover packets, so that no event has named the flow. */
 export function isUnconfirmed(status: number): boolean {
   return (status & (IS_PICKED_UP | SAID_OPEN)) === IS_PICKED_UP;

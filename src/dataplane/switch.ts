@@ -1,3 +1,4 @@
+import type { ConnectionEntries } from '../connections/connection-entries.ts';
 import { opensConnection } from '../connections/connection-status.ts';
 import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
 import { AddressWords } from '../core/net/address-words.ts';
@@ -116,7 +117,12 @@ export class Switch {
   /** Connection tracking, which can overrule a decision. */
   hook: SwitchHook | undefined = undefined;
   /** Handler of a verdict's follow-up, which runs after the hook. See `ThreadRetries`. */
-  retries: { follow(sender: Port | undefined, nowMs: number): void } | undefined = undefined;
+  retries:
+    | {
+        follow(sender: Port | undefined, nowMs: number): void;
+        repeatSyn(entries: ConnectionEntries, slot: number): void;
+      }
+    | undefined = undefined;
   /** Multicast. Without it, the switch drops all frames to a group MAC. */
   multicast: SwitchMulticast | undefined = undefined;
   /** True while the packet thread is too far behind its queues to complete a handshake. */

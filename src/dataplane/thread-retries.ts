@@ -1,8 +1,10 @@
-import { type FlowKey, protocolOf } from '../connections/flow-key.ts';
+import type { ConnectionEntries } from '../connections/connection-entries.ts';
+import { type FlowKey, protocolOf, scopeOf } from '../connections/flow-key.ts';
 import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
 import { PROTO_TCP, writeMacWords } from '../core/net/packet.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
 import { CLIENT_SEGMENT_BYTES_MAX } from '../routing-mesh/client-segment.ts';
+import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { HoldEvent } from './held-syns.ts';
 import type { Port } from './port.ts';
@@ -106,6 +108,22 @@ export class ThreadRetries {
         return;
     }
     decision.keep();
+  }
+
+  /**
+   * Queues the unanswered SYN of a record whose backend has gone. After a pause, the client's own
+   * retransmission can be many seconds away. Call between packets, with the table's lock.
+   */
+  repeatSyn(entries: ConnectionEntries, slot: number): void {
+    const { verdict, hostInterface, networks } = this.#deps.decide;
+    const { key, segment } = verdict.client;
+    verdict.followUp = 'retry';
+    entries.readOriginal(slot, key);
+    segment.load(entries, slot);
+    const scope = scopeOf(key.owner);
+    const client =
+      scope === HOST_SCOPE ? hostInterface : networks.get(scope)?.find(key.source)?.port;
+    if (segment.isSyn) this.#repeat(client, RETRIED_SYNS);
   }
 
   #repeat(client: Port | undefined, counter: number): void {

@@ -37,7 +37,7 @@ export class ThreadTracking {
   readonly #tracker: ConnectionTracker;
   readonly #judge: FlowJudge;
   readonly #mesh: Mesh;
-  readonly #networks: Switch['networks'];
+  readonly #decide: Switch;
   readonly #refuser: FlowRefuser;
   readonly #reviews: ConnectionReviews;
   readonly #goneFlows: GoneFlowProbes;
@@ -55,7 +55,7 @@ export class ThreadTracking {
     this.#judge = deps.judge;
     this.#generation = deps.judge.generation;
     this.#mesh = deps.mesh;
-    this.#networks = deps.decide.networks;
+    this.#decide = deps.decide;
     this.#refuser = refuser;
     this.#reviews = new ConnectionReviews(tracker);
     this.#goneFlows = new GoneFlowProbes({ mesh: deps.mesh, refuser });
@@ -144,11 +144,12 @@ export class ThreadTracking {
       },
       ({ scope, client, server }) =>
         (this.#find(scope, client)?.port ?? this.#find(scope, server)?.port) !== undefined,
+      (slot) => this.#decide.retries?.repeatSyn(this.#tracker.table.entries, slot),
     );
   }
 
   #find(scope: number, address: AddressWords): Endpoint<Port, Peer> | undefined {
-    return this.#networks.get(scope)?.find(address);
+    return this.#decide.networks.get(scope)?.find(address);
   }
 
   #judgeAgain(isAffected?: (flow: FlowParties) => boolean): void {

@@ -74,6 +74,10 @@ export class ClientSegment {
   ackStamp = 0;
   ackEcho = 0;
 
+  get isSyn(): boolean {
+    return (this.traits & IS_SYN) !== 0;
+  }
+
   get hasAckStamps(): boolean {
     return (this.traits & (IS_SYN | HAS_TIMESTAMP)) === HAS_TIMESTAMP;
   }
@@ -116,7 +120,7 @@ export class ClientSegment {
 
   /** Checks whether the segment is a SYN that the acknowledgment number of a reset covers. */
   isSynOf(acknowledged: number): boolean {
-    return (this.traits & IS_SYN) !== 0 && this.isCoveredBy(acknowledged);
+    return this.isSyn && this.isCoveredBy(acknowledged);
   }
 
   /** Checks whether an acknowledgment number belongs to the segment, which is a SYN or SYN-ACK. */
@@ -146,7 +150,7 @@ export class ClientSegment {
    * @returns the number of bytes of the frame
    */
   write(view: DataView, offset: number, key: FlowKey, isKeepalive: boolean): number {
-    const isSyn = (this.traits & IS_SYN) !== 0;
+    const { isSyn } = this;
     const tcpBytes = TCP_HEADER_BYTES_MIN + (this.traits === 0 ? 0 : OPTIONS_BYTES);
     const tcp = beginSegmentOf(view, offset, key, tcpBytes);
     const flags = isSyn ? TCP_SYN | (this.traits & ECN_FLAGS) : TCP_ACK;

@@ -4,13 +4,24 @@ import { PROTO_UDP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/ne
 import { Counters } from '../../src/dataplane/counters.ts';
 import type { HoldEvent, UnservedSyn } from '../../src/dataplane/held-syns.ts';
 import { RETRY_QUEUE_BYTES, ThreadRetries } from '../../src/dataplane/thread-retries.ts';
+import { TableChanges } from '../../src/fast-path/table-changes.ts';
 import type { MeshBackend } from '../../src/routing-mesh/service-table.ts';
 import type { Release } from '../../src/routing-mesh/verdict.ts';
 import { flowsOf, sweep } from '../routing-mesh/meshes.ts';
 import { wrongChecksums } from '../routing-mesh/packets.ts';
 import { ethernetFrame, type FrameSpec, parsedAt } from './frames.ts';
 import { refusing, TestTracking } from './test-tracking.ts';
-import { BLUE, FAMILIES, type Family, frameIn, GATEWAY, NOW_MS, toIpv6, World } from './world.ts';
+import {
+  BLUE,
+  FAMILIES,
+  type Family,
+  frameIn,
+  GATEWAY,
+  NOW_MS,
+  namesOf,
+  toIpv6,
+  World,
+} from './world.ts';
 
 const VIP = '240.0.1.200';
 const SERVICE = `${VIP}:80`;
@@ -86,6 +97,16 @@ class Thread {
       );
       mesh.setService({ ...service, backends });
     }
+  }
+
+  /** Removes the backend that got the last packet, with its endpoint. */
+  loseBackend(): void {
+    const names = namesOf(this.backend === BOB ? 'bob' : 'remote');
+    const changes = new TableChanges();
+    this.replaceBackend(() => []);
+    this.world.decide.networks.get(BLUE)?.delete(names.address);
+    changes.departed.add(BLUE, names);
+    this.tracking.thread.follow(changes, this.nowMs);
   }
 
   frame(extra: Extra, from = ALICE, to = SERVICE): Uint8Array {
@@ -166,6 +187,26 @@ for (const family of FAMILIES) {
       `open ${ALICE}>${thread.backend}:80 via ${VIP}`,
     ]);
     t.equal(thread.answer(REFUSAL), 'port alice', 'a later reset reaches the client');
+  });
+
+  test(`IPv${family}: a SYN leaves a backend that ends without an answer`, async (t) => {
+    for (const waitedMs of [0, 15_000]) {
+      const thread = new Thread(family, ['active', 'active']);
+      thread.send(thread.frame(SYN));
+      const first = thread.backend;
+      thread.nowMs += waitedMs;
+      sweep(thread.world.mesh, thread.nowMs);
+      // The last packet needed a keepalive, which must not change the SYN.
+      thread.world.decide.verdict.followUp = 'confirm';
+      thread.loseBackend();
+      const syn = thread.repeated();
+      t.same(tcpOf(syn), tcpOf(thread.frame(SYN)));
+      t.equal(thread.send(syn), 'forwarded');
+      t.not(thread.backend, first);
+      t.equal(thread.answer(SYN_ACK), 'port alice');
+      thread.loseBackend();
+      t.ok(thread.retries.isEmpty, 'an answered SYN is not repeated');
+    }
   });
 
   test(`IPv${family}: a mid-stream segment finds its backend, even a draining one`, async (t) => {

@@ -1,11 +1,15 @@
 // Tests that idle TCP connections outlast a silent agent, and get a reset when their task is lost.
 import { test } from 'tap';
 import { eventually, startScript } from '../../support/lab/cluster.ts';
-import { canMakeLab, type LabHost } from '../../support/lab/lab.ts';
+import { canMakeLab, type LabHost, type Output } from '../../support/lab/lab.ts';
 import { aliveMembers, runningTasks, statusOf, vipOf } from '../../support/lab/services.ts';
 import { takeCluster } from '../../support/lab/shared-cluster.ts';
 
 const DEADLINE_MS = 60_000;
+/** Ruleset of a client that sends one SYN, and no retransmission. */
+const ONE_SYN = `add table inet once
+  add chain inet once output { type filter hook output priority 0; }
+  add rule inet once output tcp dport 5432 tcp flags & (syn | ack) == syn numgen inc mod 1000 != 0 drop`;
 
 test('idle connections outlast a silent agent, and end with their task’s host', {
   skip: !canMakeLab() && 'needs root',
@@ -59,7 +63,20 @@ test('idle connections outlast a silent agent, and end with their task’s host'
     t.equal(open.stdout.match(/\n/g)?.length, to.length, `${name} keeps its connections`);
   }
 
+  for (const { netns } of clients) await lab.exec(netns, ['nft', ONE_SYN]);
   lab.cut([worker.host]);
+  const attempts = clients.map(({ netns, to }) =>
+    lab
+      .exec(netns, ['env', 'LC_ALL=C', 'bash', '-c', `exec 3<>/dev/tcp/${to.at(-1)}/5432`])
+      .catch((error: Output) => error),
+  );
+  for (const { stderr } of await Promise.all(attempts)) {
+    t.match(
+      stderr,
+      'Connection refused',
+      'the lost task’s SYN is answered without a retransmission',
+    );
+  }
   for (const { name, lines, to } of clients) {
     t.equal(await lines.until(/ended/), `ended${' ECONNRESET'.repeat(to.length)}`, name);
   }
