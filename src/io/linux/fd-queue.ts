@@ -43,6 +43,7 @@ export class FdQueue {
   readonly #vector: number;
   readonly #control: number;
   readonly #message: number;
+  #isClosed = false;
 
   /** Takes ownership of both ends of the socket pair, which {@link FdQueue.close} closes. */
   constructor(inlet: number, outlet: number) {
@@ -107,6 +108,8 @@ export class FdQueue {
 
   /** Closes this process's ends. Queued descriptors stay open while another one holds them. */
   close(): void {
+    if (this.#isClosed) return; // Other files may have these numbers by now.
+    this.#isClosed = true;
     close(this.inlet);
     close(this.outlet);
   }

@@ -216,13 +216,11 @@ export class HostInterface {
 
   /** Recreates the host interface after another program deleted, renamed or moved it. */
   async #recreate(): Promise<void> {
-    const { dataPlane, opener } = this.#deps;
     const { id, fds } = this.#attachment;
-    await dataPlane.apply([{ kind: 'removePort', id }]);
+    await this.#deps.dataPlane.apply([{ kind: 'removePort', id }]);
     // A renamed interface would otherwise keep the addresses and routes that the new one needs.
     for (const fd of fds) releaseTap(fd);
-    opener.discard(fds);
-    this.#attachment = { id, fds: [] };
+    this.#deps.opener.discard(this.#takeFds());
     this.#attachment = await attach(this.#deps, this.#options);
     await this.#configure();
   }
@@ -346,13 +344,20 @@ export class HostInterface {
     await this.#routes.remove();
     // Removing the switch port fails if a packet thread has died. Continue the cleanup anyway.
     await this.#deps.dataPlane.apply([{ kind: 'removePort', id: this.portId }]).catch(() => {});
-    this.#deps.opener.discard(this.#attachment.fds);
+    this.#deps.opener.discard(this.#takeFds());
     await new IpCommand().batch(undefined, [`link delete ${HOST_DEVICE}`]);
   }
 
   /** Closes the TAP once no packet thread uses it. Interface, routes and rules stay. */
   close(): void {
-    closeTap(this.#attachment.fds);
+    closeTap(this.#takeFds());
+  }
+
+  /** Returns the TAP's descriptors only once, because other files reuse the numbers of closed ones. */
+  #takeFds(): readonly number[] {
+    const { id, fds } = this.#attachment;
+    this.#attachment = { id, fds: [] };
+    return fds;
   }
 }
 

@@ -190,3 +190,19 @@ test('the helper process that keeps file descriptors open is restarted if dead, 
     t.ok(isAlive(mine), `the one that serves the directory is found: ${JSON.stringify(text)}`);
   }
 });
+
+test('the end of a closed store spares the files that have taken its descriptors', async (t) => {
+  const place = new Place();
+  t.teardown(() => place.close());
+  const store = await FdStore.open(SILENT_LOG, place.directory);
+  store.close();
+  // The kernel gives out the lowest free numbers.
+  const names = Array.from({ length: 16 }, (_, index) => `file${index}`);
+  const fds = names.map((name) => place.open(name));
+  await store.end();
+  t.same(
+    fds.map((fd) => place.which(fd)),
+    names,
+  );
+  for (const fd of fds) closeSync(fd);
+});
