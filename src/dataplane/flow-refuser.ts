@@ -108,7 +108,7 @@ export class FlowRefuser {
   #probe(scope: number, key: FlowKey, receiver: AddressWords): void {
     const { view, decide, outlet, scratch } = this.#deps;
     const isHost = scope === HOST_SCOPE;
-    const port = isHost ? decide.hostInterface : decide.networks.get(scope)?.find(receiver)?.port;
+    const port = decide.localPortOf(scope, receiver);
     // Conntrack translates no segment outside the window, except a SYN-ACK. The client answers that
     // with an acknowledgment too (RFC 5961 section 4.2). Linux answers only one bare
     // acknowledgment outside the window per 0.5 s (`tcp_invalid_ratelimit`), but every FIN.

@@ -116,7 +116,7 @@ export class Switch {
   needsChecksum = false;
   /** Connection tracking, which can overrule a decision. */
   hook: SwitchHook | undefined = undefined;
-  /** Handler of a verdict's follow-up, which runs after the hook. See `ThreadRetries`. */
+  /** Handler of lost SYNs, and of a verdict's follow-up after the hook. See `ThreadRetries`. */
   retries:
     | {
         follow(sender: Port | undefined, nowMs: number): void;
@@ -145,6 +145,13 @@ export class Switch {
 
   get networks(): ReadonlyMap<number, Network<Port, Peer>> {
     return this.#networks;
+  }
+
+  /** Returns the switch port of a local task's address, or the host interface for HOST_SCOPE. */
+  localPortOf(scope: number, address: AddressWords): Port | undefined {
+    return scope === HOST_SCOPE
+      ? this.hostInterface
+      : this.#networks.get(scope)?.find(address)?.port;
   }
 
   /** Adds a network, replacing any network with the same VNI. */

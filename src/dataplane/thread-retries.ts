@@ -4,7 +4,6 @@ import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
 import { PROTO_TCP, writeMacWords } from '../core/net/packet.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
 import { CLIENT_SEGMENT_BYTES_MAX } from '../routing-mesh/client-segment.ts';
-import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { HoldEvent } from './held-syns.ts';
 import type { Port } from './port.ts';
@@ -104,7 +103,7 @@ export class ThreadRetries {
         if (this.#probes.take(nowMs)) this.#repeat(client, PROBES);
         break;
       case 'confirm':
-        if (this.#probes.take(nowMs)) this.#repeat(sender, PROBES);
+        if (this.#probes.take(nowMs)) this.#repeat(sender, PROBES, true);
         return;
     }
     decision.keep();
@@ -115,21 +114,19 @@ export class ThreadRetries {
    * retransmission can be many seconds away. Call between packets, with the table's lock.
    */
   repeatSyn(entries: ConnectionEntries, slot: number): void {
-    const { verdict, hostInterface, networks } = this.#deps.decide;
-    const { key, segment } = verdict.client;
-    verdict.followUp = 'retry';
+    const { decide } = this.#deps;
+    const { key, segment } = decide.verdict.client;
     entries.readOriginal(slot, key);
     segment.load(entries, slot);
-    const scope = scopeOf(key.owner);
-    const client =
-      scope === HOST_SCOPE ? hostInterface : networks.get(scope)?.find(key.source)?.port;
+    const client = decide.localPortOf(scopeOf(key.owner), key.source);
     if (segment.isSyn) this.#repeat(client, RETRIED_SYNS);
   }
 
-  #repeat(client: Port | undefined, counter: number): void {
+  #repeat(client: Port | undefined, counter: number, isKeepalive = false): void {
     if (client === undefined || this.#queued === QUEUED_MAX) return;
     this.#portIds[this.#queued] = client.id;
-    this.#lengths[this.#queued] = this.#write(client, this.#deps.queue + this.#queued * SLOT_BYTES);
+    const start = this.#deps.queue + this.#queued * SLOT_BYTES;
+    this.#lengths[this.#queued] = this.#write(client, start, isKeepalive);
     this.#queued += 1;
     this.#deps.counters.add(counter, 1);
   }
@@ -182,12 +179,12 @@ export class ThreadRetries {
   }
 
   /** Writes the current client's first segment as a frame from its switch port. */
-  #write(client: Port, start: number): number {
+  #write(client: Port, start: number, isKeepalive = false): number {
     const { view, decide } = this.#deps;
     const { key, segment } = decide.verdict.client;
     writeMacWords(view, start, GATEWAY_MAC_WORDS);
     writeMacWords(view, start + 6, client);
-    return segment.write(view, start, key, decide.verdict.followUp === 'confirm');
+    return segment.write(view, start, key, isKeepalive);
   }
 }
 
