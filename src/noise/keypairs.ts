@@ -24,8 +24,8 @@ export interface Keypair {
  * accepted with all, so a rekey loses no packets. A responder's new session becomes current only when
  * the initiator's first data message confirms it.
  *
- * WireGuard keeps one previous session, and ends it when it answers an initiation. That loses packets
- * if both peers rekey at once, as they do after 15 s of silence.
+ * Unlike in wireguard-go's `Keypairs`, two previous sessions can exist, and they outlast an answered
+ * initiation. After 15 s of silence, both peers rekey at once, and still send with the old session.
  */
 export class Keypairs {
   /** Sessions with which the peer may still send. BOUNDED to two. */

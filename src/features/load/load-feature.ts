@@ -27,7 +27,7 @@ export const LOAD: Feature<Node> = {
     const nameOf = (id: string): string => node()?.known.service(id)?.name ?? id;
     metrics.add({
       weft_connection_retries_total: {
-        help: 'Resets with which a backend refused a SYN, and after which the SYN was retried or held.',
+        help: 'Retries of a SYN that a backend has refused, or has not answered before its end.',
         read: () => node()?.dataPlane.counters.traffic()['retried-syns'],
       },
       weft_connection_probes_total: {

@@ -47,7 +47,7 @@ async function restoreAsAdvised(t: Test, { agent }: Setup, message: string) {
   const during = new Set<string>();
   let isWaiting = true;
   const watch = async () => {
-    // The agent configures the host first. The later wait for the old tasks needs fewer probes.
+    // Wrong advice would appear while the agent configures the host, so early probes are dense.
     for (let pauseMs = 0; isWaiting; await delay(pauseMs++)) {
       for (const text of (await statusOf(agent)).problems ?? []) during.add(text);
     }
