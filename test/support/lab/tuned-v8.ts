@@ -11,6 +11,7 @@ export const V8_FLAGS: readonly string[] = [
   '--initial-old-space-size=128',
   '--external-memory-accounted-in-global-limit',
   '--no-concurrent-sparkplug',
+  '--no-lazy', // The compile cache then has all functions, not only each module's top level.
   '--invocation-count-for-maglev=5000',
   '--invocation-count-for-turbofan=15000',
 ];
