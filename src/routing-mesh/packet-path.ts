@@ -1,4 +1,4 @@
-import { ATTEMPT } from '../connections/connection-entries.ts';
+import { ATTEMPT, CLIENT_PORT } from '../connections/connection-entries.ts';
 import type { ConnectionLog } from '../connections/connection-log.ts';
 import {
   HAS_NAT,
@@ -257,12 +257,20 @@ export class PacketPath {
     const slot = this.#balancer.changePort(this.#key);
     if (slot >= 0) flow.read(this.#table.entries, slot, BEFORE_NAT);
     this.#table.unlock();
-    if (slot < 0) return false;
-    // Stop trying ports once the client is due to retransmit. That SYN goes to another backend.
-    const isLate = ticksBetween(flow.made, this.#table.nowTicks) >= this.#tracker.synRetryTicks;
-    if (isLate && this.#packet.protocol === PROTO_TCP) return false;
+    if (slot < 0 || (this.#packet.protocol === PROTO_TCP && !this.#mayResendSyn())) return false;
     rewritePacket(this.#view, this.#packet, flow.rewrite, this.#partialChecksum);
     return true;
+  }
+
+  /**
+   * Bounds the ports that a returned SYN tries by its age. The first change is exempt: the SYN may
+   * have waited for the peer's agent, and the client's next retransmission can be a minute away.
+   */
+  #mayResendSyn(): boolean {
+    const { slot, status, made } = this.#flow;
+    const hasOwnPort = this.#packet.sourcePort === this.#table.entries.get(slot, CLIENT_PORT);
+    if (hasOwnPort && (status & IS_TRYING) !== 0) return true;
+    return ticksBetween(made, this.#table.nowTicks) < this.#tracker.synRetryTicks;
   }
 
   /** Removes the mapping that applies to packets with `key`, by default the current packet's. */

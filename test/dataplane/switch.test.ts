@@ -14,6 +14,7 @@ import {
   FAMILIES,
   type Family,
   FOREIGN_MACS,
+  frameIn,
   GATEWAY,
   inFamily,
   NOW_MS,
@@ -824,6 +825,23 @@ eachFamily(
     t.end();
   },
 );
+
+eachFamily('switch: a SYN that a paused peer returns gets one other port', (t, family) => {
+  for (const isAnswered of [false, true]) {
+    const world = new World();
+    const late = (spec: FrameSpec) =>
+      world.sendBytes(BLUE, ethernetFrame(frameIn(family, { ...routed, ...spec })), NOW_MS + 3_000);
+    const syn = { from: CLIENT, to: REMOTE, toMac: macOf('240.0.1.13'), tcpFlags: TCP_SYN };
+    world.send('host', { ...syn, to: `${VIPS.publishedRemote}:80`, ...toGateway }, family);
+    const [, client = CLIENT] = /^port-taken: gateway>remote (\S+)>/.exec(late(syn)) ?? [];
+    t.not(client, CLIENT);
+    if (isAnswered) {
+      t.match(late({ from: REMOTE, to: client, ...toGateway, tcpFlags: 0x12 }), /^port host/);
+      t.equal(late(syn), 'drop not-local', 'a copy that has also waited opens nothing');
+    } else t.equal(late({ ...syn, from: client }), 'drop not-local', 'the SYN cannot circle');
+  }
+  t.end();
+});
 
 eachFamily(
   'switch: drops a packet from a peer whose flow leads back to the underlay',

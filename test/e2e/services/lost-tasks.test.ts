@@ -6,6 +6,8 @@ import { aliveMembers, runningTasks, statusOf, vipOf } from '../../support/lab/s
 import { takeCluster } from '../../support/lab/shared-cluster.ts';
 
 const DEADLINE_MS = 60_000;
+/** Pause of an agent that outlasts a SYN's first timeout. */
+const PAUSE_MS = 1_000;
 /** Ruleset of a client that sends one SYN, and no retransmission. */
 const ONE_SYN = `add table inet once
   add chain inet once output { type filter hook output priority 0; }
@@ -49,6 +51,17 @@ test('idle connections outlast a silent agent, and end with their task’s host'
       return { ...one, lines: await run(one.netns, /idle/, 'connect', one.to) };
     }),
   );
+
+  const connectAt = async ({ address }: LabHost) => {
+    const target = `TCP:${address}:5432,sourceport=20000,reuseaddr,connect-timeout=20`;
+    await lab.exec(outside, ['socat', '-u', '/dev/null', target]);
+  };
+  await connectAt(worker.host);
+  await lab.exec(outside, ['nft', ONE_SYN]);
+  process.kill(worker.pid!, 'SIGSTOP');
+  setTimeout(() => process.kill(worker.pid!, 'SIGCONT'), PAUSE_MS);
+  await t.resolves(connectAt(manager.host), 'a SYN whose port is taken outlasts a pause');
+  await lab.exec(outside, ['nft', 'delete table inet once']);
 
   process.kill(worker.pid!, 'SIGSTOP');
   const during = await eventually('gossip declares the worker dead', async () => {
