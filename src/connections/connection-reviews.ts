@@ -6,6 +6,7 @@ import {
   crowdedIdleLimit,
   FORBIDDEN,
   IS_ORIGIN,
+  IS_SEARCHING,
   idleLimit,
   isLive,
   isMapped,
@@ -16,12 +17,17 @@ import {
   REFUSED,
   SAID_OPEN,
   STATE_MASK,
+  SYN_RETRY_TICKS,
 } from './connection-status.ts';
 import { type ConnectionTable, NO_CONNECTION } from './connection-table.ts';
 import type { ConnectionTracker } from './connection-tracker.ts';
 import { type FlowEnd, FlowEvent } from './flow-event.ts';
 import { type FlowJudge, FlowParties, Judgment } from './flow-judge.ts';
 import { FlowKey } from './flow-key.ts';
+import { toTicks } from './ticks.ts';
+
+/** Age up to which a search is repeated. After a longer pause, its client may use another node. */
+const SEARCH_REPEAT_TICKS_MAX = toTicks(2_500);
 
 /** Listener for a connection that the rules have ended. `key` is that of the client's packets. */
 export type ForbiddenListener = (flow: FlowParties, key: FlowKey) => void;
@@ -40,13 +46,21 @@ export class ConnectionReviews {
     this.#tracker = tracker;
   }
 
-  /** Reports unanswered flows, removes idle ones and releases memory. One thread calls this. */
-  sweep(): void {
+  /**
+   * Reports unanswered flows, removes idle ones and releases memory. One thread calls this.
+   *
+   * @param onStuckSearch - Gets each record of a search whose only segment has had no answer.
+   */
+  sweep(onStuckSearch?: (slot: number) => void): void {
     const { table, log } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
-      if (!this.#hasExpired(slot) && !log.isOverdue(slot) && !this.#isAbandoned(slot)) continue;
+      const isDue = this.#hasExpired(slot) || log.isOverdue(slot) || this.#isAbandoned(slot);
+      if (!isDue && !this.#isStuckSearch(slot)) continue;
       table.lock();
-      if (table.isUsed(slot)) this.#review(slot);
+      if (table.isUsed(slot)) {
+        if (this.#isStuckSearch(slot)) onStuckSearch?.(slot);
+        this.#review(slot);
+      }
       table.unlock();
     }
     table.releasePages();
@@ -132,6 +146,15 @@ export class ConnectionReviews {
     // Reset a future timestamp, which would keep a dead flow after the wall clock was set back.
     if (idleTicks < 0) table.entries.set(slot, LAST_SEEN, table.nowTicks);
     return idleTicks > idleLimit(log.status(slot));
+  }
+
+  #isStuckSearch(slot: number): boolean {
+    const { table, log } = this.#tracker;
+    const status = log.status(slot);
+    if ((status & IS_SEARCHING) === 0 || !isLive(status)) return false;
+    const idleTicks = table.idleTicks(slot);
+    const isDue = idleTicks >= SYN_RETRY_TICKS && idleTicks <= SEARCH_REPEAT_TICKS_MAX;
+    return isDue && table.entries.packets(slot, true) === 1;
   }
 
   /** Checks whether an idle connection must leave a crowded table. No flood of SYNs crowds it. */

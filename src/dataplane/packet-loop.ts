@@ -597,6 +597,7 @@ export class PacketLoop {
     this.#fastPath?.sweep(nowMs); // Refresh the flows of the fast path before they can expire.
     if (this.#isServing) this.#mesh.table.served = toTicks(nowMs);
     this.#tracking.sweep(nowMs);
+    if (!this.#retries.isEmpty) this.#repeatRefused(nowMs);
     this.#multicast.snooping.sweep(nowMs);
     this.#counters.set(UNTRACKED, this.#mesh.tracker.untracked);
     this.#counters.set(EVICTED, this.#mesh.tracker.log.evictions);

@@ -116,11 +116,12 @@ export class Switch {
   needsChecksum = false;
   /** Connection tracking, which can overrule a decision. */
   hook: SwitchHook | undefined = undefined;
-  /** Handler of lost SYNs, and of a verdict's follow-up after the hook. See `ThreadRetries`. */
+  /** Handler of lost segments, and of a verdict's follow-up after the hook. See `ThreadRetries`. */
   retries:
     | {
         follow(sender: Port | undefined, nowMs: number): void;
         repeatSyn(entries: ConnectionEntries, slot: number): void;
+        repeatSearch(entries: ConnectionEntries, slot: number): void;
       }
     | undefined = undefined;
   /** Multicast. Without it, the switch drops all frames to a group MAC. */

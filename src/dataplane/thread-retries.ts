@@ -114,12 +114,25 @@ export class ThreadRetries {
    * retransmission can be many seconds away. Call between packets, with the table's lock.
    */
   repeatSyn(entries: ConnectionEntries, slot: number): void {
+    const client = this.#recall(entries, slot);
+    if (this.#deps.decide.verdict.client.segment.isSyn) this.#repeat(client, RETRIED_SYNS);
+  }
+
+  /**
+   * Queues a keepalive for a search without an answer. A connection with the same ports at another
+   * node can have taken that answer. Call like {@link repeatSyn}.
+   */
+  repeatSearch(entries: ConnectionEntries, slot: number): void {
+    this.#repeat(this.#recall(entries, slot), PROBES, true);
+  }
+
+  /** Makes a record's client the current one, and returns its switch port. */
+  #recall(entries: ConnectionEntries, slot: number): Port | undefined {
     const { decide } = this.#deps;
     const { key, segment } = decide.verdict.client;
     entries.readOriginal(slot, key);
     segment.load(entries, slot);
-    const client = decide.localPortOf(scopeOf(key.owner), key.source);
-    if (segment.isSyn) this.#repeat(client, RETRIED_SYNS);
+    return decide.localPortOf(scopeOf(key.owner), key.source);
   }
 
   #repeat(client: Port | undefined, counter: number, isKeepalive = false): void {

@@ -47,6 +47,9 @@ export class ThreadTracking {
   #isServing = false;
   #adoptionEndMs = Number.POSITIVE_INFINITY;
 
+  readonly #repeatSearch = (slot: number): void =>
+    this.#decide.retries?.repeatSearch(this.#tracker.table.entries, slot);
+
   /** @param isFirst - True for the thread that has adopted the table, before the others start. */
   constructor(deps: ThreadTrackingDeps, isFirst: boolean) {
     const { tracker } = deps.mesh;
@@ -122,7 +125,7 @@ export class ThreadTracking {
   sweep(nowMs: number): void {
     this.#tracker.table.setTime(nowMs);
     if (!this.#isFirst || !this.#isServing) return;
-    this.#reviews.sweep();
+    this.#reviews.sweep(this.#repeatSearch);
     this.#goneFlows.sweep(nowMs);
     if (nowMs < this.#adoptionEndMs) return;
     this.#adoptionEndMs = Number.POSITIVE_INFINITY;

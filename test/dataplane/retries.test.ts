@@ -383,6 +383,29 @@ test('another connection with the same ports confirms no guess', async (t) => {
   }
 });
 
+test('a search whose answer is lost asks once more, unless the client has', async (t) => {
+  const probesAfter = (sent: Extra[], sweepsMs: number[], answer?: Extra) => {
+    const thread = new Thread(4, ['active']);
+    for (const segment of sent) thread.send(thread.frame(segment));
+    while (!thread.retries.isEmpty) thread.send(thread.repeated());
+    if (answer) thread.answer(answer);
+    return sweepsMs.filter((ms) => {
+      thread.nowMs = NOW_MS + ms;
+      thread.tracking.thread.sweep(thread.nowMs);
+      if (thread.retries.isEmpty) return false;
+      const probe = thread.repeated();
+      t.same(tcpOf(probe), tcpOf(thread.frame(KEEPALIVE)));
+      return thread.send(probe) === 'forwarded';
+    });
+  };
+  t.same(probesAfter([DATA], [200, 1_200, 2_200, 3_200]), [1_200]);
+  t.same(probesAfter([DATA], [8_000]), [], 'during a pause, the client may have moved');
+  for (const sent of [[DATA, DATA], [ACK], [SYN]]) t.same(probesAfter(sent, [1_000]), []);
+  for (const answer of [{ tcpFlags: TCP_ACK }, STRANGER]) {
+    t.same(probesAfter([DATA], [1_000], answer), []);
+  }
+});
+
 test('a guess stays off the fast path until its backend answers', async (t) => {
   const thread = new Thread(4, ['active']);
   const isSettled = () => {
