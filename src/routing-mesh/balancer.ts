@@ -130,8 +130,10 @@ export class Balancer {
   #portOfSuccessor({ owner, ports }: FlowKey, target: BackendTarget): number {
     const { status, rewrite } = this.#flow;
     const own = ports >>> 16;
-    if ((status & IS_TRYING) === 0 || scopeOf(owner) === HOST_SCOPE) return own;
+    if ((status & IS_TRYING) === 0) return own;
+    // The answer to the previous SYN may be on its way.
     if (target.address.equals(rewrite.destination)) return rewrite.sourcePort;
+    if (scopeOf(owner) === HOST_SCOPE) return own;
     const mayReturn = (status & IS_SLOW) !== 0 || rewrite.sourcePort !== own;
     return mayReturn ? portAfter(rewrite.sourcePort, 1) : own;
   }

@@ -829,16 +829,23 @@ eachFamily(
 eachFamily('switch: a SYN that a paused peer returns gets one other port', (t, family) => {
   for (const isAnswered of [false, true]) {
     const world = new World();
+    let nowMs = NOW_MS;
+    const later = () => (nowMs += 2_000);
     const late = (spec: FrameSpec) =>
-      world.sendBytes(BLUE, ethernetFrame(frameIn(family, { ...routed, ...spec })), NOW_MS + 3_000);
+      world.sendBytes(BLUE, ethernetFrame(frameIn(family, { ...routed, ...spec })), later());
     const syn = { from: CLIENT, to: REMOTE, toMac: macOf('240.0.1.13'), tcpFlags: TCP_SYN };
-    world.send('host', { ...syn, to: `${VIPS.publishedRemote}:80`, ...toGateway }, family);
+    const toVip = { to: `${VIPS.publishedRemote}:80`, fromMac: world.ports.host.mac, ...toGateway };
+    const frame = ethernetFrame(frameIn(family, { ...syn, ...toVip }));
+    world.sendBytes('host', frame);
     const [, client = CLIENT] = /^port-taken: gateway>remote (\S+)>/.exec(late(syn)) ?? [];
     t.not(client, CLIENT);
     if (isAnswered) {
       t.match(late({ from: REMOTE, to: client, ...toGateway, tcpFlags: 0x12 }), /^port host/);
       t.equal(late(syn), 'drop not-local', 'a copy that has also waited opens nothing');
-    } else t.equal(late({ ...syn, from: client }), 'drop not-local', 'the SYN cannot circle');
+    } else {
+      t.match(world.sendBytes('host', frame, later()), client, 'a retransmission keeps it');
+      t.equal(late({ ...syn, from: client }), 'drop not-local', 'the SYN cannot circle');
+    }
   }
   t.end();
 });
