@@ -32,7 +32,7 @@ export class Testbed {
   }
 
   static async open(plan: Plan): Promise<Testbed> {
-    const lab = new Lab({ tunesV8: false });
+    const lab = new Lab({ tunesV8: false, separatesAgents: true });
     return new Testbed(plan, lab, await buildLayout(lab, plan));
   }
 

@@ -53,6 +53,11 @@ export interface LabOptions {
   readonly ipv4?: boolean;
   /** False for a test that judges an agent's memory or pauses, and so needs V8's defaults. */
   readonly tunesV8?: boolean;
+  /**
+   * True to give each agent its own session, like each task. With autogroups (sched(7)), all agents
+   * together otherwise get the CPU share of one task.
+   */
+  readonly separatesAgents?: boolean;
 }
 
 /**
@@ -71,6 +76,7 @@ export class Lab {
   readonly hosts: LabHost[] = [];
   readonly #hasIpv4: boolean;
   readonly #tunesV8: boolean;
+  readonly #separatesAgents: boolean;
   readonly #children = new Set<ChildProcess>();
   /** Bridges by port, for the ports that are not on the underlay's bridge. */
   readonly #bridges = new Map<string, string>();
@@ -86,9 +92,10 @@ export class Lab {
   #nextHost = 1;
   #nextMac = FIRST_MAC;
 
-  constructor({ ipv4 = true, tunesV8 = true }: LabOptions = {}) {
+  constructor({ ipv4 = true, tunesV8 = true, separatesAgents = false }: LabOptions = {}) {
     this.#hasIpv4 = ipv4;
     this.#tunesV8 = tunesV8;
+    this.#separatesAgents = separatesAgents;
     process.once('exit', this.#exitHook);
     for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, this.#signalHook);
     this.#batch([`netns add ${this.#switch}`]);
@@ -242,7 +249,8 @@ export class Lab {
   ): ChildProcess {
     const directory = mkdtempSync(join(this.folder, 'agent-'));
     const flagged = withStallProbe(host.netns, this.#tunesV8 ? withTunedV8(command) : command);
-    const child = this.spawn(host, withCoreFile(flagged, directory), { env });
+    const session = this.#separatesAgents ? ['setsid'] : [];
+    const child = this.spawn(host, [...session, ...withCoreFile(flagged, directory)], { env });
     let log = '';
     child.stderr?.on('data', (chunk) => {
       recordLog(host.netns, String(chunk));
