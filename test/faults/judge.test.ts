@@ -358,8 +358,31 @@ test('1: a floating address carries its connections beyond the loss of its holde
   const opened = (at: number) => request('broken', at, 14, { ...floating, connectedMs: 13_000 });
   t.same(brokenBy(frozen, opened(11)), [], 'both holders have got its SYN');
   t.same(brokenBy(frozen, opened(12)), [1]);
+  const crashed = (kind: Fault['kind']) => [
+    holder,
+    { ...holder, isHeld: false, atMs: 10_100 },
+    { ...holder, node: 'host1', atMs: 11_500 },
+    fault(kind, 'host4', 10, 14),
+  ];
+  t.same(brokenBy(crashed('sigkill'), opened(11)), [], 'the next agent has forwarded its SYN');
+  t.same(brokenBy(crashed('sigkill'), opened(12)), [1]);
+  t.same(brokenBy(crashed('power-cut'), opened(11)), [1], 'no SYN has waited there');
   const route = { ...VIP, entrance: 'published', node: 'host4' };
   t.same(brokenBy(cut, long('broken', 31, 31, { ...floating, route })), []);
+});
+
+test('1: only a small backlog forgets a handshake, and only during a long outage', async (t) => {
+  const pausedUntil = (to: number) => [
+    fault('sigstop', 'host2', 10, to),
+    request('broken', 9.9, to, { connectedMs: 9_950 }),
+  ];
+  t.same(brokenBy(pausedUntil(20)), []);
+  t.same(brokenBy(pausedUntil(16)), [1]);
+  const services = PLAN.services.map((service) => ({ ...service, backlog: 128 }));
+  t.same(brokenIn(historyOf(pausedUntil(20), { ...PLAN, services })), [1]);
+  const pause = fault('sigstop', 'host2', 10, 20);
+  t.same(brokenBy(pause, request('broken', 8, 20, { connectedMs: 8_000 })), [1], 'it was complete');
+  t.same(brokenBy(pause, long('broken', 10, 20)), [1]);
 });
 
 test('1: a new connection is refused only if a fault has left no task or entrance', async (t) => {

@@ -1,6 +1,6 @@
 // Decides whether docs/reference/guarantees.md allows the failure or the delay of a connection,
 // request or datagram. Each exception here has its sentence there.
-import { ANSWER_MS, DRAIN_MS, REACTION_MS } from './bounds.ts';
+import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, REACTION_MS } from './bounds.ts';
 import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
 import type { Exchange } from './history.ts';
 import { isPlanned, lacksOnlyAgent, lossOf } from './outages.ts';
@@ -50,7 +50,9 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   if (outcome === 'unanswered') return silencedMs <= atMs;
   if (hasMissedReset(timeline, exchange, path)) return false;
   return outcome === 'broken'
-    ? mayBreak(exchange, path) || hasMetTwoHolders(timeline, exchange)
+    ? mayBreak(exchange, path) ||
+        hasMetTwoHolders(timeline, exchange, path) ||
+        hasLostHandshake(timeline, exchange, path)
     : mayRefuse(timeline, exchange, path);
 }
 
@@ -168,16 +170,31 @@ function mayBreak(exchange: Exchange, path: Path): boolean {
 }
 
 /** Checks whether two holders have forwarded copies of a SYN, so that one had to translate its port. */
-function hasMetTwoHolders({ tenures }: Timeline, exchange: Exchange): boolean {
+function hasMetTwoHolders({ tenures }: Timeline, exchange: Exchange, path: Path): boolean {
   const { route, answer, openedMs, connectedMs } = exchange;
   if (answer !== undefined || connectedMs === undefined) return false;
   const holders = tenures.filter(
     (one) => one.address === route.host && isWithin(connectedMs, prolong(one, FLIGHT_MS)),
   );
+  // The successor of a holder's crashed agent forwards the SYNs that have waited for it.
+  const queued = path.entryOutages.filter(
+    (one) => lacksOnlyAgent(one) && isWithin(openedMs, one) && isWithin(connectedMs, one),
+  );
   return (
     connectedMs - openedMs >= FLIGHT_MS &&
-    holders.length > 1 &&
+    new Set([...holders, ...queued].map(({ node }) => node)).size > 1 &&
     holders.some(({ fromMs }) => openedMs < fromMs)
+  );
+}
+
+/** Checks whether an outage has interrupted a handshake for longer than a small backlog keeps it. */
+function hasLostHandshake(timeline: Timeline, exchange: Exchange, path: Path): boolean {
+  const { backlog } = timeline.service(exchange.route.service)!;
+  if (backlog !== SMALL_BACKLOG || isBoundToTask(exchange)) return false;
+  return [...path.keeperOutages, ...path.serverOutages].some(
+    ({ fromMs, toMs }) =>
+      Math.abs(fromMs - path.sentMs) <= FLIGHT_MS &&
+      Math.min(toMs, exchange.atMs) - path.sentMs >= HANDSHAKE_MS,
   );
 }
 
