@@ -230,6 +230,19 @@ test('1: a host that was cut off serves again within 5 s, also with its old task
   t.same(brokenBy(cut, request('unreachable', 26, 29)), [2]);
 });
 
+test('1: a rebooted entry node owes no reset to the connections that it has lost', async (t) => {
+  const update = [operation(UPDATE, 30, 50), stop('web2', 40)];
+  const route = { ...VIP, entrance: 'published', node: 'host4' };
+  const idleSince = (openedMs: number) => {
+    const answer = { task: 'web2', atMs: openedMs };
+    return long('broken', 60, 60, { style: 'idle', client: 'outside', route, openedMs, answer });
+  };
+  const reboot = fault('power-cut', 'host4', 10, 20);
+  t.same(brokenBy(update, reboot, idleSince(1_000)), []);
+  t.same(brokenBy(update, reboot, idleSince(28_000)), [1]);
+  t.same(brokenBy(update, fault('sigkill', 'host4', 10, 20), idleSince(1_000)), [1]);
+});
+
 test('1: only a small backlog delays the connections that have waited for an agent', async (t) => {
   const events = [fault('sigstop', 'host1', 10, 20), request('late', 10, 40)];
   t.same(brokenBy(events), []);

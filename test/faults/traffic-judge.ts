@@ -146,6 +146,12 @@ function lossProbeMs(timeline: Timeline, exchange: Exchange, path: Path): number
 function hasMissedReset({ stalls }: Timeline, exchange: Exchange, path: Path): boolean {
   if (exchange.style !== 'idle' || !isBoundToTask(exchange)) return false;
   const wait = { fromMs: path.servers[0]!.endedMs, toMs: exchange.atMs };
+  // The connection broke with the host at which it entered, and that host has no record of it.
+  const isForgotten = path.keeperOutages.some(
+    ({ cause, fromMs }) =>
+      cause === 'power-cut' && isWithin(fromMs, { fromMs: exchange.openedMs, toMs: wait.fromMs }),
+  );
+  if (isForgotten) return false;
   const dueMs = wait.fromMs + REACTION_MS;
   if (wait.toMs <= dueMs || path.outages.some((one) => overlap(one, { ...wait, toMs: dueMs })))
     return false;
