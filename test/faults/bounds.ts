@@ -8,6 +8,8 @@ export const REACTION_MS = 5_000;
 export const ANNOUNCED_RESTART_MS = 60_000;
 export const SILENT_AGENT_MS = 30_000;
 export const SILENT_HOST_MS = 5_000;
+/** Time for which a new connection waits for an absent agent. */
+export const QUEUED_SYN_MS = 10_000;
 /** Time for which Linux keeps the handshakes of a crowded listen backlog. */
 export const HANDSHAKE_MS = 7_000;
 /** Time that the open connections of a stopping task get: half of the stop grace period. */

@@ -240,6 +240,8 @@ test('1: a rebooted entry node owes no reset to the connections that it has lost
   const reboot = fault('power-cut', 'host4', 10, 20);
   t.same(brokenBy(update, reboot, idleSince(1_000)), []);
   t.same(brokenBy(update, reboot, idleSince(28_000)), [1]);
+  const found = { ...idleSince(28_000), openedMs: 1_000 };
+  t.same(brokenBy(update, reboot, found), [1], 'the node has carried it since');
   t.same(brokenBy(update, fault('sigkill', 'host4', 10, 20), idleSince(1_000)), [1]);
 });
 
@@ -371,29 +373,38 @@ test('1: a floating address carries its connections beyond the loss of its holde
   const opened = (at: number) => request('broken', at, 14, { ...floating, connectedMs: 13_000 });
   t.same(brokenBy(frozen, opened(11)), [], 'both holders have got its SYN');
   t.same(brokenBy(frozen, opened(12)), [1]);
-  const crashed = (kind: Fault['kind']) => [
+  const crashed = (kind: Fault['kind'], to = 14) => [
     holder,
     { ...holder, isHeld: false, atMs: 10_100 },
     { ...holder, node: 'host1', atMs: 11_500 },
-    fault(kind, 'host4', 10, 14),
+    fault(kind, 'host4', 10, to),
   ];
   t.same(brokenBy(crashed('sigkill'), opened(11)), [], 'the next agent has forwarded its SYN');
   t.same(brokenBy(crashed('sigkill'), opened(12)), [1]);
   t.same(brokenBy(crashed('power-cut'), opened(11)), [1], 'no SYN has waited there');
+  const waited = (to: number) => [
+    ...crashed('sigkill', to),
+    stall(12, to),
+    request('broken', 11, to, { ...floating, connectedMs: to * 1_000 }),
+  ];
+  t.same(brokenBy(waited(20)), []);
+  t.same(brokenBy(waited(23)), [1], 'the next agent drops so old a SYN');
   const route = { ...VIP, entrance: 'published', node: 'host4' };
   t.same(brokenBy(cut, long('broken', 31, 31, { ...floating, route })), []);
 });
 
 test('1: only a small backlog forgets a handshake, and only during a long outage', async (t) => {
-  const pausedUntil = (to: number) => [
+  const pausedUntil = (to: number, otherPorts = [2, 3]) => [
     fault('sigstop', 'host2', 10, to),
+    ...otherPorts.map((sourcePort) => request('late', 9.9, to, { connectedMs: 9_950, sourcePort })),
     request('broken', 9.9, to, { connectedMs: 9_950 }),
   ];
   t.same(brokenBy(pausedUntil(20)), []);
   t.same(brokenBy(pausedUntil(16)), [1]);
+  t.same(brokenBy(pausedUntil(20, [2])), [1], 'the backlog has room for two');
   const services = PLAN.services.map((service) => ({ ...service, backlog: 128 }));
   t.same(brokenIn(historyOf(pausedUntil(20), { ...PLAN, services })), [1]);
-  const pause = fault('sigstop', 'host2', 10, 20);
+  const pause = pausedUntil(20);
   t.same(brokenBy(pause, request('broken', 8, 20, { connectedMs: 8_000 })), [1], 'it was complete');
   t.same(brokenBy(pause, long('broken', 10, 20)), [1]);
 });

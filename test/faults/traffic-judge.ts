@@ -1,8 +1,8 @@
 // Decides whether docs/reference/guarantees.md allows the failure or the delay of a connection,
 // request or datagram. Each exception here has its sentence there.
-import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, REACTION_MS } from './bounds.ts';
+import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, QUEUED_SYN_MS, REACTION_MS } from './bounds.ts';
 import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
-import type { Exchange } from './history.ts';
+import { type Exchange, eventsOf } from './history.ts';
 import { isPlanned, lacksOnlyAgent, lossOf } from './outages.ts';
 import { SMALL_BACKLOG } from './plan.ts';
 import {
@@ -147,9 +147,9 @@ function hasMissedReset({ stalls }: Timeline, exchange: Exchange, path: Path): b
   if (exchange.style !== 'idle' || !isBoundToTask(exchange)) return false;
   const wait = { fromMs: path.servers[0]!.endedMs, toMs: exchange.atMs };
   // The connection broke with the host at which it entered, and that host has no record of it.
+  const idle = { fromMs: exchange.answer!.atMs - FLIGHT_MS, toMs: wait.fromMs };
   const isForgotten = path.keeperOutages.some(
-    ({ cause, fromMs }) =>
-      cause === 'power-cut' && isWithin(fromMs, { fromMs: exchange.openedMs, toMs: wait.fromMs }),
+    ({ cause, fromMs }) => cause === 'power-cut' && isWithin(fromMs, idle),
   );
   if (isForgotten) return false;
   const dueMs = wait.fromMs + REACTION_MS;
@@ -182,9 +182,13 @@ function hasMetTwoHolders({ tenures }: Timeline, exchange: Exchange, path: Path)
   const holders = tenures.filter(
     (one) => one.address === route.host && isWithin(connectedMs, prolong(one, FLIGHT_MS)),
   );
-  // The successor of a holder's crashed agent forwards the SYNs that have waited for it.
+  // The successor of a holder's absent agent forwards the SYNs that have waited for it.
   const queued = path.entryOutages.filter(
-    (one) => lacksOnlyAgent(one) && isWithin(openedMs, one) && isWithin(connectedMs, one),
+    (one) =>
+      lacksOnlyAgent(one) &&
+      isWithin(openedMs, one) &&
+      isWithin(connectedMs, one) &&
+      connectedMs - openedMs <= QUEUED_SYN_MS,
   );
   return (
     connectedMs - openedMs >= FLIGHT_MS &&
@@ -193,14 +197,25 @@ function hasMetTwoHolders({ tenures }: Timeline, exchange: Exchange, path: Path)
   );
 }
 
-/** Checks whether an outage has interrupted a handshake for longer than a small backlog keeps it. */
+/** Checks whether a long outage has interrupted this handshake, and more than half a backlog in all. */
 function hasLostHandshake(timeline: Timeline, exchange: Exchange, path: Path): boolean {
-  const { backlog } = timeline.service(exchange.route.service)!;
-  if (backlog !== SMALL_BACKLOG || isBoundToTask(exchange)) return false;
-  return [...path.keeperOutages, ...path.serverOutages].some(
-    ({ fromMs, toMs }) =>
-      Math.abs(fromMs - path.sentMs) <= FLIGHT_MS &&
-      Math.min(toMs, exchange.atMs) - path.sentMs >= HANDSHAKE_MS,
+  const { service } = exchange.route;
+  const { backlog } = timeline.service(service)!;
+  return [...path.keeperOutages, ...path.serverOutages].some((outage) => {
+    if (!interruptsHandshake(outage, exchange)) return false;
+    const interrupted = eventsOf(timeline.history, 'exchange').filter(
+      (one) => one.route.service === service && interruptsHandshake(outage, one),
+    );
+    return interrupted.length > backlog / 2;
+  });
+}
+
+function interruptsHandshake({ fromMs, toMs }: Span, exchange: Exchange): boolean {
+  const sentMs = Math.max(exchange.connectedMs ?? NEVER, exchange.askedMs);
+  return (
+    !isBoundToTask(exchange) &&
+    Math.abs(fromMs - sentMs) <= FLIGHT_MS &&
+    Math.min(toMs, exchange.atMs) - sentMs >= HANDSHAKE_MS
   );
 }
 
