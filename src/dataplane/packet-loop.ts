@@ -378,7 +378,7 @@ export class PacketLoop {
     if (!this.#retries.isEmpty) this.#repeatRefused(nowMs);
   }
 
-  /** Forwards the segments that backends have refused, as if their clients had repeated them. */
+  /** Forwards refused and unanswered segments, as if their clients had repeated them. */
   #repeatRefused(nowMs: number): void {
     while (!this.#retries.isEmpty) {
       const port = this.#tables.port(this.#retries.nextPortId);

@@ -263,8 +263,8 @@ export class PacketPath {
   }
 
   /**
-   * Bounds the ports that a returned SYN tries by its age. The first change is exempt: the SYN may
-   * have waited for the peer's agent, and the client's next retransmission can be a minute away.
+   * Lets only a young SYN try further ports, so that it cannot circle between two nodes. The first
+   * change is exempt: after a pause, the client's next retransmission can be a minute away.
    */
   #mayResendSyn(): boolean {
     const { slot, status, made } = this.#flow;
