@@ -65,6 +65,8 @@ export const TRIED = 41;
 export const SEGMENT = 42;
 export const VTEP = 42;
 export const VTEP_PORT = 46;
+/** Position of the sequence number of a return flow's SYN, or 0. An older agent leaves 0 here. */
+export const FIRST_SEQUENCE = 47;
 // Positions of doubles. The server's packets and bytes follow those of the client.
 const PACKETS = 8;
 const BYTES = 9;
@@ -165,6 +167,10 @@ export class ConnectionEntries {
 
   packets(slot: number, isFromClient: boolean): number {
     return this.#doubles[slot * DOUBLES + PACKETS + (isFromClient ? 0 : 2)] ?? 0;
+  }
+
+  clientBytes(slot: number): number {
+    return this.#doubles[slot * DOUBLES + BYTES] ?? 0;
   }
 
   /** Accounts for one packet: does what {@link count} does, and notes the time. */

@@ -275,6 +275,7 @@ export class Switch {
     origin.changesUdpPorts = isToTask && peers.find(origin.vtep)?.changesUdpPorts === true;
     mesh.fromVtep(packet, view, origin, needsChecksum, nowMs, this.verdict);
     if (this.verdict.kind === 'port-taken') return this.#sendBack();
+    if (this.verdict.kind === 'reset' && origin.routed) return this.#resetRouted();
     if (this.verdict.kind === 'pass' && receiver?.peer !== undefined) return this.#changePort();
     this.#deliver(network);
     this.#track(undefined, nowMs);
@@ -482,6 +483,13 @@ export class Switch {
     const bytes = writeTcpReset(view, scratch, this.packet);
     if (bytes === 0) return this.decision.toNowhere(NO_BACKEND);
     return this.decision.toSender('reset', scratch, bytes);
+  }
+
+  /** Answers a peer's routed segment with a reset, which is routed like a task's reply. */
+  #resetRouted(): Decision {
+    const decision = this.#reset();
+    writeMacWords(this.#deps.view, this.#deps.scratch + 6, GATEWAY_MAC_WORDS);
+    return decision;
   }
 
   /** Addresses the frame to an endpoint. If `routed`, the source becomes the gateway's MAC. */

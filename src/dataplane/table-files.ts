@@ -162,18 +162,20 @@ function importTable(options: TableFileOptions, table: ConnectionTable): void {
   file.close();
 }
 
-/** Removes all entries, and applies the FINs and resets that they forwarded while no agent ran. */
+/** Removes all entries, and applies the traffic, FINs and resets that they forwarded while no agent ran. */
 function applyEnds(entries: EntryTable, table: ConnectionTable): void {
+  const counts = { packets: 0, bytes: 0 };
   for (let pair = entries.pairAfter(0); pair !== NO_PAIR; pair = entries.pairAfter(pair)) {
     const slot = entries.ownerOf(pair);
     for (const side of [CLIENT_SIDE, SERVER_SIDE]) {
       entries.remove(pair * 2 + side);
+      if (!table.isUsed(slot) || table.entries.get(slot, ENTRY_PAIR) !== pair) continue;
+      entries.takeCounts(pair * 2 + side, counts);
+      table.entries.count(slot, side === CLIENT_SIDE, counts.packets, counts.bytes);
       const notes = entries.notes(pair * 2 + side);
       const flags = (notes & LAYOUT.noteFin ? TCP_FIN : 0) | (notes & LAYOUT.noteRst ? TCP_RST : 0);
-      if (flags === 0 || !table.isUsed(slot) || table.entries.get(slot, ENTRY_PAIR) !== pair)
-        continue;
       const status = table.entries.get(slot, STATUS);
-      if (!isLive(status)) continue;
+      if (flags === 0 || !isLive(status)) continue;
       table.entries.set(slot, CLOSED_AT, table.entries.get(slot, LAST_SEEN));
       table.setStatus(slot, nextStatus(status, flags | TCP_ACK, side === CLIENT_SIDE));
     }

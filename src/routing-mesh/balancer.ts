@@ -57,6 +57,16 @@ export interface BalancerDeps {
   readonly clients?: ClientTable | undefined;
 }
 
+/** Questions about the packet that needs a flow. Each concerns the flow in a slot. */
+export interface PacketChecks {
+  /** Checks whether {@link Balancer.open} must keep the flow that has the packet's key. */
+  isOvertaken(slot: number): boolean;
+  /** Checks whether the packet belongs to another connection than the flow. */
+  isForeignTo(slot: number): boolean;
+}
+
+const NO_PACKET: PacketChecks = { isOvertaken: () => false, isForeignTo: () => false };
+
 /**
  * Picks a backend for a new flow, and gives the flow's record its NAT. Every method needs the
  * table's lock. Allocates nothing.
@@ -64,18 +74,17 @@ export interface BalancerDeps {
 export class Balancer {
   readonly #deps: BalancerDeps;
   readonly #log: ConnectionLog;
-  readonly #isOvertaken: (slot: number) => boolean;
+  readonly #packet: PacketChecks;
   /** Key of the client's packets as the backend gets them, and that of the replies. */
   readonly #key = new FlowKey();
   readonly #replies = new FlowKey();
   readonly #flow = new Flow();
   readonly #group = new AddressWords();
 
-  /** @param isOvertaken - Checks whether {@link Balancer.open} must keep the flow in a slot. */
-  constructor(deps: BalancerDeps, isOvertaken: (slot: number) => boolean = () => false) {
+  constructor(deps: BalancerDeps, packet: PacketChecks = NO_PACKET) {
     this.#deps = deps;
     this.#log = deps.log;
-    this.#isOvertaken = isOvertaken;
+    this.#packet = packet;
   }
 
   /** Returns the slot of the flow whose client sends packets with `key` before NAT. */
@@ -102,7 +111,7 @@ export class Balancer {
   open(client: FlowKey, tcpFlags: number, service: Service, attempt: number): number {
     const { entries } = this.#log.table;
     const known = this.find(client);
-    if (known !== NO_CONNECTION && this.#isOvertaken(known)) return OPEN_OVERTAKEN;
+    if (known !== NO_CONNECTION && this.#packet.isOvertaken(known)) return OPEN_OVERTAKEN;
     const tried = attempt > 0 && known !== NO_CONNECTION ? entries.get(known, TRIED) : 0;
     this.#flow.read(entries, known, BEFORE_NAT);
     if (known !== NO_CONNECTION) {
@@ -290,14 +299,14 @@ export class Balancer {
    * Checks whether a new flow may replace the mapping that has the same 5-tuple.
    *
    * A flow that has lost its backend is always replaceable. A NAT flow is also replaceable while
-   * closing. A flow that entered through another node is replaceable by any packet except a SYN.
-   * The task's kernel may still hold that connection, at least in TIME-WAIT. A datagram does not
-   * replace a flow that its client has just claimed.
+   * closing. A flow that entered through another node is replaceable, unless it claims its ports.
+   * A SYN never replaces it: the task's kernel may still hold that connection, at least in TIME-WAIT.
    */
   #mayTakeOver(slot: number, tcpFlags: number): boolean {
     const status = this.#log.status(slot);
     if ((status & HAS_NAT) !== 0) return (status & IS_GONE) !== 0 || isClosing(status);
-    return !opensConnection(tcpFlags) && !isClaimed(this.#log.table, slot);
+    if (opensConnection(tcpFlags)) return false;
+    return !isClaimed(this.#log.table, slot) && !this.#packet.isForeignTo(slot);
   }
 }
 

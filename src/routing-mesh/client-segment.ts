@@ -55,6 +55,18 @@ export function wasOpenedBy(entries: ConnectionEntries, slot: number, sequence: 
   return entries.get(slot, SEGMENT + 3) === WAS_SYN && entries.get(slot, SEGMENT + 1) === sequence;
 }
 
+/** Returns the sequence number of the SYN that has opened a record with NAT, or else 0. */
+export function synSequenceOf(entries: ConnectionEntries, slot: number): number {
+  const traits = entries.get(slot, SEGMENT + 3);
+  if (traits === WAS_SYN) return entries.get(slot, SEGMENT + 1);
+  return (traits & IS_SYN) === 0 ? 0 : entries.get(slot, SEGMENT);
+}
+
+/** Makes a record with NAT forget which SYN has opened it. */
+export function forgetSyn(entries: ConnectionEntries, slot: number): void {
+  entries.set(slot, SEGMENT + 3, entries.get(slot, SEGMENT + 3) & ~(IS_SYN | WAS_SYN));
+}
+
 /**
  * Summary of the TCP segment that opened a flow, small enough for the flow's record. Any packet
  * thread can thus repeat the segment to another backend. The backend's SYN-ACK replaces a SYN.

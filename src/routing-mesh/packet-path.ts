@@ -64,6 +64,7 @@ import { isIcmpError, QuotedPacket, readQuotedPacket, rewriteIcmpError } from '.
 import { rewritePacket } from './nat.ts';
 import { ReturnFlows } from './return-flows.ts';
 import type { BackendTarget, Service, ServiceTable } from './service-table.ts';
+import { excludesSegment, noteLaterSyn } from './tcp-claims.ts';
 import { renewClaim } from './udp-claims.ts';
 import {
   HOST_SCOPE,
@@ -128,7 +129,13 @@ export class PacketPath {
     this.#log = log;
     this.#table = tracker.table;
     this.#fragments = deps.fragments;
-    this.#balancer = new Balancer({ ...deps, log }, (slot) => this.#isOvertaken(slot));
+    this.#balancer = new Balancer(
+      { ...deps, log },
+      {
+        isOvertaken: (slot) => this.#isOvertaken(slot),
+        isForeignTo: (slot) => excludesSegment(this.#table.entries, slot, this.#sequence()),
+      },
+    );
     this.#returns = new ReturnFlows(tracker);
     this.#trials = new BackendTrials(services, log);
   }
@@ -242,8 +249,10 @@ export class PacketPath {
     this.#setKey(origin.scope);
     const isFollowed = this.#follow();
     if (!isFollowed && origin.routed && !origin.isStray && !packet.isLaterFragment) {
-      const fate = this.#returns.record(packet, this.#key, this.#flow, origin);
+      const fate = this.#returns.record(packet, this.#key, this.#flow, origin, this.#sequence());
       if (fate === 'table-full') this.#drop(fate);
+      // The reset tells a search that this task does not have its connection.
+      else if (fate === 'port-taken' && !mayOpenFlow(packet)) this.#refuse('no-flow');
       else verdict.kind = fate;
     }
     if (packet.isFragment) this.#rememberFragment();
@@ -374,11 +383,11 @@ export class PacketPath {
    */
   #isLateSyn(): boolean {
     const { status, slot } = this.#flow;
-    const { tcpFlags, l4Start } = this.#packet;
+    const { tcpFlags } = this.#packet;
     if (!opensConnection(tcpFlags) || !isClosing(status) || isHalfOpen(status)) return false;
     // No copy waits longer, and a simple client may use one sequence number for all connections.
     if (this.#log.closedTicks(slot) >= LAG_TICKS_MAX) return false;
-    return wasOpenedBy(this.#table.entries, slot, this.#view.getInt32(l4Start + 4));
+    return wasOpenedBy(this.#table.entries, slot, this.#sequence());
   }
 
   /**
@@ -437,7 +446,9 @@ export class PacketPath {
       this.#refuse('backend-gone');
     } else {
       if (this.#packet.protocol === PROTO_UDP) renewClaim(this.#table, flow.slot);
-      this.#tracker.follow(this.#key, flow, this.#packet);
+      const following = this.#tracker.follow(this.#key, flow, this.#packet);
+      if (following !== 'duplicate' && opensConnection(this.#packet.tcpFlags))
+        noteLaterSyn(this.#table.entries, flow.slot, this.#sequence());
       this.#applyFlow();
     }
   }
@@ -458,6 +469,11 @@ export class PacketPath {
     const { segment } = this.#verdict.client;
     segment.load(this.#table.entries, this.#flow.slot);
     return segment;
+  }
+
+  #sequence(): number {
+    const { protocol, l4Start } = this.#packet;
+    return protocol === PROTO_TCP ? this.#view.getInt32(l4Start + 4) : 0;
   }
 
   #acknowledged(): number {

@@ -1,4 +1,4 @@
-import { MADE, VTEP, VTEP_PORT } from '../connections/connection-entries.ts';
+import { FIRST_SEQUENCE, MADE, VTEP, VTEP_PORT } from '../connections/connection-entries.ts';
 import {
   HAS_RETURN,
   IS_ROUTED,
@@ -12,6 +12,7 @@ import type { ConnectionTracker } from '../connections/connection-tracker.ts';
 import type { FlowKey } from '../connections/flow-key.ts';
 import { isEchoRequest, type Packet, PROTO_UDP, TCP_RST } from '../core/net/packet.ts';
 import type { Flow } from './flow.ts';
+import { excludesSegment, noteLaterSyn } from './tcp-claims.ts';
 import { isClaimed, renewClaim, restartClaim } from './udp-claims.ts';
 import type { VtepOrigin } from './verdict.ts';
 
@@ -30,13 +31,15 @@ export class ReturnFlows {
    * Records that replies to a packet must go back through the peer that routed it (a return flow).
    *
    * @param flow - Result of the lookup of the packet's `key`, which this method updates.
-   * @returns `port-taken` for a SYN or datagram whose 4-tuple belongs to a flow through another node
+   * @param sequence - Sequence number of a TCP segment, or else 0.
+   * @returns `port-taken` for a packet whose 4-tuple belongs to another flow, through another node
    */
   record(
     packet: Packet,
     key: FlowKey,
     flow: Flow,
     origin: VtepOrigin,
+    sequence: number,
   ): 'pass' | 'port-taken' | 'table-full' {
     const tracker = this.#tracker;
     const { table, log } = tracker;
@@ -44,10 +47,10 @@ export class ReturnFlows {
     if (!flow.leadsTo(origin) || opensConnection(packet.tcpFlags)) {
       table.lock();
       flow.read(table.entries, log.find(key, false), table.side);
-      const isFree = !this.#conflicts(packet, flow, origin);
-      if (isFree) this.#upsert(packet, key, flow, origin);
+      const isFree = !this.#conflicts(packet, flow, origin, sequence);
+      if (isFree) this.#upsert(packet, key, flow, origin, sequence);
       // The peer gives this port up. Its datagrams that are still under way must not move the flow.
-      else restartClaim(table, flow.slot);
+      else if (packet.protocol === PROTO_UDP) restartClaim(table, flow.slot);
       table.unlock();
       if (!isFree) return 'port-taken';
     }
@@ -64,31 +67,46 @@ export class ReturnFlows {
    * Closed connections conflict too: the task's kernel keeps them in TIME-WAIT, and the client's
    * sequence numbers differ per node.
    */
-  #conflicts({ tcpFlags }: Packet, flow: Flow, origin: VtepOrigin): boolean {
+  #conflicts({ tcpFlags }: Packet, flow: Flow, origin: VtepOrigin, sequence: number): boolean {
     if (!isMapped(flow.status) || flow.leadsTo(origin)) return false;
-    const isSecondFlow = origin.changesUdpPorts && isClaimed(this.#tracker.table, flow.slot);
-    return isSecondFlow || opensConnection(tcpFlags);
+    const { table } = this.#tracker;
+    if (opensConnection(tcpFlags) || excludesSegment(table.entries, flow.slot, sequence))
+      return true;
+    return origin.changesUdpPorts && isClaimed(table, flow.slot);
   }
 
   /** Creates or moves the return flow. Needs the lock. */
-  #upsert({ tcpFlags }: Packet, key: FlowKey, flow: Flow, origin: VtepOrigin): void {
+  #upsert(
+    { tcpFlags }: Packet,
+    key: FlowKey,
+    flow: Flow,
+    origin: VtepOrigin,
+    sequence: number,
+  ): void {
     const { table, log } = this.#tracker;
     const { status } = flow;
     let { slot } = flow;
     const isStale =
       opensConnection(tcpFlags) && (!isLive(status) || table.idleTicks(slot) >= STALE_TICKS);
-    if ((status & HAS_RETURN) === 0 || isStale) {
+    const isNew = (status & HAS_RETURN) === 0 || isStale;
+    if (isNew) {
       // A reset gets no reply, so it needs no return path, and must not end another node's flow.
       if ((tcpFlags & TCP_RST) !== 0) return;
       if (isMapped(status)) log.unmap(slot, isStale ? 'replaced' : 'client-gone');
       slot = log.forMapping(key, key, tcpFlags);
-    } else if (flow.leadsTo(origin)) return;
+    } else if (flow.leadsTo(origin)) {
+      if (opensConnection(tcpFlags)) noteLaterSyn(table.entries, slot, sequence);
+      return;
+    }
     if (slot !== NO_CONNECTION) {
       log.leaveFastPath(slot);
       table.change(slot);
       table.entries.setAddress(slot, VTEP, origin.vtep);
       table.entries.set(slot, VTEP_PORT, origin.vtepPort);
-      if ((status & HAS_RETURN) === 0 || isStale) table.entries.set(slot, MADE, table.nowTicks);
+      if (isNew) {
+        table.entries.set(slot, MADE, table.nowTicks);
+        table.entries.set(slot, FIRST_SEQUENCE, opensConnection(tcpFlags) ? sequence : 0);
+      }
       table.setStatus(slot, log.status(slot) | HAS_RETURN | IS_ROUTED);
       restartClaim(table, slot);
     }

@@ -24,7 +24,7 @@ export type VerdictKind = 'pass' | 'forward' | 'viaVtep' | 'echo' | 'port-taken'
  * - `backend-gone`: the flow's backend has left the service
  * - `fragment-without-first`: the datagram's first fragment, which has the ports, was never seen
  * - `unsupported-protocol`: the packet is not TCP, UDP or an echo request
- * - `no-flow`: an ICMP error matches no flow, or a SYN-ACK answers a flow that has moved
+ * - `no-flow`: an ICMP error or routed segment matches no flow, or a SYN-ACK answers a flow that has moved
  * - `no-port`: every source port tried conflicts with another flow
  * - `table-full`: open connections fill the connection table
  */
