@@ -28,6 +28,8 @@ import { toTicks } from './ticks.ts';
 
 /** Age up to which a search is repeated. After a longer pause, its client may use another node. */
 const SEARCH_REPEAT_TICKS_MAX = toTicks(2_500);
+/** Idle time after which a SYN's client has backed off. Its first retransmission is due after 1 s. */
+const BACKOFF_TICKS = toTicks(1_500);
 
 /** Listener for a connection that the rules have ended. `key` is that of the client's packets. */
 export type ForbiddenListener = (flow: FlowParties, key: FlowKey) => void;
@@ -49,16 +51,16 @@ export class ConnectionReviews {
   /**
    * Reports unanswered flows, removes idle ones and releases memory. One thread calls this.
    *
-   * @param onStuckSearch - Gets each record of a search whose only segment has had no answer.
+   * @param onStuck - Gets each record of a SYN or search that has had no answer and no repetition.
    */
-  sweep(onStuckSearch?: (slot: number) => void): void {
+  sweep(onStuck?: (slot: number) => void): void {
     const { table, log } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
       const isDue = this.#hasExpired(slot) || log.isOverdue(slot) || this.#isAbandoned(slot);
-      if (!isDue && !this.#isStuckSearch(slot)) continue;
+      if (!isDue && !this.#isStuck(slot)) continue;
       table.lock();
       if (table.isUsed(slot)) {
-        if (this.#isStuckSearch(slot)) onStuckSearch?.(slot);
+        if (this.#isStuck(slot)) onStuck?.(slot);
         this.#review(slot);
       }
       table.unlock();
@@ -148,10 +150,12 @@ export class ConnectionReviews {
     return idleTicks > idleLimit(log.status(slot));
   }
 
-  #isStuckSearch(slot: number): boolean {
+  #isStuck(slot: number): boolean {
     const { table, log } = this.#tracker;
     const status = log.status(slot);
-    if ((status & IS_SEARCHING) === 0 || !isLive(status)) return false;
+    if (!isLive(status)) return false;
+    if (awaitsBackend(status)) return table.idleTicks(slot) >= BACKOFF_TICKS;
+    if ((status & IS_SEARCHING) === 0) return false;
     const idleTicks = table.idleTicks(slot);
     const isDue = idleTicks >= SYN_RETRY_TICKS && idleTicks <= SEARCH_REPEAT_TICKS_MAX;
     return isDue && table.entries.packets(slot, true) === 1;

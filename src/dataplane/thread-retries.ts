@@ -110,8 +110,8 @@ export class ThreadRetries {
   }
 
   /**
-   * Queues the unanswered SYN of a record whose backend has gone. After a pause, the client's own
-   * retransmission can be many seconds away. Call between packets, with the table's lock.
+   * Queues the unanswered SYN of a record that needs another backend. After a pause, the client's
+   * own retransmission can be many seconds away. Call between packets, with the table's lock.
    */
   repeatSyn(entries: ConnectionEntries, slot: number): void {
     const client = this.#recall(entries, slot);

@@ -1,4 +1,5 @@
 import { ConnectionReviews, type ForbiddenListener } from '../connections/connection-reviews.ts';
+import { awaitsBackend } from '../connections/connection-status.ts';
 import type { ConnectionTracker } from '../connections/connection-tracker.ts';
 import type { FlowJudge, FlowParties } from '../connections/flow-judge.ts';
 import { FlowKey, packOwner, packPorts } from '../connections/flow-key.ts';
@@ -47,8 +48,12 @@ export class ThreadTracking {
   #isServing = false;
   #adoptionEndMs = Number.POSITIVE_INFINITY;
 
-  readonly #repeatSearch = (slot: number): void =>
-    this.#decide.retries?.repeatSearch(this.#tracker.table.entries, slot);
+  readonly #repeatStuck = (slot: number): void => {
+    const { table, log } = this.#tracker;
+    const { retries } = this.#decide;
+    if (!awaitsBackend(log.status(slot))) retries?.repeatSearch(table.entries, slot);
+    else if (this.#mesh.hasBetterBackend(slot)) retries?.repeatSyn(table.entries, slot);
+  };
 
   /** @param isFirst - True for the thread that has adopted the table, before the others start. */
   constructor(deps: ThreadTrackingDeps, isFirst: boolean) {
@@ -125,7 +130,7 @@ export class ThreadTracking {
   sweep(nowMs: number): void {
     this.#tracker.table.setTime(nowMs);
     if (!this.#isFirst || !this.#isServing) return;
-    this.#reviews.sweep(this.#repeatSearch);
+    this.#reviews.sweep(this.#repeatStuck);
     this.#goneFlows.sweep(nowMs);
     if (nowMs < this.#adoptionEndMs) return;
     this.#adoptionEndMs = Number.POSITIVE_INFINITY;

@@ -10,8 +10,9 @@ import {
   ON_TRIAL,
 } from '../connections/connection-status.ts';
 import { BEFORE_NAT } from '../connections/connection-table.ts';
-import { type FlowKey, scopeOf } from '../connections/flow-key.ts';
+import { FlowKey, scopeOf } from '../connections/flow-key.ts';
 import { type Packet, TCP_ACK, TCP_RST, TCP_SYN } from '../core/net/packet.ts';
+import { NO_BACKEND } from './backend-choice.ts';
 import { saveAnswer } from './client-segment.ts';
 import { ACTION_FORWARD, Flow } from './flow.ts';
 import type { BackendTarget, Service, ServiceTable } from './service-table.ts';
@@ -51,13 +52,16 @@ export function hasUnasked(service: Service, asked: number): boolean {
 
 /** Returns the backend that follows a flow's backend in the service's order, even if it drains. */
 export function backendAfter({ targets }: Service, flow?: Flow): BackendTarget | undefined {
-  for (let index = 0; flow !== undefined && index < targets.length - 1; index++) {
+  const index = flow === undefined ? NO_BACKEND : indexOfBackend(targets, flow);
+  return targets[index === NO_BACKEND ? 0 : (index + 1) % targets.length];
+}
+
+function indexOfBackend(targets: readonly BackendTarget[], { outScope, rewrite }: Flow): number {
+  for (let index = 0; index < targets.length; index++) {
     const target = targets[index];
-    if (target?.scope === flow.outScope && target.address.equals(flow.rewrite.destination)) {
-      return targets[index + 1];
-    }
+    if (target?.scope === outScope && target.address.equals(rewrite.destination)) return index;
   }
-  return targets[0];
+  return NO_BACKEND;
 }
 
 /**
@@ -68,6 +72,7 @@ export class BackendTrials {
   readonly #services: ServiceTable;
   readonly #log: ConnectionLog;
   readonly #forward = new Flow();
+  readonly #original = new FlowKey();
 
   constructor(services: ServiceTable, log: ConnectionLog) {
     this.#services = services;
@@ -95,6 +100,18 @@ export class BackendTrials {
     }
     table.unlock();
     return followUp;
+  }
+
+  /** See `Mesh.hasBetterBackend`. */
+  hasBetterBackend(slot: number): boolean {
+    const { entries } = this.#log.table;
+    this.#forward.read(entries, slot, BEFORE_NAT);
+    entries.readOriginal(slot, this.#original);
+    const service = this.#serviceOf(this.#original);
+    if (service === undefined || !hasChangedSince(service, entries, slot)) return false;
+    const tcpPort = this.#original.ports & 0xffff;
+    const index = indexOfBackend(service.targets, this.#forward);
+    return !service.choice.serves(index, tcpPort) && service.choices(tcpPort) > 0;
   }
 
   #judge(view: DataView, packet: Packet, client: FollowedClient): FollowUp {
@@ -134,7 +151,7 @@ export class BackendTrials {
     // A host without the connection sets ACK only in its answer to a SYN (RFC 9293 section 3.10.7.1).
     if ((tcpFlags & TCP_ACK) === 0) return this.#mayGuessAgain(client);
     const { slot, status, attempt } = this.#forward;
-    const service = this.#serviceOf(client);
+    const service = this.#serviceOf(client.key);
     if (service === undefined || (status & IS_TRYING) === 0) return false;
     if (!client.segment.isSynOf(view.getInt32(l4Start + 8))) return false;
     if (service.holdMs > 0 || (status & IS_SLOW) !== 0) return true;
@@ -144,7 +161,7 @@ export class BackendTrials {
 
   #mayGuessAgain(client: FollowedClient): boolean {
     const { slot, status, attempt } = this.#forward;
-    const service = this.#serviceOf(client);
+    const service = this.#serviceOf(client.key);
     if (service === undefined || !isSearching(status)) return false;
     return (
       hasUnasked(service, attempt + 1) || hasChangedSince(service, this.#log.table.entries, slot)
@@ -152,7 +169,7 @@ export class BackendTrials {
   }
 
   /** Finds a client's service. The host also reaches the VIPs of a backend's network. */
-  #serviceOf({ key: { owner, destination } }: FollowedClient): Service | undefined {
+  #serviceOf({ owner, destination }: FlowKey): Service | undefined {
     return (
       this.#services.find(scopeOf(owner), destination) ??
       this.#services.find(this.#forward.outScope, destination)

@@ -201,6 +201,14 @@ export class Mesh {
     return this.#path.changePort();
   }
 
+  /**
+   * Checks whether a TCP flow's backend has stopped taking new flows since its choice, and the
+   * service can take them elsewhere. Needs the lock.
+   */
+  hasBetterBackend(slot: number): boolean {
+    return this.#path.trials.hasBetterBackend(slot);
+  }
+
   /** Marks the following packets as held SYNs that the control thread has released. */
   setRelease(release: Release): void {
     this.#path.release = release;

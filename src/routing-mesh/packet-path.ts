@@ -91,6 +91,7 @@ export interface PacketPathDeps extends Omit<BalancerDeps, 'log'> {
 export class PacketPath {
   /** Reason for which the current packet, a held SYN, is here again. See `Mesh.setRelease`. */
   release: Release = 'none';
+  readonly trials: BackendTrials;
   readonly #services: ServiceTable;
   readonly #tracker: ConnectionTracker;
   readonly #log: ConnectionLog;
@@ -98,7 +99,6 @@ export class PacketPath {
   readonly #fragments: FragmentTable;
   readonly #balancer: Balancer;
   readonly #returns: ReturnFlows;
-  readonly #trials: BackendTrials;
   /** Flow key of the current packet before NAT. */
   readonly #key = new FlowKey();
   /** Copy of the record that matches the current packet. */
@@ -137,7 +137,7 @@ export class PacketPath {
       },
     );
     this.#returns = new ReturnFlows(tracker);
-    this.#trials = new BackendTrials(services, log);
+    this.trials = new BackendTrials(services, log);
   }
 
   /** See `Mesh.fromLocal`. */
@@ -414,7 +414,7 @@ export class PacketPath {
     const packet = this.#packet;
     const verdict = this.#verdict;
     if (decidesTrial(this.#flow.status, packet.tcpFlags)) {
-      verdict.followUp = this.#trials.judge(this.#key, this.#view, packet, verdict.client);
+      verdict.followUp = this.trials.judge(this.#key, this.#view, packet, verdict.client);
     }
     const isHidden = verdict.followUp !== 'none' && verdict.followUp !== 'accepted';
     if (isHidden) this.#tracker.skip(this.#flow, packet.length);

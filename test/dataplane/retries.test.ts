@@ -209,6 +209,33 @@ for (const family of FAMILIES) {
     }
   });
 
+  test(`IPv${family}: a SYN leaves a suspect backend without a retransmission`, async (t) => {
+    const thread = new Thread(family, ['active', 'active']);
+    const repeatsAfter = (ms: number) => {
+      thread.nowMs += ms;
+      thread.tracking.thread.sweep(thread.nowMs);
+      return !thread.retries.isEmpty;
+    };
+    const suspect = () => thread.replaceBackend((one) => [{ ...one, state: 'draining' }]);
+    thread.send(thread.frame(SYN));
+    const first = thread.backend;
+    suspect();
+    t.notOk(repeatsAfter(1_000), 'the client may still repeat it');
+    t.ok(repeatsAfter(1_000));
+    const syn = thread.repeated();
+    t.same(tcpOf(syn), tcpOf(thread.frame(SYN)));
+    thread.send(syn);
+    t.not(thread.backend, first);
+    thread.setService(['active', 'active'], 0);
+    t.notOk(repeatsAfter(2_000), 'an eligible backend keeps it');
+    thread.setService(['draining', 'draining'], 0);
+    t.notOk(repeatsAfter(2_000), 'and so does the last one');
+    t.equal(thread.answer(SYN_ACK), 'port alice');
+    thread.setService(['active', 'active'], 0);
+    suspect();
+    t.notOk(repeatsAfter(2_000), 'an answered SYN is not repeated');
+  });
+
   test(`IPv${family}: a mid-stream segment finds its backend, even a draining one`, async (t) => {
     for (const states of [
       ['active', 'draining'],
