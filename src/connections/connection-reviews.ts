@@ -15,6 +15,7 @@ import {
   NEEDS_ANSWER,
   NEW,
   REFUSED,
+  REPEAT_TICKS_MAX,
   SAID_OPEN,
   STATE_MASK,
   SYN_RETRY_TICKS,
@@ -26,8 +27,6 @@ import { type FlowJudge, FlowParties, Judgment } from './flow-judge.ts';
 import { FlowKey } from './flow-key.ts';
 import { toTicks } from './ticks.ts';
 
-/** Age up to which a search is repeated. After a longer pause, its client may use another node. */
-const SEARCH_REPEAT_TICKS_MAX = toTicks(2_500);
 /** Idle time after which a SYN's client has backed off. Its first retransmission is due after 1 s. */
 const BACKOFF_TICKS = toTicks(1_500);
 
@@ -153,11 +152,10 @@ export class ConnectionReviews {
   #isStuck(slot: number): boolean {
     const { table, log } = this.#tracker;
     const status = log.status(slot);
-    if (!isLive(status)) return false;
-    if (awaitsBackend(status)) return table.idleTicks(slot) >= BACKOFF_TICKS;
-    if ((status & IS_SEARCHING) === 0) return false;
     const idleTicks = table.idleTicks(slot);
-    const isDue = idleTicks >= SYN_RETRY_TICKS && idleTicks <= SEARCH_REPEAT_TICKS_MAX;
+    if (!isLive(status) || idleTicks >= REPEAT_TICKS_MAX) return false;
+    if (awaitsBackend(status)) return idleTicks >= BACKOFF_TICKS;
+    const isDue = (status & IS_SEARCHING) !== 0 && idleTicks >= SYN_RETRY_TICKS;
     return isDue && table.entries.packets(slot, true) === 1;
   }
 

@@ -126,6 +126,9 @@ export const STALE_TICKS: number = toTicks(120_000);
  */
 export const SYN_RETRY_TICKS: number = toTicks(500);
 
+/** Idle time from which the sweep repeats no segment, because its client may use another node. */
+export const REPEAT_TICKS_MAX: number = toTicks(3_000);
+
 /** Checks whether a segment requests a new connection: SYN set, ACK and RST clear. */
 export function opensConnection(tcpFlags: number): boolean {
   return (tcpFlags & (TCP_SYN | TCP_ACK | TCP_RST)) === TCP_SYN;

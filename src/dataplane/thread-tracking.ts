@@ -52,7 +52,7 @@ export class ThreadTracking {
     const { table, log } = this.#tracker;
     const { retries } = this.#decide;
     if (!awaitsBackend(log.status(slot))) retries?.repeatSearch(table.entries, slot);
-    else if (this.#mesh.hasBetterBackend(slot)) retries?.repeatSyn(table.entries, slot);
+    else if (this.#mesh.mayMoveSyn(slot)) retries?.repeatSyn(table.entries, slot);
   };
 
   /** @param isFirst - True for the thread that has adopted the table, before the others start. */

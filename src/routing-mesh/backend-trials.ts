@@ -20,6 +20,8 @@ import type { FollowedClient, FollowUp } from './verdict.ts';
 
 /** Maximum number of backends that may refuse a SYN in a row. */
 const SYN_TRIES_MAX = 8;
+/** Number of attempts after which only the client repeats an unanswered SYN. It may have given up. */
+const SILENT_TRIES_MAX = 3;
 /** Maximum number of backends that are asked for the connection of a mid-stream segment. */
 const GUESSES_MAX = 64;
 
@@ -102,16 +104,16 @@ export class BackendTrials {
     return followUp;
   }
 
-  /** See `Mesh.hasBetterBackend`. */
-  hasBetterBackend(slot: number): boolean {
+  /** See `Mesh.mayMoveSyn`. */
+  mayMoveSyn(slot: number): boolean {
     const { entries } = this.#log.table;
     this.#forward.read(entries, slot, BEFORE_NAT);
     entries.readOriginal(slot, this.#original);
     const service = this.#serviceOf(this.#original);
-    if (service === undefined || !hasChangedSince(service, entries, slot)) return false;
+    if (service === undefined || this.#forward.attempt >= SILENT_TRIES_MAX) return false;
     const tcpPort = this.#original.ports & 0xffff;
     const index = indexOfBackend(service.targets, this.#forward);
-    return !service.choice.serves(index, tcpPort) && service.choices(tcpPort) > 0;
+    return service.choices(tcpPort) > (service.choice.serves(index, tcpPort) ? 1 : 0);
   }
 
   #judge(view: DataView, packet: Packet, client: FollowedClient): FollowUp {

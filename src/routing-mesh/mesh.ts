@@ -201,12 +201,9 @@ export class Mesh {
     return this.#path.changePort();
   }
 
-  /**
-   * Checks whether a TCP flow's backend has stopped taking new flows since its choice, and the
-   * service can take them elsewhere. Needs the lock.
-   */
-  hasBetterBackend(slot: number): boolean {
-    return this.#path.trials.hasBetterBackend(slot);
+  /** Checks whether a flow's unanswered SYN has an attempt and a backend left. Needs the lock. */
+  mayMoveSyn(slot: number): boolean {
+    return this.#path.trials.mayMoveSyn(slot);
   }
 
   /** Marks the following packets as held SYNs that the control thread has released. */

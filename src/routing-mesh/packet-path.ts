@@ -19,6 +19,7 @@ import {
   NEW,
   ON_TRIAL,
   opensConnection,
+  REPEAT_TICKS_MAX,
   STALE_TICKS,
   STATE_MASK,
 } from '../connections/connection-status.ts';
@@ -551,7 +552,9 @@ export class PacketPath {
     if (isGone || isClosing(status) || this.#table.idleTicks(slot) >= STALE_TICKS) return 0;
     if ((status & IS_TRYING) === 0) return KEEP_BACKEND;
     const waited = ticksBetween(made, this.#table.nowTicks);
-    return waited >= this.#tracker.synRetryTicks ? (attempt + 1) & 0xff : KEEP_BACKEND;
+    if (waited < this.#tracker.synRetryTicks) return KEEP_BACKEND;
+    // A client that has backed off starts a new count, which lets the sweep repeat its SYN again.
+    return this.#table.idleTicks(slot) > REPEAT_TICKS_MAX ? 1 : (attempt + 1) & 0xff;
   }
 
   /** Handles a packet that is addressed to a VIP and matches no existing flow. */

@@ -209,31 +209,30 @@ for (const family of FAMILIES) {
     }
   });
 
-  test(`IPv${family}: a SYN leaves a suspect backend without a retransmission`, async (t) => {
+  test(`IPv${family}: a SYN leaves a silent backend without a retransmission`, async (t) => {
     const thread = new Thread(family, ['active', 'active']);
-    const repeatsAfter = (ms: number) => {
-      thread.nowMs += ms;
-      thread.tracking.thread.sweep(thread.nowMs);
-      return !thread.retries.isEmpty;
+    /** Sends the client's SYN, and returns the seconds after which it moves. */
+    const movesAfter = (event?: () => void) => {
+      thread.send(thread.frame(SYN));
+      event?.();
+      return Array.from({ length: 16 }, (_, index) => index + 1).filter(() => {
+        thread.nowMs += 1_000;
+        thread.tracking.thread.sweep(thread.nowMs);
+        if (thread.retries.isEmpty) return false;
+        const [syn, silent] = [thread.repeated(), thread.backend];
+        t.same(tcpOf(syn), tcpOf(thread.frame(SYN)));
+        thread.send(syn);
+        if (thread.nowMs === NOW_MS + 2_000) t.not(thread.backend, silent);
+        return true;
+      });
     };
+    t.same(movesAfter(), [2, 4, 6]);
+    t.same(movesAfter(), [2, 4], 'and again after the client’s retransmission');
     const suspect = () => thread.replaceBackend((one) => [{ ...one, state: 'draining' }]);
-    thread.send(thread.frame(SYN));
-    const first = thread.backend;
-    suspect();
-    t.notOk(repeatsAfter(1_000), 'the client may still repeat it');
-    t.ok(repeatsAfter(1_000));
-    const syn = thread.repeated();
-    t.same(tcpOf(syn), tcpOf(thread.frame(SYN)));
-    thread.send(syn);
-    t.not(thread.backend, first);
+    t.same(movesAfter(suspect), [2], 'the only eligible backend keeps it');
     thread.setService(['active', 'active'], 0);
-    t.notOk(repeatsAfter(2_000), 'an eligible backend keeps it');
-    thread.setService(['draining', 'draining'], 0);
-    t.notOk(repeatsAfter(2_000), 'and so does the last one');
-    t.equal(thread.answer(SYN_ACK), 'port alice');
-    thread.setService(['active', 'active'], 0);
-    suspect();
-    t.notOk(repeatsAfter(2_000), 'an answered SYN is not repeated');
+    const answer = () => t.equal(thread.answer(SYN_ACK), 'port alice');
+    t.same(movesAfter(answer), []);
   });
 
   test(`IPv${family}: a mid-stream segment finds its backend, even a draining one`, async (t) => {
