@@ -10,6 +10,7 @@ import { notifyReady } from './io/linux/service-readiness.ts';
 import { holdProgramFiles } from './io/program-files.ts';
 import { ReadyFile } from './io/ready-file.ts';
 import { systemLog } from './io/system.ts';
+import { stopThreads } from './io/threads/helper-threads.ts';
 
 /**
  * Timeout of an orderly stop. The next agent copes with an exit at any point. `TimeoutStopSec` of
@@ -68,14 +69,14 @@ export async function runAgent(options: AgentOptions): Promise<void> {
   } finally {
     await readyFile.remove();
     await Promise.all(threads.map((thread) => thread.close())); // Close any packet forwarding threads that were never used, as on a host outside a cluster.
-    exitAfter(LINGER_MS);
+    exitAfter(LINGER_MS, stopThreads);
   }
 }
 
 /** Ends the process if it still runs after `ms`. No packet is forwarded until the next agent starts. */
-function exitAfter(ms: number, beforeExit?: () => void): void {
-  setTimeout(() => {
-    beforeExit?.();
+function exitAfter(ms: number, beforeExit: () => void | Promise<void>): void {
+  setTimeout(async () => {
+    await beforeExit();
     process.exit();
   }, ms).unref();
 }

@@ -1,9 +1,10 @@
-import { Worker } from 'node:worker_threads';
+import type { Worker } from 'node:worker_threads';
 import type { Log } from '../../core/capabilities.ts';
 import { formatIp, type Ip } from '../../core/net/ip.ts';
 import type { ZoneChange, ZoneNetwork, ZoneNode } from '../../dns/zone.ts';
 import { ZoneDiffer } from '../../dns/zone-differ.ts';
 import { close, mallocTrim, onceReadable } from '../linux/ffi.ts';
+import { startThread, stopThread } from '../threads/helper-threads.ts';
 import { workerUrl } from '../worker-url.ts';
 import type { DnsCommand, DnsEvent, DnsWorkerData, ForwardOptions } from './dns-commands.ts';
 import { type DnsCounter, DnsCounters } from './dns-counters.ts';
@@ -162,7 +163,7 @@ export class DnsServer {
       counters: this.#counters.memory,
       resolvConfPaths: this.#resolvConfPaths,
     };
-    const worker = new Worker(workerUrl(import.meta.url, './dns-worker'), { workerData: data });
+    const worker = startThread(workerUrl(import.meta.url, './dns-worker'), data);
     worker.unref();
     worker.on('message', (event: DnsEvent) => {
       if ('tasksOf' in event) this.onTasks(event.tasksOf);
@@ -197,8 +198,9 @@ export class DnsServer {
   async #endWorker(): Promise<void> {
     const worker = this.#worker;
     this.#worker = undefined;
-    await worker?.terminate();
-    if (worker !== undefined) mallocTrim(0); // Return the exited thread's free heap to the kernel.
+    if (worker === undefined) return;
+    await stopThread(worker);
+    mallocTrim(0); // Return the exited thread's free heap to the kernel.
   }
 
   #send(command: DnsCommand): void {

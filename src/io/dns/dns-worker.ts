@@ -3,6 +3,7 @@ import { flushCompileCache } from 'node:module';
 import { parentPort, workerData } from 'node:worker_threads';
 import type { Clock, Random } from '../../core/capabilities.ts';
 import { collectGarbageWhenIdle } from '../idle-gc.ts';
+import { serveMessages } from '../threads/helper-threads.ts';
 import type { DnsCommand, DnsEvent, DnsWorkerData } from './dns-commands.ts';
 import { DnsCounters } from './dns-counters.ts';
 import { DnsService } from './dns-service.ts';
@@ -23,7 +24,7 @@ const service = new DnsService({
   counters: new DnsCounters(data.counters),
   report: (event: DnsEvent) => parentPort?.postMessage(event),
 });
-parentPort?.on('message', (commands: readonly DnsCommand[]) => {
+serveMessages((commands: readonly DnsCommand[]) => {
   for (const command of commands) service.apply(command);
 });
 flushCompileCache();

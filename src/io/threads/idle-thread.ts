@@ -1,5 +1,6 @@
-import { Worker } from 'node:worker_threads';
+import type { Worker } from 'node:worker_threads';
 import { mallocTrim } from '../linux/ffi.ts';
+import { startThread, stopThread } from './helper-threads.ts';
 import type { Numbered } from './serve-requests.ts';
 
 /**
@@ -41,7 +42,7 @@ export class IdleThread<Request, Answer> {
   }
 
   #start(): Worker {
-    const worker = new Worker(this.#url);
+    const worker = startThread(this.#url);
     worker.on('message', ({ id, body }: Numbered<Answer>) => {
       this.#waiting.get(id)?.resolve(body);
       this.#waiting.delete(id);
@@ -61,7 +62,7 @@ export class IdleThread<Request, Answer> {
     clearTimeout(this.#idle);
     const worker = this.#worker;
     this.#worker = undefined;
-    await worker?.terminate();
+    if (worker !== undefined) await stopThread(worker);
     mallocTrim(0); // Return the exited thread's heap to the kernel.
   }
 

@@ -1,5 +1,6 @@
 import { flushCompileCache } from 'node:module';
 import { parentPort } from 'node:worker_threads';
+import { serveMessages } from './helper-threads.ts';
 
 /** Request to an `IdleThread`, or the answer with the same id. */
 export interface Numbered<Body> {
@@ -11,8 +12,8 @@ export interface Numbered<Body> {
 export function serveRequests<Request, Answer>(
   answer: (request: Request) => Answer | Promise<Answer>,
 ): void {
-  flushCompileCache(); // A terminated thread does not save the cache.
-  parentPort?.on('message', async ({ id, body }: Numbered<Request>) => {
+  flushCompileCache(); // A stopped thread does not save the cache.
+  serveMessages(async ({ id, body }: Numbered<Request>) => {
     parentPort?.postMessage({ id, body: await answer(body) } satisfies Numbered<Answer>);
   });
 }
