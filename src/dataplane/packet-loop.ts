@@ -44,6 +44,7 @@ import { Peers } from './peers.ts';
 import type { Port } from './port.ts';
 import { PortWriter } from './port-writer.ts';
 import { QueueLag } from './queue-lag.ts';
+import { type KeptSegment, SEARCH_CHECK_MS, SearchData } from './search-data.ts';
 import { JOINER_BYTES } from './secure/pieces.ts';
 import { isSecureCommand, SecureControl } from './secure/secure-control.ts';
 import { SecureSessions } from './secure/secure-sessions.ts';
@@ -128,6 +129,7 @@ export class PacketLoop {
   readonly #tracking: ThreadTracking;
   readonly #multicast: ThreadMulticast;
   readonly #retries: ThreadRetries;
+  readonly #searchData: SearchData;
   readonly #offload = new Offload();
   readonly #lag = new QueueLag(1.5 * IDLE_MS);
   /** Time at which the previous agent has last served packets. */
@@ -214,6 +216,7 @@ export class PacketLoop {
     this.#tracking = this.#makeTracking(data);
     this.#multicast = this.#makeMulticast();
     this.#retries = this.#makeRetries();
+    this.#searchData = this.#makeSearchData();
     this.#fastPath = this.#makeFastPath(data);
     if (!data.held) this.#startServing();
   }
@@ -278,6 +281,10 @@ export class PacketLoop {
     });
   }
 
+  #makeSearchData(): SearchData {
+    return new SearchData({ view: this.#arena.view, mesh: this.#mesh, decide: this.#switch });
+  }
+
   #makeFastPath({ entries, place }: DataPlaneWorkerData): ThreadFastPath | undefined {
     if (entries === undefined) return undefined;
     const fastPath = new ThreadFastPath(
@@ -331,14 +338,14 @@ export class PacketLoop {
   /** Forwards packets until a `stop` request arrives. */
   run(): void {
     while (this.#running) {
-      const idleMs = this.#fastPath?.expectsNews === true ? NEWS_MS : IDLE_MS;
-      const ready = this.#epoll.wait(this.#lag.isChecking ? 0 : idleMs);
+      const ready = this.#epoll.wait(this.#timeoutMs());
       const nowMs = Date.now();
       this.#setLag(this.#lag.turn(toTicks(nowMs), ready > 0));
       this.#counters.add(WAKEUPS, 1);
       this.#events += ready;
       for (let index = 0; index < ready; index += 1) this.#serve(this.#epoll.token(index), nowMs);
       this.#fastPath?.collectNews(nowMs); // No waiting SYN should pay for earlier connections.
+      if (!this.#searchData.isEmpty) this.#searchData.release(nowMs, this.#resend);
       if (nowMs >= this.#nextSweepMs) this.#sweep(nowMs);
     }
     this.#epoll.close();
@@ -346,6 +353,12 @@ export class PacketLoop {
     this.#egress.close();
     this.#secure.close();
     this.#channel.close();
+  }
+
+  #timeoutMs(): number {
+    if (this.#lag.isChecking) return 0;
+    if (!this.#searchData.isEmpty) return SEARCH_CHECK_MS;
+    return this.#fastPath?.expectsNews === true ? NEWS_MS : IDLE_MS;
   }
 
   #setLag(lagTicks: number): void {
@@ -388,6 +401,14 @@ export class PacketLoop {
     }
     this.#flush();
   }
+
+  readonly #resend = ({ portId, bytes }: KeptSegment): void => {
+    const port = this.#tables.port(portId);
+    if (port === undefined) return;
+    this.#arena.bytes.set(bytes, this.#frame - VNET_HEADER_BYTES);
+    this.#forward(port, bytes.length - VNET_HEADER_BYTES, Date.now());
+    this.#flush();
+  };
 
   #serveUnderlay(nowMs: number): void {
     // Process all datagrams that were already read, because epoll will not report them again.
@@ -449,6 +470,7 @@ export class PacketLoop {
     flows?.arriving(frame);
     const decision = this.#switch.fromPort(port, frame, length, offload.needsChecksum, nowMs);
     this.#hooks.decided(decision);
+    this.#searchData.observe(port, nowMs);
     flows?.fromPort(port);
     switch (decision.action) {
       case 'port':

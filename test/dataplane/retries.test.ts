@@ -3,8 +3,10 @@ import { GATEWAY_MAC, parseIpv4 } from '../../src/core/net/address.ts';
 import { PROTO_UDP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
 import { Counters } from '../../src/dataplane/counters.ts';
 import type { HoldEvent, UnservedSyn } from '../../src/dataplane/held-syns.ts';
+import { SearchData } from '../../src/dataplane/search-data.ts';
 import { RETRY_QUEUE_BYTES, ThreadRetries } from '../../src/dataplane/thread-retries.ts';
 import { TableChanges } from '../../src/fast-path/table-changes.ts';
+import { VNET_HEADER_BYTES } from '../../src/io/linux/tap.ts';
 import type { MeshBackend } from '../../src/routing-mesh/service-table.ts';
 import type { Release } from '../../src/routing-mesh/verdict.ts';
 import { flowsOf, sweep } from '../routing-mesh/meshes.ts';
@@ -56,6 +58,7 @@ class Thread {
   readonly tracking = new TestTracking(this.world);
   readonly events: HoldEvent[] = [];
   readonly retries: ThreadRetries;
+  readonly searchData = new SearchData(this.world);
   readonly #family: Family;
   /** Backend that got the last packet. */
   backend = '';
@@ -118,6 +121,7 @@ class Thread {
     this.world.mesh.setRelease(release);
     const decision = this.#pass('alice', frame);
     this.world.mesh.setRelease('none');
+    this.searchData.observe(this.world.ports.alice, this.nowMs);
     if (!/^(port bob|vtep)/.test(decision)) return decision;
     this.backend = decision.startsWith('port') ? BOB : REMOTE;
     this.port = this.world.decide.packet.sourcePort;
@@ -135,6 +139,21 @@ class Thread {
   repeated(): Uint8Array {
     const { start, bytes } = this.world;
     return bytes.slice(start, start + this.retries.take(start));
+  }
+
+  /** Lets the guessed backend refuse a search, and the next one answer it. */
+  findAtNextBackend(): void {
+    this.answer(STRANGER);
+    while (!this.retries.isEmpty) this.send(this.repeated());
+    this.answer({ tcpFlags: TCP_ACK });
+  }
+
+  /** Takes the data that finished searches release after a time. */
+  resent(afterMs = 10): Uint8Array[] {
+    const frames: Uint8Array[] = [];
+    this.nowMs += afterMs;
+    this.searchData.release(this.nowMs, ({ bytes }) => frames.push(bytes.slice(VNET_HEADER_BYTES)));
+    return frames;
   }
 
   /** Takes the only event, which must be a SYN. */
@@ -257,6 +276,18 @@ for (const family of FAMILIES) {
     }
   });
 
+  test(`IPv${family}: the backend that a search finds gets the data that it missed`, async (t) => {
+    const thread = new Thread(family, ['active', 'draining']);
+    const frames = [DATA, { ...DATA, sequence: 709 }].map((segment) => thread.frame(segment));
+    for (const frame of [thread.frame(ACK), ...frames]) thread.send(frame);
+    thread.send(thread.repeated());
+    t.same(thread.resent(), [], 'not during the search');
+    thread.findAtNextBackend();
+    t.same(thread.resent(), frames);
+    for (const frame of frames) t.same([thread.send(frame), thread.backend], ['forwarded', REMOTE]);
+    t.ok(thread.searchData.isEmpty);
+  });
+
   test(`IPv${family}: a held SYN is forwarded when a backend arrives`, async (t) => {
     const thread = new Thread(family, [], 5_000);
     t.equal(thread.send(thread.frame(SYN)), 'keep');
@@ -361,6 +392,40 @@ test('a search without its probe leaves no established flow, and continues', asy
   thread.send(thread.frame(DATA));
   thread.answer({ tcpFlags: TCP_ACK });
   t.same([thread.backend, thread.states()], [REMOTE, ['established']]);
+});
+
+test('a search repeats no data after a right guess, a failure, a reset or a pause', async (t) => {
+  const resentAfter = (waitMs: number, ...steps: ((thread: Thread) => unknown)[]) => {
+    const thread = new Thread(4, ['active', 'draining']);
+    thread.send(thread.frame(DATA));
+    for (const step of steps) step(thread);
+    const frames = [...thread.resent(waitMs), ...thread.resent(4_000)];
+    t.ok(thread.searchData.isEmpty);
+    return frames.length;
+  };
+  const find = (thread: Thread) => thread.findAtNextBackend();
+  const accept = (thread: Thread) => thread.answer({ tcpFlags: TCP_ACK });
+  const reset = (thread: Thread) => thread.answer(STRANGER);
+  t.equal(resentAfter(2_000, find), 1);
+  t.equal(resentAfter(10, accept), 0);
+  t.equal(resentAfter(10, reset), 0);
+  t.equal(resentAfter(10, find, reset), 0);
+  t.equal(resentAfter(4_000, find), 0, 'the client may have moved again');
+});
+
+test('a search keeps a bounded number and size of segments, also the second time', async (t) => {
+  const thread = new Thread(4, ['active', 'draining']);
+  const keptOf = (bytes: number) => {
+    const frame = thread.frame({ ...ACK, payload: new Uint8Array(bytes) });
+    thread.nowMs += 10_000;
+    for (let count = 0; count < 2_000; count++) thread.send(frame);
+    thread.findAtNextBackend();
+    const { length } = thread.resent();
+    thread.world.mesh.removeFlow();
+    return length;
+  };
+  t.equal(keptOf(1), 1_024);
+  t.equal(keptOf(1_200), Math.floor(2 ** 20 / (VNET_HEADER_BYTES + 54 + 1_200)));
 });
 
 test('a bare ACK makes a connection only if the backend answers a keepalive', async (t) => {
