@@ -98,8 +98,8 @@ export function openTableFiles(options: TableFileOptions): TableFiles {
     table.setTime(Date.now());
     return table;
   };
-  if (abandonedEntries) applyEnds(abandonedEntries, attach());
-  else if (fdStore) EntryMaps.takeLast(fdStore, capacity, (last) => applyEnds(last, attach()));
+  if (abandonedEntries) drainEntries(abandonedEntries, attach());
+  else if (fdStore) EntryMaps.takeLast(fdStore, capacity, (last) => drainEntries(last, attach()));
   const earlier = listTableFiles(flowFile).filter(
     (file) => !file.path.endsWith('.clients') && file.capacity !== capacity,
   );
@@ -148,7 +148,7 @@ function importTable(options: TableFileOptions, table: ConnectionTable): void {
   const file = openConnections(options);
   const other = new ConnectionTable({ ...options, ...file });
   const { fdStore, capacity } = options;
-  if (fdStore) EntryMaps.takeLast(fdStore, capacity, (entries) => applyEnds(entries, other));
+  if (fdStore) EntryMaps.takeLast(fdStore, capacity, (entries) => drainEntries(entries, other));
   table.served ||= other.served;
   let lost = 0;
   for (const wanted of [false, true]) {
@@ -163,7 +163,7 @@ function importTable(options: TableFileOptions, table: ConnectionTable): void {
 }
 
 /** Removes all entries, and applies the traffic, FINs and resets that they forwarded while no agent ran. */
-function applyEnds(entries: EntryTable, table: ConnectionTable): void {
+function drainEntries(entries: EntryTable, table: ConnectionTable): void {
   const counts = { packets: 0, bytes: 0 };
   for (let pair = entries.pairAfter(0); pair !== NO_PAIR; pair = entries.pairAfter(pair)) {
     const slot = entries.ownerOf(pair);
