@@ -405,6 +405,12 @@ test('1: only a small backlog forgets a handshake, and only during a long outage
   const services = PLAN.services.map((service) => ({ ...service, backlog: 128 }));
   t.same(brokenIn(historyOf(pausedUntil(20), { ...PLAN, services })), [1]);
   const pause = pausedUntil(20);
+  const answeredBy = (...tasks: string[]) =>
+    tasks.map((task, at) =>
+      request('answered', 9.9, 20, { sourcePort: 2 + at, answer: { task, atMs: 20_000 } }),
+    );
+  t.same(brokenBy(pause, answeredBy('web2', 'web2')), []);
+  t.same(brokenBy(pause, answeredBy('web2', 'web3')), [1], 'each task has its own backlog');
   t.same(brokenBy(pause, request('broken', 8, 20, { connectedMs: 8_000 })), [1], 'it was complete');
   t.same(brokenBy(pause, long('broken', 10, 20)), [1]);
 });

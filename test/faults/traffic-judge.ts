@@ -197,17 +197,29 @@ function hasMetTwoHolders({ tenures }: Timeline, exchange: Exchange, path: Path)
   );
 }
 
-/** Checks whether a long outage has interrupted this handshake, and more than half a backlog in all. */
+/** Checks whether a long outage has interrupted this handshake, and more than half of a task's backlog. */
 function hasLostHandshake(timeline: Timeline, exchange: Exchange, path: Path): boolean {
   const { service } = exchange.route;
   const { backlog } = timeline.service(service)!;
   return [...path.keeperOutages, ...path.serverOutages].some((outage) => {
     if (!interruptsHandshake(outage, exchange)) return false;
-    const interrupted = eventsOf(timeline.history, 'exchange').filter(
-      (one) => one.route.service === service && interruptsHandshake(outage, one),
+    const all = eventsOf(timeline.history, 'exchange').filter(
+      (one) => one.route.service === service,
     );
-    return interrupted.length > backlog / 2;
+    const answerers = all
+      .filter((one) => interruptsHandshake(outage, one))
+      .map(
+        (one) => all.find((other) => other.answer && isSameConnection(one, other))?.answer?.task,
+      );
+    // A connection without an answer may have been at any task.
+    return path.servers.some(
+      ({ id }) => answerers.filter((task) => (task ?? id) === id).length > backlog / 2,
+    );
   });
+}
+
+function isSameConnection(a: Exchange, b: Exchange): boolean {
+  return a.client === b.client && a.sourcePort === b.sourcePort && a.openedMs === b.openedMs;
 }
 
 function interruptsHandshake({ fromMs, toMs }: Span, exchange: Exchange): boolean {
