@@ -267,20 +267,18 @@ export const SUITES = {
   managers: {
     about: 'system tests with three managers, which get more CPU time than the tests beside them',
     files: [
-      'e2e/agent/upgrade',
       'e2e/cluster/{address-change-managers,existing-etcd}',
       'e2e/cluster/{host-replacement,manager-chaos,recovery}',
       'e2e/sites/three-sites',
     ],
     runs: 'ci',
     stage: 'preferred',
-    timeoutSeconds: Number(process.env.TAP_TIMEOUT ?? 1_500),
   },
   serial: {
     about:
       'system tests with heavy traffic or an exact sequence of leaders, which also get more CPU time',
     files: [
-      'e2e/agent/host-repair',
+      'e2e/agent/{host-repair,upgrade}',
       'e2e/docker/docker-churn',
       'e2e/http/certificates',
       'e2e/network/{fairness,host-ports,packet-threads}',
@@ -289,6 +287,7 @@ export const SUITES = {
     ],
     runs: 'ci',
     stage: 'heavy',
+    timeoutSeconds: Number(process.env.TAP_TIMEOUT ?? 1_500),
   },
   system: {
     about: 'system tests with agents on several hosts',
