@@ -10,6 +10,12 @@ export const SILENT_AGENT_MS = 30_000;
 export const SILENT_HOST_MS = 5_000;
 /** Time for which a new connection waits for an absent agent. */
 export const QUEUED_SYN_MS = 10_000;
+/** Times of Linux's last three SYNs after the first one. They are later since Linux 6.5. */
+export const LAST_SYNS = [
+  { fromMs: 15_000, toMs: 20_000 },
+  { fromMs: 31_000, toMs: 37_000 },
+  { fromMs: 63_000, toMs: 70_000 },
+] as const;
 /** Time for which Linux keeps the handshakes of a crowded listen backlog. */
 export const HANDSHAKE_MS = 7_000;
 /** Time that the open connections of a stopping task get: half of the stop grace period. */

@@ -9,7 +9,7 @@ import type { Journal } from './journal.ts';
 const LATE_MS = 1_000;
 /** Time that the last datagrams of a run get for their answers. */
 const DATAGRAM_TIMEOUT_MS = 5_000;
-/** Timeout of an answer. Outlasts TCP's backoff after the longest faults, so the connection is dead. */
+/** Timeout of an answer. Outlasts TCP's backoff after the longest fault, and the last SYN. */
 const ANSWER_TIMEOUT_MS = 110_000;
 const OUTCOMES: Readonly<Record<string, Outcome>> = {
   ECONNREFUSED: 'refused',

@@ -273,6 +273,17 @@ test('an overloaded run does not pass', async (t) => {
   t.match(verdict(stall(1, 3), stall(5, 7), stall(9, 11)), 'seed 7: OVERLOADED');
 });
 
+test('1: a new connection times out only if outages meet all of its SYNs', async (t) => {
+  const pause = (from: number, to: number) => fault('sigstop', 'host1', from, to);
+  const [first, second, third] = [pause(9, 33), pause(44, 60), pause(76, 100)];
+  const lost = request('unanswered', 10, 120);
+  t.same(brokenBy(first, second, third, lost), []);
+  t.same(brokenBy(first, pause(50, 60), third, lost), [1], 'one SYN had a free path');
+  t.same(brokenBy(first, second, pause(85, 100), lost), [1], 'the last SYN had a free path');
+  t.same(brokenBy(first, second, third, { ...lost, connectedMs: 45_000 }), [1]);
+  t.same(brokenBy(first, second, third, long('unanswered', 10, 120)), [1]);
+});
+
 test('1: a new connection goes to another task', async (t) => {
   const crash = fault('sigkill', 'host3', 10, 30);
   t.same(brokenBy(fault('power-cut', 'host3', 10, 30), request('refused', 29)), [1]);

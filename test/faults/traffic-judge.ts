@@ -1,6 +1,13 @@
 // Decides whether docs/reference/guarantees.md allows the failure or the delay of a connection,
 // request or datagram. Each exception here has its sentence there.
-import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, QUEUED_SYN_MS, REACTION_MS } from './bounds.ts';
+import {
+  ANSWER_MS,
+  DRAIN_MS,
+  HANDSHAKE_MS,
+  LAST_SYNS,
+  QUEUED_SYN_MS,
+  REACTION_MS,
+} from './bounds.ts';
 import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
 import { type Exchange, eventsOf } from './history.ts';
 import { isPlanned, lacksOnlyAgent, lossOf } from './outages.ts';
@@ -47,13 +54,24 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   const silencedMs = Math.min(orphanedMs, displacedMs(timeline, exchange));
   if (hasHung(timeline, exchange, path, silencedMs)) return false;
   if (outcome === 'late' || orphanedMs <= atMs) return true;
-  if (outcome === 'unanswered') return silencedMs <= atMs;
+  if (outcome === 'unanswered') return silencedMs <= atMs || hasSpentSyns(exchange, path);
   if (hasMissedReset(timeline, exchange, path)) return false;
   return outcome === 'broken'
     ? mayBreak(exchange, path) ||
         hasMetTwoHolders(timeline, exchange, path) ||
         hasLostHandshake(timeline, exchange, path)
     : mayRefuse(timeline, exchange, path);
+}
+
+/** Checks whether outages have met the first SYN of a new connection, and each of its last ones. */
+function hasSpentSyns(exchange: Exchange, { outages }: Path): boolean {
+  const { askedMs, atMs, route, connectedMs } = exchange;
+  // The client of a route cannot see the proxy's handshake.
+  const isOpen = isBoundToTask(exchange) || (connectedMs !== undefined && !route.hostName);
+  const isLost = ({ fromMs, toMs }: Span) =>
+    askedMs + toMs <= atMs &&
+    outages.some((one) => overlap(one, { fromMs: askedMs + fromMs, toMs: askedMs + toMs }));
+  return !isOpen && [{ fromMs: 0, toMs: FLIGHT_MS }, ...LAST_SYNS].every(isLost);
 }
 
 /** Returns the time from which a connection may fail in any way, because nobody owes it a reset. */
