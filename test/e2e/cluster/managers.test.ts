@@ -284,6 +284,12 @@ test('a cluster with three managers survives the loss of managers', {
     }
     t.equal(left.length, 2);
     const [survivor, lost] = left as [LabAgent, LabAgent];
+    // Docker's API only stores a demotion. The member votes until etcd has removed it.
+    const etcd = await etcdOf(t, survivor);
+    await eventually('the former managers vote no more', async () => {
+      const { members } = await etcd.call('Cluster/MemberList', {});
+      return members.length === left.length || undefined;
+    });
     await lost.kill();
     const body = { Name: 'alone', Data: 'eA==' };
     await t.rejects(survivor.api.json('POST', '/configs/create', { body }), REFUSED);
