@@ -45,7 +45,7 @@ export type DataPlaneCommand =
   | {
       readonly kind: 'addPort';
       readonly id: number;
-      /** File descriptors of the TAP: one per packet thread, or one shared by all threads. */
+      /** File descriptors of the TAP: at least one per packet thread, or one shared by all. */
       readonly fds: readonly number[];
       /** Types of GSO superframes that the TAP accepts. Default: all. */
       readonly offloads?: TapOffloads;
@@ -64,7 +64,7 @@ export type DataPlaneCommand =
   | {
       readonly kind: 'addHostPort';
       readonly id: number;
-      /** File descriptors of the TAP: one per packet thread, or one shared by all threads. */
+      /** File descriptors of the TAP: at least one per packet thread, or one shared by all. */
       readonly fds: readonly number[];
       readonly offloads?: TapOffloads;
       /** Index of the interface whose BPF program sees the port's frames. Absent without one. */
@@ -185,7 +185,7 @@ export type DataPlaneCommand =
 
 /** TAP that passes the misses of the fast path's VXLAN device to the packet threads. */
 export interface MissTap {
-  /** File descriptors of the TAP: one per packet thread, or one shared by all threads. */
+  /** File descriptors of the TAP: at least one per packet thread, or one shared by all. */
   readonly fds: readonly number[];
   readonly ifindex: number;
 }
@@ -331,8 +331,8 @@ export interface ThreadPlace {
 export interface DataPlaneWorkerData {
   readonly place: ThreadPlace;
   readonly vtepAddress: Ip;
-  /** Bound UDP socket that receives this thread's share of the VXLAN traffic. */
-  readonly socket: number;
+  /** Bound UDP sockets that receive this thread's share of the VXLAN traffic. */
+  readonly sockets: readonly number[];
   /** True if the thread reads no packets until it receives the `serve` request. */
   readonly held: boolean;
   /** MTU of the route to the other nodes, in bytes. */

@@ -33,7 +33,7 @@ import { openTableFiles, type TableFileOptions, type TableFiles } from './table-
 export interface DataPlaneOptions extends Omit<TableFileOptions, 'capacity' | 'hashKey'> {
   /** This node's underlay address: the source and destination of its VXLAN traffic. */
   readonly vtepAddress: Ip;
-  /** Sockets from `openSharedPort`, one per thread, in the VTEP's family. Takes ownership. */
+  /** Sockets from `openSharedPort`, at least one per thread, in the VTEP's family. Takes ownership. */
   readonly sockets: readonly number[];
   /**
    * True to leave packets queued in the kernel until {@link DataPlane.serve}. Otherwise a restarted
@@ -63,7 +63,7 @@ export interface DataPlaneOptions extends Omit<TableFileOptions, 'capacity' | 'h
 }
 
 /** Startup parameters common to all packet threads. */
-type SharedData = Omit<DataPlaneWorkerData, 'place' | 'socket' | 'wakeFd'>;
+type SharedData = Omit<DataPlaneWorkerData, 'place' | 'sockets' | 'wakeFd'>;
 
 export interface RunningCapture {
   readonly ring: CaptureRecords;
@@ -104,7 +104,7 @@ export class DataPlane {
     threads: readonly PacketThread[],
     files: TableFiles,
   ) {
-    invariant(threads.length === options.sockets.length, 'each packet thread has a socket');
+    invariant(threads.length <= options.sockets.length, 'each packet thread has a socket');
     this.#options = options;
     this.#threads = threads;
     this.#files = files;
@@ -123,7 +123,7 @@ export class DataPlane {
   /**
    * Starts the packet threads and waits until all are ready.
    *
-   * @param threads - Threads created in advance, one per socket. The data plane takes ownership.
+   * @param threads - Threads created in advance. The data plane takes ownership.
    * @throws {Error} if the kernel refuses an operation that a thread needs; the error names the
    *   operation
    */
@@ -132,7 +132,7 @@ export class DataPlane {
     options: DataPlaneOptions,
     threads: readonly PacketThread[] = options.sockets.map(() => new PacketThread()),
   ): Promise<DataPlane> {
-    const { vtepAddress, linkMtuBytes, sockets, held = false } = options;
+    const { vtepAddress, linkMtuBytes, held = false } = options;
     const { udpSegmentation = true, capacity = CONNECTION_CAPACITY } = options;
     const hashKey = random.bytes(HASH_KEY_BYTES);
     const files = openTableFiles({ ...options, capacity, hashKey });
@@ -142,8 +142,8 @@ export class DataPlane {
       held,
       linkMtuBytes,
       udpSegmentation,
-      counters: makeCounterMemory(sockets.length),
-      peerCounters: makePeerCounterMemory(sockets.length),
+      counters: makeCounterMemory(threads.length),
+      peerCounters: makePeerCounterMemory(threads.length),
       hashKey,
       capacity,
       entries: options.entries?.place,
@@ -275,8 +275,9 @@ export class DataPlane {
       onFailure,
     };
     for (const [index, thread] of this.#threads.entries()) {
-      const place = { index, count: sockets.length };
-      thread.start(events, { ...shared, place, socket: sockets[index] ?? -1 });
+      const place = { index, count: this.#threads.length };
+      const own = sockets.filter((_, at) => at % place.count === index);
+      thread.start(events, { ...shared, place, sockets: own });
       if (index === 0) await thread.request({ kind: 'status' });
     }
     await this.status();

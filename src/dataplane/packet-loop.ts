@@ -155,7 +155,7 @@ export class PacketLoop {
     this.#wakeFd = data.wakeFd;
     this.#counters = new Counters(data.counters, place.index);
     const checksum = loadChecksumKernel(arena.memory);
-    this.#receiver = new VxlanReceiver(arena, data.socket, isIpv6(data.vtepAddress));
+    this.#receiver = new VxlanReceiver(arena, data.sockets, isIpv6(data.vtepAddress));
     this.#hooks = new CaptureHooks(arena, CLOCK, openRecorder(arena.view, data.recorder));
     this.#peers = new Peers(data.linkMtuBytes, new PeerCounters(data.peerCounters, place.index));
     const peers = this.#peers;
@@ -313,11 +313,11 @@ export class PacketLoop {
     return {
       added: (port) => {
         this.#multicast.portAdded(port, Date.now());
-        if (this.#isServing && port.isRead) this.#epoll.add(port.fd, port.id + TOKEN_PORTS);
+        if (this.#isServing) this.#watch(port);
       },
       removed: (port) => {
         this.#multicast.snooping.remove(port);
-        if (port.isRead) this.#epoll.remove(port.fd);
+        for (const fd of port.reads) this.#epoll.remove(fd);
       },
     };
   }
@@ -374,10 +374,12 @@ export class PacketLoop {
     this.#fastPath?.serve(Date.now());
     this.#tracking.serve(Date.now());
     this.#multicast.snooping.serve(Date.now());
-    this.#epoll.add(this.#receiver.fd, TOKEN_UNDERLAY);
-    for (const port of this.#tables.ports()) {
-      if (port.isRead) this.#epoll.add(port.fd, port.id + TOKEN_PORTS);
-    }
+    for (const fd of this.#receiver.fds) this.#epoll.add(fd, TOKEN_UNDERLAY);
+    for (const port of this.#tables.ports()) this.#watch(port);
+  }
+
+  #watch({ id, reads }: Port): void {
+    for (const fd of reads) this.#epoll.add(fd, id + TOKEN_PORTS);
   }
 
   #serve(token: number, nowMs: number): void {
@@ -421,21 +423,30 @@ export class PacketLoop {
   }
 
   #servePort(port: Port, nowMs: number): void {
+    let most = 0;
+    for (let at = 0; at < port.reads.length; at += 1) {
+      most = Math.max(most, this.#serveQueue(port, port.reads[at] ?? -1, nowMs));
+    }
+    this.#flush();
+    if (most < port.burst) port.burst = Math.max(1, port.burst >> 1);
+    else port.burst = Math.min(BURST_MAX, port.burst * 2);
+  }
+
+  /** Forwards a burst from one queue of a port, and returns the number of frames. */
+  #serveQueue(port: Port, fd: number, nowMs: number): number {
     let bytes = 0;
     let turn = 0;
     while (turn < port.burst && bytes <= BURST_BYTES_MAX) {
-      const read = readAt(port.fd, this.#arena.base + this.#frame - VNET_HEADER_BYTES, READ_BYTES);
+      const read = readAt(fd, this.#arena.base + this.#frame - VNET_HEADER_BYTES, READ_BYTES);
       if (read < 0) {
-        if (errno() !== EAGAIN) this.#portGone(port);
+        if (errno() !== EAGAIN) this.#portGone(port, fd);
         break;
       }
       this.#forward(port, read - VNET_HEADER_BYTES, nowMs);
       bytes += read;
       turn += 1;
     }
-    this.#flush();
-    if (turn < port.burst) port.burst = Math.max(1, port.burst >> 1);
-    else port.burst = Math.min(BURST_MAX, port.burst * 2);
+    return turn;
   }
 
   /** Sends all queued frames and frees the TAP read buffer for reuse. */
@@ -518,11 +529,11 @@ export class PacketLoop {
   }
 
   /** Stops polling a port whose TAP has disappeared. Further reads would fail in a busy loop. */
-  #portGone(port: Port): void {
-    this.#epoll.remove(port.fd);
+  #portGone(port: Port, fd: number): void {
+    const wasWatched = this.#epoll.remove(fd);
     // Every thread that reads the TAP gets an error, but only one reports it.
     const isReporter = port.id % this.#place.count === this.#place.index;
-    if (isReporter) this.#post({ kind: 'portGone', id: port.id });
+    if (isReporter && wasWatched && fd === port.fd) this.#post({ kind: 'portGone', id: port.id });
   }
 
   #serveControl(): void {

@@ -20,8 +20,8 @@ export interface PortFields {
   readonly id: number;
   /** File descriptor of the TAP queue that this thread writes to. */
   readonly fd: number;
-  /** True if this thread reads `fd`, false if another thread does. Default true. */
-  readonly isRead?: boolean;
+  /** Queues that this thread reads. Default: `fd`. */
+  readonly reads?: readonly number[];
   /** VNI of the port's network, or HOST_SCOPE for the host interface. */
   readonly scope: number;
   readonly address: Ipv4;
@@ -38,7 +38,7 @@ export interface PortFields {
 export class Port implements PortFields, MacWords {
   readonly id: number;
   readonly fd: number;
-  readonly isRead: boolean;
+  readonly reads: readonly number[];
   readonly ifindex: number;
   readonly scope: number;
   readonly address: Ipv4;
@@ -67,7 +67,7 @@ export class Port implements PortFields, MacWords {
   constructor(fields: PortFields) {
     this.id = fields.id;
     this.fd = fields.fd;
-    this.isRead = fields.isRead ?? true;
+    this.reads = fields.reads ?? [fields.fd];
     this.ifindex = fields.ifindex ?? 0;
     this.scope = fields.scope;
     this.address = fields.address;
@@ -101,22 +101,21 @@ export class Port implements PortFields, MacWords {
   }
 }
 
+/** Queue that a packet thread writes to, and the queues that it reads. */
+export type QueueShare = Required<Pick<PortFields, 'fd' | 'reads'>>;
+
 /**
- * Returns the TAP queue that a packet thread uses for a switch port. With a multiqueue TAP, each
- * thread has its own queue. With a single queue, all threads write and one thread reads.
+ * Returns a packet thread's share of a switch port's queues. With a multiqueue TAP, each thread has
+ * its own. With a single queue, all threads write and one thread reads.
  *
- * @param fds - One file descriptor per thread, or one shared by all threads.
+ * @param fds - At least one file descriptor per thread, or one shared by all threads.
  */
-export function shareOfPort(
-  id: number,
-  fds: readonly number[],
-  place: ThreadPlace,
-): { readonly fd: number; readonly isRead: boolean } {
+export function shareOfPort(id: number, fds: readonly number[], place: ThreadPlace): QueueShare {
   const isAlone = fds.length === 1;
   const fd = isAlone ? fds[0] : fds[place.index];
   invariant(
-    fd !== undefined && (isAlone || fds.length === place.count),
+    fd !== undefined && (isAlone || fds.length >= place.count),
     `port ${id} has a queue per packet thread or one: ${fds.length} for ${place.count} threads`,
   );
-  return { fd, isRead: !isAlone || id % place.count === place.index };
+  return { fd, reads: fds.filter((_, at) => (isAlone ? id : at) % place.count === place.index) };
 }

@@ -201,7 +201,7 @@ export class LoopbackUnderlay {
   readonly #epoll: Epoll;
 
   constructor(arena: Arena) {
-    this.receiver = new VxlanReceiver(arena, openUdp(LOOPBACK, 0), false);
+    this.receiver = new VxlanReceiver(arena, [openUdp(LOOPBACK, 0)], false);
     this.port = udpPortOf(this.receiver.fd);
     this.#epoll = new Epoll(arena);
     this.#epoll.add(this.receiver.fd, 1);

@@ -443,22 +443,24 @@ test('packet threads each read their own queue of a multiqueue TAP, but only one
   const share = (id: number, fds: readonly number[]) =>
     places.map((place) => shareOfPort(id, fds, place));
   t.same(share(7, [30, 31, 32]), [
-    { fd: 30, isRead: true },
-    { fd: 31, isRead: true },
-    { fd: 32, isRead: true },
+    { fd: 30, reads: [30] },
+    { fd: 31, reads: [31] },
+    { fd: 32, reads: [32] },
   ]);
   for (const [id, reader] of [
     [6, 0],
     [7, 1],
     [8, 2],
   ] as const) {
-    const expected = places.map(({ index }) => ({ fd: 30, isRead: index === reader }));
+    const expected = places.map(({ index }) => ({ fd: 30, reads: index === reader ? [30] : [] }));
     t.same(share(id, [30]), expected, `port ${id} is read by thread ${reader}`);
   }
-  for (const fds of [[], [30, 31], [30, 31, 32, 33]]) {
+  const reads = share(7, [30, 31, 32, 33, 34]).map((one) => one.reads);
+  t.same(reads, [[30, 33], [31, 34], [32]], 'the previous agent had more threads');
+  for (const fds of [[], [30, 31]]) {
     t.throws(() => share(7, fds), /a queue per packet thread or one/);
   }
-  t.same(shareOfPort(7, [30], { index: 0, count: 1 }), { fd: 30, isRead: true });
+  t.same(shareOfPort(7, [30], { index: 0, count: 1 }), { fd: 30, reads: [30] });
   t.end();
 });
 

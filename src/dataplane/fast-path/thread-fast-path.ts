@@ -7,7 +7,7 @@ import { VNET_HEADER_BYTES } from '../../io/linux/tap.ts';
 import type { Mesh } from '../../routing-mesh/mesh.ts';
 import type { MissTap, ThreadPlace } from '../commands.ts';
 import { writePlain } from '../offload.ts';
-import { shareOfPort } from '../port.ts';
+import { type QueueShare, shareOfPort } from '../port.ts';
 import { type EntryPlace, joinEntries } from './entry-maps.ts';
 import { FastPathEntries } from './fast-path-entries.ts';
 import { FastPathFlows } from './fast-path-flows.ts';
@@ -38,8 +38,8 @@ export class ThreadFastPath {
   readonly #entries: FastPathEntries;
   readonly #misses: FastPathMisses;
   readonly #probe = probeEntry();
-  /** This thread's queue of the TAP of the misses. */
-  #tap: { readonly fd: number; readonly isRead: boolean; readonly ifindex: number } | undefined;
+  /** This thread's queues of the TAP of the misses. */
+  #tap: (QueueShare & { readonly ifindex: number }) | undefined;
   #isServing = false;
   /** Numbers of handshakes at the last sweep, and at the one before. */
   #sweptHandshakes = 0;
@@ -93,7 +93,7 @@ export class ThreadFastPath {
   }
 
   setTap(tap: MissTap | undefined): void {
-    if (this.#tap?.isRead === true) this.#deps.epoll.remove(this.#tap.fd);
+    for (const fd of this.#tap?.reads ?? []) this.#deps.epoll.remove(fd);
     this.#tap = tap && { ...shareOfPort(0, tap.fds, this.#options.place), ifindex: tap.ifindex };
     this.#watchTap();
   }
@@ -104,8 +104,13 @@ export class ThreadFastPath {
    * @param frame - Arena offset of a buffer for one frame, behind `MISS_HEADROOM_BYTES`.
    */
   receive(frame: number, room: number, nowMs: number): void {
-    const fd = this.#tap?.fd;
-    for (let turn = 0; fd !== undefined && turn < MISSES_PER_TURN; turn += 1) {
+    for (let at = 0; this.#tap !== undefined && at < this.#tap.reads.length; at += 1) {
+      this.#receiveFrom(this.#tap.reads[at] ?? -1, frame, room, nowMs);
+    }
+  }
+
+  #receiveFrom(fd: number, frame: number, room: number, nowMs: number): void {
+    for (let turn = 0; turn < MISSES_PER_TURN; turn += 1) {
       if (this.#misses.receive(fd, frame, room, nowMs)) continue;
       // Stop polling a deleted TAP. The host reconciler creates a new one.
       if (errno() !== EAGAIN) this.setTap(undefined);
@@ -135,7 +140,7 @@ export class ThreadFastPath {
   }
 
   #watchTap(): void {
-    if (!this.#isServing || this.#tap?.isRead !== true) return;
-    this.#deps.epoll.add(this.#tap.fd, this.#options.token);
+    if (!this.#isServing) return;
+    for (const fd of this.#tap?.reads ?? []) this.#deps.epoll.add(fd, this.#options.token);
   }
 }

@@ -46,9 +46,9 @@ export class Epoll {
     check(epollCtl(this.#fd, EPOLL_CTL_ADD, fd, event), 'epoll_ctl', `watch descriptor ${fd}`);
   }
 
-  /** Removes `fd` from the epoll instance. An already closed descriptor is not an error. */
-  remove(fd: number): void {
-    epollCtl(this.#fd, EPOLL_CTL_DEL, fd, null);
+  /** Removes `fd` from the epoll instance. Returns false if it was not watched, or is closed. */
+  remove(fd: number): boolean {
+    return epollCtl(this.#fd, EPOLL_CTL_DEL, fd, null) === 0;
   }
 
   /**

@@ -88,17 +88,14 @@ export class FdStore {
     return this.#queue.send({ name, fd });
   }
 
-  /** Claims up to `count` descriptors of a numbered group, in order, and closes the rest. */
-  takeGroup(name: string, count: number): readonly number[] {
+  /** Claims the descriptors of a numbered group, in order. */
+  takeGroup(name: string): readonly number[] {
     const fds: number[] = [];
     for (;;) {
       const fd = this.take(memberName(name, fds.length));
       if (fd === undefined) break;
       fds.push(fd);
     }
-    const unwanted = fds.splice(count);
-    this.dropGroup(name, count, count + unwanted.length);
-    for (const fd of unwanted) close(fd);
     return fds;
   }
 

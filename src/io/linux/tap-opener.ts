@@ -66,7 +66,7 @@ export class TapOpener {
    * Opens or creates the persistent TAP `device` in the namespace at `netnsPath`.
    *
    * @param queues - Number of queues: one per packet thread. An existing single-queue device always
-   *   has one queue.
+   *   has one queue, and an adopted TAP keeps any further ones.
    * @param keptAs - Name in the descriptor store, for a TAP that may be moved or renamed. Must
    *   never be reused.
    * @throws {Error} naming the namespace or device that cannot be opened, and the reason
@@ -78,7 +78,7 @@ export class TapOpener {
     keptAs?: string,
   ): Promise<OpenedTap> {
     const name = keptAs ?? keptNameOf(netnsPath, device);
-    const adopted = this.#adopt(name, keptAs === undefined ? device : undefined, queues);
+    const adopted = this.#adopt(name, keptAs === undefined ? device : undefined);
     return await this.#complete(name, adopted, queues, (more) =>
       this.#open(netnsPath, device, more),
     );
@@ -90,7 +90,7 @@ export class TapOpener {
    */
   async openTransient(device: string, queues: number): Promise<OpenedTap> {
     const name = keptNameOf(OWN_NETNS, device);
-    const adopted = this.#adopt(name, device, queues, false);
+    const adopted = this.#adopt(name, device, false);
     return await this.#complete(name, adopted, queues, (more) => openTap(device, more, false));
   }
 
@@ -107,7 +107,7 @@ export class TapOpener {
     open: (queues: number) => TapQueues | Promise<TapQueues>,
   ): Promise<OpenedTap> {
     const kept = adopted?.fds ?? [];
-    if (adopted !== undefined && (adopted.isSingle || kept.length === queues)) {
+    if (adopted !== undefined && (adopted.isSingle || kept.length >= queues)) {
       return this.#opened(name, adopted, true);
     }
     try {
@@ -123,8 +123,8 @@ export class TapOpener {
   }
 
   /** Adopts the previous agent's TAP, in whichever namespace it is now, if it still exists. */
-  adopt(keptAs: string, queues: number): OpenedTap | undefined {
-    const adopted = this.#adopt(keptAs, undefined, queues);
+  adopt(keptAs: string): OpenedTap | undefined {
+    const adopted = this.#adopt(keptAs, undefined);
     return adopted === undefined ? undefined : this.#opened(keptAs, adopted, true);
   }
 
@@ -149,14 +149,9 @@ export class TapOpener {
     return { fds, offloads, isKept };
   }
 
-  /** Adopts up to `queues` queues. Returns undefined if none is stored, or the device is gone. */
-  #adopt(
-    name: string,
-    device: string | undefined,
-    queues: number,
-    isPersistent = true,
-  ): AdoptedTap | undefined {
-    const fds = this.#fdStore?.takeGroup(name, queues) ?? [];
+  /** Adopts all queues, with their frames. Returns undefined if none is stored, or the TAP is gone. */
+  #adopt(name: string, device: string | undefined, isPersistent = true): AdoptedTap | undefined {
+    const fds = this.#fdStore?.takeGroup(name) ?? [];
     const adopted = fds.map((fd) => adoptTap(fd, device, isPersistent));
     const [first] = adopted;
     if (first !== undefined && !adopted.includes(undefined)) return { fds, ...first };

@@ -35,6 +35,9 @@ const CONTROL_STRIDE = 64;
  * `recvmmsg` call.
  */
 export class VxlanReceiver {
+  /** Sockets of one port, which the reader takes in turn. */
+  readonly fds: readonly number[];
+  /** First socket, from which replies can leave. */
   readonly fd: number;
   /** True if the kernel supports `UDP_GRO`. Otherwise each read returns one datagram. */
   readonly hasGro: boolean;
@@ -55,18 +58,21 @@ export class VxlanReceiver {
   #count = 0;
   #next = 0;
   #isSmall = false;
+  /** Index of the socket that was read last. */
+  #turn = 0;
 
-  /** The caller keeps the bound `fd`. Tests replace `setOption` to withhold `UDP_GRO`. */
+  /** The caller keeps the bound `fds`. Tests replace `setOption` to withhold `UDP_GRO`. */
   constructor(
     arena: Arena,
-    fd: number,
+    fds: readonly number[],
     isIpv6: boolean,
     setOption: typeof setsockopt = setsockopt,
   ) {
     this.#arena = arena;
     this.#isIpv6 = isIpv6;
-    this.fd = fd;
-    this.hasGro = setOption(this.fd, SOL_UDP, UDP_GRO, ON, 4) >= 0;
+    this.fds = fds;
+    this.fd = fds[0] ?? -1;
+    this.hasGro = fds.every((fd) => setOption(fd, SOL_UDP, UDP_GRO, ON, 4) >= 0);
     this.#buffers = arena.allocate(BUFFER_STRIDE * BATCH) + 2; // +2 aligns inner IP headers to 4 bytes.
     this.#names = arena.allocate(NAME_STRIDE * BATCH);
     this.#controls = arena.allocate(CONTROL_STRIDE * BATCH);
@@ -98,7 +104,11 @@ export class VxlanReceiver {
     const wanted = this.#isSmall ? BATCH : 1;
     for (let index = 0; index < wanted; index += 1) this.#prepare(index);
     const messages = this.#arena.base + this.#messages;
-    const count = recvmmsg(this.fd, messages, wanted, 0, 0);
+    let count = 0;
+    for (let left = this.fds.length; left > 0 && count <= 0; left -= 1) {
+      this.#turn = (this.#turn + 1) % this.fds.length;
+      count = recvmmsg(this.fds[this.#turn] ?? -1, messages, wanted, 0, 0);
+    }
     this.#count = Math.max(0, count);
     this.#next = 1;
     return count > 0 ? this.#take(0) : -1;

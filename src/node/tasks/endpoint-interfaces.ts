@@ -87,7 +87,7 @@ export class EndpointInterfaces {
   async adopt(place: InterfacePlace, events: VethEvents): Promise<EndpointInterface | undefined> {
     const { keptAs, device } = place;
     if (keptAs === undefined) return undefined;
-    const tap = this.#deps.opener.adopt(keptAs, this.#deps.dataPlane.threads);
+    const tap = this.#deps.opener.adopt(keptAs);
     if (tap !== undefined) return this.#ofTap(tap, device);
     const names = vethNamesOf(keptAs);
     await this.veths.whenFree(names);

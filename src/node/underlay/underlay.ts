@@ -5,7 +5,7 @@ import { Scope } from '../../core/scope.ts';
 import { RecorderMemory } from '../../dataplane/capture/capture-memory.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { DataPlane } from '../../dataplane/data-plane.ts';
-import type { PacketThread } from '../../dataplane/packet-thread.ts';
+import { PacketThread } from '../../dataplane/packet-thread.ts';
 import type { FdStore } from '../../io/linux/fd-store.ts';
 import { openSharedPort } from '../../io/linux/shared-port.ts';
 import type { ProbedPeer } from '../../noise/direct-paths.ts';
@@ -184,7 +184,7 @@ export class UnderlayTransport {
           else transport?.encryption.receive(event);
         },
       },
-      threads,
+      threads ?? Array.from({ length: packetThreads }, () => new PacketThread()),
     );
     transport = new UnderlayTransport(deps, options, { dataPlane, fastPath, recorder }, sockets);
     await fastPath.connect(dataPlane);
@@ -241,8 +241,8 @@ function underlaySockets(
 ): readonly number[] {
   const any = anyAddress(vtepAddress);
   const name = `udp ${formatIpPort(any, port)}`;
-  const kept = fdStore.takeGroup(name, count);
-  const sockets = openSharedPort(any, port, count, kept);
+  const kept = fdStore.takeGroup(name);
+  const sockets = openSharedPort(any, port, Math.max(count, kept.length), kept);
   fdStore.keepGroup(name, sockets, kept.length);
   return sockets;
 }

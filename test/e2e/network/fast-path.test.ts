@@ -194,9 +194,9 @@ async function checkRestart(t: Test, { cluster }: Setup, flows: EstablishedFlows
   await flows.reachFastPath(STEP_MS);
   await Promise.all(cluster.agents.map((agent) => agent.kill()));
   t.same(await flows.failing(), [], 'while no agent runs');
-  // The new agents have another number of packet threads.
+  const fewer = { 'packet-threads': '1' };
   let areReady = false;
-  const started = Promise.all(cluster.agents.map((agent) => agent.start())).finally(() => {
+  const started = Promise.all(cluster.agents.map((agent) => agent.start(fewer))).finally(() => {
     areReady = true;
   });
   const failed: string[] = [];

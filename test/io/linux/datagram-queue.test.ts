@@ -27,7 +27,7 @@ function makeQueue(t: Test, address: Ip = LOOPBACK, setOption = setsockopt) {
     onFailure: (_to, datagrams) => failures.push(datagrams),
   });
   const receivers = [1, 2].map(
-    () => new VxlanReceiver(arena, openUdp(address, 0), isIpv6, setOption),
+    () => new VxlanReceiver(arena, [openUdp(address, 0)], isIpv6, setOption),
   );
   const targets = receivers.map((one) => destination(address, udpPortOf(one.fd)));
   const epoll = new Epoll(arena);

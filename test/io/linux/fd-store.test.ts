@@ -85,7 +85,7 @@ test('FdQueue returns file descriptors in order, with their names', (t) => {
   t.end();
 });
 
-test('file descriptors stored as a group come back in order, and any beyond the requested count are dropped', async (t) => {
+test('file descriptors stored as a group come back in order', async (t) => {
   const { place, open } = await setUp(t);
   const first = await open();
   const names = ['one', 'two', 'three'];
@@ -94,29 +94,25 @@ test('file descriptors stored as a group come back in order, and any beyond the 
   for (const fd of fds) closeSync(fd);
   first.close();
 
-  for (const [wanted, expected] of [
-    [4, ['one', 'two', 'three']],
-    [2, ['one', 'two']],
-    [3, ['one', 'two']],
-  ] as const) {
+  for (const agent of ['second', 'third']) {
     const next = await open();
-    const taken = next.takeGroup('all', wanted);
+    const taken = next.takeGroup('all');
     t.same(
       taken.map((fd) => place.which(fd)),
-      expected,
-      `${wanted} are wanted`,
+      ['one', 'two', 'three'],
+      `the ${agent} agent gets all`,
     );
     for (const fd of taken) closeSync(fd);
     next.close();
   }
   const last = await open();
-  const [one = -1, two = -1] = last.takeGroup('all', 2);
+  const kept = last.takeGroup('all');
   const four = place.open('four');
-  t.ok(last.keepGroup('all', [one, two, four], 2), 'stored descriptors are not added twice');
+  t.ok(last.keepGroup('all', [...kept, four], 3), 'stored descriptors are not added twice');
   last.dropGroup('all', 0, 1);
-  for (const fd of [one, two, four]) closeSync(fd);
+  for (const fd of [...kept, four]) closeSync(fd);
   last.close();
-  t.same((await open()).takeGroup('all', 3), [], 'a group without index 0 is empty');
+  t.same((await open()).takeGroup('all'), [], 'a group without index 0 is empty');
 });
 
 test('stored file descriptors outlive the FdStore instance that added them', async (t) => {

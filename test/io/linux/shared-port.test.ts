@@ -19,7 +19,7 @@ function makePort(t: Test, address: Ip, count: number) {
   const arena = new Arena(8 * 1024 * 1024);
   const isV6 = isIpv6(address);
   const fds = openSharedPort(address, 0, count);
-  const receivers = fds.map((fd) => new VxlanReceiver(arena, fd, isV6));
+  const receivers = fds.map((fd) => new VxlanReceiver(arena, [fd], isV6));
   const senders = Array.from({ length: SENDERS }, (_, index) =>
     openSender(address, index, SENDERS),
   );
@@ -92,4 +92,20 @@ test('openSharedPort() refuses a port that another SO_REUSEPORT group holds', (t
     t.throws(() => openSharedPort(LOOPBACK, port, wanted), { code: 'EADDRINUSE' });
   }
   t.end();
+});
+
+test('one receiver reads the datagrams of several sockets', async (t) => {
+  const { fds, port, senders } = makePort(t, LOOPBACK, SENDERS);
+  const arena = new Arena(8 * 1024 * 1024);
+  const receiver = new VxlanReceiver(arena, fds, false);
+  const epoll = new Epoll(arena);
+  t.teardown(() => epoll.close());
+  for (const fd of fds) epoll.add(fd, 0);
+  for (const fd of [...senders, ...senders.toReversed()]) {
+    const queue = new DatagramQueue(arena, fd, false, { onFailure: () => t.fail('a send failed') });
+    queue.add({ words: AddressWords.of(LOOPBACK), port }, arena.allocate(64), 10);
+    queue.flush();
+    epoll.wait(5_000);
+    t.same([receiver.receive(), receiver.sourcePort, receiver.receive()], [10, udpPort(fd), -1]);
+  }
 });
