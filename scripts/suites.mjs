@@ -287,7 +287,6 @@ export const SUITES = {
     ],
     runs: 'ci',
     stage: 'heavy',
-    timeoutSeconds: Number(process.env.TAP_TIMEOUT ?? 1_500),
   },
   system: {
     about: 'system tests with agents on several hosts',
