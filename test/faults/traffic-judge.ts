@@ -63,7 +63,7 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
     : mayRefuse(timeline, exchange, path);
 }
 
-/** Checks whether outages have met the first SYN of a new connection, and each of its last ones. */
+/** Checks whether outages have covered the early SYNs of a new connection, and met each later one. */
 function hasSpentSyns(exchange: Exchange, { outages }: Path): boolean {
   const { askedMs, atMs, route, connectedMs } = exchange;
   // The client of a route cannot see the proxy's handshake.
@@ -71,7 +71,9 @@ function hasSpentSyns(exchange: Exchange, { outages }: Path): boolean {
   const isLost = ({ fromMs, toMs }: Span) =>
     askedMs + toMs <= atMs &&
     outages.some((one) => overlap(one, { fromMs: askedMs + fromMs, toMs: askedMs + toMs }));
-  return !isOpen && [{ fromMs: 0, toMs: FLIGHT_MS }, ...LAST_SYNS].every(isLost);
+  const early = { fromMs: askedMs + FLIGHT_MS, toMs: askedMs + LAST_SYNS[0].fromMs };
+  if (isOpen || uncovered(early, outages).length > 0) return false;
+  return [{ fromMs: 0, toMs: FLIGHT_MS }, ...LAST_SYNS].every(isLost);
 }
 
 /** Returns the time from which a connection may fail in any way, because nobody owes it a reset. */
