@@ -107,10 +107,10 @@ export class FdStore {
       .every((isKept) => isKept);
   }
 
-  /** Closes the stored descriptors of a group from index `first` to the one before `end`. */
-  dropGroup(name: string, first: number, end: number): void {
+  /** Closes the first `count` stored descriptors of a group. */
+  dropGroup(name: string, count: number): void {
     const names = new Set<string>();
-    for (let index = first; index < end; index += 1) names.add(memberName(name, index));
+    for (let index = 0; index < count; index += 1) names.add(memberName(name, index));
     if (names.size > 0) this.drop(names);
   }
 

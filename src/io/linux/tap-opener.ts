@@ -117,7 +117,7 @@ export class TapOpener {
       return this.#opened(name, { fds, offloads: opened.offloads }, kept.length > 0);
     } catch (error) {
       closeTap(kept);
-      this.#fdStore?.dropGroup(name, 0, kept.length);
+      this.#fdStore?.dropGroup(name, kept.length);
       throw error;
     }
   }
@@ -139,7 +139,7 @@ export class TapOpener {
     const [first = -1] = fds;
     const name = this.#kept.get(first);
     this.#kept.delete(first);
-    if (name !== undefined) this.#fdStore?.dropGroup(name, 0, fds.length);
+    if (name !== undefined) this.#fdStore?.dropGroup(name, fds.length);
   }
 
   #opened(name: string, { fds, offloads }: TapQueues, isKept: boolean): OpenedTap {
@@ -160,7 +160,7 @@ export class TapOpener {
     // otherwise keep its addresses and routes.
     for (const fd of fds) if (device !== undefined && tapName(fd) !== device) releaseTap(fd);
     closeTap(fds);
-    this.#fdStore?.dropGroup(name, 0, fds.length);
+    this.#fdStore?.dropGroup(name, fds.length);
     return undefined;
   }
 

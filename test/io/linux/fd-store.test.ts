@@ -109,7 +109,7 @@ test('file descriptors stored as a group come back in order', async (t) => {
   const kept = last.takeGroup('all');
   const four = place.open('four');
   t.ok(last.keepGroup('all', [...kept, four], 3), 'stored descriptors are not added twice');
-  last.dropGroup('all', 0, 1);
+  last.dropGroup('all', 1);
   for (const fd of [...kept, four]) closeSync(fd);
   last.close();
   t.same((await open()).takeGroup('all'), [], 'a group without index 0 is empty');
