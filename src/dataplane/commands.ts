@@ -45,7 +45,7 @@ export type DataPlaneCommand =
   | {
       readonly kind: 'addPort';
       readonly id: number;
-      /** File descriptors of the TAP: at least one per packet thread, or one shared by all. */
+      /** File descriptors of the TAP, one per queue. */
       readonly fds: readonly number[];
       /** Types of GSO superframes that the TAP accepts. Default: all. */
       readonly offloads?: TapOffloads;
@@ -64,7 +64,7 @@ export type DataPlaneCommand =
   | {
       readonly kind: 'addHostPort';
       readonly id: number;
-      /** File descriptors of the TAP: at least one per packet thread, or one shared by all. */
+      /** File descriptors of the TAP, one per queue. */
       readonly fds: readonly number[];
       readonly offloads?: TapOffloads;
       /** Index of the interface whose BPF program sees the port's frames. Absent without one. */
@@ -185,7 +185,7 @@ export type DataPlaneCommand =
 
 /** TAP that passes the misses of the fast path's VXLAN device to the packet threads. */
 export interface MissTap {
-  /** File descriptors of the TAP: at least one per packet thread, or one shared by all. */
+  /** File descriptors of the TAP, one per queue. */
   readonly fds: readonly number[];
   readonly ifindex: number;
 }

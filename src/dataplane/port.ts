@@ -105,17 +105,12 @@ export class Port implements PortFields, MacWords {
 export type QueueShare = Required<Pick<PortFields, 'fd' | 'reads'>>;
 
 /**
- * Returns a packet thread's share of a switch port's queues. With a multiqueue TAP, each thread has
- * its own. With a single queue, all threads write and one thread reads.
- *
- * @param fds - At least one file descriptor per thread, or one shared by all threads.
+ * Returns a packet thread's share of a switch port's queues. Each queue has one reader. If the TAP
+ * has fewer queues than there are threads, several threads write to one queue.
  */
 export function shareOfPort(id: number, fds: readonly number[], place: ThreadPlace): QueueShare {
-  const isAlone = fds.length === 1;
-  const fd = isAlone ? fds[0] : fds[place.index];
-  invariant(
-    fd !== undefined && (isAlone || fds.length >= place.count),
-    `port ${id} has a queue per packet thread or one: ${fds.length} for ${place.count} threads`,
-  );
-  return { fd, reads: fds.filter((_, at) => (isAlone ? id : at) % place.count === place.index) };
+  const fd = fds[place.index % fds.length];
+  invariant(fd !== undefined, `port ${id} has a queue`);
+  const firstReader = fds.length < place.count ? id : 0;
+  return { fd, reads: fds.filter((_, at) => (firstReader + at) % place.count === place.index) };
 }

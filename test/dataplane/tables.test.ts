@@ -457,9 +457,13 @@ test('packet threads each read their own queue of a multiqueue TAP, but only one
   }
   const reads = share(7, [30, 31, 32, 33, 34]).map((one) => one.reads);
   t.same(reads, [[30, 33], [31, 34], [32]], 'the previous agent had more threads');
-  for (const fds of [[], [30, 31]]) {
-    t.throws(() => share(7, fds), /a queue per packet thread or one/);
-  }
+  const ofFewerThreads = [
+    { fd: 30, reads: [] },
+    { fd: 31, reads: [30] },
+    { fd: 30, reads: [31] },
+  ];
+  t.same(share(7, [30, 31]), ofFewerThreads, 'the previous agent had fewer threads');
+  t.throws(() => share(7, []), /has a queue/);
   t.same(shareOfPort(7, [30], { index: 0, count: 1 }), { fd: 30, reads: [30] });
   t.end();
 });
