@@ -176,8 +176,7 @@ export function withState(status: number, state: number): number {
 }
 
 export function closedStatus(status: number): number {
-  const isEarly = (status & (STATE_MASK | IS_TCP)) === (ANSWERED | IS_TCP);
-  return withState(status & ~IS_DOUBTED, CLOSED) | (isEarly ? CLOSED_EARLY : 0);
+  return withState(status & ~IS_DOUBTED, CLOSED) | (awaitsAck(status) ? CLOSED_EARLY : 0);
 }
 
 /** Returns the status with which a new connection of the same parties takes over a record. */
@@ -224,10 +223,14 @@ export function isClosing(status: number): boolean {
   return !isLive(status) && (status & (IS_TCP | IS_TRYING)) === IS_TCP;
 }
 
+/** Checks whether a TCP connection has had its SYN-ACK, but not the client's acknowledgment. */
+export function awaitsAck(status: number): boolean {
+  return (status & (STATE_MASK | IS_TCP)) === (ANSWERED | IS_TCP);
+}
+
 /** Checks whether a TCP connection has not completed its handshake, or has closed before that. */
 export function isHalfOpen(status: number): boolean {
-  const isAnswered = (status & (STATE_MASK | IS_TCP)) === (ANSWERED | IS_TCP);
-  return isAnswered || (status & (IS_TRYING | CLOSED_EARLY)) !== 0;
+  return awaitsAck(status) || (status & (IS_TRYING | CLOSED_EARLY)) !== 0;
 }
 
 /** Checks whether a SYN to a VIP has had no answer, and neither a retry nor a hold will repeat it. */

@@ -1,6 +1,7 @@
 import { BACKENDS_HASH, type ConnectionEntries } from '../connections/connection-entries.ts';
 import type { ConnectionLog } from '../connections/connection-log.ts';
 import {
+  awaitsAck,
   IS_HELD,
   IS_REJECTED,
   IS_SEARCHING,
@@ -13,7 +14,7 @@ import { BEFORE_NAT } from '../connections/connection-table.ts';
 import { FlowKey, scopeOf } from '../connections/flow-key.ts';
 import { type Packet, TCP_ACK, TCP_RST, TCP_SYN } from '../core/net/packet.ts';
 import { NO_BACKEND } from './backend-choice.ts';
-import { saveAnswer } from './client-segment.ts';
+import { restoreSyn, saveAnswer } from './client-segment.ts';
 import { ACTION_FORWARD, Flow } from './flow.ts';
 import type { BackendTarget, Service, ServiceTable } from './service-table.ts';
 import type { FollowedClient, FollowUp } from './verdict.ts';
@@ -27,6 +28,7 @@ const GUESSES_MAX = 64;
 
 /** Checks whether a backend's packet needs {@link BackendTrials.judge}. Most packets do not. */
 export function decidesTrial(status: number, tcpFlags: number): boolean {
+  if ((tcpFlags & TCP_RST) !== 0 && awaitsAck(status)) return true;
   return (tcpFlags & TCP_SYN) !== 0 || (status & (ON_TRIAL | IS_TRYING)) !== 0;
 }
 
@@ -96,6 +98,7 @@ export class BackendTrials {
     // Another thread may have moved the flow to the next backend since the lookup.
     let followUp: FollowUp = (packet.tcpFlags & TCP_RST) !== 0 ? 'discard' : 'none';
     if (this.#forward.action === ACTION_FORWARD) {
+      this.#resumeIfRefused(view, packet);
       table.entries.readOriginal(slot, client.key);
       client.segment.load(table.entries, slot);
       followUp = this.#judge(view, packet, client);
@@ -114,6 +117,21 @@ export class BackendTrials {
     const tcpPort = this.#original.ports & 0xffff;
     const index = indexOfBackend(service.targets, this.#forward);
     return service.choices(tcpPort) > (service.choice.serves(index, tcpPort) ? 1 : 0);
+  }
+
+  /**
+   * Resumes the trial if a backend refuses the retransmission of a SYN that it had accepted. The
+   * SYN-ACK was lost, and the backend has stopped listening since.
+   */
+  #resumeIfRefused(view: DataView, { tcpFlags, l4Start }: Packet): void {
+    const { entries } = this.#log.table;
+    const { slot, status } = this.#forward;
+    if (!awaitsAck(status) || tcpFlags !== (TCP_RST | TCP_ACK)) return;
+    // A refusal has the sequence number 0, unlike an abort (RFC 9293 section 3.10.7.1).
+    if (view.getInt32(l4Start + 4) !== 0) return;
+    if (!restoreSyn(entries, slot, (view.getInt32(l4Start + 8) - 1) | 0)) return;
+    this.#log.mark(slot, IS_TRYING, true);
+    this.#forward.read(entries, slot, BEFORE_NAT);
   }
 
   #judge(view: DataView, packet: Packet, client: FollowedClient): FollowUp {

@@ -45,9 +45,25 @@ const FLIGHT_BYTES_MAX = 2 ** 27;
 /** Replaces the SYN in a record with NAT by the SYN-ACK that has this sequence number. */
 export function saveAnswer(entries: ConnectionEntries, slot: number, sequence: number): void {
   const traits = entries.get(slot, SEGMENT + 3);
-  if ((traits & IS_SYN) !== 0) entries.set(slot, SEGMENT + 1, entries.get(slot, SEGMENT));
+  if ((traits & IS_SYN) !== 0) {
+    entries.set(slot, SEGMENT + 1, entries.get(slot, SEGMENT));
+    entries.set(slot, SEGMENT + 5, 0);
+  }
   entries.set(slot, SEGMENT, sequence);
   entries.set(slot, SEGMENT + 3, (traits & (IS_SYN | WAS_SYN)) === 0 ? 0 : WAS_SYN);
+}
+
+/**
+ * Undoes {@link saveAnswer}, if the client has repeated the SYN with this sequence number. Returns
+ * false otherwise. See {@link ClientSegment.saveRepeated}.
+ */
+export function restoreSyn(entries: ConnectionEntries, slot: number, sequence: number): boolean {
+  const traits = entries.get(slot, SEGMENT + 5);
+  if (!wasOpenedBy(entries, slot, sequence) || (traits & IS_SYN) === 0) return false;
+  entries.set(slot, SEGMENT, sequence);
+  entries.set(slot, SEGMENT + 1, entries.get(slot, SEGMENT + 4));
+  entries.set(slot, SEGMENT + 3, traits);
+  return true;
 }
 
 /** Checks whether a SYN with this sequence number has opened a record, and has had its answer. */
@@ -102,6 +118,13 @@ export class ClientSegment {
     entries.set(slot, SEGMENT + 3, this.traits);
     entries.set(slot, SEGMENT + 4, this.ackStamp);
     entries.set(slot, SEGMENT + 5, this.ackEcho);
+  }
+
+  /** Stores a retransmitted SYN beside its SYN-ACK, in the words that only an ACK needs. */
+  saveRepeated(entries: ConnectionEntries, slot: number): void {
+    if (!wasOpenedBy(entries, slot, this.sequence)) return;
+    entries.set(slot, SEGMENT + 4, this.stamp);
+    entries.set(slot, SEGMENT + 5, this.traits);
   }
 
   load(entries: ConnectionEntries, slot: number): void {

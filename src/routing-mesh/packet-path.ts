@@ -1,6 +1,7 @@
 import { ATTEMPT, CLIENT_PORT } from '../connections/connection-entries.ts';
 import type { ConnectionLog } from '../connections/connection-log.ts';
 import {
+  awaitsAck,
   HAS_NAT,
   IS_DOUBTED,
   IS_GONE,
@@ -448,10 +449,25 @@ export class PacketPath {
     } else {
       if (this.#packet.protocol === PROTO_UDP) renewClaim(this.#table, flow.slot);
       const following = this.#tracker.follow(this.#key, flow, this.#packet);
-      if (following !== 'duplicate' && opensConnection(this.#packet.tcpFlags))
-        noteLaterSyn(this.#table.entries, flow.slot, this.#sequence());
+      if (following !== 'duplicate' && opensConnection(this.#packet.tcpFlags)) this.#noteSyn();
       this.#applyFlow();
     }
+  }
+
+  /** Notes a SYN that keeps its flow. A backend that has accepted the SYN may refuse it this time. */
+  #noteSyn(): void {
+    const { slot, status } = this.#flow;
+    const { entries } = this.#table;
+    noteLaterSyn(entries, slot, this.#sequence());
+    if (!awaitsAck(status)) return;
+    const { segment } = this.#verdict.client;
+    segment.read(this.#view, this.#packet);
+    this.#table.lock();
+    if (this.#balancer.find(this.#key) === slot) {
+      this.#log.leaveFastPath(slot);
+      segment.saveRepeated(entries, slot);
+    }
+    this.#table.unlock();
   }
 
   /**

@@ -208,6 +208,45 @@ for (const family of FAMILIES) {
     t.equal(thread.answer(REFUSAL), 'port alice', 'a later reset reaches the client');
   });
 
+  test(`IPv${family}: a SYN leaves a backend that stops listening after a lost SYN-ACK`, async (t) => {
+    const thread = new Thread(family, ['active', 'active']);
+    const refusal = { ...REFUSAL, sequence: 0 };
+    const loseAnswer = (stamp: number) => {
+      const syn = thread.frame({ ...SYN, tcpOptions: OPTIONS.with(11, stamp) });
+      thread.answer(SYN_ACK);
+      thread.nowMs += 2_000;
+      thread.send(syn);
+      return syn;
+    };
+    thread.send(thread.frame(SYN));
+    const first = thread.backend;
+    const retransmission = loseAnswer(1);
+    t.equal(thread.backend, first);
+    t.notMatch(thread.answer(refusal), /alice/);
+    const repeated = thread.repeated();
+    t.same(tcpOf(repeated), tcpOf(retransmission));
+    t.equal(thread.send(repeated), 'forwarded');
+    t.not(thread.backend, first);
+    loseAnswer(2);
+    t.equal(thread.answer(refusal), 'port alice', 'the last backend refuses for all');
+    t.ok(thread.retries.isEmpty);
+  });
+
+  test(`IPv${family}: other resets during a handshake reach the client`, async (t) => {
+    for (const [isRepeated, sequence, acknowledgment] of [
+      [false, 0, 0],
+      [true, 900, 0],
+      [true, 0, 700],
+    ] as const) {
+      const thread = new Thread(family, ['active', 'active']);
+      thread.send(thread.frame(SYN));
+      thread.answer(SYN_ACK);
+      thread.nowMs += 2_000;
+      if (isRepeated) thread.send(thread.frame(SYN));
+      t.equal(thread.answer({ ...REFUSAL, sequence, acknowledgment }), 'port alice');
+    }
+  });
+
   test(`IPv${family}: a SYN leaves a backend that ends without an answer`, async (t) => {
     for (const waitedMs of [0, 15_000]) {
       const thread = new Thread(family, ['active', 'active']);
