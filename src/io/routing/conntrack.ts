@@ -72,6 +72,11 @@ export interface TrackedFlow {
   readonly reply: FlowEnds;
 }
 
+export interface TrackedConnection extends TrackedFlow {
+  /** True if conntrack has seen the start of the handshake, but not its end. */
+  readonly isOpening: boolean;
+}
+
 /**
  * Deletes the stale entries of UDP flows, so that NAT applies again, and returns their number.
  * `ports` are the original destination ports to consider; undefined selects all.
@@ -96,10 +101,10 @@ export async function forgetUdpFlows(
 /** Passes all TCP connections to `destinations` to `select`, and deletes those it returns. */
 export async function forgetTcpFlows(
   destinations: ReadonlySet<Ip>,
-  select: (flows: readonly TrackedFlow[]) => Promise<readonly TrackedFlow[]>,
+  select: (flows: readonly TrackedConnection[]) => Promise<readonly TrackedFlow[]>,
 ): Promise<void> {
   await withNetlink(NETLINK_NETFILTER, async (socket) => {
-    const found = new Map<TrackedFlow, TcpEntry>(); // The map is BOUNDED by the conntrack table.
+    const found = new Map<TrackedConnection, TcpEntry>(); // The map is BOUNDED by the conntrack table.
     for await (const one of tcpFlowsTo(socket, destinations)) found.set(one.flow, one);
     const selected = new Set(await select([...found.keys()]));
     for (const { flow, family, entry } of found.values()) {
@@ -128,11 +133,8 @@ export async function relaxTcpFlows(destinations: ReadonlySet<Ip>): Promise<Trac
   const established = attribute(CTA_PROTOINFO_TCP_STATE, Uint8Array.of(TCP_CONNTRACK_ESTABLISHED));
   const open: TrackedFlow[] = []; // The list is BOUNDED by the conntrack table.
   await withNetlink(NETLINK_NETFILTER, async (socket) => {
-    for await (const { family, entry, flow } of tcpFlowsTo(socket, destinations)) {
+    for await (const { family, entry, flow, state } of tcpFlowsTo(socket, destinations)) {
       const attributes = attributesOf(entry.body, NFGENMSG_BYTES);
-      const info = attributes.get(CTA_PROTOINFO) ?? NOTHING;
-      const tcp = attributesOf(attributesOf(info).get(CTA_PROTOINFO_TCP) ?? NOTHING);
-      const state = tcp.get(CTA_PROTOINFO_TCP_STATE)?.[0] ?? 0;
       const hasReply = ((attributes.get(CTA_STATUS)?.at(-1) ?? 0) & IPS_SEEN_REPLY) !== 0;
       if (hasReply && state < TCP_CONNTRACK_TIME_WAIT) open.push(flow);
       const isHalfOpen = state === TCP_CONNTRACK_SYN_SENT;
@@ -148,7 +150,8 @@ export async function relaxTcpFlows(destinations: ReadonlySet<Ip>): Promise<Trac
 interface TcpEntry {
   readonly family: number;
   readonly entry: NetlinkMessage;
-  readonly flow: TrackedFlow;
+  readonly flow: TrackedConnection;
+  readonly state: number;
 }
 
 async function* tcpFlowsTo(
@@ -163,7 +166,12 @@ async function* tcpFlowsTo(
       const original = endsOf(attributes.get(CTA_TUPLE_ORIG), IPPROTO_TCP);
       if (original === undefined || !destinations.has(original.destination)) continue;
       const reply = endsOf(attributes.get(CTA_TUPLE_REPLY), IPPROTO_TCP);
-      if (reply !== undefined) yield { family, entry, flow: { original, reply } };
+      if (reply === undefined) continue;
+      const info = attributes.get(CTA_PROTOINFO) ?? NOTHING;
+      const tcp = attributesOf(attributesOf(info).get(CTA_PROTOINFO_TCP) ?? NOTHING);
+      const state = tcp.get(CTA_PROTOINFO_TCP_STATE)?.[0] ?? 0;
+      const isOpening = state < TCP_CONNTRACK_ESTABLISHED;
+      yield { family, entry, state, flow: { original, reply, isOpening } };
     }
   }
 }

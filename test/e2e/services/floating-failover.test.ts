@@ -118,6 +118,32 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     await client.close('stayed', 'reset');
   });
 
+  await t.test('an earlier holder leaves unfinished handshakes to the new one', async (t) => {
+    const addresses = floatingAddresses(outside, 102);
+    const label = ({ host }: typeof manager, value: string) =>
+      manager.weft('node', 'update', '--label-add', `edge=${value}`, host.name);
+    const handshakes = (count: number) =>
+      eventually(`${count} handshakes are unfinished`, async () => {
+        const { stdout } = await lab.exec(manager.host, ['cat', '/proc/net/nf_conntrack']);
+        const entries = stdout.match(/ SYN_RECV .* dport=443 /g) ?? [];
+        return entries.length === count || undefined;
+      });
+    await label(manager, 'yes');
+    for (const address of addresses)
+      await manager.weft('address', 'add', address, '--constraint', 'node.labels.edge==yes');
+    for (const address of addresses) await taskAt(client, address, 443);
+    await label(holder, 'yes');
+    const chain = 'chain in { type filter hook input priority 0; tcp sport 443 drop; }';
+    await lab.exec(outside, ['nft', `table inet answers { ${chain}; }`]);
+    const urls = [`http://${addresses[0]}:443/`, `http://[${addresses[1]}]:443/`];
+    const answers = Promise.all(urls.map((url) => lab.exec(outside, ['curl', '-sS', url])));
+    await handshakes(2);
+    await label(manager, 'no');
+    await handshakes(0);
+    await lab.exec(outside, ['nft', 'delete table inet answers']);
+    for (const { stdout } of await answers) t.match(stdout, /"task":"web\./);
+  });
+
   await t.test('an address leaves a holder that cannot serve its second link', async (t) => {
     const [named, routed] = ['198.51.100.9', 'fd60::100'];
     // The client's host is the switch. The nodes have no address on that link.
