@@ -28,7 +28,7 @@ export type FlowRefusal = (typeof FLOW_REFUSALS)[number];
  * Ways in which a flow ends.
  * - `fin`: both sides closed the connection
  * - `client-reset`, `server-reset`: that side sent a TCP reset
- * - `port-closed`: the server answered the first packet with a reset or an ICMP error
+ * - `port-closed`: the server answered the first packet or its repetition with a reset or an ICMP error
  * - `no-answer`: the server never answered a SYN or a ping
  * - `idle`: the flow timed out
  * - `rule`: a changed rule forbids the flow

@@ -125,12 +125,14 @@ export class BackendTrials {
    */
   #resumeIfRefused(view: DataView, { tcpFlags, l4Start }: Packet): void {
     const { entries } = this.#log.table;
-    const { slot, status } = this.#forward;
+    const { slot, status, attempt } = this.#forward;
     if (!awaitsAck(status) || tcpFlags !== (TCP_RST | TCP_ACK)) return;
     // A refusal has the sequence number 0, unlike an abort (RFC 9293 section 3.10.7.1).
     if (view.getInt32(l4Start + 4) !== 0) return;
     if (!restoreSyn(entries, slot, (view.getInt32(l4Start + 8) - 1) | 0)) return;
     this.#log.mark(slot, IS_TRYING, true);
+    // At the first backend, the flag stems from a repeated SYN-ACK, and no backend was silent.
+    if (attempt === 0) this.#log.mark(slot, IS_SLOW, false);
     this.#forward.read(entries, slot, BEFORE_NAT);
   }
 

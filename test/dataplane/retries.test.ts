@@ -220,6 +220,7 @@ for (const family of FAMILIES) {
     };
     thread.send(thread.frame(SYN));
     const first = thread.backend;
+    thread.answer(SYN_ACK);
     const retransmission = loseAnswer(1);
     t.equal(thread.backend, first);
     t.notMatch(thread.answer(refusal), /alice/);
