@@ -127,52 +127,48 @@ export class MovedConnections {
     for (const address of own()) this.#latest.delete(address);
   }
 
-  /**
-   * Forgets the connections of addresses that moved, whose end this node would never see.
-   *
-   * Unfinished handshakes go first, which stops their SYN-ACKs. The client repeats its SYN to the new
-   * holder, whose conntrack would reject the segments of any other handshake.
-   */
+  /** Forgets the connections of addresses that moved, whose end this node would never see. */
   async forget(addresses: readonly string[]): Promise<void> {
-    let opening: readonly TrackedFlow[] = [];
+    const { scope } = this.#deps;
+    const { log, signal } = scope;
+    const failed = (error: unknown): void => {
+      if (!signal.aborted) log.warn({ error: String(error) }, 'cannot forget moved connections');
+    };
+    await this.#leaveHandshakes(addresses).catch(failed);
+    await scope.pause(FORGET_MS);
     await this.#untrack(addresses, async (moved) => {
-      opening = moved.filter(({ isOpening }) => isOpening);
-      return opening;
-    });
-    await this.#deps.scope.pause(FORGET_MS);
-    await this.#untrack(addresses, async (moved) => {
-      const all = [...moved, ...this.#movedAway(opening, addresses)];
-      if (all.length === 0) return [];
-      const kept = await this.#endFlows(all.map(({ reply }) => reversed(reply)));
+      const kept = await this.#endFlows(moved.map(({ reply }) => reversed(reply)));
       return moved.filter(({ reply }) => !kept.has(nameOf(reversed(reply))));
-    });
+    }).catch(failed);
   }
 
-  /** Deletes the conntrack entries that `select` picks among the moved ones. Logs any failure. */
+  /**
+   * Stops the SYN-ACKs of unfinished handshakes. A client repeats its SYN to the new holder, whose
+   * conntrack would reject the segments of any other handshake.
+   */
+  async #leaveHandshakes(addresses: readonly string[]): Promise<void> {
+    const left = await this.#untrack(addresses, async (all) => all.filter((one) => one.awaitsAck));
+    if (left.length === 0) return;
+    await this.#endFlows(left.map(({ reply }) => reversed(reply)));
+    // A client whose ACK was lost may be waiting for the server. The probe draws that ACK again.
+    await this.#pacer.send(probesOf(left.map(({ original }) => original)), { left: PROBES_MAX });
+  }
+
+  /** Deletes and returns the conntrack entries that `select` picks among the moved connections. */
   async #untrack(
     addresses: readonly string[],
     select: (moved: readonly TrackedConnection[]) => Promise<readonly TrackedFlow[]>,
-  ): Promise<void> {
-    const { log, signal } = this.#deps.scope;
-    const away = this.#notHeld(addresses);
-    if (signal.aborted || away.size === 0) return;
-    try {
-      await forgetTcpFlows(away, (flows) => select(this.#movedAway(flows, addresses)));
-    } catch (error) {
-      if (!signal.aborted) log.warn({ error: String(error) }, 'cannot forget moved connections');
-    }
-  }
-
-  /** Selects the flows of outside clients to those `addresses` that have not returned. */
-  #movedAway<T extends TrackedFlow>(flows: readonly T[], addresses: readonly string[]): T[] {
-    if (flows.length === 0) return [];
-    const isLocal = localClientTest();
-    const away = this.#notHeld(addresses);
-    return flows.filter((flow) => away.has(flow.original.destination) && !isLocal(flow));
-  }
-
-  #notHeld(addresses: readonly string[]): ReadonlySet<Ip> {
-    return new Set(addresses.filter((address) => !this.#deps.holds(address)).map(parseIp));
+  ): Promise<readonly TrackedFlow[]> {
+    const { holds, scope } = this.#deps;
+    const left = addresses.filter((address) => !holds(address));
+    if (scope.signal.aborted || left.length === 0) return [];
+    return await forgetTcpFlows(new Set(left.map(parseIp)), async (flows) => {
+      if (flows.length === 0) return [];
+      const isLocal = localClientTest();
+      const away = new Set(left.filter((address) => !holds(address)).map(parseIp));
+      const moved = flows.filter((flow) => away.has(flow.original.destination) && !isLocal(flow));
+      return await select(moved);
+    });
   }
 
   /** Has the data plane end flows from the host. Returns the names of all such flows that remain. */

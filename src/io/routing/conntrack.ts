@@ -31,6 +31,7 @@ const CTA_PROTOINFO_TCP_FLAGS_REPLY = 5;
 const IP_CT_TCP_FLAG_BE_LIBERAL = 8;
 const IP_CT_TCP_FLAG_MAXACK_SET = 0x20;
 const TCP_CONNTRACK_SYN_SENT = 1;
+const TCP_CONNTRACK_SYN_RECV = 2;
 const TCP_CONNTRACK_ESTABLISHED = 3;
 const TCP_CONNTRACK_TIME_WAIT = 7;
 const CTA_ID = 12;
@@ -73,8 +74,8 @@ export interface TrackedFlow {
 }
 
 export interface TrackedConnection extends TrackedFlow {
-  /** True if conntrack has seen the start of the handshake, but not its end. */
-  readonly isOpening: boolean;
+  /** True if conntrack has seen the SYN-ACK, but not its acknowledgment. */
+  readonly awaitsAck: boolean;
 }
 
 /**
@@ -98,18 +99,19 @@ export async function forgetUdpFlows(
   });
 }
 
-/** Passes all TCP connections to `destinations` to `select`, and deletes those it returns. */
+/** Passes all TCP connections to `destinations` to `select`, and deletes and returns its picks. */
 export async function forgetTcpFlows(
   destinations: ReadonlySet<Ip>,
   select: (flows: readonly TrackedConnection[]) => Promise<readonly TrackedFlow[]>,
-): Promise<void> {
-  await withNetlink(NETLINK_NETFILTER, async (socket) => {
+): Promise<readonly TrackedFlow[]> {
+  return await withNetlink(NETLINK_NETFILTER, async (socket) => {
     const found = new Map<TrackedConnection, TcpEntry>(); // The map is BOUNDED by the conntrack table.
     for await (const one of tcpFlowsTo(socket, destinations)) found.set(one.flow, one);
     const selected = new Set(await select([...found.keys()]));
     for (const { flow, family, entry } of found.values()) {
       if (selected.has(flow)) await forget(socket, family, entry);
     }
+    return [...selected];
   });
 }
 
@@ -170,8 +172,8 @@ async function* tcpFlowsTo(
       const info = attributes.get(CTA_PROTOINFO) ?? NOTHING;
       const tcp = attributesOf(attributesOf(info).get(CTA_PROTOINFO_TCP) ?? NOTHING);
       const state = tcp.get(CTA_PROTOINFO_TCP_STATE)?.[0] ?? 0;
-      const isOpening = state < TCP_CONNTRACK_ESTABLISHED;
-      yield { family, entry, state, flow: { original, reply, isOpening } };
+      const awaitsAck = state === TCP_CONNTRACK_SYN_RECV;
+      yield { family, entry, state, flow: { original, reply, awaitsAck } };
     }
   }
 }

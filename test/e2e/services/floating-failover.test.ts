@@ -122,11 +122,10 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     const addresses = floatingAddresses(outside, 102);
     const label = ({ host }: typeof manager, value: string) =>
       manager.weft('node', 'update', '--label-add', `edge=${value}`, host.name);
-    const handshakes = (count: number) =>
-      eventually(`${count} handshakes are unfinished`, async () => {
-        const { stdout } = await lab.exec(manager.host, ['cat', '/proc/net/nf_conntrack']);
-        const entries = stdout.match(/ SYN_RECV .* dport=443 /g) ?? [];
-        return entries.length === count || undefined;
+    const tracks = ({ host }: typeof manager, entry: RegExp, count: number) =>
+      eventually(`${host.name} tracks ${count} times ${entry}`, async () => {
+        const { stdout } = await lab.exec(host, ['cat', '/proc/net/nf_conntrack']);
+        return [...stdout.matchAll(entry)].length === count || undefined;
       });
     await label(manager, 'yes');
     for (const address of addresses)
@@ -137,9 +136,17 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     await lab.exec(outside, ['nft', `table inet answers { ${chain}; }`]);
     const urls = [`http://${addresses[0]}:443/`, `http://[${addresses[1]}]:443/`];
     const answers = Promise.all(urls.map((url) => lab.exec(outside, ['curl', '-sS', url])));
-    await handshakes(2);
+    const acks = 'type filter hook prerouting priority raw; tcp dport 7 tcp flags ack drop';
+    await lab.exec(manager.host, ['nft', `table inet acks { chain in { ${acks}; }; }`]);
+    for (const address of addresses) await client.open(address, address, 7);
+    const unfinished = / SYN_RECV .* dport=(443|7) /g;
+    await tracks(manager, unfinished, 4);
     await label(manager, 'no');
-    await handshakes(0);
+    await tracks(manager, unfinished, 0);
+    // The clients whose ACKs were lost send nothing of their own.
+    await tracks(holder, / ESTABLISHED .* dport=7 /g, 2);
+    await lab.exec(manager.host, ['nft', 'delete table inet acks']);
+    for (const address of addresses) t.match(await client.say(address, 'moved'), / moved$/);
     await lab.exec(outside, ['nft', 'delete table inet answers']);
     for (const { stdout } of await answers) t.match(stdout, /"task":"web\./);
   });
