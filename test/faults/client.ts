@@ -30,6 +30,11 @@ const TICK_MS = 200;
 const TICKS_PER_REQUEST = 3;
 /** Timeout of a probe, after which the next probe begins. */
 const PROBE_TIMEOUT_MS = 2_000;
+/**
+ * Number of probes per route, each round after the answers to the previous one. Until V8 has compiled
+ * the code of all agents and clients, two cores cannot carry the traffic at its fixed rate.
+ */
+const PROBE_ROUNDS = 20;
 const PORT_MIN = 10_000;
 const PORT_MAX = 60_000;
 
@@ -156,7 +161,8 @@ process.on('uncaughtExceptionMonitor', ({ stack }) => {
   journal.record({ kind: 'problem', text: `The client on ${node} has crashed: ${stack}` });
 });
 journal.record({ kind: 'started', task: client, service, node });
-if (readOrders().phase === 'probing') await Promise.all(routes.map(probe));
+for (let round = 0; round < PROBE_ROUNDS && readOrders().phase === 'probing'; round++)
+  await Promise.all(routes.map(probe));
 journal.record({ kind: 'ready', task: client, addresses: [] });
 while (readOrders().phase === 'probing') await delay(TICK_MS);
 let isSteady = false;
