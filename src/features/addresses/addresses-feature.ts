@@ -20,6 +20,7 @@ export const ADDRESSES: Feature<NodeAddresses> = {
     );
     return {
       api: addresses,
+      restore: () => addresses.restore(),
       published: (assignments) => addresses.assign(assignments),
       sessionChanged: () => addresses.recount(),
       handOver: () => addresses.handOver(),

@@ -89,6 +89,8 @@ export class MovedConnections {
   readonly #pacer: ProbePacer<Probe>;
   /** Budget of the latest running recovery, by address. Earlier ones leave the address to it. */
   readonly #latest = new Map<string, ProbeBudget>();
+  /** Deleted entries of queued SYNs, until their address has a holder. BOUNDED by the conntrack table. */
+  #queued = new Map<Ip, TrackedConnection[]>();
 
   constructor(deps: MovedConnectionsDeps) {
     this.#deps = deps;
@@ -143,22 +145,52 @@ export class MovedConnections {
   }
 
   /**
+   * Leaves the SYNs that have queued without an agent to the standbys, which get the repeated ones.
+   * The host drops a SYN-ACK without a conntrack entry. Call this method before packets are read.
+   */
+  async leaveQueuedSyns(): Promise<void> {
+    const { known, nodeId, scope } = this.#deps;
+    const movable = (known.current?.addresses ?? [])
+      .filter(({ nodeIds }) => nodeIds.includes(nodeId) && nodeIds.length > 1)
+      .map(({ address }) => address);
+    try {
+      const flows = await this.#untrack(movable, async (all) =>
+        all.filter(({ awaits }) => awaits === 'syn-ack'),
+      );
+      this.#queued = Map.groupBy(flows, ({ original }) => original.destination);
+    } catch (error) {
+      scope.log.warn({ error: String(error) }, 'cannot forget queued SYNs');
+    }
+  }
+
+  /** Takes the queued SYNs of `addresses`, and returns those that another holder serves. */
+  #takeQueued(addresses: readonly string[]): readonly TrackedConnection[] {
+    return addresses.flatMap((address) => {
+      const flows = this.#queued.get(parseIp(address)) ?? [];
+      this.#queued.delete(parseIp(address));
+      return this.#deps.holds(address) ? [] : flows;
+    });
+  }
+
+  /**
    * Stops the SYN-ACKs of unfinished handshakes. A client repeats its SYN to the new holder, whose
    * conntrack would reject the segments of any other handshake.
    */
   async #leaveHandshakes(addresses: readonly string[]): Promise<void> {
-    const left = await this.#untrack(addresses, async (all) => all.filter((one) => one.awaitsAck));
+    const open = await this.#untrack(addresses, async (all) => all.filter((one) => one.awaits));
+    const left = [...open, ...this.#takeQueued(addresses)];
     if (left.length === 0) return;
     await this.#endFlows(left.map(({ reply }) => reversed(reply)));
     // A client whose ACK was lost may be waiting for the server. The probe draws that ACK again.
-    await this.#pacer.send(probesOf(left.map(({ original }) => original)), { left: PROBES_MAX });
+    const answered = left.flatMap(({ awaits, original }) => (awaits === 'ack' ? original : []));
+    await this.#pacer.send(probesOf(answered), { left: PROBES_MAX });
   }
 
   /** Deletes and returns the conntrack entries that `select` picks among the moved connections. */
   async #untrack(
     addresses: readonly string[],
-    select: (moved: readonly TrackedConnection[]) => Promise<readonly TrackedFlow[]>,
-  ): Promise<readonly TrackedFlow[]> {
+    select: (moved: readonly TrackedConnection[]) => Promise<readonly TrackedConnection[]>,
+  ): Promise<readonly TrackedConnection[]> {
     const { holds, scope } = this.#deps;
     const left = addresses.filter((address) => !holds(address));
     if (scope.signal.aborted || left.length === 0) return [];

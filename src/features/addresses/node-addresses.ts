@@ -108,6 +108,10 @@ export class NodeAddresses {
     return [...vacancyWarnings(this.holders()), ...dead];
   }
 
+  restore(): Promise<void> {
+    return this.#connections.leaveQueuedSyns();
+  }
+
   /** Follows the assignments. Call this method after the ports have been published. */
   assign({ addresses = [], managers, nodes }: AssignmentSet): void {
     const before = this.#assigned;

@@ -53,6 +53,10 @@ const AF_INET = 2;
 const AF_INET6 = 10;
 const IPPROTO_TCP = 6;
 const IPPROTO_UDP = 17;
+const AWAITED: Readonly<Record<number, TrackedConnection['awaits']>> = {
+  [TCP_CONNTRACK_SYN_SENT]: 'syn-ack',
+  [TCP_CONNTRACK_SYN_RECV]: 'ack',
+};
 const NOTHING = new Uint8Array();
 /** Maximum number of conntrack entries to examine before other work gets a turn. */
 const ENTRIES_PER_TURN = 512;
@@ -74,8 +78,8 @@ export interface TrackedFlow {
 }
 
 export interface TrackedConnection extends TrackedFlow {
-  /** True if conntrack has seen the SYN-ACK, but not its acknowledgment. */
-  readonly awaitsAck: boolean;
+  /** Next segment of an unfinished handshake. */
+  readonly awaits: 'syn-ack' | 'ack' | undefined;
 }
 
 /**
@@ -102,8 +106,8 @@ export async function forgetUdpFlows(
 /** Passes all TCP connections to `destinations` to `select`, and deletes and returns its picks. */
 export async function forgetTcpFlows(
   destinations: ReadonlySet<Ip>,
-  select: (flows: readonly TrackedConnection[]) => Promise<readonly TrackedFlow[]>,
-): Promise<readonly TrackedFlow[]> {
+  select: (flows: readonly TrackedConnection[]) => Promise<readonly TrackedConnection[]>,
+): Promise<readonly TrackedConnection[]> {
   return await withNetlink(NETLINK_NETFILTER, async (socket) => {
     const found = new Map<TrackedConnection, TcpEntry>(); // The map is BOUNDED by the conntrack table.
     for await (const one of tcpFlowsTo(socket, destinations)) found.set(one.flow, one);
@@ -172,8 +176,7 @@ async function* tcpFlowsTo(
       const info = attributes.get(CTA_PROTOINFO) ?? NOTHING;
       const tcp = attributesOf(attributesOf(info).get(CTA_PROTOINFO_TCP) ?? NOTHING);
       const state = tcp.get(CTA_PROTOINFO_TCP_STATE)?.[0] ?? 0;
-      const awaitsAck = state === TCP_CONNTRACK_SYN_RECV;
-      yield { family, entry, state, flow: { original, reply, awaitsAck } };
+      yield { family, entry, state, flow: { original, reply, awaits: AWAITED[state] } };
     }
   }
 }

@@ -118,15 +118,18 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     await client.close('stayed', 'reset');
   });
 
+  const label = ({ host }: typeof manager, value: string) =>
+    manager.weft('node', 'update', '--wait', '--label-add', `edge=${value}`, host.name);
+  const tracks = ({ host }: typeof manager, state: string, ports: number[], count: number) =>
+    eventually(`${host.name} tracks ${count} connections in ${state}`, async () => {
+      const { stdout } = await lab.exec(host, ['cat', '/proc/net/nf_conntrack']);
+      const entries = [...stdout.matchAll(/ (\w+) src=\S+ dst=\S+ sport=\d+ dport=(\d+) /g)];
+      const found = entries.filter(([, is, port]) => is === state && ports.includes(Number(port)));
+      return found.length === count || undefined;
+    });
+
   await t.test('an earlier holder leaves unfinished handshakes to the new one', async (t) => {
     const addresses = floatingAddresses(outside, 102);
-    const label = ({ host }: typeof manager, value: string) =>
-      manager.weft('node', 'update', '--label-add', `edge=${value}`, host.name);
-    const tracks = ({ host }: typeof manager, entry: RegExp, count: number) =>
-      eventually(`${host.name} tracks ${count} times ${entry}`, async () => {
-        const { stdout } = await lab.exec(host, ['cat', '/proc/net/nf_conntrack']);
-        return [...stdout.matchAll(entry)].length === count || undefined;
-      });
     await label(manager, 'yes');
     for (const address of addresses)
       await manager.weft('address', 'add', address, '--constraint', 'node.labels.edge==yes');
@@ -139,16 +142,47 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     const acks = 'type filter hook prerouting priority raw; tcp dport 7 tcp flags ack drop';
     await lab.exec(manager.host, ['nft', `table inet acks { chain in { ${acks}; }; }`]);
     for (const address of addresses) await client.open(address, address, 7);
-    const unfinished = / SYN_RECV .* dport=(443|7) /g;
-    await tracks(manager, unfinished, 4);
+    await tracks(manager, 'SYN_RECV', [443, 7], 4);
     await label(manager, 'no');
-    await tracks(manager, unfinished, 0);
+    await tracks(manager, 'SYN_RECV', [443, 7], 0);
     // The clients whose ACKs were lost send nothing of their own.
-    await tracks(holder, / ESTABLISHED .* dport=7 /g, 2);
+    await tracks(holder, 'ESTABLISHED', [7], 2);
     await lab.exec(manager.host, ['nft', 'delete table inet acks']);
     for (const address of addresses) t.match(await client.say(address, 'moved'), / moved$/);
     await lab.exec(outside, ['nft', 'delete table inet answers']);
     for (const { stdout } of await answers) t.match(stdout, /"task":"web\./);
+  });
+
+  await t.test('a restarted holder answers none of the SYNs that have queued', async (t) => {
+    const addresses = floatingAddresses(outside, 102);
+    await label(manager, 'yes');
+    await label(holder, 'no');
+    for (const address of addresses) await holderAmong([manager], address);
+    await label(holder, 'yes');
+    for (const address of addresses) await taskAt(client, address, 443);
+    const mac = await macOf(lab, manager.host);
+    const answers = `type filter hook input priority 0; tcp sport 443 tcp flags syn ether saddr ${mac} counter`;
+    await lab.exec(outside, ['nft', `table inet queued { chain in { ${answers}; }; }`]);
+    t.teardown(() => lab.exec(outside, ['nft', 'delete table inet queued']));
+    // The first SYNs reach the manager, however soon the standby announces itself.
+    lab.ip(
+      addresses.map((one) => `neighbor replace ${one} lladdr ${mac} dev eth0`),
+      outside,
+    );
+    await manager.kill();
+    const urls = [`http://${addresses[0]}:443/`, `http://[${addresses[1]}]:443/`];
+    const replies = Promise.all(urls.map((url) => lab.exec(outside, ['curl', '-sS', url])));
+    await tracks(manager, 'SYN_SENT', [443], 2);
+    lab.ip(
+      addresses.map((one) => `neighbor delete ${one} dev eth0`),
+      outside,
+    );
+    // The service's only task is on the manager, so the new holder gets no answer either.
+    for (const address of addresses) await holderAmong([holder], address);
+    await manager.start();
+    for (const { stdout } of await replies) t.match(stdout, /"task":"web\./);
+    const { stdout } = await lab.exec(outside, ['nft', 'list table inet queued']);
+    t.match(stdout, /packets 0 /, 'only the new holder answers');
   });
 
   await t.test('an address leaves a holder that cannot serve its second link', async (t) => {
