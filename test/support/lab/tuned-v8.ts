@@ -1,3 +1,11 @@
+import { execFileSync } from 'node:child_process';
+import { hash } from 'node:crypto';
+import { existsSync, mkdirSync, renameSync } from 'node:fs';
+import { join } from 'node:path';
+import { cachedDataVersionTag } from 'node:v8';
+
+const CACHE = join(import.meta.dirname, '../../../node_modules/.cache/weft');
+
 /**
  * Flags of V8 that save an eighth of an agent's CPU time. Its defaults suit a process that lives for
  * months beside an idle core; a test's agent lives for a minute, and all cores are busy.
@@ -22,5 +30,28 @@ const IS_TEST = (process.env.WEFT_TEST_RECORD ?? process.env.IS_EMULATED) !== un
 /** Adds {@link V8_FLAGS} to an agent's command, unless it runs an installed weft with its own Node. */
 export function withTunedV8(command: readonly string[]): readonly string[] {
   const at = command.indexOf(process.execPath);
-  return IS_TEST && at >= 0 ? command.toSpliced(at + 1, 0, ...V8_FLAGS) : command;
+  if (!IS_TEST || at < 0) return command;
+  // The VM starts too few agents to repay a snapshot of its own.
+  const snapshot = process.env.IS_EMULATED ? [] : [`--snapshot-blob=${startupSnapshot()}`];
+  return command.toSpliced(at + 1, 0, ...V8_FLAGS, ...snapshot);
+}
+
+/**
+ * Returns the path of an empty startup snapshot for {@link V8_FLAGS}. V8 rejects the bytecode that
+ * Node was built with under these flags, so each agent would compile Node's modules again.
+ */
+function startupSnapshot(): string {
+  const key = hash('sha1', [process.version, cachedDataVersionTag(), ...V8_FLAGS].join());
+  const path = join(CACHE, `${key}.blob`);
+  if (existsSync(path)) return path;
+  mkdirSync(CACHE, { recursive: true });
+  const own = `${path}.${process.pid}`;
+  execFileSync(process.execPath, [
+    ...V8_FLAGS,
+    `--snapshot-blob=${own}`,
+    '--build-snapshot',
+    '/dev/null',
+  ]);
+  renameSync(own, path);
+  return path;
 }
