@@ -13,6 +13,8 @@ const GROUP_TIMEOUT_SECONDS = Number(process.env.TAP_TIMEOUT ?? 1_800);
 const CORES_MAX = 8;
 /** Idle seconds in a row that show that the running tests mostly wait. */
 const QUIET_SECONDS = 3;
+/** Idle seconds in a row after which a preferred test gets its last neighbor. */
+const STILL_SECONDS = 5;
 /** Duration up to which a system test is kept for the end of a run, where it fills the last gaps. */
 const BRIEF_SECONDS = 20;
 
@@ -87,7 +89,9 @@ export function planPool(suites, durations, cores = availableParallelism()) {
       .flatMap((suite) => [...ownJobs(suite, durations), ...sharedJobs(suite, durations)])
       .sort((a, b) => b.seconds - a.seconds);
   const [fillers, parallel] = [jobsOf('filler'), jobsOf('parallel')];
-  const [ifIdle, ifQuiet] = [1, QUIET_SECONDS].map((seconds) => Array(half).fill(seconds));
+  const [ifIdle, ifQuiet, ifStill] = [1, QUIET_SECONDS, STILL_SECONDS].map((seconds) =>
+    Array(half).fill(seconds),
+  );
   // The shortest system tests have the smallest clusters.
   const light = [
     ...fillers,
@@ -100,10 +104,10 @@ export function planPool(suites, durations, cores = availableParallelism()) {
   });
   return [
     { jobs: jobsOf(undefined), lanes: 1 },
-    // A test with heavy traffic needs more than a core, so further lanes would starve its agents.
-    { ...preferred('heavy'), lanes, spareLanes: ifQuiet },
+    // A test with heavy traffic needs more than a core, so further lanes open only while it waits.
+    { ...preferred('heavy'), lanes, spareLanes: [...ifQuiet, ...ifStill] },
     // Other system tests spend a third of their time waiting for agents.
-    { ...preferred('preferred'), lanes, spareLanes: [...ifIdle, ...ifQuiet] },
+    { ...preferred('preferred'), lanes, spareLanes: [...ifIdle, ...ifQuiet, ...ifStill] },
     { jobs: parallel, lanes, spareLanes: [...ifIdle, ...ifQuiet, ...ifQuiet], fillers },
     { jobs: fillers, lanes, spareLanes: [...ifIdle, ...ifIdle] },
   ];
