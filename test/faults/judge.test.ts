@@ -391,7 +391,7 @@ test('1: a floating address carries its connections beyond the loss of its holde
     { ...holder, node: 'host1', atMs: 11_500 },
     fault(kind, 'host4', 10, to),
   ];
-  t.same(brokenBy(crashed('sigkill'), opened(11)), [], 'the next agent has forwarded its SYN');
+  t.same(brokenBy(crashed('sigkill'), opened(11)), [1], 'the next agent answers no queued SYN');
   t.same(brokenBy(crashed('sigkill'), opened(12)), [1]);
   t.same(brokenBy(crashed('power-cut'), opened(11)), [1], 'no SYN has waited there');
   const waited = (to: number) => [
@@ -399,7 +399,7 @@ test('1: a floating address carries its connections beyond the loss of its holde
     stall(12, to),
     request('broken', 11, to, { ...floating, connectedMs: to * 1_000 }),
   ];
-  t.same(brokenBy(waited(20)), []);
+  t.same(brokenBy(waited(20)), [1]);
   t.same(brokenBy(waited(23)), [1], 'the next agent drops so old a SYN');
   const route = { ...VIP, entrance: 'published', node: 'host4' };
   t.same(brokenBy(cut, long('broken', 31, 31, { ...floating, route })), []);

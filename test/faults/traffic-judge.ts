@@ -1,13 +1,6 @@
 // Decides whether docs/reference/guarantees.md allows the failure or the delay of a connection,
 // request or datagram. Each exception here has its sentence there.
-import {
-  ANSWER_MS,
-  DRAIN_MS,
-  HANDSHAKE_MS,
-  LAST_SYNS,
-  QUEUED_SYN_MS,
-  REACTION_MS,
-} from './bounds.ts';
+import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, LAST_SYNS, REACTION_MS } from './bounds.ts';
 import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
 import { type Exchange, eventsOf } from './history.ts';
 import { isPlanned, lacksOnlyAgent, lossOf } from './outages.ts';
@@ -58,7 +51,7 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   if (hasMissedReset(timeline, exchange, path)) return false;
   return outcome === 'broken'
     ? mayBreak(exchange, path) ||
-        hasMetTwoHolders(timeline, exchange, path) ||
+        hasMetTwoHolders(timeline, exchange) ||
         hasLostHandshake(timeline, exchange, path)
     : mayRefuse(timeline, exchange, path);
 }
@@ -196,23 +189,15 @@ function mayBreak(exchange: Exchange, path: Path): boolean {
 }
 
 /** Checks whether two holders have forwarded copies of a SYN, so that one had to translate its port. */
-function hasMetTwoHolders({ tenures }: Timeline, exchange: Exchange, path: Path): boolean {
+function hasMetTwoHolders({ tenures }: Timeline, exchange: Exchange): boolean {
   const { route, answer, openedMs, connectedMs } = exchange;
   if (answer !== undefined || connectedMs === undefined) return false;
   const holders = tenures.filter(
     (one) => one.address === route.host && isWithin(connectedMs, prolong(one, FLIGHT_MS)),
   );
-  // The successor of a holder's absent agent forwards the SYNs that have waited for it.
-  const queued = path.entryOutages.filter(
-    (one) =>
-      lacksOnlyAgent(one) &&
-      isWithin(openedMs, one) &&
-      isWithin(connectedMs, one) &&
-      connectedMs - openedMs <= QUEUED_SYN_MS,
-  );
   return (
     connectedMs - openedMs >= FLIGHT_MS &&
-    new Set([...holders, ...queued].map(({ node }) => node)).size > 1 &&
+    new Set(holders.map(({ node }) => node)).size > 1 &&
     holders.some(({ fromMs }) => openedMs < fromMs)
   );
 }
