@@ -362,6 +362,7 @@ export class Node {
         isLookedUp: (serviceId) => isLookedUp(this.peers.visible(), serviceId),
         delayStart: (task) => this.features.delayStart(task),
         delayStop: (task) => this.features.delayStop(task),
+        received: () => this.session.assignments?.tasks,
         servesNames: this.names !== undefined,
         settled: (nodes) => this.settled(nodes),
         reported: (status) => {

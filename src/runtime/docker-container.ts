@@ -17,7 +17,7 @@ import { qualifiedImage } from './docker-images.ts';
 /** Container label that holds the task id. */
 export const TASK_LABEL = 'weft.task';
 /** Container label that holds the cluster id. */
-const CLUSTER_LABEL = 'weft.cluster';
+export const CLUSTER_LABEL = 'weft.cluster';
 /** Container label that holds the node id, as in Docker Swarm. */
 const NODE_LABEL = 'com.docker.swarm.node.id';
 

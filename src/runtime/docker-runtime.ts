@@ -1,5 +1,7 @@
+import { abortable } from '../core/abortable.ts';
 import type { Clock, Log } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
+import { Serial } from '../core/serial.ts';
 import { EngineRefusal } from '../io/docker/engine-client.ts';
 import type { EngineWatcher } from '../io/docker/engine-watcher.ts';
 import type { RunClient } from '../io/docker/run-client.ts';
@@ -27,7 +29,9 @@ import {
   type TaskExit,
   type TaskHealth,
   type TaskRuntime,
+  type WriterWait,
 } from './task-runtime.ts';
+import { reasonToWait } from './volume-writers.ts';
 
 /** Timeout for the engine at startup, after which the agent trusts its saved task states. */
 const ADOPT_TIMEOUT_MS = 2_000;
@@ -57,6 +61,7 @@ export class DockerRuntime implements TaskRuntime {
   readonly #deps: DockerRuntimeDeps;
   readonly #tasks: DockerTasks;
   readonly #creator: ContainerCreator;
+  readonly #networkReleases = new Serial();
 
   constructor(deps: DockerRuntimeDeps, owner: DockerOwner) {
     this.#deps = deps;
@@ -93,7 +98,25 @@ export class DockerRuntime implements TaskRuntime {
 
   async prepare(assignment: TaskAssignment, signal: AbortSignal): Promise<undefined> {
     const task = this.#tasks.open(assignment);
+    await this.#networkReleases.idle; // Later releases see that this task needs its networks.
     await this.#callEngine(() => this.#creator.create(assignment, task, signal), signal);
+  }
+
+  async awaitWriters(assignment: TaskAssignment, wait: WriterWait): Promise<void> {
+    if (assignment.container?.mounts === undefined) return;
+    const { client } = this.#deps;
+    const { desiredStateOf, onWait, signal } = wait;
+    for (let reported: string | undefined; ; ) {
+      const { nextExit } = this.#tasks;
+      const reason = await this.#callEngine(
+        () => reasonToWait(client, assignment, desiredStateOf),
+        signal,
+      );
+      if (reason === undefined) return;
+      if (reason !== reported) await onWait(reason);
+      reported = reason;
+      await abortable(nextExit, signal);
+    }
   }
 
   async start({ id: taskId, name }: TaskAssignment): Promise<number> {
@@ -135,6 +158,7 @@ export class DockerRuntime implements TaskRuntime {
   async stop(assignment: TaskAssignment): Promise<void> {
     const task = this.#tasks.find(assignment.id);
     if (task === undefined || task.hasEnded || !task.isStarted) return;
+    task.stoppedBy ??= 'weft';
     await this.#tasks.availability.call(async () => {
       const { containerId } = task;
       if (containerId !== undefined) await this.#stopContainer(assignment, containerId);
@@ -201,8 +225,12 @@ export class DockerRuntime implements TaskRuntime {
     task.isReleasePending = false;
     const { networkIds } = task;
     task.networkIds = [];
-    const used = new Set(this.#tasks.all().flatMap((other) => other.networkIds));
-    for (const networkId of networkIds) if (!used.has(networkId)) await networks.release(networkId);
+    for (const networkId of networkIds) {
+      await this.#networkReleases.run(async () => {
+        const isUsed = this.#tasks.all().some((other) => other.networkIds.includes(networkId));
+        if (!isUsed) await networks.release(networkId);
+      });
+    }
   }
 
   /** Yields the container's log lines. With `follow`, first waits for the task to start. */
@@ -266,7 +294,7 @@ export class DockerRuntime implements TaskRuntime {
       if (error instanceof EngineRefusal) throw refused(error.message, error);
       if (!(error instanceof EngineError)) throw error;
       const reason = `the Docker engine is unreachable: ${error.message}`;
-      throw new RuntimeError({ code: 'START_FAILED', reason }, { cause: error });
+      throw new RuntimeError({ code: 'NODE_FAULT', reason }, { cause: error });
     }
   }
 

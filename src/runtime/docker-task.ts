@@ -23,6 +23,8 @@ export class DockerTask {
   remoteVolumes: readonly string[] = [];
   /** True if the secret files and networks await their release, which a reconnect retries. */
   isReleasePending = false;
+  /** Origin of the container's stop, once one has begun. */
+  stoppedBy: 'weft' | 'engine' | undefined;
   readonly #clock: Clock;
   #isStarted = false;
   #hasEnded = false;
@@ -70,6 +72,11 @@ export class DockerTask {
     if (state.status === 'running' || state.status === 'paused') this.#isStarted = true;
     else if (ENDED.has(state.status)) this.#finish(exitOf(state, this.#clock.epochMs()));
     this.#wake();
+  }
+
+  /** Records a signal from the engine. `docker kill` is no stop, and counts like a crash. */
+  signaled(signal: number): void {
+    if (signal === this.#state?.stopSignal) this.stoppedBy ??= 'engine';
   }
 
   /** Records an exit. The task has ended even if the container was restarted since. */
@@ -141,7 +148,8 @@ export class DockerTask {
   #finish(exit: TaskExit): void {
     this.#isStarted = true;
     this.#hasEnded = true;
-    this.#end(exit);
+    const { stoppedBy } = this;
+    this.#end(stoppedBy === 'engine' ? { ...exit, stoppedBy } : exit);
   }
 
   #wake(): void {

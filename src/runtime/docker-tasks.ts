@@ -2,10 +2,12 @@ import type { Clock, Log } from '../core/capabilities.ts';
 import type { EngineEvent } from '../io/docker/engine-objects.ts';
 import type { EngineWatcher } from '../io/docker/engine-watcher.ts';
 import type { ListedRun, RunClient } from '../io/docker/run-client.ts';
+import type { RunState } from '../io/docker/run-objects.ts';
 import type { TaskAssignment } from '../protocol/session-protocol.ts';
-import { nodeLabels, TASK_LABEL } from './docker-container.ts';
+import { CLUSTER_LABEL, nodeLabels, TASK_LABEL } from './docker-container.ts';
 import { DockerTask } from './docker-task.ts';
 import { EngineAvailability } from './engine-availability.ts';
+import { isTaskContainer } from './volume-writers.ts';
 
 /** Maximum number of containers that the agent inspects, cleans up or removes concurrently. */
 const CONCURRENCY_MAX = 16;
@@ -13,7 +15,7 @@ const CONCURRENCY_MAX = 16;
 export interface DockerTasksDeps {
   readonly clock: Clock;
   readonly log: Log;
-  readonly client: Pick<RunClient, 'inspect' | 'list' | 'remove'>;
+  readonly client: RunClient;
   readonly watcher: Pick<EngineWatcher, 'follow'>;
   /** Called after every connection to the engine, once all container states are refreshed. */
   readonly onConnected: () => Promise<void>;
@@ -33,6 +35,9 @@ export class DockerTasks {
   readonly #owner: DockerOwner;
   /** Tasks by id. BOUNDED by the tasks assigned to this node. */
   readonly #tasks = new Map<string, DockerTask>();
+  /** True from the engine's exit until its containers are inspected again. */
+  #hasEngineExited = false;
+  #exits = Promise.withResolvers<void>();
   #unfollow: (() => Promise<void>) | undefined;
 
   constructor(deps: DockerTasksDeps, owner: DockerOwner) {
@@ -47,7 +52,11 @@ export class DockerTasks {
   follow(): void {
     this.#unfollow = this.#deps.watcher.follow({
       connected: () => this.#connected(),
-      disconnected: () => this.availability.set(false),
+      disconnected: (hangs) => {
+        this.#hasEngineExited ||= !hangs;
+        this.availability.set(false);
+        this.#noteExit();
+      },
       event: (event) => this.#onEvent(event),
     });
   }
@@ -58,6 +67,11 @@ export class DockerTasks {
     await this.#unfollow?.();
     for (const task of this.#tasks.values()) task.abandon();
     this.#tasks.clear();
+  }
+
+  /** Resolves when the next container of any task may have exited. */
+  get nextExit(): Promise<void> {
+    return this.#exits.promise;
   }
 
   all(): readonly DockerTask[] {
@@ -95,32 +109,79 @@ export class DockerTasks {
     else if (this.isOurs(state.labels)) task.observe(state);
   }
 
-  /** Refreshes all container states, then removes the containers of unknown tasks. */
+  /** Refreshes all container states, and begins to remove the containers of unknown tasks. */
   async #connected(): Promise<void> {
-    const { client, log } = this.#deps;
-    const listed = await client.list(nodeLabels(this.#owner.clusterId, this.#owner.nodeId));
-    const found = new Map(listed.map((one) => [one.labels[TASK_LABEL] ?? '', one]));
-    await forEachConcurrently(this.all(), async (task) => {
-      if (found.has(task.id)) await this.refresh(task);
-      else if (task.isStarted) task.gone();
-    });
+    const listed = await this.#deps.client.list(TASK_LABEL);
+    const own = listed.filter(({ labels }) => this.isOurs(labels));
+    const found = new Set(own.map(({ labels }) => labels[TASK_LABEL]));
+    await forEachConcurrently(this.all(), (task) => this.#catchUp(task, found.has(task.id)));
+    this.#hasEngineExited = false;
+    const strays = listed.filter((one) => this.#isStray(one));
     this.availability.set(true);
-    await forEachConcurrently(
-      [...found].filter(([taskId]) => !this.#tasks.has(taskId)),
-      async ([taskId, { id }]: [string, ListedRun]) => {
-        log.warn({ taskId, container: id }, 'removing the container of an unknown task');
-        await client.remove(id);
-      },
-    );
+    this.#noteExit();
+    // Events must not wait for a grace period.
+    void forEachConcurrently(strays, (one) => this.#removeStray(one));
     await this.#deps.onConnected();
   }
 
+  /** Updates a task after a time without events. */
+  async #catchUp(task: DockerTask, isListed: boolean): Promise<void> {
+    const { client } = this.#deps;
+    const state = isListed ? await client.inspect(task.containerId ?? task.name) : undefined;
+    if (state === undefined) {
+      if (task.isStarted) task.gone();
+      return;
+    }
+    const isNewExit = state.status === 'exited' && task.isStarted && !task.hasEnded;
+    if (isNewExit && (await this.#endedWithEngine(state))) task.stoppedBy = 'engine';
+    task.observe(state);
+  }
+
+  /** Blames an unseen exit on any restart of the engine since, so that no cut job counts as done. */
+  async #endedWithEngine({ startedAtMs = Number.POSITIVE_INFINITY }: RunState): Promise<boolean> {
+    const { client } = this.#deps;
+    const hasRestarted = this.#hasEngineExited || (await client.startedAtMs()) > startedAtMs;
+    return hasRestarted && !(await client.hasLiveRestore());
+  }
+
+  /** Includes the containers from before this host lost its identity and joined again. */
+  #isStray(container: ListedRun): boolean {
+    const { labels } = container;
+    const isKnown = this.#tasks.has(labels[TASK_LABEL] ?? '');
+    if (this.isOurs(labels)) return !isKnown;
+    return (
+      isTaskContainer(container) && (isKnown || labels[CLUSTER_LABEL] === this.#owner.clusterId)
+    );
+  }
+
+  /** Never rejects. The next connection to the engine tries again. */
+  async #removeStray({ id, labels }: ListedRun): Promise<void> {
+    const { client, log } = this.#deps;
+    const fields = { taskId: labels[TASK_LABEL], container: id };
+    log.warn(fields, 'removing the container of an unknown task');
+    try {
+      const state = await client.inspect(id);
+      if (state !== undefined) await client.stop(id, state.stopTimeoutS);
+      await client.remove(id);
+    } catch (error) {
+      log.warn({ ...fields, error: String(error) }, 'cannot remove a container');
+    }
+  }
+
+  #noteExit(): void {
+    this.#exits.resolve();
+    this.#exits = Promise.withResolvers();
+  }
+
   async #onEvent({ type, action, id, attributes }: EngineEvent): Promise<void> {
-    if (type !== 'container' || !this.isOurs(attributes)) return;
+    if (type !== 'container') return;
+    if (action === 'die' || action === 'destroy') this.#noteExit();
+    if (!this.isOurs(attributes)) return;
     const task = this.#tasks.get(attributes[TASK_LABEL] ?? '');
     if (task === undefined || (task.containerId ?? id) !== id) return;
     if (action === 'destroy') task.gone();
     else if (action === 'die') await this.#died(task, id, Number(attributes.exitCode));
+    else if (action === 'kill') task.signaled(Number(attributes.signal));
     else if (/^(?:start|pause|unpause|health_status)/.test(action) && !task.hasEnded) {
       await this.refresh(task);
     }
@@ -129,6 +190,7 @@ export class DockerTasks {
   /** Handles `die`. The task ends even if its container runs again, as after `docker restart`. */
   async #died(task: DockerTask, containerId: string, exitCode: number): Promise<void> {
     try {
+      if (task.stoppedBy === 'engine') return; // An engine that shuts down may never answer.
       const state = await this.#deps.client.inspect(containerId);
       if (state !== undefined) task.observe(state);
     } finally {

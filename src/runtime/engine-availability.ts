@@ -6,7 +6,7 @@ const RETRY_DELAY_MS = 200;
 
 /** Timeout and abort signal for a call that waits for an unreachable Docker Engine. */
 export interface WaitOptions {
-  /** Maximum total time to wait for the Docker Engine, in milliseconds. Default: unlimited. */
+  /** Time after which no further attempt begins. Default: unlimited. */
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
 }
@@ -47,15 +47,15 @@ export class EngineAvailability {
    */
   async call<Result>(calls: () => Promise<Result>, options: WaitOptions = {}): Promise<Result> {
     const { timeoutMs = Infinity, signal } = options;
-    for (let outageMs = 0; ; ) {
-      outageMs += await this.#wait(timeoutMs - outageMs, signal);
+    const untilMs = performance.now() + timeoutMs;
+    for (;;) {
+      await this.#wait(Math.max(0, untilMs - performance.now()), signal);
       try {
         return await calls();
       } catch (error) {
         if (!(error instanceof EngineError) || this.#isClosed) throw error;
         signal?.throwIfAborted();
-        outageMs += RETRY_DELAY_MS;
-        if (outageMs > timeoutMs) throw error;
+        if (performance.now() + RETRY_DELAY_MS > untilMs) throw error;
         await delay(RETRY_DELAY_MS);
       }
     }
@@ -77,9 +77,8 @@ export class EngineAvailability {
     }
   }
 
-  /** Waits for the engine and returns the time waited. Throws on timeout, abort or close. */
-  async #wait(timeoutMs: number, signal: AbortSignal | undefined): Promise<number> {
-    const startMs = performance.now();
+  /** Waits for the engine. Throws on timeout, abort or close. */
+  async #wait(timeoutMs: number, signal: AbortSignal | undefined): Promise<void> {
     const bound = new AbortController();
     const timer = Number.isFinite(timeoutMs)
       ? setTimeout(() => bound.abort(), timeoutMs)
@@ -91,7 +90,7 @@ export class EngineAvailability {
       for (;;) {
         signal?.throwIfAborted();
         if (this.#isClosed) throw new EngineError({ code: 'ENGINE_AWAY' }, 'the agent stops');
-        if (this.#isAvailable) return performance.now() - startMs;
+        if (this.#isAvailable) return;
         if (bound.signal.aborted) {
           const message = 'the Docker engine of this node does not answer';
           throw new EngineError({ code: 'ENGINE_AWAY' }, message);

@@ -24,7 +24,7 @@ import {
   readProcessFile,
 } from './exit-watch.ts';
 import { HealthState, HealthWatch } from './health-watch.ts';
-import { PROBE_SUFFIX, PROCESS_FILE } from './supervisor.ts';
+import { PROBE_SUFFIX, PROCESS_FILE, SIGNALED_FILE } from './supervisor.ts';
 import {
   type Confinement,
   Confiner,
@@ -162,7 +162,7 @@ export class ProcessRuntime implements TaskRuntime {
     const { code } = error as NodeJS.ErrnoException;
     if (code === undefined) throw error;
     const reason = `its state cannot be saved in ${this.#options.stateDirectory} (${code})`;
-    throw new RuntimeError({ code: 'START_FAILED', reason }, { cause: error });
+    throw new RuntimeError({ code: 'NODE_FAULT', reason }, { cause: error });
   }
 
   async #confine(handle: TaskHandle, task: TaskAssignment): Promise<Confinement> {
@@ -341,12 +341,13 @@ export class ProcessRuntime implements TaskRuntime {
     return handle.exit;
   }
 
-  /** Waits for the remaining output. Sets `outOfMemory` if the cgroup recorded an OOM kill. */
+  /** Waits for the remaining output, and adds the cause of the exit. */
   async #completeExit(handle: TaskHandle, exit: TaskExit): Promise<TaskExit> {
     if (!(await awaitLastOutput(handle.directory, () => this.#killAll(handle)))) {
       const { directory } = handle;
       this.#log.warn({ directory }, 'the last output of a task may be missing');
     }
+    if (existsSync(join(handle.directory, SIGNALED_FILE))) return { ...exit, stoppedBy: 'host' };
     const outOfMemory = await (await this.#confiner.groups).wasOutOfMemory(handle.netns);
     return outOfMemory ? { ...exit, outOfMemory } : exit;
   }

@@ -3,6 +3,8 @@ import { type ProcessIdentity, SYSTEM_PATH } from '../io/process.ts';
 
 /** Suffix of the file that the supervisor writes to test whether a full disk has space again. */
 export const PROBE_SUFFIX = '.probe';
+/** Name of the file by which the supervisor records that the host has signaled it to stop. */
+export const SIGNALED_FILE = 'signaled';
 /** Line that takes the place of dropped output. */
 export const DROPPED_LINE: string = `${MISSING_OUTPUT} the disk was full or read-only`;
 
@@ -48,7 +50,7 @@ exec 3<&- 4<&-
 exec "$@" &
 task=$!
 exec >/dev/null 2>&1 5<&-
-trap 'caught=1; kill -s TERM "$task"' TERM
+trap 'caught=1; true >"$state/${SIGNALED_FILE}"; kill -s TERM "$task"' TERM
 trap 'caught=1; kill -s INT "$task"' INT
 trap 'caught=1; kill -s HUP "$task"' HUP
 read -r stat <"/proc/$$/stat"

@@ -8,14 +8,14 @@ import type {
   TaskNetwork,
   TaskRuntime,
 } from './task-runtime.ts';
-import { assignedStatus, type TaskRecord } from './task-steps.ts';
+import { assignedStatus, hasEnded, type TaskRecord } from './task-steps.ts';
 import type { TaskStore } from './task-store.ts';
-import { TaskWorker } from './task-worker.ts';
+import { TaskWorker, type TaskWorkerDeps } from './task-worker.ts';
 
 /** Runtimes of this node, keyed by the `runtime` field of an assignment. */
 export type TaskRuntimes = Readonly<Partial<Record<TaskAssignment['runtime'], TaskRuntime>>>;
 
-export interface TaskExecutorDeps {
+export interface TaskExecutorDeps extends Pick<TaskWorkerDeps, 'isWithdrawn'> {
   readonly clock: Clock;
   readonly log: Log;
   readonly store: TaskStore;
@@ -131,10 +131,16 @@ export class TaskExecutor {
     return this.#deps.clock.epochMs();
   }
 
+  #desiredStateOf(taskId: string): TaskAssignment['desiredState'] {
+    const worker = this.#workers.get(taskId);
+    return worker === undefined || hasEnded(worker.status.state) ? 'remove' : worker.desiredState;
+  }
+
   #add(record: TaskRecord, adopted?: AdoptedTask): void {
     if (this.#isClosed) return;
     const runtime = this.#deps.runtimes[record.assignment.runtime];
-    const worker = new TaskWorker({ ...this.#deps, runtime }, record, adopted);
+    const desiredStateOf = (taskId: string) => this.#desiredStateOf(taskId);
+    const worker = new TaskWorker({ ...this.#deps, runtime, desiredStateOf }, record, adopted);
     const { id } = record.assignment;
     this.#workers.set(id, worker);
     // Discard a task's state machine only when the task is removed and the leader no longer assigns

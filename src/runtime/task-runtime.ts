@@ -12,6 +12,8 @@ export interface TaskExit {
   readonly outOfMemory?: boolean;
   /** Error message that explains a missing exit code, if the cause is known. */
   readonly reason?: string;
+  /** Present if the task did not end by itself or by weft, so that its exit code means nothing. */
+  readonly stoppedBy?: 'engine' | 'host';
 }
 
 /** Details of a task that failed too many consecutive health checks. */
@@ -52,6 +54,14 @@ export type AdoptedTask = FoundProcess & {
   readonly netnsPath: string | undefined;
 };
 
+export interface WriterWait {
+  /** Returns the desired state of another task: `remove` if it is unknown or has ended. */
+  readonly desiredStateOf: (taskId: string) => TaskAssignment['desiredState'];
+  /** Receives each new reason for the wait. */
+  readonly onWait: (reason: string) => Promise<void>;
+  readonly signal: AbortSignal;
+}
+
 /** One line of a task's output. */
 export interface LogRecord {
   /** Time at which the agent or the engine read the line, since the Unix epoch. */
@@ -90,6 +100,8 @@ export type RuntimeErrorDetail =
       readonly reason: string;
     }
   | { readonly code: 'START_FAILED'; readonly reason: string }
+  /** Fault of the node's engine or disk, which is not the task's. */
+  | { readonly code: 'NODE_FAULT'; readonly reason: string }
   /** Refusal of a request by the Docker Engine. `reason` is the complete error message. */
   | { readonly code: 'ENGINE_REFUSED'; readonly reason: string }
   | { readonly code: 'LOG_UNREADABLE'; readonly reason: string };
@@ -126,6 +138,7 @@ function runtimeErrorMessage(detail: RuntimeErrorDetail): string {
     case 'FILE_REFUSED':
       return `Cannot put ${detail.what} at ${JSON.stringify(detail.path)}: ${detail.reason}`;
     case 'START_FAILED':
+    case 'NODE_FAULT':
       return `Cannot start the task: ${detail.reason}`;
     case 'ENGINE_REFUSED':
       return detail.reason;
@@ -158,6 +171,9 @@ export interface TaskRuntime {
    * @throws {RuntimeError} if this node lacks something that the service requires
    */
   prepare(task: TaskAssignment, signal: AbortSignal): Promise<string | undefined>;
+
+  /** Waits until no task that should be gone can write to the mounts of a prepared task. */
+  awaitWriters?(task: TaskAssignment, wait: WriterWait): Promise<void>;
 
   /**
    * Starts a prepared task.

@@ -79,6 +79,7 @@ const ERROR_END_CHARACTERS = 200;
 export interface StatusChange {
   readonly state: TaskState;
   readonly error?: string;
+  readonly isNodeFault?: true;
   readonly pid?: number;
   readonly exitCode?: number;
   readonly containerId?: string;
@@ -97,20 +98,22 @@ export function advanceStatus(
   atMs: number,
 ): TaskStatusReport {
   const message = MESSAGES[change.state] ?? before.message;
-  const { ports: _, ...portless } = before;
+  const { error: _error, ...kept } = before;
+  const { ports: _ports, ...portless } = kept;
   const isOver = hasEnded(change.state);
   const { error } = change;
   const bounded = error === undefined ? {} : { error: boundedError(error) };
   // A restarted agent confirms the state of a task, which has had that state since earlier.
   const timestampMs = change.state === before.state ? before.timestampMs : atMs;
-  return { ...(isOver ? portless : before), ...change, ...bounded, message, timestampMs };
+  return { ...(isOver ? portless : kept), ...change, ...bounded, message, timestampMs };
 }
 
-/** Names a reboot as the cause of a task's end, instead of an exit code that the engine made up. */
-export function afterReboot(change: StatusChange): StatusChange {
-  const isCut = change.state === 'failed' || change.state === 'shutdown';
-  return isCut ? { ...change, error: 'task: the node restarted' } : change;
-}
+/** Status of a task that ran before the host's last boot. Any exit code is the shutdown's. */
+export const REBOOTED: StatusChange = {
+  state: 'failed',
+  error: 'task: the node restarted',
+  isNodeFault: true,
+};
 
 function boundedError(error: string): string {
   if (error.length <= ERROR_CHARACTERS_MAX) return error;
@@ -123,13 +126,17 @@ export function assignedStatus(taskId: string, timestampMs: number): TaskStatusR
 }
 
 /**
- * Returns the new status of a task whose process exited on its own.
+ * Returns the new status of a task that ended without weft's stop.
  *
  * @param lastErrorLine - Last line of the task's stderr. It explains why a command could not be
  *   executed (exit codes 125 to 127; POSIX.1, Shell 2.8.2).
  */
 export function statusOfExit(exit: TaskExit, lastErrorLine: string | undefined): StatusChange {
-  const { exitCode, outOfMemory, reason } = exit;
+  const { exitCode, outOfMemory, reason, stoppedBy } = exit;
+  if (stoppedBy !== undefined) {
+    const error = `task: stopped by the ${stoppedBy}`;
+    return { state: 'failed', error, isNodeFault: true, ...(exitCode ? { exitCode } : {}) };
+  }
   if (exitCode === undefined) {
     const lost = 'task: exited while unsupervised, its exit code is lost';
     return { state: 'failed', error: reason ?? lost };

@@ -5,19 +5,21 @@ import { Serial } from '../core/serial.ts';
 import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
 import type { TaskAssignment, TaskStatusReport } from '../protocol/session-protocol.ts';
 import { TaskEvents } from './task-events.ts';
-import type {
-  AdoptedTask,
-  TaskExit,
-  TaskNetwork,
-  TaskRuntime,
-  UnhealthyTask,
+import {
+  type AdoptedTask,
+  RuntimeError,
+  type TaskExit,
+  type TaskNetwork,
+  type TaskRuntime,
+  type UnhealthyTask,
+  type WriterWait,
 } from './task-runtime.ts';
 import {
   advanceStatus,
-  afterReboot,
   hasEnded,
   isExecFailure,
   nextStep,
+  REBOOTED,
   type StatusChange,
   statusOfExit,
   statusOfUnhealthy,
@@ -33,13 +35,15 @@ const REMOVE_RETRY_MS = 5_000;
  */
 const CUT_OFF_MS = 3_000;
 
-export interface TaskWorkerDeps {
+export interface TaskWorkerDeps extends Pick<WriterWait, 'desiredStateOf'> {
   readonly clock: Clock;
   readonly log: Log;
   readonly store: TaskStore;
   /** Undefined if this node lacks the required runtime. */
   readonly runtime: TaskRuntime | undefined;
   readonly network: TaskNetwork;
+  /** Checks whether assignments that the node has received, but not applied yet, end a task. */
+  readonly isWithdrawn?: (taskId: string) => boolean;
   /** Callback that receives every new task status. A new state follows the attempt to save it. */
   readonly report: (status: TaskStatusReport) => void;
 }
@@ -81,6 +85,10 @@ export class TaskWorker {
 
   get status(): TaskStatusReport {
     return this.#record.status;
+  }
+
+  get desiredState(): TaskAssignment['desiredState'] {
+    return this.#record.assignment.desiredState;
   }
 
   /** True once the task is completely removed from this node. */
@@ -151,6 +159,9 @@ export class TaskWorker {
     const { state } = this.status;
     if (hasEnded(state)) {
       await this.#release(); // The agent may have crashed earlier while releasing this task's resources.
+    } else if (this.#record.hasRebooted) {
+      await this.#release();
+      await this.#become(REBOOTED);
     } else if (state === 'running' || state === 'starting') {
       await this.#resumeStarted(adopted);
     } else if (state === 'ready') {
@@ -217,11 +228,18 @@ export class TaskWorker {
   /** Starts the task. If it has started but is not healthy yet, waits for its health or exit. */
   async #start(changed: Promise<void>): Promise<void> {
     if (this.#isStarted) return await this.#watch(changed);
-    await this.#become({ state: 'starting' });
+    const { runtime, desiredStateOf, isWithdrawn } = this.#deps;
+    const { assignment } = this.#record;
+    const { signal } = this.#cancellation;
+    const onWait = (error: string) => this.#become({ state: 'ready', error });
     try {
-      const pid = await this.#deps.runtime?.start(this.#record.assignment);
-      await this.#becomeStarted(pid, false);
+      await runtime?.awaitWriters?.(assignment, { desiredStateOf, onWait, signal });
+      await this.#become({ state: 'starting' });
+      // While a disk stalls, the leader may give the task's slot to another node.
+      if (signal.aborted || isWithdrawn?.(assignment.id)) return this.desire('shutdown');
+      await this.#becomeStarted(await runtime?.start(assignment), false);
     } catch (error) {
+      if (error === signal.reason) return;
       await this.#fail('failed', error);
     }
   }
@@ -276,15 +294,19 @@ export class TaskWorker {
     const exit = await this.#end();
     if (this.#isClosed) return;
     await this.#release();
-    await this.#become(statusOf(exit ?? {}));
+    await this.#become(exit?.stoppedBy ? statusOfExit(exit, undefined) : statusOf(exit ?? {}));
   }
 
   async #stop(): Promise<void> {
     const exit = this.#isStarted ? await this.#end() : undefined;
     if (this.#isClosed) return;
     await this.#release();
-    const { exitCode } = exit ?? {};
-    await this.#become({ state: 'shutdown', ...(exitCode === undefined ? {} : { exitCode }) });
+    const { exitCode, stoppedBy } = exit ?? {};
+    await this.#become({
+      state: 'shutdown',
+      ...(exitCode === undefined ? {} : { exitCode }),
+      ...(stoppedBy && { isNodeFault: true }),
+    });
   }
 
   /** Drains and stops a started task. Returns undefined if the agent stops managing it first. */
@@ -315,7 +337,8 @@ export class TaskWorker {
   async #fail(state: 'failed' | 'rejected', error: unknown): Promise<void> {
     this.#log.warn({ error }, 'a task cannot run');
     await this.#release();
-    await this.#become({ state, error: errorText(error) });
+    const isNodeFault = error instanceof RuntimeError && error.detail.code === 'NODE_FAULT';
+    await this.#become({ state, error: errorText(error), ...(isNodeFault && { isNodeFault }) });
   }
 
   async #release(): Promise<void> {
@@ -360,8 +383,7 @@ export class TaskWorker {
 
   async #become(change: StatusChange, atMs = this.#deps.clock.epochMs()): Promise<void> {
     if (this.#isClosed) return; // Do not change the task's status after close(), because another agent process may manage the task by then.
-    const explained = this.#record.hasRebooted ? afterReboot(change) : change;
-    const status = advanceStatus(this.status, explained, atMs);
+    const status = advanceStatus(this.status, change, atMs);
     this.#record = { ...this.#record, status };
     await this.#save();
     this.#deps.report(status);

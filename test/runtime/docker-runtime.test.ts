@@ -276,8 +276,8 @@ test('a restarted agent adopts its containers and removes the containers of unkn
   ]);
   docker.end(docker.named(runs.name), 0);
   t.match(await next.wait(runs.id), { exitCode: 0 });
-  const names = [...docker.containers.values()].map(({ name }) => name);
-  t.equal(names.includes(unknown.name), false, 'the unknown container is removed');
+  await docker.untilRemoved(unknown.name);
+  t.equal(docker.stops.length, 1, 'the unknown container is stopped before its removal');
   t.ok(docker.containers.has(foreign.id), 'the container of another cluster remains');
   await started(next, made);
   t.equal(docker.named(made.name).status, 'running');

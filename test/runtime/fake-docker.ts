@@ -1,3 +1,5 @@
+import { EventEmitter, once } from 'node:events';
+import type { Mount } from '../../src/core/container-spec.ts';
 import { FakeEngine } from '../support/docker/fake-engine.ts';
 
 /** A container of a {@link FakeDocker}. */
@@ -20,6 +22,9 @@ export interface FakeContainerRequest {
   readonly Image: string;
   readonly Labels: Readonly<Record<string, string>>;
   readonly Tty?: boolean;
+  readonly StopSignal?: string;
+  readonly StopTimeout?: number;
+  readonly HostConfig?: { readonly Mounts: readonly Mount[] };
   readonly Healthcheck?: { readonly Test?: readonly string[] };
 }
 
@@ -42,6 +47,10 @@ export class FakeDocker extends FakeEngine {
   refuse: (request: string) => Answer | undefined = () => undefined;
   /** Exit code that a container gets from a stop request. */
   exitCodeOfStop = 0;
+  hasLiveRestore = false;
+  /** Start of the engine. All containers start on 2 January 2026. */
+  startedAt = '2026-01-01T00:00:00Z';
+  readonly #removals = new EventEmitter();
   #made = 0;
 
   constructor(socketPath: string) {
@@ -91,6 +100,11 @@ export class FakeDocker extends FakeEngine {
     this.containers.delete(container.id);
     if (status === 'running') this.happened('die', container, { exitCode: '137' });
     this.happened('destroy', container);
+    this.#removals.emit('removed');
+  }
+
+  async untilRemoved(name: string): Promise<void> {
+    while (this.#find(name) !== undefined) await once(this.#removals, 'removed');
   }
 
   /** Emits a container event. */
@@ -114,6 +128,8 @@ export class FakeDocker extends FakeEngine {
     if (request === 'POST /containers/create') {
       return this.#create(query.get('name') ?? '', body as FakeContainerRequest);
     }
+    if (request === 'GET /info') return [200, { LiveRestoreEnabled: this.hasLiveRestore }];
+    if (request === 'GET /networks/bridge') return [200, { Created: this.startedAt }];
     if (request === 'GET /containers/json') return [200, this.#list(query.get('filters') ?? '{}')];
     if (request === 'POST /volumes/create') {
       this.volumes.push(body);
@@ -154,6 +170,7 @@ export class FakeDocker extends FakeEngine {
       case 'stop':
         this.stops.push(query.get('t') ?? '');
         if (container.status !== 'running') return [304, undefined];
+        this.happened('kill', container, { signal: '15' });
         this.end(container, this.exitCodeOfStop);
         return NO_CONTENT;
       case 'kill':
@@ -185,13 +202,17 @@ export class FakeDocker extends FakeEngine {
   #list(filters: string): object[] {
     const { label = [] } = JSON.parse(filters) as { readonly label?: readonly string[] };
     return [...this.containers.values()]
-      .filter(({ request }) =>
-        label.every((line) => {
-          const [key = '', value] = line.split('=');
-          return request.Labels[key] === value;
-        }),
-      )
-      .map(({ id, request }) => ({ Id: id, Labels: request.Labels }));
+      .filter(({ request }) => label.every((key) => key in request.Labels))
+      .map(({ id, name, status, request }) => ({
+        Id: id,
+        Names: [`/${name}`],
+        State: status,
+        Labels: request.Labels,
+        Mounts: request.HostConfig?.Mounts.map(({ Type, Source, ReadOnly }) => ({
+          [Type === 'volume' ? 'Name' : 'Source']: Source,
+          RW: !ReadOnly,
+        })),
+      }));
   }
 }
 
@@ -204,11 +225,14 @@ function inspection({ id, name, request, ...state }: FakeContainer): object {
       Pid: state.pid,
       ExitCode: state.exitCode,
       OOMKilled: state.outOfMemory,
+      StartedAt: '2026-01-02T00:00:00Z',
       FinishedAt: state.status === 'exited' ? '2026-01-02T03:04:05.678Z' : '0001-01-01T00:00:00Z',
       ...(state.health === undefined ? {} : { Health: state.health }),
     },
     Config: {
       Labels: request.Labels,
+      StopSignal: request.StopSignal,
+      StopTimeout: request.StopTimeout,
       Tty: request.Tty ?? false,
       Healthcheck: request.Healthcheck ?? null,
     },

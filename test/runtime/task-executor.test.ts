@@ -438,10 +438,11 @@ test('restore() reports the state of a task from a previous agent without restar
   }
 });
 
-test('a task that a reboot has ended says so, also if the leader stops it first', async (t) => {
-  for (const [found, expected] of [
-    [{ state: 'ended', exit: { exitCode: 255, endedAtMs: 0 } }, 'failed'],
-    [{ state: 'running', pid: 42 }, 'shutdown'],
+test('a task that a reboot has ended says so at once, whatever its exit code', async (t) => {
+  for (const found of [
+    { state: 'ended', exit: { exitCode: 255, endedAtMs: 0 } },
+    { state: 'ended', exit: { exitCode: 0, endedAtMs: 0 } },
+    { state: 'running', pid: 42 }, // The engine has not started yet.
   ] as const) {
     const { task, directory } = await leaveRunning(t);
     const path = join(directory, `${task.id}.json`);
@@ -449,9 +450,8 @@ test('a task that a reboot has ended says so, also if the leader stops it first'
     const next = newBench(t, directory);
     next.node.found = [{ ...found, taskId: task.id, netnsPath: `/run/netns/weft-${task.id}` }];
     await next.executor.restore();
-    next.executor.assign([{ ...task, desiredState: 'shutdown' }]);
-    await next.until(expected);
-    t.match(next.reported.at(-1), ', task: the node restarted, ');
+    t.same(next.reported, ['failed: started, task: the node restarted, pid 42']);
+    t.match(next.executor.statuses(), [{ isNodeFault: true }]);
   }
 });
 

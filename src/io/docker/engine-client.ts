@@ -98,6 +98,10 @@ export class EngineClient {
     return await createDocker(socketPath, await this.apiVersion());
   }
 
+  async ping(signal: AbortSignal): Promise<void> {
+    await callEngine(this.#engine, { signal }, (docker) => docker.ping());
+  }
+
   async info(): Promise<EngineInfo> {
     return infoSchema.parse(await this.#call((docker) => docker.info()));
   }

@@ -295,7 +295,7 @@ function bare(name: string): string {
 }
 
 /** Converts `SIGQUIT`, `quit`, `3` or `RTMIN+3`. An empty or unknown name means SIGTERM. */
-function signalNumber(name: string): number {
+export function signalNumber(name: string): number {
   if (/^[0-9]+$/.test(name)) return Number(name);
   const bare = name.toUpperCase().replace(/^SIG/, '');
   const [, base, offset = '0'] = /^(RTMIN|RTMAX)(?:([+-][0-9]+))?$/.exec(bare) ?? [];

@@ -1,6 +1,7 @@
 import { type Backoff, backoffMs } from '../../core/backoff.ts';
 import type { Clock, Log } from '../../core/capabilities.ts';
 import type { Scope } from '../../core/scope.ts';
+import { EngineError } from '../engine.ts';
 import { systemScope } from '../system.ts';
 import type { EngineClient } from './engine-client.ts';
 import type { EngineEvent } from './engine-objects.ts';
@@ -13,14 +14,16 @@ export interface EngineListener {
    * retried if it throws.
    */
   readonly connected: () => Promise<void>;
-  /** Called when the connection to the engine is lost. */
-  readonly disconnected?: () => void;
+  /** Called when the connection to the engine is lost. An engine that `hangs` has not exited. */
+  readonly disconnected?: (hangs: boolean) => void;
+  /** Called when {@link EngineWatcher.isAway} has changed. */
+  readonly awayChanged?: () => void;
   /** Called for one event at a time, in order. An error is logged, and the event is dropped. */
   readonly event: (event: EngineEvent) => Promise<void> | void;
 }
 
 export interface EngineWatcherDeps {
-  readonly client: Pick<EngineClient, 'events' | 'socketPath'>;
+  readonly client: Pick<EngineClient, 'events' | 'ping' | 'socketPath'>;
   readonly clock: Clock;
   readonly log: Log;
 }
@@ -29,6 +32,13 @@ export interface EngineWatcherDeps {
 const RETRY: Backoff = [50, 2_000];
 /** Maximum events per listener. An overflow drops them, and the listener reloads its state. */
 const QUEUE_MAX = 10_000;
+
+/** Times of the pings that find a hung engine, whose event stream stays open. */
+export interface PingTimes {
+  readonly intervalMs: number;
+  readonly timeoutMs: number;
+}
+const PINGS: PingTimes = { intervalMs: 3_000, timeoutMs: 10_000 };
 
 /**
  * Follows the engine's event stream across engine restarts. After each reconnect, listeners reload
@@ -39,9 +49,12 @@ export class EngineWatcher {
   readonly #scope: Scope;
   /** The set is BOUNDED, because each component registers at most one listener. */
   readonly #followers = new Set<Follower>();
+  readonly #pings: PingTimes;
   #isConnected = false;
+  #isAway = false;
 
-  constructor(deps: EngineWatcherDeps) {
+  constructor(deps: EngineWatcherDeps, pings: PingTimes = PINGS) {
+    this.#pings = pings;
     this.#deps = deps;
     this.#scope = systemScope(deps.log);
   }
@@ -49,6 +62,11 @@ export class EngineWatcher {
   /** True while the agent is connected to the Docker Engine's event stream. */
   get isConnected(): boolean {
     return this.#isConnected;
+  }
+
+  /** True if the host has an engine, or has had one since this agent's start, that does not answer. */
+  get isAway(): boolean {
+    return this.#isAway;
   }
 
   /**
@@ -82,38 +100,60 @@ export class EngineWatcher {
   async #run(): Promise<void> {
     let failures = 0;
     while (!this.#scope.isClosed) {
+      const connection = this.#scope.child();
       try {
-        await this.#listen(() => {
+        await this.#listen(connection, () => {
           failures = 0;
         });
       } catch (error) {
         if (this.#isConnected)
           this.#deps.log.warn({ error: String(error) }, 'lost the connection to the engine');
+        if (error instanceof EngineError && error.detail.code === 'ENGINE_AWAY')
+          this.#setAway(true);
       }
-      this.#disconnected();
+      this.#disconnected(connection.isClosed);
+      await connection.close();
       failures += 1;
       await this.#scope.pause(backoffMs(RETRY, failures));
     }
   }
 
-  async #listen(onConnected: () => void): Promise<void> {
+  async #listen(connection: Scope, onConnected: () => void): Promise<void> {
     const { client, clock, log } = this.#deps;
     const connected = (): void => {
       onConnected();
       this.#isConnected = true;
       log.info({ socket: client.socketPath }, 'connected to the engine');
       for (const follower of this.#followers) follower.connected();
+      this.#setAway(false);
+      connection.loop('ping the engine', () => this.#ping(connection)).wake(this.#pings.intervalMs);
     };
     // Ask Docker for all events since now, so that events during the connection setup are not lost.
-    for await (const event of client.events(clock.epochMs(), connected, this.#scope.signal)) {
+    for await (const event of client.events(clock.epochMs(), connected, connection.signal)) {
       for (const follower of this.#followers) follower.event(event);
     }
   }
 
-  #disconnected(): void {
+  /** Ends the connection to a hung engine. One that shuts down refuses pings, but still sends events. */
+  async #ping(connection: Scope): Promise<number> {
+    const cancel = connection.after(this.#pings.timeoutMs, () => void connection.close());
+    const error = await this.#deps.client.ping(connection.signal).catch((cause: unknown) => cause);
+    cancel();
+    if (!connection.isClosed) this.#setAway(error instanceof EngineError);
+    return this.#pings.intervalMs;
+  }
+
+  #setAway(isAway: boolean): void {
+    if (isAway === this.#isAway || this.#scope.isClosed) return;
+    this.#isAway = isAway;
+    for (const follower of this.#followers) follower.awayChanged();
+  }
+
+  #disconnected(hangs: boolean): void {
     if (!this.#isConnected) return;
     this.#isConnected = false;
-    for (const follower of this.#followers) follower.disconnected();
+    for (const follower of this.#followers) follower.disconnected(hangs);
+    this.#setAway(true);
   }
 }
 
@@ -139,10 +179,14 @@ class Follower {
     this.#wake();
   }
 
-  disconnected(): void {
+  awayChanged(): void {
+    this.#listener.awayChanged?.();
+  }
+
+  disconnected(hangs: boolean): void {
     this.#events = [];
     this.#mustReload = false;
-    this.#listener.disconnected?.();
+    this.#listener.disconnected?.(hangs);
   }
 
   event(event: EngineEvent): void {

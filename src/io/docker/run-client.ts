@@ -29,7 +29,12 @@ const ALL_NETWORKS_API_VERSION = '1.44';
 
 export interface ListedRun {
   readonly id: string;
+  readonly name: string;
   readonly labels: Readonly<Record<string, string>>;
+  /** True if the container has processes, even paused ones. */
+  readonly isUp: boolean;
+  /** Names of the volumes, and paths of the host, that the container may write to. */
+  readonly writable: readonly string[];
 }
 
 /** Options for reading a container's log, as in `docker logs --follow --tail`. */
@@ -52,7 +57,17 @@ export interface ImageName {
 }
 
 const listSchema = z.array(
-  z.object({ Id: z.string(), Labels: z.record(z.string(), z.string()).nullish() }),
+  z.object({
+    Id: z.string(),
+    Names: z.array(z.string()).nullish(),
+    State: z.string(),
+    Labels: z.record(z.string(), z.string()).nullish(),
+    Mounts: z
+      .array(
+        z.object({ Name: z.string().nullish(), Source: z.string().nullish(), RW: z.boolean() }),
+      )
+      .nullish(),
+  }),
 );
 /** Progress line of an image pull. The API deprecates `error` in favor of `errorDetail`. */
 const progressSchema = z.object({
@@ -138,14 +153,36 @@ export class RunClient {
     ).catch(ignoreStatus(404, 409));
   }
 
-  /** Lists the containers that have all the given labels, in any state. */
-  async list(labels: Readonly<Record<string, string>>): Promise<readonly ListedRun[]> {
-    const label = Object.entries(labels).map(([name, value]) => `${name}=${value}`);
-    const query = { all: true, filters: JSON.stringify({ label }) };
+  /** Lists the containers that have a label of that name, in any state. */
+  async list(label: string): Promise<readonly ListedRun[]> {
+    const query = { all: true, filters: JSON.stringify({ label: [label] }) };
     const list = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
       docker.listContainers(callOptions(abortSignal, {}, query)),
     );
-    return listSchema.parse(list).map(({ Id, Labels }) => ({ id: Id, labels: Labels ?? {} }));
+    return listSchema.parse(list).map(({ Id, Names, State, Labels, Mounts }) => ({
+      id: Id,
+      name: Names?.find((name) => name.lastIndexOf('/') === 0)?.slice(1) ?? Id,
+      labels: Labels ?? {},
+      isUp: ['running', 'paused', 'restarting'].includes(State),
+      writable: (Mounts ?? []).flatMap(({ Name, Source, RW }) => (RW && (Name || Source)) || []),
+    }));
+  }
+
+  /** Checks whether containers outlive the engine. */
+  async hasLiveRestore(): Promise<boolean> {
+    const info = await this.#call(RESPONSE_TIMEOUT_MS, (docker) => docker.info());
+    return info.LiveRestoreEnabled === true;
+  }
+
+  /**
+   * Returns the start time of an engine without live restore, or 0 if it is unknown. The API has no
+   * such field, but each start creates the default bridge network anew.
+   */
+  async startedAtMs(): Promise<number> {
+    const bridge = await this.#call(RESPONSE_TIMEOUT_MS, (docker) =>
+      docker.getNetwork('bridge').inspect(),
+    ).catch(ignoreStatus(404));
+    return Date.parse(bridge?.Created ?? '') || 0;
   }
 
   /** Creates a volume. An existing volume stays unchanged. */

@@ -1,5 +1,9 @@
 import * as z from 'zod';
 import type { HealthConfig, Mount } from '../../core/container-spec.ts';
+import { signalNumber } from './engine-objects.ts';
+
+/** The engine's default time between the stop signal and SIGKILL. */
+const STOP_TIMEOUT_S = 10;
 
 /** Requested endpoint of a container on a network (Docker `EndpointSettings`). */
 export interface EndpointRequest {
@@ -115,6 +119,10 @@ export interface RunState {
   /** Exit code from the container's last exit, or 0 if the container has never exited. */
   readonly exitCode: number;
   readonly outOfMemory: boolean;
+  readonly stopSignal: number;
+  readonly stopTimeoutS: number;
+  /** Time of the last start since the Unix epoch. Undefined if the container has never run. */
+  readonly startedAtMs: number | undefined;
   /** Time of the last exit since the Unix epoch. Undefined if the container has never exited. */
   readonly endedAtMs: number | undefined;
   /** Health of the container. Undefined without a health check. */
@@ -137,6 +145,7 @@ const runStateShape = z.object({
     Pid: z.number(),
     ExitCode: z.number(),
     OOMKilled: z.boolean().nullish(),
+    StartedAt: z.string().nullish(),
     FinishedAt: z.string().nullish(),
     Health: z
       .object({
@@ -147,6 +156,8 @@ const runStateShape = z.object({
   }),
   Config: z.object({
     Labels: z.record(z.string(), z.string()).nullish(),
+    StopSignal: z.string().nullish(),
+    StopTimeout: z.number().nullish(),
     Tty: z.boolean().nullish(),
     Healthcheck: z.object({ Test: z.array(z.string()).nullish() }).nullish(),
   }),
@@ -162,6 +173,9 @@ export const runStateSchema: z.ZodType<RunState> = runStateShape.transform(
     pid: State.Pid,
     exitCode: State.ExitCode,
     outOfMemory: State.OOMKilled ?? false,
+    stopSignal: signalNumber(Config.StopSignal ?? ''),
+    stopTimeoutS: Config.StopTimeout ?? STOP_TIMEOUT_S,
+    startedAtMs: timeOf(State.StartedAt ?? ''),
     endedAtMs: timeOf(State.FinishedAt ?? ''),
     health: healthOf(State, Config),
     tty: Config.Tty ?? false,

@@ -31,6 +31,8 @@ export interface NodeTasksDeps
   readonly ports: EndpointPorts;
   readonly hostPorts: HostPorts;
   readonly servesNames: boolean;
+  /** Returns the tasks of the newest assignments, which the node may not have applied yet. */
+  readonly received: () => readonly TaskAssignment[] | undefined;
   readonly reported: (status: TaskStatusReport) => void;
 }
 
@@ -75,6 +77,10 @@ export class NodeTasks {
       network: this.#attachments,
       store: new TaskStore({ log }, `${stateDir}/assigned-tasks`),
       runtimes: this.#runtimes,
+      isWithdrawn: (taskId) =>
+        deps
+          .received()
+          ?.every(({ id, desiredState }) => id !== taskId || desiredState !== 'running') === true,
       report: (status) => this.#changed(status),
     });
   }

@@ -56,6 +56,15 @@ export const tlsSchema = lazyObject(() => ({
   issuerPublicKey: text(4_096),
 }));
 
+export const conditionSchema = lazyObject(() => ({
+  /** One of `CONDITION_KINDS`. A newer agent may have further ones. */
+  kind: text(32),
+  /** Clause such as "the Docker engine does not answer". */
+  reason: cutText(512),
+  /** Set if the node cannot stop its tasks either. */
+  isHung: z.literal(true).exactOptional(),
+}));
+
 export const descriptionSchema = lazyObject(() => ({
   hostname: text(255).min(1, 'expected a host name'),
   platform: z.object({ architecture: text(64), os: text(64) }),
@@ -73,6 +82,8 @@ export const descriptionSchema = lazyObject(() => ({
   localAddress: text(64).refine(isIpAddress, 'expected an IP address').exactOptional(),
   /** Set if the node hears no peer of another site at its advertised address. */
   isUnheardOutside: z.literal(true).exactOptional(),
+  /** Faults that keep the node from starting tasks. Absent if there are none. */
+  conditions: z.array(conditionSchema).max(16).exactOptional(),
   /** Thumbprint of the ACME account with which the node's HTTP proxies answer challenges. */
   acmeThumbprint: text(64).exactOptional(),
   /** Node labels that `engine.labels.*` placement constraints match. */
@@ -207,8 +218,10 @@ export const taskStatusSchema = lazyObject(() => ({
   taskId: text(64),
   state: z.enum(REPORTED_STATES),
   message: cutText(4_096),
-  /** Reason for the task's failure or rejection. */
+  /** Reason for the task's failure, rejection or wait. */
   error: cutText(16_384).exactOptional(),
+  /** Set if the node's host, engine or disk has ended the task, or has prevented its start. */
+  isNodeFault: z.literal(true).exactOptional(),
   pid: z.int().min(0).exactOptional(),
   exitCode: z.int().exactOptional(),
   /** Engine's ID of the task's container. Absent if the task has no container. */

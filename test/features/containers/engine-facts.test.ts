@@ -45,7 +45,7 @@ test("a node's description includes its Docker engine only while the engine is r
     labels: { disk: 'ssd', rack: '7' },
     engine: { id: INFO.id, version: INFO.version, plugins: INFO.plugins },
   });
-  listener?.disconnected?.();
+  listener?.disconnected?.(false);
   t.same(facts.describe(NODE), NODE);
   await facts.close();
   t.same(events, ['changed', 'connected', 'connected', 'changed', 'closed']);

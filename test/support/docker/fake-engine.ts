@@ -26,6 +26,8 @@ export class FakeEngine {
    * API versions of the received requests. An empty string stands for a request without a version.
    */
   readonly versions: Set<string> = new Set();
+  /** True if the engine takes requests, and never answers them. */
+  hangs = false;
   readonly #streams = new Set<ServerResponse>();
   readonly #sockets = new Set<Socket>();
   #server: Server | undefined;
@@ -70,6 +72,7 @@ export class FakeEngine {
   }
 
   async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    if (this.hangs) return;
     const { pathname, searchParams: query } = new URL(request.url ?? '/', 'http://docker');
     const method = request.method ?? 'GET';
     if (pathname === '/_ping') {
