@@ -81,6 +81,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="WeftNodeWithoutSession", job="weft", instance="b"}', value: 1}
 
+  - name: a sick node fires, but not a restart of its engine or a drained node
+    interval: 1m
+    input_series:
+      - *up
+      - *leader
+      - {series: 'weft_cluster_node_sick{job="weft", instance="a", node="B", hostname="b", availability="active", condition="disk"}', values: 0x9 1x50}
+      - {series: 'weft_cluster_node_sick{job="weft", instance="a", node="B", hostname="b", availability="active", condition="engine"}', values: 0x6 1x2 0x50}
+      - {series: 'weft_cluster_node_sick{job="weft", instance="a", node="C", hostname="c", availability="drain", condition="engine"}', values: 1x60}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="WeftNodeSick", job="weft", node="B", hostname="b", condition="disk"}', value: 1}
+
   - name: an upgrade of the only manager and then of a worker is silent
     interval: 1m
     input_series:

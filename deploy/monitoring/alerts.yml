@@ -42,6 +42,17 @@ groups:
           summary: The agent at {{ $labels.instance }} runs, but has no session with the leader.
           runbook: Run "weft status" on the host for the reason. Check port 2377 of the managers.
 
+      - alert: WeftNodeSick
+        expr: |
+          max by (cluster, job, node, hostname, condition) (
+            last_over_time(weft_cluster_node_sick{availability!="drain"}[1m])
+          ) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.hostname }} has the condition {{ $labels.condition }}, so new tasks avoid it.
+          runbook: Run "weft node ls" for the reason and the remedy.
+
       - alert: WeftAgentRestarting
         expr: changes(process_start_time_seconds{job=~"weft.*"}[15m]) > 3
         for: 5m

@@ -52,6 +52,8 @@ export interface ServiceEndpoint {
 
 /** Progress of a service's latest update or rollback. */
 export interface UpdateStatus {
+  /** Extension of weft. Sick node that holds the update up, with the reason. */
+  readonly WaitsFor?: string;
   readonly State: UpdateState;
   readonly StartedAt: string;
   readonly CompletedAt?: string;
@@ -184,6 +186,8 @@ export interface Node extends ObjectHeader {
     readonly LocalAddr?: string;
     /** Extension of weft. True if no interface of the node has `LocalAddr`, or else `Addr`. */
     readonly AddrMissing?: boolean;
+    /** Extension of weft. Present while the node is sick. */
+    readonly Conditions?: readonly { readonly Type: string; readonly Reason: string }[];
     /** Extension of weft. True if the node gets no new tasks, because its peers cannot reach it. */
     readonly Unreachable?: boolean;
     /** Present while the node keeps its tasks without heartbeats. Docker does not have this field. */

@@ -119,7 +119,8 @@ export class ClusterLifecycle {
       (one) => one !== undefined,
     );
     // A node's problems include the failing loops of the whole agent.
-    return [...own, ...(this.node ?? this.#deps.scope).problems, ...warnings, ...problems];
+    const ofNode = (this.node ?? this.#deps.scope).problems;
+    return [...new Set([...own, ...ofNode, ...warnings, ...problems])];
   }
 
   /** Reason why this host is in no cluster, although it still has the files of one. */

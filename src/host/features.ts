@@ -1,5 +1,6 @@
 import { ADDRESSES } from '../features/addresses/addresses-feature.ts';
 import { CNI } from '../features/cni/cni-feature.ts';
+import { CONDITIONS } from '../features/conditions/conditions-feature.ts';
 import { CONTAINERS } from '../features/containers/containers-feature.ts';
 import { DASHBOARD } from '../features/dashboard/dashboard-feature.ts';
 import { DIAGNOSTICS } from '../features/diagnostics/diagnostics-feature.ts';
@@ -18,6 +19,7 @@ export const FEATURES: readonly Feature[] = [
   MULTICAST,
   ADDRESSES,
   CONTAINERS,
+  CONDITIONS,
   CNI,
   OUTLIERS,
   FLOWS,

@@ -236,9 +236,9 @@ function tlsStatus({ Description: host }: Node, cluster: Partial<TlsInfo> | unde
 function nodeState({ Status: status }: Node): string {
   const state = capitalize(status?.Absence ?? status?.State ?? 'unknown');
   if (status?.Unreachable === true) return `${state}, unreachable at ${status.Addr}`;
-  return status?.AddrMissing === true
-    ? `${state}, lacks ${status.LocalAddr ?? status.Addr}`
-    : state;
+  if (status?.AddrMissing === true) return `${state}, lacks ${status.LocalAddr ?? status.Addr}`;
+  const kinds = status?.Conditions?.map(({ Type }) => Type);
+  return kinds === undefined ? state : `${state}, sick: ${kinds.join(', ')}`;
 }
 
 function managerStatus({ ManagerStatus: status }: Node): string {

@@ -197,12 +197,16 @@ export class ConvergenceWatch {
 
   /** Omits what a kept service's status says about a rollback or canary before the command. */
   #newsOf(service: Service): Pick<ServiceView, 'rollback' | 'notes'> {
-    const { State, Message } = service.UpdateStatus ?? {};
+    const { State, Message, WaitsFor } = service.UpdateStatus ?? {};
     const isPast = this.#target.action === 'keep' && State === 'rollback_completed';
     const isShown = isRollingBack(service) && !(isPast && this.#mayRollBack);
     return {
       rollback: isShown ? Message || 'update rolled back' : undefined,
-      notes: [this.#advice ?? [], this.#canary ? bypassNote(service) : []].flat(),
+      notes: [
+        this.#advice ?? [],
+        this.#canary ? bypassNote(service) : [],
+        WaitsFor ? `The update waits for node ${WaitsFor}` : [],
+      ].flat(),
     };
   }
 

@@ -24,6 +24,7 @@ import { poolUsage } from '../objects/addresses.ts';
 import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';
 import { absenceOf } from '../objects/node-absence.ts';
 import { isUnreachable } from '../objects/node-reach.ts';
+import { conditionsOf } from '../objects/sick-nodes.ts';
 import { ipamConfigsOf } from '../spec/network-spec.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { taskName } from '../state/lookup.ts';
@@ -57,6 +58,7 @@ export function nodeObject(
 ): Node {
   const { description } = node;
   const absence = absenceOf(node);
+  const conditions = conditionsOf(node).map(({ kind, reason }) => ({ Type: kind, Reason: reason }));
   return {
     ...objectHeader(state, 'nodes', node),
     Spec: {
@@ -94,6 +96,7 @@ export function nodeObject(
       Addr: node.advertiseAddress,
       ...(description.localAddress && { LocalAddr: description.localAddress }),
       ...(node.isAddressMissing === true ? { AddrMissing: true } : {}),
+      ...(conditions.length > 0 && { Conditions: conditions }),
       ...(isUnreachable(node) && { Unreachable: true }),
       ...(absence && { Absence: absence }),
     },

@@ -82,12 +82,14 @@ function endpoint(state: ClusterState, service: ServiceRecord): ServiceEndpoint 
   });
 }
 
-function updateStatus({ state, startedAtMs, completedAtMs, message }: UpdateRecord): UpdateStatus {
+function updateStatus(update: UpdateRecord): UpdateStatus {
+  const { state, startedAtMs, completedAtMs, message, waitsFor } = update;
   return {
     State: state,
     StartedAt: timestamp(startedAtMs),
     ...(completedAtMs === undefined ? {} : { CompletedAt: timestamp(completedAtMs) }),
     Message: message,
+    ...(waitsFor && !state.endsWith('paused') && { WaitsFor: waitsFor }),
   };
 }
 

@@ -1,5 +1,6 @@
 import { describeOffset, shortDuration } from '../../core/durations.ts';
 import { graceTimesOf } from '../../core/options/cluster-labels.ts';
+import { conditionWarning } from '../../protocol/node-conditions.ts';
 import { describeRecovery, type Recovery } from '../../protocol/recovery.ts';
 import { clusterOf, membersOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
@@ -10,6 +11,7 @@ import { absenceCauseOf } from './node-absence.ts';
 import { hasFeature } from './node-features.ts';
 import { reachWarnings } from './node-reach.ts';
 import { possibleRivals } from './recover-cluster.ts';
+import { reportedConditions } from './sick-nodes.ts';
 import { nameOnNode } from './task-volumes.ts';
 
 /** Lists the nodes that need an operator's attention, each with a fix or a cause. */
@@ -21,6 +23,7 @@ export function nodeWarnings(view: StateView): readonly string[] {
   return membersOf(view)
     .flatMap((node) => [
       recovery && absent.has(managerAddress(node)) ? absenceWarning(node, recovery) : undefined,
+      ...reportedConditions(node).map((one) => conditionWarning(node.description.hostname, one)),
       clockWarning(node),
       enforcementWarning(view, node),
     ])

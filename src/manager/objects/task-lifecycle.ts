@@ -1,7 +1,7 @@
 import type { Random } from '../../core/capabilities.ts';
 import { readPolicies } from '../../core/options/service-policies.ts';
 import { newId } from '../state/ids.ts';
-import type { DesiredState, ServiceRecord, TaskRecord } from '../state/records.ts';
+import type { DesiredState, ServiceRecord, SlotFailure, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isFinished, isNodeBound, wasDispatched, withStatus } from '../state/task-states.ts';
 import { releaseTaskAddresses } from './addresses.ts';
@@ -19,6 +19,7 @@ export interface TaskPlace {
   /** ID of the task that must finish before the new task starts. */
   readonly replaces?: string;
   readonly restartsAtMs?: readonly number[];
+  readonly failures?: readonly SlotFailure[];
   /** Sequence number of the service update or rollback that creates the task. */
   readonly round?: number;
 }
@@ -44,7 +45,7 @@ export function createTask(
   place: TaskPlace,
   pass: { readonly nowMs: number; readonly random: Random },
 ): TaskRecord {
-  const { slot, nodeId, startAtMs, replaces, round } = place;
+  const { slot, nodeId, startAtMs, replaces, round, failures = [] } = place;
   const waits = replaces !== undefined || (startAtMs !== undefined && startAtMs > pass.nowMs);
   const task: TaskRecord = {
     id: place.id ?? newId(pass.random),
@@ -75,6 +76,7 @@ export function createTask(
     ...(replaces === undefined ? {} : { replaces }),
     isFinal: false,
     restartsAtMs: place.restartsAtMs ?? [],
+    ...(failures.length > 0 && { failures }),
     ...(service.job === undefined ? {} : { jobIteration: service.job.iteration }),
     ...(round === undefined ? {} : { round }),
   };

@@ -31,7 +31,9 @@ export function planCanaries(plan: Planning, service: CanaryService): void {
   let failures = 0;
   for (const task of kept) {
     freeSlots.delete(task.slot);
-    if (reasonToReplace(plan, task) !== 'finished') continue;
+    const reason = reasonToReplace(plan, task);
+    if (reason === 'interrupted') replaceTask(plan, service, task, reason);
+    if (reason !== 'finished') continue;
     if (task.isCountedFailure !== true) failures += 1;
     const counted: TaskRecord = { ...task, isCountedFailure: true };
     draft.save('tasks', counted);
@@ -51,7 +53,7 @@ export function planCanaries(plan: Planning, service: CanaryService): void {
 /** Checks whether a canary has lost its node. That is no failure, and needs no restart policy. */
 function mustMove(plan: Planning, service: CanaryService, task: TaskRecord): boolean {
   const reason = reasonToReplace(plan, task);
-  if (reason !== undefined) return reason !== 'finished';
+  if (reason !== undefined) return reason !== 'finished' && reason !== 'interrupted';
   return isLive(task) && isMisplaced(task, nodeOf(plan, task), service);
 }
 

@@ -5,7 +5,9 @@ import { isLive, occupiesNode, stateOrder } from '../state/task-states.ts';
 import { type GenericPool, genericPool, takeAssigned } from './generic-resources.ts';
 
 /** Period for which a failure counts against a node (swarmkit `scheduler.go`: monitorFailures). */
-const FAILURE_WINDOW_MS = 5 * 60 * 1_000;
+export const FAILURE_WINDOW_MS: number = 5 * 60 * 1_000;
+/** Recent failures that make a service avoid a node (swarmkit `scheduler.go`: maxFailures). */
+export const FAILURES_MAX = 5;
 
 /** Load and free resources of a node, updated as the scheduler assigns tasks. */
 export interface Candidate {
@@ -54,7 +56,8 @@ export function candidateOf(
 }
 
 function hasFailedSince(task: TaskRecord, sinceMs: number): boolean {
-  const { state, timestampMs, appliedAtMs = timestampMs } = task.status;
+  const { state, timestampMs, appliedAtMs = timestampMs, isNodeFault } = task.status;
+  if (isNodeFault) return false; // One reboot ends all tasks of a node.
   return (state === 'failed' || state === 'rejected') && !task.isOneOff && appliedAtMs >= sinceMs;
 }
 

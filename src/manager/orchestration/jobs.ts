@@ -25,7 +25,7 @@ export function planJob(plan: Planning, service: ServiceRecord): void {
   for (const { holder } of slots.values()) {
     const reason = holder === undefined ? undefined : reasonToReplace(plan, holder);
     if (holder === undefined || reason === undefined) continue;
-    const leavesNode = reason !== 'finished' && isGlobal(service.spec);
+    const leavesNode = reason !== 'finished' && reason !== 'interrupted' && isGlobal(service.spec);
     // A global job's task cannot move. An eligible node gets a new task later.
     if (leavesNode) retireTask(draft, holder, 'shutdown', pass.nowMs);
     else replaceTask(plan, service, holder, reason);

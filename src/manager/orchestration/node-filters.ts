@@ -7,6 +7,7 @@ import { hasHostConfig } from '../objects/granted-options.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import { isUnreachable } from '../objects/node-reach.ts';
 import { portName } from '../objects/port-allocation.ts';
+import { conditionsAgainst } from '../objects/sick-nodes.ts';
 import { hasRuntime } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { TaskRecord } from '../state/records.ts';
@@ -35,7 +36,10 @@ const FILTERS: readonly NodeFilter[] = [
     explain: (nodes) => `${nodes} not reachable by other nodes`,
   },
   {
-    fits: ({ node }, task) => hasRuntime(node, runtimeOf(task.serviceLabels)),
+    // An engine that is only away is a condition, which has its own filter.
+    fits: ({ node }, task) =>
+      hasRuntime(node, runtimeOf(task.serviceLabels)) ||
+      conditionsAgainst(node, task).some(({ kind }) => kind === 'engine'),
     explain: (nodes, task) =>
       `runtime "${runtimeOf(task.serviceLabels)}" not available on ${nodes}`,
   },
@@ -73,6 +77,10 @@ const FILTERS: readonly NodeFilter[] = [
   {
     fits: ({ hostPorts }, task) => !task.hostPorts.some((port) => hostPorts.has(portName(port))),
     explain: (nodes) => `host-mode port already in use on ${nodes}`,
+  },
+  {
+    fits: ({ node }, task) => conditionsAgainst(node, task).length === 0,
+    explain: (nodes) => `engine or disk at fault on ${nodes}`,
   },
   { fits: hasRoomForReplica, explain: () => 'max replicas per node limit exceed' },
 ];

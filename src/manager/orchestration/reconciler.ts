@@ -1,5 +1,4 @@
 import { Histogram } from '../../core/histogram.ts';
-import { POLICIES, proxyDelayBoundMs, readPolicy } from '../../core/options/service-policies.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { claimTaskAddresses } from '../objects/addresses.ts';
 import { dropRemovedNetworks } from '../objects/networks.ts';
@@ -7,7 +6,7 @@ import type { Notice } from '../state/manager-context.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
-import { isFinished, isLive, withStatus } from '../state/task-states.ts';
+import { isLive, withStatus } from '../state/task-states.ts';
 import { driveRotation } from '../trust/cluster-ca.ts';
 import { driveGossipKeys } from '../trust/gossip-keys.ts';
 import { evictedTasks } from './evictions.ts';
@@ -15,6 +14,7 @@ import { planService } from './orchestrator.ts';
 import { orphanTasks, reapTasks } from './reaper.ts';
 import { type Planning, ReconcilePass } from './reconcile-pass.ts';
 import { scheduleTasks } from './scheduler.ts';
+import { openStartGates } from './start-gates.ts';
 import { rejectFailedTemplates } from './template-checks.ts';
 import type { PartWork, TermContext } from './term.ts';
 import { type ServiceInputs, UnchangedServices } from './unchanged-services.ts';
@@ -27,9 +27,6 @@ const RETRY_MS = 1_000;
 const REST_MS_MAX = 500;
 /** Histogram buckets, from an idle pass to one that blocks the event loop. */
 const PASS_SECONDS = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5];
-
-/** Timeout for an old task to stop before its replacement starts (swarmkit `restart.go`). */
-const PREDECESSOR_WAIT_MS = 60_000;
 
 const ROOT_CHANGED: Notice = {
   message: 'all nodes trust the new root certificate',
@@ -155,50 +152,6 @@ function planServices(
       unchanged.remember(inputs, untilMs);
   }
   unchanged.end((serviceId) => services.has(serviceId) || tasksByService.has(serviceId));
-}
-
-/** Starts each `ready` task after its delay, and after its predecessor's stop or timeout. */
-function openStartGates(
-  draft: Draft,
-  nodes: ReadonlyMap<string, NodeRecord>,
-  pass: ReconcilePass,
-): void {
-  for (const task of [...draft.all('tasks')]) {
-    if (task.desiredState !== 'ready') continue;
-    const opensAtMs = gateOpensAtMs(draft, task, nodes, pass.nowMs);
-    if (opensAtMs > pass.nowMs) pass.wakeAt(opensAtMs);
-    else {
-      const desiredState = task.jobIteration === undefined ? 'running' : 'complete';
-      draft.save('tasks', { ...task, desiredState, updatedAtMs: pass.nowMs });
-    }
-  }
-}
-
-function gateOpensAtMs(
-  draft: Draft,
-  task: TaskRecord,
-  nodes: ReadonlyMap<string, NodeRecord>,
-  nowMs: number,
-): number {
-  // The clock was set back, so the task's remaining start delay is unknown. Start the task now.
-  if (task.createdAtMs > nowMs) return nowMs;
-  const delayEndsAtMs = task.startAtMs ?? nowMs;
-  const predecessor = task.replaces === undefined ? undefined : draft.find('tasks', task.replaces);
-  if (predecessor === undefined || isFinished(predecessor.status.state)) return delayEndsAtMs;
-  const node = nodes.get(predecessor.nodeId ?? '');
-  if (node === undefined || node.state === 'down') return delayEndsAtMs;
-  const waitMs = PREDECESSOR_WAIT_MS + proxyWaitMs(draft, task.serviceId);
-  return Math.max(delayEndsAtMs, task.createdAtMs + waitMs);
-}
-
-/** Returns the time for which a stopping task may serve proxies. A service's last task does not. */
-function proxyWaitMs(draft: Draft, serviceId: string): number {
-  for (const task of draft.tasksOfService(serviceId)) {
-    if (!isLive(task) || task.status.state !== 'running') continue;
-    const labels = draft.find('services', serviceId)?.spec.Labels;
-    return proxyDelayBoundMs(readPolicy(POLICIES.proxyDelayMs, labels));
-  }
-  return 0;
 }
 
 /**

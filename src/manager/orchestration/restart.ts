@@ -1,6 +1,7 @@
 import type { RestartPolicy } from '../../core/service-spec.ts';
 import { millisecondsOf } from '../../protocol/common-spec.ts';
 import type { TaskRecord } from '../state/records.ts';
+import { wasDispatched } from '../state/task-states.ts';
 
 /** Delay before a finished task is restarted, by default (swarmkit `api/defaults/service.go`). */
 const RESTART_DELAY_MS = 5_000;
@@ -9,6 +10,10 @@ const RESTART_DELAY_MS = 5_000;
 export type ReplacementReason =
   /** The task exited or failed on its own. */
   | 'finished'
+  /** The task has ended by its node's fault. */
+  | 'interrupted'
+  /** The task's node does not get it started. */
+  | 'stuck'
   /** The task's node is down or removed. */
   | 'node-lost'
   /** The node is draining, or no longer meets the constraints or reservations. */
@@ -27,7 +32,8 @@ export type RestartDecision =
 /**
  * Applies the service's current restart policy at Unix time `nowMs` (swarmkit
  * `manager/orchestrator/restart`). The delay only slows crash loops, so it does not apply after a
- * node loss or an eviction. A job's completed task is never restarted.
+ * node loss or an eviction. A job's completed task is never restarted. A task without a result of its
+ * own is replaced under any policy.
  */
 export function decideRestart(
   task: TaskRecord,
@@ -35,9 +41,17 @@ export function decideRestart(
   reason: ReplacementReason,
   nowMs: number,
 ): RestartDecision {
+  const delayMs = policy.Delay === undefined ? RESTART_DELAY_MS : millisecondsOf(policy.Delay);
+  if (reason === 'interrupted' || reason === 'stuck') {
+    // In this pause, a node whose engine is shutting down reports its condition.
+    const pauseMs = reason === 'stuck' ? 0 : Math.min(delayMs, RESTART_DELAY_MS);
+    return { kind: 'restart', startAtMs: nowMs + pauseMs, restartsAtMs: task.restartsAtMs };
+  }
   const condition = policy.Condition || 'any';
   const failuresOnly = condition === 'on-failure' || task.jobIteration !== undefined;
-  if (condition === 'none') return { kind: 'give-up' };
+  // A task that no node has got cannot have run.
+  if (condition === 'none' && (reason === 'finished' || wasDispatched(task)))
+    return { kind: 'give-up' };
   if (failuresOnly && task.status.state === 'complete') return { kind: 'give-up' };
   if (reason !== 'finished') {
     return { kind: 'restart', startAtMs: nowMs, restartsAtMs: task.restartsAtMs };
@@ -47,7 +61,6 @@ export function decideRestart(
   const since = windowMs === 0 ? Number.NEGATIVE_INFINITY : nowMs - windowMs;
   const recent = task.restartsAtMs.filter((atMs) => atMs > since);
   if (attemptsMax > 0 && recent.length >= attemptsMax) return { kind: 'give-up' };
-  const delayMs = policy.Delay === undefined ? RESTART_DELAY_MS : millisecondsOf(policy.Delay);
   return {
     kind: 'restart',
     startAtMs: nowMs + delayMs,

@@ -5,9 +5,13 @@ import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task
 import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import { isLive, newestFirst, slotKeyOf } from '../state/task-states.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
+import { obstacleToUpdate } from './sick-placement.ts';
 import { holdsSlot, isOutdated, type Slot, slotsOf } from './slots.ts';
 import { newUpdate } from './update-failures.ts';
 import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.ts';
+
+/** Interval in which a waiting update looks for room that other services have freed. */
+const OBSTACLE_CHECK_MS = 10_000;
 
 /**
  * Advances a rolling update or rollback (swarmkit `orchestrator/update/updater.go`). Replaces
@@ -45,12 +49,26 @@ export function rollUpdate(plan: Planning, service: ServiceRecord): void {
     return Number(isRunning(slot)) + 2 * Number(isLast);
   };
   outdated.sort((a, b) => rank(a) - rank(b) || a.number - b.number);
+  let obstacle: string | undefined;
   for (const slot of outdated) {
-    if (room <= 0 || !pass.takeCreation()) break;
+    if (room <= 0) break;
+    // A global task that cannot start would hold up the other nodes' turns.
+    const isSpared = isRunning(slot) || isGlobal(service.spec);
+    const own = slot.holder && isSpared && obstacleToUpdate(plan, service, slot.holder);
+    if (own) {
+      obstacle ??= own;
+      continue;
+    }
+    if (!pass.takeCreation()) break;
     renew(plan, service, slot, policy);
     room -= 1;
   }
-  if (outdated.length === 0 && busy === 0) watch(plan, service, update, policy);
+  if (obstacle !== undefined) pass.wakeAt(pass.nowMs + OBSTACLE_CHECK_MS);
+  const { waitsFor, ...rest } = update;
+  if (obstacle !== waitsFor) {
+    const noted = { ...rest, ...(obstacle && { waitsFor: obstacle }) };
+    draft.save('services', { ...service, updatedAtMs: pass.nowMs, update: noted });
+  } else if (outdated.length === 0 && busy === 0) watch(plan, service, update, policy);
 }
 
 function isInProgress(update: UpdateRecord | undefined): update is UpdateRecord {

@@ -1,19 +1,19 @@
 import { attributeOf } from '../../protocol/constraints.ts';
 import { isPresent } from '../objects/node-absence.ts';
+import { hasWrongClock } from '../objects/sick-nodes.ts';
 import { taskName } from '../state/lookup.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isLive, withStatus } from '../state/task-states.ts';
-import { type Candidate, candidateOf, failureKey, occupy } from './candidates.ts';
+import { type Candidate, candidateOf, FAILURES_MAX, failureKey, occupy } from './candidates.ts';
 import { claimGeneric } from './generic-resources.ts';
 import { Refusals } from './node-filters.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
+import { withoutFailing } from './slot-failures.ts';
 import { withCheckedTemplates } from './template-checks.ts';
 import type { VolumeLedger } from './volume-ledger.ts';
 import { chooseByVolumes, stoppingWriterOf } from './volume-placement.ts';
 
-/** Recent failures that make a service avoid a node (swarmkit `scheduler.go`: maxFailures). */
-const FAILURES_MAX = 5;
 /** Time after which the wait for a volume's last writer becomes an error, which commands show. */
 const WRITER_OVERDUE_MS = 60_000;
 /** Spread descriptors that count. `node.id` does not (swarmkit `scheduler/nodeset.go`). */
@@ -69,11 +69,19 @@ function spread(
     else postpone(scheduling, task, choice);
     return;
   }
-  const present = choice.nodes.filter(({ node }) => isPresent(node));
-  const best = chooseNode(task, present.length > 0 ? present : choice.nodes, all.values());
+  const best = chooseNode(task, preferred(task, choice.nodes), all.values());
   if (best === undefined) postpone(scheduling, task, { err: refusals.explain() });
   else assign(scheduling, task, best, 'scheduler assigned task to node');
   if (best !== undefined && choice.notice !== undefined) pass.notices.push(choice.notice);
+}
+
+/** Omits the nodes that get a task only if no other node fits. */
+function preferred(task: TaskRecord, fitting: readonly Candidate[]): readonly Candidate[] {
+  const present = fitting.filter(({ node }) => isPresent(node));
+  const nodes = withoutFailing(task, present.length > 0 ? present : fitting);
+  const punctual = nodes.filter(({ node }) => !hasWrongClock(node));
+  // If most clocks differ from the leader's, that one is more likely to be wrong.
+  return 2 * punctual.length >= nodes.length ? punctual : nodes;
 }
 
 /** Assigns a task to its preassigned node if that passes the filters, or leaves it pending. */

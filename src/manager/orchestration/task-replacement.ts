@@ -1,8 +1,10 @@
 import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task-lifecycle.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
-import { isFinished, isNodeBound } from '../state/task-states.ts';
+import { isFinished, isNodeBound, wasInterrupted } from '../state/task-states.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
 import { decideRestart, type ReplacementReason } from './restart.ts';
+import { isStuck } from './sick-placement.ts';
+import { failuresAfter } from './slot-failures.ts';
 import { updatePolicyOf } from './update-policy.ts';
 
 /** Timeout for a successor to run, while its predecessor stays on a drained node. */
@@ -10,6 +12,8 @@ const SUCCESSOR_WAIT_MS = 120_000;
 
 /** Returns the reason to replace a task, if any. Ignores rolling updates. */
 export function reasonToReplace(plan: Planning, holder: TaskRecord): ReplacementReason | undefined {
+  // A policy that has given up on a lost node's task learns only later that the host had ended it.
+  if (wasInterrupted(holder)) return 'interrupted';
   if (holder.isFinal) return undefined;
   const { state } = holder.status;
   // Completed job tasks are never replaced.
@@ -20,7 +24,8 @@ export function reasonToReplace(plan: Planning, holder: TaskRecord): Replacement
   const node = nodeOf(plan, holder);
   if (node === undefined || node.state === 'down') return 'node-lost';
   const leaves = node.availability === 'drain' || plan.evicted.has(holder.id);
-  return leaves ? 'evicted' : undefined;
+  if (leaves) return 'evicted';
+  return isStuck(plan, holder, node) ? 'stuck' : undefined;
 }
 
 /**
@@ -64,10 +69,11 @@ export function replaceTask(
     createTask(draft, service, { ...placeOf(holder), restartsAtMs: decision.restartsAtMs }, pass);
     return;
   }
-  // If an update's task is replaced before it starts, the update waits for the replacement.
-  const passesOnRound = holder.round !== undefined && holder.upAtMs === undefined;
+  // If an update's task is replaced before it can prove itself, the update waits for the replacement.
+  const passesOnRound =
+    holder.round !== undefined && (holder.upAtMs === undefined || reason === 'interrupted');
   const { round, ...rest } = holder;
-  retireTask(draft, passesOnRound ? rest : holder, 'shutdown', pass.nowMs);
+  retireTask(draft, { ...(passesOnRound ? rest : holder), isFinal: false }, 'shutdown', pass.nowMs);
   // The new task takes over a wait: it starts no sooner, and awaits the same predecessor.
   const { desiredState, startAtMs = pass.nowMs } = holder;
   const waits = desiredState === 'ready';
@@ -80,6 +86,7 @@ export function replaceTask(
       startAtMs: waits ? Math.max(startAtMs, decision.startAtMs) : decision.startAtMs,
       ...(replaces === undefined ? {} : { replaces }),
       restartsAtMs: decision.restartsAtMs,
+      failures: failuresAfter(holder, reason, pass.nowMs),
       ...(passesOnRound && round !== undefined ? { round } : {}),
     },
     pass,

@@ -2,7 +2,7 @@ import type { UpdateState } from '../../core/docker-api.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { revertService } from '../objects/services.ts';
 import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
-import { isFinished, isLive } from '../state/task-states.ts';
+import { isFinished, isLive, wasInterrupted } from '../state/task-states.ts';
 import type { Planning } from './reconcile-pass.ts';
 import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.ts';
 
@@ -42,6 +42,7 @@ function hasFailedUpdate(
     task.round === service.round &&
     isLive(task) &&
     isFinished(task.status.state) &&
+    !wasInterrupted(task) &&
     task.isCountedFailure !== true &&
     endOf(task) - (task.upAtMs ?? endOf(task)) <= monitorMs
   );

@@ -115,11 +115,16 @@ function described(node: NodeRecord, report: StatusReport): NodeRecord {
   };
 }
 
-/** Returns the node's description. An agent that has just started does not know its subnets yet. */
+/**
+ * Returns the node's description. An agent that has just started does not know its subnets yet. The
+ * labels of an absent engine stay, because their loss would evict the tasks that need them.
+ */
 function descriptionOf(node: NodeRecord, report: StatusReport): NodeRecord['description'] {
   const { hostSubnets = node.description.hostSubnets, ...rest } =
     report.description ?? node.description;
-  return { ...rest, ...(hostSubnets && { hostSubnets }) };
+  const isEngineAway = rest.conditions?.some(({ kind }) => kind === 'engine');
+  const kept = isEngineAway && { labels: { ...node.description.labels, ...rest.labels } };
+  return { ...rest, ...kept, ...(hostSubnets && { hostSubnets }) };
 }
 
 function changesNodeRecord(node: NodeRecord, report: StatusReport): boolean {
@@ -149,6 +154,7 @@ function applyTaskStatus(
     state: report.state,
     message: report.message,
     ...(report.error === undefined ? {} : { err: report.error }),
+    ...(report.isNodeFault && { isNodeFault: true }),
     timestampMs: report.timestampMs,
     ...(report.pid === undefined ? {} : { pid: report.pid }),
     ...(report.exitCode === undefined ? {} : { exitCode: report.exitCode }),

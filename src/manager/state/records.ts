@@ -337,6 +337,8 @@ export interface UpdateRecord {
   readonly failures: number;
   /** Time at which the last task was replaced, and the final monitor period began. */
   readonly watchedFromMs?: number;
+  /** Sick node for which the update waits, with the reason. */
+  readonly waitsFor?: string;
   /** Present while the update runs only its canary tasks. */
   readonly canary?: CanaryRecord;
   /** Reason why the leader has continued or rolled back the canary, with the figures. */
@@ -368,6 +370,8 @@ export interface TaskStatus {
   readonly message: string;
   /** Reason that the task is blocked, failed or was rejected. */
   readonly err?: string;
+  /** True if the task's end is no result of the task, but its node's doing. */
+  readonly isNodeFault?: true;
   readonly timestampMs: number;
   /** Time of storing, by the leader's clock. Absent in the records of older versions. */
   readonly appliedAtMs?: number;
@@ -420,7 +424,7 @@ export interface TaskRecord extends ObjectRecord {
   readonly holdsAddresses: boolean;
   /** Earliest time at which a task with the desired state `ready` may start. */
   readonly startAtMs?: number;
-  /** ID of the older task, for whose end this task waits a limited time before it starts. */
+  /** ID of the older task, for whose end this task waits before it starts. */
   readonly replaces?: string;
   /** ID of the task that this task is to replace by rebalancing. A successful move removes it. */
   readonly movesFrom?: string;
@@ -430,6 +434,8 @@ export interface TaskRecord extends ObjectRecord {
   readonly isFinal: boolean;
   /** Earlier restarts in the slot, newest last. BOUNDED by the policy's `MaxAttempts`. */
   readonly restartsAtMs: readonly number[];
+  /** Recent failures of the slot's earlier tasks, newest last. BOUNDED: see slot-failures.ts. */
+  readonly failures?: readonly SlotFailure[];
   /** Generic resources assigned to the task. Absent if the task reserves none. */
   readonly genericResources?: readonly GenericResourceSpec[];
   /** Job execution that the task belongs to. */
@@ -450,6 +456,12 @@ export interface TaskRecord extends ObjectRecord {
     /** Host name of that manager. */
     readonly from: string;
   };
+}
+
+export interface SlotFailure {
+  readonly nodeId: string;
+  readonly atMs: number;
+  readonly hasStarted: boolean;
 }
 
 /** Outcome of the scheduler's trial of a task's templates. The record holds no rendered data. */

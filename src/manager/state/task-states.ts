@@ -21,6 +21,14 @@ export function isLive({ desiredState }: TaskRecord): boolean {
   return desiredState === 'running' || desiredState === 'ready' || desiredState === 'complete';
 }
 
+/**
+ * Checks whether a task has ended without a result of its own. That includes a stop by a leader
+ * whose state is lost, as after a restore.
+ */
+export function wasInterrupted(task: TaskRecord): boolean {
+  return task.status.isNodeFault === true || (task.status.state === 'shutdown' && isLive(task));
+}
+
 /** Checks whether a task is global, and thus identified by its node instead of a number. */
 export function isNodeBound(task: TaskRecord): boolean {
   return task.slot === 0 && task.isNumbered !== true;

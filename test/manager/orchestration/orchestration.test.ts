@@ -222,7 +222,7 @@ test('draining a node moves its tasks at once, and pausing a node only blocks ne
   t.ok((await lab.liveTasks('web')).every((task) => task.Status.State === 'running'));
 });
 
-test('a replacement task waits at most a minute for the old task to stop', async (t) => {
+test('a replacement task waits at most a minute for an overdue stop', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   agents[0]!.stopsTasks = false;
   await lab.post('/services/create', serviceSpec('web', 1));
@@ -236,7 +236,7 @@ test('a replacement task waits at most a minute for the old task to stop', async
     agents[0]!.assignments?.tasks.some(({ id }) => id === second.ID),
     'not sent to the node yet',
   );
-  await lab.time.advance(31_000);
+  await lab.time.advance(46_000);
   t.equal((await lab.get(`/tasks/${second.ID}`)).body.Status.State, 'running');
   t.equal((await lab.get(`/tasks/${first.ID}`)).body.DesiredState, 'shutdown');
 });
@@ -249,7 +249,7 @@ test('a replacement task waits longer for an old task that may serve proxies', a
   await lab.time.advance(1_000);
   t.equal(agents[0]!.assignments?.services[0]?.balancing?.proxyDelayMs, 60_000);
   await change(lab, 'web', { TaskTemplate: { ContainerSpec: { Command: ['/bin/other'] } } });
-  await lab.time.advance(179_000);
+  await lab.time.advance(194_000);
   const waiting = (await lab.liveTasks('web')).find(({ DesiredState }) => DesiredState === 'ready');
   await lab.time.advance(2_000);
   t.equal((await lab.get(`/tasks/${waiting.ID}`)).body.Status.State, 'running');

@@ -214,7 +214,11 @@ test("a pending task's error lists first the reason that excluded the most nodes
 test('the scheduler avoids a node where a service keeps failing, until the service changes', async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;
-  agents[0]!.behaviour = () => ['failed'];
+  agents[0]!.behaviour = ({ id: taskId }) => {
+    agents[0]!.states.set(taskId, 'failed');
+    void agents[0]!.report([{ taskId, state: 'failed', message: '', pid: 1, timestampMs: 0 }]);
+    return [];
+  };
   const RestartPolicy = { Delay: 0 };
   await create(lab, 'other', 3, { Placement: { Constraints: ['node.hostname==host-2'] } });
   await create(lab, 'web', 1, { RestartPolicy });

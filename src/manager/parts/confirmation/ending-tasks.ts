@@ -1,11 +1,12 @@
 import { POLICIES, proxyDelayBoundMs, readPolicy } from '../../../core/options/service-policies.ts';
 import type { EndingTask } from '../../../protocol/messages/confirmation-messages.ts';
 import { hasCanary } from '../../objects/canary-updates.ts';
+import { conditionsAgainst } from '../../objects/sick-nodes.ts';
 import { isOutdated } from '../../orchestration/slots.ts';
 import { stopGraceMsOf } from '../../session/task-assignment.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import type { TaskRecord } from '../../state/records.ts';
-import { isLive, occupiesNode, slotKeyOf } from '../../state/task-states.ts';
+import { isLive, occupiesNode, slotKeyOf, stateOrder } from '../../state/task-states.ts';
 
 /** Lists the tasks that are to end, of the services and nodes in `objectIds` or else of all. */
 export function endingTasks(view: StateView, objectIds?: readonly string[]): EndingTask[] {
@@ -27,6 +28,9 @@ function isEnding(view: StateView, task: TaskRecord): boolean {
   if (task.desiredState === 'remove') return true;
   if (!occupiesNode(task)) return false;
   const node = view.find('nodes', task.nodeId ?? '');
+  // A sick node may not answer for long, but it never starts a task that it has lost.
+  const isUnstarted = stateOrder(task.status.state) < stateOrder('starting');
+  if (isUnstarted && node !== undefined && conditionsAgainst(node, task).length > 0) return false;
   if (!isLive(task) || node?.availability === 'drain') return true;
   const service = view.find('services', task.serviceId);
   if (service === undefined || task.isOneOff || hasCanary(service)) return false;

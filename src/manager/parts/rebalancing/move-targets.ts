@@ -2,6 +2,7 @@ import { backoffMs } from '../../../core/backoff.ts';
 import { isPresent } from '../../objects/node-absence.ts';
 import { hasFeature } from '../../objects/node-features.ts';
 import { isUnreachable } from '../../objects/node-reach.ts';
+import { conditionsOf } from '../../objects/sick-nodes.ts';
 import type { NodeRecord } from '../../state/records.ts';
 
 /** Time for which a node must be ready and active before it gets moved tasks. */
@@ -75,7 +76,8 @@ export class MoveTargets {
 function isUsable(node: NodeRecord): boolean {
   const { availability, isAddressMissing, description } = node;
   const takesTasks = isPresent(node) && availability === 'active' && isAddressMissing !== true;
-  return takesTasks && !isUnreachable(node) && hasFeature(description, 'balancing');
+  const isSound = !isUnreachable(node) && conditionsOf(node).length === 0;
+  return takesTasks && isSound && hasFeature(description, 'balancing');
 }
 
 function withFailure(before: Failures | undefined, nowMs: number): Failures {

@@ -1,0 +1,74 @@
+// Effects of sick nodes on the tasks that they already have. node-filters.ts keeps new tasks away.
+
+import { meetsPlacement } from '../../protocol/constraints.ts';
+import { isPresent } from '../objects/node-absence.ts';
+import { hostPortsOf } from '../objects/service-access.ts';
+import { conditionsAgainst } from '../objects/sick-nodes.ts';
+import { boundMountsOf } from '../objects/task-volumes.ts';
+import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
+import { isNodeBound } from '../state/task-states.ts';
+import { candidateOf } from './candidates.ts';
+import { Refusals } from './node-filters.ts';
+import { nodeOf, type Planning } from './reconcile-pass.ts';
+
+/** Time without progress after which a sick node loses a task that it has not started. */
+const SICK_PROGRESS_MS = 10_000;
+/** Time in which any agent must take up a task. The node has the deadlines of the later states. */
+const ACCEPT_MS = 120_000;
+
+/** Checks whether a task has missed its deadline for progress, and has certainly not started. */
+export function isStuck({ pass }: Planning, task: TaskRecord, node: NodeRecord): boolean {
+  const { state } = task.status;
+  const isUntouched = state === 'assigned' || state === 'accepted';
+  if (!isUntouched && state !== 'preparing' && state !== 'ready') return false;
+  if (isNodeBound(task) || !isPresent(node)) return false;
+  const isSick = conditionsAgainst(node, task).length > 0;
+  if (task.desiredState === 'ready') return isSick;
+  if (!isSick && !isUntouched) return false;
+  // An agent's return changes its node's record, and starts the time again.
+  const dueAtMs = isSick
+    ? task.updatedAtMs + SICK_PROGRESS_MS
+    : Math.max(task.updatedAtMs, node.updatedAtMs) + ACCEPT_MS;
+  if (dueAtMs > pass.nowMs) pass.wakeAt(dueAtMs);
+  return dueAtMs <= pass.nowMs;
+}
+
+/**
+ * Names the sick node for which an update must leave a running task alone: its own node cannot stop
+ * it, or only a sick node could take its successor.
+ */
+export function obstacleToUpdate(
+  plan: Planning,
+  service: ServiceRecord,
+  task: TaskRecord,
+): string | undefined {
+  const own = nodeOf(plan, task);
+  if (own === undefined) return undefined;
+  const hang = conditionsAgainst(own, task).find(({ isHung }) => isHung);
+  if (hang !== undefined) return `${own.description.hostname}, where ${hang.reason}`;
+  const { TaskTemplate: spec, Labels: serviceLabels = {} } = service.spec;
+  const successor = { ...task, spec, serviceLabels, hostPorts: hostPortsOf(service) };
+  const stays = isNodeBound(task) || boundMountsOf(service).length > 0;
+  const nodes = (stays ? [own] : [...plan.nodes.values()]).filter(
+    (node) => node.availability === 'active' && meetsPlacement(node, spec.Placement),
+  );
+  const [obstacle] = nodes.flatMap((node) =>
+    conditionsAgainst(node, successor).map(
+      ({ reason }) => `${node.description.hostname}, where ${reason}`,
+    ),
+  );
+  return obstacle === undefined || fitsAny(plan, successor, nodes) ? undefined : obstacle;
+}
+
+/** Checks for a node that takes `successor` once the task with the same ID has stopped. */
+function fitsAny(
+  { draft, pass }: Planning,
+  successor: TaskRecord,
+  nodes: readonly NodeRecord[],
+): boolean {
+  const refusals = new Refusals(draft, successor);
+  return nodes.some((node) => {
+    const others = [...draft.tasksOfNode(node.id)].filter(({ id }) => id !== successor.id);
+    return refusals.accepts(candidateOf(node, others, pass.nowMs));
+  });
+}

@@ -1,0 +1,72 @@
+import { POLICIES, proxyDelayBoundMs, readPolicy } from '../../core/options/service-policies.ts';
+import { isPresent } from '../objects/node-absence.ts';
+import { stopGraceMsOf } from '../session/task-assignment.ts';
+import { taskName } from '../state/lookup.ts';
+import type { NodeRecord, TaskRecord } from '../state/records.ts';
+import type { Draft } from '../state/state-writer.ts';
+import { isFinished, isLive, withStatus } from '../state/task-states.ts';
+import type { ReconcilePass } from './reconcile-pass.ts';
+
+/** Time by which a stop may be overdue before the successor starts (swarmkit `restart.go`). */
+const OVERDUE_MS = 60_000;
+
+/** Starts each `ready` task after its delay and its predecessor's stop. */
+export function openStartGates(
+  draft: Draft,
+  nodes: ReadonlyMap<string, NodeRecord>,
+  pass: ReconcilePass,
+): void {
+  const { nowMs } = pass;
+  for (const task of [...draft.all('tasks')]) {
+    if (task.desiredState !== 'ready' || awaitsPredecessor(draft, task, nodes, pass)) continue;
+    const { startAtMs = nowMs, createdAtMs } = task;
+    // After a step back of the clock, the rest of the delay is unknown.
+    if (startAtMs > nowMs && createdAtMs <= nowMs) pass.wakeAt(startAtMs);
+    else {
+      const desiredState = task.jobIteration === undefined ? 'running' : 'complete';
+      draft.save('tasks', { ...task, desiredState, updatedAtMs: nowMs });
+    }
+  }
+}
+
+/** Gives up on an overdue predecessor, unless both tasks could write to the same data. */
+function awaitsPredecessor(
+  draft: Draft,
+  task: TaskRecord,
+  nodes: ReadonlyMap<string, NodeRecord>,
+  pass: ReconcilePass,
+): boolean {
+  const old = task.replaces === undefined ? undefined : draft.find('tasks', task.replaces);
+  if (old === undefined || isFinished(old.status.state)) return false;
+  const node = nodes.get(old.nodeId ?? '');
+  if (node === undefined || node.state === 'down') return false;
+  // An absent agent begins the stop at its return, which changes the node's record.
+  if (!isPresent(node)) return true;
+  const dueAtMs = Math.max(task.createdAtMs, node.updatedAtMs) + stopMsOf(draft, old) + OVERDUE_MS;
+  if (dueAtMs > pass.nowMs) {
+    pass.wakeAt(dueAtMs);
+    return true;
+  }
+  const { Mounts = [] } = old.spec.ContainerSpec;
+  if (!Mounts.some(({ Source, ReadOnly }) => Source && !ReadOnly)) return false;
+  const err = `waiting for ${taskName(old)} to stop`;
+  if (task.status.state === 'assigned' && task.status.err !== err) {
+    draft.save('tasks', withStatus(task, { ...task.status, err }, pass.nowMs));
+  }
+  return true;
+}
+
+/** Connections get half of the grace period before the stop signal, and the program all of it. */
+function stopMsOf(draft: Draft, { serviceId, spec }: TaskRecord): number {
+  return proxyWaitMs(draft, serviceId) + 1.5 * stopGraceMsOf(spec.ContainerSpec);
+}
+
+/** Returns the time for which a stopping task may serve proxies. A service's last task does not. */
+function proxyWaitMs(draft: Draft, serviceId: string): number {
+  for (const task of draft.tasksOfService(serviceId)) {
+    if (!isLive(task) || task.status.state !== 'running') continue;
+    const labels = draft.find('services', serviceId)?.spec.Labels;
+    return proxyDelayBoundMs(readPolicy(POLICIES.proxyDelayMs, labels));
+  }
+  return 0;
+}

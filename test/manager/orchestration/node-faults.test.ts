@@ -1,0 +1,203 @@
+// Tests that no service pays for a fault of its node, with the command line and simulated nodes.
+
+import { type Test, test } from 'tap';
+import type { NodeCondition } from '../../../src/protocol/node-conditions.ts';
+import { startRealManager } from '../../cli/real-manager.ts';
+import { describeHost, FakeAgent } from '../../support/manager/manager-agent.ts';
+
+const FULL: NodeCondition = { kind: 'disk', reason: 'the disk is full' };
+const HUNG: NodeCondition = { kind: 'engine', reason: 'the engine hangs', isHung: true };
+const ON_A = '--constraint node.hostname==a';
+
+/** Starts a manager with the container hosts `a` and `b`. The scheduler prefers `a`. */
+async function start(t: Test) {
+  const { lab, run } = await startRealManager(t);
+  const describe = (name: string) => ({
+    ...describeHost(name),
+    runtimes: ['docker' as const],
+    labels: { ssd: 'yes' },
+  });
+  const join = (name: string) =>
+    FakeAgent.join(lab, name, 'worker', { description: describe(name) });
+  const [a, b] = [await join('a'), await join('b')];
+  const pass = (seconds: number) => lab.time.advance(seconds * 1_000);
+  const weft = async (line: string) => {
+    const result = await run(line);
+    if (result.code !== 0) throw new Error(`${line}: ${result.stderr}`);
+    await pass(1);
+    return result;
+  };
+  const create = (flags = '', name = 'app') =>
+    weft(`service create -d --no-resolve-image --name ${name} ${flags} image`.replace('  ', ' '));
+  await create('--constraint node.hostname==b --replicas 3', 'load');
+  const { state } = lab.manager;
+  const live = () =>
+    [...state.all('tasks')].filter(
+      ({ serviceName, desiredState }) => serviceName === 'app' && desiredState !== 'shutdown',
+    );
+  const places = () =>
+    live()
+      .map(
+        ({ nodeId = '', status }) =>
+          `${state.find('nodes', nodeId)?.description.hostname ?? '-'} ${status.state}`,
+      )
+      .sort();
+  const sicken = async (agent: FakeAgent, ...conditions: NodeCondition[]) => {
+    const own = conditions.includes(HUNG) ? describeHost(agent.hostname) : describe(agent.hostname);
+    await agent.report([], { description: { ...own, conditions } });
+    await pass(1);
+  };
+  const interrupt = async (taskId = live()[0]!.id) => {
+    a.states.set(taskId, 'failed');
+    await a.report([
+      { taskId, state: 'failed', message: '', pid: 1, timestampMs: 0, isNodeFault: true },
+    ]);
+    await pass(6);
+  };
+  const updateStatus = async () => (await lab.get('/services/app')).body.UpdateStatus;
+  return { a, b, pass, weft, create, live, places, sicken, interrupt, updateStatus };
+}
+
+test('a task that its host has ended is replaced under any policy, and uses up no attempt', async (t) => {
+  for (const mode of ['replicated', 'global', 'replicated-job', 'global-job']) {
+    for (const policy of ['--restart-condition none', '--restart-max-attempts 1']) {
+      const { a, pass, create, live, places, interrupt } = await start(t);
+      await create(`--mode ${mode} ${policy} ${ON_A}`);
+      for (let time = 0; time < 3; time += 1) await interrupt();
+      t.same(places(), ['a running'], `${mode} ${policy}`);
+      await a.reportState(live()[0]!.id, 'failed');
+      await pass(6);
+      t.same(places(), policy.endsWith('none') ? [] : ['a running'], 'its own failure counts');
+    }
+  }
+});
+
+test('without restarts, a lost task is replaced once its node reports the reboot', async (t) => {
+  const { a, pass, create, live, places, interrupt } = await start(t);
+  await create('--restart-condition none');
+  const { id } = live()[0]!;
+  a.kill();
+  await pass(60);
+  t.same(places(), [], 'it may still run');
+  a.stopsTasks = false;
+  await a.connect();
+  await interrupt(id);
+  await pass(60);
+  t.same(places(), ['a running']);
+});
+
+test('an interrupted task fails no update, and its successor still can', async (t) => {
+  const { a, pass, weft, create, live, interrupt, updateStatus } = await start(t);
+  await create('--update-monitor 30s');
+  await weft('service update -d --force app');
+  await interrupt();
+  t.equal((await updateStatus()).State, 'updating');
+  await a.reportState(live()[0]!.id, 'failed');
+  await pass(1);
+  t.equal((await updateStatus()).State, 'paused');
+});
+
+test('a rejected task tries another node next, without any task history', async (t) => {
+  const { a, b, pass, weft, create, places } = await start(t);
+  await weft('update --task-history-limit 0');
+  const tried: string[] = [];
+  for (const agent of [a, b])
+    agent.behaviour = () => [tried.push(agent.hostname) < 4 ? 'rejected' : 'running'];
+  await create();
+  await pass(30);
+  t.same(tried, ['a', 'b', 'a', 'b']);
+  t.same(places(), ['b running']);
+});
+
+test('a sick node says so, keeps its tasks, and gets no new ones', async (t) => {
+  const { a, b, weft, create, places, live, sicken } = await start(t);
+  await create('--constraint engine.labels.ssd==yes');
+  await sicken(a, HUNG, FULL);
+  const { stdout, stderr } = await weft('node ls');
+  t.match(stdout, / a +Ready, sick: engine, disk +Active/);
+  t.match(stderr, 'Node a gets no new containers, because the engine hangs. Start or restart');
+  await weft('service scale -d app=3');
+  t.same(places(), ['a running', 'b running', 'b running']);
+  await sicken(b, FULL);
+  await weft('service scale -d app=4');
+  t.match(live().find(({ slot }) => slot === 4)?.status.err, 'engine or disk at fault on 2 nodes');
+  await sicken(a);
+  t.same(places(), ['a running', 'a running', 'b running', 'b running']);
+});
+
+test('a node with a wrong clock gets only the tasks that fit nowhere else', async (t) => {
+  for (const [flags, place] of [
+    ['', 'b'],
+    [ON_A, 'a'],
+  ]) {
+    const { a, weft, create, places } = await start(t);
+    await a.report([], { clockOffsetMs: -3_600_000 });
+    await create(flags);
+    t.same(places(), [`${place} running`]);
+    await a.report([], { clockOffsetMs: 60_000 });
+    t.match((await weft('node ls')).stdout, / a +Ready, sick: clock /);
+  }
+});
+
+test('a task without progress moves, unless it may have started or is pulling', async (t) => {
+  for (const [states, conditions, soon, later] of [
+    [[], [FULL], 'b running', 'b running'],
+    [['preparing'], [HUNG], 'b running', 'b running'],
+    [[], [], 'a assigned', 'b running'],
+    [['preparing'], [], 'a preparing', 'a preparing'],
+    [['starting'], [HUNG], 'a starting', 'a starting'],
+  ] as const) {
+    const { a, pass, create, places, sicken } = await start(t);
+    a.behaviour = () => states;
+    a.stopsTasks = false;
+    await create('--restart-condition none');
+    await sicken(a, ...conditions);
+    await pass(10);
+    t.same(places(), [soon]);
+    await pass(120);
+    t.same(places(), [later]);
+  }
+});
+
+test('an update stops no task whose successor needs a sick node', async (t) => {
+  for (const [flags, condition, waits] of [
+    [ON_A, FULL, true],
+    ['--mount source=data,target=/data', FULL, true],
+    ['--mode global --constraint node.role==worker', FULL, true],
+    ['--replicas 2 --replicas-max-per-node 1', FULL, true],
+    ['', HUNG, true],
+    ['', FULL, false],
+  ] as const) {
+    const { a, pass, weft, create, sicken, updateStatus } = await start(t);
+    await create(flags);
+    const old = a.running;
+    await sicken(a, condition);
+    await weft('service update -d --force app');
+    await pass(30);
+    t.same(a.running, waits ? old : [], `${flags} ${condition.kind}`);
+    t.equal((await updateStatus()).WaitsFor, waits ? `a, where ${condition.reason}` : undefined);
+    await sicken(a);
+    await pass(10);
+    t.match(await updateStatus(), { State: 'completed', WaitsFor: undefined });
+  }
+});
+
+test('a successor awaits the whole grace period, and with shared data the stop itself', async (t) => {
+  for (const mount of ['', ' --mount type=bind,source=/srv,target=/srv']) {
+    const { a, pass, weft, create, live } = await start(t);
+    await create(`--stop-grace-period 2m${mount}`);
+    const { id } = live()[0]!;
+    a.stopsTasks = false;
+    await weft('service update -d --force --stop-grace-period 1s app');
+    await pass(200);
+    t.equal(live()[0]?.desiredState, 'ready');
+    await pass(60);
+    t.match(
+      live()[0]?.status,
+      mount ? { err: `waiting for app.1.${id} to stop` } : { state: 'running' },
+    );
+    await a.reportState(id, 'shutdown');
+    await pass(1);
+    t.match(live()[0]?.status, { state: 'running', err: undefined });
+  }
+});
