@@ -1,19 +1,17 @@
 // Tests that a database keeps its rows on real engines, while a client inserts all the time.
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as delay } from 'node:timers/promises';
 import { test } from 'tap';
 import { DockerEngine } from '../../support/docker/docker-engine.ts';
 import { startEngineCluster } from '../../support/docker/engine-hosts.ts';
 import { POSTGRES_IMAGE } from '../../support/docker/postgres-image.ts';
-import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
-import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
+import { eventually } from '../../support/lab/cluster.ts';
+import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { tasksOf } from '../../support/lab/services.ts';
+import { changeBootId, Inserter, TIMEOUT_MS } from './database.ts';
 
 /** Number of updates, above the default history of five tasks per slot. */
 const UPDATES = 6;
-const INSERT_PAUSE_MS = 250;
-const TIMEOUT_MS = 120_000;
 const STACK = `
 services:
   db:
@@ -24,56 +22,6 @@ services:
 volumes:
   data:
 `;
-
-/** Client that inserts numbered rows, each through a new connection. */
-class Inserter {
-  readonly acknowledged: number[] = [];
-  readonly #lab: Lab;
-  readonly #command: readonly string[];
-  readonly #host: LabHost;
-  #isStopped = false;
-
-  constructor(lab: Lab, server: string) {
-    const psql = `/usr/lib/postgresql/${readdirSync('/usr/lib/postgresql').at(-1)}/bin/psql`;
-    const url = `postgresql://postgres:secret@${server}/postgres?connect_timeout=2`;
-    this.#lab = lab;
-    this.#host = lab.addHost('client');
-    this.#command = [psql, '--no-psqlrc', '--tuples-only', '--no-align', url, '--command'];
-  }
-
-  /** Returns the result of a statement, or undefined if it fails. */
-  async query(sql: string): Promise<string | undefined> {
-    const output = this.#lab.exec(this.#host, [...this.#command, sql], 10_000);
-    return (await output.catch(() => undefined))?.stdout;
-  }
-
-  /** Inserts until {@link stop}. Like an application, it would also fill an empty database. */
-  async run(): Promise<void> {
-    for (let row = 1; !this.#isStopped; row += 1) {
-      const sql = `CREATE TABLE IF NOT EXISTS orders (n int); INSERT INTO orders VALUES (${row})`;
-      if ((await this.query(sql)) !== undefined) this.acknowledged.push(row);
-      await delay(INSERT_PAUSE_MS);
-    }
-  }
-
-  async progress(): Promise<void> {
-    const count = this.acknowledged.length + 2;
-    const probe = async () => this.acknowledged.length >= count || undefined;
-    await eventually('the database takes rows', probe, TIMEOUT_MS);
-  }
-
-  stop(): void {
-    this.#isStopped = true;
-  }
-}
-
-/** Dates an agent's saved tasks back to an earlier boot, because lab hosts share one kernel. */
-function changeBootId({ stateDirectory }: LabAgent): void {
-  const folder = join(stateDirectory, 'assigned-tasks');
-  for (const path of readdirSync(folder).map((name) => join(folder, name))) {
-    writeFileSync(path, readFileSync(path, 'utf8').replace(/"bootId":"/, '$&earlier-'));
-  }
-}
 
 test('PostgreSQL keeps every acknowledged row, and its volume exists on one node', {
   skip: !canMakeLab() && 'needs root',
@@ -152,9 +100,7 @@ test('PostgreSQL keeps every acknowledged row, and its volume exists on one node
 
   inserter.stop();
   await inserting;
-  const rows = (await inserter.query('SELECT n FROM orders'))?.split('\n').map(Number) ?? [];
-  const lost = inserter.acknowledged.filter((row) => !rows.includes(row));
-  t.same(lost, [], `all ${inserter.acknowledged.length} acknowledged rows exist`);
+  t.same(await inserter.lost(), [], `all ${inserter.acknowledged.length} acknowledged rows exist`);
   const lists = await Promise.all(engines.map((engine) => engine.docker(['volume', 'ls', '-q'])));
   t.same(
     lists.map(({ stdout }) => stdout),
