@@ -18,7 +18,7 @@ export interface RuledService {
   /** VIPs of the service's published ports. */
   readonly ingressVip?: string;
   readonly ingressVip6?: string;
-  readonly http?: { readonly vip: string };
+  readonly http?: { readonly vip: string; readonly routes?: readonly { readonly port: number }[] };
   /** Present for the HTTP proxy. */
   readonly httpProxy?: object;
   readonly rules?: ServiceRules;

@@ -93,7 +93,7 @@ export class RuleCompiler {
   }
 
   #networkEntry(network: RuledNetwork): NetworkEntry {
-    const { vni, name, ingress } = network;
+    const { vni, name, ingress, isHttp } = network;
     const enforced = defaultRuleOf(network, 'enforced');
     const trial = defaultRuleOf(network, 'trial');
     return {
@@ -101,6 +101,7 @@ export class RuleCompiler {
       name,
       subnets: subnetsOf(network),
       ingress,
+      ...(isHttp && { isHttp }),
       ...(enforced && { enforced: this.#numbered(enforced) }),
       ...(trial && { trial: this.#numbered(trial) }),
     };

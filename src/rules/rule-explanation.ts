@@ -3,7 +3,14 @@ import { formatRule, formatRulePorts, type RuleSource } from '../core/options/tr
 import { shellCommand } from '../core/shell-words.ts';
 import type { RuleCheck, RuleOutcome } from '../protocol/messages/rule-messages.ts';
 import { type NamedRule, type RuleBook, type RuledService, subnetsOf } from './rule-book.ts';
-import { isWithin, OTHER_PROTOCOLS, outcomesOf, type RulePair } from './rule-outcomes.ts';
+import {
+  isWithin,
+  matchesTraffic,
+  OTHER_PROTOCOLS,
+  outcomesOf,
+  poolOf,
+  type RulePair,
+} from './rule-outcomes.ts';
 
 /** Pair to explain, with the client as the user named it and as a new rule would name it. */
 export interface ExplainedPair extends RulePair {
@@ -17,6 +24,13 @@ export interface ExplainedPair extends RulePair {
 type Edit = Partial<
   Record<`${'allow' | 'deny'}-from-${'add' | 'rm'}` | 'network-add', readonly string[]>
 >;
+
+/** Clients that have their addresses from weft, and why a wider subnet does not match them. */
+const UNMATCHED = {
+  endpoint: 'tasks: its subnet is larger than their network',
+  host: 'hosts at their overlay addresses: use "hosts"',
+  outside: 'containers on docker_gwbridge: use their address alone, or "outside"',
+};
 
 /** Evaluates the rules for a pair, and explains the result. */
 export function explainPair(book: RuleBook, pair: ExplainedPair): RuleCheck {
@@ -33,6 +47,7 @@ export function explainPair(book: RuleBook, pair: ExplainedPair): RuleCheck {
     ...(pair.isRouted ? ['Rules see the HTTP proxy as "outside", and not its clients.'] : []),
     ...sentencesOf(outcomes, pair),
     ...remarksOf(book, pair),
+    ...routeRemarksOf(book, pair),
   ];
   return { result, outcomes, explanation, ...(edit && adviceFor(server, edit)) };
 }
@@ -111,7 +126,11 @@ function describePart(
 }
 
 /** Describes the rules that a user may expect to match: those for single clients, or with a typo. */
-function remarksOf(book: RuleBook, { client, server, networks }: RulePair): string[] {
+function remarksOf(
+  book: RuleBook,
+  { client, server, networks, isRouted }: ExplainedPair,
+): string[] {
+  const pool = poolOf(book, client, networks);
   const own = networks.flatMap(subnetsOf);
   return book.rulesOf(server, 'enforced').flatMap((rule) => {
     const { source, name } = rule;
@@ -119,17 +138,30 @@ function remarksOf(book: RuleBook, { client, server, networks }: RulePair): stri
       return `Rule ${name} matches nothing: no ${source.kind} has that name.`;
     if (book.namesProxy(rule)) return `Rule ${name} matches nothing: the HTTP proxy is "outside".`;
     if (source.kind !== 'address') return [];
-    const isInside = own.some((subnet) => isWithin(source.subnet, subnet));
-    if (client.kind === 'endpoint' && !isInside) {
-      const overlaps = own.some((subnet) => ipCidrsOverlap(subnet, source.subnet));
-      return overlaps
-        ? `Rule ${name} matches no tasks: its subnet is larger than their network.`
-        : [];
+    if (isRouted) return `Rule ${name} matches no HTTP request: no address means the proxy.`;
+    const isInside = (pool ?? own).some((subnet) => isWithin(source.subnet, subnet));
+    if (pool !== undefined && !isInside) {
+      const overlaps = pool.some((subnet) => ipCidrsOverlap(subnet, source.subnet));
+      return overlaps ? `Rule ${name} matches no ${UNMATCHED[client.kind]}.` : [];
     }
     const isWhole = own.some((subnet) => isWithin(subnet, source.subnet));
-    const mayMatch = client.kind === 'endpoint' ? !isWhole : !isInside;
+    const mayMatch = client.kind === 'endpoint' ? !isWhole : client.kind === 'host' || !isInside;
     if (client.addresses !== undefined || !mayMatch) return [];
     return `Rule ${name} can change the result for some addresses: check an address instead.`;
+  });
+}
+
+/** Describes the routed ports at which the HTTP proxy gets another result than an outside client. */
+function routeRemarksOf(book: RuleBook, pair: RulePair): string[] {
+  if (pair.client.kind !== 'outside') return [];
+  const ports = new Set(pair.server.http?.routes?.map(({ port }) => port));
+  return [...ports].flatMap((port) => {
+    const traffic = { protocol: 'tcp', ports: [port, port] } as const;
+    if (!matchesTraffic(pair.traffic, traffic)) return [];
+    const direct = resultOf(outcomesOf(book, { ...pair, traffic }));
+    const routed = resultOf(outcomesOf(book, { ...pair, traffic, client: { kind: 'outside' } }));
+    if (routed === direct) return [];
+    return `Requests through an HTTP route to port ${port} are ${routed}: rules see the proxy as "outside", and not its clients.`;
   });
 }
 

@@ -6,11 +6,25 @@ import {
   NO_RULE,
 } from '../connections/flow-judge.ts';
 import { AddressWords } from '../core/net/address-words.ts';
+import { parseCidrOrIp } from '../core/net/cidr.ts';
+import { GATEWAY_BRIDGE_CLIENT } from '../core/net/client-stand-in.ts';
+import { SubnetWords } from '../core/net/subnet-map.ts';
+import { HTTP_PROXY_NAME } from '../core/options/http-routes.ts';
 import { type Endpoint, JOINING_SERVICE, type Network } from '../vxlan/fdb.ts';
-import { type CompiledNetwork, type RuleChange, RuleQuestion, RuleTable } from './rule-table.ts';
+import {
+  type AddressPool,
+  type CompiledNetwork,
+  type RuleChange,
+  RuleQuestion,
+  RuleTable,
+} from './rule-table.ts';
 
 type AnyNetwork = Network<unknown, unknown>;
 type AnyEndpoint = Endpoint<unknown, unknown>;
+
+/** Pool of the HTTP proxy. The proxy speaks for all its clients, so no address rule means it. */
+const PROXY_POOL: AddressPool = { covers: () => false };
+const GATEWAY_BRIDGE_POOL = new SubnetWords(parseCidrOrIp(GATEWAY_BRIDGE_CLIENT));
 
 /** Judge that applies the traffic rules to the flows of one packet thread. */
 export class RuleJudge implements FlowJudge {
@@ -112,6 +126,7 @@ export class RuleJudge implements FlowJudge {
     const question = this.#question;
     question.protocol = flow.protocol;
     question.port = flow.serverPort;
+    question.pool = network;
     // An outside client can claim any address, but never gets the rights of that address's task.
     const isOutside = flow.isFromHost || fdb.http !== undefined;
     const endpoint = isOutside ? undefined : fdb.find(client);
@@ -132,7 +147,18 @@ export class RuleJudge implements FlowJudge {
       return false;
     }
     question.kind = isHost ? 'host' : 'outside';
+    question.pool = isHost ? this.#table.ingress : this.#outsidePoolOf(flow);
     return true;
+  }
+
+  #outsidePoolOf({ client, isFromHost, isOrigin }: FlowParties): AddressPool | undefined {
+    if (GATEWAY_BRIDGE_POOL.contains(client)) return GATEWAY_BRIDGE_POOL;
+    const vni = isFromHost ? undefined : this.#table.httpVniOf(client);
+    if (vni === undefined) return undefined;
+    if (isOrigin) return PROXY_POOL;
+    // A peer also routes the clients of published ports, whose own addresses may lie in that subnet.
+    const serviceId = this.#networks.get(vni)?.find(client)?.serviceId ?? '';
+    return this.#table.service(serviceId)?.name === HTTP_PROXY_NAME ? PROXY_POOL : undefined;
   }
 
   /** Checks for an endpoint without a service. Only a new flow waits for a container to join one. */

@@ -1,6 +1,7 @@
 // Evaluation of traffic rules for people. The packet threads use rule-table.ts instead.
 
-import { type IpCidr, ipCidrContains } from '../core/net/cidr.ts';
+import { type IpCidr, ipCidrContains, parseCidrOrIp } from '../core/net/cidr.ts';
+import { GATEWAY_BRIDGE_CLIENT } from '../core/net/client-stand-in.ts';
 import type { PortRange } from '../core/net/port-ranges.ts';
 import { formatRulePorts, type TrafficRule } from '../core/options/traffic-rules.ts';
 import type { RuleOutcome } from '../protocol/messages/rule-messages.ts';
@@ -99,8 +100,9 @@ function matchesClient(
       return isEndpoint && [network, ...attached].some(({ name }) => name === source.name);
     }
     case 'address': {
+      const pool = poolOf(book, client, [network]);
+      if (pool?.some((subnet) => isWithin(source.subnet, subnet)) === false) return false;
       const own = isEndpoint ? subnetsOf(network) : [];
-      if (isEndpoint && !own.some((subnet) => isWithin(source.subnet, subnet))) return false;
       return (client.addresses ?? own).some((address) => isWithin(address, source.subnet));
     }
     case 'hosts':
@@ -112,11 +114,26 @@ function matchesClient(
   }
 }
 
+/**
+ * Returns the subnets from which weft has given a client its address. Only a rule within them means
+ * the client. Returns undefined for a client's own address.
+ */
+export function poolOf(
+  book: RuleBook,
+  { kind, addresses }: RuleClient,
+  networks: readonly RuledNetwork[],
+): IpCidr[] | undefined {
+  if (kind === 'endpoint') return networks.flatMap(subnetsOf);
+  if (kind === 'host') return book.networks.filter(({ ingress }) => ingress).flatMap(subnetsOf);
+  const bridge = parseCidrOrIp(GATEWAY_BRIDGE_CLIENT);
+  return addresses?.some((address) => isWithin(address, bridge)) ? [bridge] : undefined;
+}
+
 export function isWithin(inner: IpCidr, outer: IpCidr): boolean {
   return inner.prefix >= outer.prefix && ipCidrContains(outer, inner.address);
 }
 
-function matchesTraffic({ protocol, ports }: RulePair['traffic'], slice: Slice): boolean {
+export function matchesTraffic({ protocol, ports }: RulePair['traffic'], slice: Slice): boolean {
   if (protocol !== undefined && protocol !== slice.protocol) return false;
   if (ports === undefined) return true;
   return slice.ports !== undefined && slice.ports[0] >= ports[0] && slice.ports[1] <= ports[1];

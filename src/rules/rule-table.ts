@@ -32,6 +32,7 @@ export interface NetworkEntry {
   readonly name: string;
   readonly subnets: readonly IpCidr[];
   readonly ingress: boolean;
+  readonly isHttp?: true;
   /** Rule that applies after a service's rules. Absent on an open network. */
   readonly enforced?: NumberedRule;
   readonly trial?: NumberedRule;
@@ -44,6 +45,12 @@ export interface RuleChange {
   readonly networks?: readonly NetworkEntry[];
 }
 
+/** Addresses that weft gives to one kind of client. */
+export interface AddressPool {
+  /** Checks whether a rule for `subnet` means these clients. */
+  covers(subnet: SubnetWords): boolean;
+}
+
 /** Flow as rules see it. The object is reused. */
 export class RuleQuestion {
   /** Client on the flow's network, host of the cluster, or any other client. */
@@ -54,6 +61,8 @@ export class RuleQuestion {
   readonly address: AddressWords = new AddressWords();
   /** IPv6 address of an endpoint. Equals `address` for every other client. */
   readonly address6: AddressWords = new AddressWords();
+  /** Pool from which weft has given the client its address. Undefined for a client's own address. */
+  pool: AddressPool | undefined = undefined;
   protocol = 0;
   port = 0;
 }
@@ -108,7 +117,7 @@ export class CompiledRule {
         if (flow.kind !== 'endpoint') return false;
         return network.name === this.#name || flow.service?.networks.has(this.#name) === true;
       case 'address':
-        return this.#matchesAddress(flow, network);
+        return this.#matchesAddress(flow);
       case 'hosts':
         return flow.kind === 'host';
       case 'outside':
@@ -118,12 +127,12 @@ export class CompiledRule {
     }
   }
 
-  #matchesAddress(flow: RuleQuestion, network: CompiledNetwork): boolean {
+  #matchesAddress(flow: RuleQuestion): boolean {
     const subnet = this.#subnet;
     if (subnet === undefined) return false;
     if (!subnet.contains(flow.address) && !subnet.contains(flow.address6)) return false;
-    // A rule for 10.0.0.0/8 means an office, not the tasks that have addresses from the same range.
-    return flow.kind !== 'endpoint' || network.covers(subnet);
+    // A rule for 10.0.0.0/8 means an office, not the clients that weft numbers from the same range.
+    return flow.pool === undefined || flow.pool.covers(subnet);
   }
 }
 
@@ -150,7 +159,7 @@ export class CompiledService {
   }
 }
 
-export class CompiledNetwork {
+export class CompiledNetwork implements AddressPool {
   readonly name: string;
   readonly enforced: CompiledRule | undefined;
   /** Also set if the network's default is enforced. */
@@ -210,6 +219,12 @@ export class RuleTable {
   readonly #byVip = new AddressMap<CompiledService>();
   #networks: ReadonlyMap<number, CompiledNetwork> = new Map();
   #ingress: CompiledNetwork | undefined;
+  /** VNIs of the HTTP proxy's network, and of removed ones that are still in use. */
+  #httpVnis: readonly number[] = [];
+
+  get ingress(): CompiledNetwork | undefined {
+    return this.#ingress;
+  }
 
   get isEmpty(): boolean {
     return this.#networks.size === 0;
@@ -232,6 +247,15 @@ export class RuleTable {
     return this.#ingress?.contains(address) === true;
   }
 
+  /** Returns the VNI of the HTTP proxy's network, if that network contains `address`. */
+  httpVniOf(address: AddressWords): number | undefined {
+    for (let index = 0; index < this.#httpVnis.length; index += 1) {
+      const vni = this.#httpVnis[index] ?? 0;
+      if (this.#networks.get(vni)?.contains(address) === true) return vni;
+    }
+    return undefined;
+  }
+
   /** Turns a stand-in address into that of its client, which lies in `network` or the ingress network. */
   revealStandIn(address: AddressWords, network: CompiledNetwork): void {
     if (!address.isIpv4 || address.w3 >>> 24 !== STAND_IN_OCTET) return;
@@ -249,6 +273,7 @@ export class RuleTable {
     if (networks === undefined) return;
     this.#networks = new Map(networks.map((entry) => [entry.vni, new CompiledNetwork(entry)]));
     this.#ingress = this.#networks.get(networks.find(({ ingress }) => ingress)?.vni ?? 0);
+    this.#httpVnis = networks.filter(({ isHttp }) => isHttp).map(({ vni }) => vni);
   }
 
   #remove(id: string): void {

@@ -19,7 +19,7 @@ function rigWith(rules: ServiceRules): JudgeRig {
 
 test('the narrowest source wins, whether it allows or denies', (t) => {
   const sources = [WEB, 'web', '10.0.2.0/28', '10.0.2.0/24', 'network:front', 'any'];
-  const external = ['10.0.0.7', 'hosts', '10.0.0.0/24', '10.0.0.0/8', 'outside', 'any'];
+  const external = ['10.0.0.7', 'hosts', '10.0.0.0/28', '10.0.0.0/24', 'outside', 'any'];
   for (const [client, order, more] of [
     [WEB, sources, {}],
     ['10.0.0.7', external, OUTSIDE],
@@ -187,6 +187,45 @@ test('the HTTP proxy is an outside client, also while its SYN waits at the VIP',
     rig.place('shop', index, 6);
     t.equal(rig.ask('10.0.4.5', `10.0.${index}.6`, { isRouted: true }), expected);
     t.equal(rig.ask('10.0.4.5', '10.0.4.2'), expected, 'held');
+  }
+  t.end();
+});
+
+test('a subnet of real clients matches no address that weft gives a client', (t) => {
+  const peer = { isRouted: true };
+  const local = { isRouted: true, isOrigin: true };
+  const wide = '10.0.0.0/8,0.0.0.0/0,fd00::/8,::/0,192.0.0.0/24,241.0.0.0/8';
+  const ofProxy = `${wide},10.0.4.0/24,10.0.4.5`;
+  for (const [who, client, ways, list, isMatch] of [
+    ['the proxy', '10.0.4.5', [local, peer], ofProxy, false],
+    ['a proxy that is not announced yet', '10.0.4.9', [local], ofProxy, false],
+    ['a host', '10.0.0.7', [OUTSIDE, peer], wide, false],
+    ['a host with IPv6', 'fd00::7', [OUTSIDE, peer], wide, false],
+    ['a host, by its network', 'fd00::7', [OUTSIDE, peer], 'fd00::/64', true],
+    ['docker_gwbridge', '192.0.0.8', [OUTSIDE, peer], wide, false],
+    ['docker_gwbridge, by its address', '192.0.0.8', [OUTSIDE, peer], '192.0.0.8', true],
+    ['a stand-in', '241.0.0.7', [OUTSIDE, peer], '241.0.0.0/8', false],
+    ['the client behind a stand-in', '241.0.0.7', [OUTSIDE, peer], '10.0.0.0/8', true],
+    ["a real client in the proxy's subnet", '10.0.4.9', [OUTSIDE, peer], '10.0.0.0/8', true],
+  ] as const) {
+    for (const [networks, index] of [
+      ['back', 2],
+      ['', 4],
+    ] as const) {
+      const verdicts = (rules: ServiceRules) => {
+        const rig = new JudgeRig();
+        rig.assign([PROXY, routed('shop', networks, 2, rules)], [...NETWORKS, HTTP_NETWORK]);
+        rig.place('weft-http', 4, 5);
+        rig.place('shop', index, 6);
+        const server = client.includes(':') ? `fd00:${index}::6` : `10.0.${index}.6`;
+        return [...new Set(ways.map((way) => rig.ask(client, server, way).split(' ')[0]))];
+      };
+      t.same(
+        [...verdicts({ allowFrom: list }), ...verdicts({ denyFrom: list })],
+        isMatch ? ['allow', 'deny'] : ['deny', 'allow'],
+        `${who}, to ${networks || 'weft-http'}`,
+      );
+    }
   }
   t.end();
 });

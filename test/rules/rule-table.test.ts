@@ -11,17 +11,21 @@ import { EndpointIndex } from '../../src/node/gossip/endpoint-index.ts';
 import { RuleBook } from '../../src/rules/rule-book.ts';
 import { bytesPerCall, NOISE_BYTES } from '../support/allocation.ts';
 import { flowOf, JudgeRig } from './judge-rig.ts';
-import { NETWORKS, network, service } from './sample-cluster.ts';
+import { HTTP_NETWORK, NETWORKS, network, PROXY, service } from './sample-cluster.ts';
 
 /** Services of the endpoints 5 to 8 of the network `back`. */
 const PLACED = ['web', 'db', 'job', ''];
 const SOURCES =
   `web db job gone network:front network:back network:vault hosts outside any 10.0.2.5 fd00:2::7
+  192.0.0.8 10.0.0.0/25 fd00::/64 241.0.0.0/8
   10.0.2.4/31 10.0.2.0/24 fd00:2::/64 10.0.0.0/8 0.0.0.0/0 ::/0 192.0.2.0/24 2001:db8::9`.split(
     /\s+/,
   );
 const PORTS = ['', '', ':80', ':80/tcp', ':80-90', ':85-95/udp', ':tcp', ':udp', ':ping'];
-const EXTERNAL = ['192.0.2.9', '10.9.0.1', '2001:db8::9', '10.0.0.7', 'fd00::7'];
+const EXTERNAL = [
+  ...['192.0.2.9', '10.9.0.1', '2001:db8::9', '10.0.0.7', 'fd00::7'],
+  ...['192.0.0.8', '241.0.0.7', '241.0.2.5'],
+];
 const CLIENTS = [
   ...EXTERNAL,
   ...[5, 6, 7, 8].flatMap((host) => [`10.0.2.${host}`, `fd00:2::${host}`]),
@@ -115,8 +119,10 @@ test('judging allocates nothing', (t) => {
     denyFrom,
     trialAllowFrom: 'network:vault',
   };
-  rig.assign([service('web', 'back'), service('job', 'back'), service('db', 'back', rules)]);
-  const flows = [...CLIENTS, '10.0.2.99'].map((from) =>
+  const services = [service('web', 'back'), service('job', 'back'), service('db', 'back', rules)];
+  rig.assign([PROXY, ...services], [...NETWORKS, HTTP_NETWORK]);
+  rig.place('weft-http', 4, 5);
+  const flows = [...CLIENTS, '10.0.2.99', '10.0.4.5'].map((from) =>
     flowOf(from, '10.0.2.6', { isFromHost: EXTERNAL.includes(from) }),
   );
   const judgment = new Judgment();

@@ -4,3 +4,6 @@
  * (RFC 1112, section 4), so no machine has such an address.
  */
 export const STAND_IN_OCTET = 241;
+
+/** Address of the clients on `docker_gwbridge`: the IPv4 dummy address (RFC 7600). */
+export const GATEWAY_BRIDGE_CLIENT = '192.0.0.8';

@@ -1,5 +1,6 @@
-import { cidrOfOne, ipCidrContains } from '../../core/net/cidr.ts';
-import { type Ip, isIpAddress, parseIp } from '../../core/net/ip.ts';
+import { cidrOfOne, ipBits, ipCidrContains, ipOfBits } from '../../core/net/cidr.ts';
+import { STAND_IN_OCTET } from '../../core/net/client-stand-in.ts';
+import { type Ip, isIpAddress, isIpv6, parseIp } from '../../core/net/ip.ts';
 import {
   formatRule,
   formatRulePorts,
@@ -64,13 +65,13 @@ export function checkRules(book: RuleBook, view: View, { from, to, ports }: Rule
 
 /** Applies the rule of the HTTP proxy's network: only the proxy opens flows, and only to routes. */
 function withProxyNetwork(book: RuleBook, found: Client, server: RuledService): Client {
-  const { kind, service, addresses } = found.client;
+  const { kind, service } = found.client;
   if (kind !== 'endpoint') return found;
   if (service?.httpProxy === undefined || server.http === undefined) {
     return { ...found, networks: found.networks.filter(({ isHttp }) => !isHttp) };
   }
   return {
-    client: { kind: 'outside', ...(addresses && { addresses: addresses.slice(0, 1) }) },
+    client: { kind: 'outside' },
     source: { kind: 'outside' },
     networks: book.networksOf(server).slice(0, 1),
     isRouted: true,
@@ -146,7 +147,7 @@ function externalClient(kind: 'outside' | 'host', source: RuleSource, networks: 
 
 /** Describes a client whose address belongs to no announced endpoint. */
 function addressClient(book: RuleBook, address: Ip, networks: Networks): Client {
-  const source = { kind: 'address', subnet: cidrOfOne(address) } as const;
+  const source = { kind: 'address', subnet: cidrOfOne(revealed(book, address, networks)) } as const;
   const own = book.networks.find((network) =>
     subnetsOf(network).some((subnet) => ipCidrContains(subnet, address)),
   );
@@ -154,6 +155,18 @@ function addressClient(book: RuleBook, address: Ip, networks: Networks): Client 
   if (own.ingress) return externalClient('host', source, networks);
   const client = { kind: 'endpoint', addresses: [source.subnet] } as const;
   return { client, source, networks: networks.filter((network) => network === own) };
+}
+
+/** Turns a stand-in, as flow records show it, into its client's address. Keeps any other address. */
+function revealed(book: RuleBook, address: Ip, networks: Networks): Ip {
+  if (isIpv6(address) || address >>> 24 !== STAND_IN_OCTET) return address;
+  const homes = [...networks.slice(0, 1), ...book.networks.filter(({ ingress }) => ingress)];
+  for (const subnet of homes.flatMap((network) => subnetsOf(network).slice(0, 1))) {
+    const bits = (ipBits(subnet.address) & 0xff00_0000n) | (ipBits(address) & 0xff_ffffn);
+    const client = ipOfBits(bits, address);
+    if (ipCidrContains(subnet, client)) return client;
+  }
+  return address;
 }
 
 function endpointClient(book: RuleBook, record: EndpointRecord, networks: Networks): Client {

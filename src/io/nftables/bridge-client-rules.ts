@@ -1,12 +1,11 @@
 // nftables rules for containers that call a published port through a bridge of their own host.
 
+import { GATEWAY_BRIDGE_CLIENT } from '../../core/net/client-stand-in.ts';
 import { baseChain, chain, renderTable } from './nft-syntax.ts';
 
 /** Name of the table of {@link renderBridgeReplies}. */
 export const BRIDGE_REPLIES_TABLE = 'weft-docker';
 
-/** Address of the clients on `docker_gwbridge`: the IPv4 dummy address (RFC 7600). */
-const GATEWAY_BRIDGE_CLIENT = '192.0.0.8';
 /** Bit of the packet mark that exists only while a packet passes the chains of priority `raw`. */
 const HIDDEN_MARK = 0x1000_0000;
 /** Changes of a destination address that undo themselves. */

@@ -128,13 +128,13 @@ test('the proxy routes requests by host name', {
       ['shop', SHOP],
     ] as const) {
       t.match(
-        (await update('--allow-from', 'hosts', name)).stderr,
+        (await update('--allow-from', 'hosts,10.0.0.0/8', name)).stderr,
         /no rule allows the HTTP routes/,
       );
       t.match((await client.get(url)).body, /^503 The service is not available/);
-      await update('--allow-from', `outside:${SITE_PORT}`, name);
+      await update('--allow-from', `outside:${SITE_PORT}`, '--deny-from', '10.0.0.0/8', name);
       for (let turn = 0; turn < 10; turn++) t.has(await client.get(url), { service: name });
-      await update('--allow-from', '', name);
+      await update('--allow-from', '', '--deny-from', '', name);
     }
   });
 

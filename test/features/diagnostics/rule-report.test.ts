@@ -170,3 +170,25 @@ test('the HTTP proxy counts as outside, and its network connects nobody else', (
   t.has(listRules(book, 'shop')[0], { from: 'weft-http', isUnmatched: true });
   t.end();
 });
+
+test('a check says where an address rule misses the proxy or the hosts', (t) => {
+  const services = [
+    PROXY,
+    routed('office', 'back', 2, { allowFrom: '10.0.0.0/8' }),
+    routed('shop', 'back', 3, { denyFrom: '10.0.0.0/8' }),
+  ];
+  const book = new RuleBook(services, [...NETWORKS, HTTP_NETWORK]);
+  for (const [from, to, ports, result, last] of [
+    ['weft-http', 'office', '80', 'refused', /matches no HTTP request/],
+    ['weft-http', 'shop', '80', 'allowed', /matches no HTTP request/],
+    ['10.0.0.7', 'office', '80', 'refused', /matches no hosts/],
+    ['10.9.0.1', 'office', '80', 'allowed', /HTTP route to port 80 are refused/],
+    ['10.9.0.1', 'shop', '80', 'refused', /HTTP route to port 80 are allowed/],
+    ['10.9.0.1', 'shop', '81', 'refused', /refuses this traffic/],
+    ['192.0.2.9', 'office', '80', 'refused', /refuses this traffic/],
+  ] as const) {
+    const check = checkRules(book, view, { from, to, ports });
+    t.match([check.result, check.explanation.at(-1)], [result, last], `${from} to ${to}:${ports}`);
+  }
+  t.end();
+});

@@ -275,6 +275,7 @@ test('warnings name the settings that do not act on HTTP requests', async (t) =>
     0: /no rule allows the HTTP routes of service shop: allow "outside"/,
     1: /a rule for weft-http matches no HTTP request/,
   });
+  t.match(await warningsOf({ 'weft.allow-from': '10.0.0.0/8' }), [/no address matches the proxy/]);
   const both = { 'weft.allow-from': 'outside', 'weft.deny-from': '203.0.113.0/24' };
   t.match(await warningsOf(both), [/a client's address refuses no HTTP request/]);
   const ContainerSpec = { Command: ['x'], Labels: { 'weft.http': 'b.test:80' } };

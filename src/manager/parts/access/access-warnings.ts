@@ -168,7 +168,12 @@ function refusedPorts(view: StateView, service: ServiceRecord): string[] {
     kinds.length === 0 && !deniesByDefault(view.find('networks', service.networkIds[0] ?? ''));
   if (isOpen || kinds.includes('any') || kinds.includes('outside')) return [];
   if (service.routes !== undefined) {
-    return [`no rule allows the HTTP routes of service ${service.spec.Name}: allow "outside"`];
+    const limit = kinds.includes('address')
+      ? ', which admits every client, because no address matches the proxy'
+      : '';
+    return [
+      `no rule allows the HTTP routes of service ${service.spec.Name}: allow "outside"${limit}`,
+    ];
   }
   if (kinds.includes('hosts') || kinds.includes('address')) return [];
   return [
