@@ -44,6 +44,7 @@ export class NetworkIndex {
   readonly name: string;
   /** Name of the network as an escaped DNS name. Undefined if the name is not valid in DNS. */
   readonly domain: string | undefined;
+  readonly isInternal: boolean;
   readonly #subnet: Ipv4Cidr;
   readonly #subnet6: Ipv6Cidr | undefined;
   /** Services by their exact, case-sensitive names. */
@@ -61,10 +62,12 @@ export class NetworkIndex {
     readonly name: string;
     readonly subnet: Ipv4Cidr;
     readonly subnet6?: Ipv6Cidr;
+    readonly isInternal?: true;
   }) {
     this.id = head.id;
     this.name = head.name;
     this.domain = nameOf(head.name);
+    this.isInternal = head.isInternal === true;
     this.#subnet = head.subnet;
     this.#subnet6 = head.subnet6;
   }

@@ -1,4 +1,5 @@
 import type { Random } from '../core/capabilities.ts';
+import type { Ip } from '../core/net/ip.ts';
 import { answerAny, answerLocally, type Client, type LocalAnswer } from './answers.ts';
 import { readHeader, readQuestion, readRecord } from './message-reader.ts';
 import { MessageWriter } from './message-writer.ts';
@@ -61,6 +62,8 @@ export class Responder {
   forwardsSingleLabels = true;
   /** Callback for each response that names the tasks of a service, instead of its VIP. */
   onTasks: (service: string) => void = () => {};
+  /** Source of the gateways of a client's default routes, which reveal its networks beside weft's. */
+  gatewaysOf: (client: string) => readonly Ip[] = () => [];
   readonly #zones: Zones;
   readonly #random: Random;
   readonly #writer = new MessageWriter();
@@ -119,11 +122,23 @@ export class Responder {
     if (local !== undefined) return this.#answer(query, local);
     // Forward only queries with the RD flag. Refusing the rest prevents cache snooping.
     if ((query.flags & FLAG.recursionDesired) === 0) return fail(RCODE.refused);
+    // Any other error would end a resolver's search list, and make musl wait for its timeout.
+    if (!isForeign && this.isConfined(from)) return fail(RCODE.nxDomain);
     const { name } = query.question;
     const isSingle = name !== '' && !name.includes('.');
     return isSingle && !this.forwardsSingleLabels
       ? fail(RCODE.nxDomain)
       : { kind: 'foreign', query };
+  }
+
+  /** Checks for a client that is only on internal networks. A forwarded name would carry its data out. */
+  isConfined({ scope, address }: Client): boolean {
+    if (scope.kind === 'host') return false;
+    const networks = this.#zones.visible(scope, address);
+    return (
+      networks.every(({ isInternal }) => isInternal) &&
+      this.gatewaysOf(address).every((gateway) => networks.some((one) => one.contains(gateway)))
+    );
   }
 
   #answer(query: Query, answer: LocalAnswer): Reaction {

@@ -93,8 +93,8 @@ export class ZoneDiffer {
     const changes: ZoneChange[] = [];
     let known = this.#networks.get(network.id);
     if (known === undefined || !hasSameHead(known.network, network)) {
-      const { id, name, subnet, subnet6 } = network;
-      changes.push({ kind: 'network', id, name, subnet, ...(subnet6 && { subnet6 }) });
+      const { services: _services, endpoints: _endpoints, ...head } = network;
+      changes.push({ kind: 'network', ...head });
     }
     known ??= { network, services: new Map(), others: new EndpointNumbers() };
     known.network = network;
@@ -153,8 +153,8 @@ export class ZoneDiffer {
 }
 
 function hasSameHead(a: ZoneNetwork, b: ZoneNetwork): boolean {
-  const head = ({ name, subnet, subnet6 }: ZoneNetwork): string =>
-    JSON.stringify([name, subnet, subnet6]);
+  const head = ({ name, subnet, subnet6, isInternal }: ZoneNetwork): string =>
+    JSON.stringify([name, subnet, subnet6, isInternal]);
   return head(a) === head(b);
 }
 

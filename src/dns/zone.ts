@@ -41,6 +41,8 @@ export interface ZoneNetwork {
   /** Subnet for which the network answers PTR queries. */
   readonly subnet: Ipv4Cidr;
   readonly subnet6?: Ipv6Cidr;
+  /** True if the network gives its clients no way out of the cluster. */
+  readonly isInternal?: true;
   readonly services: readonly ZoneService[];
   /** Standalone endpoints, which belong to no service. */
   readonly endpoints: readonly ZoneEndpoint[];
@@ -74,6 +76,7 @@ export type ZoneChange =
       readonly name: string;
       readonly subnet: Ipv4Cidr;
       readonly subnet6?: Ipv6Cidr;
+      readonly isInternal?: true;
     }
   | { readonly kind: 'networkGone'; readonly id: string }
   | { readonly kind: 'service'; readonly networkId: string; readonly head: ServiceHead }

@@ -46,7 +46,7 @@ export interface CniAttachmentsDeps extends NetworkSources {
   readonly ports: EndpointPorts;
   readonly hostPorts: Pick<PortPublisher, 'map' | 'release'>;
   /** DNS server of this node. Undefined if DNS is off. */
-  readonly names: Pick<Names, 'setVisible'> | undefined;
+  readonly names: Pick<Names, 'setVisible' | 'setNamespace'> | undefined;
   readonly mtuBytes: (network: NetworkAssignment) => number;
   /** Called when the manager needs a new report of the containers that join services by label. */
   readonly reported: () => void;
@@ -282,12 +282,15 @@ export class CniAttachments {
   async #share(netnsId: string): Promise<void> {
     const records = this.#complete(netnsId);
     const networkIds = records.length > 1 ? records.map(({ network }) => network.id) : [];
-    for (const record of records) this.#setVisible(record, networkIds);
+    for (const record of records) this.#setDnsClient(record, networkIds, record.request.netnsPath);
     await Promise.all(records.map((record) => this.#mapPorts(record, true)));
   }
 
-  #setVisible(record: AttachmentRecord, networkIds: readonly string[]): void {
-    for (const { address } of familiesOf(record)) this.#deps.names?.setVisible(address, networkIds);
+  #setDnsClient(record: AttachmentRecord, networkIds: readonly string[], netnsPath?: string): void {
+    for (const { address } of familiesOf(record)) {
+      this.#deps.names?.setVisible(address, networkIds);
+      this.#deps.names?.setNamespace(address, netnsPath);
+    }
   }
 
   async detach(selector: AttachmentSelector): Promise<void> {
@@ -340,7 +343,7 @@ export class CniAttachments {
     if (!this.#records.has(id)) return;
     this.#broken.add(id);
     this.members.remove(record);
-    this.#setVisible(record, []);
+    this.#setDnsClient(record, []);
     // Both calls change the allocation at once, so no other container can take a shared port.
     await Promise.all([hostPorts.release(id), this.#share(netnsId)]);
     await this.#interfaces.remove(record);

@@ -220,6 +220,7 @@ function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
   const addResolver = (made: AddedInterface): void => {
     const { id: containerId, sandboxKey, address, isSwarmTask = false } = made;
     const isQueried = queriesOf(made) === 'container';
+    resolvers.setSandbox(made, sandboxKey);
     resolvers.set(
       parseIpv4(address),
       isQueried ? { containerId, sandboxKey, isSwarmTask } : undefined,
@@ -228,7 +229,10 @@ function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
   return {
     canHaveIpv6,
     addResolver,
-    removeResolver: ({ address }) => resolvers.set(parseIpv4(address), undefined),
+    removeResolver: (made) => {
+      resolvers.set(parseIpv4(made.address), undefined);
+      resolvers.setSandbox(made, undefined);
+    },
     setUp: async (netnsPath, config, { network, made }) => {
       await configureInterface(netnsPath, config);
       const addresses = addressesAndGatewaysOf(config, network);

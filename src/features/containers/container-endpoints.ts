@@ -190,6 +190,7 @@ export class ContainerEndpoints implements EndpointDevices {
     this.#endpoints.delete(endpointId);
     endpoint.closed.abort();
     this.#deps.resolvers.set(parseIpv4(endpoint.record.address), undefined);
+    this.#deps.resolvers.setSandbox(endpoint.record, undefined);
     await this.#clear(endpoint);
     if (isPermanent) endpoint.port.release();
     const { clusterId, address } = endpoint.record;
@@ -234,6 +235,7 @@ export class ContainerEndpoints implements EndpointDevices {
       redirected: undefined,
     };
     this.#endpoints.set(record.id, endpoint);
+    if (!record.isTask) this.#deps.resolvers.setSandbox(record, record.sandboxKey);
     return endpoint;
   }
 

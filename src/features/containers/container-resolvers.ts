@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { formatIp, type Ip } from '../../core/net/ip.ts';
+import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
 import type { ResolverRecords } from '../../docker/driver-records.ts';
 import { type EngineUpstreams, engineUpstreams } from '../../io/docker/name-servers.ts';
 import type { Names } from '../../node/names/names.ts';
@@ -14,7 +14,7 @@ export interface ContainerResolver {
 
 export interface ContainerResolversDeps {
   /** Undefined if this node serves no DNS. */
-  readonly names: Pick<Names, 'setEngineResolver'> | undefined;
+  readonly names: Pick<Names, 'setEngineResolver' | 'setNamespace'> | undefined;
   /** Returns the engine's Docker API version, or undefined if the engine has not responded yet. */
   readonly apiVersion: () => string | undefined;
   /** Translates a path of the engine's mount namespace. Throws if the engine is unreachable. */
@@ -31,6 +31,8 @@ export class ContainerResolvers {
   readonly #lastApiVersion: string | undefined;
   /** Servers by the container's overlay address. BOUNDED by the containers. */
   readonly #resolvers = new Map<string, ContainerResolver & { readonly address: Ip }>();
+  /** Network namespaces as dockerd sees them, by overlay address. BOUNDED by the containers. */
+  readonly #sandboxes = new Map<string, string>();
   /** Names on other drivers' networks, by container id. BOUNDED by the containers. */
   #engineNames: ReadonlyMap<string, readonly string[]>;
   /** DNS names that Docker resolves for Swarm's tasks. The list is BOUNDED by the services' names. */
@@ -82,8 +84,21 @@ export class ContainerResolvers {
     if (before !== resolver?.containerId) this.#deps.containersChanged();
   }
 
+  /** Registers the namespace of a container that can be on the engine's networks. Undefined removes it. */
+  setSandbox(
+    { address, address6 }: { readonly address: string; readonly address6?: string | undefined },
+    sandboxKey: string | undefined,
+  ): void {
+    for (const one of address6 === undefined ? [address] : [address, address6]) {
+      if (sandboxKey === undefined) this.#sandboxes.delete(one);
+      else this.#sandboxes.set(one, sandboxKey);
+      this.#deps.names?.setNamespace(parseIp(one), sandboxKey && this.#namespaceOf(sandboxKey));
+    }
+  }
+
   /** Resolves all namespace paths again, because they change when the engine restarts. */
   refresh(): void {
+    for (const [address, sandboxKey] of this.#sandboxes) this.setSandbox({ address }, sandboxKey);
     for (const resolver of this.#resolvers.values()) this.#register(resolver.address, resolver);
   }
 

@@ -23,6 +23,8 @@ export type DnsCommand =
   | { readonly kind: 'forward'; readonly options: ForwardOptions }
   /** Registers Docker's DNS server for the container at `client`, or removes it if absent. */
   | { readonly kind: 'engine'; readonly client: string; readonly resolver?: EngineResolver }
+  /** Registers the network namespace of the container at `client`. Undefined removes it. */
+  | { readonly kind: 'namespace'; readonly client: string; readonly path: string | undefined }
   | {
       readonly kind: 'listen';
       /** ID by which later `rescope` and `unlisten` commands refer to the listener. */

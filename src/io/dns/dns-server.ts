@@ -54,6 +54,8 @@ export class DnsServer {
   readonly #visibility = new Map<string, Extract<ZoneChange, { kind: 'asker' }>>();
   /** Docker's DNS servers by container address. The map is BOUNDED by this host's containers. */
   readonly #engineResolvers = new Map<string, EngineResolver>();
+  /** Paths of network namespaces by container address. The map is BOUNDED by this host's containers. */
+  readonly #namespaces = new Map<string, string>();
   #nodes: readonly ZoneNode[] = [];
   #forward: ForwardOptions;
   #worker: Worker | undefined;
@@ -115,6 +117,17 @@ export class DnsServer {
     if (resolver === undefined) this.#engineResolvers.delete(client);
     else this.#engineResolvers.set(client, resolver);
     this.#send({ kind: 'engine', client, ...(resolver === undefined ? {} : { resolver }) });
+  }
+
+  /**
+   * Registers the network namespace of the container at `address`, or removes it. A container on
+   * internal networks resolves outside names only if it has a default route through another network.
+   */
+  setNamespace(address: Ip, path: string | undefined): void {
+    const client = formatIp(address);
+    if (path === undefined) this.#namespaces.delete(client);
+    else this.#namespaces.set(client, path);
+    this.#send({ kind: 'namespace', client, path });
   }
 
   /** Replaces the forwarding settings and clears the cache of upstream responses. */
@@ -181,6 +194,7 @@ export class DnsServer {
     for (const [client, resolver] of this.#engineResolvers) {
       this.#send({ kind: 'engine', client, resolver });
     }
+    for (const [client, path] of this.#namespaces) this.#send({ kind: 'namespace', client, path });
     for (const command of this.#waiting.handOver()) this.#send(command);
   }
 

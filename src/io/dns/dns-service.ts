@@ -7,6 +7,7 @@ import { type Reaction, Responder, type Sender } from '../../dns/responder.ts';
 import { answerFor } from '../../dns/upstream-answer.ts';
 import type { UpstreamAddress } from '../../dns/upstreams.ts';
 import { Zones } from '../../dns/zones.ts';
+import { ClientGateways } from './client-gateways.ts';
 import { DatagramBatch } from './datagram-batch.ts';
 import type { DnsCommand, DnsEvent, ForwardOptions } from './dns-commands.ts';
 import type { DnsCounter, DnsCounters } from './dns-counters.ts';
@@ -56,6 +57,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   readonly #forwarder: Forwarder<Reply>;
   readonly #upstreams = new UpstreamSockets(this);
   readonly #engines = new EngineResolvers();
+  readonly #gateways = new ClientGateways();
   readonly #batch = new DatagramBatch();
   /** Services that were reported in the current interval. The set is BOUNDED by the services. */
   readonly #reported = new Set<string>();
@@ -66,6 +68,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   constructor(deps: DnsServiceDeps) {
     this.#deps = deps;
     this.#responder = new Responder(this.#zones, deps.random);
+    this.#responder.gatewaysOf = (client) => this.#gateways.of(client);
     this.#responder.onTasks = (tasksOf) => {
       if (this.#reported.has(tasksOf)) return;
       this.#reported.add(tasksOf);
@@ -92,6 +95,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
     } else if (command.kind === 'forward') {
       this.#setForward(command.options);
     } else if (command.kind === 'engine') this.#engines.set(command.client, command.resolver);
+    else if (command.kind === 'namespace') this.#gateways.set(command.client, command.path);
     else this.#zones.apply(command);
   }
 
@@ -124,7 +128,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   /**
    * Forwards a container's query to Docker's embedded DNS server in that container. If Docker no
    * longer resolves one of its own names, weft tries its own zones. If Docker refuses to forward
-   * the query, as on internal networks, weft forwards the query upstream.
+   * the query, weft forwards it upstream, unless the container is only on internal networks.
    */
   #queryEngine(query: Query, from: Incoming): void {
     this.#engines.ask(from.address, query, (answer) => {
@@ -136,7 +140,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
       if (isFound || answer?.rcode === RCODE.nxDomain) {
         this.#replied(query, answer.rcode);
         from.reply(answerFor(answer, query, (seconds) => seconds));
-      } else if (answer === undefined) {
+      } else if (answer === undefined || this.#responder.isConfined(from)) {
         this.#replied(query, RCODE.servFail);
         from.reply(this.#responder.failure(query, RCODE.servFail));
       } else this.#ask(query, from);

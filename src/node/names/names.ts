@@ -4,7 +4,11 @@ import { DnsServer } from '../../io/dns/dns-server.ts';
 import type { EngineResolver } from '../../io/dns/engine-resolvers.ts';
 import type { DnsListen, DnsListenState } from '../../io/dns/listen-set.ts';
 import type { Listener } from '../../io/linux/listeners.ts';
-import type { NetworkAssignment, ServiceAssignment } from '../../protocol/session-protocol.ts';
+import type {
+  NetworkAssignment,
+  ServiceAssignment,
+  TaskAssignment,
+} from '../../protocol/session-protocol.ts';
 import type { EndpointIndex } from '../gossip/endpoint-index.ts';
 import { TaskLookups, type TaskLookupsDeps } from './task-lookups.ts';
 import { ZoneBuilder } from './zone-builder.ts';
@@ -34,6 +38,7 @@ export type NameListen = DnsListenState & {
 export interface NamesSources {
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
+  readonly tasks?: readonly Pick<TaskAssignment, 'id' | 'desiredState' | 'attachments'>[];
 }
 
 /**
@@ -125,6 +130,11 @@ export class Names {
     this.#server.setEngineResolver(address, resolver);
   }
 
+  /** Registers the network namespace of a container that can have networks beside weft's. */
+  setNamespace(address: Ip, path: string | undefined): void {
+    this.#server.setNamespace(address, path);
+  }
+
   /** Lets a client with endpoints of different owners see several networks. Empty resets. */
   setVisible(address: Ip, networkIds: readonly string[]): void {
     this.#server.setVisible(address, networkIds);
@@ -175,7 +185,7 @@ export class Names {
 
   /** Lets a multihomed task or container resolve all its networks through any one gateway. */
   #updateClients(): void {
-    const clients = multihomedClientsOf(this.#deps.view);
+    const clients = multihomedClientsOf(this.#deps.view, this.#sources);
     for (const text of this.#clients.keys()) {
       if (!clients.has(text)) this.#server.setVisible(parseIp(text), []);
     }
@@ -208,8 +218,26 @@ export class Names {
 }
 
 /** Returns the networks of each local multihomed task or container, by each of its addresses. */
-function multihomedClientsOf(view: EndpointIndex): Map<string, readonly string[]> {
-  const byOwner = Map.groupBy(view.own(), ({ taskId }) => taskId);
+function multihomedClientsOf(
+  view: EndpointIndex,
+  { tasks = [] }: NamesSources,
+): Map<string, readonly string[]> {
+  const own = [...view.own()];
+  const taken = new Set<Ip>(own.map(({ address }) => address));
+  // A task's first query can precede its endpoints, and must not count as one of an internal network.
+  const expected = tasks
+    .filter(({ desiredState, attachments }) => desiredState === 'running' && attachments.length > 1)
+    .flatMap(({ id, attachments }) =>
+      attachments.map(({ networkId, address, address6 }, index) => ({
+        taskId: id,
+        networkId,
+        primary: index === 0,
+        address: parseIp(address),
+        address6: address6 === undefined ? undefined : parseIp(address6),
+      })),
+    )
+    .filter(({ address }) => !taken.has(address));
+  const byOwner = Map.groupBy([...own, ...expected], ({ taskId }) => taskId);
   const clients = new Map<string, readonly string[]>();
   for (const records of byOwner.values()) {
     if (records.length < 2) continue;

@@ -222,11 +222,17 @@ function framesOf({ networks, services }: ZoneSources): Map<string, NetworkFrame
 }
 
 function networkFrame(
-  { id, name, subnet, subnet6, ingress, isHttp }: NetworkAssignment,
+  { id, name, subnet, subnet6, ingress, isHttp, internal }: NetworkAssignment,
   placed: ReadonlyMap<string, ReadonlyMap<string, ServiceFrame>>,
 ): NetworkFrame {
   const ipv6 = subnet6 === undefined ? {} : { subnet6: parseIpv6Cidr(subnet6) };
-  const identity = { id, name, subnet: parseCidr(subnet), ...ipv6 };
+  const identity = {
+    id,
+    name,
+    subnet: parseCidr(subnet),
+    ...ipv6,
+    ...(internal && { isInternal: internal }),
+  };
   const isNameless = ingress || isHttp === true;
   const services = isNameless ? undefined : placed.get(id);
   return { identity, isNameless, services: services ?? new Map() };

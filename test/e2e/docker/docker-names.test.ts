@@ -11,7 +11,7 @@ import {
   startEngineCluster,
   stopEngines,
 } from '../../support/docker/engine-hosts.ts';
-import { addressOf, createNetwork, docker } from '../../support/docker/network-containers.ts';
+import { addressOf, createNetwork, docker, WEFT } from '../../support/docker/network-containers.ts';
 import { eventually, startScript } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { vipOf } from '../../support/lab/services.ts';
@@ -135,6 +135,28 @@ test('containers resolve cluster names, names of local Docker containers and ext
   );
 
   await t.test(
+    'a client resolves outside names only while it has a network that is not internal',
+    async (t) => {
+      await docker(one, 'network', 'create', ...WEFT, '--internal', '--ipv6', 'vault');
+      const keys = await service('keys', 'vault');
+      await start('c5', '--network', 'vault');
+      await finds(t, one, 'c5', { keys });
+      const ask = (transport: string) => docker(one, 'exec', 'c5', 'dig', transport, 'a.example');
+      t.match(await ask('+notcp'), 'status: NXDOMAIN');
+      await docker(one, 'network', 'connect', 'own', 'c5');
+      t.match(await ask('+notcp'), OUTSIDE, 'with a bridge');
+      await docker(one, 'network', 'disconnect', 'own', 'c5');
+      t.match(await ask('+tcp'), 'status: NXDOMAIN');
+      await start('c6', '--label', 'weft.service=guest', '--label', 'weft.network=vault');
+      await finds(t, one, 'c6', { keys, 'a.example': OUTSIDE });
+      const run = () => one.agent.weft('service', 'run', 'keys', 'dig', 'a.example');
+      t.match((await run()).stdout, 'status: NXDOMAIN', 'a process');
+      await one.agent.weft('service', 'update', '--detach', '--network-add', 'front', 'keys');
+      t.match((await run()).stdout, OUTSIDE, 'the first query of a process with a second network');
+    },
+  );
+
+  await t.test(
     'DNS names resolve after restarts of the container, the agent and the engine',
     async (t) => {
       const everything = { ...all, shop, db };
@@ -151,6 +173,7 @@ test('containers resolve cluster names, names of local Docker containers and ext
       await one.engine.restart({ live: true });
       await finds(t, one, 'c1', everything);
       await finds(t, one, 'c3', { ...all, db });
+      await finds(t, one, 'c6', { 'a.example': OUTSIDE });
     },
   );
 

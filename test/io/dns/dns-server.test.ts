@@ -1,3 +1,4 @@
+import { execFileSync, spawn } from 'node:child_process';
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { renameSync, writeFileSync } from 'node:fs';
@@ -15,6 +16,7 @@ import { collectGarbage } from '../../../src/io/idle-gc.ts';
 import { makeRandom } from '../../dataplane/frames.ts';
 import { endpoint, network, parseMessage, query, service, summarize } from '../../dns/queries.ts';
 import { eventually } from '../../support/lab/cluster.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
 import { SEED } from '../../support/seed.ts';
 import { reservePort } from '../../support/unique.ts';
 import { dig, digShort, digStatus } from './dig.ts';
@@ -418,5 +420,63 @@ test('the DNS thread starts at the first query and responds to that query', asyn
     server.prepare();
     await setImmediate();
     t.equal(threads, 1);
+  }
+});
+
+test('a client that is only on internal networks gets no outside name, not even from the cache', async (t) => {
+  const upstream = await new TestUpstream().start();
+  t.teardown(() => upstream.close());
+  const upstreams = [{ address: upstream.address, port: upstream.port }];
+  const { server, port } = await start(t, { forward: { upstreams } });
+  const vault = network('vault', '10.0.3.0/24', []);
+  for (const one of [BACKEND, vault]) server.setNetwork({ ...one, isInternal: true });
+  server.setVisible(parseIp('127.0.0.2'), [vault.id]);
+  server.setNamespace(parseIp('127.0.0.3'), '/proc/none');
+  server.setVisible(parseIp('127.0.0.4'), [vault.id, FRONT.id]);
+  t.same(await digShort(port, '-b', '127.0.0.4', 'cached.example'), ['192.0.2.1']);
+  const forwarded = upstream.udpQueries;
+  for (const client of ['127.0.0.1', '127.0.0.2', '127.0.0.3']) {
+    t.same(await digShort(port, '-b', client, 'web'), ['10.0.1.2']);
+    for (const question of [['cached.example'], ['+tcp', 'new.example'], ['-x', '192.0.2.1']]) {
+      t.equal(
+        await digStatus(port, '-b', client, ...question),
+        'NXDOMAIN',
+        `${client} ${question}`,
+      );
+    }
+  }
+  t.same([upstream.udpQueries, upstream.tcpQueries], [forwarded, 0]);
+});
+
+test('a container on an internal network gets outside names while a default route leaves it', {
+  skip: !canMakeLab() && 'needs root',
+}, async (t) => {
+  const upstream = await new TestUpstream().start();
+  t.teardown(() => upstream.close());
+  const container = spawn('unshare', ['--net', 'sh', '-c', 'echo; exec cat']);
+  t.teardown(() => container.kill());
+  await once(container.stdout, 'data');
+  const path = `/proc/${container.pid}/ns/net`;
+  const ip = (input: string) =>
+    execFileSync('nsenter', [`--net=${path}`, 'ip', '-batch', '-'], { input });
+  ip('link add eth0 up type veth peer eth1\nlink set eth1 up\nlink set lo up');
+  const upstreams = [{ address: upstream.address, port: upstream.port }];
+  const { server, port } = await start(t, { forward: { upstreams } });
+  server.setNetwork({ ...BACKEND, isInternal: true });
+  server.setNamespace(LOOPBACK, path);
+  for (const [route, status] of [
+    ['default via 192.0.2.1 dev eth1 onlink', 'NOERROR'],
+    ['default via 10.0.1.1 dev eth0 onlink', 'NXDOMAIN'],
+    ['::/0 via fe80::1 dev eth1', 'NOERROR'],
+    ['::/0 via fd00::1 dev eth0 onlink', 'NXDOMAIN'],
+    ['default dev eth1', 'NOERROR'],
+    ['::/0 dev eth1', 'NOERROR'],
+    ['192.0.2.0/24 dev eth1', 'NXDOMAIN'],
+    ['unreachable default', 'NXDOMAIN'],
+    ['unreachable ::/0', 'NXDOMAIN'],
+  ] as const) {
+    ip(`route add ${route}`);
+    t.equal(await digStatus(port, 'a.example'), status, route);
+    ip(`route del ${route}`);
   }
 });
