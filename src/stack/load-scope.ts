@@ -9,6 +9,8 @@ export interface LoadScope {
   readonly projectDirectory: string;
   readonly home: string | undefined;
   readonly lookup: Lookup;
+  /** Receives each variable that a Compose file interpolates. */
+  readonly onVariable?: ((name: string, value: string) => void) | undefined;
   /** True to keep references to variables as text. */
   readonly skipInterpolation: boolean;
   /** Absolute paths of the including files, outermost first. BOUNDED by INCLUDES_MAX. */

@@ -56,7 +56,12 @@ async function loadBase(path: string, referrer: Referrer, scope: LoadScope): Pro
 /** Interpolates and validates one YAML document, then expands it to the long syntax. */
 function prepare(document: MapNode, scope: LoadScope): MapNode {
   const warn = (problem: Problem) => scope.files.warn(problem);
-  const own = scope.skipInterpolation ? document : interpolateTree(document, scope.lookup, warn);
+  const lookup = (name: string): string | undefined => {
+    const value = scope.lookup(name);
+    if (value !== undefined) scope.onVariable?.(name, value);
+    return value;
+  };
+  const own = scope.skipInterpolation ? document : interpolateTree(document, lookup, warn);
   const problems = schemaProblems(own, 'part');
   if (problems.length > 0) throw new StackError(problems);
   return canonical(own, warn);

@@ -3,6 +3,7 @@ import { resolveEnvironment } from './environment.ts';
 import { directoryOf, resolvePath } from './file-path.ts';
 import { interpolate, type Lookup } from './interpolation.ts';
 import { loadModel } from './load.ts';
+import type { LoadScope } from './load-scope.ts';
 import { type ReadFile, type Referrer, SourceFiles } from './source-files.ts';
 import { type Problem, StackError } from './stack-error.ts';
 import { type MapNode, mapOf, NOWHERE, type TreeNode, textOf, withEntry } from './tree.ts';
@@ -26,6 +27,7 @@ export interface ProjectOptions {
   /** True to keep references to variables in the Compose files as text. */
   readonly skipInterpolation?: boolean | undefined;
   readonly readFile: ReadFile;
+  readonly onVariable?: LoadScope['onVariable'];
 }
 
 /** Loaded Compose project, with all its files merged into one YAML tree in the long syntax. */
@@ -69,6 +71,7 @@ async function loadProject(files: SourceFiles, options: ProjectOptions): Promise
     projectDirectory,
     home: environment.HOME,
     lookup,
+    onVariable: options.onVariable,
     skipInterpolation: options.skipInterpolation === true,
     including: [],
   };

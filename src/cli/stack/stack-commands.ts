@@ -12,6 +12,7 @@ import { StackDeployment } from './stack-deploy.ts';
 import { FILE_FLAGS, type FileFlags, readStackFiles, showWarnings } from './stack-files.ts';
 import { addStackLists } from './stack-lists.ts';
 import { removeStack } from './stack-remove.ts';
+import { VariableMask } from './variable-mask.ts';
 
 const DEPLOY_FLAGS = [
   ...FILE_FLAGS,
@@ -61,7 +62,13 @@ function addDeployCommand(stack: WeftCommand, cli: Cli): void {
     .description('Deploy a new stack or update an existing stack')
     .argument('<stack>', 'Name of the stack', stackName)
     .addFlags(DEPLOY_FLAGS)
-    .action((name: string, options: DeployOptions) => deployStack(cli, name, options));
+    .action((name: string, options: DeployOptions) => {
+      if (!options.dryRun) return deployStack(cli, name, options);
+      const mask = new VariableMask();
+      return mask.guard(cli.terminal, (terminal) =>
+        deployStack({ ...cli, terminal }, name, options, mask),
+      );
+    });
 }
 
 function stackName(text: string): string {
@@ -69,9 +76,15 @@ function stackName(text: string): string {
   throw new InvalidArgumentError('expected a name of letters, digits, "-" and "_"');
 }
 
-async function deployStack(cli: Cli, name: string, options: DeployOptions): Promise<void> {
+async function deployStack(
+  cli: Cli,
+  name: string,
+  options: DeployOptions,
+  dryRun?: VariableMask,
+): Promise<void> {
   const { terminal } = cli;
-  const project = await readStackFiles(terminal, options, name);
+  const onVariable = (variable: string, value: string) => dryRun?.add(variable, value);
+  const project = await readStackFiles(terminal, { ...options, onVariable }, name);
   const client = cli.client();
   const { Spec: cluster } = await client.swarm();
   const allowsHostConfig = cluster?.Labels?.[PRIVILEGED_SERVICES_LABEL] === 'on';
@@ -79,7 +92,7 @@ async function deployStack(cli: Cli, name: string, options: DeployOptions): Prom
   showWarnings(terminal, plan.warnings);
   const images = new ImageResolver(client, terminal, options);
   const deployment = new StackDeployment(client, terminal, images, plan);
-  const deployed = await deployment.run(options);
+  const deployed = await deployment.run({ ...options, dryRun });
   const awaitsPruned = options.prune && !options.dryRun && !options.detach;
   const leftovers = awaitsPruned ? await deployment.leftovers(deployed) : [];
   await waitForServices(client, terminal, [...deployed, ...leftovers], options);

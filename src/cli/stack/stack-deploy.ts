@@ -27,12 +27,13 @@ import { tryChanges } from './stack-dry-run.ts';
 import { showWarnings } from './stack-files.ts';
 import { previewChange } from './stack-preview.ts';
 import { removeStack } from './stack-remove.ts';
+import type { VariableMask } from './variable-mask.ts';
 
 export interface DeployFlags {
   /** True to remove the stack's services that the Compose files do not define. */
   readonly prune?: boolean;
-  /** True to print the changes instead of making them. */
-  readonly dryRun?: boolean;
+  /** Present to print the changes, without these values, instead of making them. */
+  readonly dryRun?: VariableMask | undefined;
 }
 
 /** One run of `stack deploy`. Matching objects stay unchanged, so a second run does nothing. */
@@ -56,7 +57,7 @@ export class StackDeployment {
    * @throws {StackError} before any change, if the stack conflicts with the cluster's objects or
    *   the manager would refuse a part of it
    */
-  async run({ prune = false, dryRun = false }: DeployFlags): Promise<WaitTarget[]> {
+  async run({ prune = false, dryRun }: DeployFlags): Promise<WaitTarget[]> {
     const stored = await findObjects(this.#client);
     checkStack(this.#plan, stored);
     const lifted = withLiftedRestrictions(await this.#withImages(stored), stored);
@@ -73,7 +74,7 @@ export class StackDeployment {
     this.#warnAboutNetworks(found);
     const unused = await unusedVersions(this.#client, versioned, changes);
     if (dryRun) {
-      this.#preview(changes, unused, found);
+      this.#preview(changes, unused, found, dryRun);
       return [];
     }
     try {
@@ -107,7 +108,12 @@ export class StackDeployment {
     return [...ids].map((id) => ({ id, removed: { ID: id } }));
   }
 
-  #preview(changes: readonly StackChange[], unused: readonly Version[], found: Found): void {
+  #preview(
+    changes: readonly StackChange[],
+    unused: readonly Version[],
+    found: Found,
+    mask: VariableMask,
+  ): void {
     const ids = existingIds(found);
     const others = [
       ...changedDefaults(this.#plan, found).map(
@@ -115,7 +121,8 @@ export class StackDeployment {
       ),
       ...unused.map(({ kind, content }) => `Would remove ${kind} ${content.Spec?.Name}`),
     ];
-    for (const line of changes.flatMap((change) => previewChange(change, ids))) this.#print(line);
+    for (const line of changes.flatMap((change) => previewChange(change, ids, mask)))
+      this.#print(line);
     for (const line of others) this.#print(line);
     const isSame = others.length === 0 && changes.every(({ action }) => action === 'keep');
     this.#print(isSame ? 'Nothing would change' : 'Dry run: nothing was changed');

@@ -1,5 +1,5 @@
 import { resolvePath } from '../../stack/file-path.ts';
-import { type Project, readProject } from '../../stack/project.ts';
+import { type Project, type ProjectOptions, readProject } from '../../stack/project.ts';
 import { formatProblem, type Problem } from '../../stack/stack-error.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import { type Parsed, repeatable } from '../common/flags.ts';
@@ -19,7 +19,8 @@ export const FILE_FLAGS = [
     nonEmpty,
   ),
 ];
-export type FileFlags = Parsed<typeof FILE_FLAGS> & { readonly skipInterpolation?: boolean };
+export type FileFlags = Parsed<typeof FILE_FLAGS> &
+  Pick<ProjectOptions, 'skipInterpolation' | 'onVariable'>;
 
 /** Maximum size of each file that a stack reads, including the files of secrets and configs. */
 const FILE_BYTES_MAX = 4 * 1024 * 1024;
@@ -75,6 +76,7 @@ class StackFiles {
       environment: env,
       name: stack,
       skipInterpolation: flags.skipInterpolation,
+      onVariable: flags.onVariable,
       readFile: (path) => this.#readFile(path),
     });
   }

@@ -1,14 +1,30 @@
-/** Output of `stack deploy --dry-run`. It omits data of secrets and configs, and values of variables. */
+/** Output of `stack deploy --dry-run`. It masks every text that could hold a secret. */
 
 import { engineSpec } from '../../core/engine-spec.ts';
+import { MASK } from '../../core/masking.ts';
 import { HTTP_OPTION } from '../../core/options/http-routes.ts';
+import { OPTIONS } from '../../core/options/option-tables.ts';
 import type * as Api from '../../core/service-spec.ts';
 import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
+import { IMAGE_LABEL } from '../../stack/namespace.ts';
 import { compareTexts } from '../../stack/stack-error.ts';
 import type { ObjectIds, StackChange } from './stack-changes.ts';
+import type { VariableMask } from './variable-mask.ts';
+
+/** Value of a field. A list is its JSON text. */
+type Value = string | number | boolean;
+
+/**
+ * Fields of keywords, ports and the names of objects. All other text is masked, even if the files have
+ * no variable there: nothing tells which parts of a stored spec came from one.
+ */
+const PLAIN_FIELD =
+  /^(EndpointSpec|UpdateConfig|RollbackConfig|RestartPolicy|Secrets|Configs|StopSignal|CapabilityAdd|CapabilityDrop|Ulimits|LogDriver\.Name|Placement\.Platforms)(\.|$)/;
+const OPTION_FIELDS: readonly string[] = OPTIONS.service.map(({ label }) => `Labels.${label}`);
+const IMAGE_FIELDS: readonly string[] = ['Image', `Labels.${IMAGE_LABEL}`];
 
 /** Describes a change in one line, followed by a line for each changed field of a service. */
-export function previewChange(change: StackChange, ids: ObjectIds): string[] {
+export function previewChange(change: StackChange, ids: ObjectIds, mask: VariableMask): string[] {
   if (change.action === 'remove') return [`Would remove service ${change.existing.Spec?.Name}`];
   const subject = `${change.kind} ${change.spec.Name}`;
   if (change.action === 'release') return [];
@@ -16,7 +32,9 @@ export function previewChange(change: StackChange, ids: ObjectIds): string[] {
     const routes = change.kind === 'service' && change.spec.Labels?.[HTTP_OPTION.label];
     return [
       `Would create ${subject}`,
-      ...(routes ? [`  Labels.${HTTP_OPTION.label}: ${routes}`] : []),
+      ...(routes
+        ? [`  Labels.${HTTP_OPTION.label}: ${mask.hasValue(routes) ? MASK : routes}`]
+        : []),
     ];
   }
   if (change.kind !== 'service') return [`Would update the labels of ${subject}`];
@@ -28,13 +46,23 @@ export function previewChange(change: StackChange, ids: ObjectIds): string[] {
     const [old, now] = [before.get(path), after.get(path)];
     if (old === now) return [];
     const verb = old === undefined ? 'added' : now === undefined ? 'removed' : 'changed';
-    return `  ${path}: ${path.startsWith('Env.') ? verb : `${old ?? 'none'} -> ${now ?? 'none'}`}`;
+    const isShown = [old, now].every((value) => isPublic(path, value, mask));
+    const values = [old, now].map((value) =>
+      value === undefined ? 'none' : isShown ? value : MASK,
+    );
+    return `  ${mask.apply(path)}: ${path.startsWith('Env.') ? verb : values.join(' -> ')}`;
   });
   return [`Would update ${subject}`, ...lines];
 }
 
-/** Flattens a spec into texts by path. Variables, files and networks are fields by name. */
-function fieldsOf(spec: ServiceSpec, ids: ObjectIds): ReadonlyMap<string, string> {
+function isPublic(path: string, value: Value | undefined, mask: VariableMask): boolean {
+  if (typeof value !== 'string') return true;
+  if (IMAGE_FIELDS.includes(path)) return !mask.hasSecret(value);
+  return (PLAIN_FIELD.test(path) || OPTION_FIELDS.includes(path)) && !mask.hasValue(value);
+}
+
+/** Flattens a spec into values by path. Variables, files and networks are fields by name. */
+function fieldsOf(spec: ServiceSpec, ids: ObjectIds): ReadonlyMap<string, Value> {
   const { TaskTemplate, ...service } = engineSpec(spec as Api.ServiceSpec);
   const { ContainerSpec, Networks = [], ...task } = TaskTemplate;
   const { Env = [], Secrets = [], Configs = [], Labels, ...container } = ContainerSpec;
@@ -53,8 +81,9 @@ function keyed<T>(items: readonly T[], entry: (item: T) => [string | undefined, 
   return Object.fromEntries(items.map(entry));
 }
 
-function leavesOf(value: unknown, path: readonly string[]): [string, string][] {
+function leavesOf(value: unknown, path: readonly string[]): [string, Value][] {
   if (value === undefined || value === null) return [];
+  if (typeof value === 'number' || typeof value === 'boolean') return [[path.join('.'), value]];
   if (typeof value !== 'object' || Array.isArray(value)) {
     return [[path.join('.'), typeof value === 'string' && value ? value : JSON.stringify(value)]];
   }

@@ -1,0 +1,13 @@
+/** Text in place of a value that may be secret. */
+export const MASK = '***';
+
+/** Masks a command's first word unless it looks like a program, as `--token=x` and `A=x` do not. */
+export function maskProgram(word: string): string {
+  return /^[\w./][\w./+-]*$/.test(word) ? word : MASK;
+}
+
+/** Names a command's program, and masks its arguments. */
+export function maskCommand([program, ...args]: readonly string[]): string {
+  if (program === undefined) return '';
+  return args.length === 0 ? maskProgram(program) : `${maskProgram(program)} ${MASK}`;
+}

@@ -1,0 +1,74 @@
+// Tests that `stack deploy --dry-run` prints no value of a variable, against a real manager.
+import { type Test, test } from 'tap';
+import { VariableMask } from '../../../src/cli/stack/variable-mask.ts';
+import { startRealManager } from '../real-manager.ts';
+
+const TEXTS = {
+  command: ['serve', '--password', '$WORD'],
+  entrypoint: 'run $WORD',
+  environment: { A: '$WORD' },
+  healthcheck: { test: 'check $WORD' },
+  labels: { auth: '$WORD' },
+  deploy: { labels: { auth: '$WORD' }, placement: { constraints: ['node.labels.a==$WORD'] } },
+  hostname: '$WORD',
+  user: '$WORD',
+  working_dir: '/$WORD',
+  volumes: ['/$WORD:/data'],
+  extra_hosts: ['$WORD:192.0.2.1'],
+  dns_search: ['$WORD'],
+  sysctls: { 'kernel.domainname': '$WORD' },
+  logging: { driver: 'splunk', options: { 'splunk-token': '$WORD' } },
+  networks: { default: { aliases: ['$WORD'] } },
+};
+
+async function start(t: Test) {
+  const { run, socket } = await startRealManager(t);
+  return async (flag: string, age: string, web: object): Promise<string> => {
+    const variables = { WORD: `hidden-${age}`, TOKEN: `hidden-${age}-2`, VERSION: `1.0-${age}` };
+    const { stdout, stderr } = await run(
+      `stack deploy --resolve-image never -c stack.yml ${flag} st`,
+      JSON.stringify({ services: { web: { image: 'shop:$VERSION', ...web } } }),
+      { env: { WEFT_HOST: `unix://${socket}`, ...variables } },
+    );
+    if (flag === '--dry-run') t.notMatch(stdout + stderr, /hidden/);
+    return stdout + stderr;
+  };
+}
+
+test('a dry run names each changed text without its old and new value', async (t) => {
+  const deploy = await start(t);
+  await deploy('-d', 'old', TEXTS);
+  const changed = await deploy('--dry-run', 'new', { ...TEXTS, read_only: true });
+  t.equal(changed.match(/: \*\*\* -> \*\*\*$/gm)?.length, 15, changed);
+  t.match(changed, '  Image: shop:1.0-old -> shop:1.0-new\n');
+  t.match(changed, / ReadOnly: \w+ -> true\n/);
+  t.match(await deploy('--dry-run', 'new', {}), '  Args: *** -> none\n', 'without the variable');
+});
+
+test('a dry run masks a route with a variable, and an image with a secret', async (t) => {
+  const deploy = await start(t);
+  const web = { image: 'shop:$TOKEN', 'x-weft-http': 'a.test/$WORD:80' };
+  t.match(await deploy('--dry-run', 'old', web), '  Labels.weft.http: ***\n');
+  await deploy('-d', 'old', web);
+  t.match(await deploy('--dry-run', 'new', web), /Image: \*\*\* -> .*weft.http: \*\*\* -> /s);
+});
+
+test('the warnings and errors of a dry run name a variable in place of its value', async (t) => {
+  const deploy = await start(t);
+  for (const web of [
+    { 'x-weft-allow-from': '$WORD' },
+    { deploy: { replicas: '$WORD' } },
+    { deploy: { labels: { 'weft.hold': '$WORD' } } },
+  ]) {
+    t.match(await deploy('--dry-run', 'new', web), /\$\{WORD\}/);
+  }
+});
+
+test('a mask finds values that are quoted, cut, or begin with another', (t) => {
+  const mask = new VariableMask();
+  mask.add('A', 'open');
+  mask.add('B', 'open"sesame');
+  mask.add('C', '1');
+  t.equal(mask.apply('1: open, "open\\"sesame", open"se…'), `1: \${A}, "\${B}", \${B}…`);
+  t.end();
+});
