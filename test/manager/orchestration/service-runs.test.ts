@@ -47,6 +47,7 @@ async function startRun(lab: ManagerLab, request: object = { Command: ['migrate'
 const oneOffs = (lab: ManagerLab) => [...lab.manager.state.all('tasks')].filter((x) => x.isOneOff);
 
 test('a run has the settings of its service, but nothing that draws traffic', async (t) => {
+  const settings = { 'weft.socket': 'engine', 'weft.shm-size': '1g' };
   const ContainerSpec = {
     Image: 'shop',
     Command: ['/entry'],
@@ -54,7 +55,7 @@ test('a run has the settings of its service, but nothing that draws traffic', as
     Env: ['A=1'],
     User: 'app',
     TTY: true,
-    Labels: { 'traefik.enable': 'true' },
+    Labels: { 'traefik.enable': 'true', ...settings },
     Healthcheck: { Test: ['CMD', 'true'] },
     Mounts: [{ Type: 'volume', Source: 'data-{{.Task.Slot}}', Target: '/data' }],
   };
@@ -80,7 +81,7 @@ test('a run has the settings of its service, but nothing that draws traffic', as
       logDriver: { name: 'json-file' },
     },
   });
-  t.same([assigned(id)?.hostPorts, assigned(id)?.container?.labels], [undefined, {}]);
+  t.same([assigned(id)?.hostPorts, assigned(id)?.container?.labels], [undefined, settings]);
   t.equal((await lab.get('/tasks')).body.length, 1, 'the list of tasks omits it');
   t.has(lab.manager.events.at(-1), {
     Type: 'service',

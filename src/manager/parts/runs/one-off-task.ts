@@ -1,5 +1,6 @@
 import type { ContainerSpec } from '../../../core/container-spec.ts';
-import { HOST_OPTIONS } from '../../../core/options/host-config-labels.ts';
+import { DISCOVERY_OPTIONS } from '../../../core/options/discovery-labels.ts';
+import { OPTIONS } from '../../../core/options/option-tables.ts';
 import { runtimeOf } from '../../../core/options/runtimes.ts';
 import { modeOf, type ServiceSpec, type TaskSpec } from '../../../core/service-spec.ts';
 import { invalid, preconditionFailed } from '../../../protocol/http/manager-error.ts';
@@ -16,7 +17,10 @@ const LOG_DRIVER = {
   Options: { mode: 'blocking', 'max-size': '500m', 'max-file': '2' },
 };
 
-const HOST_LABELS: readonly string[] = Object.values(HOST_OPTIONS).map(({ label }) => label);
+/** Container labels that store settings. The others could draw traffic, from weft or from a proxy. */
+const SETTING_LABELS: readonly string[] = OPTIONS.container
+  .map(({ label }) => label)
+  .filter((label) => !DISCOVERY_OPTIONS.some((row) => row.label === label));
 
 /**
  * Creates the task of `weft service run`. It has the service's ID, and so its traffic rules, but
@@ -67,7 +71,7 @@ function taskSpecOf(
     ContainerSpec: {
       ...container,
       ...commandOf(spec, request),
-      Labels: Object.fromEntries(labels.filter(([name]) => HOST_LABELS.includes(name))),
+      Labels: Object.fromEntries(labels.filter(([name]) => SETTING_LABELS.includes(name))),
       Healthcheck: { Test: ['NONE'] },
       TTY: false,
       OpenStdin: false,
