@@ -1,7 +1,7 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { isSameJson } from '../../core/json-values.ts';
+import { maskCommand, maskProgram } from '../../core/masking.ts';
 import { argvOf } from '../../core/service-spec.ts';
-import { shellCommand } from '../../core/shell-words.ts';
 import type { StoreEvent } from '../../core/store.ts';
 import { canaryStateOf } from '../objects/canary-updates.ts';
 import { taskName } from '../state/lookup.ts';
@@ -166,7 +166,7 @@ function taskEvents(before?: TaskRecord, task?: TaskRecord): UntimedEvent[] {
       eventOf('service', action, task.serviceId, { name: task.serviceName, ...attributes }),
     );
   if (before === undefined) {
-    if (task.isOneOff) add('run', { task: task.id, command: shellCommand(argvOf(task.spec)) });
+    if (task.isOneOff) add('run', { task: task.id, command: maskCommand(argvOf(task.spec)) });
     return events;
   }
   if (before.movedTo === undefined && task.movedTo !== undefined) {
@@ -175,7 +175,7 @@ function taskEvents(before?: TaskRecord, task?: TaskRecord): UntimedEvent[] {
   }
   if (task.lastExec !== undefined && task.lastExec.id !== before.lastExec?.id) {
     const { id: _, ...command } = task.lastExec;
-    add('exec_start', { task: taskName(task), ...command });
+    add('exec_start', { task: taskName(task), ...command, program: maskProgram(command.program) });
   }
   return events;
 }

@@ -86,7 +86,7 @@ test('a run has the settings of its service, but nothing that draws traffic', as
   t.has(lab.manager.events.at(-1), {
     Type: 'service',
     Action: 'run',
-    Actor: { Attributes: { name: 'api', task: id, command: "/entry migrate 'a b'" } },
+    Actor: { Attributes: { name: 'api', task: id, command: '/entry ***' } },
   });
   for (const [Entrypoint, argv] of [
     ['', ['ls']],
