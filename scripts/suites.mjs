@@ -29,7 +29,7 @@ const SLOW_FILES = [
   'core/{go-template-bytes,memory-order}',
   'dashboard/{map-layout,page}',
   'dataplane/{capture,capture-recorder,encryption,hot-path,port-writer,segments,sockets-model}',
-  'dataplane/{earlier-tables,table-files}',
+  'dataplane/{earlier-tables,table-clock,table-files}',
   'deploy/alert-rules',
   'dns/{forwarder,zone-model}',
   'docker/container-labels',

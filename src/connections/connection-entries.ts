@@ -75,7 +75,7 @@ const START_MS = 12;
 /** Value of {@link JUDGED} in a record that the routing mesh has made, until the rules allow it. */
 export const NEVER_JUDGED = -2;
 
-/** Wall-clock time in two units. Passing milliseconds as a number would allocate. */
+/** Time of the `TableClock` in two units. Passing milliseconds as a number would allocate. */
 export interface Moment {
   readonly nowMs: number;
   readonly nowTicks: number;

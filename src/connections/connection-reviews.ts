@@ -144,7 +144,7 @@ export class ConnectionReviews {
   #hasExpired(slot: number): boolean {
     const { table, log } = this.#tracker;
     const idleTicks = table.idleTicks(slot);
-    // Reset a future timestamp, which would keep a dead flow after the wall clock was set back.
+    // Reset a future timestamp, from an agent with another clock, which would keep a dead flow.
     if (idleTicks < 0) table.entries.set(slot, LAST_SEEN, table.nowTicks);
     return idleTicks > idleLimit(log.status(slot));
   }

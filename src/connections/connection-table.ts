@@ -38,6 +38,8 @@ const HEADER_VERSION = 1;
 const HEADER_CAPACITY = 2;
 const HEADER_HASH_KEY = 3;
 const HEADER_SERVED = 5;
+/** Position of a double: the table's clock at the zero of CLOCK_MONOTONIC. Earlier releases leave 0. */
+const HEADER_CLOCK_ORIGIN = 6;
 const HEADER_LOCK = 16;
 /** Position of the number of records that are not expendable. */
 const HEADER_KEPT = 17;
@@ -67,6 +69,28 @@ export function connectionFixedBytes(capacity: number): number {
 
 export function connectionTableBytes(capacity: number): number {
   return headerBytesOf(capacity) + capacity * CONNECTION_BYTES;
+}
+
+/**
+ * Returns the origin of a table's clock, so that the next agent continues that clock. Undefined if
+ * the table has none, or if the clock would go back, as in a file that has outlived a reboot.
+ */
+export function savedClockOriginMs(memory: Uint8Array, monotonicMs: number): number | undefined {
+  const words = new Int32Array(memory.buffer, memory.byteOffset, HEADER_LOCK);
+  const [originMs = 0] = clockOriginIn(words);
+  if (words[HEADER_MAGIC] !== MAGIC || originMs === 0 || !Number.isSafeInteger(originMs))
+    return undefined;
+  const now = toTicks(originMs + monotonicMs);
+  return ticksBetween(words[HEADER_SERVED] || now, now) < 0 ? undefined : originMs;
+}
+
+/** Saves the origin of the clock in an initialized table. */
+export function saveClockOrigin(memory: Uint8Array, originMs: number): void {
+  clockOriginIn(memory)[0] = originMs;
+}
+
+function clockOriginIn({ buffer, byteOffset }: ArrayBufferView): Float64Array {
+  return new Float64Array(buffer, byteOffset + 4 * HEADER_CLOCK_ORIGIN, 1);
 }
 
 /**
@@ -115,7 +139,7 @@ export class ConnectionTable implements Moment {
   readonly entries: ConnectionEntries;
   /** True if the memory held a table of the same version and capacity. */
   readonly attached: boolean;
-  /** Wall-clock time of this thread's packet or sweep, from {@link setTime}. */
+  /** Time of this thread's packet or sweep on the `TableClock`, from {@link setTime}. */
   nowMs = 0;
   nowTicks = 0;
   /** Side whose key the last lookup had. */

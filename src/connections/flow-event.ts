@@ -61,9 +61,9 @@ export class FlowEvent extends FlowParties {
   kind: FlowEventKind = 'open';
   /** Number that is unique among this node's open flows, or 0 for a flow without an entry. */
   id = 0;
-  /** Wall-clock time of the first packet that this node saw. */
+  /** Time of the first packet that this node saw, on the `TableClock`. */
   startMs = 0;
-  /** Wall-clock time of the event or of the listing. */
+  /** Time of the event or of the listing, on the same clock. */
   timeMs = 0;
   /** Time from the last packet to `timeMs`, in steps of 10 ms. */
   idleMs = 0;

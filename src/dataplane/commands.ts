@@ -348,6 +348,8 @@ export interface DataPlaneWorkerData {
   readonly capacity: number;
   /** Mapped tables that all threads share, and that survive an agent restart. */
   readonly tables: Readonly<Record<TableName, TableFilePlace>>;
+  /** See `TableClock.offsetMs`. */
+  readonly tableClockOffsetMs: number;
   /** Shared memory of the ring of flow events. */
   readonly flowEvents: SharedArrayBuffer;
   /** Shared memory for the table that tracks fragmented datagrams. */

@@ -3,6 +3,7 @@ import { isOwnAndOpen, listConnections, wasAnswered } from '../connections/conne
 import { ConnectionTable, type ConnectionTableOptions } from '../connections/connection-table.ts';
 import type { FlowEvent, FlowSource } from '../connections/flow-event.ts';
 import { FlowEventRing } from '../connections/flow-event-ring.ts';
+import type { TableClock } from '../connections/table-clock.ts';
 import { EntryCounts, type EntryTable, PROBE_ENTRY } from '../fast-path/entry-table.ts';
 import { FlowReader } from '../routing-mesh/flow-reader.ts';
 
@@ -15,6 +16,8 @@ export interface RecordTraffic {
 
 /** The control thread's reader of the flow events and of the connection table. */
 export class ConnectionReader implements FlowSource {
+  /** Clock of all times in the events and records. */
+  readonly clock: TableClock;
   readonly #events: FlowEventRing;
   readonly #options: ConnectionTableOptions;
   readonly #entries: EntryTable | undefined;
@@ -29,7 +32,9 @@ export class ConnectionReader implements FlowSource {
     { memory, capacity, hashKey }: Pick<ConnectionTableOptions, 'memory' | 'capacity' | 'hashKey'>,
     entries: EntryTable | undefined,
     collect: () => Promise<unknown>,
+    clock: TableClock,
   ) {
+    this.clock = clock;
     this.#events = new FlowEventRing(events);
     this.#options = { memory, capacity, hashKey, sharing: 'further' };
     this.#entries = entries;
@@ -103,7 +108,7 @@ export class ConnectionReader implements FlowSource {
     if (this.#isClosed) return;
     await this.#collect();
     if (this.#isClosed) return;
-    listConnections(this.#join(), Date.now(), visit, isListed);
+    listConnections(this.#join(), this.clock.nowMs(), visit, isListed);
   }
 
   /** Joins the table, which the first packet thread has initialized by the first call. */

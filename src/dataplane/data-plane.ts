@@ -116,6 +116,7 @@ export class DataPlane {
       { ...shared, memory: files.connections.memory },
       options.entries?.table,
       async () => threads[0]?.request({ kind: 'status' }),
+      files.clock,
     );
     this.fastPathEntries = options.entries?.table;
   }
@@ -148,6 +149,7 @@ export class DataPlane {
       capacity,
       entries: options.entries?.place,
       tables: { connections: connections.place, clients: clients.place },
+      tableClockOffsetMs: files.clock.offsetMs,
       recorder: options.recorder,
       flowEvents: makeFlowEventMemory(),
       fragments: new SharedArrayBuffer(FRAGMENT_TABLE_BYTES),
@@ -281,6 +283,7 @@ export class DataPlane {
       if (index === 0) await thread.request({ kind: 'status' });
     }
     await this.status();
+    this.#files.saveClock();
     this.#started = true;
   }
 

@@ -93,7 +93,7 @@ export class Ingress {
     this.#pieces = new PieceJoiner(deps.arena, deps.checksum, deps.counters);
   }
 
-  /** Processes one GRO batch. Returns false if none was waiting. `nowMs` is wall-clock time. */
+  /** Processes one GRO batch. Returns false if none was waiting. `nowMs` is on the `TableClock`. */
   receive(nowMs: number): boolean {
     const { receiver, counters } = this.#deps;
     const received = receiver.receive();

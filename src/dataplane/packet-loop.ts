@@ -2,6 +2,7 @@ import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { LAG_TICKS_MAX, SYN_RETRY_TICKS } from '../connections/connection-status.ts';
 import type { Sharing } from '../connections/connection-table.ts';
 import { FlowEventRing } from '../connections/flow-event-ring.ts';
+import { TableClock } from '../connections/table-clock.ts';
 import { toTicks } from '../connections/ticks.ts';
 import type { Clock } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
@@ -107,6 +108,7 @@ const SEND_FAILED = dropIndex('send-failed');
  */
 export class PacketLoop {
   readonly #place: ThreadPlace;
+  readonly #clock: TableClock;
   readonly #channel: MessagePort;
   readonly #wakeFd: number;
   readonly #arena = new Arena(ARENA_BYTES);
@@ -151,6 +153,7 @@ export class PacketLoop {
     const arena = this.#arena;
     const { place } = data;
     this.#place = place;
+    this.#clock = new TableClock(CLOCK, data.tableClockOffsetMs);
     this.#channel = channel;
     this.#wakeFd = data.wakeFd;
     this.#counters = new Counters(data.counters, place.index);
@@ -169,7 +172,7 @@ export class PacketLoop {
       vtepAddress: data.vtepAddress,
       secure,
       threads: place.count,
-      onTooBig: (destination) => this.#probes.refused(destination, Date.now()),
+      onTooBig: (destination) => this.#probes.refused(destination, this.#clock.nowMs()),
       sending: { segmentation: data.udpSegmentation },
     });
     this.#frames = arena.allocate(WAITING_BYTES + READ_BYTES + FRAME_ALIGNMENT) + HEADROOM_BYTES;
@@ -312,7 +315,7 @@ export class PacketLoop {
   #portListener(): PortListener {
     return {
       added: (port) => {
-        this.#multicast.portAdded(port, Date.now());
+        this.#multicast.portAdded(port, this.#clock.nowMs());
         if (this.#isServing) this.#watch(port);
       },
       removed: (port) => {
@@ -339,7 +342,7 @@ export class PacketLoop {
   run(): void {
     while (this.#running) {
       const ready = this.#epoll.wait(this.#timeoutMs());
-      const nowMs = Date.now();
+      const nowMs = this.#clock.nowMs();
       this.#setLag(this.#lag.turn(toTicks(nowMs), ready > 0));
       this.#counters.add(WAKEUPS, 1);
       this.#events += ready;
@@ -369,11 +372,11 @@ export class PacketLoop {
   #startServing(): void {
     if (this.#isServing) return;
     this.#isServing = true;
-    const now = toTicks(Date.now());
+    const now = toTicks(this.#clock.nowMs());
     this.#lag.begin(this.#servedBefore || now, now);
-    this.#fastPath?.serve(Date.now());
-    this.#tracking.serve(Date.now());
-    this.#multicast.snooping.serve(Date.now());
+    this.#fastPath?.serve(this.#clock.nowMs());
+    this.#tracking.serve(this.#clock.nowMs());
+    this.#multicast.snooping.serve(this.#clock.nowMs());
     for (const fd of this.#receiver.fds) this.#epoll.add(fd, TOKEN_UNDERLAY);
     for (const port of this.#tables.ports()) this.#watch(port);
   }
@@ -408,7 +411,7 @@ export class PacketLoop {
     const port = this.#tables.port(portId);
     if (port === undefined) return;
     this.#arena.bytes.set(bytes, this.#frame - VNET_HEADER_BYTES);
-    this.#forward(port, bytes.length - VNET_HEADER_BYTES, Date.now());
+    this.#forward(port, bytes.length - VNET_HEADER_BYTES, this.#clock.nowMs());
     this.#flush();
   };
 
@@ -553,8 +556,8 @@ export class PacketLoop {
     try {
       this.#mesh.together(apply);
     } finally {
-      this.#fastPath?.follow(changes);
-      this.#tracking.follow(changes, Date.now());
+      this.#fastPath?.follow(changes, this.#clock.nowMs());
+      this.#tracking.follow(changes, this.#clock.nowMs());
       changes.clear();
     }
   }
@@ -581,7 +584,7 @@ export class PacketLoop {
         this.#post({ kind: 'done', sequence });
         return;
       case 'status':
-        this.#fastPath?.collect(Date.now()); // Callers read the counters next.
+        this.#fastPath?.collect(this.#clock.nowMs()); // Callers read the counters next.
         this.#post({ kind: 'done', sequence, status: this.#tables.status() });
         return;
       case 'apply':
@@ -602,8 +605,8 @@ export class PacketLoop {
       else if (command.kind === 'setMissTap') this.#fastPath?.setTap(command.tap);
       else if (command.kind === 'inject' || command.kind === 'deliver') this.#inject(command);
       else if (command.kind === 'endHostFlows')
-        this.#tracking.endHostFlows(command.flows, Date.now());
-      else if (isMulticastCommand(command)) this.#multicast.apply(command, Date.now());
+        this.#tracking.endHostFlows(command.flows, this.#clock.nowMs());
+      else if (isMulticastCommand(command)) this.#multicast.apply(command, this.#clock.nowMs());
       else this.#tables.apply(command);
     }
   }
@@ -620,7 +623,7 @@ export class PacketLoop {
       return;
     }
     this.#mesh.setRelease(command.release ?? 'none');
-    this.#forward(port, frame.length, Date.now());
+    this.#forward(port, frame.length, this.#clock.nowMs());
     this.#mesh.setRelease('none');
     this.#flush();
   }

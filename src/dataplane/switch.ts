@@ -174,7 +174,7 @@ export class Switch {
    * Decides how to forward a frame that a task or the host sent through `port`.
    *
    * @param needsChecksum - True if the frame's transport checksum is partial (NEEDS_CSUM).
-   * @param nowMs - Wall-clock milliseconds. Flow timestamps must stay valid across a restart.
+   * @param nowMs - Time on the `TableClock`.
    */
   fromPort(
     port: Port,

@@ -16,13 +16,18 @@ import {
   connectionTableBytes,
   NO_CONNECTION,
   SERVER_SIDE,
+  saveClockOrigin,
+  savedClockOriginMs,
 } from '../connections/connection-table.ts';
+import { TableClock } from '../connections/table-clock.ts';
 import { TCP_ACK, TCP_FIN, TCP_RST } from '../core/net/packet.ts';
 import { LAYOUT } from '../fast-path/bytecode.ts';
 import { type EntryTable, NO_PAIR } from '../fast-path/entry-table.ts';
 import { type FdStore, openSpare, type SpareStore } from '../io/linux/fd-store.ts';
 import { TableFile } from '../io/linux/table-file.ts';
+import { SYSTEM_CLOCK } from '../io/system.ts';
 import { CLIENT_TABLE_BYTES, clientTableBytes } from '../routing-mesh/client-table.ts';
+import { monotonicMs } from './capture/capture-memory.ts';
 import { EntryMaps } from './fast-path/entry-maps.ts';
 import {
   exportFlows,
@@ -35,6 +40,10 @@ import {
 export type TableName = 'connections' | 'clients';
 
 export interface TableFiles extends Readonly<Record<TableName, TableFile>> {
+  /** Clock of all times in the tables. It continues that of the previous agent. */
+  readonly clock: TableClock;
+  /** Saves the clock for the next agent, once the first thread has initialized the table. */
+  saveClock(): void;
   /**
    * Closes the files, after all threads have stopped. An agent that took over from an earlier
    * release leaves a table in that release's format, for a rollback.
@@ -93,9 +102,13 @@ export function openTableFiles(options: TableFileOptions): TableFiles {
   }
   const clients = open(options, 'clients', CLIENT_TABLE_BYTES, clientTableBytes(0));
   const connections = openConnections(options);
+  const originMs = clockOriginMs(options, connections);
+  const clock = new TableClock(SYSTEM_CLOCK, originMs - SYSTEM_CLOCK.nowMs() + monotonicMs());
+  const saveClock = (): void => saveClockOrigin(connections.memory, originMs);
   const attach = (): ConnectionTable => {
     const table = new ConnectionTable({ ...options, ...connections });
-    table.setTime(Date.now());
+    table.setTime(clock.nowMs());
+    saveClock();
     return table;
   };
   if (abandonedEntries) drainEntries(abandonedEntries, attach());
@@ -122,7 +135,19 @@ export function openTableFiles(options: TableFileOptions): TableFiles {
     connections.close();
     clients.close();
   };
-  return { connections, clients, close };
+  return { connections, clients, clock, saveClock, close };
+}
+
+/** Returns the origin that a table of any size has saved, or else the wall-clock time of the boot. */
+function clockOriginMs(options: TableFileOptions, connections: TableFile): number {
+  let originMs = savedClockOriginMs(connections.memory, monotonicMs());
+  for (const { capacity } of listTableFiles(options.flowFile)) {
+    if (capacity === 0 || capacity === options.capacity) continue;
+    const other = openConnections({ ...options, capacity });
+    originMs ??= savedClockOriginMs(other.memory, monotonicMs());
+    other.close();
+  }
+  return originMs ?? Math.round(SYSTEM_CLOCK.epochMs() - monotonicMs());
 }
 
 /** Reads a file. One that does not exist is empty. */

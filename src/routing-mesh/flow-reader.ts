@@ -9,7 +9,7 @@ const TRIES = 3;
 /**
  * Read-only view of the connection table that packet threads are changing. With only one packet
  * thread the table has no locking, so the reader reads each record twice. Two equal copies show
- * that the read was not torn. Every `nowMs` is wall-clock time.
+ * that the read was not torn. Every `nowMs` is on the `TableClock`.
  */
 export class FlowReader {
   readonly capacity: number;

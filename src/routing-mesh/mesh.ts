@@ -138,7 +138,7 @@ export class Mesh {
    * @param packet - Headers parsed from `view`. NAT updates both the bytes and this object.
    * @param scope - VNI of the task's network, or HOST_SCOPE for the host interface.
    * @param partialChecksum - True if the frame carries `VIRTIO_NET_HDR_F_NEEDS_CSUM`.
-   * @param nowMs - Wall-clock milliseconds since the epoch.
+   * @param nowMs - Time on the `TableClock`.
    * @param verdict - Output; all fields are overwritten.
    */
   fromLocal(
@@ -176,7 +176,7 @@ export class Mesh {
    *
    * @param packet - Headers parsed from `view`. NAT updates both the bytes and this object.
    * @param partialChecksum - True if the transport checksum is partial, as after coalescing.
-   * @param nowMs - Wall-clock milliseconds since the epoch.
+   * @param nowMs - Time on the `TableClock`.
    * @param verdict - Output. Never `viaVtep`, because packets from the underlay do not return to
    *   it.
    */

@@ -66,8 +66,8 @@ export class ThreadFastPath {
   }
 
   /** Removes the entries that changes of the forwarding tables affect. */
-  follow(changes: TableChanges): void {
-    if (this.#isServing && !changes.isEmpty) this.#entries.removeOutdated(Date.now(), changes);
+  follow(changes: TableChanges, nowMs: number): void {
+    if (this.#isServing && !changes.isEmpty) this.#entries.removeOutdated(nowMs, changes);
   }
 
   /** True if the programs have lately got handshakes to follow, whose news should not wait. */

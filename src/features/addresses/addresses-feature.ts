@@ -13,6 +13,7 @@ export const ADDRESSES: Feature<NodeAddresses> = {
         queries,
         known,
         connectionTable: dataPlane.flows.records,
+        tableClock: dataPlane.flows.clock,
         apply: (commands) => dataPlane.apply(commands),
         forwarded: () => publishedPorts.floating,
       },

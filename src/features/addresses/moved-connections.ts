@@ -9,6 +9,7 @@ import {
   isLive,
 } from '../../connections/connection-status.ts';
 import { FlowKey, packPorts } from '../../connections/flow-key.ts';
+import type { TableClock } from '../../connections/table-clock.ts';
 import { AddressWords } from '../../core/net/address-words.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../core/net/ip.ts';
 import { ETHERNET_HEADER_BYTES, TCP_ACK } from '../../core/net/packet.ts';
@@ -59,6 +60,7 @@ export interface MovedConnectionsDeps {
   readonly known: Pick<AssignmentCache, 'current'>;
   readonly view: Pick<EndpointIndex, 'ofService'>;
   readonly connectionTable: FlowReader;
+  readonly tableClock: TableClock;
   readonly holds: (address: string) => boolean;
   readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
 }
@@ -310,10 +312,10 @@ export class MovedConnections {
   }
 
   async *#flows(isWanted: (flow: Flow) => boolean): AsyncGenerator<FlowRecord> {
-    const { connectionTable, scope } = this.#deps;
+    const { connectionTable, tableClock } = this.#deps;
     for (let first = 0; first < connectionTable.capacity; first += SLOTS_PER_TURN) {
       await endOfTurn();
-      yield* connectionTable.select(first, first + SLOTS_PER_TURN, scope.clock.epochMs(), isWanted);
+      yield* connectionTable.select(first, first + SLOTS_PER_TURN, tableClock.nowMs(), isWanted);
     }
   }
 }

@@ -95,7 +95,7 @@ export class Diagnostics {
       this.#node.dataPlane.flows,
       names,
       request,
-      this.#node.scope.clock.epochMs(),
+      this.#node.dataPlane.flows.clock.nowMs(),
     );
     return withEjected(page, this.#ejected(), names, request);
   }

@@ -47,7 +47,7 @@ const PROTOCOL_NAMES: ReadonlyMap<number, string> = new Map([
  * Returns the next page of matching flows. The scan is bounded, so even an empty page may have a
  * next one.
  *
- * @param nowMs - Time since the Unix epoch.
+ * @param nowMs - Time on the `TableClock`.
  * @throws {LocalApiError} for an unknown network, task or service, with the known names
  */
 export function flowPage(

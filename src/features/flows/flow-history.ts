@@ -242,7 +242,7 @@ export class FlowHistory {
   /** Returns a function that checks the current row of `view`. */
   #matcher(terms: FlowTerms, view: RowView): () => boolean {
     const matches = flowMatcher(terms);
-    const sinceMs = this.#deps.clock.epochMs() - maxAgeMs(terms);
+    const sinceMs = this.#deps.tableClock.nowMs() - maxAgeMs(terms);
     return () => view.row.timeMs >= sinceMs && matches(view);
   }
 
@@ -259,7 +259,7 @@ export class FlowHistory {
   /** Takes over the flows of an earlier run of the agent, which has already counted them. */
   async #adoptOpenFlows(): Promise<void> {
     const row = new FlowRow();
-    const adoptedBeforeMs = this.#deps.clock.epochMs() - FIRST_EVENT_MS;
+    const adoptedBeforeMs = this.#deps.tableClock.nowMs() - FIRST_EVENT_MS;
     await this.#eachOpen(row, () => {
       if (row.startMs >= adoptedBeforeMs) return;
       this.#mark(row, COUNTED | (row.end === 'open' ? ANSWERED : FAILED));
@@ -273,7 +273,7 @@ export class FlowHistory {
     const row = new FlowRow();
     await this.#eachOpen(row, () => this.#pairs.of(row)?.sampleOpen(row));
     const pairs = this.#pairs.prune();
-    const nowMs = this.#deps.clock.epochMs();
+    const nowMs = this.#deps.tableClock.nowMs();
     for (const pair of pairs) pair.endSample(nowMs);
     return pairs;
   }
@@ -290,7 +290,7 @@ export class FlowHistory {
       flows.push(view.record());
       if (flows.length < 2 * limit) return;
       flows = flows.sort(byTime).slice(limit);
-      oldestMs = Date.parse(flows[0]?.time ?? '');
+      oldestMs = Date.parse(flows[0]?.time ?? '') - this.#deps.tableClock.toEpochMs(0);
     });
     return flows;
   }

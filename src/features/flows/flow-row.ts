@@ -5,6 +5,7 @@ import {
   type FlowEvent,
 } from '../../connections/flow-event.ts';
 import { NO_RULE } from '../../connections/flow-judge.ts';
+import type { TableClock } from '../../connections/table-clock.ts';
 import type { FlowParty, PartyNames, RecordedFlow } from '../../core/flow-record.ts';
 import type { FlowFacts } from '../../core/flow-terms.ts';
 import { AddressWords } from '../../core/net/address-words.ts';
@@ -138,6 +139,7 @@ export function protocolName(protocol: number): string {
 
 /** Names that are the same for all records of a node. */
 export interface RowNames {
+  readonly tableClock: TableClock;
   readonly self: { readonly id: string; readonly name: string };
   readonly ruleName: (rule: number) => string | undefined;
 }
@@ -252,9 +254,10 @@ export class RowView implements FlowFacts {
   /** Copies the current row into a record. */
   record(): RecordedFlow {
     const { row, source, destination } = this;
+    const atMs = row.end === 'open' ? row.startMs : row.timeMs;
     return {
       id: this.id,
-      time: new Date(row.end === 'open' ? row.startMs : row.timeMs).toISOString(),
+      time: new Date(this.#names.tableClock.toEpochMs(atMs)).toISOString(),
       node: this.node,
       nodeId: this.nodeId,
       network: this.network,

@@ -10,6 +10,7 @@ export const FLOWS: Feature<Flows> = {
     const outliers = features.use(OUTLIERS);
     const flows = new Flows({
       clock: scope.clock,
+      tableClock: dataPlane.flows.clock,
       random: deps.random,
       source: dataPlane.flows,
       view,

@@ -73,14 +73,14 @@ export class Flows {
   /** Records a client that a restricted published port has refused. */
   addRefusedClient(client: RefusedClient): void {
     const { publishedPort, service = '' } = client.port;
-    const event = portRefusalEvent(client, this.#deps.clock.epochMs());
+    const event = portRefusalEvent(client, this.#deps.tableClock.nowMs());
     this.history.addPortRefusal(event, publishedPort, this.directory.serviceNamed(service));
   }
 
   /** Returns the current statistics of the flows that this node counts. */
   async pairs(): Promise<PairStatistics[]> {
     const pairs = await this.history.pairs();
-    const nowMs = this.#deps.clock.epochMs();
+    const nowMs = this.#deps.tableClock.nowMs();
     return pairs.map((pair) => pair.statistics(this.#deps, nowMs));
   }
 

@@ -1,4 +1,4 @@
-import type { Clock } from '../../core/capabilities.ts';
+import type { TableClock } from '../../connections/table-clock.ts';
 import type { PartyNames } from '../../core/flow-record.ts';
 import type { Ipv4 } from '../../core/net/address.ts';
 import { AddressMap } from '../../core/net/address-map.ts';
@@ -46,14 +46,14 @@ interface Resident {
   readonly announced: Announced;
   node: string | undefined;
   party: Party | undefined;
-  /** Wall-clock time of the endpoint's removal, or `Infinity`. */
+  /** Time of the endpoint's removal on the `TableClock`, or `Infinity`. */
   untilMs: number;
 }
 
 type Assigned = Pick<AssignmentSet, 'networks' | 'services' | 'ingressAddress' | 'ingressAddress6'>;
 
 export interface PartyDirectoryDeps {
-  readonly clock: Clock;
+  readonly tableClock: TableClock;
   readonly view: Pick<EndpointIndex, 'follow' | 'at' | 'announced' | 'hosts'>;
   readonly assignments: () => Assigned | undefined;
   /** Id and host name of this node. */
@@ -177,7 +177,7 @@ export class PartyDirectory {
   }
 
   #retire(resident: Resident): void {
-    resident.untilMs = this.#deps.clock.epochMs();
+    resident.untilMs = this.#deps.tableClock.nowMs();
     this.#departed.push(resident);
     const oldest = this.#departed.length > DEPARTED_MAX ? this.#departed.shift() : undefined;
     if (oldest !== undefined) this.#edit(oldest, (all) => all.filter((one) => one !== oldest));

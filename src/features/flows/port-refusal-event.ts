@@ -6,13 +6,13 @@ import type { RefusedClient } from '../../io/nftables/published-port-table.ts';
 /** Describes a client that a restricted port has refused, as the data plane describes its refusals. */
 export function portRefusalEvent(
   { address, sourcePort, port }: RefusedClient,
-  epochMs: number,
+  nowMs: number,
 ): FlowEvent {
   const event = new FlowEvent();
   event.kind = 'refused';
   event.refusal = 'restricted-port';
-  event.startMs = epochMs;
-  event.timeMs = epochMs;
+  event.startMs = nowMs;
+  event.timeMs = nowMs;
   event.protocol = port.protocol === 'tcp' ? PROTO_TCP : PROTO_UDP;
   event.client.set(...ipWords(address));
   event.clientPort = sourcePort;

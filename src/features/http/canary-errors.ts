@@ -1,4 +1,5 @@
 import type { FlowEvent } from '../../connections/flow-event.ts';
+import type { TableClock } from '../../connections/table-clock.ts';
 import type { BackendResults } from '../../core/backend-results.ts';
 import { AddressMap } from '../../core/net/address-map.ts';
 import { parseIp } from '../../core/net/ip.ts';
@@ -28,6 +29,7 @@ export interface CanaryErrorsDeps {
   readonly known: Pick<AssignmentCache, 'services'>;
   readonly view: Pick<EndpointIndex, 'ofService'>;
   readonly proxies: Pick<LocalProxies, 'forEach' | 'started'>;
+  readonly tableClock: Pick<TableClock, 'toEpochMs'>;
   /** Visits the answered connections, including those that have just ended. */
   readonly listConnections: (visit: (flow: FlowEvent) => void) => Promise<void>;
 }
@@ -101,7 +103,7 @@ export class CanaryErrors {
   }
 
   async #count(failures: Failure[], services: readonly ServiceAssignment[]): Promise<void> {
-    const { view, listConnections } = this.#deps;
+    const { view, tableClock, listConnections } = this.#deps;
     const byVip = new AddressMap<{ id: string; vip: string; tasks: AddressMap<string> }>();
     for (const { id, http } of services) {
       const tasks = new AddressMap<string>();
@@ -114,7 +116,8 @@ export class CanaryErrors {
       const service = open && byVip.find(flow.vip);
       const taskId = service?.tasks.find(flow.server);
       if (open === undefined || service === undefined || taskId === undefined) return;
-      const at = open.findIndex((one) => one.vip === service.vip && isDuring(flow.startMs, one));
+      const startMs = tableClock.toEpochMs(flow.startMs);
+      const at = open.findIndex((one) => one.vip === service.vip && isDuring(startMs, one));
       if (at < 0) return;
       open.splice(at, 1);
       const counts = this.#counts.get(service.id);

@@ -19,6 +19,7 @@ export const HTTP: Feature<HttpApi> = {
     const counters = new RouteCounters(deps);
     const errors = new CanaryErrors({
       ...deps,
+      tableClock: dataPlane.flows.clock,
       listConnections: (visit) => dataPlane.flows.listRecent(visit),
     });
     const wake = (): void => {

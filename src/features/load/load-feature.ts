@@ -18,6 +18,7 @@ export const LOAD: Feature<Node> = {
       results: node.features.use(HTTP).errors.addedTo(node.features.use(OUTLIERS)),
       directClients: node.features.use(PROXIES),
       connectionTable: () => dataPlane.flows.records,
+      tableClock: dataPlane.flows.clock,
       send: (report) => session.reportLoad(report),
     });
     return { api: node, defined: () => reporter.assignmentsChanged() };

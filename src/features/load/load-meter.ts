@@ -17,7 +17,7 @@ export interface LoadMeterDeps {
 
 /**
  * Measures by service and task ID the connections that this node has balanced, in a `period` of
- * epoch milliseconds that ends now. Reads the connection table, so the packet threads count nothing.
+ * the `TableClock` that ends now. Reads the connection table, so the packet threads count nothing.
  */
 export async function measureLoad(
   { view, known, connectionTable }: LoadMeterDeps,

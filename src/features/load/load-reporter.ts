@@ -1,3 +1,4 @@
+import type { TableClock } from '../../connections/table-clock.ts';
 import { abortable } from '../../core/abortable.ts';
 import type { BackendResults, ConnectionCounts } from '../../core/backend-results.ts';
 import { isInRanges } from '../../core/net/port-ranges.ts';
@@ -24,6 +25,7 @@ type CountsByTask = ReadonlyMap<string, ConnectionCounts>;
 
 export interface LoadReporterDeps extends LoadMeterDeps {
   readonly known: Pick<AssignmentCache, 'network' | 'service' | 'current'>;
+  readonly tableClock: TableClock;
   readonly waiting: WaitingClients;
   readonly results: BackendResults;
   readonly directClients: Pick<DirectClients, 'connectedAtMs'>;
@@ -108,7 +110,7 @@ export class LoadReporter {
     const awaited = new Set([...this.#awaited, ...waiting.counts().keys()]);
     this.#awaited.clear();
     const ids = services.map(({ id }) => id);
-    const period = { endMs: clock.epochMs(), lengthMs: nowMs - this.#measuredAtMs };
+    const period = { endMs: this.#deps.tableClock.nowMs(), lengthMs: nowMs - this.#measuredAtMs };
     const usages = await measureLoad(this.#deps, ids, period);
     const canaries = services.filter(({ balancing }) => balancing?.canary !== undefined);
     // The source changes its counters in place, so a comparison needs a deep copy.

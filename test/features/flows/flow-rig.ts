@@ -3,6 +3,7 @@
 import { Hono } from 'hono';
 import { CONNECTION_CAPACITY } from '../../../src/connections/connection-table.ts';
 import { FlowEvent, type FlowSource } from '../../../src/connections/flow-event.ts';
+import { TableClock } from '../../../src/connections/table-clock.ts';
 import { abortable } from '../../../src/core/abortable.ts';
 import type { Clock } from '../../../src/core/capabilities.ts';
 import type { RecordedFlow } from '../../../src/core/flow-record.ts';
@@ -160,6 +161,7 @@ export class RigNode {
     this.view = new EndpointIndex(`${name}-id`);
     this.flows = new Flows({
       clock: rig.clock,
+      tableClock: new TableClock({ ...rig.clock, nowMs: () => rig.epochMs }, 0),
       random: { next: RANDOM.next, bytes: (length) => new Uint8Array(length) },
       source: source ?? this.source,
       view: this.view,

@@ -33,6 +33,7 @@ test('each 5xx response counts once, for the task of its connection', async (t) 
   node.announce('shop', 'old', OLD);
   node.announce('shop', 'new', NEW);
   const errors = new CanaryErrors({
+    tableClock: { toEpochMs: (ms) => ms },
     scope: node.scope,
     known: node,
     view: node,

@@ -83,6 +83,7 @@ async function reports(
     },
     directClients: { connectedAtMs: () => directAtMs },
     connectionTable: () => tableOf(flows),
+    tableClock: { nowMs: () => NOW_MS },
     waiting: {
       counts: () => new Map(),
       watch: (listener: typeof onWaiting) => {
