@@ -232,7 +232,13 @@ export class SecurePeer {
     timestamp: Uint8Array,
     from: Endpoint,
   ): SecureEffect[] {
-    if (!isLater(timestamp, this.#lastTimestamp)) return dropped('replayed');
+    if (!isLater(timestamp, this.#lastTimestamp)) {
+      // The peer may have restarted with an earlier clock. A handshake from this side needs no
+      // timestamp of the peer. Traffic on a working session cancels it.
+      const atMs = this.#deps.clock.nowMs() + CROSSING_MS;
+      this.#newHandshakeAtMs = Math.min(this.#newHandshakeAtMs, atMs);
+      return dropped('replayed');
+    }
     this.#lastTimestamp = timestamp;
     const displaced = this.#unanswered === undefined ? [] : dropped('flood');
     this.#unanswered = { handshake, sender, from };

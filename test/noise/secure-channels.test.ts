@@ -258,6 +258,33 @@ test('handshake initiations stay valid when the clock of the sender stops or is 
   t.end();
 });
 
+test('a node that restarts with an earlier clock reaches a peer that has nothing to send', (t) => {
+  for (const order of ['slice', 'toReversed'] as const) {
+    const sim = new NoiseSim(2);
+    const [a, b] = sim.nodes[order]() as [SimNode, SimNode];
+    sim.run(10, () => sim.send(a, b));
+    for (const epochMs of [2_000, 1_000]) {
+      a.sessions.clear();
+      a.sending.clear();
+      a.channels = new SecureChannels({
+        identity: { crypto, staticKeys: a.keys, prologue: new Uint8Array() },
+        clock: { ...sim.clock, epochMs: () => epochMs },
+        random: seededRandom(epochMs),
+        timestampFloorMs: 0,
+      });
+      sim.introduce(a, [b]);
+      sim.run(10, () => sim.send(a, b));
+      let lost = 0;
+      sim.run(600, () => {
+        if (!sim.send(a, b)) lost += 1;
+      });
+      t.equal(lost, 0);
+    }
+    t.ok(b.drops.includes('replayed'));
+  }
+  t.end();
+});
+
 test('a removed peer is refused and loses its encryption sessions immediately', (t) => {
   const [sim, a, b] = connected();
   sim.introduce(b, []);

@@ -29,7 +29,7 @@ interface Session {
 export class SimNode {
   readonly id: string;
   readonly keys: KeyPair;
-  readonly channels: SecureChannels;
+  channels: SecureChannels;
   /** Reasons for the handshake messages that this node dropped, in order. */
   readonly drops: HandshakeDrop[] = [];
   /** All effects of this node's secure channels, in order. */
