@@ -218,7 +218,7 @@ export class ClusterEntry {
     return new LocalApiError(503, message, { cause });
   }
 
-  /** Reconnects after an expired certificate, a move of the managers, or a recovery. */
+  /** Reconnects with a certificate outside its dates, after a move of the managers, or a recovery. */
   async #joinAgain(
     member: ClusterMember,
     request: JoinClusterRequest,
@@ -227,15 +227,15 @@ export class ClusterEntry {
     const { node, certificate, recovery } = member;
     const { RemoteAddrs: managers } = request;
     if (node === undefined) return this.#requireNoCluster();
-    const isExpired = certificate.validity.notAfterMs <= SYSTEM_CLOCK.epochMs();
-    if (!isExpired) {
+    const { isValid } = certificate;
+    if (isValid) {
       if (node.leader.manager !== undefined) {
         if (!(await recovery.isManagedAt(managers))) return this.#requireNoCluster();
         if (!node.session.isOutdated) return; // The node has already reconnected to the recovered cluster.
       }
       await seekManagers(node, managers, () => node.session.isUnknown);
     }
-    if (isExpired || node.session.isUnknown) {
+    if (!isValid || node.session.isUnknown) {
       await this.#certifyAgain(member, request, digest);
       await seekManagers(node, managers);
     }
@@ -293,7 +293,7 @@ export class ClusterEntry {
       ...addressesAt(underlay),
       addressChoice: { device, mtuBytes, ...(wanted && { wanted }), ...flagsOf(this.#options) },
       gossipPort: this.#options.gossipPort,
-      generation: Date.now(),
+      generation: SYSTEM_CLOCK.epochMs(),
     };
     await this.#deps.files.identity.write(identity);
     try {

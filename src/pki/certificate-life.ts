@@ -20,11 +20,16 @@ const BACKDATE_MIN_MS = HOUR_MS;
  */
 const LIFE_PER_BACKDATE = 10;
 
-/** Earliest and latest renewal time, as fractions of the certificate's lifetime. */
-const RENEWAL_FROM = 0.5;
-const RENEWAL_TO = 0.8;
+/**
+ * Earliest and latest renewal time, as fractions of the certificate's lifetime. The rest is the time
+ * for which a host can be switched off.
+ */
+const RENEWAL_FROM = 0.1;
+const RENEWAL_TO = 0.2;
+/** Fraction of the lifetime by which the agents of every release have renewed. */
+const RENEWAL_DEADLINE = 0.8;
 /** Minimum interval between renewals, even if the host's clock makes new certificates look old. */
-const RENEWAL_PAUSE_MS = 5 * MINUTE_MS;
+export const RENEWAL_PAUSE_MS: number = 5 * MINUTE_MS;
 
 /** Delay after the first failed renewal. Each further one doubles it (swarmkit `ca/renewer.go`). */
 const RETRY_BASE_MS = 5_000;
@@ -51,29 +56,24 @@ export function validityFrom(nowMs: number, lifeMs: number): Validity {
   };
 }
 
-/**
- * Returns the time at which a node renews its certificate: at a random 50 to 80 % of the lifetime.
- * The randomness keeps nodes that joined together from renewing together. The lifetime counts from
- * issuance. swarmkit counts from the backdated start instead, and so renews a one-hour certificate
- * immediately.
- *
- * @param requestedAtMs - Time at which this process requested the current certificate, if it did.
- *   The renewal is at least 5 minutes later.
- * @returns milliseconds since the Unix epoch; a past time means that the renewal is due
- */
-export function renewalAtMs(
-  validity: Validity,
-  random: Random,
-  requestedAtMs: number = -Infinity,
-): number {
-  const share = RENEWAL_FROM + (RENEWAL_TO - RENEWAL_FROM) * random.next();
-  const atMs = issuedAtMs(validity) + lifeMs(validity) * share;
-  return Math.max(atMs, requestedAtMs + RENEWAL_PAUSE_MS);
+export function isValidAt({ notBeforeMs, notAfterMs }: Validity, epochMs: number): boolean {
+  return notBeforeMs <= epochMs && epochMs < notAfterMs;
 }
 
-/** Returns the latest time that {@link renewalAtMs} plans for the renewal of a certificate. */
+/**
+ * Returns the time until a node renews its certificate: at a random 10 to 20 % of the lifetime,
+ * which counts from issuance. The randomness keeps nodes that joined together from renewing
+ * together. A certificate that is not valid yet is due, because a wrong clock may have dated it.
+ */
+export function renewalDelayMs(validity: Validity, random: Random, epochMs: number): number {
+  if (!isValidAt(validity, epochMs)) return 0;
+  const share = RENEWAL_FROM + (RENEWAL_TO - RENEWAL_FROM) * random.next();
+  return Math.max(0, issuedAtMs(validity) + lifeMs(validity) * share - epochMs);
+}
+
+/** Returns the time from which the renewal of a certificate is overdue. */
 export function latestRenewalAtMs(validity: Validity): number {
-  return issuedAtMs(validity) + lifeMs(validity) * RENEWAL_TO;
+  return issuedAtMs(validity) + lifeMs(validity) * RENEWAL_DEADLINE;
 }
 
 /**

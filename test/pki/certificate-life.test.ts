@@ -2,7 +2,7 @@ import { test } from 'tap';
 import type { Random } from '../../src/core/capabilities.ts';
 import {
   certificateLifeMs,
-  renewalAtMs,
+  renewalDelayMs,
   renewalRetryMs,
   validityFrom,
 } from '../../src/pki/certificate-life.ts';
@@ -42,30 +42,23 @@ test('a certificate is backdated by a tenth of its lifetime, between one hour an
     const validity = validityFrom(NOW_MS, lifeMs);
     const behindMs = NOW_MS - validity.notBeforeMs;
     t.ok(
-      renewalAtMs(validity, MOST) + behindMs < validity.notAfterMs,
+      NOW_MS + renewalDelayMs(validity, MOST, NOW_MS - behindMs) < validity.notAfterMs,
       'the slowest clock renews in time',
     );
   }
   t.end();
 });
 
-test('a certificate is renewed after 50 to 80 % of its lifetime, counted from issuance', (t) => {
+test('a certificate is renewed after 10 to 20 % of its lifetime, counted from issuance', (t) => {
   for (const lifeMs of [HOUR_MS, 2 * HOUR_MS, DAY_MS, 90 * DAY_MS]) {
     const validity = validityFrom(NOW_MS, lifeMs);
-    t.equal(renewalAtMs(validity, LEAST), NOW_MS + lifeMs / 2);
-    t.equal(Math.round(renewalAtMs(validity, MOST)), NOW_MS + lifeMs * 0.8);
-    t.equal(renewalAtMs(validity, LEAST, NOW_MS), NOW_MS + lifeMs / 2, 'just requested');
+    t.equal(renewalDelayMs(validity, LEAST, NOW_MS), lifeMs / 10);
+    t.equal(Math.round(renewalDelayMs(validity, MOST, NOW_MS)), lifeMs / 5);
+    t.equal(renewalDelayMs(validity, MOST, NOW_MS + lifeMs / 2), 0, 'overdue');
+    t.equal(renewalDelayMs(validity, MOST, validity.notBeforeMs - 1), 0, 'not valid yet');
   }
   const foreign = { notBeforeMs: NOW_MS, notAfterMs: NOW_MS + 10 * MINUTE_MS };
-  t.equal(renewalAtMs(foreign, LEAST), NOW_MS + 5 * MINUTE_MS, 'not backdated');
-  t.end();
-});
-
-test('a host whose clock runs ahead renews its certificate at most every 5 minutes', (t) => {
-  const requestedAtMs = NOW_MS + 55 * MINUTE_MS; // Only this host's clock is fast.
-  const validity = validityFrom(NOW_MS, HOUR_MS);
-  t.ok(renewalAtMs(validity, MOST) < requestedAtMs);
-  t.equal(renewalAtMs(validity, MOST, requestedAtMs), requestedAtMs + 5 * MINUTE_MS);
+  t.equal(renewalDelayMs(foreign, LEAST, NOW_MS), MINUTE_MS, 'not backdated');
   t.end();
 });
 

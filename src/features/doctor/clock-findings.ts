@@ -90,8 +90,12 @@ function certificateFindings(
   const endMs = validity?.notAfterMs ?? seenEndMs;
   const end = new Date(endMs ?? Number.NaN).toJSON();
   if (endMs === undefined) return [];
-  if (endMs < nowMs) {
-    const text = `The certificate of ${node.name} expired at ${end}, so ${node.name} must join again with the printed command.`;
+  const isEarly = validity !== undefined && nowMs < validity.notBeforeMs;
+  if (isEarly || endMs < nowMs) {
+    const fault = isEarly
+      ? `is not valid before ${new Date(validity.notBeforeMs).toJSON()}`
+      : `expired at ${end}`;
+    const text = `The certificate of ${node.name} ${fault}, so ${node.name} must join again with the printed command.`;
     const [command, runOn] = ['weft join-token worker', [managerOf(nodes)]];
     return [
       { severity: 'fault', code: 'certificate-expired', nodes: [node], text, command, runOn },

@@ -60,7 +60,7 @@ export async function explainDates(
   for (const { validFromDate, validToDate } of certificates) {
     if (now < validFromDate) {
       const behind = shortDuration(validFromDate.getTime() - now.getTime());
-      return `${start}, and the manager's certificate is valid from ${validFromDate.toISOString()}. This clock is more than ${behind} behind the manager's: set the clock`;
+      return `${start}, and the manager's certificate is valid from ${validFromDate.toISOString()}. This clock is more than ${behind} behind the manager's: set the clock that is wrong. If both are right, and the manager does not renew its certificate, run "weft join" on it`;
     }
     if (now > validToDate) {
       return `${start}, and the manager's certificate has expired at ${validToDate.toISOString()}. If this clock is ahead, set the clock`;

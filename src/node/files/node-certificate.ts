@@ -4,7 +4,13 @@ import type { Serial } from '../../core/serial.ts';
 import { issuerOf, newCertificateRequest } from '../../io/pki/node-key.ts';
 import { readCertificates } from '../../io/pki/pem.ts';
 import type { TlsIdentity, TlsIdentityFile } from '../../io/pki/tls-identity.ts';
-import { renewalAtMs, renewalRetryMs, type Validity } from '../../pki/certificate-life.ts';
+import {
+  isValidAt,
+  RENEWAL_PAUSE_MS,
+  renewalDelayMs,
+  renewalRetryMs,
+  type Validity,
+} from '../../pki/certificate-life.ts';
 import { identityOf, type NodeIdentity } from '../../pki/node-identity.ts';
 import type {
   CertificateAssignment,
@@ -12,6 +18,9 @@ import type {
   CertificateResponse,
   NodeTls,
 } from '../../protocol/session-protocol.ts';
+
+/** Interval between checks whether a step of the wall clock has made the certificate invalid. */
+const DATE_CHECK_MS = 10_000;
 
 export interface NodeCertificateDeps {
   readonly scope: Scope;
@@ -31,6 +40,7 @@ export class NodeCertificate {
   /** Parts of `#identity`. Parsing takes milliseconds, and each status and assignment needs them. */
   #parsed: { owner?: NodeIdentity; description?: NodeTls; validity?: Validity } = {};
   #cancel = (): void => {};
+  /** Time of the last request for a certificate, on the monotonic clock. */
   #requestedAtMs = -Infinity;
   #failures = 0;
   readonly #changes: Serial;
@@ -62,6 +72,11 @@ export class NodeCertificate {
     return this.#parsed.validity;
   }
 
+  /** False if the certificate has expired or is not valid yet, by this host's clock. */
+  get isValid(): boolean {
+    return isValidAt(this.validity, this.#deps.scope.clock.epochMs());
+  }
+
   /**
    * Renews this node's certificate in the background if the leader requires another role or issuer.
    * After a failed renewal, only a changed requirement skips the retry delay.
@@ -91,10 +106,11 @@ export class NodeCertificate {
   async #renew(): Promise<void> {
     const { log, clock, isClosed } = this.#deps.scope;
     if (isClosed) return;
-    this.#requestedAtMs = clock.epochMs();
+    this.#requestedAtMs = clock.nowMs();
     try {
       const { key, request } = await newCertificateRequest();
       const { certificate, trust } = await this.#deps.renew({ certificateRequest: request });
+      this.#requireNoWorse(validityOf({ certificate }));
       await this.#keep({ certificate, key, trust });
       this.#failures = 0;
       log.info({ notAfter: new Date(this.validity.notAfterMs) }, 'certificate renewed');
@@ -103,6 +119,15 @@ export class NodeCertificate {
       log.warn({ error: String(error) }, 'certificate cannot be renewed yet');
     }
     this.#planRenewal();
+  }
+
+  /** Keeps a leader with a wrong clock from replacing a valid certificate by a useless one. */
+  #requireNoWorse(next: Validity): void {
+    if (!this.isValid || isValidAt(next, this.#deps.scope.clock.epochMs())) return;
+    const [from, to] = [next.notBeforeMs, next.notAfterMs].map((ms) => new Date(ms).toISOString());
+    throw new Error(
+      `Cannot use a certificate for ${from} to ${to}: expected one that is valid now. Compare the clocks of this host and the leader`,
+    );
   }
 
   async #keep(identity: TlsIdentity): Promise<void> {
@@ -115,13 +140,24 @@ export class NodeCertificate {
   #planRenewal(): void {
     this.#cancel();
     const { scope, random } = this.#deps;
-    const nowMs = scope.clock.epochMs();
-    const atMs =
-      this.#failures === 0
-        ? renewalAtMs(this.validity, random, this.#requestedAtMs)
-        : nowMs + renewalRetryMs(this.#failures, this.validity, random);
-    const waitMs = Math.max(0, atMs - nowMs);
-    this.#cancel = scope.after(waitMs, () => this.#enqueue(() => this.#renew()));
+    const nowMs = scope.clock.nowMs();
+    if (this.#failures > 0) {
+      this.#renewAt(nowMs + renewalRetryMs(this.#failures, this.validity, random));
+      return;
+    }
+    const delayMs = renewalDelayMs(this.validity, random, scope.clock.epochMs());
+    this.#renewAt(Math.max(nowMs + delayMs, this.#requestedAtMs + RENEWAL_PAUSE_MS));
+  }
+
+  /** Renews at a time of the monotonic clock, or as soon as the certificate becomes invalid. */
+  #renewAt(atMs: number): void {
+    const { scope } = this.#deps;
+    const wasValid = this.isValid;
+    const checkAtMs = Math.min(atMs, scope.clock.nowMs() + DATE_CHECK_MS);
+    this.#cancel = scope.at(checkAtMs, () => {
+      if (checkAtMs === atMs || (wasValid && !this.isValid)) this.#enqueue(() => this.#renew());
+      else this.#renewAt(atMs);
+    });
   }
 
   #enqueue(step: () => Promise<void>): void {
@@ -143,7 +179,7 @@ function descriptionOf(identity: TlsIdentity): NodeTls {
   return { trustRoot: identity.trust, issuerSubject: subject, issuerPublicKey: publicKey };
 }
 
-function validityOf(identity: TlsIdentity): Validity {
+function validityOf(identity: Pick<TlsIdentity, 'certificate'>): Validity {
   const [certificate] = readCertificates(identity.certificate);
   return {
     notBeforeMs: certificate?.validFromDate.getTime() ?? 0,

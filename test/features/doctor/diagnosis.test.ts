@@ -275,6 +275,17 @@ const CASES: readonly (readonly [string, number, Deviations, ...string[]])[] = [
     'certificate-expired host3: expired at 2025-12-31',
   ],
   [
+    'a certificate from the future',
+    2,
+    {
+      member: (host) =>
+        host === 2 && {
+          certificate: { notBeforeMs: NOW_MS + DAY_MS, notAfterMs: NOW_MS + 90 * DAY_MS },
+        },
+    },
+    'certificate-expired host2: is not valid before',
+  ],
+  [
     'an overdue renewal',
     2,
     {

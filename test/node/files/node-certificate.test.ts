@@ -40,6 +40,8 @@ class Lab {
   authority = present;
   role: NodeIdentity['role'] = 'worker';
   isReachable = true;
+  /** Lead of the leader's clock. */
+  leadMs = 0;
   readonly path: string;
   readonly certificate: NodeCertificate;
 
@@ -61,7 +63,7 @@ class Lab {
           this.told.add('asked');
           if (!this.isReachable) throw new Error('no manager answers');
           const identity = { ...WORKER, role: this.role };
-          const validity = validityFrom(this.time.epochMs(), HOUR_MS);
+          const validity = validityFrom(this.time.epochMs() + this.leadMs, HOUR_MS);
           return {
             certificate: await this.authority.issue(certificateRequest, identity, validity),
             trust: this.authority.root.certificate,
@@ -101,7 +103,7 @@ class Lab {
 const FAILED = 'certificate cannot be renewed yet';
 const RENEWED = ['asked', 'changed', 'certificate renewed'];
 
-test('a node certificate is renewed with a new key in the second half of its lifetime', async (t) => {
+test('a node certificate is renewed with a new key after a tenth of its lifetime', async (t) => {
   const lab = await Lab.start(t);
   const { identity, owner, description } = lab.certificate;
   t.same(owner, WORKER);
@@ -109,7 +111,7 @@ test('a node certificate is renewed with a new key in the second half of its lif
     trustRoot: present.root.certificate,
     issuerPublicKey: present.publicKey,
   });
-  await lab.time.advance(HOUR_MS / 2 - 10 * SECOND_MS);
+  await lab.time.advance(HOUR_MS / 10 - 10 * SECOND_MS);
   t.same(lab.told.all, []);
   await lab.time.advance(20 * SECOND_MS);
   t.same(await lab.until('certificate renewed'), RENEWED);
@@ -122,12 +124,12 @@ test('each renewal plans the next, and a success resets the backoff', async (t) 
   for (const round of [1, 2, 3]) {
     lab.isReachable = false;
     const { notAfterMs } = lab.certificate.validity;
-    await lab.time.advance(HOUR_MS / 2);
+    await lab.time.advance(HOUR_MS / 10);
     t.same(await lab.until(FAILED), ['asked', FAILED], `round ${round}`);
     lab.isReachable = true;
     await lab.time.advance(5 * SECOND_MS);
     t.same(await lab.until('certificate renewed'), RENEWED);
-    t.equal(lab.certificate.validity.notAfterMs - notAfterMs, HOUR_MS / 2 + 5 * SECOND_MS);
+    t.equal(lab.certificate.validity.notAfterMs - notAfterMs, HOUR_MS / 10 + 5 * SECOND_MS);
     t.same(await new TlsIdentityFile(lab.path).read(), lab.certificate.identity);
   }
 });
@@ -136,7 +138,7 @@ test('a certificate from a new join is renewed by its own lifetime', async (t) =
   const lab = await Lab.start(t);
   const validity = validityFrom(lab.time.epochMs(), HOUR_MS / 2);
   await lab.certificate.replace(await present.identify(WORKER, validity));
-  await lab.time.advance(HOUR_MS / 4);
+  await lab.time.advance(HOUR_MS / 20);
   t.same(await lab.until('certificate renewed'), ['changed', ...RENEWED]);
 });
 
@@ -209,4 +211,39 @@ test('a node requests no more certificate renewals after close()', async (t) => 
   await lab.time.advance(HOUR_MS);
   await lab.scope.close();
   t.same(lab.told.all, []);
+});
+
+test('a certificate is renewed whenever a step of the clock makes it invalid', async (t) => {
+  const lab = await Lab.start(t);
+  for (const hours of [9_000, -9_000, -5, 5]) {
+    lab.time.setClock(hours * HOUR_MS);
+    await lab.time.advance(10 * SECOND_MS);
+    t.same(await lab.until('certificate renewed'), RENEWED);
+    t.ok(lab.certificate.isValid);
+  }
+});
+
+test('a leader with a wrong clock does not replace a valid certificate', async (t) => {
+  for (const hours of [9_000, -9_000]) {
+    const lab = await Lab.start(t);
+    const { identity } = lab.certificate;
+    lab.leadMs = hours * HOUR_MS;
+    await lab.time.advance(HOUR_MS / 10);
+    t.same(await lab.until(FAILED), ['asked', FAILED]);
+    t.equal(lab.certificate.identity, identity);
+  }
+});
+
+test('a host whose clock runs ahead renews its certificate at most every 5 minutes', async (t) => {
+  const lab = await Lab.start(t);
+  lab.leadMs = -HOUR_MS / 2;
+  await lab.time.advance(HOUR_MS / 10);
+  await lab.until('certificate renewed');
+  const { notAfterMs } = lab.certificate.validity;
+  await lab.time.advance(299 * SECOND_MS);
+  lab.certificate.expect({ ...assignment(present), trust: next.root.certificate });
+  t.same(await lab.until('changed'), ['changed'], 'no renewal precedes this change');
+  await lab.time.advance(SECOND_MS);
+  await lab.until('certificate renewed');
+  t.equal(lab.certificate.validity.notAfterMs - notAfterMs, 300 * SECOND_MS);
 });
