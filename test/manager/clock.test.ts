@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import { credibleFailure, nextFailure } from '../../src/manager/parts/http/acme-schedule.ts';
 import { change, cluster } from '../support/manager/manager-cluster.ts';
 import { type ManagerLab, serviceSpec } from '../support/manager/manager-lab.ts';
 
@@ -37,4 +38,30 @@ test('setting the clock back does not delay a rolling update, between tasks or a
   lab.time.setClock(-HOUR_MS);
   await lab.time.advance(60_000);
   t.match((await lab.get('/services/web')).body.UpdateStatus, { State: 'completed' });
+});
+
+test('restarts under a clock that was ahead leave the restart window', async (t) => {
+  const { lab, agents } = await cluster(t, 1);
+  await lab.post('/services/create', serviceSpec('web', 1));
+  const RestartPolicy = { MaxAttempts: 1, Window: 60 * S };
+  await change(lab, 'web', {
+    TaskTemplate: { ContainerSpec: { Command: ['new'] }, RestartPolicy },
+  });
+  await lab.time.advance(100_000);
+  for (const stepMs of [HOUR_MS, -HOUR_MS, 0]) {
+    lab.time.setClock(stepMs);
+    const [task] = await lab.liveTasks('web');
+    await agents[0]!.reportState(task.ID, 'failed');
+    await lab.time.advance(100_000);
+    t.match(await lab.liveTasks('web'), { length: 1, 0: { Status: { State: 'running' } } });
+  }
+});
+
+test('an ACME failure under a clock that was ahead holds up no later attempt', async (t) => {
+  const problem = { type: 'connection', detail: '', outcome: 'invalid' } as const;
+  const aheadMs = 9_000 * HOUR_MS;
+  const ahead = nextFailure(undefined, problem, 'host', aheadMs);
+  t.equal(credibleFailure(ahead, aheadMs), ahead);
+  t.equal(credibleFailure(ahead, 0), undefined);
+  t.same(nextFailure(ahead, problem, 'host', 0), nextFailure(undefined, problem, 'host', 0));
 });

@@ -7,6 +7,7 @@ import { FileError, ignoreMissing } from '../../io/file-error.ts';
 import { readBackupLines } from '../../io/store/backup-format.ts';
 import { parseBackupName } from '../../io/store/rotating-backups.ts';
 import { StateKeyFile } from '../../io/store/state-key.ts';
+import { SYSTEM_CLOCK } from '../../io/system.ts';
 import { SavedValue, VersionedFile } from '../../io/versioned-file.ts';
 import { type RecoveredSide, recoveredSideSchema } from '../../protocol/recovery.ts';
 
@@ -123,13 +124,16 @@ export class ManagerFiles {
 
   async newestBackup(): Promise<{ readonly path: string; readonly atMs: number } | undefined> {
     const names = await readdir(this.backupDirectory).catch(() => []);
-    const [newest] = names
+    const backups = names
       .flatMap((name) => {
         const parsed = parseBackupName(name);
         return parsed === undefined ? [] : [{ path: `${this.backupDirectory}/${name}`, ...parsed }];
       })
       .sort((a, b) => b.atMs - a.atMs || b.revision - a.revision);
-    return newest;
+    // A date in the future is wrong, or this clock is. The revision then decides.
+    const nowMs = SYSTEM_CLOCK.epochMs();
+    const past = backups.find(({ atMs }) => atMs <= nowMs);
+    return backups.find((one) => one === past || one.revision > (past?.revision ?? -1));
   }
 
   /** Moves the files of the state to a new subdirectory, and returns its path. */

@@ -59,7 +59,9 @@ export function decideRestart(
   const attemptsMax = policy.MaxAttempts ?? 0; // 0 means unlimited restarts.
   const windowMs = millisecondsOf(policy.Window ?? 0); // With no window, every restart counts.
   const since = windowMs === 0 ? Number.NEGATIVE_INFINITY : nowMs - windowMs;
-  const recent = task.restartsAtMs.filter((atMs) => atMs > since);
+  const recent = task.restartsAtMs.filter(
+    (atMs) => atMs > since && (windowMs === 0 || atMs < nowMs + windowMs),
+  );
   if (attemptsMax > 0 && recent.length >= attemptsMax) return { kind: 'give-up' };
   return {
     kind: 'restart',

@@ -36,6 +36,7 @@ export function awaitsSuccessor(plan: Planning, task: TaskRecord, successor: Tas
   const { state, err } = successor.status;
   const untilMs = successor.createdAtMs + SUCCESSOR_WAIT_MS;
   const isStarting = !isFinished(state) && err === undefined && untilMs > plan.pass.nowMs;
+  if (successor.createdAtMs > plan.pass.nowMs + SUCCESSOR_WAIT_MS) return false; // The clock was set back.
   if (!isStarting || !runsOnDrainedNode(plan, task)) return false;
   plan.pass.wakeAt(untilMs);
   return true;

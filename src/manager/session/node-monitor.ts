@@ -4,6 +4,7 @@ import { graceTimesOf } from '../../core/options/cluster-labels.ts';
 import type { Loop } from '../../core/scope.ts';
 import { ABSENCES, absenceCauseOf } from '../objects/node-absence.ts';
 import { HEARTBEAT_FAILURE, setNodeState } from '../objects/nodes.ts';
+import { RETURN_TIMEOUT_MS } from '../objects/recover-cluster.ts';
 import { heartbeatMsOf } from '../state/cluster.ts';
 import type { ManagerContext } from '../state/manager-context.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
@@ -52,7 +53,8 @@ export class NodeMonitor {
     const { state, clock } = this.#context;
     for (const node of state.all('nodes')) {
       if (node.state === 'down') continue;
-      const extraMs = Math.max(0, (node.awaited?.untilMs ?? 0) - clock.epochMs());
+      const leftMs = (node.awaited?.untilMs ?? 0) - clock.epochMs();
+      const extraMs = Math.max(0, Math.min(leftMs, RETURN_TIMEOUT_MS));
       const facts = { cause: absenceCauseOf(node), isUnknown: node.state === 'unknown' };
       this.liveness.expect(node.id, clock.nowMs() + extraMs, facts);
     }

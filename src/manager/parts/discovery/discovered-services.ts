@@ -104,7 +104,7 @@ function keepEmpty(
     return;
   }
   pass.wakeAt(dueAtMs);
-  if (emptySinceMs === undefined) {
+  if (emptySinceMs === undefined || emptySinceMs > nowMs) {
     draft.save('services', { ...service, labelled: { emptySinceMs: nowMs } });
   }
 }

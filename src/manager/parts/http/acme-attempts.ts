@@ -12,6 +12,7 @@ import {
   type AcmeSettings,
   affectsAccount,
   certificateAt,
+  credibleFailure,
   nextFailure,
   renewalAtMs,
 } from './acme-schedule.ts';
@@ -152,7 +153,9 @@ export class AcmeAttempts {
     const account = draft.find('acme-accounts', this.#settings.directory);
     if (account === undefined) return;
     const { failure, ...record } = account;
-    const isOver = failure !== undefined && failure.retryAtMs <= this.#term.clock.epochMs();
+    const nowMs = this.#term.clock.epochMs();
+    const { retryAtMs = 0 } = credibleFailure(failure, nowMs) ?? {};
+    const isOver = failure !== undefined && retryAtMs <= nowMs;
     if (isOver) draft.save('acme-accounts', record);
   }
 

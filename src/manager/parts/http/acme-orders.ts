@@ -8,6 +8,7 @@ import {
   type AcmeSettings,
   acmeSettingsOf,
   certificateAt,
+  credibleFailure,
   dueAtMs,
   keptUntilMs,
 } from './acme-schedule.ts';
@@ -88,7 +89,8 @@ export class AcmeOrders {
     const account = state.find('acme-accounts', settings.directory);
     const planned = hosts.map((host) => {
       const record = certificateAt(state, host, settings.directory);
-      return { record, atMs: Math.max(dueAtMs(record), record.failure?.retryAtMs ?? 0) };
+      const { retryAtMs = 0 } = credibleFailure(record.failure, nowMs) ?? {};
+      return { record, atMs: Math.max(dueAtMs(record), retryAtMs) };
     });
     const due = planned.filter(({ atMs }) => atMs <= nowMs).map(({ record }) => record);
     const laterAtMs = earliestAfter(
@@ -96,7 +98,8 @@ export class AcmeOrders {
       planned.map(({ atMs }) => atMs),
     );
     if (due.length === 0) this.#answersSinceMs = undefined;
-    const { registered, failure } = account ?? {};
+    const registered = account?.registered;
+    const failure = credibleFailure(account?.failure, nowMs);
     if (failure !== undefined && failure.retryAtMs > nowMs) return failure.retryAtMs;
     if (account === undefined || registered === undefined || registered.email !== settings.email) {
       const isNeeded = due.length > 0 || registered !== undefined;

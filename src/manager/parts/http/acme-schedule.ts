@@ -71,12 +71,21 @@ export function affectsAccount(problem: AcmeProblem, host: string): boolean {
   return !text.includes(host.split('.').slice(-2).join('.')) && !text.includes('exact set');
 }
 
+/** Ignores a failure whose delay is impossibly long, because a clock that was ahead has dated it. */
+export function credibleFailure(
+  failure: AcmeFailure | undefined,
+  nowMs: number,
+): AcmeFailure | undefined {
+  return failure && failure.retryAtMs <= nowMs + RETRY_AFTER_MS_MAX + HOUR_MS ? failure : undefined;
+}
+
 export function nextFailure(
-  before: AcmeFailure | undefined,
+  stored: AcmeFailure | undefined,
   { type, detail, outcome, retryAfterMs }: AcmeProblem,
   holder: keyof typeof RETRY_MS_MAX,
   nowMs: number,
 ): AcmeFailure {
+  const before = credibleFailure(stored, nowMs);
   // Orders that run together meet the same fault of the account.
   const isSameRound = before !== undefined && before.retryAtMs > nowMs;
   const count = (before?.count ?? 0) + Number(!isSameRound);
