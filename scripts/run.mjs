@@ -76,6 +76,7 @@ async function check(projects, linted) {
     ['test/layers.test.ts'],
     ['test/comments.test.ts'],
     ['test/chance.test.ts'],
+    ['test/wall-clock.test.ts'],
     ['scripts/check-selection.mjs'],
   ];
   const results = await Promise.all(commands.map(capture));

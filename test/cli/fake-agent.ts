@@ -177,6 +177,7 @@ export async function weft(
       return options.answer ?? '';
     },
     epochMs: () => options.clock?.epochMs() ?? NOW_MS,
+    nowMs: () => options.clock?.epochMs() ?? 0,
     sleep: async (ms) => {
       sleeps += 1;
       if (sleeps === options.interruptAt) interrupt?.();

@@ -40,6 +40,8 @@ export interface ProcessTerminal {
   readLine(prompt: string): Promise<string>;
   /** Returns the wall-clock time in milliseconds since the Unix epoch. */
   epochMs(): number;
+  /** Returns the monotonic time in milliseconds. */
+  nowMs(): number;
   /** Sleeps for `ms`, or until `signal` is aborted. */
   sleep(ms: number, signal: AbortSignal): Promise<void>;
   /** Time for which a task must run to count as stable outside an update, if not the usual 5 s. */
@@ -126,6 +128,7 @@ export function processTerminal(
       return value;
     },
     epochMs: Date.now,
+    nowMs: () => performance.now(),
     sleep: (ms, signal) => delay(ms, undefined, { signal }).catch(() => {}),
     onInterrupt: (listener) => {
       process.on('SIGINT', listener);

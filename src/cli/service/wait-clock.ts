@@ -41,12 +41,12 @@ export class WaitClock {
     this.limitMs = timeoutNs === 0 ? Infinity : timeoutNs && timeoutNs / NANOSECONDS_PER_MS;
     this.#terminal = terminal;
     this.#interrupt = interrupt;
-    this.#lastPauseAtMs = terminal.epochMs();
+    this.#lastPauseAtMs = terminal.nowMs();
   }
 
-  /** The wall clock also counts the time of the requests, but may be set back. */
+  /** Time of the pauses and of the requests between them. */
   get elapsedMs(): number {
-    return this.#pausedMs + Math.max(0, this.#terminal.epochMs() - this.#lastPauseAtMs);
+    return this.#pausedMs + this.#terminal.nowMs() - this.#lastPauseAtMs;
   }
 
   get isLate(): boolean {
@@ -61,7 +61,7 @@ export class WaitClock {
   async pause(ms: number = POLL_MS): Promise<boolean> {
     this.#sleep ??= this.#terminal.sleep(ms, this.#interrupt).then(() => {
       this.#pausedMs = Math.max(this.#pausedMs + ms, this.elapsedMs);
-      this.#lastPauseAtMs = this.#terminal.epochMs();
+      this.#lastPauseAtMs = this.#terminal.nowMs();
       this.#sleep = undefined;
     });
     await this.#sleep;

@@ -378,7 +378,7 @@ export class ManagerHost {
       : [
           ...running.unknownNodeWarnings,
           ...nodeWarnings(running.manager.state),
-          ...certificateWarnings(running.manager.state, Date.now()),
+          ...certificateWarnings(running.manager.state, SYSTEM_CLOCK.epochMs()),
         ];
   }
 

@@ -70,6 +70,7 @@ function terminalOf(output: { stdout: string; stderr: string }, timeout: AbortSi
     readSecret: async () => '',
     readLine: async () => '',
     epochMs: Date.now,
+    nowMs: () => performance.now(),
     // Hundreds of tests create services. A command that runs as a process verifies for 5 s.
     verifyMs: 750,
     sleep: (ms, signal) =>
