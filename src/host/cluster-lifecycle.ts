@@ -146,7 +146,8 @@ export class ClusterLifecycle {
     const chosen = await findMemberUnderlay(this.#ip, known.identity, flagsOf(this.#options), {
       // A node starts without a manager, so its saved assignments decide.
       isTaken: async (address) => {
-        const { nodes = [], liveness } = (await this.#files.assignments.read()) ?? {};
+        const saved = await this.#files.assignments.read().catch(() => undefined); // The node reports it.
+        const { nodes = [], liveness } = saved ?? {};
         return nodes.some(
           ({ id, address: own }) =>
             own === address && id !== known.identity.nodeId && !liveness?.downNodeIds.includes(id),
@@ -164,7 +165,7 @@ export class ClusterLifecycle {
    * Restarts the node from its saved identity, forwarding first. With a missing or damaged identity
    * or certificate, the host stays outside, and {@link problems} explains why.
    *
-   * @throws {Error} if any other saved file is damaged, or a port is in use
+   * @throws {Error} if another indispensable file is damaged, or a port is in use
    */
   async resume(threads: readonly PacketThread[]): Promise<void> {
     this.#threads = threads;

@@ -1,3 +1,4 @@
+import type { Log } from '../core/capabilities.ts';
 import { newerFormat } from '../core/migration.ts';
 
 export type FileErrorDetail =
@@ -70,4 +71,15 @@ function describe(detail: FileErrorDetail): string {
 export function ignoreMissing(error: unknown): undefined {
   if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
   throw error;
+}
+
+export function isFileDamage(error: unknown): error is FileError {
+  return error instanceof FileError && error.detail.code === 'FILE_DAMAGED';
+}
+
+/** Warns of a damaged file that the caller can do without, and rethrows any other error. */
+export function tolerateDamage(log: Log, error: unknown): undefined {
+  if (!isFileDamage(error)) throw error;
+  log.warn({ error: error.message }, 'replacing a damaged file');
+  return undefined;
 }

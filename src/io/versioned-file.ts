@@ -48,15 +48,9 @@ export class VersionedFile<Value extends object> {
     const content = await readJsonFile(this.path, this.#format.advice);
     if (content === undefined) return undefined;
     const { value, found } = migrateFile(this.path, content, this.#format.migrations);
-    const parsed = this.#format.schema.safeParse(value);
-    if (!parsed.success) {
-      const [issue] = parsed.error.issues;
-      const reason = `${issue?.path.join('.')}: ${issue?.message}`;
-      const { advice } = this.#format;
-      throw new FileError({ code: 'FILE_DAMAGED', path: this.path, reason }, { advice });
-    }
-    if (found < this.#versionFor(parsed.data)) await this.keep(parsed.data);
-    return parsed.data;
+    const parsed = parseFile(this.path, value, this.#format);
+    if (found < this.#versionFor(parsed)) await this.keep(parsed);
+    return parsed;
   }
 
   /** Throws DISK_REFUSES if the disk is full or read-only. The old file then remains. */
@@ -98,6 +92,20 @@ export class VersionedFile<Value extends object> {
   #versionFor(value: Value): number {
     return this.#format.versionFor?.(value) ?? latestVersion(this.#format.migrations);
   }
+}
+
+type FileSchema<Value> = Pick<FileFormat<Value>, 'schema' | 'advice'>;
+
+function parseFile<Value>(
+  path: string,
+  value: unknown,
+  { schema, advice }: FileSchema<Value>,
+): Value {
+  const parsed = schema.safeParse(value);
+  if (parsed.success) return parsed.data;
+  const [issue] = parsed.error.issues;
+  const reason = `${issue?.path.join('.')}: ${issue?.message}`;
+  throw new FileError({ code: 'FILE_DAMAGED', path, reason }, { advice });
 }
 
 /** Throws FILE_NEWER if the format is too new, or FILE_DAMAGED if a migration step fails. */
@@ -144,8 +152,14 @@ export class SavedValue<Value> {
   }
 
   /** Returns undefined if the file does not exist. Throws FILE_DAMAGED or FILE_NEWER. */
-  async read(): Promise<unknown> {
-    return migrateFile(this.#path, await readJsonFile(this.#path), []).value;
+  async read(advice?: string): Promise<unknown> {
+    return migrateFile(this.#path, await readJsonFile(this.#path, advice), []).value;
+  }
+
+  /** Like {@link read}, but also throws FILE_DAMAGED for a value that does not fit the schema. */
+  async readAs<Saved>(format: FileSchema<Saved>): Promise<Saved | undefined> {
+    const value = await this.read(format.advice);
+    return value === undefined ? undefined : parseFile(this.#path, value, format);
   }
 
   /** Resolves when the current value is on the disk. */

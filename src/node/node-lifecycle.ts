@@ -1,5 +1,6 @@
 import type { Scope } from '../core/scope.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
+import { tolerateDamage } from '../io/file-error.ts';
 import { FdStore } from '../io/linux/fd-store.ts';
 import { canHaveIpv6 } from '../io/linux/netns.ts';
 import { LEGACY_GOSSIP_SETTINGS } from '../protocol/release-f6d55af-gossip.ts';
@@ -23,6 +24,8 @@ export class NodeLifecycle {
   readonly #assignments: NewestOnly<AssignmentSet>;
   /** Owner of the reconciler's checks of the fast path. */
   readonly #fastPathWatch: Scope;
+  /** Restoration that has waited for the leader's assignments. True if it has succeeded. */
+  #lateRestore: Promise<boolean> | undefined;
 
   private constructor(
     deps: NodeDeps,
@@ -54,7 +57,7 @@ export class NodeLifecycle {
    * to the leader yet.
    *
    * @param threads - Preloaded packet threads. Their number must match `options.packetThreads`.
-   * @throws {Error} if a port is in use or a file is damaged; all started parts then stop
+   * @throws {Error} if a port is in use or a file is unusable; all started parts then stop
    */
   static async start(
     deps: NodeDeps,
@@ -81,7 +84,7 @@ export class NodeLifecycle {
     const resources = { fdStore, known, transport, settings };
     started = new NodeLifecycle(deps, options, resources, features);
     try {
-      await started.#restore();
+      await started.#begin();
       return started;
     } catch (error) {
       await transport.fastPath.abandon();
@@ -92,12 +95,22 @@ export class NodeLifecycle {
 
   /** Queues assignments of the leader. They replace any that still wait. */
   assign(assignments: AssignmentSet): void {
-    this.#assignments.offer(assignments);
+    const { known, deps } = this.node;
+    if (known.isLost) {
+      known.isLost = false;
+      this.#lateRestore = this.#restoreLate(assignments).catch((error: Error) => {
+        deps.onFailure(error);
+        return false;
+      });
+    }
+    if (this.#lateRestore === undefined) this.#assignments.offer(assignments);
+    else void this.#lateRestore.then((isDone) => isDone && this.#assignments.offer(assignments));
   }
 
   /** Stops the node. Tasks keep running and keep their interfaces, for the next agent to adopt. */
   async close(): Promise<void> {
     try {
+      await this.#stopWaiting();
       await this.#handOver();
     } finally {
       await this.node.scope.close();
@@ -107,6 +120,8 @@ export class NodeLifecycle {
   /** Stops all tasks, and removes this host from the cluster's data plane. */
   async leave(): Promise<void> {
     const { node } = this;
+    await this.#stopWaiting();
+    if (node.known.isLost) await this.#restore(undefined); // Only adopted tasks can be stopped.
     await this.#handOver();
     await node.session.close();
     await node.tasks.removeAll();
@@ -126,24 +141,53 @@ export class NodeLifecycle {
     await removeFlowFiles(node.options.runDir);
   }
 
+  /** Lets a late restoration finish, or keeps it from beginning. */
+  async #stopWaiting(): Promise<void> {
+    if (this.node.known.isLost) await this.node.session.close();
+    await this.#lateRestore;
+  }
+
   async #handOver(): Promise<void> {
     for (const one of this.node.features.all) await one.handOver?.();
+  }
+
+  /**
+   * Restores the node, unless its assignments are lost. Without their networks and rules, it would
+   * end its tasks or expose them. It then leaves the host as it is, until the leader answers.
+   */
+  async #begin(): Promise<void> {
+    const { scope, gossip, transport, tasks, leader, known } = this.node;
+    await gossip.loadSaved();
+    await transport.site.loadSaved();
+    await tasks.loadSaved();
+    await leader.leases.loadSaved();
+    const cached = await known.read().catch((error: unknown) => {
+      known.isLost = true;
+      return tolerateDamage(scope.log, error);
+    });
+    known.isLost ||= cached === undefined && (await tasks.store.hasRecords());
+    if (known.isLost) scope.log.warn({}, 'the saved assignments are lost: waiting for a manager');
+    else await this.#restore(cached);
+  }
+
+  async #restoreLate({ gossipKeys: _, contents: __, ...given }: AssignmentSet): Promise<true> {
+    const { tasks, session } = this.node;
+    await this.#restore(given);
+    // The session's first report had no tasks or containers.
+    for (const status of tasks.executor.statuses()) session.taskChanged(status);
+    session.labelsChanged();
+    return true;
   }
 
   /**
    * Restores the saved state while packets queue in the kernel. The endpoints come before load
    * balancing and gossip, because tables without them would break the connections of running tasks.
    */
-  async #restore(): Promise<void> {
+  async #restore(cached: AssignmentSet | undefined): Promise<void> {
     const { node } = this;
     const { scope, gossip, tasks, ports, publishedPorts, fastPath } = node;
     const features = node.features.all;
-    await gossip.loadSaved();
-    await node.transport.site.loadSaved();
-    await tasks.loadSaved();
-    const cached = await node.known.read();
     if (cached !== undefined) await this.#define(cached);
-    await node.leader.leases.loadSaved();
     for (const one of features) await one.loadSaved?.();
     await Promise.all([
       tasks.executor.restore(),

@@ -37,6 +37,9 @@ import type { FastPath } from './underlay/fast-path.ts';
 import type { PathMonitor } from './underlay/path-monitor.ts';
 import type { UnderlayTransport } from './underlay/underlay.ts';
 
+const ASSIGNMENTS_LOST =
+  'This node has lost its saved assignments. Its tasks run, but get no new connections until a manager answers. If the managers have moved, run "weft join"';
+
 /** Resources that are opened before a node is constructed. The node closes them. */
 export interface NodeResources {
   readonly fdStore: FdStore;
@@ -162,6 +165,7 @@ export class Node {
   get problems(): string[] {
     const hasPorts = this.known.services.some((one) => ingressPortsOf(one).length > 0);
     return [
+      this.known.isLost ? ASSIGNMENTS_LOST : undefined,
       this.session.clock.warning,
       ...(hasPorts ? this.publishedPorts.closedInterfaces.map(closedInterfaceProblem) : []),
       this.ipv6Problem,

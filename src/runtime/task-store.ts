@@ -1,29 +1,40 @@
 import { mkdir, readdir, readFile, rm } from 'node:fs/promises';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import type { Log } from '../core/capabilities.ts';
 import { parseExactJson } from '../core/int64.ts';
 import { FileError } from '../io/file-error.ts';
 import { readBootId } from '../io/process.ts';
 import { writeAtomically } from '../io/replace-file.ts';
+import { SYSTEM_CLOCK } from '../io/system.ts';
 import { migrateFile, withVersion } from '../io/versioned-file.ts';
-import type { TaskRecord } from './task-steps.ts';
+import { assignedStatus, type TaskRecord } from './task-steps.ts';
 
 /** Content of a task's file. Older versions saved no boot ID. */
 type SavedTask = TaskRecord & { readonly bootId?: string };
 
+export interface TaskStoreDeps {
+  readonly log: Log;
+  /** Returns a task's assignment from another source, for the repair of a damaged record. */
+  readonly assigned?: (taskId: string) => TaskRecord['assignment'] | undefined;
+}
+
 /** Saves a node's tasks to disk, so that a restarted agent knows them without a manager. */
 export class TaskStore {
-  readonly #log: Log;
+  readonly #deps: TaskStoreDeps;
   readonly #directory: string;
 
   /** @param directory - Directory with one file per task. Two agents never share the directory. */
-  constructor(deps: { readonly log: Log }, directory: string) {
-    this.#log = deps.log;
+  constructor(deps: TaskStoreDeps, directory: string) {
+    this.#deps = deps;
     this.#directory = directory;
   }
 
+  async hasRecords(): Promise<boolean> {
+    return (await readdir(this.#directory).catch(() => [])).some((name) => name.endsWith('.json'));
+  }
+
   /**
-   * Loads all saved tasks from disk. Logs and skips a corrupt task file.
+   * Loads all saved tasks from disk. Rebuilds a damaged record, or skips it if its task is unknown.
    *
    * @throws {FileError} FILE_NEWER if a newer weft wrote a task file. Skipping that file would make
    *   the agent kill the task.
@@ -47,9 +58,21 @@ export class TaskStore {
       throw new Error('Cannot read a task record: expected an assignment and its status');
     } catch (error) {
       if (error instanceof FileError && error.detail.code === 'FILE_NEWER') throw error;
-      this.#log.error({ error, path }, 'skipping an unreadable task record');
+      return this.#rebuild(path, error);
+    }
+  }
+
+  /** Assumes a start, so that the runtime tells whether the task runs, and none runs twice. */
+  #rebuild(path: string, error: unknown): TaskRecord | undefined {
+    const { log, assigned } = this.#deps;
+    const assignment = assigned?.(basename(path, '.json'));
+    if (assignment === undefined) {
+      log.error({ error, path }, 'skipping an unreadable task record');
       return undefined;
     }
+    log.warn({ error, path }, 'replacing a damaged file');
+    const status = assignedStatus(assignment.id, SYSTEM_CLOCK.epochMs());
+    return { assignment, status: { ...status, state: 'starting', message: 'starting' } };
   }
 
   /**

@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs';
+import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { setImmediate } from 'node:timers/promises';
 import { test } from 'tap';
 import type { Feature } from '../../src/node/feature.ts';
@@ -108,4 +108,39 @@ test('a node confirms a revision only after all its steps and features', async (
   gate.resolve();
   await setImmediate();
   t.strictSame(node.revision.report(), { revision: 8 });
+});
+
+test('a node with damaged assignments restores nothing until the leader answers', async (t) => {
+  const calls: string[] = [];
+  const [host] = await localNodes(t, 1, {}, [spy('a', calls)]);
+  const assignments = host!.node.assignments!;
+  const restart = async (damaged?: string) => {
+    await host!.lifecycle.close();
+    if (damaged) writeFileSync(`${host!.directory}/state/${damaged}`, '');
+    calls.length = 0;
+    await host!.start();
+  };
+  for (const damaged of ['assignments.json', undefined]) {
+    await restart(damaged);
+    t.strictSame([calls, host!.node.dataPlane.isServing], [[], false]);
+    t.match(host!.node.problems, [/lost its saved assignments/]);
+  }
+  await host!.assign(assignments);
+  await host!.assign({ ...assignments, rulesRevision: 7 });
+  await eventually('applied', async () => host!.node.revision.report().revision === 7 || undefined);
+  t.strictSame(calls.slice(0, 4), ['a define', 'a defined', 'a loadSaved', 'a restore']);
+  t.strictSame(host!.node.problems, []);
+
+  await restart('gossip-keys.json');
+  t.ok(host!.node.dataPlane.isServing);
+  t.notOk(host!.node.peers.isStarted, 'lost keys do not mean plaintext');
+  await host!.assign(assignments);
+  t.ok(host!.node.peers.isStarted);
+
+  await t.rejects(restart('address-leases.json'), /it is empty; stop the containers/);
+  rmSync(`${host!.directory}/state/address-leases.json`);
+  await restart('assignments.json');
+  await host!.lifecycle.leave();
+  t.ok(calls.includes('a restore'), 'a leave finds what it must remove');
+  t.strictSame(host!.errors, []);
 });

@@ -77,6 +77,7 @@ export class CniAttachments {
   readonly #turns = new Map<string, Serial>();
   /** Checks the attachments periodically while there are any. */
   readonly #checks: Loop;
+  #isStarted = false;
 
   /** @param runDir - Directory for the saved attachments, which are useless after a reboot. */
   constructor(deps: CniAttachmentsDeps, runDir: string) {
@@ -107,6 +108,11 @@ export class CniAttachments {
     return this.#networkIds;
   }
 
+  /** False until the saved attachments are restored. A change would overwrite their file. */
+  get isStarted(): boolean {
+    return this.#isStarted;
+  }
+
   /** True once the node stops or leaves. Operations then fail. */
   get isClosed(): boolean {
     return this.#deps.scope.isClosed;
@@ -114,8 +120,10 @@ export class CniAttachments {
 
   /** @throws {FileError} if the file is damaged, or a newer weft wrote it */
   async loadSaved(): Promise<void> {
+    const advice =
+      'stop the containers of the CNI plugin, delete the file, and start the agent and those containers again';
     // The file needs no validation: only agents write it, atomically, and a reboot deletes it.
-    const saved = (await this.#file.read()) as SavedAttachments | undefined;
+    const saved = (await this.#file.read(advice)) as SavedAttachments | undefined;
     for (const record of saved?.attachments ?? []) this.#records.set(record.id, record);
     for (const id of saved?.networkIds ?? []) this.#networkIds.add(id);
   }
@@ -148,6 +156,7 @@ export class CniAttachments {
 
   /** Starts watching the restored attachments. Call this method once the node forwards packets. */
   start(): void {
+    this.#isStarted = true;
     this.#checks.wake();
   }
 

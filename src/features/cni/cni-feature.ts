@@ -31,10 +31,17 @@ export const CNI: Feature<CniAttachments> = {
       interfaceGone: (id) => attachments.interfaceGone(id),
       inNetnsOf: (id, work) => attachments.inNetns(id, work),
       leasedNetworks: () => attachments.networkIds,
-      labelled: () => attachments.members,
+      labelled: () =>
+        attachments.isStarted
+          ? attachments.members
+          : { reports: undefined, status: [], refused() {} },
     };
   },
-  routes: (attachments, { isInCluster }) => attachmentApi({ attachments, isInCluster }),
+  routes: (attachments, { isInCluster }) =>
+    attachmentApi({
+      attachments: () => (attachments()?.isStarted ? attachments() : undefined),
+      isInCluster,
+    }),
   metrics: (metrics, attachments) =>
     metrics.add({
       weft_cni_attachments: {

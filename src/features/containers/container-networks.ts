@@ -97,11 +97,10 @@ export class ContainerNetworks {
   /** Loads the driver's saved state. Throws if a file is damaged. */
   static async loadSaved(node: Node, engine: HostEngine): Promise<ContainerNetworks> {
     const file = new SavedValue(driverFileOf(node), () => undefined);
-    const saved = await file.read();
-    const records =
-      saved === undefined
-        ? { pools: [], networks: [], endpoints: [] }
-        : driverRecordsSchema.parse(saved);
+    const advice =
+      'drain this node, delete the file and start the agent. Then create the Docker networks with the driver weft again, and reconnect their containers';
+    const saved = await file.readAs({ schema: driverRecordsSchema, advice });
+    const records = saved ?? { pools: [], networks: [], endpoints: [] };
     return new ContainerNetworks(node, engine, records);
   }
 

@@ -26,10 +26,9 @@ const assignmentsSchema = z.custom<AssignmentSet>(
  */
 export class AssignmentFile extends VersionedFile<AssignmentSet> {
   constructor(path: string, pending?: PendingWrites) {
-    const advice = `remove it (rm ${path}) and start the agent: a manager sends the assignments again`;
     const versionFor = (value: AssignmentSet): number => (encryptsEveryNetwork(value) ? 2 : 1);
     const migrations = [(value: unknown) => value];
-    super(path, { schema: assignmentsSchema, migrations, versionFor, advice }, pending);
+    super(path, { schema: assignmentsSchema, migrations, versionFor }, pending);
   }
 }
 
@@ -37,6 +36,8 @@ export class AssignmentFile extends VersionedFile<AssignmentSet> {
 export class AssignmentCache {
   /** Undefined until received or read. BOUNDED by the objects that the leader assigns. */
   current: AssignmentSet | undefined;
+  /** True while the node cannot start without the leader, because the copy on disk is lost. */
+  isLost = false;
   readonly #file: AssignmentFile;
   #failure: string | undefined;
 

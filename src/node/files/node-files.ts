@@ -2,8 +2,8 @@ import { chmod, readFile, stat } from 'node:fs/promises';
 import * as z from 'zod';
 import { parseBase64 } from '../../core/base64.ts';
 import type { Log } from '../../core/capabilities.ts';
-import { diskFault, FileError, ignoreMissing } from '../../io/file-error.ts';
-import { removeFile } from '../../io/json-file.ts';
+import { diskFault, FileError, ignoreMissing, tolerateDamage } from '../../io/file-error.ts';
+import { readJsonFile, removeFile } from '../../io/json-file.ts';
 import { NODE_NOISE_CRYPTO } from '../../io/noise-crypto.ts';
 import { PendingWrites } from '../../io/pending-writes.ts';
 import { type TlsIdentity, TlsIdentityFile } from '../../io/pki/tls-identity.ts';
@@ -43,7 +43,7 @@ export class NodeFiles {
     this.#pending = pending;
     this.identity = new IdentityFile(`${stateDirectory}/node.json`, pending);
     this.certificate = new TlsIdentityFile(`${stateDirectory}/certificate.json`, pending);
-    this.encryptionKey = new EncryptionKeyFile(`${stateDirectory}/encryption.key`);
+    this.encryptionKey = new EncryptionKeyFile(`${stateDirectory}/encryption.key`, log);
     this.gossipKeys = new GossipKeyFile(`${stateDirectory}/gossip-keys.json`, pending);
     this.assignments = new AssignmentFile(`${stateDirectory}/assignments.json`, pending);
   }
@@ -78,30 +78,33 @@ export class NodeFiles {
 /** Private key for sessions with peers. Format 1 is plain base64, and later ones are JSON. */
 export class EncryptionKeyFile {
   readonly #path: string;
+  readonly #log: Log;
 
-  constructor(path: string) {
+  constructor(path: string, log: Log) {
+    this.#log = log;
     this.#path = path;
   }
 
   /**
-   * Returns the 32-byte key. Generates and saves one if there is no file.
+   * Returns the 32-byte key. Generates and saves one if the file is missing or damaged. Peers
+   * learn a new key from the leader.
    *
-   * @throws {FileError} FILE_DAMAGED, FILE_NEWER, or DISK_REFUSES if a new key cannot be saved
+   * @throws {FileError} FILE_NEWER, or DISK_REFUSES if a new key cannot be saved
    */
   async load(): Promise<Uint8Array> {
+    const saved = await this.#read().catch((error) => tolerateDamage(this.#log, error));
+    return saved ?? (await this.#make());
+  }
+
+  async #read(): Promise<Uint8Array | undefined> {
     const text = await readFile(this.#path, 'utf8').catch(ignoreMissing);
-    if (text === undefined) return await this.#make();
+    if (text === undefined) return undefined;
     await this.#makePrivate();
-    if (text.startsWith('{')) migrateFile(this.#path, JSON.parse(text), []);
+    if (text.startsWith('{')) migrateFile(this.#path, await readJsonFile(this.#path), []);
     const key = new Uint8Array(Buffer.from(text, 'base64'));
     if (key.length === KEY_BYTES) return key;
     const reason = `expected a key of ${KEY_BYTES} bytes in base64, got ${key.length}`;
-    throw new FileError(
-      { code: 'FILE_DAMAGED', path: this.#path, reason },
-      {
-        advice: `remove it (rm ${this.#path}) and start the agent: the node generates a new key`,
-      },
-    );
+    throw new FileError({ code: 'FILE_DAMAGED', path: this.#path, reason });
   }
 
   async remove(): Promise<void> {
@@ -127,7 +130,6 @@ export class EncryptionKeyFile {
 /** Keys that let a node gossip while no manager is reachable. Only the owner may read them. */
 export class GossipKeyFile extends VersionedFile<GossipKeysAssignment> {
   constructor(path: string, pending?: PendingWrites) {
-    const advice = `remove it (rm ${path}) and start the agent: a manager sends the keys again`;
-    super(path, { schema: keysSchema, migrations: [], advice }, pending);
+    super(path, { schema: keysSchema, migrations: [] }, pending);
   }
 }

@@ -1,6 +1,7 @@
 import { parseBase64 } from '../../core/base64.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { isSameJson } from '../../core/json-values.ts';
+import { tolerateDamage } from '../../io/file-error.ts';
 import type {
   GossipKeysAssignment,
   GossipKeysReport,
@@ -10,6 +11,8 @@ import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import type { Identity } from '../files/identity.ts';
 import type { GossipKeyFile } from '../files/node-files.ts';
 import { ClusterGossip, type ClusterGossipDeps } from './cluster-gossip.ts';
+
+const NO_KEYS: GossipKeysAssignment = { mode: 'accept', keys: [] };
 
 export interface NodeGossipDeps extends ClusterGossipDeps {
   readonly keysChanged: () => void;
@@ -74,7 +77,7 @@ export class NodeGossip {
    */
   async start(): Promise<void> {
     if (this.#isAddressMissing) return;
-    if (this.#settings.encryption && this.keys.count === 0) {
+    if (this.keys.isLost || (this.#settings.encryption && this.keys.count === 0)) {
       this.#deps.scope.log.warn({}, 'no gossip keys are known: gossip waits for a manager');
     } else {
       await this.peers.start();
@@ -83,10 +86,11 @@ export class NodeGossip {
 
   /** Never rejects, because tasks and networks do not depend on the keys. */
   async takeKeys(assigned: GossipKeysAssignment | undefined): Promise<void> {
-    if (assigned === undefined) return;
+    const { isLost } = this.keys;
+    if (assigned === undefined && !isLost) return;
     try {
-      if (await this.keys.take(assigned)) this.#deps.keysChanged();
-      if (this.keys.count > 0 && !this.#isAddressMissing) await this.peers.start();
+      if (await this.keys.take(assigned ?? NO_KEYS)) this.#deps.keysChanged();
+      if (this.keys.count > 0 || isLost) await this.start();
     } catch (error) {
       this.#deps.scope.failed('gossip keys', error);
     }
@@ -106,6 +110,7 @@ export class NodeGossip {
 /** Gossip keyring of this node: first from its file, later from the manager. */
 export class GossipKeys {
   readonly #deps: GossipKeysDeps;
+  #wasDamaged = false;
   #held: GossipKeysAssignment | undefined;
   #report: GossipKeysReport = { mode: 'accept', ids: [] };
 
@@ -115,6 +120,11 @@ export class GossipKeys {
 
   get count(): number {
     return this.#held?.keys.length ?? 0;
+  }
+
+  /** True from a damaged file until a manager's keys. Gossip may have to be encrypted. */
+  get isLost(): boolean {
+    return this.#wasDamaged && this.#held === undefined;
   }
 
   /** True if gossip accepts only encrypted messages. */
@@ -127,9 +137,12 @@ export class GossipKeys {
     return this.#report;
   }
 
-  /** @throws {Error} if the key file is damaged */
+  /** @throws {FileError} if a newer weft wrote the key file */
   async loadSaved(): Promise<void> {
-    const kept = await this.#deps.file.read();
+    const kept = await this.#deps.file.read().catch((error: unknown) => {
+      this.#wasDamaged = true;
+      return tolerateDamage(this.#deps.log, error);
+    });
     if (kept === undefined) return;
     this.#use(kept);
     this.#confirm(kept);

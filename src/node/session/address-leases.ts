@@ -95,6 +95,10 @@ function fromSaved({ isAttached, ...lease }: z.infer<typeof leaseSchema>): Lease
   return isAttached ? { ...lease, purpose: ATTACHED } : lease;
 }
 
+/** Without the file, the leader would give the addresses of running containers to others. */
+const DAMAGE_ADVICE =
+  'stop the containers on cluster networks that are no tasks, delete the file, and start the agent and those containers again';
+
 const savedSchema = z.object({
   leases: z.array(leaseSchema).max(LEASES_MAX),
   returned: z.array(leaseSchema).max(LEASES_MAX + UNANSWERED_MAX),
@@ -137,9 +141,9 @@ export class AddressLeases implements Leases {
 
   /** @throws {Error} if the file is damaged */
   async loadSaved(): Promise<void> {
-    const saved = await this.#saved.read();
+    const saved = await this.#saved.readAs({ schema: savedSchema, advice: DAMAGE_ADVICE });
     if (saved === undefined) return;
-    const { leases, returned, recoveryId } = savedSchema.parse(saved);
+    const { leases, returned, recoveryId } = saved;
     this.#recoveryId = recoveryId;
     for (const lease of leases) this.#put(fromSaved(lease));
     for (const lease of returned) this.#returned.set(lease.leaseId, fromSaved(lease));

@@ -46,6 +46,7 @@ export interface NodeTasksOptions {
 
 export class NodeTasks {
   readonly executor: TaskExecutor;
+  readonly store: TaskStore;
   readonly #deps: NodeTasksDeps;
   readonly #contents: SecretStore;
   readonly #flows: TaskFlows;
@@ -71,11 +72,13 @@ export class NodeTasks {
       { stateDirectory: `${stateDir}/tasks`, netnsPrefix },
     );
     this.#runtimes = { process: this.#processes };
+    const assigned = (taskId: string) => deps.known.task(taskId);
+    this.store = new TaskStore({ log, assigned }, `${stateDir}/assigned-tasks`);
     this.executor = new TaskExecutor({
       clock,
       log,
       network: this.#attachments,
-      store: new TaskStore({ log }, `${stateDir}/assigned-tasks`),
+      store: this.store,
       runtimes: this.#runtimes,
       isWithdrawn: (taskId) =>
         deps

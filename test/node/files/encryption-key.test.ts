@@ -1,12 +1,13 @@
 import { chmod, readdir, readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { EncryptionKeyFile } from '../../../src/node/files/node-files.ts';
 
 test('a node’s encryption key is generated once, and only the file’s owner may read it', async (t) => {
   const directory = t.testdir();
   const path = join(directory, 'state', 'encryption.key');
-  const file = new EncryptionKeyFile(path);
+  const file = new EncryptionKeyFile(path, SILENT_LOG);
   const key = await file.load();
   t.equal(key.length, 32);
   t.same(await file.load(), key);
@@ -21,20 +22,22 @@ test('a node’s encryption key is generated once, and only the file’s owner m
 
 test('loading a world-readable encryption key file restricts access to its owner', async (t) => {
   const path = join(t.testdir(), 'encryption.key');
-  const file = new EncryptionKeyFile(path);
+  const file = new EncryptionKeyFile(path, SILENT_LOG);
   await file.load();
   await chmod(path, 0o644);
   await file.load();
   t.equal((await stat(path)).mode & 0o777, 0o600);
 });
 
-test('a damaged encryption key file is refused with the reason and a remedy', async (t) => {
+test('a damaged encryption key is replaced with a warning, and a newer file stays', async (t) => {
   const path = join(t.testdir(), 'encryption.key');
-  for (const text of ['', 'c2hvcnQ=\n', `${'A'.repeat(60)}\n`]) {
+  const warnings: object[] = [];
+  const file = new EncryptionKeyFile(path, { ...SILENT_LOG, warn: (one) => warnings.push(one) });
+  for (const text of ['', '{', 'c2hvcnQ=\n', `${'A'.repeat(60)}\n`]) {
     await writeFile(path, text);
-    await t.rejects(
-      new EncryptionKeyFile(path).load(),
-      /encryption\.key: expected a key of 32 bytes in base64, got \d+; remove it/,
-    );
+    t.same(await file.load(), await file.load());
+    t.match(warnings.splice(0), { length: 1, 0: { error: path } });
   }
+  await writeFile(path, '{"version":2}');
+  await t.rejects(file.load(), /newer weft/);
 });

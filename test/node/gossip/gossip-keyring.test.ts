@@ -74,9 +74,10 @@ test('gossip keys are used even if saving fails, and never appear in the log', a
   for (const { key } of ASSIGNED.keys) t.notOk(lines.join().includes(key));
 });
 
-test('a damaged gossip key file is rejected with the cause and a remedy, without revealing keys', async (t) => {
+test('a damaged gossip key file gives a warning with the cause, without revealing keys', async (t) => {
   const path = join(t.testdir(), 'gossip-keys.json');
-  const { keys } = make(path);
+  const warnings: object[] = [];
+  const { keys } = make(path, { ...SILENT_LOG, warn: (fields) => warnings.push(fields) });
   for (const [value, field] of [
     [{ ...ASSIGNED, mode: 'open' }, 'mode'],
     [{ mode: 'strict' }, 'keys'],
@@ -85,10 +86,11 @@ test('a damaged gossip key file is rejected with the cause and a remedy, without
     [{ mode: 'strict', keys: [{ key: KEY_A.key }] }, 'keys.0.id'],
   ] as const) {
     await writeFile(path, JSON.stringify(value));
-    const refusal = String(await keys.loadSaved().catch((error: unknown) => error));
-    t.match(refusal, `Cannot use ${path}: ${field}: `);
-    t.match(refusal, /; remove it \(rm .*\) and start the agent: a manager sends the keys again$/);
-    t.notOk(refusal.includes(KEY_A.key));
+    await keys.loadSaved();
+    const warning = JSON.stringify(warnings.splice(0));
+    t.match(warning, `Cannot use ${path}: ${field}: `);
+    t.notOk(warning.includes(KEY_A.key));
+    t.ok(keys.isLost);
   }
   t.ok(await readFile(path, 'utf8'), 'the damaged file is left in place');
 });
