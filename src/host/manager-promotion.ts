@@ -23,6 +23,7 @@ import { pingMembers } from '../node/gossip/member-pings.ts';
 import type { Node } from '../node/node.ts';
 import { isRefusal, type ManagerRequests } from '../node/session/manager-requests.ts';
 import { type HostOptions, hostFacts } from './host-options.ts';
+import type { ManagerPeer } from './manager/manager-files.ts';
 import type { ManagerHost } from './manager/manager-host.ts';
 import type { HostRecovery, ManagerHostOptions } from './manager/running-manager.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
@@ -69,6 +70,7 @@ export function managerOptions(
     trust: () => required().caller,
     reach: (address) => member()?.caller.reach?.(address) ?? address,
     addressOf: (nodeId) => member()?.node?.peers.addressOf(nodeId),
+    assignedManagers: () => assignedManagers(member()?.node),
     gossip: {
       members: () => member()?.node?.peers.members() ?? [],
       ping: (nodeIds, onAnswer) => {
@@ -86,6 +88,14 @@ export function managerOptions(
       member()?.node?.features.use(OUTLIERS).board.find(serviceId, taskId),
     portHolders: async (ports) => await (member()?.node?.portHolders(ports) ?? portHolders(ports)),
   };
+}
+
+function assignedManagers(node: Node | undefined): ManagerPeer[] {
+  const { managers = [], nodes = [] } = node?.assignments ?? {};
+  return managers.flatMap((address) => {
+    const { host } = splitHostPort(address, MANAGER_PORT);
+    return nodes.filter((one) => one.address === host).map(({ id }) => ({ nodeId: id, address }));
+  });
 }
 
 /**

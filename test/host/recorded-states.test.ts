@@ -176,6 +176,7 @@ async function openState(t: Test, folder: string, unlockKey?: string): Promise<S
     trust: unused,
     onLost: unused,
     invitation: unused,
+    assignedManagers: unused,
     addressOf: () => undefined,
     roundTripOf: () => 0,
   };

@@ -39,6 +39,8 @@ export interface ManagedEtcdOptions {
   /** Returns a live node's address from gossip, which may be newer than the stored one. */
   readonly addressOf: (nodeId: string) => string | undefined;
   readonly roundTripOf: RoundTripOf;
+  /** Returns the managers that this node's assignments name. */
+  readonly assignedManagers: () => readonly ManagerPeer[];
   /** Called when this host's etcd member was removed or has lost its data. */
   readonly onLost: (error: unknown) => void;
 }
@@ -82,7 +84,7 @@ export class ManagedEtcd {
     name: string,
   ): Promise<ManagedEtcd> {
     const { PeerTunnels: tunnels } = await import('../../io/etcd/peer-tunnels.ts');
-    const peers = await ManagerPeers.read(files.peersFile);
+    const peers = await ManagerPeers.read(files.peersFile, options.log);
     const members = new ManagedEtcd(files, options, { name, peers }, tunnels);
     await members.#tunnels.setPeers(peers.all.map(({ nodeId }) => nodeId));
     return members;
@@ -95,6 +97,7 @@ export class ManagedEtcd {
    * @throws {StoreError} STORE_CLOSED after {@link release}
    */
   async start(start: MemberStart): Promise<string> {
+    if (this.#peers.isLost && !this.#release.signal.aborted) await this.#assumePeers();
     if (this.#release.signal.aborted) throw new StoreError({ code: 'STORE_CLOSED' });
     this.#member ??= this.#launch(start);
     try {
@@ -103,6 +106,12 @@ export class ManagedEtcd {
       this.#member = undefined;
       throw error;
     }
+  }
+
+  /** Reaches the other members without the saved list, which the open store then replaces. */
+  async #assumePeers(): Promise<void> {
+    this.#peers.assume(this.#options.assignedManagers());
+    await this.#tunnels.setPeers(this.peers.map(({ nodeId }) => nodeId));
   }
 
   async #launch(start: MemberStart): Promise<EtcdMember> {
@@ -176,6 +185,7 @@ export class ManagedEtcd {
 
   /** Promotes learners that have caught up, and removes the members of former managers. */
   async maintain(): Promise<void> {
+    if (this.#peers.isLost) return; // An assumed list must not cost a manager its member.
     const memberList = await this.#memberList();
     await memberList.promote();
     await memberList.retain(new Set([this.#name, ...this.#peers.all.map(({ nodeId }) => nodeId)]));

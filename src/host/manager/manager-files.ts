@@ -1,9 +1,10 @@
 import { mkdir, readdir, rename, rm } from 'node:fs/promises';
 import * as z from 'zod';
+import type { Log } from '../../core/capabilities.ts';
 import { isSameJson } from '../../core/json-values.ts';
 import type { Infer } from '../../core/schemas.ts';
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
-import { FileError, ignoreMissing } from '../../io/file-error.ts';
+import { ignoreMissing, isFileDamage, tolerateDamage } from '../../io/file-error.ts';
 import { readBackupLines } from '../../io/store/backup-format.ts';
 import { parseBackupName } from '../../io/store/rotating-backups.ts';
 import { StateKeyFile } from '../../io/store/state-key.ts';
@@ -72,12 +73,16 @@ export class ManagerFiles {
     this.directory = `${stateDirectory}/manager`;
     this.stateKey = new StateKeyFile(`${this.directory}/state.key`);
     const settings = { schema: stateSettingsSchema, migrations: [] };
-    this.#settings = new VersionedFile(`${this.directory}/state.json`, settings);
+    this.#settings = new VersionedFile(this.settingsFile, settings);
     const side = { schema: recoveredSideSchema, migrations: [] };
     this.superseded = new VersionedFile(`${this.directory}/superseded.json`, side);
     const mark = { schema: z.object({}), migrations: [] };
     this.forcing = new VersionedFile(`${this.directory}/forcing`, mark);
     this.#incomplete = new VersionedFile(`${this.directory}/${INCOMPLETE}`, mark);
+  }
+
+  get settingsFile(): string {
+    return `${this.directory}/state.json`;
   }
 
   get stateFile(): string {
@@ -186,21 +191,32 @@ export class ManagerPeers {
   readonly #file: SavedValue<readonly ManagerPeer[]>;
   #peers: readonly ManagerPeer[] = [];
   #isUnsaved = false;
+  #isLost = false;
 
   private constructor(path: string) {
     this.#file = new SavedValue(path, () => this.#peers);
   }
 
-  /** @throws {FileError} if the file is damaged or a newer weft wrote it */
-  static async read(path: string): Promise<ManagerPeers> {
+  /** @throws {FileError} if a newer weft wrote the file */
+  static async read(path: string, log: Log): Promise<ManagerPeers> {
     const managers = new ManagerPeers(path);
-    const { data } = peersSchema.safeParse((await managers.#file.read()) ?? []);
-    if (data === undefined) {
-      const reason = 'expected a list of managers, each with nodeId and address';
-      throw new FileError({ code: 'FILE_DAMAGED', path, reason });
+    try {
+      managers.#peers = (await managers.#file.readAs({ schema: peersSchema })) ?? [];
+    } catch (error) {
+      tolerateDamage(log, error);
+      managers.#isLost = true;
     }
-    managers.#peers = data;
     return managers;
+  }
+
+  /** True from a damaged file until {@link set}. */
+  get isLost(): boolean {
+    return this.#isLost;
+  }
+
+  /** Uses a list in place of a lost one, without saving it. */
+  assume(peers: readonly ManagerPeer[]): void {
+    this.#peers = peers;
   }
 
   get all(): readonly ManagerPeer[] {
@@ -213,7 +229,8 @@ export class ManagerPeers {
 
   /** Replaces the list of managers in memory. {@link ManagerPeers.save} writes the list. */
   set(peers: readonly ManagerPeer[]): void {
-    if (isSameJson(peers, this.#peers)) return;
+    if (!this.#isLost && isSameJson(peers, this.#peers)) return;
+    this.#isLost = false;
     this.#peers = peers;
     this.#isUnsaved = true;
   }
@@ -232,9 +249,25 @@ export class ManagerPeers {
 }
 
 /** Checks whether `error` means a missing or damaged state. Others may be temporary. */
-export function isDamage(error: unknown): boolean {
+function isDamage(error: unknown): boolean {
   if (error instanceof StoreError) return DAMAGES.has(error.detail.code);
-  return error instanceof FileError && error.detail.code === 'FILE_DAMAGED';
+  return isFileDamage(error);
+}
+
+/** Returns the remedy for a store that does not open, or undefined if `error` may be temporary. */
+export async function damageAdvice(
+  files: ManagerFiles,
+  error: unknown,
+): Promise<string | undefined> {
+  if (!isDamage(error)) return undefined;
+  if (!isFileDamage(error) || error.detail.path !== files.settingsFile)
+    return await restoreAdvice(files);
+  // Only the operator knows whether a store on this disk is the leftover of a migration.
+  return (
+    'The file only names the cluster store, so restore no backup. Copy it from another manager, or write ' +
+    '{"kind":"file"} into it for SQLite, {"kind":"members"} for --ha, or ' +
+    '{"kind":"etcd","endpoints":[…],"prefix":…} with any "tls" and "credentials" for your own etcd'
+  );
 }
 
 export async function restoreAdvice(files: ManagerFiles): Promise<string> {

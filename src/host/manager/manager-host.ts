@@ -32,10 +32,9 @@ import type {
 import { ClusterStore } from './cluster-store.ts';
 import { ExecApi } from './exec-api.ts';
 import {
-  isDamage,
+  damageAdvice,
   ManagerFiles,
   type ManagerPeer,
-  restoreAdvice,
   type StateSettings,
 } from './manager-files.ts';
 import { ManagerLifecycle } from './manager-lifecycle.ts';
@@ -107,6 +106,7 @@ export class ManagerHost {
         trust,
         addressOf,
         roundTripOf,
+        assignedManagers: options.assignedManagers,
         invitation: () => invitation(this.#lifecycle.retirement),
         onLost: (error) => void this.#lifecycle.restart(error),
       },
@@ -117,7 +117,7 @@ export class ManagerHost {
       scope: this.#scope,
       start: (state) => this.#start(state),
       onStarted: () => this.#stand(),
-      adviceFor: async (error) => (isDamage(error) ? await restoreAdvice(this.#files) : undefined),
+      adviceFor: (error) => damageAdvice(this.#files, error),
     });
     this.#maintenance = new StoreMaintenance(
       this.#scope,

@@ -54,6 +54,8 @@ export interface ManagerHostOptions {
   readonly reach?: Reach;
   /** Returns the address that gossip reports for a live node. */
   readonly addressOf: (nodeId: string) => string | undefined;
+  /** Returns the managers that this node's assignments name. */
+  readonly assignedManagers: () => readonly ManagerPeer[];
   readonly gossip: LeaderGossip;
   readonly roundTripOf: RoundTripOf;
   /** Asks the leader to admit this host as a manager. Retries until `signal` or a timeout. */

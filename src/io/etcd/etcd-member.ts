@@ -82,7 +82,11 @@ export class EtcdMember {
   private constructor(options: MemberOptions) {
     this.#options = options;
     this.#process = new MemberProcess(options.dataDirectory);
-    this.#version = new MemberVersion(options.dataDirectory, this.#process.dataDirectory);
+    this.#version = new MemberVersion(
+      options.dataDirectory,
+      this.#process.dataDirectory,
+      options.log,
+    );
     this.#scope = systemScope(options.log);
     const { signal } = options;
     if (signal?.aborted === true) void this.release();
@@ -123,7 +127,7 @@ export class EtcdMember {
   /** Adopts a running etcd process. Returns false if none runs or the process needs a restart. */
   async #adopt(): Promise<boolean> {
     const { log } = this.#options;
-    const identity = await this.#process.find();
+    const identity = await this.#process.find(log);
     if (identity === undefined) return false;
     const { pid } = identity;
     if (!(await this.#process.isCurrent(identity, MEMBER_FLAGS))) {

@@ -1,16 +1,21 @@
-import { mkdir, open, readFile, readlink, rm } from 'node:fs/promises';
-import { join } from 'node:path';
+import { mkdir, open, readdir, readFile, readlink, rm, stat } from 'node:fs/promises';
+import { basename, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { readJsonFile } from '../json-file.ts';
+import * as z from 'zod';
+import { type Log, SILENT_LOG } from '../../core/capabilities.ts';
+import { tolerateDamage } from '../file-error.ts';
 import {
   findExecutable,
   isRunning,
   type ProcessIdentity,
+  parseProcessStat,
+  readBootId,
   SYSTEM_PATH,
   signalProcess,
   spawnDetached,
 } from '../process.ts';
 import { SYSTEM_CLOCK } from '../system.ts';
+import { VersionedFile } from '../versioned-file.ts';
 import { MemberError } from './member-error.ts';
 
 const SHELL = '/bin/sh';
@@ -59,6 +64,8 @@ note() {
 } 2>/dev/null
 `;
 
+const identitySchema = z.object({ pid: z.number(), startTicks: z.number(), bootId: z.string() });
+
 /** Process and files of this host's member. At most one runs, perhaps from an earlier agent. */
 export class MemberProcess {
   /** Value of etcd's `--data-dir`. */
@@ -103,11 +110,38 @@ export class MemberProcess {
     }
   }
 
-  /** Returns undefined if etcd is not running. */
-  async find(): Promise<ProcessIdentity | undefined> {
+  /** Returns undefined if etcd is not running. Repairs a damaged record, with a warning in `log`. */
+  async find(log: Log = SILENT_LOG): Promise<ProcessIdentity | undefined> {
     const path = join(this.#directory, 'process');
-    const identity = (await readJsonFile(path)) as ProcessIdentity | undefined;
+    const file = new VersionedFile(path, { schema: identitySchema, migrations: [] });
+    const identity = await file.read().catch(async (error: unknown) => {
+      tolerateDamage(log, error);
+      const found = await this.#search();
+      if (found !== undefined) await file.write(found).catch(() => {}); // The next call searches again.
+      return found;
+    });
     return identity !== undefined && (await isRunning(identity)) ? identity : undefined;
+  }
+
+  /** Searches all processes for the etcd that has this member's data. */
+  async #search(): Promise<ProcessIdentity | undefined> {
+    for (const pid of (await readdir('/proc')).map(Number).filter(Number.isInteger)) {
+      const read = (name: string) => readFile(`/proc/${pid}/${name}`, 'utf8').catch(() => '');
+      const [program = '', ...args] = (await read('cmdline')).split('\0');
+      if (basename(program) !== 'etcd' || !args.includes(`--data-dir=${this.dataDirectory}`))
+        continue;
+      // A container's process may have the same paths, and another user's any arguments.
+      const [own, its] = await Promise.all(
+        ['', `/proc/${pid}/root`].map((root) =>
+          stat(root + this.dataDirectory).catch(() => undefined),
+        ),
+      );
+      const owner = await stat(`/proc/${pid}`).catch(() => undefined);
+      if (its?.ino !== own?.ino || its?.dev !== own?.dev || owner?.uid !== own?.uid) continue;
+      const { startTicks } = parseProcessStat(await read('stat')) ?? {};
+      if (startTicks !== undefined) return { pid, startTicks, bootId: await readBootId() };
+    }
+    return undefined;
   }
 
   /** Resolves when etcd is not running or `signal` is aborted. */

@@ -1,6 +1,8 @@
 import { createReadStream } from 'node:fs';
 import { join } from 'node:path';
 import * as z from 'zod';
+import type { Log } from '../../core/capabilities.ts';
+import { tolerateDamage } from '../file-error.ts';
 import { readJsonFile, writeJsonFile } from '../json-file.ts';
 import { findExecutable, runCommand, SYSTEM_PATH } from '../process.ts';
 
@@ -64,9 +66,11 @@ function format({ minor, patch }: EtcdVersion): string {
 export class MemberVersion {
   readonly #note: string;
   readonly #database: string;
+  readonly #log: Log;
 
   /** `directory` holds the member's files, and `dataDirectory` is etcd's `--data-dir`. */
-  constructor(directory: string, dataDirectory: string) {
+  constructor(directory: string, dataDirectory: string, log: Log) {
+    this.#log = log;
     this.#note = join(directory, 'version');
     this.#database = join(dataDirectory, 'member', 'snap', 'db');
   }
@@ -97,7 +101,8 @@ export class MemberVersion {
   }
 
   async #read(): Promise<EtcdVersion | undefined> {
-    const found = noteSchema.safeParse(await readJsonFile(this.#note));
+    const saved = await readJsonFile(this.#note).catch((error) => tolerateDamage(this.#log, error));
+    const found = noteSchema.safeParse(saved);
     return found.success ? parseVersion(found.data.version) : undefined;
   }
 }

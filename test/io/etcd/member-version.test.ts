@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import {
   clusterVersionIn,
   MemberVersion,
@@ -64,7 +65,7 @@ test('the agent compares the installed etcd version with the version that wrote 
     const version = await clusterVersionIn(`${dataDirectory}/data/member/snap/db`);
     return version !== undefined && version.minor >= 4 ? version.minor : undefined;
   });
-  const version = new MemberVersion(dataDirectory, `${dataDirectory}/data`);
+  const version = new MemberVersion(dataDirectory, `${dataDirectory}/data`, SILENT_LOG);
   t.equal(await version.refusal(), undefined);
   t.match(
     await version.refusal({ minor: minor + 1, patch: 0 }),
