@@ -1,5 +1,5 @@
 import { execFile, execFileSync } from 'node:child_process';
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { machine } from 'node:os';
 import { promisify } from 'node:util';
 import type { LabAgent } from './cluster.ts';
@@ -33,6 +33,7 @@ export function prepareForMishaps(agent: LabAgent): void {
 export function giveOwnClock(agent: LabAgent, seconds: number): void {
   setClock(agent, seconds);
   agent.environment = {
+    ...agent.environment,
     LD_PRELOAD: FAKETIME,
     FAKETIME_TIMESTAMP_FILE: clockFile(agent),
     FAKETIME_NO_CACHE: '1',
@@ -97,7 +98,10 @@ function jump(agent: LabAgent, seconds: number): () => Promise<void> {
 
 /** Sets the clock offset of an agent that was set up with {@link giveOwnClock}. */
 export function setClock(agent: LabAgent, seconds: number): void {
-  writeFileSync(clockFile(agent), `${seconds < 0 ? '' : '+'}${seconds}`);
+  // All threads read the file at each use of the clock, and must never find it empty.
+  const path = clockFile(agent);
+  writeFileSync(`${path}.new`, `${seconds < 0 ? '' : '+'}${seconds}`);
+  renameSync(`${path}.new`, path);
 }
 
 /**
