@@ -193,6 +193,12 @@ export class Gossip {
     return this.#outbox.drain();
   }
 
+  /** Sets the names that cannot be members, and hides their endpoints. */
+  ban(names: readonly string[], nowMs: number): Effect[] {
+    this.#swim.ban(names);
+    return this.#finish(this.#advance(nowMs));
+  }
+
   /** Replaces the encryption keys at any time. See {@link Wire.setKeys}. */
   setKeys(keys: readonly Uint8Array[], options: KeyUse): void {
     this.wire.setKeys(keys, options);
@@ -364,6 +370,7 @@ export class Gossip {
   #receiveUser(payload: Uint8Array, from: PeerAddress, now: number): void {
     if (payload[0] === ENDPOINT_MAGIC) this.#sync.receive(payload, from, now);
     else if (payload[0] === DIRECT_MAGIC) {
+      if (this.#swim.isBanned(from)) return;
       this.#outbox.event({ kind: 'direct', from, payload: payload.slice(1) });
     } else this.#serf.receive(payload.slice(), now);
   }

@@ -49,6 +49,8 @@ export class Membership {
   /** Limit on conflict events by member name, and on unicast corrections by peer address. */
   readonly #rateLimiter = new RateLimiter(RATE_LIMIT_MS);
   readonly #failed: FailedMembers;
+  /** Last known addresses by banned name. BOUNDED by the caller of {@link ban}. */
+  #banned = new Map<string, string | undefined>();
   #leaving = false;
   /** Cached result of {@link nextDeadlineMs}. Undefined if it must be recomputed. */
   #deadlineMs: number | undefined;
@@ -88,6 +90,29 @@ export class Membership {
     if (this.#parts.table.get(name) !== undefined) this.#put(left);
     this.#failed.delete(name);
     this.#report('left', left);
+  }
+
+  /**
+   * Sets the names that cannot be members. Such a member leaves at once. Nothing is broadcast,
+   * because it would refute that. Specific to weft.
+   */
+  ban(names: readonly string[]): void {
+    const before = this.#banned;
+    this.#banned = new Map();
+    for (const name of names) {
+      if (name === this.#selfName) continue;
+      const member = this.find(name);
+      this.#banned.set(name, member?.address ?? before.get(name));
+      if (member === undefined) continue;
+      this.#parts.table.delete(name);
+      this.#failed.delete(name);
+      this.#deadlineMs = undefined;
+      if (member.state !== 'left') this.#report('left', { ...member, state: 'left' });
+    }
+  }
+
+  hasBannedAt(address: string): boolean {
+    return [...this.#banned.values()].includes(address);
   }
 
   /** @param from - Source address, if the message arrived in a packet. */
@@ -182,6 +207,10 @@ export class Membership {
   #alive(update: Alive, nowMs: number): void {
     const isSelf = update.node === this.#selfName;
     if (isSelf && this.#leaving) return;
+    if (this.#banned.has(update.node)) {
+      this.#banned.set(update.node, update.address);
+      return;
+    }
     if (!versionsValid(update.versions)) {
       this.#parts.outbox.count('bad_versions');
       return;

@@ -138,6 +138,15 @@ export class Swim {
     this.#membership.declareLeft(name);
   }
 
+  ban(names: readonly string[]): void {
+    this.#membership.ban(names);
+  }
+
+  /** Checks for the address of a banned member, unless a live member has taken it over. */
+  isBanned(from: PeerAddress): boolean {
+    return this.#membership.hasBannedAt(from.address) && !this.isPeer(from);
+  }
+
   /** Counts the alive members, without suspects, and all members in the table. */
   memberCounts(): { readonly alive: number; readonly known: number } {
     let suspects = 0;

@@ -148,6 +148,11 @@ export class GossipTransport {
     this.#perform(this.#gossip.seek(seeds, this.#clock.nowMs()));
   }
 
+  /** See {@link Gossip.ban}. */
+  ban(names: readonly string[]): void {
+    this.#perform(this.#gossip.ban(names, this.#clock.nowMs()));
+  }
+
   /** Gossips changes of this node's endpoints to the other members, now or after a short delay. */
   announce(): void {
     this.#perform(this.#gossip.announce(this.#clock.nowMs()));

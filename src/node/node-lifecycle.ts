@@ -13,7 +13,7 @@ import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { fastPathPart } from './host-network/host-parts.ts';
 import { Node, type NodeResources } from './node.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
-import { withKeptAccess, withKeptEncryption } from './session/kept-access.ts';
+import { withKeptAccess, withKeptBans, withKeptEncryption } from './session/kept-access.ts';
 import { plaintextWarning } from './underlay/plaintext-warning.ts';
 import { UnderlayTransport } from './underlay/underlay.ts';
 
@@ -230,7 +230,7 @@ export class NodeLifecycle {
     const { deps, scope, gossip, publishedPorts } = node;
     if (scope.isClosed) return;
     const assignments = withKeptEncryption(
-      withKeptAccess(given, node.assignments),
+      withKeptAccess(withKeptBans(given, node.assignments), node.assignments),
       node.assignments,
     );
     deps.certificate.expect(assignments.certificate);
@@ -259,6 +259,8 @@ export class NodeLifecycle {
     const before = known.current;
     known.current = assignments;
     this.#warnOfPlaintext(assignments, before);
+    if (assignments.bannedNodeIds !== before?.bannedNodeIds)
+      this.node.peers.ban(assignments.bannedNodeIds ?? []);
     const fields = ['nodes', 'encryption', 'liveness'] as const;
     if (fields.some((field) => assignments[field] !== before?.[field])) this.node.definePeers();
     for (const one of features.all) one.define?.(assignments, before);

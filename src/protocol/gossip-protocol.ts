@@ -45,6 +45,9 @@ export interface GossipKeysReport {
   readonly ids: readonly string[];
 }
 
+/** Maximum number of removed nodes that the leader and each node remember. */
+export const REMOVALS_MAX = 1_000;
+
 /** Maximum number of DNS names per endpoint. Further names are not announced. */
 export const ENDPOINT_NAMES_MAX = 16;
 

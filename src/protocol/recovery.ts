@@ -26,6 +26,9 @@ export const recoverySchema = lazyObject(() => ({
 
 const managersSchema = z.array(z.string().max(300)).max(MANAGERS_MAX);
 
+/** Place of a node in a cluster's state. `removed` needs a record of its removal or its leave. */
+export type Standing = NonNullable<ClusterSide['standing']>;
+
 /**
  * Managers and last recovery of one copy of a cluster that `--force-new-cluster` or `--restore` has
  * forked. Managers compare these descriptions to find the most recently recovered copy.
@@ -34,7 +37,9 @@ export type ClusterSide = Infer<typeof clusterSideSchema>;
 export const clusterSideSchema = lazyObject(() => ({
   /** Last `--force-new-cluster` or `--restore` of the cluster. Absent if there was none. */
   recovery: recoverySchema.exactOptional(),
-  /** True if the requesting node belonged to the cluster at a recovery, and was removed since. */
+  /** Standing of the requesting node. Older managers omit the field. */
+  standing: z.enum(['member', 'removed', 'unknown']).exactOptional(),
+  /** True if a recovered cluster has removed the requesting node. Older agents read only this. */
   isRemoved: z.literal(true).exactOptional(),
   /** `host:port` of the managers. */
   managers: managersSchema,

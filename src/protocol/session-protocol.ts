@@ -451,6 +451,8 @@ export interface AssignmentSet {
   readonly addresses?: readonly FloatingAssignment[];
   /** Leader's verdict on the nodes. Older leaders omit the field. */
   readonly liveness?: LivenessAssignment;
+  /** IDs of the removed nodes, oldest first, whose gossip and packets the node must drop. */
+  readonly bannedNodeIds?: readonly string[];
 }
 
 /** Nodes that the leader has given up, and the times for which it waits before that. */
@@ -499,6 +501,8 @@ export interface AssignmentChange {
   readonly addresses?: readonly FloatingAssignment[];
   /** Absent if unchanged. */
   readonly liveness?: LivenessAssignment;
+  /** Absent if unchanged. */
+  readonly bannedNodeIds?: readonly string[];
 }
 
 /**

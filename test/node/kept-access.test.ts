@@ -1,5 +1,9 @@
 import { test } from 'tap';
-import { withKeptAccess, withKeptEncryption } from '../../src/node/session/kept-access.ts';
+import {
+  withKeptAccess,
+  withKeptBans,
+  withKeptEncryption,
+} from '../../src/node/session/kept-access.ts';
 import type { AssignmentSet } from '../../src/protocol/session-protocol.ts';
 
 const PORT = { protocol: 'tcp', targetPort: 80, publishedPort: 8080 };
@@ -38,4 +42,11 @@ test('only a leader that knows the modes of encryption can turn it off', (t) => 
   const current = setOf({ leaderFeatures: ['encryption-modes'] });
   t.equal(withKeptEncryption(current, known), current);
   t.end();
+});
+
+test('a node keeps the bans that a leader lacks, except those of its members', async (t) => {
+  const known = setOf({ bannedNodeIds: ['a', 'b', 'c'] });
+  const bansAfter = (next: object) => withKeptBans(setOf(next), known).bannedNodeIds;
+  t.same(bansAfter({ nodes: [] }), ['a', 'b', 'c']);
+  t.same(bansAfter({ nodes: [{ id: 'b' }], bannedNodeIds: ['a', 'd'] }), ['c', 'a', 'd']);
 });

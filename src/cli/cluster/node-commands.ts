@@ -34,6 +34,7 @@ import { runWait, type WaitDeps } from '../service/wait-clock.ts';
 import { AVAILABILITY } from './cluster-settings.ts';
 import { readMovingTasks, waitForDrain } from './drain-progress.ts';
 import { warnAboutLabels } from './label-warnings.ts';
+import { waitForRemoval } from './removal-progress.ts';
 import { readVolumesOn, warnAboutVolumes } from './volume-commands.ts';
 
 const NODE_COLUMNS: readonly Column[] = [
@@ -107,18 +108,29 @@ export function fillNode(node: WeftCommand, cli: Cli): void {
     .argument('<node...>', 'Hostname or ID')
     .option('-f, --force', 'Remove the node even if it is not down')
     .action((references: string[], options: { readonly force?: boolean }) =>
-      forEachTarget(references, async (reference) => {
-        const client = cli.client();
-        const target = await resolveSelf(client, reference);
-        await client.removeNode(target, options.force === true).catch((error: unknown) => {
-          throw explainRemoval(error, reference);
-        });
-        cli.terminal.write(`${reference}\n`);
-      }),
+      removeNodes(cli, references, options.force === true),
     );
   addUpdateCommand(node, cli);
   addRoleCommand(node, cli, 'promote', 'manager');
   addRoleCommand(node, cli, 'demote', 'worker');
+}
+
+/** Waits once, at the end, because a lost host cannot confirm the removal of another. */
+async function removeNodes(cli: Cli, references: readonly string[], force: boolean): Promise<void> {
+  const client = cli.client();
+  let hasRemoved = false;
+  try {
+    await forEachTarget(references, async (reference) => {
+      const target = await resolveSelf(client, reference);
+      await client.removeNode(target, force).catch((error: unknown) => {
+        throw explainRemoval(error, reference);
+      });
+      hasRemoved = true;
+      cli.terminal.write(`${reference}\n`);
+    });
+  } finally {
+    if (hasRemoved) await runWait(client, cli.terminal, waitForRemoval);
+  }
 }
 
 function addRoleCommand(

@@ -13,7 +13,7 @@ import type { WaitDeps } from './wait-clock.ts';
 const REQUEST_MS = 1_000;
 const PAUSE_MS = 100;
 /** Default timeout of the confirmations. It covers an agent's restart on a busy host. */
-const CONFIRM_TIMEOUT_MS = 30_000;
+export const CONFIRM_TIMEOUT_MS = 30_000;
 
 /** Description of what a command has changed. */
 export interface Change {

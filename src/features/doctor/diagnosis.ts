@@ -38,7 +38,7 @@ export function diagnose(survey: Survey): DoctorReport {
   const status = sharedStatusFindings(hosts);
   const between = new PathDiagnosis(nodes, paths);
   const overloaded = hosts.filter(({ host }) => isConntrackFull(host)).map(({ node }) => node);
-  between.dismiss([...nodesOf(addresses), ...overloaded]);
+  between.dismiss([...nodesOf(addresses), ...overloaded, ...nodes.filter(isRefused)]);
   between.dismiss(nodesOf(clocks.filter(isFault)), ['query', 'late']);
   const locks = status.filter(({ code }) => code === 'manager-locked');
   const causes = [...addresses, ...between.findings(), ...clocks];
@@ -123,18 +123,21 @@ function controlProblems(
     .map((node) =>
       fault(node, 'query-failed', `the agent cannot be examined: ${node.failure}`, 'weft doctor'),
     );
-  if ([...troubled].some((node) => managers.has(node))) return unexamined;
+  const noSession = (node: SurveyedNode) => {
+    const reason = node.examination?.member.sessionFailure;
+    const text = `the agent has no session with the leader: ${reason}`;
+    return reason === undefined ? [] : fault(node, 'no-session', text, 'weft status');
+  };
+  const refused = nodes.filter(isSelected).filter(isRefused);
+  const certain = [...unexamined, ...refused.flatMap(noSession)];
+  if ([...troubled].some((node) => managers.has(node))) return certain;
   const cutOff = sound.filter((node) => stateOf(node) === 'unreachable');
   const noQuorum = 'the manager has no quorum or cannot reach the cluster store';
   const control =
     cutOff.length > 0
       ? cutOff.map((node) => fault(node, 'no-quorum', noQuorum, 'weft store status'))
-      : sound.flatMap((node) => {
-          const reason = node.examination?.member.sessionFailure;
-          const text = `the agent has no session with the leader: ${reason}`;
-          return reason === undefined ? [] : fault(node, 'no-session', text, 'weft status');
-        });
-  return [...unexamined, ...control];
+      : sound.filter((node) => !refused.includes(node)).flatMap(noSession);
+  return [...certain, ...control];
 }
 
 function portsOf(paths: readonly TestedPath[]): string[] {
@@ -154,6 +157,10 @@ function nodesOf(drafts: readonly Draft<SurveyedNode>[]): SurveyedNode[] {
 
 function isFault({ severity }: Draft): boolean {
   return severity === 'fault';
+}
+
+function isRefused({ examination }: SurveyedNode): boolean {
+  return examination?.member.isRefused === true;
 }
 
 function isSelected(node: SurveyedNode): boolean {

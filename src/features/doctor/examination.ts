@@ -178,6 +178,7 @@ async function memberFacts(deps: DoctorDeps, options: NodeOptions): Promise<Memb
     checks: checks.flat().slice(0, ITEMS_MAX),
     managerState: deps.managerState(),
     sessionFailure: session.failure,
+    isRefused: session.isUnknown,
     unknownInterfaces: deps.unknownInterfaces().slice(0, ITEMS_MAX),
     certificate: deps.certificate.validity,
     fastPathPort: fastPath.port,

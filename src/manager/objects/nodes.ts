@@ -14,6 +14,7 @@ import type { StateView } from '../state/cluster-state.ts';
 import type { ClusterRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { occupiesNode } from '../state/task-states.ts';
+import { exposeGossipKeys } from '../trust/gossip-keys.ts';
 import { releaseAddresses } from './addresses.ts';
 import { requireNotFloating } from './floating-index.ts';
 import { claimNodeAddresses, nodeNetworkOf } from './ingress-network.ts';
@@ -21,6 +22,7 @@ import { releaseLeases } from './leases.ts';
 import { managersOf } from './managers.ts';
 import { requireAbleToLead, requireManagerFeature } from './node-features.ts';
 import { requireOutsideNetworks } from './node-subnets.ts';
+import { recordRemoval } from './removals.ts';
 import { orphanTask } from './task-lifecycle.ts';
 
 /** Swarm's status message for a node that missed its heartbeats. */
@@ -192,8 +194,8 @@ export function releaseNode(draft: Draft, node: NodeRecord, nowMs: number): void
 }
 
 /**
- * Removes a node, releases its addresses and orphans its tasks. Its certificate is then refused.
- * `force` also removes a worker that is not down.
+ * Removes a node, releases its addresses and orphans its tasks. Its certificate is then refused,
+ * the other nodes ban it, and the gossip keys change. `force` also removes a worker that is not down.
  *
  * @throws {ManagerError} PRECONDITION if the node must not be removed
  */
@@ -219,6 +221,8 @@ export function removeNode(
   releaseAddresses(draft, nodeNetworkOf(draft).id, node.id);
   draft.drop('labelled', node.id);
   draft.drop('nodes', node.id);
+  recordRemoval(draft, node.id);
+  exposeGossipKeys(draft, options.nowMs);
 }
 
 function endTasksOf(draft: Draft, nodeId: string, nowMs: number): void {

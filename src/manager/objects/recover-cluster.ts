@@ -7,6 +7,7 @@ import { ADDRESS_SPACE_KEY, CLUSTER_KEY, poolKey } from '../state/record-keys.ts
 import type { ClusterRecord, FormerNode, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { managerAddress, managersOf } from './managers.ts';
+import { standingOf } from './removals.ts';
 
 /** Timeout for a worker to return after a restore, which may need `weft join` on it. */
 export const RETURN_TIMEOUT_MS = 600_000;
@@ -71,9 +72,9 @@ export function recoveriesOf({
 /** Returns the managers and the last recovery for a node, which need not be a member. */
 export function sideFor(view: StateView, nodeId: string, managers: readonly string[]): ClusterSide {
   const { recovery } = clusterOf(view);
-  if (recovery === undefined) return { managers };
-  const isRemoved = removedNodes(view).some(({ id }) => id === nodeId);
-  return { recovery, managers, ...(isRemoved && { isRemoved }) };
+  const standing = standingOf(view, nodeId);
+  if (recovery === undefined) return { managers, standing };
+  return { recovery, managers, standing, ...(standing === 'removed' && { isRemoved: true }) };
 }
 
 /**

@@ -2,6 +2,7 @@ import { Histogram } from '../../core/histogram.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { claimTaskAddresses } from '../objects/addresses.ts';
 import { dropRemovedNetworks } from '../objects/networks.ts';
+import { isPresent } from '../objects/node-absence.ts';
 import type { Notice } from '../state/manager-context.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
@@ -84,7 +85,7 @@ export class Reconciler {
     reconcile(draft, pass, this.#unchanged);
     for (const part of this.#parts) part.afterTasks?.(draft, pass);
     if (driveRotation(draft)) pass.notices.push(ROOT_CHANGED);
-    const keys = driveGossipKeys(draft, { nowMs: pass.nowMs, random, sha256 });
+    const keys = driveGossipKeys(draft, { nowMs: pass.nowMs, random, sha256 }, isPresent);
     if (keys.wakeAtMs !== undefined) pass.wakeAt(keys.wakeAtMs);
     pass.notices.push(...keys.progress);
     return pass;

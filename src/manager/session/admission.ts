@@ -12,6 +12,7 @@ import type {
 import { managersOf } from '../objects/managers.ts';
 import { requireAbleToEnforce, requireAbleToLead } from '../objects/node-features.ts';
 import { admitNode, requireSharedState } from '../objects/nodes.ts';
+import { standingOf } from '../objects/removals.ts';
 import { clusterOf } from '../state/cluster.ts';
 import { newId } from '../state/ids.ts';
 import type { ManagerContext } from '../state/manager-context.ts';
@@ -84,7 +85,7 @@ export class Admission {
    * Returns the node that sent a request.
    *
    * @throws {ManagerError} UNAUTHENTICATED if the certificate is invalid or the node no longer
-   *   belongs to the cluster. The node then stops its tasks.
+   *   belongs to the cluster. The node then asks whether it was removed.
    * @throws {ManagerError} FORBIDDEN if the certificate is only outside its validity period, which
    *   a wrong clock on either side can cause
    */
@@ -101,7 +102,7 @@ export class Admission {
     if (refusal === undefined && node !== undefined && node.hasLeft !== true) return node;
     throw new ManagerError(
       { code: 'UNAUTHENTICATED' },
-      `the node is not a member of this cluster: ${refusal ?? 'it has left or been removed'}`,
+      `the node is not a member of this cluster: ${refusal ?? 'it has left or been removed, or the state is older than its join'}`,
     );
   }
 
@@ -115,6 +116,11 @@ export class Admission {
     const refusal = refusalOf(peer, clusterOf(this.#context.state).id);
     if (refusal === undefined && peer.kind === 'node') return peer.identity;
     throw new ManagerError({ code: 'UNAUTHENTICATED' }, `not a node of this cluster: ${refusal}`);
+  }
+
+  /** Like {@link authenticateHolder}, but admits an expired certificate. Returns its node's ID. */
+  identify(peer: Peer): string {
+    return this.#certifiedId(peer) ?? this.authenticateHolder(peer).nodeId;
   }
 
   /** Admits a manager's certificate, or a manager from before a recovery. A worker is FORBIDDEN. */
@@ -135,23 +141,20 @@ export class Admission {
 
   /** Returns the node whose certificate the client presented, even an expired one. */
   #memberBehind(peer: Peer): NodeRecord | undefined {
-    if (peer.kind === 'none' || peer.identity === undefined) return undefined;
-    const { state } = this.#context;
-    const node = state.find('nodes', peer.identity.nodeId);
-    const isMember = peer.identity.clusterId === clusterOf(state).id && node?.hasLeft !== true;
-    return isMember ? node : undefined;
+    const node = this.#context.state.find('nodes', this.#certifiedId(peer) ?? '');
+    return node?.hasLeft === true ? undefined : node;
   }
 
-  /** Returns the certificate's node ID if the cluster lost that node in a recovery. */
+  /** Returns the certificate's node ID if the cluster's state is from before that node's join. */
   #forgottenId(peer: Peer): string | undefined {
-    const { state } = this.#context;
-    const { id, recovery, formerNodes = [] } = clusterOf(state);
-    if (recovery === undefined || peer.kind === 'none' || peer.identity?.clusterId !== id)
-      return undefined;
-    const { nodeId } = peer.identity;
-    const isKnown =
-      state.find('nodes', nodeId) !== undefined || formerNodes.some((node) => node.id === nodeId);
-    return isKnown ? undefined : nodeId;
+    const nodeId = this.#certifiedId(peer);
+    return nodeId && standingOf(this.#context.state, nodeId) === 'unknown' ? nodeId : undefined;
+  }
+
+  /** Returns the node ID in a certificate of this cluster, even an expired one. */
+  #certifiedId(peer: Peer): string | undefined {
+    const identity = peer.kind === 'none' ? undefined : peer.identity;
+    return identity?.clusterId === clusterOf(this.#context.state).id ? identity.nodeId : undefined;
   }
 
   async #admit(

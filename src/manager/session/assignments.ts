@@ -34,7 +34,7 @@ import { filesOf } from '../spec/task-files.ts';
 import { hostReachOf } from '../state/cluster.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { httpNetworkOf } from '../state/lookup.ts';
-import { CLUSTER_KEY, type TableName, type Tables } from '../state/record-keys.ts';
+import { CLUSTER_KEY, REMOVALS_KEY, type TableName, type Tables } from '../state/record-keys.ts';
 import type {
   ClusterRecord,
   ContentRecord,
@@ -68,6 +68,7 @@ export interface Assignments extends SharedAssignments {
   readonly gossipKeys: GossipKeysAssignment | undefined;
   readonly recovery: Recovery | undefined;
   readonly liveness: LivenessAssignment;
+  readonly bannedNodeIds?: readonly string[] | undefined;
 }
 
 /** Converts each record only once, so that all nodes share it and can compare by identity. */
@@ -123,9 +124,11 @@ export class AssignmentBuilder {
       certificate: certificateAssignment(authorityOf(this.#view), currentRole(this.#view, node)),
       gossipSeeds: this.#seedsFor(node),
       gossip: cluster && gossipSettingsOf(this.#view, cluster),
-      gossipKeys: gossipKeysOf(this.#view),
+      // A removed node's session ends a moment later, and must not carry the next key.
+      gossipKeys: this.#view.find('nodes', node.id) && gossipKeysOf(this.#view),
       recovery: cluster?.recovery,
       liveness: this.#livenessOf(cluster),
+      bannedNodeIds: this.#view.get(REMOVALS_KEY)?.nodeIds,
     };
   }
 
@@ -406,6 +409,7 @@ export function completeSet(
     ...(assignments.recovery === undefined ? {} : { recovery: assignments.recovery }),
     ...(assignments.addresses.length === 0 ? {} : { addresses: assignments.addresses }),
     liveness: assignments.liveness,
+    ...(assignments.bannedNodeIds && { bannedNodeIds: assignments.bannedNodeIds }),
   };
 }
 
@@ -451,6 +455,9 @@ export function changeBetween(
     ...(recovery === undefined ? {} : { recovery }),
     ...(before.addresses === after.addresses ? {} : { addresses: after.addresses }),
     ...(isSameJson(before.liveness, after.liveness) ? {} : { liveness: after.liveness }),
+    ...(before.bannedNodeIds !== after.bannedNodeIds && {
+      bannedNodeIds: after.bannedNodeIds ?? [],
+    }),
   };
   const nothingMoved =
     change.networks.length + change.services.length + change.tasks.length === 0 &&
@@ -466,6 +473,7 @@ export function changeBetween(
     recovery === undefined &&
     change.addresses === undefined &&
     change.liveness === undefined &&
+    change.bannedNodeIds === undefined &&
     isSameJson(before.managers, after.managers) &&
     isSameJson(before.certificate, after.certificate) &&
     isSameJson(before.gossipSeeds, after.gossipSeeds);

@@ -5,6 +5,7 @@ import type { Loop } from '../../core/scope.ts';
 import { ABSENCES, absenceCauseOf } from '../objects/node-absence.ts';
 import { HEARTBEAT_FAILURE, setNodeState } from '../objects/nodes.ts';
 import { RETURN_TIMEOUT_MS } from '../objects/recover-cluster.ts';
+import { standingOf } from '../objects/removals.ts';
 import { heartbeatMsOf } from '../state/cluster.ts';
 import type { ManagerContext } from '../state/manager-context.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
@@ -68,9 +69,10 @@ export class NodeMonitor {
     // A node learns of a shorter heartbeat interval when it reconnects, so all times start again.
     const isShorter = this.#times.heartbeatMs < heartbeatMs;
     for (const nodeId of this.liveness.nodeIds) {
-      const isRemoved = this.#context.state.find('nodes', nodeId) === undefined;
-      if (isRemoved || isShorter) this.liveness.forget(nodeId);
-      if (isRemoved) this.#context.onLost(nodeId, true);
+      const { state, onLost } = this.#context;
+      const isGone = state.find('nodes', nodeId) === undefined;
+      if (isGone || isShorter) this.liveness.forget(nodeId);
+      if (isGone) onLost(nodeId, standingOf(state, nodeId) === 'removed');
     }
     if (isShorter) this.start();
     else this.check();

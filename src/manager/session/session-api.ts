@@ -122,7 +122,7 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
     return context.json(await answerNetworkRequest(deps, request, deps.hostRoutes));
   });
   app.get('/weft/v1/recovery', (context) => {
-    const { nodeId } = admission.authenticateHolder(peerOf(context));
+    const nodeId = admission.identify(peerOf(context));
     return context.json(sideFor(state, nodeId, deps.managers()));
   });
   app.get('/weft/v1/recovery/inventory', (context) => {

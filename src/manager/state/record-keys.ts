@@ -60,6 +60,8 @@ export type NamedTable = 'networks' | 'services' | 'secrets' | 'configs';
 export const CLUSTER_KEY: Key<ClusterRecord> = 'cluster';
 /** The value is secret. Absent if the cluster never had gossip keys. */
 export const GOSSIP_KEYS_KEY: Key<GossipKeyRing> = 'gossip/keys';
+/** IDs of the removed nodes, oldest first. BOUNDED by `REMOVALS_MAX`. Absent before the first. */
+export const REMOVALS_KEY: Key<{ readonly nodeIds: readonly string[] }> = 'removals';
 /** Store key under which the cluster's CA is saved. The value is secret. */
 export const AUTHORITY_KEY: Key<AuthorityRecord> = 'pki/authority';
 /** The secret unlock key (`SWMKEY-1-…`). Absent while autolock is off. */

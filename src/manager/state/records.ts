@@ -121,6 +121,8 @@ export interface GossipKey {
   /** Gossip encryption key in base64. */
   readonly key: string;
   readonly createdAtMs: number;
+  /** True if a removed node may have the key, which the leader therefore replaces. */
+  readonly isExposed?: true;
 }
 
 /** The cluster's CA, including its private key. Only managers get this record. */

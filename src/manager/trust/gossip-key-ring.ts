@@ -23,6 +23,8 @@ export interface KeyHolder {
   readonly nodeId: string;
   /** Keys that the node has reported. Absent before that, and for agents without keys. */
   readonly report?: GossipKeysReport | undefined;
+  /** True if the node's agent is away, while the leader keeps its tasks. */
+  readonly isAway?: boolean;
 }
 
 export interface RingStep {
@@ -58,9 +60,10 @@ export function conforms(ring: GossipKeyRing, report: GossipKeysReport | undefin
  * 1. All nodes install the new key, but do not encrypt with it.
  * 2. All nodes encrypt with the new key. A cluster that was unencrypted still accepts plaintext.
  * 3. All nodes reject plaintext.
- * 4. All nodes drop the oldest keys beyond {@link GOSSIP_KEYS_MAX}.
+ * 4. All nodes drop the exposed keys, and the oldest beyond {@link GOSSIP_KEYS_MAX}.
  *
- * A node that does not confirm delays each step by at most {@link STEP_MS_MAX}.
+ * A node that does not confirm delays each step by at most {@link STEP_MS_MAX}. The replacement of
+ * exposed keys leaves no old key, so it waits for a node that is away until that is back or down.
  *
  * @param holders - All nodes that are not down. The other nodes receive all keys when they return.
  */
@@ -72,6 +75,8 @@ export function stepRing(
   const { stepSinceMs } = ring;
   if (stepSinceMs === undefined) return { ring, skipped: [] };
   const missing = holders.filter(({ report }) => !conforms(ring, report));
+  if (missing.some(({ isAway }) => isAway) && ring.keys.some(({ isExposed }) => isExposed))
+    return { ring, skipped: [] };
   // Setting the clock back must not extend the wait for nodes to confirm the gossip keys.
   const waitedMs = Math.abs(nowMs - stepSinceMs);
   if (missing.length > 0 && waitedMs < STEP_MS_MAX) {
@@ -95,6 +100,8 @@ function nextStep(ring: GossipKeyRing, nowMs: number): GossipKeyRing {
     };
   }
   if (ring.mode === 'seal') return { ...rest, mode: 'strict', stepSinceMs: nowMs };
+  const kept = ring.keys.filter(({ id, isExposed }) => id === ring.primaryId || !isExposed);
+  if (kept.length < ring.keys.length) return { ...rest, keys: kept, stepSinceMs: nowMs };
   const spare = ring.keys.find(({ id }) => id !== ring.primaryId);
   if (ring.keys.length > GOSSIP_KEYS_MAX && spare !== undefined) {
     return { ...rest, keys: ring.keys.filter((key) => key !== spare), stepSinceMs: nowMs };

@@ -76,23 +76,30 @@ function keyOf(bytes: Uint8Array, sha256: Sha256, nowMs: number): GossipKey {
   return { id, key: toBase64(bytes), createdAtMs: nowMs };
 }
 
+/** Checks whether a node's agent sends heartbeats. */
+type IsPresent = (node: NodeRecord) => boolean;
+
 /** Lists the nodes that must confirm a change. Down nodes get all keys when they return. */
-function keyHolders(nodes: Iterable<NodeRecord>): KeyHolder[] {
+function keyHolders(nodes: Iterable<NodeRecord>, isPresent: IsPresent): KeyHolder[] {
   return [...nodes]
     .filter(({ state }) => state !== 'down')
-    .map(({ id, gossipKeys }) => ({ nodeId: id, report: gossipKeys }));
+    .map((node) => ({ nodeId: node.id, report: node.gossipKeys, isAway: !isPresent(node) }));
 }
 
 /** Advances the current key change by one step, or starts a rotation that is due. */
 export function driveGossipKeys(
   draft: Draft,
   context: KeyContext,
+  isPresent: IsPresent,
 ): { readonly progress: readonly Notice[]; readonly wakeAtMs?: number } {
   const ring = draft.get(GOSSIP_KEYS_KEY);
   const cluster = draft.get(CLUSTER_KEY);
   if (ring === undefined || cluster === undefined) return { progress: [] };
   const { nowMs } = context;
-  const step = stepRing(ring, keyHolders(draft.all('nodes')), nowMs);
+  const step = stepRing(ring, keyHolders(draft.all('nodes'), isPresent), nowMs);
+  // The rotation follows the last step in one write, so that the change never looks complete.
+  if (step.ring.stepSinceMs === undefined && step.ring.keys.some(({ isExposed }) => isExposed))
+    return { progress: [beginRotation(draft, step.ring, context)], wakeAtMs: nowMs };
   if (step.ring !== ring) {
     draft.put(GOSSIP_KEYS_KEY, step.ring);
     return { progress: describeStep(ring, step.ring, step.skipped), wakeAtMs: nowMs };
@@ -103,10 +110,26 @@ export function driveGossipKeys(
   const dueMs = rotationDueMs(ring, rotationMs, nowMs);
   if (dueMs === undefined) return { progress: [] };
   if (dueMs > nowMs) return { progress: [], wakeAtMs: dueMs };
+  return { progress: [beginRotation(draft, ring, context)] };
+}
+
+function beginRotation(draft: Draft, ring: GossipKeyRing, context: KeyContext): Notice {
+  const { nowMs } = context;
   const key = newGossipKey(context);
   draft.put(GOSSIP_KEYS_KEY, withNext(withKey(ring, key, nowMs), key.id, nowMs));
-  const fields = { keyId: key.id };
-  return { progress: [{ message: 'gossip key rotation begins', fields, isWarning: false }] };
+  return { message: 'gossip key rotation begins', fields: { keyId: key.id }, isWarning: false };
+}
+
+/**
+ * Has the leader replace all keys, after any change in progress. Leaves plaintext gossip alone, and
+ * keys that the operator rotates, because serf agents may share those.
+ */
+export function exposeGossipKeys(draft: Draft, nowMs: number): void {
+  const ring = draft.get(GOSSIP_KEYS_KEY);
+  if (ring === undefined || (ring.primaryId ?? ring.nextId) === undefined) return;
+  if (draft.get(CLUSTER_KEY)?.gossip?.keyRotationMs === 0) return;
+  const keys = ring.keys.map((key): GossipKey => ({ ...key, isExposed: true }));
+  draft.put(GOSSIP_KEYS_KEY, { stepSinceMs: nowMs, ...ring, keys });
 }
 
 function describeStep(

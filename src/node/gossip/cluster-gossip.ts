@@ -179,6 +179,15 @@ export class ClusterGossip {
     if (!this.#scope.isClosed) this.#cache.judge(verdicts);
   }
 
+  /** Sets the removed nodes. Their entries go with their VTEPs, without which no packet passes. */
+  ban(nodeIds: readonly string[]): void {
+    if (this.#scope.isClosed) return;
+    this.#transport.ban(nodeIds);
+    const cached = nodeIds.filter((nodeId) => this.#cache.isCached(nodeId));
+    for (const nodeId of cached) this.#cache.setMember(nodeId, 'left');
+    if (cached.length > 0 && this.isStarted) this.#deps.onChanged();
+  }
+
   /** The first key encrypts. `seal` sends no plaintext, and `strict` accepts none. */
   setKeys(
     keys: readonly Uint8Array[],

@@ -29,6 +29,7 @@ export function applyChange(known: AssignmentSet, change: AssignmentChange): Ass
     ...(change.recovery === undefined ? {} : { recovery: change.recovery }),
     ...(change.addresses === undefined ? {} : { addresses: change.addresses }),
     ...(change.liveness === undefined ? {} : { liveness: change.liveness }),
+    ...(change.bannedNodeIds && { bannedNodeIds: change.bannedNodeIds }),
   };
 }
 

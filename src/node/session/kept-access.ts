@@ -1,3 +1,4 @@
+import { REMOVALS_MAX } from '../../protocol/gossip-protocol.ts';
 import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
 import type {
   AssignmentSet,
@@ -72,4 +73,17 @@ export function withKeptEncryption(
   const isKept =
     known?.encryption !== undefined && !next.leaderFeatures?.includes('encryption-modes');
   return isKept ? { ...next, encryption: known.encryption } : next;
+}
+
+/**
+ * Keeps the bans that a leader lacks, because its release or its state is older. Only a leader that
+ * lists a node as a member lifts its ban.
+ */
+export function withKeptBans(next: AssignmentSet, known: AssignmentSet | undefined): AssignmentSet {
+  const { bannedNodeIds: given = [], nodes } = next;
+  if (known?.bannedNodeIds === undefined || known.bannedNodeIds === given) return next;
+  const listed = new Set([...given, ...nodes.map(({ id }) => id)]);
+  const kept = known.bannedNodeIds.filter((id) => !listed.has(id));
+  if (kept.length === 0) return next;
+  return { ...next, bannedNodeIds: [...kept, ...given].slice(-REMOVALS_MAX) };
 }

@@ -8,7 +8,6 @@ import { SYSTEM_CLOCK } from '../../io/system.ts';
 import type { GossipKeysReport } from '../../protocol/gossip-protocol.ts';
 import type { LoadReport } from '../../protocol/load-protocol.ts';
 import {
-  type ClusterSide,
   describeRecovery,
   isBefore,
   type RecoveredSide,
@@ -31,8 +30,7 @@ import { pause } from '../common/pause.ts';
 import { applyChange } from './assignment-changes.ts';
 import { ClockOffset, clockFault } from './clock-offset.ts';
 import { LogAnswers, type ReadTaskLog } from './log-answers.ts';
-import { isRefusal } from './manager-requests.ts';
-import { readSide } from './recovery-watch.ts';
+import { askStanding, unknownAdvice } from './node-standing.ts';
 
 /** HTTP status of a report for which the leader has no session. */
 const NO_SESSION_STATUS = 409;
@@ -115,7 +113,7 @@ export class SessionClient {
   #hasNewDescription = false;
   #hasOtherLabels = false;
   #failure: string | undefined;
-  /** Error for a node that a recovered cluster lacks. The next session clears it. */
+  /** Error for a node that the cluster's state lacks. The next session clears it. */
   #refusal: string | undefined;
   /** Manager addresses that {@link SessionClient.seek} added and the node has not tried yet. */
   #sought: string[] = [];
@@ -144,7 +142,7 @@ export class SessionClient {
     return isBefore(this.#current?.recovery, this.#deps.followed?.()?.recovery);
   }
 
-  /** True if the managers refuse this node, because the recovered state lacks it. */
+  /** True if the managers refuse this node, because their state lacks it. */
   get isUnknown(): boolean {
     return this.#refusal !== undefined;
   }
@@ -344,8 +342,8 @@ export class SessionClient {
   }
 
   /**
-   * Stops reconnecting if a 401 means that this node was removed. A restored cluster also sends 401
-   * to nodes that joined after the backup. Those keep their tasks until an operator rejoins them.
+   * Stops reconnecting if a 401 means that this node was removed. A manager from a backup or a
+   * snapshot also sends 401 to the nodes that joined later. Those keep their identity and tasks.
    */
   async #isRemoved(error: unknown, manager: string): Promise<boolean> {
     if (!(error instanceof HttpError) || error.detail.code !== 'STATUS') return false;
@@ -357,26 +355,16 @@ export class SessionClient {
     return true;
   }
 
-  /** Asks why a manager does not know this node. False after a recovery or without a cause. */
+  /** Asks why a manager refuses this node. True only if the manager knows of its removal. */
   async #confirmsRemoval(manager: string): Promise<boolean> {
     const { trust, followed, assignedRecovery, events } = this.#deps;
-    let side: ClusterSide;
-    try {
-      side = await readSide(manager, trust);
-    } catch (error) {
-      // Older managers lack `/weft/v1/recovery`, so their 4xx means "never recovered".
-      if (!(error instanceof HttpError && isRefusal(error))) return false;
-      side = { managers: [] };
-    }
-    const { recovery, managers, isRemoved = false } = side;
-    if (isBefore(recovery, followed?.()?.recovery)) return false;
-    if (recovery === undefined) return true;
-    events.recovered?.({ recovery, managers });
-    if (isRemoved || recovery.id === assignedRecovery?.()?.id) return true;
-    const refusal =
-      `The cluster was ${describeRecovery(recovery)}, from a state without this node. ` +
-      `To return, run: weft join --token TOKEN ${manager}`;
-    if (!this.isUnknown) this.#scope.log.error({}, refusal);
+    const side = await askStanding(manager, trust, assignedRecovery?.());
+    if (side === undefined || isBefore(side.recovery, followed?.()?.recovery)) return false;
+    const { recovery, managers, standing } = side;
+    if (recovery !== undefined) events.recovered?.({ recovery, managers });
+    if (standing !== 'unknown') return standing === 'removed';
+    const refusal = unknownAdvice(manager, recovery, assignedRecovery?.());
+    if (!this.isUnknown) this.#scope.log.error({ refusal }, 'the managers do not know this node');
     this.#refusal = refusal;
     return false;
   }

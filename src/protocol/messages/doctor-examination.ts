@@ -97,6 +97,8 @@ const memberSchema = lazyObject(() => ({
   managerState: z.enum(MANAGER_STATES),
   /** Reason why the node has no session with the leader. */
   sessionFailure: text.optional(),
+  /** True if that reason is a refusal by the leader, which no fault of the network explains. */
+  isRefused: z.boolean().optional(),
   certificate: z.object({ notBeforeMs: z.number(), notAfterMs: z.number() }),
   /** Warnings of a manager about values of `on=` that no node has. */
   unknownInterfaces: list(text).optional(),

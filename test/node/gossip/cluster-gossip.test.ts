@@ -166,3 +166,37 @@ test('a restarted agent pads its record only if a saved peer is an older agent',
     await peers.close();
   }
 });
+
+test('a ban drops the entries of live and cached nodes, and spares the next node at the address', async (t) => {
+  const directory = t.testdir();
+  const a = makePeers(join(directory, 'a.jsonl'), 'a', '127.0.0.2');
+  const b = makePeers(join(directory, 'b.jsonl'), 'b', '127.0.0.3');
+  const next = makePeers(join(directory, 'next.jsonl'), 'next', '127.0.0.3');
+  t.teardown(() => Promise.all([a, b, next].map(({ peers }) => peers.close())));
+  const cached = { node: 'c', key: 'vtep', value: { address: '127.0.0.4', port: 4789 } };
+  await writeFile(join(directory, 'a.jsonl'), `${JSON.stringify(cached)}\n`);
+  const claims = new Map<string, unknown>();
+  a.peers.watch('claim', (node, claim) => claims.set(node, claim));
+  await a.peers.loadSaved();
+  await a.peers.start();
+  const enter = async ({ peers }: typeof a, name: string): Promise<void> => {
+    peers.announce('endpoint/blue/10.0.1.5', TASK);
+    peers.announce('claim', true);
+    await peers.start();
+    peers.join(['127.0.0.2:47946']);
+    await a.until(() => claims.has(name));
+  };
+  await enter(b, 'b');
+  a.peers.ban(['b', 'c']);
+  t.same([entriesOf(a.peers), [...a.peers.view.vteps()], claims.get('b')], [[], [], undefined]);
+
+  await b.peers.close();
+  const again = makePeers(join(directory, 'again.jsonl'), 'b', '127.0.0.5');
+  t.teardown(() => again.peers.close());
+  await again.peers.start();
+  again.peers.join(['127.0.0.2:47946']);
+  await again.until(() => again.peers.addressOf('a') !== undefined);
+  t.equal(a.peers.addressOf('b'), undefined, 'a banned node cannot join again');
+  await enter(next, 'next');
+  t.same(entriesOf(a.peers), ['next t1 active']);
+});

@@ -223,6 +223,7 @@ export class FakeAgent {
       ...(change.gossipKeys === undefined ? {} : { gossipKeys: change.gossipKeys }),
       ...(change.addresses === undefined ? {} : { addresses: change.addresses }),
       ...(change.liveness === undefined ? {} : { liveness: change.liveness }),
+      ...(change.bannedNodeIds && { bannedNodeIds: change.bannedNodeIds }),
     };
   }
 

@@ -1,0 +1,30 @@
+import { unlessMissing } from '../common/agent-client.ts';
+import { isExpected } from '../common/cli-error.ts';
+import { ChangeWatch, CONFIRM_TIMEOUT_MS } from '../service/change-progress.ts';
+import type { WaitDeps } from '../service/wait-clock.ts';
+
+/**
+ * Waits until the remaining nodes enforce a removal, and have new gossip keys. Only warns of an
+ * obstacle, because the node is gone, and the command cannot be repeated.
+ */
+export async function waitForRemoval(deps: WaitDeps): Promise<void> {
+  const warn = (text: string): void => deps.terminal.writeError(`Warning: ${text}\n`);
+  try {
+    const watch = new ChangeWatch(deps, {});
+    await watch.wait();
+    watch.conclude({ onlyWarns: true });
+    if (!(await waitForKeys(deps)))
+      warn('the gossip keys are not replaced yet: "weft gossip key list" shows the progress');
+  } catch (error) {
+    if (!isExpected(error)) throw error;
+    warn(`the nodes have not confirmed the removal: ${error.message}`);
+  }
+}
+
+async function waitForKeys({ client, clock }: WaitDeps): Promise<boolean> {
+  do {
+    const keys = await clock.patiently(() => unlessMissing(client.call('GET /weft/gossip/keys')));
+    if (keys?.changing !== true) return true;
+  } while (clock.elapsedMs < CONFIRM_TIMEOUT_MS && (await clock.pause()));
+  return false;
+}
