@@ -226,7 +226,7 @@ export class ClusterEntry {
   ): Promise<void> {
     const { node, certificate, recovery } = member;
     const { RemoteAddrs: managers } = request;
-    if (node === undefined) return this.#requireNoCluster();
+    if (node === undefined || node.claim.refusal !== undefined) return this.#requireNoCluster();
     const { isValid } = certificate;
     if (isValid) {
       if (node.leader.manager !== undefined) {

@@ -167,9 +167,9 @@ export class ClusterMember {
     });
   }
 
-  /** Addresses of the managers, with the most likely to respond first. Empty while no node runs. */
+  /** Addresses for requests, with the most likely to respond first. Empty while no node runs. */
   get likelyManagers(): readonly string[] {
-    return this.node?.leader.likelyManagers ?? [];
+    return this.node?.leader.managersToAsk ?? [];
   }
 
   /** Restarts this host's manager if the host was a manager before the agent restarted. */
@@ -188,7 +188,7 @@ export class ClusterMember {
 
   /** Connects to the leader. A local manager must listen first, as the node may use it. */
   connect(): void {
-    this.node?.session.start(this.likelyManagers);
+    this.node?.leader.connect();
   }
 
   /** Retries in the background until the host's role matches its certificate. */
@@ -286,6 +286,7 @@ export class ClusterMember {
           return condition === undefined ? 'none' : REPORTED_STATES[condition.state];
         },
         unknownInterfaces: () => this.#manager?.unknownInterfaces ?? [],
+        cloneWarnings: () => this.#manager?.cloneWarnings ?? [],
         onAssigned: (assignments, before) => this.#assigned(assignments, before),
         onPeerFailed: (nodeId) => this.#manager?.nodeSuspected(nodeId),
       },

@@ -1,6 +1,7 @@
 import { parseExactJson } from '../core/int64.ts';
 import { LineSplitter } from '../core/json-lines.ts';
-import { FEATURES_HEADER, NODE_FEATURES } from '../core/options/version-gates.ts';
+import { CLAIMANT_HEADER, FEATURES_HEADER, NODE_FEATURES } from '../core/options/version-gates.ts';
+import type { Claimant } from '../protocol/claimant.ts';
 import type { LoadReport } from '../protocol/load-protocol.ts';
 import type {
   AddressRequest,
@@ -133,6 +134,11 @@ export class ManagerClient {
     await this.#http.json('POST', '/weft/v1/restart', { body: notice, signal });
   }
 
+  /** Reminds the leader of a host that it has refused as a clone. */
+  async reportClone(claimant: Claimant, signal: AbortSignal): Promise<void> {
+    await this.#http.json('POST', '/weft/v1/clone', { body: claimant, signal });
+  }
+
   /** Notifies the manager that this node is leaving the cluster permanently. */
   async leave(): Promise<void> {
     await this.#http.json('POST', '/weft/v1/leave');
@@ -165,10 +171,13 @@ export class ManagerClient {
    * Yields the manager's messages until the session ends, or throws the reason of `signal`. During
    * the session, status reports share a persistent connection.
    */
-  async *session(signal: AbortSignal): AsyncGenerator<SessionMessage> {
+  async *session(signal: AbortSignal, claimant?: Claimant): AsyncGenerator<SessionMessage> {
     const chunks = await this.#http.stream('GET', '/weft/v1/session', {
       signal,
-      headers: { [FEATURES_HEADER]: NODE_FEATURES.join(',') },
+      headers: {
+        [FEATURES_HEADER]: NODE_FEATURES.join(','),
+        ...(claimant && { [CLAIMANT_HEADER]: new URLSearchParams(claimant).toString() }),
+      },
       handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow TLS handshake: retries would add manager load.
     });
     const pool = new ConnectionPool();

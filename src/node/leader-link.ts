@@ -17,6 +17,7 @@ import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { InterfaceNames } from './host-network/interface-names.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { AddressLeases } from './session/address-leases.ts';
+import type { IdentityClaim } from './session/identity-claim.ts';
 import { locateManagers, ManagerRequests } from './session/manager-requests.ts';
 import { NetworkLookups } from './session/network-lookups.ts';
 import { SessionClient, type SessionClientDeps } from './session/session-client.ts';
@@ -28,6 +29,7 @@ const OUTSIDE_CHECK_MS = 5_000;
 export interface LeaderLinkDeps extends NodeDeps {
   readonly site: Pick<SitePaths, 'isUnheard'>;
   readonly known: AssignmentCache;
+  readonly claim: IdentityClaim;
   readonly peers: ClusterGossip;
   readonly features: FeatureSet;
   readonly trust: SessionClientDeps['trust'];
@@ -60,7 +62,7 @@ export class LeaderLink {
     this.#isAddressMissing = options.isAddressMissing;
     const requests = new ManagerRequests({
       trust,
-      managers: () => this.likelyManagers,
+      managers: () => this.managersToAsk,
     });
     this.leases = new AddressLeases({
       log: scope.log,
@@ -91,6 +93,11 @@ export class LeaderLink {
     return [...new Set(this.#manager === undefined ? likely : [this.#manager, ...likely])];
   }
 
+  /** Addresses for single requests. A clone has none, since its leave would end the original. */
+  get managersToAsk(): readonly string[] {
+    return this.#deps.claim.hold === undefined ? this.likelyManagers : [];
+  }
+
   /** True if no interface of this host has the node's source address. */
   get isAddressMissing(): boolean {
     return this.#isAddressMissing;
@@ -100,6 +107,11 @@ export class LeaderLink {
     if (!this.#isUnheardOutside) return undefined;
     const { advertiseAddress, dataPathPort } = this.#options.identity;
     return `No other site reaches this node at ${advertiseAddress} on ${dataPathPort}/udp. Open its ports, or give it another --advertise-addr`;
+  }
+
+  connect(): void {
+    this.#deps.claim.asking();
+    this.session.start(this.likelyManagers);
   }
 
   addressMissing(isMissing: boolean): void {
@@ -143,6 +155,7 @@ export class LeaderLink {
         ...reports,
         scope,
         trust,
+        claim: this.#deps.claim,
         description: () => this.#description(),
         events: {
           assigned: (assignments) => {

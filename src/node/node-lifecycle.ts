@@ -187,6 +187,8 @@ export class NodeLifecycle {
     const { node } = this;
     const { scope, gossip, tasks, ports, publishedPorts, fastPath } = node;
     const features = node.features.all;
+    // The peers' entries survive an agent restart, but neither a reboot nor a copy of the disk.
+    if (cached !== undefined && [...node.view.vteps()].length === 0) node.claim.booted(cached);
     if (cached !== undefined) await this.#define(cached);
     for (const one of features) await one.loadSaved?.();
     await Promise.all([
@@ -205,7 +207,7 @@ export class NodeLifecycle {
     await ports.sweep();
     this.#fdStore.dropOffered();
     if (cached !== undefined) await publishedPorts.yieldFastPath(cached);
-    await gossip.start();
+    if (node.claim.hold === undefined) await gossip.start();
     node.peers.join(cached?.gossipSeeds ?? []);
     // The previous agent's routes and rules still apply, so their child processes can come last.
     if (cached !== undefined) await publishedPorts.publish(cached);

@@ -12,7 +12,7 @@ import type { Caller } from '../io/pki/tls-options.ts';
 import type { ProbedPeer } from '../noise/direct-paths.ts';
 import type { GossipSettings } from '../protocol/gossip-protocol.ts';
 import { ingressPortsOf } from '../protocol/ingress-ports.ts';
-import type { AssignmentSet } from '../protocol/session-protocol.ts';
+import type { AssignmentSet, NodeAssignment } from '../protocol/session-protocol.ts';
 import { FeatureSet } from './common/feature-set.ts';
 import type { AssignmentCache } from './files/assignment-cache.ts';
 import { NodeTables } from './forwarding/node-tables.ts';
@@ -29,6 +29,7 @@ import { isLookedUp } from './names/task-lookups.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { ClusterQueries } from './queries/cluster-queries.ts';
 import { AppliedRevision } from './session/applied-revision.ts';
+import { IdentityClaim } from './session/identity-claim.ts';
 import type { SessionClient } from './session/session-client.ts';
 import { EndpointPorts } from './tasks/endpoint-ports.ts';
 import { ExecAnswers } from './tasks/exec-answers.ts';
@@ -76,6 +77,7 @@ export class Node {
   readonly ports: EndpointPorts;
   readonly tasks: NodeTasks;
   readonly leader: LeaderLink;
+  readonly claim: IdentityClaim;
   #nextPortId = 1;
 
   constructor(deps: NodeDeps, options: NodeOptions, resources: NodeResources) {
@@ -87,6 +89,7 @@ export class Node {
     this.scope = scope;
     this.known = known;
     this.transport = transport;
+    this.claim = new IdentityClaim({ ...deps, onDecided: () => this.#claimDecided() }, options);
     this.fdStore = scope.own(fdStore);
     const spareFd = openSpare(fdStore, 'endpoints');
     scope.defer(() => closeSync(spareFd));
@@ -226,13 +229,27 @@ export class Node {
     const isDraining = (nodeId: string): boolean =>
       assignments.liveness?.downNodeIds.includes(nodeId) === true &&
       peers.addressOf(nodeId) !== undefined;
-    this.transport.define(assignments, isDraining);
+    // A clone has the node's key, so its handshakes would divert the original's encrypted traffic.
+    const isSelf = ({ id }: NodeAssignment): boolean => id === assignments.nodeId;
+    const nodes =
+      this.claim.hold === undefined ? assignments.nodes : assignments.nodes.filter(isSelf);
+    this.transport.define({ ...assignments, nodes }, isDraining);
     this.tables.routesChanged();
   }
 
   /** Queues a step behind {@link work}, and logs its failure. */
   inTurn(what: string, step: () => Promise<void>): void {
     this.scope.detach(what, this.work.run(step));
+  }
+
+  #claimDecided(): void {
+    this.inTurn('peers', async () => {
+      if (this.scope.isClosed) return;
+      this.definePeers();
+      await this.tables.define();
+      if (this.claim.refusal === undefined) await this.gossip.start();
+      else await this.peers.withdraw();
+    });
   }
 
   /** Repeats at once what waits for an answer from a peer's former address. */
@@ -367,6 +384,7 @@ export class Node {
         delayStart: (task) => this.features.delayStart(task),
         delayStop: (task) => this.features.delayStop(task),
         received: () => this.session.assignments?.tasks,
+        startHold: () => this.claim.hold,
         servesNames: this.names !== undefined,
         settled: (nodes) => this.settled(nodes),
         reported: (status) => {
@@ -395,6 +413,6 @@ export class Node {
     const execRequested = execs.receive.bind(execs);
     const trust = () => this.caller;
     const deps = { ...this.deps, known, peers, features, reports, trust, assigned, execRequested };
-    return new LeaderLink({ ...deps, site: this.transport.site }, this.options);
+    return new LeaderLink({ ...deps, claim: this.claim, site: this.transport.site }, this.options);
   }
 }

@@ -6,7 +6,8 @@
  * - `POST /weft/v1/way-back` {@link WayBackRequest} -> {@link WayBack}. Precedes a join, with the
  *   same credential. A follower answers it itself. Older managers answer 404.
  * - `GET /weft/v1/session` -> newline-delimited {@link SessionMessage}, until either side closes
- *   the stream.
+ *   the stream. 409 if another host answers on the node's session, and 403 while that is in doubt.
+ * - `POST /weft/v1/clone` `Claimant` -> 204. A host that got the 409 repeats this while it runs.
  * - `POST /weft/v1/status` {@link StatusReport} -> {@link StatusResponse}. Also serves as the
  *   heartbeat.
  * - `POST /weft/v1/load` -> 204. See load-protocol.ts.
@@ -518,7 +519,13 @@ export type SessionMessage =
   | { readonly kind: 'superseded'; readonly sequence: number }
   /** The node was removed. The agent must stop all tasks and forget the cluster. */
   | { readonly kind: 'removed'; readonly sequence: number }
-  | ((LogSessionMessage | ExecSessionMessage) & { readonly sequence: number });
+  | ((LogSessionMessage | ExecSessionMessage | RollCallMessage) & { readonly sequence: number });
+
+/** The leader's request for a report with this number, because another host claims the node. */
+export interface RollCallMessage {
+  readonly kind: 'rollCall';
+  readonly number: number;
+}
 
 /** The leader's order to connect to a manager, and to run the command that it sends in a task. */
 export interface ExecSessionMessage {

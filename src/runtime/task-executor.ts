@@ -21,6 +21,8 @@ export interface TaskExecutorDeps extends Pick<TaskWorkerDeps, 'isWithdrawn'> {
   readonly store: TaskStore;
   readonly runtimes: TaskRuntimes;
   readonly network: TaskNetwork;
+  /** Returns a promise while no task may start on this host. */
+  readonly startHold?: () => Promise<void> | undefined;
   /** Callback that receives every new task status. */
   readonly report: (status: TaskStatusReport) => void;
 }

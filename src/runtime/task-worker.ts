@@ -44,6 +44,8 @@ export interface TaskWorkerDeps extends Pick<WriterWait, 'desiredStateOf'> {
   readonly network: TaskNetwork;
   /** Checks whether assignments that the node has received, but not applied yet, end a task. */
   readonly isWithdrawn?: (taskId: string) => boolean;
+  /** Returns a promise while no task may start on this host. */
+  readonly startHold?: () => Promise<void> | undefined;
   /** Callback that receives every new task status. A new state follows the attempt to save it. */
   readonly report: (status: TaskStatusReport) => void;
 }
@@ -228,6 +230,8 @@ export class TaskWorker {
   /** Starts the task. If it has started but is not healthy yet, waits for its health or exit. */
   async #start(changed: Promise<void>): Promise<void> {
     if (this.#isStarted) return await this.#watch(changed);
+    const hold = this.#deps.startHold?.();
+    if (hold !== undefined) return await Promise.race([hold, changed]);
     const { runtime, desiredStateOf, isWithdrawn } = this.#deps;
     const { assignment } = this.#record;
     const { signal } = this.#cancellation;

@@ -46,6 +46,7 @@ class FakeNode implements TaskRuntime {
   readonly calls: string[] = [];
   readonly failures = new Map<string, Error>();
   found: AdoptedTask[] = [];
+  hold: Promise<void> | undefined;
   readonly healthy: PromiseWithResolvers<void> = Promise.withResolvers();
   readonly unhealthy: PromiseWithResolvers<UnhealthyTask> = Promise.withResolvers();
   readonly #exits = new Map<string, PromiseWithResolvers<TaskExit>>();
@@ -148,6 +149,7 @@ function newBench(t: Test, directory: string): Bench {
     store: new TaskStore({ log: SILENT_LOG }, directory),
     runtimes: { process: node },
     network: node,
+    startHold: () => node.hold,
     report: ({ state, message, error, pid, exitCode }) => {
       const details = [error, pid && `pid ${pid}`, exitCode !== undefined && `exit ${exitCode}`];
       reported.push([`${state}: ${message}`, ...details.filter(Boolean)].join(', '));
@@ -204,6 +206,22 @@ test('a task runs, is drained, stopped and removed, in this order', async (t) =>
   ]);
   t.same(executor.statuses(), []);
   t.same(await readdir(directory), []);
+});
+
+test('no task starts on a held host, where it can still be removed', async (t) => {
+  const { node, executor, until } = await openBench(t);
+  const hold = Promise.withResolvers<void>();
+  node.hold = hold.promise;
+  executor.assign([shellTask('')]);
+  await until('ready');
+  await setImmediate();
+  await executor.removeAll();
+  t.notOk(node.calls.includes('start'));
+  executor.assign([shellTask('')]);
+  await until('ready');
+  node.hold = undefined;
+  hold.resolve();
+  await until('running');
 });
 
 test('a task’s exit is reported with its reason, after its network interfaces are removed', async (t) => {

@@ -28,3 +28,5 @@ export const NODE_FEATURES = Object.keys(FEATURE_NAMES) as readonly NodeFeature[
 
 /** Header with the features of a node that opens a session. Older agents omit it. */
 export const FEATURES_HEADER = 'weft-features';
+/** Header of a session request with a `Claimant` as a query string. Older agents omit it. */
+export const CLAIMANT_HEADER = 'weft-host';

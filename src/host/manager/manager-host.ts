@@ -16,7 +16,7 @@ import { unknownInterfaces } from '../../manager/objects/access-limits.ts';
 import { type InitClusterOptions, initCluster } from '../../manager/objects/init-cluster.ts';
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
 import { type AbsentNode, absentNodes } from '../../manager/objects/node-absence.ts';
-import { nodeWarnings } from '../../manager/objects/node-warnings.ts';
+import { cloneWarnings, nodeWarnings } from '../../manager/objects/node-warnings.ts';
 import { certificateWarnings } from '../../manager/parts/http/certificate-status.ts';
 import type { SessionBindings } from '../../manager/session/session-api.ts';
 import { newId } from '../../manager/state/ids.ts';
@@ -385,6 +385,12 @@ export class ManagerHost {
   /** Describes each loop whose last run has failed. */
   get problems(): readonly string[] {
     return [...this.#scope.problems, ...(this.#lifecycle.running?.manager.problems ?? [])];
+  }
+
+  /** The part of {@link warnings} about hosts with the identity of another. */
+  get cloneWarnings(): readonly string[] {
+    const { running } = this.#lifecycle;
+    return running === undefined ? [] : cloneWarnings(running.manager.state);
   }
 
   /** The part of {@link warnings} about interfaces that ports name, but that no node has. */

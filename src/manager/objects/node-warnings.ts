@@ -29,12 +29,23 @@ export function nodeWarnings(view: StateView): readonly string[] {
     ])
     .concat(
       outageWarning(view),
+      cloneWarnings(view),
       reachWarnings(view),
       unknownInterfaces(view),
       abandonedVolumes(view),
     )
     .filter((warning) => warning !== undefined)
     .sort();
+}
+
+/** Names each refused host that has the identity of a node. */
+export function cloneWarnings(view: StateView): readonly string[] {
+  return membersOf(view).flatMap(({ clones = [], description, advertiseAddress }) =>
+    clones.map(
+      (clone) =>
+        `The host ${clone} has the identity of ${description.hostname} at ${advertiseAddress}, and is refused. "weft status" on the refused host shows what to do`,
+    ),
+  );
 }
 
 function absenceWarning(node: NodeRecord, recovery: Recovery): string | undefined {

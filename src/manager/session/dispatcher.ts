@@ -1,5 +1,6 @@
 import type { CancelSchedule } from '../../core/capabilities.ts';
 import type { Peer } from '../../pki/node-identity.ts';
+import type { Claimant } from '../../protocol/claimant.ts';
 import { ManagerError, nodeRemoved } from '../../protocol/http/manager-error.ts';
 import type {
   ExecSessionMessage,
@@ -18,6 +19,7 @@ import type { NodeRecord } from '../state/records.ts';
 import { WriteBatcher } from '../state/write-batcher.ts';
 import { Admission } from './admission.ts';
 import { AssignmentBuilder } from './assignments.ts';
+import { CloneGuard } from './clone-guard.ts';
 import { LeaseRequests } from './lease-requests.ts';
 import { LogRelay } from './log-relay.ts';
 import { type MonitorContext, NodeMonitor } from './node-monitor.ts';
@@ -44,6 +46,7 @@ interface QueuedReport {
 /** Leader's side of the sessions in session-protocol.ts, like swarmkit's dispatcher. */
 export class Dispatcher {
   readonly admission: Admission;
+  readonly clones: CloneGuard;
   readonly leases: LeaseRequests;
   readonly logRelay: LogRelay;
   readonly #context: DispatcherContext;
@@ -70,6 +73,12 @@ export class Dispatcher {
       hasSession: (nodeId) => this.#sessions.has(nodeId),
       onLost: (nodeId, isRemoved) => this.#drop(nodeId)?.end(isRemoved ? 'removed' : undefined),
     });
+    this.clones = new CloneGuard({
+      ...context,
+      isPresent: (nodeId) => this.#monitor.liveness.verdictOf(nodeId) === 'present',
+      callRoll: (nodeId, number) =>
+        this.#sessions.get(nodeId)?.request({ kind: 'rollCall', number }),
+    });
     this.#reports = new WriteBatcher((reports) =>
       writer.write((draft) => {
         const nowMs = clock.epochMs();
@@ -93,9 +102,16 @@ export class Dispatcher {
     return joined;
   }
 
-  /** Marks the node as ready, and closes its previous session, if any. */
-  async openSession(nodeId: string, request?: AbortSignal): Promise<ReadableStream<Uint8Array>> {
+  /** Marks the node as ready, and closes its previous session. See {@link CloneGuard.contest}. */
+  async openSession(
+    claimed: NodeRecord,
+    claimant: Claimant | undefined,
+    request: AbortSignal,
+  ): Promise<ReadableStream<Uint8Array>> {
     const { scope, state, writer, clock } = this.#context;
+    const nodeId = claimed.id;
+    const rival = this.clones.rivalOf(nodeId, claimant);
+    if (claimant && rival) await this.clones.contest(claimed, claimant);
     // This counts as a heartbeat now, so that the node cannot time out during a slow write.
     this.#monitor.liveness.recordSession(nodeId, clock.nowMs());
     this.#monitor.check();
@@ -105,8 +121,9 @@ export class Dispatcher {
       setNodeState(draft, known, 'ready', this.#monitor.reachOf(nodeId), clock.epochMs());
       return known;
     });
+    const hasNewRival = (this.clones.rivalOf(nodeId, claimant) ?? rival) !== rival;
     // A canceled session request must not replace a newer session that the node has opened since.
-    if (scope.isClosed || request?.aborted === true) {
+    if (scope.isClosed || request.aborted || hasNewRival) {
       throw new ManagerError({ code: 'UNAVAILABLE' }, 'the session was cancelled before it opened');
     }
     this.#sessions.get(nodeId)?.end('superseded');
@@ -116,10 +133,12 @@ export class Dispatcher {
       assignments: () => this.#builder.build(node),
       onEnd: () => {
         if (this.#sessions.get(nodeId) === session) this.#sessions.delete(nodeId);
+        this.clones.ended(nodeId);
         this.leases.sessionEnded(nodeId);
         this.logRelay.sessionEnded(nodeId);
       },
     });
+    this.clones.opened(nodeId, claimant);
     this.leases.sessionOpened(nodeId);
     this.#sessions.set(nodeId, session);
     this.#monitor.liveness.recordHeartbeat(nodeId, clock.nowMs());
@@ -136,6 +155,7 @@ export class Dispatcher {
       );
     }
     this.#monitor.liveness.recordHeartbeat(node.id, this.#context.clock.nowMs());
+    if (report.rollCall !== undefined) this.clones.answered(node.id, report.rollCall);
     for (const part of this.#context.parts) part.reported?.(node.id, report);
     if (hasChanges(this.#context.state, node, report))
       await this.#reports.add({ nodeId: node.id, report });

@@ -1,13 +1,14 @@
 import { type Context, Hono } from 'hono';
 import { errorText } from '../../core/error-text.ts';
-import { FEATURES_HEADER } from '../../core/options/version-gates.ts';
+import { CLAIMANT_HEADER, FEATURES_HEADER } from '../../core/options/version-gates.ts';
 import type { Json } from '../../core/store.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import type { Peer } from '../../pki/node-identity.ts';
+import { claimantSchema } from '../../protocol/claimant.ts';
 import { limitBody } from '../../protocol/http/body-limit.ts';
 import { answerErrors } from '../../protocol/http/http-errors.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
-import { parseBody } from '../../protocol/http/request-body.ts';
+import { parseBody, parseValue } from '../../protocol/http/request-body.ts';
 import { loadReportSchema } from '../../protocol/load-protocol.ts';
 import {
   addressRequestSchema,
@@ -144,7 +145,15 @@ function addSessionRoutes(
     const features = context.req.header(FEATURES_HEADER)?.split(',') ?? [];
     requireEncryptingNode(state, { ...node.description, features }, 'return to');
     const headers = { 'content-type': 'application/x-ndjson', 'cache-control': 'no-store' };
-    return new Response(await dispatcher.openSession(node.id, context.req.raw.signal), { headers });
+    const host = context.req.header(CLAIMANT_HEADER);
+    const fields = Object.fromEntries(new URLSearchParams(host));
+    const claimant = host === undefined ? undefined : parseValue(claimantSchema, fields);
+    const stream = await dispatcher.openSession(node, claimant, context.req.raw.signal);
+    return new Response(stream, { headers });
+  });
+  app.post('/weft/v1/clone', async (context) => {
+    dispatcher.clones.list(nodeOf(context), parseBody(claimantSchema, await context.req.text()));
+    return context.body(null, 204);
   });
   app.post('/weft/v1/status', async (context) => {
     const node = nodeOf(context);

@@ -1,6 +1,7 @@
 import type {
   ExecSessionMessage,
   LogSessionMessage,
+  RollCallMessage,
   SessionMessage,
 } from '../../protocol/session-protocol.ts';
 import type { NodeRecord } from '../state/records.ts';
@@ -87,7 +88,7 @@ export class Session {
   }
 
   /** Returns false if the session has ended or its queue is full. */
-  request(message: LogSessionMessage | ExecSessionMessage): boolean {
+  request(message: LogSessionMessage | ExecSessionMessage | RollCallMessage): boolean {
     if ((this.#controller?.desiredSize ?? -Infinity) <= -REQUESTS_MAX) return false;
     this.#send(message);
     return true;

@@ -177,6 +177,8 @@ export interface NodeRecord extends ObjectRecord {
   readonly stateSinceMs: number;
   /** The certificate's SubjectPublicKeyInfo in base64. No other node may join with it. */
   readonly certifiedKey: string;
+  /** Names of the refused hosts with this node's identity. BOUNDED by `CLONES_MAX`. */
+  readonly clones?: readonly string[];
   /** True if the node left the cluster. Its certificate is then no longer accepted. */
   readonly hasLeft?: true;
   /** Published ports that the node cannot serve. BOUNDED by the limits of a report. */

@@ -227,12 +227,14 @@ export class ClusterGossip {
 
   /** Tries further addresses, including those that did not respond before. */
   seek(seeds: readonly string[]): void {
+    if (this.#scope.isClosed) return;
     if (this.isStarted) this.#transport.seek(this.#addressesOf(seeds));
     else this.join(seeds);
   }
 
   /** Contacts a seed that gossip misses, because the route to its `address` has changed. */
   rerouted(nodeId: string, address: string): void {
+    if (this.#scope.isClosed) return;
     if (this.#seeds === '' || this.addressOf(nodeId) !== undefined) return;
     const seed = this.#addressesOf(this.#seeds.split(',')).find((one) => one.address === address);
     // An exchange with the advertised address may still wait, and would rule out a second one.
@@ -354,7 +356,12 @@ export class ClusterGossip {
 
   /** Announces that this node leaves permanently, stops gossip and deletes the endpoint cache. */
   async leave(): Promise<void> {
-    if (this.isStarted) await this.#transport.leave();
+    if (this.isStarted && !this.#scope.isClosed) await this.#transport.leave();
+    await this.withdraw();
+  }
+
+  /** Like {@link leave}, but silent, for a host whose node runs elsewhere. */
+  async withdraw(): Promise<void> {
     await this.close();
     await removeFile(this.#memoryFile);
   }

@@ -29,6 +29,7 @@ import type {
 import { pause } from '../common/pause.ts';
 import { applyChange } from './assignment-changes.ts';
 import { ClockOffset, clockFault } from './clock-offset.ts';
+import type { IdentityClaim } from './identity-claim.ts';
 import { LogAnswers, type ReadTaskLog } from './log-answers.ts';
 import { askStanding, unknownAdvice } from './node-standing.ts';
 
@@ -62,6 +63,8 @@ export interface SessionClientDeps {
   readonly description: () => NodeDescription;
   readonly scope: Scope;
   readonly events: SessionEvents;
+  /** Without this, the session replaces that of any other host. */
+  readonly claim?: IdentityClaim;
   /** Without this, the leader keeps the address that it has recorded. */
   readonly advertised?: () => AdvertisedAddress;
   /** Adds the new addresses of managers that have moved. */
@@ -108,6 +111,8 @@ export class SessionClient {
   /** Statuses since the last report. BOUNDED by the tasks of this node. */
   readonly #changed = new Map<string, TaskStatusReport>();
   #full = true;
+  /** Number of the last roll call on the current connection. */
+  #rollCall: number | undefined;
   /** True if a change other than a task status must be reported to the leader soon. */
   #hasPendingChanges = false;
   #hasNewDescription = false;
@@ -149,7 +154,8 @@ export class SessionClient {
 
   /** Reason why this node is not connected to the leader. Undefined while it is connected. */
   get failure(): string | undefined {
-    return this.#connected === undefined ? (this.#refusal ?? this.#failure) : undefined;
+    if (this.#connected !== undefined) return undefined;
+    return this.#deps.claim?.refusal ?? this.#refusal ?? this.#failure;
   }
 
   start(managers: readonly string[] = this.#managers): void {
@@ -242,6 +248,7 @@ export class SessionClient {
   }
 
   async #failed(error: unknown, manager: string): Promise<void> {
+    this.#deps.claim?.failed(error);
     const clock = await clockFault(error, manager);
     this.#failure = clock ?? errorText(error);
     this.#scope.log.warn({ manager, error: clock ?? String(error) }, 'session ended');
@@ -262,8 +269,9 @@ export class SessionClient {
   }
 
   async #serve(manager: string): Promise<void> {
-    const { trust, taskLog } = this.#deps;
+    const { trust, taskLog, claim } = this.#deps;
     const client = new ManagerClient(manager, trust);
+    if (claim?.refusal) return await client.reportClone(claim.claimant, this.#scope.signal);
     const logAnswers = new LogAnswers({ client, log: this.#scope.log, taskLog });
     const silence = new AbortController();
     this.#attempt = { manager, end: silence };
@@ -278,7 +286,7 @@ export class SessionClient {
     };
     listen();
     try {
-      for await (const message of client.session(signal)) {
+      for await (const message of client.session(signal, claim?.claimant)) {
         listen();
         if (message.kind === 'logs' || message.kind === 'endLogs') logAnswers.receive(message);
         else if (this.#accept(message, manager, client) === 'removed') return;
@@ -297,6 +305,8 @@ export class SessionClient {
       this.#connected = client;
       this.#refusal = undefined;
       this.#full = true;
+      this.#rollCall = undefined;
+      this.#deps.claim?.release();
       this.#deps.events.connected(manager);
       this.#reportIn(0);
     }
@@ -318,6 +328,10 @@ export class SessionClient {
         return 'removed';
       case 'exec':
         this.#deps.events.execRequested?.(message);
+        return undefined;
+      case 'rollCall':
+        this.#rollCall = message.number;
+        this.stateChanged();
         return undefined;
       case 'superseded':
         this.#scope.log.error({}, 'another agent has taken over this node: is it started twice?');
@@ -437,6 +451,7 @@ export class SessionClient {
       const response = await client.report({
         ...this.#onLeaderClock(tasks),
         ...(managerState !== undefined && { managerState }),
+        ...(this.#rollCall !== undefined && { rollCall: this.#rollCall }),
         portConflicts: this.#deps.portConflicts(),
         gossipKeys: this.#deps.gossipKeys(),
         ...(this.#deps.revision && { rules: this.#deps.revision() }),

@@ -33,6 +33,8 @@ export interface NodeTasksDeps
   readonly servesNames: boolean;
   /** Returns the tasks of the newest assignments, which the node may not have applied yet. */
   readonly received: () => readonly TaskAssignment[] | undefined;
+  /** Returns a promise while no task may start on this host. */
+  readonly startHold: () => Promise<void> | undefined;
   readonly reported: (status: TaskStatusReport) => void;
 }
 
@@ -78,6 +80,7 @@ export class NodeTasks {
       clock,
       log,
       network: this.#attachments,
+      startHold: deps.startHold,
       store: this.store,
       runtimes: this.#runtimes,
       isWithdrawn: (taskId) =>

@@ -288,6 +288,8 @@ export const revisionSchema = lazyObject(() => ({
 export const reportSchema = lazyObject(() => ({
   /** Statuses that have changed. The first report of a session includes all tasks. */
   tasks: z.array(taskStatusSchema).max(TASKS_MAX),
+  /** Number of the session's last `rollCall` message, if any. */
+  rollCall: z.int().exactOptional(),
   /** Older agents omit the field. */
   managerState: z.enum(MANAGER_STATES).exactOptional(),
   /** The node's clock minus the leader's, in milliseconds; absent while the two agree. */

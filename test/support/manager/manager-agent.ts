@@ -1,6 +1,11 @@
 import type { TaskState } from '../../../src/core/docker-api.ts';
-import { FEATURES_HEADER, NODE_FEATURES } from '../../../src/core/options/version-gates.ts';
+import {
+  CLAIMANT_HEADER,
+  FEATURES_HEADER,
+  NODE_FEATURES,
+} from '../../../src/core/options/version-gates.ts';
 import type { Peer } from '../../../src/pki/node-identity.ts';
+import type { Claimant } from '../../../src/protocol/claimant.ts';
 import type { GossipKeysReport } from '../../../src/protocol/gossip-protocol.ts';
 import type {
   AssignmentSet,
@@ -99,8 +104,9 @@ export class FakeAgent {
   }
 
   /** Opens a session and starts to send heartbeats. */
-  async connect(): Promise<number> {
-    const init = { headers: { [FEATURES_HEADER]: NODE_FEATURES.join(',') } };
+  async connect(claimant?: Claimant): Promise<number> {
+    const host = claimant && { [CLAIMANT_HEADER]: new URLSearchParams(claimant).toString() };
+    const init = { headers: { [FEATURES_HEADER]: NODE_FEATURES.join(','), ...host } };
     const { sessionApi } = this.lab.manager;
     const response = await sessionApi.request('/weft/v1/session', init, { peer: this.peer });
     if (response.status !== 200 || response.body === null) return response.status;
@@ -204,6 +210,7 @@ export class FakeAgent {
 
   #take(message: SessionMessage): void {
     this.messages.push(message);
+    if (message.kind === 'rollCall') void this.report([], { rollCall: message.number });
     if (message.kind === 'complete') this.assignments = message.assignments;
     if (message.kind !== 'change' || this.assignments === undefined) return;
     const { change } = message;
