@@ -60,6 +60,7 @@ import type { Migration } from '../core/options/swarm-migration.ts';
 import type { DenyByDefault, ServiceRules } from '../core/options/traffic-rules.ts';
 import type { Infer } from '../core/schemas.ts';
 import type { BalancingAssignment } from './balancing-protocol.ts';
+import type { DiskAssignment, LogDriverAssignment } from './disk-protocol.ts';
 import type { FloatingAssignment } from './floating-protocol.ts';
 import type { GossipKeysAssignment, GossipSettings } from './gossip-protocol.ts';
 import type { HttpAssignment, ProxyAssignment } from './http-protocol.ts';
@@ -212,6 +213,8 @@ export interface ServiceAssignment {
   readonly ingressVip6?: string;
   /** Devices that the service's containers need. Each node reports which of them it has. */
   readonly devices?: readonly string[];
+  /** `imageKey` of the images of the current and the previous spec, which no node may remove. */
+  readonly imageKeys?: readonly number[];
   /** Ports published in `ingress` mode without a restriction. */
   readonly ports: readonly PortAssignment[];
   /** Ports published in `ingress` mode with a restriction. An older agent leaves them closed. */
@@ -394,10 +397,9 @@ export interface ContainerAssignment {
   /** Host options that the leader has allowed. The node never reads options from labels. */
   readonly hostConfig?: HostConfig;
   /** Log driver (Docker `LogConfig`). If absent, the engine uses its default. */
-  readonly logDriver?: {
-    readonly name: string;
-    readonly options: Readonly<Record<string, string>>;
-  };
+  readonly logDriver?: LogDriverAssignment;
+  /** Options of a service that names no log driver. They take the place of weft's bounds. */
+  readonly logOptions?: LogDriverAssignment['options'];
   readonly reservedMemoryBytes?: number;
   readonly swapBytes?: number;
   readonly memorySwappiness?: number;
@@ -448,6 +450,8 @@ export interface AssignmentSet {
    * managers that still run the cluster from before that recovery.
    */
   readonly recovery?: Recovery;
+  /** Older leaders omit the field, which turns its settings off. */
+  readonly disk?: DiskAssignment;
   /** Floating addresses of the cluster. Absent or empty if there are none. */
   readonly addresses?: readonly FloatingAssignment[];
   /** Leader's verdict on the nodes. Older leaders omit the field. */
@@ -498,6 +502,8 @@ export interface AssignmentChange {
   readonly gossip?: GossipSettings;
   readonly gossipKeys?: GossipKeysAssignment;
   readonly recovery?: Recovery;
+  /** Absent if unchanged. */
+  readonly disk?: DiskAssignment;
   /** All floating addresses. Absent if none has changed. */
   readonly addresses?: readonly FloatingAssignment[];
   /** Absent if unchanged. */

@@ -16,6 +16,8 @@ export const PRIVILEGED_SERVICES_LABEL = 'weft.privileged-services';
 /** Label whose value is the default of the services' policy of the same name. */
 export const REBALANCE_LABEL = 'weft.rebalance';
 export const LOCAL_VOLUMES_LABEL = 'weft.local-volumes';
+export const IMAGE_CLEANUP_LABEL = 'weft.image-cleanup';
+export const BOUNDED_LOGS_LABEL = 'weft.bounded-logs';
 
 /** A spec without this label keeps the cluster's mode, so that no client drops it by accident. */
 export const ENCRYPTION_OPTION: ClusterOption<EncryptionMode> = {
@@ -65,6 +67,24 @@ export const CLUSTER_SWITCHES: readonly ClusterOption[] = [
     help: "Let a task wait for its volume's node, or move without the data, as upgraded clusters do",
     gate: { feature: 'volume-binding', isNeeded: (text) => text === 'wait' },
     noun: 'waiting for volumes',
+  },
+  {
+    label: IMAGE_CLEANUP_LABEL,
+    flag: '--image-cleanup <on|off>',
+    ...oneOf('on', 'off'),
+    default: 'on',
+    help: 'Remove unneeded images that weft has pulled from a nearly full disk; off in upgraded clusters',
+    // An older leader or node only keeps the images.
+    gate: undefined,
+  },
+  {
+    label: BOUNDED_LOGS_LABEL,
+    flag: '--bounded-logs <on|off>',
+    ...oneOf('on', 'off'),
+    default: 'on',
+    help: 'Limit the logs of new containers whose logging is not configured; off in upgraded clusters',
+    // An older leader or node only keeps the whole logs.
+    gate: undefined,
   },
 ];
 

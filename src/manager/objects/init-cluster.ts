@@ -134,6 +134,7 @@ function newCluster(options: InitClusterOptions, spec: ClusterSpec, nowMs: numbe
     dataPathPort: options.dataPathPort ?? DATA_PATH_PORT,
     ...spec,
     waitsForVolumes: true,
+    guardsDisks: true,
     gossip: clusterGossip(options.gossip ?? {}),
   };
   try {

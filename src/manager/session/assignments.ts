@@ -12,6 +12,7 @@ import { migrationOf } from '../../core/options/swarm-migration.ts';
 import { denyByDefaultOf } from '../../core/options/traffic-rules.ts';
 import { NODE_FEATURES } from '../../core/options/version-gates.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
+import type { DiskAssignment } from '../../protocol/disk-protocol.ts';
 import type { GossipKeysAssignment, GossipSettings } from '../../protocol/gossip-protocol.ts';
 import type { Recovery } from '../../protocol/recovery.ts';
 import type {
@@ -47,6 +48,7 @@ import type {
 import { isFinished, isLive, wasDispatched } from '../state/task-states.ts';
 import { authorityOf, certificateAssignment } from '../trust/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../trust/gossip-keys.ts';
+import { diskAssignment, neededImages } from './disk-assignment.ts';
 import { wantedDevices } from './host-assignment.ts';
 import { portAssignment } from './task-assignment.ts';
 import { expandedAssignment, type LazyContent, renderedContents } from './template-assignment.ts';
@@ -61,6 +63,7 @@ export interface Assignments extends SharedAssignments {
   readonly tasks: ReadonlyMap<string, TaskAssignment>;
   readonly contents: ReadonlyMap<string, LazyContent>;
   readonly encryption: EncryptionMode;
+  readonly disk?: DiskAssignment;
   readonly managers: readonly string[];
   readonly certificate: CertificateAssignment;
   readonly gossipSeeds: readonly string[];
@@ -120,6 +123,7 @@ export class AssignmentBuilder {
       tasks,
       contents: this.#contentsOf(records, node, proxyContents),
       encryption: encryptionOf(cluster),
+      ...(cluster && { disk: diskAssignment(cluster) }),
       managers: this.#managers(),
       certificate: certificateAssignment(authorityOf(this.#view), currentRole(this.#view, node)),
       gossipSeeds: this.#seedsFor(node),
@@ -330,6 +334,7 @@ function serviceAssignment(
     ...(ingressVip6 === undefined ? {} : { ingressVip6 }),
     ...ingressPorts(service),
     ...wantedDevices(service),
+    ...neededImages(service),
     names: service.networkIds
       .filter(isOwn)
       .map((networkId) => ({ networkId, aliases: aliasesOf(service, networkId) })),
@@ -402,6 +407,7 @@ export function completeSet(
     contents: [...assignments.contents.values()].flatMap((content) => content() ?? []),
     nodes: [...assignments.nodes.values()],
     ...(assignments.encryption !== 'per-network' && { encryption: assignments.encryption }),
+    ...(assignments.disk && { disk: assignments.disk }),
     managers: assignments.managers,
     certificate: assignments.certificate,
     gossipSeeds: assignments.gossipSeeds,
@@ -448,6 +454,7 @@ export function changeBetween(
       rulesRevision: after.revision ?? 0,
     }),
     ...(before.encryption !== after.encryption && { encryption: after.encryption }),
+    ...(after.disk && !isSameJson(before.disk, after.disk) && { disk: after.disk }),
     managers: after.managers,
     certificate: after.certificate,
     gossipSeeds: after.gossipSeeds,
@@ -468,6 +475,7 @@ export function changeBetween(
     nothingMoved &&
     change.rulesRevision === undefined &&
     change.encryption === undefined &&
+    change.disk === undefined &&
     gossip === undefined &&
     gossipKeys === undefined &&
     recovery === undefined &&

@@ -123,7 +123,7 @@ function containerAssignment(task: TaskRecord): ContainerAssignment {
       capabilityDrop: unlessEmpty(container.CapabilityDrop),
       privileges: container.Privileges,
       hostConfig: hostAssignment(task),
-      logDriver: logDriverOf(spec),
+      ...loggingOf(spec),
       reservedMemoryBytes: spec.Resources?.Reservations?.MemoryBytes || undefined,
       swapBytes: spec.Resources?.SwapBytes,
       memorySwappiness: spec.Resources?.MemorySwappiness,
@@ -131,9 +131,10 @@ function containerAssignment(task: TaskRecord): ContainerAssignment {
   };
 }
 
-function logDriverOf({ LogDriver }: TaskSpec): ContainerAssignment['logDriver'] | undefined {
+function loggingOf({ LogDriver }: TaskSpec): Pick<ContainerAssignment, 'logDriver' | 'logOptions'> {
   const { Name: name = '', Options: options = {} } = LogDriver ?? {};
-  return name === '' ? undefined : { name, options };
+  if (name !== '') return { logDriver: { name, options } };
+  return Object.keys(options).length === 0 ? {} : { logOptions: options };
 }
 
 /** Returns `fields` without the undefined values. */

@@ -37,8 +37,8 @@ const RAFT = {
 } as const;
 
 /**
- * Settings that the API returns as a client gave them. `Raft` and `TaskDefaults` have no effect.
- * The other values take effect within bounds.
+ * Settings that the API returns as a client gave them. `Raft` has no effect, and `TaskDefaults`
+ * only with bounded logs. The other values take effect within bounds.
  */
 export type RequestedSettings = Pick<
   SwarmSpec,

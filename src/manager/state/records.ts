@@ -76,6 +76,8 @@ export interface ClusterRecord extends ObjectRecord {
   readonly encryption?: EncryptionMode;
   /** True if tasks wait for their volumes by default. Absent if an older agent created the cluster. */
   readonly waitsForVolumes?: true;
+  /** True if image cleanup and bounded logs are on by default. Absent in an upgraded cluster. */
+  readonly guardsDisks?: true;
   /** Last recovery by `--force-new-cluster` or `--restore`, if any. */
   readonly recovery?: Recovery;
   /** Recoveries before the last one, oldest first. */

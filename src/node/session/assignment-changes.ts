@@ -28,6 +28,7 @@ export function applyChange(known: AssignmentSet, change: AssignmentChange): Ass
     ...(change.gossipKeys === undefined ? {} : { gossipKeys: change.gossipKeys }),
     ...(change.recovery === undefined ? {} : { recovery: change.recovery }),
     ...(change.addresses === undefined ? {} : { addresses: change.addresses }),
+    ...(change.disk === undefined ? {} : { disk: change.disk }),
     ...(change.liveness === undefined ? {} : { liveness: change.liveness }),
     ...(change.bannedNodeIds && { bannedNodeIds: change.bannedNodeIds }),
   };

@@ -229,6 +229,7 @@ export class FakeAgent {
       ...(change.gossip === undefined ? {} : { gossip: change.gossip }),
       ...(change.gossipKeys === undefined ? {} : { gossipKeys: change.gossipKeys }),
       ...(change.addresses === undefined ? {} : { addresses: change.addresses }),
+      ...(change.disk === undefined ? {} : { disk: change.disk }),
       ...(change.liveness === undefined ? {} : { liveness: change.liveness }),
       ...(change.bannedNodeIds && { bannedNodeIds: change.bannedNodeIds }),
     };
