@@ -1,4 +1,5 @@
-import { access, constants, statfs } from 'node:fs/promises';
+import { CONTAINERS } from '../features/containers/containers-feature.ts';
+import { type DiskSpace, spaceOf } from '../io/linux/file-system.ts';
 import { Metrics, type Sample } from '../io/metrics.ts';
 import { packageVersion } from '../io/package-version.ts';
 import {
@@ -17,11 +18,6 @@ type Membership = Pick<
 >;
 type Reconciler = Pick<HostReconciler, 'repairs' | 'failures'>;
 type Host = Readonly<Record<'hostname' | 'stateDirectory' | 'runDirectory', string>>;
-
-interface Space {
-  readonly sizeBytes: number;
-  readonly availableBytes: number;
-}
 
 /** Node and manager metrics have no samples while the host lacks that role. */
 export function agentMetrics(membership: Membership, reconciler: Reconciler, host: Host): Metrics {
@@ -62,9 +58,10 @@ function addHealthMetrics(
   reconciler: Reconciler,
   host: Host,
 ): void {
-  const perDirectory = (field: keyof Space) => async (): Promise<Sample[]> => [
+  const perDirectory = (field: keyof DiskSpace) => async (): Promise<Sample[]> => [
     ['state', (await spaceOf(host.stateDirectory))?.[field]],
     ['run', (await spaceOf(host.runDirectory))?.[field]],
+    ['engine', (await membership.node?.features.use(CONTAINERS)?.disk.space())?.[field]],
   ];
   metrics.add({
     // Every kind starts at 0, because Prometheus sees no increase in the first sample of a series.
@@ -86,24 +83,12 @@ function addHealthMetrics(
         membership.certificate && latestRenewalAtMs(membership.certificate.validity) / 1000,
     },
     'weft_directory_size_bytes{directory}': {
-      help: 'Size of the file systems of the state directory and the run directory.',
+      help: 'Size of the file systems of the directories state, run and engine (the data of Docker).',
       read: perDirectory('sizeBytes'),
     },
     'weft_directory_available_bytes{directory}': {
-      help: 'Free space for the state directory and the run directory; 0 on a read-only file system.',
+      help: 'Free space for the directories state, run and engine; 0 on a read-only file system.',
       read: perDirectory('availableBytes'),
     },
   });
-}
-
-/** Measures the file system of a directory. Returns undefined if the directory does not exist. */
-async function spaceOf(path: string): Promise<Space | undefined> {
-  const facts = await statfs(path).catch(() => undefined);
-  if (facts === undefined) return undefined;
-  const isWritable = await access(path, constants.W_OK).then(
-    () => true,
-    () => false,
-  );
-  const { bsize, blocks, bavail } = facts;
-  return { sizeBytes: blocks * bsize, availableBytes: isWritable ? bavail * bsize : 0 };
 }

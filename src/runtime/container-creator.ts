@@ -16,10 +16,10 @@ import {
   taskEndpoints,
 } from './docker-container.ts';
 import type { DockerFiles } from './docker-files.ts';
-import { DockerImages } from './docker-images.ts';
+import type { DockerImages } from './docker-images.ts';
 import type { DockerTask } from './docker-task.ts';
 import type { DockerOwner, DockerTasks } from './docker-tasks.ts';
-import type { ReadContent } from './task-confinement.ts';
+import type { LogBounds } from './log-bounds.ts';
 import { RuntimeError } from './task-runtime.ts';
 
 /** Docker networks that represent the cluster's overlay networks on this node. */
@@ -35,7 +35,8 @@ export interface ContainerCreatorDeps {
   readonly client: RunClient;
   readonly networks: EngineNetworks;
   readonly files: DockerFiles;
-  readonly content: ReadContent;
+  readonly images: DockerImages;
+  readonly logs: LogBounds;
   readonly tasks: DockerTasks;
   /** Returns the mounts that a task's container gets on this node. */
   readonly mountsOf: (container: ContainerAssignment) => readonly Mount[];
@@ -45,12 +46,10 @@ export interface ContainerCreatorDeps {
 export class ContainerCreator {
   readonly #deps: ContainerCreatorDeps;
   readonly #owner: DockerOwner;
-  readonly #images: DockerImages;
 
   constructor(deps: ContainerCreatorDeps, owner: DockerOwner) {
     this.#deps = deps;
     this.#owner = owner;
-    this.#images = new DockerImages(deps);
   }
 
   /**
@@ -71,11 +70,12 @@ export class ContainerCreator {
     const ensured = task.networkIds.map((networkId) => engineNetworks.ensure(networkId));
     const networks = await Promise.all(ensured);
     for (const volume of volumeRequests(container)) await client.createVolume(volume);
-    await abortable(this.#images.fetch(container), signal);
+    await abortable(this.#deps.images.fetch(container), signal);
+    const logged = await this.#deps.logs.apply(container);
     const takesAllNetworks = await client.takesAllNetworks();
     const place = { ...this.#owner, networks, filePaths, takesAllNetworks };
     const mounts = this.#deps.mountsOf(container);
-    const request = containerRequest(assignment, { ...container, mounts }, place);
+    const request = containerRequest(assignment, { ...logged, mounts }, place);
     const id = await client.create(assignment.name, request);
     task.containerId = id;
     if (networks.length > 0 && container.hostConfig?.networkMode === 'bridge') {

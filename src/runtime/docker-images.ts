@@ -1,23 +1,33 @@
-import type { Log } from '../core/capabilities.ts';
-import type { ImageName, RunClient } from '../io/docker/run-client.ts';
+import { errorText } from '../core/error-text.ts';
+import { type ImageName, imageName, isFixedImage } from '../core/image-names.ts';
+import type { Scope } from '../core/scope.ts';
+import type { PullProgress, RunClient } from '../io/docker/run-client.ts';
 import { EngineError } from '../io/engine.ts';
 import type { ContainerAssignment } from '../protocol/session-protocol.ts';
+import { PullWatch } from './pull-watch.ts';
+import type { PulledImages } from './pulled-images.ts';
 import type { ReadContent } from './task-confinement.ts';
-
-/** Image id, with or without `sha256:`. It names no repository, so it cannot be pulled. */
-const IMAGE_ID = /^(?:sha256:)?[0-9a-f]{64}$/;
+import { RuntimeError } from './task-runtime.ts';
 
 export interface DockerImagesDeps {
+  readonly scope: Scope;
   readonly client: Pick<RunClient, 'pull' | 'hasImage'>;
+  readonly pulled: Pick<PulledImages, 'record' | 'idle'>;
   readonly content: ReadContent;
-  readonly log: Log;
+}
+
+interface Pull {
+  /** Image and credentials. */
+  readonly key: string;
+  readonly watch: PullWatch;
+  readonly done: Promise<void>;
 }
 
 /** Pulls the container images of tasks into the Docker Engine. */
 export class DockerImages {
   readonly #deps: DockerImagesDeps;
-  /** Pulls in progress, by image and credentials. BOUNDED by the tasks on this node. */
-  readonly #pulls = new Map<string, Promise<void>>();
+  /** Pulls in progress. BOUNDED by the tasks that start within the deadline of a pull. */
+  readonly #pulls = new Set<Pull>();
 
   constructor(deps: DockerImagesDeps) {
     this.#deps = deps;
@@ -27,33 +37,57 @@ export class DockerImages {
    * Pulls a task's image. A tag is always pulled, because it may point to a new image. A digest is
    * pulled only if the image is missing.
    *
-   * After a failed pull the task uses the local image (moby
-   * `daemon/cluster/executor/container/controller.go`, Prepare). Without a local image, the engine
-   * refuses to create the container.
+   * The task uses the local image if the pull fails (moby
+   * `daemon/cluster/executor/container/controller.go`, Prepare), or as soon as it stalls.
    *
-   * Tasks with the same image and credentials share one pull. The pull continues even if no task
-   * waits for it.
+   * Tasks with the same image and credentials share one pull, unless it has stalled: the registry
+   * may answer a new one. A pull continues even if no task waits for it.
    *
+   * @throws {RuntimeError} if the pull fails, and the engine lacks the image
    * @throws {EngineError} if the engine is unreachable
    */
   async fetch({ image, registryAuthId }: ContainerAssignment): Promise<void> {
     const name = imageName(image);
     if (name === undefined) return;
-    const { client, log } = this.#deps;
-    if (isFixedImage(image) && (await client.hasImage(image))) return;
-    const auth = this.#auth(registryAuthId);
-    const key = JSON.stringify([image, registryAuthId]);
-    let pull = this.#pulls.get(key);
-    if (pull === undefined) {
-      pull = client.pull(name, auth).finally(() => this.#pulls.delete(key));
-      this.#pulls.set(key, pull);
-    }
+    const { client, scope, pulled } = this.#deps;
+    const reference = qualifiedImage(image);
+    await pulled.idle;
+    if (isFixedImage(image) && (await client.hasImage(reference))) return;
+    const { done, watch } = this.#pull(reference, name, registryAuthId);
     try {
-      await pull;
+      if (!(await Promise.race([done, watch.stalled]))) return;
+      if (!(await client.hasImage(reference))) return await done;
+      scope.log.warn({ image }, 'the pull makes no progress, using the local image');
     } catch (error) {
       if (error instanceof EngineError) throw error;
-      log.warn({ image, error: String(error) }, 'pulling image failed');
+      if (scope.isClosed) throw agentStops(error);
+      scope.log.warn({ image, error: String(error) }, 'pulling image failed');
+      if (await client.hasImage(reference)) return;
+      const reason = `No such image: ${reference} (the pull failed: ${errorText(error)})`;
+      throw new RuntimeError({ code: 'ENGINE_REFUSED', reason }, { cause: error });
     }
+  }
+
+  #pull(reference: string, name: ImageName, authId: string | undefined): Pull {
+    const key = JSON.stringify([reference, authId]);
+    const shared = [...this.#pulls].find((one) => one.key === key && !one.watch.hasStalled);
+    if (shared !== undefined) return shared;
+    const { client, scope, pulled } = this.#deps;
+    const auth = this.#auth(authId);
+    const watch = new PullWatch(scope);
+    const onProgress = (progress: PullProgress): void => {
+      if (!watch.take(progress) || progress.status !== 'Downloading') return;
+      for (const other of this.#pulls) other.watch.queueMoved();
+    };
+    const done = pulled
+      .record(reference, () => client.pull(name, auth, { signal: watch.start(), onProgress }))
+      .finally(() => {
+        this.#pulls.delete(pull);
+        return watch.close();
+      });
+    const pull: Pull = { key, watch, done };
+    this.#pulls.add(pull);
+    return pull;
   }
 
   #auth(contentId: string | undefined): string | undefined {
@@ -63,25 +97,13 @@ export class DockerImages {
   }
 }
 
+function agentStops(cause: unknown): EngineError {
+  return new EngineError({ code: 'ENGINE_AWAY' }, 'the agent stops', { cause });
+}
+
 /** Appends `:latest` if there is no tag or digest (distribution `reference`: TagNameOnly). */
 export function qualifiedImage(reference: string): string {
   const { name, tag } = imageName(reference) ?? {};
   if (name === undefined || reference !== name) return reference;
   return `${name}:${tag}`;
-}
-
-/** Splits a reference into repository and digest, or else tag. Undefined for an image id. */
-export function imageName(reference: string): ImageName | undefined {
-  if (IMAGE_ID.test(reference)) return undefined;
-  const [tagged = '', digest] = reference.split('@', 2);
-  // A colon before the last slash introduces the registry's port, not a tag.
-  const at = tagged.lastIndexOf(':');
-  const hasTag = at > tagged.lastIndexOf('/');
-  const name = hasTag ? tagged.slice(0, at) : tagged;
-  return { name, tag: digest ?? (hasTag ? tagged.slice(at + 1) : 'latest') };
-}
-
-/** Checks for an id or a digest. Such an image is immutable, so a local copy needs no pull. */
-export function isFixedImage(reference: string): boolean {
-  return IMAGE_ID.test(reference) || reference.includes('@');
 }

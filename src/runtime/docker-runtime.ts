@@ -19,7 +19,6 @@ import type { DockerFiles } from './docker-files.ts';
 import { logRecords } from './docker-log.ts';
 import type { DockerTask } from './docker-task.ts';
 import { type DockerOwner, DockerTasks, forEachConcurrently } from './docker-tasks.ts';
-import type { ReadContent } from './task-confinement.ts';
 import {
   type AdoptedTask,
   type LogOptions,
@@ -38,14 +37,14 @@ const ADOPT_TIMEOUT_MS = 2_000;
 /** Time after which a start fails without an engine, so that another node can replace the task. */
 const START_TIMEOUT_MS = 30_000;
 
-export interface DockerRuntimeDeps extends Pick<ContainerCreatorDeps, 'mountsOf'> {
+export interface DockerRuntimeDeps
+  extends Pick<ContainerCreatorDeps, 'mountsOf' | 'images' | 'logs'> {
   readonly clock: Clock;
   readonly log: Log;
   readonly client: RunClient;
   readonly watcher: Pick<EngineWatcher, 'follow'>;
   readonly networks: EngineNetworks;
   readonly files: DockerFiles;
-  readonly content: ReadContent;
   /** Returns the path of a procfs for the engine's pid namespace, if the engine is reachable. */
   readonly procDirectory: () => string | undefined;
 }

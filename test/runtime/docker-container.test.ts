@@ -1,10 +1,11 @@
 import { test } from 'tap';
+import { imageName, isFixedImage } from '../../src/core/image-names.ts';
 import {
   type ContainerPlace,
   containerRequest,
   taskEndpoints,
 } from '../../src/runtime/docker-container.ts';
-import { imageName, isFixedImage, qualifiedImage } from '../../src/runtime/docker-images.ts';
+import { qualifiedImage } from '../../src/runtime/docker-images.ts';
 import { dockerTask, OWNER } from './docker-fixtures.ts';
 
 const PLACE: ContainerPlace = {

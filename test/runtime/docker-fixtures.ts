@@ -10,8 +10,12 @@ import { Engine } from '../../src/io/engine.ts';
 import { runCommand } from '../../src/io/process.ts';
 import type { ContainerAssignment, TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import { DockerFiles } from '../../src/runtime/docker-files.ts';
+import { DockerImages } from '../../src/runtime/docker-images.ts';
 import { DockerRuntime } from '../../src/runtime/docker-runtime.ts';
 import type { DockerOwner } from '../../src/runtime/docker-tasks.ts';
+import { LogBounds } from '../../src/runtime/log-bounds.ts';
+import { PulledImages } from '../../src/runtime/pulled-images.ts';
+import { timerScope } from '../support/scopes.ts';
 import { FakeDocker } from './fake-docker.ts';
 import { SYSTEM_CLOCK, shellTask } from './fixtures.ts';
 
@@ -53,10 +57,13 @@ export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerW
   const client = new RunClient(engineClient);
   const networks: string[] = [];
   const runtimes: DockerRuntime[] = [];
+  const scope = timerScope();
+  const pulled = new PulledImages({ scope, client }, join(folder, 'pulled-images.json'));
   await docker.start();
   watcher.start();
   t.teardown(async () => {
     await Promise.all(runtimes.map((runtime) => runtime.close()));
+    await scope.close();
     await watcher.close();
     await docker.stop();
     rmSync(folder, { recursive: true });
@@ -81,7 +88,8 @@ export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerW
           release: async (networkId) => void networks.push(`-${networkId}`),
         },
         files,
-        content,
+        images: new DockerImages({ scope, client, pulled, content }),
+        logs: new LogBounds({ log: SILENT_LOG, client, settings: () => undefined }, OWNER.nodeId),
         mountsOf: ({ mounts = [] }) => mounts,
         procDirectory: () => '/proc',
       },

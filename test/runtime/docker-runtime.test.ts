@@ -1,4 +1,9 @@
+import { once } from 'node:events';
+import { createServer } from 'node:http';
 import { type Test, test } from 'tap';
+import { EngineClient } from '../../src/io/docker/engine-client.ts';
+import { RunClient } from '../../src/io/docker/run-client.ts';
+import { Engine } from '../../src/io/engine.ts';
 import type { TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import type { DockerRuntime } from '../../src/runtime/docker-runtime.ts';
 import {
@@ -72,18 +77,19 @@ test('the Docker runtime sends MAC addresses in the form that the API version of
 
 test('a failed image pull reports the registry error from either `error` or `errorDetail`', async (t) => {
   const { docker, client } = await dockerWorld(t);
+  const options = { signal: NEVER_ABORTED, onProgress: () => {} };
   for (const line of [
     { error: 'no route to the registry' },
     { errorDetail: { message: 'no route to the registry' } },
     { error: 'failed', errorDetail: { code: 1, message: 'no route to the registry' } },
   ]) {
     docker.refuse = (request) => (request === 'POST /images/create' ? [200, line] : undefined);
-    const pulled = client.pull({ name: 'busybox', tag: 'latest' }, undefined);
+    const pulled = client.pull({ name: 'busybox', tag: 'latest' }, undefined, options);
     await t.rejects(pulled, { name: 'EngineRefusal', message: 'no route to the registry' });
   }
   docker.refuse = (request) =>
     request === 'POST /images/create' ? [200, { status: 'Pull complete' }] : undefined;
-  await t.resolves(client.pull({ name: 'busybox', tag: 'latest' }, undefined));
+  await t.resolves(client.pull({ name: 'busybox', tag: 'latest' }, undefined, options));
 });
 
 test('wait() reports the exit of an OOM-killed, removed or restarted container', async (t) => {
@@ -121,7 +127,10 @@ test("a failure to prepare or start a container task quotes the Docker engine's 
   const { docker, tasks } = await fresh(t);
   const refused = (message: string | RegExp) => ({ name: 'RuntimeError', message });
   const missing = dockerTask({ image: 'nothing:1' });
-  await t.rejects(tasks.prepare(missing, NEVER_ABORTED), refused('No such image: nothing:1'));
+  await t.rejects(
+    tasks.prepare(missing, NEVER_ABORTED),
+    refused('No such image: nothing:1 (the pull failed: no route to the registry)'),
+  );
   const task = dockerTask();
   await tasks.prepare(task, NEVER_ABORTED);
   docker.refuse = (request) =>
@@ -322,6 +331,27 @@ test("a task's container that cannot be removed during a Docker engine outage is
   await docker.start();
   await removed;
   t.equal(docker.containers.size, 0);
+});
+
+test("a pull reports its progress, and ends with its signal's reason", async (t) => {
+  const socketPath = `${(await dockerWorld(t)).docker.socketPath}.stuck`;
+  const server = createServer(({ url }, response) => {
+    if (url === '/_ping') response.setHeader('api-version', '1.44').end();
+    else response.write('{"id":"a","status":"Downloading","progressDetail":{"current":7}}\n');
+  });
+  t.teardown(() => void server.close());
+  await once(server.listen(socketPath), 'listening');
+  const client = new RunClient(new EngineClient(new Engine(socketPath, '')));
+  const end = new AbortController();
+  const onProgress = (progress: object) => {
+    t.same(progress, { id: 'a', status: 'Downloading', current: 7 });
+    end.abort(new Error('stuck'));
+  };
+  const pull = client.pull({ name: 'app', tag: '1' }, undefined, {
+    signal: end.signal,
+    onProgress,
+  });
+  await t.rejects(pull, { message: /^stuck$/ });
 });
 
 test('aborting prepare() ends the wait for the image pull', async (t) => {

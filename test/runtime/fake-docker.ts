@@ -139,6 +139,7 @@ export class FakeDocker extends FakeEngine {
       this.pulls.push(`${query.get('fromImage')} ${query.get('tag')}`);
       return [200, { error: 'no route to the registry' }];
     }
+    if (request === 'GET /images/json') return [200, [...this.images].map((Id) => ({ Id }))];
     const [, image] = /^GET \/images\/(.+)\/json$/.exec(request) ?? [];
     if (image !== undefined) {
       return this.images.has(decodeURIComponent(image)) ? [200, { Id: image }] : notFound('image');

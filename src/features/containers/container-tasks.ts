@@ -22,7 +22,7 @@ export interface TaskNetworks {
   release(networkId: string): Promise<void>;
 }
 
-export interface DockerTasksDeps extends Pick<DockerRuntimeDeps, 'mountsOf'> {
+export interface DockerTasksDeps extends Pick<DockerRuntimeDeps, 'mountsOf' | 'images' | 'logs'> {
   readonly clock: Clock;
   readonly log: Log;
   readonly engine: HostEngine;
@@ -69,7 +69,8 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
         release: (networkId) => deps.networks.release(networkId),
       },
       files: new DockerFiles({ log, run: runCommand, content, enginePid: pid }, filesDirectory),
-      content,
+      images: deps.images,
+      logs: deps.logs,
       mountsOf: deps.mountsOf,
       procDirectory: () => {
         try {

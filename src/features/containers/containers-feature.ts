@@ -14,6 +14,7 @@ export const CONTAINERS: Feature<DockerIntegration | undefined> = {
       restore: () => docker.restore(),
       start: () => docker.start(),
       defined: () => docker.assignmentsChanged(),
+      sessionChanged: () => docker.disk.sessionChanged(),
       leave: () => docker.remove(),
       inNetnsOf: async (id, work) => {
         const directory = docker.discovery?.processDirectory(id);

@@ -11,6 +11,7 @@ import { ContainerDiscovery } from './container-discovery.ts';
 import { ContainerNetworks } from './container-networks.ts';
 import { dockerRuntime } from './container-tasks.ts';
 import { DeviceWatch } from './device-watch.ts';
+import { EngineDisk } from './engine-disk.ts';
 import { ToolSocket } from './tool-socket.ts';
 
 /** Time for which a node that leaves its cluster waits for an unreachable engine. */
@@ -21,6 +22,7 @@ const LEAVE_TIMEOUT_MS = 30_000;
  * network driver, discovery by label, and the engine's version and plugins.
  */
 export class DockerIntegration {
+  readonly disk: EngineDisk;
   readonly #toolSocket: ToolSocket;
   readonly #node: Node;
   readonly #engine: HostEngine;
@@ -34,12 +36,14 @@ export class DockerIntegration {
   constructor(node: Node, engine: HostEngine, scope: Scope) {
     const onChanged = (): void => node.session.descriptionChanged();
     const onConnected = async (): Promise<void> => {
+      this.disk.locate(this.#facts.info?.dataDirectory);
       await Promise.all([this.#toolSocket.prepare(), node.publishedPorts.passEngine()]);
     };
     const services = () => node.known.services;
     this.#node = node;
     this.#engine = engine;
     this.#scope = scope;
+    this.disk = new EngineDisk(node, engine, scope);
     this.#toolSocket = scope.own(
       new ToolSocket(node, scope, engine.sockets, () => this.#facts.info),
     );
@@ -71,6 +75,7 @@ export class DockerIntegration {
   /** @throws {Error} if a file of the network driver is damaged */
   async loadSaved(): Promise<void> {
     await this.#toolSocket.prepare();
+    await this.disk.loadSaved();
     const networks = await ContainerNetworks.loadSaved(this.#node, this.#engine);
     this.#networks = this.#scope.own(networks);
     this.#discovery = this.#scope.own(new ContainerDiscovery(this.#node, this.#engine, networks));
@@ -89,6 +94,7 @@ export class DockerIntegration {
   }
 
   assignmentsChanged(): void {
+    this.disk.assignmentsChanged();
     this.#devices.update();
     this.#discovery?.changed();
     if (this.#facts.info !== undefined) void this.#networks?.overlays.sweep();
@@ -112,6 +118,8 @@ export class DockerIntegration {
         clock,
         log,
         engine: this.#engine,
+        images: this.disk.images,
+        logs: this.disk.logs,
         networks: {
           ensure: async (network) => {
             invariant(this.#networks !== undefined, 'networks are loaded before tasks');

@@ -176,12 +176,10 @@ export async function* readLines(
   stream: NodeJS.ReadableStream,
   charsMax: number,
   subject: string,
-  onChunk?: () => void,
 ): AsyncGenerator<string> {
   const lines = new LineSplitter(charsMax, `The engine sent ${subject} without end`);
   const isFilled = (line: string): boolean => line.trim() !== '';
   for await (const chunk of stream) {
-    onChunk?.();
     yield* [...lines.take(Buffer.from(chunk))].filter(isFilled);
   }
   yield* [...lines.take(undefined)].filter(isFilled);

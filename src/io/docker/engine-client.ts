@@ -173,7 +173,7 @@ export class EngineClient {
   }
 
   /**
-   * Yields container and network events from the wall-clock time `sinceMs`, and throws when the
+   * Yields container, network and image events from the wall-clock time `sinceMs`, and throws when the
    * connection breaks. Calls `connected` when the engine has accepted the request.
    */
   async *events(
@@ -182,7 +182,7 @@ export class EngineClient {
     signal: AbortSignal,
   ): AsyncGenerator<EngineEvent> {
     const query: Docker.GetEventsOptions = {
-      filters: { type: ['container', 'network'] },
+      filters: { type: ['container', 'network', 'image'] },
       since: Number((sinceMs / 1_000).toFixed(3)),
     };
     this.#negotiated = undefined; // Renegotiate: an upgraded engine may have another API version.

@@ -86,14 +86,16 @@ export interface EngineInfo {
   readonly cdiDevices?: readonly string[];
   /** Present if a plugin authorizes the engine's requests. */
   readonly hasAuthorization?: true;
+  /** The engine's `data-root`, in its own mount namespace. */
+  readonly dataDirectory?: string;
 }
 
-/** Container or network event from the engine. */
+/** Container, network or image event from the engine. */
 export interface EngineEvent {
-  readonly type: 'container' | 'network';
+  readonly type: 'container' | 'network' | 'image';
   /** Event action, such as `start`, `die`, `rename`, `connect` or `health_status: healthy`. */
   readonly action: string;
-  /** ID of the container or network that the Docker event concerns. */
+  /** ID of the object that the event concerns. A `pull` has the image's name instead. */
   readonly id: string;
   /** Network events have `name` and `type`; `connect` and `disconnect` also have `container`. */
   readonly attributes: Readonly<Record<string, string>>;
@@ -257,7 +259,7 @@ export const eventSchema: z.ZodType<EngineEvent | undefined> = z
     Actor: z.object({ ID: text, Attributes: map }),
   })
   .transform(({ Type, Action, Actor }) => {
-    if (Type !== 'container' && Type !== 'network') return undefined;
+    if (Type !== 'container' && Type !== 'network' && Type !== 'image') return undefined;
     return { type: Type, action: Action, id: Actor.ID, attributes: Actor.Attributes };
   });
 
@@ -266,15 +268,17 @@ export const infoSchema: z.ZodType<EngineInfo> = z
   .object({
     ID: text,
     ServerVersion: text,
+    DockerRootDir: text,
     Labels: texts,
     Plugins: z
       .object({ Volume: texts, Network: texts, Log: texts, Authorization: texts })
       .nullish(),
     DiscoveredDevices: z.array(z.object({ ID: text })).nullish(),
   })
-  .transform(({ ID, ServerVersion, Labels, DiscoveredDevices, Plugins }) => ({
+  .transform(({ ID, ServerVersion, DockerRootDir, Labels, DiscoveredDevices, Plugins }) => ({
     id: ID,
     version: ServerVersion,
+    ...(DockerRootDir ? { dataDirectory: DockerRootDir } : {}),
     ...(Plugins?.Authorization.length ? { hasAuthorization: true as const } : {}),
     ...(DiscoveredDevices ? { cdiDevices: DiscoveredDevices.map(({ ID }) => ID) } : {}),
     labels: Object.fromEntries(

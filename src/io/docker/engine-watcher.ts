@@ -20,6 +20,8 @@ export interface EngineListener {
   readonly awayChanged?: () => void;
   /** Called for one event at a time, in order. An error is logged, and the event is dropped. */
   readonly event: (event: EngineEvent) => Promise<void> | void;
+  /** Called in place of `event` for the events of images. */
+  readonly imageEvent?: EngineListener['event'];
 }
 
 export interface EngineWatcherDeps {
@@ -217,7 +219,9 @@ class Follower {
       }
       const event = this.#events.shift();
       if (event === undefined) break;
-      await this.#notify(event.action, () => this.#listener.event(event));
+      await this.#notify(event.action, () =>
+        this.#listener[event.type === 'image' ? 'imageEvent' : 'event']?.(event),
+      );
     }
     this.#isWorking = false;
   }

@@ -1,6 +1,7 @@
 import type Docker from 'dockerode';
 import * as z from 'zod';
 import { abortable } from '../../core/abortable.ts';
+import type { ImageName } from '../../core/image-names.ts';
 import type { VolumeDriver } from '../../core/named-volumes.ts';
 import { TIMER_MS_MAX } from '../system.ts';
 import { isApiVersion } from './api-version.ts';
@@ -19,8 +20,6 @@ const RESPONSE_TIMEOUT_MS = 30_000;
 const START_TIMEOUT_MS = 120_000;
 /** Timeout for killing or removing a container. A stop gets it on top of its grace period. */
 const KILL_TIMEOUT_MS = 60_000;
-/** Timeout for an image pull that reports no progress. */
-const PULL_IDLE_TIMEOUT_MS = 300_000;
 /** Maximum length of one progress line of an image pull. */
 const PROGRESS_CHARS_MAX = 1_048_576;
 
@@ -51,11 +50,40 @@ export interface VolumeRequest {
   readonly Labels?: Readonly<Record<string, string>>;
 }
 
-export interface ImageName {
-  readonly name: string;
-  readonly tag: string;
+export interface EngineImage {
+  readonly id: string;
+  /** Names of the form `repository:tag`. */
+  readonly tags: readonly string[];
+  /** Names of the form `repository@digest`. */
+  readonly digests: readonly string[];
 }
 
+/** Report of a pull about one layer, or about the whole image. */
+export interface PullProgress {
+  readonly id: string;
+  readonly status: string;
+  /** Amount of the step that is done, usually in bytes. */
+  readonly current: number;
+}
+
+export interface PullOptions {
+  /** Ends the pull, which then throws the signal's reason. A pull has no other timeout. */
+  readonly signal: AbortSignal;
+  readonly onProgress: (progress: PullProgress) => void;
+}
+
+/** Engines before API 1.43 list a placeholder for an image without a name. */
+const namesSchema = z
+  .array(z.string())
+  .nullish()
+  .transform((names) => (names ?? []).filter((name) => !name.startsWith('<none>')));
+const engineImageSchema = z
+  .object({ Id: z.string(), RepoTags: namesSchema, RepoDigests: namesSchema })
+  .transform(({ Id, RepoTags, RepoDigests }) => ({ id: Id, tags: RepoTags, digests: RepoDigests }));
+const logConfigSchema = z.object({
+  Type: z.string(),
+  Config: z.record(z.string(), z.string()).nullish(),
+});
 const listSchema = z.array(
   z.object({
     Id: z.string(),
@@ -71,6 +99,9 @@ const listSchema = z.array(
 );
 /** Progress line of an image pull. The API deprecates `error` in favor of `errorDetail`. */
 const progressSchema = z.object({
+  id: z.string().default(''),
+  status: z.string().default(''),
+  progressDetail: z.object({ current: z.number().nullish() }).nullish(),
   error: z.string().nullish(),
   errorDetail: z.object({ message: z.string().nullish() }).nullish(),
 });
@@ -207,28 +238,77 @@ export class RunClient {
     return found !== undefined;
   }
 
+  /** Returns undefined if the image does not exist. */
+  async image(reference: string): Promise<EngineImage | undefined> {
+    const found = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
+      docker.getImage(reference).inspect(callOptions(abortSignal)),
+    ).catch(ignoreStatus(404));
+    return found && engineImageSchema.parse(found);
+  }
+
+  async images(): Promise<readonly EngineImage[]> {
+    const list = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
+      docker.listImages(callOptions(abortSignal, {}, { all: true })),
+    );
+    return z.array(engineImageSchema).parse(list);
+  }
+
+  /** Returns the images of all containers, in any state. */
+  async usedImageIds(): Promise<ReadonlySet<string>> {
+    const list = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
+      docker.listContainers(callOptions(abortSignal, {}, { all: true })),
+    );
+    return new Set(list.map(({ ImageID }) => ImageID));
+  }
+
+  /** Removes an image or one of its names, without force, and without the image's parents. */
+  async removeImage(reference: string): Promise<void> {
+    await this.#call(KILL_TIMEOUT_MS, (docker, abortSignal) =>
+      docker.getImage(reference).remove(callOptions(abortSignal, {}, { noprune: true })),
+    ).catch(ignoreStatus(404));
+  }
+
   /** `auth` is the `X-Registry-Auth` header. A refusal throws the registry's message. */
-  async pull({ name, tag }: ImageName, auth: string | undefined): Promise<void> {
-    const idle = new IdleTimeout(PULL_IDLE_TIMEOUT_MS);
+  async pull(
+    { name, tag }: ImageName,
+    auth: string | undefined,
+    { signal, onProgress }: PullOptions,
+  ): Promise<void> {
     try {
       const docker = await this.#client.docker();
       const authconfig = auth === undefined ? {} : { authconfig: { base64: auth } };
       const stream = await docker.createImage({
-        ...callOptions(idle.signal, {}, { fromImage: name, tag }),
+        ...callOptions(signal, {}, { fromImage: name, tag }),
         ...authconfig,
       });
-      for await (const line of readLines(stream, PROGRESS_CHARS_MAX, 'a line', () =>
-        idle.refresh(),
-      )) {
-        const { error, errorDetail } = progressSchema.parse(JSON.parse(line));
-        if (error == null && errorDetail == null) continue;
-        throw new EngineRefusal(500, errorDetail?.message || error || 'the pull failed');
+      for await (const line of readLines(stream, PROGRESS_CHARS_MAX, 'a line')) {
+        const { error, errorDetail, progressDetail, ...step } = progressSchema.parse(
+          JSON.parse(line),
+        );
+        if (error != null || errorDetail != null) {
+          throw new EngineRefusal(500, errorDetail?.message || error || 'the pull failed');
+        }
+        onProgress({ ...step, current: progressDetail?.current ?? 0 });
       }
     } catch (error) {
-      throw toEngineError(error, PULL_IDLE_TIMEOUT_MS);
-    } finally {
-      idle.clear();
+      signal.throwIfAborted();
+      throw toEngineError(error, RESPONSE_TIMEOUT_MS);
     }
+  }
+
+  /**
+   * Returns the engine's `log-driver` and `log-opts`. The API shows the options only in a container,
+   * so this creates one with the given name and a local image, and removes it without a start.
+   */
+  async defaultLogging(name: string, image: string): Promise<z.output<typeof logConfigSchema>> {
+    const request = { Image: image, Entrypoint: ['true'], HostConfig: { NetworkMode: 'none' } };
+    await this.remove(name); // An interrupted call may have left it.
+    const { HostConfig } = await this.#call(RESPONSE_TIMEOUT_MS, async (docker, abortSignal) => {
+      const container = await docker.createContainer(callOptions(abortSignal, request, { name }));
+      return await container.inspect(callOptions(abortSignal));
+    });
+    await this.remove(name);
+    return logConfigSchema.parse(HostConfig.LogConfig);
   }
 
   /** Streams a log with timestamps, in the engine's format (Docker `ContainerLogs`). */
@@ -273,28 +353,6 @@ export class RunClient {
 /** Without `_body` and `_query`, dockerode would serialize the abort signal into the request. */
 function callOptions(abortSignal: AbortSignal, _body: object = {}, _query: object = {}): object {
   return { abortSignal, _body, _query };
-}
-
-/** Idle timer that fires an abort signal unless the timer is refreshed in time. */
-class IdleTimeout {
-  readonly #controller = new AbortController();
-  readonly #timer: NodeJS.Timeout;
-
-  constructor(timeoutMs: number) {
-    this.#timer = setTimeout(() => this.#controller.abort(), timeoutMs);
-  }
-
-  get signal(): AbortSignal {
-    return this.#controller.signal;
-  }
-
-  refresh(): void {
-    this.#timer.refresh();
-  }
-
-  clear(): void {
-    clearTimeout(this.#timer);
-  }
 }
 
 async function* toBytes(

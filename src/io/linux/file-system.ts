@@ -1,4 +1,4 @@
-import { stat, statfs } from 'node:fs/promises';
+import { access, constants, stat, statfs } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
 /** Magic numbers of in-memory filesystems (linux/magic.h). */
@@ -18,4 +18,22 @@ export async function isInMemory(directory: string): Promise<boolean> {
 export async function isMountPoint(directory: string): Promise<boolean> {
   const [own, parent] = await Promise.all([stat(directory), stat(dirname(directory))]);
   return own.dev !== parent.dev;
+}
+
+export interface DiskSpace {
+  readonly sizeBytes: number;
+  /** 0 on a read-only file system. */
+  readonly availableBytes: number;
+}
+
+/** Measures the file system of a directory. Returns undefined if the directory does not exist. */
+export async function spaceOf(path: string): Promise<DiskSpace | undefined> {
+  const facts = await statfs(path).catch(() => undefined);
+  if (facts === undefined) return undefined;
+  const isWritable = await access(path, constants.W_OK).then(
+    () => true,
+    () => false,
+  );
+  const { bsize, blocks, bavail } = facts;
+  return { sizeBytes: blocks * bsize, availableBytes: isWritable ? bavail * bsize : 0 };
 }

@@ -78,6 +78,8 @@ export class DockerEngine {
   readonly socket: string;
   /** Directory that is mounted at the engine's `/run/docker/plugins` and `/etc/docker/plugins`. */
   readonly plugins: string;
+  /** Further settings of `daemon.json`, for the daemon's next start. */
+  settings: object = {};
   readonly #namespaces: EngineNamespaces;
   readonly #options: EngineOptions;
   /** Parent process of dockerd. Undefined while the daemon is stopped. */
@@ -253,6 +255,7 @@ export class DockerEngine {
     const settings = {
       'live-restore': this.#isLiveRestore,
       ...(this.#options.ipv6 === true ? ipv6 : {}),
+      ...this.settings,
     };
     writeFileSync(join(this.folder, 'daemon.json'), JSON.stringify(settings));
   }

@@ -1,5 +1,5 @@
-// Image registry for tests, with the password `ann:secret`. Prints its address, and then the digest
-// of each version of its image.
+// Image registry for tests, with the password `ann:secret` unless it gets `--public`. Prints its
+// address, and then the digest of each version of its image.
 //
 // Every tag of `team/app` names the current version, and `POST /push` adds a version. Requests for
 // the repository `silent` get no response.
@@ -52,7 +52,10 @@ createServer(({ url = '', headers }, response) => {
     return;
   }
   response.setHeader('docker-distribution-api-version', 'registry/2.0');
-  if (headers.authorization !== `Basic ${btoa('ann:secret')}`) {
+  if (
+    !process.argv.includes('--public') &&
+    headers.authorization !== `Basic ${btoa('ann:secret')}`
+  ) {
     response.writeHead(401, { 'www-authenticate': 'Basic realm="test"' }).end();
     return;
   }
