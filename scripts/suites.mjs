@@ -67,7 +67,7 @@ const SLOW_FILES = [
   'manager/objects/{discovered-services,floating-addresses,gossip-keys,leases-model}',
   'manager/objects/{service-access,task-templates}',
   'manager/orchestration/{canary,orchestration,rolling-update,unchanged-services,update-model}',
-  'manager/orchestration/volumes',
+  'manager/orchestration/{volume-reports,volumes}',
   'manager/parts/certificates',
   'manager/scaling/scaling',
   'manager/spec/accepted-settings',

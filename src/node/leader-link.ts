@@ -174,6 +174,7 @@ export class LeaderLink {
         locate: (addresses) => this.#locate(addresses),
         leases: () => this.leases.ids,
         labelled: () => this.#labelReports(),
+        volumes: () => features.all.flatMap((one) => one.volumes?.() ?? [])[0],
         followed: () => recoveries.followed,
         managerState: this.#deps.managerState,
         assignedRecovery: () => known.current?.recovery,

@@ -156,7 +156,7 @@ export class NodeLifecycle {
    * end its tasks or expose them. It then leaves the host as it is, until the leader answers.
    */
   async #begin(): Promise<void> {
-    const { scope, gossip, transport, tasks, leader, known } = this.node;
+    const { scope, gossip, transport, tasks, leader, known, view, claim } = this.node;
     await gossip.loadSaved();
     await transport.site.loadSaved();
     await tasks.loadSaved();
@@ -165,6 +165,8 @@ export class NodeLifecycle {
       known.isLost = true;
       return tolerateDamage(scope.log, error);
     });
+    // The peers' entries survive an agent restart, but neither a reboot nor a copy of the disk.
+    if (cached !== undefined && [...view.vteps()].length === 0) claim.booted(cached);
     known.isLost ||= cached === undefined && (await tasks.store.hasRecords());
     if (known.isLost) scope.log.warn({}, 'the saved assignments are lost: waiting for a manager');
     else await this.#restore(cached);
@@ -187,8 +189,6 @@ export class NodeLifecycle {
     const { node } = this;
     const { scope, gossip, tasks, ports, publishedPorts, fastPath } = node;
     const features = node.features.all;
-    // The peers' entries survive an agent restart, but neither a reboot nor a copy of the disk.
-    if (cached !== undefined && [...node.view.vteps()].length === 0) node.claim.booted(cached);
     if (cached !== undefined) await this.#define(cached);
     for (const one of features) await one.loadSaved?.();
     await Promise.all([

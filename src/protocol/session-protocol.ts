@@ -59,6 +59,7 @@ import type { RuntimeKind } from '../core/options/runtimes.ts';
 import type { Migration } from '../core/options/swarm-migration.ts';
 import type { DenyByDefault, ServiceRules } from '../core/options/traffic-rules.ts';
 import type { Infer } from '../core/schemas.ts';
+import type { VolumeBinding } from '../core/volume-reports.ts';
 import type { BalancingAssignment } from './balancing-protocol.ts';
 import type { DiskAssignment, LogDriverAssignment } from './disk-protocol.ts';
 import type { FloatingAssignment } from './floating-protocol.ts';
@@ -358,6 +359,10 @@ export interface TaskAssignment {
   readonly dns?: ResolverAssignment;
   /** Container settings. Present if `runtime` is `docker`. */
   readonly container?: ContainerAssignment;
+  /** Absent if no local volume binds the task, and from older leaders. */
+  readonly binding?: VolumeBinding;
+  /** True if a task with local volumes has started before. A node never starts it again. */
+  readonly hasUsedVolumes?: true;
 }
 
 /**

@@ -19,6 +19,7 @@ import type { DockerFiles } from './docker-files.ts';
 import type { DockerImages } from './docker-images.ts';
 import type { DockerTask } from './docker-task.ts';
 import type { DockerOwner, DockerTasks } from './docker-tasks.ts';
+import type { DockerVolumes } from './docker-volumes.ts';
 import type { LogBounds } from './log-bounds.ts';
 import { RuntimeError } from './task-runtime.ts';
 
@@ -38,6 +39,7 @@ export interface ContainerCreatorDeps {
   readonly images: DockerImages;
   readonly logs: LogBounds;
   readonly tasks: DockerTasks;
+  readonly volumes: DockerVolumes;
   /** Returns the mounts that a task's container gets on this node. */
   readonly mountsOf: (container: ContainerAssignment) => readonly Mount[];
 }
@@ -62,22 +64,24 @@ export class ContainerCreator {
    */
   async create(assignment: TaskAssignment, task: DockerTask, signal: AbortSignal): Promise<void> {
     const container = containerOf(assignment);
-    const { client, files, networks: engineNetworks } = this.#deps;
+    const { client, files, volumes, networks: engineNetworks } = this.#deps;
     task.networkIds = assignment.attachments.map(({ networkId }) => networkId);
     task.remoteVolumes = await this.#remoteVolumes(container);
     if (await this.#adopt(assignment, task)) return;
     const filePaths = await files.write(assignment);
     const ensured = task.networkIds.map((networkId) => engineNetworks.ensure(networkId));
     const networks = await Promise.all(ensured);
-    for (const volume of volumeRequests(container)) await client.createVolume(volume);
     await abortable(this.#deps.images.fetch(container), signal);
     const logged = await this.#deps.logs.apply(container);
     const takesAllNetworks = await client.takesAllNetworks();
     const place = { ...this.#owner, networks, filePaths, takesAllNetworks };
-    const mounts = this.#deps.mountsOf(container);
+    const mounts = volumes.labelMounts(assignment, this.#deps.mountsOf(container));
+    await volumes.verify(assignment);
+    for (const volume of volumeRequests(mounts)) await client.createVolume(volume);
     const request = containerRequest(assignment, { ...logged, mounts }, place);
     const id = await client.create(assignment.name, request);
     task.containerId = id;
+    await volumes.verify(assignment); // Only now does the container protect them from a prune.
     if (networks.length > 0 && container.hostConfig?.networkMode === 'bridge') {
       await client.connect(id, 'bridge');
     }
@@ -92,7 +96,8 @@ export class ContainerCreator {
     const names: string[] = [];
     for (const { Source, VolumeOptions } of mounts.filter(isNamedVolume)) {
       if (!isLocalDriver(VolumeOptions?.DriverConfig)) continue; // The leader sees that itself.
-      if (!isLocalDriver(await this.#deps.client.volumeDriver(Source))) names.push(Source);
+      const volume = await this.#deps.client.volume(Source);
+      if (!isLocalDriver(volume?.driver)) names.push(Source);
     }
     return names.filter((name) => name.length <= VOLUME_NAME_MAX).slice(0, REMOTE_VOLUMES_MAX);
   }
@@ -129,7 +134,7 @@ function containerOf({ id, container }: TaskAssignment): ContainerAssignment {
 }
 
 /** Returns requests for the named volumes with a driver, which precede the container. */
-function volumeRequests({ mounts = [] }: ContainerAssignment): readonly VolumeRequest[] {
+function volumeRequests(mounts: readonly Mount[]): readonly VolumeRequest[] {
   return mounts.flatMap(({ Type, Source = '', VolumeOptions = {} }): VolumeRequest[] => {
     const { DriverConfig: driver, Labels } = VolumeOptions;
     if (Type !== 'volume' || Source === '' || driver === undefined) return [];

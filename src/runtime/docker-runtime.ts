@@ -37,8 +37,7 @@ const ADOPT_TIMEOUT_MS = 2_000;
 /** Time after which a start fails without an engine, so that another node can replace the task. */
 const START_TIMEOUT_MS = 30_000;
 
-export interface DockerRuntimeDeps
-  extends Pick<ContainerCreatorDeps, 'mountsOf' | 'images' | 'logs'> {
+export interface DockerRuntimeDeps extends Pick<ContainerCreatorDeps, 'mountsOf' | 'images' | 'logs' | 'volumes'> {
   readonly clock: Clock;
   readonly log: Log;
   readonly client: RunClient;
@@ -118,12 +117,14 @@ export class DockerRuntime implements TaskRuntime {
     }
   }
 
-  async start({ id: taskId, name }: TaskAssignment): Promise<number> {
+  async start(assignment: TaskAssignment): Promise<number> {
+    const { id: taskId, name } = assignment;
     const task = this.#require(taskId);
     const { client } = this.#deps;
     return await this.#callEngine(async () => {
       const container = await client.inspect(task.containerId ?? name);
       if (container?.status === 'created') {
+        await this.#deps.volumes.recordStart(assignment, container);
         await client.start(container.id).catch((error: unknown) => {
           if (!(error instanceof EngineRefusal)) throw error;
           throw refused(`starting container failed: ${error.message}`, error);
@@ -210,8 +211,9 @@ export class DockerRuntime implements TaskRuntime {
     await this.#tasks.availability.call(async () => {
       await this.#releaseResources(task);
       const { containerId } = task;
-      if (containerId !== undefined) await this.#deps.client.remove(containerId);
+      if (containerId !== undefined) await this.#deps.volumes.removeContainer(containerId);
     });
+    await this.#deps.volumes.forgetTask(taskId);
     this.#tasks.forget(taskId);
   }
 

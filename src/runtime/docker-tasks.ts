@@ -6,6 +6,7 @@ import type { RunState } from '../io/docker/run-objects.ts';
 import type { TaskAssignment } from '../protocol/session-protocol.ts';
 import { CLUSTER_LABEL, nodeLabels, TASK_LABEL } from './docker-container.ts';
 import { DockerTask } from './docker-task.ts';
+import type { DockerVolumes } from './docker-volumes.ts';
 import { EngineAvailability } from './engine-availability.ts';
 import { isTaskContainer } from './volume-writers.ts';
 
@@ -16,6 +17,7 @@ export interface DockerTasksDeps {
   readonly clock: Clock;
   readonly log: Log;
   readonly client: RunClient;
+  readonly volumes: Pick<DockerVolumes, 'removeContainer'>;
   readonly watcher: Pick<EngineWatcher, 'follow'>;
   /** Called after every connection to the engine, once all container states are refreshed. */
   readonly onConnected: () => Promise<void>;
@@ -162,7 +164,7 @@ export class DockerTasks {
     try {
       const state = await client.inspect(id);
       if (state !== undefined) await client.stop(id, state.stopTimeoutS);
-      await client.remove(id);
+      await this.#deps.volumes.removeContainer(id);
     } catch (error) {
       log.warn({ ...fields, error: String(error) }, 'cannot remove a container');
     }

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import { Scope } from '../../src/core/scope.ts';
 import { EngineClient } from '../../src/io/docker/engine-client.ts';
 import { EngineWatcher } from '../../src/io/docker/engine-watcher.ts';
 import { RunClient } from '../../src/io/docker/run-client.ts';
@@ -15,7 +16,8 @@ import { DockerRuntime } from '../../src/runtime/docker-runtime.ts';
 import type { DockerOwner } from '../../src/runtime/docker-tasks.ts';
 import { LogBounds } from '../../src/runtime/log-bounds.ts';
 import { PulledImages } from '../../src/runtime/pulled-images.ts';
-import { timerScope } from '../support/scopes.ts';
+import { DockerVolumes } from '../../src/runtime/docker-volumes.ts';
+import { VolumeJournal } from '../../src/runtime/volume-journal.ts';
 import { FakeDocker } from './fake-docker.ts';
 import { SYSTEM_CLOCK, shellTask } from './fixtures.ts';
 
@@ -40,6 +42,12 @@ export interface DockerWorld {
   runtime(): DockerRuntime;
   /** Watcher that delivers the engine's events to the runtimes. */
   readonly watcher: EngineWatcher;
+  readonly folder: string;
+  readonly journal: VolumeJournal;
+  readonly volumes: DockerVolumes;
+  /** Scope of the volumes. It runs no timer, and its wall clock is `time`. */
+  readonly scope: Scope;
+  readonly time: { epochMs: number };
 }
 
 /**
@@ -57,7 +65,18 @@ export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerW
   const client = new RunClient(engineClient);
   const networks: string[] = [];
   const runtimes: DockerRuntime[] = [];
-  const scope = timerScope();
+  const time = { epochMs: Date.UTC(2026, 0) };
+  const clock = { nowMs: () => 0, epochMs: () => time.epochMs };
+  const scope = new Scope({ clock, schedule: () => () => {}, log: SILENT_LOG });
+  const path = join(folder, 'volumes.json');
+  const journal = new VolumeJournal({ scope, onChanged: () => {} }, { path, ...OWNER });
+  const volumes = new DockerVolumes({
+    scope,
+    client,
+    watcher,
+    journal,
+    enginePid: () => process.pid,
+  });
   const pulled = new PulledImages({ scope, client }, join(folder, 'pulled-images.json'));
   await docker.start();
   watcher.start();
@@ -90,6 +109,7 @@ export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerW
         files,
         images: new DockerImages({ scope, client, pulled, content }),
         logs: new LogBounds({ log: SILENT_LOG, client, settings: () => undefined }, OWNER.nodeId),
+        volumes,
         mountsOf: ({ mounts = [] }) => mounts,
         procDirectory: () => '/proc',
       },
@@ -98,7 +118,7 @@ export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerW
     runtimes.push(made);
     return made;
   };
-  return { docker, client, networks, runtime, watcher };
+  return { docker, client, networks, runtime, watcher, folder, journal, volumes, scope, time };
 }
 
 /** Returns a container task with the image busybox. */

@@ -15,6 +15,8 @@ export interface FakeContainer {
   health: { Status: string; Log: { ExitCode: number; Output: string }[] } | undefined;
   /** Network connect requests that the container received after its creation. */
   readonly connected: unknown[];
+  readonly createdAtMs: number;
+  readonly mounts: readonly { Type: string; Name: string; Destination: string }[];
 }
 
 /** Fields of a container create request that the fake engine reads. */
@@ -39,6 +41,10 @@ export class FakeDocker extends FakeEngine {
   /** Image pulls so far, each as `name tag`. */
   readonly pulls: string[] = [];
   readonly volumes: unknown[] = [];
+  /** Volumes that containers have created, by name, as an inspection returns them. */
+  readonly disk: Map<string, object> = new Map();
+  /** Paths of the `VOLUME` instructions of every image. */
+  imagePaths: readonly string[] = [];
   /** Response body for log requests. */
   logBytes: Uint8Array = new Uint8Array();
   /** Timeout parameter `t` of each stop request. */
@@ -74,6 +80,8 @@ export class FakeDocker extends FakeEngine {
       outOfMemory: false,
       health: undefined,
       connected: [],
+      createdAtMs: this.#made,
+      mounts: this.#mount(request.HostConfig?.Mounts ?? []),
     };
     this.containers.set(container.id, container);
     return container;
@@ -119,6 +127,29 @@ export class FakeDocker extends FakeEngine {
     this.happened(`health_status: ${status}`, container);
   }
 
+  #mount(requested: readonly Mount[]): FakeContainer['mounts'] {
+    const ofImage = this.imagePaths
+      .filter((path) => !requested.some(({ Target }) => Target?.startsWith(path)))
+      .map((Target): Mount => ({ Type: 'volume', Target }));
+    return [...requested, ...ofImage].flatMap(
+      ({ Type, Source, Target = '', VolumeOptions }, at) => {
+        if (Type !== 'volume') return [];
+        const Name = Source ?? `${this.#made}a${at}`.padStart(64, '0');
+        if (!this.disk.has(Name)) this.disk.set(Name, { Labels: VolumeOptions?.Labels });
+        return { Type, Name, Destination: Target.replace(/\/$/, '') };
+      },
+    );
+  }
+
+  #serveVolume(method: string | undefined, name: string): Answer {
+    if (!this.disk.has(name)) return notFound('volume');
+    if (method === 'GET') return [200, this.disk.get(name)];
+    const mounts = [...this.containers.values()].flatMap((container) => container.mounts);
+    if (mounts.some(({ Name }) => Name === name)) return [409, { message: 'volume is in use' }];
+    this.disk.delete(name);
+    return NO_CONTENT;
+  }
+
   #find(reference: string): FakeContainer | undefined {
     const byId = this.containers.get(reference);
     return byId ?? [...this.containers.values()].find(({ name }) => name === reference);
@@ -135,6 +166,8 @@ export class FakeDocker extends FakeEngine {
       this.volumes.push(body);
       return [201, {}];
     }
+    const [, method, volume] = /^(\w+) \/volumes\/(.+)$/.exec(request) ?? [];
+    if (volume !== undefined) return this.#serveVolume(method, volume);
     if (request === 'POST /images/create') {
       this.pulls.push(`${query.get('fromImage')} ${query.get('tag')}`);
       return [200, { error: 'no route to the registry' }];
@@ -159,6 +192,8 @@ export class FakeDocker extends FakeEngine {
     if (container === undefined) return notFound(`container: ${reference}`);
     if (method === 'DELETE') {
       this.drop(container);
+      const anonymous = container.mounts.filter(({ Name }) => Name.startsWith('0'));
+      if (query.get('v') === 'true') for (const { Name } of anonymous) this.disk.delete(Name);
       return NO_CONTENT;
     }
     switch (action) {
@@ -221,6 +256,9 @@ function inspection({ id, name, request, ...state }: FakeContainer): object {
   return {
     Id: id,
     Name: `/${name}`,
+    Created: new Date(state.createdAtMs).toISOString(),
+    Mounts: state.mounts,
+    HostConfig: request.HostConfig,
     State: {
       Status: state.status,
       Pid: state.pid,

@@ -33,7 +33,7 @@ export function fillVolume(command: WeftCommand, cli: Cli): void {
     });
   command
     .command('release')
-    .description("Let a volume's tasks start on any node, without its data; deletes nothing")
+    .description("Let a volume's tasks start without its earlier data; deletes nothing")
     .argument('<volume...>', 'Name')
     .addFlags(flag('--node <node>', 'Hostname or ID, if several nodes have the volume', nonEmpty))
     .action((names: string[], { node }: { readonly node?: string }) =>
@@ -44,15 +44,26 @@ export function fillVolume(command: WeftCommand, cli: Cli): void {
     );
 }
 
-function volumeRow({ Name, Node, Binding, Users, LeftBy }: NodeVolume): Row {
+function volumeRow(volume: NodeVolume): Row {
+  const { Name, Node, Binding, Users, CreatedAt = '', LastUsedAt = '' } = volume;
   const users = Users.map((user) => noted(nameOf(user), user.State === 'active' ? '' : user.State));
   return {
     Binding,
+    CreatedAt,
     ID: Name,
+    LastUsedAt,
     Name,
     Node: noted(Node.Hostname, Node.Unavailable),
-    Users: [...users, ...(LeftBy === undefined ? [] : [noted(LeftBy, 'moved away')])].join(', '),
+    Users: [...users, ...notesOf(volume)].join(', '),
   };
+}
+
+function notesOf({ LeftBy, Fault, ImagePath, KeptUntil }: NodeVolume): string[] {
+  return [
+    LeftBy && noted(LeftBy, 'moved away'),
+    Fault && `volume ${Fault}`,
+    ImagePath && noted(`VOLUME ${ImagePath}`, KeptUntil && `kept until ${KeptUntil}`),
+  ].flatMap((note) => note ?? []);
 }
 
 function noted(text: string, note: string | undefined): string {

@@ -58,5 +58,5 @@ async function createService(
   const { ID: id = '', Warnings: warnings } = await client.createService(whole, auth);
   for (const warning of warnings ?? []) cli.terminal.writeError(`Warning: ${warning}\n`);
   cli.terminal.write(`${id}\n`);
-  await waitForServices(client, cli.terminal, [{ id }], options);
+  await waitForServices(client, cli.terminal, [{ id, warnings }], options);
 }

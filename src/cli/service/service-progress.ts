@@ -9,6 +9,7 @@ import type { Terminal } from '../common/terminal.ts';
 import type { WaitFlags } from '../common/wait-flags.ts';
 import { ChangeWatch } from './change-progress.ts';
 import { ConvergenceWatch, type WatchTarget } from './convergence-watch.ts';
+import { warnAboutImageVolumes } from './image-volume-warnings.ts';
 import { hasPorts, waitForPorts } from './port-progress.ts';
 import { ProgressDisplay } from './progress-display.ts';
 import { earlierLines, rollbackWarning } from './release-da68d879-results.ts';
@@ -19,6 +20,8 @@ export interface WaitTarget extends WatchTarget {
   readonly isScaled?: true;
   /** Last state of a service that the command has removed. */
   readonly removed?: Service;
+  /** Warnings about the service that the command has printed. */
+  readonly warnings?: readonly string[] | null | undefined;
 }
 
 /**
@@ -51,6 +54,12 @@ async function watchServices(
     .filter(({ removed }) => removed === undefined)
     .map((target) => new ConvergenceWatch(deps, target, flags.waitCanary === true));
   await watchTasks(watches, clock, display);
+  const deployed = watches.flatMap(({ service }) => service ?? []);
+  await warnAboutImageVolumes(
+    deps,
+    deployed,
+    targets.flatMap(({ warnings }) => warnings ?? []),
+  );
   const failed = watches.filter(({ failure }) => failure !== undefined);
   try {
     await mapInBatches(watches, async ({ service, name, isVerified, hasNewTasks }) => {

@@ -89,9 +89,9 @@ async function updateService(cli: Cli, reference: string, options: UpdateOptions
       options.resolveImage === false && TaskTemplate.ContainerSpec?.Image?.includes('@');
     return await images.resolve(spec, options.force || isUnpinning ? undefined : { TaskTemplate });
   };
-  const id = await changeService(cli, reference, change, images);
+  const target = await changeService(cli, reference, change, images);
   terminal.write(`${reference}\n`);
-  await waitForServices(cli.client(), terminal, [{ id }], options);
+  await waitForServices(cli.client(), terminal, [target], options);
 }
 
 function refuseOtherFlags(update: Command, name: 'rollback' | 'continue'): void {
@@ -127,10 +127,14 @@ async function scaleServices(
   const scale = () =>
     forEachTarget([...replicas.keys()], async (reference) => {
       const count = replicas.get(reference) ?? 0;
-      const id = await changeService(cli, reference, (spec) =>
+      const target = await changeService(cli, reference, (spec) =>
         withReplicas(refuseAutoscaled(spec), count),
       );
-      targets.push({ id, isScaled: true, ...(replicas.size > 1 ? { name: reference } : {}) });
+      targets.push({
+        ...target,
+        isScaled: true,
+        ...(replicas.size > 1 ? { name: reference } : {}),
+      });
       cli.terminal.write(`${reference} scaled to ${count}\n`);
     });
   const wait = () => waitForServices(cli.client(), cli.terminal, targets, options);
@@ -138,13 +142,13 @@ async function scaleServices(
   await forEachTarget(['scale', 'wait'], (step) => (step === 'scale' ? scale() : wait()));
 }
 
-/** Reads a service, changes its spec and writes the spec back. Returns the service's ID. */
+/** Reads a service, changes its spec and writes the spec back. */
 async function changeService(
   cli: Cli,
   reference: string,
   change: (spec: ServiceSpec) => ServiceSpec | Promise<ServiceSpec>,
   images?: ImageResolver,
-): Promise<string> {
+): Promise<WaitTarget> {
   const client = cli.client();
   const service = await client.service(reference);
   const id = service.ID ?? reference;
@@ -155,7 +159,7 @@ async function changeService(
       await client.updateService(current, spec, await images?.registryAuth(spec)),
   });
   for (const warning of warnings ?? []) cli.terminal.writeError(`Warning: ${warning}\n`);
-  return id;
+  return { id, warnings };
 }
 
 /** Returns a service spec with the flags for networks, secrets, configs and host options applied. */

@@ -219,7 +219,7 @@ export class StackDeployment {
       this.#print(`Creating service ${name}`);
       const { ID: id = '', Warnings: warnings } = await this.#client.createService(spec, auth);
       this.#warnAll(warnings);
-      return { id, name };
+      return { id, name, warnings };
     }
     const id = change.existing.ID ?? name;
     // The API never returns credentials, so only an update can tell whether they differ.
@@ -230,7 +230,7 @@ export class StackDeployment {
     this.#print(`Updating service ${name} (id: ${id})`);
     const { Warnings: warnings } = await this.#client.updateService(change.existing, spec, auth);
     this.#warnAll(warnings);
-    return { id, name };
+    return { id, name, warnings };
   }
 
   #warnAll(warnings: readonly string[] | null | undefined): void {

@@ -12,6 +12,7 @@ import type { HostEngine } from '../../node/common/shared-deps.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { DockerFiles } from '../../runtime/docker-files.ts';
 import { DockerRuntime, type DockerRuntimeDeps } from '../../runtime/docker-runtime.ts';
+import { DockerVolumes, type DockerVolumesDeps } from '../../runtime/docker-volumes.ts';
 import type { ReadContent } from '../../runtime/task-confinement.ts';
 
 /** Local Docker networks through which tasks attach to cluster networks. */
@@ -22,7 +23,9 @@ export interface TaskNetworks {
   release(networkId: string): Promise<void>;
 }
 
-export interface DockerTasksDeps extends Pick<DockerRuntimeDeps, 'mountsOf' | 'images' | 'logs'> {
+export interface DockerTasksDeps
+  extends Pick<DockerRuntimeDeps, 'mountsOf' | 'images' | 'logs'>,
+    Pick<DockerVolumesDeps, 'scope' | 'journal'> {
   readonly clock: Clock;
   readonly log: Log;
   readonly engine: HostEngine;
@@ -50,6 +53,12 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
   const { client, watcher } = engine;
   const pid = (): number => enginePid(client.socketPath);
   const { filesDirectory, ...owner } = options;
+  const volumes = new DockerVolumes({
+    ...deps,
+    client: new RunClient(client),
+    watcher,
+    enginePid: pid,
+  });
   return new DockerRuntime(
     {
       clock,
@@ -72,6 +81,7 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
       images: deps.images,
       logs: deps.logs,
       mountsOf: deps.mountsOf,
+      volumes,
       procDirectory: () => {
         try {
           return pathInEngine(pid(), '/proc');

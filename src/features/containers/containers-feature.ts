@@ -21,6 +21,7 @@ export const CONTAINERS: Feature<DockerIntegration | undefined> = {
         return directory === undefined ? undefined : await work(`${directory}/ns/net`);
       },
       describe: (description) => docker.describe(description),
+      volumes: () => docker.volumes.report,
       labelled: () => docker.discovery ?? { reports: undefined, status: [], refused() {} },
     };
   },

@@ -6,6 +6,7 @@ import type { HostEngine } from '../../node/common/shared-deps.ts';
 import type { Node } from '../../node/node.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import type { DockerRuntime } from '../../runtime/docker-runtime.ts';
+import { VolumeJournal } from '../../runtime/volume-journal.ts';
 import type { Translator } from './container-api.ts';
 import { ContainerDiscovery } from './container-discovery.ts';
 import { ContainerNetworks } from './container-networks.ts';
@@ -23,6 +24,7 @@ const LEAVE_TIMEOUT_MS = 30_000;
  */
 export class DockerIntegration {
   readonly disk: EngineDisk;
+  readonly volumes: VolumeJournal;
   readonly #toolSocket: ToolSocket;
   readonly #node: Node;
   readonly #engine: HostEngine;
@@ -48,6 +50,9 @@ export class DockerIntegration {
       new ToolSocket(node, scope, engine.sockets, () => this.#facts.info),
     );
     this.#facts = scope.own(new EngineFacts(engine, { onChanged, onConnected }));
+    const { stateDir, identity } = node.options;
+    const journal = { path: `${stateDir}/volumes.json`, clusterId: identity.clusterId };
+    this.volumes = new VolumeJournal({ scope, onChanged }, journal);
     const docker = scope.own(this.#makeDocker());
     node.tasks.useDocker(docker, () => docker.isAwayFor(LEAVE_TIMEOUT_MS));
     this.#devices = new DeviceWatch({ scope, engine, services, onChanged });
@@ -74,6 +79,7 @@ export class DockerIntegration {
 
   /** @throws {Error} if a file of the network driver is damaged */
   async loadSaved(): Promise<void> {
+    await this.volumes.loadSaved();
     await this.#toolSocket.prepare();
     await this.disk.loadSaved();
     const networks = await ContainerNetworks.loadSaved(this.#node, this.#engine);
@@ -120,6 +126,8 @@ export class DockerIntegration {
         engine: this.#engine,
         images: this.disk.images,
         logs: this.disk.logs,
+        scope: this.#scope,
+        journal: this.volumes,
         networks: {
           ensure: async (network) => {
             invariant(this.#networks !== undefined, 'networks are loaded before tasks');

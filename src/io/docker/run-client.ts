@@ -50,6 +50,13 @@ export interface VolumeRequest {
   readonly Labels?: Readonly<Record<string, string>>;
 }
 
+export interface EngineVolume {
+  readonly driver: VolumeDriver;
+  readonly labels: Readonly<Record<string, string>>;
+  /** Directory of the data, as the engine sees it. */
+  readonly mountpoint: string;
+}
+
 export interface EngineImage {
   readonly id: string;
   /** Names of the form `repository:tag`. */
@@ -177,10 +184,12 @@ export class RunClient {
     ).catch(ignoreStatus(404, 409));
   }
 
-  /** Kills and removes a container with its anonymous volumes, unless it is gone or going. */
-  async remove(id: string): Promise<void> {
+  /** Kills and removes a container, by default with its anonymous volumes, unless it is gone or going. */
+  async remove(id: string, { keepsVolumes = false } = {}): Promise<void> {
     await this.#call(KILL_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.getContainer(id).remove(callOptions(abortSignal, {}, { force: true, v: true })),
+      docker
+        .getContainer(id)
+        .remove(callOptions(abortSignal, {}, { force: true, v: !keepsVolumes })),
     ).catch(ignoreStatus(404, 409));
   }
 
@@ -223,12 +232,21 @@ export class RunClient {
     );
   }
 
-  /** Returns the driver of a volume, or undefined if the volume does not exist. */
-  async volumeDriver(name: string): Promise<VolumeDriver | undefined> {
+  /** Inspects a volume. Returns undefined if the volume does not exist. */
+  async volume(name: string): Promise<EngineVolume | undefined> {
     const found = await this.#call(START_TIMEOUT_MS, (docker, abortSignal) =>
       docker.getVolume(name).inspect(callOptions(abortSignal)),
     ).catch(ignoreStatus(404));
-    return found && { Name: found.Driver, Options: found.Options ?? {} };
+    if (found === undefined) return undefined;
+    const driver = { Name: found.Driver, Options: found.Options ?? {} };
+    return { driver, labels: found.Labels ?? {}, mountpoint: found.Mountpoint };
+  }
+
+  /** Removes a volume, unless it is gone or a container has it. */
+  async removeVolume(name: string): Promise<void> {
+    await this.#call(KILL_TIMEOUT_MS, (docker, abortSignal) =>
+      docker.getVolume(name).remove(callOptions(abortSignal)),
+    ).catch(ignoreStatus(404, 409));
   }
 
   async hasImage(reference: string): Promise<boolean> {

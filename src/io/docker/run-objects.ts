@@ -1,5 +1,6 @@
 import * as z from 'zod';
 import type { HealthConfig, Mount } from '../../core/container-spec.ts';
+import { isMounted } from '../../core/named-volumes.ts';
 import { signalNumber } from './engine-objects.ts';
 
 /** The engine's default time between the stop signal and SIGKILL. */
@@ -135,11 +136,30 @@ export interface RunState {
     | undefined;
   /** True if the container has a terminal, and so one log for both output streams. */
   readonly tty: boolean;
+  readonly createdAtMs: number;
+  readonly anonymousVolumes: readonly AnonymousVolume[];
+}
+
+/** Volume that the engine has created and named for one container. */
+export interface AnonymousVolume {
+  readonly name: string;
+  readonly path: string;
+  /** True if only the image's `VOLUME` has asked for it. */
+  readonly isOfImage: boolean;
 }
 
 const runStateShape = z.object({
   Id: z.string(),
   Name: z.string(),
+  Created: z.string().nullish(),
+  Mounts: z
+    .array(z.object({ Type: z.string(), Name: z.string().nullish(), Destination: z.string() }))
+    .nullish(),
+  HostConfig: z
+    .object({
+      Mounts: z.array(z.object({ Source: z.string().nullish(), Target: z.string() })).nullish(),
+    })
+    .nullish(),
   State: z.object({
     Status: z.string(),
     Pid: z.number(),
@@ -165,7 +185,7 @@ const runStateShape = z.object({
 
 /** Schema of the response to `GET /containers/{id}/json`. */
 export const runStateSchema: z.ZodType<RunState> = runStateShape.transform(
-  ({ Id, Name, State, Config }) => ({
+  ({ Id, Name, State, Config, Created, Mounts, HostConfig }) => ({
     id: Id,
     name: Name.replace(/^\//, ''),
     labels: Config.Labels ?? {},
@@ -179,10 +199,22 @@ export const runStateSchema: z.ZodType<RunState> = runStateShape.transform(
     endedAtMs: timeOf(State.FinishedAt ?? ''),
     health: healthOf(State, Config),
     tty: Config.Tty ?? false,
+    createdAtMs: timeOf(Created ?? '') ?? 0,
+    anonymousVolumes: anonymousVolumesOf(Mounts, HostConfig),
   }),
 );
 
 type Shape = z.output<typeof runStateShape>;
+
+function anonymousVolumesOf(mounts: Shape['Mounts'], host: Shape['HostConfig']): AnonymousVolume[] {
+  const requested = host?.Mounts ?? [];
+  return (mounts ?? []).flatMap(({ Type, Name: name, Destination: path }) => {
+    // Such volumes get deleted, so the request and the form of the name must both agree.
+    if (Type !== 'volume' || !name || !/^[0-9a-f]{64}$/.test(name)) return [];
+    if (requested.some(({ Source }) => Source === name)) return [];
+    return { name, path, isOfImage: !isMounted(requested, path) };
+  });
+}
 
 /** Before its first start, a container with a health check has no `Health` field. */
 function healthOf(

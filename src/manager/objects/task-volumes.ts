@@ -7,7 +7,9 @@ import {
 } from '../../core/named-volumes.ts';
 import { LOCAL_VOLUMES_LABEL } from '../../core/options/cluster-labels.ts';
 import { keepsVolumes } from '../../core/options/volume-labels.ts';
+import { UNKNOWN_TIME, type VolumeFault, volumeFault } from '../../core/volume-reports.ts';
 import { TemplateExpander } from '../spec/template-expander.ts';
+import type { StateView } from '../state/cluster-state.ts';
 import type { ClusterRecord, NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import { isNodeBound } from '../state/task-states.ts';
 import type { VolumeClaim, VolumeCopy } from '../state/volume-records.ts';
@@ -24,6 +26,7 @@ const ANY_NODE = {
 
 export interface TaskVolume {
   readonly name: string;
+  readonly target: string;
   /** True if the data is on the node's disk, as far as the spec and the node's report tell. */
   readonly isLocal: boolean;
   readonly isReadOnly: boolean;
@@ -45,12 +48,12 @@ function fillNames(task: TaskRecord, mounts: readonly NamedVolume[]): TaskVolume
   // The two IDs differ in every character, and so does each part that a template takes of them.
   const [one, other] = ['0', 'z'].map((digit) => nameFiller(task, digit.repeat(task.id.length)));
   const node = { nodeId: task.nodeId ?? '', hostname: task.templates?.node.hostname ?? '' };
-  return mounts.flatMap(({ Source, VolumeOptions, ReadOnly }) => {
+  return mounts.flatMap(({ Source, Target = '', VolumeOptions, ReadOnly }) => {
     const name = one?.(Source);
     if (!name || name !== other?.(Source) || name.length > VOLUME_NAME_MAX) return [];
     const isRemote = task.status.remoteVolumes?.includes(nameOnNode(name, node)) === true;
     const isLocal = !isRemote && isLocalDriver(VolumeOptions?.DriverConfig);
-    return { name, isLocal, isReadOnly: ReadOnly === true };
+    return { name, target: Target, isLocal, isReadOnly: ReadOnly === true };
   });
 }
 
@@ -74,8 +77,26 @@ function nameFiller(task: TaskRecord, id: string): (source: string) => string | 
 }
 
 /** Returns the name that a volume has on a node's engine. */
-export function nameOnNode(name: string, node: Pick<VolumeCopy, 'nodeId' | 'hostname'>): string {
-  return name.split(ANY_NODE.id).join(node.nodeId).split(ANY_NODE.hostname).join(node.hostname);
+export function nameOnNode(
+  name: string,
+  node: Pick<VolumeCopy, 'nodeId' | 'hostname' | 'name'>,
+): string {
+  return (
+    node.name ??
+    name.split(ANY_NODE.id).join(node.nodeId).split(ANY_NODE.hostname).join(node.hostname)
+  );
+}
+
+/** Returns the time of creation that a copy must have, or undefined if it holds no slot's data. */
+export function expectedTimeOf(copy: VolumeCopy): number | undefined {
+  const hasData = !copy.isAccepted && copy.claims.some(({ firstTaskId }) => !firstTaskId);
+  return hasData ? (copy.createdAtMs ?? UNKNOWN_TIME) : undefined;
+}
+
+/** Compares a copy with its node's last report. A volume that the report omits has no known fault. */
+export function faultOf(view: StateView, name: string, copy: VolumeCopy): VolumeFault | undefined {
+  const found = view.find('disks', copy.nodeId)?.named.find(({ id }) => id === name);
+  return found && volumeFault(expectedTimeOf(copy), found.createdAtMs);
 }
 
 /** Lists the mounts that tie the tasks of a service to their nodes. */

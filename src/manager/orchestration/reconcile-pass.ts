@@ -31,6 +31,8 @@ export class ReconcilePass {
   readonly openOf: (task: TaskRecord) => number;
   /** Messages to log once the pass is committed. */
   readonly notices: Notice[] = [];
+  /** Nodes that may have used volumes of which the records know nothing, and have yet to report. */
+  readonly unreported: NodeRecord[] = [];
   #nextAtMs = Number.POSITIVE_INFINITY;
   #creationsLeft = CREATIONS_PER_PASS_MAX;
   #templateSteps = 0;

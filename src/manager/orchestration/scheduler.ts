@@ -11,6 +11,7 @@ import { Refusals } from './node-filters.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 import { withoutFailing } from './slot-failures.ts';
 import { withCheckedTemplates } from './template-checks.ts';
+import { awaitReports, checkCopies } from './volume-doubts.ts';
 import type { VolumeLedger } from './volume-ledger.ts';
 import { chooseByVolumes, stoppingWriterOf } from './volume-placement.ts';
 
@@ -50,7 +51,9 @@ export function scheduleTasks(
     (a, b) => a.createdAtMs - b.createdAtMs || a.slot - b.slot || (a.id < b.id ? -1 : 1),
   );
   for (const task of pending) {
-    if (task.nodeId === undefined) spread(scheduling, task, candidates);
+    const wait = awaitReports(scheduling, task);
+    if (wait !== undefined) postpone(scheduling, task, wait);
+    else if (task.nodeId === undefined) spread(scheduling, task, candidates);
     else confirm(scheduling, task, candidates.get(task.nodeId));
   }
 }
@@ -103,6 +106,11 @@ function assign(
   candidate: Candidate,
   message: string,
 ): void {
+  const err = checkCopies({ draft, pass, volumes }, task, candidate.node);
+  if (err !== undefined) {
+    postpone({ draft, pass, volumes }, task, { err });
+    return;
+  }
   const checked = withCheckedTemplates(draft, task, candidate.node, pass);
   if (checked === undefined) return;
   const reserved = task.spec.Resources?.Reservations?.GenericResources ?? [];
@@ -115,7 +123,7 @@ function assign(
   };
   draft.save('tasks', assigned);
   occupy(candidate, assigned);
-  volumes.claim(assigned);
+  volumes.bind(assigned);
 }
 
 function awaitWriter(scheduling: Scheduling, task: TaskRecord, writer: TaskRecord): void {

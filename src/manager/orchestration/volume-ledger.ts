@@ -1,5 +1,14 @@
 import { keepsVolumes } from '../../core/options/volume-labels.ts';
-import { claimOf, isSameSlot, nameOnNode, volumesOf } from '../objects/task-volumes.ts';
+import { type BoundVolume, UNKNOWN_TIME, type VolumeUse } from '../../core/volume-reports.ts';
+import {
+  claimOf,
+  expectedTimeOf,
+  isSameSlot,
+  nameOnNode,
+  volumesOf,
+  waitsForVolumes,
+} from '../objects/task-volumes.ts';
+import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isLive, newestFirst, slotKeyOf, stateOrder } from '../state/task-states.ts';
@@ -14,8 +23,10 @@ import type {
 export const VOLUMES_MAX = 10_000;
 /** Maximum number of removed services whose claims a copy keeps. */
 const REMOVED_SERVICES_MAX = 32;
+/** Time of creation that no volume has. */
+const NO_TIME = -1;
 
-/** Records of the local volumes during one pass. They follow from the tasks, and outlive them. */
+/** Records of the local volumes during one pass. They follow from tasks and reports. */
 export class VolumeLedger {
   readonly #draft: Draft;
   readonly #nodes: ReadonlyMap<string, NodeRecord>;
@@ -39,6 +50,10 @@ export class VolumeLedger {
 
   copiesOf(name: string): readonly VolumeCopy[] {
     return this.#volumes.get(name)?.copies ?? [];
+  }
+
+  copyOn(name: string, nodeId: string | undefined): VolumeCopy | undefined {
+    return this.copiesOf(name).find((copy) => copy.nodeId === nodeId);
   }
 
   serviceNamed(name: string): ServiceRecord | undefined {
@@ -79,20 +94,92 @@ export class VolumeLedger {
     const owners = placed.filter(({ isOneOff }) => !isOneOff);
     for (const tasks of Map.groupBy(owners, (t) => `${t.serviceId} ${slotKeyOf(t)}`).values()) {
       const [newest] = tasks.sort(newestFirst);
-      if (newest !== undefined) this.claim(newest);
+      if (newest !== undefined)
+        this.#claim(newest, newest.binding?.boundAtMs ?? newest.createdAtMs);
     }
     this.#forgetOldest();
     this.#slots.clear(); // Planning changes the slots before the scheduler asks for them.
   }
 
+  /** Claims the volumes of a newly assigned task, and records what its node must find. */
+  bind(task: TaskRecord): void {
+    const names = this.boundVolumesOf(task);
+    if (names.length === 0) return;
+    const { uses = [] } = this.#draft.find('disks', task.nodeId ?? '') ?? {};
+    const boundAtMs = [
+      ...names.flatMap((name) => this.copiesOf(name)).flatMap(({ claims }) => claims),
+      ...uses.filter(({ id }) => names.includes(id)),
+    ].reduce((atMs, earlier) => Math.max(atMs, boundAtOf(earlier) + 1), this.#nowMs);
+    this.#claim(task, boundAtMs);
+    const volumes = volumesOf(task)
+      .filter(({ isLocal }) => isLocal)
+      .map(({ name, target }) => this.#boundVolume(task, name, target));
+    this.#draft.save('tasks', { ...task, binding: { boundAtMs, volumes } });
+  }
+
+  #boundVolume(task: TaskRecord, id: string, target: string): BoundVolume {
+    const copy = this.copyOn(id, task.nodeId);
+    if (copy === undefined) return { id, target };
+    const own = claimOf(task);
+    const isOwner = !task.isOneOff && copy.claims.some((claim) => isSameSlot(claim, own));
+    const isSole = this.copiesOf(id).every((one) => one === copy || one.claims.length === 0);
+    const waits = waitsForVolumes(this.#draft.get(CLUSTER_KEY));
+    const createdAtMs = waits ? expectedTimeOf(copy) : undefined;
+    return {
+      id,
+      target,
+      ...(copy.name !== undefined && { name: copy.name }),
+      ...(createdAtMs !== undefined && { createdAtMs }),
+      ...(isOwner && { claim: { ...own, ...(isSole && { isSole }) } }),
+    };
+  }
+
+  /**
+   * Records a use that a node reports for the first time, of the volume that its engine calls
+   * `name`. Of two copies, a slot gets the one to which it was bound last.
+   */
+  observe(node: NodeRecord, use: VolumeUse, name: string): void {
+    const { id, taskId: _task, createdAtMs, ...claim } = use;
+    const known = this.copyOn(id, node.id);
+    const others = this.copiesOf(id).filter((copy) => copy !== known);
+    const base: VolumeCopy = known ?? { ...placeOf(node), claims: [] };
+    const { isAccepted: _accepted, name: _name, ...rest } = base;
+    const copy = { ...rest, createdAtMs, ...(name !== nameOnNode(id, rest) && { name }) };
+    const own = copy.claims.find((other) => isSameSlot(other, claim));
+    const rival = others.flatMap(({ claims }) => claims).find((other) => outdates(other, claim));
+    if (rival !== undefined) {
+      // Equal times mean that the same disk has joined again, or a clone of it: see #followNode.
+      const isLeft = known === undefined && rival.boundAtMs !== claim.boundAtMs;
+      if (isLeft) this.#save(id, [...others, { ...copy, leftBy: claim.service }]);
+      return;
+    }
+    this.#save(id, [...others, copy]);
+    const older = others.filter(({ claims }) =>
+      claims.every((one) => boundAtOf(one) < use.boundAtMs),
+    );
+    for (const other of own === undefined ? older.flatMap(({ claims }) => claims) : []) {
+      const { firstTaskId: _first, isSole: _sole, ...slot } = other;
+      if (outdates(claim, other)) this.#confirm(id, node.id, { ...slot, boundAtMs: use.boundAtMs });
+    }
+    if (own?.firstTaskId !== undefined) this.#takeOver(id, node.id, claim);
+    this.#confirm(id, node.id, claim);
+  }
+
+  /** Ensures that no later volume passes for a missing one whose age was unknown. */
+  observeLoss(name: string, nodeId: string): void {
+    const copy = this.copyOn(name, nodeId);
+    if (copy === undefined || expectedTimeOf(copy) !== UNKNOWN_TIME) return;
+    this.#edit(name, nodeId, () => ({ ...copy, createdAtMs: NO_TIME }));
+  }
+
   /** Ties the slot of an assigned task to the task's node. */
-  claim(task: TaskRecord): void {
+  #claim(task: TaskRecord, boundAtMs: number): void {
     const node = this.#nodes.get(task.nodeId ?? '');
     if (node === undefined) return;
-    const claim = claimOf(task);
+    const claim = { ...claimOf(task), boundAtMs };
     for (const name of this.boundVolumesOf(task)) {
       if (this.#remote.has(`${name} ${node.id}`)) continue;
-      const copy = this.copiesOf(name).find(({ nodeId }) => nodeId === node.id);
+      const copy = this.copyOn(name, node.id);
       const { claims = [] } = copy ?? {};
       // Jobs and one-off tasks only claim a copy that they start, and can write to.
       const isWriter = volumesOf(task).some((one) => one.name === name && !one.isReadOnly);
@@ -101,6 +188,8 @@ export class VolumeLedger {
       if (isGuest || claims.some((other) => isSameSlot(other, claim))) continue;
       const added = [...claims, { ...claim, firstTaskId: task.id }];
       const others = this.copiesOf(name).filter((other) => other !== copy);
+      // A restored task counts as running until its node reports, even if its slot has moved on.
+      if (others.some((other) => other.claims.some((later) => outdates(later, claim)))) continue;
       this.#save(name, [...others, { ...copy, ...placeOf(node), claims: added }]);
     }
   }
@@ -119,8 +208,10 @@ export class VolumeLedger {
     const task = this.#draft.find('tasks', firstTaskId);
     if (task !== undefined && stateOrder(task.status.state) < stateOrder('starting')) return;
     const isLocal = task && volumesOf(task).some((one) => one.name === name && one.isLocal);
-    if (isLocal && mayHaveRun(task)) this.#confirm(name, nodeId, claim);
-    else {
+    if (isLocal && mayHaveRun(task)) {
+      this.#takeOver(name, nodeId, claim);
+      this.#confirm(name, nodeId, claim);
+    } else {
       this.#edit(name, nodeId, (copy) => {
         const claims = copy.claims.filter((other) => !isSameSlot(other, claim));
         return claims.length === 0 && copy.leftBy === undefined ? undefined : { ...copy, claims };
@@ -128,17 +219,22 @@ export class VolumeLedger {
     }
   }
 
+  /** Ends the claims of jobs on a copy, and those of the service's slots that no longer exist. */
+  #takeOver(name: string, nodeId: string, { service }: VolumeClaim): void {
+    const stays = (other: VolumeClaim): boolean =>
+      other.service === service
+        ? this.hasSlot(other)
+        : this.#services.get(other.service)?.job === undefined;
+    this.#edit(name, nodeId, (copy) => ({ ...copy, claims: copy.claims.filter(stays) }));
+  }
+
   #confirm(name: string, nodeId: string, claim: VolumeClaim): void {
     const isOwn = ({ service }: VolumeClaim): boolean => service === claim.service;
     const copies = this.copiesOf(name).map((copy): VolumeCopy => {
       const rest = copy.claims.filter((other) => !isSameSlot(other, claim));
       if (copy.nodeId === nodeId) {
-        // The slot takes the copy over from jobs, and from slots that no longer exist.
-        const kept = rest.filter((other) =>
-          isOwn(other) ? this.hasSlot(other) : this.#services.get(other.service)?.job === undefined,
-        );
         const { leftBy: _, ...place } = copy;
-        return { ...place, claims: this.#bounded([...kept, claim]) };
+        return { ...place, claims: this.#bounded([...rest, claim]) };
       }
       if (claim.slot === undefined || rest.length === copy.claims.length) return copy;
       return { ...copy, claims: rest, ...(!rest.some(isOwn) && { leftBy: claim.service }) };
@@ -170,7 +266,14 @@ export class VolumeLedger {
       .flatMap((one) => one.claims)
       .filter((claim, at, list) => list.findIndex((one) => isSameSlot(one, claim)) === at);
     const others = all.filter((one) => !same.includes(one));
-    this.#save(name, [...others, { ...copy, ...place, claims }]);
+    // A new node's own report of the volume is more recent than its predecessor's.
+    const latest = same.find((one) => one !== copy && one.createdAtMs && !one.leftBy) ?? copy;
+    const before = nameOnNode(name, latest);
+    const isRenamed = before !== nameOnNode(name, place) && !before.includes('{{');
+    this.#save(name, [
+      ...others,
+      { ...latest, ...place, ...(isRenamed && { name: before }), claims },
+    ]);
   }
 
   /** Finds a newer node of a copy's host. A host with a new disk has another engine. */
@@ -179,7 +282,7 @@ export class VolumeLedger {
       if (node.state !== 'ready' || node.createdAtMs < (lost?.createdAtMs ?? 0)) return false;
       const place = placeOf(node);
       const isSame = isSameHost(place, { ...place, ...copy });
-      return isSame && nameOnNode(name, place) === nameOnNode(name, copy);
+      return isSame && nameOnNode(name, { ...copy, ...place }) === nameOnNode(name, copy);
     });
   }
 
@@ -222,6 +325,16 @@ export class VolumeLedger {
 export function usesVolumes(task: TaskRecord): boolean {
   const order = stateOrder(task.status.state);
   return isLive(task) && order >= stateOrder('assigned') && order <= stateOrder('running');
+}
+
+function boundAtOf({ boundAtMs = 0 }: VolumeClaim): number {
+  return boundAtMs;
+}
+
+/** Checks whether a claim proves that the slot of a claim on another node has left that node. */
+function outdates(later: VolumeClaim, claim: VolumeClaim): boolean {
+  if (claim.slot === undefined || boundAtOf(later) < boundAtOf(claim)) return false;
+  return later.isSole === true || isSameSlot(later, claim);
 }
 
 /** Checks a task that has passed its preparation. An orphan may have run without a report. */

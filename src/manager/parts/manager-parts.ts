@@ -18,6 +18,7 @@ import { HttpAssignments } from './http/http-assignments.ts';
 import { rebalancingWarnings } from './rebalancing/movable-services.ts';
 import { Rebalancer } from './rebalancing/rebalancer.ts';
 import { runRoutes, ServiceRuns } from './runs/service-runs.ts';
+import { DiskReports } from './volumes/disk-reports.ts';
 import { volumeRoutes } from './volumes/volume-routes.ts';
 import { volumeWarnings } from './volumes/volume-warnings.ts';
 
@@ -61,7 +62,11 @@ const PARTS = {
     routes: httpRoutes,
     warnings: httpWarnings,
   }),
-  volumes: part({ lead: () => ({}), routes: volumeRoutes, warnings: volumeWarnings }),
+  volumes: part({
+    lead: (term) => new DiskReports(term),
+    routes: volumeRoutes,
+    warnings: volumeWarnings,
+  }),
 };
 
 type PartName = keyof typeof PARTS;

@@ -5,6 +5,7 @@ import { expandContainer } from '../spec/templates.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import { taskAssignment } from './task-assignment.ts';
+import { withVolumes } from './volume-assignment.ts';
 
 /**
  * Function that returns the data of a secret or config, or undefined if the data is gone. A session
@@ -27,7 +28,10 @@ export function expandedAssignment(task: TaskRecord, node: NodeRecord): TaskAssi
     const empty = { ...spec.ContainerSpec, Env: [], Mounts: [], Hostname: '' };
     return taskAssignment({ ...task, desiredState, spec: { ...spec, ContainerSpec: empty } });
   }
-  const assignment = taskAssignment({ ...task, spec: { ...spec, ContainerSpec } });
+  const assignment = withVolumes(
+    taskAssignment({ ...task, spec: { ...spec, ContainerSpec } }),
+    task,
+  );
   const rendered = new Set(task.templates?.contentIds);
   const files = assignment.files?.map((file) =>
     rendered.has(file.contentId) ? { ...file, contentId: copyId(task, file.contentId) } : file,

@@ -37,6 +37,7 @@ export class ClusterState implements StateView {
     addresses: new Map(),
     'address-pools': new Map(),
     volumes: new Map(),
+    disks: new Map(),
     certificates: new Map(),
     'acme-accounts': new Map(),
   };

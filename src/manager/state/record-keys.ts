@@ -15,7 +15,7 @@ import type {
   ServiceRecord,
   TaskRecord,
 } from './records.ts';
-import type { VolumeRecord } from './volume-records.ts';
+import type { DiskRecord, VolumeRecord } from './volume-records.ts';
 
 declare const valueType: unique symbol;
 
@@ -34,6 +34,7 @@ export interface Tables {
   readonly addresses: SharedAddressRecord;
   readonly 'address-pools': FloatingPoolRecord;
   readonly volumes: VolumeRecord;
+  readonly disks: DiskRecord;
   readonly certificates: CertificateRecord;
   readonly 'acme-accounts': AcmeAccountRecord;
 }
@@ -51,6 +52,7 @@ const TABLE_NAMES: readonly TableName[] = [
   'addresses',
   'address-pools',
   'volumes',
+  'disks',
   'certificates',
   'acme-accounts',
 ];

@@ -15,6 +15,7 @@ import type {
   ServiceSpec,
   TaskSpec,
 } from '../../core/service-spec.ts';
+import type { VolumeBinding } from '../../core/volume-reports.ts';
 import type { RootAuthority } from '../../pki/authority.ts';
 import type { SiteCertificate } from '../../pki/site-certificate.ts';
 import type {
@@ -454,6 +455,8 @@ export interface TaskRecord extends ObjectRecord {
   readonly isCountedFailure?: true;
   /** Outcome of the task's Go templates. Absent before scheduling, and if the task has none. */
   readonly templates?: TaskTemplates;
+  /** Absent before scheduling, and if no local volume binds the task. */
+  readonly binding?: VolumeBinding;
   /** Latest command that a manager has asked to run in the task. Each new `id` is an event. */
   readonly lastExec?: {
     readonly id: string;

@@ -1,3 +1,5 @@
+import type { VolumeReport } from '../../core/volume-reports.ts';
+
 /** Nodes that have the data of a local volume. The record outlives the volume's services. */
 export interface VolumeRecord {
   /** Name of the volume, with its templates filled. */
@@ -22,6 +24,12 @@ export interface VolumeCopy extends VolumePlace {
   readonly claims: readonly VolumeClaim[];
   /** Name of the service that has moved away from this copy. The copy then attracts no task. */
   readonly leftBy?: string;
+  /** Name in the engine, if the template no longer yields it, as after a change of the host name. */
+  readonly name?: string;
+  /** Time of creation of the volume that the last task had. Absent until its node reports that. */
+  readonly createdAtMs?: number;
+  /** True from the release of a missing or replaced volume until a slot has used it again. */
+  readonly isAccepted?: true;
 }
 
 export interface VolumeClaim {
@@ -31,4 +39,17 @@ export interface VolumeClaim {
   readonly slot?: number;
   /** ID of the slot's first task there, until it starts. If it never does, the claim ends. */
   readonly firstTaskId?: string;
+  /** Time at which the leader bound the slot's last task there. Older versions omit it. */
+  readonly boundAtMs?: number;
+  /** True if no slot claimed a copy on another node at that time. */
+  readonly isSole?: true;
+}
+
+/**
+ * Last report of a node about its volumes. A restore takes it back together with the other records,
+ * so the next report differs by exactly the uses that they lack.
+ */
+export interface DiskRecord extends VolumeReport {
+  /** ID of the node. */
+  readonly id: string;
 }

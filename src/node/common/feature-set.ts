@@ -1,4 +1,5 @@
 import { invariant } from '../../core/invariant.ts';
+import type { VolumeReport } from '../../core/volume-reports.ts';
 import type { MemberChange } from '../../gossip/effects.ts';
 import type { MemberView } from '../../gossip/member.ts';
 import type { RefusedClient } from '../../io/nftables/published-port-table.ts';
@@ -70,6 +71,7 @@ export interface Hooks {
   /** Returns the IDs of networks for which the node must keep spare addresses. */
   leasedNetworks?(): Iterable<string>;
   labelled?(): LabelledContainers;
+  volumes?(): VolumeReport;
   /** Returns fields of `weft status`. */
   status?(): Partial<WeftStatus>;
   /** Returns findings for `weft status` and the dashboard. Each names its remedy. */

@@ -78,6 +78,8 @@ export interface SessionClientDeps {
   readonly leases?: () => readonly string[] | undefined;
   /** Returns the containers that join a service by labels, or undefined while unknown. */
   readonly labelled?: () => readonly DiscoveredContainer[] | undefined;
+  /** Returns the node's volumes, which accompany each description. */
+  readonly volumes?: () => StatusReport['volumes'];
   readonly taskLog: ReadTaskLog;
   readonly managerState?: () => ReportedManagerState;
   /** Returns the last accepted recovery. Managers whose state predates it are rejected. */
@@ -396,10 +398,11 @@ export class SessionClient {
     this.#cancelReport = this.#scope.after(delayMs, () => void this.#report());
   }
 
-  #described(): Pick<StatusReport, 'description' | 'advertised'> {
+  #described(): Pick<StatusReport, 'description' | 'advertised' | 'volumes'> {
     const description = this.#deps.description();
     const advertised = this.#deps.advertised?.();
-    return { description, ...(advertised === undefined ? {} : { advertised }) };
+    const volumes = this.#deps.volumes?.();
+    return { description, ...(advertised && { advertised }), ...(volumes && { volumes }) };
   }
 
   #leases(): Pick<StatusReport, 'leases'> {

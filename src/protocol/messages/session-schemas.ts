@@ -10,6 +10,7 @@ import { accessLabelsOf } from '../../core/options/access-labels.ts';
 import { DEVICES_MAX } from '../../core/options/host-config-devices.ts';
 import { INTERFACES_MAX } from '../../core/options/port-restrictions.ts';
 import { cutText, lazyObject } from '../../core/schemas.ts';
+import { boundedReport, volumeReportSchema } from '../../core/volume-reports.ts';
 import { GOSSIP_KEY_MODES } from '../gossip-protocol.ts';
 import { MANAGER_STATES, TASK_STATES } from '../reported-states.ts';
 
@@ -296,6 +297,8 @@ export const reportSchema = lazyObject(() => ({
   clockOffsetMs: z.int().exactOptional(),
   /** Present in the first report of a session and after each change. */
   description: descriptionSchema.exactOptional(),
+  /** Present with each description, unless the agent is older or uses no engine. */
+  volumes: volumeReportSchema.transform(boundedReport).exactOptional(),
   /** The node's address for other nodes, in the first report of a session; absent from older agents. */
   advertised: advertisedSchema.exactOptional(),
   /** Published ports that this node cannot serve, each with what occupies it. */

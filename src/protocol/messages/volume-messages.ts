@@ -1,5 +1,13 @@
 import * as z from 'zod';
-import { component, type Infer, integer, lazyObject, optional, text } from '../../core/schemas.ts';
+import {
+  component,
+  type Infer,
+  integer,
+  lazyObject,
+  optional,
+  text,
+  time,
+} from '../../core/schemas.ts';
 import type { ApiRoutes } from '../route.ts';
 
 export type NodeVolume = Infer<typeof volumeSchema>;
@@ -22,17 +30,28 @@ const volumeSchema = component('NodeVolume', () => ({
       State: z
         .enum(['active', 'stopping', 'waiting', 'stopped'])
         .describe(
-          'The slot has a task on this node, one that still stops there, one without a node, or none.',
+          'The slot has a task on this node, one that still stops there, a pending one, or none.',
         ),
     }),
   ),
   LeftBy: optional(text, 'Service that has moved to another node without this data.'),
+  CreatedAt: optional(time, 'Absent unless the node has reported it.'),
+  LastUsedAt: optional(time, "Last start or end of a task on the volume, by the node's clock."),
+  Fault: optional(
+    z.enum(['missing', 'replaced']),
+    'The volume that the tasks have used was deleted, or deleted and created again.',
+  ),
+  ImagePath: optional(
+    text,
+    "Path of an image's `VOLUME` without a mount, which this volume holds.",
+  ),
+  KeptUntil: optional(time, 'Time at which the node deletes such a volume of a removed container.'),
 }));
 
 export const VOLUME_ROUTES = {
   NodeVolumeList: {
     request: 'GET /weft/volumes',
-    summary: 'List the named volumes of services, once for each node that has them',
+    summary: 'List the volumes of services, once for each node that has them',
     output: z.array(volumeSchema),
     returns: 'The volumes, sorted by name and host name.',
     errors: ['NotAManager'],
@@ -44,7 +63,8 @@ export const VOLUME_ROUTES = {
     query: lazyObject(() => ({
       node: optional(text, 'Host name or ID of the node. Required if several have the volume.'),
     })),
-    returns: 'The cluster has forgotten the volume on that node. Its data stays there.',
+    returns:
+      'The cluster has forgotten the volume on that node. Its data stays there. If a task waits only because the volume is missing or replaced, it instead starts there with the volume as it is.',
     errors: ['NotFound', 'NotAManager'],
   },
 } as const satisfies ApiRoutes;

@@ -229,7 +229,7 @@ test('`service create` waits until the tasks run and keep running', async (t) =>
     ),
   );
   t.equal(plain.sleeps, 5 + 20, 'the last task has run for 5 s');
-  t.same(agent.requests.at(-4)?.query, { filters: `{"service":["${ID}"]}` });
+  t.same(agent.requests.at(-5)?.query, { filters: `{"service":["${ID}"]}` });
   t.has(agent.requests.at(-2), { request: 'POST /weft/changes/wait', body: { Objects: [ID] } });
   t.same(agent.requests.at(-1), { request: 'GET /weft/rules/unconfirmed' }, 'an older leader');
 });

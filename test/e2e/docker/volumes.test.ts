@@ -12,6 +12,8 @@ import { changeBootId, Inserter, TIMEOUT_MS } from './database.ts';
 
 /** Number of updates, above the default history of five tasks per slot. */
 const UPDATES = 6;
+/** Image with a `VOLUME`. Its registry refuses a pull at once. */
+const STORE_IMAGE = '127.0.0.1:1/store';
 const STACK = `
 services:
   db:
@@ -113,5 +115,36 @@ test('PostgreSQL keeps every acknowledged row, and its volume exists on one node
     const flags = '--constraint node.hostname==host1 --mount source=outer,target=/outer';
     await weft(`service create -d --no-resolve-image --name app ${flags} postgres sleep 1000`);
     t.ok(await shows(/outer +host1 +none +app.1\n/, 'volume ls'));
+  });
+
+  await t.test("a task waits for a deleted volume, and an image's VOLUME is kept", async (t) => {
+    const docker = async (...words: string[]) => (await engines[0]!.docker(words)).stdout.trim();
+    await docker(
+      'commit',
+      '--change',
+      'VOLUME /rows',
+      await docker('create', POSTGRES_IMAGE),
+      STORE_IMAGE,
+    );
+    await docker('volume', 'create', 'files');
+    const flags = '--constraint node.hostname==host1 --mount source=files,target=/files';
+    const quick = '--stop-signal KILL --update-monitor 1s --restart-condition none';
+    const created = await weft(
+      `service create --no-resolve-image --name store ${flags} ${quick} ${STORE_IMAGE} sleep 1000`,
+    );
+    t.match(created.stderr, 'service store has VOLUME /rows, but no mount');
+    await weft('service exec store touch /rows/only /files/one');
+    await weft('service scale store=0');
+    await shows(/store.1 \(stopped\), VOLUME \/rows \(kept until /, 'volume ls');
+    const [kept = ''] = /^\w{64}/m.exec((await weft('volume ls')).stdout) ?? [];
+    await eventually('the volume is free', () =>
+      docker('volume', 'rm', 'files').catch(() => undefined),
+    );
+    t.same(readdirSync(await docker('volume', 'inspect', '-f', '{{.Mountpoint}}', kept)), ['only']);
+    await docker('volume', 'create', 'files');
+    await weft('service scale -d store=1');
+    await shows(/Pending.*volume files (?:was deleted|is missing)/, 'service ps --no-trunc store');
+    await weft('volume release files');
+    t.ok(await shows(/Running +Running/, 'service ps store'));
   });
 });

@@ -46,6 +46,8 @@ export class FakeAgent {
   confirmsKeys = false;
   /** True if the agent confirms the revision of its assignments. */
   confirmsChanges = true;
+  /** Returns further fields for each report. */
+  reportsAlways = (): Partial<StatusReport> => ({});
   #confirmed = 0;
   /** Gossip keys that the agent last reported. */
   gossipKeys: GossipKeysReport | undefined;
@@ -165,7 +167,7 @@ export class FakeAgent {
     rest?: Partial<StatusReport>,
   ): Promise<Response> {
     const keys = this.gossipKeys === undefined ? {} : { gossipKeys: this.gossipKeys };
-    const usual = { tasks, portConflicts: [], ...keys };
+    const usual = { tasks, portConflicts: [], ...keys, ...this.reportsAlways() };
     return await this.request('POST', '/weft/v1/status', { ...usual, ...rest });
   }
 

@@ -3,6 +3,7 @@ import { keepsVolumes } from '../../../core/options/volume-labels.ts';
 import type { NodeVolume } from '../../../protocol/messages/volume-messages.ts';
 import {
   claimOf,
+  faultOf,
   nameOnNode,
   unavailabilityOf,
   volumesOf,
@@ -12,21 +13,23 @@ import { usesVolumes } from '../../orchestration/volume-ledger.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../../state/record-keys.ts';
 import type { TaskRecord } from '../../state/records.ts';
-import { isLive, occupiesNode, wasDispatched } from '../../state/task-states.ts';
+import { isLive, occupiesNode, slotKeyOf, wasDispatched } from '../../state/task-states.ts';
 import type { VolumeClaim, VolumeCopy } from '../../state/volume-records.ts';
 
 type User = NodeVolume['Users'][number];
 /** A volume on a node, with its users by {@link slotName}. */
 type Entry = Omit<NodeVolume, 'Users'> & { readonly users: Map<string, User> };
 
-/** Lists the recorded volumes, and the other named volumes that tasks use now. */
+/** Lists the recorded volumes, the other named ones that tasks use now, and those of images. */
 export function listVolumes(view: StateView): NodeVolume[] {
   const all = [...view.all('tasks')].filter((task) => !task.isOneOff);
   const tasks = all.filter(isLive);
   const waiting = new Set(
     tasks
-      .filter(({ nodeId }) => nodeId === undefined)
-      .flatMap((task) => volumesOf(task).map(({ name }) => `${name} ${slotName(claimOf(task))}`)),
+      .filter(({ nodeId, status }) => nodeId === undefined || status.state === 'pending')
+      .flatMap((task) =>
+        volumesOf(task).map(({ name }) => `${name} ${task.serviceName} ${slotKeyOf(task)}`),
+      ),
   );
   const caches = new Set(
     Array.from(view.all('services'), ({ spec }) => (keepsVolumes(spec.Labels) ? '' : spec.Name)),
@@ -36,10 +39,14 @@ export function listVolumes(view: StateView): NodeVolume[] {
   for (const { id, copies } of view.all('volumes')) {
     for (const copy of copies) {
       const isCache = copy.claims.every(({ service }) => caches.has(service));
-      const entry = entryOf(view, id, copy, isCache ? 'none' : binding);
+      const entry = {
+        ...entryOf(view, id, copy, isCache ? 'none' : binding),
+        ...diskFacts(view, id, copy),
+      };
       entries.set(`${id} ${copy.nodeId}`, entry);
       for (const claim of copy.claims) {
-        addUser(entry, claim, waiting.has(`${id} ${slotName(claim)}`) ? 'waiting' : 'stopped');
+        const isWaiting = waiting.has(`${id} ${claim.service} ${claim.slot ?? copy.nodeId}`);
+        addUser(entry, claim, isWaiting ? 'waiting' : 'stopped');
       }
     }
   }
@@ -54,12 +61,45 @@ export function listVolumes(view: StateView): NodeVolume[] {
       addUser(entry, claimOf(task), isLive(task) ? 'active' : 'stopping');
     }
   }
-  return Array.from(entries.values(), ({ users, ...volume }) => ({
-    ...volume,
-    Users: [...users].sort(([a], [b]) => compareNames(a, b)).map(([, user]) => user),
-  })).sort(
-    (a, b) => compareNames(a.Name, b.Name) || compareNames(a.Node.Hostname, b.Node.Hostname),
-  );
+  return [...entries.values(), ...imageEntries(view)]
+    .map(({ users, ...volume }) => ({
+      ...volume,
+      Users: [...users].sort(([a], [b]) => compareNames(a, b)).map(([, user]) => user),
+    }))
+    .sort((a, b) => compareNames(a.Name, b.Name) || compareNames(a.Node.Hostname, b.Node.Hostname));
+}
+
+function diskFacts(
+  view: StateView,
+  name: string,
+  copy: VolumeCopy,
+): Pick<NodeVolume, 'CreatedAt' | 'LastUsedAt' | 'Fault'> {
+  const found = view.find('disks', copy.nodeId)?.named.find(({ id }) => id === name);
+  const Fault = faultOf(view, name, copy);
+  return {
+    ...(found?.createdAtMs ? { CreatedAt: new Date(found.createdAtMs).toISOString() } : {}),
+    ...(found?.usedAtMs ? { LastUsedAt: new Date(found.usedAtMs).toISOString() } : {}),
+    ...(Fault && { Fault }),
+  };
+}
+
+function imageEntries(view: StateView): Entry[] {
+  return [...view.all('disks')].flatMap(({ id: nodeId, images }) => {
+    const hostname = view.find('nodes', nodeId)?.description.hostname ?? '';
+    return images.map((volume) => {
+      const { name, path, taskId, createdAtMs, expiresAtMs } = volume;
+      const task = view.find('tasks', taskId);
+      const entry = entryOf(view, name, { nodeId, hostname }, 'none');
+      const ended = task && isStopping(view, task) ? 'stopping' : 'stopped';
+      addUser(entry, volume, task && usesVolumes(task) ? 'active' : ended);
+      return {
+        ...entry,
+        CreatedAt: new Date(createdAtMs).toISOString(),
+        ImagePath: path,
+        ...(expiresAtMs !== undefined && { KeptUntil: new Date(expiresAtMs).toISOString() }),
+      };
+    });
+  });
 }
 
 /** Checks whether a task that must end may still write. No report comes from a node that is down. */
@@ -68,15 +108,17 @@ export function isStopping(view: StateView, task: TaskRecord): boolean {
   return (view.find('nodes', task.nodeId ?? '')?.state ?? 'down') !== 'down';
 }
 
-/** Selects the volumes that a service uses or returns to. */
+/** Selects the named volumes that a service uses or returns to. */
 export function volumesOfService(all: readonly NodeVolume[], serviceName: string): NodeVolume[] {
-  return all.filter(({ Users }) => Users.some(({ Service }) => Service === serviceName));
+  return all.filter(
+    ({ Users, ImagePath }) => !ImagePath && Users.some(({ Service }) => Service === serviceName),
+  );
 }
 
 function entryOf(
   view: StateView,
   name: string,
-  copy: Pick<VolumeCopy, 'nodeId' | 'hostname' | 'leftBy'>,
+  copy: Pick<VolumeCopy, 'nodeId' | 'hostname' | 'name' | 'leftBy'>,
   Binding: NodeVolume['Binding'],
 ): Entry {
   const Unavailable = unavailabilityOf(view.find('nodes', copy.nodeId));

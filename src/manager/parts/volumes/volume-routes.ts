@@ -3,9 +3,11 @@ import { invalid, notFound, preconditionFailed } from '../../../protocol/http/ma
 import { serveRoutes } from '../../../protocol/http/route-server.ts';
 import { VOLUME_ROUTES } from '../../../protocol/messages/volume-messages.ts';
 import type { ApiContext } from '../../api/api-context.ts';
-import { nameOnNode, volumesOf } from '../../objects/task-volumes.ts';
+import { faultOf, nameOnNode, unavailabilityOf, volumesOf } from '../../objects/task-volumes.ts';
 import { usesVolumes } from '../../orchestration/volume-ledger.ts';
 import type { Draft } from '../../state/state-writer.ts';
+import { isLive } from '../../state/task-states.ts';
+import type { VolumeCopy } from '../../state/volume-records.ts';
 import { isStopping, listVolumes } from './volume-list.ts';
 
 export function volumeRoutes(app: Hono, { state, writer }: ApiContext): void {
@@ -15,7 +17,7 @@ export function volumeRoutes(app: Hono, { state, writer }: ApiContext): void {
   });
 }
 
-/** Forgets one copy of a volume. Refuses a copy in use, which its task would claim again. */
+/** Accepts or forgets one copy. Refuses a copy in use, which its task would claim again. */
 function release(draft: Draft, name: string, node: string | undefined): void {
   const all = [...draft.all('volumes')].flatMap((volume) =>
     volume.copies
@@ -34,6 +36,12 @@ function release(draft: Draft, name: string, node: string | undefined): void {
     );
   }
   const { volume, copy } = match;
+  if (awaitsDecision(draft, volume.id, copy)) {
+    // The slot stays on its node, where the operator may just have restored the data.
+    const copies = volume.copies.with(volume.copies.indexOf(copy), { ...copy, isAccepted: true });
+    draft.save('volumes', { ...volume, copies });
+    return;
+  }
   const tasks = [...draft.tasksOfNode(copy.nodeId)].filter((task) =>
     volumesOf(task).some((one) => one.name === volume.id),
   );
@@ -52,4 +60,13 @@ function release(draft: Draft, name: string, node: string | undefined): void {
   const copies = volume.copies.filter((one) => one !== copy);
   if (copies.length === 0) draft.drop('volumes', volume.id);
   else draft.save('volumes', { ...volume, copies });
+}
+
+/** Checks whether a task waits for a missing or replaced volume on an available node. */
+function awaitsDecision(draft: Draft, name: string, copy: VolumeCopy): boolean {
+  if (unavailabilityOf(draft.find('nodes', copy.nodeId)) !== undefined) return false;
+  if (faultOf(draft, name, copy) === undefined) return false;
+  return [...draft.all('tasks')]
+    .filter((task) => isLive(task) && task.status.state === 'pending')
+    .some((task) => volumesOf(task).some((one) => one.name === name));
 }

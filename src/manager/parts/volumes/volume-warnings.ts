@@ -1,4 +1,6 @@
+import { imageVolumeWarning, isMounted } from '../../../core/named-volumes.ts';
 import { POLICY_WARNING, readPolicies } from '../../../core/options/service-policies.ts';
+import { keepsVolumes } from '../../../core/options/volume-labels.ts';
 import { isGlobal, isJob } from '../../../core/service-spec.ts';
 import { meetsPlacement } from '../../../protocol/constraints.ts';
 import { boundMountsOf } from '../../objects/task-volumes.ts';
@@ -6,8 +8,23 @@ import type { StateView } from '../../state/cluster-state.ts';
 import type { ServiceRecord } from '../../state/records.ts';
 import { listVolumes, volumesOfService } from './volume-list.ts';
 
-/** Warns about two writers on a volume, and about constraints that exclude a volume's node. */
 export function volumeWarnings(view: StateView, service: ServiceRecord): string[] {
+  return [...bindingWarnings(view, service), ...imageWarnings(view, service)];
+}
+
+/** Warns about each `VOLUME` without a mount that a node has found in the service's image. */
+function imageWarnings(view: StateView, { spec }: ServiceRecord): string[] {
+  const { Image, Mounts = [] } = spec.TaskTemplate.ContainerSpec;
+  if (!keepsVolumes(spec.Labels)) return [];
+  const paths = [...view.all('disks')]
+    .flatMap(({ images }) => images)
+    .filter(({ image, path }) => image === Image && !isMounted(Mounts, path))
+    .map(({ path }) => path);
+  return [...new Set(paths)].map((path) => imageVolumeWarning(spec.Name ?? '', path));
+}
+
+/** Warns about two writers on a volume, and about constraints that exclude a volume's node. */
+function bindingWarnings(view: StateView, service: ServiceRecord): string[] {
   const mounts = boundMountsOf(service);
   if (mounts.length === 0) return [];
   const { spec } = service;
@@ -34,11 +51,11 @@ function constraintWarnings(view: StateView, service: ServiceRecord): string[] {
   if (!TaskTemplate.Placement?.Constraints?.length) return [];
   return volumesOfService(listVolumes(view), Name).flatMap(({ Name: volume, Node, Binding }) => {
     const node = view.find('nodes', Node.ID);
-    const isMounted = boundMountsOf(service).some(
+    const isUsed = boundMountsOf(service).some(
       ({ Source }) => Source === volume || Source.includes('{{'),
     );
     const isExcluded = node !== undefined && !meetsPlacement(node, TaskTemplate.Placement);
-    if (Binding === 'none' || !isMounted || !isExcluded) return [];
+    if (Binding === 'none' || !isUsed || !isExcluded) return [];
     const outcome =
       Binding === 'wait'
         ? `waits until "weft volume release --node ${Node.Hostname} ${volume}"`

@@ -1,0 +1,61 @@
+// Reasons to hold a task back, because the records of its volumes may differ from the disks.
+
+import { isPresent } from '../objects/node-absence.ts';
+import { faultOf, nameOnNode, waitsForVolumes } from '../objects/task-volumes.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import { taskName } from '../state/lookup.ts';
+import { CLUSTER_KEY } from '../state/record-keys.ts';
+import type { NodeRecord, TaskRecord } from '../state/records.ts';
+import type { ReconcilePass } from './reconcile-pass.ts';
+import type { VolumeLedger } from './volume-ledger.ts';
+
+/** Interval between passes while a task awaits a report, which need not change any record. */
+const REPORT_POLL_MS = 500;
+
+interface Inquiry {
+  readonly draft: StateView;
+  readonly pass: ReconcilePass;
+  readonly volumes: VolumeLedger;
+}
+
+/** Returns the status of a task whose data may be on a node that has not reported yet. */
+export function awaitReports(
+  { pass, volumes }: Inquiry,
+  task: TaskRecord,
+): { readonly message: string } | { readonly err: string } | undefined {
+  // A global task has its data on its own node.
+  const nodes = pass.unreported.filter(({ id }) => id === (task.nodeId ?? id));
+  const node = nodes.find((one) => !isPresent(one)) ?? nodes[0];
+  const [name] = node === undefined ? [] : volumes.boundVolumesOf(task);
+  if (node === undefined || name === undefined) return undefined;
+  if (node.awaited === undefined) pass.wakeAt(pass.nowMs + REPORT_POLL_MS);
+  const message = `waiting for node ${node.description.hostname}, which may have the latest data of volume ${name}`;
+  if (isPresent(node)) return { message };
+  return { err: `${message}; connect it, or if its host is lost: weft node rm --force ${node.id}` };
+}
+
+/** Returns the error of a task whose volumes on `node` are not the ones that hold its data. */
+export function checkCopies(
+  { draft, pass, volumes }: Inquiry,
+  task: TaskRecord,
+  { id: nodeId, description: { hostname } }: NodeRecord,
+): string | undefined {
+  const faults = [...new Set(volumes.boundVolumesOf(task))].flatMap((id) => {
+    const copy = volumes.copyOn(id, nodeId);
+    const fault = copy && faultOf(draft, id, copy);
+    if (copy === undefined || fault === undefined) return [];
+    const what = fault === 'missing' ? 'is missing' : 'was deleted and created again';
+    return { name: nameOnNode(id, copy), what };
+  });
+  if (faults.length === 0) return undefined;
+  const reason = faults
+    .map(({ name, what }) => `volume ${name} ${what} on node ${hostname}`)
+    .join('; ');
+  if (waitsForVolumes(draft.get(CLUSTER_KEY))) {
+    const names = faults.map(({ name }) => name).join(' ');
+    return `${reason}; restore the data there if you need it, then: weft volume release --node ${hostname} ${names}`;
+  }
+  const message = 'a task starts without the data of its volume';
+  pass.notices.push({ message, fields: { task: taskName(task), reason }, isWarning: true });
+  return undefined;
+}

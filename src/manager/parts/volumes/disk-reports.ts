@@ -1,0 +1,137 @@
+import { isSameJson } from '../../../core/json-values.ts';
+import type { Loop } from '../../../core/scope.ts';
+import { NO_VOLUMES, type VolumeReport } from '../../../core/volume-reports.ts';
+import type { StatusReport } from '../../../protocol/session-protocol.ts';
+import { deleteTask } from '../../objects/task-lifecycle.ts';
+import { waitsForVolumes } from '../../objects/task-volumes.ts';
+import type { ReconcilePass } from '../../orchestration/reconcile-pass.ts';
+import type { PartWork, TermContext } from '../../orchestration/term.ts';
+import { VolumeLedger } from '../../orchestration/volume-ledger.ts';
+import { hasRuntime } from '../../state/cluster.ts';
+import type { StateView } from '../../state/cluster-state.ts';
+import { newId } from '../../state/ids.ts';
+import { CLUSTER_KEY } from '../../state/record-keys.ts';
+import type { NodeRecord, TaskRecord } from '../../state/records.ts';
+import type { Draft } from '../../state/state-writer.ts';
+import { isLive, isNodeBound, withStatus } from '../../state/task-states.ts';
+
+/** Delay before a refused task starts again, so that no disagreement with a node can spin. */
+const REQUEUE_DELAY_MS = 1_000;
+
+/**
+ * Corrects the records of volumes by the nodes' reports. A manager cannot tell that it has started
+ * from a snapshot, so every term asks all nodes before it places a task with a local volume.
+ */
+export class DiskReports implements PartWork {
+  readonly #term: TermContext;
+  readonly #storing: Loop;
+  /** IDs of the nodes that have reported in this term. BOUNDED by the nodes. */
+  readonly #heard = new Set<string>();
+  /** Reports that are not durable yet, by node ID. BOUNDED by the nodes. */
+  readonly #unstored = new Map<string, VolumeReport>();
+
+  constructor(term: TermContext) {
+    this.#term = term;
+    this.#storing = term.scope.loop('store the volumes of nodes', () => this.#store());
+  }
+
+  reported(nodeId: string, { description, volumes }: StatusReport): void {
+    if (description === undefined) return;
+    this.#heard.add(nodeId);
+    const stored = this.#term.state.find('disks', nodeId);
+    // After a downgrade, nobody watches the disk. The uses stay, so that they never count twice.
+    const report = volumes ?? (stored && { ...NO_VOLUMES, uses: stored.uses });
+    if (report === undefined) return;
+    this.#unstored.set(nodeId, report);
+    this.#storing.wake();
+  }
+
+  beforeTasks(draft: Draft, pass: ReconcilePass): void {
+    storeReports(draft, this.#unstored, pass.nowMs);
+    for (const id of this.#heard) if (draft.find('nodes', id) === undefined) this.#heard.delete(id);
+    for (const { id, refused } of [...draft.all('disks')]) {
+      if (draft.find('nodes', id) === undefined) draft.drop('disks', id);
+      for (const task of refused.flatMap((taskId) => draft.find('tasks', taskId) ?? [])) {
+        const isRefused = task.nodeId === id && task.status.state === 'rejected';
+        if (isRefused && isLive(task) && !task.isOneOff) requeue(draft, task, pass);
+      }
+    }
+    const silent = [...draft.all('nodes')].filter((node) => this.#owesReport(draft, node));
+    if (silent.length === 0) return;
+    // A host that has joined again reports under its new ID.
+    const hosts = new Set(
+      Array.from(this.#heard, (id) => draft.find('nodes', id)?.advertiseAddress),
+    );
+    pass.unreported.push(...silent.filter(({ advertiseAddress }) => !hosts.has(advertiseAddress)));
+  }
+
+  /** Counts a node that is down only after a restore, when the records are known to be old. */
+  #owesReport(view: StateView, node: NodeRecord): boolean {
+    if (this.#heard.has(node.id) || node.hasLeft) return false;
+    const cluster = view.get(CLUSTER_KEY);
+    const isRestored = node.awaited !== undefined && cluster?.recovery?.kind === 'restore';
+    if (node.state === 'down' && !(isRestored && waitsForVolumes(cluster))) return false;
+    return view.find('disks', node.id) !== undefined || (isRestored && hasRuntime(node, 'docker'));
+  }
+
+  async #store(): Promise<void> {
+    const { writer, clock } = this.#term;
+    const stored = await writer.write((draft) => {
+      storeReports(draft, this.#unstored, clock.epochMs());
+      return [...this.#unstored];
+    });
+    for (const [id, report] of stored) {
+      if (this.#unstored.get(id) === report) this.#unstored.delete(id);
+    }
+  }
+}
+
+/** Passes only the new uses to the ledger, so that a report does not undo a release. */
+function storeReports(
+  draft: Draft,
+  reports: ReadonlyMap<string, VolumeReport>,
+  nowMs: number,
+): void {
+  let ledger: VolumeLedger | undefined;
+  for (const [id, report] of reports) {
+    const node = draft.find('nodes', id);
+    const before = draft.find('disks', id);
+    if (node === undefined || isSameJson(before, { id, ...report })) continue;
+    draft.save('disks', { id, ...report });
+    ledger ??= new VolumeLedger(draft, new Map(), nowMs);
+    const known = new Set(before?.uses.map((use) => `${use.id} ${use.taskId}`));
+    for (const use of report.uses.filter((one) => !known.has(`${one.id} ${one.taskId}`))) {
+      const volume = report.named.find((one) => one.id === use.id);
+      if (volume !== undefined) ledger.observe(node, use, volume.name);
+    }
+    for (const one of report.named)
+      if (one.createdAtMs === undefined) ledger.observeLoss(one.id, id);
+  }
+}
+
+/**
+ * Returns a task to the scheduler under a new ID, because a task's state never goes back. Neither
+ * the restart policy nor an update sees a failure.
+ */
+function requeue(draft: Draft, task: TaskRecord, { nowMs, random }: ReconcilePass): void {
+  const {
+    nodeId = '',
+    binding: _binding,
+    templates: _templates,
+    genericResources: _resources,
+    upAtMs: _up,
+    lastExec: _exec,
+    ...unplaced
+  } = task;
+  const fresh: TaskRecord = {
+    ...unplaced,
+    ...(isNodeBound(task) && { nodeId }),
+    id: newId(random),
+    desiredState: 'ready',
+    startAtMs: nowMs + REQUEUE_DELAY_MS,
+    attachments: [],
+    holdsAddresses: false,
+  };
+  deleteTask(draft, task);
+  draft.save('tasks', withStatus(fresh, { state: 'new', message: 'created' }, nowMs));
+}

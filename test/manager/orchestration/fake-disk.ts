@@ -1,0 +1,55 @@
+import { type ImageVolume, type VolumeUse, volumeFault } from '../../../src/core/volume-reports.ts';
+import type { NodeDescription, TaskAssignment } from '../../../src/protocol/session-protocol.ts';
+import type { FakeAgent } from '../../support/manager/manager-agent.ts';
+
+/** Volumes of a simulated host, which its agent checks and reports. */
+export class FakeDisk {
+  /** Times of creation by the volumes' names. */
+  readonly volumes: Map<string, number> = new Map();
+  readonly images: ImageVolume[] = [];
+  /** Name of the volume for each mount of each task that has started. */
+  readonly starts: string[] = [];
+  readonly #names = new Map<string, string>();
+  readonly #uses = new Map<string, VolumeUse>();
+  readonly #refused: string[] = [];
+
+  /** Makes `agent` use this disk, and send the volumes with each report. */
+  async attach(agent: FakeAgent, description: NodeDescription): Promise<void> {
+    agent.behaviour = (task) =>
+      this.#start(task, agent.lab.time.epochMs()) ? ['starting', 'running'] : ['rejected'];
+    agent.reportsAlways = () => {
+      const named = Array.from(this.#names, ([id, name]) => {
+        const createdAtMs = this.volumes.get(name);
+        return { id, name, ...(createdAtMs !== undefined && { createdAtMs }) };
+      });
+      const uses = [...this.#uses.values()];
+      return { description, volumes: { named, uses, images: this.images, refused: this.#refused } };
+    };
+    await agent.report([]);
+  }
+
+  #start(
+    { id: taskId, binding, container, hasUsedVolumes }: TaskAssignment,
+    nowMs: number,
+  ): boolean {
+    const { boundAtMs = 0, volumes = [] } = binding ?? {};
+    const mounts = volumes.map((volume) => {
+      const name = container?.mounts?.find(({ Target }) => Target === volume.target)?.Source ?? '';
+      this.#names.set(volume.id, name);
+      return { ...volume, name, fault: volumeFault(volume.createdAtMs, this.volumes.get(name)) };
+    });
+    if (hasUsedVolumes || mounts.some(({ fault }) => fault)) {
+      this.#refused.push(taskId);
+      return false;
+    }
+    for (const { id, name, claim } of mounts) {
+      const createdAtMs = this.volumes.get(name) ?? nowMs;
+      this.volumes.set(name, createdAtMs);
+      this.starts.push(name);
+      if (claim === undefined) continue;
+      const use = { id, ...claim, taskId, boundAtMs, createdAtMs };
+      this.#uses.set(`${id} ${claim.service} ${claim.slot}`, use);
+    }
+    return true;
+  }
+}

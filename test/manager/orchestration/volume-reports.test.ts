@@ -1,0 +1,212 @@
+// Tests that the nodes' reports of their volumes overrule the leader's records.
+
+import { type Test, test } from 'tap';
+import { nodeWarnings } from '../../../src/manager/objects/node-warnings.ts';
+import { recoverCluster } from '../../../src/manager/objects/recover-cluster.ts';
+import { FakeDisk } from './fake-disk.ts';
+import { DATA, LOG, startVolumeCluster } from './volume-cluster.ts';
+
+const DECIDE = 'restore the data there if you need it, then: weft volume release --node';
+const TABLES = ['volumes', 'disks', 'tasks'] as const;
+
+async function start(t: Test, hosts: readonly ('a' | 'b' | 'c')[] = ['a', 'b', 'c']) {
+  const cluster = await startVolumeCluster(t);
+  const { lab, agent, write, weft } = cluster;
+  const disks = { a: new FakeDisk(), b: new FakeDisk(), c: new FakeDisk() };
+  const attach = async (disk: FakeDisk, host: string, hostname = host) => {
+    const { description } = lab.manager.state.find('nodes', agent(host).id)!;
+    await disk.attach(agent(host), { ...description, hostname });
+    await lab.time.advance(1_000);
+  };
+  for (const host of hosts) await attach(disks[host], host);
+  /** Copies the volumes and tasks. The result starts a manager from them, without any node. */
+  const backUp = () => {
+    const saved = TABLES.map((table) => [table, [...lab.manager.state.all(table)]] as const);
+    return async (kind: 'restore' | 'snapshot') => {
+      for (const host of hosts) agent(host).kill();
+      lab.manager.stop();
+      await write((draft) => {
+        for (const [table, records] of saved) {
+          for (const { id } of [...draft.all(table)]) draft.drop(table, id);
+          for (const record of records) draft.save(table, record);
+        }
+        if (kind === 'snapshot') return;
+        const request = { kind, hostname: 'alpha', revision: 1 };
+        recoverCluster(draft, request, { nowMs: lab.time.epochMs(), id: 'recovery' });
+      });
+      await lab.restartManager();
+    };
+  };
+  /** Connects a host that has forgotten its earlier tasks. */
+  const connect = async (host: string) => {
+    agent(host).states.clear();
+    await agent(host).connect();
+    await agent(host).report([]);
+    await lab.time.advance(2_000);
+  };
+  /** Lets `action` place tasks only on `host`. */
+  const on = async (host: string, action: () => Promise<unknown>) => {
+    const others = ['a', 'b', 'c'].filter((other) => other !== host);
+    for (const other of others) await weft(`node update --availability pause ${other}`);
+    await action();
+    for (const other of others) await weft(`node update --availability active ${other}`);
+  };
+  return { ...cluster, disks, attach, backUp, connect, on };
+}
+
+for (const mode of ['replicated', 'global']) {
+  test(`a ${mode} task waits for lost volumes, without a restart or a failed update`, async (t) => {
+    const { lab, weft, create, update, tasks, list, disks } = await start(t);
+    const flags = `--mode ${mode} --constraint node.hostname==b --restart-condition none`;
+    await create('db', `${flags} ${DATA} ${LOG}`);
+    for (const time of [1, 2]) {
+      await weft('service update -d --force db');
+      disks.b.starts.length = 0;
+      disks.b.volumes.delete('data');
+      disks.b.volumes.set('log', time);
+      await update('db', '--force');
+      const Err = `volume data is missing on node b; volume log was deleted and created again on node b; ${DECIDE} b data log`;
+      t.match(await tasks('db'), [{ Status: { State: 'pending', Err } }]);
+      t.match(await list(), [/\(waiting\), volume missing$/, /, volume replaced$/]);
+      const { revision } = lab.manager.state;
+      await lab.time.advance(20_000);
+      t.equal(lab.manager.state.revision, revision, 'the wait writes nothing');
+      await weft('volume release data');
+      t.same(disks.b.starts, [], 'each volume needs its decision');
+      await weft('volume release log');
+      t.match(await tasks('db'), [{ Status: { State: 'running' } }]);
+      t.equal((await lab.get('/services/db')).body.UpdateStatus.State, 'completed');
+    }
+  });
+}
+
+test('a volume from before the upgrade is restored in peace, and keeps its task', async (t) => {
+  const { lab, weft, createOn, update, places, disks, attach } = await start(t, []);
+  await createOn('b', 'db', DATA);
+  await attach(disks.b, 'b');
+  await update('db', '--force');
+  t.match(await places('db'), ['volume data is missing on node b']);
+  disks.b.volumes.set('data', lab.time.epochMs());
+  await lab.time.advance(7_000);
+  t.match(await places('db'), ['volume data was deleted and created again']);
+  await weft('volume release data');
+  t.same(await places('db'), ['b']);
+});
+
+test('a cache, and a cluster whose tasks move, do not wait for a lost volume', async (t) => {
+  const { weft, create, update, tasks, disks } = await start(t);
+  await create('db', `--constraint node.hostname==b ${DATA}`);
+  await create('cache', `--constraint node.hostname==b ${LOG}`);
+  disks.b.volumes.clear();
+  await update('cache', '--force --label-add weft.volumes=any');
+  t.match(await tasks('cache'), [{ Status: { State: 'running' } }]);
+  await weft('update --local-volumes move');
+  await update('db', '--force');
+  t.match(await tasks('db'), [{ Status: { State: 'running' } }]);
+});
+
+for (const kind of ['restore', 'snapshot'] as const) {
+  test(`a service that is younger than a ${kind} finds the data of each slot`, async (t) => {
+    const { weft, create, places, backUp, connect, on, disks } = await start(t);
+    const revert = backUp();
+    await on('b', () => create('db', `--replicas 2 ${DATA}`));
+    await weft('service rm db');
+    await revert(kind);
+    for (const host of ['a', 'c']) await connect(host);
+    await create('db', `--replicas 2 ${DATA}`);
+    t.match(await places('db'), ['waiting for node b, which may have the latest data of volume']);
+    await connect('b');
+    t.same([await places('db'), disks.a.starts, disks.c.starts], [['b', 'b'], [], []]);
+  });
+
+  for (const order of ['abc', 'cba']) {
+    test(`a task follows two moves since a ${kind}, if nodes return as ${order}`, async (t) => {
+      const { lab, weft, create, places, list, backUp, connect, on, disks } = await start(t);
+      await on('a', () => create('db', `--restart-condition none ${DATA}`));
+      const revert = backUp();
+      for (const host of ['c', 'b']) {
+        await weft('service scale -d db=0');
+        await weft('volume release data');
+        await on(host, () => weft('service scale -d db=1'));
+      }
+      t.same(await list(), ['data b wait db.1'], 'no report undoes a release');
+      await revert(kind);
+      for (const host of order) await connect(host);
+      t.same([await places('db'), disks.a.starts, disks.c.starts], [['b'], ['data'], ['data']]);
+      t.match(nodeWarnings(lab.manager.state).join(), /stays on a.*stays on c/);
+    });
+  }
+}
+
+test('a restored slot follows a volume that has moved under another service', async (t) => {
+  const { weft, create, places, backUp, connect, on } = await start(t);
+  await on('a', () => create('db', DATA));
+  await weft('service rm db');
+  const revert = backUp();
+  await weft('volume release data');
+  await on('b', () => create('pg', DATA));
+  await weft('service rm pg');
+  await revert('restore');
+  for (const host of 'abc') await connect(host);
+  await create('db', DATA);
+  t.same(await places('db'), ['b']);
+});
+
+test('after a restore, a task waits for a lost node until that is removed', async (t) => {
+  const { lab, weft, create, places, backUp, connect, agent } = await start(t);
+  await backUp()('restore');
+  for (const host of 'ac') await connect(host);
+  await create('db', DATA);
+  await create('cache', `--label weft.volumes=any ${LOG}`);
+  t.match(await places('cache'), [/^[ac]$/]);
+  await lab.time.advance(1_000_000);
+  t.equal(lab.manager.state.find('nodes', agent('b').id)?.state, 'down');
+  const command = `node rm --force ${agent('b').id}`;
+  t.match(await places('db'), [`if its host is lost: weft ${command}`]);
+  await weft(command);
+  t.match(await places('db'), [/^[ac]$/]);
+  t.equal(lab.manager.state.find('disks', agent('b').id), undefined);
+});
+
+test('a renamed host keeps the volume that has its first name', async (t) => {
+  const { create, update, list, attach, on, disks } = await start(t);
+  await on('b', () => create('db', '--mount source=d-{{.Node.Hostname}},target=/{{.Task.Slot}}'));
+  for (const name of ['x', 'y']) {
+    await attach(disks.b, 'b', name);
+    await update('db', '--force');
+    t.same(await list(), [`d-b ${name} wait db.1`]);
+  }
+  t.same(disks.b.starts, ['d-b', 'd-b', 'd-b']);
+});
+
+test('a clone of a disk takes no slot, and a rejoined host must still have the data', async (t) => {
+  const { lab, create, places, list, attach, on, join, agent, disks } = await start(t);
+  await on('b', () => create('db', DATA));
+  await create('each', `--mode global --constraint node.hostname==b ${DATA}`);
+  await attach(disks.b, 'c');
+  t.equal((await list())[0], 'data b wait db.1, each');
+  for (const host of 'bc') agent(host).kill();
+  await join('b');
+  await attach(new FakeDisk(), 'b');
+  await lab.time.advance(60_000);
+  t.match(await places('db'), ['volume data is missing on node b']);
+});
+
+test('a VOLUME without a mount is listed, and each deployment of its image warns', async (t) => {
+  const { lab, create, update, tasks, list, disks } = await start(t);
+  await create('db', '--constraint node.hostname==b');
+  const [{ ID: taskId, Spec }] = await tasks('db');
+  const volume = { image: Spec.ContainerSpec.Image, service: 'db', slot: 1, createdAtMs: 1 };
+  disks.b.images.push(
+    { ...volume, name: 'new', path: '/data', taskId },
+    { ...volume, name: 'old', path: '/log', taskId: 'gone', expiresAtMs: 1_000 },
+  );
+  await lab.time.advance(7_000);
+  t.same(await list(), [
+    'new b none db.1, VOLUME /data',
+    'old b none db.1 (stopped), VOLUME /log (kept until 1970-01-01T00:00:01.000Z)',
+  ]);
+  t.match(await create('pg', '--replicas 0'), /service pg has VOLUME \/data.*\n.*VOLUME \/log/);
+  t.equal(await update('pg', '--mount-add src=d,dst=/data/ --mount-add dst=/log'), '');
+  t.equal(await create('cache', '--label weft.volumes=any'), '');
+});
