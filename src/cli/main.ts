@@ -251,6 +251,11 @@ const HOST_FAMILIES: readonly Family[] = [
     load: async () => (await import('./cluster/gossip-commands.ts')).fillGossip,
   },
   {
+    name: 'prepare-shutdown',
+    description: 'Drain this node for a reboot, until its agent starts again',
+    load: async () => (await import('./host/shutdown-command.ts')).fillPrepareShutdown,
+  },
+  {
     name: 'cleanup',
     description: 'Remove the tasks, interfaces and rules of a stopped agent; keep its state',
     load: async () => (await import('./host/cleanup-command.ts')).fillCleanup,

@@ -184,6 +184,8 @@ export interface Node extends ObjectHeader {
     readonly Addr: string;
     /** Extension of weft. Address to which a router translates `Addr`. */
     readonly LocalAddr?: string;
+    /** Extension of weft. True from the drain for a host's shutdown until the node returns. */
+    readonly ShuttingDown?: boolean;
     /** Extension of weft. True if no interface of the node has `LocalAddr`, or else `Addr`. */
     readonly AddrMissing?: boolean;
     /** Extension of weft. Present while the node is sick. */

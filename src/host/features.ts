@@ -12,6 +12,7 @@ import { MULTICAST } from '../features/multicast/multicast-feature.ts';
 import { OUTLIERS } from '../features/outliers/outliers-feature.ts';
 import { PROXIES } from '../features/proxies/proxies-feature.ts';
 import { RECORDER } from '../features/recorder/recorder-feature.ts';
+import { SHUTDOWN } from '../features/shutdown/shutdown-feature.ts';
 import type { Feature } from '../node/feature.ts';
 
 /** Features of every node. Each may use those before it. Hooks run in this order. */
@@ -26,6 +27,7 @@ export const FEATURES: readonly Feature[] = [
   PROXIES,
   HTTP,
   LOAD,
+  SHUTDOWN,
   DIAGNOSTICS,
   DOCTOR,
   RECORDER,

@@ -13,6 +13,7 @@ import { DASHBOARD } from '../features/dashboard/dashboard-feature.ts';
 import type { DashboardHost } from '../features/dashboard/dashboard-host.ts';
 import { DashboardListener } from '../features/dashboard/dashboard-listener.ts';
 import { serveReports } from '../features/dashboard/report-routes.ts';
+import { SHUTDOWN } from '../features/shutdown/shutdown-feature.ts';
 import { readApiDocument } from '../io/api-document.ts';
 import { EngineClient } from '../io/docker/engine-client.ts';
 import { EngineWatcher } from '../io/docker/engine-watcher.ts';
@@ -272,6 +273,11 @@ export class HostAgent {
       store: () => membership.store(),
       moveState: (state) => membership.moveState(state),
       backUp: (request) => membership.backUp(request),
+      prepareShutdown: async () => {
+        const report = await membership.node?.features.use(SHUTDOWN).run();
+        await membership.manager?.handOver();
+        return report ?? { runningTasks: [] };
+      },
       hasStarted: () => membership.hasStarted(),
       isInCluster: () => membership.identity !== undefined,
       obstacle: () => membership.obstacle,

@@ -26,6 +26,7 @@ import {
   type DashboardAccess,
   HOST_ROUTES,
   type InitState,
+  type ShutdownReport,
   type StoreReport,
 } from '../protocol/messages/host-messages.ts';
 import type { WeftStatus } from '../protocol/messages/status-messages.ts';
@@ -58,6 +59,7 @@ export interface LocalAgent extends FeatureHost {
   readonly store: () => Promise<StoreReport>;
   readonly moveState: (state: InitState) => Promise<void>;
   readonly backUp: (request: BackupRequest) => Promise<void>;
+  readonly prepareShutdown: () => Promise<ShutdownReport>;
   /** Returns Docker's `/info` response for a host that is not a manager. */
   readonly info: () => object;
   readonly version: () => object;
@@ -99,6 +101,7 @@ export function localApi(agent: LocalAgent, log: Log): Hono {
     OpenApi: () => agent.apiDocument(),
     WeftStatus: () => agent.status(),
     DashboardAccess: ({ query }) => agent.dashboard(isFlagSet(query.rotate)),
+    ShutdownPrepare: () => agent.prepareShutdown(),
     StoreInspect: () => agent.store(),
     StoreMigrate: ({ body }) => agent.moveState(body),
     StoreBackup: ({ body }) => agent.backUp(body),

@@ -8,6 +8,7 @@ import type {
   AddressResponse,
   CertificateRequest,
   CertificateResponse,
+  DrainProgress,
   JoinRequest,
   JoinResponse,
   LogRecord,
@@ -137,6 +138,10 @@ export class ManagerClient {
   /** Reminds the leader of a host that it has refused as a clone. */
   async reportClone(claimant: Claimant, signal: AbortSignal): Promise<void> {
     await this.#http.json('POST', '/weft/v1/clone', { body: claimant, signal });
+  }
+
+  async drainProgress(signal: AbortSignal): Promise<DrainProgress> {
+    return (await this.#http.json('GET', '/weft/v1/drain', { signal })) as DrainProgress;
   }
 
   /** Notifies the manager that this node is leaving the cluster permanently. */

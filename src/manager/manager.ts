@@ -207,7 +207,14 @@ export class Manager {
       dispatcher,
       reconciler: new Reconciler(term, works),
       health: new ClusterHealth(term),
-      sessionApi: sessionApi({ ...term, dispatcher, api, invite, hostRoutes }),
+      sessionApi: sessionApi({
+        ...term,
+        dispatcher,
+        api,
+        invite,
+        hostRoutes,
+        drains: parts.confirmation,
+      }),
     };
   }
 

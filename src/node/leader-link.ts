@@ -45,6 +45,7 @@ export interface LeaderLinkDeps extends NodeDeps {
 /** Everything for which a node needs a manager: the session, address leases and lookups. */
 export class LeaderLink {
   readonly session: SessionClient;
+  readonly requests: ManagerRequests;
   readonly leases: AddressLeases;
   readonly networkLookups: NetworkLookups;
   readonly #deps: LeaderLinkDeps;
@@ -64,6 +65,7 @@ export class LeaderLink {
       trust,
       managers: () => this.managersToAsk,
     });
+    this.requests = requests;
     this.leases = new AddressLeases({
       log: scope.log,
       random,

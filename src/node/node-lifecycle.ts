@@ -111,7 +111,7 @@ export class NodeLifecycle {
   async close(): Promise<void> {
     try {
       await this.#stopWaiting();
-      await this.#handOver();
+      await this.node.features.handOver();
     } finally {
       await this.node.scope.close();
     }
@@ -122,7 +122,7 @@ export class NodeLifecycle {
     const { node } = this;
     await this.#stopWaiting();
     if (node.known.isLost) await this.#restore(undefined); // Only adopted tasks can be stopped.
-    await this.#handOver();
+    await node.features.handOver();
     await node.session.close();
     await node.tasks.removeAll();
     for (const one of node.features.all.toReversed()) await one.leave?.();
@@ -145,10 +145,6 @@ export class NodeLifecycle {
   async #stopWaiting(): Promise<void> {
     if (this.node.known.isLost) await this.node.session.close();
     await this.#lateRestore;
-  }
-
-  async #handOver(): Promise<void> {
-    for (const one of this.node.features.all) await one.handOver?.();
   }
 
   /**

@@ -26,6 +26,8 @@
  *   from the request. 403 if the network is not attachable.
  * - `POST /weft/v1/certificate` {@link CertificateRequest} -> {@link CertificateResponse}
  * - `POST /weft/v1/restart` {@link RestartNotice} -> 204. Needs no session. Older leaders answer 404.
+ * - `GET /weft/v1/drain` -> {@link DrainProgress}, after a short wait. 409 until the leader knows of
+ *   the node's shutdown. Older leaders answer 404.
  * - `POST /weft/v1/leave` -> 204
  * - `GET /weft/v1/recovery` -> {@link ClusterSide}. Also open to nodes that the cluster does not
  *   know.
@@ -634,3 +636,10 @@ export type NetworkRequest = Infer<typeof Schemas.networkRequestSchema>;
 
 /** Settings that a node requires of a network. An absent field matches any value. */
 export type NetworkChoice = Infer<typeof Schemas.choiceSchema>;
+
+/** Progress of the drain of a node whose host shuts down. */
+export interface DrainProgress {
+  readonly hasTasks: boolean;
+  /** True if the tasks have ended, and the other nodes have the replacements. */
+  readonly isInForce: boolean;
+}

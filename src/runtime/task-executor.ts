@@ -42,6 +42,7 @@ export class TaskExecutor {
   /** Ids of the tasks that the leader currently assigns to this node. */
   #assignedIds: ReadonlySet<string> = new Set();
   #isClosed = false;
+  #isHalted = false;
 
   constructor(deps: TaskExecutorDeps) {
     this.#deps = deps;
@@ -81,13 +82,21 @@ export class TaskExecutor {
     for (const task of tasks) {
       const worker = this.#workers.get(task.id);
       if (worker !== undefined) worker.desire(task.desiredState);
-      else this.#add({ assignment: task, status: assignedStatus(task.id, this.#epochMs()) });
+      else if (!this.#isHalted || task.desiredState !== 'running') {
+        this.#add({ assignment: task, status: assignedStatus(task.id, this.#epochMs()) });
+      }
     }
   }
 
   /** Returns the latest status of every task, for the first report to a leader. */
   statuses(): readonly TaskStatusReport[] {
     return [...this.#workers.values()].map((worker) => worker.status);
+  }
+
+  /** Begins to drain and stop all tasks, and leaves new ones to the next agent. */
+  halt(): void {
+    this.#isHalted = true;
+    for (const worker of this.#workers.values()) worker.desire('shutdown');
   }
 
   /** Stops and removes all tasks, for example when the node leaves its cluster. */

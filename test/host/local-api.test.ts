@@ -42,6 +42,7 @@ function fakeAgent(
     isLocked: () => false,
     store: async () => ({ kind: 'file' }),
     moveState: async (state: InitState) => void asked.push(state),
+    prepareShutdown: async () => ({ runningTasks: [] }),
     backUp: async (request: BackupRequest) => void asked.push(request),
     info: () => ({}),
     version: () => ({}),

@@ -224,6 +224,18 @@ test('no task starts on a held host, where it can still be removed', async (t) =
   await until('running');
 });
 
+test('a halt drains and stops the tasks, and starts no further one', async (t) => {
+  const { node, executor, until } = await openBench(t);
+  const task = shellTask('');
+  executor.assign([task]);
+  await until('running');
+  executor.halt();
+  executor.assign([task, { ...task, id: 'later' }]);
+  await until('shutdown');
+  t.same(node.calls, ['prepare', 'attach task', 'start', 'drain', 'stop', 'detach', 'release']);
+  t.equal(executor.statuses().length, 1);
+});
+
 test('a task’s exit is reported with its reason, after its network interfaces are removed', async (t) => {
   for (const [exitCode, expected] of [
     [0, 'complete: finished, pid 42, exit 0'],

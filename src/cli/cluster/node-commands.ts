@@ -246,6 +246,7 @@ function tlsStatus({ Description: host }: Node, cluster: Partial<TlsInfo> | unde
 }
 
 function nodeState({ Status: status }: Node): string {
+  if (status?.ShuttingDown === true && status.State !== 'down') return 'Shutting down';
   const state = capitalize(status?.Absence ?? status?.State ?? 'unknown');
   if (status?.Unreachable === true) return `${state}, unreachable at ${status.Addr}`;
   if (status?.AddrMissing === true) return `${state}, lacks ${status.LocalAddr ?? status.Addr}`;

@@ -237,6 +237,11 @@ export class ClusterStore {
     await this.#members?.depart();
   }
 
+  /** See {@link ManagedEtcd.handOver}. */
+  async handOver(): Promise<void> {
+    await this.#members?.handOver();
+  }
+
   /** Deletes an incomplete state, or moves a complete one to the returned directory. */
   async prepareNewState(): Promise<string | undefined> {
     if (!(await this.#files.hasState())) {

@@ -225,12 +225,18 @@ export class ManagedEtcd {
     await this.#tunnels.close();
   }
 
+  /** Moves Raft's leadership to another member, so that this one's end causes no election. */
+  async handOver(): Promise<void> {
+    const memberList = await this.#memberList();
+    await memberList.handOver(await this.#endpoint());
+  }
+
   /** Removes this host's member from the quorum, unless it is the last member. */
   async depart(): Promise<void> {
     const memberList = await this.#memberList();
     const others = (await memberList.list()).filter(({ name }) => name !== this.#name);
     if (others.length === 0) return;
-    await memberList.handOver(await this.#endpoint());
+    await this.handOver();
     const deadlineMs = performance.now() + DEPARTURE_TIMEOUT_MS;
     const kept = new Set(others.map(({ name }) => name));
     while ((await memberList.retain(kept)).length > 0 && performance.now() < deadlineMs) {

@@ -9,13 +9,14 @@ import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { ProbeSender } from '../../io/port-probes.ts';
 import { type Backup, readBackup } from '../../io/store/backup.ts';
-import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemScope } from '../../io/system.ts';
+import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemScope, within } from '../../io/system.ts';
 import type { ManagerSnapshot } from '../../manager/cluster-health.ts';
 import type { LeaderTerm, Manager } from '../../manager/manager.ts';
 import { unknownInterfaces } from '../../manager/objects/access-limits.ts';
 import { type InitClusterOptions, initCluster } from '../../manager/objects/init-cluster.ts';
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
-import { type AbsentNode, absentNodes } from '../../manager/objects/node-absence.ts';
+import { type AbsentNode, absentNodes, isPresent } from '../../manager/objects/node-absence.ts';
+import { isShuttingDown } from '../../manager/objects/node-shutdown.ts';
 import { cloneWarnings, nodeWarnings } from '../../manager/objects/node-warnings.ts';
 import { certificateWarnings } from '../../manager/parts/http/certificate-status.ts';
 import type { SessionBindings } from '../../manager/session/session-api.ts';
@@ -50,6 +51,8 @@ import {
 } from './store-maintenance.ts';
 import { answerWayBack, type WayBackRouteDeps } from './way-back-route.ts';
 
+/** Timeout of each step that passes a leadership on before a shutdown. */
+const HANDOVER_TIMEOUT_MS = 5_000;
 /** Timeout for a newly promoted manager to open the cluster store and enter the leader election. */
 const ENTRY_TIMEOUT_MS = 60_000;
 /** Timeout for a manager of a new or recovered cluster to become the leader. */
@@ -445,6 +448,22 @@ export class ManagerHost {
   /** True if this host's cluster state is missing or damaged. */
   get isDamaged(): boolean {
     return this.#lifecycle.isDamaged;
+  }
+
+  /** Passes the leadership of etcd and of the cluster on, if another manager stays. Never rejects. */
+  async handOver(): Promise<void> {
+    const { log, nodeId } = this.#options;
+    const { manager, election } = this.#lifecycle.running ?? {};
+    if (manager === undefined || election?.leader === undefined) return;
+    const others = managersOf(manager.state).filter(({ id }) => id !== nodeId());
+    if (!others.some((node) => isPresent(node) && !isShuttingDown(node))) return;
+    try {
+      await within(HANDOVER_TIMEOUT_MS, this.#clusterStore.handOver());
+      await election.resign();
+      await election.waitForLeader(HANDOVER_TIMEOUT_MS);
+    } catch (error) {
+      log.warn({ error: String(error) }, 'cannot hand the leadership over');
+    }
   }
 
   /** Removes this host from the managers. Deletes the local state unless `keepsState`. */

@@ -98,6 +98,7 @@ export function nodeObject(
       ...(node.isAddressMissing === true ? { AddrMissing: true } : {}),
       ...(conditions.length > 0 && { Conditions: conditions }),
       ...(isUnreachable(node) && { Unreachable: true }),
+      ...(description.isShuttingDown && { ShuttingDown: true }),
       ...(absence && { Absence: absence }),
     },
     ...(node.role === 'manager' && { ManagerStatus: managerStatusObject(node, leaderId) }),

@@ -22,12 +22,16 @@ export interface TaskPlace {
   readonly failures?: readonly SlotFailure[];
   /** Sequence number of the service update or rollback that creates the task. */
   readonly round?: number;
+  /** See {@link TaskRecord.followsShutdown}. */
+  readonly followsShutdown?: boolean;
 }
 
 /** Returns the service slot of `task`, so that a replacement task can take the same slot. */
-export function placeOf(task: TaskRecord): Pick<TaskPlace, 'slot' | 'nodeId'> {
-  if (!isNodeBound(task) || task.nodeId === undefined) return { slot: task.slot };
-  return { slot: task.slot, nodeId: task.nodeId };
+export function placeOf(task: TaskRecord): Pick<TaskPlace, 'slot' | 'nodeId' | 'followsShutdown'> {
+  const { slot, nodeId, status } = task;
+  if (isNodeBound(task) && nodeId !== undefined) return { slot, nodeId };
+  const hasNotRun = task.upAtMs === undefined || status.state === 'rejected';
+  return { slot, ...(task.followsShutdown && hasNotRun && { followsShutdown: true }) };
 }
 
 /**
@@ -79,6 +83,7 @@ export function createTask(
     ...(failures.length > 0 && { failures }),
     ...(service.job === undefined ? {} : { jobIteration: service.job.iteration }),
     ...(round === undefined ? {} : { round }),
+    ...(place.followsShutdown && { followsShutdown: true }),
   };
   const isSticky = readPolicies(service.spec.Labels).balance === 'client';
   const slotId = isSticky ? inheritedSlotId(draft, task) : undefined;

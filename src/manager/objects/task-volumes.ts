@@ -13,6 +13,7 @@ import type { StateView } from '../state/cluster-state.ts';
 import type { ClusterRecord, NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import { isNodeBound } from '../state/task-states.ts';
 import type { VolumeClaim, VolumeCopy } from '../state/volume-records.ts';
+import { isShuttingDown } from './node-shutdown.ts';
 
 /** Maximum number of template steps for the names of one task's volumes. */
 const NAME_STEPS_MAX = 5_000;
@@ -128,6 +129,7 @@ export function waitsForVolumes(cluster: ClusterRecord | undefined): boolean {
 export function unavailabilityOf(node: NodeRecord | undefined): string | undefined {
   if (node === undefined) return 'removed';
   if (node.state !== 'ready') return node.state === 'down' ? 'down' : 'not ready';
+  if (isShuttingDown(node)) return 'shutting down';
   if (node.availability === 'active') return undefined;
   return node.availability === 'drain' ? 'drained' : 'paused';
 }

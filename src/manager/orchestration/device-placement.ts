@@ -7,6 +7,7 @@ import {
 import { meetsPlacement } from '../../protocol/constraints.ts';
 import { devicesOf, hostConfigOf } from '../objects/granted-options.ts';
 import { hasFeature } from '../objects/node-features.ts';
+import { availabilityOf } from '../objects/node-shutdown.ts';
 import { hasRuntime } from '../state/cluster.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 
@@ -37,7 +38,9 @@ export class DeviceNodes {
     const devices = devicesOf(service);
     const { Placement } = service.spec.TaskTemplate;
     const isEligible = (node: NodeRecord): boolean =>
-      node.state === 'ready' && node.availability === 'active' && meetsPlacement(node, Placement);
+      node.state === 'ready' &&
+      availabilityOf(node) === 'active' &&
+      meetsPlacement(node, Placement);
     this.#nodes = nodes;
     this.#devices = devices;
     this.#isMissingEverywhere =

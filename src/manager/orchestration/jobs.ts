@@ -1,5 +1,6 @@
 import { isGlobal } from '../../core/service-spec.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
+import { availabilityOf } from '../objects/node-shutdown.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import { isLive } from '../state/task-states.ts';
@@ -69,7 +70,7 @@ function fillNodes(plan: Planning, service: ServiceRecord, slots: ReadonlyMap<st
       retireTask(plan.draft, holder, 'remove', plan.pass.nowMs);
     }
     if (holder !== undefined || !deviceNodes.includes(node)) continue;
-    if (node.state !== 'ready' || node.availability !== 'active') continue;
+    if (node.state !== 'ready' || availabilityOf(node) !== 'active') continue;
     if (!meetsPlacement(node, placement)) continue;
     if (!plan.pass.takeCreation()) return;
     createTask(plan.draft, service, { slot: 0, nodeId: node.id }, plan.pass);

@@ -6,6 +6,7 @@ import { isOnHttpNetwork, isProtected } from '../objects/access-limits.ts';
 import { hasHostConfig } from '../objects/granted-options.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import { isUnreachable } from '../objects/node-reach.ts';
+import { availabilityOf } from '../objects/node-shutdown.ts';
 import { portName } from '../objects/port-allocation.ts';
 import { conditionsAgainst } from '../objects/sick-nodes.ts';
 import { hasRuntime } from '../state/cluster.ts';
@@ -28,7 +29,7 @@ interface NodeFilter {
 const FILTERS: readonly NodeFilter[] = [
   {
     fits: ({ node }) =>
-      node.state === 'ready' && node.availability === 'active' && node.isAddressMissing !== true,
+      node.state === 'ready' && availabilityOf(node) === 'active' && node.isAddressMissing !== true,
     explain: (nodes) => `${nodes} not available for new tasks`,
   },
   {

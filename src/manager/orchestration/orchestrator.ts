@@ -6,6 +6,7 @@ import {
   isCanaryTask,
   stableServiceOf,
 } from '../objects/canary-updates.ts';
+import { availabilityOf } from '../objects/node-shutdown.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import { boundMountsOf } from '../objects/task-volumes.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
@@ -17,7 +18,12 @@ import type { ReplacementReason } from './restart.ts';
 import { rollUpdate } from './rolling-update.ts';
 import { holdsSlot, isOutdated, type Slot, slotsOf } from './slots.ts';
 import { checkMoves } from './task-moves.ts';
-import { awaitsSuccessor, reasonToReplace, replaceTask } from './task-replacement.ts';
+import {
+  awaitsSuccessor,
+  isLastToServe,
+  reasonToReplace,
+  replaceTask,
+} from './task-replacement.ts';
 import { checkUpdateFailures } from './update-failures.ts';
 import { updatePolicyOf } from './update-policy.ts';
 
@@ -59,7 +65,7 @@ function planSlots(
     if (holder === undefined) continue;
     const reason = reasonToReplace(plan, holder);
     if (reason === undefined) adoptPolicies(plan, service, holder);
-    else if (!isRolledBack(plan, service, holder, reason)) {
+    else if (!isRolledBack(plan, service, holder, reason) && !isLastToServe(plan, holder)) {
       replaceTask(plan, service, holder, reason);
     }
   }
@@ -188,7 +194,7 @@ function mayStay(plan: Planning, service: ServiceRecord, holder: TaskRecord): bo
   const { Placement } = service.spec.TaskTemplate;
   if (node?.availability === 'active' && !meetsPlacement(node, Placement)) return false;
   if (holder.isFinal) return true;
-  if (node === undefined || node.state === 'down' || node.availability === 'drain') return false;
+  if (node === undefined || node.state === 'down' || availabilityOf(node) === 'drain') return false;
   return holder.status.state !== 'orphaned' && !plan.evicted.has(holder.id);
 }
 
@@ -240,7 +246,7 @@ function fillNodes(plan: Planning, service: ServiceRecord, slots: ReadonlyMap<st
   const deviceNodes = new DeviceNodes(service, plan.nodes);
   for (const node of plan.nodes.values()) {
     if (slots.get(node.id)?.holder !== undefined || !deviceNodes.includes(node)) continue;
-    if (node.state !== 'ready' || node.availability !== 'active') continue;
+    if (node.state !== 'ready' || availabilityOf(node) !== 'active') continue;
     if (!meetsPlacement(node, service.spec.TaskTemplate.Placement)) continue;
     if (!plan.pass.takeCreation()) return;
     createTask(plan.draft, service, { slot: 0, nodeId: node.id }, plan.pass);

@@ -16,6 +16,8 @@ export type ReplacementReason =
   | 'stuck'
   /** The task's node is down or removed. */
   | 'node-lost'
+  /** The task's host shuts down. */
+  | 'shutdown'
   /** The node is draining, or no longer meets the constraints or reservations. */
   | 'evicted';
 
@@ -42,9 +44,9 @@ export function decideRestart(
   nowMs: number,
 ): RestartDecision {
   const delayMs = policy.Delay === undefined ? RESTART_DELAY_MS : millisecondsOf(policy.Delay);
-  if (reason === 'interrupted' || reason === 'stuck') {
+  if (reason === 'interrupted' || reason === 'stuck' || reason === 'shutdown') {
     // In this pause, a node whose engine is shutting down reports its condition.
-    const pauseMs = reason === 'stuck' ? 0 : Math.min(delayMs, RESTART_DELAY_MS);
+    const pauseMs = reason === 'interrupted' ? Math.min(delayMs, RESTART_DELAY_MS) : 0;
     return { kind: 'restart', startAtMs: nowMs + pauseMs, restartsAtMs: task.restartsAtMs };
   }
   const condition = policy.Condition || 'any';

@@ -1,6 +1,7 @@
+import { availabilityOf, isShuttingDown } from '../objects/node-shutdown.ts';
 import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task-lifecycle.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
-import { isFinished, isNodeBound, wasInterrupted } from '../state/task-states.ts';
+import { isFinished, isLive, isNodeBound, wasInterrupted } from '../state/task-states.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
 import { decideRestart, type ReplacementReason } from './restart.ts';
 import { isStuck } from './sick-placement.ts';
@@ -22,6 +23,7 @@ export function reasonToReplace(plan: Planning, holder: TaskRecord): Replacement
   if (isFinished(state)) return 'finished';
   if (holder.nodeId === undefined) return undefined;
   const node = nodeOf(plan, holder);
+  if (isShuttingDown(node)) return 'shutdown';
   if (node === undefined || node.state === 'down') return 'node-lost';
   const leaves = node.availability === 'drain' || plan.evicted.has(holder.id);
   if (leaves) return 'evicted';
@@ -42,9 +44,23 @@ export function awaitsSuccessor(plan: Planning, task: TaskRecord, successor: Tas
   return true;
 }
 
+/**
+ * Checks whether a shutdown must spare a service's last running task, until a task of another slot
+ * has started. The service then stays reachable, and no slot has two tasks at once.
+ */
+export function isLastToServe(plan: Planning, task: TaskRecord): boolean {
+  if (!isShuttingDown(nodeOf(plan, task))) return false;
+  const others = [...plan.draft.tasksOfService(task.serviceId)].filter(
+    (other) => other.id !== task.id && isLive(other),
+  );
+  const serves = (other: TaskRecord): boolean =>
+    other.status.state === 'running' && nodeOf(plan, other)?.state !== 'down';
+  return !others.some(serves) && others.some((other) => awaitsSuccessor(plan, task, other));
+}
+
 function runsOnDrainedNode(plan: Planning, task: TaskRecord): boolean {
   const node = nodeOf(plan, task);
-  const isDrained = node?.availability === 'drain' && node.state !== 'down';
+  const isDrained = availabilityOf(node) === 'drain' && node?.state !== 'down';
   return isDrained && task.status.state === 'running' && !isNodeBound(task);
 }
 
@@ -66,8 +82,10 @@ export function replaceTask(
     return;
   }
   if (!pass.takeCreation()) return;
+  const followsShutdown = reason === 'shutdown' || reason === 'interrupted';
+  const place = { ...placeOf(holder), ...(followsShutdown && { followsShutdown }) };
   if (updatePolicyOf(service).startsFirst && runsOnDrainedNode(plan, holder) && !service.job) {
-    createTask(draft, service, { ...placeOf(holder), restartsAtMs: decision.restartsAtMs }, pass);
+    createTask(draft, service, { ...place, restartsAtMs: decision.restartsAtMs }, pass);
     return;
   }
   // If an update's task is replaced before it can prove itself, the update waits for the replacement.
@@ -78,12 +96,13 @@ export function replaceTask(
   // The new task takes over a wait: it starts no sooner, and awaits the same predecessor.
   const { desiredState, startAtMs = pass.nowMs } = holder;
   const waits = desiredState === 'ready';
-  const replaces = waits || reason === 'evicted' ? predecessorFor(holder) : undefined;
+  const isStopping = reason === 'evicted' || reason === 'shutdown';
+  const replaces = waits || isStopping ? predecessorFor(holder) : undefined;
   createTask(
     draft,
     service,
     {
-      ...placeOf(holder),
+      ...place,
       startAtMs: waits ? Math.max(startAtMs, decision.startAtMs) : decision.startAtMs,
       ...(replaces === undefined ? {} : { replaces }),
       restartsAtMs: decision.restartsAtMs,

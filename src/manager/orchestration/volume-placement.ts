@@ -1,4 +1,5 @@
 import { replicasOf } from '../../core/service-spec.ts';
+import { isShuttingDown } from '../objects/node-shutdown.ts';
 import {
   boundMountsOf,
   claimOf,
@@ -45,7 +46,7 @@ export function chooseByVolumes(
   const nodes = fitting.filter(hasAll(homes));
   if (nodes.length > 0) return { nodes };
   const reason = homes.map((home) => describe(view, task, home, all)).join('; ');
-  if (task.isOneOff || waitsForVolumes(view.get(CLUSTER_KEY))) {
+  if (task.isOneOff || awaitsBoot(view, task, homes) || waitsForVolumes(view.get(CLUSTER_KEY))) {
     return { err: `no suitable node (${reason}); ${releaseAdvice(homes)}` };
   }
   // Services that share a volume move to the same node.
@@ -71,6 +72,12 @@ export function stoppingWriterOf(
     .filter((other) => !isLive(other) && occupiesNode(other))
     .filter((other) => other.desiredState === 'remove' || isSameSlot(claimOf(other), claimOf(task)))
     .find((other) => volumesOf(other).some(({ name }) => names.includes(name)));
+}
+
+/** Checks whether a shutdown keeps a task from its volumes. Nobody has chosen to leave them. */
+function awaitsBoot(view: StateView, task: TaskRecord, homes: readonly Home[]): boolean {
+  const isAway = ({ nodeId }: VolumeCopy): boolean => isShuttingDown(view.find('nodes', nodeId));
+  return task.followsShutdown === true || homes.some(({ copies }) => copies.some(isAway));
 }
 
 function hasAll(homes: readonly Home[]): (candidate: Candidate) => boolean {

@@ -1,5 +1,6 @@
 import { isPresent } from '../objects/node-absence.ts';
 import { UNHEARD, UNREACHABLE } from '../objects/node-reach.ts';
+import { availabilityOf } from '../objects/node-shutdown.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
 
@@ -92,7 +93,7 @@ export class ReachWatch {
       peers.length >= ISOLATED_PEERS_MIN && peers.every(({ id }) => this.#lost.has(id));
     // Gossip loses or finds the peers one by one, so the verdicts wait for the last.
     if (isIsolated && !peers.every(isOverdue)) return;
-    const hasOthers = nodes.some((node) => node.availability === 'active' && !isOverdue(node));
+    const hasOthers = nodes.some((node) => availabilityOf(node) === 'active' && !isOverdue(node));
     const message = isIsolated || !hasOthers ? UNHEARD : UNREACHABLE;
     for (const { id } of peers.filter(isOverdue)) {
       const lost = this.#lost.get(id);

@@ -20,6 +20,7 @@ import {
   reportSchema,
   restartSchema,
 } from '../../protocol/messages/session-schemas.ts';
+import type { DrainProgress } from '../../protocol/session-protocol.ts';
 import { inventoryOf } from '../objects/lost-changes.ts';
 import { requireEncryptingNode } from '../objects/node-features.ts';
 import { sideFor } from '../objects/recover-cluster.ts';
@@ -41,6 +42,7 @@ export interface SessionApiDeps extends TermContext {
   /** Serves the Docker API requests that followers forward to the leader. */
   readonly api: (request: Request) => Response | Promise<Response>;
   readonly invite: Invite;
+  readonly drains: { waitForDrain(node: NodeRecord, signal: AbortSignal): Promise<DrainProgress> };
   /** Returns the `host:port` of every manager. */
   readonly managers: () => readonly string[];
 }
@@ -136,7 +138,7 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
 /** Adds the routes with which a node starts, keeps and ends its session. */
 function addSessionRoutes(
   app: Hono<{ Bindings: SessionBindings }>,
-  { dispatcher, load, state }: SessionApiDeps,
+  { dispatcher, drains, load, state }: SessionApiDeps,
   nodeOf: (context: Context<{ Bindings: SessionBindings }>) => NodeRecord,
 ): void {
   app.get('/weft/v1/session', async (context) => {
@@ -170,6 +172,9 @@ function addSessionRoutes(
     await dispatcher.restart(node.id, parseBody(restartSchema, await context.req.text()));
     return context.body(null, 204);
   });
+  app.get('/weft/v1/drain', async (context) =>
+    context.json(await drains.waitForDrain(nodeOf(context), context.req.raw.signal)),
+  );
   app.post('/weft/v1/leave', async (context) => {
     await dispatcher.leave(nodeOf(context).id);
     return context.body(null, 204);

@@ -433,6 +433,11 @@ export interface TaskRecord extends ObjectRecord {
   readonly startAtMs?: number;
   /** ID of the older task, for whose end this task waits before it starts. */
   readonly replaces?: string;
+  /**
+   * True if a host's shutdown has ended the slot's last run. The task waits for its volumes in any
+   * cluster, also after the boot, when the node returns before its engine.
+   */
+  readonly followsShutdown?: true;
   /** ID of the task that this task is to replace by rebalancing. A successful move removes it. */
   readonly movesFrom?: string;
   /** ID of the node whose task has replaced this task by rebalancing. */

@@ -22,8 +22,8 @@ export function isLive({ desiredState }: TaskRecord): boolean {
 }
 
 /**
- * Checks whether a task has ended without a result of its own. That includes a stop by a leader
- * whose state is lost, as after a restore.
+ * Checks whether a task has ended without a result of its own. That includes a stop that this
+ * state has not ordered, as before a restore, or at a shutdown without a leader.
  */
 export function wasInterrupted(task: TaskRecord): boolean {
   return task.status.isNodeFault === true || (task.status.state === 'shutdown' && isLive(task));

@@ -110,6 +110,11 @@ export class FeatureSet {
     return Promise.all(this.#all.map((one) => one.applied?.()));
   }
 
+  /** See {@link Hooks.handOver}. */
+  async handOver(): Promise<void> {
+    for (const one of this.#all) await one.handOver?.();
+  }
+
   /** See {@link Hooks.delayStart}. */
   delayStart(task: TaskAssignment): Promise<unknown> | undefined {
     const waits = this.#all.flatMap((one) => one.delayStart?.(task) ?? []);

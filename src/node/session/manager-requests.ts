@@ -7,6 +7,7 @@ import type {
   AddressResponse,
   CertificateRequest,
   CertificateResponse,
+  DrainProgress,
   NetworkAssignment,
   NetworkRequest,
   NodeAssignment,
@@ -55,6 +56,10 @@ export class ManagerRequests {
   async announceRestart(notice: RestartNotice): Promise<void> {
     const signal = AbortSignal.timeout(ANNOUNCEMENT_TIMEOUT_MS);
     await this.#ask((client) => client.announceRestart(notice, signal));
+  }
+
+  async drainProgress(signal: AbortSignal): Promise<DrainProgress> {
+    return await this.#ask((client) => client.drainProgress(signal));
   }
 
   async leave(): Promise<void> {

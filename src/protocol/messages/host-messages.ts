@@ -82,6 +82,7 @@ const storeSchema = component('StoreReport', () => ({
 }));
 
 export type DashboardAccess = Output<typeof HOST_ROUTES.DashboardAccess>;
+export type ShutdownReport = Output<typeof HOST_ROUTES.ShutdownPrepare>;
 
 export const HOST_ROUTES = {
   OpenApi: {
@@ -113,6 +114,17 @@ export const HOST_ROUTES = {
     })),
     returns: 'The dashboard is at `http://HOST:PORT/#token=TOKEN`.',
     errors: ['Conflict'],
+  },
+  ShutdownPrepare: {
+    request: 'POST /weft/shutdown/prepare',
+    summary: "Drain this host's node until its agent starts again",
+    description: 'Does nothing outside a cluster. The drain goes on if the client disconnects.',
+    output: lazyObject(() => ({
+      runningTasks: texts.describe('Names of the tasks that have not stopped in time.'),
+      leaderError: optional(text, 'Reason why the node has stopped its tasks without a leader.'),
+    })),
+    returns: 'The drain is over, and the host may shut down.',
+    errors: ['Failure'],
   },
   StoreInspect: {
     request: 'GET /weft/store',

@@ -85,6 +85,8 @@ export const descriptionSchema = lazyObject(() => ({
   isUnheardOutside: z.literal(true).exactOptional(),
   /** Faults that keep the node from starting tasks. Absent if there are none. */
   conditions: z.array(conditionSchema).max(16).exactOptional(),
+  /** Set if the host is about to shut down. An older leader ignores it. */
+  isShuttingDown: z.literal(true).exactOptional(),
   /** Thumbprint of the ACME account with which the node's HTTP proxies answer challenges. */
   acmeThumbprint: text(64).exactOptional(),
   /** Node labels that `engine.labels.*` placement constraints match. */

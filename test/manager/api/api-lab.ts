@@ -323,6 +323,7 @@ function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
     },
     moveState: async () => {},
     backUp: async () => {},
+    prepareShutdown: async () => ({ runningTasks: [] }),
     info: () => ({ ID: '', Name: 'host', ServerVersion: '0.1.0' }),
     version: () => version,
     status: async () => ({ version: '0.1.0', node: { hostname: 'host' } }),

@@ -225,6 +225,7 @@ const STEPS: readonly Step[] = [
   { operation: 'NetworkUpdate', id: 'ingress', body: { DenyByDefault: 'false' }, status: 204 },
   { operation: 'NetworkUpdate', id: 'ingress', body: { DenyByDefault: 'yes' }, status: 400 },
   { operation: 'NetworkUpdate', id: 'nothing', body: { DenyByDefault: 'true' }, status: 404 },
+  { operation: 'ShutdownPrepare', status: 200 },
   { operation: 'StoreInspect', status: 200 },
   { operation: 'StoreMigrate', body: { HighlyAvailable: true }, status: 204 },
   { operation: 'StoreMigrate', body: { Etcd: { Endpoints: [] } }, status: 400 },

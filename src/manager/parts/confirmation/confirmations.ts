@@ -10,9 +10,14 @@ import {
   WAIT_MS_MAX,
 } from '../../../protocol/messages/confirmation-messages.ts';
 import type { Output } from '../../../protocol/route.ts';
-import type { RevisionReport, StatusReport } from '../../../protocol/session-protocol.ts';
+import type {
+  DrainProgress,
+  RevisionReport,
+  StatusReport,
+} from '../../../protocol/session-protocol.ts';
 import type { ApiContext } from '../../api/api-context.ts';
 import { hasFeature } from '../../objects/node-features.ts';
+import { isShuttingDown } from '../../objects/node-shutdown.ts';
 import type { PartWork, SharedAssignments, TermContext } from '../../orchestration/term.ts';
 import { membersOf } from '../../state/cluster.ts';
 import type { NodeRecord } from '../../state/records.ts';
@@ -21,6 +26,8 @@ import { ProtectiveChanges } from './protective-changes.ts';
 
 /** Delay for batching the reports of many nodes into one check of the waits. */
 const CHECK_DELAY_MS = 10;
+/** Duration of one wait for a drain. The node repeats it, and so notices a lost leader. */
+const DRAIN_WAIT_MS = 3_000;
 
 /**
  * Judge of whether a store revision is in force: the leader has acted on it, every reachable node
@@ -99,6 +106,16 @@ export class Confirmations implements PartWork {
       await this.#nextCheck(untilMs);
     }
     throw new ManagerError({ code: 'UNAVAILABLE' }, 'this manager does not lead the cluster');
+  }
+
+  /** @throws {ManagerError} NO_SESSION unless the node has reported its shutdown */
+  async waitForDrain(node: NodeRecord, signal: AbortSignal): Promise<DrainProgress> {
+    if (!isShuttingDown(node)) {
+      throw new ManagerError({ code: 'NO_SESSION' }, `node ${node.id} has reported no shutdown`);
+    }
+    const query = { Objects: [node.id], TimeoutMs: DRAIN_WAIT_MS };
+    const { Tasks, InForce } = await this.wait(query, signal);
+    return { hasTasks: Tasks.length > 0, isInForce: InForce };
   }
 
   unconfirmedRules(): Output<typeof CONFIRMATION_ROUTES.RuleUnconfirmedList> {

@@ -1,6 +1,7 @@
 import { POLICIES, proxyDelayBoundMs, readPolicy } from '../../../core/options/service-policies.ts';
 import type { EndingTask } from '../../../protocol/messages/confirmation-messages.ts';
 import { hasCanary } from '../../objects/canary-updates.ts';
+import { availabilityOf } from '../../objects/node-shutdown.ts';
 import { conditionsAgainst } from '../../objects/sick-nodes.ts';
 import { isOutdated } from '../../orchestration/slots.ts';
 import { stopGraceMsOf } from '../../session/task-assignment.ts';
@@ -31,7 +32,7 @@ function isEnding(view: StateView, task: TaskRecord): boolean {
   // A sick node may not answer for long, but it never starts a task that it has lost.
   const isUnstarted = stateOrder(task.status.state) < stateOrder('starting');
   if (isUnstarted && node !== undefined && conditionsAgainst(node, task).length > 0) return false;
-  if (!isLive(task) || node?.availability === 'drain') return true;
+  if (!isLive(task) || availabilityOf(node) === 'drain') return true;
   const service = view.find('services', task.serviceId);
   if (service === undefined || task.isOneOff || hasCanary(service)) return false;
   const { state } = service.update ?? {};

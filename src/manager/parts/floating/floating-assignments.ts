@@ -5,6 +5,7 @@ import { meetsPlacement } from '../../../protocol/constraints.ts';
 import type { FloatingAssignment } from '../../../protocol/floating-protocol.ts';
 import { constraintsOf, deviceOf, floatingAddressesOf } from '../../objects/floating-index.ts';
 import { hasFeature } from '../../objects/node-features.ts';
+import { isShuttingDown } from '../../objects/node-shutdown.ts';
 import type { PartWork, SharedAssignments } from '../../orchestration/term.ts';
 import { membersOf } from '../../state/cluster.ts';
 import type { ClusterState, StateView } from '../../state/cluster-state.ts';
@@ -48,7 +49,9 @@ export function candidatesOf(view: StateView, entry: FloatingEntry): Candidates 
     nodes = nodes.filter(passes);
     if (nodes.length === 0) return { nodes, reason };
   }
-  return { nodes };
+  // Without a successor, a node keeps the address during its drain.
+  const staying = nodes.filter((node) => !isShuttingDown(node));
+  return { nodes: staying.some(({ state }) => state !== 'down') ? staying : nodes };
 }
 
 /** Cache of the floating addresses in the form that every node receives. */

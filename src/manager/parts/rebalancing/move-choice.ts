@@ -2,6 +2,7 @@ import { readPolicies } from '../../../core/options/service-policies.ts';
 import { replicasOf } from '../../../core/service-spec.ts';
 import { attributeOf } from '../../../protocol/constraints.ts';
 import { isPresent } from '../../objects/node-absence.ts';
+import { availabilityOf } from '../../objects/node-shutdown.ts';
 import { type Candidate, candidateOf } from '../../orchestration/candidates.ts';
 import { Refusals } from '../../orchestration/node-filters.ts';
 import { spreadLabelsOf } from '../../orchestration/scheduler.ts';
@@ -66,7 +67,7 @@ export function chooseMove(
     for (const source of places.toReversed()) {
       const { node, tasks: all } = source.candidate;
       const task = tasks.find(({ nodeId }) => nodeId === node.id);
-      if (task === undefined || !isPresent(node) || node.availability !== 'active') continue;
+      if (task === undefined || !isPresent(node) || availabilityOf(node) !== 'active') continue;
       for (const target of targets) {
         const gain = gainOf(source, target);
         const nodeId = target.candidate.node.id;

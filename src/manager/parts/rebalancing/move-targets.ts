@@ -2,6 +2,7 @@ import { backoffMs } from '../../../core/backoff.ts';
 import { isPresent } from '../../objects/node-absence.ts';
 import { hasFeature } from '../../objects/node-features.ts';
 import { isUnreachable } from '../../objects/node-reach.ts';
+import { availabilityOf } from '../../objects/node-shutdown.ts';
 import { conditionsOf } from '../../objects/sick-nodes.ts';
 import type { NodeRecord } from '../../state/records.ts';
 
@@ -74,8 +75,9 @@ export class MoveTargets {
 
 /** Checks whether a node takes tasks. An older node would never report that a new task serves. */
 function isUsable(node: NodeRecord): boolean {
-  const { availability, isAddressMissing, description } = node;
-  const takesTasks = isPresent(node) && availability === 'active' && isAddressMissing !== true;
+  const { isAddressMissing, description } = node;
+  const takesTasks =
+    isPresent(node) && availabilityOf(node) === 'active' && isAddressMissing !== true;
   const isSound = !isUnreachable(node) && conditionsOf(node).length === 0;
   return takesTasks && isSound && hasFeature(description, 'balancing');
 }

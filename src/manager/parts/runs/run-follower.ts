@@ -4,6 +4,7 @@ import type { RunMessage } from '../../../protocol/messages/run-messages.ts';
 import type { LogRecord } from '../../../protocol/session-protocol.ts';
 import type { ApiContext } from '../../api/api-context.ts';
 import { openLog } from '../../api/log-requests.ts';
+import { availabilityOf } from '../../objects/node-shutdown.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import type { TaskRecord } from '../../state/records.ts';
 import { isFinished, wasDispatched } from '../../state/task-states.ts';
@@ -67,7 +68,7 @@ function obstacleOf(view: StateView, task: TaskRecord | undefined): string | und
   const name = `node ${node?.description.hostname ?? nodeId}`;
   if (node === undefined || node.state === 'down')
     return `${name} is down, so the result is unknown`;
-  return node.availability === 'drain' ? `${name} is being drained` : undefined;
+  return availabilityOf(node) === 'drain' ? `${name} is being drained` : undefined;
 }
 
 function resultOf({ status: { state, exitCode, err } }: TaskRecord): RunMessage {
