@@ -39,7 +39,7 @@ fi
 # During an upgrade, the agent runs until the last scriptlet restarts it.
 if [ "$1" -ne 0 ]; then exit 0; fi
 if command -v systemctl >/dev/null; then systemctl --quiet disable weft.service || true; fi
-if [ -d /run/systemd/system ]; then systemctl stop weft.service || true; fi
+if [ -d /run/systemd/system ]; then systemctl stop weft-shutdown.service weft.service || true; fi
 #INCLUDE clean-up.sh
 
 %postun
@@ -64,6 +64,8 @@ fi
 /usr/lib/udev/rules.d/85-weft.rules
 /usr/lib/systemd/network/00-weft.*
 /usr/lib/systemd/system/weft.service
+/usr/lib/systemd/system/weft-shutdown.service
+/usr/lib/systemd/system/docker-.scope.d
 /usr/lib/systemd/system-preset/80-weft.preset
 %dir /usr/libexec/cni
 /usr/libexec/cni/weft-cni

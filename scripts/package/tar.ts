@@ -12,8 +12,10 @@ export function buildTar({ tree, architecture, work, output, isFast }: PackageJo
   copyTree(join(tree, 'etc'), join(root, 'etc'));
   // firewalld reads nothing in /usr/local.
   renameSync(join(root, 'lib/firewalld'), join(root, 'etc/firewalld'));
-  const unit = readSource('packaging/weft.service').replace('=/usr/bin/', '=/usr/local/bin/');
-  put(join(root, 'lib/systemd/system/weft.service'), unit);
+  for (const name of ['weft.service', 'weft-shutdown.service']) {
+    const unit = readSource(`packaging/${name}`).replace('/usr/bin/weft', '/usr/local/bin/weft');
+    put(join(root, 'lib/systemd/system', name), unit);
+  }
   put(join(root, 'INSTALL'), readSource('packaging/INSTALL'));
   normalizeTree(root);
   const archive = join(output, `${name}.tar.gz`);

@@ -27,6 +27,8 @@ const COMPLETIONS = {
 const HOST_FILES = {
   'agent.yaml': 'etc/weft/agent.yaml',
   'weft.service': 'usr/lib/systemd/system/weft.service',
+  'weft-shutdown.service': 'usr/lib/systemd/system/weft-shutdown.service',
+  'container-scopes.conf': 'usr/lib/systemd/system/docker-.scope.d/weft.conf',
   'interfaces/00-weft.link': 'usr/lib/systemd/network/00-weft.link',
   'interfaces/00-weft.network': 'usr/lib/systemd/network/00-weft.network',
   'interfaces/85-weft.rules': 'usr/lib/udev/rules.d/85-weft.rules',

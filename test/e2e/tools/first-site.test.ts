@@ -70,6 +70,10 @@ async function start(t: Test) {
   };
   const reboot = async (name: string): Promise<void> => {
     const { host, agent, engine } = hosts.find((one) => one.host.name === name)!;
+    await agent.weft('prepare-shutdown');
+    t.match((await shell('weft node ls')).stdout, new RegExp(`${name} +Shutting down +Active`));
+    const states = await shell(`weft node ps ${name} --format '{{.CurrentState}}'`);
+    t.notMatch(states.stdout, 'Running');
     await engine.stopDaemon();
     await Promise.all([agent.stop(), engine.stop()]);
     resetHost(lab, agent);
@@ -121,9 +125,8 @@ test('the guide leads to a site that survives an update and a reboot', {
   const visits = answers.length + 3;
   t.equal(await visit(), `shop 2, visit ${visits}\n`, `all ${answers.length} requests succeeded`);
 
-  t.match(await upTo('drain'), /task shop_db.1 waits for volume shop_data/);
+  await upTo('NODE=');
   const node = (await shell('echo "$NODE"')).stdout.trim();
-  t.notMatch((await shell(`weft node ps "$NODE" --format '{{.CurrentState}}'`)).stdout, 'Running');
   t.equal(commands.shift(), 'ssh "$NODE" systemctl reboot');
   await reboot(node);
   t.match(await upTo('curl'), `shop 2, visit ${visits + 1}\n`, 'the database has all rows');
