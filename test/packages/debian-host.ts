@@ -1,9 +1,17 @@
 // Lab hosts that boot a clean Debian with systemd, in systemd-nspawn.
-import { execFileSync, spawnSync } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, renameSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { eventually } from '../support/lab/cluster.ts';
+import { resetHost } from '../support/lab/host-reset.ts';
 import type { Lab, LabHost } from '../support/lab/lab.ts';
 
 const CACHE = '/var/cache/weft-tests';
@@ -11,33 +19,62 @@ const CACHE = '/var/cache/weft-tests';
 const PACKAGES = 'systemd,systemd-sysv,dbus,iproute2,nftables,libatomic1,procps,busybox,curl';
 /** Timeout of a command, such as the installation of a package on a busy machine. */
 const COMMAND_TIMEOUT_MS = 300_000;
+const DEADLINE_MS = 180_000;
+/** Exit code of systemd-nspawn after a reboot of its system. */
+const REBOOTED = 133;
+/**
+ * Settings of Docker's unit. Containers are scopes, as on current hosts. Of cgroup v1's controllers,
+ * which are read-only, the engine keeps the two in which the system has a group of its own.
+ */
+const DOCKER_UNIT = `[Service]
+Environment="DOCKER_OPTS=--exec-opt native.cgroupdriver=systemd"
+ExecStartPre=/bin/sh -c 'for path in $$(findmnt -lno TARGET -t cgroup); do case $$path in \
+  */systemd) ;; */devices|*/freezer) mount -o remount,bind,rw $$path ;; *) umount $$path ;; esac; done'
+`;
 
 /** Returns the root of a Debian release without Node. The first call runs debootstrap. */
-export function debianRoot(release: string): string {
-  const root = join(CACHE, `debian-${release}`);
+export function debianRoot(release: string, extras: readonly string[] = []): string {
+  const root = join(CACHE, [`debian-${release}`, ...extras].join('+'));
   if (!existsSync(root)) {
     mkdirSync(CACHE, { recursive: true });
     const partial = mkdtempSync(`${root}-`);
-    const args = ['--variant=minbase', `--include=${PACKAGES}`, release, join(partial, 'root')];
+    const include = `--include=${[PACKAGES, ...extras].join()}`;
+    const args = ['--variant=minbase', include, release, join(partial, 'root')];
     execFileSync('debootstrap', args, { stdio: ['ignore', 2, 2] });
     renameSync(partial, root);
   }
   return join(root, 'root');
 }
 
+/** Builds the package of a checkout for this machine. */
+export function buildPackage(checkout: string, output: string): void {
+  const arch = process.arch === 'x64' ? 'amd64' : 'arm64';
+  const flags = ['--arch', arch, '--format', 'deb', '--fast', '--output', output];
+  execFileSync(process.execPath, ['scripts/package/main.ts', ...flags], {
+    cwd: checkout,
+    env: {
+      ...process.env,
+      NODE_OPTIONS: '',
+      SOURCE_DATE_EPOCH: String(Math.floor(Date.now() / 1000)),
+    },
+  });
+}
+
 /** Booted copy of a Debian root, with the network namespace of a lab host. */
 export class DebianHost {
   readonly host: LabHost;
   readonly #lab: Lab;
-  readonly #initPid: number;
-  /** Shuts the system down. */
-  readonly powerOff: () => Promise<void>;
+  readonly #root: string;
+  readonly #shared: string;
+  #initPid = 0;
+  #boots = 0;
+  #nspawn: { readonly child: ChildProcess; readonly exited: Promise<unknown[]> } | undefined;
 
-  private constructor(lab: Lab, host: LabHost, initPid: number, powerOff: () => Promise<void>) {
+  private constructor(lab: Lab, host: LabHost, root: string, shared: string) {
     this.#lab = lab;
     this.host = host;
-    this.#initPid = initPid;
-    this.powerOff = powerOff;
+    this.#root = root;
+    this.#shared = shared;
   }
 
   /** @param shared - Folder that the system sees as `/mnt`, read-only. */
@@ -46,14 +83,53 @@ export class DebianHost {
     const root = join(lab.folder, name);
     await lab.exec(host, ['cp', '-a', '--reflink=auto', image, root], COMMAND_TIMEOUT_MS);
     await lab.exec(host, ['sh', '-c', `echo ${name} > ${root}/etc/hostname`]);
+    const dropIns = join(root, 'etc/systemd/system/docker.service.d');
+    mkdirSync(dropIns);
+    writeFileSync(join(dropIns, 'lab.conf'), DOCKER_UNIT);
+    const booted = new DebianHost(lab, host, root, shared);
+    await booted.#start();
+    return booted;
+  }
+
+  /** Shuts the system down. */
+  async powerOff(): Promise<void> {
+    this.#nspawn?.child.kill('SIGTERM');
+    await this.#nspawn?.exited;
+  }
+
+  /** Runs `reboot` in the system, and boots it with a new network stack after `whileOff`. */
+  async reboot(whileOff?: () => Promise<unknown>): Promise<void> {
+    await this.sh('systemd-run --no-block reboot');
+    const [code] = (await this.#nspawn?.exited) ?? [];
+    if (code !== REBOOTED) throw new Error(`${this.host.name} has ended with ${code}`);
+    this.#lab.setLink(this.host, false);
+    resetHost(this.#lab, { host: this.host, runDirectory: join(this.#root, 'run') });
+    await whileOff?.();
+    this.#lab.setLink(this.host, true);
+    await this.#start();
+  }
+
+  /** Repeats a script until it succeeds, and returns its output. */
+  until(script: string): Promise<string> {
+    const attempt = () => this.sh(script).catch(() => undefined);
+    return eventually(script, attempt, DEADLINE_MS);
+  }
+
+  async #start(): Promise<void> {
+    const [lab, host, root, shared] = [this.#lab, this.host, this.#root, this.#shared];
+    const { name } = host;
+    this.#boots += 1;
     // Each systemd needs a cgroup tree of its own, and this machine may have no systemd to make one.
-    const groups = ownControlGroups().map((group) => join(group, host.netns));
+    const groups = ownControlGroups().map((group) => join(group, `${host.netns}-${this.#boots}`));
     const enter = groups.map((group) => `mkdir ${group} && echo $$ > ${group}/cgroup.procs`);
     const nspawn = [
       ...['systemd-nspawn', '--boot', '--quiet', '--register=no', '--keep-unit', '-D', root],
       ...[`--machine=${host.netns}`, `--hostname=${name}`, `--bind-ro=${shared}:/mnt`],
       ...[`--network-namespace-path=/run/netns/${host.netns}`, '--console=passive'],
-      ...['--capability=CAP_NET_ADMIN,CAP_BPF,CAP_PERFMON', '--system-call-filter=bpf pidfd_getfd'],
+      ...[
+        '--capability=CAP_NET_ADMIN,CAP_BPF,CAP_PERFMON',
+        '--system-call-filter=bpf pidfd_getfd @keyring',
+      ],
     ];
     const command = ['sh', '-ec', `${enter.join('; ')}; exec "$@"`, 'sh', ...nspawn];
     // Only the settings of the host's own network namespaces become writable.
@@ -63,21 +139,12 @@ export class DebianHost {
     for (const stream of [child.stdout, child.stderr]) stream?.pipe(process.stderr, { end: false });
     // This hook runs after the lab has killed its processes, also after a failure.
     process.once('exit', () => spawnSync('find', [...groups, '-depth', '-type', 'd', '-delete']));
-    const exited = once(child, 'exit');
+    this.#nspawn = { child, exited: once(child, 'exit') };
     const findInit = async () => lab.pids(host).find((pid) => commandOf(pid) === 'systemd');
-    const booted = new DebianHost(
-      lab,
-      host,
-      await eventually('systemd runs', findInit),
-      async () => {
-        child.kill('SIGTERM');
-        await exited;
-      },
-    );
-    const state = () => booted.sh('systemctl is-system-running --wait || true');
+    this.#initPid = await eventually('systemd runs', findInit);
+    const state = () => this.sh('systemctl is-system-running --wait || true');
     const isUp = async () => /^(running|degraded)/.test(await state()) || undefined;
     await eventually(`${name} has booted`, isUp, COMMAND_TIMEOUT_MS);
-    return booted;
   }
 
   /**
@@ -100,14 +167,15 @@ export class DebianHost {
   }
 }
 
-/** Returns this process's cgroup in each hierarchy that systemd manages. */
+/** Returns this process's cgroup in each hierarchy that systemd or Docker needs. */
 function ownControlGroups(): string[] {
   const lines = readFileSync('/proc/self/cgroup', 'utf8');
   const isUnified = existsSync('/sys/fs/cgroup/cgroup.procs');
-  return [...lines.matchAll(/^\d+:(name=systemd)?:(.*)$/gm)].map(([, named, path]) => {
-    const hierarchy = named === undefined ? 'unified' : 'systemd';
-    return join('/sys/fs/cgroup', isUnified ? '' : hierarchy, path!);
-  });
+  return [...lines.matchAll(/^\d+:(?:name=)?(systemd|devices|freezer)?:(.*)$/gm)].map(
+    ([, hierarchy = 'unified', path]) => {
+      return join('/sys/fs/cgroup', isUnified ? '' : hierarchy, path!);
+    },
+  );
 }
 
 function commandOf(pid: number): string | undefined {

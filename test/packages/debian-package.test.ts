@@ -1,7 +1,6 @@
 // Follows the .deb through its life on two clean Debian hosts with systemd: installation, crashes,
 // an upgrade under load, removal and purge. `npm test -- --suite packages` runs this file.
 // `DEBIAN_RELEASE` selects another release than bookworm.
-import { execFileSync } from 'node:child_process';
 import {
   appendFileSync,
   cpSync,
@@ -13,32 +12,16 @@ import {
 } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { test } from 'tap';
-import { eventually } from '../support/lab/cluster.ts';
 import { Lab } from '../support/lab/lab.ts';
 import { Lines } from '../support/lab/lines.ts';
 import { NETWORK_STATE } from '../support/lab/network-state.ts';
 import { Load } from '../support/traffic/load.ts';
-import { DebianHost, debianRoot } from './debian-host.ts';
+import { buildPackage, DebianHost, debianRoot } from './debian-host.ts';
 
 const NEXT_VERSION = '99.0.0';
-const DEADLINE_MS = 180_000;
 /** Paths that Debian's own programs change. */
 const SYSTEM_FILES =
   /^\/(var\/(log|cache\/(apt|debconf|ldconfig)|lib\/(apt|dpkg\/[^/]+$))|run\/(agetty|systemd|log|netns$|mount))/;
-
-/** Builds the package of a checkout for this machine. */
-function buildPackage(checkout: string, output: string): void {
-  const arch = process.arch === 'x64' ? 'amd64' : 'arm64';
-  const flags = ['--arch', arch, '--format', 'deb', '--fast', '--output', output];
-  execFileSync(process.execPath, ['scripts/package/main.ts', ...flags], {
-    cwd: checkout,
-    env: {
-      ...process.env,
-      NODE_OPTIONS: '',
-      SOURCE_DATE_EPOCH: String(Math.floor(Date.now() / 1000)),
-    },
-  });
-}
 
 /** Copies the checkout with another version, and changes every module. */
 function nextCheckout(folder: string): string {
@@ -72,11 +55,6 @@ function changes(before: readonly string[], after: readonly string[]): string[] 
     ...after.filter((line) => !old.has(line)).map((line) => `+${line}`),
     ...before.filter((line) => !now.has(line)).map((line) => `-${line}`),
   ];
-}
-
-/** Repeats a script until it succeeds, and returns its output. */
-function until(host: DebianHost, script: string): Promise<string> {
-  return eventually(script, () => host.sh(script).catch(() => undefined), DEADLINE_MS);
 }
 
 test('the Debian package', { timeout: 0 }, async (t) => {
@@ -126,7 +104,7 @@ test('the Debian package', { timeout: 0 }, async (t) => {
       until pid=$(${mainPid}) && [ $pid != 0 ] && [ $pid != "$killed" ]; do :; done
       kill -KILL $pid; killed=$pid
     done`);
-    await until(two, `weft status && ${page}`);
+    await two.until(`weft status && ${page}`);
     t.equal(await two.sh('systemctl show --property NRestarts --value weft'), '20\n');
   });
 
@@ -186,7 +164,7 @@ test('the Debian package', { timeout: 0 }, async (t) => {
         await host.sh(command);
         t.not(await host.sh(mainPid), pid);
         t.equal(
-          await until(host, 'weft version --format {{.Server.Version}} 2>/dev/null'),
+          await host.until('weft version --format {{.Server.Version}} 2>/dev/null'),
           `${NEXT_VERSION}\n`,
         );
       }
@@ -217,9 +195,9 @@ test('the Debian package', { timeout: 0 }, async (t) => {
 
   await t.test('the cluster returns with its services after a new installation', async (t) => {
     await onBoth('apt-get install -y /mnt/next/weft_*.deb');
-    t.equal(await until(one, page), await one.sh('cat /etc/debian_version'));
-    await until(one, "weft service ls | grep 'echo .* 2/2'");
-    await until(one, "test $(weft node ls | grep -c ' Ready ') = 2");
+    t.equal(await one.until(page), await one.sh('cat /etc/debian_version'));
+    await one.until("weft service ls | grep 'echo .* 2/2'");
+    await one.until("test $(weft node ls | grep -c ' Ready ') = 2");
   });
 
   await t.test('an upgrade respects "systemctl disable" and policy-rc.d', async (t) => {

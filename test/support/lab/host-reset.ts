@@ -9,7 +9,10 @@ export function taskNamespaces({ netns }: LabHost): string[] {
 }
 
 /** Kills a host's remaining processes, and discards all state of its kernel, as a reboot does. */
-export function resetHost(lab: Lab, { host, runDirectory }: LabAgent): void {
+export function resetHost(
+  lab: Lab,
+  { host, runDirectory }: Pick<LabAgent, 'host' | 'runDirectory'>,
+): void {
   const { netns, address, address6, localAddress = address, gateway } = host;
   const namespaces = taskNamespaces(host);
   for (const pid of [netns, ...namespaces].flatMap((name) => lab.pids(name))) {
