@@ -37,7 +37,8 @@ const ADOPT_TIMEOUT_MS = 2_000;
 /** Time after which a start fails without an engine, so that another node can replace the task. */
 const START_TIMEOUT_MS = 30_000;
 
-export interface DockerRuntimeDeps extends Pick<ContainerCreatorDeps, 'mountsOf' | 'images' | 'logs' | 'volumes'> {
+export interface DockerRuntimeDeps
+  extends Pick<ContainerCreatorDeps, 'mountsOf' | 'images' | 'logs' | 'volumes'> {
   readonly clock: Clock;
   readonly log: Log;
   readonly client: RunClient;

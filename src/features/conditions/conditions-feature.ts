@@ -5,8 +5,9 @@ import {
   conditionWarning,
   type NodeCondition,
 } from '../../protocol/node-conditions.ts';
+import { CONTAINERS } from '../containers/containers-feature.ts';
 import { diskAt, watchDisk } from './disk-watch.ts';
-import { watchEngine } from './engine-conditions.ts';
+import { watchEngine, watchEngineDisk } from './engine-conditions.ts';
 
 /** Reports the faults of this node's disk and engine. The leader judges the clock. */
 export const CONDITIONS: Feature<undefined> = {
@@ -32,6 +33,8 @@ export const CONDITIONS: Feature<undefined> = {
       start() {
         watchDisk(scope, diskAt(node.options.stateDir), reporter('disk'));
         watchEngine(scope, node, reporter('engine'));
+        const docker = node.features.use(CONTAINERS);
+        if (docker !== undefined) watchEngineDisk(scope, docker.disk, reporter('engine-disk'));
       },
       describe: (own) => (found.size === 0 ? own : { ...own, conditions: all() }),
       problems: () => all().map((one) => conditionWarning(node.options.description.hostname, one)),

@@ -1,9 +1,14 @@
+import { abortable } from '../../core/abortable.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { Node } from '../../node/node.ts';
 import type { NodeCondition } from '../../protocol/node-conditions.ts';
+import type { EngineDisk } from '../containers/engine-disk.ts';
 
 /** Time that the engine gets to appear after the agent's start, because a host boots it later. */
 const BOOT_MS = 60_000;
+/** Free space below which a container cannot be expected to start. The cleanup of images begins earlier. */
+const FREE_BYTES_MIN = 4 * 1024 * 1024;
+const DISK_CHECK_MS = 1_000;
 
 const AWAY: NodeCondition = {
   kind: 'engine',
@@ -30,4 +35,21 @@ export function watchEngine(
   });
   scope.defer(watcher.follow({ connected: async () => check(), awayChanged: check, event() {} }));
   check();
+}
+
+export function watchEngineDisk(
+  scope: Scope,
+  disk: Pick<EngineDisk, 'space'>,
+  report: (condition: NodeCondition | undefined) => void,
+): void {
+  const check = async (): Promise<number> => {
+    const space = await abortable(disk.space(), scope.signal);
+    // A file system without a limit reports no size.
+    const isFull =
+      space !== undefined && space.sizeBytes > 0 && space.availableBytes < FREE_BYTES_MIN;
+    const reason = "the Docker engine's disk is full or read-only";
+    report(isFull ? { kind: 'engine-disk', reason } : undefined);
+    return DISK_CHECK_MS;
+  };
+  scope.loop("check the engine's disk", check).wake();
 }

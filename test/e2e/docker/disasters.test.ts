@@ -5,6 +5,7 @@ import { type Test, test } from 'tap';
 import { startEngineHosts, stopEngines } from '../../support/docker/engine-hosts.ts';
 import { POSTGRES_IMAGE } from '../../support/docker/postgres-image.ts';
 import { eventually } from '../../support/lab/cluster.ts';
+import { giveOwnClock } from '../../support/lab/faults.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { changeBootId, Inserter, TIMEOUT_MS } from './database.ts';
 
@@ -137,6 +138,19 @@ test('PostgreSQL keeps every acknowledged row through disasters', {
     writeFileSync(join(home.agent.stateDirectory, 'node.json'), '');
     await home.agent.start();
     await joinHome();
+    await isWhole(t, 1);
+  });
+
+  await disaster('the agent returns after a day', async (t) => {
+    await home.agent.kill();
+    lab.setLink(home.host, false);
+    await shows(/which is down/, 'service ps --no-trunc db');
+    await manager.stop();
+    for (const agent of [manager, home.agent]) giveOwnClock(agent, 25 * 3_600);
+    await manager.start();
+    await shows(/^(?!.*Running)/s, 'service ps --format {{.CurrentState}} db');
+    lab.setLink(home.host, true);
+    await home.agent.start();
     await isWhole(t, 1);
   });
 

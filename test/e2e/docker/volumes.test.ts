@@ -1,5 +1,5 @@
 // Tests that a database keeps its rows on real engines, while a client inserts all the time.
-import { writeFileSync } from 'node:fs';
+import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
 import { DockerEngine } from '../../support/docker/docker-engine.ts';
