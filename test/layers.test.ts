@@ -48,7 +48,7 @@ const FOLDER_ORDER: Readonly<Record<string, string>> = {
   manager: 'spec state trust objects orchestration session events api parts',
   node: 'common files session queries gossip underlay forwarding names host-network tasks',
   features:
-    'multicast addresses containers cni outliers flows proxies http load shutdown diagnostics doctor recorder dashboard',
+    'multicast addresses containers conditions cni outliers flows proxies http load shutdown diagnostics doctor recorder dashboard',
 };
 
 /** Pairs of layers that share types, such as the session protocol, but no code. */

@@ -52,7 +52,7 @@ export interface ServiceEndpoint {
 
 /** Progress of a service's latest update or rollback. */
 export interface UpdateStatus {
-  /** Extension of weft. Sick node that holds the update up, with the reason. */
+  /** Extension of weft. Node that holds the update up, with the reason. */
   readonly WaitsFor?: string;
   readonly State: UpdateState;
   readonly StartedAt: string;

@@ -30,3 +30,8 @@ export function isMounted(mounts: readonly Pick<Mount, 'Target'>[], path: string
 export function imageVolumeWarning(service: string, path: string): string {
   return `the image of service ${service} has VOLUME ${path}, but no mount has that target: each task starts without its predecessor's data there, and a slot's last data is deleted ${IMAGE_VOLUME_DAYS} days after its container; mount a volume at ${path}`;
 }
+
+/** Checks for a mount through which two tasks could write to the same data. */
+export function hasWritableMount(mounts: readonly Mount[] = []): boolean {
+  return mounts.some(({ Source, ReadOnly }) => Source && !ReadOnly);
+}

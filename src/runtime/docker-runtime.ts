@@ -1,6 +1,7 @@
 import { abortable } from '../core/abortable.ts';
 import type { Clock, Log } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
+import { hasWritableMount } from '../core/named-volumes.ts';
 import { Serial } from '../core/serial.ts';
 import { EngineRefusal } from '../io/docker/engine-client.ts';
 import type { EngineWatcher } from '../io/docker/engine-watcher.ts';
@@ -42,7 +43,7 @@ export interface DockerRuntimeDeps
   readonly clock: Clock;
   readonly log: Log;
   readonly client: RunClient;
-  readonly watcher: Pick<EngineWatcher, 'follow'>;
+  readonly watcher: Pick<EngineWatcher, 'follow' | 'isAway'>;
   readonly networks: EngineNetworks;
   readonly files: DockerFiles;
   /** Returns the path of a procfs for the engine's pid namespace, if the engine is reachable. */
@@ -119,24 +120,35 @@ export class DockerRuntime implements TaskRuntime {
   }
 
   async start(assignment: TaskAssignment): Promise<number> {
-    const { id: taskId, name } = assignment;
-    const task = this.#require(taskId);
+    const task = this.#require(assignment.id);
+    try {
+      return await this.#callEngine(() => this.#startContainer(assignment, task));
+    } catch (error) {
+      // A request without an answer may have taken effect. Only the engine can rule a writer out.
+      const isUnanswered = error instanceof RuntimeError && error.cause instanceof EngineError;
+      if (!isUnanswered || !hasWritableMount(assignment.container?.mounts)) throw error;
+      await this.#tasks.availability.call(() => this.#tasks.refresh(task));
+      if (!task.isStarted) throw error;
+      return task.state?.pid ?? 0;
+    }
+  }
+
+  async #startContainer(assignment: TaskAssignment, task: DockerTask): Promise<number> {
+    const { name } = assignment;
     const { client } = this.#deps;
-    return await this.#callEngine(async () => {
-      const container = await client.inspect(task.containerId ?? name);
-      if (container?.status === 'created') {
-        await this.#deps.volumes.recordStart(assignment, container);
-        await client.start(container.id).catch((error: unknown) => {
-          if (!(error instanceof EngineRefusal)) throw error;
-          throw refused(`starting container failed: ${error.message}`, error);
-        });
-      }
-      const started = container && (await client.inspect(container.id));
-      if (started === undefined) throw refused(`No such container: ${name}`);
-      task.assumeStarted();
-      task.observe(started);
-      return started.pid;
-    });
+    const container = await client.inspect(task.containerId ?? name);
+    if (container?.status === 'created') {
+      await this.#deps.volumes.recordStart(assignment, container);
+      await client.start(container.id).catch((error: unknown) => {
+        if (!(error instanceof EngineRefusal)) throw error;
+        throw refused(`starting container failed: ${error.message}`, error);
+      });
+    }
+    const started = container && (await client.inspect(container.id));
+    if (started === undefined) throw refused(`No such container: ${name}`);
+    task.assumeStarted();
+    task.observe(started);
+    return started.pid;
   }
 
   watchHealth({ id: taskId }: TaskAssignment): TaskHealth | undefined {
@@ -287,16 +299,24 @@ export class DockerRuntime implements TaskRuntime {
    */
   async #callEngine<Result>(calls: () => Promise<Result>, signal?: AbortSignal): Promise<Result> {
     const options = signal === undefined ? {} : { signal };
+    const { availability } = this.#tasks;
+    const { outages } = availability;
     try {
-      return await this.#tasks.availability.call(calls, {
+      return await availability.call(calls, {
         timeoutMs: START_TIMEOUT_MS,
         ...options,
       });
     } catch (error) {
       if (error instanceof EngineRefusal) throw refused(error.message, error);
       if (!(error instanceof EngineError)) throw error;
+      // A call also hangs on a sound engine, for example for a spec with an unreachable NFS server.
+      const wasAway =
+        this.#deps.watcher.isAway || !availability.isAvailable || availability.outages > outages;
       const reason = `the Docker engine is unreachable: ${error.message}`;
-      throw new RuntimeError({ code: 'NODE_FAULT', reason }, { cause: error });
+      throw new RuntimeError(
+        { code: wasAway ? 'NODE_FAULT' : 'START_FAILED', reason },
+        { cause: error },
+      );
     }
   }
 

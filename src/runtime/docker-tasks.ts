@@ -158,16 +158,21 @@ export class DockerTasks {
 
   /** Never rejects. The next connection to the engine tries again. */
   async #removeStray({ id, labels }: ListedRun): Promise<void> {
-    const { client, log } = this.#deps;
+    const { volumes, log } = this.#deps;
     const fields = { taskId: labels[TASK_LABEL], container: id };
     log.warn(fields, 'removing the container of an unknown task');
     try {
-      const state = await client.inspect(id);
-      if (state !== undefined) await client.stop(id, state.stopTimeoutS);
-      await this.#deps.volumes.removeContainer(id);
+      await this.#stop(id);
+      await volumes.removeContainer(id);
     } catch (error) {
       log.warn({ ...fields, error: String(error) }, 'cannot remove a container');
     }
+  }
+
+  async #stop(id: string): Promise<void> {
+    const { client } = this.#deps;
+    const state = await client.inspect(id);
+    if (state?.pid) await client.stop(id, state.stopTimeoutS);
   }
 
   #noteExit(): void {
@@ -184,7 +189,12 @@ export class DockerTasks {
     if (action === 'destroy') task.gone();
     else if (action === 'die') await this.#died(task, id, Number(attributes.exitCode));
     else if (action === 'kill') task.signaled(Number(attributes.signal));
-    else if (/^(?:start|pause|unpause|health_status)/.test(action) && !task.hasEnded) {
+    else if (action === 'start' && task.hasEnded) {
+      // After `docker start`, the container would write beside its successor.
+      this.#stop(id).catch((error: unknown) =>
+        this.#deps.log.warn({ container: id, error: String(error) }, 'cannot stop a container'),
+      );
+    } else if (/^(?:start|pause|unpause|health_status)/.test(action) && !task.hasEnded) {
       await this.refresh(task);
     }
   }

@@ -15,6 +15,7 @@ export interface WaitOptions {
 export class EngineAvailability {
   #isAvailable = false;
   #isClosed = false;
+  #outages = 0;
   /**
    * Callbacks that wait for the Docker Engine to become reachable or unreachable. The list is
    * BOUNDED by the number of tasks on this node. Every change of reachability empties the list.
@@ -26,7 +27,12 @@ export class EngineAvailability {
     return this.#isAvailable;
   }
 
+  get outages(): number {
+    return this.#outages;
+  }
+
   set(isAvailable: boolean): void {
+    if (!isAvailable) this.#outages += 1;
     this.#isAvailable = isAvailable;
     this.#wake();
   }

@@ -96,7 +96,7 @@ export class TaskExecutor {
   /** Begins to drain and stop all tasks, and leaves new ones to the next agent. */
   halt(): void {
     this.#isHalted = true;
-    for (const worker of this.#workers.values()) worker.desire('shutdown');
+    for (const worker of this.#workers.values()) worker.halt();
   }
 
   /** Stops and removes all tasks, for example when the node leaves its cluster. */

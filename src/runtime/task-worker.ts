@@ -64,6 +64,7 @@ export class TaskWorker {
   #record: TaskRecord;
   #isClosed = false;
   #isRemoved = false;
+  #isHalted = false;
   #wake: () => void = () => {};
   readonly #saves = new Serial();
   /** Undefined until the task has started. */
@@ -111,6 +112,12 @@ export class TaskWorker {
     this.#cancellation.abort();
     void this.#save();
     this.#wake();
+  }
+
+  /** Stops the task for the host's shutdown, although the leader may want it to run. */
+  halt(): void {
+    this.#isHalted ||= this.desiredState === 'running';
+    this.desire('shutdown');
   }
 
   /** Starts a further command in the task. Returns undefined unless its process runs. */
@@ -309,7 +316,7 @@ export class TaskWorker {
     await this.#become({
       state: 'shutdown',
       ...(exitCode === undefined ? {} : { exitCode }),
-      ...(stoppedBy && { isNodeFault: true }),
+      ...((stoppedBy || this.#isHalted) && { isNodeFault: true }),
     });
   }
 

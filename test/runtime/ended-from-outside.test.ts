@@ -152,6 +152,20 @@ test('containers of an earlier identity get their grace period, and foreign ones
   t.match(await node.until(second), { state: 'shutdown', error: undefined });
 });
 
+test('a container that somebody starts again makes way for its successor', async (t) => {
+  const world = await dockerWorld(t);
+  const node = await startNode(t, world);
+  const [old, next] = [taskOf('db.1', DATA), taskOf('db.1', DATA)];
+  await node.run(old);
+  const container = world.docker.named(old.name);
+  world.docker.end(container, 0);
+  await node.until(old);
+  await world.client.start(container.id);
+  await node.run(old, next);
+  t.match(await node.until(next, 'running'), { state: 'running' });
+  t.equal(container.status, 'exited');
+});
+
 test('a task that the leader has taken back never starts', async (t) => {
   const world = await dockerWorld(t);
   const node = await startNode(t, world, () => true);

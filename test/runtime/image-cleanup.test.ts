@@ -36,6 +36,7 @@ async function start(t: Test, ...digits: number[]) {
       pulled: agent.pulled,
       space: async () => ({
         sizeBytes: 100,
+        freeBytes: 100,
         availableBytes: freePercent + 3 * (count - store.size),
       }),
       assignments: () => needing(),

@@ -234,6 +234,7 @@ test('a halt drains and stops the tasks, and starts no further one', async (t) =
   await until('shutdown');
   t.same(node.calls, ['prepare', 'attach task', 'start', 'drain', 'stop', 'detach', 'release']);
   t.equal(executor.statuses().length, 1);
+  t.match(executor.statuses(), [{ isNodeFault: true }]);
 });
 
 test('a task’s exit is reported with its reason, after its network interfaces are removed', async (t) => {

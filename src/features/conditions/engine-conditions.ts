@@ -45,8 +45,7 @@ export function watchEngineDisk(
   const check = async (): Promise<number> => {
     const space = await abortable(disk.space(), scope.signal);
     // A file system without a limit reports no size.
-    const isFull =
-      space !== undefined && space.sizeBytes > 0 && space.availableBytes < FREE_BYTES_MIN;
+    const isFull = space !== undefined && space.sizeBytes > 0 && space.freeBytes < FREE_BYTES_MIN;
     const reason = "the Docker engine's disk is full or read-only";
     report(isFull ? { kind: 'engine-disk', reason } : undefined);
     return DISK_CHECK_MS;

@@ -24,6 +24,8 @@ export interface DiskSpace {
   readonly sizeBytes: number;
   /** 0 on a read-only file system. */
   readonly availableBytes: number;
+  /** The same, including the reserve that only root may use. */
+  readonly freeBytes: number;
 }
 
 /** Measures the file system of a directory. Returns undefined if the directory does not exist. */
@@ -34,6 +36,7 @@ export async function spaceOf(path: string): Promise<DiskSpace | undefined> {
     () => true,
     () => false,
   );
-  const { bsize, blocks, bavail } = facts;
-  return { sizeBytes: blocks * bsize, availableBytes: isWritable ? bavail * bsize : 0 };
+  const { bsize, blocks, bavail, bfree } = facts;
+  const usable = (count: number): number => (isWritable ? count * bsize : 0);
+  return { sizeBytes: blocks * bsize, availableBytes: usable(bavail), freeBytes: usable(bfree) };
 }

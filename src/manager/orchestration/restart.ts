@@ -45,8 +45,9 @@ export function decideRestart(
 ): RestartDecision {
   const delayMs = policy.Delay === undefined ? RESTART_DELAY_MS : millisecondsOf(policy.Delay);
   if (reason === 'interrupted' || reason === 'stuck' || reason === 'shutdown') {
+    const isFailure = reason === 'interrupted' && task.status.state !== 'shutdown';
     // In this pause, a node whose engine is shutting down reports its condition.
-    const pauseMs = reason === 'interrupted' ? Math.min(delayMs, RESTART_DELAY_MS) : 0;
+    const pauseMs = isFailure ? Math.min(delayMs, RESTART_DELAY_MS) : 0;
     return { kind: 'restart', startAtMs: nowMs + pauseMs, restartsAtMs: task.restartsAtMs };
   }
   const condition = policy.Condition || 'any';

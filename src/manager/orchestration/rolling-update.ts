@@ -10,8 +10,8 @@ import { holdsSlot, isOutdated, type Slot, slotsOf } from './slots.ts';
 import { newUpdate } from './update-failures.ts';
 import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.ts';
 
-/** Interval in which a waiting update looks for room that other services have freed. */
-const OBSTACLE_CHECK_MS = 10_000;
+/** Interval in which a waiting update checks what its records do not show, such as freed room. */
+const OBSTACLE_CHECK_MS = 2_000;
 
 /**
  * Advances a rolling update or rollback (swarmkit `orchestrator/update/updater.go`). Replaces

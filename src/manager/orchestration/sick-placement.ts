@@ -34,8 +34,8 @@ export function isStuck({ pass }: Planning, task: TaskRecord, node: NodeRecord):
 }
 
 /**
- * Names the sick node for which an update must leave a running task alone: its own node cannot stop
- * it, or only a sick node could take its successor.
+ * Names the node for which an update must leave a running task alone: its own node cannot stop
+ * it, or its successor could not be placed.
  */
 export function obstacleToUpdate(
   plan: Planning,
@@ -48,7 +48,11 @@ export function obstacleToUpdate(
   if (hang !== undefined) return `${own.description.hostname}, where ${hang.reason}`;
   const { TaskTemplate: spec, Labels: serviceLabels = {} } = service.spec;
   const successor = { ...task, spec, serviceLabels, hostPorts: hostPortsOf(service) };
-  const stays = isNodeBound(task) || boundMountsOf(service).length > 0;
+  const hasVolumes = boundMountsOf(service).length > 0;
+  const silent = plan.pass.unreported.find(({ id }) => !isNodeBound(task) || id === own.id);
+  if (hasVolumes && silent)
+    return `${silent.description.hostname}, which has not reported its volumes`;
+  const stays = isNodeBound(task) || hasVolumes;
   const nodes = (stays ? [own] : [...plan.nodes.values()]).filter(
     (node) => node.availability === 'active' && meetsPlacement(node, spec.Placement),
   );

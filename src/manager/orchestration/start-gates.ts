@@ -1,6 +1,7 @@
+import { hasWritableMount } from '../../core/named-volumes.ts';
 import { POLICIES, proxyDelayBoundMs, readPolicy } from '../../core/options/service-policies.ts';
 import { isPresent } from '../objects/node-absence.ts';
-import { stopGraceMsOf } from '../session/task-assignment.ts';
+import { drainAndStopMsOf } from '../objects/task-stops.ts';
 import { taskName } from '../state/lookup.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -47,8 +48,7 @@ function awaitsPredecessor(
     pass.wakeAt(dueAtMs);
     return true;
   }
-  const { Mounts = [] } = old.spec.ContainerSpec;
-  if (!Mounts.some(({ Source, ReadOnly }) => Source && !ReadOnly)) return false;
+  if (!hasWritableMount(old.spec.ContainerSpec.Mounts)) return false;
   const err = `waiting for ${taskName(old)} to stop`;
   if (task.status.state === 'assigned' && task.status.err !== err) {
     draft.save('tasks', withStatus(task, { ...task.status, err }, pass.nowMs));
@@ -56,9 +56,8 @@ function awaitsPredecessor(
   return true;
 }
 
-/** Connections get half of the grace period before the stop signal, and the program all of it. */
 function stopMsOf(draft: Draft, { serviceId, spec }: TaskRecord): number {
-  return proxyWaitMs(draft, serviceId) + 1.5 * stopGraceMsOf(spec.ContainerSpec);
+  return proxyWaitMs(draft, serviceId) + drainAndStopMsOf(spec.ContainerSpec);
 }
 
 /** Returns the time for which a stopping task may serve proxies. A service's last task does not. */

@@ -1,5 +1,6 @@
 import { replicasOf } from '../../core/service-spec.ts';
 import { isShuttingDown } from '../objects/node-shutdown.ts';
+import { conditionsAgainst } from '../objects/sick-nodes.ts';
 import {
   boundMountsOf,
   claimOf,
@@ -46,7 +47,7 @@ export function chooseByVolumes(
   const nodes = fitting.filter(hasAll(homes));
   if (nodes.length > 0) return { nodes };
   const reason = homes.map((home) => describe(view, task, home, all)).join('; ');
-  if (task.isOneOff || awaitsBoot(view, task, homes) || waitsForVolumes(view.get(CLUSTER_KEY))) {
+  if (task.isOneOff || awaitsReturn(view, task, homes) || waitsForVolumes(view.get(CLUSTER_KEY))) {
     return { err: `no suitable node (${reason}); ${releaseAdvice(homes)}` };
   }
   // Services that share a volume move to the same node.
@@ -74,9 +75,15 @@ export function stoppingWriterOf(
     .find((other) => volumesOf(other).some(({ name }) => names.includes(name)));
 }
 
-/** Checks whether a shutdown keeps a task from its volumes. Nobody has chosen to leave them. */
-function awaitsBoot(view: StateView, task: TaskRecord, homes: readonly Home[]): boolean {
-  const isAway = ({ nodeId }: VolumeCopy): boolean => isShuttingDown(view.find('nodes', nodeId));
+/** Checks whether a shutdown or a condition keeps a task from its volumes. Nobody has chosen to leave them. */
+function awaitsReturn(view: StateView, task: TaskRecord, homes: readonly Home[]): boolean {
+  const isAway = ({ nodeId }: VolumeCopy): boolean => {
+    const node = view.find('nodes', nodeId);
+    return (
+      isShuttingDown(node) ||
+      (node?.availability === 'active' && conditionsAgainst(node, task).length > 0)
+    );
+  };
   return task.followsShutdown === true || homes.some(({ copies }) => copies.some(isAway));
 }
 

@@ -122,7 +122,11 @@ function described(node: NodeRecord, report: StatusReport): NodeRecord {
 function descriptionOf(node: NodeRecord, report: StatusReport): NodeRecord['description'] {
   const { hostSubnets = node.description.hostSubnets, ...rest } =
     report.description ?? node.description;
-  const isEngineAway = rest.conditions?.some(({ kind }) => kind === 'engine');
+  const isEngineAway =
+    rest.engine === undefined &&
+    [rest, node.description].some(
+      ({ engine, conditions }) => engine ?? conditions?.some(({ kind }) => kind === 'engine'),
+    );
   const kept = isEngineAway && { labels: { ...node.description.labels, ...rest.labels } };
   return { ...rest, ...kept, ...(hostSubnets && { hostSubnets }) };
 }

@@ -12,6 +12,7 @@ import type {
   ResolverAssignment,
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
+import { stopGraceMsOf } from '../objects/task-stops.ts';
 import { isArriving } from '../orchestration/task-moves.ts';
 import { parseSignal } from '../spec/signals.ts';
 import { filesOf } from '../spec/task-files.ts';
@@ -19,9 +20,8 @@ import { taskName } from '../state/lookup.ts';
 import type { TaskPortRecord, TaskRecord } from '../state/records.ts';
 import { hostAssignment, resourceVariables } from './host-assignment.ts';
 
-/** Docker's default stop signal and stop grace period. */
+/** Docker's default stop signal. */
 const STOP_SIGNAL = 'SIGTERM';
-const STOP_GRACE_MS = 10_000;
 
 /** Default settings of a health check (moby `daemon/health.go`). */
 const HEALTH_DEFAULTS = {
@@ -197,8 +197,4 @@ function limitsOf({ Resources }: TaskSpec): LimitsAssignment | undefined {
     ...(MemoryBytes === 0 ? {} : { memoryBytes: MemoryBytes }),
     ...(Pids <= 0 ? {} : { pids: Pids }),
   };
-}
-
-export function stopGraceMsOf({ StopGracePeriod }: ContainerSpec): number {
-  return StopGracePeriod === undefined ? STOP_GRACE_MS : millisecondsOf(StopGracePeriod);
 }

@@ -344,7 +344,7 @@ export interface UpdateRecord {
   readonly failures: number;
   /** Time at which the last task was replaced, and the final monitor period began. */
   readonly watchedFromMs?: number;
-  /** Sick node for which the update waits, with the reason. */
+  /** Node for which the update waits, with the reason. */
   readonly waitsFor?: string;
   /** Present while the update runs only its canary tasks. */
   readonly canary?: CanaryRecord;

@@ -91,8 +91,8 @@ test('PostgreSQL keeps every acknowledged row through disasters', {
   });
 
   await disaster('the host reboots without a drain', async (t) => {
-    await home.agent.stop();
     await home.engine.stopDaemon();
+    await home.agent.stop();
     changeBootId(home.agent);
     await home.agent.start();
     await home.engine.startDaemon();
@@ -134,6 +134,7 @@ test('PostgreSQL keeps every acknowledged row through disasters', {
   });
 
   await disaster('the host loses its identity, and joins again', async (t) => {
+    await weft('update --silence-grace 5s'); // The host answers for its earlier node.
     await home.agent.kill();
     writeFileSync(join(home.agent.stateDirectory, 'node.json'), '');
     await home.agent.start();

@@ -91,7 +91,13 @@ async function checkImages(t: Test, lab: Lab, { host, agent, engine }: EngineHos
   ]);
   const { stdout } = await curl('127.0.0.1:9400/metrics');
   t.match(stdout, `weft_directory_size_bytes{directory="engine"} ${DISK_BYTES}\n`);
-  rmSync(`${disk}/filler`);
+  execFileSync('fallocate', [
+    '-l',
+    String(statfsSync(disk).bavail * bsize - 2 ** 20),
+    `${disk}/rest`,
+  ]);
+  t.ok(await agent.shows(/Ready, sick: engine-disk/, 'node', 'ls'), 'a full disk is a condition');
+  for (const name of ['filler', 'rest']) rmSync(`${disk}/${name}`);
 }
 
 async function checkLogs(t: Test, { agent, engine }: EngineHost) {

@@ -125,6 +125,18 @@ test('a sick node says so, keeps its tasks, and gets no new ones', async (t) => 
   t.same(places(), ['a running', 'a running', 'b running', 'b running']);
 });
 
+test('no condition moves a task away from its volume, also in an upgraded cluster', async (t) => {
+  const { a, pass, weft, create, live, places, sicken } = await start(t);
+  await weft('update --local-volumes move');
+  await create('--mount source=data,target=/data');
+  await sicken(a, FULL);
+  await a.reportState(live()[0]!.id, 'failed');
+  await pass(10);
+  t.same(places(), ['- pending']);
+  await sicken(a);
+  t.same(places(), ['a running']);
+});
+
 test('a node with a wrong clock gets only the tasks that fit nowhere else', async (t) => {
   for (const [flags, place] of [
     ['', 'b'],

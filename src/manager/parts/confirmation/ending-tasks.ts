@@ -3,8 +3,8 @@ import type { EndingTask } from '../../../protocol/messages/confirmation-message
 import { hasCanary } from '../../objects/canary-updates.ts';
 import { availabilityOf } from '../../objects/node-shutdown.ts';
 import { conditionsAgainst } from '../../objects/sick-nodes.ts';
+import { drainAndStopMsOf } from '../../objects/task-stops.ts';
 import { isOutdated } from '../../orchestration/slots.ts';
-import { stopGraceMsOf } from '../../session/task-assignment.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import type { TaskRecord } from '../../state/records.ts';
 import { isLive, occupiesNode, slotKeyOf, stateOrder } from '../../state/task-states.ts';
@@ -39,9 +39,8 @@ function isEnding(view: StateView, task: TaskRecord): boolean {
   return (state === 'updating' || state === 'rollback_started') && isOutdated(task, node, service);
 }
 
-/** Connections get half of the grace period before the stop signal, and the program all of it. */
 function stopMsOf(view: StateView, { serviceId, spec }: TaskRecord): number {
   const labels = view.find('services', serviceId)?.spec.Labels;
   const proxyMs = proxyDelayBoundMs(readPolicy(POLICIES.proxyDelayMs, labels));
-  return Math.ceil(proxyMs + 1.5 * stopGraceMsOf(spec.ContainerSpec));
+  return Math.ceil(proxyMs + drainAndStopMsOf(spec.ContainerSpec));
 }
