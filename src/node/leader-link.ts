@@ -91,7 +91,7 @@ export class LeaderLink {
 
   /** Addresses of the managers, with the connected manager first. */
   get likelyManagers(): readonly string[] {
-    const likely = this.#locate((this.#deps.known.current ?? this.#options.identity).managers);
+    const likely = this.#locate(this.#deps.known.current?.managers ?? this.#firstManagers());
     return [...new Set(this.#manager === undefined ? likely : [this.#manager, ...likely])];
   }
 
@@ -214,17 +214,26 @@ export class LeaderLink {
     }
   }
 
+  /** Returns the managers of the join. They may be long gone, so a manager also tries itself. */
+  #firstManagers(): readonly string[] {
+    const { role, managers, listenAddress } = this.#options.identity;
+    if (role !== 'manager' || !this.#deps.known.isLost) return managers;
+    const { port } = splitHostPort(listenAddress, MANAGER_PORT);
+    return [formatHostPort(this.#ownAddress(), port), ...managers];
+  }
+
+  #ownAddress(): string {
+    const own = sourceAddressOf(this.#options.identity);
+    if (!this.#isAddressMissing) return own;
+    return own.includes(':') ? '::1' : '127.0.0.1';
+  }
+
   /** Adds the addresses at which gossip now sees the given managers. */
   #locate(managers: readonly string[]): readonly string[] {
-    const { identity } = this.#options;
-    const own = sourceAddressOf(identity);
-    const loopback = own.includes(':') ? '::1' : '127.0.0.1';
+    const { nodeId } = this.#options.identity;
     return locateManagers(managers, {
       nodes: this.#deps.known.current?.nodes ?? [],
-      addressOf: (id) => {
-        if (id === identity.nodeId) return this.#isAddressMissing ? loopback : own;
-        return this.#deps.peers.addressOf(id);
-      },
+      addressOf: (id) => (id === nodeId ? this.#ownAddress() : this.#deps.peers.addressOf(id)),
     });
   }
 }

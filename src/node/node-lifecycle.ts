@@ -152,7 +152,8 @@ export class NodeLifecycle {
    * end its tasks or expose them. It then leaves the host as it is, until the leader answers.
    */
   async #begin(): Promise<void> {
-    const { scope, gossip, transport, tasks, leader, known, view, claim } = this.node;
+    const { scope, gossip, transport, tasks, leader, known, view, claim, features } = this.node;
+    for (const one of features.all) await one.open?.();
     await gossip.loadSaved();
     await transport.site.loadSaved();
     await tasks.loadSaved();

@@ -6,7 +6,7 @@ import { eventually } from '../support/lab/cluster.ts';
 import { localNodes } from '../support/sim/local-nodes.ts';
 
 const PHASES = [
-  ...['loadSaved', 'restore', 'forwarding', 'start', 'define', 'defined', 'published'],
+  ...['open', 'loadSaved', 'restore', 'forwarding', 'start', 'define', 'defined', 'published'],
   ...['handOver', 'leave'],
 ];
 
@@ -28,14 +28,14 @@ test('features follow the start, assignments, a restart and the leave in order',
   const [host] = await localNodes(t, 1, {}, [spy('a', calls), spy('b', calls)]);
   t.strictSame(
     calls.splice(0),
-    both('loadSaved', 'restore', 'forwarding', 'start', 'define', 'defined', 'published'),
+    both('open', 'loadSaved', 'restore', 'forwarding', 'start', 'define', 'defined', 'published'),
   );
   await host!.lifecycle.close();
   t.strictSame(calls.splice(0), [...both('handOver'), 'b close', 'a close']);
   await host!.start();
   t.strictSame(
     calls.splice(0),
-    both('define', 'defined', 'loadSaved', 'restore', 'forwarding', 'published', 'start'),
+    both('open', 'define', 'defined', 'loadSaved', 'restore', 'forwarding', 'published', 'start'),
   );
   await host!.lifecycle.leave();
   t.strictSame(calls.splice(0), [...both('handOver'), 'b leave', 'a leave', 'b close', 'a close']);
@@ -122,13 +122,17 @@ test('a node with damaged assignments restores nothing until the leader answers'
   };
   for (const damaged of ['assignments.json', undefined]) {
     await restart(damaged);
-    t.strictSame([calls, host!.node.dataPlane.isServing], [[], false]);
+    t.strictSame([calls, host!.node.dataPlane.isServing], [['a open'], false]);
     t.match(host!.node.problems, [/lost its saved assignments/]);
   }
+  t.strictSame(host!.node.leader.likelyManagers, []);
+  host!.role = 'manager';
+  await restart();
+  t.strictSame(host!.node.leader.likelyManagers, [`${host!.address}:2377`]);
   await host!.assign(assignments);
   await host!.assign({ ...assignments, rulesRevision: 7 });
   await eventually('applied', async () => host!.node.revision.report().revision === 7 || undefined);
-  t.strictSame(calls.slice(0, 4), ['a define', 'a defined', 'a loadSaved', 'a restore']);
+  t.strictSame(calls.slice(1, 5), ['a define', 'a defined', 'a loadSaved', 'a restore']);
   t.strictSame(host!.node.problems, []);
 
   await restart('gossip-keys.json');

@@ -10,6 +10,7 @@ export const CONTAINERS: Feature<DockerIntegration | undefined> = {
     const docker = new DockerIntegration(node, engine, scope);
     return {
       api: docker,
+      open: () => docker.open(),
       loadSaved: () => docker.loadSaved(),
       restore: () => docker.restore(),
       start: () => docker.start(),

@@ -77,11 +77,13 @@ export class DockerIntegration {
     return this.#devices.describe(this.#facts.describe(node));
   }
 
+  async open(): Promise<void> {
+    await Promise.all([this.volumes.loadSaved(), this.disk.loadSaved()]);
+  }
+
   /** @throws {Error} if a file of the network driver is damaged */
   async loadSaved(): Promise<void> {
-    await this.volumes.loadSaved();
     await this.#toolSocket.prepare();
-    await this.disk.loadSaved();
     const networks = await ContainerNetworks.loadSaved(this.#node, this.#engine);
     this.#networks = this.#scope.own(networks);
     this.#discovery = this.#scope.own(new ContainerDiscovery(this.#node, this.#engine, networks));

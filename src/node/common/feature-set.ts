@@ -25,6 +25,8 @@ export interface LabelledContainers {
 
 /** Calls of a node into a feature. `NodeLifecycle` shows their order. */
 export interface Hooks {
+  /** Reads the files that need no assignments. Precedes the first report, also if those are lost. */
+  open?(): Promise<void>;
   /** Reads the previous agent's files. The saved assignments are defined. */
   loadSaved?(): void | Promise<void>;
   /** Reopens endpoints while packets still queue in the kernel. All features restore at once. */

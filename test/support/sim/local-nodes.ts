@@ -72,6 +72,7 @@ export class LocalHost {
   readonly errors: string[] = [];
   readonly #features: readonly Feature[];
   readonly #fds: number[] = [];
+  role: 'worker' | 'manager' = 'worker';
   gossipPort = 0;
   dataPathPort = 0;
   lifecycle!: NodeLifecycle;
@@ -127,7 +128,7 @@ export class LocalHost {
       },
       {
         identity: {
-          ...{ clusterId: 'cluster1', nodeId, role: 'worker', advertiseAddress },
+          ...{ clusterId: 'cluster1', nodeId, role: this.role, advertiseAddress },
           ...{ gossipPort, dataPathPort, listenAddress: '0.0.0.0:2377', managers: [] },
           generation: Date.now(),
         },
