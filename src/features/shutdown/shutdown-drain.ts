@@ -20,6 +20,8 @@ export interface ShutdownDrainDeps {
   /** Sends the node's description to the leader. */
   readonly announce: () => void;
   readonly progress: (signal: AbortSignal) => Promise<DrainProgress>;
+  /** Checks that the node has adopted its tasks. With lost assignments, that needs a leader. */
+  readonly hasAdopted: () => boolean;
   /** Begins to stop all tasks. */
   readonly halt: () => void;
   /** Lists this node's tasks that have not ended. */
@@ -34,26 +36,36 @@ export interface ShutdownDrainDeps {
 export class ShutdownDrain {
   readonly #deps: ShutdownDrainDeps;
   #report: Promise<ShutdownReport> | undefined;
+  #hasBegun = false;
 
   constructor(deps: ShutdownDrainDeps) {
     this.#deps = deps;
   }
 
   get hasBegun(): boolean {
-    return this.#report !== undefined;
+    return this.#hasBegun;
   }
 
-  /** Drains the node. Further calls share the first one's result. */
+  /** Drains the node. Further calls share the first one's result, unless it has failed. */
   run(): Promise<ShutdownReport> {
-    this.#report ??= this.#drain();
+    this.#hasBegun = true;
+    this.#report ??= this.#drain().catch((error: unknown) => {
+      this.#report = undefined;
+      throw error;
+    });
     return this.#report;
   }
 
   async #drain(): Promise<ShutdownReport> {
-    const { scope, announce, tasks, handOver } = this.#deps;
+    const { scope, announce, hasAdopted, tasks, handOver } = this.#deps;
     scope.log.info({}, 'draining the node for a shutdown');
     announce();
     const leaderError = await this.#awaitLeader(MOVE_TIMEOUT_MS, ({ hasTasks }) => !hasTasks);
+    if (leaderError !== undefined && !hasAdopted()) {
+      throw new Error(
+        `Cannot stop this node's tasks: it has lost its saved assignments, and needs a leader (${leaderError})`,
+      );
+    }
     await this.#stopTasks();
     // A `stop-first` successor is sent only now, and this host may have the only manager.
     if (leaderError === undefined)

@@ -8,10 +8,12 @@ const DRAINED =
 export const SHUTDOWN: Feature<ShutdownDrain> = {
   name: 'shutdown',
   create({ features, known, leader, tasks: { executor } }, scope) {
+    let hasStarted = false;
     const drain = new ShutdownDrain({
       scope,
       announce: () => leader.session.descriptionChanged(),
       progress: (signal) => leader.requests.drainProgress(signal),
+      hasAdopted: () => hasStarted,
       halt: () => executor.halt(),
       tasks: () =>
         executor
@@ -22,6 +24,9 @@ export const SHUTDOWN: Feature<ShutdownDrain> = {
     });
     return {
       api: drain,
+      start: () => {
+        hasStarted = true;
+      },
       describe: (node) => (drain.hasBegun ? { ...node, isShuttingDown: true } : node),
       problems: () => (drain.hasBegun ? [DRAINED] : []),
     };

@@ -22,6 +22,7 @@ async function drain(
     scope: new Scope({ clock, schedule: clock.schedule, log: SILENT_LOG }),
     announce: () => {},
     progress: (signal) => progress(second(), signal),
+    hasAdopted: () => true,
     halt: () => {
       steps.halt = second();
     },
@@ -66,4 +67,22 @@ test('a task that never stops is named after a bounded time', async (t) => {
     handOver: 350,
     runningTasks: ['db.1'],
   });
+});
+
+test('a drain fails while the tasks are not adopted, and can be repeated', async (t) => {
+  const clock = new FakeTime();
+  let hasAdopted = false;
+  const running = new ShutdownDrain({
+    scope: new Scope({ clock, schedule: clock.schedule, log: SILENT_LOG }),
+    announce: () => {},
+    progress: () => Promise.reject(new Error('no leader')),
+    hasAdopted: () => hasAdopted,
+    halt: () => {},
+    tasks: () => [],
+    handOver: async () => {},
+  });
+  const run = () => Promise.all([running.run().catch(String), clock.advance(21_000)]);
+  t.match((await run())[0], /lost its saved assignments/);
+  hasAdopted = true;
+  t.same((await run())[0], { runningTasks: [], leaderError: 'no leader' });
 });
