@@ -178,6 +178,7 @@ export class HostAgent {
 
   /** Tasks keep running, and their flows stay for the next agent. */
   async stop(): Promise<void> {
+    this.#watcher.prepareExit();
     await this.#scope.close();
   }
 

@@ -1,5 +1,6 @@
 import type Docker from 'dockerode';
 import * as z from 'zod';
+import { abortable } from '../../core/abortable.ts';
 import { EngineError } from '../engine.ts';
 import {
   callEngine,
@@ -186,7 +187,8 @@ export class EngineClient {
       since: Number((sinceMs / 1_000).toFixed(3)),
     };
     this.#negotiated = undefined; // Renegotiate: an upgraded engine may have another API version.
-    const call = { apiVersion: await this.apiVersion(), timeoutMs: RESPONSE_TIMEOUT_MS, signal };
+    const apiVersion = await abortable(this.apiVersion(), signal);
+    const call = { apiVersion, timeoutMs: RESPONSE_TIMEOUT_MS, signal };
     const stream = await callEngine(this.#engine, call, (docker) => docker.getEvents(query));
     connected();
     for await (const line of readLines(stream, EVENT_CHARS_MAX, 'an event')) {

@@ -34,6 +34,8 @@ export interface EngineWatcherDeps {
 const RETRY: Backoff = [50, 2_000];
 /** Maximum events per listener. An overflow drops them, and the listener reloads its state. */
 const QUEUE_MAX = 10_000;
+/** Age of a callback at which an agent that exits stops waiting for it. */
+const CALLBACK_GRACE_MS = 1_000;
 
 /** Times of the pings that find a hung engine, whose event stream stays open. */
 export interface PingTimes {
@@ -54,6 +56,7 @@ export class EngineWatcher {
   readonly #pings: PingTimes;
   #isConnected = false;
   #isAway = false;
+  #isExiting = false;
 
   constructor(deps: EngineWatcherDeps, pings: PingTimes = PINGS) {
     this.#pings = pings;
@@ -77,7 +80,7 @@ export class EngineWatcher {
    */
   follow(listener: EngineListener): () => Promise<void> {
     const scope = this.#scope.child();
-    const follower = new Follower(listener, scope);
+    const follower = new Follower(listener, scope, () => this.#isExiting);
     this.#followers.add(follower);
     if (this.#isConnected) follower.connected();
     return async () => {
@@ -91,6 +94,14 @@ export class EngineWatcher {
     if (this.#deps.client.socketPath === undefined) return;
     const running = this.#run();
     this.#scope.defer(() => running);
+  }
+
+  /**
+   * Bounds all later waits for callbacks. A callback may wait for an engine that hangs, or that
+   * itself waits for the agent's closed network driver. The next agent reloads the engine's state.
+   */
+  prepareExit(): void {
+    this.#isExiting = true;
   }
 
   /** Stops watching the engine. Resolves after the last listener callback has finished. */
@@ -168,11 +179,12 @@ class Follower {
   #mustReload = false;
   #isWorking = false;
   #work: Promise<void> = Promise.resolve();
+  #calledAtMs = 0;
 
-  constructor(listener: EngineListener, scope: Scope) {
+  constructor(listener: EngineListener, scope: Scope, isExiting: () => boolean) {
     this.#listener = listener;
     this.#scope = scope;
-    scope.defer(() => this.#work);
+    scope.defer(() => (isExiting() ? this.#awaitBriefly() : this.#work));
   }
 
   connected(): void {
@@ -197,6 +209,13 @@ class Follower {
       this.#events.push(event);
       this.#wake();
     }
+  }
+
+  async #awaitBriefly(): Promise<void> {
+    const { promise: overdue, resolve } = Promise.withResolvers<void>();
+    const cancel = this.#scope.schedule(this.#calledAtMs + CALLBACK_GRACE_MS, resolve);
+    await Promise.race([this.#work, overdue]);
+    cancel();
   }
 
   #wake(): void {
@@ -227,6 +246,7 @@ class Follower {
   }
 
   async #notify(what: string, callback: () => Promise<void> | void): Promise<boolean> {
+    this.#calledAtMs = this.#scope.clock.nowMs();
     try {
       await callback();
       return true;

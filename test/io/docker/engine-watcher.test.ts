@@ -292,3 +292,16 @@ test("the agent finds the PID of a Unix socket's listener and translates paths i
   await engine.stop();
   t.throws(() => listenerPid(engine.socketPath), { code: 'ENOENT' });
 });
+
+test('an agent that exits abandons the callbacks that the engine keeps waiting', async (t) => {
+  const { engine, watcher } = world(t);
+  const stuck = { connected: () => new Promise<void>(() => {}), event() {} };
+  const recorder = new Recorder();
+  const [unfollow] = [stuck, stuck, recorder].map((listener) => watcher.follow(listener));
+  await engine.start();
+  watcher.start();
+  await recorder.until(1);
+  watcher.prepareExit();
+  await t.resolves(unfollow!());
+  await t.resolves(watcher.close());
+});
