@@ -338,7 +338,10 @@ test('`rm` removes each named object and reports the failures', async (t) => {
   });
   const services = await weft(agent, ['service', 'rm', 'a', 'b', 'c/d']);
   t.same(services, { code: 1, stdout: 'a\nc/d\n', stderr: 'weft: b is in use\n', sleeps: 0 });
-  t.equal((await weft(agent, ['node', 'rm', '--force', 'host'])).stdout, 'host\n');
+  t.match(await weft(agent, ['node', 'rm', '--force', 'host']), {
+    stdout: /^host\n$/,
+    stderr: 'the leader runs an older weft',
+  });
   t.same(
     agent.requests.findLast(({ request }) => request.startsWith('DELETE')),
     { request: 'DELETE /nodes/host', query: { force: '1' } },

@@ -34,7 +34,7 @@ import { runWait, type WaitDeps } from '../service/wait-clock.ts';
 import { AVAILABILITY } from './cluster-settings.ts';
 import { readMovingTasks, waitForDrain } from './drain-progress.ts';
 import { warnAboutLabels } from './label-warnings.ts';
-import { waitForRemoval } from './removal-progress.ts';
+import { readPrimaryKey, waitForRemoval } from './removal-progress.ts';
 import { readVolumesOn, warnAboutVolumes } from './volume-commands.ts';
 
 const NODE_COLUMNS: readonly Column[] = [
@@ -118,6 +118,7 @@ export function fillNode(node: WeftCommand, cli: Cli): void {
 /** Waits once, at the end, because a lost host cannot confirm the removal of another. */
 async function removeNodes(cli: Cli, references: readonly string[], force: boolean): Promise<void> {
   const client = cli.client();
+  const oldKeyId = await readPrimaryKey(client);
   let hasRemoved = false;
   try {
     await forEachTarget(references, async (reference) => {
@@ -129,7 +130,7 @@ async function removeNodes(cli: Cli, references: readonly string[], force: boole
       cli.terminal.write(`${reference}\n`);
     });
   } finally {
-    if (hasRemoved) await runWait(client, cli.terminal, waitForRemoval);
+    if (hasRemoved) await runWait(client, cli.terminal, (deps) => waitForRemoval(deps, oldKeyId));
   }
 }
 

@@ -43,6 +43,7 @@ export class ChangeWatch {
   #revision: number | undefined;
   /** Undefined if the leader confirms nothing. */
   #progress: Pick<ChangeProgress, 'Reconciled' | 'Nodes' | 'Tasks'> | undefined;
+  #withoutBans: readonly string[] | undefined;
 
   constructor(deps: WaitDeps, change: Change) {
     this.#deps = deps;
@@ -54,6 +55,11 @@ export class ChangeWatch {
     const { Nodes = [], Tasks = [] } = this.#progress ?? {};
     const silent = new Set(Nodes.filter(isSilent).map(({ ID }) => ID));
     return Tasks.filter(({ NodeID }) => !silent.has(NodeID));
+  }
+
+  /** Hostnames of the nodes that ignore a removal. Undefined if the leader itself bans no node. */
+  get withoutBans(): readonly string[] | undefined {
+    return this.#withoutBans;
   }
 
   /** Returns when the change is in force, the time is over, or the user interrupts. */
@@ -133,6 +139,7 @@ export class ChangeWatch {
     const body = { Revision: this.#revision, Objects: ends, TimeoutMs: REQUEST_MS };
     const answer = await unlessMissing(client.call('POST /weft/changes/wait', { body }));
     this.#revision = answer?.Revision;
+    this.#withoutBans = answer?.WithoutBans;
     this.#progress =
       (answer as ChangeProgress | undefined) ?? (await readRuleProgress(client, protects));
     for (const { ID, State, DownMs = Infinity } of this.#progress?.Nodes ?? []) {

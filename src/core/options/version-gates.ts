@@ -13,6 +13,7 @@ export const FEATURE_NAMES = {
   'ingress-replacement': 'the replacement of the ingress network',
   'local-addresses': 'nodes behind NAT',
   multicast: 'multicast',
+  'node-bans': 'the ban of removed nodes',
   'one-off-tasks': 'the tasks of weft service run',
   'proxy-delay': 'the delay of stopping tasks for proxies',
   'rule-confirmation': 'the confirmation of traffic rules',

@@ -73,6 +73,7 @@ export const CONFIRMATION_ROUTES = {
       Reconciled: flag.describe('True if the leader has acted on the revision.'),
       Nodes: z.array(unconfirmedSchema).describe('Nodes that have not confirmed the revision.'),
       Tasks: z.array(endingSchema).describe('Tasks that are to end, and may still run.'),
+      WithoutBans: texts.describe('Hostnames of the nodes that are too old to ban a removed node.'),
     })),
     returns: 'Nothing is left to wait for, or the time is over.',
     errors: ['NotAManager'],

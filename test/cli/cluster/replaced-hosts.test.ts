@@ -1,5 +1,6 @@
 import { test } from 'tap';
-import { FakeAgent } from '../../support/manager/manager-agent.ts';
+import { NODE_FEATURES } from '../../../src/core/options/version-gates.ts';
+import { describeHost, FakeAgent } from '../../support/manager/manager-agent.ts';
 import { startRealManager } from '../real-manager.ts';
 
 /** Timeout after which a silent node is down. */
@@ -77,4 +78,20 @@ test('an ambiguous hostname is rejected with the IDs of the matching nodes', asy
   manager.kill();
   await lab.time.advance(DOWN_MS);
   for (const command of ['rm', 'inspect']) await isRefused(command, 'down', 'down');
+});
+
+test('`node rm` warns of older nodes, and of gossip keys that stay', async (t) => {
+  const gossip = { encryption: true, keyRotationMs: 0 };
+  const { lab, run } = await startRealManager(t, { cluster: { gossip } });
+  const features = NODE_FEATURES.filter((one) => one !== 'node-bans');
+  await FakeAgent.join(lab, 'lost');
+  const old = await FakeAgent.join(lab, 'old');
+  await old.report([], { description: { ...describeHost('old'), features } });
+  const keys =
+    'Warning: a removed host still has the gossip keys: replace them with "weft gossip key"\n';
+  t.has(await run('node rm --force lost'), {
+    code: 0,
+    stderr: `Warning: node old still accepts a removed host that runs: upgrade its weft\n${keys}`,
+  });
+  t.equal((await run('node rm --force old')).stderr, keys);
 });

@@ -159,6 +159,7 @@ test('the route waits for a whole rolling update, and writes nothing', async (t)
     Revision,
     InForce: true,
     Reconciled: true,
+    WithoutBans: [],
     Nodes: [],
     Tasks: [],
   });

@@ -101,7 +101,10 @@ export class Confirmations implements PartWork {
         Tasks.every(({ NodeID }) => state.find('nodes', NodeID)?.state === 'down');
       if (isOver || clock.nowMs() >= untilMs || signal.aborted) {
         const InForce = isOver && Nodes.every(({ State }) => State !== 'failed');
-        return { Revision: revision, InForce, Reconciled, Nodes, Tasks };
+        const WithoutBans = membersOf(state)
+          .filter(({ description }) => !hasFeature(description, 'node-bans'))
+          .map(({ description }) => description.hostname);
+        return { Revision: revision, InForce, Reconciled, Nodes, Tasks, WithoutBans };
       }
       await this.#nextCheck(untilMs);
     }
