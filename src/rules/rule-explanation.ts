@@ -4,6 +4,7 @@ import { shellCommand } from '../core/shell-words.ts';
 import type { RuleCheck, RuleOutcome } from '../protocol/messages/rule-messages.ts';
 import { type NamedRule, type RuleBook, type RuledService, subnetsOf } from './rule-book.ts';
 import {
+  isTooWide,
   isWithin,
   matchesTraffic,
   OTHER_PROTOCOLS,
@@ -16,8 +17,6 @@ import {
 export interface ExplainedPair extends RulePair {
   readonly from: string;
   readonly source: RuleSource;
-  /** True if the client is the HTTP proxy, and uses a route of the server. */
-  readonly isRouted?: true;
 }
 
 /** Entries to add to and remove from a service's lists, by the flag of `weft service update`. */
@@ -44,7 +43,7 @@ export function explainPair(book: RuleBook, pair: ExplainedPair): RuleCheck {
   const edit = editFor(book, pair, outcomes);
   const explanation = [
     `Traffic from ${from} to ${to} is ${verdict}.`,
-    ...(pair.isRouted ? ['Rules see the HTTP proxy as "outside", and not its clients.'] : []),
+    ...(pair.client.isProxy ? ['Rules see the HTTP proxy as "outside", and not its clients.'] : []),
     ...sentencesOf(outcomes, pair),
     ...remarksOf(book, pair),
     ...routeRemarksOf(book, pair),
@@ -126,10 +125,7 @@ function describePart(
 }
 
 /** Describes the rules that a user may expect to match: those for single clients, or with a typo. */
-function remarksOf(
-  book: RuleBook,
-  { client, server, networks, isRouted }: ExplainedPair,
-): string[] {
+function remarksOf(book: RuleBook, { client, server, networks }: RulePair): string[] {
   const pool = poolOf(book, client, networks);
   const own = networks.flatMap(subnetsOf);
   return book.rulesOf(server, 'enforced').flatMap((rule) => {
@@ -138,14 +134,18 @@ function remarksOf(
       return `Rule ${name} matches nothing: no ${source.kind} has that name.`;
     if (book.namesProxy(rule)) return `Rule ${name} matches nothing: the HTTP proxy is "outside".`;
     if (source.kind !== 'address') return [];
-    if (isRouted) return `Rule ${name} matches no HTTP request: no address means the proxy.`;
-    const isInside = (pool ?? own).some((subnet) => isWithin(source.subnet, subnet));
-    if (pool !== undefined && !isInside) {
+    if (pool !== undefined && isTooWide(source.subnet, client, pool)) {
+      if (client.isProxy)
+        return `Rule ${name} matches no HTTP request: its subnet is not within the proxy's network.`;
       const overlaps = pool.some((subnet) => ipCidrsOverlap(subnet, source.subnet));
       return overlaps ? `Rule ${name} matches no ${UNMATCHED[client.kind]}.` : [];
     }
-    const isWhole = own.some((subnet) => isWithin(subnet, source.subnet));
-    const mayMatch = client.kind === 'endpoint' ? !isWhole : client.kind === 'host' || !isInside;
+    const mayMatch =
+      client.kind === 'endpoint' || client.isProxy
+        ? pool?.some(
+            (subnet) => isWithin(source.subnet, subnet) && !isWithin(subnet, source.subnet),
+          )
+        : client.kind === 'host' || !own.some((subnet) => isWithin(source.subnet, subnet));
     if (client.addresses !== undefined || !mayMatch) return [];
     return `Rule ${name} can change the result for some addresses: check an address instead.`;
   });
@@ -153,13 +153,14 @@ function remarksOf(
 
 /** Describes the routed ports at which the HTTP proxy gets another result than an outside client. */
 function routeRemarksOf(book: RuleBook, pair: RulePair): string[] {
-  if (pair.client.kind !== 'outside') return [];
+  if (pair.client.kind !== 'outside' || pair.client.isProxy) return [];
   const ports = new Set(pair.server.http?.routes?.map(({ port }) => port));
   return [...ports].flatMap((port) => {
     const traffic = { protocol: 'tcp', ports: [port, port] } as const;
     if (!matchesTraffic(pair.traffic, traffic)) return [];
     const direct = resultOf(outcomesOf(book, { ...pair, traffic }));
-    const routed = resultOf(outcomesOf(book, { ...pair, traffic, client: { kind: 'outside' } }));
+    const client = { kind: 'outside', isProxy: true } as const;
+    const routed = resultOf(outcomesOf(book, { ...pair, traffic, client }));
     if (routed === direct) return [];
     return `Requests through an HTTP route to port ${port} are ${routed}: rules see the proxy as "outside", and not its clients.`;
   });

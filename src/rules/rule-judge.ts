@@ -22,8 +22,6 @@ import {
 type AnyNetwork = Network<unknown, unknown>;
 type AnyEndpoint = Endpoint<unknown, unknown>;
 
-/** Pool of the HTTP proxy. The proxy speaks for all its clients, so no address rule means it. */
-const PROXY_POOL: AddressPool = { covers: () => false };
 const GATEWAY_BRIDGE_POOL = new SubnetWords(parseCidrOrIp(GATEWAY_BRIDGE_CLIENT));
 
 /** Judge that applies the traffic rules to the flows of one packet thread. */
@@ -155,10 +153,11 @@ export class RuleJudge implements FlowJudge {
     if (GATEWAY_BRIDGE_POOL.contains(client)) return GATEWAY_BRIDGE_POOL;
     const vni = isFromHost ? undefined : this.#table.httpVniOf(client);
     if (vni === undefined) return undefined;
-    if (isOrigin) return PROXY_POOL;
+    const pool = this.#table.network(vni);
+    if (isOrigin) return pool;
     // A peer also routes the clients of published ports, whose own addresses may lie in that subnet.
     const serviceId = this.#networks.get(vni)?.find(client)?.serviceId ?? '';
-    return this.#table.service(serviceId)?.name === HTTP_PROXY_NAME ? PROXY_POOL : undefined;
+    return this.#table.service(serviceId)?.name === HTTP_PROXY_NAME ? pool : undefined;
   }
 
   /** Checks for an endpoint without a service. Only a new flow waits for a container to join one. */

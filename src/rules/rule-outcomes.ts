@@ -19,6 +19,8 @@ import {
 export interface RuleClient {
   readonly kind: 'endpoint' | 'host' | 'outside';
   readonly service?: RuledService;
+  /** True for the HTTP proxy, which is an outside client. */
+  readonly isProxy?: true;
   /** Addresses of the client, each as a subnet of one address. Absent for any task of `service`. */
   readonly addresses?: readonly IpCidr[];
 }
@@ -101,8 +103,8 @@ function matchesClient(
     }
     case 'address': {
       const pool = poolOf(book, client, [network]);
-      if (pool?.some((subnet) => isWithin(source.subnet, subnet)) === false) return false;
-      const own = isEndpoint ? subnetsOf(network) : [];
+      if (isTooWide(source.subnet, client, pool)) return false;
+      const own = isEndpoint || client.isProxy ? (pool ?? []) : [];
       return (client.addresses ?? own).some((address) => isWithin(address, source.subnet));
     }
     case 'hosts':
@@ -114,17 +116,22 @@ function matchesClient(
   }
 }
 
-/**
- * Returns the subnets from which weft has given a client its address. Only a rule within them means
- * the client. Returns undefined for a client's own address.
- */
+/** Checks whether a subnet means other clients than those of `pool`. A /0 omits only endpoints. */
+export function isTooWide(subnet: IpCidr, { kind }: RuleClient, pool?: readonly IpCidr[]): boolean {
+  if (pool === undefined || (subnet.prefix === 0 && kind !== 'endpoint')) return false;
+  return !pool.some((one) => isWithin(subnet, one));
+}
+
+/** Returns the subnets from which weft has given a client its address, unless that is its own. */
 export function poolOf(
   book: RuleBook,
-  { kind, addresses }: RuleClient,
+  { kind, addresses, isProxy }: RuleClient,
   networks: readonly RuledNetwork[],
 ): IpCidr[] | undefined {
   if (kind === 'endpoint') return networks.flatMap(subnetsOf);
   if (kind === 'host') return book.networks.filter(({ ingress }) => ingress).flatMap(subnetsOf);
+  if (isProxy)
+    return book.networks.filter(({ isHttp }) => isHttp).map(({ subnet }) => parseCidrOrIp(subnet));
   const bridge = parseCidrOrIp(GATEWAY_BRIDGE_CLIENT);
   return addresses?.some((address) => isWithin(address, bridge)) ? [bridge] : undefined;
 }

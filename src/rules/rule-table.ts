@@ -74,6 +74,7 @@ export class CompiledRule {
   readonly #kind: TrafficRule['source']['kind'];
   readonly #name: string;
   readonly #subnet: SubnetWords | undefined;
+  readonly #isWholeFamily: boolean;
   readonly #protocol: TrafficRule['protocol'];
   readonly #hasPorts: boolean;
   readonly #firstPort: number;
@@ -85,6 +86,7 @@ export class CompiledRule {
     this.#kind = source.kind;
     this.#name = 'name' in source ? source.name : '';
     this.#subnet = source.kind === 'address' ? new SubnetWords(source.subnet) : undefined;
+    this.#isWholeFamily = source.kind === 'address' && source.subnet.prefix === 0;
     this.#protocol = protocol;
     this.#hasPorts = ports !== undefined;
     this.#firstPort = ports?.[0] ?? 0;
@@ -131,6 +133,7 @@ export class CompiledRule {
     const subnet = this.#subnet;
     if (subnet === undefined) return false;
     if (!subnet.contains(flow.address) && !subnet.contains(flow.address6)) return false;
+    if (this.#isWholeFamily && flow.kind !== 'endpoint') return true;
     // A rule for 10.0.0.0/8 means an office, not the clients that weft numbers from the same range.
     return flow.pool === undefined || flow.pool.covers(subnet);
   }

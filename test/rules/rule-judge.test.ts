@@ -194,11 +194,17 @@ test('the HTTP proxy is an outside client, also while its SYN waits at the VIP',
 test('a subnet of real clients matches no address that weft gives a client', (t) => {
   const peer = { isRouted: true };
   const local = { isRouted: true, isOrigin: true };
-  const wide = '10.0.0.0/8,0.0.0.0/0,fd00::/8,::/0,192.0.0.0/24,241.0.0.0/8';
-  const ofProxy = `${wide},10.0.4.0/24,10.0.4.5`;
+  const wide = '10.0.0.0/8,0.0.0.0/1,fd00::/8,192.0.0.0/24,241.0.0.0/8';
+  const ofProxy = `${wide},::/0,10.0.4.128/25`;
   for (const [who, client, ways, list, isMatch] of [
     ['the proxy', '10.0.4.5', [local, peer], ofProxy, false],
     ['a proxy that is not announced yet', '10.0.4.9', [local], ofProxy, false],
+    ['the proxy, by /0', '10.0.4.5', [local, peer], '0.0.0.0/0', true],
+    ['the proxy, by its network', '10.0.4.5', [local, peer], '10.0.4.0/24', true],
+    ['the proxy, by its address', '10.0.4.5', [local, peer], '10.0.4.5', true],
+    ['a host, by /0', '10.0.0.7', [OUTSIDE, peer], '0.0.0.0/0', true],
+    ['a host with IPv6, by /0', 'fd00::7', [OUTSIDE, peer], '::/0', true],
+    ['docker_gwbridge, by /0', '192.0.0.8', [OUTSIDE, peer], '0.0.0.0/0', true],
     ['a host', '10.0.0.7', [OUTSIDE, peer], wide, false],
     ['a host with IPv6', 'fd00::7', [OUTSIDE, peer], wide, false],
     ['a host, by its network', 'fd00::7', [OUTSIDE, peer], 'fd00::/64', true],

@@ -26,7 +26,7 @@ import { serviceSeenFrom } from './service-aliases.ts';
 
 type View = Pick<EndpointIndex, 'announced'>;
 type Networks = ExplainedPair['networks'];
-type Client = Pick<ExplainedPair, 'client' | 'source' | 'networks' | 'isRouted'>;
+type Client = Pick<ExplainedPair, 'client' | 'source' | 'networks'>;
 
 /** Lists all rules, or those of a known `service`, in order of precedence, and its networks. */
 export function listRules(book: RuleBook, service?: string): ListedRule[] {
@@ -65,16 +65,19 @@ export function checkRules(book: RuleBook, view: View, { from, to, ports }: Rule
 
 /** Applies the rule of the HTTP proxy's network: only the proxy opens flows, and only to routes. */
 function withProxyNetwork(book: RuleBook, found: Client, server: RuledService): Client {
-  const { kind, service } = found.client;
+  const { kind, service, addresses } = found.client;
   if (kind !== 'endpoint') return found;
   if (service?.httpProxy === undefined || server.http === undefined) {
     return { ...found, networks: found.networks.filter(({ isHttp }) => !isHttp) };
   }
   return {
-    client: { kind: 'outside' },
+    client: {
+      kind: 'outside',
+      isProxy: true,
+      ...(addresses && { addresses: addresses.slice(0, 1) }),
+    },
     source: { kind: 'outside' },
     networks: book.networksOf(server).slice(0, 1),
-    isRouted: true,
   };
 }
 

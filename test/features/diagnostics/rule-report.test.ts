@@ -176,11 +176,19 @@ test('a check says where an address rule misses the proxy or the hosts', (t) => 
     PROXY,
     routed('office', 'back', 2, { allowFrom: '10.0.0.0/8' }),
     routed('shop', 'back', 3, { denyFrom: '10.0.0.0/8' }),
+    routed('closed', 'back', 4, { denyFrom: '0.0.0.0/0,::/0' }),
+    routed('near', 'back', 5, { denyFrom: '10.0.4.0/24' }),
+    routed('one', 'back', 6, { denyFrom: '10.0.4.5' }),
   ];
   const book = new RuleBook(services, [...NETWORKS, HTTP_NETWORK]);
   for (const [from, to, ports, result, last] of [
     ['weft-http', 'office', '80', 'refused', /matches no HTTP request/],
     ['weft-http', 'shop', '80', 'allowed', /matches no HTTP request/],
+    ['weft-http', 'closed', '80', 'refused', /refuses this traffic/],
+    ['10.0.0.7', 'closed', '80', 'refused', /refuses this traffic/],
+    ['192.0.2.9', 'closed', '80', 'refused', /refuses this traffic/],
+    ['weft-http', 'near', '80', 'refused', /refuses this traffic/],
+    ['weft-http', 'one', '80', 'allowed', /check an address instead/],
     ['10.0.0.7', 'office', '80', 'refused', /matches no hosts/],
     ['10.9.0.1', 'office', '80', 'allowed', /HTTP route to port 80 are refused/],
     ['10.9.0.1', 'shop', '80', 'refused', /HTTP route to port 80 are allowed/],

@@ -275,7 +275,13 @@ test('warnings name the settings that do not act on HTTP requests', async (t) =>
     0: /no rule allows the HTTP routes of service shop: allow "outside"/,
     1: /a rule for weft-http matches no HTTP request/,
   });
-  t.match(await warningsOf({ 'weft.allow-from': '10.0.0.0/8' }), [/no address matches the proxy/]);
+  t.match(await warningsOf({ 'weft.allow-from': '10.0.0.0/8' }), [/no client address matches/]);
+  const { Subnet } = (await lab.get('/networks/weft-http')).body.IPAM.Config[0];
+  for (const list of ['0.0.0.0/0,::/0', Subnet]) {
+    t.notMatch(String(await warningsOf({ 'weft.allow-from': list })), /HTTP/);
+    t.notMatch(String(await warningsOf({ 'weft.deny-from': list })), /HTTP/);
+  }
+  await warningsOf({});
   const both = { 'weft.allow-from': 'outside', 'weft.deny-from': '203.0.113.0/24' };
   t.match(await warningsOf(both), [/a client's address refuses no HTTP request/]);
   const ContainerSpec = { Command: ['x'], Labels: { 'weft.http': 'b.test:80' } };

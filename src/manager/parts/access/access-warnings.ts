@@ -1,7 +1,7 @@
 // Warnings about traffic rules and port restrictions that are valid, but probably not intended.
 
-import { formatIpCidr } from '../../../core/net/cidr.ts';
-import { formatIp, isLoopback } from '../../../core/net/ip.ts';
+import { formatIpCidr, ipCidrContains, parseIpCidr } from '../../../core/net/cidr.ts';
+import { formatIp, isIpv6, isLoopback } from '../../../core/net/ip.ts';
 import {
   ACCESS_WARNING,
   accessLabelsOf,
@@ -25,6 +25,7 @@ import { nodeNetworkOf } from '../../objects/ingress-network.ts';
 import { isSuccessor } from '../../objects/service-access.ts';
 import { usesHttpNetwork } from '../../spec/service-rules.ts';
 import type { StateView } from '../../state/cluster-state.ts';
+import { httpNetworkOf } from '../../state/lookup.ts';
 import { nameKey } from '../../state/record-keys.ts';
 import type { ServiceRecord } from '../../state/records.ts';
 
@@ -168,8 +169,9 @@ function refusedPorts(view: StateView, service: ServiceRecord): string[] {
     kinds.length === 0 && !deniesByDefault(view.find('networks', service.networkIds[0] ?? ''));
   if (isOpen || kinds.includes('any') || kinds.includes('outside')) return [];
   if (service.routes !== undefined) {
+    if (sourcesOf(service, ['allowFrom']).some((one) => isProxyAddress(view, one))) return [];
     const limit = kinds.includes('address')
-      ? ', which admits every client, because no address matches the proxy'
+      ? ', which admits every client, because no client address matches the proxy'
       : '';
     return [
       `no rule allows the HTTP routes of service ${service.spec.Name}: allow "outside"${limit}`,
@@ -187,7 +189,9 @@ function proxyRules(view: StateView, service: ServiceRecord): string[] {
   const namesProxy = sourcesOf(service, Object.keys(RULE_LABELS) as RuleList[]).some(
     (source) => 'name' in source && source.name === HTTP_PROXY_NAME,
   );
-  const deniesAddress = sourcesOf(service, ['denyFrom']).some(({ kind }) => kind === 'address');
+  const deniesAddress = sourcesOf(service, ['denyFrom']).some(
+    (one) => one.kind === 'address' && one.subnet.prefix > 0 && !isProxyAddress(view, one),
+  );
   const leavesDenial =
     usesHttpNetwork(service) &&
     deniesByDefault(nodeNetworkOf(view)) &&
@@ -201,6 +205,16 @@ function proxyRules(view: StateView, service: ServiceRecord): string[] {
     leavesDenial &&
       `the ingress network denies by default, but service ${spec.Name} is on the open network ${HTTP_PROXY_NAME}: give it an allow list`,
   ].filter((warning) => warning !== false);
+}
+
+/** Checks for a subnet that can match the HTTP proxy: all of IPv4, or a part of its network. */
+function isProxyAddress(view: StateView, source: RuleSource): boolean {
+  if (source.kind !== 'address') return false;
+  const { address, prefix } = source.subnet;
+  if (prefix === 0) return !isIpv6(address);
+  const network = httpNetworkOf(view);
+  const pool = network && parseIpCidr(network.subnet);
+  return pool !== undefined && prefix >= pool.prefix && ipCidrContains(pool, address);
 }
 
 function sourcesOf(service: ServiceRecord, lists: readonly RuleList[]): RuleSource[] {
