@@ -14,6 +14,7 @@ const EXCEPTIONS: Record<string, readonly [number, string]> = {
   'src/io/pki/certificate-maker.ts': [1, 'checks the dates of certificates'],
   'src/io/pki/remote-authority.ts': [1, 'checks the dates of certificates'],
   'src/io/pki/tls-peer.ts': [2, 'checks the dates of certificates'],
+  'src/runtime/image-volumes.ts': [1, 'shows the date of a monotonic deadline'],
 };
 
 const countIn = (text: string): number => text.match(SUSPECT)?.length ?? 0;

@@ -79,8 +79,10 @@ export const volumeReportSchema = lazyObject(() => {
         slot,
         taskId: cutText(64),
         createdAtMs: timeMs,
-        /** Time of the removal. Absent while the task's container exists. */
+        /** Expected time of the removal. Absent while the task's container exists. */
         expiresAtMs: timeMs.exactOptional(),
+        /** Time that the agent must still run until then. Only this decides, as a clock can be wrong. */
+        remainingMs: timeMs.exactOptional(),
       }),
     ),
     /** IDs of the tasks that the node has rejected to protect their data. */

@@ -54,7 +54,13 @@ export class DockerVolumes {
       return SURVEY_MS;
     });
     const connected = async (): Promise<void> => this.#surveys.wake();
-    scope.defer(watcher.follow({ connected, event: (event) => this.#recordEnd(event) }));
+    scope.defer(
+      watcher.follow({
+        connected,
+        event: (event) => this.#recordEnd(event),
+        volumeEvent: (event) => this.#recordCreation(event),
+      }),
+    );
   }
 
   /** Adds the time of creation to a task's bound volumes. The engine labels only a new volume. */
@@ -88,13 +94,17 @@ export class DockerVolumes {
 
   /** Records a task's use of its volumes. Call this before the container can write. */
   async recordStart(task: TaskAssignment, container: RunState): Promise<void> {
-    const { journal } = this.#deps;
+    const { journal, scope } = this.#deps;
     const { named, uses } = journal.entries;
     const { boundAtMs = 0, volumes = [] } = task.binding ?? {};
     const added = named.flatMap(({ id, createdAtMs = UNKNOWN_TIME }) => {
       const { claim } = volumes.find((volume) => volume.id === id) ?? {};
       return claim ? { id, ...claim, taskId: task.id, boundAtMs, createdAtMs } : [];
     });
+    for (const { id, service, createdAtMs } of added) {
+      if (!volumeFault(uses.findLast((use) => use.id === id)?.createdAtMs, createdAtMs)) continue;
+      scope.log.warn({ service, volume: id }, "a task's volume was deleted since its last use");
+    }
     const others = uses.filter((use) => !volumes.some((volume) => isUseOf(use, volume)));
     await journal.change({ named: this.#touched(volumes), uses: [...others, ...added] });
     await this.#images.recordStart(container, task.container?.image ?? '');
@@ -181,6 +191,17 @@ export class DockerVolumes {
     const path = pathInEngine(this.#deps.enginePid(), dirname(mountpoint));
     const stats = await stat(path).catch(() => undefined);
     return Math.max(UNKNOWN_TIME, Math.floor(stats?.birthtimeMs ?? UNKNOWN_TIME));
+  }
+
+  /** Reports a restored volume at once, because a release would forget one that seems missing. */
+  async #recordCreation({ action, id: name }: EngineEvent): Promise<void> {
+    const { journal, scope } = this.#deps;
+    const known = journal.entries.named.find((one) => one.name === name);
+    if (action !== 'create' || known === undefined) return;
+    await abortable(
+      this.#inspections.run(() => this.#inspect({ id: known.id }, name)),
+      scope.signal,
+    );
   }
 
   async #recordEnd({ action, attributes }: EngineEvent): Promise<void> {

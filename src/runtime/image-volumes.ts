@@ -6,6 +6,8 @@ import type { RunState } from '../io/docker/run-objects.ts';
 import type { VolumeJournal } from './volume-journal.ts';
 
 const KEPT_MS = IMAGE_VOLUME_DAYS * 86_400_000;
+/** Interval between saves of a volume's remaining time. A restart keeps it up to that much longer. */
+const SAVE_MS = 3_600_000;
 /** Name of a task's container. The middle is a slot, a node's ID, or `run` for a one-off task. */
 const TASK_NAME = /^(.+)\.([^.]+)\.([^.]+)$/;
 
@@ -21,13 +23,21 @@ export interface ImageVolumesDeps {
  */
 export class ImageVolumes {
   readonly #deps: ImageVolumesDeps;
+  /** Monotonic time from which each entry's remaining time counts. BOUNDED by the journal. */
+  readonly #sinceMs = new WeakMap<ImageVolume, number>();
 
   constructor(deps: ImageVolumesDeps) {
     this.#deps = deps;
   }
 
   async recordStart(container: RunState, image: string): Promise<void> {
-    const volumes = volumesOf(container).map((volume) => ({ ...volume, image }));
+    const volumes = volumesOf(container).map((volume) => {
+      // A step back of the clock must not make a slot's last volume look superseded.
+      const createdAtMs = this.#deps.journal.entries.images
+        .filter((other) => other.name !== volume.name && isSamePlace(other, volume))
+        .reduce((atMs, earlier) => Math.max(atMs, earlier.createdAtMs + 1), volume.createdAtMs);
+      return { ...volume, image, createdAtMs };
+    });
     for (const { service, path } of volumes) {
       this.#deps.scope.log.warn({ service, path }, "an image's VOLUME has no mount");
     }
@@ -36,14 +46,13 @@ export class ImageVolumes {
 
   /** Removes a task's container with its anonymous volumes, except those to keep. */
   async removeContainer(id: string): Promise<void> {
-    const { client, journal, scope } = this.#deps;
+    const { client, journal } = this.#deps;
     const container = await client.inspect(id);
     if (container === undefined) return;
     const kept = container.status === 'created' ? [] : volumesOf(container);
     if (kept.length === 0) return await client.remove(id);
-    const expiresAtMs = scope.clock.epochMs() + KEPT_MS;
     const known = new Map(journal.entries.images.map((one) => [one.name, one]));
-    await this.#put(kept.map((one) => ({ ...(known.get(one.name) ?? one), expiresAtMs })));
+    await this.#put(kept.map((one) => this.#kept(known.get(one.name) ?? one)));
     await client.remove(id, { keepsVolumes: true });
     for (const { name, isOfImage } of container.anonymousVolumes) {
       if (!isOfImage) await client.removeVolume(name);
@@ -52,13 +61,13 @@ export class ImageVolumes {
 
   /** Removes the kept volumes that have expired or are no longer the last of their slots. */
   async sweep(): Promise<void> {
-    const { client, journal, scope } = this.#deps;
+    const { client, journal } = this.#deps;
+    await journal.change({ images: journal.entries.images.map((one) => this.#aged(one)) });
     for (const volume of journal.entries.images) {
-      const { name, expiresAtMs } = volume;
+      const { name, remainingMs } = volume;
       const isOver =
-        expiresAtMs !== undefined &&
-        (expiresAtMs <= scope.clock.epochMs() ||
-          journal.entries.images.some((other) => supersedes(other, volume)));
+        remainingMs !== undefined &&
+        (remainingMs === 0 || journal.entries.images.some((other) => supersedes(other, volume)));
       if (isOver) await client.removeVolume(name);
       if ((await client.volume(name)) !== undefined) continue;
       await journal.change({ images: journal.entries.images.filter((one) => one.name !== name) });
@@ -67,14 +76,32 @@ export class ImageVolumes {
 
   /** Starts the expiry for a removed task, in case that somebody else has removed its container. */
   async forgetTask(taskId: string): Promise<void> {
-    const { journal, scope } = this.#deps;
-    const expiresAtMs = scope.clock.epochMs() + KEPT_MS;
+    const { journal } = this.#deps;
     for (const volume of journal.entries.images) {
       if (volume.taskId !== taskId || volume.expiresAtMs !== undefined) continue;
       // The volume of a container that never ran is gone, and must not supersede an earlier one.
       const exists = (await this.#deps.client.volume(volume.name)) !== undefined;
-      if (exists) await this.#put([{ ...volume, expiresAtMs }]);
+      if (exists) await this.#put([this.#kept(volume)]);
     }
+  }
+
+  #kept(volume: ImageVolume, remainingMs = KEPT_MS): ImageVolume {
+    const { clock } = this.#deps.scope;
+    const kept = { ...volume, remainingMs, expiresAtMs: clock.epochMs() + remainingMs };
+    this.#sinceMs.set(kept, clock.nowMs());
+    return kept;
+  }
+
+  /** Deducts the time that has passed, once that is worth a save. */
+  #aged(volume: ImageVolume): ImageVolume {
+    const { remainingMs } = volume;
+    if (!remainingMs) return volume;
+    const nowMs = this.#deps.scope.clock.nowMs();
+    const sinceMs = this.#sinceMs.get(volume) ?? nowMs;
+    this.#sinceMs.set(volume, sinceMs);
+    const passedMs = Math.floor(nowMs - sinceMs);
+    if (passedMs < Math.min(SAVE_MS, remainingMs)) return volume;
+    return this.#kept(volume, Math.max(0, remainingMs - passedMs));
   }
 
   async #put(volumes: readonly ImageVolume[]): Promise<void> {
@@ -95,10 +122,11 @@ function volumesOf({ name: task, createdAtMs, anonymousVolumes }: RunState): Ima
     .map(({ name, path }) => ({ name, image: '', path, ...owner, createdAtMs }));
 }
 
-function supersedes(
-  later: ImageVolume,
-  { service, slot, path, createdAtMs }: ImageVolume,
-): boolean {
-  const isSamePlace = later.service === service && later.slot === slot && later.path === path;
-  return isSamePlace && later.expiresAtMs !== undefined && later.createdAtMs > createdAtMs;
+function supersedes(later: ImageVolume, volume: ImageVolume): boolean {
+  const isKept = later.expiresAtMs !== undefined;
+  return isKept && isSamePlace(later, volume) && later.createdAtMs > volume.createdAtMs;
+}
+
+function isSamePlace(a: ImageVolume, b: ImageVolume): boolean {
+  return a.service === b.service && a.slot === b.slot && a.path === b.path;
 }

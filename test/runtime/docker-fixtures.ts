@@ -45,9 +45,9 @@ export interface DockerWorld {
   readonly folder: string;
   readonly journal: VolumeJournal;
   readonly volumes: DockerVolumes;
-  /** Scope of the volumes. It runs no timer, and its wall clock is `time`. */
+  /** Scope of the volumes. It runs no timer, and its clocks are `time`. */
   readonly scope: Scope;
-  readonly time: { epochMs: number };
+  readonly time: { epochMs: number; nowMs: number };
 }
 
 /**
@@ -65,8 +65,8 @@ export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerW
   const client = new RunClient(engineClient);
   const networks: string[] = [];
   const runtimes: DockerRuntime[] = [];
-  const time = { epochMs: Date.UTC(2026, 0) };
-  const clock = { nowMs: () => 0, epochMs: () => time.epochMs };
+  const time = { epochMs: Date.UTC(2026, 0), nowMs: 0 };
+  const clock = { nowMs: () => time.nowMs, epochMs: () => time.epochMs };
   const scope = new Scope({ clock, schedule: () => () => {}, log: SILENT_LOG });
   const path = join(folder, 'volumes.json');
   const journal = new VolumeJournal({ scope, onChanged: () => {} }, { path, ...OWNER });

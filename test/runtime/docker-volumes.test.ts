@@ -6,6 +6,7 @@ import { IMAGE_VOLUME_DAYS } from '../../src/core/named-volumes.ts';
 import { NO_VOLUMES } from '../../src/core/volume-reports.ts';
 import type { TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import { VolumeJournal } from '../../src/runtime/volume-journal.ts';
+import { eventually } from '../support/lab/cluster.ts';
 import { dockerTask, dockerWorld, NEVER_ABORTED, OWNER } from './docker-fixtures.ts';
 
 const NAMES = ['data', 'log'];
@@ -117,10 +118,39 @@ test("each slot's last volumes of an image stay until they expire", async (t) =>
   }
   await tasks.prepare(task('unstarted', '1'), NEVER_ABORTED);
   for (const id of ['last', 'old', 'two', 'once', 'unstarted']) await tasks.remove(id);
-  time.epochMs += IMAGE_VOLUME_DAYS * DAY_MS - 1;
+  time.nowMs += DAY_MS;
+  await kept();
+  await journal.loadSaved();
+  time.epochMs += 365 * DAY_MS;
+  t.equal((await kept()).length, 4, 'a start with a wrong clock deletes nothing');
+  time.nowMs += (IMAGE_VOLUME_DAYS - 1) * DAY_MS - 1;
   t.same(await kept(), ['last/a', 'last/b', 'two/a', 'two/b']);
   t.equal(docker.disk.size, 5);
-  time.epochMs += 1;
+  time.nowMs += 1;
   t.same(await kept(), []);
   t.same([...docker.disk.keys()], [mounts[0]?.Source], 'the named volume stays');
+});
+
+test('the first start on a deleted volume causes a warning', async (t) => {
+  const { docker, run, scope, time } = await start(t);
+  await run(boundTask(1));
+  const warnings = t.capture(scope.log, 'warn');
+  docker.disk.delete('log');
+  time.epochMs += 1;
+  for (const boundAtMs of [2, 3]) await run(boundTask(boundAtMs));
+  t.same(
+    warnings.args().flatMap(([fields]) => ('volume' in fields ? fields.volume : [])),
+    ['log'],
+  );
+});
+
+test('a restored volume is reported before the next survey', async (t) => {
+  const { docker, journal, volumes, run } = await start(t);
+  await run(boundTask(1));
+  docker.disk.delete('log');
+  await volumes.survey();
+  docker.disk.set('log', { Mountpoint: '/volumes/log/_data' });
+  docker.tell('volume', 'create', 'log');
+  const probe = async () => journal.report.named[1]?.createdAtMs !== undefined || undefined;
+  t.ok(await eventually('the journal has the volume', probe));
 });

@@ -183,7 +183,7 @@ export class EngineClient {
     signal: AbortSignal,
   ): AsyncGenerator<EngineEvent> {
     const query: Docker.GetEventsOptions = {
-      filters: { type: ['container', 'network', 'image'] },
+      filters: { type: ['container', 'network', 'image', 'volume'] },
       since: Number((sinceMs / 1_000).toFixed(3)),
     };
     this.#negotiated = undefined; // Renegotiate: an upgraded engine may have another API version.

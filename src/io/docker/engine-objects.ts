@@ -90,9 +90,9 @@ export interface EngineInfo {
   readonly dataDirectory?: string;
 }
 
-/** Container, network or image event from the engine. */
+/** Container, network, image or volume event from the engine. */
 export interface EngineEvent {
-  readonly type: 'container' | 'network' | 'image';
+  readonly type: 'container' | 'network' | 'image' | 'volume';
   /** Event action, such as `start`, `die`, `rename`, `connect` or `health_status: healthy`. */
   readonly action: string;
   /** ID of the object that the event concerns. A `pull` has the image's name instead. */
@@ -251,7 +251,7 @@ export const networkSchema: z.ZodType<EngineNetwork> = z
     })),
   }));
 
-/** Schema of one line of `GET /events`. Undefined unless it is about a container or network. */
+/** Schema of one line of `GET /events`. Undefined for a type that weft does not follow. */
 export const eventSchema: z.ZodType<EngineEvent | undefined> = z
   .object({
     Type: z.string(),
@@ -259,7 +259,8 @@ export const eventSchema: z.ZodType<EngineEvent | undefined> = z
     Actor: z.object({ ID: text, Attributes: map }),
   })
   .transform(({ Type, Action, Actor }) => {
-    if (Type !== 'container' && Type !== 'network' && Type !== 'image') return undefined;
+    if (Type !== 'container' && Type !== 'network' && Type !== 'image' && Type !== 'volume')
+      return undefined;
     return { type: Type, action: Action, id: Actor.ID, attributes: Actor.Attributes };
   });
 

@@ -22,6 +22,8 @@ export interface EngineListener {
   readonly event: (event: EngineEvent) => Promise<void> | void;
   /** Called in place of `event` for the events of images. */
   readonly imageEvent?: EngineListener['event'];
+  /** Called in place of `event` for the events of volumes. */
+  readonly volumeEvent?: EngineListener['event'];
 }
 
 export interface EngineWatcherDeps {
@@ -36,6 +38,12 @@ const RETRY: Backoff = [50, 2_000];
 const QUEUE_MAX = 10_000;
 /** Age of a callback at which an agent that exits stops waiting for it. */
 const CALLBACK_GRACE_MS = 1_000;
+const CALLBACKS = {
+  container: 'event',
+  network: 'event',
+  image: 'imageEvent',
+  volume: 'volumeEvent',
+} as const;
 
 /** Times of the pings that find a hung engine, whose event stream stays open. */
 export interface PingTimes {
@@ -238,9 +246,7 @@ class Follower {
       }
       const event = this.#events.shift();
       if (event === undefined) break;
-      await this.#notify(event.action, () =>
-        this.#listener[event.type === 'image' ? 'imageEvent' : 'event']?.(event),
-      );
+      await this.#notify(event.action, () => this.#listener[CALLBACKS[event.type]]?.(event));
     }
     this.#isWorking = false;
   }
