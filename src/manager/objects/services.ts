@@ -49,6 +49,7 @@ import {
 } from './service-access.ts';
 import { randomServiceName } from './service-names.ts';
 import { retireTask } from './task-lifecycle.ts';
+import { abandonVolumes } from './task-volumes.ts';
 
 /** The label by which Docker's clients and weft mark the objects of a stack. */
 export const STACK_LABEL = 'com.docker.stack.namespace';
@@ -291,6 +292,7 @@ export function deleteService(draft: Draft, service: ServiceRecord, nowMs: numbe
   releasePorts(draft, service);
   draft.delete(nameKey('services', service.spec.Name ?? ''));
   draft.drop('services', service.id);
+  abandonVolumes(draft, service);
 }
 
 /**

@@ -10,7 +10,9 @@ import { keepsVolumes } from '../../core/options/volume-labels.ts';
 import { UNKNOWN_TIME, type VolumeFault, volumeFault } from '../../core/volume-reports.ts';
 import { TemplateExpander } from '../spec/template-expander.ts';
 import type { StateView } from '../state/cluster-state.ts';
+import { nameKey } from '../state/record-keys.ts';
 import type { ClusterRecord, NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
+import type { Draft } from '../state/state-writer.ts';
 import { isNodeBound } from '../state/task-states.ts';
 import type { VolumeClaim, VolumeCopy } from '../state/volume-records.ts';
 import { isShuttingDown } from './node-shutdown.ts';
@@ -98,6 +100,24 @@ export function expectedTimeOf(copy: VolumeCopy): number | undefined {
 export function faultOf(view: StateView, name: string, copy: VolumeCopy): VolumeFault | undefined {
   const found = view.find('disks', copy.nodeId)?.named.find(({ id }) => id === name);
   return found && volumeFault(expectedTimeOf(copy), found.createdAtMs);
+}
+
+/**
+ * Marks the intact copies that a removed service was the last to claim. The mere absence of a
+ * service proves nothing, because a restore may have forgotten it.
+ */
+export function abandonVolumes(draft: Draft, { spec }: ServiceRecord): void {
+  for (const volume of [...draft.all('volumes')]) {
+    const isLeft = (copy: VolumeCopy): boolean =>
+      copy.claims.some(({ service }) => service === spec.Name) &&
+      copy.claims.every(({ service }) => draft.get(nameKey('services', service)) === undefined) &&
+      faultOf(draft, volume.id, copy) === undefined;
+    if (!volume.copies.some(isLeft)) continue;
+    const copies = volume.copies.map(
+      (copy): VolumeCopy => (isLeft(copy) ? { ...copy, isAbandoned: true } : copy),
+    );
+    draft.save('volumes', { ...volume, copies });
+  }
 }
 
 /** Lists the mounts that tie the tasks of a service to their nodes. */

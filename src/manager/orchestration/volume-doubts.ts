@@ -43,7 +43,7 @@ export function checkCopies(
   const faults = [...new Set(volumes.boundVolumesOf(task))].flatMap((id) => {
     const copy = volumes.copyOn(id, nodeId);
     const fault = copy && faultOf(draft, id, copy);
-    if (copy === undefined || fault === undefined) return [];
+    if (copy === undefined || copy.isAbandoned || fault === undefined) return [];
     const what = fault === 'missing' ? 'is missing' : 'was deleted and created again';
     return { name: nameOnNode(id, copy), what };
   });

@@ -1,5 +1,10 @@
 import { keepsVolumes } from '../../core/options/volume-labels.ts';
-import { type BoundVolume, UNKNOWN_TIME, type VolumeUse } from '../../core/volume-reports.ts';
+import {
+  type BoundVolume,
+  UNKNOWN_TIME,
+  type VolumeBinding,
+  type VolumeUse,
+} from '../../core/volume-reports.ts';
 import {
   claimOf,
   expectedTimeOf,
@@ -36,6 +41,8 @@ export class VolumeLedger {
   readonly #remote = new Set<string>();
   /** Cache of the occupied slots by service name. BOUNDED by the services. */
   readonly #slots = new Map<string, ReadonlySet<number | undefined>>();
+  /** Time of the last binding by volume, which no node may have reported yet. BOUNDED by the mounts. */
+  readonly #boundAtMs = new Map<string, number>();
   readonly #services: ReadonlyMap<string, ServiceRecord>;
 
   constructor(draft: Draft, nodes: ReadonlyMap<string, NodeRecord>, nowMs: number) {
@@ -86,12 +93,17 @@ export class VolumeLedger {
         for (const claim of claims) if (claim.firstTaskId) this.#settle(id, nodeId, claim);
       }
       for (const copy of this.copiesOf(id)) this.#followNode(id, copy);
+      for (const copy of this.copiesOf(id)) this.#abandonOld(id, copy);
     }
     const placed = [...this.#draft.all('tasks')].filter(
       (task) => volumesOf(task).length > 0 && usesVolumes(task),
     );
-    for (const task of placed) this.#dropRemote(task);
+    for (const task of placed) {
+      this.#dropRemote(task);
+      if (task.binding !== undefined) this.#noteBinding(task.binding);
+    }
     const owners = placed.filter(({ isOneOff }) => !isOneOff);
+    for (const task of owners) this.#reclaim(task);
     for (const tasks of Map.groupBy(owners, (t) => `${t.serviceId} ${slotKeyOf(t)}`).values()) {
       const [newest] = tasks.sort(newestFirst);
       if (newest !== undefined)
@@ -107,14 +119,24 @@ export class VolumeLedger {
     if (names.length === 0) return;
     const { uses = [] } = this.#draft.find('disks', task.nodeId ?? '') ?? {};
     const boundAtMs = [
-      ...names.flatMap((name) => this.copiesOf(name)).flatMap(({ claims }) => claims),
-      ...uses.filter(({ id }) => names.includes(id)),
-    ].reduce((atMs, earlier) => Math.max(atMs, boundAtOf(earlier) + 1), this.#nowMs);
+      ...names
+        .flatMap((name) => this.copiesOf(name))
+        .flatMap(({ claims }) => claims.map(boundAtOf)),
+      ...uses.filter(({ id }) => names.includes(id)).map(boundAtOf),
+      ...names.map((name) => this.#boundAtMs.get(name) ?? 0),
+    ].reduce((atMs, earlierMs) => Math.max(atMs, earlierMs + 1), this.#nowMs);
     this.#claim(task, boundAtMs);
     const volumes = volumesOf(task)
       .filter(({ isLocal }) => isLocal)
       .map(({ name, target }) => this.#boundVolume(task, name, target));
     this.#draft.save('tasks', { ...task, binding: { boundAtMs, volumes } });
+    this.#noteBinding({ boundAtMs, volumes });
+  }
+
+  #noteBinding({ boundAtMs, volumes }: VolumeBinding): void {
+    for (const { id } of volumes) {
+      this.#boundAtMs.set(id, Math.max(boundAtMs, this.#boundAtMs.get(id) ?? 0));
+    }
   }
 
   #boundVolume(task: TaskRecord, id: string, target: string): BoundVolume {
@@ -123,7 +145,7 @@ export class VolumeLedger {
     const own = claimOf(task);
     const isOwner = !task.isOneOff && copy.claims.some((claim) => isSameSlot(claim, own));
     const isSole = this.copiesOf(id).every((one) => one === copy || one.claims.length === 0);
-    const waits = waitsForVolumes(this.#draft.get(CLUSTER_KEY));
+    const waits = !copy.isAbandoned && waitsForVolumes(this.#draft.get(CLUSTER_KEY));
     const createdAtMs = waits ? expectedTimeOf(copy) : undefined;
     return {
       id,
@@ -139,12 +161,20 @@ export class VolumeLedger {
    * `name`. Of two copies, a slot gets the one to which it was bound last.
    */
   observe(node: NodeRecord, use: VolumeUse, name: string): void {
-    const { id, taskId: _task, createdAtMs, ...claim } = use;
+    const { id, taskId, createdAtMs, ...claim } = use;
     const known = this.copyOn(id, node.id);
     const others = this.copiesOf(id).filter((copy) => copy !== known);
     const base: VolumeCopy = known ?? { ...placeOf(node), claims: [] };
-    const { isAccepted: _accepted, name: _name, ...rest } = base;
-    const copy = { ...rest, createdAtMs, ...(name !== nameOnNode(id, rest) && { name }) };
+    const { isAccepted: _accepted, name: _name, isAbandoned, ...rest } = base;
+    // The report of a use can arrive after the removal of its service.
+    const task = this.#draft.find('tasks', taskId);
+    const isLate = task !== undefined && this.#draft.find('services', task.serviceId) === undefined;
+    const copy = {
+      ...rest,
+      createdAtMs,
+      ...(name !== nameOnNode(id, rest) && { name }),
+      ...(isLate && isAbandoned && { isAbandoned }),
+    };
     const own = copy.claims.find((other) => isSameSlot(other, claim));
     const rival = others.flatMap(({ claims }) => claims).find((other) => outdates(other, claim));
     if (rival !== undefined) {
@@ -191,6 +221,22 @@ export class VolumeLedger {
       // A restored task counts as running until its node reports, even if its slot has moved on.
       if (others.some((other) => other.claims.some((later) => outdates(later, claim)))) continue;
       this.#save(name, [...others, { ...copy, ...placeOf(node), claims: added }]);
+    }
+  }
+
+  /** Marks a copy whose services were removed under an older version, which marks none. */
+  #abandonOld(name: string, copy: VolumeCopy): void {
+    if (copy.isAbandoned || copy.createdAtMs !== undefined || copy.claims.length === 0) return;
+    if (copy.claims.some((claim) => claim.boundAtMs || this.#services.has(claim.service))) return;
+    this.#edit(name, copy.nodeId, () => ({ ...copy, isAbandoned: true }));
+  }
+
+  /** Protects the abandoned copies of a running service, even if its agent reports no use. */
+  #reclaim(task: TaskRecord): void {
+    if (task.status.state !== 'running' || task.jobIteration !== undefined) return;
+    for (const name of this.boundVolumesOf(task)) {
+      const copy = this.copyOn(name, task.nodeId);
+      if (copy?.isAbandoned) this.#edit(name, copy.nodeId, ({ isAbandoned: _, ...rest }) => rest);
     }
   }
 

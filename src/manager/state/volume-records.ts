@@ -30,6 +30,8 @@ export interface VolumeCopy extends VolumePlace {
   readonly createdAtMs?: number;
   /** True from the release of a missing or replaced volume until a slot has used it again. */
   readonly isAccepted?: true;
+  /** True from the removal of its last service until its next use. It may be deleted meanwhile. */
+  readonly isAbandoned?: true;
 }
 
 export interface VolumeClaim {

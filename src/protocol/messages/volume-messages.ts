@@ -64,7 +64,7 @@ export const VOLUME_ROUTES = {
       node: optional(text, 'Host name or ID of the node. Required if several have the volume.'),
     })),
     returns:
-      'The cluster has forgotten the volume on that node. Its data stays there. If a task waits only because the volume is missing or replaced, it instead starts there with the volume as it is.',
+      'The cluster has forgotten the volume on that node. Its data stays there. If the node is available, and the volume is replaced, or missing while a task waits, tasks instead start there with the volume as it is.',
     errors: ['NotFound', 'NotAManager'],
   },
 } as const satisfies ApiRoutes;

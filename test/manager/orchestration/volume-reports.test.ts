@@ -93,6 +93,77 @@ test('a volume from before the upgrade is restored in peace, and keeps its task'
   t.same(await places('db'), ['b']);
 });
 
+test('a release keeps a stopped service with its restored volume, unless the node is paused', async (t) => {
+  const { weft, createOn, places, list, disks, on } = await start(t);
+  await createOn('b', 'db', DATA);
+  disks.b.volumes.set('data', 1);
+  await weft('service scale -d db=0');
+  await weft('volume release data');
+  await weft('service scale -d db=1');
+  t.same(await places('db'), ['b']);
+  disks.b.volumes.set('data', 2);
+  await weft('service scale -d db=0');
+  await on('c', async () => {
+    await weft('volume release data');
+    await weft('service scale -d db=1');
+  });
+  t.same(await list(), ['data c wait db.1']);
+});
+
+test('slots that are bound at once have different times', async (t) => {
+  const { state, weft, create } = await start(t);
+  await create('db', DATA);
+  for (const count of [0, 2]) await weft(`service scale -d db=${count}`);
+  const claims = state.find('volumes', 'data')?.copies.flatMap((copy) => copy.claims);
+  t.equal(new Set(claims?.map(({ boundAtMs }) => boundAtMs)).size, 2);
+});
+
+test('a service starts afresh only if its volume was deleted after its last service', async (t) => {
+  const { lab, weft, create, update, places, disks } = await start(t);
+  const deploy = (name = 'db') => create(name, `--constraint node.hostname==b ${DATA}`);
+  const missing = ['volume data is missing'];
+  await deploy();
+  for (const delayMs of [0, 7_000]) {
+    await weft('service rm db');
+    disks.b.volumes.clear();
+    await lab.time.advance(delayMs);
+    await deploy();
+    t.same(await places('db'), ['b']);
+  }
+  await deploy('partner');
+  await weft('service rm partner');
+  disks.b.volumes.clear();
+  await update('db', '--force');
+  t.match(await places('db'), missing, 'a service that still exists');
+  await weft('service rm db');
+  await deploy();
+  t.match(await places('db'), missing, 'a loss before the removal');
+});
+
+test('a service that an older leader has removed starts afresh', async (t) => {
+  const { create, tasks, write, agent, lab } = await start(t);
+  const place = { nodeId: agent('b').id, hostname: 'b', address: '192.0.2.98' };
+  const copies = [{ ...place, claims: [{ service: 'db', slot: 1 }] }];
+  await write((draft) => draft.save('volumes', { id: 'data', updatedAtMs: 1, copies }));
+  await lab.time.advance(7_000);
+  await create('db', DATA);
+  t.match(await tasks('db'), [{ Status: { State: 'running' } }]);
+});
+
+test('a restore that forgets a service does not count as its removal', async (t) => {
+  const { weft, create, places, backUp, connect, on, disks } = await start(t);
+  await on('b', () => create('db', DATA));
+  await weft('service rm db');
+  const revert = backUp();
+  await create('db', DATA);
+  await weft('service rm db');
+  await revert('restore');
+  disks.b.volumes.clear();
+  for (const host of 'abc') await connect(host);
+  await create('db', DATA);
+  t.match(await places('db'), ['volume data is missing on node b']);
+});
+
 test('a cache, and a cluster whose tasks move, do not wait for a lost volume', async (t) => {
   const { weft, create, update, tasks, disks } = await start(t);
   await create('db', `--constraint node.hostname==b ${DATA}`);

@@ -1,7 +1,6 @@
 // Lends one cluster with engines to the tests of a process, in turn.
 
 import { t as root, type Test } from 'tap';
-import type { NodeVolume } from '../../../src/protocol/messages/volume-messages.ts';
 import { eventually } from '../lab/cluster.ts';
 import { inForce } from '../lab/in-force.ts';
 import { Lab, type LabHost } from '../lab/lab.ts';
@@ -86,11 +85,6 @@ async function removeObjects({ manager, hosts }: EngineCluster): Promise<true | 
     await engine.docker(['network', 'prune', '--force']);
     const { Volumes } = await engine.get<{ Volumes: { Name: string }[] | null }>('/volumes');
     for (const { Name } of Volumes ?? []) await engine.docker(['volume', 'rm', Name]);
-  }
-  // The next test's task would otherwise wait for a deleted volume of the same name.
-  const volumes = (await manager.api.json('GET', '/weft/volumes')) as NodeVolume[];
-  for (const { Name, Node, ImagePath } of volumes) {
-    if (ImagePath === undefined) await manager.weft('volume', 'release', '--node', Node.ID, Name);
   }
   for (const kind of ['networks', 'secrets', 'configs']) left += await removeAll(manager, kind);
   return left === 0 || undefined;

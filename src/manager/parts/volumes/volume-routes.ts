@@ -62,10 +62,11 @@ function release(draft: Draft, name: string, node: string | undefined): void {
   else draft.save('volumes', { ...volume, copies });
 }
 
-/** Checks whether a task waits for a missing or replaced volume on an available node. */
+/** Checks whether an available node has a replaced volume, or lacks one for which a task waits. */
 function awaitsDecision(draft: Draft, name: string, copy: VolumeCopy): boolean {
   if (unavailabilityOf(draft.find('nodes', copy.nodeId)) !== undefined) return false;
-  if (faultOf(draft, name, copy) === undefined) return false;
+  const fault = faultOf(draft, name, copy);
+  if (fault !== 'missing') return fault === 'replaced';
   return [...draft.all('tasks')]
     .filter((task) => isLive(task) && task.status.state === 'pending')
     .some((task) => volumesOf(task).some((one) => one.name === name));
