@@ -48,7 +48,7 @@ const SLOW_FILES = [
   'gossip/{distant-members,simulation-large,transport,wire}',
   'host/{auto-join,recorded-states}',
   'io/{connection-limit,docker-proxy,host-facts-kernel,http-proxy,metrics,persistent-connections}',
-  'io/{tcp-checks,unauthenticated-clients}',
+  'io/{tcp-checks,thread-mappings,unauthenticated-clients}',
   'io/cni-install/plugin-copy',
   'io/dns/dns-server',
   'io/docker/{dockerode,engine-devices}',

@@ -356,6 +356,7 @@ export class PacketLoop {
     this.#egress.close();
     this.#secure.close();
     this.#channel.close();
+    this.#arena.close();
   }
 
   #timeoutMs(): number {

@@ -7,6 +7,7 @@ import {
   ftruncate,
   mapAt,
   memfdCreate,
+  munmap,
   SyscallError,
 } from './ffi.ts';
 
@@ -23,8 +24,8 @@ const LOW_START = 0x4000_0000;
 const LOW_END = 0x8000_0000;
 
 /**
- * Fixed memory region (arena) for frames, headers, iovecs and msghdrs, which is never freed. The
- * kernel and the WebAssembly checksum routine access the region without a copy.
+ * Fixed memory region (arena) for frames, headers, iovecs and msghdrs. The kernel and the
+ * WebAssembly checksum routine access the region without a copy.
  *
  * V8 places WebAssembly memory at high addresses. Passing such an address to a system call
  * allocates 16 bytes on the JavaScript heap. To avoid that allocation, the region is a memfd with a
@@ -71,6 +72,14 @@ export class Arena {
   setIovec(offset: number, target: number, length: number): void {
     this.setPointer(offset, target);
     this.setSize(offset + 8, length);
+  }
+
+  /**
+   * Removes the mapping at `base`, which would outlive this object and its thread. Call it once,
+   * after the last system call: another arena may get the addresses.
+   */
+  close(): void {
+    munmap(this.base, this.bytes.length);
   }
 }
 

@@ -78,6 +78,7 @@ export class FdQueue {
         `Cannot name a descriptor ${JSON.stringify(name)}: expected 1 to ${FD_NAME_BYTES_MAX} bytes`,
       );
     }
+    if (this.#isClosed) return false;
     const arena = this.#arena;
     arena.bytes.set(text, this.#name);
     arena.setIovec(this.#vector, this.#name, text.length);
@@ -91,6 +92,7 @@ export class FdQueue {
 
   /** Dequeues the oldest file descriptor. Returns undefined if the queue is empty. */
   receive(): NamedFd | undefined {
+    if (this.#isClosed) return undefined;
     const arena = this.#arena;
     arena.setIovec(this.#vector, this.#name, FD_NAME_BYTES_MAX);
     arena.setSize(this.#message + MSG_CONTROL_LENGTH, CMSG_SPACE_BYTES);
@@ -112,6 +114,7 @@ export class FdQueue {
     this.#isClosed = true;
     close(this.inlet);
     close(this.outlet);
+    this.#arena.close();
   }
 }
 

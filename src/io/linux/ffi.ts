@@ -208,6 +208,10 @@ export const madvise: Syscall<[address: number, length: number, advice: number]>
   'int madvise(uintptr_t address, size_t length, int advice)',
 );
 
+export const munmap: Syscall<[address: number, length: number]> = declare(
+  'int munmap(uintptr_t address, size_t length)',
+);
+
 /** Returns the address of the first byte. It is valid only while `bytes` is referenced. */
 export function addressOf(bytes: Uint8Array): number {
   return Number(koffi.address(bytes));
