@@ -18,6 +18,11 @@ const GROWTH_SHARE_MIN = 0.1;
  * threads of a start exit meanwhile, and V8 then frees their memory.
  */
 const IDLE_CHECKS_MIN = 10;
+/**
+ * Idle checks that suffice although work interrupts them. A crash loop leaves no long pause, and
+ * V8's own collections let the heap fragment.
+ */
+const SCATTERED_CHECKS_MIN = 150;
 /** Parameter of mallopt(3) that sets how much free memory glibc keeps at the end of an arena. */
 const M_TRIM_THRESHOLD = -1;
 /** Free memory that glibc may keep at the end of an arena. This is its initial threshold. */
@@ -32,6 +37,8 @@ export class IdleGc {
   #leftBytes = 0;
   /** Checks in a row that found the thread idle and its heap grown since the last collection. */
   #idleChecks = 0;
+  /** All such checks, in a row or not. */
+  #scatteredChecks = 0;
 
   /**
    * Returns true if the thread should collect garbage now. `busyShare` (0 to 1) covers the time
@@ -42,12 +49,15 @@ export class IdleGc {
     const growth = heapBytes - this.#leftBytes;
     const hasGrown = growth >= Math.max(GROWTH_BYTES_MIN, this.#leftBytes * GROWTH_SHARE_MIN);
     this.#idleChecks = isIdle && hasGrown ? this.#idleChecks + 1 : 0;
-    return this.#idleChecks >= IDLE_CHECKS_MIN;
+    if (this.#idleChecks === 0) return false;
+    this.#scatteredChecks += 1;
+    return this.#idleChecks >= IDLE_CHECKS_MIN || this.#scatteredChecks >= SCATTERED_CHECKS_MIN;
   }
 
   collected(heapBytes: number): void {
     this.#leftBytes = heapBytes;
     this.#idleChecks = 0;
+    this.#scatteredChecks = 0;
   }
 }
 

@@ -40,6 +40,17 @@ test('a thread that stays idle gets one garbage collection and no more', (t) => 
   t.end();
 });
 
+test('a thread with only short pauses collects rarely, and in a pause', (t) => {
+  const heap = new IdleGc();
+  const due = Array.from({ length: 700 }, (_, at) => at).filter((at) => {
+    const isDue = heap.look(at % 2 === 0 ? 0.5 : 0, 30 * MB);
+    if (isDue) heap.collected(20 * MB);
+    return isDue;
+  });
+  t.same(due, [299, 599]);
+  t.end();
+});
+
 test('collectGarbage() frees unreachable objects and keeps reachable objects', async (t) => {
   const kept = { bytes: new Uint8Array(1_000) };
   const reachable = new WeakRef(kept);
