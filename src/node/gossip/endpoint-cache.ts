@@ -21,7 +21,7 @@ const TICK_MS = 1_000;
 const WRITE_DELAY_MS = 250;
 
 /** Minimum size of the appended changes before the file is compacted. */
-const CHANGES_CHARS_MIN = 1_048_576;
+const CHANGES_CHARS_MIN = 65_536;
 
 /** Line of the file: an announced entry, a deleted entry, or (without `key`) a deleted node. */
 const lineSchema = z.union([

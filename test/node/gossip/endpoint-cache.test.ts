@@ -374,7 +374,7 @@ test('an endpoint cache file that has grown too large is compacted', async (t) =
   const path = join(t.testdir(), 'endpoints.jsonl');
   const { cache, report } = makeCache(t, path);
   const long = (taskId: string): VisibleEntry =>
-    entry('b', KEY, { ...TASK, taskId: taskId.repeat(300_000) });
+    entry('b', KEY, { ...TASK, taskId: taskId.repeat(20_000) });
   report(entry('b'));
   await cache.flush();
   let largest = 0;
@@ -383,7 +383,7 @@ test('an endpoint cache file that has grown too large is compacted', async (t) =
     await cache.flush();
     largest = Math.max(largest, (await readFile(path)).length);
   }
-  t.ok(largest > 1_000_000 && largest < 2_000_000, `${largest} bytes`);
+  t.ok(largest > 65_536 && largest < 131_072, `${largest} bytes`);
   t.same(await nextShows(t, path), [entry('b'), long('w')]);
 });
 
