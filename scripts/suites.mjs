@@ -164,6 +164,10 @@ export const SUITES = {
     programs: { conntrack: { package: 'conntrack', for: 'fault runs' } },
     run: (_, flags) => runNode('test/faults/main.ts', ...flags),
   },
+  soak: {
+    about: 'two hours of churn, in which no agent may grow: [--minutes N]',
+    run: (_, flags) => runNode('test/soak/main.ts', ...flags),
+  },
   ansible: {
     about: "Ansible's results on weft and on both engines",
     files: ['clients/ansible'],
