@@ -2,7 +2,7 @@
 import { PROXY_DELAY_MS, REACTION_MS } from './bounds.ts';
 import type { Exchange } from './history.ts';
 import { lossOf, type Outage, silencesNode } from './outages.ts';
-import { GUARDED, OUTSIDE } from './plan.ts';
+import { drains, GUARDED, OUTSIDE } from './plan.ts';
 import {
   complement,
   isWithin,
@@ -20,6 +20,8 @@ export const ONSET_MS = 2_000;
 /** Causes of an outage after which another node takes a floating address. */
 const FAILURES: readonly Outage['cause'][] = [
   'power-cut',
+  'restore',
+  'lost-state',
   'partition',
   'sigkill',
   'sigstop',
@@ -121,7 +123,7 @@ export function entryOutagesOf(timeline: Timeline, { client, route }: Exchange):
   return timeline.outages.filter((one) => one.node === client || (isEntry(one) && isHit(one)));
 }
 
-function holdersOf({ tenures }: Timeline, address: string, span: Span): string[] {
+export function holdersOf({ tenures }: Timeline, address: string, span: Span): string[] {
   return tenures
     .filter((one) => one.address === address && overlap(one, span))
     .map(({ node }) => node);
@@ -170,9 +172,7 @@ function proxyNodesOf(
   const entries =
     route.entrance === 'floating' ? holdersOf(timeline, route.host, opening) : [route.node!];
   const detours = entries.flatMap((node) => [
-    ...timeline.operations
-      .filter(({ operation }) => operation.kind === 'drain' && operation.node === node)
-      .map(spanOf),
+    ...timeline.operations.filter(({ operation }) => drains(operation, node)).map(spanOf),
     // HAProxy records nothing. The successor of a replaced one waits for its drain.
     ...timeline
       .outagesOf(node)

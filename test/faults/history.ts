@@ -128,8 +128,12 @@ export type Event =
         }
       // A server listens, or a client has had an answer on all its routes.
       | { readonly kind: 'ready'; readonly task: string; readonly addresses: readonly string[] }
-      // A task has got its stop signal, and exits at once.
+      // A task has got its stop signal. It exits at once, unless it has a volume.
       | { readonly kind: 'signalled'; readonly task: string }
+      // A reboot has stopped the agent at `beganMs`, after the drain. The host has now booted.
+      | { readonly kind: 'downtime'; readonly node: string; readonly beganMs: number }
+      // `weft node rm` has returned at `beganMs`. The host is now about to join again.
+      | { readonly kind: 'removed'; readonly node: string; readonly beganMs: number }
       // A fault kills a task.
       | { readonly kind: 'crashed'; readonly task: string }
       // An echo of a client's control flow has been due since `beganMs`.
@@ -141,13 +145,15 @@ export type Event =
       | { readonly kind: 'sockets'; readonly task: string; readonly count: number }
       // A client has had the last answers, and keeps one connection per entry open.
       | { readonly kind: 'held'; readonly client: string; readonly services: readonly string[] }
-      // A task has found the marks of `earlier` tasks on its volume. `isShared` if one still runs.
+      // A task has found `earlier` marks on its volume. `isShared` if another task has it open.
       | {
           readonly kind: 'volume';
           readonly task: string;
           readonly earlier: number;
           readonly isShared: boolean;
         }
+      // A task acknowledges a write, after which its volume has that many `marks`.
+      | { readonly kind: 'write'; readonly task: string; readonly marks: number }
       // A message has reached a task of the guarded service.
       | {
           readonly kind: 'arrival';

@@ -1,6 +1,7 @@
 // Lists the objects in a host's kernel that a workload can add. Each has only the fields that
-// identify it, and that a reboot does not change.
+// identify it, and that neither a reboot nor a second join changes.
 import { GUARD_TABLE } from '../../src/io/nftables/forward-guard-rules.ts';
+import { HOST_DEVICE } from '../../src/node/host-network/host-interface.ts';
 import type { Lab, LabHost } from '../support/lab/lab.ts';
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -15,11 +16,15 @@ export async function listKernelObjects(lab: Lab, host: LabHost): Promise<string
   const run = async (command: string) => (await lab.exec(host, command.split(' '))).stdout;
   const ip = async (words: string) => JSON.parse(await run(`ip -json ${words}`)) as Fields[];
   const objects: Fields[] = [];
+  /** The node's address of each family on the ingress network. A join assigns new ones. */
+  const own = new Map<unknown, unknown>();
   for (const { ifname, addr_info } of await ip('address')) {
     if (ifname === ENGINE_BRIDGE) continue;
     objects.push({ interface: ifname });
-    for (const { local } of addr_info as Fields[]) {
-      if (!isAutomatic(local)) objects.push({ address: local, ifname });
+    for (const { local, family } of addr_info as Fields[]) {
+      if (isAutomatic(local)) continue;
+      objects.push({ address: local, ifname });
+      if (ifname === HOST_DEVICE) own.set(family, local);
     }
   }
   for (const family of [4, 6]) {
@@ -39,7 +44,8 @@ export async function listKernelObjects(lab: Lab, host: LabHost): Promise<string
     // The guard depends only on who enables forwarding first at a boot: weft or the engine.
     .filter(({ table }) => String(table).startsWith('weft') && table !== GUARD_TABLE);
   const sockets = (await run('ss -Hlntu')).split('\n').filter(Boolean).map(socketOf);
-  return [...objects, ...firewall, ...sockets].map((one) => JSON.stringify(one));
+  const mask = (_: string, value: unknown) => ([...own.values()].includes(value) ? 'own' : value);
+  return [...objects, ...firewall, ...sockets].map((one) => JSON.stringify(one, mask));
 }
 
 /** Checks for the link-local and multicast addresses that IPv6 gives each interface with a carrier. */

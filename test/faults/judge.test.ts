@@ -91,6 +91,10 @@ function directTo(id: string): object {
   return { route: { ...VIP, entrance: 'task' }, address: `address of ${id}` };
 }
 
+function enteringAt(node: string): object {
+  return { client: 'outside', route: { ...VIP, entrance: 'published', node } };
+}
+
 function request(outcome: Exchange['outcome'], asked: number, at = asked, more = {}): Exchange {
   const times = { openedMs: asked * 1_000, askedMs: asked * 1_000, atMs: at * 1_000 };
   const fields = { client: 'client1', route: VIP, sourcePort: 1, outcome };
@@ -624,14 +628,84 @@ test('8: a task stays with its volume, and is alone there', async (t) => {
     earlier,
     isShared,
   });
-  const first = use('web2', 1, 0);
+  const write = (id: string, at: number, marks: number): Event => ({
+    kind: 'write',
+    atMs: at * 1_000,
+    task: id,
+    marks,
+  });
+  const first = [use('web2', 1, 0), write('web2', 2, 1)];
   t.same(brokenBy(first, use('web3', 20, 1)), []);
   t.same(brokenBy(first, use('web3', 20, 2)), [], 'a task has died before its event');
   t.same(brokenBy(first, use('web3', 20, 0), fault('power-cut', 'host2', 5, 30)), [8]);
   t.same(brokenBy(first, use('web3', 20, 1, true), fault('partition', 'host2', 5, 19)), [8]);
+  const second = [...first, use('web3', 20, 1), write('web3', 21, 2), write('web3', 22, 3)];
+  t.same(brokenBy(second, use('web4', 30, 3)), []);
+  t.same(brokenBy(second, use('web4', 30, 2)), [8], 'the last write is lost');
+  t.same(brokenBy(second, write('web2', 23, 2)), [8], 'a predecessor writes to another copy');
   const nodes = PLAN.nodes.map((node) => ({ ...node, hasEngine: true }));
   const flaws = judge(historyOf([], { ...PLAN, nodes })).map(({ text }) => text);
   t.ok(flaws.includes('the history has no volume'));
+  t.ok(flaws.includes('the history has no write'));
+});
+
+test('a reboot is a drain, and excuses only the clients that enter at the absent host', async (t) => {
+  const reboot: Event[] = [
+    operation({ kind: 'reboot', node: 'host2' }, 10, 35),
+    { kind: 'downtime', node: 'host2', beganMs: 20_000, atMs: 30_000 },
+    stop('web2', 16),
+  ];
+  t.same(brokenBy(reboot, long('broken', 16)), []);
+  t.same(brokenBy(reboot, request('broken', 16)), [2]);
+  t.same(brokenBy(reboot, request('refused', 20.5)), [2]);
+  t.same(brokenBy(reboot, stop('web3', 16)), [5]);
+  t.same(brokenBy(reboot, { kind: 'vanished', task: 'sticky2', atMs: 40_000 }), [5], 'undrained');
+  t.same(brokenBy(reboot, request('refused', 25, 25, enteringAt('host2'))), []);
+  t.same(brokenBy(reboot, request('refused', 18, 18, enteringAt('host2'))), [2], 'in the drain');
+  t.same(brokenBy(reboot, request('refused', 25, 25, enteringAt('host3'))), [2]);
+});
+
+test('a host that loses its membership loses only its own tasks and connections', async (t) => {
+  for (const kind of ['restore', 'lost-state', 'removal'] as const) {
+    const loss = fault(kind, 'host2', 19, 30);
+    t.same(brokenBy(loss, long('broken', 20), stop('web2', 25)), [], kind);
+    t.same(brokenBy(loss, long('broken', 20, 20, far(20)), stop('web3', 25)), [1, 5], kind);
+    t.same(brokenBy(loss, request('refused', 25, 25, enteringAt('host2'))), [], kind);
+    t.same(brokenBy(loss, request('refused', 25, 25, enteringAt('host3'))), [1], kind);
+  }
+});
+
+test('5: a restore stops only the tasks that its backup lacks', async (t) => {
+  const restore = [operation({ kind: 'backup' }, 10, 11), fault('restore', 'host1', 20, 30)];
+  const startedAt = (at: number) => task('web4', 'web', 'host4', at);
+  t.same(brokenBy(restore, startedAt(15), stop('web4', 29)), []);
+  t.same(brokenBy(restore, startedAt(5), stop('web4', 29)), [5]);
+  t.same(brokenBy(restore, startedAt(15), stop('web4', 19)), [5], 'before the restore');
+  t.same(brokenBy(restore, startedAt(31), stop('web4', 35)), [5], 'a task of the restored cluster');
+});
+
+test('a hung engine and a clock step excuse nothing', async (t) => {
+  for (const kind of ['hung-engine', 'clock-step'] as const) {
+    const failures = [long('broken', 20), request('refused', 20), stop('web2', 25)];
+    t.same(brokenBy(fault(kind, 'host2', 10, 30), failures), [1, 2, 5], kind);
+  }
+});
+
+test('10: a removed node serves only the clients that enter there', async (t) => {
+  const removed: Event = { kind: 'removed', node: 'host2', beganMs: 10_000, atMs: 30_000 };
+  const answer = (id: string, at: number, more = {}) =>
+    request('answered', at, at, { answer: { task: id, atMs: at * 1_000 }, ...more });
+  t.same(brokenBy(removed, answer('web2', 9), answer('web3', 11), answer('web2', 31)), []);
+  t.same(brokenBy(removed, answer('web2', 11)), [10]);
+  t.same(brokenBy(removed, long('answered', 11)), [], 'the answer was on its way');
+  t.same(brokenBy(removed, long('answered', 20)), [10]);
+  t.same(brokenBy(removed, answer('web2', 11, enteringAt('host2'))), []);
+  t.same(brokenBy(removed, answer('web2', 11, enteringAt('host3'))), [10]);
+  t.same(brokenBy(removed, answer('web3', 11, enteringAt('host2'))), [10]);
+  const floating = answer('web2', 11, { client: 'outside', route: FLOATING });
+  const claim = { kind: 'holder', atMs: 0, address: FLOATING.host, isHeld: true } as const;
+  t.same(brokenBy(removed, floating, { ...claim, node: 'host2' }), []);
+  t.same(brokenBy(removed, floating, { ...claim, node: 'host3' }), [10]);
 });
 
 test('1: a cut uplink excuses only the traffic that needs it', async (t) => {

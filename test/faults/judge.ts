@@ -1,9 +1,11 @@
-// Judges the history of a fault run by the nine guarantees.
+// Judges the history of a fault run by the ten guarantees.
+import { ANSWER_MS, PROXY_DELAY_MS } from './bounds.ts';
+import { holdersOf } from './exchange-path.ts';
 import { type Count, type Event, eventsOf, type Route, trafficName } from './history.ts';
 import { GUARDED, hasSites, hasVolume, OUTSIDE, type Plan, type ServicePlan } from './plan.ts';
-import { coveredMs, NEVER, type Span } from './spans.ts';
+import { coveredMs, isWithin, NEVER, prolong, type Span, spanOf } from './spans.ts';
 import { movedClients } from './sticky-judge.ts';
-import { Timeline } from './timeline.ts';
+import { type TaskLife, Timeline } from './timeline.ts';
 import { guaranteeBrokenBy } from './traffic-judge.ts';
 
 export const GUARANTEES = {
@@ -14,8 +16,9 @@ export const GUARANTEES = {
   5: 'No healthy task is stopped by a fault that is shorter than its grace time',
   6: "weft's count of connections equals the tasks' sockets",
   7: 'Nothing is left after the removal of all services',
-  8: 'A task finds the data of all its predecessors on its volume, and none of them still runs',
+  8: 'A task finds every acknowledged write on its volume, and no predecessor still writes',
   9: 'No plaintext travels between sites',
+  10: 'A removed node neither serves the cluster nor reaches its tasks',
   run: 'The run is complete, has enough traffic of each kind, and no agent crashes',
   overloaded: 'The machine keeps up with the run',
 } as const;
@@ -43,7 +46,9 @@ export function judge(history: readonly Event[]): Violation[] {
     stoppedTasks,
     wrongCounts,
     leftovers,
-    lostVolumes,
+    secondWriters,
+    lostWrites,
+    removedServers,
     plaintext,
     flawsOfRun,
     thinTraffic,
@@ -106,9 +111,23 @@ function stoppedTasks(timeline: Timeline): Violation[] {
     const isAllowed =
       stop.atMs >= timeline.removalMs ||
       task.lostMs < NEVER ||
-      (stop.kind === 'signalled' && task.stoppedBy !== undefined);
+      (stop.kind === 'signalled' && (task.stoppedBy !== undefined || isForgotten(timeline, task)));
     const text = `a task on ${task.node} has ${stop.kind === 'signalled' ? 'been stopped' : 'vanished'}`;
     return isAllowed ? [] : [{ guarantee: 5, text, events: [stop] }];
+  });
+}
+
+/** Checks whether a task has ended at the restore of a backup that is older than the task. */
+function isForgotten({ history, operations }: Timeline, { startedMs, endedMs }: TaskLife): boolean {
+  return eventsOf(history, 'fault').some((event) => {
+    if (event.fault.kind !== 'restore') return false;
+    const backup = operations.findLast(
+      ({ operation, atMs }) => operation.kind === 'backup' && atMs <= event.beganMs,
+    );
+    return (
+      isWithin(startedMs, { fromMs: backup?.beganMs ?? NEVER, toMs: event.atMs }) &&
+      isWithin(endedMs, prolong(spanOf(event), PROXY_DELAY_MS))
+    );
   });
 }
 
@@ -135,13 +154,42 @@ function leftovers({ history }: Timeline): Violation[] {
     .map((event) => ({ guarantee: 7, text: `${event.found.length} leftovers`, events: [event] }));
 }
 
-function lostVolumes(timeline: Timeline): Violation[] {
-  return eventsOf(timeline.history, 'volume').flatMap((use, index, all): Violation[] => {
-    const before = all[index - 1];
-    if (before === undefined) return [];
-    if (!use.isShared && use.earlier > before.earlier) return [];
-    const text = use.isShared ? 'two tasks write to one volume' : 'a task has lost its data';
-    return [{ guarantee: 8, text, events: [before, use] }];
+function secondWriters({ history }: Timeline): Violation[] {
+  const writes = eventsOf(history, 'write');
+  return eventsOf(history, 'volume').flatMap((use, index, all): Violation[] => {
+    // The lock shows a predecessor only on the same copy of the volume.
+    const predecessors = all.slice(0, index).map(({ task }) => task);
+    const late = writes.filter(({ task, atMs }) => atMs > use.atMs && predecessors.includes(task));
+    const text = 'two tasks write to one volume';
+    return use.isShared || late.length > 0 ? [{ guarantee: 8, text, events: [use, ...late] }] : [];
+  });
+}
+
+function lostWrites({ history }: Timeline): Violation[] {
+  const writes = eventsOf(history, 'write');
+  return eventsOf(history, 'volume').flatMap((use): Violation[] => {
+    const lost = writes.findLast(({ atMs, marks }) => atMs < use.atMs && marks > use.earlier);
+    const text = 'a task lacks an acknowledged write';
+    return lost === undefined ? [] : [{ guarantee: 8, text, events: [lost, use] }];
+  });
+}
+
+/** Finds the answers that have passed between a removed node and the cluster. */
+function removedServers(timeline: Timeline): Violation[] {
+  return eventsOf(timeline.history, 'removed').flatMap(({ node, beganMs, atMs }): Violation[] => {
+    const events = eventsOf(timeline.history, 'exchange').filter((exchange) => {
+      const { client, route, openedMs, answer } = exchange;
+      // An answer on an older connection may have been on its way.
+      const fromMs = beganMs + (openedMs > beganMs ? 0 : ANSWER_MS);
+      if (answer === undefined || !isWithin(answer.atMs, { fromMs, toMs: atMs })) return false;
+      const isServer = timeline.task(answer.task)?.node === node;
+      if (route.entrance !== 'floating')
+        return isServer !== ((route.node ?? timeline.task(client)?.node) === node);
+      const holders = holdersOf(timeline, route.host, { fromMs, toMs: answer.atMs });
+      return isServer && !holders.includes(node);
+    });
+    const text = `${events.length} answers have passed ${node} after its removal`;
+    return events.length === 0 ? [] : [{ guarantee: 10, text, events }];
   });
 }
 
@@ -165,7 +213,10 @@ function flawsOfRun({ history, plan }: Timeline): Violation[] {
     seen.delete('capture');
   }
   const traffic = plan.services.flatMap((service) => expectedTraffic(plan, service));
-  const optional = [...(hasVolume(plan) ? ['volume'] : []), ...(hasSites(plan) ? ['capture'] : [])];
+  const optional = [
+    ...(hasVolume(plan) ? ['volume', 'write'] : []),
+    ...(hasSites(plan) ? ['capture'] : []),
+  ];
   return [...traffic, 'control', 'arrival', 'census', 'leftovers', ...optional]
     .filter((expected) => !seen.has(expected))
     .map((missing) => ({ guarantee: 'run', text: `the history has no ${missing}`, events: [] }));

@@ -5,6 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { DockerEngine } from '../support/docker/docker-engine.ts';
 import { engineFlags } from '../support/docker/engine-hosts.ts';
 import { LabAgent, WEFT } from '../support/lab/cluster.ts';
+import { giveOwnClock, setClock } from '../support/lab/faults.ts';
 import { resetHost, taskNamespaces } from '../support/lab/host-reset.ts';
 import type { Lab, LabHost } from '../support/lab/lab.ts';
 import { nowMs } from './history.ts';
@@ -38,6 +39,8 @@ export class LabNode {
   /** Floating addresses that the agent holds. BOUNDED by the addresses of the run. */
   readonly #held = new Set<string>();
   #engine: DockerEngine | undefined;
+  /** Offset of the agent's wall clock. Undefined if it uses the machine's clock, which is faster. */
+  #offsetSeconds: number | undefined;
   #supervision: NodeJS.Timeout | undefined;
 
   /** @param program - Path of the `weft.mjs` that runs until {@link install}. */
@@ -61,11 +64,14 @@ export class LabNode {
     const options = ['-t', 'tmpfs', '-o', `size=${RUN_DIRECTORY_MIB}m,mode=755`];
     execFileSync('mount', [...options, 'weft-test', runDirectory]);
     await this.start();
-    if (this.plan.hasEngine) this.#engine = await DockerEngine.start(this.#lab, this.host);
+    if (!this.plan.hasEngine) return;
+    // Pulls must fail at once. One that stalls delays a successor, and so hides a second writer.
+    this.#engine = await DockerEngine.start(this.#lab, this.host, { nameserver: '127.0.0.1' });
   }
 
   /** Starts the agent, and waits until it is ready. */
   async start(): Promise<void> {
+    if (this.#offsetSeconds !== undefined) giveOwnClock(this.agent, this.#offsetSeconds);
     await this.agent.start();
     this.#supervision = setInterval(() => {
       if (this.agent.isRunning) return;
@@ -95,6 +101,16 @@ export class LabNode {
     process.kill(pid, 'SIGCONT');
   }
 
+  async pauseEngine(durationMs: number): Promise<void> {
+    await this.#engine!.pauseDaemon(durationMs);
+  }
+
+  /** Steps the agent's wall clock. The first call must precede the agent's start. */
+  setClock(offsetSeconds: number): void {
+    this.#offsetSeconds = offsetSeconds;
+    setClock(this.agent, offsetSeconds);
+  }
+
   /** Returns the network namespaces of the node's process tasks. */
   taskNamespaces(): string[] {
     return taskNamespaces(this.host);
@@ -111,6 +127,12 @@ export class LabNode {
     this.#lab.ip(this.#routes, this.host);
   }
 
+  /** Boots the host after {@link cutPower}. */
+  async powerOn(): Promise<void> {
+    this.#lab.setLink(this.host, true);
+    await this.boot();
+  }
+
   /** Kills the agent and the engine. */
   async close(): Promise<void> {
     await Promise.all([this.stop('SIGKILL'), this.#engine?.stop()]);
@@ -124,7 +146,8 @@ export class LabNode {
       appendFileSync(this.logPath, `${line}\n`);
       if (line.includes('"backend is ejected"')) {
         const { task: name, taskId: task = name, until } = JSON.parse(line) as EjectionLine;
-        const untilMs = nowMs() + Date.parse(until) - Date.now();
+        const untilMs =
+          nowMs() + Date.parse(until) - Date.now() - 1_000 * (this.#offsetSeconds ?? 0);
         this.#journal.record({ kind: 'ejection', node: this.name, task, untilMs });
       }
       if (line.includes('"change":"suspected"')) {

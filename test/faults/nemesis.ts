@@ -5,9 +5,10 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Task } from '../../src/core/docker-api.ts';
 import { killMember } from '../support/lab/faults.ts';
+import { loseState, remove, restore } from './disasters.ts';
 import { nowMs } from './history.ts';
 import type { LabNode } from './lab-node.ts';
-import type { Fault } from './plan.ts';
+import { type Fault, STATEFUL } from './plan.ts';
 import { NEVER } from './spans.ts';
 import type { Testbed } from './testbed.ts';
 import { Timeline } from './timeline.ts';
@@ -17,6 +18,8 @@ const SLOW_RUN_MS = 20;
 const SLOW_PAUSE_MS = 180;
 /** Interval in which a faulty router loses its conntrack table. */
 const FLUSH_INTERVAL_MS = 3_000;
+/** Offsets that a faulty clock has in turn. */
+const CLOCK_OFFSETS_SECONDS = [3_600, -3_600];
 /** Ruleset of a client that gets no answers, but still finds its neighbors. */
 const DEAF = `add table inet deaf
   add chain inet deaf input { type filter hook input priority 0; }
@@ -72,11 +75,21 @@ const INJECTIONS: Readonly<Record<Fault['kind'], Injection>> = {
     await delay(durationMs);
     rmSync(filler);
   },
-  'power-cut': async ({ lab }, node, durationMs) => {
+  'power-cut': async (_, node, durationMs) => {
     await node.cutPower();
     await delay(durationMs);
-    lab.setLink(node.host, true);
-    await node.boot();
+    await node.powerOn();
+  },
+  restore,
+  'lost-state': loseState,
+  removal: remove,
+  'hung-engine': (_, node, durationMs) => node.pauseEngine(durationMs),
+  'clock-step': async (_, node, durationMs) => {
+    for (const seconds of CLOCK_OFFSETS_SECONDS) {
+      node.setClock(seconds);
+      await delay(durationMs / CLOCK_OFFSETS_SECONDS.length);
+    }
+    node.setClock(0);
   },
   vpn: async ({ lab }, { host }, durationMs) => {
     const link = ['link add wg0 up type veth peer name wg1', 'link set wg1 up'];
@@ -134,9 +147,17 @@ async function keepAway(node: LabNode, signal: 'SIGTERM' | 'SIGKILL', durationMs
   await node.start();
 }
 
+/** Returns the host of a fault. One that can cause a second writer prefers the volume's node. */
+async function victimOf(bed: Testbed, { kind, node }: Fault): Promise<string> {
+  if (kind === 'lost-leader') return (await bed.leader()).name;
+  if (kind !== 'hung-engine' && kind !== 'lost-state' && kind !== 'removal') return node;
+  const home = new Timeline(bed.journal.read()).tasksOf(STATEFUL).at(-1)?.node ?? node;
+  return kind === 'hung-engine' || !bed.node(home).plan.isManager ? home : node;
+}
+
 /** Injects a fault, repairs it, and records both times. */
 export async function inject(bed: Testbed, planned: Fault): Promise<void> {
-  const node = planned.kind === 'lost-leader' ? (await bed.leader()).name : planned.node;
+  const node = await victimOf(bed, planned);
   const beganMs = nowMs();
   try {
     await INJECTIONS[planned.kind](bed, bed.node(node), planned.durationMs);

@@ -1,15 +1,20 @@
 // Carries out the planned operations of a plan.
+import { rmSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Service } from '../../src/core/docker-api.ts';
 import type { ServiceSpec } from '../../src/core/service-spec.ts';
 import { RELEASE_STOP_MS } from '../releases/release.ts';
 import { SiteClient } from '../support/http/site-client.ts';
+import { nowMs } from './history.ts';
+import type { LabNode } from './lab-node.ts';
 import { BARE, CLIENTS, GUARDED, type Operation } from './plan.ts';
 import type { Testbed } from './testbed.ts';
 import { SERVER_PORT, type Workload } from './workload.ts';
 
 /** Time for which a canary gets traffic. */
 const CANARY_MS = 3_000;
+/** Time for which a rebooting host is off. The other nodes find it dead meanwhile. */
+const POWER_OFF_MS = 7_000;
 /** Subnet without a client (RFC 5737). */
 const NOBODY = '192.0.2.0/24';
 
@@ -43,6 +48,13 @@ export async function operate(
         await bed.manager.agent.weft('node', 'update', '--availability', ...flags, operation.node);
       }
       return [];
+    case 'reboot':
+      await reboot(bed, bed.node(operation.node));
+      return [];
+    case 'backup':
+      rmSync(bed.backupPath, { force: true });
+      await bed.manager.agent.weft('store', 'backup', bed.backupPath);
+      return [];
     case 'restart':
     case 'upgrade': {
       const node = bed.node(operation.node);
@@ -64,6 +76,17 @@ export async function operate(
     case 'permit':
       return await changeBarrier(bed, operation);
   }
+}
+
+/** Follows the order of the package's units. */
+async function reboot({ journal }: Testbed, node: LabNode): Promise<void> {
+  await node.agent.weft('prepare-shutdown');
+  const beganMs = nowMs();
+  await node.stop('SIGTERM');
+  await node.cutPower();
+  await delay(POWER_OFF_MS);
+  await node.powerOn();
+  journal.record({ kind: 'downtime', node: node.name, beganMs });
 }
 
 function editService(bed: Testbed, name: string, change: (spec: ServiceSpec) => ServiceSpec) {

@@ -13,7 +13,7 @@ import { isWithin, NEVER, overlap, prolong, type Span, spanOf } from './spans.ts
 /** Time in which a host does not forward. */
 export interface Outage extends Span {
   readonly node: string;
-  readonly cause: Fault['kind'] | 'restart' | 'upgrade';
+  readonly cause: Fault['kind'] | 'reboot' | 'restart' | 'upgrade';
   /** Time at which the outage outlasts its grace time. {@link NEVER} if the node keeps its tasks. */
   readonly lostMs: number;
 }
@@ -33,16 +33,27 @@ const GRACE_MS: Readonly<Record<Outage['cause'], number | undefined>> = {
   partition: SILENT_HOST_MS,
   'cut-uplink': SILENT_HOST_MS,
   'power-cut': 0,
+  reboot: 0,
+  restore: 0,
+  'lost-state': 0,
+  removal: 0,
   'lost-replies': NEVER,
   vpn: NEVER,
   'no-forwarding': NEVER,
+  'hung-engine': undefined,
+  'clock-step': undefined,
   'task-crash': undefined,
   'full-run-directory': undefined,
   'lost-conntrack': undefined,
 };
 
 export function isPlanned({ cause }: Outage): boolean {
-  return cause === 'restart' || cause === 'upgrade';
+  return cause === 'reboot' || cause === 'restart' || cause === 'upgrade';
+}
+
+/** Checks whether a node returns without its tasks, connections and sticky clients. */
+export function resetsNode(cause: Outage['cause']): boolean {
+  return GRACE_MS[cause] === 0;
 }
 
 /** Checks whether an outage hits the overlays, and not only the host's own routing. */
@@ -69,7 +80,7 @@ export function findOutages(history: readonly Event[], plan: Plan): Outage[] {
     const mayLackLeader = beside.some((one) => managers.includes(one.node));
     if (graceMs === ANNOUNCED_RESTART_MS && mayLackLeader) graceMs = SILENT_AGENT_MS;
     // No task is replaced without the only manager.
-    if (`${managers}` === node && cause !== 'power-cut')
+    if (`${managers}` === node && !resetsNode(cause))
       graceMs = Math.max(graceMs, ANNOUNCED_RESTART_MS);
     const isCutOff = GRACE_MS[cause] === SILENT_HOST_MS && fromMs + SILENT_HOST_MS < toMs;
     // Peers that have found a host dead need their time to take it back.
@@ -78,7 +89,7 @@ export function findOutages(history: readonly Event[], plan: Plan): Outage[] {
     const reunitedMs = Math.max(toMs, ...beside.map((one) => one.toMs));
     const loss = { fromMs: fromMs + graceMs, toMs: reunitedMs + REACTION_MS };
     const isReplaced =
-      cause === 'power-cut' ||
+      resetsNode(cause) ||
       stops.some(
         ({ task, atMs }) =>
           nodeOf.get(task) === node && isWithin(atMs, prolong(loss, PROXY_DELAY_MS)),
@@ -108,7 +119,10 @@ function findAbsences(history: readonly Event[], { nodes }: Plan): Absence[] {
     const { site } = nodes.find(({ name }) => name === node)!;
     return nodes.filter((one) => one.site === site).map(({ name }) => ({ ...own, node: name }));
   });
-  return [...planned, ...faults];
+  const downtimes = eventsOf(history, 'downtime').map(
+    (event): Absence => ({ node: event.node, cause: 'reboot', ...spanOf(event) }),
+  );
+  return [...planned, ...downtimes, ...faults];
 }
 
 /** Checks whether the host keeps running, so that packets wait for its agent. */

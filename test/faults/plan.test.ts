@@ -1,5 +1,12 @@
 import { test } from 'tap';
-import { drawPlan, FAULT_KINDS, ROUTER_FAULT_KINDS, STATEFUL, type Step } from './plan.ts';
+import {
+  DISASTER_KINDS,
+  drawPlan,
+  FAULT_KINDS,
+  ROUTER_FAULT_KINDS,
+  STATEFUL,
+  type Step,
+} from './plan.ts';
 
 const PLANS = Array.from({ length: 30 }, (_, index) => drawPlan(index + 1, 180));
 const STEPS = PLANS.flatMap(({ steps }) => steps);
@@ -32,9 +39,10 @@ test('the default seeds draw every kind of cluster and service', async (t) => {
 });
 
 test('the default seeds draw every operation and fault', async (t) => {
-  const operations = 'canary drain forbid permit restart route scale update upgrade'.split(' ');
+  const operations =
+    'backup canary drain forbid permit reboot restart route scale update upgrade'.split(' ');
   t.same(distinct(STEPS.map(({ operation }) => operation?.kind)), operations);
-  t.same(distinct(kindsOf(STEPS)), FAULT_KINDS.toSorted());
+  t.same(distinct(kindsOf(STEPS)), [...FAULT_KINDS, ...DISASTER_KINDS].sort());
   t.ok(
     PLANS.some(({ steps }) => steps.every(({ faults }) => faults === undefined)),
     'no fault',
@@ -62,6 +70,13 @@ test('even short plans have faults during an update, two faults, crashes and a l
   t.ok(pairs.every(({ faults = [] }) => faults[0]?.node !== faults[1]?.node));
 });
 
+test('ten runs of 120 s have several reboots, and each disaster several times', async (t) => {
+  const steps = PLANS.slice(0, 10).flatMap(({ seed }) => drawPlan(seed, 120).steps);
+  const kinds = [...kindsOf(steps), ...steps.map(({ operation }) => operation?.kind)];
+  for (const kind of ['reboot', ...DISASTER_KINDS])
+    t.ok(kinds.filter((one) => one === kind).length >= 3, kind);
+});
+
 test('the default seeds draw routes on every kind of network', async (t) => {
   const routed = SERVICES.filter(({ hostName }) => hostName !== undefined);
   t.same(distinct(routed.map(({ name }) => name)), [
@@ -87,7 +102,7 @@ test('ten seeds across sites draw both modes, and the steps of sites', async (t)
   t.same(distinct(plans.map(({ encryption }) => encryption)), ['all', 'between-sites']);
   const layouts = plans.map(({ nodes }) => nodes.map((n) => `${n.site}${n.isManager ? 'm' : ''}`));
   t.same(distinct(layouts), ['1m,2m,3m,2', '1m,2m,3m,2,1']);
-  const faults = [...FAULT_KINDS, ...ROUTER_FAULT_KINDS].sort();
+  const faults = [...FAULT_KINDS, ...ROUTER_FAULT_KINDS, 'clock-step', 'hung-engine'].sort();
   t.same(distinct(kindsOf(steps)), faults);
   const modes = steps.map(({ operation }) =>
     operation?.kind === 'encryption' ? operation.mode : undefined,

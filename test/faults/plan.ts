@@ -64,7 +64,8 @@ export type Operation =
   | { readonly kind: 'update'; readonly service: string; readonly order: (typeof ORDERS)[number] }
   | { readonly kind: 'canary'; readonly service: string; readonly isPromoted: boolean }
   | { readonly kind: 'scale'; readonly service: string; readonly replicas: number }
-  | { readonly kind: 'drain' | 'restart' | 'upgrade'; readonly node: string }
+  | { readonly kind: 'drain' | 'reboot' | 'restart' | 'upgrade'; readonly node: string }
+  | { readonly kind: 'backup' }
   // The service `owner` gets a prefix of the host name of {@link BARE}, and loses it again.
   | { readonly kind: 'route'; readonly owner: string }
   | { readonly kind: 'encryption'; readonly mode: Encryption }
@@ -92,9 +93,18 @@ const COMBINED_KINDS = ['sigterm', 'sigkill', 'sigstop', 'partition', 'power-cut
 /** Faults of the router of a host's site. */
 export const ROUTER_FAULT_KINDS = ['cut-uplink', 'lost-conntrack'] as const;
 
+/** Faults that endanger data. They share a deck with reboots, so that short runs meet them too. */
+export const DISASTER_KINDS = [
+  'restore',
+  'lost-state',
+  'removal',
+  'hung-engine',
+  'clock-step',
+] as const;
+
 export interface Fault {
-  readonly kind: (typeof FAULT_KINDS | typeof ROUTER_FAULT_KINDS)[number];
-  /** Host that suffers the fault. A lost leader is looked up when the fault begins. */
+  readonly kind: (typeof FAULT_KINDS | typeof ROUTER_FAULT_KINDS | typeof DISASTER_KINDS)[number];
+  /** Host that suffers the fault. The leader and the volume's node are looked up when it begins. */
   readonly node: string;
   readonly durationMs: number;
 }
@@ -127,12 +137,16 @@ export interface Plan {
 const FAULTLESS_SHARE = 0.1;
 /** Share of the steps that follow a change of the HTTP proxy, of a route or of {@link BARE}. */
 const HTTP_STEP_SHARE = 0.25;
+/** Number of other steps from one disaster to the next. */
+const STEPS_PER_DISASTER = 2;
 /** Usual duration of each operation, until the cluster has settled. */
 const OPERATION_MS: Readonly<Record<Operation['kind'], number>> = {
   update: 14_000,
   canary: 16_000,
   scale: 4_000,
   drain: 12_000,
+  reboot: 16_000,
+  backup: 1_000,
   restart: 3_000,
   upgrade: 3_000,
   route: 2_000,
@@ -200,8 +214,14 @@ export function drawPlan(seed: number, seconds: number, isAcrossSites = false): 
   const steps: Step[] = startsOld
     ? nodes.map(({ name }) => ({ operation: { kind: 'upgrade', node: name }, calmMs: 2_000 }))
     : [];
-  for (const step of drawSteps(dice, nodes, unrouted, encryption)) {
-    if (steps.reduce((sum, one) => sum + usualMs(one), 0) >= seconds * 1_000) break;
+  const hasFaults = !dice.chance(FAULTLESS_SHARE);
+  const disasters = drawDisasters(new Dice(-seed << 8), nodes);
+  const isFull = () => steps.reduce((sum, one) => sum + usualMs(one), 0) >= seconds * 1_000;
+  let turn = 0;
+  for (const step of drawSteps(dice, nodes, unrouted, encryption, hasFaults)) {
+    if (hasFaults && !isFull() && turn++ % STEPS_PER_DISASTER === 0)
+      steps.push(...disasters.next().value);
+    if (isFull()) break;
     if (httpDice.chance(HTTP_STEP_SHARE)) steps.push(drawHttpStep(httpDice, services));
     steps.push(step);
     if (engines > 0 && step.operation?.kind === 'update') steps.push(STATEFUL_UPDATE);
@@ -216,6 +236,10 @@ export function hasSites({ encryption }: Plan): boolean {
 
 export function hasVolume({ nodes }: Plan): boolean {
   return nodes.some(({ hasEngine }) => hasEngine);
+}
+
+export function drains(operation: Operation, node: string): boolean {
+  return (operation.kind === 'drain' || operation.kind === 'reboot') && operation.node === node;
 }
 
 function usualMs({ operation, faults = [], calmMs }: Step): number {
@@ -288,8 +312,8 @@ function* drawSteps(
   nodes: readonly NodePlan[],
   services: readonly ServicePlan[],
   firstMode: Encryption | undefined,
+  hasFaults: boolean,
 ): Generator<Step> {
-  const hasFaults = !dice.chance(FAULTLESS_SHARE);
   const operations = ['update', 'canary', 'scale', 'drain', 'restart', 'rule', 'rule'] as const;
   const ofSites = ['encryption', ...(hasFaults ? ROUTER_FAULT_KINDS : [])] as const;
   // A run deals only about half of the deck, so the cards of the sites count twice.
@@ -334,6 +358,44 @@ function* drawSteps(
         yield { operation: { kind: 'permit', barrier }, calmMs };
       } else {
         yield { faults: drawFaults(dice, card, nodes), calmMs };
+      }
+    }
+  }
+}
+
+/** Deals the reboots and disasters that a cluster can have, each with the steps that prepare it. */
+function* drawDisasters(dice: Dice, nodes: readonly NodePlan[]): Generator<Step[], never> {
+  const engines = nodes.filter(({ hasEngine }) => hasEngine);
+  const onLink = nodes.filter(({ site }) => site === undefined);
+  const workers = onLink.filter(({ isManager }) => !isManager);
+  const victims = {
+    reboot: nodes,
+    restore: onLink.slice(0, 1),
+    'lost-state': workers,
+    removal: workers,
+    'hung-engine': engines,
+    'clock-step': nodes,
+  };
+  const calmMs = 2_000;
+  for (;;) {
+    // Only some clusters have an engine or a worker, so those cards come first.
+    const deck = [
+      ...dice.shuffle(['hung-engine', 'lost-state', 'removal'] as const),
+      ...dice.shuffle(['reboot', 'restore', 'clock-step'] as const),
+    ];
+    for (const card of deck.filter((one) => victims[one].length > 0)) {
+      const node = dice.pick(victims[card]).name;
+      if (card === 'reboot') {
+        yield [{ operation: { kind: card, node }, calmMs }];
+        continue;
+      }
+      const step = { faults: [drawFault(dice, card, node)], calmMs };
+      if (card === 'restore') {
+        // The update starts a writer that the backup lacks.
+        const update = engines.length > 0 ? [STATEFUL_UPDATE] : [];
+        yield [{ operation: { kind: 'backup' }, calmMs: 0 }, ...update, step];
+      } else {
+        yield [card === 'hung-engine' ? { ...STATEFUL_UPDATE, ...step, isFaultFirst: true } : step];
       }
     }
   }

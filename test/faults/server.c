@@ -7,7 +7,8 @@
 // Answers `GET /NUMBER/CLIENT/SENT_MS` with the same text as a body, and names its service.
 // Appends the events of history.ts to JOURNAL. Exits at SIGTERM without any grace of its own, so
 // that only weft's drain protects the requests. The environment has TASK, SLOT, SERVICE and NODE.
-// VOLUME_FILE, if set, names a file on a volume, which the task locks and appends one byte to.
+// VOLUME_FILE, if set, names a file on a volume, which the task locks and keeps appending marks to.
+// Like a database, such a task still writes for a while after SIGTERM.
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <err.h>
@@ -21,6 +22,7 @@
 #include <sys/epoll.h>
 #include <sys/file.h>
 #include <sys/signalfd.h>
+#include <sys/timerfd.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -28,6 +30,9 @@
 #define TEXT_BYTES 1024
 // Minimum interval between two reports of the number of sockets.
 #define REPORT_MS 1000
+#define WRITE_INTERVAL_MS 200
+// Number of writes after SIGTERM. They take longer than the start of a successor.
+#define LAST_WRITES 15
 
 static const char *task;
 static int journal, poller, sockets, records_arrivals;
@@ -98,15 +103,34 @@ static void record_ready(void)
 	record("ready", ",\"addresses\":[%s]", list);
 }
 
-// Records the number of earlier tasks on the volume, and whether one of them still runs.
-static void use_volume(const char *path)
+// Records the number of marks on the volume, and whether another task has it open.
+static int use_volume(const char *path)
 {
 	int fd = must(open(path, O_WRONLY | O_APPEND | O_CREAT, 0600), path);
 	int is_shared = flock(fd, LOCK_EX | LOCK_NB) < 0;
 	long long earlier = lseek(fd, 0, SEEK_END);
 
-	must(write(fd, ".", 1), "write");
 	record("volume", ",\"earlier\":%lld,\"isShared\":%s", earlier, is_shared ? "true" : "false");
+	return fd;
+}
+
+static int open_timer(void)
+{
+	struct itimerspec times = {.it_value.tv_nsec = 1, .it_interval.tv_nsec = WRITE_INTERVAL_MS * 1000000L};
+	int fd = must(timerfd_create(CLOCK_MONOTONIC, 0), "timerfd_create");
+
+	must(timerfd_settime(fd, 0, &times, NULL), "timerfd_settime");
+	return fd;
+}
+
+// Appends a mark at the timer's next tick. Needs no fsync, because no fault drops the page cache.
+static void write_mark(int volume, int timer)
+{
+	uint64_t ticks;
+
+	must(read(timer, &ticks, sizeof(ticks)), "read");
+	must(write(volume, ".", 1), "write");
+	record("write", ",\"marks\":%lld", (long long)lseek(volume, 0, SEEK_CUR));
 }
 
 // Answers one message, which always fits into one segment. Returns 0 at the end of a connection.
@@ -138,7 +162,7 @@ static int echo(int fd)
 
 int main(int count, char **arguments)
 {
-	int stop, tcp = -1, udp = -1, reported = 0;
+	int stop, tcp = -1, udp = -1, volume = -1, timer = -1, reported = 0;
 	long long due_ms;
 	sigset_t signals;
 
@@ -154,8 +178,10 @@ int main(int count, char **arguments)
 	stop = watch(must(signalfd(-1, &signals, 0), "signalfd"));
 	record("started", ",\"slot\":\"%s\",\"service\":\"%s\",\"node\":\"%s\"", getenv("SLOT"),
 	       getenv("SERVICE"), getenv("NODE"));
-	if (getenv("VOLUME_FILE"))
-		use_volume(getenv("VOLUME_FILE"));
+	if (getenv("VOLUME_FILE")) {
+		volume = use_volume(getenv("VOLUME_FILE"));
+		timer = watch(open_timer());
+	}
 	due_ms = now_ms() + atoi(arguments[3]);
 
 	for (;;) {
@@ -178,7 +204,11 @@ int main(int count, char **arguments)
 			continue;
 		} else if (event.data.fd == stop) {
 			record("signalled", "");
+			for (int left = LAST_WRITES; volume >= 0 && left > 0; left--)
+				write_mark(volume, timer);
 			return 0;
+		} else if (event.data.fd == timer) {
+			write_mark(volume, timer);
 		} else if (event.data.fd == tcp) {
 			for (int fd; (fd = accept4(tcp, NULL, NULL, SOCK_NONBLOCK)) >= 0; sockets++)
 				watch(fd);

@@ -3,6 +3,7 @@ import { REACTION_MS } from './bounds.ts';
 import { entryOutagesOf } from './exchange-path.ts';
 import { type Exchange, eventsOf } from './history.ts';
 import type { Violation } from './judge.ts';
+import { resetsNode } from './outages.ts';
 import { NEVER, overlap, prolong, type Span } from './spans.ts';
 import type { TaskLife, Timeline } from './timeline.ts';
 
@@ -84,7 +85,7 @@ function follow(timeline: Timeline, visits: readonly Exchange[]) {
   const moves = isByName
     ? scalings
     : entryOutages.filter(
-        ({ cause, fromMs }) => cause === 'power-cut' && fromMs > (scalings[0]?.fromMs ?? NEVER),
+        ({ cause, fromMs }) => resetsNode(cause) && fromMs > (scalings[0]?.fromMs ?? NEVER),
       );
   const violations: Violation[] = [];
   /** Latest visit to the client's own task. */

@@ -21,6 +21,8 @@ export class Testbed {
   readonly journal: Journal;
   readonly nodes: readonly LabNode[];
   readonly outside: LabHost;
+  /** File with the latest backup of the cluster state. */
+  readonly backupPath: string;
 
   private constructor(plan: Plan, lab: Lab, layout: Layout) {
     this.plan = plan;
@@ -29,6 +31,9 @@ export class Testbed {
     const program = plan.startsOld ? releaseProgram(LATEST_RELEASE) : WEFT;
     this.nodes = plan.nodes.map((node) => new LabNode(lab, this.journal, node, layout, program));
     this.outside = layout.outside;
+    this.backupPath = join(lab.folder, 'backup');
+    for (const { kind, node } of plan.steps.flatMap(({ faults = [] }) => faults))
+      if (kind === 'clock-step') this.node(node).setClock(0);
   }
 
   static async open(plan: Plan): Promise<Testbed> {
@@ -58,16 +63,19 @@ export class Testbed {
     await this.call('POST', '/swarm/init', {
       body: { AdvertiseAddr: manager.host.address, State },
     });
+    for (const node of nodes.slice(1)) await this.join(node);
+  }
+
+  /** Adds a host to a cluster on one link. */
+  async join({ agent, host, plan }: LabNode): Promise<void> {
     const { JoinTokens } = await this.call<{ JoinTokens: Record<string, string> }>('GET', '/swarm');
-    for (const { agent, host, plan } of nodes.slice(1)) {
-      const body = {
-        RemoteAddrs: [formatHostPort(manager.host.address, 2377)],
-        JoinToken: JoinTokens[plan.isManager ? 'Manager' : 'Worker'],
-        AdvertiseAddr: host.address,
-        ListenAddr: '',
-      };
-      await agent.api.json('POST', '/swarm/join', { body });
-    }
+    const body = {
+      RemoteAddrs: [formatHostPort(this.manager.host.address, 2377)],
+      JoinToken: JoinTokens[plan.isManager ? 'Manager' : 'Worker'],
+      AdvertiseAddr: host.address,
+      ListenAddr: '',
+    };
+    await agent.api.json('POST', '/swarm/join', { body });
   }
 
   async #joinInSites(encryption: Encryption): Promise<void> {

@@ -3,7 +3,7 @@
 import { DRAIN_MS, PLANNED_PROXY_DELAY_MS, PROXY_DELAY_MS, REACTION_MS } from './bounds.ts';
 import { type Event, type Exchange, eventsOf, type OperationEvent } from './history.ts';
 import { findOutages, lossOf, type Outage, silencesNode } from './outages.ts';
-import type { Barrier, Plan, ServicePlan } from './plan.ts';
+import { type Barrier, drains, type Plan, type ServicePlan } from './plan.ts';
 import {
   complement,
   isWithin,
@@ -157,9 +157,7 @@ export class Timeline {
   changesOf({ service, node }: Pick<TaskLife, 'service' | 'node'>): Span[] {
     return this.operations
       .filter(({ operation }) =>
-        'service' in operation
-          ? operation.service === service
-          : operation.kind === 'drain' && operation.node === node,
+        'service' in operation ? operation.service === service : drains(operation, node),
       )
       .map(spanOf);
   }
@@ -194,7 +192,9 @@ export class Timeline {
       );
     const [ready, crashed] = [byTask('ready'), byTask('crashed')];
     const [signalled, vanished] = [byTask('signalled'), byTask('vanished')];
-    const cuts = eventsOf(this.history, 'fault').filter(({ fault }) => fault.kind === 'power-cut');
+    const cuts = eventsOf(this.history, 'fault').filter(
+      ({ fault }) => fault.kind === 'power-cut' || fault.kind === 'restore',
+    );
     return eventsOf(this.history, 'started').map((started) => {
       const { task: id, slot, service, node, atMs: startedMs } = started;
       // A task can still start while the processes of its host are being killed.
@@ -204,6 +204,7 @@ export class Timeline {
       const killedMs = Math.min(crashed.get(id)?.atMs ?? NEVER, cut?.beganMs ?? NEVER);
       const endedMs = Math.min(killedMs, (signalled.get(id) ?? vanished.get(id))?.atMs ?? NEVER);
       const loss = this.outagesOf(node)
+        .filter(({ cause }) => cause !== 'reboot') // Its drain must have stopped all tasks.
         .flatMap(lossOf)
         .find(
           (span) =>
@@ -237,7 +238,7 @@ function mustStop(event: OperationEvent, task: TaskLife, all: readonly TaskLife[
   const { operation, beganMs } = event;
   const isOld = task.startedMs < beganMs;
   if (!isWithin(task.endedMs, spanOf(event))) return false;
-  if (operation.kind === 'drain') return isOld && operation.node === task.node;
+  if (drains(operation, task.node)) return isOld;
   if (!('service' in operation) || operation.service !== task.service) return false;
   if (operation.kind === 'update') return isOld;
   if (operation.kind === 'canary') return isOld === operation.isPromoted;

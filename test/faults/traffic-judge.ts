@@ -3,7 +3,7 @@
 import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, LAST_SYNS, REACTION_MS } from './bounds.ts';
 import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
 import { type Exchange, eventsOf } from './history.ts';
-import { isPlanned, lacksOnlyAgent, lossOf } from './outages.ts';
+import { isPlanned, lacksOnlyAgent, lossOf, resetsNode } from './outages.ts';
 import { SMALL_BACKLOG } from './plan.ts';
 import {
   coveredMs,
@@ -74,7 +74,7 @@ function firstOrphanedMs(exchange: Exchange, path: Path): number {
   const { answer, openedMs } = exchange;
   // A client does not repeat a message that was acknowledged before the host failed.
   const inFlight = path.keeperOutages.filter(
-    ({ cause, fromMs }) => cause === 'power-cut' && path.sentMs <= fromMs + FLIGHT_MS,
+    ({ cause, fromMs }) => resetsNode(cause) && path.sentMs <= fromMs + FLIGHT_MS,
   );
   // A client keeps the address that it has resolved. A fault can hide the task's end from it.
   const sinceMs = answer?.atMs ?? openedMs;
@@ -101,7 +101,7 @@ function displacedMs(timeline: Timeline, exchange: Exchange): number {
   const others = timeline.entriesOfPort(exchange).filter((node) => node !== route.node);
   const reboot = timeline.outages.find(
     ({ cause, node, fromMs, toMs }) =>
-      cause === 'power-cut' && others.includes(node) && openedMs < fromMs && askedMs < toMs,
+      resetsNode(cause) && others.includes(node) && openedMs < fromMs && askedMs < toMs,
   );
   return reboot?.toMs ?? NEVER;
 }
@@ -162,7 +162,7 @@ function hasMissedReset({ stalls }: Timeline, exchange: Exchange, path: Path): b
   // The connection broke with the host at which it entered, and that host has no record of it.
   const idle = { fromMs: exchange.answer!.atMs - FLIGHT_MS, toMs: wait.fromMs };
   const isForgotten = path.keeperOutages.some(
-    ({ cause, fromMs }) => cause === 'power-cut' && isWithin(fromMs, idle),
+    ({ cause, fromMs }) => resetsNode(cause) && isWithin(fromMs, idle),
   );
   if (isForgotten) return false;
   const dueMs = wait.fromMs + REACTION_MS;

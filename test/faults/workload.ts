@@ -151,6 +151,7 @@ export class Workload {
       const { cluster, gossip } = await statusOf(agent);
       const condition = node.Status.Absence ?? node.Status.State;
       if (condition !== 'ready') obstacles.push(`${name} is ${condition}`);
+      if (node.Status.Conditions !== undefined) obstacles.push(`${name} is sick`);
       if (node.ManagerStatus?.Reachability === 'unreachable') obstacles.push(`${name} cannot lead`);
       if (cluster?.connected !== true) obstacles.push(`${name} has no session`);
       const alive = gossip?.members.filter(({ state }) => state === 'alive').length;

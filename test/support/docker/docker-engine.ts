@@ -220,6 +220,15 @@ export class DockerEngine {
     }
   }
 
+  /** Freezes the running daemon for a time. Its containers keep running. */
+  async pauseDaemon(durationMs: number): Promise<void> {
+    const pid = this.pid!;
+    process.kill(pid, 'SIGSTOP');
+    await delay(durationMs);
+    process.kill(pid, 'SIGCONT');
+    this.#daemon?.kill('SIGCONT'); // nsenter stops itself when its child stops.
+  }
+
   /** Restarts the daemon. Containers keep running during the restart if `live` is true. */
   async restart({ live, ...how }: StopOptions & { readonly live: boolean }): Promise<void> {
     await this.setLiveRestore(live);
