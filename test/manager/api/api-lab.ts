@@ -286,7 +286,7 @@ const FEATURE_APIS = new Map<Feature, unknown>([
   [FLOWS, { query: async () => FLOW_RECORDS, follow: () => [FLOW_RECORDS].values() }],
   [RECORDER, { cluster: RECORDING }],
   [DOCTOR, { run: async () => diagnose(surveyOf(3, blockDataPath)) }],
-  [CNI, ATTACHMENTS],
+  [CNI, { ...ATTACHMENTS, isStarted: true }],
 ]);
 
 function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {

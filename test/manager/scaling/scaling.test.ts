@@ -278,7 +278,8 @@ test('an update cancels a move, and no task moves until the update has completed
   second.behaviour = () => ['running'];
   await sim.run(200);
   t.equal((await sim.lab.get('/services/web')).body.UpdateStatus.State, 'paused');
-  t.same([await spread(sim, 'web'), sim.tried.size], ['3 1', 1]);
+  // The task that could not start has tried the first node next, and stays there.
+  t.same([await spread(sim, 'web'), sim.tried.size], ['4 0', 1]);
 });
 
 test('a flapping node must be stable for ever longer', async (t) => {
