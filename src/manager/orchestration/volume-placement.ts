@@ -1,4 +1,5 @@
 import { replicasOf } from '../../core/service-spec.ts';
+import { meetsPlacement } from '../../protocol/constraints.ts';
 import { isShuttingDown } from '../objects/node-shutdown.ts';
 import { conditionsAgainst } from '../objects/sick-nodes.ts';
 import {
@@ -48,7 +49,7 @@ export function chooseByVolumes(
   if (nodes.length > 0) return { nodes };
   const reason = homes.map((home) => describe(view, task, home, all)).join('; ');
   if (task.isOneOff || awaitsReturn(view, task, homes) || waitsForVolumes(view.get(CLUSTER_KEY))) {
-    return { err: `no suitable node (${reason}); ${releaseAdvice(homes)}` };
+    return { err: `no suitable node (${reason}); ${releaseAdvice(view, task, homes)}` };
   }
   // Services that share a volume move to the same node.
   const isFitting = ({ nodeId }: VolumeCopy) => fitting.some(({ node }) => node.id === nodeId);
@@ -178,11 +179,17 @@ function describe(
   return places.length > 3 ? `${places.slice(0, 3).join('; ')}; …` : places.join('; ');
 }
 
-function releaseAdvice(homes: readonly Home[]): string {
+function releaseAdvice(view: StateView, task: TaskRecord, homes: readonly Home[]): string {
   const [copy] = homes.at(-1)?.copies ?? [];
   if (copy === undefined) return '';
   const names = homes
     .filter(({ copies }) => copies.some(({ nodeId }) => nodeId === copy.nodeId))
     .map(({ name }) => nameOnNode(name, copy));
-  return `make that node available, or start without its data: weft volume release --node ${copy.hostname} ${names.join(' ')}`;
+  const node = view.find('nodes', copy.nodeId);
+  let remedy = 'make that node available';
+  // A restored spec can still name the node of an outdated copy.
+  if (node && !meetsPlacement(node, task.spec.Placement))
+    remedy = "change the service's constraints";
+  else if (isShuttingDown(node)) remedy = 'boot that host or restart its agent';
+  return `${remedy}, or start without its data: weft volume release --node ${copy.hostname} ${names.join(' ')}`;
 }

@@ -406,6 +406,7 @@ test('constraints against the volume cause a warning, and the task waits', async
   const warning = await update('db', '--constraint-add node.hostname==c');
   t.match(warning, /exclude node b, which has its volume data: the task waits until "weft volume/);
   t.match(await places('db'), [/node b: scheduling constraints not satisfied on that node/]);
+  t.match(await places('db'), [/; change the service's constraints, or start without/]);
   await weft('volume release data');
   t.same(await places('db'), ['c']);
 });
