@@ -105,7 +105,7 @@ test('aborting the Docker event stream closes its connection', async (t) => {
     const query = new URLSearchParams(request.url?.split('?')[1]);
     t.same(Object.fromEntries(query), {
       since: '1700000000.05',
-      filters: '{"type":["container","network"]}',
+      filters: '{"type":["container","network","image","volume"]}',
     });
     response.once('close', closed.resolve).flushHeaders();
   });
