@@ -4,9 +4,8 @@ import type { EngineCluster } from '../support/docker/engine-hosts.ts';
 import { eventually, LabAgent } from '../support/lab/cluster.ts';
 import { SERVER_COMMAND, statusOf, TestClient } from '../support/lab/services.ts';
 
-/** Flags of `weft init` for frequent renewals and rotations. `wan` tolerates a busy machine. */
-export const INIT_FLAGS: readonly string[] =
-  '--cert-expiry 1h --gossip-key-rotation 2m --gossip-profile wan'.split(' ');
+/** Flags of `weft init` for frequent renewals and rotations. */
+export const INIT_FLAGS: readonly string[] = '--cert-expiry 1h --gossip-key-rotation 2m'.split(' ');
 
 const CYCLES_PER_ROUND = 5;
 /** Minimum duration of a cycle, which keeps the load low. */
