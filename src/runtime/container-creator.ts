@@ -122,7 +122,7 @@ export class ContainerCreator {
       await client.remove(found.id);
       return false;
     }
-    task.observe(found);
+    task.conclude(found);
     return true;
   }
 }

@@ -148,6 +148,8 @@ export class DockerRuntime implements TaskRuntime {
     if (started === undefined) throw refused(`No such container: ${name}`);
     task.assumeStarted();
     task.observe(started);
+    // The task must not count as running while the event of its exit is on the way.
+    if (started.status === 'exited') await task.ended;
     return started.pid;
   }
 

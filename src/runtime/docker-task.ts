@@ -65,13 +65,22 @@ export class DockerTask {
     this.#isStarted = true;
   }
 
-  /** Updates the task from the container state that the Docker Engine reported. */
+  /**
+   * Updates the task from an inspection, which can overtake the event of the engine's stop signal.
+   * An exit of unknown origin therefore waits for {@link conclude}.
+   */
   observe(state: RunState): void {
     this.#state = state;
     this.containerId = state.id;
-    if (state.status === 'running' || state.status === 'paused') this.#isStarted = true;
-    else if (ENDED.has(state.status)) this.#finish(exitOf(state, this.#clock.epochMs()));
+    this.#isStarted ||= state.status !== 'created';
+    if (this.stoppedBy !== undefined) this.#finishIfEnded(state);
     this.#wake();
+  }
+
+  /** Updates the task from an inspection for which no earlier event is outstanding. */
+  conclude(state: RunState): void {
+    this.#finishIfEnded(state);
+    this.observe(state);
   }
 
   /** Records a signal from the engine. `docker kill` is no stop, and counts like a crash. */
@@ -143,6 +152,10 @@ export class DockerTask {
     const health = this.#state?.health;
     if (health?.status !== 'unhealthy') return undefined;
     return { output: (health.results.at(-1) ?? NO_OUTPUT).output, results: health.results };
+  }
+
+  #finishIfEnded(state: RunState): void {
+    if (ENDED.has(state.status)) this.#finish(exitOf(state, this.#clock.epochMs()));
   }
 
   #finish(exit: TaskExit): void {

@@ -136,7 +136,7 @@ export class DockerTasks {
     }
     const isNewExit = state.status === 'exited' && task.isStarted && !task.hasEnded;
     if (isNewExit && (await this.#endedWithEngine(state))) task.stoppedBy = 'engine';
-    task.observe(state);
+    task.conclude(state);
   }
 
   /** Blames an unseen exit on any restart of the engine since, so that no cut job counts as done. */
@@ -204,7 +204,7 @@ export class DockerTasks {
     try {
       if (task.stoppedBy === 'engine') return; // An engine that shuts down may never answer.
       const state = await this.#deps.client.inspect(containerId);
-      if (state !== undefined) task.observe(state);
+      if (state !== undefined) task.conclude(state);
     } finally {
       task.died(exitCode);
     }

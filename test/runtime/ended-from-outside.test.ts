@@ -71,6 +71,8 @@ test('a stop by the engine is no result, but a kill or an exit after a reload is
   ] as const;
   await node.run(...cases.map(([task]) => task));
   for (const [task, signal, exitCode, expected] of cases) {
+    // The inspection that this event causes finds the exit before the signal's event is handled.
+    world.docker.happened('unpause', world.docker.named(task.name));
     world.docker.happened('kill', world.docker.named(task.name), { signal: String(signal) });
     world.docker.end(world.docker.named(task.name), exitCode);
     t.match(await node.until(task), expected, `signal ${signal}`);
