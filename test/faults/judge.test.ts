@@ -241,11 +241,13 @@ test('1: a rebooted entry node owes no reset to the connections that it has lost
     const answer = { task: 'web2', atMs: openedMs };
     return long('broken', 60, 60, { style: 'idle', client: 'outside', route, openedMs, answer });
   };
-  const reboot = fault('power-cut', 'host4', 10, 20);
-  t.same(brokenBy(update, reboot, idleSince(1_000)), []);
-  t.same(brokenBy(update, reboot, idleSince(28_000)), [1]);
-  const found = { ...idleSince(28_000), openedMs: 1_000 };
-  t.same(brokenBy(update, reboot, found), [1], 'the node has carried it since');
+  for (const kind of ['power-cut', 'lost-state', 'removal'] as const) {
+    const reboot = fault(kind, 'host4', 10, 20);
+    t.same(brokenBy(update, reboot, idleSince(1_000)), [], kind);
+    t.same(brokenBy(update, reboot, idleSince(28_000)), [1], kind);
+    const found = { ...idleSince(28_000), openedMs: 1_000 };
+    t.same(brokenBy(update, reboot, found), [1], 'the node has carried it since');
+  }
   t.same(brokenBy(update, fault('sigkill', 'host4', 10, 20), idleSince(1_000)), [1]);
 });
 
