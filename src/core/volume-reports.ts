@@ -85,16 +85,14 @@ export const volumeReportSchema = lazyObject(() => {
         remainingMs: timeMs.exactOptional(),
       }),
     ),
-    /** IDs of the tasks that the node has rejected to protect their data. */
-    refused: z.array(cutText(64)),
   };
 });
 
-export const NO_VOLUMES: VolumeReport = { named: [], uses: [], images: [], refused: [] };
+export const NO_VOLUMES: VolumeReport = { named: [], uses: [], images: [] };
 
-export function boundedReport({ named, uses, images, refused }: VolumeReport): VolumeReport {
+export function boundedReport({ named, uses, images }: VolumeReport): VolumeReport {
   const cut = <Item>(items: readonly Item[]) => items.slice(-VOLUME_REPORT_MAX);
-  return { named: cut(named), uses: cut(uses), images: cut(images), refused: cut(refused) };
+  return { named: cut(named), uses: cut(uses), images: cut(images) };
 }
 
 /** Compares the time of creation that a volume must have, if any, with the one on the disk. */

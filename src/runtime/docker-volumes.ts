@@ -74,13 +74,12 @@ export class DockerVolumes {
   }
 
   /**
-   * Checks that a task would get the data that the leader means. The leader schedules a refused
-   * task again, with what it learns from the journal.
+   * Checks that a task would get the data that the leader means. The leader places a refused
+   * task's successor with what it learns from the journal.
    *
-   * @throws {RuntimeError} VOLUME_IN_DOUBT
+   * @throws {RuntimeError} NODE_FAULT
    */
   async verify(task: TaskAssignment): Promise<void> {
-    const { journal } = this.#deps;
     const reasons = this.#isOutdated(task) ? ['the leader has an outdated record of it'] : [];
     for (const volume of reasons.length > 0 ? [] : (task.binding?.volumes ?? [])) {
       const mount = task.container?.mounts?.find(({ Target }) => Target === volume.target);
@@ -88,8 +87,7 @@ export class DockerVolumes {
       if (fault !== undefined) reasons.push(`volume ${mount?.Source} is ${fault}`);
     }
     if (reasons.length === 0) return;
-    await journal.change({ refused: [...journal.entries.refused, task.id] });
-    throw new RuntimeError({ code: 'VOLUME_IN_DOUBT', reason: reasons.join('; ') });
+    throw new RuntimeError({ code: 'NODE_FAULT', reason: reasons.join('; ') });
   }
 
   /** Records a task's use of its volumes. Call this before the container can write. */
@@ -118,8 +116,6 @@ export class DockerVolumes {
   }
 
   async forgetTask(taskId: string): Promise<void> {
-    const { journal } = this.#deps;
-    await journal.change({ refused: journal.entries.refused.filter((id) => id !== taskId) });
     await this.#images.forgetTask(taskId);
   }
 

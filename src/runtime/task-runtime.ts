@@ -104,8 +104,6 @@ export type RuntimeErrorDetail =
   | { readonly code: 'NODE_FAULT'; readonly reason: string }
   /** Refusal of a request by the Docker Engine. `reason` is the complete error message. */
   | { readonly code: 'ENGINE_REFUSED'; readonly reason: string }
-  /** Refusal to start a task on a volume that may lack its data. */
-  | { readonly code: 'VOLUME_IN_DOUBT'; readonly reason: string }
   | { readonly code: 'LOG_UNREADABLE'; readonly reason: string };
 
 /** Error for a task that cannot run as specified. The operator sees the message verbatim. */
@@ -141,7 +139,6 @@ function runtimeErrorMessage(detail: RuntimeErrorDetail): string {
       return `Cannot put ${detail.what} at ${JSON.stringify(detail.path)}: ${detail.reason}`;
     case 'START_FAILED':
     case 'NODE_FAULT':
-    case 'VOLUME_IN_DOUBT':
       return `Cannot start the task: ${detail.reason}`;
     case 'ENGINE_REFUSED':
       return detail.reason;

@@ -32,7 +32,7 @@ function boundTask(boundAtMs: number, createdAtMs?: number): TaskAssignment {
 }
 
 test('a task is refused if a volume is missing or replaced, and creates none', async (t) => {
-  const { docker, journal, tasks, run, time } = await start(t);
+  const { docker, journal, run, time } = await start(t);
   const createdAtMs = time.epochMs;
   await run(boundTask(1));
   time.epochMs += 1;
@@ -43,11 +43,10 @@ test('a task is refused if a volume is missing or replaced, and creates none', a
   );
   t.same(journal.report.named[1], { id: 'log', name: 'log', createdAtMs, usedAtMs: time.epochMs });
   docker.disk.delete('log');
-  const task = boundTask(3, createdAtMs);
-  await t.rejects(run(task), /volume log is missing$/);
-  t.same([[...docker.disk.keys()], journal.report.refused], [['data'], [task.id]]);
-  await tasks.remove(task.id);
-  t.same(journal.report.refused, []);
+  t.match(await run(boundTask(3, createdAtMs)).catch((error: unknown) => error), {
+    detail: { code: 'NODE_FAULT', reason: 'volume log is missing' },
+  });
+  t.same([...docker.disk.keys()], ['data']);
   await run(boundTask(4));
   await t.rejects(run(boundTask(5, createdAtMs)), /volume log is replaced$/);
   docker.disk.set('log', { Options: { type: 'nfs' } });

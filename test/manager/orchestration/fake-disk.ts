@@ -11,19 +11,26 @@ export class FakeDisk {
   readonly starts: string[] = [];
   readonly #names = new Map<string, string>();
   readonly #uses = new Map<string, VolumeUse>();
-  readonly #refused: string[] = [];
 
   /** Makes `agent` use this disk, and send the volumes with each report. */
   async attach(agent: FakeAgent, description: NodeDescription): Promise<void> {
-    agent.behaviour = (task) =>
-      this.#start(task, agent.lab.time.epochMs()) ? ['starting', 'running'] : ['rejected'];
+    agent.behaviour = (task) => {
+      const timestampMs = agent.lab.time.epochMs();
+      if (this.#start(task, timestampMs)) return ['starting', 'running'];
+      const state = 'rejected';
+      agent.states.set(task.id, state);
+      void agent.report([
+        { taskId: task.id, state, message: state, timestampMs, isNodeFault: true },
+      ]);
+      return [];
+    };
     agent.reportsAlways = () => {
       const named = Array.from(this.#names, ([id, name]) => {
         const createdAtMs = this.volumes.get(name);
         return { id, name, ...(createdAtMs !== undefined && { createdAtMs }) };
       });
       const uses = [...this.#uses.values()];
-      return { description, volumes: { named, uses, images: this.images, refused: this.#refused } };
+      return { description, volumes: { named, uses, images: this.images } };
     };
     await agent.report([]);
   }
@@ -38,10 +45,7 @@ export class FakeDisk {
       this.#names.set(volume.id, name);
       return { ...volume, name, fault: volumeFault(volume.createdAtMs, this.volumes.get(name)) };
     });
-    if (hasUsedVolumes || mounts.some(({ fault }) => fault)) {
-      this.#refused.push(taskId);
-      return false;
-    }
+    if (hasUsedVolumes || mounts.some(({ fault }) => fault)) return false;
     for (const { id, name, claim } of mounts) {
       const createdAtMs = this.volumes.get(name) ?? nowMs;
       this.volumes.set(name, createdAtMs);

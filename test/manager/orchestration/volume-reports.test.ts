@@ -42,7 +42,7 @@ async function start(t: Test, hosts: readonly ('a' | 'b' | 'c')[] = ['a', 'b', '
     agent(host).states.clear();
     await agent(host).connect();
     await agent(host).report([]);
-    await lab.time.advance(2_000);
+    await lab.time.advance(7_000);
   };
   /** Lets `action` place tasks only on `host`. */
   const on = async (host: string, action: () => Promise<unknown>) => {

@@ -2,21 +2,15 @@ import { isSameJson } from '../../../core/json-values.ts';
 import type { Loop } from '../../../core/scope.ts';
 import { NO_VOLUMES, type VolumeReport } from '../../../core/volume-reports.ts';
 import type { StatusReport } from '../../../protocol/session-protocol.ts';
-import { deleteTask } from '../../objects/task-lifecycle.ts';
 import { waitsForVolumes } from '../../objects/task-volumes.ts';
 import type { ReconcilePass } from '../../orchestration/reconcile-pass.ts';
 import type { PartWork, TermContext } from '../../orchestration/term.ts';
 import { VolumeLedger } from '../../orchestration/volume-ledger.ts';
 import { hasRuntime } from '../../state/cluster.ts';
 import type { StateView } from '../../state/cluster-state.ts';
-import { newId } from '../../state/ids.ts';
 import { CLUSTER_KEY } from '../../state/record-keys.ts';
-import type { NodeRecord, TaskRecord } from '../../state/records.ts';
+import type { NodeRecord } from '../../state/records.ts';
 import type { Draft } from '../../state/state-writer.ts';
-import { isLive, isNodeBound, withStatus } from '../../state/task-states.ts';
-
-/** Delay before a refused task starts again, so that no disagreement with a node can spin. */
-const REQUEUE_DELAY_MS = 1_000;
 
 /**
  * Corrects the records of volumes by the nodes' reports. A manager cannot tell that it has started
@@ -49,12 +43,8 @@ export class DiskReports implements PartWork {
   beforeTasks(draft: Draft, pass: ReconcilePass): void {
     storeReports(draft, this.#unstored, pass.nowMs);
     for (const id of this.#heard) if (draft.find('nodes', id) === undefined) this.#heard.delete(id);
-    for (const { id, refused } of [...draft.all('disks')]) {
+    for (const { id } of [...draft.all('disks')]) {
       if (draft.find('nodes', id) === undefined) draft.drop('disks', id);
-      for (const task of refused.flatMap((taskId) => draft.find('tasks', taskId) ?? [])) {
-        const isRefused = task.nodeId === id && task.status.state === 'rejected';
-        if (isRefused && isLive(task) && !task.isOneOff) requeue(draft, task, pass);
-      }
     }
     const silent = [...draft.all('nodes')].filter((node) => this.#owesReport(draft, node));
     if (silent.length === 0) return;
@@ -107,31 +97,4 @@ function storeReports(
     for (const one of report.named)
       if (one.createdAtMs === undefined) ledger.observeLoss(one.id, id);
   }
-}
-
-/**
- * Returns a task to the scheduler under a new ID, because a task's state never goes back. Neither
- * the restart policy nor an update sees a failure.
- */
-function requeue(draft: Draft, task: TaskRecord, { nowMs, random }: ReconcilePass): void {
-  const {
-    nodeId = '',
-    binding: _binding,
-    templates: _templates,
-    genericResources: _resources,
-    upAtMs: _up,
-    lastExec: _exec,
-    ...unplaced
-  } = task;
-  const fresh: TaskRecord = {
-    ...unplaced,
-    ...(isNodeBound(task) && { nodeId }),
-    id: newId(random),
-    desiredState: 'ready',
-    startAtMs: nowMs + REQUEUE_DELAY_MS,
-    attachments: [],
-    holdsAddresses: false,
-  };
-  deleteTask(draft, task);
-  draft.save('tasks', withStatus(fresh, { state: 'new', message: 'created' }, nowMs));
 }
