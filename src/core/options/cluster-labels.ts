@@ -16,6 +16,7 @@ export const PRIVILEGED_SERVICES_LABEL = 'weft.privileged-services';
 /** Label whose value is the default of the services' policy of the same name. */
 export const REBALANCE_LABEL = 'weft.rebalance';
 export const LOCAL_VOLUMES_LABEL = 'weft.local-volumes';
+export const DELETED_VOLUMES_LABEL = 'weft.deleted-volumes';
 export const IMAGE_CLEANUP_LABEL = 'weft.image-cleanup';
 export const BOUNDED_LOGS_LABEL = 'weft.bounded-logs';
 
@@ -67,6 +68,15 @@ export const CLUSTER_SWITCHES: readonly ClusterOption[] = [
     help: "Let a task wait for its volume's node, or move without the data, as upgraded clusters do",
     gate: { feature: 'volume-binding', isNeeded: (text) => text === 'wait' },
     noun: 'waiting for volumes',
+  },
+  {
+    label: DELETED_VOLUMES_LABEL,
+    flag: '--deleted-volumes <wait|accept>',
+    ...oneOf('wait', 'accept'),
+    default: 'wait',
+    help: 'Let a task wait for the release of a deleted volume, or start on a new one',
+    // An older leader or node notices no deletion.
+    gate: undefined,
   },
   {
     label: IMAGE_CLEANUP_LABEL,

@@ -5,12 +5,12 @@ import {
   type NamedVolume,
   VOLUME_NAME_MAX,
 } from '../../core/named-volumes.ts';
-import { LOCAL_VOLUMES_LABEL } from '../../core/options/cluster-labels.ts';
+import { DELETED_VOLUMES_LABEL, LOCAL_VOLUMES_LABEL } from '../../core/options/cluster-labels.ts';
 import { keepsVolumes } from '../../core/options/volume-labels.ts';
 import { UNKNOWN_TIME, type VolumeFault, volumeFault } from '../../core/volume-reports.ts';
 import { TemplateExpander } from '../spec/template-expander.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { nameKey } from '../state/record-keys.ts';
+import { CLUSTER_KEY, nameKey } from '../state/record-keys.ts';
 import type { ClusterRecord, NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isNodeBound } from '../state/task-states.ts';
@@ -143,6 +143,13 @@ export function isSameSlot(a: VolumeClaim, b: VolumeClaim): boolean {
 export function waitsForVolumes(cluster: ClusterRecord | undefined): boolean {
   const setting = cluster?.labels?.[LOCAL_VOLUMES_LABEL];
   return setting === 'wait' || (setting !== 'move' && cluster?.waitsForVolumes === true);
+}
+
+/** Checks whether tasks must wait for a release if a copy is missing or replaced. */
+export function isGuarded(view: StateView, { isAbandoned }: VolumeCopy): boolean {
+  const cluster = view.get(CLUSTER_KEY);
+  const accepts = cluster?.labels?.[DELETED_VOLUMES_LABEL] === 'accept';
+  return !isAbandoned && !accepts && waitsForVolumes(cluster);
 }
 
 /** Returns the reason why a node takes no task, if there is one. */

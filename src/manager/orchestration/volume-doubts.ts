@@ -1,10 +1,8 @@
 // Reasons to hold a task back, because the records of its volumes may differ from the disks.
 
 import { isPresent } from '../objects/node-absence.ts';
-import { faultOf, nameOnNode, waitsForVolumes } from '../objects/task-volumes.ts';
+import { faultOf, isGuarded, nameOnNode } from '../objects/task-volumes.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { taskName } from '../state/lookup.ts';
-import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 import type { VolumeLedger } from './volume-ledger.ts';
@@ -36,14 +34,14 @@ export function awaitReports(
 
 /** Returns the error of a task whose volumes on `node` are not the ones that hold its data. */
 export function checkCopies(
-  { draft, pass, volumes }: Inquiry,
+  { draft, volumes }: Inquiry,
   task: TaskRecord,
   { id: nodeId, description: { hostname } }: NodeRecord,
 ): string | undefined {
   const faults = [...new Set(volumes.boundVolumesOf(task))].flatMap((id) => {
     const copy = volumes.copyOn(id, nodeId);
     const fault = copy && faultOf(draft, id, copy);
-    if (copy === undefined || copy.isAbandoned || fault === undefined) return [];
+    if (copy === undefined || !isGuarded(draft, copy) || fault === undefined) return [];
     const what = fault === 'missing' ? 'is missing' : 'was deleted and created again';
     return { name: nameOnNode(id, copy), what };
   });
@@ -51,11 +49,6 @@ export function checkCopies(
   const reason = faults
     .map(({ name, what }) => `volume ${name} ${what} on node ${hostname}`)
     .join('; ');
-  if (waitsForVolumes(draft.get(CLUSTER_KEY))) {
-    const names = faults.map(({ name }) => name).join(' ');
-    return `${reason}; restore the data there if you need it, then: weft volume release --node ${hostname} ${names}`;
-  }
-  const message = 'a task starts without the data of its volume';
-  pass.notices.push({ message, fields: { task: taskName(task), reason }, isWarning: true });
-  return undefined;
+  const names = faults.map(({ name }) => name).join(' ');
+  return `${reason}; restore the data there if you need it, then: weft volume release --node ${hostname} ${names}`;
 }

@@ -8,12 +8,11 @@ import {
 import {
   claimOf,
   expectedTimeOf,
+  isGuarded,
   isSameSlot,
   nameOnNode,
   volumesOf,
-  waitsForVolumes,
 } from '../objects/task-volumes.ts';
-import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isLive, newestFirst, slotKeyOf, stateOrder } from '../state/task-states.ts';
@@ -145,8 +144,7 @@ export class VolumeLedger {
     const own = claimOf(task);
     const isOwner = !task.isOneOff && copy.claims.some((claim) => isSameSlot(claim, own));
     const isSole = this.copiesOf(id).every((one) => one === copy || one.claims.length === 0);
-    const waits = !copy.isAbandoned && waitsForVolumes(this.#draft.get(CLUSTER_KEY));
-    const createdAtMs = waits ? expectedTimeOf(copy) : undefined;
+    const createdAtMs = isGuarded(this.#draft, copy) ? expectedTimeOf(copy) : undefined;
     return {
       id,
       target,

@@ -176,6 +176,21 @@ test('a cache, and a cluster whose tasks move, do not wait for a lost volume', a
   t.match(await tasks('db'), [{ Status: { State: 'running' } }]);
 });
 
+test('a cluster that accepts deleted volumes needs no release, and still waits for nodes', async (t) => {
+  const { weft, createOn, places, list, disks } = await start(t);
+  await createOn('b', 'db', DATA);
+  await weft('update --deleted-volumes accept');
+  for (const reset of [() => disks.b.volumes.clear(), () => disks.b.volumes.set('data', 1)]) {
+    disks.b.starts.length = 0;
+    await weft('service scale -d db=0');
+    reset();
+    await weft('service scale -d db=1');
+    t.same([disks.b.starts, await list()], [['data'], ['data b wait db.1']]);
+  }
+  await weft('node update --availability drain b');
+  t.match(await places('db'), ['volume data is on node b, which is drained']);
+});
+
 for (const kind of ['restore', 'snapshot'] as const) {
   test(`a service that is younger than a ${kind} finds the data of each slot`, async (t) => {
     const { weft, create, places, backUp, connect, on, disks } = await start(t);
