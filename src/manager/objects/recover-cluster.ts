@@ -1,7 +1,8 @@
+import { NO_VOLUMES } from '../../core/volume-reports.ts';
 import { skipSpace } from '../../ipam/address-space.ts';
 import { skipAddresses } from '../../ipam/pool.ts';
 import type { ClusterSide, Recovery } from '../../protocol/recovery.ts';
-import { clusterOf } from '../state/cluster.ts';
+import { clusterOf, hasRuntime } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { ADDRESS_SPACE_KEY, CLUSTER_KEY, poolKey } from '../state/record-keys.ts';
 import type { ClusterRecord, FormerNode, NodeRecord } from '../state/records.ts';
@@ -52,6 +53,9 @@ export function recoverCluster(
   for (const node of [...draft.all('nodes')]) {
     if (node.id === nodeId) draft.save('nodes', { ...node, role: 'manager' });
     else if (node.hasLeft !== true) draft.save('nodes', awaitedNode(node, facts.kind, nowMs));
+    // Tasks with volumes await the nodes that have this record, which an older backup lacks.
+    if (facts.kind === 'restore' && hasRuntime(node, 'docker') && !draft.find('disks', node.id))
+      draft.save('disks', { id: node.id, ...NO_VOLUMES });
   }
   // Split each address range into parts, so that the original cluster and its recovered copies
   // allocate different addresses. The original cluster uses the first part. A cluster recovered on

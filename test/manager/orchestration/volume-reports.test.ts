@@ -254,6 +254,18 @@ test('after a restore, a task waits for a lost node until that is removed', asyn
   t.equal(lab.manager.state.find('disks', agent('b').id), undefined);
 });
 
+test('an older backup makes tasks wait, unlike a restore by an older version', async (t) => {
+  const { lab, create, places, backUp, connect, agent, write } = await start(t, ['a', 'c']);
+  agent('b').kill();
+  await backUp()('restore');
+  for (const host of 'ac') await connect(host);
+  await create('db', DATA);
+  t.match(await places('db'), ['waiting for node b']);
+  await write((draft) => draft.drop('disks', agent('b').id));
+  await lab.time.advance(7_000);
+  t.match(await places('db'), [/^[ac]$/]);
+});
+
 test('a renamed host keeps the volume that has its first name', async (t) => {
   const { create, update, list, attach, on, disks } = await start(t);
   await on('b', () => create('db', '--mount source=d-{{.Node.Hostname}},target=/{{.Task.Slot}}'));

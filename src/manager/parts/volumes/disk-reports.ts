@@ -6,7 +6,6 @@ import { waitsForVolumes } from '../../objects/task-volumes.ts';
 import type { ReconcilePass } from '../../orchestration/reconcile-pass.ts';
 import type { PartWork, TermContext } from '../../orchestration/term.ts';
 import { VolumeLedger } from '../../orchestration/volume-ledger.ts';
-import { hasRuntime } from '../../state/cluster.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../../state/record-keys.ts';
 import type { NodeRecord } from '../../state/records.ts';
@@ -61,7 +60,7 @@ export class DiskReports implements PartWork {
     const cluster = view.get(CLUSTER_KEY);
     const isRestored = node.awaited !== undefined && cluster?.recovery?.kind === 'restore';
     if (node.state === 'down' && !(isRestored && waitsForVolumes(cluster))) return false;
-    return view.find('disks', node.id) !== undefined || (isRestored && hasRuntime(node, 'docker'));
+    return view.find('disks', node.id) !== undefined;
   }
 
   async #store(): Promise<void> {
