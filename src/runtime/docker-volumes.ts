@@ -58,7 +58,7 @@ export class DockerVolumes {
       watcher.follow({
         connected,
         event: (event) => this.#recordEnd(event),
-        volumeEvent: (event) => this.#recordCreation(event),
+        volumeEvent: (event) => this.#recordChange(event),
       }),
     );
   }
@@ -189,11 +189,11 @@ export class DockerVolumes {
     return Math.max(UNKNOWN_TIME, Math.floor(stats?.birthtimeMs ?? UNKNOWN_TIME));
   }
 
-  /** Reports a restored volume at once, because a release would forget one that seems missing. */
-  async #recordCreation({ action, id: name }: EngineEvent): Promise<void> {
+  /** Reports a change at once. A release would forget a restored volume that still seems missing. */
+  async #recordChange({ action, id: name }: EngineEvent): Promise<void> {
     const { journal, scope } = this.#deps;
     const known = journal.entries.named.find((one) => one.name === name);
-    if (action !== 'create' || known === undefined) return;
+    if ((action !== 'create' && action !== 'destroy') || known === undefined) return;
     await abortable(
       this.#inspections.run(() => this.#inspect({ id: known.id }, name)),
       scope.signal,

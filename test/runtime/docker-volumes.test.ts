@@ -143,11 +143,12 @@ test('the first start on a deleted volume causes a warning', async (t) => {
   );
 });
 
-test('a restored volume is reported before the next survey', async (t) => {
-  const { docker, journal, volumes, run } = await start(t);
+test('a deleted or restored volume is reported before the next survey', async (t) => {
+  const { docker, journal, run } = await start(t);
   await run(boundTask(1));
   docker.disk.delete('log');
-  await volumes.survey();
+  docker.tell('volume', 'destroy', 'log');
+  await eventually('the journal misses it', async () => journal.report.named[1]?.expiresAtMs);
   docker.disk.set('log', { Mountpoint: '/volumes/log/_data' });
   docker.tell('volume', 'create', 'log');
   const probe = async () => journal.report.named[1]?.createdAtMs !== undefined || undefined;

@@ -12,7 +12,7 @@ import { hasFeature } from './node-features.ts';
 import { reachWarnings } from './node-reach.ts';
 import { possibleRivals } from './recover-cluster.ts';
 import { reportedConditions } from './sick-nodes.ts';
-import { nameOnNode } from './task-volumes.ts';
+import { supersededCopies, volumeProblems } from './volume-problems.ts';
 
 /** Lists the nodes that need an operator's attention, each with a fix or a cause. */
 export function nodeWarnings(view: StateView): readonly string[] {
@@ -32,7 +32,8 @@ export function nodeWarnings(view: StateView): readonly string[] {
       cloneWarnings(view),
       reachWarnings(view),
       unknownInterfaces(view),
-      abandonedVolumes(view),
+      volumeProblems(view),
+      supersededCopies(view),
     )
     .filter((warning) => warning !== undefined)
     .sort();
@@ -72,17 +73,6 @@ function outageWarning(view: StateView): string | undefined {
   if (held.length === 0) return undefined;
   const grace = shortDuration(graceTimesOf(clusterOf(view).labels).outageGraceMs);
   return `Most nodes are silent, so the leader or its network may be at fault. Their tasks stay for ${grace}, and are then replaced node by node. If a host is lost: weft node rm --force NODE`;
-}
-
-function abandonedVolumes(view: StateView): string[] {
-  return [...view.all('volumes')].flatMap(({ id, copies }) =>
-    copies.flatMap((copy) => {
-      const { leftBy, hostname } = copy;
-      if (leftBy === undefined) return [];
-      const name = nameOnNode(id, copy);
-      return `Service ${leftBy} has moved without the data of volume ${name}, which stays on ${hostname}. To accept that: weft volume release --node ${hostname} ${name}`;
-    }),
-  );
 }
 
 function clockWarning({ clockOffsetMs, state, description }: NodeRecord): string | undefined {

@@ -7,7 +7,12 @@ import {
 } from '../../core/named-volumes.ts';
 import { DELETED_VOLUMES_LABEL, LOCAL_VOLUMES_LABEL } from '../../core/options/cluster-labels.ts';
 import { keepsVolumes } from '../../core/options/volume-labels.ts';
-import { UNKNOWN_TIME, type VolumeFault, volumeFault } from '../../core/volume-reports.ts';
+import {
+  UNKNOWN_TIME,
+  type VolumeFault,
+  type VolumeReport,
+  volumeFault,
+} from '../../core/volume-reports.ts';
 import { TemplateExpander } from '../spec/template-expander.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { CLUSTER_KEY, nameKey } from '../state/record-keys.ts';
@@ -96,9 +101,17 @@ export function expectedTimeOf(copy: VolumeCopy): number | undefined {
   return hasData ? (copy.createdAtMs ?? UNKNOWN_TIME) : undefined;
 }
 
+export function reportedVolume(
+  view: StateView,
+  name: string,
+  nodeId: string,
+): VolumeReport['named'][number] | undefined {
+  return view.find('disks', nodeId)?.named.find(({ id }) => id === name);
+}
+
 /** Compares a copy with its node's last report. A volume that the report omits has no known fault. */
 export function faultOf(view: StateView, name: string, copy: VolumeCopy): VolumeFault | undefined {
-  const found = view.find('disks', copy.nodeId)?.named.find(({ id }) => id === name);
+  const found = reportedVolume(view, name, copy.nodeId);
   return found && volumeFault(expectedTimeOf(copy), found.createdAtMs);
 }
 

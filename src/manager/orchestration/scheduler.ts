@@ -108,7 +108,7 @@ function assign(
 ): void {
   const err = checkCopies({ draft, pass, volumes }, task, candidate.node);
   if (err !== undefined) {
-    postpone({ draft, pass, volumes }, task, { err });
+    postpone({ draft, pass, volumes }, task, { err, doubtsVolume: true });
     return;
   }
   const checked = withCheckedTemplates(draft, task, candidate.node, pass);
@@ -138,7 +138,7 @@ function awaitWriter(scheduling: Scheduling, task: TaskRecord, writer: TaskRecor
 function postpone(
   { draft, pass }: Scheduling,
   task: TaskRecord,
-  reason: { readonly message?: string; readonly err?: string },
+  reason: { readonly message?: string; readonly err?: string; readonly doubtsVolume?: true },
 ): void {
   const status = { state: 'pending', message: 'pending task scheduling', ...reason } as const;
   // Every write triggers another pass, so saving the same status would loop forever.

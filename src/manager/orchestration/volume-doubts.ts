@@ -20,7 +20,10 @@ interface Inquiry {
 export function awaitReports(
   { pass, volumes }: Inquiry,
   task: TaskRecord,
-): { readonly message: string } | { readonly err: string } | undefined {
+):
+  | { readonly message: string }
+  | { readonly err: string; readonly doubtsVolume: true }
+  | undefined {
   // A global task has its data on its own node.
   const nodes = pass.unreported.filter(({ id }) => id === (task.nodeId ?? id));
   const node = nodes.find((one) => !isPresent(one)) ?? nodes[0];
@@ -29,7 +32,10 @@ export function awaitReports(
   if (node.awaited === undefined) pass.wakeAt(pass.nowMs + REPORT_POLL_MS);
   const message = `waiting for node ${node.description.hostname}, which may have the latest data of volume ${name}`;
   if (isPresent(node)) return { message };
-  return { err: `${message}; connect it, or if its host is lost: weft node rm --force ${node.id}` };
+  return {
+    err: `${message}; connect it, or if its host is lost: weft node rm --force ${node.id}`,
+    doubtsVolume: true,
+  };
 }
 
 /** Returns the error of a task whose volumes on `node` are not the ones that hold its data. */

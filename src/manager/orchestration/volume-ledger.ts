@@ -11,6 +11,7 @@ import {
   isGuarded,
   isSameSlot,
   nameOnNode,
+  reportedVolume,
   volumesOf,
 } from '../objects/task-volumes.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
@@ -93,6 +94,7 @@ export class VolumeLedger {
       }
       for (const copy of this.copiesOf(id)) this.#followNode(id, copy);
       for (const copy of this.copiesOf(id)) this.#abandonOld(id, copy);
+      for (const copy of this.copiesOf(id)) this.#forgetDeleted(id, copy);
     }
     const placed = [...this.#draft.all('tasks')].filter(
       (task) => volumesOf(task).length > 0 && usesVolumes(task),
@@ -159,13 +161,14 @@ export class VolumeLedger {
    * `name`. Of two copies, a slot gets the one to which it was bound last.
    */
   observe(node: NodeRecord, use: VolumeUse, name: string): void {
-    const { id, taskId, createdAtMs, ...claim } = use;
+    const { id, taskId, createdAtMs, ...slot } = use;
+    const task = this.#draft.find('tasks', taskId);
+    const claim: VolumeClaim = { ...slot, ...(task === undefined && { isRecovered: true }) };
     const known = this.copyOn(id, node.id);
     const others = this.copiesOf(id).filter((copy) => copy !== known);
     const base: VolumeCopy = known ?? { ...placeOf(node), claims: [] };
     const { isAccepted: _accepted, name: _name, isAbandoned, ...rest } = base;
     // The report of a use can arrive after the removal of its service.
-    const task = this.#draft.find('tasks', taskId);
     const isLate = task !== undefined && this.#draft.find('services', task.serviceId) === undefined;
     const copy = {
       ...rest,
@@ -176,9 +179,9 @@ export class VolumeLedger {
     const own = copy.claims.find((other) => isSameSlot(other, claim));
     const rival = others.flatMap(({ claims }) => claims).find((other) => outdates(other, claim));
     if (rival !== undefined) {
-      // Equal times mean that the same disk has joined again, or a clone of it: see #followNode.
-      const isLeft = known === undefined && rival.boundAtMs !== claim.boundAtMs;
-      if (isLeft) this.#save(id, [...others, { ...copy, leftBy: claim.service }]);
+      // Equal times mean a clone of the disk. A leader that knows the task has left it knowingly.
+      const isLeft = !task && !own && rival.boundAtMs !== claim.boundAtMs;
+      if (isLeft) this.#save(id, [...others, leftFor(rival, known ?? copy)]);
       return;
     }
     this.#save(id, [...others, copy]);
@@ -186,8 +189,9 @@ export class VolumeLedger {
       claims.every((one) => boundAtOf(one) < use.boundAtMs),
     );
     for (const other of own === undefined ? older.flatMap(({ claims }) => claims) : []) {
-      const { firstTaskId: _first, isSole: _sole, ...slot } = other;
-      if (outdates(claim, other)) this.#confirm(id, node.id, { ...slot, boundAtMs: use.boundAtMs });
+      const { firstTaskId: _first, isSole: _sole, ...follower } = other;
+      if (!outdates(claim, other)) continue;
+      this.#confirm(id, node.id, { ...follower, boundAtMs: use.boundAtMs, isRecovered: true });
     }
     if (own?.firstTaskId !== undefined) this.#takeOver(id, node.id, claim);
     this.#confirm(id, node.id, claim);
@@ -220,6 +224,13 @@ export class VolumeLedger {
       if (others.some((other) => other.claims.some((later) => outdates(later, claim)))) continue;
       this.#save(name, [...others, { ...copy, ...placeOf(node), claims: added }]);
     }
+  }
+
+  /** Forgets that data has stayed behind, once its node reports the deletion. */
+  #forgetDeleted(name: string, copy: VolumeCopy): void {
+    const found = copy.leftBy && reportedVolume(this.#draft, name, copy.nodeId);
+    if (!found || found.createdAtMs !== undefined) return;
+    this.#edit(name, copy.nodeId, () => (copy.claims.length > 0 ? withoutMove(copy) : undefined));
   }
 
   /** Marks a copy whose services were removed under an older version, which marks none. */
@@ -277,11 +288,10 @@ export class VolumeLedger {
     const copies = this.copiesOf(name).map((copy): VolumeCopy => {
       const rest = copy.claims.filter((other) => !isSameSlot(other, claim));
       if (copy.nodeId === nodeId) {
-        const { leftBy: _, ...place } = copy;
-        return { ...place, claims: this.#bounded([...rest, claim]) };
+        return { ...withoutMove(copy), claims: this.#bounded([...rest, claim]) };
       }
       if (claim.slot === undefined || rest.length === copy.claims.length) return copy;
-      return { ...copy, claims: rest, ...(!rest.some(isOwn) && { leftBy: claim.service }) };
+      return { ...(rest.some(isOwn) ? copy : leftFor(claim, copy)), claims: rest };
     });
     this.#save(name, copies);
   }
@@ -369,6 +379,15 @@ export class VolumeLedger {
 export function usesVolumes(task: TaskRecord): boolean {
   const order = stateOrder(task.status.state);
   return isLive(task) && order >= stateOrder('assigned') && order <= stateOrder('running');
+}
+
+/** Marks a copy whose slot has gone to the copy of `claim`. */
+function leftFor({ service, isRecovered }: VolumeClaim, copy: VolumeCopy): VolumeCopy {
+  return { ...withoutMove(copy), leftBy: service, ...(isRecovered && { isSuperseded: true }) };
+}
+
+function withoutMove({ leftBy: _by, isSuperseded: _superseded, ...copy }: VolumeCopy): VolumeCopy {
+  return copy;
 }
 
 function boundAtOf({ boundAtMs = 0 }: VolumeClaim): number {

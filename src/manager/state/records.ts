@@ -377,6 +377,8 @@ export interface TaskStatus {
   readonly message: string;
   /** Reason that the task is blocked, failed or was rejected. */
   readonly err?: string;
+  /** True if `err` asks for a decision about a volume that may lack the task's data. */
+  readonly doubtsVolume?: true;
   /** True if the task's end is no result of the task, but its node's doing. */
   readonly isNodeFault?: true;
   readonly timestampMs: number;

@@ -24,6 +24,8 @@ export interface VolumeCopy extends VolumePlace {
   readonly claims: readonly VolumeClaim[];
   /** Name of the service that has moved away from this copy. The copy then attracts no task. */
   readonly leftBy?: string;
+  /** True if the leader knows that move only from reports. The data may have moved along. */
+  readonly isSuperseded?: true;
   /** Name in the engine, if the template no longer yields it, as after a change of the host name. */
   readonly name?: string;
   /** Time of creation of the volume that the last task had. Absent until its node reports that. */
@@ -45,11 +47,14 @@ export interface VolumeClaim {
   readonly boundAtMs?: number;
   /** True if no slot claimed a copy on another node at that time. */
   readonly isSole?: true;
+  /** True if the state lacked that task when its node reported it, as after a restore. */
+  readonly isRecovered?: true;
 }
 
 /**
  * Last report of a node about its volumes. A restore takes it back together with the other records,
- * so the next report differs by exactly the uses that they lack.
+ * so the next report differs by exactly the uses that they lack. The uses outlast a removed node,
+ * whose host may join again.
  */
 export interface DiskRecord extends VolumeReport {
   /** ID of the node. */

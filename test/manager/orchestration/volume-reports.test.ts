@@ -3,6 +3,7 @@
 import { type Test, test } from 'tap';
 import { nodeWarnings } from '../../../src/manager/objects/node-warnings.ts';
 import { recoverCluster } from '../../../src/manager/objects/recover-cluster.ts';
+import { volumeProblems } from '../../../src/manager/objects/volume-problems.ts';
 import { FakeDisk } from './fake-disk.ts';
 import { DATA, LOG, startVolumeCluster } from './volume-cluster.ts';
 
@@ -68,6 +69,7 @@ for (const mode of ['replicated', 'global']) {
       const Err = `volume data is missing on node b; volume log was deleted and created again on node b; ${DECIDE} b data log`;
       t.match(await tasks('db'), [{ Status: { State: 'pending', Err } }]);
       t.match(await list(), [/\(waiting\), volume missing$/, /, volume replaced$/]);
+      t.same(volumeProblems(lab.manager.state), [`A task of service db is pending: ${Err}`]);
       const { revision } = lab.manager.state;
       await lab.time.advance(20_000);
       t.equal(lab.manager.state.revision, revision, 'the wait writes nothing');
@@ -76,6 +78,7 @@ for (const mode of ['replicated', 'global']) {
       await weft('volume release log');
       t.match(await tasks('db'), [{ Status: { State: 'running' } }]);
       t.equal((await lab.get('/services/db')).body.UpdateStatus.State, 'completed');
+      t.same(volumeProblems(lab.manager.state), []);
     }
   });
 }
@@ -219,9 +222,57 @@ for (const kind of ['restore', 'snapshot'] as const) {
       await revert(kind);
       for (const host of order) await connect(host);
       t.same([await places('db'), disks.a.starts, disks.c.starts], [['b'], ['data'], ['data']]);
-      t.match(nodeWarnings(lab.manager.state).join(), /stays on a.*stays on c/);
+      const { state } = lab.manager;
+      t.match(nodeWarnings(state).join(), /data on a is outdated.*data on c is outdated/);
+      t.same(volumeProblems(state), []);
+      for (const disk of [disks.a, disks.c]) disk.volumes.clear();
+      await lab.time.advance(7_000);
+      t.same(await list(), ['data b wait db.1'], 'deleted copies are forgotten');
     });
   }
+}
+
+test('a released copy stays released when its host joins again', async (t) => {
+  const { lab, weft, create, list, on, agent, join, attach, disks } = await start(t);
+  await on('a', () => create('db', DATA));
+  await weft('service scale -d db=0');
+  await weft('volume release data');
+  await on('b', () => weft('service scale -d db=1'));
+  for (const isRemoved of [true, false]) {
+    agent('a').kill();
+    await lab.time.advance(60_000);
+    if (isRemoved) await weft('node rm a');
+    await join('a');
+    await attach(disks.a, 'a');
+    t.same(await list(), ['data b wait db.1']);
+  }
+});
+
+for (const kind of ['snapshot', 'restore'] as const) {
+  test(`a node that a ${kind} did not await shows that a task lacks its latest data`, async (t) => {
+    const cluster = await start(t);
+    const { lab, weft, create, update, places, backUp, connect, on, disks } = cluster;
+    await on('a', () => create('db', DATA));
+    const revert = backUp();
+    await weft('service scale -d db=0');
+    await weft('volume release data');
+    await on('b', () => weft('service scale -d db=1'));
+    await revert(kind);
+    if (kind === 'restore')
+      await cluster.write((draft) => draft.drop('nodes', cluster.agent('b').id));
+    for (const host of 'ac') await connect(host);
+    await lab.time.advance(60_000);
+    t.same(await places('db'), ['a']);
+    await (kind === 'restore' ? cluster.join('b') : connect('b'));
+    await cluster.attach(disks.b, 'b');
+    await update('db', '--force');
+    t.match(volumeProblems(lab.manager.state), [
+      /without the data of volume data, which stays on b/,
+    ]);
+    await update('db', '--constraint-add node.hostname==b');
+    await weft('volume release --node a data');
+    t.same([await places('db'), volumeProblems(lab.manager.state)], [['b'], []]);
+  });
 }
 
 test('a restored slot follows a volume that has moved under another service', async (t) => {
@@ -249,6 +300,7 @@ test('after a restore, a task waits for a lost node until that is removed', asyn
   t.equal(lab.manager.state.find('nodes', agent('b').id)?.state, 'down');
   const command = `node rm --force ${agent('b').id}`;
   t.match(await places('db'), [`if its host is lost: weft ${command}`]);
+  t.match(volumeProblems(lab.manager.state), [command]);
   await weft(command);
   t.match(await places('db'), [/^[ac]$/]);
   t.equal(lab.manager.state.find('disks', agent('b').id), undefined);

@@ -1,6 +1,6 @@
 import { isSameJson } from '../../../core/json-values.ts';
 import type { Loop } from '../../../core/scope.ts';
-import { NO_VOLUMES, type VolumeReport } from '../../../core/volume-reports.ts';
+import { NO_VOLUMES, type VolumeReport, type VolumeUse } from '../../../core/volume-reports.ts';
 import type { StatusReport } from '../../../protocol/session-protocol.ts';
 import { waitsForVolumes } from '../../objects/task-volumes.ts';
 import type { ReconcilePass } from '../../orchestration/reconcile-pass.ts';
@@ -10,6 +10,9 @@ import type { StateView } from '../../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../../state/record-keys.ts';
 import type { NodeRecord } from '../../state/records.ts';
 import type { Draft } from '../../state/state-writer.ts';
+
+/** Maximum number of removed nodes whose uses of volumes are kept. */
+const REMOVED_DISKS_MAX = 32;
 
 /**
  * Corrects the records of volumes by the nodes' reports. A manager cannot tell that it has started
@@ -42,9 +45,7 @@ export class DiskReports implements PartWork {
   beforeTasks(draft: Draft, pass: ReconcilePass): void {
     storeReports(draft, this.#unstored, pass.nowMs);
     for (const id of this.#heard) if (draft.find('nodes', id) === undefined) this.#heard.delete(id);
-    for (const { id } of [...draft.all('disks')]) {
-      if (draft.find('nodes', id) === undefined) draft.drop('disks', id);
-    }
+    trimRemoved(draft);
     const silent = [...draft.all('nodes')].filter((node) => this.#owesReport(draft, node));
     if (silent.length === 0) return;
     // A host that has joined again reports under its new ID.
@@ -86,14 +87,32 @@ function storeReports(
     const node = draft.find('nodes', id);
     const before = draft.find('disks', id);
     if (node === undefined || isSameJson(before, { id, ...report })) continue;
+    const earlier = before?.uses ?? usesOfSlots(draft);
     draft.save('disks', { id, ...report });
     ledger ??= new VolumeLedger(draft, new Map(), nowMs);
-    const known = new Set(before?.uses.map((use) => `${use.id} ${use.taskId}`));
+    const known = new Set(earlier.map((use) => `${use.id} ${use.taskId}`));
     for (const use of report.uses.filter((one) => !known.has(`${one.id} ${one.taskId}`))) {
       const volume = report.named.find((one) => one.id === use.id);
       if (volume !== undefined) ledger.observe(node, use, volume.name);
     }
     for (const one of report.named)
       if (one.createdAtMs === undefined) ledger.observeLoss(one.id, id);
+  }
+}
+
+/** Lists the known uses of all nodes, because a new node may be a host that has joined again. */
+function usesOfSlots(view: StateView): VolumeUse[] {
+  return [...view.all('disks')].flatMap(({ uses }) =>
+    uses.filter(({ slot }) => slot !== undefined),
+  );
+}
+
+/** Reduces the reports of removed nodes to their uses, and drops the oldest. */
+function trimRemoved(draft: Draft): void {
+  const removed = [...draft.all('disks')].filter(({ id }) => !draft.find('nodes', id));
+  removed.sort((a, b) => (b.uses.at(-1)?.boundAtMs ?? 0) - (a.uses.at(-1)?.boundAtMs ?? 0));
+  for (const [rank, { id, named, images, uses }] of removed.entries()) {
+    if (uses.length === 0 || rank >= REMOVED_DISKS_MAX) draft.drop('disks', id);
+    else if (named.length + images.length > 0) draft.save('disks', { id, ...NO_VOLUMES, uses });
   }
 }

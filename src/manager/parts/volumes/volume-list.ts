@@ -5,6 +5,7 @@ import {
   claimOf,
   faultOf,
   nameOnNode,
+  reportedVolume,
   unavailabilityOf,
   volumesOf,
   waitsForVolumes,
@@ -74,7 +75,7 @@ function diskFacts(
   name: string,
   copy: VolumeCopy,
 ): Pick<NodeVolume, 'CreatedAt' | 'LastUsedAt' | 'Fault'> {
-  const found = view.find('disks', copy.nodeId)?.named.find(({ id }) => id === name);
+  const found = reportedVolume(view, name, copy.nodeId);
   const Fault = faultOf(view, name, copy);
   return {
     ...(found?.createdAtMs ? { CreatedAt: new Date(found.createdAtMs).toISOString() } : {}),

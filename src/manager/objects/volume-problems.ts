@@ -1,0 +1,35 @@
+import type { StateView } from '../state/cluster-state.ts';
+import { isLive } from '../state/task-states.ts';
+import type { VolumeCopy } from '../state/volume-records.ts';
+import { nameOnNode } from './task-volumes.ts';
+
+/** Names the services that wait for a decision about their data, or run without it. */
+export function volumeProblems(view: StateView): string[] {
+  const waits = [...view.all('tasks')]
+    .filter((task) => task.status.doubtsVolume && isLive(task))
+    .map(({ serviceName, status }) => `A task of service ${serviceName} is pending: ${status.err}`);
+  const moves = leftCopies(view)
+    .filter(({ isSuperseded }) => !isSuperseded)
+    .map(
+      ({ leftBy, name, hostname }) =>
+        `Service ${leftBy} has moved without the data of volume ${name}, which stays on ${hostname}. Copy what you need, or move the service back. To accept that it stays: weft volume release --node ${hostname} ${name}`,
+    );
+  return [...new Set(waits), ...moves];
+}
+
+/** Names the copies that their services had left before a restore. */
+export function supersededCopies(view: StateView): string[] {
+  return leftCopies(view)
+    .filter(({ isSuperseded }) => isSuperseded)
+    .map(
+      ({ leftBy, name, hostname }) =>
+        `Volume ${name} on ${hostname} is outdated: service ${leftBy} has since used another node's copy, and keeps that one. To forget the outdated copy: weft volume release --node ${hostname} ${name}`,
+    );
+}
+
+/** Lists the copies that a service has left, with their names in the engines. */
+function leftCopies(view: StateView): VolumeCopy[] {
+  return [...view.all('volumes')].flatMap(({ id, copies }) =>
+    copies.filter(({ leftBy }) => leftBy).map((copy) => ({ ...copy, name: nameOnNode(id, copy) })),
+  );
+}
