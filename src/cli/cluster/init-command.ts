@@ -100,6 +100,11 @@ async function initCluster(cli: Cli, command: Command, options: InitOptions): Pr
     );
   }
   if (options.autolock === true) terminal.write(`\n${unlockAdvice(await client.unlockKey())}`);
+  if (options.restore !== undefined) {
+    terminal.writeError(
+      'Warning: no task waits for the volumes of a node that joined after the backup; join such nodes again before you deploy\n',
+    );
+  }
   await reportEncryption(cli, request.Spec?.Labels?.[ENCRYPTION_OPTION.label]);
 }
 

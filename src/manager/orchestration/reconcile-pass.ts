@@ -33,6 +33,8 @@ export class ReconcilePass {
   readonly notices: Notice[] = [];
   /** Nodes that may have used volumes of which the records know nothing, and have yet to report. */
   readonly unreported: NodeRecord[] = [];
+  /** Further such nodes, for which no task waits because they are down. */
+  readonly passedOver: NodeRecord[] = [];
   #nextAtMs = Number.POSITIVE_INFINITY;
   #creationsLeft = CREATIONS_PER_PASS_MAX;
   #templateSteps = 0;

@@ -11,7 +11,7 @@ import { Refusals } from './node-filters.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 import { withoutFailing } from './slot-failures.ts';
 import { withCheckedTemplates } from './template-checks.ts';
-import { awaitReports, checkCopies } from './volume-doubts.ts';
+import { awaitReports, checkCopies, notePassedOver } from './volume-doubts.ts';
 import type { VolumeLedger } from './volume-ledger.ts';
 import { chooseByVolumes, stoppingWriterOf } from './volume-placement.ts';
 
@@ -124,6 +124,7 @@ function assign(
   draft.save('tasks', assigned);
   occupy(candidate, assigned);
   volumes.bind(assigned);
+  notePassedOver({ draft, pass, volumes }, assigned);
 }
 
 function awaitWriter(scheduling: Scheduling, task: TaskRecord, writer: TaskRecord): void {

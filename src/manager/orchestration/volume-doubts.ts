@@ -3,7 +3,9 @@
 import { isPresent } from '../objects/node-absence.ts';
 import { faultOf, isGuarded, nameOnNode } from '../objects/task-volumes.ts';
 import type { StateView } from '../state/cluster-state.ts';
+import { taskName } from '../state/lookup.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
+import { isNodeBound } from '../state/task-states.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 import type { VolumeLedger } from './volume-ledger.ts';
 
@@ -36,6 +38,15 @@ export function awaitReports(
     err: `${message}; connect it, or if its host is lost: weft node rm --force ${node.id}`,
     doubtsVolume: true,
   };
+}
+
+/** Logs that a task was placed without the reports of some nodes. */
+export function notePassedOver({ pass, volumes }: Inquiry, task: TaskRecord): void {
+  if (pass.passedOver.length === 0 || isNodeBound(task)) return;
+  if (volumes.boundVolumesOf(task).length === 0) return;
+  const nodes = pass.passedOver.map(({ description }) => description.hostname).join(', ');
+  const message = "if this state is from a snapshot, a down node may have a task's latest volume";
+  pass.notices.push({ message, fields: { task: taskName(task), nodes }, isWarning: true });
 }
 
 /** Returns the error of a task whose volumes on `node` are not the ones that hold its data. */

@@ -1,4 +1,5 @@
 // Tests that PostgreSQL keeps its rows, and never runs twice, when hosts or the leader's records fail.
+import assert from 'node:assert/strict';
 import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
@@ -39,7 +40,8 @@ test('PostgreSQL keeps every acknowledged row through disasters', {
   };
   const restore = async (backup: string) => {
     await weft('leave --force');
-    await weft(`init --restore ${file(backup)}`);
+    const { stderr } = await weft(`init --restore ${file(backup)}`);
+    assert.match(stderr, /a node that joined after the backup/);
   };
   const bootManagerFrom = async (disk: string, keptAs: string) => {
     await manager.kill();

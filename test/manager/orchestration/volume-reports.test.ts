@@ -1,6 +1,7 @@
 // Tests that the nodes' reports of their volumes overrule the leader's records.
 
 import { type Test, test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { nodeWarnings } from '../../../src/manager/objects/node-warnings.ts';
 import { recoverCluster } from '../../../src/manager/objects/recover-cluster.ts';
 import { volumeProblems } from '../../../src/manager/objects/volume-problems.ts';
@@ -260,9 +261,12 @@ for (const kind of ['snapshot', 'restore'] as const) {
     await revert(kind);
     if (kind === 'restore')
       await cluster.write((draft) => draft.drop('nodes', cluster.agent('b').id));
+    const log = t.capture(SILENT_LOG, 'warn');
     for (const host of 'ac') await connect(host);
     await lab.time.advance(60_000);
     t.same(await places('db'), ['a']);
+    const named = log.args().flatMap(([fields]) => ('nodes' in fields ? fields.nodes : []));
+    t.same(named, kind === 'snapshot' ? ['b'] : [], 'the log names a known node');
     await (kind === 'restore' ? cluster.join('b') : connect('b'));
     await cluster.attach(disks.b, 'b');
     await update('db', '--force');

@@ -46,22 +46,17 @@ export class DiskReports implements PartWork {
     storeReports(draft, this.#unstored, pass.nowMs);
     for (const id of this.#heard) if (draft.find('nodes', id) === undefined) this.#heard.delete(id);
     trimRemoved(draft);
-    const silent = [...draft.all('nodes')].filter((node) => this.#owesReport(draft, node));
+    const silent = [...draft.all('nodes')].filter(
+      ({ id, hasLeft }) => !this.#heard.has(id) && !hasLeft && draft.find('disks', id),
+    );
     if (silent.length === 0) return;
     // A host that has joined again reports under its new ID.
     const hosts = new Set(
       Array.from(this.#heard, (id) => draft.find('nodes', id)?.advertiseAddress),
     );
-    pass.unreported.push(...silent.filter(({ advertiseAddress }) => !hosts.has(advertiseAddress)));
-  }
-
-  /** Counts a node that is down only after a restore, when the records are known to be old. */
-  #owesReport(view: StateView, node: NodeRecord): boolean {
-    if (this.#heard.has(node.id) || node.hasLeft) return false;
-    const cluster = view.get(CLUSTER_KEY);
-    const isRestored = node.awaited !== undefined && cluster?.recovery?.kind === 'restore';
-    if (node.state === 'down' && !(isRestored && waitsForVolumes(cluster))) return false;
-    return view.find('disks', node.id) !== undefined;
+    for (const node of silent.filter(({ advertiseAddress }) => !hosts.has(advertiseAddress))) {
+      (isAwaited(draft, node) ? pass.unreported : pass.passedOver).push(node);
+    }
   }
 
   async #store(): Promise<void> {
@@ -74,6 +69,13 @@ export class DiskReports implements PartWork {
       if (this.#unstored.get(id) === report) this.#unstored.delete(id);
     }
   }
+}
+
+/** Counts a node that is down only after a restore. Otherwise, each lost leader would stop all starts. */
+function isAwaited(view: StateView, { state, awaited }: NodeRecord): boolean {
+  const cluster = view.get(CLUSTER_KEY);
+  const isRestored = awaited !== undefined && cluster?.recovery?.kind === 'restore';
+  return state !== 'down' || (isRestored && waitsForVolumes(cluster));
 }
 
 /** Passes only the new uses to the ledger, so that a report does not undo a release. */
