@@ -38,7 +38,11 @@ export function fillVolume(command: WeftCommand, cli: Cli): void {
     .addFlags(flag('--node <node>', 'Hostname or ID, if several nodes have the volume', nonEmpty))
     .action((names: string[], { node }: { readonly node?: string }) =>
       forEachTarget(names, async (id) => {
-        await cli.client().call('POST /weft/volumes/:id/release', { id, query: { node } });
+        const client = cli.client();
+        const sent = { id, query: { node } };
+        const check = await client.call('GET /weft/volumes/:id/release', sent).catch(ignoreRefusal);
+        await client.call('POST /weft/volumes/:id/release', sent);
+        for (const text of check?.Warnings ?? []) cli.terminal.writeError(`Warning: ${text}\n`);
         cli.terminal.write(`${id}\n`);
       }),
     );
@@ -74,14 +78,15 @@ function nameOf({ Service, Slot }: User): string {
   return Slot === undefined ? Service : `${Service}.${Slot}`;
 }
 
-/** Reads the volumes on a node. An older agent refuses that, with a status that depends on its engine. */
+/** Tolerates an older agent, which refuses an unknown route with a status that depends on its engine. */
+function ignoreRefusal(error: unknown): undefined {
+  if (error instanceof HttpError && error.detail.code === 'STATUS') return undefined;
+  throw error;
+}
+
 export async function readVolumesOn(cli: Cli, nodeId: string | undefined): Promise<NodeVolume[]> {
-  try {
-    return (await cli.client().list('GET /weft/volumes')).filter(({ Node }) => Node.ID === nodeId);
-  } catch (error) {
-    if (error instanceof HttpError && error.detail.code === 'STATUS') return [];
-    throw error;
-  }
+  const volumes = await cli.client().list('GET /weft/volumes').catch(ignoreRefusal);
+  return volumes?.filter(({ Node }) => Node.ID === nodeId) ?? [];
 }
 
 /** Names the tasks that wait, or lose their data, because the node of `volumes` is drained. */

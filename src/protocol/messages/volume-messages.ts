@@ -48,6 +48,10 @@ const volumeSchema = component('NodeVolume', () => ({
   KeptUntil: optional(time, 'Time at which the node deletes such a volume of a removed container.'),
 }));
 
+const releaseQuery = lazyObject(() => ({
+  node: optional(text, 'Host name or ID of the node. Required if several have the volume.'),
+}));
+
 export const VOLUME_ROUTES = {
   NodeVolumeList: {
     request: 'GET /weft/volumes',
@@ -56,13 +60,20 @@ export const VOLUME_ROUTES = {
     returns: 'The volumes, sorted by name and host name.',
     errors: ['NotAManager'],
   },
+  NodeVolumeReleaseCheck: {
+    request: 'GET /weft/volumes/:id/release',
+    summary: 'Name the other copies of a volume that its tasks can get after a release',
+    id: 'Name of the volume.',
+    query: releaseQuery,
+    output: lazyObject(() => ({ Warnings: z.array(text) })),
+    returns: 'Warnings about copies that may be outdated, or that other slots use.',
+    errors: ['NotFound', 'NotAManager'],
+  },
   NodeVolumeRelease: {
     request: 'POST /weft/volumes/:id/release',
     summary: "Let the tasks of a local volume start on any node, without the volume's data",
     id: 'Name of the volume.',
-    query: lazyObject(() => ({
-      node: optional(text, 'Host name or ID of the node. Required if several have the volume.'),
-    })),
+    query: releaseQuery,
     returns:
       'The cluster has forgotten the volume on that node. Its data stays there. If the node is available, and the volume is replaced, or missing while a task waits, tasks instead start there with the volume as it is.',
     errors: ['NotFound', 'NotAManager'],

@@ -271,6 +271,7 @@ const STEPS: readonly Step[] = [
   { operation: 'HttpDisable', status: 204 },
   { operation: 'ScalingList', status: 200 },
   { operation: 'NodeVolumeList', status: 200 },
+  { operation: 'NodeVolumeReleaseCheck', status: 404 },
   { operation: 'NodeVolumeRelease', status: 404 },
   { operation: 'LogsMerged', query: { tasks: 'gone' }, status: 200 },
   { operation: 'LogsMerged', query: { services: 'missing' }, status: 404 },

@@ -114,6 +114,22 @@ test('a release keeps a stopped service with its restored volume, unless the nod
   t.same(await list(), ['data c wait db.1']);
 });
 
+test('a release warns of the copies that its task can get instead', async (t) => {
+  const { lab, weft, create, disks } = await start(t);
+  const warning = (hosts: string, what: string) =>
+    `Warning: a task that starts on ${hosts} gets the copy of volume data there, which ${what}\n`;
+  await create('db', `--replicas 3 ${DATA}`);
+  await weft('service scale -d db=0');
+  t.equal(await weft('volume release --node a data'), warning('b or c', 'belongs to another slot'));
+  t.equal(
+    await weft('volume release --node b data'),
+    warning('c', 'belongs to another slot') + warning('a', 'may be outdated'),
+  );
+  for (const disk of [disks.a, disks.b]) disk.volumes.clear();
+  await lab.time.advance(7_000);
+  t.equal(await weft('volume release data'), '');
+});
+
 test('slots that are bound at once have different times', async (t) => {
   const { state, weft, create } = await start(t);
   await create('db', DATA);

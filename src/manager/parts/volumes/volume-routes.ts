@@ -3,23 +3,37 @@ import { invalid, notFound, preconditionFailed } from '../../../protocol/http/ma
 import { serveRoutes } from '../../../protocol/http/route-server.ts';
 import { VOLUME_ROUTES } from '../../../protocol/messages/volume-messages.ts';
 import type { ApiContext } from '../../api/api-context.ts';
-import { faultOf, nameOnNode, unavailabilityOf, volumesOf } from '../../objects/task-volumes.ts';
+import {
+  faultOf,
+  nameOnNode,
+  reportedVolume,
+  unavailabilityOf,
+  volumesOf,
+} from '../../objects/task-volumes.ts';
 import { usesVolumes } from '../../orchestration/volume-ledger.ts';
+import { membersOf } from '../../state/cluster.ts';
+import type { StateView } from '../../state/cluster-state.ts';
 import type { Draft } from '../../state/state-writer.ts';
 import { isLive } from '../../state/task-states.ts';
-import type { VolumeCopy } from '../../state/volume-records.ts';
+import type { VolumeCopy, VolumeRecord } from '../../state/volume-records.ts';
 import { isStopping, listVolumes } from './volume-list.ts';
 
 export function volumeRoutes(app: Hono, { state, writer }: ApiContext): void {
   serveRoutes(app, VOLUME_ROUTES, {
     NodeVolumeList: () => listVolumes(state),
+    NodeVolumeReleaseCheck: ({ id, query }) => ({
+      Warnings: releaseWarnings(state, id, query.node),
+    }),
     NodeVolumeRelease: ({ id, query }) => writer.write((draft) => release(draft, id, query.node)),
   });
 }
 
-/** Accepts or forgets one copy. Refuses a copy in use, which its task would claim again. */
-function release(draft: Draft, name: string, node: string | undefined): void {
-  const all = [...draft.all('volumes')].flatMap((volume) =>
+function findCopy(
+  view: StateView,
+  name: string,
+  node: string | undefined,
+): { readonly volume: VolumeRecord; readonly copy: VolumeCopy } {
+  const all = [...view.all('volumes')].flatMap((volume) =>
     volume.copies
       .filter((copy) => nameOnNode(volume.id, copy) === name)
       .map((copy) => ({ volume, copy })),
@@ -35,7 +49,34 @@ function release(draft: Draft, name: string, node: string | undefined): void {
       'node',
     );
   }
-  const { volume, copy } = match;
+  return match;
+}
+
+/** Names the nodes where a released task would find other data. Only the reports have released copies. */
+function releaseWarnings(view: StateView, name: string, node: string | undefined): string[] {
+  const { volume, copy } = findCopy(view, name, node);
+  const freesSlot = copy.claims.some(({ slot }) => slot !== undefined);
+  if (!freesSlot || awaitsDecision(view, volume.id, copy)) return [];
+  const shared: string[] = [];
+  const outdated: string[] = [];
+  for (const { id, description } of membersOf(view)) {
+    const other = volume.copies.find(({ nodeId }) => nodeId === id);
+    const isOnDisk = reportedVolume(view, volume.id, id)?.createdAtMs !== undefined;
+    if (other === copy || !(other || isOnDisk)) continue;
+    (other?.claims.length ? shared : outdated).push(description.hostname);
+  }
+  const warn = (hosts: readonly string[], what: string): string[] =>
+    hosts.length === 0
+      ? []
+      : [
+          `a task that starts on ${hosts.toSorted().join(' or ')} gets the copy of volume ${name} there, which ${what}`,
+        ];
+  return [...warn(shared, 'belongs to another slot'), ...warn(outdated, 'may be outdated')];
+}
+
+/** Accepts or forgets one copy. Refuses a copy in use, which its task would claim again. */
+function release(draft: Draft, name: string, node: string | undefined): void {
+  const { volume, copy } = findCopy(draft, name, node);
   if (awaitsDecision(draft, volume.id, copy)) {
     // The slot stays on its node, where the operator may just have restored the data.
     const copies = volume.copies.with(volume.copies.indexOf(copy), { ...copy, isAccepted: true });
@@ -63,11 +104,11 @@ function release(draft: Draft, name: string, node: string | undefined): void {
 }
 
 /** Checks whether an available node has a replaced volume, or lacks one for which a task waits. */
-function awaitsDecision(draft: Draft, name: string, copy: VolumeCopy): boolean {
-  if (unavailabilityOf(draft.find('nodes', copy.nodeId)) !== undefined) return false;
-  const fault = faultOf(draft, name, copy);
+function awaitsDecision(view: StateView, name: string, copy: VolumeCopy): boolean {
+  if (unavailabilityOf(view.find('nodes', copy.nodeId)) !== undefined) return false;
+  const fault = faultOf(view, name, copy);
   if (fault !== 'missing') return fault === 'replaced';
-  return [...draft.all('tasks')]
+  return [...view.all('tasks')]
     .filter((task) => isLive(task) && task.status.state === 'pending')
     .some((task) => volumesOf(task).some((one) => one.name === name));
 }
