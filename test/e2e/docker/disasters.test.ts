@@ -15,7 +15,8 @@ const SERVER = `printf + >>/marks/log; docker-entrypoint.sh postgres &
 trap 'sleep 2; kill $!; wait $!; printf - >>/marks/log; exit 0' TERM; wait`;
 const CREATE = `service create -d --no-resolve-image --name db --env POSTGRES_PASSWORD=secret -p 5432:5432
   --restart-condition on-failure --restart-max-attempts 1 --restart-delay 1s --stop-grace-period 30s
-  --mount source=data,target=/var/lib/postgresql/data --mount source=marks,target=/marks ${POSTGRES_IMAGE}`;
+  --mount source=data-{{.Node.Hostname}},target=/var/lib/postgresql/data
+  --mount source=marks,target=/marks ${POSTGRES_IMAGE}`;
 
 test('PostgreSQL keeps every acknowledged row through disasters', {
   skip: !canMakeLab() && 'needs root',
@@ -157,12 +158,22 @@ test('PostgreSQL keeps every acknowledged row through disasters', {
     await isWhole(t, 1);
   });
 
-  await disaster('the volume is deleted', async (t) => {
-    await weft('service scale db=0');
+  await disaster('the host is renamed', async (t) => {
+    await home.agent.stop();
+    await home.agent.start({ hostname: 'renamed' });
+    await shows(/renamed +Ready/, 'node ls');
+    await weft('service update -d --force db');
+    await isWhole(t, 1);
+    t.match((await weft('volume ls')).stdout, /data-host2 +renamed +wait +db.1\n/);
+  });
+
+  await disaster('the volume is deleted during a drain', async (t) => {
+    await weft('service rm load'); // Its task can run nowhere else, which would fail the drain.
+    await weft('node update --availability drain --wait renamed');
     await home.engine.docker(['container', 'prune', '--force']);
-    await home.engine.docker(['volume', 'rm', 'data']);
-    await weft('service scale -d db=1');
-    await shows(/weft volume release/, 'service ps --no-trunc db');
+    await home.engine.docker(['volume', 'rm', 'data-host2']);
+    await weft('node update --availability active renamed');
+    await shows(/data-host2 is missing.*weft volume release/, 'service ps --no-trunc db');
     t.equal(marks(), '+-'.repeat(stops + 1), 'no server starts');
   });
 });
