@@ -18,6 +18,7 @@ import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
 import { type AbsentNode, absentNodes, isPresent } from '../../manager/objects/node-absence.ts';
 import { isShuttingDown } from '../../manager/objects/node-shutdown.ts';
 import { cloneWarnings, nodeWarnings } from '../../manager/objects/node-warnings.ts';
+import { volumeProblems } from '../../manager/objects/volume-problems.ts';
 import { certificateWarnings } from '../../manager/parts/http/certificate-status.ts';
 import type { SessionBindings } from '../../manager/session/session-api.ts';
 import { newId } from '../../manager/state/ids.ts';
@@ -393,7 +394,8 @@ export class ManagerHost {
   /** The part of {@link warnings} about hosts with the identity of another. */
   get cloneWarnings(): readonly string[] {
     const { running } = this.#lifecycle;
-    return running === undefined ? [] : cloneWarnings(running.manager.state);
+    const state = running?.manager.state;
+    return state === undefined ? [] : [...cloneWarnings(state), ...volumeProblems(state)];
   }
 
   /** The part of {@link warnings} about interfaces that ports name, but that no node has. */
