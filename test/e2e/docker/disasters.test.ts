@@ -174,6 +174,7 @@ test('PostgreSQL keeps every acknowledged row through disasters', {
     await home.engine.docker(['volume', 'rm', 'data-host2']);
     await weft('node update --availability active renamed');
     await shows(/data-host2 is missing.*weft volume release/, 'service ps --no-trunc db');
+    await shows(/service db is pending: volume data-host2 is missing/, 'doctor --node host1');
     t.equal(marks(), '+-'.repeat(stops + 1), 'no server starts');
   });
 });
