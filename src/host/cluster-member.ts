@@ -286,7 +286,7 @@ export class ClusterMember {
           return condition === undefined ? 'none' : REPORTED_STATES[condition.state];
         },
         unknownInterfaces: () => this.#manager?.unknownInterfaces ?? [],
-        cloneWarnings: () => this.#manager?.cloneWarnings ?? [],
+        clusterProblems: () => this.#manager?.clusterProblems ?? [],
         onAssigned: (assignments, before) => this.#assigned(assignments, before),
         onPeerFailed: (nodeId) => this.#manager?.nodeSuspected(nodeId),
       },

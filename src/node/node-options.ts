@@ -25,8 +25,8 @@ export interface NodeDeps {
   readonly managerState: () => ReportedManagerState;
   /** Returns the warnings of this host's manager about interfaces that no node has. */
   readonly unknownInterfaces: () => readonly string[];
-  /** Returns the warnings of this host's manager about hosts with the identity of another. */
-  readonly cloneWarnings?: () => readonly string[];
+  /** Returns the warnings of this host's manager about cloned hosts and about volumes. */
+  readonly clusterProblems?: () => readonly string[];
   /** Called with the leader's new task and network assignments, before the node applies them. */
   readonly onAssigned: (
     assignments: AssignmentSet,

@@ -179,7 +179,7 @@ async function memberFacts(deps: DoctorDeps, options: NodeOptions): Promise<Memb
     managerState: deps.managerState(),
     sessionFailure: session.failure,
     isRefused: session.isUnknown || deps.node.claim.refusal !== undefined,
-    clones: deps.cloneWarnings?.().slice(0, ITEMS_MAX),
+    clusterProblems: deps.clusterProblems?.().slice(0, ITEMS_MAX),
     unknownInterfaces: deps.unknownInterfaces().slice(0, ITEMS_MAX),
     certificate: deps.certificate.validity,
     fastPathPort: fastPath.port,

@@ -145,7 +145,7 @@ export function sharedStatusFindings<Node extends NamedNode>(
       ...member.networkConflicts.map((one) => ({ networkConflicts: [one] })),
       ...host.failedRepairs.map(({ part, error }) => ({ failedRepairs: [{ part, error }] })),
       ...(member.unknownInterfaces ?? []).map((text) => ({ problems: [text] })),
-      ...(member.clones ?? []).map((text) => ({ problems: [text] })),
+      ...(member.clusterProblems ?? []).map((text) => ({ problems: [text] })),
       // One DNS server holds port 53 on all addresses.
       ...member.names.slice(0, 1).map((one) => ({ names: [one] })),
       ...(member.managerState === 'locked' ? [{ manager: { state: member.managerState } }] : []),

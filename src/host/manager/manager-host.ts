@@ -391,8 +391,8 @@ export class ManagerHost {
     return [...this.#scope.problems, ...(this.#lifecycle.running?.manager.problems ?? [])];
   }
 
-  /** The part of {@link warnings} about hosts with the identity of another. */
-  get cloneWarnings(): readonly string[] {
+  /** The part of {@link warnings} about cloned hosts and about volumes. */
+  get clusterProblems(): readonly string[] {
     const { running } = this.#lifecycle;
     const state = running?.manager.state;
     return state === undefined ? [] : [...cloneWarnings(state), ...volumeProblems(state)];

@@ -102,8 +102,8 @@ const memberSchema = lazyObject(() => ({
   certificate: z.object({ notBeforeMs: z.number(), notAfterMs: z.number() }),
   /** Warnings of a manager about values of `on=` that no node has. */
   unknownInterfaces: list(text).optional(),
-  /** Warnings of a manager about hosts with the identity of another. */
-  clones: list(text).optional(),
+  /** Warnings of a manager about cloned hosts and about volumes. */
+  clusterProblems: list(text).optional(),
   fastPathPort: count.optional(),
   /** Reason why the fast path is not fully in use, unless the operator has decided so. */
   fastPathFault: z.object({ reason: text, isActive: flag }).optional(),
