@@ -218,6 +218,7 @@ export class ClusterLifecycle {
 
   async #resume(recalled: RecalledMember): Promise<void> {
     const member = await this.#enterAgain(recalled);
+    await member.node?.claim.seekOriginal();
     await member.resumeManager();
     member.connect();
     this.#starting = undefined;
@@ -289,10 +290,13 @@ export class ClusterLifecycle {
         this.#obstacle = undefined;
         return;
       }
-      const { manager, likelyManagers, caller } = this.#requireMember();
+      const { manager, likelyManagers, caller, refusal, identity } = this.#requireMember();
+      const hasCopiedState = refusal !== undefined && identity.role === 'manager';
+      if (hasCopiedState && !force) throw new LocalApiError(503, refusal);
       if (manager !== undefined && !force) throw leavingManager(manager);
       await reportLeave(this.#deps.scope.log, likelyManagers, caller);
-      await this.#forget();
+      await this.#forget(hasCopiedState); // The etcd member stays, for the other host.
+      if (hasCopiedState) await (await this.#orphan()).eraseOnPurpose(force);
     });
   }
 
@@ -350,6 +354,7 @@ export class ClusterLifecycle {
       {
         ...this.#deps,
         files: this.#files,
+        orphan: () => this.#orphan(),
         exclusively: (change) => this.#changes.run(change),
         onRemoved: () => {
           this.#changes.run(() => this.#forget()).catch(this.#deps.onFailure);

@@ -23,6 +23,7 @@ import type { ManagerHostOptions } from './manager/running-manager.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
 import { followRole, loadManager, managerOptions } from './manager-promotion.ts';
 import { NodeRecovery } from './node-recovery.ts';
+import type { OrphanedState } from './orphaned-state.ts';
 
 const ROLE_RETRY_MS = 1_000;
 
@@ -45,6 +46,7 @@ export interface ClusterMemberDeps {
   /** Runs a change of this host's role or membership after all earlier changes have finished. */
   readonly exclusively: (change: () => Promise<void>) => Promise<void>;
   readonly onRemoved: () => void;
+  readonly orphan: () => Promise<OrphanedState>;
 }
 
 export interface MemberFacts {
@@ -146,11 +148,16 @@ export class ClusterMember {
     return this.#manager;
   }
 
+  /** Explanation if another host runs this node. This host then runs no manager. */
+  get refusal(): string | undefined {
+    return this.node?.claim.refusal;
+  }
+
   /** State of the manager. A pending promotion counts as starting. Undefined on a worker. */
   get condition(): ManagerCondition | undefined {
     if (this.#manager !== undefined || this.#identity.role !== 'manager')
       return this.#manager?.condition;
-    const reason = this.#promotionFailure;
+    const reason = this.refusal ?? this.#promotionFailure;
     return { state: 'starting', ...(reason !== undefined && { reason }) };
   }
 
@@ -174,6 +181,7 @@ export class ClusterMember {
 
   /** Restarts this host's manager if the host was a manager before the agent restarted. */
   async resumeManager(): Promise<void> {
+    if (this.refusal !== undefined) return;
     const { role, nodeId } = this.#identity;
     if (role === 'manager') {
       const { ManagerHost } = await loadManager();
@@ -188,7 +196,7 @@ export class ClusterMember {
 
   /** Connects to the leader. A local manager must listen first, as the node may use it. */
   connect(): void {
-    this.node?.leader.connect();
+    this.node?.session.start(this.node.leader.likelyManagers);
   }
 
   /** Retries in the background until the host's role matches its certificate. */
@@ -204,7 +212,7 @@ export class ClusterMember {
    * @throws {Error} if the other managers cannot admit this host yet
    */
   async followRole(): Promise<void> {
-    if (this.node === undefined) return;
+    if (this.node === undefined || this.refusal !== undefined) return;
     const { role } = this.certificate.owner;
     if (role !== this.#identity.role) await this.#remember({ role });
     if (this.#isPromotedAgain(this.node.session.assignments)) {
@@ -258,7 +266,8 @@ export class ClusterMember {
 
   /** Asks the leader to keep this node's tasks. The node forwards packets meanwhile. */
   async #announceRestart(address: string | undefined): Promise<void> {
-    if (this.node === undefined) return;
+    // A host that never had the node's address may be a clone, and must not move the original.
+    if (this.node === undefined || (address !== undefined && this.underlay.isMissing)) return;
     try {
       const notice = address === undefined ? {} : { advertised: { address, isMissing: false } };
       await this.requests.announceRestart(notice);
@@ -278,6 +287,7 @@ export class ClusterMember {
         engine,
         onFailure,
         onRemoved,
+        onRefused: () => void this.#deps.exclusively(() => this.#stopManager()).catch(onFailure),
         reconciler,
         certificate: this.certificate,
         recoveries: this.recovery.watch,
@@ -306,6 +316,14 @@ export class ClusterMember {
       threads,
     );
     this.recovery.resume();
+  }
+
+  /** Stops a manager whose etcd member also runs on another host, and keeps its files. */
+  async #stopManager(): Promise<void> {
+    if (this.node === undefined || this.#identity.role !== 'manager') return;
+    await this.#manager?.close();
+    this.#manager = undefined;
+    await (await this.#deps.orphan()).stopEtcd();
   }
 
   async #assigned(assignments: AssignmentSet, before: AssignmentSet | undefined): Promise<void> {

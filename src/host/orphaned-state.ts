@@ -140,6 +140,10 @@ export class OrphanedState {
     await (await FdStore.open(this.#log, this.#options.runDirectory)).end();
     await removeFastPath();
     await rm(failedTasksIn(this.#options.stateDirectory), { recursive: true, force: true });
+    await this.stopEtcd();
+  }
+
+  async stopEtcd(): Promise<void> {
     await new MemberProcess(this.#manager.memberDirectory).stop();
   }
 

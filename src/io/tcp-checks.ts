@@ -1,7 +1,7 @@
 import { request } from 'node:https';
 import { connect, type Socket } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { TLSSocket } from 'node:tls';
+import { type ConnectionOptions, connect as connectTls, type TLSSocket } from 'node:tls';
 
 /** Number of connection attempts, and the interval between them. Random loss rarely takes all. */
 const ATTEMPTS = 12;
@@ -9,6 +9,7 @@ const ATTEMPT_INTERVAL_MS = 200;
 /** Number of connection attempts to a host that may be dead. The verdict then takes 1.2 s. */
 const PROBE_ATTEMPTS = 6;
 const CLOCK_TIMEOUT_MS = 10_000;
+const HANDSHAKE_TIMEOUT_MS = 5_000;
 
 export interface TcpTarget {
   readonly host: string;
@@ -47,6 +48,23 @@ export async function checkTcpPort(
  */
 export async function probeHost(host: string, port: number): Promise<boolean> {
   return (await checkTcpPort({ host, port }, PROBE_ATTEMPTS)) !== 'silent';
+}
+
+/** Owner of a TLS port. It is `unknown` if only the host's kernel answers. */
+export type PortOwner = 'expected' | 'other' | 'unknown' | 'nobody';
+
+/** Checks whether a server has a certificate that `tls` accepts, and sends no request. */
+export async function identifyServer(
+  target: TcpTarget,
+  tls: ConnectionOptions,
+): Promise<PortOwner> {
+  if (!(await probeHost(target.host, target.port))) return 'nobody';
+  const socket = connectTls({ ...tls, ...target, rejectUnauthorized: false });
+  return await new Promise<PortOwner>((resolve) => {
+    socket.once('secureConnect', () => resolve(socket.authorized ? 'expected' : 'other'));
+    socket.on('error', () => resolve('unknown'));
+    socket.setTimeout(HANDSHAKE_TIMEOUT_MS, () => resolve('unknown'));
+  }).finally(() => socket.destroy());
 }
 
 /**

@@ -111,11 +111,6 @@ export class LeaderLink {
     return `No other site reaches this node at ${advertiseAddress} on ${dataPathPort}/udp. Open its ports, or give it another --advertise-addr`;
   }
 
-  connect(): void {
-    this.#deps.claim.asking();
-    this.session.start(this.likelyManagers);
-  }
-
   addressMissing(isMissing: boolean): void {
     this.#isAddressMissing = isMissing;
     this.session.descriptionChanged();

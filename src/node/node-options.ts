@@ -17,6 +17,8 @@ export interface NodeDeps {
   readonly random: Random;
   readonly certificate: NodeCertificate;
   readonly onRemoved: () => void;
+  /** Called when another host turns out to run this node. */
+  readonly onRefused?: () => void;
   /** Called after a fatal failure of one of the node's components. */
   readonly onFailure: (error: Error) => void;
   /** Called when gossip declares another node dead. */

@@ -8,7 +8,8 @@ import { decodeTags, LOCAL_TAG } from '../gossip/member-tags.ts';
 import { type FdStore, openSpare } from '../io/linux/fd-store.ts';
 import { portHolders, possiblyHeld } from '../io/linux/listeners.ts';
 import { TapOpener } from '../io/linux/tap-opener.ts';
-import type { Caller } from '../io/pki/tls-options.ts';
+import { type Caller, tlsClientOptions } from '../io/pki/tls-options.ts';
+import { identifyServer } from '../io/tcp-checks.ts';
 import type { ProbedPeer } from '../noise/direct-paths.ts';
 import type { GossipSettings } from '../protocol/gossip-protocol.ts';
 import { ingressPortsOf } from '../protocol/ingress-ports.ts';
@@ -89,7 +90,7 @@ export class Node {
     this.scope = scope;
     this.known = known;
     this.transport = transport;
-    this.claim = new IdentityClaim({ ...deps, onDecided: () => this.#claimDecided() }, options);
+    this.claim = this.#makeClaim();
     this.fdStore = scope.own(fdStore);
     const spareFd = openSpare(fdStore, 'endpoints');
     scope.defer(() => closeSync(spareFd));
@@ -242,7 +243,16 @@ export class Node {
     this.scope.detach(what, this.work.run(step));
   }
 
+  #makeClaim(): IdentityClaim {
+    const { nodeId: servername, gossipPort: port } = this.options.identity;
+    const identify = (host: string) =>
+      identifyServer({ host, port }, { ...tlsClientOptions(this.caller), servername });
+    const onDecided = () => this.#claimDecided();
+    return new IdentityClaim({ ...this.deps, identify, onDecided }, this.options);
+  }
+
   #claimDecided(): void {
+    if (this.claim.refusal !== undefined) this.deps.onRefused?.();
     this.inTurn('peers', async () => {
       if (this.scope.isClosed) return;
       this.definePeers();

@@ -6,8 +6,8 @@
  * - `POST /weft/v1/way-back` {@link WayBackRequest} -> {@link WayBack}. Precedes a join, with the
  *   same credential. A follower answers it itself. Older managers answer 404.
  * - `GET /weft/v1/session` -> newline-delimited {@link SessionMessage}, until either side closes
- *   the stream. 409 if another host answers on the node's session, and 403 while that is in doubt.
- * - `POST /weft/v1/clone` `Claimant` -> 204. A host that got the 409 repeats this while it runs.
+ *   the stream. 409 if another host answers on the node's session.
+ * - `POST /weft/v1/clone` `Claimant` -> 204. A refused host repeats this while it runs.
  * - `POST /weft/v1/status` {@link StatusReport} -> {@link StatusResponse}. Also serves as the
  *   heartbeat.
  * - `POST /weft/v1/load` -> 204. See load-protocol.ts.

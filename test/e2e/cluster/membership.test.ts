@@ -1,5 +1,5 @@
-// Tests a manager from a snapshot, a cloned worker, and a host that misses its removal.
-import { cpSync, renameSync, rmSync } from 'node:fs';
+// Tests a manager from a snapshot, clones, and a host that misses its removal.
+import { cpSync, existsSync, renameSync, rmSync } from 'node:fs';
 import { test } from 'tap';
 import { allReady, eventually, LabAgent, startCluster } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
@@ -54,24 +54,36 @@ test('a node is a member until a record says otherwise, and only on one host', {
     t.has(await statusOf(worker), { node, tasks });
   });
 
-  await t.test('a clone is refused and named, and its leave spares the original', async (t) => {
-    const clone = new LabAgent(lab, lab.addHost('host3'));
-    process.kill(worker.pid, 'SIGSTOP');
-    cpSync(worker.stateDirectory, clone.stateDirectory, { recursive: true });
-    process.kill(worker.pid, 'SIGCONT');
-    rmSync(`${clone.stateDirectory}/tasks`, { recursive: true }); // Lab hosts share their processes.
-    await clone.start();
-    const both = /host3 at \S+ has the identity of host2 at/;
-    await clone.shows(/host3 at \S+ has the identity of host2 at.*weft leave/s, 'status');
-    await manager.shows(both, 'node', 'ls');
-    await manager.shows(both, 'doctor');
-    t.equal((await statusOf(clone)).gossip?.members.length, 1, 'the clone has met no peer');
-    await clone.weft('leave');
-    await clone.stop();
-    await allReady(manager, 2);
-    await served();
-    t.has(await statusOf(worker), { node, tasks });
-  });
+  const clone = new LabAgent(lab, lab.addHost('host3'));
+  for (const original of [worker, manager]) {
+    const { name } = original.host;
+    await t.test(`a clone that boots while the agent of ${name} restarts is refused`, async (t) => {
+      await original.stop();
+      for (const path of [clone.stateDirectory, clone.runDirectory])
+        rmSync(path, { recursive: true, force: true });
+      cpSync(original.stateDirectory, clone.stateDirectory, { recursive: true });
+      // Lab hosts share their processes.
+      rmSync(`${clone.stateDirectory}/tasks`, { recursive: true, force: true });
+      const started = clone.start();
+      await eventually(
+        'the clone waits',
+        async () => clone.log.includes('former address') || undefined,
+      );
+      await Promise.all([started, original.start()]);
+      const both = new RegExp(`host3 at \\S+ has the identity of ${name} at`);
+      await clone.shows(/host3 at \S+ has the identity of the node at.*weft leave/s, 'status');
+      await manager.shows(both, 'node', 'ls');
+      if (original === worker) await manager.shows(both, 'doctor');
+      else await t.rejects(clone.weft('leave'), { message: /weft leave --force/ });
+      t.equal((await statusOf(clone)).gossip?.members.length, 1, 'the clone has met no peer');
+      await clone.weft('leave', ...(original === manager ? ['--force'] : []));
+      t.notOk(existsSync(`${clone.stateDirectory}/manager/state.db`));
+      await clone.stop();
+      await allReady(manager, 2);
+      await served();
+      t.has(await statusOf(worker), { node, tasks });
+    });
+  }
 
   await t.test('a removal holds without the removed host, which can join again', async (t) => {
     const keys = async () => (await manager.weft('gossip', 'key', 'list', '-q')).stdout.trim();

@@ -2,48 +2,70 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { Scope } from '../../../src/core/scope.ts';
 import { HttpError } from '../../../src/io/http-client.ts';
+import type { PortOwner } from '../../../src/io/tcp-checks.ts';
 import type { Identity } from '../../../src/node/files/identity.ts';
 import { IdentityClaim } from '../../../src/node/session/identity-claim.ts';
 import { describeHost } from '../../support/manager/manager-agent.ts';
-import { FakeTime } from '../../support/manager/manager-lab.ts';
+import { FakeTime, settle } from '../../support/manager/manager-lab.ts';
 import { seededRandom } from '../../support/seed.ts';
 
 const KNOWN = { id: 'n', address: '192.0.2.1', publicKey: '', dataPathPort: 4789 };
 const MOVED = { advertiseAddress: '192.0.2.2' };
 
-function boot(fields: Partial<Identity>, isAddressMissing = false) {
+function boot(
+  fields: Partial<Identity>,
+  owners: PortOwner[] = [],
+  isAddressMissing = false,
+  address = KNOWN.address,
+) {
   const time = new FakeTime();
   const scope = new Scope({ clock: time, schedule: time.schedule, log: SILENT_LOG });
   const identity = { nodeId: 'n', advertiseAddress: KNOWN.address, ...fields } as Identity;
   const claim = new IdentityClaim(
-    { scope, random: seededRandom(), onDecided() {} },
+    {
+      scope,
+      random: seededRandom(),
+      onDecided() {},
+      identify: async () => owners.shift() ?? 'unknown',
+    },
     { identity, isAddressMissing, description: describeHost('a') },
   );
-  claim.booted({ nodes: [KNOWN] });
-  claim.asking();
-  const answer = (status: number) => claim.failed(new HttpError({ code: 'STATUS', status }, 'no'));
-  return { time, claim, answer, isHeld: () => claim.hold !== undefined };
+  claim.booted({ nodes: [{ ...KNOWN, address }] });
+  void claim.seekOriginal();
+  const stateAfter = async (ms: number) => {
+    await settle();
+    await time.advance(ms);
+    return claim.refusal ? 'refused' : claim.hold === undefined ? 'free' : 'held';
+  };
+  return { claim, stateAfter };
 }
 
-test('only a worker that boots at another address waits for the leader', async (t) => {
-  t.notOk(boot({}).isHeld());
-  t.notOk(boot({ ...MOVED, role: 'manager' }).isHeld());
-  t.ok(boot(MOVED).isHeld());
-  t.ok(boot({ localAddress: '10.0.0.2' }).isHeld());
-  t.ok(boot({}, true).isHeld());
+test('only a host that boots without its former address is held', async (t) => {
+  t.equal(await boot({}).stateAfter(0), 'free');
+  t.equal(await boot({ localAddress: '10.0.0.2' }).stateAfter(0), 'held');
+  t.equal(await boot({}, [], true).stateAfter(0), 'held');
+  t.equal(await boot({ role: 'manager' }, ['expected'], false, '127.0.0.1').stateAfter(0), 'free');
 });
 
-test('a hold ends without a leader, outlasts its doubt, and stays after its refusal', async (t) => {
-  for (const [status, expected] of [
-    [503, [false, false]],
-    [403, [true, false]],
-    [409, [true, true]],
+test('without a leader, the former address tells a clone from a move', async (t) => {
+  for (const [role, owners, expected] of [
+    ['worker', ['expected'], ['refused', 'refused', 'refused']],
+    ['manager', ['unknown', 'unknown', 'expected'], ['held', 'refused', 'refused']],
+    ['worker', ['nobody'], ['held', 'free', 'free']],
+    ['manager', ['other'], ['free', 'free', 'free']],
+    ['manager', [], ['held', 'held', 'free']],
   ] as const) {
-    const { time, claim, answer, isHeld } = boot(MOVED);
-    answer(status);
-    await time.advance(10_000);
-    const wasHeld = isHeld();
-    claim.release();
-    t.same([wasHeld, isHeld()], expected, `status ${status}`);
+    const { stateAfter } = boot({ ...MOVED, role }, [...owners]);
+    const states = [await stateAfter(0), await stateAfter(20_000), await stateAfter(20_000)];
+    t.same(states, expected, `${role}: ${owners}`);
+  }
+});
+
+test("only the leader's refusal outlasts a hold", async (t) => {
+  for (const status of [503, 409]) {
+    const { claim, stateAfter } = boot(MOVED, ['nobody']);
+    claim.failed(new HttpError({ code: 'STATUS', status }, 'no'));
+    await stateAfter(10_000);
+    t.equal(claim.hold !== undefined, status === 409);
   }
 });
