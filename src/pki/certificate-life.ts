@@ -11,7 +11,7 @@ export const CERTIFICATE_LIFE_MIN_MS: number = HOUR_MS;
 /** Minimum life left in an operator's root CA (swarmkit `manager/controlapi/ca_rotation.go`). */
 export const ROOT_LIFE_MIN_MS: number = 365 * 24 * HOUR_MS;
 /** Maximum time by which a certificate is backdated, for hosts whose clocks are behind. */
-export const BACKDATE_MS: number = 48 * HOUR_MS;
+const BACKDATE_MS = 48 * HOUR_MS;
 /** Minimum time by which a certificate is backdated (swarmkit `ca/certificates.go`). */
 const BACKDATE_MIN_MS = HOUR_MS;
 /**

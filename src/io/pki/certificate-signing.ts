@@ -26,7 +26,7 @@ import {
   X509CertificateGenerator,
 } from '@peculiar/x509';
 import type { CertificateOrder, RootAuthority } from '../../pki/authority.ts';
-import { BACKDATE_MS, type Validity } from '../../pki/certificate-life.ts';
+import type { Validity } from '../../pki/certificate-life.ts';
 import { AUTHORITY_NAME, dnsNamesOf, ROLE_UNITS } from '../../pki/node-identity.ts';
 import { requireStrongKey } from './key-rules.ts';
 import { readCertificates } from './pem.ts';
@@ -34,6 +34,8 @@ import { readCertificates } from './pem.ts';
 const SERIAL_BYTES = 16;
 /** Validity period of a root certificate: 20 years of 365 days (swarmkit `ca/certificates.go`). */
 const ROOT_LIFE_MS = 20 * 365 * 24 * 60 * 60 * 1_000;
+/** Time before which a clock is certainly wrong. */
+const EARLIEST_NOW_MS = Date.UTC(2026, 0);
 
 /** Hash algorithm for ECDSA signatures on each elliptic curve, as Go's crypto/x509 chooses it. */
 const CURVES: Readonly<Record<string, { readonly namedCurve: string; readonly hash: string }>> = {
@@ -65,8 +67,8 @@ export async function newRoot(nowMs: number): Promise<RootAuthority> {
   const self = await partyOf([{ CN: [AUTHORITY_NAME] }], publicKey);
   const statement: Statement = {
     subject: self,
-    notBeforeMs: nowMs - BACKDATE_MS,
-    notAfterMs: nowMs + ROOT_LIFE_MS,
+    notBeforeMs: 0, // A root outside its dates stops every session, and so its own rotation.
+    notAfterMs: Math.max(nowMs, EARLIEST_NOW_MS) + ROOT_LIFE_MS,
     extensions: [
       new BasicConstraintsExtension(true, undefined, true),
       new KeyUsagesExtension(KeyUsageFlags.keyCertSign | KeyUsageFlags.cRLSign, true),

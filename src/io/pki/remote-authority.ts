@@ -57,7 +57,11 @@ export async function explainDates(
   const certificates = await certificatesOf(manager, CONNECT_TIMEOUT_MS).catch(() => []);
   const now = new Date();
   const start = `Cannot trust ${nameOf(manager)}: the clock of this host says ${now.toISOString()}`;
-  for (const { validFromDate, validToDate } of certificates) {
+  for (const { validFromDate, validToDate, ca } of certificates) {
+    // The manager's own certificate comes first, so its dates agree with this clock.
+    if (ca && (now < validFromDate || now > validToDate)) {
+      return `${start}, and the cluster's root certificate is valid only from ${validFromDate.toISOString()} to ${validToDate.toISOString()}. Set the clocks of all nodes to a time in between, run "weft ca --rotate", and set them right again`;
+    }
     if (now < validFromDate) {
       const behind = shortDuration(validFromDate.getTime() - now.getTime());
       return `${start}, and the manager's certificate is valid from ${validFromDate.toISOString()}. This clock is more than ${behind} behind the manager's: set the clock that is wrong. If both are right, and the manager does not renew its certificate, run "weft join" on it`;

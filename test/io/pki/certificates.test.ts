@@ -1,6 +1,7 @@
 // Interoperability tests in which openssl parses, verifies and requests weft's certificates.
 import { test } from 'tap';
 import { newCertificateRequest } from '../../../src/io/pki/node-key.ts';
+import { datedRoot } from '../../support/http/site-certificates.ts';
 import { identityFrom, MAKER, OpensslLab, orderOf } from '../../support/manager/certificates.ts';
 
 const openssl = new OpensslLab();
@@ -17,7 +18,7 @@ function textOf(certificate: string): string {
     .replace(/\s+/g, ' ');
 }
 
-test('a root certificate is a CA that is valid for 20 years from any start date', async (t) => {
+test('a root certificate is a CA that is valid for 20 years, and today whatever the clock said', async (t) => {
   const text = textOf(root.certificate);
   for (const part of [
     'Issuer: CN = swarm-ca',
@@ -32,7 +33,8 @@ test('a root certificate is a CA that is valid for 20 years from any start date'
     'root.pem': root.certificate,
   });
   const late = await MAKER.newRoot(Date.UTC(2035, 0, 1));
-  t.match(textOf(late.certificate), 'Not Before: Dec 30 00:00:00 2034 GMT');
+  t.match(textOf(late.certificate), 'Not Before: Jan 1 00:00:00 1970 GMT');
+  t.match(textOf((await MAKER.newRoot(0)).certificate), 'Not After : Dec 27 00:00:00 2045 GMT');
   t.match(
     textOf(late.certificate),
     'Not After : Dec 27 00:00:00 2054 GMT',
@@ -157,8 +159,8 @@ test("an operator's own root CA can issue certificates, and root rotation works 
 test("an unusable root CA is rejected with Docker's error messages", async (t) => {
   const plain = openssl.root('P-256', '-subj /CN=x -addext basicConstraints=CA:FALSE');
   const noUse = openssl.root('P-256', '-subj /CN=x -addext keyUsage=digitalSignature');
-  const old = await MAKER.newRoot(Date.now() - 21 * YEAR_MS);
-  const early = await MAKER.newRoot(Date.now() + YEAR_MS);
+  const old = await datedRoot(Date.now() - 21 * YEAR_MS);
+  const early = await datedRoot(Date.now() + YEAR_MS);
   for (const [authority, message] of [
     [{ ...root, key: next.key }, 'certificate key mismatch'],
     [{ ...root, key: 'x' }, 'malformed private key'],

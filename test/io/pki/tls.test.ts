@@ -19,11 +19,14 @@ import {
   type TlsOptions,
 } from 'node:tls';
 import { type Test, test } from 'tap';
-import { remoteAuthority } from '../../../src/io/pki/remote-authority.ts';
+import { HttpError } from '../../../src/io/http-client.ts';
+import { explainDates, remoteAuthority } from '../../../src/io/pki/remote-authority.ts';
 import { type TlsIdentity, TlsIdentityFile } from '../../../src/io/pki/tls-identity.ts';
 import { tlsClientOptions, tlsServerOptions } from '../../../src/io/pki/tls-options.ts';
 import { peerOf } from '../../../src/io/pki/tls-peer.ts';
+import { identifyServer } from '../../../src/io/tcp-checks.ts';
 import type { RootAuthority } from '../../../src/pki/authority.ts';
+import { datedRoot } from '../../support/http/site-certificates.ts';
 import {
   identityFrom,
   MAKER,
@@ -239,6 +242,26 @@ test('a joining host rejects a manager with another root CA, and explains connec
   await t.rejects(remoteAuthority({ host: '127.0.0.1', port: 1 }, digest), {
     message: 'Cannot reach the manager at 127.0.0.1:1: the connection was refused',
   });
+});
+
+test('a root outside its dates needs a rotation, and not another join', async (t) => {
+  const error = new HttpError({ code: 'UNREACHABLE', systemCode: 'CERT_NOT_YET_VALID' }, '');
+  for (const fromMs of [0, Date.now() + 1e10]) {
+    const server = await serve(t, await identityFrom(await datedRoot(fromMs), { role: 'manager' }));
+    t.match(await explainDates(error, placeOf(server)), /root certificate .* "weft ca --rotate"/);
+  }
+});
+
+test('only a certificate of the cluster with its ID identifies a node', async (t) => {
+  const tls = { ...tlsClientOptions(manager), servername: 'sought' };
+  for (const [issuer, nodeId, owner] of [
+    [root, 'sought', 'expected'],
+    [root, 'another', 'other'],
+    [foreign, 'sought', 'other'],
+  ] as const) {
+    const server = await serve(t, await identityFrom(issuer, { nodeId }));
+    t.equal(await identifyServer(placeOf(server), tls), owner);
+  }
 });
 
 test('a manager rejects old TLS versions, weak ciphers and plaintext', async (t) => {

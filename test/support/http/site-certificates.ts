@@ -1,5 +1,5 @@
 import 'reflect-metadata';
-import { generateKeyPairSync, type KeyObject } from 'node:crypto';
+import { generateKeyPairSync, KeyObject } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { join } from 'node:path';
@@ -8,6 +8,7 @@ import {
   SubjectAlternativeNameExtension,
   X509CertificateGenerator,
 } from '@peculiar/x509';
+import type { RootAuthority } from '../../../src/pki/authority.ts';
 import type { LabAgent } from '../lab/cluster.ts';
 import type { Lab } from '../lab/lab.ts';
 import { seededBytes } from '../seed.ts';
@@ -76,4 +77,19 @@ export async function createCertificateSecret(
   writeFileSync(file, pem);
   const label = ['--label', 'weft.certificate=true'];
   return (await manager.weft('secret', 'create', ...label, name, file)).stderr;
+}
+
+/** Creates a root CA that is valid for a year from `notBeforeMs`. */
+export async function datedRoot(notBeforeMs: number): Promise<RootAuthority> {
+  const keys = await crypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
+  const certificate = await X509CertificateGenerator.createSelfSigned({
+    name: ISSUER,
+    keys,
+    signingAlgorithm: ALGORITHM,
+    notBefore: new Date(notBeforeMs),
+    notAfter: new Date(notBeforeMs + 365 * DAY_MS),
+    extensions: [new BasicConstraintsExtension(true, undefined, true)],
+  });
+  const key = KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' });
+  return { certificate: `${certificate}\n`, key: key.toString() };
 }
