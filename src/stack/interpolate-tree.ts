@@ -3,6 +3,10 @@ import { PathTable } from './path-pattern.ts';
 import { type Problem, StackError } from './stack-error.ts';
 import { type MapNode, map, type ScalarNode, type TreeNode, type TreePath } from './tree.ts';
 
+/** Names of secret variables, such as `DB_PASS` and `APIKEY`, but not `VALKEY_VERSION`. */
+const SECRET_NAME =
+  /secret|token|credential|passw|(^|_)(pass|pwd?|key)_|(pass|phrase|pwd?|key)\d*$/i;
+
 type Cast = (text: string) => number | boolean | undefined;
 
 const toInteger: Cast = (text) => {
@@ -79,8 +83,13 @@ export function interpolateTree(
     return { ...map(entries, node.place), ...(node.tag === undefined ? {} : { tag: node.tag }) };
   };
   const visitText = (node: ScalarNode, text: string, path: TreePath): ScalarNode => {
+    let marked = node;
+    const marking: Lookup = (name) => {
+      if (SECRET_NAME.test(name)) marked = { ...node, hasSecret: true };
+      return lookup(name);
+    };
     try {
-      const value = interpolate(text, lookup, {
+      const value = interpolate(text, marking, {
         unset: (name) => {
           warn({
             place: node.place,
@@ -90,7 +99,7 @@ export function interpolateTree(
           return '';
         },
       });
-      return { ...node, value: CASTS.find(path)?.(value) ?? value };
+      return { ...marked, value: CASTS.find(path)?.(value) ?? value };
     } catch (error) {
       if (!(error instanceof InterpolationError)) throw error;
       problems.push({ place: node.place, path, message: error.message });

@@ -21,6 +21,8 @@ export type ScalarValue = string | number | boolean | null;
 export interface ScalarNode extends Tagged {
   readonly kind: 'scalar';
   readonly value: ScalarValue;
+  /** True if the value includes a variable whose name marks it as a secret. */
+  readonly hasSecret?: true;
 }
 
 export interface ListNode extends Tagged {

@@ -2,7 +2,6 @@ import { escapeControls } from '../../core/control-characters.ts';
 import { sortedEntries } from '../../core/go-template/format.ts';
 import { parseExactJson } from '../../core/int64.ts';
 import { readLines } from '../../core/json-lines.ts';
-import { MASK, maskCommand } from '../../core/masking.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
@@ -31,10 +30,6 @@ const FILTER_VALUES = {
   scope: ['swarm', 'local'],
 };
 
-/** Attributes of a container's event that the engine or weft sets. The others are a service's labels. */
-const OWN_ATTRIBUTE =
-  /^(name|oldName|image|exitCode|signal|execID|execDuration|height|width|weft\.(task|cluster)|com\.docker\.(swarm|stack)\..*)$/;
-
 const EVENTS_FLAGS = [
   flag('--since <time>', 'Show events since a timestamp or a relative time (10m)', pastTime),
   flag('--until <time>', 'Show events until this time, and then exit', pastTime),
@@ -47,8 +42,6 @@ type EventsOptions = Parsed<typeof EVENTS_FLAGS>;
 interface EventMessage {
   readonly Type?: string;
   readonly Action?: string;
-  /** Copy of `Action` in the events of a container. */
-  readonly status?: string;
   readonly Actor?: { readonly ID?: string; readonly Attributes?: Readonly<Record<string, string>> };
   readonly timeNano?: number | bigint;
 }
@@ -67,11 +60,9 @@ async function showEvents({ client, terminal }: Cli, options: EventsOptions): Pr
   const reader = ReadableStream.from(chunks).getReader();
   try {
     for await (const line of readLines(reader, LINE_CHARS_MAX)) {
-      const received = parseExactJson(line) as EventMessage;
-      const event = masked(received);
+      const event = parseExactJson(line) as EventMessage;
       if (format === undefined) terminal.write(`${escapeControls(formatEvent(event))}\n`);
-      else if (format === 'json')
-        terminal.write(`${event === received ? line : JSON.stringify(event)}\n`);
+      else if (format === 'json') terminal.write(`${line}\n`);
       else await writeObjects(terminal, [event], format, event.Actor?.Attributes);
       await terminal.drained();
     }
@@ -80,28 +71,6 @@ async function showEvents({ client, terminal }: Cli, options: EventsOptions): Pr
   }
   if (until === undefined)
     throw refused('Cannot follow the events any longer: the agent ended them');
-}
-
-/**
- * Masks what the engine quotes of a task's spec: labels, and the arguments of health checks and other
- * commands. The API passes them on, because proxies read their settings from these labels.
- */
-function masked(event: EventMessage): EventMessage {
-  const { Action = '', status, Actor } = event;
-  if (Actor?.Attributes?.['weft.task'] === undefined) return event;
-  const action = Action.replace(/(?<=^exec_\w+: ).+/s, (line) =>
-    maskCommand(line.trim().split(' ')),
-  );
-  const attributes = Object.entries(Actor.Attributes).map(([name, value]) => [
-    name,
-    OWN_ATTRIBUTE.test(name) ? value : MASK,
-  ]);
-  return {
-    ...event,
-    ...(status !== undefined && { status: action }),
-    Action: action,
-    Actor: { ...Actor, Attributes: Object.fromEntries(attributes) },
-  };
 }
 
 /** Formats an event as `docker events` does, but in UTC. */

@@ -4,6 +4,7 @@ import { engineSpec } from '../../core/engine-spec.ts';
 import { MASK } from '../../core/masking.ts';
 import { HTTP_OPTION } from '../../core/options/http-routes.ts';
 import { OPTIONS } from '../../core/options/option-tables.ts';
+import { SECRET_IMAGE_OPTION } from '../../core/options/secret-image.ts';
 import type * as Api from '../../core/service-spec.ts';
 import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
 import { IMAGE_LABEL } from '../../stack/namespace.ts';
@@ -21,6 +22,7 @@ type Value = string | number | boolean;
 const PLAIN_FIELD =
   /^(EndpointSpec|UpdateConfig|RollbackConfig|RestartPolicy|Secrets|Configs|StopSignal|CapabilityAdd|CapabilityDrop|Ulimits|LogDriver\.Name|Placement\.Platforms)(\.|$)/;
 const OPTION_FIELDS: readonly string[] = OPTIONS.service.map(({ label }) => `Labels.${label}`);
+const SECRET_FIELD = `ContainerLabels.${SECRET_IMAGE_OPTION.label}`;
 const IMAGE_FIELDS: readonly string[] = ['Image', `Labels.${IMAGE_LABEL}`];
 
 /** Describes a change in one line, followed by a line for each changed field of a service. */
@@ -46,7 +48,9 @@ export function previewChange(change: StackChange, ids: ObjectIds, mask: Variabl
     const [old, now] = [before.get(path), after.get(path)];
     if (old === now) return [];
     const verb = old === undefined ? 'added' : now === undefined ? 'removed' : 'changed';
-    const isShown = [old, now].every((value) => isPublic(path, value, mask));
+    const isShown = IMAGE_FIELDS.includes(path)
+      ? !before.has(SECRET_FIELD) && !after.has(SECRET_FIELD)
+      : [old, now].every((value) => isPublic(path, value, mask));
     const values = [old, now].map((value) =>
       value === undefined ? 'none' : isShown ? value : MASK,
     );
@@ -57,7 +61,6 @@ export function previewChange(change: StackChange, ids: ObjectIds, mask: Variabl
 
 function isPublic(path: string, value: Value | undefined, mask: VariableMask): boolean {
   if (typeof value !== 'string') return true;
-  if (IMAGE_FIELDS.includes(path)) return !mask.hasSecret(value);
   return (PLAIN_FIELD.test(path) || OPTION_FIELDS.includes(path)) && !mask.hasValue(value);
 }
 

@@ -2,8 +2,6 @@ import type { Terminal } from '../common/terminal.ts';
 
 /** Length below which a value would match unrelated text, such as a line number. */
 const VALUE_CHARS_MIN = 4;
-/** Names of variables that are secret even in an image's name, where others hold versions. */
-const SECRET_NAME = /pass|pwd?(_|$)|secret|token|key|credential/i;
 
 /** Values of a stack's variables, which a dry run must not print. */
 export class VariableMask {
@@ -12,18 +10,11 @@ export class VariableMask {
 
   add(name: string, value: string): void {
     if (value.length < VALUE_CHARS_MIN || name === 'COMPOSE_PROJECT_NAME') return;
-    for (const form of [value, JSON.stringify(value).slice(1, -1)]) {
-      if (!this.#names.has(form) || SECRET_NAME.test(name)) this.#names.set(form, name);
-    }
+    for (const form of [value, JSON.stringify(value).slice(1, -1)]) this.#names.set(form, name);
   }
 
   hasValue(text: string): boolean {
     return [...this.#names.keys()].some((value) => text.includes(value));
-  }
-
-  /** Checks for the value of a variable whose name marks it as a secret. */
-  hasSecret(text: string): boolean {
-    return [...this.#names].some(([value, name]) => SECRET_NAME.test(name) && text.includes(value));
   }
 
   /** Replaces each value with a reference to its variable, also one that a message has cut with `…`. */

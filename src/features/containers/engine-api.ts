@@ -7,6 +7,7 @@ import { type Engine, EngineError, type EngineRequest } from '../../io/engine.ts
 import type { FetchHandler } from '../../io/http-server.ts';
 import { withoutVersion } from '../../manager/api/version-routing.ts';
 import { COMPAT_HEADER, COMPAT_RELEASE } from '../../protocol/compat-setting.ts';
+import { maskTaskEvent } from './masked-events.ts';
 import { mergeLines } from './merged-lines.ts';
 
 export type EngineConnection = Pick<Engine, 'fetch' | 'hasSent' | 'socketPath'>;
@@ -205,7 +206,9 @@ async function events(
   if (refusal === undefined && streams.length > 0) {
     for (const part of parts) if (!part.ok) discard(part);
     const bodies = streams.flatMap(({ body }) => (body === null ? [] : [body]));
-    return new Response(mergeLines(bodies), { headers: { 'content-type': 'application/json' } });
+    return new Response(mergeLines(bodies, maskTaskEvent), {
+      headers: { 'content-type': 'application/json' },
+    });
   }
   const answer = refusal ?? ours;
   for (const part of parts) if (part !== answer) discard(part);

@@ -12,7 +12,10 @@ const LINE_BYTES_MAX = 1024 * 1024;
  * source, so the reader knows that lines are missing. Canceling cancels all sources. BOUNDED by one
  * line and one chunk per source, because they are read only on demand.
  */
-export function mergeLines(streams: readonly Lines[]): Lines {
+export function mergeLines(
+  streams: readonly Lines[],
+  edit = (line: Uint8Array): Uint8Array => line,
+): Lines {
   const sources = streams.map((stream) => stream.getReader());
   const arrivals = new Arrivals(sources.map(wholeLines));
   const cancelAll = async (reason: unknown): Promise<void> => {
@@ -24,7 +27,7 @@ export function mergeLines(streams: readonly Lines[]): Lines {
         try {
           const lines = await arrivals.next();
           if (lines === undefined) controller.close();
-          else controller.enqueue(lines);
+          else controller.enqueue(edit(lines));
         } catch (error) {
           void cancelAll(error);
           controller.error(error);

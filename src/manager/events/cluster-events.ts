@@ -1,6 +1,7 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { isSameJson } from '../../core/json-values.ts';
-import { maskCommand, maskProgram } from '../../core/masking.ts';
+import { MASK, maskCommand, maskProgram } from '../../core/masking.ts';
+import { hasSecretImage } from '../../core/options/secret-image.ts';
 import { argvOf } from '../../core/service-spec.ts';
 import type { StoreEvent } from '../../core/store.ts';
 import { canaryStateOf } from '../objects/canary-updates.ts';
@@ -136,13 +137,18 @@ function serviceEvents(before?: ServiceRecord, after?: ServiceRecord): UntimedEv
 
 function serviceChanges(before: ServiceRecord, after: ServiceRecord): Attributes {
   const isScaled = after.scaled?.atMs !== before.scaled?.atMs;
-  return attributesOf([
+  const attributes = attributesOf([
     ['image', imageOf(before), imageOf(after)],
     ['replicas', replicasOf(before), replicasOf(after)],
     ['scalereason', undefined, isScaled ? after.scaled?.reason : undefined],
     ['updatestate', before.update?.state, after.update?.state],
     ['canary', canaryStateOf(before), canaryStateOf(after)],
   ]);
+  const isSecret = [before, after].some(({ spec }) =>
+    hasSecretImage(spec.TaskTemplate.ContainerSpec.Labels),
+  );
+  if (!isSecret || !('image.new' in attributes)) return attributes;
+  return { ...attributes, 'image.old': MASK, 'image.new': MASK };
 }
 
 /** Lists an event for each floating address that a service has in `one`, but not in `other`. */

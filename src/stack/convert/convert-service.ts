@@ -7,6 +7,7 @@ import {
   RUNTIMES,
   type RuntimeKind,
 } from '../../core/options/runtimes.ts';
+import { SECRET_IMAGE_OPTION } from '../../core/options/secret-image.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../api-objects.ts';
 import {
   dnsNameProblem,
@@ -180,9 +181,12 @@ async function hostLabels(
 
 function convertContainer(service: Section, objects: StackObjects, labels: Labels): ContainerSpec {
   const process = convertProcess(service);
+  const image = service.node.entries.get('image');
+  const secrecy = image?.kind === 'scalar' &&
+    image.hasSecret && { [SECRET_IMAGE_OPTION.label]: 'true' };
   return {
     ...process,
-    Labels: { ...process.Labels, ...labels, [NAMESPACE_LABEL]: objects.stack },
+    Labels: { ...process.Labels, ...labels, ...secrecy, [NAMESPACE_LABEL]: objects.stack },
     ...convertSandbox(service),
     ...present({
       Mounts: convertMounts(service, objects.volumes, objects.stack),

@@ -61,25 +61,3 @@ test("`weft events` prints an engine's events, and fails if the stream ends earl
     stderr: 'Cannot follow the events any longer',
   });
 });
-
-test("`weft events` masks a task's labels and arguments in every format", async (t) => {
-  const eventOf = (command: string, auth: string) =>
-    `{"status":"exec_start: ${command}","Type":"container","Action":"exec_start: ${command}",` +
-    `"Actor":{"ID":"c1","Attributes":{"auth":"${auth}","name":"db.1","weft.task":"t1"}},` +
-    '"timeNano":1767225600123000001}';
-  const sent = lines(
-    eventOf('redis-cli -a hidden\\nping', 'hidden'),
-    eventOf('A=hidden ', 'hidden'),
-  );
-  const agent = await startFakeAgent(t, {
-    'GET /events': (_: number, response: ServerResponse) => void response.end(sent),
-  });
-  const events = async (...flags: string[]) =>
-    (await weft(agent, ['events', '--until', '1m', ...flags])).stdout;
-  t.equal(
-    await events('--format', 'json'),
-    lines(eventOf('redis-cli ***', '***'), eventOf('***', '***')),
-  );
-  t.match(await events(), 'exec_start: redis-cli *** c1 (auth=***, name=db.1, weft.task=t1)\n');
-  t.equal(await events('--format', '{{.Actor.Attributes.auth}}'), lines('***', '***'));
-});

@@ -72,3 +72,19 @@ test('a mask finds values that are quoted, cut, or begin with another', (t) => {
   t.equal(mask.apply('1: open, "open\\"sesame", open"se…'), `1: \${A}, "\${B}", \${B}…`);
   t.end();
 });
+
+test('events mask an image with a secret, also when it is replaced', async (t) => {
+  const { run, socket, lab } = await startRealManager(t);
+  const env = { WEFT_HOST: `unix://${socket}`, TOKEN: 'hidden', DB_PASS: 'shop', VALKEY_TAG: '3' };
+  for (const tag of ['1', '$TOKEN', '2', '$VALKEY_TAG']) {
+    const web = { image: `shop:${tag}`, environment: { A: '$DB_PASS' } };
+    for (const flag of ['--dry-run', '-d']) {
+      const command = `stack deploy --resolve-image never -c stack.yml ${flag} st`;
+      const { stdout } = await run(command, JSON.stringify({ services: { web } }), { env });
+      t.notMatch(stdout, /hidden/);
+    }
+  }
+  t.notMatch(JSON.stringify(lab.manager.events), /hidden/);
+  const images = lab.manager.events.flatMap(({ Actor }) => Actor.Attributes['image.new'] ?? []);
+  t.same(images, ['***', '***', 'shop:3']);
+});

@@ -156,6 +156,25 @@ test('/events merges the streams of weft and the engine and passes the query to 
   });
 });
 
+test("/events masks a task's labels, arguments and secret image, and no other container's", async (t) => {
+  const eventOf = (command: string, image: string, labels: string) =>
+    `{"status":"exec_start: ${command}","from":"${image}","Action":"exec_start: ${command}",` +
+    `"Actor":{"Attributes":{${labels},"image":"${image}","name":"db.1"}},` +
+    '"timeNano":1767225600123000001}\n';
+  const task = '"weft.task":"t1"';
+  const other = eventOf('ls /', 'db:1', '"auth":"shown"');
+  const sent =
+    eventOf('redis-cli -a hidden\\nping', 'db:1', `"auth":"hidden",${task}`) +
+    eventOf('A=hidden ', 'db:hidden', `"weft.secret-image":"true",${task}`);
+  const made = make('worker', { 'GET /events': () => new Response(sent + other) });
+  t.equal(
+    await (await made.send('GET', '/events')).text(),
+    eventOf('redis-cli ***', 'db:1', `"auth":"***",${task}`) +
+      eventOf('***', '***', `"weft.secret-image":"***",${task}`) +
+      other,
+  );
+});
+
 test('/events cancels the event streams of weft and the engine when the client disconnects', async () => {
   const gone = [Promise.withResolvers<void>(), Promise.withResolvers<void>()] as const;
   const endless = ({ resolve }: PromiseWithResolvers<void>) =>
