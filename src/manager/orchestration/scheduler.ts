@@ -5,11 +5,11 @@ import { taskName } from '../state/lookup.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isLive, withStatus } from '../state/task-states.ts';
-import { type Candidate, candidateOf, FAILURES_MAX, failureKey, occupy } from './candidates.ts';
+import { type Candidate, candidateOf, occupy } from './candidates.ts';
 import { claimGeneric } from './generic-resources.ts';
 import { Refusals } from './node-filters.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
-import { withoutFailing } from './slot-failures.ts';
+import { countFailures, type FailureCount, withoutFailedStarts } from './slot-failures.ts';
 import { withCheckedTemplates } from './template-checks.ts';
 import { awaitReports, checkCopies, notePassedOver } from './volume-doubts.ts';
 import type { VolumeLedger } from './volume-ledger.ts';
@@ -42,18 +42,16 @@ export function scheduleTasks(
   if (pending.length === 0) return;
   const byNode = Map.groupBy(tasks, (task) => task.nodeId);
   const candidates = new Map(
-    Array.from(nodes.values(), (node) => [
-      node.id,
-      candidateOf(node, byNode.get(node.id) ?? [], pass.nowMs),
-    ]),
+    Array.from(nodes.values(), (node) => [node.id, candidateOf(node, byNode.get(node.id) ?? [])]),
   );
+  const failures = countFailures(tasks, pass.nowMs);
   pending.sort(
     (a, b) => a.createdAtMs - b.createdAtMs || a.slot - b.slot || (a.id < b.id ? -1 : 1),
   );
   for (const task of pending) {
     const wait = awaitReports(scheduling, task);
     if (wait !== undefined) postpone(scheduling, task, wait);
-    else if (task.nodeId === undefined) spread(scheduling, task, candidates);
+    else if (task.nodeId === undefined) spread(scheduling, task, candidates, failures);
     else confirm(scheduling, task, candidates.get(task.nodeId));
   }
 }
@@ -62,6 +60,7 @@ function spread(
   scheduling: Scheduling,
   task: TaskRecord,
   all: ReadonlyMap<string, Candidate>,
+  failures: FailureCount,
 ): void {
   const { draft, pass, volumes } = scheduling;
   const refusals = new Refusals(draft, task);
@@ -72,7 +71,7 @@ function spread(
     else postpone(scheduling, task, choice);
     return;
   }
-  const best = chooseNode(task, preferred(task, choice.nodes), all.values());
+  const best = chooseNode(task, preferred(task, choice.nodes), all.values(), failures);
   if (best === undefined) postpone(scheduling, task, { err: refusals.explain() });
   else assign(scheduling, task, best, 'scheduler assigned task to node');
   if (best !== undefined && choice.notice !== undefined) pass.notices.push(choice.notice);
@@ -81,7 +80,7 @@ function spread(
 /** Omits the nodes that get a task only if no other node fits. */
 function preferred(task: TaskRecord, fitting: readonly Candidate[]): readonly Candidate[] {
   const present = fitting.filter(({ node }) => isPresent(node));
-  const nodes = withoutFailing(task, present.length > 0 ? present : fitting);
+  const nodes = withoutFailedStarts(task, present.length > 0 ? present : fitting);
   const punctual = nodes.filter(({ node }) => !hasWrongClock(node));
   // If most clocks differ from the leader's, that one is more likely to be wrong.
   return 2 * punctual.length >= nodes.length ? punctual : nodes;
@@ -155,6 +154,7 @@ function chooseNode(
   task: TaskRecord,
   fitting: readonly Candidate[],
   all: Iterable<Candidate>,
+  failures: FailureCount,
 ): Candidate | undefined {
   const labels = spreadLabelsOf(task);
   let eligible = fitting;
@@ -167,7 +167,8 @@ function chooseNode(
     counted = counted.filter((candidate) => labelOf(candidate) === value);
   }
   return eligible.reduce<Candidate | undefined>(
-    (best, candidate) => (best === undefined || isBetter(candidate, best, task) ? candidate : best),
+    (best, candidate) =>
+      best === undefined || isBetter(candidate, best, task, failures) ? candidate : best,
     undefined,
   );
 }
@@ -197,12 +198,8 @@ function leastLoaded(
 }
 
 /** Compares two nodes for a task. The order is total, so scheduling is deterministic. */
-function isBetter(a: Candidate, b: Candidate, task: TaskRecord): boolean {
-  const key = failureKey(task);
-  const failuresOf = ({ failures }: Candidate): number => {
-    const count = failures.get(key) ?? 0;
-    return count >= FAILURES_MAX ? count : 0;
-  };
+function isBetter(a: Candidate, b: Candidate, task: TaskRecord, failures: FailureCount): boolean {
+  const failuresOf = ({ node }: Candidate): number => failures(task, node.id);
   const ofService = ({ tasksByService }: Candidate): number =>
     tasksByService.get(task.serviceId) ?? 0;
   const order = failuresOf(a) - failuresOf(b) || ofService(a) - ofService(b) || a.tasks - b.tasks;

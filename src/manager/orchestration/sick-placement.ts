@@ -66,13 +66,13 @@ export function obstacleToUpdate(
 
 /** Checks for a node that takes `successor` once the task with the same ID has stopped. */
 function fitsAny(
-  { draft, pass }: Planning,
+  { draft }: Planning,
   successor: TaskRecord,
   nodes: readonly NodeRecord[],
 ): boolean {
   const refusals = new Refusals(draft, successor);
   return nodes.some((node) => {
     const others = [...draft.tasksOfNode(node.id)].filter(({ id }) => id !== successor.id);
-    return refusals.accepts(candidateOf(node, others, pass.nowMs));
+    return refusals.accepts(candidateOf(node, others));
   });
 }

@@ -96,6 +96,7 @@ export function replaceTask(
   // The new task takes over a wait: it starts no sooner, and awaits the same predecessor.
   const { desiredState, startAtMs = pass.nowMs } = holder;
   const waits = desiredState === 'ready';
+  const hasSameSpec = holder.taskVersion === service.taskVersion;
   const isStopping = reason === 'evicted' || reason === 'shutdown';
   const replaces = waits || isStopping ? predecessorFor(holder) : undefined;
   createTask(
@@ -106,7 +107,7 @@ export function replaceTask(
       startAtMs: waits ? Math.max(startAtMs, decision.startAtMs) : decision.startAtMs,
       ...(replaces === undefined ? {} : { replaces }),
       restartsAtMs: decision.restartsAtMs,
-      failures: failuresAfter(holder, reason, pass.nowMs),
+      failures: hasSameSpec ? failuresAfter(holder, reason, pass.nowMs) : [],
       ...(passesOnRound && round !== undefined ? { round } : {}),
     },
     pass,

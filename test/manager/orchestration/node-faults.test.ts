@@ -109,6 +109,22 @@ test('a rejected task tries another node next, without any task history', async 
   t.same(places(), ['b running']);
 });
 
+test('the crashes of all slots count against a node, without any task history', async (t) => {
+  const { a, pass, weft, create, live, places } = await start(t);
+  await weft('update --task-history-limit 0');
+  await create('--replicas 10');
+  const crash = { state: 'failed', message: '', pid: 1, timestampMs: 0 } as const;
+  const crashed = live().filter(({ nodeId }) => nodeId === a.id);
+  for (const { id } of crashed) a.states.set(id, 'failed');
+  await a.report(crashed.map(({ id }) => ({ ...crash, taskId: id })));
+  await pass(6);
+  await weft('service scale -d app=11');
+  t.same(places(), Array(11).fill('b running'));
+  await pass(300);
+  await weft('service scale -d app=12');
+  t.equal(places()[0], 'a running');
+});
+
 test('a sick node says so, keeps its tasks, and gets no new ones', async (t) => {
   const { a, b, weft, create, places, live, sicken } = await start(t);
   await create('--constraint engine.labels.ssd==yes');

@@ -20,7 +20,6 @@ export interface Move {
 }
 
 export interface MoveOptions {
-  readonly nowMs: number;
   /** Checks whether a node may get a task of a service now. */
   readonly mayReceive: (serviceId: string, nodeId: string) => boolean;
 }
@@ -44,10 +43,10 @@ interface Place {
 export function chooseMove(
   view: StateView,
   services: readonly ServiceRecord[],
-  { nowMs, mayReceive }: MoveOptions,
+  { mayReceive }: MoveOptions,
 ): Move | undefined {
   const nodes = Array.from(view.all('nodes'), (node) =>
-    candidateOf(node, [...view.tasksOfNode(node.id)], nowMs),
+    candidateOf(node, [...view.tasksOfNode(node.id)]),
   );
   const steady = new Set([...view.all('services')].filter(hasSteadyCount).map(({ id }) => id));
   const totals = new Map(nodes.map((node) => [node, steadyTasksOf(node, steady)]));

@@ -108,7 +108,6 @@ export class Rebalancer {
     const nowMs = clock.epochMs();
     const services = [...draft.all('services')].filter((one) => one === this.#services.get(one.id));
     const move = chooseMove(draft, services, {
-      nowMs,
       mayReceive: (serviceId, nodeId) => {
         const opensAtMs = this.#targets.opensAtMs(serviceId, nodeId);
         if (opensAtMs <= clock.nowMs()) return true;
