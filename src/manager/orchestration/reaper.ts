@@ -25,9 +25,8 @@ export function orphanTasks(
     if (node.state !== 'down') continue;
     const held = [...draft.tasksOfNode(node.id)].filter(occupiesNode);
     if (held.length === 0) continue;
-    const dueAtMs = node.stateSinceMs + ORPHAN_AFTER_MS;
-    if (dueAtMs > pass.nowMs) pass.wakeAt(dueAtMs);
-    else for (const task of held) orphanTask(draft, task, pass.nowMs);
+    if (!pass.hasWaited(node.stateSinceMs, ORPHAN_AFTER_MS, { spansTerms: true })) continue;
+    for (const task of held) orphanTask(draft, task, pass.nowMs);
   }
 }
 
@@ -66,13 +65,20 @@ export function reapTasks(
   }
   const run = service?.job?.iteration;
   for (const tasks of history.values()) {
-    for (const task of beyondLimit(tasks, run, pass.historyLimit)) deleteTask(draft, task);
+    for (const task of beyondLimit(tasks, run, pass)) deleteTask(draft, task);
   }
 }
 
 /** Selects the finished tasks of one slot that are too old. `run` is a job's current iteration. */
-function beyondLimit(tasks: TaskRecord[], run: number | undefined, limit: number): TaskRecord[] {
-  tasks.sort(newestFirst);
+function beyondLimit(
+  tasks: TaskRecord[],
+  run: number | undefined,
+  pass: ReconcilePass,
+): TaskRecord[] {
+  const limit = pass.historyLimit;
+  // The tasks from before a step back of the clock must not displace all later ones.
+  const rankOf = ({ createdAtMs }: TaskRecord): number => Number(pass.isAhead(createdAtMs));
+  tasks.sort((a, b) => rankOf(a) - rankOf(b) || newestFirst(a, b));
   if (run === undefined) return tasks.slice(limit);
   const expired: TaskRecord[] = [];
   const retried: TaskRecord[] = [];

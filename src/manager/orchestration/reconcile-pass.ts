@@ -2,6 +2,7 @@ import type { Random } from '../../core/capabilities.ts';
 import type { Notice } from '../state/manager-context.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
+import { STEP_MS_MIN, type SteadyPeriod } from './clock-steps.ts';
 
 /** Maximum number of tasks created in one reconciliation pass. The next pass creates the rest. */
 const CREATIONS_PER_PASS_MAX = 200;
@@ -35,17 +36,20 @@ export class ReconcilePass {
   readonly unreported: NodeRecord[] = [];
   /** Further such nodes, for which no task waits because they are down. */
   readonly passedOver: NodeRecord[] = [];
+  readonly #steady: SteadyPeriod;
   #nextAtMs = Number.POSITIVE_INFINITY;
   #creationsLeft = CREATIONS_PER_PASS_MAX;
   #templateSteps = 0;
 
   constructor(options: {
     readonly nowMs: number;
+    readonly steady: SteadyPeriod;
     readonly random: Random;
     readonly historyLimit: number;
     readonly openOf?: (task: TaskRecord) => number;
   }) {
     this.nowMs = options.nowMs;
+    this.#steady = options.steady;
     this.random = options.random;
     this.historyLimit = options.historyLimit;
     this.openOf = options.openOf ?? (() => 0);
@@ -54,6 +58,24 @@ export class ReconcilePass {
   /** Schedules another reconciliation pass no later than `atMs`. */
   wakeAt(atMs: number): void {
     this.#nextAtMs = Math.min(this.#nextAtMs, atMs);
+  }
+
+  /** Checks whether a stored time comes from a clock that was ahead of this one. */
+  isAhead(atMs: number): boolean {
+    return atMs >= this.nowMs + STEP_MS_MIN;
+  }
+
+  /**
+   * Checks whether `waitMs` have passed since a stored time, and otherwise asks for a pass then.
+   * A step of the clock starts the wait again. So does a new term, whose clock may differ, unless
+   * the wait is so long that it `spansTerms`.
+   */
+  hasWaited(sinceMs: number, waitMs: number, { spansTerms = false } = {}): boolean {
+    const steady = this.#steady;
+    const isOfOtherClock = sinceMs < steady.sinceMs && (steady.followsStep || !spansTerms);
+    const dueAtMs = (isOfOtherClock || this.isAhead(sinceMs) ? steady.sinceMs : sinceMs) + waitMs;
+    if (dueAtMs > this.nowMs) this.wakeAt(dueAtMs);
+    return dueAtMs <= this.nowMs;
   }
 
   /** Runs `work`, and returns the earliest time for which it asked for a pass, or infinity. */

@@ -10,6 +10,7 @@ import type { Draft } from '../state/state-writer.ts';
 import { isLive, withStatus } from '../state/task-states.ts';
 import { driveRotation } from '../trust/cluster-ca.ts';
 import { driveGossipKeys } from '../trust/gossip-keys.ts';
+import { ClockSteps } from './clock-steps.ts';
 import { evictedTasks } from './evictions.ts';
 import { planService } from './orchestrator.ts';
 import { orphanTasks, reapTasks } from './reaper.ts';
@@ -41,6 +42,7 @@ export class Reconciler {
   readonly seconds = new Histogram(PASS_SECONDS);
   readonly #term: TermContext;
   readonly #parts: readonly PartWork[];
+  readonly #steps: ClockSteps;
   readonly #unchanged = new UnchangedServices();
   /** End of the pause after the last pass, which matches its computing time. Monotonic clock. */
   #restUntilMs = Number.NEGATIVE_INFINITY;
@@ -49,6 +51,7 @@ export class Reconciler {
     const { scope, state } = term;
     this.#term = term;
     this.#parts = parts;
+    this.#steps = new ClockSteps(term.clock);
     const loop = scope.loop('reconcile the cluster', () => this.#run(), [RETRY_MS, RETRY_MS]);
     state.subscribe(() => loop.wake(DEBOUNCE_MS), scope.signal);
     loop.wake();
@@ -69,14 +72,15 @@ export class Reconciler {
     for (const { message, fields, isWarning } of pass.notices) {
       log[isWarning ? 'warn' : 'info'](fields, message);
     }
-    // Deadlines are wall-clock times, because they outlive this process.
-    return pass.nextAtMs === undefined ? undefined : Math.max(0, pass.nextAtMs - clock.epochMs());
+    if (pass.nextAtMs === undefined) return undefined;
+    // The wall clock may have stepped during the commit.
+    return Math.max(0, pass.nextAtMs - pass.nowMs - (clock.nowMs() - startedAtMs));
   }
 
   #pass(draft: Draft): ReconcilePass {
-    const { clock, random, sha256, state, load } = this.#term;
+    const { random, sha256, state, load } = this.#term;
     const pass = new ReconcilePass({
-      nowMs: clock.epochMs(),
+      ...this.#steps.read(),
       random,
       historyLimit: state.get(CLUSTER_KEY)?.taskHistoryLimit ?? 0,
       openOf: (task) => load.openOf(task.serviceId, task.id),

@@ -129,9 +129,7 @@ function assign(
 function awaitWriter(scheduling: Scheduling, task: TaskRecord, writer: TaskRecord): void {
   const { pass } = scheduling;
   const reason = `waiting for ${taskName(writer)} to stop`;
-  const overdueAtMs = task.createdAtMs + WRITER_OVERDUE_MS;
-  const isOverdue = overdueAtMs <= pass.nowMs;
-  if (!isOverdue) pass.wakeAt(overdueAtMs);
+  const isOverdue = pass.hasWaited(task.createdAtMs, WRITER_OVERDUE_MS);
   postpone(scheduling, task, isOverdue ? { err: reason } : { message: reason });
 }
 

@@ -24,13 +24,9 @@ export function isStuck({ pass }: Planning, task: TaskRecord, node: NodeRecord):
   if (isNodeBound(task) || !isPresent(node)) return false;
   const isSick = conditionsAgainst(node, task).length > 0;
   if (task.desiredState === 'ready') return isSick;
-  if (!isSick && !isUntouched) return false;
+  if (isSick) return pass.hasWaited(task.updatedAtMs, SICK_PROGRESS_MS);
   // An agent's return changes its node's record, and starts the time again.
-  const dueAtMs = isSick
-    ? task.updatedAtMs + SICK_PROGRESS_MS
-    : Math.max(task.updatedAtMs, node.updatedAtMs) + ACCEPT_MS;
-  if (dueAtMs > pass.nowMs) pass.wakeAt(dueAtMs);
-  return dueAtMs <= pass.nowMs;
+  return isUntouched && [task, node].every((one) => pass.hasWaited(one.updatedAtMs, ACCEPT_MS));
 }
 
 /**

@@ -20,14 +20,18 @@ export function openStartGates(
   const { nowMs } = pass;
   for (const task of [...draft.all('tasks')]) {
     if (task.desiredState !== 'ready' || awaitsPredecessor(draft, task, nodes, pass)) continue;
-    const { startAtMs = nowMs, createdAtMs } = task;
-    // After a step back of the clock, the rest of the delay is unknown.
-    if (startAtMs > nowMs && createdAtMs <= nowMs) pass.wakeAt(startAtMs);
+    const startAtMs = startTimeOf(task, nowMs);
+    if (startAtMs > nowMs) pass.wakeAt(startAtMs);
     else {
       const desiredState = task.jobIteration === undefined ? 'running' : 'complete';
       draft.save('tasks', { ...task, desiredState, updatedAtMs: nowMs });
     }
   }
+}
+
+/** Returns the end of a task's delay. After a step back of the clock, its rest is unknown. */
+export function startTimeOf({ startAtMs, createdAtMs }: TaskRecord, nowMs: number): number {
+  return startAtMs === undefined || createdAtMs > nowMs ? nowMs : startAtMs;
 }
 
 /** Gives up on an overdue predecessor, unless both tasks could write to the same data. */
@@ -43,11 +47,9 @@ function awaitsPredecessor(
   if (node === undefined || node.state === 'down') return false;
   // An absent agent begins the stop at its return, which changes the node's record.
   if (!isPresent(node)) return true;
-  const dueAtMs = Math.max(task.createdAtMs, node.updatedAtMs) + stopMsOf(draft, old) + OVERDUE_MS;
-  if (dueAtMs > pass.nowMs) {
-    pass.wakeAt(dueAtMs);
+  const waitMs = stopMsOf(draft, old) + OVERDUE_MS;
+  if (!pass.hasWaited(task.createdAtMs, waitMs) || !pass.hasWaited(node.updatedAtMs, waitMs))
     return true;
-  }
   if (!hasWritableMount(old.spec.ContainerSpec.Mounts)) return false;
   const err = `waiting for ${taskName(old)} to stop`;
   if (task.status.state === 'assigned' && task.status.err !== err) {

@@ -6,6 +6,7 @@ import { nodeOf, type Planning } from './reconcile-pass.ts';
 import { decideRestart, type ReplacementReason } from './restart.ts';
 import { isStuck } from './sick-placement.ts';
 import { failuresAfter } from './slot-failures.ts';
+import { startTimeOf } from './start-gates.ts';
 import { updatePolicyOf } from './update-policy.ts';
 
 /** Timeout for a successor to run, while its predecessor stays on a drained node. */
@@ -36,12 +37,8 @@ export function reasonToReplace(plan: Planning, holder: TaskRecord): Replacement
  */
 export function awaitsSuccessor(plan: Planning, task: TaskRecord, successor: TaskRecord): boolean {
   const { state, err } = successor.status;
-  const untilMs = successor.createdAtMs + SUCCESSOR_WAIT_MS;
-  const isStarting = !isFinished(state) && err === undefined && untilMs > plan.pass.nowMs;
-  if (successor.createdAtMs > plan.pass.nowMs + SUCCESSOR_WAIT_MS) return false; // The clock was set back.
-  if (!isStarting || !runsOnDrainedNode(plan, task)) return false;
-  plan.pass.wakeAt(untilMs);
-  return true;
+  if (isFinished(state) || err !== undefined || !runsOnDrainedNode(plan, task)) return false;
+  return !plan.pass.hasWaited(successor.createdAtMs, SUCCESSOR_WAIT_MS);
 }
 
 /**
@@ -94,8 +91,8 @@ export function replaceTask(
   const { round, ...rest } = holder;
   retireTask(draft, { ...(passesOnRound ? rest : holder), isFinal: false }, 'shutdown', pass.nowMs);
   // The new task takes over a wait: it starts no sooner, and awaits the same predecessor.
-  const { desiredState, startAtMs = pass.nowMs } = holder;
-  const waits = desiredState === 'ready';
+  const startAtMs = startTimeOf(holder, pass.nowMs);
+  const waits = holder.desiredState === 'ready';
   const hasSameSpec = holder.taskVersion === service.taskVersion;
   const isStopping = reason === 'evicted' || reason === 'shutdown';
   const replaces = waits || isStopping ? predecessorFor(holder) : undefined;

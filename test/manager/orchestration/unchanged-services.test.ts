@@ -277,7 +277,13 @@ class World {
     this.passes += 1;
     const [all, some] = [new UnchangedServices(), this.cache].map((cache) => {
       const { nowMs, historyLimit } = this;
-      const pass = new ReconcilePass({ nowMs, historyLimit, random: seededRandom(this.passes) });
+      const steady = { sinceMs: 0, followsStep: false };
+      const pass = new ReconcilePass({
+        nowMs,
+        steady,
+        historyLimit,
+        random: seededRandom(this.passes),
+      });
       const draft = new Draft(base);
       reconcile(draft, pass, cache);
       return { draft, made: { ops: draft.transaction().ops, nextAtMs: pass.nextAtMs } };

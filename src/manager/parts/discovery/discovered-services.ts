@@ -96,15 +96,13 @@ function keepEmpty(
   // The removal would release the addresses, and returning containers would publish on every node.
   if (service.addresses !== undefined) return;
   const { nowMs } = pass;
-  const dueAtMs = (emptySinceMs ?? nowMs) + DISCOVERED_SERVICE_KEPT_MS;
-  if (dueAtMs <= nowMs) {
+  if (pass.hasWaited(emptySinceMs ?? nowMs, DISCOVERED_SERVICE_KEPT_MS, { spansTerms: true })) {
     deleteService(draft, service, nowMs);
     const fields = { service: service.spec.Name };
     pass.notices.push({ message: 'discovered service removed', fields, isWarning: false });
     return;
   }
-  pass.wakeAt(dueAtMs);
-  if (emptySinceMs === undefined || emptySinceMs > nowMs) {
+  if (emptySinceMs === undefined) {
     draft.save('services', { ...service, labelled: { emptySinceMs: nowMs } });
   }
 }
