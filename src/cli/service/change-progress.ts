@@ -40,6 +40,8 @@ export class ChangeWatch {
   readonly #change: Change;
   /** IDs of the nodes that were ever expected to confirm. BOUNDED by the nodes. */
   readonly #expected = new Set<string>();
+  /** Sick nodes that have had their warning. BOUNDED by the conditions of the nodes. */
+  readonly #named = new Set<string>();
   #revision: number | undefined;
   /** Undefined if the leader confirms nothing. */
   #progress: Pick<ChangeProgress, 'Reconciled' | 'Nodes' | 'Tasks'> | undefined;
@@ -73,6 +75,7 @@ export class ChangeWatch {
       await clock.patiently(() => this.#refresh());
       nodesUntilMs += Math.max(0, clock.elapsedMs - dueMs); // No node can confirm without a leader.
       if (this.#progress === undefined) return;
+      this.#nameSickNodes();
       const { Tasks } = this.#progress;
       const awaitsNodes = this.#awaitsNodes();
       // A new leader asks the nodes again, which may be long after their first confirmation.
@@ -118,7 +121,10 @@ export class ChangeWatch {
     for (const node of Nodes) if (!exposed.includes(node)) warn(this.#describe(node));
     const late = [
       ...(Reconciled ? [] : ['the leader has not acted on it: see "weft status" there']),
-      ...this.stopping.map(({ Name }) => `task ${Name} has not stopped`),
+      ...this.stopping.map(
+        ({ Name, WaitsFor }) =>
+          `task ${Name} has not stopped${WaitsFor ? ` on node ${WaitsFor}` : ''}`,
+      ),
     ];
     const reasons = exposed.map((node) => this.#describe(node));
     if (clock.isInterrupted) for (const reason of late) warn(reason);
@@ -145,6 +151,14 @@ export class ChangeWatch {
     for (const { ID, State, DownMs = Infinity } of this.#progress?.Nodes ?? []) {
       const wasUp = DownMs < clock.elapsedMs; // The clock includes the wait for the new tasks.
       if (State === 'awaited' || State === 'failed' || wasUp) this.#expected.add(ID);
+    }
+  }
+
+  #nameSickNodes(): void {
+    for (const { WaitsFor } of this.stopping) {
+      if (WaitsFor === undefined || this.#named.has(WaitsFor)) continue;
+      this.#named.add(WaitsFor);
+      this.#deps.terminal.writeError(`Warning: waiting for tasks to stop on node ${WaitsFor}\n`);
     }
   }
 

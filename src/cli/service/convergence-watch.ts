@@ -218,7 +218,7 @@ export class ConvergenceWatch {
   }
 
   #taskFailure(
-    { Spec: spec = {} }: Service,
+    { Spec: spec = {}, UpdateStatus: update }: Service,
     progress: Convergence,
     { calmMs, hasFailure }: Moment,
     limit: string | undefined,
@@ -233,7 +233,8 @@ export class ConvergenceWatch {
       return { ...failure, advice: [rerun] };
     }
     const { reason, task } = this.#stalls.explain(spec, progress);
-    if (limit !== undefined) return notConverged(reason, task, limit);
+    const obstacle = update?.WaitsFor ? `; the update waits for node ${update.WaitsFor}` : '';
+    if (limit !== undefined) return notConverged(reason + obstacle, task, limit);
     if (calmMs < PATIENCE_MS || this.#deps.clock.limitMs === Infinity) return undefined;
     if (isEarlierScript(this.#deps.terminal)) return undefined;
     if (this.#stalls.isRepeating) return notConverged(reason, task, 'after repeated failures');

@@ -37,6 +37,10 @@ export const CONDITIONS: Feature<undefined> = {
         if (docker !== undefined) watchEngineDisk(scope, docker.disk, reporter('engine-disk'));
       },
       describe: (own) => (found.size === 0 ? own : { ...own, conditions: all() }),
+      status() {
+        const hangs = all().flatMap(({ isHung, reason }) => (isHung ? reason : []));
+        return hangs.length === 0 ? {} : { hangs };
+      },
       problems: () => all().map((one) => conditionWarning(node.options.description.hostname, one)),
       check: async () =>
         all().map((one) => ({

@@ -1,7 +1,9 @@
 import { describeOffset } from '../../core/durations.ts';
 import { runtimeOf } from '../../core/options/runtimes.ts';
 import { barsRuntime, type NodeCondition } from '../../protocol/node-conditions.ts';
+import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
+import { occupiesNode } from '../state/task-states.ts';
 
 /** Difference from the leader's clock at which a node is sick. A smaller one only causes a warning. */
 const CLOCK_OFFSET_MS_MAX = 60_000;
@@ -27,4 +29,17 @@ export function conditionsAgainst(
   { serviceLabels }: TaskRecord,
 ): NodeCondition[] {
   return reportedConditions(node).filter((one) => barsRuntime(one, runtimeOf(serviceLabels)));
+}
+
+/** Returns a text such as "host2, where the Docker engine does not answer". */
+export function describeSick({ description }: NodeRecord, { reason }: NodeCondition): string {
+  return `${description.hostname}, where ${reason}`;
+}
+
+/** Describes the node of an unfinished task, if it can neither start nor stop that task. */
+export function hungNodeOf(view: StateView, task: TaskRecord | undefined): string | undefined {
+  if (task === undefined || !occupiesNode(task)) return undefined;
+  const node = view.find('nodes', task.nodeId ?? '');
+  const hang = node && conditionsAgainst(node, task).find(({ isHung }) => isHung);
+  return hang && describeSick(node, hang);
 }

@@ -5,7 +5,7 @@ import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task
 import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import { isLive, newestFirst, slotKeyOf } from '../state/task-states.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
-import { obstacleToUpdate } from './sick-placement.ts';
+import { obstacleToStart, obstacleToUpdate } from './sick-placement.ts';
 import { holdsSlot, isOutdated, type Slot, slotsOf } from './slots.ts';
 import { newUpdate } from './update-failures.ts';
 import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.ts';
@@ -38,7 +38,8 @@ export function rollUpdate(plan: Planning, service: ServiceRecord): void {
     return; // begin() starts the rolling update and replaces the first tasks.
   }
   const policy = updatePolicyOf(service);
-  const busy = countBusy(plan, [...touched.values(), ...leftBehind(tasks, service)], policy);
+  const successors = [...touched.values(), ...leftBehind(tasks, service)];
+  const busy = countBusy(plan, successors, policy);
   let room = policy.parallelism - busy;
   // Update the service slots without a running task first, because doing so costs no availability.
   // A task on a node without an agent comes last, because the update would wait for that agent.
@@ -49,7 +50,7 @@ export function rollUpdate(plan: Planning, service: ServiceRecord): void {
     return Number(isRunning(slot)) + 2 * Number(isLast);
   };
   outdated.sort((a, b) => rank(a) - rank(b) || a.number - b.number);
-  let obstacle: string | undefined;
+  let obstacle = obstacleToStart(plan, successors);
   for (const slot of outdated) {
     if (room <= 0) break;
     // A global task that cannot start would hold up the other nodes' turns.

@@ -3,10 +3,11 @@
 import { meetsPlacement } from '../../protocol/constraints.ts';
 import { isPresent } from '../objects/node-absence.ts';
 import { hostPortsOf } from '../objects/service-access.ts';
-import { conditionsAgainst } from '../objects/sick-nodes.ts';
+import { conditionsAgainst, describeSick, hungNodeOf } from '../objects/sick-nodes.ts';
+import { predecessorFor } from '../objects/task-lifecycle.ts';
 import { boundMountsOf } from '../objects/task-volumes.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
-import { isNodeBound } from '../state/task-states.ts';
+import { isLive, isNodeBound } from '../state/task-states.ts';
 import { candidateOf } from './candidates.ts';
 import { Refusals } from './node-filters.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
@@ -40,8 +41,8 @@ export function obstacleToUpdate(
 ): string | undefined {
   const own = nodeOf(plan, task);
   if (own === undefined) return undefined;
-  const hang = conditionsAgainst(own, task).find(({ isHung }) => isHung);
-  if (hang !== undefined) return `${own.description.hostname}, where ${hang.reason}`;
+  const hung = hungNodeOf(plan.draft, task);
+  if (hung !== undefined) return hung;
   const { TaskTemplate: spec, Labels: serviceLabels = {} } = service.spec;
   const successor = { ...task, spec, serviceLabels, hostPorts: hostPortsOf(service) };
   const hasVolumes = boundMountsOf(service).length > 0;
@@ -53,11 +54,20 @@ export function obstacleToUpdate(
     (node) => node.availability === 'active' && meetsPlacement(node, spec.Placement),
   );
   const [obstacle] = nodes.flatMap((node) =>
-    conditionsAgainst(node, successor).map(
-      ({ reason }) => `${node.description.hostname}, where ${reason}`,
-    ),
+    conditionsAgainst(node, successor).map((one) => describeSick(node, one)),
   );
   return obstacle === undefined || fitsAny(plan, successor, nodes) ? undefined : obstacle;
+}
+
+/** Names a node that has hung since an update began to replace a task by one of `successors`. */
+export function obstacleToStart(
+  { draft }: Planning,
+  successors: readonly TaskRecord[],
+): string | undefined {
+  return successors
+    .filter((task) => isLive(task) && task.upAtMs === undefined)
+    .map((task) => hungNodeOf(draft, draft.find('tasks', predecessorFor(task) ?? '')))
+    .find(Boolean);
 }
 
 /** Checks for a node that takes `successor` once the task with the same ID has stopped. */

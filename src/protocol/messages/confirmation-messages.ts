@@ -42,6 +42,7 @@ const endingSchema = lazyObject(() => ({
   ServiceID: text,
   NodeID: text,
   StopMs: integer.describe("Time that the service's settings allow for the drain and the stop."),
+  WaitsFor: optional(text, "Hostname and fault of the task's node, if that cannot stop the task."),
 }));
 
 export type ChangeQuery = Infer<typeof CONFIRMATION_ROUTES.ChangeWait.body>;

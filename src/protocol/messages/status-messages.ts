@@ -189,6 +189,7 @@ export const statusSchema = component('WeftStatus', () => {
   return {
     version: text,
     problems: list(text, 'Problems of this host, each with the command or event that resolves it.'),
+    hangs: list(text, 'Conditions that keep this node from stopping tasks.'),
     node: nodeSchema,
     certificate: optional(certificateSchema, 'TLS certificate that identifies the node.'),
     manager: optional(managerStandingSchema, "State of this host's manager. Absent on a worker."),

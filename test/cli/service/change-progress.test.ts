@@ -1,6 +1,7 @@
 // Tests that a command's success means "in force", with a real manager in simulated time.
 import { test } from 'tap';
 import type { ChangeProgress } from '../../../src/protocol/messages/confirmation-messages.ts';
+import { describeHost } from '../../support/manager/manager-agent.ts';
 import type { ManagerLab } from '../../support/manager/manager-lab.ts';
 import { alive, startTimedCluster } from '../timed-cluster.ts';
 
@@ -51,6 +52,24 @@ test('a task that does not stop fails the commands of its service, and no others
   t.match(interrupted, { code: 0, stdout: 'continuing in background' });
   await create('other', '--replicas 1');
 });
+
+for (const [line, expected] of [
+  ['service scale --wait-timeout 9s db=0', 'db.2 has not stopped on'],
+  ['node update --availability drain --wait --wait-timeout 9s beta', 'db.2 has not stopped on'],
+  ['service update -q --force --wait-timeout 9s db', 'the update waits for'],
+] as const) {
+  test(`${line} names a node that turns out to hang`, async (t) => {
+    const { beta, run, create, after } = await startTimedCluster(t);
+    await create('db', '--constraint node.hostname==beta --replicas 2');
+    beta.stopsTasks = false;
+    const conditions = [{ kind: 'disk', reason: 'writes hang', isHung: true } as const];
+    after(3, () => beta.report([], { description: { ...describeHost('beta'), conditions } }));
+    const { code, stderr } = await run(line);
+    t.equal(code, 1);
+    t.match(stderr, `${expected} node beta, where writes hang`);
+    if (!line.includes('-q')) t.equal(stderr.match(/^Warning: .* beta, where/gm)?.length, 1);
+  });
+}
 
 test('each change waits for a late node, and a silent one causes a warning', async (t) => {
   const { beta, run, create, delay } = await startTimedCluster(t);

@@ -210,6 +210,20 @@ test('an update stops no task whose successor needs a sick node', async (t) => {
   }
 });
 
+test('an update that began before the hang was known names the node, and keeps its parallelism', async (t) => {
+  const { a, b, pass, weft, create, sicken, updateStatus } = await start(t);
+  await create('--replicas 2');
+  const old = b.running;
+  a.stopsTasks = false;
+  await weft('service update -d --force app');
+  await sicken(a, HUNG);
+  await pass(30);
+  t.equal((await updateStatus()).WaitsFor, 'a, where the engine hangs');
+  t.same(b.running, old, 'the only replica that still serves');
+  await pass(120);
+  t.match(await updateStatus(), { State: 'completed', WaitsFor: undefined });
+});
+
 test('a successor awaits the whole grace period, and with shared data the stop itself', async (t) => {
   for (const mount of ['', ' --mount type=bind,source=/srv,target=/srv']) {
     const { a, pass, weft, create, live } = await start(t);

@@ -2,7 +2,7 @@ import { POLICIES, proxyDelayBoundMs, readPolicy } from '../../../core/options/s
 import type { EndingTask } from '../../../protocol/messages/confirmation-messages.ts';
 import { hasCanary } from '../../objects/canary-updates.ts';
 import { availabilityOf } from '../../objects/node-shutdown.ts';
-import { conditionsAgainst } from '../../objects/sick-nodes.ts';
+import { conditionsAgainst, hungNodeOf } from '../../objects/sick-nodes.ts';
 import { drainAndStopMsOf } from '../../objects/task-stops.ts';
 import { isOutdated } from '../../orchestration/slots.ts';
 import type { StateView } from '../../state/cluster-state.ts';
@@ -20,6 +20,7 @@ export function endingTasks(view: StateView, objectIds?: readonly string[]): End
       ServiceID: task.serviceId,
       NodeID: task.nodeId ?? '',
       StopMs: stopMsOf(view, task),
+      WaitsFor: hungNodeOf(view, task),
     }));
 }
 
