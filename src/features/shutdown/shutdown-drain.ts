@@ -35,7 +35,7 @@ export interface ShutdownDrainDeps {
  */
 export class ShutdownDrain {
   readonly #deps: ShutdownDrainDeps;
-  #report: Promise<ShutdownReport> | undefined;
+  #drained: Promise<string | undefined> | undefined;
   #hasBegun = false;
 
   constructor(deps: ShutdownDrainDeps) {
@@ -46,18 +46,21 @@ export class ShutdownDrain {
     return this.#hasBegun;
   }
 
-  /** Drains the node. Further calls share the first one's result, unless it has failed. */
-  run(): Promise<ShutdownReport> {
+  /** Drains the node. Further calls share the first one's drain, unless it has failed. */
+  async run(): Promise<ShutdownReport> {
     this.#hasBegun = true;
-    this.#report ??= this.#drain().catch((error: unknown) => {
-      this.#report = undefined;
+    this.#drained ??= this.#drain().catch((error: unknown) => {
+      this.#drained = undefined;
       throw error;
     });
-    return this.#report;
+    const leaderError = await this.#drained;
+    const runningTasks = this.#deps.tasks().map(({ name }) => name);
+    return { runningTasks, ...(leaderError !== undefined && { leaderError }) };
   }
 
-  async #drain(): Promise<ShutdownReport> {
-    const { scope, announce, hasAdopted, tasks, handOver } = this.#deps;
+  /** Returns the reason if no leader has drained the node. */
+  async #drain(): Promise<string | undefined> {
+    const { scope, announce, hasAdopted, handOver } = this.#deps;
     scope.log.info({}, 'draining the node for a shutdown');
     announce();
     const leaderError = await this.#awaitLeader(MOVE_TIMEOUT_MS, ({ hasTasks }) => !hasTasks);
@@ -72,8 +75,7 @@ export class ShutdownDrain {
       await this.#awaitLeader(CONFIRMATION_TIMEOUT_MS, ({ isInForce }) => isInForce);
     if (scope.isClosed) throw new Error('Cannot complete the drain: the node has stopped');
     await handOver();
-    const runningTasks = tasks().map(({ name }) => name);
-    return { runningTasks, ...(leaderError !== undefined && { leaderError }) };
+    return leaderError;
   }
 
   /** Waits until `isDone` or the timeout. Returns the reason if no leader drains the node. */

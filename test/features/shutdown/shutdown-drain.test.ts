@@ -13,6 +13,7 @@ import { FakeTime } from '../../support/manager/manager-lab.ts';
 async function drain(
   progress: (second: number, signal: AbortSignal) => ReturnType<ShutdownDrainDeps['progress']>,
   stopSeconds: number,
+  { repeats = false } = {},
 ) {
   const clock = new FakeTime();
   const startMs = clock.nowMs();
@@ -33,7 +34,7 @@ async function drain(
     },
   });
   const [report] = await Promise.all([running.run(), clock.advance(600_000)]);
-  return { ...steps, ...report };
+  return { ...steps, ...(repeats ? await running.run() : report) };
 }
 
 test('a drain outlasts an election, and ends when the replacements are in force', async (t) => {
@@ -67,6 +68,7 @@ test('a task that never stops is named after a bounded time', async (t) => {
     handOver: 350,
     runningTasks: ['db.1'],
   });
+  t.same((await drain(stuck, 400, { repeats: true })).runningTasks, [], 'it has stopped since');
 });
 
 test('a drain fails while the tasks are not adopted, and can be repeated', async (t) => {
