@@ -36,6 +36,16 @@ export const CHECK_COMMANDS: ReadonlyMap<string, string> = new Map([
   ['http-no-certificate', 'weft http ls'],
 ]);
 
+/** Commands for the node itself, by the code of a check. */
+const LOCAL_COMMANDS: ReadonlyMap<string, string> = new Map([
+  ['shutting-down', 'systemctl restart weft'],
+  ['sick-engine', 'systemctl restart containerd docker'],
+  ['sick-engine-disk', 'docker system df'],
+  ['sick-disk', 'dmesg --level=err,warn'],
+]);
+/** Checks that `disk-full` explains. The engine usually shares the agent's file system. */
+const DISK_CHECKS: ReadonlySet<string> = new Set(['sick-disk', 'sick-engine-disk']);
+
 /** Lists the problems that a host can have inside and outside a cluster. */
 export function hostProblems(host: InspectedHost): HostProblem[] {
   return [
@@ -116,10 +126,12 @@ export function memberProblems(host: InspectedHost, member: MemberFacts): HostPr
     const command = shellCommand(['ip', 'link', 'show', host.underlay?.device ?? 'up']);
     problems.push({ severity: 'warning', code: 'ipv6-mtu', text: member.ipv6Problem, command });
   }
-  const checks = (member.checks ?? []).map((check) => ({
-    ...check,
-    command: CHECK_COMMANDS.get(check.code) ?? 'weft status',
-  }));
+  const checks = (member.checks ?? [])
+    .filter(({ code }) => host.fullDirectories.length === 0 || !DISK_CHECKS.has(code))
+    .map((check) => ({
+      ...check,
+      command: CHECK_COMMANDS.get(check.code) ?? LOCAL_COMMANDS.get(check.code) ?? 'weft status',
+    }));
   return [...problems, ...lookupProblems(host, member), ...checks];
 }
 

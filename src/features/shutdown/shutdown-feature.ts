@@ -3,7 +3,7 @@ import { hasEnded } from '../../runtime/task-steps.ts';
 import { ShutdownDrain } from './shutdown-drain.ts';
 
 const DRAINED =
-  'This node is drained for a shutdown, and takes no tasks. If the host stays up, restart its agent';
+  'node is drained for a shutdown, and takes no tasks. If the host stays up, restart its agent';
 
 export const SHUTDOWN: Feature<ShutdownDrain> = {
   name: 'shutdown',
@@ -28,7 +28,11 @@ export const SHUTDOWN: Feature<ShutdownDrain> = {
         hasStarted = true;
       },
       describe: (node) => (drain.hasBegun ? { ...node, isShuttingDown: true } : node),
-      problems: () => (drain.hasBegun ? [DRAINED] : []),
+      problems: () => (drain.hasBegun ? [`This ${DRAINED}`] : []),
+      check: async () =>
+        drain.hasBegun
+          ? [{ severity: 'fault', code: 'shutting-down', text: `the ${DRAINED}` }]
+          : [],
     };
   },
 };

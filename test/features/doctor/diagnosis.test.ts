@@ -559,6 +559,23 @@ test('a failed check of several workers is one finding, with a command for a man
   ]);
 });
 
+test('each fault that bars tasks is one finding, with a command for that node', async (t) => {
+  const full = [{ path: '/var/lib/weft', isReadOnly: false }];
+  for (const [codes, fullDirectories, command] of [
+    [['sick-engine'], [], /restart containerd docker/],
+    [['shutting-down'], [], /restart weft/],
+    [['sick-disk'], [], /^dmesg/],
+    [['sick-disk', 'sick-engine-disk'], full, /^df/],
+  ] as const) {
+    const checks = codes.map((code) => ({ severity: 'fault' as const, code, text: code }));
+    const survey = surveyOf(2, {
+      host: (host) => host === 2 && { fullDirectories: [...fullDirectories] },
+      member: (host) => host === 2 && { checks },
+    });
+    t.match(diagnose(survey).findings, { length: 1, 0: { command, runOn: ['host2'] } });
+  }
+});
+
 test('the sample of peers is mutual and bounded, and complete up to 33 nodes', (t) => {
   for (const count of [2, 33, 34, 100]) {
     const ids = Array.from({ length: count }, (_, index) => `${index}`);
