@@ -24,7 +24,7 @@ import { poolUsage } from '../objects/addresses.ts';
 import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';
 import { absenceOf } from '../objects/node-absence.ts';
 import { isUnreachable } from '../objects/node-reach.ts';
-import { conditionsOf } from '../objects/sick-nodes.ts';
+import { conditionsOf, hasSickEngine } from '../objects/sick-nodes.ts';
 import { ipamConfigsOf } from '../spec/network-spec.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { taskName } from '../state/lookup.ts';
@@ -79,7 +79,9 @@ export function nodeObject(
         ...genericResources(description),
       },
       Engine: {
-        EngineVersion: description.engine?.version ?? description.agentVersion,
+        EngineVersion:
+          description.engine?.version ??
+          (hasSickEngine(description) ? '' : description.agentVersion),
         ...withoutZeros({ Labels: description.labels ?? {} }),
         Plugins: [
           ...enginePlugins(description),

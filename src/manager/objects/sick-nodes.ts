@@ -13,6 +13,10 @@ export function reportedConditions({ state, description }: NodeRecord): readonly
   return state === 'down' ? [] : (description.conditions ?? []);
 }
 
+export function hasSickEngine({ conditions = [] }: NodeRecord['description']): boolean {
+  return conditions.some(({ kind }) => kind === 'engine');
+}
+
 export function hasWrongClock({ state, clockOffsetMs = 0 }: NodeRecord): boolean {
   return state !== 'down' && Math.abs(clockOffsetMs) >= CLOCK_OFFSET_MS_MAX;
 }

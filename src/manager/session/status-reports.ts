@@ -8,6 +8,7 @@ import type {
 } from '../../protocol/session-protocol.ts';
 import { releaseLeases } from '../objects/leases.ts';
 import { isPresent } from '../objects/node-absence.ts';
+import { hasSickEngine } from '../objects/sick-nodes.ts';
 import { finishTask } from '../objects/task-lifecycle.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord, TaskRecord, TaskStatus } from '../state/records.ts';
@@ -117,18 +118,18 @@ function described(node: NodeRecord, report: StatusReport): NodeRecord {
 
 /**
  * Returns the node's description. An agent that has just started does not know its subnets yet. The
- * labels of an absent engine stay, because their loss would evict the tasks that need them.
+ * labels of an absent engine stay, because their loss would evict the tasks that need them. So do
+ * the facts of a sick one.
  */
 function descriptionOf(node: NodeRecord, report: StatusReport): NodeRecord['description'] {
   const { hostSubnets = node.description.hostSubnets, ...rest } =
     report.description ?? node.description;
   const isEngineAway =
     rest.engine === undefined &&
-    [rest, node.description].some(
-      ({ engine, conditions }) => engine ?? conditions?.some(({ kind }) => kind === 'engine'),
-    );
+    [rest, node.description].some((one) => one.engine ?? hasSickEngine(one));
+  const engine = hasSickEngine(rest) && node.description.engine;
   const kept = isEngineAway && { labels: { ...node.description.labels, ...rest.labels } };
-  return { ...rest, ...kept, ...(hostSubnets && { hostSubnets }) };
+  return { ...(engine && { engine }), ...rest, ...kept, ...(hostSubnets && { hostSubnets }) };
 }
 
 function changesNodeRecord(node: NodeRecord, report: StatusReport): boolean {

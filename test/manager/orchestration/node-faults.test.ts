@@ -16,6 +16,7 @@ async function start(t: Test) {
     ...describeHost(name),
     runtimes: ['docker' as const],
     labels: { ssd: 'yes' },
+    engine: { id: name, version: '28.5.2', plugins: [] },
   });
   const join = (name: string) =>
     FakeAgent.join(lab, name, 'worker', { description: describe(name) });
@@ -130,7 +131,7 @@ test('a sick node says so, keeps its tasks, and gets no new ones', async (t) => 
   await create('--constraint engine.labels.ssd==yes');
   await sicken(a, HUNG, FULL);
   const { stdout, stderr } = await weft('node ls');
-  t.match(stdout, / a +Ready, sick: engine, disk +Active/);
+  t.match(stdout, / a +Ready, sick: engine, disk +Active +28.5.2/);
   t.match(stderr, 'Node a gets no new containers, because the engine hangs. Start or restart');
   await weft('service scale -d app=3');
   t.same(places(), ['a running', 'b running', 'b running']);
