@@ -13,7 +13,7 @@ interface Kind {
 }
 
 export const CONDITION_KINDS: ReadonlyMap<string, Kind> = new Map([
-  ['engine', { bars: ['docker'], remedy: 'Start or restart the engine' }],
+  ['engine', { bars: ['docker'], remedy: 'Start or restart the engine and its containerd' }],
   ['engine-disk', { bars: ['docker'], remedy: 'Free some space' }],
   ['disk', { bars: ['docker', 'process'], remedy: 'Free some space, or repair the disk' }],
   ['clock', { bars: [], remedy: 'Run NTP' }],

@@ -18,6 +18,7 @@ import { SYSTEM_CLOCK } from './fixtures.ts';
 const DATA: Mount = { Type: 'volume', Source: 'data', Target: '/data' };
 const LOG: Mount = { Type: 'volume', Source: 'log', Target: '/log' };
 const BIND: Mount = { Type: 'bind', Source: '/srv/db', Target: '/data' };
+const RARE_PINGS = { intervalMs: 600_000, timeoutMs: 600_000 };
 const STOPPED = { state: 'failed', error: 'task: stopped by the engine', isNodeFault: true };
 
 function taskOf(place: string, ...mounts: Mount[]): TaskAssignment {
@@ -181,7 +182,7 @@ test('the watcher tells a hung engine from one that has exited, each time', asyn
   const client = new EngineClient(new Engine(docker.socketPath, '/nonexistent'));
   const deps = { client, clock: SYSTEM_CLOCK, log: SILENT_LOG };
   const pings = { intervalMs: 5, timeoutMs: 60_000 };
-  const watcher = new EngineWatcher(deps, pings);
+  const watcher = new EngineWatcher(deps, { ping: pings, pingRuntime: RARE_PINGS });
   t.teardown(() => watcher.close());
   const seen = new EventEmitter();
   watcher.follow({
@@ -201,4 +202,23 @@ test('the watcher tells a hung engine from one that has exited, each time', asyn
     t.equal(watcher.isAway, true);
     docker.hangs = false;
   }
+});
+
+test('an engine that answers pings is away for as long as its containerd hangs', async (t) => {
+  const { docker } = await dockerWorld(t);
+  const client = new EngineClient(new Engine(docker.socketPath, '/nonexistent'));
+  const watcher = new EngineWatcher(
+    { client, clock: SYSTEM_CLOCK, log: SILENT_LOG },
+    { ping: RARE_PINGS, pingRuntime: { intervalMs: 5, timeoutMs: 5 } },
+  );
+  t.teardown(() => watcher.close());
+  const answers = [false, false, true, false, true, true];
+  const wasAway: boolean[] = [];
+  const done = Promise.withResolvers<boolean[]>();
+  client.pingRuntime = async (signal) => {
+    if (wasAway.push(watcher.isAway) === answers.length) done.resolve([...wasAway]);
+    if (answers[wasAway.length - 1] === false) await once(signal, 'abort');
+  };
+  watcher.start();
+  t.same(await done.promise, [false, true, true, false, true, false]);
 });

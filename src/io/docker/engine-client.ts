@@ -103,6 +103,11 @@ export class EngineClient {
     await callEngine(this.#engine, { signal }, (docker) => docker.ping());
   }
 
+  /** Pings containerd through the engine, which asks it for its version. */
+  async pingRuntime(signal: AbortSignal): Promise<void> {
+    await callEngine(this.#engine, { signal }, (docker) => docker.version());
+  }
+
   async info(): Promise<EngineInfo> {
     return infoSchema.parse(await this.#call((docker) => docker.info()));
   }

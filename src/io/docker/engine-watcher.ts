@@ -27,7 +27,7 @@ export interface EngineListener {
 }
 
 export interface EngineWatcherDeps {
-  readonly client: Pick<EngineClient, 'events' | 'ping' | 'socketPath'>;
+  readonly client: Pick<EngineClient, 'events' | 'ping' | 'pingRuntime' | 'socketPath'>;
   readonly clock: Clock;
   readonly log: Log;
 }
@@ -46,11 +46,16 @@ const CALLBACKS = {
 } as const;
 
 /** Times of the pings that find a hung engine, whose event stream stays open. */
-export interface PingTimes {
+interface PingTimes {
   readonly intervalMs: number;
   readonly timeoutMs: number;
 }
-const PINGS: PingTimes = { intervalMs: 3_000, timeoutMs: 10_000 };
+type Pings = Readonly<Record<'ping' | 'pingRuntime', PingTimes>>;
+const PINGS: Pings = {
+  ping: { intervalMs: 3_000, timeoutMs: 10_000 },
+  // The engine starts two programs for each of these.
+  pingRuntime: { intervalMs: 30_000, timeoutMs: 30_000 },
+};
 
 /**
  * Follows the engine's event stream across engine restarts. After each reconnect, listeners reload
@@ -61,12 +66,12 @@ export class EngineWatcher {
   readonly #scope: Scope;
   /** The set is BOUNDED, because each component registers at most one listener. */
   readonly #followers = new Set<Follower>();
-  readonly #pings: PingTimes;
+  readonly #pings: Pings;
   #isConnected = false;
   #isAway = false;
   #isExiting = false;
 
-  constructor(deps: EngineWatcherDeps, pings: PingTimes = PINGS) {
+  constructor(deps: EngineWatcherDeps, pings: Pings = PINGS) {
     this.#pings = pings;
     this.#deps = deps;
     this.#scope = systemScope(deps.log);
@@ -120,9 +125,13 @@ export class EngineWatcher {
 
   async #run(): Promise<void> {
     let failures = 0;
+    let hangs = false;
     while (!this.#scope.isClosed) {
       const connection = this.#scope.child();
       try {
+        // An engine whose containerd still hangs would accept the connection.
+        if (hangs) await this.#ask(connection, 'pingRuntime');
+        connection.signal.throwIfAborted();
         await this.#listen(connection, () => {
           failures = 0;
         });
@@ -132,7 +141,8 @@ export class EngineWatcher {
         if (error instanceof EngineError && error.detail.code === 'ENGINE_AWAY')
           this.#setAway(true);
       }
-      this.#disconnected(connection.isClosed);
+      hangs = connection.isClosed;
+      this.#disconnected(hangs);
       await connection.close();
       failures += 1;
       await this.#scope.pause(backoffMs(RETRY, failures));
@@ -147,7 +157,7 @@ export class EngineWatcher {
       log.info({ socket: client.socketPath }, 'connected to the engine');
       for (const follower of this.#followers) follower.connected();
       this.#setAway(false);
-      connection.loop('ping the engine', () => this.#ping(connection)).wake(this.#pings.intervalMs);
+      this.#startPings(connection);
     };
     // Ask Docker for all events since now, so that events during the connection setup are not lost.
     for await (const event of client.events(clock.epochMs(), connected, connection.signal)) {
@@ -155,13 +165,25 @@ export class EngineWatcher {
     }
   }
 
-  /** Ends the connection to a hung engine. One that shuts down refuses pings, but still sends events. */
-  async #ping(connection: Scope): Promise<number> {
-    const cancel = connection.after(this.#pings.timeoutMs, () => void connection.close());
-    const error = await this.#deps.client.ping(connection.signal).catch((cause: unknown) => cause);
+  /** Finds a hung engine, and one that shuts down: that refuses pings, but still sends events. */
+  #startPings(connection: Scope): void {
+    for (const kind of ['ping', 'pingRuntime'] as const) {
+      const { intervalMs } = this.#pings[kind];
+      const ping = async (): Promise<number> => {
+        const error = await this.#ask(connection, kind);
+        if (!connection.isClosed) this.#setAway(error instanceof EngineError);
+        return intervalMs;
+      };
+      connection.loop('ping the engine', ping).wake(intervalMs);
+    }
+  }
+
+  /** Returns the error of a ping, if any. Ends the connection if the engine hangs. */
+  async #ask(connection: Scope, kind: keyof Pings): Promise<unknown> {
+    const cancel = connection.after(this.#pings[kind].timeoutMs, () => void connection.close());
+    const error = await this.#deps.client[kind](connection.signal).catch((cause: unknown) => cause);
     cancel();
-    if (!connection.isClosed) this.#setAway(error instanceof EngineError);
-    return this.#pings.intervalMs;
+    return error;
   }
 
   #setAway(isAway: boolean): void {
