@@ -332,6 +332,8 @@ export interface TaskAssignment {
   readonly move?: 'arriving' | 'leaving';
   /** True for a task of `weft service run`. It has its service's rules, but is never a backend. */
   readonly isOneOff?: true;
+  /** True if a process need not wait for the earlier tasks of its slot to stop. */
+  readonly startsFirst?: true;
   readonly runtime: RuntimeKind;
   /** May be empty only for a container, which then runs the image's command. */
   readonly argv: readonly string[];

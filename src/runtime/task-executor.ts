@@ -147,11 +147,28 @@ export class TaskExecutor {
     return worker === undefined || hasEnded(worker.status.state) ? 'remove' : worker.desiredState;
   }
 
+  /**
+   * Finds an earlier task of a process's slot that is still stopping. Both see the host's files, and
+   * the leader may have forgotten that task, or given up on it while the node was down.
+   */
+  #predecessorOf(task: TaskAssignment): TaskWorker | undefined {
+    if (task.runtime !== 'process' || task.startsFirst || task.isOneOff) return undefined;
+    return [...this.#workers.values()].find(({ assignment: old, status }) => {
+      const isOfSlot = old.serviceName === task.serviceName && old.slot === task.slot;
+      // A task that is assigned for removal has lost its slot, as by a scale to zero.
+      const isReplaced =
+        old.desiredState === (this.#assignedIds.has(old.id) ? 'shutdown' : 'remove');
+      return isOfSlot && isReplaced && !old.isOneOff && !hasEnded(status.state);
+    });
+  }
+
   #add(record: TaskRecord, adopted?: AdoptedTask): void {
     if (this.#isClosed) return;
     const runtime = this.#deps.runtimes[record.assignment.runtime];
     const desiredStateOf = (taskId: string) => this.#desiredStateOf(taskId);
-    const worker = new TaskWorker({ ...this.#deps, runtime, desiredStateOf }, record, adopted);
+    const predecessor = () => this.#predecessorOf(record.assignment);
+    const deps = { ...this.#deps, runtime, desiredStateOf, predecessor };
+    const worker = new TaskWorker(deps, record, adopted);
     const { id } = record.assignment;
     this.#workers.set(id, worker);
     // Discard a task's state machine only when the task is removed and the leader no longer assigns

@@ -42,6 +42,8 @@ export interface TaskWorkerDeps extends Pick<WriterWait, 'desiredStateOf'> {
   /** Undefined if this node lacks the required runtime. */
   readonly runtime: TaskRuntime | undefined;
   readonly network: TaskNetwork;
+  /** Returns a task that must end before this one starts. */
+  readonly predecessor: () => TaskWorker | undefined;
   /** Checks whether assignments that the node has received, but not applied yet, end a task. */
   readonly isWithdrawn?: (taskId: string) => boolean;
   /** Returns a promise while no task may start on this host. */
@@ -66,6 +68,9 @@ export class TaskWorker {
   #isRemoved = false;
   #isHalted = false;
   #wake: () => void = () => {};
+  readonly #ended = Promise.withResolvers<void>();
+  /** Reason why an adopted task has not got its networks back. */
+  #attachError: string | undefined;
   readonly #saves = new Serial();
   /** Undefined until the task has started. */
   #events: TaskEvents | undefined;
@@ -84,6 +89,10 @@ export class TaskWorker {
         if (isRemoved) resolve();
       }, reject);
     });
+  }
+
+  get assignment(): TaskAssignment {
+    return this.#record.assignment;
   }
 
   get status(): TaskStatusReport {
@@ -146,6 +155,9 @@ export class TaskWorker {
 
   async #drive(): Promise<boolean> {
     await this.resumed;
+    // The node's start must not wait for this grace period.
+    const error = this.#attachError;
+    if (error !== undefined) await this.#stopAndFail(() => ({ state: 'failed', error }));
     while (!this.#isClosed) {
       const changed = new Promise<void>((resolve) => {
         this.#wake = resolve;
@@ -153,7 +165,7 @@ export class TaskWorker {
       const { desiredState } = this.#record.assignment;
       const step = nextStep(this.status.state, desiredState);
       if (step === 'accept') await this.#become({ state: 'accepted' });
-      else if (step === 'prepare') await this.#prepare();
+      else if (step === 'prepare') await this.#prepare(changed);
       else if (step === 'start') await this.#start(changed);
       else if (step === 'stop') await this.#stop();
       else if (step === 'watch') await this.#watch(changed);
@@ -185,7 +197,8 @@ export class TaskWorker {
         const ports = await this.#attach(adopted.netnsPath);
         await this.#becomeStarted(adopted.pid, state === 'running', ports);
       } catch (error) {
-        await this.#fail('failed', error);
+        this.#log.warn({ error }, 'a task cannot run');
+        this.#attachError = errorText(error);
       }
     } else if (adopted?.state === 'ended') {
       await this.#finish(adopted.exit, Math.max(adopted.exit.endedAtMs, this.status.timestampMs));
@@ -195,7 +208,14 @@ export class TaskWorker {
     }
   }
 
-  async #prepare(): Promise<void> {
+  async #prepare(changed: Promise<void>): Promise<void> {
+    // The predecessor's drain would in turn wait for a task that has its endpoints.
+    const old = this.#deps.predecessor();
+    if (old !== undefined) {
+      const error = `waiting for ${old.assignment.name} to stop`;
+      await this.#become({ state: 'preparing', error });
+      return await Promise.race([old.#ended.promise, changed]);
+    }
     await this.#become({ state: 'preparing' });
     const resources = await this.#prepareResources();
     if (resources !== undefined) await this.#become({ state: 'ready', ...resources });
@@ -327,7 +347,7 @@ export class TaskWorker {
     this.#events?.close();
     const ended = runtime?.wait(assignment.id);
     // Only a `running` task has flows to drain. The task's exit ends the drain early.
-    if (this.status.state === 'running') {
+    if (this.status.state === 'running' && this.#attachError === undefined) {
       await Promise.race([this.#attempt('drain', () => network.drain(assignment)), ended]);
     }
     if (this.#isClosed) return undefined;
@@ -398,6 +418,7 @@ export class TaskWorker {
     this.#record = { ...this.#record, status };
     await this.#save();
     this.#deps.report(status);
+    if (hasEnded(status.state)) this.#ended.resolve();
   }
 
   /** Queues a write to disk. A failure is only logged, because a full disk must not stop tasks. */

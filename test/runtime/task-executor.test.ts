@@ -137,6 +137,7 @@ interface Bench {
   /** Reported statuses, formatted as `state: message, error, pid N, exit N`. */
   readonly reported: string[];
   until(state: TaskState): Promise<void>;
+  untilLine(pattern: RegExp): Promise<void>;
 }
 
 function newBench(t: Test, directory: string): Bench {
@@ -157,14 +158,15 @@ function newBench(t: Test, directory: string): Bench {
     },
   });
   t.teardown(() => executor.close());
-  const until = (state: TaskState): Promise<void> =>
+  const untilLine = (pattern: RegExp): Promise<void> =>
     new Promise((resolve) => {
       check = () => {
-        if (reported.at(-1)?.startsWith(`${state}:`)) resolve();
+        if (pattern.test(reported.at(-1) ?? '')) resolve();
       };
       check();
     });
-  return { node, executor, directory, reported, until };
+  const until = (state: TaskState) => untilLine(new RegExp(`^${state}:`));
+  return { node, executor, directory, reported, until, untilLine };
 }
 
 async function openBench(t: Test): Promise<Bench> {
@@ -295,6 +297,55 @@ test('a task still shuts down if draining its connections, detaching its network
   executor.assign([{ ...task, desiredState: 'shutdown' }]);
   await until('shutdown');
   t.same(node.calls.slice(-4), ['drain', 'stop', 'detach', 'release']);
+});
+
+test('a process waits for a stopping predecessor, also one that the leader has forgotten', async (t) => {
+  for (const [desiredState, overrides, waits] of [
+    [undefined, { serviceId: 'created again' }, true],
+    ['shutdown', {}, true],
+    ['running', {}, false],
+    ['remove', {}, false],
+    [undefined, { slot: 2 }, false],
+    [undefined, { serviceName: 'other' }, false],
+    ['shutdown', { startsFirst: true }, false],
+  ] as const) {
+    const { node, executor, reported, until, untilLine } = await openBench(t);
+    const old = shellTask('');
+    node.stop = async () => {};
+    executor.assign([old]);
+    await until('running');
+    reported.length = 0;
+    executor.assign([
+      shellTask('', overrides),
+      ...(desiredState ? [{ ...old, desiredState }] : []),
+    ]);
+    await untilLine(/waiting|^running/);
+    t.equal(
+      reported.at(-1),
+      waits ? `preparing: preparing, waiting for ${old.name} to stop` : STARTED[4],
+    );
+    if (!waits) continue;
+    node.exit(old.id, 0);
+    await until('running');
+    t.same(reported.slice(-5), ['shutdown: shutdown, pid 42, exit 0', ...STARTED.slice(1)]);
+  }
+});
+
+test('an adopted task whose network is gone gets its grace period, and delays no restore', async (t) => {
+  const first = await openBench(t);
+  const task = shellTask('');
+  first.executor.assign([task]);
+  await first.until('running');
+  first.executor.close();
+  const { node, executor, reported, until } = newBench(t, first.directory);
+  node.found = [{ taskId: task.id, state: 'running', pid: 42, netnsPath: 'weft-task' }];
+  node.failures.set('attach task', new Error('no such network'));
+  node.stop = async () => void node.calls.push('stop');
+  await executor.restore();
+  t.same(node.calls, ['attach task', 'stop']);
+  node.exit(task.id, 0);
+  await until('failed');
+  t.same(reported, ['failed: started, no such network, pid 42']);
 });
 
 test('a task whose desired state is remove never starts', async (t) => {

@@ -51,6 +51,7 @@ export function createTask(
 ): TaskRecord {
   const { slot, nodeId, startAtMs, replaces, round, failures = [] } = place;
   const waits = replaces !== undefined || (startAtMs !== undefined && startAtMs > pass.nowMs);
+  const orders = [service.spec.UpdateConfig?.Order, service.spec.RollbackConfig?.Order];
   const task: TaskRecord = {
     id: place.id ?? newId(pass.random),
     createdAtMs: pass.nowMs,
@@ -84,6 +85,7 @@ export function createTask(
     ...(service.job === undefined ? {} : { jobIteration: service.job.iteration }),
     ...(round === undefined ? {} : { round }),
     ...(place.followsShutdown && { followsShutdown: true }),
+    ...(orders.includes('start-first') && { startsFirst: true }),
   };
   const isSticky = readPolicies(service.spec.Labels).balance === 'client';
   const slotId = isSticky ? inheritedSlotId(draft, task) : undefined;

@@ -51,6 +51,7 @@ export function taskAssignment(task: TaskRecord): TaskAssignment {
     name: taskName(task),
     desiredState: assignedState(task),
     ...(task.isOneOff && { isOneOff: true }),
+    ...(task.startsFirst && { startsFirst: true }),
     ...(isArriving(task) && { move: 'arriving' }),
     ...(task.movedTo !== undefined && { move: 'leaving' }),
     runtime,

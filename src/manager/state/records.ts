@@ -440,6 +440,8 @@ export interface TaskRecord extends ObjectRecord {
    * cluster, also after the boot, when the node returns before its engine.
    */
   readonly followsShutdown?: true;
+  /** True if the service's order lets the task run beside a predecessor that is stopping. */
+  readonly startsFirst?: true;
   /** ID of the task that this task is to replace by rebalancing. A successful move removes it. */
   readonly movesFrom?: string;
   /** ID of the node whose task has replaced this task by rebalancing. */
