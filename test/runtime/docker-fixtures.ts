@@ -39,7 +39,7 @@ export interface DockerWorld {
    * Creates a runtime on the same engine, as a restarted agent would. Close the previous runtime
    * first.
    */
-  runtime(): DockerRuntime;
+  runtime(whileReleasing?: () => Promise<void>): DockerRuntime;
   /** Watcher that delivers the engine's events to the runtimes. */
   readonly watcher: EngineWatcher;
   readonly folder: string;
@@ -92,7 +92,7 @@ export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerW
     { log: SILENT_LOG, run: runCommand, content, enginePid: () => process.pid },
     join(folder, 'files'),
   );
-  const runtime = (): DockerRuntime => {
+  const runtime = (whileReleasing?: () => Promise<void>): DockerRuntime => {
     const made = new DockerRuntime(
       {
         clock: SYSTEM_CLOCK,
@@ -104,7 +104,10 @@ export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerW
             networks.push(`+${networkId}`);
             return { name: `engine-${networkId}`, nameservers: ['10.0.1.1'] };
           },
-          release: async (networkId) => void networks.push(`-${networkId}`),
+          release: async (networkId) => {
+            await whileReleasing?.();
+            networks.push(`-${networkId}`);
+          },
         },
         files,
         images: new DockerImages({ scope, client, pulled, content }),

@@ -3,7 +3,7 @@ import { createServer } from 'node:http';
 import { type Test, test } from 'tap';
 import { EngineClient } from '../../src/io/docker/engine-client.ts';
 import { RunClient } from '../../src/io/docker/run-client.ts';
-import { Engine } from '../../src/io/engine.ts';
+import { Engine, EngineError } from '../../src/io/engine.ts';
 import type { TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import type { DockerRuntime } from '../../src/runtime/docker-runtime.ts';
 import {
@@ -399,4 +399,53 @@ test('following the log of a container that has not started yet waits for the co
   const empty = logRecords(tasks, never.id, { follow: true });
   await tasks.remove(never.id);
   t.same(await empty, [], 'remove() ends the wait');
+});
+
+test('a task that is prepared while another releases its networks keeps them all', async (t) => {
+  const { runtime, networks } = await dockerWorld(t);
+  const old = dockerTask({}, { attachments: ATTACHMENTS });
+  const next = dockerTask({}, { attachments: ATTACHMENTS });
+  const other = dockerTask();
+  let prepared: Promise<undefined> | undefined;
+  const tasks = runtime(async () => {
+    prepared ??= tasks.prepare(next, NEVER_ABORTED);
+    // These calls outnumber those of a preparation that would not wait.
+    for (let call = 0; call < 10; call += 1) await tasks.start(other);
+  });
+  await tasks.adopt([]);
+  for (const task of [old, other]) await started(tasks, task);
+  networks.length = 0;
+  await tasks.release(old.id);
+  await prepared;
+  t.same(networks, ['-n1', '+n1', '+n2']);
+});
+
+test('after a start without an answer, the engine decides whether a writer runs', async (t) => {
+  const now = performance.now.bind(performance);
+  let skippedMs = 0;
+  performance.now = () => now() + skippedMs;
+  t.teardown(() => void Reflect.deleteProperty(performance, 'now'));
+  for (const [ReadOnly, hasStarted, hasOutage, expected] of [
+    [false, true, true, 'running'],
+    [false, false, true, 'NODE_FAULT'],
+    [true, true, true, 'NODE_FAULT'],
+    [false, false, false, 'START_FAILED'],
+  ] as const) {
+    const { docker, client, watcher, tasks } = await fresh(t);
+    const task = dockerTask({ mounts: [{ Type: 'bind', Source: '/a', Target: '/a', ReadOnly }] });
+    const lost = new Promise((disconnected) =>
+      watcher.follow({ connected: async () => {}, disconnected, event() {} }),
+    );
+    client.start = async () => {
+      if (hasStarted) Object.assign(docker.named(task.name), { status: 'running', pid: 7 });
+      if (hasOutage) await Promise.all([docker.stop(), lost]).then(() => docker.start());
+      skippedMs += 120_000;
+      throw new EngineError({ code: 'ENGINE_AWAY' }, 'silent for 120 s');
+    };
+    const result = started(tasks, task).then(
+      () => 'running',
+      (error) => error.detail.code,
+    );
+    t.equal(await result, expected);
+  }
 });

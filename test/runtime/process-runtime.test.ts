@@ -119,7 +119,11 @@ test('stop() sends the stop signal to a task’s main process and waits for the 
     await run(runtime, task);
     await untilLogged(runtime, task.id, 'ready');
     await runtime.stop(task);
-    t.match(await runtime.wait(task.id), { exitCode: 3 }, `${stopSignal} reaches a trap`);
+    t.match(
+      await runtime.wait(task.id),
+      { exitCode: 3, stoppedBy: undefined },
+      `${stopSignal} reaches a trap`,
+    );
     const lines = (await logRecords(runtime, task.id)).map((record) => record.line);
     t.equal(lines.at(-1), 'bye');
   }
@@ -357,5 +361,5 @@ test('a task’s supervisor process forwards a signal to the task and saves the 
   await untilLogged(runtime, task.id, 'ready');
   const [first] = await logRecords(runtime, task.id);
   process.kill(Number(first?.line), 'SIGTERM');
-  t.match(await runtime.wait(task.id), { exitCode: 6 });
+  t.match(await runtime.wait(task.id), { exitCode: 6, stoppedBy: 'host' });
 });
