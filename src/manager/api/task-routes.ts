@@ -14,6 +14,7 @@ import {
 } from '../../protocol/http/query-filters.ts';
 import { TASK_STATES } from '../../protocol/reported-states.ts';
 import type { PortAssignment } from '../../protocol/session-protocol.ts';
+import { hungNodeOf } from '../objects/sick-nodes.ts';
 import { isOutdated } from '../orchestration/slots.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findNode, findService, findTask, taskName } from '../state/lookup.ts';
@@ -51,7 +52,8 @@ export function taskRoutes(app: Hono, context: ApiContext): void {
     (_, task) => objectOf(task),
     (_, task) => {
       const [meshId, ejection] = [meshNetworkId(state, task), ejectionOf(task)];
-      return ejection === undefined ? meshId : JSON.stringify([meshId, ejection]);
+      const hang = hangOf(state, task);
+      return ejection || hang ? JSON.stringify([meshId, ejection, hang]) : meshId;
     },
   );
 
@@ -124,7 +126,11 @@ function taskObject(
     ServiceID: task.serviceId,
     ...(task.slot === 0 ? {} : { Slot: task.slot }),
     ...(task.nodeId === undefined ? {} : { NodeID: task.nodeId }),
-    Status: { ...taskStatus(task), ...(ejection && { Ejection: ejection }) },
+    Status: {
+      ...hangOf(state, task),
+      ...taskStatus(task),
+      ...(ejection && { Ejection: ejection }),
+    },
     DesiredState: task.desiredState,
     ...(networks.length === 0 ? {} : { NetworksAttachments: networks }),
     // The API documents `AssignedGenericResources`, but clients use `GenericResources`.
@@ -146,6 +152,12 @@ function meshNetworkId(state: ClusterState, task: TaskRecord): string | undefine
     .find('services', task.serviceId)
     ?.vips.map(({ networkId }) => networkId)
     .find((id) => !task.networkIds.includes(id) && state.find('networks', id)?.ingress);
+}
+
+/** Explains why a task stays `starting`. It may run, so no other node gets its slot. */
+function hangOf(state: ClusterState, task: TaskRecord): Pick<TaskStatus, 'Err'> | undefined {
+  const node = task.status.state === 'starting' ? hungNodeOf(state, task) : undefined;
+  return node === undefined ? undefined : { Err: `waiting for node ${node}` };
 }
 
 function taskStatus(task: TaskRecord): TaskStatus {

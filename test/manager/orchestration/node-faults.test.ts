@@ -188,6 +188,17 @@ test('a task without progress moves, unless it may have started or is pulling', 
   }
 });
 
+test('a task that hangs in its start names its node, while that is sick', async (t) => {
+  const { a, weft, create, sicken } = await start(t);
+  a.behaviour = () => ['starting'];
+  await create();
+  for (const conditions of [[], [HUNG], []]) {
+    await sicken(a, ...conditions);
+    const { stdout } = await weft('service ps --no-trunc app');
+    t.equal(stdout.includes('waiting for node a, where the engine hangs'), conditions.length > 0);
+  }
+});
+
 test('an update stops no task whose successor needs a sick node', async (t) => {
   for (const [flags, condition, waits] of [
     [ON_A, FULL, true],
