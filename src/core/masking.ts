@@ -1,5 +1,14 @@
 /** Text in place of a value that may be secret. */
 export const MASK = '***';
+/**
+ * Container label that masks the image in dry runs and events. A deployment sets it unasked, and an
+ * older leader refuses unknown labels that begin with `weft.`.
+ */
+export const SECRET_IMAGE_LABEL = 'x-weft.secret-image';
+
+export function hasSecretImage(containerLabels: object = {}): boolean {
+  return SECRET_IMAGE_LABEL in containerLabels;
+}
 
 /** Masks a command's first word unless it looks like a program, as `--token=x` and `A=x` do not. */
 export function maskProgram(word: string): string {

@@ -1,10 +1,9 @@
 /** Output of `stack deploy --dry-run`. It masks every text that could hold a secret. */
 
 import { engineSpec } from '../../core/engine-spec.ts';
-import { MASK } from '../../core/masking.ts';
+import { MASK, SECRET_IMAGE_LABEL } from '../../core/masking.ts';
 import { HTTP_OPTION } from '../../core/options/http-routes.ts';
 import { OPTIONS } from '../../core/options/option-tables.ts';
-import { SECRET_IMAGE_OPTION } from '../../core/options/secret-image.ts';
 import type * as Api from '../../core/service-spec.ts';
 import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
 import { IMAGE_LABEL } from '../../stack/namespace.ts';
@@ -22,7 +21,7 @@ type Value = string | number | boolean;
 const PLAIN_FIELD =
   /^(EndpointSpec|UpdateConfig|RollbackConfig|RestartPolicy|Secrets|Configs|StopSignal|CapabilityAdd|CapabilityDrop|Ulimits|LogDriver\.Name|Placement\.Platforms)(\.|$)/;
 const OPTION_FIELDS: readonly string[] = OPTIONS.service.map(({ label }) => `Labels.${label}`);
-const SECRET_FIELD = `ContainerLabels.${SECRET_IMAGE_OPTION.label}`;
+const SECRET_FIELD = `ContainerLabels.${SECRET_IMAGE_LABEL}`;
 const IMAGE_FIELDS: readonly string[] = ['Image', `Labels.${IMAGE_LABEL}`];
 
 /** Describes a change in one line, followed by a line for each changed field of a service. */

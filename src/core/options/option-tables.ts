@@ -8,7 +8,6 @@ import { CERTIFICATE_OPTION, HTTP_OPTION, PROXY_OPTIONS } from './http-routes.ts
 import { NETWORK_OPTION_ROWS } from './network-options.ts';
 import type { Gate, OptionRow } from './option.ts';
 import { RUNTIME_OPTION } from './runtimes.ts';
-import { SECRET_IMAGE_OPTION } from './secret-image.ts';
 import { POLICY_ROWS } from './service-policies.ts';
 import { SOCKET_OPTION } from './socket-option.ts';
 import { MIGRATION_OPTIONS } from './swarm-migration.ts';
@@ -20,12 +19,7 @@ export type OptionHolder = 'cluster' | 'container' | 'network' | 'secret' | 'ser
 /** All options. Reserved labels, version gates, Compose keys and the reference derive from them. */
 export const OPTIONS: Readonly<Record<OptionHolder, readonly OptionRow[]>> = {
   cluster: CLUSTER_OPTIONS,
-  container: [
-    ...DISCOVERY_OPTIONS,
-    ...Object.values(HOST_OPTIONS),
-    SOCKET_OPTION,
-    SECRET_IMAGE_OPTION,
-  ],
+  container: [...DISCOVERY_OPTIONS, ...Object.values(HOST_OPTIONS), SOCKET_OPTION],
   network: NETWORK_OPTION_ROWS,
   secret: [CERTIFICATE_OPTION],
   service: [

@@ -1,6 +1,5 @@
 import { parseExactJson } from '../../core/int64.ts';
-import { MASK, maskCommand } from '../../core/masking.ts';
-import { hasSecretImage } from '../../core/options/secret-image.ts';
+import { hasSecretImage, MASK, maskCommand } from '../../core/masking.ts';
 import { TASK_LABEL } from '../../docker/swarm-tasks.ts';
 
 /** Attributes of a container's event that the engine or weft sets. The others are a service's labels. */

@@ -1,7 +1,6 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { isSameJson } from '../../core/json-values.ts';
-import { MASK, maskCommand, maskProgram } from '../../core/masking.ts';
-import { hasSecretImage } from '../../core/options/secret-image.ts';
+import { hasSecretImage, MASK, maskCommand, maskProgram } from '../../core/masking.ts';
 import { argvOf } from '../../core/service-spec.ts';
 import type { StoreEvent } from '../../core/store.ts';
 import { canaryStateOf } from '../objects/canary-updates.ts';

@@ -1,5 +1,6 @@
 import type { Labels } from '../../core/docker-api.ts';
 import { isImageReference } from '../../core/image-syntax.ts';
+import { SECRET_IMAGE_LABEL } from '../../core/masking.ts';
 import { ADDRESS_LABEL } from '../../core/options/floating-addresses.ts';
 import {
   RUNTIME_KEY,
@@ -7,7 +8,6 @@ import {
   RUNTIMES,
   type RuntimeKind,
 } from '../../core/options/runtimes.ts';
-import { SECRET_IMAGE_OPTION } from '../../core/options/secret-image.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../api-objects.ts';
 import {
   dnsNameProblem,
@@ -182,8 +182,7 @@ async function hostLabels(
 function convertContainer(service: Section, objects: StackObjects, labels: Labels): ContainerSpec {
   const process = convertProcess(service);
   const image = service.node.entries.get('image');
-  const secrecy = image?.kind === 'scalar' &&
-    image.hasSecret && { [SECRET_IMAGE_OPTION.label]: 'true' };
+  const secrecy = image?.kind === 'scalar' && image.hasSecret && { [SECRET_IMAGE_LABEL]: 'true' };
   return {
     ...process,
     Labels: { ...process.Labels, ...labels, ...secrecy, [NAMESPACE_LABEL]: objects.stack },

@@ -165,12 +165,12 @@ test("/events masks a task's labels, arguments and secret image, and no other co
   const other = eventOf('ls /', 'db:1', '"auth":"shown"');
   const sent =
     eventOf('redis-cli -a hidden\\nping', 'db:1', `"auth":"hidden",${task}`) +
-    eventOf('A=hidden ', 'db:hidden', `"weft.secret-image":"true",${task}`);
+    eventOf('A=hidden ', 'db:hidden', `"x-weft.secret-image":"true",${task}`);
   const made = make('worker', { 'GET /events': () => new Response(sent + other) });
   t.equal(
     await (await made.send('GET', '/events')).text(),
     eventOf('redis-cli ***', 'db:1', `"auth":"***",${task}`) +
-      eventOf('***', '***', `"weft.secret-image":"***",${task}`) +
+      eventOf('***', '***', `"x-weft.secret-image":"***",${task}`) +
       other,
   );
 });
