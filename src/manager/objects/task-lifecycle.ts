@@ -7,6 +7,7 @@ import { isFinished, isNodeBound, wasDispatched, withStatus } from '../state/tas
 import { releaseTaskAddresses } from './addresses.ts';
 import { hostPortsOf } from './service-access.ts';
 import { inheritedSlotId } from './slot-ids.ts';
+import { updatePolicyOf } from './update-policy.ts';
 
 /** Service slot of a new task, and the task's relation to the task that it replaces. */
 export interface TaskPlace {
@@ -51,7 +52,6 @@ export function createTask(
 ): TaskRecord {
   const { slot, nodeId, startAtMs, replaces, round, failures = [] } = place;
   const waits = replaces !== undefined || (startAtMs !== undefined && startAtMs > pass.nowMs);
-  const orders = [service.spec.UpdateConfig?.Order, service.spec.RollbackConfig?.Order];
   const task: TaskRecord = {
     id: place.id ?? newId(pass.random),
     createdAtMs: pass.nowMs,
@@ -85,7 +85,7 @@ export function createTask(
     ...(service.job === undefined ? {} : { jobIteration: service.job.iteration }),
     ...(round === undefined ? {} : { round }),
     ...(place.followsShutdown && { followsShutdown: true }),
-    ...(orders.includes('start-first') && { startsFirst: true }),
+    ...(updatePolicyOf(service).startsFirst && { startsFirst: true }),
   };
   const isSticky = readPolicies(service.spec.Labels).balance === 'client';
   const slotId = isSticky ? inheritedSlotId(draft, task) : undefined;

@@ -9,6 +9,7 @@ import {
 import { availabilityOf } from '../objects/node-shutdown.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import { boundMountsOf } from '../objects/task-volumes.ts';
+import { updatePolicyOf } from '../objects/update-policy.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import { canarySlotsOf, listCanaries, planCanaries } from './canary-tasks.ts';
 import { DeviceNodes } from './device-placement.ts';
@@ -25,7 +26,6 @@ import {
   replaceTask,
 } from './task-replacement.ts';
 import { checkUpdateFailures } from './update-failures.ts';
-import { updatePolicyOf } from './update-policy.ts';
 
 /** Reconciles a service's tasks with its spec and policies. The scheduler assigns nodes later. */
 export function planService(plan: Planning, recorded: ServiceRecord): void {

@@ -5,6 +5,8 @@ import { wasDispatched } from '../state/task-states.ts';
 
 /** Delay before a finished task is restarted, by default (swarmkit `api/defaults/service.go`). */
 const RESTART_DELAY_MS = 5_000;
+/** Shortest pause after a node's fault. No limit of attempts ends such a loop. */
+const PAUSE_MS_MIN = 1_000;
 
 /** Reason for replacing a service's task with a new task. */
 export type ReplacementReason =
@@ -47,7 +49,7 @@ export function decideRestart(
   if (reason === 'interrupted' || reason === 'stuck' || reason === 'shutdown') {
     const isFailure = reason === 'interrupted' && task.status.state !== 'shutdown';
     // In this pause, a node whose engine is shutting down reports its condition.
-    const pauseMs = isFailure ? Math.min(delayMs, RESTART_DELAY_MS) : 0;
+    const pauseMs = isFailure ? Math.min(Math.max(delayMs, PAUSE_MS_MIN), RESTART_DELAY_MS) : 0;
     return { kind: 'restart', startAtMs: nowMs + pauseMs, restartsAtMs: task.restartsAtMs };
   }
   const condition = policy.Condition || 'any';

@@ -2,13 +2,13 @@ import { isGlobal } from '../../core/service-spec.ts';
 import { isPresent } from '../objects/node-absence.ts';
 import { isUnreachable } from '../objects/node-reach.ts';
 import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task-lifecycle.ts';
+import { isRollback, type UpdatePolicy, updatePolicyOf } from '../objects/update-policy.ts';
 import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import { isLive, newestFirst, slotKeyOf } from '../state/task-states.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
 import { obstacleToStart, obstacleToUpdate } from './sick-placement.ts';
 import { holdsSlot, isOutdated, type Slot, slotsOf } from './slots.ts';
 import { newUpdate } from './update-failures.ts';
-import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.ts';
 
 /** Interval in which a waiting update checks what its records do not show, such as freed room. */
 const OBSTACLE_CHECK_MS = 2_000;

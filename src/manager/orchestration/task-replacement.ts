@@ -1,5 +1,6 @@
 import { availabilityOf, isShuttingDown } from '../objects/node-shutdown.ts';
 import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task-lifecycle.ts';
+import { updatePolicyOf } from '../objects/update-policy.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import { isFinished, isLive, isNodeBound, wasInterrupted } from '../state/task-states.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
@@ -7,7 +8,6 @@ import { decideRestart, type ReplacementReason } from './restart.ts';
 import { isStuck } from './sick-placement.ts';
 import { failuresAfter } from './slot-failures.ts';
 import { startTimeOf } from './start-gates.ts';
-import { updatePolicyOf } from './update-policy.ts';
 
 /** Timeout for a successor to run, while its predecessor stays on a drained node. */
 const SUCCESSOR_WAIT_MS = 120_000;

@@ -1,10 +1,10 @@
 import type { UpdateState } from '../../core/docker-api.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { revertService } from '../objects/services.ts';
+import { isRollback, type UpdatePolicy, updatePolicyOf } from '../objects/update-policy.ts';
 import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import { isFinished, isLive, wasInterrupted } from '../state/task-states.ts';
 import type { Planning } from './reconcile-pass.ts';
-import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.ts';
 
 /**
  * Counts a rolling update's new tasks that failed within the monitor period (swarmkit

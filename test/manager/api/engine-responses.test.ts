@@ -1,7 +1,7 @@
 // The expected values are the responses of Docker Engine 28.5.2 to the same requests.
 
 import { type Test, test } from 'tap';
-import { updatePolicyOf } from '../../../src/manager/orchestration/update-policy.ts';
+import { updatePolicyOf } from '../../../src/manager/objects/update-policy.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
 import { change, cluster } from '../../support/manager/manager-cluster.ts';
 import { LAB_HOST, ManagerLab, serviceSpec } from '../../support/manager/manager-lab.ts';

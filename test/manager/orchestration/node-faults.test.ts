@@ -73,6 +73,35 @@ test('a task that its host has ended is replaced under any policy, and uses up n
   }
 });
 
+test("a node's fault causes a pause even without a restart delay", async (t) => {
+  const { a, pass, create, live, places } = await start(t);
+  await create('--restart-delay 0s');
+  const taskId = live()[0]!.id;
+  a.states.set(taskId, 'failed');
+  await a.report([{ taskId, state: 'failed', message: '', timestampMs: 0, isNodeFault: true }]);
+  await pass(0.5);
+  t.same(places(), ['b assigned']);
+  await pass(1);
+  t.same(places(), ['b running']);
+});
+
+test('only the order in force lets a task start beside its predecessor', async (t) => {
+  const { pass, weft, create, live } = await start(t);
+  await create('--rollback-order start-first');
+  for (const [command, startsFirst] of [
+    ['update --force', undefined],
+    ['rollback', true],
+  ] as const) {
+    await weft(`service ${command} -d app`);
+    await pass(10);
+    t.same(
+      live().map((task) => task.startsFirst),
+      [startsFirst],
+      command,
+    );
+  }
+});
+
 test('without restarts, a lost task is replaced once its node reports the reboot', async (t) => {
   const { a, pass, create, live, places, interrupt } = await start(t);
   await create('--restart-condition none');

@@ -19,9 +19,9 @@ import {
   hasCanary,
 } from '../../objects/canary-updates.ts';
 import { revertService } from '../../objects/services.ts';
+import { updatePolicyOf } from '../../objects/update-policy.ts';
 import type { ReconcilePass } from '../../orchestration/reconcile-pass.ts';
 import type { PartWork, TermContext } from '../../orchestration/term.ts';
-import { updatePolicyOf } from '../../orchestration/update-policy.ts';
 import { findService } from '../../state/lookup.ts';
 import { recordKey } from '../../state/record-keys.ts';
 import type { TaskRecord, UpdateRecord } from '../../state/records.ts';

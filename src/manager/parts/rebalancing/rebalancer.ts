@@ -1,9 +1,9 @@
 import type { Loop } from '../../../core/scope.ts';
 import type { StoreEvent } from '../../../core/store.ts';
 import { createTask, retireTask } from '../../objects/task-lifecycle.ts';
+import { updatePolicyOf } from '../../objects/update-policy.ts';
 import { completeMove, failMove, isArriving } from '../../orchestration/task-moves.ts';
 import type { TermContext } from '../../orchestration/term.ts';
-import { updatePolicyOf } from '../../orchestration/update-policy.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import { CLUSTER_KEY, tableOfKey } from '../../state/record-keys.ts';
 import type { ServiceRecord, TaskRecord } from '../../state/records.ts';
