@@ -3,7 +3,7 @@ import type { Metrics, Sample } from '../io/metrics.ts';
 import type { ServiceHealth } from '../manager/cluster-health.ts';
 import { managerStatusOf, reachabilityOf } from '../manager/objects/managers.ts';
 import { absenceOf } from '../manager/objects/node-absence.ts';
-import { conditionsOf } from '../manager/objects/sick-nodes.ts';
+import { commonOffsetMs, conditionsOf } from '../manager/objects/sick-nodes.ts';
 import { CONDITION_KINDS } from '../protocol/node-conditions.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
@@ -144,15 +144,17 @@ function addNodeHealthMetrics(metrics: Metrics, membership: Membership): void {
     },
     'weft_cluster_node_sick{node,hostname,availability,condition}': {
       help: '1 if a node has the condition engine, engine-disk, disk or clock, otherwise 0.',
-      read: () =>
-        nodes()?.flatMap((node) => {
+      read: () => {
+        const commonMs = commonOffsetMs(nodes() ?? []);
+        return nodes()?.flatMap((node) => {
           const labels = [node.id, node.description.hostname, node.availability];
-          const kinds = conditionsOf(node).map(({ kind }) => kind);
+          const kinds = conditionsOf(node, commonMs).map(({ kind }) => kind);
           return Array.from(
             CONDITION_KINDS.keys(),
             (kind): Sample => [...labels, kind, kinds.includes(kind)],
           );
-        }),
+        });
+      },
     },
     weft_cluster_managers: {
       help: 'Managers of the cluster.',

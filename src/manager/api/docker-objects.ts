@@ -24,7 +24,7 @@ import { poolUsage } from '../objects/addresses.ts';
 import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';
 import { absenceOf } from '../objects/node-absence.ts';
 import { isUnreachable } from '../objects/node-reach.ts';
-import { conditionsOf, hasSickEngine } from '../objects/sick-nodes.ts';
+import { commonOffsetMs, conditionsOf, hasSickEngine } from '../objects/sick-nodes.ts';
 import { ipamConfigsOf } from '../spec/network-spec.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { taskName } from '../state/lookup.ts';
@@ -55,10 +55,14 @@ export function nodeObject(
   state: ClusterState,
   node: NodeRecord,
   leaderId: string | undefined,
+  commonMs: number = commonOffsetMs(state.all('nodes')),
 ): Node {
   const { description } = node;
   const absence = absenceOf(node);
-  const conditions = conditionsOf(node).map(({ kind, reason }) => ({ Type: kind, Reason: reason }));
+  const conditions = conditionsOf(node, commonMs).map(({ kind, reason }) => ({
+    Type: kind,
+    Reason: reason,
+  }));
   return {
     ...objectHeader(state, 'nodes', node),
     Spec: {

@@ -11,6 +11,7 @@ import {
 } from '../../protocol/http/query-filters.ts';
 import { parseDockerBody } from '../../protocol/http/request-body.ts';
 import { removeNode, updateNode } from '../objects/nodes.ts';
+import { commonOffsetMs } from '../objects/sick-nodes.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { findDownNode, findNode } from '../state/lookup.ts';
 import { recordKey } from '../state/record-keys.ts';
@@ -44,7 +45,8 @@ export function nodeRoutes(app: Hono, context: ApiContext): void {
 
   app.get('/nodes', (c) => {
     const nodes = selectNodes(state.all('nodes'), c.req.query('filters'));
-    return c.json(nodes.map((node) => nodeObject(state, node, local.leaderId())));
+    const commonMs = commonOffsetMs(state.all('nodes'));
+    return c.json(nodes.map((node) => nodeObject(state, node, local.leaderId(), commonMs)));
   });
 
   app.get('/nodes/:id', (c) =>

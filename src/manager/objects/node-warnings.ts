@@ -11,7 +11,7 @@ import { absenceCauseOf } from './node-absence.ts';
 import { hasFeature } from './node-features.ts';
 import { reachWarnings } from './node-reach.ts';
 import { possibleRivals } from './recover-cluster.ts';
-import { reportedConditions } from './sick-nodes.ts';
+import { clockErrorMs, commonOffsetMs, reportedConditions } from './sick-nodes.ts';
 import { supersededCopies, volumeProblems } from './volume-problems.ts';
 
 /** Lists the nodes that need an operator's attention, each with a fix or a cause. */
@@ -20,11 +20,12 @@ export function nodeWarnings(view: StateView): readonly string[] {
   // After a cluster recovery, warn only about missing nodes that can still rejoin. A node cannot
   // rejoin once another node has taken its address.
   const absent = new Set(possibleRivals(view));
+  const commonMs = commonOffsetMs(view.all('nodes'));
   return membersOf(view)
     .flatMap((node) => [
       recovery && absent.has(managerAddress(node)) ? absenceWarning(node, recovery) : undefined,
       ...reportedConditions(node).map((one) => conditionWarning(node.description.hostname, one)),
-      clockWarning(node),
+      clockWarning(node, commonMs),
       enforcementWarning(view, node),
     ])
     .concat(
@@ -75,9 +76,11 @@ function outageWarning(view: StateView): string | undefined {
   return `Most nodes are silent, so the leader or its network may be at fault. Their tasks stay for ${grace}, and are then replaced node by node. If a host is lost: weft node rm --force NODE`;
 }
 
-function clockWarning({ clockOffsetMs, state, description }: NodeRecord): string | undefined {
-  if (clockOffsetMs === undefined || state !== 'ready') return undefined;
-  return `The clock of ${description.hostname} is ${describeOffset(clockOffsetMs)} the leading manager's: synchronise the clocks, for example by NTP`;
+function clockWarning(node: NodeRecord, commonMs: number): string | undefined {
+  const errorMs = clockErrorMs(node, commonMs);
+  if (errorMs === 0) return undefined;
+  const reference = commonMs === 0 ? "the leading manager's" : 'that of most nodes';
+  return `The clock of ${node.description.hostname} is ${describeOffset(errorMs)} ${reference}: synchronise the clocks, for example by NTP`;
 }
 
 function enforcementWarning(view: StateView, { description }: NodeRecord): string | undefined {

@@ -5,8 +5,10 @@ import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import { occupiesNode } from '../state/task-states.ts';
 
-/** Difference from the leader's clock at which a node is sick. A smaller one only causes a warning. */
+/** Difference from the cluster's time at which a node is sick. A smaller one only causes a warning. */
 const CLOCK_OFFSET_MS_MAX = 60_000;
+/** Maximum difference of two offsets that count as equal. Nodes report no smaller change. */
+const CLOCK_JITTER_MS = 5_000;
 
 /** Lists the conditions that a node has reported. Those of a down node are unknown. */
 export function reportedConditions({ state, description }: NodeRecord): readonly NodeCondition[] {
@@ -21,9 +23,26 @@ export function hasWrongClock({ state, clockOffsetMs = 0 }: NodeRecord): boolean
   return state !== 'down' && Math.abs(clockOffsetMs) >= CLOCK_OFFSET_MS_MAX;
 }
 
-export function conditionsOf(node: NodeRecord): readonly NodeCondition[] {
-  if (!hasWrongClock(node)) return reportedConditions(node);
-  const reason = `the clock is ${describeOffset(node.clockOffsetMs ?? 0)} the leader's`;
+/** Returns the offset from the leader's clock on which most ready nodes agree, or else 0. */
+export function commonOffsetMs(nodes: Iterable<NodeRecord>): number {
+  const ready = [...nodes].filter(({ state }) => state === 'ready');
+  const offsets = ready.flatMap(({ clockOffsetMs }) => clockOffsetMs ?? []).sort((a, b) => a - b);
+  const medianMs = offsets[offsets.length >> 1] ?? 0;
+  const agreeing = offsets.filter((ms) => Math.abs(ms - medianMs) <= CLOCK_JITTER_MS);
+  return 2 * agreeing.length > ready.length ? medianMs : 0;
+}
+
+/** Returns the error of a ready node's clock, given the result of {@link commonOffsetMs}. */
+export function clockErrorMs({ state, clockOffsetMs = 0 }: NodeRecord, commonMs: number): number {
+  const errorMs = state === 'ready' ? clockOffsetMs - commonMs : 0;
+  return Math.abs(errorMs) > CLOCK_JITTER_MS ? errorMs : 0;
+}
+
+export function conditionsOf(node: NodeRecord, commonMs: number): readonly NodeCondition[] {
+  const errorMs = clockErrorMs(node, commonMs);
+  if (Math.abs(errorMs) < CLOCK_OFFSET_MS_MAX) return reportedConditions(node);
+  const reference = commonMs === 0 ? "the leader's" : 'that of most nodes';
+  const reason = `the clock is ${describeOffset(errorMs)} ${reference}`;
   return [...reportedConditions(node), { kind: 'clock', reason }];
 }
 

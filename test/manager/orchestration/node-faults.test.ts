@@ -197,6 +197,24 @@ test('a node with a wrong clock gets only the tasks that fit nowhere else', asyn
   }
 });
 
+test('the leader has the wrong clock if most nodes agree with each other', async (t) => {
+  const { a, b, weft } = await start(t);
+  const blamed = async (offsetOfB: number) => {
+    await a.report([], { clockOffsetMs: -10_800_000 });
+    await b.report([], { clockOffsetMs: offsetOfB });
+    const { stdout, stderr } = await weft('node ls');
+    return [stdout.match(/\w+(?= +Ready, sick: clock)/g)?.sort(), stderr.match(/clock of [^:]+/g)];
+  };
+  t.same(await blamed(-10_801_000), [
+    ['alpha'],
+    ['clock of alpha is 3h00m ahead of that of most nodes'],
+  ]);
+  t.match(await blamed(-3_600_000), [
+    [/^a$/, /^b$/],
+    [/of a .* leading/, /of b .* leading/],
+  ]);
+});
+
 test('a task without progress moves, unless it may have started or is pulling', async (t) => {
   for (const [states, conditions, soon, later] of [
     [[], [FULL], 'b running', 'b running'],

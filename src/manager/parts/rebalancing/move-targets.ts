@@ -3,7 +3,7 @@ import { isPresent } from '../../objects/node-absence.ts';
 import { hasFeature } from '../../objects/node-features.ts';
 import { isUnreachable } from '../../objects/node-reach.ts';
 import { availabilityOf } from '../../objects/node-shutdown.ts';
-import { conditionsOf } from '../../objects/sick-nodes.ts';
+import { commonOffsetMs, conditionsOf } from '../../objects/sick-nodes.ts';
 import type { NodeRecord } from '../../state/records.ts';
 
 /** Time for which a node must be ready and active before it gets moved tasks. */
@@ -36,7 +36,9 @@ export class MoveTargets {
 
   observe(nodes: Iterable<NodeRecord>, nowMs: number): void {
     const targets = new Map<string, Target>();
-    for (const node of nodes) {
+    const all = [...nodes];
+    const commonMs = commonOffsetMs(all);
+    for (const node of all) {
       const isDown = node.state === 'down';
       const target: Target = this.#targets.get(node.id) ?? {
         usableSinceMs: undefined,
@@ -46,7 +48,7 @@ export class MoveTargets {
       };
       if (isDown && !target.isDown) target.outages = withFailure(target.outages, nowMs);
       target.isDown = isDown;
-      target.usableSinceMs = isUsable(node) ? (target.usableSinceMs ?? nowMs) : undefined;
+      target.usableSinceMs = isUsable(node, commonMs) ? (target.usableSinceMs ?? nowMs) : undefined;
       targets.set(node.id, target);
     }
     this.#targets = targets;
@@ -74,11 +76,11 @@ export class MoveTargets {
 }
 
 /** Checks whether a node takes tasks. An older node would never report that a new task serves. */
-function isUsable(node: NodeRecord): boolean {
+function isUsable(node: NodeRecord, commonMs: number): boolean {
   const { isAddressMissing, description } = node;
   const takesTasks =
     isPresent(node) && availabilityOf(node) === 'active' && isAddressMissing !== true;
-  const isSound = !isUnreachable(node) && conditionsOf(node).length === 0;
+  const isSound = !isUnreachable(node) && conditionsOf(node, commonMs).length === 0;
   return takesTasks && isSound && hasFeature(description, 'balancing');
 }
 
