@@ -1,5 +1,6 @@
 import { HttpError } from '../../io/http-client.ts';
 import type { NodeVolume } from '../../protocol/messages/volume-messages.ts';
+import { releaseCommandOf } from '../../protocol/volume-advice.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import { flag } from '../common/flags.ts';
 import { nonEmpty } from '../common/values.ts';
@@ -12,6 +13,8 @@ import {
 } from '../output/output.ts';
 
 type User = NodeVolume['Users'][number];
+/** A volume with the command that releases it. */
+type Releasable = NodeVolume & { readonly release: string };
 
 const COLUMNS: readonly Column[] = [
   ['NAME', 'Name'],
@@ -84,19 +87,21 @@ function ignoreRefusal(error: unknown): undefined {
   throw error;
 }
 
-export async function readVolumesOn(cli: Cli, nodeId: string | undefined): Promise<NodeVolume[]> {
-  const volumes = await cli.client().list('GET /weft/volumes').catch(ignoreRefusal);
-  return volumes?.filter(({ Node }) => Node.ID === nodeId) ?? [];
+export async function readVolumesOn(cli: Cli, nodeId: string | undefined): Promise<Releasable[]> {
+  const all = (await cli.client().list('GET /weft/volumes').catch(ignoreRefusal)) ?? [];
+  return all
+    .filter(({ Node }) => Node.ID === nodeId)
+    .map((volume) => ({ ...volume, release: releaseCommandOf(volume, all) }));
 }
 
 /** Names the tasks that wait, or lose their data, because the node of `volumes` is drained. */
-export function warnAboutVolumes({ terminal }: Cli, volumes: readonly NodeVolume[]): void {
-  for (const { Name, Node, Binding, Users } of volumes) {
+export function warnAboutVolumes({ terminal }: Cli, volumes: readonly Releasable[]): void {
+  for (const { Name, Node, Binding, Users, release } of volumes) {
     if (Binding === 'none') continue;
     const volume = `volume ${Name} on ${Node.Hostname}`;
     const outcome =
       Binding === 'wait'
-        ? `waits for ${volume}; to start it elsewhere without that data: weft volume release --node ${Node.Hostname} ${Name}`
+        ? `waits for ${volume}; to start it elsewhere without that data: ${release}`
         : `moves without the data of ${volume}; to make such tasks wait: weft update --local-volumes wait`;
     for (const user of Users) {
       if (user.Slot === undefined || user.State === 'stopping' || user.State === 'stopped')

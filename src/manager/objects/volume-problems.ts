@@ -1,3 +1,4 @@
+import { releaseCommand } from '../../protocol/volume-advice.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { isLive } from '../state/task-states.ts';
 import type { VolumeCopy } from '../state/volume-records.ts';
@@ -11,8 +12,8 @@ export function volumeProblems(view: StateView): string[] {
   const moves = leftCopies(view)
     .filter(({ isSuperseded }) => !isSuperseded)
     .map(
-      ({ leftBy, name, hostname }) =>
-        `Service ${leftBy} has moved without the data of volume ${name}, which stays on ${hostname}. Copy what you need, or move the service back. To accept that it stays: weft volume release --node ${hostname} ${name}`,
+      ({ leftBy, name, hostname, release }) =>
+        `Service ${leftBy} has moved without the data of volume ${name}, which stays on ${hostname}. Copy what you need, or move the service back. To accept that it stays: ${release}`,
     );
   return [...new Set(waits), ...moves];
 }
@@ -22,14 +23,19 @@ export function supersededCopies(view: StateView): string[] {
   return leftCopies(view)
     .filter(({ isSuperseded }) => isSuperseded)
     .map(
-      ({ leftBy, name, hostname }) =>
-        `Volume ${name} on ${hostname} is outdated: service ${leftBy} has since used another node's copy, and keeps that one. To forget the outdated copy: weft volume release --node ${hostname} ${name}`,
+      ({ leftBy, name, hostname, release }) =>
+        `Volume ${name} on ${hostname} is outdated: service ${leftBy} has since used another node's copy, and keeps that one. To forget the outdated copy: ${release}`,
     );
 }
 
 /** Lists the copies that a service has left, with their names in the engines. */
-function leftCopies(view: StateView): VolumeCopy[] {
+function leftCopies(view: StateView): (VolumeCopy & { readonly release: string })[] {
   return [...view.all('volumes')].flatMap(({ id, copies }) =>
-    copies.filter(({ leftBy }) => leftBy).map((copy) => ({ ...copy, name: nameOnNode(id, copy) })),
+    copies
+      .filter(({ leftBy }) => leftBy)
+      .map((copy) => {
+        const name = nameOnNode(id, copy);
+        return { ...copy, name, release: releaseCommand([name], copy, copies) };
+      }),
   );
 }

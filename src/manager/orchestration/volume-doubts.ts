@@ -1,5 +1,6 @@
 // Reasons to hold a task back, because the records of its volumes may differ from the disks.
 
+import { releaseCommand } from '../../protocol/volume-advice.ts';
 import { isPresent } from '../objects/node-absence.ts';
 import { faultOf, isGuarded, nameOnNode } from '../objects/task-volumes.ts';
 import type { StateView } from '../state/cluster-state.ts';
@@ -60,12 +61,13 @@ export function checkCopies(
     const fault = copy && faultOf(draft, id, copy);
     if (copy === undefined || !isGuarded(draft, copy) || fault === undefined) return [];
     const what = fault === 'missing' ? 'is missing' : 'was deleted and created again';
-    return { name: nameOnNode(id, copy), what };
+    return { id, name: nameOnNode(id, copy), what };
   });
   if (faults.length === 0) return undefined;
   const reason = faults
     .map(({ name, what }) => `volume ${name} ${what} on node ${hostname}`)
     .join('; ');
-  const names = faults.map(({ name }) => name).join(' ');
-  return `${reason}; restore the data there if you need it, then: weft volume release --node ${hostname} ${names}`;
+  const names = faults.map(({ name }) => name);
+  const holders = faults.flatMap(({ id }) => volumes.copiesOf(id));
+  return `${reason}; restore the data there if you need it, then: ${releaseCommand(names, { nodeId, hostname }, holders)}`;
 }

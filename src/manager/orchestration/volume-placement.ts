@@ -1,5 +1,6 @@
 import { replicasOf } from '../../core/service-spec.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
+import { releaseCommand } from '../../protocol/volume-advice.ts';
 import { isShuttingDown } from '../objects/node-shutdown.ts';
 import { conditionsAgainst } from '../objects/sick-nodes.ts';
 import {
@@ -186,10 +187,11 @@ function releaseAdvice(view: StateView, task: TaskRecord, homes: readonly Home[]
     .filter(({ copies }) => copies.some(({ nodeId }) => nodeId === copy.nodeId))
     .map(({ name }) => nameOnNode(name, copy));
   const node = view.find('nodes', copy.nodeId);
+  const holders = homes.flatMap(({ name }) => view.find('volumes', name)?.copies ?? []);
   let remedy = 'make that node available';
+  if (node === undefined || node.hasLeft) remedy = 'join that host to the cluster again';
   // A restored spec can still name the node of an outdated copy.
-  if (node && !meetsPlacement(node, task.spec.Placement))
-    remedy = "change the service's constraints";
+  else if (!meetsPlacement(node, task.spec.Placement)) remedy = "change the service's constraints";
   else if (isShuttingDown(node)) remedy = 'boot that host or restart its agent';
-  return `${remedy}, or start without its data: weft volume release --node ${copy.hostname} ${names.join(' ')}`;
+  return `${remedy}, or start without its data: ${releaseCommand(names, copy, holders)}`;
 }

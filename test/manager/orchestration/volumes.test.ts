@@ -419,7 +419,7 @@ test('a host that joins again keeps its volumes, unlike another host of its name
   await lab.time.advance(60_000);
   await weft('node rm b');
   await join('b', { address: 7 });
-  t.match(await places('db'), [/volume data is on node b, which is removed/]);
+  t.match(await places('db'), [/volume data is on node b, which is removed.*; join that host/]);
   await join('b');
   t.same(
     (await lab.liveTasks('db')).map(({ NodeID }) => NodeID),
@@ -515,4 +515,17 @@ test('above the limit, the oldest volumes without a service are forgotten', asyn
     ['data', 'v0', 'v1'].map((id) => state.find('volumes', id)?.id),
     ['data', undefined, 'v1'],
   );
+});
+
+test('an advised release has the ID of a node that shares its name', async (t) => {
+  const { weft, create, update, places, agent, join } = await start(t);
+  const { id } = agent('b');
+  const command = `volume release --node ${id} data`;
+  await join('b', { address: 7, engineId: 'other' });
+  await create('db', `--replicas 2 --constraint node.hostname==b ${DATA}`);
+  t.match(await weft(`node update --availability drain ${id}`), command);
+  t.match((await places('db')).join(), command);
+  t.match(await update('db', `--constraint-add node.id!=${id}`), command);
+  await weft(command);
+  t.same(await places('db'), ['b', 'b']);
 });

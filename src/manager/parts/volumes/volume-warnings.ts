@@ -3,6 +3,7 @@ import { POLICY_WARNING, readPolicies } from '../../../core/options/service-poli
 import { keepsVolumes } from '../../../core/options/volume-labels.ts';
 import { isGlobal, isJob } from '../../../core/service-spec.ts';
 import { meetsPlacement } from '../../../protocol/constraints.ts';
+import { releaseCommandOf } from '../../../protocol/volume-advice.ts';
 import { boundMountsOf } from '../../objects/task-volumes.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import type { ServiceRecord } from '../../state/records.ts';
@@ -49,7 +50,9 @@ function overlapOf({ spec }: ServiceRecord): string | undefined {
 function constraintWarnings(view: StateView, service: ServiceRecord): string[] {
   const { Name = '', TaskTemplate } = service.spec;
   if (!TaskTemplate.Placement?.Constraints?.length) return [];
-  return volumesOfService(listVolumes(view), Name).flatMap(({ Name: volume, Node, Binding }) => {
+  const all = listVolumes(view);
+  return volumesOfService(all, Name).flatMap((entry) => {
+    const { Name: volume, Node, Binding } = entry;
     const node = view.find('nodes', Node.ID);
     const isUsed = boundMountsOf(service).some(
       ({ Source }) => Source === volume || Source.includes('{{'),
@@ -58,7 +61,7 @@ function constraintWarnings(view: StateView, service: ServiceRecord): string[] {
     if (Binding === 'none' || !isUsed || !isExcluded) return [];
     const outcome =
       Binding === 'wait'
-        ? `waits until "weft volume release --node ${Node.Hostname} ${volume}"`
+        ? `waits until "${releaseCommandOf(entry, all)}"`
         : 'moves without the data';
     return `the constraints of service ${Name} exclude node ${Node.Hostname}, which has its volume ${volume}: the task ${outcome}`;
   });
