@@ -104,8 +104,8 @@ export function warnAboutVolumes({ terminal }: Cli, volumes: readonly Releasable
         ? `waits for ${volume}; to start it elsewhere without that data: ${release}`
         : `moves without the data of ${volume}; to make such tasks wait: weft update --local-volumes wait`;
     for (const user of Users) {
-      if (user.Slot === undefined || user.State === 'stopping' || user.State === 'stopped')
-        continue;
+      const hasTask = user.State === 'active' || user.State === 'waiting' || user.HasSuccessor;
+      if (user.Slot === undefined || !hasTask) continue;
       terminal.writeError(`Warning: task ${nameOf(user)} ${outcome}\n`);
     }
   }

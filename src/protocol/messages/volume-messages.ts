@@ -32,6 +32,10 @@ const volumeSchema = component('NodeVolume', () => ({
         .describe(
           'The slot has a task on this node, one that still stops there, a pending one, or none.',
         ),
+      HasSuccessor: z
+        .boolean()
+        .exactOptional()
+        .describe('True if a new task waits behind the stopping one.'),
     }),
   ),
   LeftBy: optional(text, 'Service that has moved to another node without this data.'),

@@ -302,3 +302,16 @@ test('a successor awaits the whole grace period, and with shared data the stop i
     t.match(live()[0]?.status, { state: 'running', err: undefined });
   }
 });
+
+test('a drain names a task that waits behind one that a hung engine cannot stop', async (t) => {
+  const { a, pass, weft, create, sicken } = await start(t);
+  for (const name of ['app', 'idle']) await create(`--mount source=${name},target=/data`, name);
+  a.stopsTasks = false;
+  await weft('service update -d --force app');
+  await weft('service scale -d idle=0');
+  await sicken(a, HUNG);
+  await pass(120);
+  t.match((await weft('volume ls')).stdout, /app.1 \(stopping\)\nidle +a .*idle.1 \(stopping\)/);
+  const { stderr } = await weft('node update --availability drain a');
+  t.same(stderr.match(/\S+ waits for volume/g), ['app.1 waits for volume']);
+});

@@ -134,7 +134,14 @@ function entryOf(
 
 function addUser({ users }: Entry, claim: VolumeClaim, State: User['State']): void {
   const { service: Service, slot: Slot } = claim;
-  users.set(slotName(claim), { Service, ...(Slot !== undefined && { Slot }), State });
+  const known = users.get(slotName(claim));
+  const HasSuccessor = State === 'stopping' && (known?.State === 'waiting' || known?.HasSuccessor);
+  users.set(slotName(claim), {
+    Service,
+    ...(Slot !== undefined && { Slot }),
+    State,
+    ...(HasSuccessor && { HasSuccessor }),
+  });
 }
 
 function slotName({ service, slot }: VolumeClaim): string {
