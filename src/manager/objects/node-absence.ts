@@ -33,6 +33,20 @@ export function isPresent(node: NodeRecord): boolean {
   return node.state === 'ready' && absenceCauseOf(node) === undefined;
 }
 
+/** Finds the present node as which the host of `node` has joined again, with the same engine. */
+export function rejoinedAs(view: StateView, node: NodeRecord): NodeRecord | undefined {
+  const { hostname, engine } = node.description;
+  if (engine?.id === undefined) return undefined;
+  return [...view.all('nodes')].find(
+    (other) =>
+      other.advertiseAddress === node.advertiseAddress &&
+      other.createdAtMs > node.createdAtMs &&
+      other.description.hostname === hostname &&
+      other.description.engine?.id === engine.id &&
+      isPresent(other),
+  );
+}
+
 /** Node that sends no heartbeats, as `weft status` lists it. */
 export interface AbsentNode {
   readonly id: string;

@@ -17,13 +17,12 @@ import { supersededCopies, volumeProblems } from './volume-problems.ts';
 /** Lists the nodes that need an operator's attention, each with a fix or a cause. */
 export function nodeWarnings(view: StateView): readonly string[] {
   const { recovery } = clusterOf(view);
-  // After a cluster recovery, warn only about missing nodes that can still rejoin. A node cannot
-  // rejoin once another node has taken its address.
+  // A missing node cannot return once another node has taken its address.
   const absent = new Set(possibleRivals(view));
   const commonMs = commonOffsetMs(view.all('nodes'));
   return membersOf(view)
     .flatMap((node) => [
-      recovery && absent.has(managerAddress(node)) ? absenceWarning(node, recovery) : undefined,
+      recovery && absenceWarning(node, recovery, absent.has(managerAddress(node))),
       ...reportedConditions(node).map((one) => conditionWarning(node.description.hostname, one)),
       clockWarning(node, commonMs),
       enforcementWarning(view, node),
@@ -50,13 +49,17 @@ export function cloneWarnings(view: StateView): readonly string[] {
   );
 }
 
-function absenceWarning(node: NodeRecord, recovery: Recovery): string | undefined {
+function absenceWarning(
+  node: NodeRecord,
+  recovery: Recovery,
+  canReturn: boolean,
+): string | undefined {
   const { awaited, state } = node;
   if (awaited === undefined || state === 'ready') return undefined;
   const { hostname } = node.description;
   const absence = `has not returned since the cluster was ${describeRecovery(recovery)}`;
   const removal = `If the host is lost: weft node rm --force ${node.id}`;
-  if (awaited.role === 'manager') {
+  if (awaited.role === 'manager' && canReturn) {
     return (
       `Former manager ${hostname} (${managerAddress(node)}) ${absence}. ` +
       `It may manage the earlier cluster until it meets this one: connect its host, or stop its agent. ${removal}`
@@ -66,7 +69,11 @@ function absenceWarning(node: NodeRecord, recovery: Recovery): string | undefine
     state === 'down' || awaited.untilMs === undefined
       ? ''
       : ` Its tasks are replaced after ${new Date(awaited.untilMs).toISOString()}.`;
-  return `Node ${hostname} ${absence}.${deadline} Run the command of "weft join-token worker" on it. ${removal}`;
+  if (!canReturn && deadline === '') return undefined;
+  const advice = canReturn
+    ? 'Run the command of "weft join-token worker" on it'
+    : 'Another node has its address';
+  return `Node ${hostname} ${absence}.${deadline} ${advice}. ${removal}`;
 }
 
 function outageWarning(view: StateView): string | undefined {

@@ -1,3 +1,4 @@
+import { rejoinedAs } from '../objects/node-absence.ts';
 import { deleteTask, orphanTask } from '../objects/task-lifecycle.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -15,7 +16,7 @@ import type { ServiceInputs } from './unchanged-services.ts';
 /** Timeout after which the tasks of a down node are orphaned, as in swarmkit's dispatcher. */
 const ORPHAN_AFTER_MS: number = 24 * 60 * 60 * 1_000;
 
-/** Orphans the tasks on nodes that have been down for too long, which releases their addresses. */
+/** Orphans the tasks of down nodes that will not report again, which releases their addresses. */
 export function orphanTasks(
   draft: Draft,
   nodes: ReadonlyMap<string, NodeRecord>,
@@ -25,7 +26,8 @@ export function orphanTasks(
     if (node.state !== 'down') continue;
     const held = [...draft.tasksOfNode(node.id)].filter(occupiesNode);
     if (held.length === 0) continue;
-    if (!pass.hasWaited(node.stateSinceMs, ORPHAN_AFTER_MS, { spansTerms: true })) continue;
+    const isOverdue = pass.hasWaited(node.stateSinceMs, ORPHAN_AFTER_MS, { spansTerms: true });
+    if (!isOverdue && rejoinedAs(draft, node) === undefined) continue;
     for (const task of held) orphanTask(draft, task, pass.nowMs);
   }
 }

@@ -146,7 +146,12 @@ export class VolumeLedger {
     const own = claimOf(task);
     const isOwner = !task.isOneOff && copy.claims.some((claim) => isSameSlot(claim, own));
     const isSole = this.copiesOf(id).every((one) => one === copy || one.claims.length === 0);
-    const createdAtMs = isGuarded(this.#draft, copy) ? expectedTimeOf(copy) : undefined;
+    // A global task can reach a host that has joined again before the copy of its former node does.
+    const former = this.copiesOf(id).find(
+      (one) => one !== copy && isSameHost(one, copy) && this.#isSameDisk(id, one, copy),
+    );
+    const known = copy.createdAtMs === undefined ? (former ?? copy) : copy;
+    const createdAtMs = isGuarded(this.#draft, known) ? expectedTimeOf(known) : undefined;
     return {
       id,
       target,
@@ -181,7 +186,10 @@ export class VolumeLedger {
     if (rival !== undefined) {
       // Equal times mean a clone of the disk. A leader that knows the task has left it knowingly.
       const isLeft = !task && !own && rival.boundAtMs !== claim.boundAtMs;
-      if (isLeft) this.#save(id, [...others, leftFor(rival, known ?? copy)]);
+      const isTwin = others.some(
+        (one) => one.claims.includes(rival) && this.#isSameDisk(id, one, copy),
+      );
+      if (isLeft && !isTwin) this.#save(id, [...others, leftFor(rival, known ?? copy)]);
       return;
     }
     this.#save(id, [...others, copy]);
@@ -285,15 +293,28 @@ export class VolumeLedger {
 
   #confirm(name: string, nodeId: string, claim: VolumeClaim): void {
     const isOwn = ({ service }: VolumeClaim): boolean => service === claim.service;
-    const copies = this.copiesOf(name).map((copy): VolumeCopy => {
+    const target = this.copyOn(name, nodeId);
+    const copies = this.copiesOf(name).flatMap((copy): VolumeCopy | [] => {
       const rest = copy.claims.filter((other) => !isSameSlot(other, claim));
       if (copy.nodeId === nodeId) {
         return { ...withoutMove(copy), claims: this.#bounded([...rest, claim]) };
       }
       if (claim.slot === undefined || rest.length === copy.claims.length) return copy;
+      if (target && this.#isSameDisk(name, copy, target))
+        return rest.length === 0 ? [] : { ...copy, claims: rest };
       return { ...(rest.some(isOwn) ? copy : leftFor(claim, copy)), claims: rest };
     });
     this.#save(name, copies);
+  }
+
+  /** Checks whether two records describe one volume, whose host has a new node ID. */
+  #isSameDisk(name: string, old: VolumeCopy, copy: VolumeCopy): boolean {
+    if (old.engineId && copy.engineId && old.engineId !== copy.engineId) return false;
+    if (nameOnNode(name, old) !== nameOnNode(name, copy)) return false;
+    if (old.address === copy.address) return true;
+    // Cloned hosts share an engine's ID, but run side by side.
+    const isGone = this.#draft.find('nodes', old.nodeId)?.state !== 'ready';
+    return isGone && Boolean(old.createdAtMs) && old.createdAtMs === copy.createdAtMs;
   }
 
   #bounded(claims: readonly VolumeClaim[]): VolumeClaim[] {

@@ -2,7 +2,7 @@ import type { Backoff } from '../../core/backoff.ts';
 import type { CancelSchedule } from '../../core/capabilities.ts';
 import { graceTimesOf } from '../../core/options/cluster-labels.ts';
 import type { Loop } from '../../core/scope.ts';
-import { ABSENCES, absenceCauseOf } from '../objects/node-absence.ts';
+import { ABSENCES, absenceCauseOf, rejoinedAs } from '../objects/node-absence.ts';
 import { HEARTBEAT_FAILURE, setNodeState } from '../objects/nodes.ts';
 import { RETURN_TIMEOUT_MS } from '../objects/recover-cluster.ts';
 import { standingOf } from '../objects/removals.ts';
@@ -62,7 +62,7 @@ export class NodeMonitor {
     this.check();
   }
 
-  /** Applies changed settings, and forgets the removed nodes. */
+  /** Applies changed settings, and forgets the nodes that were removed or have joined again. */
   stateChanged(): void {
     const { heartbeatMs } = this.#times;
     this.#times = this.#readTimes();
@@ -76,6 +76,21 @@ export class NodeMonitor {
     }
     if (isShorter) this.start();
     else this.check();
+    this.#endRejoined();
+  }
+
+  /** Marks a node as down once its host has a session under another ID. That host answers all probes. */
+  #endRejoined(): void {
+    const { state, log, hasSession } = this.#context;
+    for (const nodeId of this.liveness.nodeIds) {
+      const node = hasSession(nodeId) ? undefined : state.find('nodes', nodeId);
+      const successor = node && rejoinedAs(state, node);
+      if (successor === undefined || !hasSession(successor.id)) continue;
+      log.info({ nodeId, successorId: successor.id }, 'node is down: its host has joined again');
+      this.liveness.forget(nodeId);
+      this.#unstored.add(nodeId);
+      this.#storing.wake();
+    }
   }
 
   /** Treats the delay of a timer that was due at `dueMs` as a stall of the leader. */

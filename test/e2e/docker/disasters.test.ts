@@ -137,7 +137,6 @@ test('PostgreSQL keeps every acknowledged row through disasters', {
   });
 
   await disaster('the host loses its identity, and joins again', async (t) => {
-    await weft('update --silence-grace 5s'); // The host answers for its earlier node.
     await home.agent.kill();
     writeFileSync(join(home.agent.stateDirectory, 'node.json'), '');
     await home.agent.start();

@@ -3,6 +3,7 @@ import { ClusterState } from '../../../src/manager/state/cluster-state.ts';
 import { type Draft, StateWriter } from '../../../src/manager/state/state-writer.ts';
 import { startRealManager } from '../../cli/real-manager.ts';
 import { describeHost, FakeAgent } from '../../support/manager/manager-agent.ts';
+import type { FakeDisk } from './fake-disk.ts';
 
 export const DATA = '--mount source=data,target=/data';
 export const LOG = '--mount source=log,target=/log';
@@ -12,11 +13,16 @@ export async function startVolumeCluster(t: Test) {
   const { lab, run } = await startRealManager(t);
   const { state } = lab.manager;
   const agents = new Map<string, FakeAgent>();
-  const join = async (name: string, { address = name.charCodeAt(0), engineId = name } = {}) => {
+  const join = async (
+    name: string,
+    { address = name.charCodeAt(0), engineId = name } = {},
+    disk?: FakeDisk,
+  ) => {
     const engine = { id: engineId, version: '28', plugins: [] };
     const description = { ...describeHost(name), runtimes: ['docker' as const], engine };
     const advertiseAddress = `192.0.2.${address}`;
     agents.set(name, await FakeAgent.join(lab, name, 'worker', { description, advertiseAddress }));
+    await disk?.attach(agents.get(name)!, description);
     await lab.time.advance(1_000);
   };
   for (const name of ['a', 'b', 'c']) await join(name);

@@ -249,6 +249,51 @@ for (const kind of ['restore', 'snapshot'] as const) {
   }
 }
 
+for (const address of [98, 7]) {
+  test(`a disk that has a new node at .${address} after a restore is not outdated`, async (t) => {
+    const cluster = await start(t);
+    const { lab, weft, create, update, tasks, list, connect, agent, disks } = cluster;
+    await cluster.on('b', () => create('db', DATA));
+    for (const time of [1, 2]) {
+      const { id } = agent('b');
+      const revert = cluster.backUp();
+      await update('db', '--force');
+      await revert('restore');
+      for (const host of 'ac') await connect(host);
+      const { state } = lab.manager;
+      const warnings: string[] = [];
+      state.subscribe(() => warnings.push(...nodeWarnings(state)), new AbortController().signal);
+      await cluster.join('b', { address }, disks.b);
+      // At another address, the host may be a clone, whose original still runs the task.
+      if (address === 7 && time === 1) {
+        t.match(await tasks('db'), [{ NodeID: id }]);
+        await weft(`node rm --force ${id}`);
+      }
+      t.match(await tasks('db'), [{ NodeID: agent('b').id, Status: { State: 'running' } }]);
+      t.notOk(
+        [...state.all('tasks')].some((one) => one.nodeId === id && one.status.state === 'running'),
+      );
+      t.same(await list(), ['data b wait db.1']);
+      t.notMatch(warnings.join(), /outdated|has moved/);
+    }
+    await weft('service scale -d db=0');
+    t.equal(await weft('volume release data'), '');
+  });
+}
+
+test('a new engine at the address of an awaited node does not end the wait', async (t) => {
+  const { lab, create, tasks, backUp, on, agent, join } = await start(t);
+  await on('b', () => create('db', DATA));
+  const { id } = agent('b');
+  await backUp()('restore');
+  await join('b', { engineId: 'new' });
+  t.match(await tasks('db'), [{ NodeID: id }]);
+  t.match(
+    nodeWarnings(lab.manager.state).join('\n'),
+    /Node b has not returned.*Another node has its address/,
+  );
+});
+
 test('a released copy stays released when its host joins again', async (t) => {
   const { lab, weft, create, list, on, agent, join, attach, disks } = await start(t);
   await on('a', () => create('db', DATA));
@@ -356,8 +401,7 @@ test('a clone of a disk takes no slot, and a rejoined host must still have the d
   await attach(disks.b, 'c');
   t.equal((await list())[0], 'data b wait db.1, each');
   for (const host of 'bc') agent(host).kill();
-  await join('b');
-  await attach(new FakeDisk(), 'b');
+  await join('b', {}, new FakeDisk());
   await lab.time.advance(60_000);
   t.match(await places('db'), ['volume data is missing on node b']);
 });

@@ -3,6 +3,7 @@ import { invalid, notFound, preconditionFailed } from '../../../protocol/http/ma
 import { serveRoutes } from '../../../protocol/http/route-server.ts';
 import { VOLUME_ROUTES } from '../../../protocol/messages/volume-messages.ts';
 import type { ApiContext } from '../../api/api-context.ts';
+import { rejoinedAs } from '../../objects/node-absence.ts';
 import {
   faultOf,
   nameOnNode,
@@ -59,10 +60,11 @@ function releaseWarnings(view: StateView, name: string, node: string | undefined
   if (!freesSlot || awaitsDecision(view, volume.id, copy)) return [];
   const shared: string[] = [];
   const outdated: string[] = [];
-  for (const { id, description } of membersOf(view)) {
+  for (const member of membersOf(view)) {
+    const { id, description } = member;
     const other = volume.copies.find(({ nodeId }) => nodeId === id);
     const isOnDisk = reportedVolume(view, volume.id, id)?.createdAtMs !== undefined;
-    if (other === copy || !(other || isOnDisk)) continue;
+    if (other === copy || !(other || isOnDisk) || rejoinedAs(view, member)) continue;
     (other?.claims.length ? shared : outdated).push(description.hostname);
   }
   const warn = (hosts: readonly string[], what: string): string[] =>
