@@ -34,10 +34,10 @@ export function isPresent(node: NodeRecord): boolean {
 }
 
 /** Finds the present node as which the host of `node` has joined again, with the same engine. */
-export function rejoinedAs(view: StateView, node: NodeRecord): NodeRecord | undefined {
+export function rejoinedAs(nodes: Iterable<NodeRecord>, node: NodeRecord): NodeRecord | undefined {
   const { hostname, engine } = node.description;
   if (engine?.id === undefined) return undefined;
-  return [...view.all('nodes')].find(
+  return [...nodes].find(
     (other) =>
       other.advertiseAddress === node.advertiseAddress &&
       other.createdAtMs > node.createdAtMs &&

@@ -27,7 +27,7 @@ export function orphanTasks(
     const held = [...draft.tasksOfNode(node.id)].filter(occupiesNode);
     if (held.length === 0) continue;
     const isOverdue = pass.hasWaited(node.stateSinceMs, ORPHAN_AFTER_MS, { spansTerms: true });
-    if (!isOverdue && rejoinedAs(draft, node) === undefined) continue;
+    if (!isOverdue && rejoinedAs(draft.all('nodes'), node) === undefined) continue;
     for (const task of held) orphanTask(draft, task, pass.nowMs);
   }
 }

@@ -82,9 +82,12 @@ export class NodeMonitor {
   /** Marks a node as down once its host has a session under another ID. That host answers all probes. */
   #endRejoined(): void {
     const { state, log, hasSession } = this.#context;
-    for (const nodeId of this.liveness.nodeIds) {
-      const node = hasSession(nodeId) ? undefined : state.find('nodes', nodeId);
-      const successor = node && rejoinedAs(state, node);
+    const silent = [...this.liveness.nodeIds].filter((nodeId) => !hasSession(nodeId));
+    if (silent.length === 0) return;
+    const byAddress = Map.groupBy(state.all('nodes'), (node) => node.advertiseAddress);
+    for (const nodeId of silent) {
+      const node = state.find('nodes', nodeId);
+      const successor = node && rejoinedAs(byAddress.get(node.advertiseAddress) ?? [], node);
       if (successor === undefined || !hasSession(successor.id)) continue;
       log.info({ nodeId, successorId: successor.id }, 'node is down: its host has joined again');
       this.liveness.forget(nodeId);

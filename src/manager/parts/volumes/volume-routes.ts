@@ -64,7 +64,7 @@ function releaseWarnings(view: StateView, name: string, node: string | undefined
     const { id, description } = member;
     const other = volume.copies.find(({ nodeId }) => nodeId === id);
     const isOnDisk = reportedVolume(view, volume.id, id)?.createdAtMs !== undefined;
-    if (other === copy || !(other || isOnDisk) || rejoinedAs(view, member)) continue;
+    if (other === copy || !(other || isOnDisk) || rejoinedAs(view.all('nodes'), member)) continue;
     (other?.claims.length ? shared : outdated).push(description.hostname);
   }
   const warn = (hosts: readonly string[], what: string): string[] =>
