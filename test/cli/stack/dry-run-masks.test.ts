@@ -73,6 +73,35 @@ test('a mask finds values that are quoted, cut, or begin with another', (t) => {
   t.end();
 });
 
+test('a mask finds the quoted pieces of a value, and leaves the same words elsewhere', (t) => {
+  const mask = new VariableMask();
+  mask.add('A', 'Route/"3,x');
+  t.equal(
+    mask.apply('3: route "a/route", "\\"3" or "x:80", not "xy" or "rout"'),
+    `3: route "a/\${A}", "\${A}" or "\${A}:80", not "xy" or "rout"`,
+  );
+  t.end();
+});
+
+test('a dry run prints no piece of a value that a parser has split', async (t) => {
+  const deploy = await start(t);
+  for (const separator of [' "3,', ',', ':', '/', '=']) {
+    for (const web of [
+      { 'x-weft-http': ['s.test/$WORD:80'] },
+      { 'x-weft-http': ['$WORD:80'] },
+      { 'x-weft-allow-from': '$WORD' },
+      { ports: ['$WORD:80'] },
+      { volumes: ['$WORD:/data'] },
+      { volumes: ['/data:/$WORD'] },
+      { extra_hosts: ['$WORD'] },
+      { tmpfs: ['/$WORD'] },
+      { deploy: { placement: { constraints: ['$WORD==a'] } } },
+    ]) {
+      await deploy('--dry-run', `A${separator}hidden`, { image: 'shop', ...web });
+    }
+  }
+});
+
 test('events mask an image with a secret, also when it is replaced', async (t) => {
   const { run, socket, lab } = await startRealManager(t);
   const env = { WEFT_HOST: `unix://${socket}`, TOKEN: 'hidden', DB_PASS: 'shop', VALKEY_TAG: '3' };
