@@ -206,9 +206,8 @@ async function events(
   if (refusal === undefined && streams.length > 0) {
     for (const part of parts) if (!part.ok) discard(part);
     const bodies = streams.flatMap(({ body }) => (body === null ? [] : [body]));
-    return new Response(mergeLines(bodies, maskTaskEvent), {
-      headers: { 'content-type': 'application/json' },
-    });
+    const lines = mergeLines(bodies, (line) => maskTaskEvent(engine, line));
+    return new Response(lines, { headers: { 'content-type': 'application/json' } });
   }
   const answer = refusal ?? ours;
   for (const part of parts) if (part !== answer) discard(part);

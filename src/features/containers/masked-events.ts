@@ -1,6 +1,11 @@
 import { parseExactJson } from '../../core/int64.ts';
 import { hasSecretImage, MASK, maskCommand } from '../../core/masking.ts';
 import { TASK_LABEL } from '../../docker/swarm-tasks.ts';
+import type { Engine } from '../../io/engine.ts';
+import { SYSTEM_CLOCK } from '../../io/system.ts';
+
+const TASK_KEY = `"${TASK_LABEL}":`;
+const LOOKUP_TIMEOUT_MS = 5_000;
 
 /** Attributes of a container's event that the engine or weft sets. The others are a service's labels. */
 const OWN_ATTRIBUTE =
@@ -15,14 +20,25 @@ interface EngineEvent {
 }
 
 /**
- * Masks what a line of `/events` quotes of a task's spec: labels, arguments and a secret image. The
- * engine has already applied the client's filters.
+ * Masks what a line of `/events` quotes of a task's spec: labels, arguments, the targets of volumes
+ * and a secret image. The engine has already applied the client's filters.
  */
-export function maskTaskEvent(line: Uint8Array): Uint8Array {
+export async function maskTaskEvent(
+  engine: Pick<Engine, 'fetch'>,
+  line: Uint8Array,
+): Promise<Uint8Array> {
   const text = Buffer.from(line).toString();
-  if (!text.includes(`"${TASK_LABEL}":`)) return line;
+  if (!text.includes(TASK_KEY) && !text.includes('"destination":')) return line;
   const event = parseExactJson(text) as EngineEvent;
   const attributes = event.Actor?.Attributes ?? {};
+  if (TASK_LABEL in attributes) maskContainer(event, attributes);
+  else if (event.Action === 'mount' && (await mayBeTask(engine, attributes.container ?? '')))
+    attributes.destination = MASK;
+  else return line;
+  return Buffer.from(`${JSON.stringify(event)}\n`);
+}
+
+function maskContainer(event: EngineEvent, attributes: Record<string, string>): void {
   for (const name of Object.keys(attributes))
     if (!OWN_ATTRIBUTE.test(name)) attributes[name] = MASK;
   if (hasSecretImage(attributes)) {
@@ -33,5 +49,29 @@ export function maskTaskEvent(line: Uint8Array): Uint8Array {
     maskCommand(command.trim().split(' ')),
   );
   event.status &&= event.Action;
-  return Buffer.from(`${JSON.stringify(event)}\n`);
+}
+
+/**
+ * Looks for a container's labels, which a volume's event lacks. An inspection would wait for the
+ * container's start. Of a removed container, the engine still has the events after the mount.
+ */
+async function mayBeTask(engine: Pick<Engine, 'fetch'>, id: string): Promise<boolean> {
+  const filter = (name: string) =>
+    `filters=${encodeURIComponent(JSON.stringify({ [name]: [id] }))}`;
+  const signal = AbortSignal.timeout(LOOKUP_TIMEOUT_MS);
+  const find = async (target: string): Promise<string | undefined> => {
+    const response = await engine.fetch({ method: 'GET', target, signal });
+    const text = await response.text();
+    return response.ok && text.includes(id) ? text : undefined;
+  };
+  try {
+    const found =
+      (await find(`/containers/json?all=1&${filter('id')}`)) ??
+      (await find(
+        `/events?since=1&until=${SYSTEM_CLOCK.epochMs() / 1_000}&${filter('container')}`,
+      ));
+    return found?.includes(TASK_KEY) ?? true;
+  } catch {
+    return true;
+  }
 }

@@ -14,7 +14,7 @@ const LINE_BYTES_MAX = 1024 * 1024;
  */
 export function mergeLines(
   streams: readonly Lines[],
-  edit = (line: Uint8Array): Uint8Array => line,
+  edit = async (line: Uint8Array): Promise<Uint8Array> => line,
 ): Lines {
   const sources = streams.map((stream) => stream.getReader());
   const arrivals = new Arrivals(sources.map(wholeLines));
@@ -27,7 +27,7 @@ export function mergeLines(
         try {
           const lines = await arrivals.next();
           if (lines === undefined) controller.close();
-          else controller.enqueue(edit(lines));
+          else controller.enqueue(await edit(lines));
         } catch (error) {
           void cancelAll(error);
           controller.error(error);

@@ -175,6 +175,30 @@ test("/events masks a task's labels, arguments and secret image, and no other co
   );
 });
 
+test("/events masks a volume's target, unless the container is known to be no task", async (t) => {
+  const mount = (container: string, destination = '/data') =>
+    `${JSON.stringify({ Type: 'volume', Action: 'mount', Actor: { Attributes: { container, destination } } })}\n`;
+  const hidden = ['live-task', 'gone-task', 'unknown'];
+  const others = mount('live-other') + mount('gone-other');
+  const lookUp = (age: string, query: URLSearchParams) =>
+    Response.json(
+      [{ Id: `${age}-task`, Labels: { 'weft.task': 't1' } }, { Id: `${age}-other` }].filter(
+        ({ Id }) => query.get('filters')?.includes(Id),
+      ),
+    );
+  const made = make('worker', {
+    'GET /containers/json': (query) => lookUp('live', query),
+    'GET /events': (query) =>
+      query.has('until')
+        ? lookUp('gone', query)
+        : new Response(hidden.map((id) => mount(id)).join('') + others),
+  });
+  t.equal(
+    await (await made.send('GET', '/events')).text(),
+    hidden.map((id) => mount(id, '***')).join('') + others,
+  );
+});
+
 test('/events cancels the event streams of weft and the engine when the client disconnects', async () => {
   const gone = [Promise.withResolvers<void>(), Promise.withResolvers<void>()] as const;
   const endless = ({ resolve }: PromiseWithResolvers<void>) =>
