@@ -53,10 +53,14 @@ export class CloneGuard {
   opened(nodeId: string, claimant: Claimant | undefined): void {
     if (claimant === undefined) return;
     this.#holders.set(nodeId, { claimant, calls: new Map() });
-    const clones = this.#clones.get(nodeId);
-    if (!clones?.has(nameOf(claimant))) return;
-    clones.set(nameOf(claimant), Number.NEGATIVE_INFINITY); // It has replaced the original.
-    this.#storing.wake();
+    // A clone at this address has replaced the original, or joined anew, possibly under a new name.
+    const suffix = nameOf({ ...claimant, hostname: '' });
+    for (const clones of this.#clones.values()) {
+      for (const name of [...clones.keys()].filter((one) => one.endsWith(suffix))) {
+        clones.set(name, Number.NEGATIVE_INFINITY);
+        this.#storing.wake();
+      }
+    }
   }
 
   ended(nodeId: string): void {

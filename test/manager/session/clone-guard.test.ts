@@ -43,6 +43,18 @@ test('a clone that replaces the original is no longer named', async (t) => {
   t.same(warnings(), []);
 });
 
+test('a clone that joins as a new node is no longer named, but another clone is', async (t) => {
+  const { lab, agent, warnings } = await start(t);
+  await agent.connect(OTHER);
+  await agent.connect({ ...OTHER, runId: 'third', address: '192.0.2.22' });
+  await lab.time.advance(100);
+  const joined = await FakeAgent.join(lab, 'gamma', 'worker', { advertiseAddress: OTHER.address });
+  await joined.connect({ ...OTHER, runId: 'joined', hostname: 'gamma' });
+  await lab.time.advance(100);
+  t.equal(warnings().length, 1);
+  t.match(warnings(), [/beta at 192.0.2.22 /]);
+});
+
 // No time passes in these cases, so a wait would never end.
 test('a reconnect, a crash and an announced restart need no wait', async (t) => {
   const { agent } = await start(t);
