@@ -1,3 +1,4 @@
+import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
 import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
 import type { TaskAssignment, TaskStatusReport } from '../protocol/session-protocol.ts';
@@ -11,6 +12,12 @@ import type {
 import { assignedStatus, hasEnded, type TaskRecord } from './task-steps.ts';
 import type { TaskStore } from './task-store.ts';
 import { TaskWorker, type TaskWorkerDeps } from './task-worker.ts';
+
+/**
+ * Time for which packets wait at the agent's start while containers are cleaned up or prepared. The
+ * engine may hang, or wait for weft's network driver, which is served only after the start.
+ */
+const ENGINE_WAIT_MS = 1_000;
 
 /** Runtimes of this node, keyed by the `runtime` field of an assignment. */
 export type TaskRuntimes = Readonly<Partial<Record<TaskAssignment['runtime'], TaskRuntime>>>;
@@ -68,7 +75,15 @@ export class TaskExecutor {
       }
     }
     for (const record of records) this.#add(record, adopted.get(record.assignment.id));
-    await Promise.all([...this.#workers.values()].map((worker) => worker.resumed));
+    const overdue = delay(ENGINE_WAIT_MS, undefined, { ref: false });
+    await Promise.all(
+      records.map(({ assignment: { id, runtime }, status, hasRebooted }) => {
+        const resumed = this.#workers.get(id)?.resumed;
+        const goesOn =
+          adopted.get(id)?.state === 'running' && !hasRebooted && !hasEnded(status.state);
+        return runtime === 'docker' && !goesOn ? Promise.race([resumed, overdue]) : resumed;
+      }),
+    );
   }
 
   /** Sets the complete list of tasks, and stops and removes all others. Idempotent. */

@@ -140,7 +140,7 @@ interface Bench {
   untilLine(pattern: RegExp): Promise<void>;
 }
 
-function newBench(t: Test, directory: string): Bench {
+function newBench(t: Test, directory: string, runtime = 'process'): Bench {
   const node = new FakeNode();
   const reported: string[] = [];
   let check: () => void = () => {};
@@ -148,7 +148,7 @@ function newBench(t: Test, directory: string): Bench {
     clock: SYSTEM_CLOCK,
     log: SILENT_LOG,
     store: new TaskStore({ log: SILENT_LOG }, directory),
-    runtimes: { process: node },
+    runtimes: { [runtime]: node },
     network: node,
     startHold: () => node.hold,
     report: ({ state, message, error, pid, exitCode }) => {
@@ -535,6 +535,23 @@ test('a task that a reboot has ended says so at once, whatever its exit code', a
     t.same(next.reported, ['failed: started, task: the node restarted, pid 42']);
     t.match(next.executor.statuses(), [{ isNodeFault: true }]);
   }
+});
+
+test('restore() returns while the engine hangs, and a task ends only after its container', async (t) => {
+  const keepAlive = setInterval(() => {}, 60_000); // In place of the engine's connection.
+  t.teardown(() => clearInterval(keepAlive));
+  const { task, directory } = await leaveRunning(t);
+  const path = join(directory, `${task.id}.json`);
+  const saved = (await readFile(path, 'utf8')).replace('"runtime":"process"', '"runtime":"docker"');
+  await writeFile(path, saved.replace('"bootId":"', '$&earlier-'));
+  const { node, executor, reported, until } = newBench(t, directory, 'docker');
+  const killed = Promise.withResolvers<void>();
+  node.release = () => killed.promise;
+  node.found = [{ state: 'running', pid: 42, taskId: task.id, netnsPath: undefined }];
+  await executor.restore();
+  t.same(reported, []);
+  killed.resolve();
+  await until('failed');
 });
 
 test('restore() keeps the time of a start, and reports the time of an exit meanwhile', async (t) => {
