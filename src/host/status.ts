@@ -87,6 +87,7 @@ export function controlStatus(
       managers: node.assignments?.managers ?? identity.managers,
       connected: node.leader.manager !== undefined,
       reason: node.session.failure,
+      ...(node.leader.isRemoved && { isRemoved: true }),
       encryption: node.assignments && encryptionOf(node.assignments),
       warning: plaintextWarning(identity, node.assignments),
     },

@@ -55,6 +55,7 @@ export class LeaderLink {
   #isAddressMissing: boolean;
   #isUnheardOutside = false;
   #hostSubnets: readonly HostSubnet[] | undefined;
+  #isRemoved = false;
 
   constructor(deps: LeaderLinkDeps, options: NodeOptions) {
     const { scope, random, known, trust, features } = deps;
@@ -103,6 +104,11 @@ export class LeaderLink {
   /** True if no interface of this host has the node's source address. */
   get isAddressMissing(): boolean {
     return this.#isAddressMissing;
+  }
+
+  /** True once the node knows of its removal from the cluster. */
+  get isRemoved(): boolean {
+    return this.#isRemoved;
   }
 
   get reachProblem(): string | undefined {
@@ -160,7 +166,10 @@ export class LeaderLink {
             this.#deps.assigned(assignments);
           },
           connected: (manager) => this.#connected(manager),
-          removed: this.#deps.onRemoved,
+          removed: () => {
+            this.#isRemoved = true;
+            this.#deps.onRemoved();
+          },
           execRequested: this.#deps.execRequested,
           recovered: (side) => void recoveries.follow(side),
           labelsRefused: (refusals) => {

@@ -206,8 +206,19 @@ test('`join`, `leave` and `join-token` send Docker’s API requests', async (t) 
     agent.requests.length = 0;
     const result = await weft(agent, argv);
     t.equal(result.stdout, stdout);
-    const { request: _, ...sent } = agent.requests[0] ?? { request: '' };
+    const first = agent.requests.find(({ request }) => request !== 'GET /weft/status');
+    const { request: _, ...sent } = first ?? { request: '' };
     t.same(sent, expected, argv.join(' '));
+  }
+});
+
+test('`join` names its wait on a removed node, and only there', async (t) => {
+  for (const isRemoved of [true, undefined]) {
+    const routes = { 'POST /swarm/join': OK, 'GET /weft/status': { cluster: { isRemoved } } };
+    t.match(await weft(await startFakeAgent(t, routes), ['join', '--token', 'T', 'a']), {
+      stdout: /^This node joined a cluster as a worker.\n$/,
+      stderr: isRemoved ? /was removed.*Waiting for its tasks to stop/ : /^$/,
+    });
   }
 });
 

@@ -140,6 +140,12 @@ async function joinCluster(cli: Cli, address: string, options: JoinOptions): Pro
     ...(options.availability === undefined ? {} : { Availability: options.availability }),
     ...(options.skipPortTest === true ? { SkipPortTest: true } : {}),
   };
+  const before = await client.call('GET /weft/status').catch(() => undefined); // The join reports a failure.
+  if (before?.cluster?.isRemoved) {
+    cli.terminal.writeError(
+      'This node was removed from its cluster. Waiting for its tasks to stop, within their grace periods.\n',
+    );
+  }
   await client.joinSwarm(request);
   // Read this node's role from the agent's status, because a worker does not serve Docker's /info.
   const { node, cluster } = await client.call('GET /weft/status');

@@ -105,7 +105,7 @@ function clusterSection({ cluster, manager, problems = [] }: AgentStatus): strin
     ['ID', cluster.id],
     ['Managers', cluster.managers?.join(', ')],
     ['This manager', manager && formatManagerState(manager)],
-    ['Session', cluster.connected === undefined ? undefined : connection(cluster.connected)],
+    ['Session', cluster.connected === undefined ? undefined : connection(cluster)],
     ['Reason', cluster.reason],
     ['Encrypts', cluster.encryption],
     ['Warning', cluster.warning],
@@ -137,8 +137,10 @@ function formatManagerState({ state, reason }: ManagerCondition): string {
   return reason === undefined ? (state ?? 'unknown') : `${state}: ${reason}`;
 }
 
-function connection(isConnected: boolean): string {
-  return isConnected ? 'connected' : 'disconnected: tasks and networks keep running unchanged';
+function connection({ connected, isRemoved }: NonNullable<AgentStatus['cluster']>): string {
+  if (isRemoved)
+    return 'disconnected: this node was removed, and leaves once its tasks have stopped';
+  return connected ? 'connected' : 'disconnected: tasks and networks keep running unchanged';
 }
 
 function dataPlaneSection({ dataPlane }: AgentStatus): string {

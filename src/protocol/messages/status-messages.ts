@@ -43,6 +43,7 @@ const clusterSchema = lazyObject(() => ({
   managers: texts,
   connected: flag,
   reason: optional(text, 'Reason why the node has no session with the leader.'),
+  isRemoved: optional(flag, 'True while a removed node stops its tasks, before it leaves.'),
   encryption: optional(z.enum(ENCRYPTION_MODES), 'Mode of encryption that this node applies.'),
   warning: optional(text, 'Present if the node may send plaintext beyond its site.'),
 }));

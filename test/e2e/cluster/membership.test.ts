@@ -1,5 +1,5 @@
 // Tests a manager from a snapshot, clones, and a host that misses its removal.
-import { cpSync, existsSync, renameSync, rmSync } from 'node:fs';
+import { cpSync, existsSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { test } from 'tap';
 import { allReady, eventually, LabAgent, startCluster } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
@@ -101,5 +101,28 @@ test('a node is a member until a record says otherwise, and only on one host', {
     await worker.shows(/This node is in no cluster/, 'status');
     await join();
     await served();
+  });
+
+  await t.test('a removed node says so until its last task has stopped', async (t) => {
+    const gate = `${lab.folder}/may-stop`;
+    await manager.weft(
+      ...['service', 'create', '--detach', '--name', 'slow', '--runtime', 'process'],
+      ...[
+        '--constraint',
+        'node.role==worker',
+        '--stop-grace-period',
+        '2m',
+        '--stop-signal',
+        'SIGCONT',
+      ],
+      ...['sh', '-c', `until [ -e ${gate} ]; do sleep 0.1; done`],
+    );
+    await runningTasks(cluster, 'slow', 1);
+    await manager.weft('node', 'rm', '--force', 'host2');
+    await worker.shows(/disconnected: this node was removed.* tasks have stopped/, 'status');
+    t.has((await statusOf(worker)).cluster, { connected: false, isRemoved: true });
+    writeFileSync(gate, '');
+    await join();
+    t.notHas((await statusOf(worker)).cluster, { isRemoved: true });
   });
 });
