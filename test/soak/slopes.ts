@@ -2,7 +2,7 @@
 export const GROWTH_MAX = {
   heapMB: 1,
   /** V8 optimizes a function after hundreds of calls, and rare ones take hours to get there. */
-  codeMB: 3,
+  codeMB: 2,
   rssMB: 5,
   /** Each megabyte of V8's heaps has four mappings. */
   mappings: 30,
