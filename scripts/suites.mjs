@@ -80,7 +80,7 @@ const SLOW_FILES = [
   'node/names/zone-model',
   'node/queries/cluster-queries',
   'node/session/{manager-requests,recovery-model,session-client,session-logs}',
-  'node/tasks/{draining,exec-answers,readiness,task-listeners}',
+  'node/tasks/{draining,exec-answers,readiness,task-listeners,veth-pair}',
   'noise/secure-channels',
   'packages/{manual-pages,purge}',
   'releases/surface',

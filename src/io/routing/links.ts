@@ -149,10 +149,13 @@ export async function setLink(
  * Keeps the host's network stack off an interface: no ARP, no IPv6 and no forwarding. Also puts the
  * interface into {@link FAST_PATH_GROUP}. Only then applies `settings`, which may bring it up.
  */
-export async function silenceLink(name: string, settings: LinkSettings = {}): Promise<void> {
+export async function silenceLink(
+  { index, name }: Link,
+  settings: LinkSettings = {},
+): Promise<void> {
   await changeSysctl(`net/ipv6/conf/${name}/disable_ipv6`, '1');
   await changeSysctl(`net/ipv4/conf/${name}/forwarding`, '0');
-  await setLink(name, { ...settings, hasArp: false, group: FAST_PATH_GROUP });
+  await setLink(index, { ...settings, hasArp: false, group: FAST_PATH_GROUP });
 }
 
 /** Writes a kernel setting in the thread pool, unless the setting is missing or has that value. */

@@ -82,6 +82,8 @@ export class VethPair {
   readonly index: number;
   readonly #deps: VethPairDeps;
   #tap: HostTap;
+  /** Interfaces that differed at the last check, as they were then. */
+  #damaged: { readonly end?: Link; readonly tap?: Link | 'missing' } = {};
 
   private constructor(deps: VethPairDeps, names: VethNames, index: number, tap: HostTap) {
     this.#deps = deps;
@@ -110,30 +112,34 @@ export class VethPair {
   async differences(): Promise<readonly HostDifference[] | undefined> {
     const [end, tap] = await Promise.all([getLink(this.index), getLink(this.#tap.index)]);
     if (end === undefined) return undefined;
-    return [
-      ...(await differencesOf(end, this.names.veth, 'from_task')),
-      ...(await differencesOf(tap, this.names.tap, 'to_task')),
-    ];
+    const ofEnd = await differencesOf(end, this.names.veth, 'from_task');
+    const ofTap = await differencesOf(tap, this.names.tap, 'to_task');
+    this.#damaged = {
+      ...(ofEnd.length > 0 && { end }),
+      ...(ofTap.length > 0 && { tap: tap ?? 'missing' }),
+    };
+    return [...ofEnd, ...ofTap];
   }
 
-  /** Restores both unless the veth is gone. `useTap` moves the switch port to a new TAP. */
+  /**
+   * Repairs the interfaces that differed at the last check. Later damage is left to the next check,
+   * which reports it. `useTap` moves the switch port to a new TAP.
+   */
   async restore(useTap: () => Promise<void>): Promise<void> {
-    const { opener } = this.#deps;
     const programs = requirePrograms(this.#deps, this.names);
-    const old = this.#tap;
-    const [end, tap] = await Promise.all([getLink(this.index), getLink(old.index)]);
+    const { end, tap } = this.#damaged;
+    if (end !== undefined) await reset(end, this.names.veth, filterOf(programs, 'from_task'));
+    if (tap === 'missing') await this.#replaceTap(useTap);
+    else if (tap !== undefined) await reset(tap, this.names.tap, filterOf(programs, 'to_task'));
+  }
+
+  async #replaceTap(useTap: () => Promise<void>): Promise<void> {
+    const end = await getLink(this.index);
     if (end === undefined) return;
-    await restoreName(end, this.names.veth);
-    if (tap !== undefined) await restoreName(tap, this.names.tap);
-    // Treating an interface as down applies all of its settings again.
-    const resetEnd = { ...end, name: this.names.veth, isUp: false };
-    if (tap !== undefined) {
-      await wire(programs, resetEnd, { ...tap, name: this.names.tap, isUp: false });
-      return;
-    }
-    opener.forget(old.fds);
-    programs.unlink(old.index);
-    this.#tap = await connectTap(this.#deps, this.names, resetEnd);
+    const old = this.#tap;
+    this.#deps.opener.forget(old.fds);
+    this.#deps.programs?.unlink(old.index);
+    this.#tap = await connectTap(this.#deps, this.names, end);
     await useTap();
     closeTap(old.fds);
   }
@@ -163,9 +169,13 @@ async function connectTap(deps: VethPairDeps, names: VethNames, end: Link): Prom
 
 async function wire(programs: Programs, end: Link, tap: Link): Promise<void> {
   programs.link(tap.index, end.index);
-  await activate(tap, { name: 'to_task', fd: programs.fd('to_task') });
+  await activate(tap, filterOf(programs, 'to_task'));
   programs.link(end.index, tap.index);
-  await activate(end, { name: 'from_task', fd: programs.fd('from_task') });
+  await activate(end, filterOf(programs, 'from_task'));
+}
+
+function filterOf(programs: Programs, name: 'from_task' | 'to_task'): TcProgram {
+  return { name, fd: programs.fd(name) };
 }
 
 /**
@@ -178,13 +188,19 @@ async function activate(link: Link, program: TcProgram): Promise<void> {
   // A new veth gets `noqueue` when it comes up.
   const qdisc = link.kind === 'veth' && link.qdisc === 'noop' ? 'noqueue' : link.qdisc;
   if (qdisc !== 'noqueue') await setNoqueue(link.index);
-  await silenceLink(link.name, { mtuBytes: HOST_MTU_BYTES, isUp: true });
+  await silenceLink(link, { mtuBytes: HOST_MTU_BYTES, isUp: true });
 }
 
-async function restoreName(link: Link, name: string): Promise<void> {
-  if (link.name === name) return;
-  await setLink(link.index, { isUp: false });
-  await renameLink(link.index, name);
+/** Applies all settings again. The name is restored only if it was wrong when the interface was `seen`. */
+async function reset(seen: Link, name: string, program: TcProgram): Promise<void> {
+  let link = await getLink(seen.index);
+  if (link === undefined) return;
+  if (seen.name !== name) {
+    await setLink(link.index, { isUp: false });
+    await renameLink(link.index, name);
+    link = { ...link, name };
+  }
+  await activate({ ...link, isUp: false }, program);
 }
 
 async function differencesOf(

@@ -174,7 +174,7 @@ export class FastPathTunnel {
 
   /** Brings a device up with its program, so that no frame reaches the host's network stack. */
   async #raise(link: Link, name: 'from_task' | 'from_tunnel'): Promise<void> {
-    await silenceLink(link.name);
+    await silenceLink(link);
     await attachFilter(link.index, 'ingress', { fd: this.#deps.programs.fd(name), name });
     await setLink(link.index, { isUp: true });
   }
@@ -242,7 +242,7 @@ async function deviceDifferences(name: string, ifindex: number | undefined): Pro
   const isAudible =
     readOwnSysctl(`net/ipv4/conf/${name}/forwarding`) === '1' ||
     readOwnSysctl(`net/ipv6/conf/${name}/disable_ipv6`) === '0';
-  if (isAudible || link.group !== FAST_PATH_GROUP) await silenceLink(name);
+  if (isAudible || link.group !== FAST_PATH_GROUP) await silenceLink(link);
   return [
     ...(link.isUp ? [] : [`${name} is down`]),
     ...((await hasFilter(link.index, 'ingress')) ? [] : [`filter of ${name} is missing`]),
