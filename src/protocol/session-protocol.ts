@@ -6,7 +6,7 @@
  * - `POST /weft/v1/way-back` {@link WayBackRequest} -> {@link WayBack}. Precedes a join, with the
  *   same credential. A follower answers it itself. Older managers answer 404.
  * - `GET /weft/v1/session` -> newline-delimited {@link SessionMessage}, until either side closes
- *   the stream. 409 if another host answers on the node's session.
+ *   the stream. 409 if another host answers on the node's session, and 403 while that is in doubt.
  * - `POST /weft/v1/clone` `Claimant` -> 204. A refused host repeats this while it runs.
  * - `POST /weft/v1/status` {@link StatusReport} -> {@link StatusResponse}. Also serves as the
  *   heartbeat.

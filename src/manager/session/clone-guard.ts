@@ -4,6 +4,7 @@ import type { Claimant } from '../../protocol/claimant.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
 import type { ManagerContext } from '../state/manager-context.ts';
 import type { NodeRecord } from '../state/records.ts';
+import type { ProbeHost } from './node-monitor.ts';
 
 /** Timeout for the holder of a session to answer. Only a host that vanished uses it up. */
 const ROLL_CALL_MS = 2_000;
@@ -14,6 +15,7 @@ const EXPIRY_CHECK_MS = 5_000;
 const CLONES_MAX = 8;
 
 export interface CloneGuardContext extends ManagerContext {
+  readonly probeHost: ProbeHost;
   /** Checks that a node's agent sends heartbeats, and has not announced its exit. */
   readonly isPresent: (nodeId: string) => boolean;
   readonly callRoll: (nodeId: string, number: number) => void;
@@ -84,17 +86,23 @@ export class CloneGuard {
   /**
    * Resolves if `claimant` may take the session from its rival.
    *
-   * @throws {ManagerError} MISMATCH if the rival answers
+   * @throws {ManagerError} MISMATCH if the rival answers, FORBIDDEN if only its kernel does
    */
   async contest(node: NodeRecord, claimant: Claimant): Promise<void> {
+    const { isPresent, probeHost } = this.#context;
     const holder = this.#holders.get(node.id);
-    if (holder === undefined || !this.#context.isPresent(node.id)) return;
-    if (!(await this.#callRoll(node.id, holder))) return;
-    this.list(node, claimant);
-    throw new ManagerError(
-      { code: 'MISMATCH', kind: 'node', field: 'host' },
-      `This host, ${nameOf(claimant)}, has the identity of ${nameOf(holder.claimant)}, whose agent was running`,
-    );
+    const holds = (): boolean => this.#holders.get(node.id) === holder && isPresent(node.id);
+    if (holder === undefined || !holds()) return;
+    const isElsewhere = claimant.address !== node.advertiseAddress;
+    const isHostUp = isElsewhere && probeHost(node.advertiseAddress, node.gossipPort);
+    const conflict = `This host, ${nameOf(claimant)}, has the identity of ${nameOf(holder.claimant)}`;
+    if (await this.#callRoll(node.id, holder)) {
+      this.list(node, claimant);
+      const detail = { code: 'MISMATCH', kind: 'node', field: 'host' } as const;
+      throw new ManagerError(detail, `${conflict}, whose agent was running`);
+    }
+    if (holds() && (await isHostUp))
+      throw new ManagerError({ code: 'FORBIDDEN' }, `${conflict}, whose agent may still run`);
   }
 
   /** Lists a refused host in the node's record, for {@link LISTED_MS}. */

@@ -8,10 +8,13 @@ import type { Claimant } from '../../protocol/claimant.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
 import type { Identity } from '../files/identity.ts';
 
-/** HTTP status of a session request if the node runs on another host. */
+/** HTTP statuses of a session request if the node runs on another host, and if it may. */
 const CLONE_STATUS = 409;
+const DOUBT_STATUS = 403;
 /** Timeout of a hold without a leader. The node may need gossip to find one. */
 const HOLD_MS = 5_000;
+/** Timeout of a hold after a leader's doubt. It covers the backoff and the next request. */
+const DOUBT_MS = 15_000;
 /** Time in which an agent at the former address can restart. Any host may have that address now. */
 const SEARCH_MS = 30_000;
 const SEARCH_INTERVAL_MS = 500;
@@ -42,6 +45,7 @@ export class IdentityClaim {
   readonly #deps: IdentityClaimDeps;
   readonly #host: HostFacts;
   #hold: PromiseWithResolvers<void> | undefined;
+  #cancelTimeout = (): void => {};
   #refusal: string | undefined;
   #formerAddress: string | undefined;
 
@@ -87,12 +91,13 @@ export class IdentityClaim {
         `This host, ${hostname} at ${address}, has the identity of the node at ${former}, whose agent was running`,
       );
     } else if (this.#host.identity.role === 'manager') this.release();
-    else this.#deps.scope.after(HOLD_MS, () => this.release());
+    else this.#releaseIn(HOLD_MS);
   }
 
   /** Takes the error of a request for a session. */
   failed(error: unknown): void {
     if (!(error instanceof HttpError) || error.detail.code !== 'STATUS') return;
+    if (error.detail.status === DOUBT_STATUS) this.#releaseIn(DOUBT_MS);
     if (error.detail.status === CLONE_STATUS) this.#refuse(error.message);
   }
 
@@ -102,6 +107,11 @@ export class IdentityClaim {
     this.#hold.resolve();
     this.#hold = undefined;
     this.#deps.onDecided();
+  }
+
+  #releaseIn(delayMs: number): void {
+    this.#cancelTimeout();
+    this.#cancelTimeout = this.#deps.scope.after(delayMs, () => this.release());
   }
 
   async #runsAt(address: string): Promise<boolean> {

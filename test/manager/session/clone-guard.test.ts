@@ -76,13 +76,19 @@ test('the late report of a dead agent does not refuse its successor', async (t) 
   t.equal(await status, 200);
 });
 
-test('a vanished host loses its session', async (t) => {
+test('a stalled agent keeps its session, and a vanished host loses it', async (t) => {
   const { lab, agent } = await start(t);
+  const claim = async (): Promise<number> => {
+    const status = agent.connect(OTHER);
+    await settle();
+    await lab.time.advance(2_000);
+    return await status;
+  };
   agent.freeze();
-  const status = agent.connect(OTHER);
-  await settle();
-  await lab.time.advance(2_000);
-  t.equal(await status, 200);
+  lab.livingHosts.add(ORIGINAL.address);
+  t.equal(await claim(), 403);
+  lab.livingHosts.clear();
+  t.equal(await claim(), 200);
 });
 
 test('of two hosts that connect at once, only one gets assignments', async (t) => {

@@ -61,11 +61,16 @@ test('without a leader, the former address tells a clone from a move', async (t)
   }
 });
 
-test("only the leader's refusal outlasts a hold", async (t) => {
-  for (const status of [503, 409]) {
+test('a hold ends without a leader, outlasts its doubt, and stays after its refusal', async (t) => {
+  for (const [status, expected] of [
+    [503, ['free', 'free']],
+    [403, ['held', 'free']],
+    [409, ['refused', 'refused']],
+  ] as const) {
     const { claim, stateAfter } = boot(MOVED, ['nobody']);
+    await settle();
     claim.failed(new HttpError({ code: 'STATUS', status }, 'no'));
-    await stateAfter(10_000);
+    t.same([await stateAfter(10_000), await stateAfter(10_000)], expected, `status ${status}`);
     t.equal(claim.hold !== undefined, status === 409);
   }
 });
