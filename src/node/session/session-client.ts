@@ -375,6 +375,8 @@ export class SessionClient {
   async #confirmsRemoval(manager: string): Promise<boolean> {
     const { trust, followed, assignedRecovery, events } = this.#deps;
     const side = await askStanding(manager, trust, assignedRecovery?.());
+    // The host may have left and joined again meanwhile.
+    if (this.#scope.isClosed) return false;
     if (side === undefined || isBefore(side.recovery, followed?.()?.recovery)) return false;
     const { recovery, managers, standing } = side;
     if (recovery !== undefined) events.recovered?.({ recovery, managers });

@@ -35,6 +35,7 @@ test('a node is a member until a record says otherwise, and only on one host', {
   const ask = ['socat', '-u', `TCP:${manager.host.address}:7000,connect-timeout=2`, '-'];
   const served = () =>
     eventually('the task answers', () => lab.exec(manager.host, ask).catch(() => undefined));
+  await served();
   const { node, tasks } = await statusOf(worker);
 
   await t.test('an unknown node keeps its task until the current disk returns', async (t) => {

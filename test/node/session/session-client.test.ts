@@ -25,24 +25,26 @@ async function connect(t: Test) {
         response.write('{"kind":"ping","sequence":1}\n');
         return;
       }
+      if (request.method === 'GET') return void server.emit('question', response);
       const { gossipKeys } = (await json(request)) as StatusReport;
-      server.emit('report', gossipKeys?.ids, () =>
-        response.end(JSON.stringify({ heartbeatMs: HEARTBEAT_MS })),
+      server.emit('report', gossipKeys?.ids, (status = 200) =>
+        response.writeHead(status).end(JSON.stringify({ heartbeatMs: HEARTBEAT_MS })),
       );
     },
     '127.0.0.1',
     0,
   );
   const node = { keyIds: ['first'], composed: 0 };
+  const log = { ...SILENT_LOG, warn: () => server.emit('outcome', 'warned') };
   const session = new SessionClient(
     {
       trust: () => ({ trust: authority.root.certificate }),
       description: () => ({}) as NodeDescription,
-      scope: new Scope({ clock: time, schedule: time.schedule, log: SILENT_LOG }),
+      scope: new Scope({ clock: time, schedule: time.schedule, log }),
       events: {
         assigned: () => {},
         connected: (manager) => server.emit(manager === undefined ? 'ended' : 'session'),
-        removed: () => {},
+        removed: () => server.emit('outcome', 'removed'),
       },
       allStatuses: () => [],
       portConflicts: () => [],
@@ -107,4 +109,15 @@ test('a session ends after three of the leader’s intervals without a ping', as
   await time.advance(1_000);
   await ended;
   t.notOk(session.hasReported);
+});
+
+test('a removal that is confirmed after the close cannot undo a later join', async (t) => {
+  for (const isClosed of [false, true]) {
+    const { session, server, nextReport } = await connect(t);
+    (await nextReport()).answer(401);
+    const [question] = await once(server, 'question');
+    if (isClosed) await session.close();
+    question.end('{"managers":[],"isRemoved":true}');
+    t.same(await once(server, 'outcome'), [isClosed ? 'warned' : 'removed']);
+  }
 });
