@@ -5,6 +5,8 @@ export const MASK = '***';
  * older leader refuses unknown labels that begin with `weft.`.
  */
 export const SECRET_IMAGE_LABEL = 'x-weft.secret-image';
+/** Value of that label if a variable's name, not the user, has asked for it. */
+export const INFERRED_SECRET = 'inferred';
 
 export function hasSecretImage(containerLabels: object = {}): boolean {
   return SECRET_IMAGE_LABEL in containerLabels;

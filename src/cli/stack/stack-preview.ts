@@ -49,7 +49,7 @@ export function previewChange(change: StackChange, ids: ObjectIds, mask: Variabl
     const verb = old === undefined ? 'added' : now === undefined ? 'removed' : 'changed';
     const isShown = IMAGE_FIELDS.includes(path)
       ? !before.has(SECRET_FIELD) && !after.has(SECRET_FIELD)
-      : [old, now].every((value) => isPublic(path, value, mask));
+      : [old, now].every((value) => isPublic(path, value, mask)) && !losesPath(path, old, now);
     const values = [old, now].map((value) =>
       value === undefined ? 'none' : isShown ? value : MASK,
     );
@@ -61,6 +61,12 @@ export function previewChange(change: StackChange, ids: ObjectIds, mask: Variabl
 function isPublic(path: string, value: Value | undefined, mask: VariableMask): boolean {
   if (typeof value !== 'string') return true;
   return (PLAIN_FIELD.test(path) || OPTION_FIELDS.includes(path)) && !mask.hasValue(value);
+}
+
+/** Checks whether a route's path leaves the files, which then cannot tell that it was a variable. */
+function losesPath(field: string, old: Value = '', now: Value = ''): boolean {
+  const paths = field === `Labels.${HTTP_OPTION.label}` ? String(old).match(/\/[^\s,:]+/g) : null;
+  return paths?.some((path) => !String(now).includes(path)) === true;
 }
 
 /** Flattens a spec into values by path. Variables, files and networks are fields by name. */

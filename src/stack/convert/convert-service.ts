@@ -1,6 +1,6 @@
 import type { Labels } from '../../core/docker-api.ts';
 import { isImageReference } from '../../core/image-syntax.ts';
-import { SECRET_IMAGE_LABEL } from '../../core/masking.ts';
+import { INFERRED_SECRET, SECRET_IMAGE_LABEL } from '../../core/masking.ts';
 import { ADDRESS_LABEL } from '../../core/options/floating-addresses.ts';
 import {
   RUNTIME_KEY,
@@ -182,10 +182,11 @@ async function hostLabels(
 function convertContainer(service: Section, objects: StackObjects, labels: Labels): ContainerSpec {
   const process = convertProcess(service);
   const image = service.node.entries.get('image');
-  const secrecy = image?.kind === 'scalar' && image.hasSecret && { [SECRET_IMAGE_LABEL]: 'true' };
+  const secrecy = image?.kind === 'scalar' &&
+    image.hasSecret && { [SECRET_IMAGE_LABEL]: INFERRED_SECRET };
   return {
     ...process,
-    Labels: { ...process.Labels, ...labels, ...secrecy, [NAMESPACE_LABEL]: objects.stack },
+    Labels: { ...secrecy, ...process.Labels, ...labels, [NAMESPACE_LABEL]: objects.stack },
     ...convertSandbox(service),
     ...present({
       Mounts: convertMounts(service, objects.volumes, objects.stack),

@@ -47,7 +47,11 @@ async function startRun(lab: ManagerLab, request: object = { Command: ['migrate'
 const oneOffs = (lab: ManagerLab) => [...lab.manager.state.all('tasks')].filter((x) => x.isOneOff);
 
 test('a run has the settings of its service, but nothing that draws traffic', async (t) => {
-  const settings = { 'weft.socket': 'engine', 'weft.shm-size': '1g' };
+  const settings = {
+    'weft.socket': 'engine',
+    'weft.shm-size': '1g',
+    'x-weft.secret-image': 'true',
+  };
   const ContainerSpec = {
     Image: 'shop',
     Command: ['/entry'],

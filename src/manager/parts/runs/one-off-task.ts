@@ -1,4 +1,5 @@
 import type { ContainerSpec } from '../../../core/container-spec.ts';
+import { SECRET_IMAGE_LABEL } from '../../../core/masking.ts';
 import { DISCOVERY_OPTIONS } from '../../../core/options/discovery-labels.ts';
 import { OPTIONS } from '../../../core/options/option-tables.ts';
 import { runtimeOf } from '../../../core/options/runtimes.ts';
@@ -20,7 +21,8 @@ const LOG_DRIVER = {
 /** Container labels that store settings. The others could draw traffic, from weft or from a proxy. */
 const SETTING_LABELS: readonly string[] = OPTIONS.container
   .map(({ label }) => label)
-  .filter((label) => !DISCOVERY_OPTIONS.some((row) => row.label === label));
+  .filter((label) => !DISCOVERY_OPTIONS.some((row) => row.label === label))
+  .concat(SECRET_IMAGE_LABEL);
 
 /**
  * Creates the task of `weft service run`. It has the service's ID, and so its traffic rules, but
