@@ -26,7 +26,10 @@ export async function cleanUpImages(deps: ImageCleanupDeps): Promise<void> {
   const { log, client, pulled, assignments } = deps;
   const isBelow = async (share: number): Promise<boolean> => {
     const space = await deps.space();
-    return space !== undefined && space.availableBytes < share * space.sizeBytes;
+    if (space === undefined) return false;
+    return (
+      space.availableBytes < share * space.sizeBytes || space.freeInodes < share * space.inodes
+    );
   };
   const isNeeded = (image: EngineImage): boolean => mustStay(image, assignments());
   if (pulled.isEmpty || !assignments()?.disk?.removesImages) return;

@@ -12,6 +12,14 @@ function needing(...images: string[]) {
   return { disk: { removesImages: true, boundsLogs: true }, services: [service], tasks: [] };
 }
 
+const EMPTY_DISK = {
+  sizeBytes: 100,
+  freeBytes: 100,
+  availableBytes: 100,
+  inodes: 0,
+  freeInodes: 0,
+};
+
 async function start(t: Test, ...digits: number[]) {
   const world = imageWorld(t);
   const { store, put } = world;
@@ -35,8 +43,7 @@ async function start(t: Test, ...digits: number[]) {
       client: { usedImageIds: async () => new Set() },
       pulled: agent.pulled,
       space: async () => ({
-        sizeBytes: 100,
-        freeBytes: 100,
+        ...EMPTY_DISK,
         availableBytes: freePercent + 3 * (count - store.size),
       }),
       assignments: () => needing(),
@@ -56,6 +63,12 @@ test('the oldest images go, from below 15% of free space until 20%, also after r
   await restart();
   t.same(await clean({}, 14), [5]);
   t.same(await clean(), []);
+});
+
+test('images also go for lack of inodes', async (t) => {
+  const { clean, store } = await start(t, 1, 2, 3);
+  const space = async () => ({ ...EMPTY_DISK, inodes: 100, freeInodes: 100 - 30 * store.size });
+  t.same(await clean({ space }), [2, 3]);
 });
 
 test('nothing goes without the setting, a session, a measurement or a record', async (t) => {

@@ -1,5 +1,6 @@
 import { abortable } from '../../core/abortable.ts';
 import type { Scope } from '../../core/scope.ts';
+import type { DiskSpace } from '../../io/linux/file-system.ts';
 import type { Node } from '../../node/node.ts';
 import type { NodeCondition } from '../../protocol/node-conditions.ts';
 import type { EngineDisk } from '../containers/engine-disk.ts';
@@ -8,6 +9,7 @@ import type { EngineDisk } from '../containers/engine-disk.ts';
 const BOOT_MS = 60_000;
 /** Free space below which a container cannot be expected to start. The cleanup of images begins earlier. */
 const FREE_BYTES_MIN = 4 * 1024 * 1024;
+const FREE_INODES_MIN = 100;
 const DISK_CHECK_MS = 1_000;
 
 const AWAY: NodeCondition = {
@@ -44,11 +46,16 @@ export function watchEngineDisk(
 ): void {
   const check = async (): Promise<number> => {
     const space = await abortable(disk.space(), scope.signal);
-    // A file system without a limit reports no size.
-    const isFull = space !== undefined && space.sizeBytes > 0 && space.freeBytes < FREE_BYTES_MIN;
     const reason = "the Docker engine's disk is full or read-only";
-    report(isFull ? { kind: 'engine-disk', reason } : undefined);
+    report(space && isFull(space) ? { kind: 'engine-disk', reason } : undefined);
     return DISK_CHECK_MS;
   };
   scope.loop("check the engine's disk", check).wake();
+}
+
+/** A file system without a limit reports no total. */
+function isFull({ sizeBytes, freeBytes, inodes, freeInodes }: DiskSpace): boolean {
+  return (
+    (sizeBytes > 0 && freeBytes < FREE_BYTES_MIN) || (inodes > 0 && freeInodes < FREE_INODES_MIN)
+  );
 }

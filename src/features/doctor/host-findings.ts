@@ -43,8 +43,6 @@ const LOCAL_COMMANDS: ReadonlyMap<string, string> = new Map([
   ['sick-engine-disk', 'docker system df'],
   ['sick-disk', 'dmesg --level=err,warn'],
 ]);
-/** Checks that `disk-full` explains. The engine usually shares the agent's file system. */
-const DISK_CHECKS: ReadonlySet<string> = new Set(['sick-disk', 'sick-engine-disk']);
 
 /** Lists the problems that a host can have inside and outside a cluster. */
 export function hostProblems(host: InspectedHost): HostProblem[] {
@@ -126,8 +124,9 @@ export function memberProblems(host: InspectedHost, member: MemberFacts): HostPr
     const command = shellCommand(['ip', 'link', 'show', host.underlay?.device ?? 'up']);
     problems.push({ severity: 'warning', code: 'ipv6-mtu', text: member.ipv6Problem, command });
   }
+  // `disk-full` explains `sick-disk`. The engine may have a file system of its own.
   const checks = (member.checks ?? [])
-    .filter(({ code }) => host.fullDirectories.length === 0 || !DISK_CHECKS.has(code))
+    .filter(({ code }) => host.fullDirectories.length === 0 || code !== 'sick-disk')
     .map((check) => ({
       ...check,
       command: CHECK_COMMANDS.get(check.code) ?? LOCAL_COMMANDS.get(check.code) ?? 'weft status',

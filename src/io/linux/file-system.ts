@@ -26,6 +26,9 @@ export interface DiskSpace {
   readonly availableBytes: number;
   /** The same, including the reserve that only root may use. */
   readonly freeBytes: number;
+  /** 0 if the file system creates inodes on demand. */
+  readonly inodes: number;
+  readonly freeInodes: number;
 }
 
 /** Measures the file system of a directory. Returns undefined if the directory does not exist. */
@@ -36,7 +39,13 @@ export async function spaceOf(path: string): Promise<DiskSpace | undefined> {
     () => true,
     () => false,
   );
-  const { bsize, blocks, bavail, bfree } = facts;
+  const { bsize, blocks, bavail, bfree, files, ffree } = facts;
   const usable = (count: number): number => (isWritable ? count * bsize : 0);
-  return { sizeBytes: blocks * bsize, availableBytes: usable(bavail), freeBytes: usable(bfree) };
+  return {
+    sizeBytes: blocks * bsize,
+    availableBytes: usable(bavail),
+    freeBytes: usable(bfree),
+    inodes: files,
+    freeInodes: ffree,
+  };
 }

@@ -98,6 +98,11 @@ async function checkImages(t: Test, lab: Lab, { host, agent, engine }: EngineHos
   ]);
   t.ok(await agent.shows(/Ready, sick: engine-disk/, 'node', 'ls'), 'a full disk is a condition');
   for (const name of ['filler', 'rest']) rmSync(`${disk}/${name}`);
+  await agent.shows(/Ready +Active/, 'node', 'ls');
+  const { files, ffree } = statfsSync(disk);
+  execFileSync('mount', ['-o', `remount,nr_inodes=${files - ffree + 20}`, disk]);
+  t.ok(await agent.shows(/sick: engine-disk/, 'node', 'ls'), 'so is a lack of inodes');
+  execFileSync('mount', ['-o', `remount,nr_inodes=${files}`, disk]);
 }
 
 async function checkLogs(t: Test, { agent, engine }: EngineHost) {

@@ -561,18 +561,20 @@ test('a failed check of several workers is one finding, with a command for a man
 
 test('each fault that bars tasks is one finding, with a command for that node', async (t) => {
   const full = [{ path: '/var/lib/weft', isReadOnly: false }];
-  for (const [codes, fullDirectories, command] of [
+  for (const [codes, fullDirectories, ...commands] of [
     [['sick-engine'], [], /restart containerd docker/],
     [['shutting-down'], [], /restart weft/],
     [['sick-disk'], [], /^dmesg/],
-    [['sick-disk', 'sick-engine-disk'], full, /^df/],
+    [['sick-disk'], full, /^df/],
+    [['sick-disk', 'sick-engine-disk'], full, /^df/, /^docker system df/],
   ] as const) {
     const checks = codes.map((code) => ({ severity: 'fault' as const, code, text: code }));
     const survey = surveyOf(2, {
       host: (host) => host === 2 && { fullDirectories: [...fullDirectories] },
       member: (host) => host === 2 && { checks },
     });
-    t.match(diagnose(survey).findings, { length: 1, 0: { command, runOn: ['host2'] } });
+    const expected = commands.map((command) => ({ command, runOn: ['host2'] }));
+    t.match(diagnose(survey).findings, { ...expected, length: expected.length });
   }
 });
 
