@@ -135,7 +135,11 @@ export class ProcessRuntime implements TaskRuntime {
     }
     if (identity === undefined) return { state: 'prepared' };
     if (identity.bootId !== (await readBootId())) {
-      const exit = { exitCode: undefined, endedAtMs: this.#clock.epochMs() };
+      const exit: TaskExit = {
+        exitCode: undefined,
+        endedAtMs: this.#clock.epochMs(),
+        stoppedBy: 'host',
+      };
       handle.exit = Promise.resolve(exit);
       return { state: 'ended', exit };
     }

@@ -346,7 +346,8 @@ test('a restarted agent reports tasks that have exited, and is not misled by PID
   );
   for (const task of [reused, rebooted]) {
     const found = adopted.find(({ taskId }) => taskId === task.id);
-    t.match(found, { state: 'ended', exit: { exitCode: undefined } });
+    const stoppedBy = task === rebooted ? 'host' : undefined;
+    t.match(found, { state: 'ended', exit: { exitCode: undefined, stoppedBy } });
     await next.release(task.id);
     t.same(await processesInNetns(`${place.netnsPrefix}${task.id}`), []);
   }
