@@ -71,6 +71,12 @@ const UPDATE_FLAGS = [
 ];
 type UpdateOptions = Parsed<typeof UPDATE_FLAGS>;
 
+const REMOVE_FLAGS = [
+  flag('-f, --force', 'Remove the node even if it is not down'),
+  flag('-d, --detach', 'Exit immediately instead of waiting for the nodes to confirm'),
+];
+type RemoveOptions = Parsed<typeof REMOVE_FLAGS>;
+
 export function fillNode(node: WeftCommand, cli: Cli): void {
   node
     .command('ls')
@@ -106,9 +112,9 @@ export function fillNode(node: WeftCommand, cli: Cli): void {
     .alias('remove')
     .description('Remove one or more nodes from the cluster')
     .argument('<node...>', 'Hostname or ID')
-    .option('-f, --force', 'Remove the node even if it is not down')
-    .action((references: string[], options: { readonly force?: boolean }) =>
-      removeNodes(cli, references, options.force === true),
+    .addFlags(REMOVE_FLAGS)
+    .action((references: string[], options: RemoveOptions) =>
+      removeNodes(cli, references, options),
     );
   addUpdateCommand(node, cli);
   addRoleCommand(node, cli, 'promote', 'manager');
@@ -116,7 +122,11 @@ export function fillNode(node: WeftCommand, cli: Cli): void {
 }
 
 /** Waits once, at the end, because a lost host cannot confirm the removal of another. */
-async function removeNodes(cli: Cli, references: readonly string[], force: boolean): Promise<void> {
+async function removeNodes(
+  cli: Cli,
+  references: readonly string[],
+  { force = false, detach }: RemoveOptions,
+): Promise<void> {
   const client = cli.client();
   const oldKeyId = await readPrimaryKey(client);
   let hasRemoved = false;
@@ -130,7 +140,8 @@ async function removeNodes(cli: Cli, references: readonly string[], force: boole
       cli.terminal.write(`${reference}\n`);
     });
   } finally {
-    if (hasRemoved) await runWait(client, cli.terminal, (deps) => waitForRemoval(deps, oldKeyId));
+    if (hasRemoved && !detach)
+      await runWait(client, cli.terminal, (deps) => waitForRemoval(deps, oldKeyId));
   }
 }
 
@@ -218,13 +229,15 @@ async function listNodes(cli: Cli, options: FilteredListOptions): Promise<void> 
   const client = cli.client();
   const [nodes, info] = await Promise.all([client.nodes(toFilters(options.filter)), client.info()]);
   const rows = nodes
-    .map((node) => nodeRow(node, info))
+    .map((node) => nodeRow(node, info, options.format === undefined))
     .sort((a, b) => compareNames(String(a.Hostname), String(b.Hostname)));
   printList(cli.terminal, NODE_COLUMNS, rows, options);
   for (const warning of info.Swarm?.Warnings ?? []) cli.terminal.writeError(`${warning}\n`);
 }
 
-function nodeRow(node: Node, { Swarm: swarm }: SystemInfo): Row {
+/** Only the plain table names conditions, because scripts compare a formatted status with `Ready`. */
+function nodeRow(node: Node, { Swarm: swarm }: SystemInfo, isPlain: boolean): Row {
+  const kinds = isPlain && node.Status?.Conditions?.map(({ Type }) => Type).join(', ');
   return {
     Availability: capitalize(node.Spec?.Availability ?? ''),
     EngineVersion: node.Description?.Engine?.EngineVersion ?? '',
@@ -232,7 +245,7 @@ function nodeRow(node: Node, { Swarm: swarm }: SystemInfo): Row {
     ID: node.ID ?? '',
     ManagerStatus: managerStatus(node),
     Self: node.ID !== undefined && node.ID === swarm?.NodeID,
-    Status: nodeState(node),
+    Status: kinds ? `${nodeState(node)}, sick: ${kinds}` : nodeState(node),
     TLSStatus: tlsStatus(node, swarm?.Cluster?.TLSInfo),
   };
 }
@@ -251,8 +264,7 @@ function nodeState({ Status: status }: Node): string {
   const state = capitalize(status?.Absence ?? status?.State ?? 'unknown');
   if (status?.Unreachable === true) return `${state}, unreachable at ${status.Addr}`;
   if (status?.AddrMissing === true) return `${state}, lacks ${status.LocalAddr ?? status.Addr}`;
-  const kinds = status?.Conditions?.map(({ Type }) => Type);
-  return kinds === undefined ? state : `${state}, sick: ${kinds.join(', ')}`;
+  return state;
 }
 
 function managerStatus({ ManagerStatus: status }: Node): string {

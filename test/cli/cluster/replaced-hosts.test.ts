@@ -95,3 +95,9 @@ test('`node rm` warns of older nodes, and of gossip keys that stay', async (t) =
   });
   t.equal((await run('node rm --force old')).stderr, keys);
 });
+
+test('`node rm --detach` waits for no silent node', async (t) => {
+  const { lab, run } = await startRealManager(t);
+  for (const name of ['first', 'second']) (await FakeAgent.join(lab, name)).freeze();
+  t.hasStrict(await run('node rm -f -d first'), { code: 0, stdout: 'first\n', stderr: '' });
+});
