@@ -19,10 +19,6 @@ export function hasSickEngine({ conditions = [] }: NodeRecord['description']): b
   return conditions.some(({ kind }) => kind === 'engine');
 }
 
-export function hasWrongClock({ state, clockOffsetMs = 0 }: NodeRecord): boolean {
-  return state !== 'down' && Math.abs(clockOffsetMs) >= CLOCK_OFFSET_MS_MAX;
-}
-
 /** Returns the offset from the leader's clock on which most ready nodes agree, or else 0. */
 export function commonOffsetMs(nodes: Iterable<NodeRecord>): number {
   const ready = [...nodes].filter(({ state }) => state === 'ready');
@@ -38,11 +34,14 @@ export function clockErrorMs({ state, clockOffsetMs = 0 }: NodeRecord, commonMs:
   return Math.abs(errorMs) > CLOCK_JITTER_MS ? errorMs : 0;
 }
 
+export function hasWrongClock(node: NodeRecord, commonMs: number): boolean {
+  return Math.abs(clockErrorMs(node, commonMs)) >= CLOCK_OFFSET_MS_MAX;
+}
+
 export function conditionsOf(node: NodeRecord, commonMs: number): readonly NodeCondition[] {
-  const errorMs = clockErrorMs(node, commonMs);
-  if (Math.abs(errorMs) < CLOCK_OFFSET_MS_MAX) return reportedConditions(node);
+  if (!hasWrongClock(node, commonMs)) return reportedConditions(node);
   const reference = commonMs === 0 ? "the leader's" : 'that of most nodes';
-  const reason = `the clock is ${describeOffset(errorMs)} ${reference}`;
+  const reason = `the clock is ${describeOffset(clockErrorMs(node, commonMs))} ${reference}`;
   return [...reportedConditions(node), { kind: 'clock', reason }];
 }
 

@@ -1,6 +1,6 @@
 import { attributeOf } from '../../protocol/constraints.ts';
 import { isPresent } from '../objects/node-absence.ts';
-import { hasWrongClock } from '../objects/sick-nodes.ts';
+import { commonOffsetMs, hasWrongClock } from '../objects/sick-nodes.ts';
 import { taskName } from '../state/lookup.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -45,13 +45,15 @@ export function scheduleTasks(
     Array.from(nodes.values(), (node) => [node.id, candidateOf(node, byNode.get(node.id) ?? [])]),
   );
   const failures = countFailures(tasks, pass.nowMs);
+  const commonMs = commonOffsetMs(nodes.values());
   pending.sort(
     (a, b) => a.createdAtMs - b.createdAtMs || a.slot - b.slot || (a.id < b.id ? -1 : 1),
   );
   for (const task of pending) {
     const wait = awaitReports(scheduling, task);
     if (wait !== undefined) postpone(scheduling, task, wait);
-    else if (task.nodeId === undefined) spread(scheduling, task, candidates, failures);
+    else if (task.nodeId === undefined)
+      spread(scheduling, task, candidates, { failures, commonMs });
     else confirm(scheduling, task, candidates.get(task.nodeId));
   }
 }
@@ -60,7 +62,7 @@ function spread(
   scheduling: Scheduling,
   task: TaskRecord,
   all: ReadonlyMap<string, Candidate>,
-  failures: FailureCount,
+  { failures, commonMs }: { readonly failures: FailureCount; readonly commonMs: number },
 ): void {
   const { draft, pass, volumes } = scheduling;
   const refusals = new Refusals(draft, task);
@@ -71,18 +73,22 @@ function spread(
     else postpone(scheduling, task, choice);
     return;
   }
-  const best = chooseNode(task, preferred(task, choice.nodes), all.values(), failures);
+  const best = chooseNode(task, preferred(task, choice.nodes, commonMs), all.values(), failures);
   if (best === undefined) postpone(scheduling, task, { err: refusals.explain() });
   else assign(scheduling, task, best, 'scheduler assigned task to node');
   if (best !== undefined && choice.notice !== undefined) pass.notices.push(choice.notice);
 }
 
 /** Omits the nodes that get a task only if no other node fits. */
-function preferred(task: TaskRecord, fitting: readonly Candidate[]): readonly Candidate[] {
+function preferred(
+  task: TaskRecord,
+  fitting: readonly Candidate[],
+  commonMs: number,
+): readonly Candidate[] {
   const present = fitting.filter(({ node }) => isPresent(node));
   const nodes = withoutFailedStarts(task, present.length > 0 ? present : fitting);
-  const punctual = nodes.filter(({ node }) => !hasWrongClock(node));
-  // If most clocks differ from the leader's, that one is more likely to be wrong.
+  const punctual = nodes.filter(({ node }) => !hasWrongClock(node, commonMs));
+  // If few clocks agree, those few nodes must not get all tasks.
   return 2 * punctual.length >= nodes.length ? punctual : nodes;
 }
 

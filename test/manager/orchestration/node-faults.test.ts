@@ -56,7 +56,7 @@ async function start(t: Test) {
     await pass(6);
   };
   const updateStatus = async () => (await lab.get('/services/app')).body.UpdateStatus;
-  return { a, b, pass, weft, create, live, places, sicken, interrupt, updateStatus };
+  return { a, b, join, pass, weft, create, live, places, sicken, interrupt, updateStatus };
 }
 
 test('a task that its host has ended is replaced under any policy, and uses up no attempt', async (t) => {
@@ -161,6 +161,7 @@ test('a sick node says so, keeps its tasks, and gets no new ones', async (t) => 
   await sicken(a, HUNG, FULL);
   const { stdout, stderr } = await weft('node ls');
   t.match(stdout, / a +Ready, sick: engine, disk +Active +28.5.2/);
+  t.equal((await weft('node ls --format {{.Status}}')).stdout, 'Ready\n'.repeat(3));
   t.match(stderr, 'Node a gets no new containers, because the engine hangs. Start or restart');
   await weft('service scale -d app=3');
   t.same(places(), ['a running', 'b running', 'b running']);
@@ -213,6 +214,14 @@ test('the leader has the wrong clock if most nodes agree with each other', async
     [/^a$/, /^b$/],
     [/of a .* leading/, /of b .* leading/],
   ]);
+});
+
+test('a node that shares the wrong clock of the leader is avoided', async (t) => {
+  const { b, join, create, places } = await start(t);
+  for (const agent of [b, await join('c'), await join('d')])
+    await agent.report([], { clockOffsetMs: 3_600_000 });
+  await create('--constraint node.hostname!=c --constraint node.hostname!=d');
+  t.same(places(), ['b running']);
 });
 
 test('a task without progress moves, unless it may have started or is pulling', async (t) => {
