@@ -268,12 +268,11 @@ export class ClusterEntry {
   }
 
   async #joinRequest(addresses: ChosenAddresses): Promise<HostJoinRequest> {
+    const { encryptionKey } = this.#deps.files;
     this.#writesKeys = this.#member === undefined;
-    return await newJoinRequest(
-      this.#options,
-      addresses,
-      await this.#deps.files.encryptionKey.load(),
-    );
+    // Peers tell nodes apart by this key, so a new node must not inherit that of a lost identity.
+    if (this.#writesKeys) await encryptionKey.remove();
+    return await newJoinRequest(this.#options, addresses, await encryptionKey.load());
   }
 
   /** Saves a join response, with the keys in separate files, and starts the node. */

@@ -118,14 +118,13 @@ export class SecureChannels {
       if (spec !== undefined && isSamePeer(spec, peer.spec)) continue;
       effects.push(...peer.close());
       this.#peers.delete(id);
-      this.#byKey.delete(toHex(peer.spec.publicKey));
     }
     for (const spec of specs) {
-      if (this.#peers.has(spec.id)) continue;
-      const peer = new SecurePeer(this.#peerDeps, spec);
-      this.#peers.set(spec.id, peer);
-      this.#byKey.set(toHex(spec.publicKey), peer);
+      if (!this.#peers.has(spec.id)) this.#peers.set(spec.id, new SecurePeer(this.#peerDeps, spec));
     }
+    // Two nodes have one key if an older agent has lost its identity, and joined again.
+    this.#byKey.clear();
+    for (const peer of this.#peers.values()) this.#byKey.set(peer.keyHex, peer);
     return effects;
   }
 

@@ -90,6 +90,7 @@ interface Initiation {
  */
 export class SecurePeer {
   readonly spec: PeerSpec;
+  readonly keyHex: string;
   readonly #deps: PeerDeps;
   readonly #keypairs = new Keypairs();
   readonly #cookies: CookieJar;
@@ -116,10 +117,11 @@ export class SecurePeer {
   constructor(deps: PeerDeps, spec: PeerSpec) {
     const { identity, clock, random } = deps;
     this.spec = spec;
+    this.keyHex = toHex(spec.publicKey);
     this.#deps = deps;
     this.#endpoint = spec.endpoint;
     this.#cookies = new CookieJar({ crypto: identity.crypto, clock, random }, spec.publicKey);
-    this.#winsTie = toHex(identity.staticKeys.publicKey) < toHex(spec.publicKey);
+    this.#winsTie = toHex(identity.staticKeys.publicKey) < this.keyHex;
   }
 
   get endpoint(): Endpoint {

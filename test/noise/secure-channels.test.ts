@@ -297,6 +297,17 @@ test('a removed peer is refused and loses its encryption sessions immediately', 
   t.end();
 });
 
+test('a peer stays known when an earlier node with its key is removed', (t) => {
+  const [sim, a, b] = pair();
+  const earlier = { ...a.spec, id: 'earlier' };
+  for (const peers of [[earlier], [earlier, a.spec], [a.spec]]) b.channels.setPeers(peers);
+  sim.send(a, b);
+  sim.deliver();
+  t.same(b.drops, []);
+  t.ok(sim.send(a, b));
+  t.end();
+});
+
 test('a peer whose key has changed must authenticate with the new key', (t) => {
   const [sim, a, b] = connected();
   const publicKey = crypto.generateKeyPair().publicKey;

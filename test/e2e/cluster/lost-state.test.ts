@@ -43,7 +43,10 @@ async function damage(agent: LabAgent, name: string, content: string | undefined
 async function restoreAsAdvised(t: Test, { agent }: Setup, message: string) {
   const [, command = ''] = /"weft (init --restore [^\s"]+)"/.exec(message) ?? [];
   t.match(command, `${agent.stateDirectory}/manager/backups/`, 'the newest backup is named');
+  const readKey = () => readFileSync(`${agent.stateDirectory}/encryption.key`, 'utf8');
+  const oldKey = readKey();
   await agent.weft(...command.split(' '));
+  t.not(readKey(), oldKey, 'the new node has a key of its own');
   const during = new Set<string>();
   let isWaiting = true;
   const watch = async () => {
