@@ -55,7 +55,7 @@ export class NodeAddresses {
   readonly #links: AddressLinks;
   readonly #connections: MovedConnections;
   readonly #events = new EventEmitter<{ released: [] }>();
-  #assigned: Pick<AssignmentSet, 'addresses' | 'managers' | 'nodes'> | undefined;
+  #assigned: (Pick<AssignmentSet, 'addresses' | 'nodes'> & { managerIds: string[] }) | undefined;
   /** Owner of the ticks and the watch of the kernel. Undefined while there are no addresses. */
   #ticking: Scope | undefined;
   /** Addresses that the links were last set up for, as JSON. Undefined after a change on the host. */
@@ -113,15 +113,15 @@ export class NodeAddresses {
   }
 
   /** Follows the assignments. Call this method after the ports have been published. */
-  assign({ addresses = [], managers, nodes }: AssignmentSet): void {
+  assign(assignments: AssignmentSet): void {
+    const { addresses = [], nodes } = assignments;
     const before = this.#assigned;
     if (this.#isStopping || (addresses.length === 0 && this.#ticking === undefined)) return;
     const isSame = addresses === before?.addresses && nodes === before.nodes;
-    if (isSame && managers.join() === before.managers.join() && this.#ticking) return;
+    const managerIds = managerIdsOf(assignments);
+    if (isSame && managerIds.join() === before.managerIds.join() && this.#ticking) return;
     if (before === undefined) this.#inherited = new Set(addresses.map(({ address }) => address));
-    this.#assigned = { addresses, managers, nodes };
-    const hosts = managers.map((manager) => splitHostPort(manager, MANAGER_PORT).host);
-    const managerIds = nodes.filter(({ address }) => hosts.includes(address)).map(({ id }) => id);
+    this.#assigned = { addresses, managerIds, nodes };
     this.#election.assign(addresses, managerIds);
     this.#perform(this.#election.decide());
     if (addresses.length > 0) this.#ticking ??= this.#startTicks();
@@ -290,4 +290,13 @@ export class NodeAddresses {
       moved.flatMap(({ from }) => from),
     );
   }
+}
+
+/** Names one node per manager. A host that has joined again would also answer for its former node. */
+export function managerIdsOf({ managers, nodes, liveness }: AssignmentSet): string[] {
+  const hosts = new Set(managers.map((manager) => splitHostPort(manager, MANAGER_PORT).host));
+  return [...hosts].sort().flatMap((host) => {
+    const ids = nodes.filter(({ address }) => address === host).map(({ id }) => id);
+    return ids.find((id) => !liveness?.downNodeIds.includes(id)) ?? ids.slice(0, 1);
+  });
 }
