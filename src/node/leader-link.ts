@@ -70,6 +70,7 @@ export class LeaderLink {
     this.leases = new AddressLeases({
       log: scope.log,
       random,
+      nodeId: options.identity.nodeId,
       file: `${options.stateDir}/address-leases.json`,
       request: (request) => requests.addresses(request),
       network: (id) => known.network(id),

@@ -13,6 +13,7 @@ import { nameKey } from '../state/record-keys.ts';
 import type { LeaseRecord, NetworkRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, poolUsage, releaseAddresses } from './addresses.ts';
+import { succeeds } from './node-absence.ts';
 
 /** Share of a network that nodes cannot lease in advance, kept for starting containers. */
 const RESERVED_SHARE = 1 / 4;
@@ -90,7 +91,10 @@ function release(draft: Draft, lease: LeaseRecord): void {
   draft.drop('leases', lease.id);
 }
 
-/** Returns the same addresses again. Updates the container's name, but never clears it. */
+/**
+ * Returns the same addresses again. Updates the container's name, but never clears it. A host that
+ * has joined again takes the lease over from its former node.
+ */
 function repeat(
   draft: Draft,
   lease: LeaseRecord,
@@ -98,7 +102,8 @@ function repeat(
   { node, nowMs }: { readonly node: NodeRecord; readonly nowMs: number },
 ): ClaimOutcome {
   const { id: leaseId, address, address6, networkId } = lease;
-  if (lease.nodeId !== node.id) {
+  const isOwn = lease.nodeId === node.id;
+  if (!isOwn && !succeeds(node, draft.find('nodes', lease.nodeId))) {
     return refuse(claim, `Cannot lease by id ${leaseId}: another node has it, expected a new one`);
   }
   const isSame =
@@ -113,8 +118,8 @@ function repeat(
     );
   }
   const { container = lease.container } = claim;
-  if (container !== lease.container && container !== undefined) {
-    draft.save('leases', { ...lease, container, updatedAtMs: nowMs });
+  if (container !== undefined && (!isOwn || container !== lease.container)) {
+    draft.save('leases', { ...lease, nodeId: node.id, container, updatedAtMs: nowMs });
   }
   return { leaseId, address, ...(address6 === undefined ? {} : { address6 }) };
 }

@@ -33,14 +33,20 @@ export function isPresent(node: NodeRecord): boolean {
   return node.state === 'ready' && absenceCauseOf(node) === undefined;
 }
 
+/** Checks whether a node has joined later than `former`, and has its address. */
+export function succeeds(node: NodeRecord, former: NodeRecord | undefined): boolean {
+  return (
+    node.advertiseAddress === former?.advertiseAddress && node.createdAtMs > former.createdAtMs
+  );
+}
+
 /** Finds the present node as which the host of `node` has joined again, with the same engine. */
 export function rejoinedAs(nodes: Iterable<NodeRecord>, node: NodeRecord): NodeRecord | undefined {
   const { hostname, engine } = node.description;
   if (engine?.id === undefined) return undefined;
   return [...nodes].find(
     (other) =>
-      other.advertiseAddress === node.advertiseAddress &&
-      other.createdAtMs > node.createdAtMs &&
+      succeeds(other, node) &&
       other.description.hostname === hostname &&
       other.description.engine?.id === engine.id &&
       isPresent(other),

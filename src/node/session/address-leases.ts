@@ -14,6 +14,7 @@ import type {
 export interface AddressLeasesDeps {
   readonly log: Log;
   readonly random: Random;
+  readonly nodeId: string;
   /** File that lets containers keep their addresses across agent restarts. */
   readonly file: string;
   /** Asks a manager to lease or release. Throws an `HttpError` if none responds. */
@@ -33,7 +34,7 @@ interface Lease extends LeasedAddress {
   readonly purpose?: LeaseUse['purpose'];
   /** Name of the service that the container joins through its `weft.*` labels. */
   readonly service?: string;
-  /** True if a manager must grant the address again: after its reuse, or a recovery. */
+  /** True if a manager must grant the address again: after its reuse, a recovery or a new join. */
   readonly isReused?: true;
 }
 
@@ -103,6 +104,7 @@ const savedSchema = z.object({
   leases: z.array(leaseSchema).max(LEASES_MAX),
   returned: z.array(leaseSchema).max(LEASES_MAX + UNANSWERED_MAX),
   recoveryId: z.string().exactOptional(),
+  nodeId: z.string().exactOptional(),
 });
 
 /**
@@ -136,6 +138,7 @@ export class AddressLeases implements Leases {
       leases: Array.from(this.#leases.values(), toSaved),
       returned: Array.from(this.#returned.values(), toSaved),
       recoveryId: this.#recoveryId,
+      nodeId: deps.nodeId,
     }));
   }
 
@@ -143,10 +146,12 @@ export class AddressLeases implements Leases {
   async loadSaved(): Promise<void> {
     const saved = await this.#saved.readAs({ schema: savedSchema, advice: DAMAGE_ADVICE });
     if (saved === undefined) return;
-    const { leases, returned, recoveryId } = saved;
+    const { leases, returned, recoveryId, nodeId = this.#deps.nodeId } = saved;
     this.#recoveryId = recoveryId;
     for (const lease of leases) this.#put(fromSaved(lease));
     for (const lease of returned) this.#returned.set(lease.leaseId, fromSaved(lease));
+    // The removal of this host's former node would free its addresses.
+    if (nodeId !== this.#deps.nodeId) this.#claimAgain();
   }
 
   /** IDs of all leases, which the node reports after each connect. */
@@ -296,6 +301,10 @@ export class AddressLeases implements Leases {
     const recoveryId = this.#deps.recoveryId?.();
     if (recoveryId === undefined || recoveryId === this.#recoveryId) return;
     this.#recoveryId = recoveryId;
+    this.#claimAgain();
+  }
+
+  #claimAgain(): void {
     for (const lease of [...this.#leases.values()]) {
       if (lease.holder === undefined) this.#return(lease);
       else this.#put({ ...lease, isReused: true });

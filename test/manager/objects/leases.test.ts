@@ -83,6 +83,19 @@ test('a repeated request for an address lease returns the same IPv4 and IPv6 add
   t.match(await claim(stranger, first), [{ message: /another node has it/ }]);
 });
 
+test("a host that has joined again keeps a container's address beyond its former node", async (t) => {
+  const lab = await startLab(t);
+  const join = () => FakeAgent.join(lab, 'beta', 'worker', { advertiseAddress: '192.0.2.77' });
+  const former = await join();
+  const held = { leaseId: leaseId(1), networkId: await makeNetwork(lab, 'app'), container: 'db' };
+  const granted = await claim(former, held);
+  await lab.time.advance(1);
+  t.same(await claim(await join(), held), granted);
+  t.match(await claim(former, held), [{ message: /another node has it/ }]);
+  t.equal((await lab.delete(`/nodes/${former.id}?force=1`)).status, 200);
+  t.equal(await used(lab, 'app'), 1);
+});
+
 test("the manager leases a requested IP address if it is free, and otherwise names the address's current user", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');

@@ -112,6 +112,7 @@ class World {
   readonly file: string;
   networks: NetworkAssignment[] = [NET, DUAL, FOR_TASKS];
   recoveryId: string | undefined;
+  nodeId = 'first';
   #seed: number;
 
   constructor(file: string, seed = 1) {
@@ -125,6 +126,7 @@ class World {
       log: SILENT_LOG,
       random: seededRandom(this.#seed),
       file: this.file,
+      nodeId: this.nodeId,
       recoveryId: () => this.recoveryId,
       request: (request) => this.manager.ask(request),
       network: (id) => this.networks.find((network) => network.id === id),
@@ -436,29 +438,31 @@ test('no address is leased to two containers despite lost messages, and node and
   t.ok(runs > 0);
 });
 
-test("after a cluster recovery, a node reports its containers' addresses to the manager and leases new spare addresses", async (t) => {
-  const world = worldOf(t);
-  const { manager } = world;
-  const before = await withSpares(world);
-  const { address } = await before.take(NET, {}, { purpose: LABELLED, service: 'web' });
-  before.name(NET.id, address, 'web-1');
-  await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, before));
-  await before.close();
-  manager.leases.clear();
-  world.recoveryId = 'restored';
-  const leases = await world.agent();
-  leases.use(new Set([NET.id]));
-  await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, leases));
-  await leases.close();
-  t.match(
-    manager.held(false).map((id) => manager.leases.get(id)),
-    [{ address, claim: { service: 'web' } }],
-  );
-  t.same(
-    manager.held(true).filter((id) => before.ids.includes(id)),
-    [],
-  );
-});
+for (const id of ['recoveryId', 'nodeId'] as const) {
+  test(`with a new ${id}, a node claims its containers' addresses again, and leases new spares`, async (t) => {
+    const world = worldOf(t);
+    const { manager } = world;
+    const before = await withSpares(world);
+    const { address } = await before.take(NET, {}, { purpose: LABELLED, service: 'web' });
+    before.name(NET.id, address, 'web-1');
+    await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, before));
+    await before.close();
+    manager.leases.clear();
+    world[id] = 'new';
+    const leases = await world.agent();
+    leases.use(new Set([NET.id]));
+    await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, leases));
+    await leases.close();
+    t.match(
+      manager.held(false).map((id) => manager.leases.get(id)),
+      [{ address, claim: { service: 'web' } }],
+    );
+    t.same(
+      manager.held(true).filter((id) => before.ids.includes(id)),
+      [],
+    );
+  });
+}
 
 test('the lease of an attachment keeps its purpose in a file that earlier versions can read', async (t) => {
   const world = worldOf(t);
