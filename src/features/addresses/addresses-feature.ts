@@ -7,6 +7,7 @@ export const ADDRESSES: Feature<NodeAddresses> = {
     const addresses = new NodeAddresses(
       {
         scope,
+        runDir: options.runDir,
         random: deps.random,
         peers,
         roundTripOf: paths.roundTripOf,
@@ -22,6 +23,7 @@ export const ADDRESSES: Feature<NodeAddresses> = {
     return {
       api: addresses,
       restore: () => addresses.restore(),
+      define: (assignments, before) => addresses.define(assignments, before),
       published: (assignments) => addresses.assign(assignments),
       sessionChanged: () => addresses.recount(),
       handOver: () => addresses.handOver(),

@@ -34,10 +34,12 @@ import {
   FLOATING_QUERIES,
   HOLDERS_MAX,
 } from '../../protocol/messages/floating-messages.ts';
+import type { NodeAssignment } from '../../protocol/session-protocol.ts';
 import type { Flow } from '../../routing-mesh/flow.ts';
 import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
 import type { FlowReader } from '../../routing-mesh/flow-reader.ts';
 import { TCP_RESET_FRAME_BYTES_MAX, writeEmptySegment } from '../../routing-mesh/replies.ts';
+import { HandshakeGate } from './handshake-gate.ts';
 import { localClientTest } from './local-clients.ts';
 import { type ProbeBudget, ProbePacer } from './probe-pacer.ts';
 
@@ -47,6 +49,7 @@ const PAUSES_MS = [0, 600, 1_200, 2_400];
 const PROBES_MAX = 131_072;
 /** Time for which an earlier holder keeps its flows, while the new holder's rounds run. */
 const FORGET_MS = 5_000;
+const DEPARTED_MAX = 256;
 const QUERY_TIMEOUT_MS = 3_000;
 const QUERIES_MAX = 16;
 /** Numbers of connection table slots to read, and of connections to end, before other work gets a turn. */
@@ -56,6 +59,7 @@ const CONNECTIONS_PER_TURN = 512;
 export interface MovedConnectionsDeps {
   readonly scope: Scope;
   readonly nodeId: string;
+  readonly runDir: string;
   readonly queries: Pick<NodeQueries, 'serve' | 'json'>;
   readonly known: Pick<AssignmentCache, 'current'>;
   readonly view: Pick<EndpointIndex, 'ofService'>;
@@ -93,13 +97,24 @@ export class MovedConnections {
   readonly #latest = new Map<string, ProbeBudget>();
   /** Deleted entries of queued SYNs, until their address has a holder. BOUNDED by the conntrack table. */
   #queued = new Map<Ip, TrackedConnection[]>();
+  readonly #gate: HandshakeGate;
+  /** Latest nodes that have left the cluster. The list is BOUNDED by DEPARTED_MAX. */
+  #departed: readonly NodeAssignment[] = [];
 
   constructor(deps: MovedConnectionsDeps) {
     this.#deps = deps;
     this.#pacer = new ProbePacer(deps.scope, sendIpPackets);
+    this.#gate = new HandshakeGate(deps.scope, deps.runDir);
     deps.queries.serve(FLOATING_QUERIES, {
       connections: ({ body }) => this.#returningTo(body.vteps),
     });
+  }
+
+  /** Remembers the nodes that have left, because connections may still return through them. */
+  nodesChanged(nodes: readonly NodeAssignment[], before: readonly NodeAssignment[]): void {
+    const ids = new Set(nodes.map(({ id }) => id));
+    const departed = [...this.#departed, ...before].filter(({ id }) => !ids.has(id));
+    this.#departed = departed.slice(-DEPARTED_MAX);
   }
 
   /** Recovers connections from the nodes that held `addresses` before. Logs any failure. */
@@ -109,6 +124,7 @@ export class MovedConnections {
     const failed = (error: unknown): void => {
       if (!signal.aborted) log.warn({ error: String(error) }, 'cannot recover moved connections');
     };
+    void this.#gate.admit(addresses);
     // Conntrack entries from an earlier hold have outdated sequence numbers.
     const earlier = (await relaxTcpFlows(new Set(addresses.map(parseIp))).catch(failed)) ?? [];
     if (this.#vtepsOf(from).length === 0) return;
@@ -139,6 +155,7 @@ export class MovedConnections {
       if (!signal.aborted) log.warn({ error: String(error) }, 'cannot forget moved connections');
     };
     await this.#leaveHandshakes(addresses).catch(failed);
+    await this.#gate.admit(addresses);
     await scope.pause(FORGET_MS);
     await this.#untrack(addresses, async (moved) => {
       const kept = await this.#endFlows(moved.map(({ reply }) => reversed(reply)));
@@ -147,16 +164,19 @@ export class MovedConnections {
   }
 
   /**
-   * Leaves the SYNs that have queued without an agent to the standbys, which get the repeated ones.
-   * The host drops a SYN-ACK without a conntrack entry. Call this method before packets are read.
+   * Answers no handshake at an address with a standby, until {@link recover} or {@link forget} names
+   * the address. Call this method before packets are read.
    */
-  async leaveQueuedSyns(): Promise<void> {
+  async awaitHolders(): Promise<void> {
     const { known, nodeId, scope } = this.#deps;
-    const movable = (known.current?.addresses ?? [])
-      .filter(({ nodeIds }) => nodeIds.includes(nodeId) && nodeIds.length > 1)
-      .map(({ address }) => address);
+    const movable = (known.current?.addresses ?? []).filter(
+      ({ nodeIds }) => nodeIds.includes(nodeId) && nodeIds.length > 1,
+    );
+    await this.#gate.block(movable);
+    // Queued SYNs are past the gate. The host drops a SYN-ACK without a conntrack entry.
+    const addresses = movable.map(({ address }) => address);
     try {
-      const flows = await this.#untrack(movable, async (all) =>
+      const flows = await this.#untrack(addresses, async (all) =>
         all.filter(({ awaits }) => awaits === 'syn-ack'),
       );
       this.#queued = Map.groupBy(flows, ({ original }) => original.destination);
@@ -240,8 +260,9 @@ export class MovedConnections {
   }
 
   #vtepsOf(ids: readonly string[]): string[] {
-    const nodes = this.#deps.known.current?.nodes.filter(({ id }) => ids.includes(id)) ?? [];
-    return nodes.map(({ address }) => address).slice(0, HOLDERS_MAX);
+    const nodes = [...this.#departed, ...(this.#deps.known.current?.nodes ?? [])];
+    const vteps = nodes.filter(({ id }) => ids.includes(id)).map(({ address }) => address);
+    return vteps.slice(0, HOLDERS_MAX);
   }
 
   /**

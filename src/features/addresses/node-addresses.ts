@@ -62,7 +62,7 @@ export class NodeAddresses {
   #followed: string | undefined;
   #following: Promise<void> | undefined;
   /** Addresses from this agent's start that have had no holder since. BOUNDED by the assignments. */
-  #inherited: ReadonlySet<string> = new Set();
+  #inherited: readonly string[] = [];
   /** Interfaces whose links count as dead. BOUNDED by the assignments. */
   #deadDevices: readonly string[] = [];
   #isStopping = false;
@@ -109,7 +109,12 @@ export class NodeAddresses {
   }
 
   restore(): Promise<void> {
-    return this.#connections.leaveQueuedSyns();
+    return this.#connections.awaitHolders();
+  }
+
+  /** Call this method as soon as the assignments change: a removed node's ban starts a takeover. */
+  define({ nodes }: AssignmentSet, before: AssignmentSet | undefined): void {
+    if (before && nodes !== before.nodes) this.#connections.nodesChanged(nodes, before.nodes);
   }
 
   /** Follows the assignments. Call this method after the ports have been published. */
@@ -120,12 +125,15 @@ export class NodeAddresses {
     const isSame = addresses === before?.addresses && nodes === before.nodes;
     const managerIds = managerIdsOf(assignments);
     if (isSame && managerIds.join() === before.managerIds.join() && this.#ticking) return;
-    if (before === undefined) this.#inherited = new Set(addresses.map(({ address }) => address));
+    if (before === undefined) this.#inherited = addresses.map(({ address }) => address);
     this.#assigned = { addresses, managerIds, nodes };
     this.#election.assign(addresses, managerIds);
     this.#perform(this.#election.decide());
     if (addresses.length > 0) this.#ticking ??= this.#startTicks();
-    else void this.#end();
+    else {
+      this.#forgetInherited();
+      void this.#end();
+    }
   }
 
   /** Takes a peer's offer from gossip. `offer` is undefined if the peer has none, or is dead. */
@@ -211,7 +219,7 @@ export class NodeAddresses {
     this.#election.liveness.measure(this.#deps.roundTripOf);
     this.#perform(this.#election.tick());
     this.#logDeadLinks();
-    if (this.#inherited.size > 0) this.#forgetInherited();
+    this.#forgetInherited();
   }
 
   #logDeadLinks(): void {
@@ -223,13 +231,14 @@ export class NodeAddresses {
     this.#deadDevices = devices;
   }
 
-  /** Forgets the connections of the previous agent, as soon as their addresses have a holder. */
+  /** Forgets the connections of the previous agent, once their addresses have a holder or are gone. */
   #forgetInherited(): void {
-    const holders = this.holders().filter(({ address }) => this.#inherited.has(address));
-    const taken = holders.flatMap(({ address, nodeId }) => (nodeId === undefined ? [] : address));
-    const vacant = holders.filter(({ nodeId }) => nodeId === undefined);
-    this.#inherited = new Set(vacant.map(({ address }) => address));
-    if (taken.length > 0) void this.#connections.forget(taken);
+    if (this.#inherited.length === 0) return;
+    const unheld = this.holders().filter(({ nodeId }) => nodeId === undefined);
+    const vacant = new Set(unheld.map(({ address }) => address));
+    const settled = this.#inherited.filter((address) => !vacant.has(address));
+    this.#inherited = this.#inherited.filter((address) => vacant.has(address));
+    if (settled.length > 0) void this.#connections.forget(settled);
   }
 
   #follow(addresses: readonly WantedAddress[]): Promise<void> {

@@ -13,6 +13,7 @@ const OWN_FILES: readonly string[] = [
   'direct-paths.json',
   'endpoints.jsonl',
   'generation',
+  'handshakes.nft',
   'keeper.pid',
   'labelled-containers.json',
   'published-ports.nft.docker',

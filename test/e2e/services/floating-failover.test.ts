@@ -30,7 +30,8 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
   await manager.weft('network', 'create', '--ipv6', 'front');
   await manager.weft('address', 'add', shared, ...onWorkers);
   await manager.weft('address', 'pool', 'add', 'edge6', `${ofMail6}/128`, ...onWorkers);
-  await create('web', '-p', `443:${HTTP_PORT}`, '-p', `7:${ECHO_PORT}`, ...SERVER_COMMAND);
+  const echoes = ['-p', `7:${ECHO_PORT}`, '-p', `9:${ECHO_PORT}`];
+  await create('web', '-p', `443:${HTTP_PORT}`, ...echoes, ...SERVER_COMMAND);
   await create('mail', '--address', `${ofMail},edge6`, '-p', `443:${HTTP_PORT}`, ...SERVER_COMMAND);
   await create('iperf', '-p', `${IPERF_PORT}:${IPERF_PORT}`, 'iperf3', '--server');
   const client = await TestClient.start(lab, outside);
@@ -128,6 +129,12 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
       return found.length === count || undefined;
     });
 
+  const admitsHandshakes = ({ host }: typeof manager) =>
+    eventually(`${host.name} blocks no handshake`, async () => {
+      const { stdout } = await lab.exec(host, ['nft', 'list tables']);
+      return !stdout.includes('weft-handshakes') || undefined;
+    });
+
   await t.test('an earlier holder leaves unfinished handshakes to the new one', async (t) => {
     const addresses = floatingAddresses(outside, 102);
     await label(manager, 'yes');
@@ -153,7 +160,8 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     for (const { stdout } of await answers) t.match(stdout, /"task":"web\./);
   });
 
-  await t.test('a restarted holder answers none of the SYNs that have queued', async (t) => {
+  /** Kills the manager as the holder, and lets a SYN of each family queue there. */
+  const queueSyns = async (t: Test) => {
     const addresses = floatingAddresses(outside, 102);
     await label(manager, 'yes');
     await label(holder, 'no');
@@ -164,7 +172,7 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     const answers = `type filter hook input priority 0; tcp sport 443 tcp flags syn ether saddr ${mac} counter`;
     await lab.exec(outside, ['nft', `table inet queued { chain in { ${answers}; }; }`]);
     t.teardown(() => lab.exec(outside, ['nft', 'delete table inet queued']));
-    // The first SYNs reach the manager, however soon the standby announces itself.
+    // The SYNs reach the manager, however soon the standby announces itself.
     lab.ip(
       addresses.map((one) => `neighbor replace ${one} lladdr ${mac} dev eth0`),
       outside,
@@ -173,16 +181,34 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     const urls = [`http://${addresses[0]}:443/`, `http://[${addresses[1]}]:443/`];
     const replies = Promise.all(urls.map((url) => lab.exec(outside, ['curl', '-sS', url])));
     await tracks(manager, 'SYN_SENT', [443], 2);
-    lab.ip(
-      addresses.map((one) => `neighbor delete ${one} dev eth0`),
-      outside,
-    );
-    // The service's only task is on the manager, so the new holder gets no answer either.
     for (const address of addresses) await holderAmong([holder], address);
+    const unpinning = addresses.map((one) => `neighbor delete ${one} dev eth0`);
+    const synAcks = async () => (await lab.exec(outside, ['nft', 'list table inet queued'])).stdout;
+    return { urls, replies, synAcks, unpin: () => lab.ip(unpinning, outside) };
+  };
+
+  await t.test('a restarted holder answers none of the SYNs that have queued', async (t) => {
+    const { replies, synAcks, unpin } = await queueSyns(t);
+    // The service's only task is on the manager, so the new holder gets no answer either.
+    unpin();
     await manager.start();
     for (const { stdout } of await replies) t.match(stdout, /"task":"web\./);
-    const { stdout } = await lab.exec(outside, ['nft', 'list table inet queued']);
-    t.match(stdout, /packets 0 /, 'only the new holder answers');
+    await admitsHandshakes(manager);
+    t.match(await synAcks(), /packets 0 /, 'only the new holder answers');
+  });
+
+  await t.test('a restarted holder answers no further SYN until it knows the holder', async (t) => {
+    const { urls, replies, synAcks, unpin } = await queueSyns(t);
+    const deaf = 'type filter hook input priority 0; th dport 7946 drop; th sport 7946 drop';
+    await lab.exec(manager.host, ['nft', `table inet deaf { chain in { ${deaf}; }; }`]);
+    await manager.start();
+    const impatient = (url: string) => lab.exec(outside, ['curl', '--connect-timeout', '0.5', url]);
+    await Promise.all(urls.map((url) => t.rejects(impatient(url), { code: 28 })));
+    t.match(await synAcks(), /packets 0 /);
+    await lab.exec(manager.host, ['nft', 'delete table inet deaf']);
+    await admitsHandshakes(manager);
+    for (const { stdout } of await replies) t.match(stdout, /"task":"web\./);
+    unpin();
   });
 
   await t.test('an address leaves a holder that cannot serve its second link', async (t) => {
@@ -227,5 +253,28 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     const survivors = workers.filter((agent) => agent !== holder);
     await Promise.all([shared, ofMail6].map((address) => hasOneOwner(t, address, survivors)));
     t.match(await taskAt(client, ofMail6, 443), /^mail\./);
+  });
+
+  await t.test('idle connections follow the addresses of a removed node', async (t) => {
+    const addresses = floatingAddresses(outside, 103);
+    const removed = workers.find((agent) => agent !== holder)!;
+    const allow = ({ host }: typeof manager) =>
+      manager.weft('node', 'update', '--wait', '--label-add', 'last=yes', host.name);
+    await manager.weft('node', 'rm', '--force', holder.host.name);
+    await allow(removed);
+    for (const address of addresses)
+      await manager.weft('address', 'add', address, '--constraint', 'node.labels.last==yes');
+    for (const address of addresses) {
+      await taskAt(client, address, 443);
+      await client.open(address, address, 9);
+    }
+    await allow(manager);
+    // A node that hears of its removal hands its addresses over while it is still known.
+    const deaf = 'type filter hook input priority 0; tcp sport 2377 drop';
+    await lab.exec(removed.host, ['nft', `table inet deaf { chain in { ${deaf}; }; }`]);
+    await manager.weft('node', 'rm', '--force', removed.host.name);
+    // Only the new holder's probes make these clients send.
+    await tracks(manager, 'ESTABLISHED', [9], 2);
+    for (const address of addresses) t.match(await client.say(address, 'moved'), / moved$/);
   });
 });
