@@ -5,7 +5,7 @@ import { type MapNode, map, type ScalarNode, type TreeNode, type TreePath } from
 
 /** Names of secret variables, such as `DB_PASS` and `APIKEY_PROD`, but not `VALKEY_VERSION`. */
 const SECRET_NAME =
-  /secret|token|credential|passw|(pass|phrase|pwd?|key)s?\d*($|_(?!tag$|version$|image$))/i;
+  /secret|token|credential|passw|(^|_)(pass|pwd?|key)_|(pass|phrase|pwd?|key)s?\d*($|_(?!tag$|version$|image$))/i;
 
 type Cast = (text: string) => number | boolean | undefined;
 

@@ -4,13 +4,12 @@ import { toBase64 } from '../../core/base64.ts';
 import type { ContentKind, ContentSpec } from '../../core/docker-api.ts';
 import { PREDEFINED_NETWORKS } from '../../core/engine-networks.ts';
 import { engineSpec } from '../../core/engine-spec.ts';
-import { hasSecretImage, INFERRED_SECRET, SECRET_IMAGE_LABEL } from '../../core/masking.ts';
+import { INFERRED_SECRET, SECRET_IMAGE_LABEL } from '../../core/masking.ts';
 import { readRoutes, routeName } from '../../core/options/http-routes.ts';
 import { readPolicies } from '../../core/options/service-policies.ts';
 import type * as Api from '../../core/service-spec.ts';
 import {
   bindReferences,
-  type ContainerSpec,
   type DataSpec,
   type NetworkRequest,
   type ServiceSpec,
@@ -121,19 +120,26 @@ function serviceChange(
   const Replicas = existing.Spec?.Mode?.Replicated?.Replicas;
   const isScaled = readPolicies(planned.Labels).replicas && planned.Mode?.Replicated;
   const mode = isScaled && Replicas !== undefined ? { Mode: { Replicated: { Replicas } } } : {};
-  const ContainerSpec = containerOf(planned, existing);
-  const TaskTemplate = { ...planned.TaskTemplate, ContainerSpec, ForceUpdate };
-  const spec = { ...planned, ...mode, TaskTemplate };
+  const marked = { ...planned, ...mode, TaskTemplate: { ...planned.TaskTemplate, ForceUpdate } };
+  // The mark of a secret image waits for a change that replaces the tasks anyway.
+  const unmarked = withoutInferredSecret(marked);
+  const spec = keepsTasks(bindReferences(unmarked, ids), existing) ? unmarked : marked;
   const action = isStored(bindReferences(spec, ids), existing) ? 'keep' : 'update';
   return { kind: 'service', action, spec, existing };
 }
 
-/** Infers a secret only for a new image, because the label alone would replace every task. */
-function containerOf({ TaskTemplate }: ServiceSpec, { Spec }: Service): ContainerSpec {
-  const [planned, stored] = [TaskTemplate.ContainerSpec, Spec?.TaskTemplate?.ContainerSpec];
-  if (planned.Image !== stored?.Image || hasSecretImage(stored?.Labels)) return planned;
-  const { [SECRET_IMAGE_LABEL]: mark, ...Labels } = planned.Labels ?? {};
-  return mark === INFERRED_SECRET ? { ...planned, Labels } : planned;
+/** A change of placement or restart policy does not require new tasks. */
+function keepsTasks({ TaskTemplate }: ServiceSpec, existing: Service): boolean {
+  const { Placement, RestartPolicy } = existing.Spec?.TaskTemplate ?? {};
+  const spec = { ...existing.Spec, TaskTemplate: { ...TaskTemplate, Placement, RestartPolicy } };
+  return isStored(spec as ServiceSpec, existing);
+}
+
+function withoutInferredSecret(spec: ServiceSpec): ServiceSpec {
+  const { [SECRET_IMAGE_LABEL]: mark, ...Labels } = spec.TaskTemplate.ContainerSpec.Labels ?? {};
+  if (mark !== INFERRED_SECRET) return spec;
+  const ContainerSpec = { ...spec.TaskTemplate.ContainerSpec, Labels };
+  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } };
 }
 
 /** Checks whether a service has `spec`, apart from the defaults that the API fills in. */

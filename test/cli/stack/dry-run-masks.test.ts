@@ -54,13 +54,20 @@ test('a dry run masks a route with a variable, and an image with a secret', asyn
   t.match(await deploy('--dry-run', 'new', {}), '  Labels.weft.http: *** -> none\n');
 });
 
-test('an image that runs without the mark of a secret gets it only on request', async (t) => {
+test('an image that runs without the mark of a secret gets it on request, or with new tasks', async (t) => {
   const deploy = await start(t);
   await deploy('-d', 'old', { image: 'shop:hidden-old-2' });
   const image = 'shop:$TOKEN';
   t.match(await deploy('--dry-run', 'old', { image }), 'st_web is up to date');
   const labels = { 'x-weft.secret-image': 'true' };
   t.match(await deploy('--dry-run', 'old', { image, labels }), 'x-weft.secret-image: none ->');
+  t.match(await deploy('--dry-run', 'old', { image, read_only: true }), 'secret-image: none ->');
+  const scaled = {
+    replicas: 2,
+    restart_policy: { delay: '9s' },
+    placement: { constraints: ['node.role==manager'] },
+  };
+  t.notMatch(await deploy('--dry-run', 'old', { image, deploy: scaled }), 'secret-image');
   t.match(await deploy('--dry-run', 'new', { image }), '  Image: *** -> ***\n');
 });
 
@@ -115,9 +122,14 @@ test('a dry run prints no piece of a value that a parser has split', async (t) =
 
 test('events mask an image with a secret, also when it is replaced', async (t) => {
   const { run, socket, lab } = await startRealManager(t);
-  const secrets = { TOKEN: 'hidden', APIKEY_PROD: 'hidden1', DBPASS_1: 'hidden2' };
+  const secrets = {
+    TOKEN: 'hidden',
+    APIKEY_PROD: 'hidden1',
+    DBPASS_1: 'hidden2',
+    KEY_TAG: 'hidden3',
+  };
   const env = { WEFT_HOST: `unix://${socket}`, ...secrets, DB_PASS: 'shop', VALKEY_TAG: '3' };
-  for (const tag of ['1', '$TOKEN', '$APIKEY_PROD', '$DBPASS_1', '2', '$VALKEY_TAG']) {
+  for (const tag of ['1', '$TOKEN', '$APIKEY_PROD', '$DBPASS_1', '$KEY_TAG', '2', '$VALKEY_TAG']) {
     const web = { image: `shop:${tag}`, environment: { A: '$DB_PASS' } };
     for (const flag of ['--dry-run', '-d']) {
       const command = `stack deploy --resolve-image never -c stack.yml ${flag} st`;
@@ -127,5 +139,5 @@ test('events mask an image with a secret, also when it is replaced', async (t) =
   }
   t.notMatch(JSON.stringify(lab.manager.events), /hidden/);
   const images = lab.manager.events.flatMap(({ Actor }) => Actor.Attributes['image.new'] ?? []);
-  t.same(images, ['***', '***', '***', '***', 'shop:3']);
+  t.same(images, ['***', '***', '***', '***', '***', 'shop:3']);
 });
