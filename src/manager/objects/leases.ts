@@ -13,7 +13,7 @@ import { nameKey } from '../state/record-keys.ts';
 import type { LeaseRecord, NetworkRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, poolUsage, releaseAddresses } from './addresses.ts';
-import { succeeds } from './node-absence.ts';
+import { isSuccessorOf } from './node-absence.ts';
 
 /** Share of a network that nodes cannot lease in advance, kept for starting containers. */
 const RESERVED_SHARE = 1 / 4;
@@ -103,7 +103,7 @@ function repeat(
 ): ClaimOutcome {
   const { id: leaseId, address, address6, networkId } = lease;
   const isOwn = lease.nodeId === node.id;
-  if (!isOwn && !succeeds(node, draft.find('nodes', lease.nodeId))) {
+  if (!isOwn && !isSuccessorOf(node, draft.find('nodes', lease.nodeId))) {
     return refuse(claim, `Cannot lease by id ${leaseId}: another node has it, expected a new one`);
   }
   const isSame =

@@ -34,7 +34,7 @@ export function isPresent(node: NodeRecord): boolean {
 }
 
 /** Checks whether a node has joined later than `former`, and has its address. */
-export function succeeds(node: NodeRecord, former: NodeRecord | undefined): boolean {
+export function isSuccessorOf(node: NodeRecord, former: NodeRecord | undefined): boolean {
   return (
     node.advertiseAddress === former?.advertiseAddress && node.createdAtMs > former.createdAtMs
   );
@@ -46,7 +46,7 @@ export function rejoinedAs(nodes: Iterable<NodeRecord>, node: NodeRecord): NodeR
   if (engine?.id === undefined) return undefined;
   return [...nodes].find(
     (other) =>
-      succeeds(other, node) &&
+      isSuccessorOf(other, node) &&
       other.description.hostname === hostname &&
       other.description.engine?.id === engine.id &&
       isPresent(other),

@@ -146,11 +146,11 @@ export class AddressLeases implements Leases {
   async loadSaved(): Promise<void> {
     const saved = await this.#saved.readAs({ schema: savedSchema, advice: DAMAGE_ADVICE });
     if (saved === undefined) return;
-    const { leases, returned, recoveryId, nodeId = this.#deps.nodeId } = saved;
+    const { leases, returned, recoveryId, nodeId } = saved;
     this.#recoveryId = recoveryId;
     for (const lease of leases) this.#put(fromSaved(lease));
     for (const lease of returned) this.#returned.set(lease.leaseId, fromSaved(lease));
-    // The removal of this host's former node would free its addresses.
+    // The removal of this host's former node would free its addresses. An older file names no node.
     if (nodeId !== this.#deps.nodeId) this.#claimAgain();
   }
 

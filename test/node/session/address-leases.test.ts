@@ -438,8 +438,8 @@ test('no address is leased to two containers despite lost messages, and node and
   t.ok(runs > 0);
 });
 
-for (const id of ['recoveryId', 'nodeId'] as const) {
-  test(`with a new ${id}, a node claims its containers' addresses again, and leases new spares`, async (t) => {
+for (const [id, omitted] of [['recoveryId'], ['nodeId'], ['nodeId', 'nodeId']] as const) {
+  test(`with a new ${id}${omitted ? ' and an older file' : ''}, a node claims its containers' addresses again, and leases new spares`, async (t) => {
     const world = worldOf(t);
     const { manager } = world;
     const before = await withSpares(world);
@@ -449,6 +449,8 @@ for (const id of ['recoveryId', 'nodeId'] as const) {
     await before.close();
     manager.leases.clear();
     world[id] = 'new';
+    const saved = JSON.parse(await readFile(world.file, 'utf8'));
+    if (omitted) await writeFile(world.file, JSON.stringify({ ...saved, [omitted]: undefined }));
     const leases = await world.agent();
     leases.use(new Set([NET.id]));
     await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, leases));
