@@ -46,16 +46,15 @@ export function watchEngineDisk(
 ): void {
   const check = async (): Promise<number> => {
     const space = await abortable(disk.space(), scope.signal);
-    const reason = "the Docker engine's disk is full or read-only";
-    report(space && isFull(space) ? { kind: 'engine-disk', reason } : undefined);
+    const lack = space && lackOf(space);
+    report(lack ? { kind: 'engine-disk', reason: `the Docker engine's disk ${lack}` } : undefined);
     return DISK_CHECK_MS;
   };
   scope.loop("check the engine's disk", check).wake();
 }
 
 /** A file system without a limit reports no total. */
-function isFull({ sizeBytes, freeBytes, inodes, freeInodes }: DiskSpace): boolean {
-  return (
-    (sizeBytes > 0 && freeBytes < FREE_BYTES_MIN) || (inodes > 0 && freeInodes < FREE_INODES_MIN)
-  );
+function lackOf({ sizeBytes, freeBytes, inodes, freeInodes }: DiskSpace): string | undefined {
+  if (sizeBytes > 0 && freeBytes < FREE_BYTES_MIN) return 'is full or read-only';
+  return inodes > 0 && freeInodes < FREE_INODES_MIN ? 'is out of inodes' : undefined;
 }

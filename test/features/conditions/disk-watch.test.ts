@@ -2,6 +2,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { Scope } from '../../../src/core/scope.ts';
 import { STALL_MS, watchDisk } from '../../../src/features/conditions/disk-watch.ts';
+import { watchEngineDisk } from '../../../src/features/conditions/engine-conditions.ts';
 import type { NodeCondition } from '../../../src/protocol/node-conditions.ts';
 import { FakeTime } from '../../support/manager/manager-lab.ts';
 
@@ -33,4 +34,25 @@ test('a disk is sick while its writes fail or hang', async (t) => {
   disk.write = () => new Promise(() => {});
   t.match(await after(2 * STALL_MS), { isHung: true }, 'a second time');
   await t.resolves(scope.close(), 'a stall does not hold up the exit');
+});
+
+test("the condition of the engine's disk names what it lacks", async (t) => {
+  const time = new FakeTime();
+  const scope = new Scope({ clock: time, schedule: time.schedule, log: SILENT_LOG });
+  t.teardown(() => scope.close());
+  const roomy = { sizeBytes: 1e9, availableBytes: 1e9, freeBytes: 1e9, inodes: 0, freeInodes: 0 };
+  let space = roomy;
+  let reason: string | undefined;
+  watchEngineDisk(scope, { space: async () => space }, (found) => {
+    reason = found?.reason;
+  });
+  for (const [change, expected] of [
+    [{ freeBytes: 0 }, "the Docker engine's disk is full or read-only"],
+    [{ inodes: 1_000 }, "the Docker engine's disk is out of inodes"],
+    [{}, undefined],
+  ] as const) {
+    space = { ...roomy, ...change };
+    await time.advance(1_000);
+    t.equal(reason, expected);
+  }
 });
