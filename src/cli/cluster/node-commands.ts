@@ -10,6 +10,7 @@ import { filterOption, toFilters } from '../common/filters.ts';
 import { choice, flag, type Parsed, repeatable } from '../common/flags.ts';
 import { duration, label, nonEmpty, type Pair } from '../common/values.ts';
 import { changeSpec } from '../common/version-conflicts.ts';
+import { DETACH_FLAG } from '../common/wait-flags.ts';
 import {
   type Column,
   type FilteredListOptions,
@@ -71,10 +72,7 @@ const UPDATE_FLAGS = [
 ];
 type UpdateOptions = Parsed<typeof UPDATE_FLAGS>;
 
-const REMOVE_FLAGS = [
-  flag('-f, --force', 'Remove the node even if it is not down'),
-  flag('-d, --detach', 'Exit immediately instead of waiting for the nodes to confirm'),
-];
+const REMOVE_FLAGS = [flag('-f, --force', 'Remove the node even if it is not down'), DETACH_FLAG];
 type RemoveOptions = Parsed<typeof REMOVE_FLAGS>;
 
 export function fillNode(node: WeftCommand, cli: Cli): void {

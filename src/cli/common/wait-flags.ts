@@ -17,9 +17,13 @@ export const WAIT_CANARY_FLAG = flag(
 );
 export type WaitFlags = Parsed<typeof WAIT_FLAGS> & { readonly waitCanary?: boolean };
 
+export const DETACH_FLAG = flag(
+  '-d, --detach',
+  'Exit immediately instead of waiting for the nodes to confirm',
+);
 /** Flags of a command that only changes traffic rules. */
 export const RULE_WAIT_FLAGS = [
-  flag('-d, --detach', 'Exit immediately instead of waiting for the nodes to confirm'),
+  DETACH_FLAG,
   flag(
     '--wait-timeout <duration>',
     'Maximum time to wait for the nodes; 0 for no limit (default: 30s)',
