@@ -122,8 +122,8 @@ export class VethPair {
   }
 
   /**
-   * Repairs the interfaces that differed at the last check. Later damage is left to the next check,
-   * which reports it. `useTap` moves the switch port to a new TAP.
+   * Repairs the interfaces that differed at the last check. The next check reports a later rename or
+   * deletion, and damage to the other interface. `useTap` moves the switch port to a new TAP.
    */
   async restore(useTap: () => Promise<void>): Promise<void> {
     const programs = requirePrograms(this.#deps, this.names);

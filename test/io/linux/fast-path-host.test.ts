@@ -1,14 +1,12 @@
 // Host settings on which the fast path depends, each in a network namespace of its own.
 import { writeSync } from 'node:fs';
-import { type Test, test } from 'tap';
+import { test } from 'tap';
 import { parseIp } from '../../../src/core/net/ip.ts';
-import { createNetns, deleteNetns, runInNetns } from '../../../src/io/linux/netns.ts';
 import { closeTap, openTap, VNET_HEADER_BYTES } from '../../../src/io/linux/tap.ts';
 import { hasIpsecPolicy } from '../../../src/io/routing/ipsec-policies.ts';
 import { enableLoopbackForwarding } from '../../../src/io/routing/loopback-forwarding.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
-import { enterNetns } from '../../support/lab/own-netns.ts';
-import { uniqueHex } from '../../support/unique.ts';
+import { enterNewNetns } from '../../support/lab/own-netns.ts';
 
 const NEEDS_ROOT = { skip: !canMakeLab() && 'needs root' };
 
@@ -23,15 +21,6 @@ const ADVERTISEMENT = Buffer.from(
     .replaceAll(' ', ''),
   'hex',
 );
-
-/** Moves the test into a new namespace. Returns a function that runs a shell script there. */
-async function enterNewNetns(t: Test): Promise<(script: string) => Promise<string>> {
-  const name = `weft-t${uniqueHex(4)}`;
-  await createNetns(name);
-  t.teardown(() => deleteNetns(name));
-  enterNetns(t, name);
-  return (script) => runInNetns(name)(['sh', '-ec', script]);
-}
 
 test(
   'only an IPsec policy that may match unmarked VXLAN datagrams counts',

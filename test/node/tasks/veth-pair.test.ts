@@ -1,22 +1,16 @@
 import { test } from 'tap';
 import { FastPathPrograms } from '../../../src/dataplane/fast-path/fast-path-programs.ts';
-import { createNetns, deleteNetns, runInNetns } from '../../../src/io/linux/netns.ts';
 import { TapOpener } from '../../../src/io/linux/tap-opener.ts';
 import { requireLink } from '../../../src/io/routing/links.ts';
 import { VethPair, vethNamesOf } from '../../../src/node/tasks/veth-pair.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
-import { enterNetns } from '../../support/lab/own-netns.ts';
-import { uniqueHex } from '../../support/unique.ts';
+import { enterNewNetns } from '../../support/lab/own-netns.ts';
 
 const NEEDS_ROOT = { skip: !canMakeLab() && 'needs root' };
 
 test('damage between a check and its repair is reported too', NEEDS_ROOT, async (t) => {
-  const netns = `weft-t${uniqueHex(4)}`;
-  await createNetns(netns);
-  t.teardown(() => deleteNetns(netns));
-  enterNetns(t, netns);
-  const sh = (script: string) => runInNetns(netns)(['sh', '-ec', script]);
-  const { veth, tap } = vethNamesOf(netns);
+  const sh = await enterNewNetns(t);
+  const { veth, tap } = vethNamesOf('task');
   await sh(`ip link add ${veth} type veth peer name eth0`);
   const deps = { opener: new TapOpener(), queues: 1, programs: FastPathPrograms.load(undefined) };
   t.teardown(() => deps.opener.close());
