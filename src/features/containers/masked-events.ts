@@ -1,10 +1,12 @@
 import { parseExactJson } from '../../core/int64.ts';
-import { hasSecretImage, MASK, maskCommand } from '../../core/masking.ts';
+import { hasSecretImage, MASK, maskCommand, SECRET_IMAGE_LABEL } from '../../core/masking.ts';
 import { TASK_LABEL } from '../../docker/swarm-tasks.ts';
 import type { Engine } from '../../io/engine.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
 
 const TASK_KEY = `"${TASK_LABEL}":`;
+/** An event without any of these texts needs no mask. */
+const MARKERS = [TASK_KEY, SECRET_IMAGE_LABEL, '"destination":'];
 const LOOKUP_TIMEOUT_MS = 5_000;
 
 /** Attributes of a container's event that the engine or weft sets. The others are a service's labels. */
@@ -28,10 +30,10 @@ export async function maskTaskEvent(
   line: Uint8Array,
 ): Promise<Uint8Array> {
   const text = Buffer.from(line).toString();
-  if (!text.includes(TASK_KEY) && !text.includes('"destination":')) return line;
+  if (!MARKERS.some((marker) => text.includes(marker))) return line;
   const event = parseExactJson(text) as EngineEvent;
   const attributes = event.Actor?.Attributes ?? {};
-  if (TASK_LABEL in attributes) maskContainer(event, attributes);
+  if (TASK_LABEL in attributes || hasSecretImage(attributes)) maskContainer(event, attributes);
   else if (event.Action === 'mount' && (await mayBeTask(engine, attributes.container ?? '')))
     attributes.destination = MASK;
   else return line;

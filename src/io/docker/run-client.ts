@@ -2,6 +2,7 @@ import type Docker from 'dockerode';
 import * as z from 'zod';
 import { abortable } from '../../core/abortable.ts';
 import type { ImageName } from '../../core/image-names.ts';
+import { SECRET_IMAGE_LABEL } from '../../core/masking.ts';
 import type { VolumeDriver } from '../../core/named-volumes.ts';
 import { TIMER_MS_MAX } from '../system.ts';
 import { isApiVersion } from './api-version.ts';
@@ -319,7 +320,13 @@ export class RunClient {
    * so this creates one with the given name and a local image, and removes it without a start.
    */
   async defaultLogging(name: string, image: string): Promise<z.output<typeof logConfigSchema>> {
-    const request = { Image: image, Entrypoint: ['true'], HostConfig: { NetworkMode: 'none' } };
+    const Labels = { [SECRET_IMAGE_LABEL]: 'true' }; // The image is a task's.
+    const request = {
+      Image: image,
+      Entrypoint: ['true'],
+      Labels,
+      HostConfig: { NetworkMode: 'none' },
+    };
     await this.remove(name); // An interrupted call may have left it.
     const { HostConfig } = await this.#call(RESPONSE_TIMEOUT_MS, async (docker, abortSignal) => {
       const container = await docker.createContainer(callOptions(abortSignal, request, { name }));

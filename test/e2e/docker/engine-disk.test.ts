@@ -152,4 +152,10 @@ async function checkLogs(t: Test, { agent, engine }: EngineHost) {
     Config,
   });
   t.same(await engine.containers({ name: ['weft-probe'] }, { all: true }), []);
+  const { stdout: events } = await agent.weft('events', '--since', '1', '--until', '0s');
+  t.match(
+    events,
+    /container create \w+ \(image=\*\*\*, name=weft-probe/,
+    "a task's image may be secret",
+  );
 }
