@@ -223,6 +223,11 @@ export function isClosing(status: number): boolean {
   return !isLive(status) && (status & (IS_TCP | IS_TRYING)) === IS_TCP;
 }
 
+/** Checks whether a search's guess has ended with its backend. Only a new search can succeed. */
+export function isLostGuess(status: number): boolean {
+  return !isLive(status) && (status & (IS_GONE | IS_SEARCHING)) === (IS_GONE | IS_SEARCHING);
+}
+
 /** Checks whether a TCP connection has had its SYN-ACK, but not the client's acknowledgment. */
 export function awaitsAck(status: number): boolean {
   return (status & (STATE_MASK | IS_TCP)) === (ANSWERED | IS_TCP);

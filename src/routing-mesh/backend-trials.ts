@@ -8,6 +8,7 @@ import {
   IS_SLOW,
   IS_TRYING,
   isLive,
+  isLostGuess,
   ON_TRIAL,
 } from '../connections/connection-status.ts';
 import { BEFORE_NAT } from '../connections/connection-table.ts';
@@ -138,6 +139,7 @@ export class BackendTrials {
 
   #judge(view: DataView, packet: Packet, client: FollowedClient): FollowUp {
     const { slot, status } = this.#forward;
+    if (isLostGuess(status)) return 'discard';
     const { tcpFlags, l4Start } = packet;
     const sequence = view.getInt32(l4Start + 4);
     const isGuess = (status & IS_SEARCHING) !== 0;

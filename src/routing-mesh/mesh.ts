@@ -1,6 +1,6 @@
 import { STATUS } from '../connections/connection-entries.ts';
 import type { ConnectionLogDeps } from '../connections/connection-log.ts';
-import { IS_GONE, isClosing, SERVER_FIN } from '../connections/connection-status.ts';
+import { IS_GONE, isClosing, isLostGuess, SERVER_FIN } from '../connections/connection-status.ts';
 import {
   BEFORE_NAT,
   ConnectionTable,
@@ -274,7 +274,7 @@ export class Mesh {
     const [key, flow] = [new FlowKey(), new Flow()];
     const isWrong = (slot: number): boolean => {
       flow.read(table.entries, table.isUsed(slot) ? slot : NO_CONNECTION, BEFORE_NAT);
-      if (flow.action !== ACTION_FORWARD) return false;
+      if (flow.action !== ACTION_FORWARD || isLostGuess(flow.status)) return false;
       table.entries.readOriginal(slot, key);
       const listed = backendsOf(changed, key, flow);
       const isListed = listed?.get(flow.outScope)?.find(flow.rewrite.destination) === true;

@@ -569,6 +569,22 @@ test('a search starts again if a backend leaves without an answer', async (t) =>
   t.equal(thread.send(thread.frame(DATA)), 'reset', 'the real backend ends the connection');
 });
 
+test('a search starts again if its silent backend leaves and returns', async (t) => {
+  for (const late of [[], [STRANGER], [{ tcpFlags: TCP_ACK }]]) {
+    const thread = new Thread(4, ['draining', 'active']);
+    const network = thread.world.decide.networks.get(BLUE)!;
+    const endpoint = network.endpoints().find(({ address }) => address === parseIpv4(REMOTE))!;
+    thread.send(thread.frame(DATA));
+    thread.loseBackend();
+    network.set(endpoint);
+    thread.setService(['draining', 'active'], 0);
+    for (const answer of late) t.equal(thread.answer(answer), 'keep');
+    t.equal(thread.send(thread.frame(DATA)), 'forwarded');
+    thread.findAtNextBackend();
+    t.same([thread.backend, thread.states()], [BOB, ['established']]);
+  }
+});
+
 test('a flow that begins with the FIN of its client closes', async (t) => {
   const thread = new Thread(4, ['active']);
   thread.send(thread.frame({ tcpFlags: TCP_ACK | TCP_FIN }));
