@@ -223,8 +223,8 @@ export function isClosing(status: number): boolean {
   return !isLive(status) && (status & (IS_TCP | IS_TRYING)) === IS_TCP;
 }
 
-/** Checks whether a search's guess has ended with its backend. Only a new search can succeed. */
-export function isLostGuess(status: number): boolean {
+/** Checks whether a search's flow is closed, and its guessed backend has been removed. */
+export function isEndedGuess(status: number): boolean {
   return !isLive(status) && (status & (IS_GONE | IS_SEARCHING)) === (IS_GONE | IS_SEARCHING);
 }
 

@@ -7,8 +7,8 @@ import {
   IS_SEARCHING,
   IS_SLOW,
   IS_TRYING,
+  isEndedGuess,
   isLive,
-  isLostGuess,
   ON_TRIAL,
 } from '../connections/connection-status.ts';
 import { BEFORE_NAT } from '../connections/connection-table.ts';
@@ -139,7 +139,8 @@ export class BackendTrials {
 
   #judge(view: DataView, packet: Packet, client: FollowedClient): FollowUp {
     const { slot, status } = this.#forward;
-    if (isLostGuess(status)) return 'discard';
+    // A late reset would end a connection that another backend may have.
+    if (isEndedGuess(status)) return 'discard';
     const { tcpFlags, l4Start } = packet;
     const sequence = view.getInt32(l4Start + 4);
     const isGuess = (status & IS_SEARCHING) !== 0;

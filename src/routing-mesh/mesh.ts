@@ -1,6 +1,6 @@
 import { STATUS } from '../connections/connection-entries.ts';
 import type { ConnectionLogDeps } from '../connections/connection-log.ts';
-import { IS_GONE, isClosing, isLostGuess, SERVER_FIN } from '../connections/connection-status.ts';
+import { IS_GONE, isClosing, isEndedGuess, SERVER_FIN } from '../connections/connection-status.ts';
 import {
   BEFORE_NAT,
   ConnectionTable,
@@ -265,7 +265,10 @@ export class Mesh {
     if (!this.#isBatch) this.#markFlows();
   }
 
-  /** Marks the flows whose backend was removed, and unmarks those whose backend has returned. */
+  /**
+   * Marks the flows whose backend was removed, and unmarks those whose backend has returned. An ended
+   * guess keeps its mark, so that the client's next segment starts a new search.
+   */
   #markFlows(): void {
     const changed = this.#unmarked;
     if (changed.size === 0) return;
@@ -274,7 +277,7 @@ export class Mesh {
     const [key, flow] = [new FlowKey(), new Flow()];
     const isWrong = (slot: number): boolean => {
       flow.read(table.entries, table.isUsed(slot) ? slot : NO_CONNECTION, BEFORE_NAT);
-      if (flow.action !== ACTION_FORWARD || isLostGuess(flow.status)) return false;
+      if (flow.action !== ACTION_FORWARD || isEndedGuess(flow.status)) return false;
       table.entries.readOriginal(slot, key);
       const listed = backendsOf(changed, key, flow);
       const isListed = listed?.get(flow.outScope)?.find(flow.rewrite.destination) === true;
