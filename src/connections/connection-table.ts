@@ -340,6 +340,15 @@ export class ConnectionTable implements Moment {
     return this.#used.after(slot);
   }
 
+  /** Yields all used slots, those with a preferred status first. No thread may write meanwhile. */
+  *slotsPreferring(isPreferred: (status: number) => boolean): Generator<number> {
+    for (const wanted of [true, false]) {
+      for (let slot = this.usedAfter(0); slot !== NO_CONNECTION; slot = this.usedAfter(slot)) {
+        if (isPreferred(this.entries.get(slot, STATUS)) === wanted) yield slot;
+      }
+    }
+  }
+
   /** Returns the time since a record's last packet. Negative if the clock was set back. */
   idleTicks(slot: number): number {
     return ticksBetween(this.entries.get(slot, LAST_SEEN), this.nowTicks);

@@ -15,6 +15,7 @@ import {
   VTEP_PORT,
 } from '../connections/connection-entries.ts';
 import {
+  awaitsAck,
   CLIENT_FIN,
   CLOSED,
   ESTABLISHED,
@@ -31,9 +32,11 @@ import {
   IS_TCP,
   IS_TRYING,
   isMapped,
+  isOpen,
   isPing,
   MAPPING,
   NEW,
+  ON_TRIAL,
   SAID_OPEN,
   STATE_MASK,
   withState,
@@ -68,8 +71,16 @@ const ENTRY_BYTES = 128;
 const FLOWS_MAGIC = 0x77_65_66_74;
 /** Top byte of a count, which {@link exportFlows} sets. The releases count anew at their start. */
 const IS_EXPORTED = 131;
-/** States of the flows that a rollback keeps. */
-const EXPORTED_STATES: Partial<Record<FlowStateName, number>> = { established: 2, datagram: 4 };
+/**
+ * States of the flows that a rollback keeps. A closed connection reserves its ports, which the task
+ * holds in TIME-WAIT: the task would not accept the same ports through another node.
+ */
+const EXPORTED_STATES: Partial<Record<FlowStateName, number>> = {
+  'syn-sent': 1,
+  established: 2,
+  closing: 3,
+  datagram: 4,
+};
 /** Size of the map of the fast path's entries. */
 const ENTRY_MAP_BYTES = 4_096 * 1_600;
 
@@ -117,7 +128,7 @@ export function importFlows(file: DataView, table: ConnectionTable): void {
   }
 }
 
-/** Returns a version 2 flow table with the open connections that fit into `capacity` slots. */
+/** Returns a version 2 flow table with the flows that fit into `capacity` slots, open ones first. */
 export function exportFlows(table: ConnectionTable, capacity: number, key: Uint8Array): Buffer {
   const file = Buffer.alloc(flowAt(capacity, capacity));
   file.set(new Uint8Array(Uint32Array.of(FLOWS_MAGIC, 2, capacity).buffer));
@@ -147,10 +158,12 @@ export function exportFlows(table: ConnectionTable, capacity: number, key: Uint8
     return slot;
   };
 
-  for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
+  for (const slot of table.slotsPreferring(isOpen)) {
     flow.read(entries, slot, SERVER_SIDE);
-    const state = EXPORTED_STATES[stateNameOf(flow.status)];
-    if (state === undefined || !isMapped(flow.status) || (flow.status & IS_GONE) !== 0) continue;
+    const { status } = flow;
+    // In the releases, the SYN-ACK establishes a flow.
+    const state = EXPORTED_STATES[awaitsAck(status) ? 'established' : stateNameOf(status)];
+    if (state === undefined || !isMapped(status) || (status & (IS_GONE | ON_TRIAL)) !== 0) continue;
     entries.readKey(slot, original);
     reply.setReplyTo(original);
     const reverse = write(reply, state);

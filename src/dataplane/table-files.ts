@@ -14,7 +14,6 @@ import {
   ConnectionTable,
   connectionFixedBytes,
   connectionTableBytes,
-  NO_CONNECTION,
   SERVER_SIDE,
   saveClockOrigin,
   savedClockOriginMs,
@@ -176,11 +175,9 @@ function importTable(options: TableFileOptions, table: ConnectionTable): void {
   if (fdStore) EntryMaps.takeLast(fdStore, capacity, (entries) => drainEntries(entries, other));
   table.served ||= other.served;
   let lost = 0;
-  for (const wanted of [false, true]) {
-    for (let slot = other.usedAfter(0); slot !== NO_CONNECTION; slot = other.usedAfter(slot)) {
-      if (isExpendable(other.entries.get(slot, STATUS)) !== wanted) continue;
-      if (!table.import(other.entries, slot) && !wanted) lost += 1;
-    }
+  for (const slot of other.slotsPreferring((status) => !isExpendable(status))) {
+    const isImported = table.import(other.entries, slot);
+    if (!isImported && !isExpendable(other.entries.get(slot, STATUS))) lost += 1;
   }
   if (lost > 0) options.onConnectionsLost?.(lost);
   ftruncateSync(file.place.spareFd, 0);

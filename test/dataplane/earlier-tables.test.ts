@@ -4,7 +4,14 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { brotliDecompressSync } from 'node:zlib';
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { ConnectionEntries } from '../../src/connections/connection-entries.ts';
+import { ConnectionEntries, STATUS } from '../../src/connections/connection-entries.ts';
+import {
+  ANSWERED,
+  CLOSED,
+  IS_SEARCHING,
+  NEW,
+  withState,
+} from '../../src/connections/connection-status.ts';
 import {
   type ConnectionTable,
   connectionTableBytes,
@@ -27,6 +34,7 @@ import { refusing, TestTracking } from './test-tracking.ts';
 import { NOW_MS, VTEP, VTEP_PORT, World } from './world.ts';
 
 const CAPACITY = 4096;
+const PING_STATE = 5;
 /** Listing of each family's flows: the client's port, the kind, the state and the changes of NAT. */
 const LISTED = [
   '40001 forward established vip',
@@ -212,7 +220,7 @@ for (const release of RELEASES) {
     t.same(decide(restarted.world), decisions, 'a restart keeps all connections');
     t.same(Object.keys(filesIn(restarted.directory)), ['flows.4096', 'flows.clients']);
 
-    // The bytes of each open flow, without its marks, its place and its times.
+    // The bytes of each TCP and UDP flow, without its marks, its place and its times.
     const entriesOf = (flows: Uint8Array): string[] => {
       const file = Buffer.from(flows);
       const capacity = file.readUInt32LE(8);
@@ -223,7 +231,7 @@ for (const release of RELEASES) {
         const one = entry(slot);
         const isReturn = one[18] === 3;
         const forward = one[18] === 2 ? entry(one.readInt32LE(44)) : one;
-        if (forward[16] !== 2 && forward[16] !== 4) return [];
+        if (forward[16] === PING_STATE) return [];
         const isIpv6 = one[42] === 6;
         const ranges = [
           [0, 16],
@@ -232,7 +240,8 @@ for (const release of RELEASES) {
           ...(isIpv6 ? [isReturn ? [64, 88] : [64, 112]] : []),
           ...(isReturn ? [[112, 124]] : []),
         ];
-        return [slot >> 3, ...ranges.map(([from, to]) => one.toString('hex', from, to))].join();
+        const fields = ranges.map(([from, to]) => one.toString('hex', from, to));
+        return [slot >> 3, forward[16], ...fields].join();
       });
     };
     const own = entriesOf(files.flows!).sort();
@@ -242,6 +251,30 @@ for (const release of RELEASES) {
     const capacity = Buffer.from(files.flows!).readUInt32LE(8);
     const exported = exportFlows(table, capacity, files.flows!.subarray(12, 20));
     t.same(entriesOf(exported).sort(), own, 'the entries are those of the release, in their sets');
+  });
+
+  test(`a rollback to ${release} keeps handshakes and closed connections, if there is room`, async (t) => {
+    /** Exports the flows, after all but one of the open TCP connections have got another state. */
+    const rolledBack = (capacity: number, state: number, flags = 0): string[] => {
+      const [table, back] = [makeTable(64), makeTable(64)];
+      convert(files, table);
+      for (const slot of usedSlots(table)) {
+        const flow = readFlow(table, slot);
+        if (flow.state !== 'established' || isIpv6(flow.source)) table.remove(slot);
+        else if (flow.sourcePort !== 40_013)
+          table.setStatus(slot, withState(table.entries.get(slot, STATUS), state) | flags);
+      }
+      // The release overwrites the mark of an export with its counts.
+      const flows = exportFlows(table, capacity, new Uint8Array(8)).fill(0, 128, 132);
+      convert({ flows }, back);
+      return usedSlots(back)
+        .map((slot) => readFlow(back, slot).state)
+        .sort();
+    };
+    t.same(rolledBack(CAPACITY, CLOSED), [...Array(7).fill('closing'), 'established']);
+    t.same(rolledBack(CAPACITY, ANSWERED), Array(8).fill('established'), 'a SYN-ACK is binding');
+    t.same(rolledBack(CAPACITY, NEW, IS_SEARCHING), ['established'], 'a guess is not');
+    t.same(rolledBack(8, CLOSED), [...Array(3).fill('closing'), 'established']);
   });
 
   test(`a cut or foreign file of ${release} is deleted, and the other one is used`, async (t) => {
