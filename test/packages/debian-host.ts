@@ -125,7 +125,8 @@ export class DebianHost {
     const nspawn = [
       ...['systemd-nspawn', '--boot', '--quiet', '--register=no', '--keep-unit', '-D', root],
       ...[`--machine=${host.netns}`, `--hostname=${name}`, `--bind-ro=${shared}:/mnt`],
-      ...[`--network-namespace-path=/run/netns/${host.netns}`, '--console=passive'],
+      `--network-namespace-path=/run/netns/${host.netns}`,
+      '--console=read-only', // A console that nobody reads fills up, and blocks systemd.
       ...[
         '--capability=CAP_NET_ADMIN,CAP_BPF,CAP_PERFMON',
         '--system-call-filter=bpf pidfd_getfd @keyring',
