@@ -259,7 +259,7 @@ for (const release of RELEASES) {
       const [table, back] = [makeTable(64), makeTable(64)];
       convert(files, table);
       for (const slot of usedSlots(table)) {
-        const flow = readFlow(table, slot);
+        const flow = readFlow(table, slot)!;
         if (flow.state !== 'established' || isIpv6(flow.source)) table.remove(slot);
         else if (flow.sourcePort !== 40_013)
           table.setStatus(slot, withState(table.entries.get(slot, STATUS), state) | flags);
@@ -268,7 +268,7 @@ for (const release of RELEASES) {
       const flows = exportFlows(table, capacity, new Uint8Array(8)).fill(0, 128, 132);
       convert({ flows }, back);
       return usedSlots(back)
-        .map((slot) => readFlow(back, slot).state)
+        .map((slot) => readFlow(back, slot)!.state)
         .sort();
     };
     t.same(rolledBack(CAPACITY, CLOSED), [...Array(7).fill('closing'), 'established']);
