@@ -1,6 +1,12 @@
+import { randomUUID } from 'node:crypto';
 import { parseExactJson } from '../core/int64.ts';
 import { LineSplitter } from '../core/json-lines.ts';
-import { CLAIMANT_HEADER, FEATURES_HEADER, NODE_FEATURES } from '../core/options/version-gates.ts';
+import {
+  CLAIMANT_HEADER,
+  FEATURES_HEADER,
+  NODE_FEATURES,
+  SESSION_HEADER,
+} from '../core/options/version-gates.ts';
 import type { Claimant } from '../protocol/claimant.ts';
 import type { LoadReport } from '../protocol/load-protocol.ts';
 import type {
@@ -44,6 +50,8 @@ export class ManagerClient {
   readonly #http: HttpClient;
   /** Persistent connections for status reports. They close when the session ends. */
   #pool: ConnectionPool | undefined;
+  #sessionId = '';
+  #reports = 0;
 
   /** `manager` is `HOST[:PORT]`, or else a RangeError is thrown. Each request calls `trust`. */
   constructor(manager: string, trust: () => Caller) {
@@ -86,8 +94,9 @@ export class ManagerClient {
 
   /** Sends the status report, which also serves as the node's heartbeat. */
   async report(report: StatusReport): Promise<StatusResponse> {
+    this.#reports += 1;
     return (await this.#http.json('POST', '/weft/v1/status', {
-      body: report,
+      body: { ...report, order: { sessionId: this.#sessionId, number: this.#reports } },
       pool: this.#pool,
       handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow manager, because no other manager has this node's session.
     })) as StatusResponse;
@@ -177,10 +186,12 @@ export class ManagerClient {
    * the session, status reports share a persistent connection.
    */
   async *session(signal: AbortSignal, claimant?: Claimant): AsyncGenerator<SessionMessage> {
+    this.#sessionId = randomUUID();
     const chunks = await this.#http.stream('GET', '/weft/v1/session', {
       signal,
       headers: {
         [FEATURES_HEADER]: NODE_FEATURES.join(','),
+        [SESSION_HEADER]: this.#sessionId,
         ...(claimant && { [CLAIMANT_HEADER]: new URLSearchParams(claimant).toString() }),
       },
       handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow TLS handshake: retries would add manager load.

@@ -44,7 +44,7 @@
  * - 401: invalid certificate or token
  * - 403: a worker called a route that is for managers only
  * - 404: a log that the manager did not request from this node, or no longer waits for
- * - 409: a status report without an open session
+ * - 409: a status report whose session is not open, or that a later report has overtaken
  *
  * Connections use TLS, and the client certificate identifies the node (`src/io/pki`). Only a join
  * needs no certificate. A follower that forwards a request to the leader names the original client

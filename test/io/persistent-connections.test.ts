@@ -1,7 +1,9 @@
 import { once } from 'node:events';
 import { createServer } from 'node:https';
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
+import { text } from 'node:stream/consumers';
 import { type Test, test } from 'tap';
+import { SESSION_HEADER } from '../../src/core/options/version-gates.ts';
 import { ConnectionPool } from '../../src/io/connection-pool.ts';
 import { HttpClient } from '../../src/io/http-client.ts';
 import { forward, NotSentError } from '../../src/io/http-proxy.ts';
@@ -71,6 +73,26 @@ test('a node’s status report is sent once more if the server closes the persis
   server.drops = 2;
   await t.rejects(client.report(REPORT), { message: /the connection was closed/ });
   await session.return(undefined);
+});
+
+test('a node’s status reports name their session, and count up', async (t) => {
+  const seen: unknown[] = [];
+  const server = createServer(tlsServerOptions(manager), async (request, response) => {
+    const body = await text(request);
+    seen.push(body === '' ? request.headers[SESSION_HEADER] : JSON.parse(body).order);
+    response.end('{}\n');
+  });
+  await once(server.listen(0, HOST), 'listening');
+  t.teardown(() => server.close().closeAllConnections());
+  const client = new ManagerClient(
+    `${HOST}:${(server.address() as AddressInfo).port}`,
+    () => worker,
+  );
+  for (let round = 0; round < 2; round++)
+    for await (const _ of client.session(new AbortController().signal)) await client.report(REPORT);
+  const [first, , second] = seen;
+  t.same(seen, [first, { sessionId: first, number: 1 }, second, { sessionId: second, number: 2 }]);
+  t.not(first, second);
 });
 
 test('status reports forwarded to the leader share one connection and are retried when the connection closes', async (t) => {

@@ -31,3 +31,5 @@ export const NODE_FEATURES = Object.keys(FEATURE_NAMES) as readonly NodeFeature[
 export const FEATURES_HEADER = 'weft-features';
 /** Header of a session request with a `Claimant` as a query string. Older agents omit it. */
 export const CLAIMANT_HEADER = 'weft-host';
+/** Header of a session request with a random ID, which its reports repeat. Older agents omit it. */
+export const SESSION_HEADER = 'weft-session';

@@ -106,6 +106,7 @@ export class Dispatcher {
   async openSession(
     claimed: NodeRecord,
     claimant: Claimant | undefined,
+    sessionId: string | undefined,
     request: AbortSignal,
   ): Promise<ReadableStream<Uint8Array>> {
     const { scope, state, writer, clock } = this.#context;
@@ -128,6 +129,7 @@ export class Dispatcher {
     }
     this.#sessions.get(nodeId)?.end('superseded');
     const session = new Session({
+      id: sessionId,
       node: () => state.find('nodes', nodeId) ?? node,
       clusterId: clusterOf(state).id,
       assignments: () => this.#builder.build(node),
@@ -146,14 +148,20 @@ export class Dispatcher {
     return session.stream;
   }
 
-  /** Resolves once the report is durable. Throws NO_SESSION if the node has no session. */
+  /** Resolves once the report is durable. Throws NO_SESSION unless the node's session admits it. */
   async report(node: NodeRecord, report: StatusReport): Promise<StatusResponse> {
-    if (!this.#sessions.has(node.id)) {
+    const session = this.#sessions.get(node.id);
+    if (session === undefined) {
       throw new ManagerError(
         { code: 'NO_SESSION' },
         `node ${node.id} has no session: open one before reporting`,
       );
     }
+    if (!session.admit(report))
+      throw new ManagerError(
+        { code: 'NO_SESSION' },
+        `node ${node.id} has a later session or report`,
+      );
     this.#monitor.liveness.recordHeartbeat(node.id, this.#context.clock.nowMs());
     if (report.rollCall !== undefined) this.clones.answered(node.id, report.rollCall);
     for (const part of this.#context.parts) part.reported?.(node.id, report);

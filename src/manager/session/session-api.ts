@@ -1,6 +1,10 @@
 import { type Context, Hono } from 'hono';
 import { errorText } from '../../core/error-text.ts';
-import { CLAIMANT_HEADER, FEATURES_HEADER } from '../../core/options/version-gates.ts';
+import {
+  CLAIMANT_HEADER,
+  FEATURES_HEADER,
+  SESSION_HEADER,
+} from '../../core/options/version-gates.ts';
 import type { Json } from '../../core/store.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import type { Peer } from '../../pki/node-identity.ts';
@@ -150,7 +154,8 @@ function addSessionRoutes(
     const host = context.req.header(CLAIMANT_HEADER);
     const fields = Object.fromEntries(new URLSearchParams(host));
     const claimant = host === undefined ? undefined : parseValue(claimantSchema, fields);
-    const stream = await dispatcher.openSession(node, claimant, context.req.raw.signal);
+    const sessionId = context.req.header(SESSION_HEADER);
+    const stream = await dispatcher.openSession(node, claimant, sessionId, context.req.raw.signal);
     return new Response(stream, { headers });
   });
   app.post('/weft/v1/clone', async (context) => {

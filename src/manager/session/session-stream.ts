@@ -3,6 +3,7 @@ import type {
   LogSessionMessage,
   RollCallMessage,
   SessionMessage,
+  StatusReport,
 } from '../../protocol/session-protocol.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { type Assignments, changeBetween, completeSet } from './assignments.ts';
@@ -16,6 +17,8 @@ const REQUESTS_MAX = 500;
 type Unnumbered<M> = M extends unknown ? Omit<M, 'sequence'> : never;
 
 export interface SessionOptions {
+  /** ID that the node has chosen, unless its agent is older. */
+  readonly id?: string | undefined;
   readonly node: () => NodeRecord;
   readonly clusterId: string;
   readonly assignments: () => Assignments;
@@ -36,6 +39,7 @@ export class Session {
   /** Record of the node at the time of the last complete set of assignments. */
   #sentNode: NodeRecord;
   #sequence = 0;
+  #lastReport = 0;
   #isBehind = false;
 
   constructor(options: SessionOptions) {
@@ -58,6 +62,18 @@ export class Session {
       },
     };
     this.stream = new ReadableStream(source, { highWaterMark: QUEUED_MESSAGES_MAX });
+  }
+
+  /**
+   * Records a report, unless it is outdated. After a partition, TCP still delivers a request that
+   * the node has given up. The latest report may come twice, because the HTTP client repeats it.
+   */
+  admit({ order }: StatusReport): boolean {
+    const { id } = this.#options;
+    if (order === undefined || id === undefined) return true;
+    if (order.sessionId !== id || order.number < this.#lastReport) return false;
+    this.#lastReport = order.number;
+    return true;
   }
 
   /** Sends the changes, or defers them until a slow node has caught up. */
