@@ -50,8 +50,8 @@ export class ManagerClient {
   readonly #http: HttpClient;
   /** Persistent connections for status reports. They close when the session ends. */
   #pool: ConnectionPool | undefined;
-  #sessionId = '';
-  #reports = 0;
+  /** Place of the last status report. Absent until this client opens a session. */
+  #order: StatusReport['order'];
 
   /** `manager` is `HOST[:PORT]`, or else a RangeError is thrown. Each request calls `trust`. */
   constructor(manager: string, trust: () => Caller) {
@@ -94,9 +94,9 @@ export class ManagerClient {
 
   /** Sends the status report, which also serves as the node's heartbeat. */
   async report(report: StatusReport): Promise<StatusResponse> {
-    this.#reports += 1;
+    this.#order &&= { ...this.#order, number: this.#order.number + 1 };
     return (await this.#http.json('POST', '/weft/v1/status', {
-      body: { ...report, order: { sessionId: this.#sessionId, number: this.#reports } },
+      body: { ...report, order: this.#order },
       pool: this.#pool,
       handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow manager, because no other manager has this node's session.
     })) as StatusResponse;
@@ -186,12 +186,12 @@ export class ManagerClient {
    * the session, status reports share a persistent connection.
    */
   async *session(signal: AbortSignal, claimant?: Claimant): AsyncGenerator<SessionMessage> {
-    this.#sessionId = randomUUID();
+    this.#order = { sessionId: randomUUID(), number: 0 };
     const chunks = await this.#http.stream('GET', '/weft/v1/session', {
       signal,
       headers: {
         [FEATURES_HEADER]: NODE_FEATURES.join(','),
-        [SESSION_HEADER]: this.#sessionId,
+        [SESSION_HEADER]: this.#order.sessionId,
         ...(claimant && { [CLAIMANT_HEADER]: new URLSearchParams(claimant).toString() }),
       },
       handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow TLS handshake: retries would add manager load.

@@ -88,11 +88,20 @@ test('a node’s status reports name their session, and count up', async (t) => 
     `${HOST}:${(server.address() as AddressInfo).port}`,
     () => worker,
   );
-  for (let round = 0; round < 2; round++)
-    for await (const _ of client.session(new AbortController().signal)) await client.report(REPORT);
-  const [first, , second] = seen;
-  t.same(seen, [first, { sessionId: first, number: 1 }, second, { sessionId: second, number: 2 }]);
-  t.not(first, second);
+  const ids = new Set<unknown>();
+  for (let round = 0; round < 2; round++) {
+    for await (const _ of client.session(new AbortController().signal)) {
+      await client.report(REPORT);
+      await client.report(REPORT);
+    }
+    const [sessionId, ...orders] = seen.splice(0);
+    t.same(orders, [
+      { sessionId, number: 1 },
+      { sessionId, number: 2 },
+    ]);
+    ids.add(sessionId);
+  }
+  t.equal(ids.size, 2);
 });
 
 test('status reports forwarded to the leader share one connection and are retried when the connection closes', async (t) => {
