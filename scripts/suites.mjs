@@ -264,8 +264,8 @@ export const SUITES = {
     variants: [{ PEER_RELEASE: 'da68d87' }],
   },
   alone: {
-    about: 'one short fault run; nothing runs beside it',
-    files: ['e2e/cluster/fault-run'],
+    about: 'one short fault run, and false alarms at a distance; nothing runs beside them',
+    files: ['e2e/cluster/fault-run', 'e2e/sites/distance'],
     runs: 'ci',
   },
   managers: {
@@ -287,7 +287,6 @@ export const SUITES = {
       'e2e/http/certificates',
       'e2e/network/{fairness,host-ports,packet-threads}',
       'e2e/services/{port-readiness,rolling-update}',
-      'e2e/sites/distance',
     ],
     runs: 'ci',
     stage: 'heavy',
