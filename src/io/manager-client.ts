@@ -50,7 +50,7 @@ export class ManagerClient {
   readonly #http: HttpClient;
   /** Persistent connections for status reports. They close when the session ends. */
   #pool: ConnectionPool | undefined;
-  /** Place of the last status report. Absent until this client opens a session. */
+  /** Session ID and number of the last status report. Absent until this client opens a session. */
   #order: StatusReport['order'];
 
   /** `manager` is `HOST[:PORT]`, or else a RangeError is thrown. Each request calls `trust`. */

@@ -291,7 +291,7 @@ export const revisionSchema = lazyObject(() => ({
 export const reportSchema = lazyObject(() => ({
   /** Statuses that have changed. The first report of a session includes all tasks. */
   tasks: z.array(taskStatusSchema).max(TASKS_MAX),
-  /** Place of the report in its session. Older agents omit the field. */
+  /** ID of the session, and the report's number in it. Older agents omit the field. */
   order: z.object({ sessionId: z.string().max(64), number: z.int() }).exactOptional(),
   /** Number of the session's last `rollCall` message, if any. */
   rollCall: z.int().exactOptional(),

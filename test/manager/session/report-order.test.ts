@@ -30,5 +30,5 @@ test('a delayed report does not overwrite a later one', async (t) => {
   await open('third');
   t.same(await report('second', 2), [409, 1], 'at the next leader');
   await agent.connect();
-  t.same(await report('fourth', 3), [200, 3], 'a relay may drop the header');
+  t.same(await report('fourth', 3), [200, 3], 'a session without an ID admits any report');
 });
