@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync } from 'node:fs';
+import { cpSync, existsSync, globSync, mkdirSync, rmSync, symlinkSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { promisify } from 'node:util';
 
@@ -65,7 +65,7 @@ export async function buildCheckout(checkout: string = ROOT): Promise<string> {
  */
 function buildCommand(root: string, dist: string): string[] {
   const script = `${root}/scripts/build.mjs`;
-  if (existsSync(script)) return [script, dist, 'src/io/dns/dns-server.ts'];
+  if (existsSync(script)) return [script, dist, ...globSync('src/**/dns-server.ts', { cwd: root })];
   const flags = ['-p', `${root}/tsconfig.build.json`, '--outDir', dist, '--noCheck'];
   return [`${root}/node_modules/.bin/tsc`, ...flags];
 }

@@ -1,7 +1,6 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { connectionTableBytes } from '../src/connections/connection-table.ts';
 import { SILENT_LOG } from '../src/core/capabilities.ts';
 import { parseIpv4 } from '../src/core/net/address.ts';
 import type { DataPlaneCommand } from '../src/dataplane/commands.ts';
@@ -19,6 +18,7 @@ import {
   type PlacedVtep,
   type VisibleEntry,
 } from '../src/node/gossip/endpoint-index.ts';
+import { connectionTableBytes } from '../src/routing-mesh/connections/connection-table.ts';
 import { Mesh } from '../src/routing-mesh/mesh.ts';
 import { makePacketMemory } from '../test/dataplane/frames.ts';
 import { secureSessions } from '../test/dataplane/secure.ts';

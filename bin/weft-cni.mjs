@@ -3,6 +3,6 @@
 import { launch } from './launch.mjs';
 
 // A runtime reads errors from the standard output. Code 999 is `CNI_CODES.internal`.
-launch('src/cli/cni/weft-cni.ts', (msg) => {
+launch('src/features/cni/plugin/weft-cni.ts', (msg) => {
   process.stdout.write(`${JSON.stringify({ cniVersion: '1.0.0', code: 999, msg })}\n`);
 });

@@ -6,8 +6,11 @@ import { createHash } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { machine } from 'node:os';
 
-const SOURCES = ['src/fast-path/programs.bpf.c', 'src/fast-path/programs.bpf.h'];
-const TARGET = 'src/fast-path/bytecode.ts';
+const SOURCES = [
+  'src/dataplane/fast-path/bpf/programs.bpf.c',
+  'src/dataplane/fast-path/bpf/programs.bpf.h',
+];
+const TARGET = 'src/dataplane/fast-path/bpf/bytecode.ts';
 const FLAGS = '-target bpfel -mcpu=v3 -O2 -Wall -Werror -fno-strict-aliasing'.split(' ');
 
 // Constants from the System V ABI for ELF64.

@@ -1,8 +1,8 @@
-// Bundles the dashboard's page in src/dashboard/ into the static files that an agent serves.
+// Bundles the dashboard's page in src/features/dashboard/page/ into the static files that an agent serves.
 import { readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 
-const FOLDER = 'src/dashboard';
+const FOLDER = 'src/features/dashboard/page';
 /** Files that the browser gets unchanged. */
 const STATIC_FILES = ['index.html', 'icon.svg'];
 /** Oldest browsers that the page supports. They are the first with CSS `light-dark()`. */

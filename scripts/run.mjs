@@ -41,7 +41,7 @@ const TASKS = {
     // Without clang, the check of the BPF bytecode compares only the hash of its sources.
     const hasClang = spawnSync('clang', ['--version']).status === 0;
     if (!hasClang && process.geteuid?.() === 0) installDebianPackages(['clang', 'linux-libc-dev']);
-    return check(['tsconfig.json', 'src/dashboard/tsconfig.json'], ['.']);
+    return check(['tsconfig.json', 'src/features/dashboard/page/tsconfig.json'], ['.']);
   },
   ok: async () => {
     // Without any file, as in a checkout without history, Biome lints everything.

@@ -1,4 +1,4 @@
-import type { EncryptionMode } from './core/encryption-mode.ts';
+import type { EncryptionMode } from './protocol/options/encryption-mode.ts';
 
 export interface ListenAddress {
   readonly host: string;

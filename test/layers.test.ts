@@ -3,80 +3,107 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join, normalize } from 'node:path';
 import { test } from 'tap';
 
-const BELOW_NODE =
-  'core vxlan routing-mesh fast-path connections rules multicast ipam gossip noise dns pki cni protocol io dataplane manager runtime docker';
+const MODEL = 'core protocol';
+const BELOW_NODE = `${MODEL} vxlan routing-mesh ipam gossip dns io store dataplane manager runtime`;
 
-/** Layers that each layer may import besides itself, and whether `node:` modules are allowed. */
-const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boolean }>> = {
-  core: { may: '', node: false },
-  vxlan: { may: 'core', node: false },
-  'routing-mesh': { may: 'core connections', node: false },
-  'fast-path': { may: 'core vxlan connections', node: false },
-  connections: { may: 'core', node: false },
-  rules: { may: 'core vxlan connections protocol', node: false },
-  multicast: { may: 'core', node: false },
-  ipam: { may: 'core', node: false },
-  gossip: { may: 'core', node: false },
-  noise: { may: 'core', node: false },
-  stack: { may: 'core', node: false },
-  'swarm-import': { may: 'core stack', node: false },
-  dns: { may: 'core', node: false },
-  pki: { may: 'core', node: false },
-  cni: { may: 'core protocol', node: false },
-  dashboard: { may: 'core protocol', node: false },
-  protocol: { may: 'core', node: false },
-  io: { may: 'core vxlan routing-mesh ipam gossip noise dns pki protocol', node: true },
-  dataplane: {
-    may: 'core vxlan routing-mesh fast-path connections rules multicast noise io',
-    node: true,
+interface Role {
+  /** Folders that the role may import besides its own, each with its subfolders. */
+  readonly may: string;
+  /** True if the role may import `node:` modules. */
+  readonly io?: true;
+}
+
+/** Roles by folder. The first match counts, and `*` stands for any feature. */
+const ROLES: Readonly<Record<string, Role>> = {
+  core: { may: '' },
+  protocol: { may: 'core' },
+  vxlan: { may: 'core' },
+  ipam: { may: 'core' },
+  gossip: { may: 'core' },
+  dns: { may: 'core' },
+  'routing-mesh/connections': { may: 'core' },
+  'routing-mesh': { may: 'core routing-mesh' },
+  io: { may: `${MODEL} vxlan routing-mesh ipam gossip dns`, io: true },
+  store: { may: `${MODEL} io`, io: true },
+  'dataplane/fast-path/bpf': { may: 'core vxlan routing-mesh/connections' },
+  'dataplane/multicast': { may: 'core' },
+  'dataplane/noise': { may: 'core' },
+  'dataplane/rules': { may: `${MODEL} vxlan routing-mesh/connections` },
+  dataplane: { may: `${MODEL} vxlan routing-mesh io dataplane`, io: true },
+  runtime: { may: `${MODEL} io`, io: true },
+  manager: { may: `${MODEL} ipam routing-mesh` },
+  node: { may: `${BELOW_NODE} agent-options.ts`, io: true },
+  'features/cni/calls': { may: MODEL },
+  'features/cni/plugin': { may: `${MODEL} io features/cni/calls`, io: true },
+  'features/containers/driver': { may: `${MODEL} io runtime`, io: true },
+  'features/dashboard/page': { may: MODEL },
+  'features/http/acme': { may: `${MODEL} io`, io: true },
+  'features/stacks/compose': { may: MODEL },
+  'features/stacks/import': { may: `${MODEL} features/stacks/compose` },
+  'features/*/manager': { may: `${MODEL} ipam routing-mesh manager` },
+  'features/*/cli': { may: `${MODEL} io cli features/stacks features/cni/calls`, io: true },
+  'features/manager-parts.ts': { may: 'manager features/*/manager' },
+  features: {
+    may: `${BELOW_NODE} node features/*/manager features/cni/calls features/containers/driver`,
+    io: true,
   },
-  manager: { may: 'core ipam routing-mesh pki protocol', node: false },
-  runtime: { may: 'core io protocol', node: true },
-  docker: { may: 'core io protocol', node: true },
-  node: { may: `${BELOW_NODE} agent-options.ts`, node: true },
-  features: { may: `${BELOW_NODE} node`, node: true },
-  host: { may: `${BELOW_NODE} node features agent-options.ts`, node: true },
-  'agent.ts': { may: 'io dataplane agent-options.ts host', node: true },
-  'agent-options.ts': { may: 'core', node: false },
-  cli: { may: 'core protocol stack swarm-import cni io agent.ts agent-options.ts', node: true },
+  host: { may: `${BELOW_NODE} node features agent-options.ts`, io: true },
+  'agent.ts': { may: 'io dataplane agent-options.ts host', io: true },
+  'agent-options.ts': { may: MODEL },
+  'cli/main.ts': { may: `${MODEL} io agent.ts cli features/*/cli`, io: true },
+  cli: { may: `${MODEL} io store agent.ts agent-options.ts`, io: true },
 };
 
-/** Subfolders of a layer, lowest first. The layer's own files are above all its subfolders. */
+/** Subfolders of a top folder, lowest first. Its own files are above all its subfolders. */
 const FOLDER_ORDER: Readonly<Record<string, string>> = {
-  cli: 'cni common output spec service stack cluster host diagnose',
-  dashboard: 'data widgets map panels pages',
-  manager: 'spec state trust objects orchestration session events api parts',
-  node: 'common files session queries gossip underlay forwarding names host-network tasks',
+  cli: 'common output spec service cluster host',
+  manager: 'spec state trust objects orchestration session events api confirmation',
+  node: 'common files session queries gossip underlay forwarding dns host-network tasks',
+  'features/dashboard/page': 'data widgets map panels pages',
   features:
-    'multicast addresses containers conditions cni outliers flows proxies http load shutdown diagnostics doctor recorder dashboard',
+    'multicast addresses containers conditions cni balancing flows rules proxy-delay http scaling volumes exec stacks shutdown diagnostics doctor dashboard',
 };
 
-/** Pairs of layers that share types, such as the session protocol, but no code. */
-const TYPES_ONLY: readonly string[] = [
-  'rules -> protocol',
-  'cni -> protocol',
-  'dashboard -> protocol',
-  'io -> protocol',
-  'runtime -> protocol',
-  'docker -> protocol',
+/** Imports against the rules above, which a hook has yet to replace. */
+const EXCEPTIONS: readonly string[] = [
+  'address-leases.ts -> driver-deps.ts',
+  'agent-client.ts -> running-command.ts',
+  'cluster-health.ts -> certificate-status.ts',
+  'contents.ts -> own-certificates.ts',
+  'docker-exec.ts -> running-command.ts',
+  'exec-api.ts -> running-manager.ts',
+  'exec-connections.ts -> leader-proxy.ts',
+  'manager.ts -> manager-parts.ts',
+  'node-commands.ts -> volume-commands.ts',
+  'node-tasks.ts -> driver-deps.ts',
+  'node.ts -> exec-answers.ts',
+  'service-commands.ts -> service-exec.ts',
+  'service-commands.ts -> service-run.ts',
+  'service-exec.ts -> running-command.ts',
+  'services.ts -> floating-allocation.ts',
+  'services.ts -> policy-rules.ts',
+  'services.ts -> route-rules.ts',
+  'session-api.ts -> exec-requests.ts',
+  'swarm-addresses.ts -> manager-client.ts',
+  'way-back.ts -> floating-allocation.ts',
 ];
-/** npm packages that do I/O, each with the only layer that may load the package. */
+/** npm packages that do I/O, each with the only role that may load the package. */
 const OUTSIDE_PACKAGES: Readonly<Record<string, string>> = {
   koffi: 'io',
-  'acme-client': 'io',
+  'acme-client': 'features/http/acme',
   dockerode: 'io',
-  '@grpc/grpc-js': 'io',
-  '@grpc/proto-loader': 'io',
+  '@grpc/grpc-js': 'store',
+  '@grpc/proto-loader': 'store',
   pino: 'io',
   'prom-client': 'io',
   '@hono/node-server': 'io',
   '@peculiar/x509': 'io',
-  preact: 'dashboard',
-  '@preact/signals': 'dashboard',
-  '@dagrejs/dagre': 'dashboard',
+  preact: 'features/dashboard/page',
+  '@preact/signals': 'features/dashboard/page',
+  '@dagrejs/dagre': 'features/dashboard/page',
 };
 /**
- * Other npm packages of the program, which every layer may load. package.json cannot tell them from
+ * Other npm packages of the program, which every role may load. package.json cannot tell them from
  * development tools, because it lists all bundled packages under `devDependencies`.
  */
 const PURE_PACKAGES: readonly string[] = [
@@ -93,40 +120,44 @@ const PURE_PACKAGES: readonly string[] = [
 interface Import {
   readonly file: string;
   readonly target: string;
-  readonly typeOnly: boolean;
 }
 
 function resolve(file: string, target: string): string {
   return normalize(join(dirname(file), target));
 }
 
-function layerOf(path: string): string {
-  return path.split('/')[1] ?? '';
+function isIn(path: string, folder: string): boolean {
+  const names = path.split('/').slice(1);
+  return folder.split('/').every((name, index) => name === '*' || name === names[index]);
 }
 
-/** Returns the position of a file's subfolder in `order`, or -1 for an unlisted subfolder. */
-function rankOf(path: string, order: readonly string[]): number {
-  const [, , folder = '', ...rest] = path.split('/');
-  return rest.length === 0 ? order.length : order.indexOf(folder);
+function roleOf(path: string): string {
+  return Object.keys(ROLES).find((folder) => isIn(path, folder)) ?? '';
 }
 
-/** Checks an import between two files of one layer. Returns the broken rule, if any. */
-function folderViolation(file: string, imported: string): string | undefined {
-  const order = FOLDER_ORDER[layerOf(file)]?.split(' ');
-  if (order === undefined) return undefined;
-  const unlisted = [file, imported].find((path) => rankOf(path, order) < 0);
+/** Checks an import against {@link FOLDER_ORDER}. Returns the broken rule, if any. */
+function orderViolation(file: string, imported: string): string | undefined {
+  const [parent, names] =
+    Object.entries(FOLDER_ORDER).find(([top]) => isIn(file, top) && isIn(imported, top)) ?? [];
+  if (names === undefined) return undefined;
+  const order = names.split(' ');
+  const rankOf = (path: string): number => {
+    const [folder = '', ...rest] = path.slice(`src/${parent}/`.length).split('/');
+    return rest.length === 0 ? order.length : order.indexOf(folder);
+  };
+  const unlisted = [file, imported].find((path) => rankOf(path) < 0);
   if (unlisted !== undefined) return `${unlisted}: its folder has no place in the import order`;
-  if (rankOf(imported, order) <= rankOf(file, order)) return undefined;
+  if (rankOf(imported) <= rankOf(file)) return undefined;
   return `${file} imports ${imported}: expected the order ${order.join(' < ')}`;
 }
 
 /** Checks an import. Returns the broken rule, if any. */
-function violation({ file, target, typeOnly }: Import): string | undefined {
-  const from = layerOf(file);
-  const layer = LAYERS[from];
-  if (layer === undefined) return `${file}: the folder ${from} has no place among the layers`;
+function violation({ file, target }: Import): string | undefined {
+  const from = roleOf(file);
+  const role = ROLES[from];
+  if (role === undefined) return `${file}: its folder has no role`;
   if (target.startsWith('node:')) {
-    return layer.node ? undefined : `${file} imports ${target}: take a capability as an argument`;
+    return role.io ? undefined : `${file} imports ${target}: take a capability as an argument`;
   }
   if (!target.startsWith('.')) {
     const name = target.split('/', target.startsWith('@') ? 2 : 1).join('/');
@@ -136,29 +167,17 @@ function violation({ file, target, typeOnly }: Import): string | undefined {
     return owner === from ? undefined : `${file} imports ${target}: only src/${owner} may`;
   }
   const imported = resolve(file, target);
-  const to = layerOf(imported);
-  if (to === from) return folderViolation(file, imported);
-  if (!layer.may.split(' ').includes(to))
-    return `${file} imports ${target}: ${from} is not above ${to}`;
-  if (TYPES_ONLY.includes(`${from} -> ${to}`) && !typeOnly) {
-    return `${file} imports ${target}: ${from} may use types of ${to} only`;
+  if (EXCEPTIONS.includes(`${basename(file)} -> ${basename(imported)}`)) return undefined;
+  if (roleOf(imported) === from || role.may.split(' ').some((folder) => isIn(imported, folder))) {
+    return orderViolation(file, imported);
   }
-  return undefined;
+  return `${file} imports ${imported}: ${from} is not above ${roleOf(imported)}`;
 }
 
 function importsOf(file: string, text: string): Import[] {
-  const pattern = /^\s*(?:import|export)\s+(type\s)?(?:[^'";]*?\sfrom\s+)?'([^']+)'/gm;
-  const statics = [...text.matchAll(pattern)].map(([, type, target = '']) => ({
-    file,
-    target,
-    typeOnly: type !== undefined,
-  }));
-  const dynamics = [...text.matchAll(/\bimport\('([^']+)'\)/g)].map(([, target = '']) => ({
-    file,
-    target,
-    typeOnly: false,
-  }));
-  return [...statics, ...dynamics];
+  const statics = text.matchAll(/^\s*(?:import|export)\s+(?:[^'";]*?\sfrom\s+)?'([^']+)'/gm);
+  const dynamics = text.matchAll(/\bimport\('([^']+)'\)/g);
+  return [...statics, ...dynamics].map(([, target = '']) => ({ file, target }));
 }
 
 /** Finds import cycles, including those of types, by a depth-first search. */
@@ -238,9 +257,13 @@ test('reports each kind of forbidden import', (t) => {
     ['src/manager/api.ts', "import { x } from '../io/system.ts';", true],
     ['src/manager/api.ts', "import koffi from 'koffi';", true],
     ['src/io/x.ts', "import { build } from 'esbuild';", true],
-    ['src/noise/x.ts', "import { gcm } from '@noble/ciphers/aes.js';", false],
-    ['src/io/x.ts', "import { x } from '../protocol/session-protocol.ts';", true],
-    ['src/io/x.ts', "import type { X } from '../protocol/session-protocol.ts';", false],
+    ['src/dataplane/noise/x.ts', "import { gcm } from '@noble/ciphers/aes.js';", false],
+    ['src/dataplane/noise/x.ts', "import { x } from '../switch.ts';", true],
+    ['src/features/http/manager/x.ts', "import { x } from 'node:fs';", true],
+    ['src/features/http/manager/x.ts', "import { x } from '../node/y.ts';", true],
+    ['src/features/http/node/x.ts', "import { x } from '../cli/y.ts';", true],
+    ['src/features/http/node/x.ts', "import { x } from '../../dashboard/node/y.ts';", true],
+    ['src/manager/x.ts', "import { x } from '../features/http/manager/y.ts';", true],
     ['src/core/x.ts', "export { y } from '../vxlan/vni.ts';", true],
     ['src/cli/x.ts', "const agent = await import('../agent.ts');", false],
     ['src/nowhere/x.ts', "import '../core/x.ts';", true],

@@ -7,14 +7,14 @@ const SUSPECT =
   /(?<!epochMs: (\(\) => )?)\bDate\.now\b(?!`)|\bnew Date\(\)|[=:] [\w.#]*epochMs\(\) \+/g;
 /** Number of allowed matches by file, with the reason. */
 const EXCEPTIONS: Record<string, readonly [number, string]> = {
-  'src/dashboard/data/live-cluster.ts': [2, "shows ages by the agent's clock"],
+  'src/features/dashboard/page/data/live-cluster.ts': [2, "shows ages by the agent's clock"],
   'src/dataplane/data-plane.ts': [1, 'dates captured packets'],
-  'src/io/acme/acme-steps.ts': [1, 'converts the date of Retry-After to a delay'],
-  'src/io/etcd/etcd-endpoint.ts': [1, 'gRPC takes a date, and starts a timer'],
+  'src/features/http/acme/acme-steps.ts': [1, 'converts the date of Retry-After to a delay'],
+  'src/store/etcd/etcd-endpoint.ts': [1, 'gRPC takes a date, and starts a timer'],
   'src/io/pki/certificate-maker.ts': [1, 'checks the dates of certificates'],
   'src/io/pki/remote-authority.ts': [1, 'checks the dates of certificates'],
   'src/io/pki/tls-peer.ts': [2, 'checks the dates of certificates'],
-  'src/runtime/image-volumes.ts': [1, 'shows the date of a monotonic deadline'],
+  'src/runtime/docker/image-volumes.ts': [1, 'shows the date of a monotonic deadline'],
 };
 
 const countIn = (text: string): number => text.match(SUSPECT)?.length ?? 0;

@@ -1,4 +1,4 @@
-import type { HttpClient } from '../../src/io/http-client.ts';
+import type { HttpClient } from '../../src/io/http/http-client.ts';
 
 /** Overlay network of the services. */
 export const NETWORK = 'bench';

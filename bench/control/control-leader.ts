@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { HttpClient } from '../../src/io/http-client.ts';
+import { HttpClient } from '../../src/io/http/http-client.ts';
 import type { DockerEngine } from '../../test/support/docker/docker-engine.ts';
 import { Lab, type LabHost } from '../../test/support/lab/lab.ts';
 import { startManagers } from '../../test/support/lab/manager-hosts.ts';

@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import type { HttpClient } from '../../src/io/http-client.ts';
+import type { HttpClient } from '../../src/io/http/http-client.ts';
 import { type Cluster, eventually, startCluster } from '../../test/support/lab/cluster.ts';
 import { Lab } from '../../test/support/lab/lab.ts';
 import { Lines } from '../../test/support/lab/lines.ts';

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import type { HttpClient } from '../../src/io/http-client.ts';
+import type { HttpClient } from '../../src/io/http/http-client.ts';
 import { BUSYBOX_IMAGE } from '../../test/support/docker/docker-images.ts';
 import { eventually } from '../../test/support/lab/cluster.ts';
 import type { Lab, LabHost } from '../../test/support/lab/lab.ts';

@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import type { TaskState } from '../../src/core/docker-api.ts';
+import type { TaskState } from '../../src/protocol/docker/docker-api.ts';
 import type { AssignmentSet, TaskStatusReport } from '../../src/protocol/session-protocol.ts';
 
 /**

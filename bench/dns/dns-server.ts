@@ -14,7 +14,9 @@ const SETTLE_MS = 5_000;
 
 const [program = '', port] = process.argv.slice(2);
 const module = new URL('../dist/src/cli/dns-server.js', `file://${program}`).href;
-const { DnsServer } = (await import(module)) as typeof import('../../src/io/dns/dns-server.ts');
+const { DnsServer } = (await import(
+  module
+)) as typeof import('../../src/node/dns/server/dns-server.ts');
 const server = DnsServer.start({ log: systemLog('warn'), forward: { upstreams: [] } });
 const network = benchNetwork();
 server.setNetwork(network);

@@ -9,8 +9,8 @@ import { appendFileSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
-import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
 import { writeJsonFile } from '../../src/io/json-file.ts';
+import { NodeGossipCipher } from '../../src/node/gossip/gossip-cipher.ts';
 import { cpuMs } from '../cluster/process-usage.ts';
 
 const NODES = 20;

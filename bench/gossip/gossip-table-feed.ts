@@ -2,8 +2,8 @@
 // the cluster when a line arrives on standard input.
 import { once } from 'node:events';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
-import { GossipTransport } from '../../src/io/gossip-transport.ts';
 import { SYSTEM_CLOCK } from '../../src/io/system.ts';
+import { GossipTransport } from '../../src/node/gossip/gossip-transport.ts';
 import { knowingNodes, onNetwork, ownersOf } from './gossip-table-load.ts';
 
 /** Gossip port of the first node. Each further node uses the next port. */

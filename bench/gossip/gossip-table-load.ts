@@ -4,9 +4,9 @@ import type { EndpointRecord } from '../../src/gossip/endpoints/endpoint-record.
 import { Gossip } from '../../src/gossip/gossip.ts';
 import type { Member } from '../../src/gossip/member.ts';
 import type { PeerAddress } from '../../src/gossip/peer-address.ts';
-import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../../src/io/system.ts';
 import { endpointKey } from '../../src/node/gossip/announcements.ts';
+import { NodeGossipCipher } from '../../src/node/gossip/gossip-cipher.ts';
 import { firstChanges, SIZE } from '../table-load.ts';
 
 /** Number of nodes that announce endpoints. */

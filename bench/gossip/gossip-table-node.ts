@@ -7,9 +7,9 @@ import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import type { GossipEvent } from '../../src/gossip/effects.ts';
 import type { Gossip } from '../../src/gossip/gossip.ts';
-import { GossipTransport } from '../../src/io/gossip-transport.ts';
 import { collectGarbage } from '../../src/io/idle-gc.ts';
 import { SYSTEM_CLOCK } from '../../src/io/system.ts';
+import { GossipTransport } from '../../src/node/gossip/gossip-transport.ts';
 import type { Meter, NodeRequest, NodeSetup } from './gossip-table.ts';
 import { changeOf, knowingNodes, newNode, ownerAddress, ownersOf } from './gossip-table-load.ts';
 

@@ -1,6 +1,6 @@
 // Requests over TLS through weft's HTTP proxy: beside Traefik, and with many routes.
 import { existsSync } from 'node:fs';
-import { HTTP_OPTION, HTTP_PROXY_NAME } from '../../src/core/options/http-routes.ts';
+import { HTTP_OPTION, HTTP_PROXY_NAME } from '../../src/protocol/options/http-routes.ts';
 import { eventually } from '../../test/support/lab/cluster.ts';
 import { Lab } from '../../test/support/lab/lab.ts';
 import { tasksOf } from '../../test/support/lab/services.ts';

@@ -1,7 +1,7 @@
 // One site with two nginx tasks, behind weft's HTTP proxy and behind Traefik.
 import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
-import { HTTP_PROXY_NAME } from '../../src/core/options/http-routes.ts';
+import { HTTP_PROXY_NAME } from '../../src/protocol/options/http-routes.ts';
 import { installTraefik, TRAEFIK_OFFLINE } from '../../test/support/docker/traefik-image.ts';
 import type { Cluster } from '../../test/support/lab/cluster.ts';
 import type { LabHost } from '../../test/support/lab/lab.ts';

@@ -1,4 +1,4 @@
-import { HttpClient } from '../../src/io/http-client.ts';
+import { HttpClient } from '../../src/io/http/http-client.ts';
 import { DockerEngine, type EngineOptions } from '../../test/support/docker/docker-engine.ts';
 import type { Lab, LabHost } from '../../test/support/lab/lab.ts';
 import type { ControlSide } from '../control/control-side.ts';

@@ -1,5 +1,5 @@
-import type { OptionRow } from '../../src/core/options/option.ts';
-import { OPTIONS, type OptionHolder } from '../../src/core/options/option-tables.ts';
+import type { OptionRow } from '../../src/protocol/options/option.ts';
+import { OPTIONS, type OptionHolder } from '../../src/protocol/options/option-tables.ts';
 import { code, table } from './markdown.ts';
 
 const COLUMNS: Readonly<Record<string, (row: OptionRow) => string | undefined>> = {

@@ -1,6 +1,6 @@
 import { isIpAddress } from '../core/net/ip.ts';
-import { HttpClient } from '../io/http-client.ts';
-import { NAMESPACE_LABEL } from '../stack/namespace.ts';
+import { HttpClient } from '../io/http/http-client.ts';
+import { NAMESPACE_LABEL } from '../protocol/docker/namespace.ts';
 import { agentAddress } from './common/agent-client.ts';
 import type { Cli, WeftCommand } from './common/command.ts';
 import type { Network, Node, Service, Task } from './common/docker-types.ts';

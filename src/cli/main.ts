@@ -189,7 +189,7 @@ const CLUSTER_FAMILIES: readonly Family[] = [
   {
     name: 'import',
     description: 'Import the services of another cluster',
-    load: async () => (await import('./stack/import-command.ts')).fillImport,
+    load: async () => (await import('../features/stacks/cli/import-command.ts')).fillImport,
   },
 ];
 
@@ -203,7 +203,8 @@ const HOST_FAMILIES: readonly Family[] = [
   {
     name: 'dashboard',
     description: "Print the URL of this node's dashboard",
-    load: async () => (await import('./diagnose/dashboard-command.ts')).fillDashboard,
+    load: async () =>
+      (await import('../features/dashboard/cli/dashboard-command.ts')).fillDashboard,
   },
   {
     name: 'events',
@@ -213,27 +214,27 @@ const HOST_FAMILIES: readonly Family[] = [
   {
     name: 'doctor',
     description: 'Test the hosts and the paths between them, and name each fault',
-    load: async () => (await import('./diagnose/doctor-command.ts')).fillDoctor,
+    load: async () => (await import('../features/doctor/cli/doctor-command.ts')).fillDoctor,
   },
   {
     name: 'capture',
     description: "Capture this host's traffic, or fetch the cluster's recorded packets, as pcapng",
-    load: async () => (await import('./diagnose/capture-command.ts')).fillCapture,
+    load: async () => (await import('../features/diagnostics/cli/capture-command.ts')).fillCapture,
   },
   {
     name: 'flows',
     description: 'List the flows of this host, or query and follow the flows of the cluster',
-    load: async () => (await import('./diagnose/flows-command.ts')).fillFlows,
+    load: async () => (await import('../features/flows/cli/flows-command.ts')).fillFlows,
   },
   {
     name: 'rules',
     description: 'List the traffic rules, or explain their result for two services',
-    load: async () => (await import('./diagnose/rules-commands.ts')).fillRules,
+    load: async () => (await import('../features/rules/cli/rules-commands.ts')).fillRules,
   },
   {
     name: 'trace',
     description: 'Send one packet from a task, and show what each node does with it',
-    load: async () => (await import('./diagnose/trace-command.ts')).fillTrace,
+    load: async () => (await import('../features/diagnostics/cli/trace-command.ts')).fillTrace,
   },
   {
     name: 'endpoints',
@@ -253,7 +254,8 @@ const HOST_FAMILIES: readonly Family[] = [
   {
     name: 'prepare-shutdown',
     description: 'Drain this node for a reboot, until its agent starts again',
-    load: async () => (await import('./host/shutdown-command.ts')).fillPrepareShutdown,
+    load: async () =>
+      (await import('../features/shutdown/cli/shutdown-command.ts')).fillPrepareShutdown,
   },
   {
     name: 'cleanup',
@@ -263,12 +265,13 @@ const HOST_FAMILIES: readonly Family[] = [
   {
     name: 'docker-plugin',
     description: 'Register weft as a managed Docker plugin on this host',
-    load: async () => (await import('./host/docker-plugin-commands.ts')).fillDockerPlugin,
+    load: async () =>
+      (await import('../features/containers/cli/docker-plugin-commands.ts')).fillDockerPlugin,
   },
   {
     name: 'cni',
     description: 'Install or remove the CNI plugin on this host',
-    load: async () => (await import('./host/cni-commands.ts')).fillCni,
+    load: async () => (await import('../features/cni/cli/cni-commands.ts')).fillCni,
   },
   {
     name: 'dial-stdio',
@@ -302,22 +305,22 @@ const OBJECT_FAMILIES: readonly Family[] = [
   {
     name: 'address',
     description: 'Manage floating addresses and their pools',
-    load: async () => (await import('./cluster/address-commands.ts')).fillAddress,
+    load: async () => (await import('../features/addresses/cli/address-commands.ts')).fillAddress,
   },
   {
     name: 'http',
     description: 'Route HTTP requests by host name, with certificates',
-    load: async () => (await import('./cluster/http-commands.ts')).fillHttp,
+    load: async () => (await import('../features/http/cli/http-commands.ts')).fillHttp,
   },
   {
     name: 'volume',
     description: 'List the volumes of services, or release their tasks',
-    load: async () => (await import('./cluster/volume-commands.ts')).fillVolume,
+    load: async () => (await import('../features/volumes/cli/volume-commands.ts')).fillVolume,
   },
   {
     name: 'stack',
     description: 'Manage stacks deployed from Compose files',
-    load: async () => (await import('./stack/stack-commands.ts')).fillStack,
+    load: async () => (await import('../features/stacks/cli/stack-commands.ts')).fillStack,
   },
   {
     name: 'secret',

@@ -1,7 +1,5 @@
 // Phrases that the CLI, the agent and the dashboard's page share.
 
-import type { TaskEjection } from './ejection.ts';
-
 /** Formats a count with a regular noun: `1 node`, `3 nodes`. */
 export function countOf(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? '' : 's'}`;
@@ -21,8 +19,8 @@ export function percentOf(share: number): string {
 }
 
 /** Describes the cause of an ejection, such as `frozen on port 80/tcp`. */
-export function describeFault({ Reason, Port }: Partial<TaskEjection>): string {
-  return `${Reason} on port ${Port}/tcp`;
+export function describeFault(fault: { readonly Reason?: string; readonly Port?: number }): string {
+  return `${fault.Reason} on port ${fault.Port}/tcp`;
 }
 
 export function capitalize(text: string): string {

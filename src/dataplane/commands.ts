@@ -1,20 +1,20 @@
-import type { EncryptionMode } from '../core/encryption-mode.ts';
 import type { Ipv4, Mac } from '../core/net/address.ts';
 import type { Ip, Ipv6 } from '../core/net/ip.ts';
 import type { TableFilePlace } from '../io/linux/table-file.ts';
 import type { TapOffloads } from '../io/linux/tap.ts';
 import type { FlowEnds } from '../io/routing/conntrack.ts';
-import type { MembershipEvent, MulticastCommand } from '../multicast/multicast-commands.ts';
-import type { Keypair } from '../noise/keypairs.ts';
-import type { SessionActivity } from '../noise/secure-peer.ts';
+import type { EncryptionMode } from '../protocol/options/encryption-mode.ts';
 import type { MeshService } from '../routing-mesh/service-table.ts';
 import type { Release } from '../routing-mesh/verdict.ts';
-import type { RuleChange } from '../rules/rule-table.ts';
 import type { CaptureFilter } from './capture/capture-hooks.ts';
 import type { RecorderPlace } from './capture/capture-memory.ts';
 import type { EntryPlace } from './fast-path/entry-maps.ts';
 import type { HoldEvent } from './held-syns.ts';
+import type { MembershipEvent, MulticastCommand } from './multicast/multicast-commands.ts';
+import type { Keypair } from './noise/keypairs.ts';
+import type { SessionActivity } from './noise/secure-peer.ts';
 import type { OffloadFacts, OffloadReport } from './offload-report.ts';
+import type { RuleChange } from './rules/rule-table.ts';
 import type { TableName } from './table-files.ts';
 
 /** Command to every packet thread: a plain value, because it is sent by structured clone. */
@@ -190,7 +190,7 @@ export interface MissTap {
   readonly ifindex: number;
 }
 
-/** Command from the Noise handshake (src/noise), such as installing session keys. */
+/** Command from the Noise handshake (src/dataplane/noise), such as installing session keys. */
 export type SecureCommand =
   /**
    * Installs the keys of an encryption session. A confirmed session is used for sending at once. An

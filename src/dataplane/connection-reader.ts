@@ -1,11 +1,18 @@
-import { ENTRY_PAIR } from '../connections/connection-entries.ts';
-import { isOwnAndOpen, listConnections, wasAnswered } from '../connections/connection-reviews.ts';
-import { ConnectionTable, type ConnectionTableOptions } from '../connections/connection-table.ts';
-import type { FlowEvent, FlowSource } from '../connections/flow-event.ts';
-import { FlowEventRing } from '../connections/flow-event-ring.ts';
-import type { TableClock } from '../connections/table-clock.ts';
-import { EntryCounts, type EntryTable, PROBE_ENTRY } from '../fast-path/entry-table.ts';
+import { ENTRY_PAIR } from '../routing-mesh/connections/connection-entries.ts';
+import {
+  isOwnAndOpen,
+  listConnections,
+  wasAnswered,
+} from '../routing-mesh/connections/connection-reviews.ts';
+import {
+  ConnectionTable,
+  type ConnectionTableOptions,
+} from '../routing-mesh/connections/connection-table.ts';
+import type { FlowEvent, FlowSource } from '../routing-mesh/connections/flow-event.ts';
+import { FlowEventRing } from '../routing-mesh/connections/flow-event-ring.ts';
+import type { TableClock } from '../routing-mesh/connections/table-clock.ts';
 import { FlowReader } from '../routing-mesh/flow-reader.ts';
+import { EntryCounts, type EntryTable, PROBE_ENTRY } from './fast-path/bpf/entry-table.ts';
 
 /** Traffic of a connection on the fast path. A direction without an entry is absent. */
 export interface RecordTraffic {

@@ -1,13 +1,14 @@
 import { release } from 'node:os';
-import { CONNECTION_CAPACITY, HASH_KEY_BYTES } from '../connections/connection-table.ts';
-import { makeFlowEventMemory } from '../connections/flow-event-ring.ts';
 import type { Random } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
 import type { Ip } from '../core/net/ip.ts';
 import { Serial } from '../core/serial.ts';
-import type { EntryTable } from '../fast-path/entry-table.ts';
 import { close } from '../io/linux/ffi.ts';
-import type { MembershipEvent } from '../multicast/multicast-commands.ts';
+import {
+  CONNECTION_CAPACITY,
+  HASH_KEY_BYTES,
+} from '../routing-mesh/connections/connection-table.ts';
+import { makeFlowEventMemory } from '../routing-mesh/connections/flow-event-ring.ts';
 import { FRAGMENT_TABLE_BYTES } from '../routing-mesh/fragment-table.ts';
 import { OPEN_FLOWS_BYTES } from '../routing-mesh/open-flows.ts';
 import { type CaptureFilter, ringBytesFor } from './capture/capture-hooks.ts';
@@ -23,7 +24,9 @@ import type {
 } from './commands.ts';
 import { ConnectionReader } from './connection-reader.ts';
 import { Counters, makeCounterMemory } from './counters.ts';
+import type { EntryTable } from './fast-path/bpf/entry-table.ts';
 import type { EntryMaps } from './fast-path/entry-maps.ts';
+import type { MembershipEvent } from './multicast/multicast-commands.ts';
 import { reportOffloads } from './offload-report.ts';
 import { PacketThread } from './packet-thread.ts';
 import { makePeerCounterMemory, PeerCounters } from './peer-counters.ts';

@@ -1,5 +1,5 @@
-import type { FlowRefusal } from '../connections/flow-event.ts';
-import { NO_RULE } from '../connections/flow-judge.ts';
+import type { FlowRefusal } from '../routing-mesh/connections/flow-event.ts';
+import { NO_RULE } from '../routing-mesh/connections/flow-judge.ts';
 import type { Peer } from './peers.ts';
 import type { Port } from './port.ts';
 

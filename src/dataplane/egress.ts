@@ -17,7 +17,6 @@ import type { DatagramQueue, DatagramQueueOptions } from '../io/linux/datagram-q
 import { EMSGSIZE } from '../io/linux/ffi.ts';
 import { UDP_PAYLOAD_BYTES_MAX } from '../io/linux/udp-socket.ts';
 import { type Destination, VxlanSender } from '../io/linux/vxlan-socket.ts';
-import { DATA_HEADER_BYTES, DATA_OVERHEAD_BYTES } from '../noise/handshake-messages.ts';
 import {
   fragmentPayloadBytes,
   mustNotFragment,
@@ -29,6 +28,7 @@ import { VXLAN_HEADER_BYTES, writeVxlanHeader } from '../vxlan/header.ts';
 import { type CaptureHooks, CROSSING_PEER_OUT } from './capture/capture-hooks.ts';
 import { isAdoptable } from './coalesce.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
+import { DATA_HEADER_BYTES, DATA_OVERHEAD_BYTES } from './noise/handshake-messages.ts';
 import { GSO_NONE, type Offload } from './offload.ts';
 import { peerCounterIndex } from './peer-counters.ts';
 import type { Peer, PeerAddress, SendingSession } from './peers.ts';

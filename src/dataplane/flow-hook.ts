@@ -1,4 +1,12 @@
 import {
+  isEchoReply,
+  isEchoRequest,
+  type Packet,
+  PROTO_TCP,
+  TCP_FIN,
+  TCP_RST,
+} from '../core/net/packet.ts';
+import {
   firstStatus,
   HAS_VIP,
   IS_FROM_HOST,
@@ -14,24 +22,16 @@ import {
   NEEDS_ANSWER,
   opensConnection,
   opensFlow,
-} from '../connections/connection-status.ts';
-import { CLIENT_SIDE, NO_CONNECTION } from '../connections/connection-table.ts';
+} from '../routing-mesh/connections/connection-status.ts';
+import { CLIENT_SIDE, NO_CONNECTION } from '../routing-mesh/connections/connection-table.ts';
 import {
   type ConnectionTracker,
   type Following,
   NewFlow,
-} from '../connections/connection-tracker.ts';
-import { FLOW_REFUSALS, type FlowRefusal } from '../connections/flow-event.ts';
-import { EPHEMERAL_PORT_MIN, type FlowJudge } from '../connections/flow-judge.ts';
-import { FlowKey, packOwner, packPorts, scopeOf } from '../connections/flow-key.ts';
-import {
-  isEchoReply,
-  isEchoRequest,
-  type Packet,
-  PROTO_TCP,
-  TCP_FIN,
-  TCP_RST,
-} from '../core/net/packet.ts';
+} from '../routing-mesh/connections/connection-tracker.ts';
+import { FLOW_REFUSALS, type FlowRefusal } from '../routing-mesh/connections/flow-event.ts';
+import { EPHEMERAL_PORT_MIN, type FlowJudge } from '../routing-mesh/connections/flow-judge.ts';
+import { FlowKey, packOwner, packPorts, scopeOf } from '../routing-mesh/connections/flow-key.ts';
 import { ACTION_REVERSE, Flow } from '../routing-mesh/flow.ts';
 import { FATE_REFUSED, FATE_UNKNOWN } from '../routing-mesh/fragment-table.ts';
 import { isIcmpError, QuotedPacket, readQuotedPacket } from '../routing-mesh/icmp-error.ts';

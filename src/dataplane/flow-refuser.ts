@@ -1,5 +1,3 @@
-import type { FlowParties } from '../connections/flow-judge.ts';
-import { FlowKey, packPorts, scopeOf } from '../connections/flow-key.ts';
 import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
 import {
@@ -11,6 +9,8 @@ import {
   TCP_SYN,
   writeMacWords,
 } from '../core/net/packet.ts';
+import type { FlowParties } from '../routing-mesh/connections/flow-judge.ts';
+import { FlowKey, packPorts, scopeOf } from '../routing-mesh/connections/flow-key.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { Rewrite, rewritePacket } from '../routing-mesh/nat.ts';
 import { writeEmptySegment, writeTcpReset } from '../routing-mesh/replies.ts';

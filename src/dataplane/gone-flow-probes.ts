@@ -1,4 +1,4 @@
-import type { FlowKey } from '../connections/flow-key.ts';
+import type { FlowKey } from '../routing-mesh/connections/flow-key.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import type { FlowRefuser } from './flow-refuser.ts';
 

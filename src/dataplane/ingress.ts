@@ -3,14 +3,6 @@ import { PROTO_TCP, TCP_SYN } from '../core/net/packet.ts';
 import type { Arena } from '../io/linux/arena.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import type { VxlanReceiver } from '../io/linux/vxlan-socket.ts';
-import { MESSAGE_DIRECT_PROBE } from '../noise/direct-probes.ts';
-import {
-  DATA_HEADER_BYTES,
-  DATA_OVERHEAD_BYTES,
-  MESSAGE_COOKIE_REPLY,
-  MESSAGE_DATA,
-  MESSAGE_INITIATION,
-} from '../noise/handshake-messages.ts';
 import { clampMss } from '../routing-mesh/mss-clamp.ts';
 import { NOT_VXLAN, readVxlanVni, VXLAN_HEADER_BYTES } from '../vxlan/header.ts';
 import { isProbe } from '../vxlan/path-probe.ts';
@@ -19,6 +11,14 @@ import { Coalescer } from './coalesce.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { Egress } from './egress.ts';
 import type { FastPathFlows } from './fast-path/fast-path-flows.ts';
+import { MESSAGE_DIRECT_PROBE } from './noise/direct-probes.ts';
+import {
+  DATA_HEADER_BYTES,
+  DATA_OVERHEAD_BYTES,
+  MESSAGE_COOKIE_REPLY,
+  MESSAGE_DATA,
+  MESSAGE_INITIATION,
+} from './noise/handshake-messages.ts';
 import { Offload, writeNeedsChecksum, writePlain } from './offload.ts';
 import {
   partialChecksumStart,

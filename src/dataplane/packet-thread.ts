@@ -1,7 +1,6 @@
 import { MessageChannel, Worker } from 'node:worker_threads';
 import { WakeUp } from '../io/linux/epoll.ts';
 import { workerUrl } from '../io/worker-url.ts';
-import type { MembershipEvent } from '../multicast/multicast-commands.ts';
 import type {
   DataPlaneEvent,
   DataPlaneNotice,
@@ -12,6 +11,7 @@ import type {
   ThreadStatus,
 } from './commands.ts';
 import type { HoldEvent } from './held-syns.ts';
+import type { MembershipEvent } from './multicast/multicast-commands.ts';
 
 const STOPPED = 'The packet thread has stopped';
 

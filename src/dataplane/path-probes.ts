@@ -1,7 +1,6 @@
 import { AddressWords } from '../core/net/address-words.ts';
 import { type Ip, isIpv6 } from '../core/net/ip.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
-import { PROBE_FRAME_HEADER_BYTES, PROBE_VNI, writeProbeFrame } from '../fast-path/probe-frame.ts';
 import type { Arena } from '../io/linux/arena.ts';
 import { DatagramQueue, type Destination } from '../io/linux/datagram-queue.ts';
 import { close } from '../io/linux/ffi.ts';
@@ -18,6 +17,11 @@ import {
   writeProbe,
 } from '../vxlan/path-probe.ts';
 import type { DataPlaneCommand, PathEvent } from './commands.ts';
+import {
+  PROBE_FRAME_HEADER_BYTES,
+  PROBE_VNI,
+  writeProbeFrame,
+} from './fast-path/bpf/probe-frame.ts';
 import type { Peer, Peers } from './peers.ts';
 
 /** Rate limit for replies. Allows for more than a thousand peers that search at once. */

@@ -1,8 +1,8 @@
-import type { EncryptionMode } from '../core/encryption-mode.ts';
 import { AddressMap } from '../core/net/address-map.ts';
 import { AddressWords } from '../core/net/address-words.ts';
 import { type Ip, isIpv6 } from '../core/net/ip.ts';
 import type { Destination } from '../io/linux/datagram-queue.ts';
+import type { EncryptionMode } from '../protocol/options/encryption-mode.ts';
 import { innerMtuBytes } from '../vxlan/overhead.ts';
 import { PeerCounters, SLOT_OF_OTHERS } from './peer-counters.ts';
 import type { Offers } from './secure/packing.ts';

@@ -1,4 +1,4 @@
-import { ticksBetween, toTicks } from '../connections/ticks.ts';
+import { ticksBetween, toTicks } from '../routing-mesh/connections/ticks.ts';
 
 /** Interval between two checks whether the queues are empty. */
 const CHECK_TICKS: number = toTicks(100);

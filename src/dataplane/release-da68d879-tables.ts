@@ -1,6 +1,12 @@
 // Reads and writes the flow table of the releases f6d55af and da68d879, and reads the connection
 // table that da68d879 kept beside it. Offsets count bytes.
 
+import type { AddressWords } from '../core/net/address-words.ts';
+import { PROTO_TCP, TCP_ACK } from '../core/net/packet.ts';
+import type { FdStore } from '../io/linux/fd-store.ts';
+import { close } from '../io/linux/ffi.ts';
+import { mapDescriptor, releaseMapping } from '../io/linux/mapped-file.ts';
+import { withNat } from '../routing-mesh/balancer.ts';
 import {
   CLOSED_AT,
   CONNECTION_BYTES,
@@ -13,7 +19,7 @@ import {
   VIP,
   VTEP,
   VTEP_PORT,
-} from '../connections/connection-entries.ts';
+} from '../routing-mesh/connections/connection-entries.ts';
 import {
   awaitsAck,
   CLIENT_FIN,
@@ -40,14 +46,14 @@ import {
   SAID_OPEN,
   STATE_MASK,
   withState,
-} from '../connections/connection-status.ts';
+} from '../routing-mesh/connections/connection-status.ts';
 import {
   BEFORE_NAT,
   CLIENT_SIDE,
   type ConnectionTable,
   NO_CONNECTION,
   SERVER_SIDE,
-} from '../connections/connection-table.ts';
+} from '../routing-mesh/connections/connection-table.ts';
 import {
   FlowKey,
   packOwner,
@@ -55,15 +61,9 @@ import {
   pingPorts,
   protocolOf,
   scopeOf,
-} from '../connections/flow-key.ts';
-import { keyedTupleHash } from '../connections/keyed-hash.ts';
-import { ticksBetween } from '../connections/ticks.ts';
-import type { AddressWords } from '../core/net/address-words.ts';
-import { PROTO_TCP, TCP_ACK } from '../core/net/packet.ts';
-import type { FdStore } from '../io/linux/fd-store.ts';
-import { close } from '../io/linux/ffi.ts';
-import { mapDescriptor, releaseMapping } from '../io/linux/mapped-file.ts';
-import { withNat } from '../routing-mesh/balancer.ts';
+} from '../routing-mesh/connections/flow-key.ts';
+import { keyedTupleHash } from '../routing-mesh/connections/keyed-hash.ts';
+import { ticksBetween } from '../routing-mesh/connections/ticks.ts';
 import { ACTION_FORWARD, ACTION_RETURN, Flow } from '../routing-mesh/flow.ts';
 import { type FlowStateName, stateNameOf } from '../routing-mesh/flow-listing.ts';
 

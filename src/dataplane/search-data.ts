@@ -1,16 +1,16 @@
-import {
-  IS_GONE,
-  IS_SEARCHING,
-  isLive,
-  REPEAT_TICKS_MAX,
-} from '../connections/connection-status.ts';
-import { FlowKey } from '../connections/flow-key.ts';
-import { TICK_MS } from '../connections/ticks.ts';
 import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
 import type { Ip } from '../core/net/ip.ts';
 import { Packet, parseFrame, TCP_RST, writeMacWords } from '../core/net/packet.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
+import {
+  IS_GONE,
+  IS_SEARCHING,
+  isLive,
+  REPEAT_TICKS_MAX,
+} from '../routing-mesh/connections/connection-status.ts';
+import { FlowKey } from '../routing-mesh/connections/flow-key.ts';
+import { TICK_MS } from '../routing-mesh/connections/ticks.ts';
 import { ACTION_FORWARD, Flow } from '../routing-mesh/flow.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { Rewrite, rewritePacket } from '../routing-mesh/nat.ts';

@@ -1,13 +1,13 @@
 import type { Packet } from '../core/net/packet.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
+import type { FrameOutlet } from './flow-refuser.ts';
 import {
   QUERY_INTERVAL_MS,
   QUERY_RESPONSE_MS,
   writeIgmpQuery,
   writeMldQuery,
-} from '../multicast/membership-messages.ts';
-import type { MembershipEvent } from '../multicast/multicast-commands.ts';
-import type { FrameOutlet } from './flow-refuser.ts';
+} from './multicast/membership-messages.ts';
+import type { MembershipEvent } from './multicast/multicast-commands.ts';
 import type { Port } from './port.ts';
 import type { Switch } from './switch.ts';
 

@@ -1,5 +1,3 @@
-import type { ConnectionEntries } from '../connections/connection-entries.ts';
-import { opensConnection } from '../connections/connection-status.ts';
 import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
 import { AddressWords } from '../core/net/address-words.ts';
 import {
@@ -12,6 +10,8 @@ import {
   parseFrame,
   writeMacWords,
 } from '../core/net/packet.ts';
+import type { ConnectionEntries } from '../routing-mesh/connections/connection-entries.ts';
+import { opensConnection } from '../routing-mesh/connections/connection-status.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { writeEchoReply, writeTcpReset } from '../routing-mesh/replies.ts';
 import {

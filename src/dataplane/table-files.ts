@@ -7,8 +7,18 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import { CLOSED_AT, ENTRY_PAIR, LAST_SEEN, STATUS } from '../connections/connection-entries.ts';
-import { isExpendable, isLive, nextStatus } from '../connections/connection-status.ts';
+import { TCP_ACK, TCP_FIN, TCP_RST } from '../core/net/packet.ts';
+import { type FdStore, openSpare, type SpareStore } from '../io/linux/fd-store.ts';
+import { TableFile } from '../io/linux/table-file.ts';
+import { SYSTEM_CLOCK } from '../io/system.ts';
+import { CLIENT_TABLE_BYTES, clientTableBytes } from '../routing-mesh/client-table.ts';
+import {
+  CLOSED_AT,
+  ENTRY_PAIR,
+  LAST_SEEN,
+  STATUS,
+} from '../routing-mesh/connections/connection-entries.ts';
+import { isExpendable, isLive, nextStatus } from '../routing-mesh/connections/connection-status.ts';
 import {
   CLIENT_SIDE,
   ConnectionTable,
@@ -17,16 +27,11 @@ import {
   SERVER_SIDE,
   saveClockOrigin,
   savedClockOriginMs,
-} from '../connections/connection-table.ts';
-import { TableClock } from '../connections/table-clock.ts';
-import { TCP_ACK, TCP_FIN, TCP_RST } from '../core/net/packet.ts';
-import { LAYOUT } from '../fast-path/bytecode.ts';
-import { type EntryTable, NO_PAIR } from '../fast-path/entry-table.ts';
-import { type FdStore, openSpare, type SpareStore } from '../io/linux/fd-store.ts';
-import { TableFile } from '../io/linux/table-file.ts';
-import { SYSTEM_CLOCK } from '../io/system.ts';
-import { CLIENT_TABLE_BYTES, clientTableBytes } from '../routing-mesh/client-table.ts';
+} from '../routing-mesh/connections/connection-table.ts';
+import { TableClock } from '../routing-mesh/connections/table-clock.ts';
 import { monotonicMs } from './capture/capture-memory.ts';
+import { LAYOUT } from './fast-path/bpf/bytecode.ts';
+import { type EntryTable, NO_PAIR } from './fast-path/bpf/entry-table.ts';
 import { EntryMaps } from './fast-path/entry-maps.ts';
 import {
   exportFlows,

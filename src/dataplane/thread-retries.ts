@@ -1,9 +1,9 @@
-import type { ConnectionEntries } from '../connections/connection-entries.ts';
-import { type FlowKey, protocolOf, scopeOf } from '../connections/flow-key.ts';
 import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
 import { PROTO_TCP, writeMacWords } from '../core/net/packet.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
 import { CLIENT_SEGMENT_BYTES_MAX } from '../routing-mesh/client-segment.ts';
+import type { ConnectionEntries } from '../routing-mesh/connections/connection-entries.ts';
+import { type FlowKey, protocolOf, scopeOf } from '../routing-mesh/connections/flow-key.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { HoldEvent } from './held-syns.ts';
 import type { Port } from './port.ts';

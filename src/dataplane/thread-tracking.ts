@@ -1,16 +1,19 @@
-import { ConnectionReviews, type ForbiddenListener } from '../connections/connection-reviews.ts';
-import { awaitsBackend } from '../connections/connection-status.ts';
-import type { ConnectionTracker } from '../connections/connection-tracker.ts';
-import type { FlowJudge, FlowParties } from '../connections/flow-judge.ts';
-import { FlowKey, packOwner, packPorts } from '../connections/flow-key.ts';
 import { AddressWords } from '../core/net/address-words.ts';
 import { PROTO_TCP } from '../core/net/packet.ts';
-import type { TableChanges } from '../fast-path/table-changes.ts';
 import type { FlowEnds } from '../io/routing/conntrack.ts';
+import {
+  ConnectionReviews,
+  type ForbiddenListener,
+} from '../routing-mesh/connections/connection-reviews.ts';
+import { awaitsBackend } from '../routing-mesh/connections/connection-status.ts';
+import type { ConnectionTracker } from '../routing-mesh/connections/connection-tracker.ts';
+import type { FlowJudge, FlowParties } from '../routing-mesh/connections/flow-judge.ts';
+import { FlowKey, packOwner, packPorts } from '../routing-mesh/connections/flow-key.ts';
 import { ACTION_FORWARD, Flow } from '../routing-mesh/flow.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import type { Endpoint } from '../vxlan/fdb.ts';
+import type { TableChanges } from './fast-path/bpf/table-changes.ts';
 import { FlowHook } from './flow-hook.ts';
 import { FlowRefuser, type FlowRefuserDeps } from './flow-refuser.ts';
 import { GoneFlowProbes } from './gone-flow-probes.ts';

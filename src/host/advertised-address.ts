@@ -10,7 +10,6 @@ import {
   type Underlay,
   underlayWith,
 } from '../io/host-facts.ts';
-import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import { AddressEvents } from '../io/routing/address-events.ts';
 import type { IpCommand } from '../io/routing/ip-command.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
@@ -18,6 +17,7 @@ import type { AddressDefaults } from '../node/common/swarm-addresses.ts';
 import { type AddressFlags, chooseUnderlay, specificHost } from '../node/common/underlay-choice.ts';
 import { type AddressChoice, type Identity, sourceAddressOf } from '../node/files/identity.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
+import { MANAGER_PORT, splitHostPort } from '../node/session/manager-client.ts';
 
 /** Delay before a lost advertised address yields to another existing one of its interface. */
 const RETURN_MS = 2_000;

@@ -1,4 +1,5 @@
-import { CONTAINERS } from '../features/containers/containers-feature.ts';
+import { CONTAINERS } from '../features/containers/node/containers-feature.ts';
+import { FEATURES } from '../features/feature-list.ts';
 import { type DiskSpace, spaceOf } from '../io/linux/file-system.ts';
 import { Metrics, type Sample } from '../io/metrics.ts';
 import { packageVersion } from '../io/package-version.ts';
@@ -7,9 +8,8 @@ import {
   type HostReconciler,
 } from '../node/host-network/host-reconciler.ts';
 import { addNodeMetrics } from '../node/node-metrics.ts';
-import { latestRenewalAtMs } from '../pki/certificate-life.ts';
+import { latestRenewalAtMs } from '../protocol/pki/certificate-life.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
-import { FEATURES } from './features.ts';
 import { addManagerMetrics } from './manager-metrics.ts';
 
 type Membership = Pick<

@@ -1,10 +1,8 @@
 import { existsSync } from 'node:fs';
 import * as z from 'zod';
 import { type Backoff, backoffMs } from '../core/backoff.ts';
-import type { EncryptionMode } from '../core/encryption-mode.ts';
 import { errorText } from '../core/error-text.ts';
 import { isIpAddress, parseIp } from '../core/net/ip.ts';
-import { ENCRYPTION_OPTION } from '../core/options/cluster-labels.ts';
 import type { Scope } from '../core/scope.ts';
 import { readBoundedFile } from '../io/bounded-file.ts';
 import { advertisedAddressOf } from '../io/host-facts.ts';
@@ -16,6 +14,8 @@ import { LocalApiError } from '../node/common/local-api-error.ts';
 import { chooseAddresses } from '../node/common/swarm-addresses.ts';
 import { BlockedWayBack } from '../node/session/blocked-way-back.ts';
 import { ManagerError } from '../protocol/http/manager-error.ts';
+import { ENCRYPTION_OPTION } from '../protocol/options/cluster-labels.ts';
+import type { EncryptionMode } from '../protocol/options/encryption-mode.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import type { HostOptions } from './host-options.ts';
 

@@ -3,8 +3,7 @@ import { cidrOfOne, formatIpCidr } from '../core/net/cidr.ts';
 import { formatHostPort, parseIp } from '../core/net/ip.ts';
 import type { Serial } from '../core/serial.ts';
 import { advertisedAddressOf, hostRoutes } from '../io/host-facts.ts';
-import { HttpError } from '../io/http-client.ts';
-import { MANAGER_PORT, type ManagerClient, splitHostPort } from '../io/manager-client.ts';
+import { HttpError } from '../io/http/http-client.ts';
 import type { Caller } from '../io/pki/tls-options.ts';
 import { readHostSubnets } from '../io/routing/host-subnets.ts';
 import { IpCommand } from '../io/routing/ip-command.ts';
@@ -17,6 +16,7 @@ import type { InitRequest, JoinClusterRequest } from '../node/common/swarm-reque
 import type { NodeFiles } from '../node/files/node-files.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 import { requestJoin } from '../node/session/join-client.ts';
+import { MANAGER_PORT, type ManagerClient, splitHostPort } from '../node/session/manager-client.ts';
 import { ManagerRequests } from '../node/session/manager-requests.ts';
 import { testWayBack } from '../node/session/way-back-test.ts';
 import { malformed } from '../protocol/http/manager-error.ts';
@@ -197,7 +197,7 @@ export class ClusterEntry {
    */
   async #prepareInit({ Restore: restore }: InitRequest): Promise<void> {
     if (restore !== undefined && this.#member?.manager?.isDamaged === true) {
-      const { readBackup } = await import('../io/store/backup.ts');
+      const { readBackup } = await import('../store/backup.ts');
       await readBackup(restore.Path, restore.Secret);
       await this.#deps.forget(true);
     }

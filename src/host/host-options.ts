@@ -1,7 +1,5 @@
-import { NODE_FEATURES } from '../core/options/version-gates.ts';
+import { NODE_NOISE_CRYPTO } from '../dataplane/secure/noise-crypto.ts';
 import { advertisedAddressOf, machineFacts, systemFacts, type Underlay } from '../io/host-facts.ts';
-import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
-import { NODE_NOISE_CRYPTO } from '../io/noise-crypto.ts';
 import { packageVersion } from '../io/package-version.ts';
 import { newCertificateRequest } from '../io/pki/node-key.ts';
 import { readHostSubnets } from '../io/routing/host-subnets.ts';
@@ -9,6 +7,8 @@ import type { HostFacts } from '../manager/api/system-objects.ts';
 import type { ChosenAddresses } from '../node/common/swarm-addresses.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 import type { NodeSettings } from '../node/node-options.ts';
+import { MANAGER_PORT, splitHostPort } from '../node/session/manager-client.ts';
+import { NODE_FEATURES } from '../protocol/options/version-gates.ts';
 import type {
   GenericResource,
   JoinRequest,

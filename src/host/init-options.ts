@@ -1,11 +1,11 @@
 import { NANOSECONDS_PER_MS } from '../core/durations.ts';
-import { isExposed } from '../core/encryption-mode.ts';
-import { ENCRYPTION_OPTION } from '../core/options/cluster-labels.ts';
 import type { InitClusterOptions, InitGossipOptions } from '../manager/objects/init-cluster.ts';
 import type { ClusterSpecRequest } from '../manager/spec/cluster-spec.ts';
 import type { InitRequest } from '../node/common/swarm-requests.ts';
 import type { InitGossip } from '../protocol/messages/gossip-key-messages.ts';
 import { ETCD_PREFIX, type InitState } from '../protocol/messages/host-messages.ts';
+import { ENCRYPTION_OPTION } from '../protocol/options/cluster-labels.ts';
+import { isExposed } from '../protocol/options/encryption-mode.ts';
 import type { JoinRequest } from '../protocol/session-protocol.ts';
 import type { StateSettings } from './manager/manager-files.ts';
 

@@ -2,7 +2,7 @@ import { type Context, Hono } from 'hono';
 import type { Log } from '../core/capabilities.ts';
 import type { Json } from '../core/store.ts';
 import { StoreError } from '../core/store-error.ts';
-import { BackupError } from '../io/store/backup-error.ts';
+import { FEATURES } from '../features/feature-list.ts';
 import { answerPing } from '../manager/api/ping.ts';
 import { isFlagSet } from '../manager/api/request-query.ts';
 import { engineApi, VERSION_SEGMENT, withoutVersion } from '../manager/api/version-routing.ts';
@@ -30,7 +30,7 @@ import {
   type StoreReport,
 } from '../protocol/messages/host-messages.ts';
 import type { WeftStatus } from '../protocol/messages/status-messages.ts';
-import { FEATURES } from './features.ts';
+import { BackupError } from '../store/backup-error.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
 import { promotionText } from './manager-promotion.ts';
 import type { RecoveryReport } from './node-recovery.ts';

@@ -1,9 +1,9 @@
-import { NODE_ABSENCES } from '../core/docker-api.ts';
 import type { Metrics, Sample } from '../io/metrics.ts';
 import type { ServiceHealth } from '../manager/cluster-health.ts';
 import { managerStatusOf, reachabilityOf } from '../manager/objects/managers.ts';
 import { absenceOf } from '../manager/objects/node-absence.ts';
 import { commonOffsetMs, conditionsOf } from '../manager/objects/sick-nodes.ts';
+import { NODE_ABSENCES } from '../protocol/docker/docker-api.ts';
 import { CONDITION_KINDS } from '../protocol/node-conditions.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';

@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { Swarm } from '../core/docker-api.ts';
-import type { FetchHandler } from '../io/http-server.ts';
+import type { FetchHandler } from '../io/http/http-server.ts';
 import { type ClusterSpecRequest, mergeSpecs } from '../manager/spec/cluster-spec.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
+import type { Swarm } from '../protocol/docker/docker-api.ts';
 
 /**
  * Applies an init request's `Spec` through the `api` of the cluster that it recovered. Omitted

@@ -1,9 +1,7 @@
-import type { SwarmInfo, SystemInfo, SystemVersion } from '../core/docker-api.ts';
-import { encryptionOf } from '../core/encryption-mode.ts';
 import { formatIp, formatIpPort } from '../core/net/ip.ts';
 import { formatPortRange } from '../core/net/port-ranges.ts';
-import { DIAGNOSTICS } from '../features/diagnostics/diagnostics-feature.ts';
-import { namesAddresses } from '../features/diagnostics/name-lookup.ts';
+import { DIAGNOSTICS } from '../features/diagnostics/node/diagnostics-feature.ts';
+import { namesAddresses } from '../features/diagnostics/node/name-lookup.ts';
 import { SYSTEM_CLOCK, sha256 } from '../io/system.ts';
 import {
   type HostFacts,
@@ -17,7 +15,9 @@ import type { Identity } from '../node/files/identity.ts';
 import type { NodeCertificate } from '../node/files/node-certificate.ts';
 import type { Node } from '../node/node.ts';
 import { plaintextWarning } from '../node/underlay/plaintext-warning.ts';
+import type { SwarmInfo, SystemInfo, SystemVersion } from '../protocol/docker/docker-api.ts';
 import type { WeftStatus } from '../protocol/messages/status-messages.ts';
+import { encryptionOf } from '../protocol/options/encryption-mode.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 
 type HostMembership = Pick<

@@ -4,7 +4,7 @@ import { createSocket, type Socket as UdpSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { connect, createServer, isIPv6, type Server, type Socket } from 'node:net';
 import type { ProbedPort } from '../protocol/session-protocol.ts';
-import { ConnectionLimit } from './connection-limit.ts';
+import { ConnectionLimit } from './http/connection-limit.ts';
 import { within } from './system.ts';
 
 /** Bounds on either side. The lifetime allows for two lost SYNs. */

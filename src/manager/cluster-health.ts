@@ -1,13 +1,16 @@
 import type { Clock } from '../core/capabilities.ts';
 import { increment } from '../core/collections.ts';
-import type { NodeState, TaskState } from '../core/docker-api.ts';
-import { isJob } from '../core/service-spec.ts';
 import type { StoreEvent } from '../core/store.ts';
+import {
+  type CertificateStatus,
+  certificateStatuses,
+} from '../features/http/manager/certificate-status.ts';
+import type { NodeState, TaskState } from '../protocol/docker/docker-api.ts';
+import { isJob } from '../protocol/docker/service-spec.ts';
 import { TASK_STATES } from '../protocol/reported-states.ts';
 import { serviceStatus } from './api/service-object.ts';
 import { poolUsage } from './objects/addresses.ts';
 import { discoveredCounts } from './objects/discovered-rules.ts';
-import { type CertificateStatus, certificateStatuses } from './parts/http/certificate-status.ts';
 import { membersOf } from './state/cluster.ts';
 import type { ClusterState } from './state/cluster-state.ts';
 import { httpProxyOf } from './state/lookup.ts';

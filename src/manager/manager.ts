@@ -1,6 +1,12 @@
 import type { Hono } from 'hono';
 import { Scope, type ScopeDeps } from '../core/scope.ts';
 import type { Store } from '../core/store.ts';
+import {
+  type LeadingParts,
+  leadParts,
+  partRoutes,
+  partWarnings,
+} from '../features/manager-parts.ts';
 import { ManagerError } from '../protocol/http/manager-error.ts';
 import type { Recovery } from '../protocol/recovery.ts';
 import type {
@@ -19,7 +25,6 @@ import { type RecoveryRequest, recoverCluster } from './objects/recover-cluster.
 import { ClusterLoad } from './orchestration/cluster-load.ts';
 import { Reconciler } from './orchestration/reconciler.ts';
 import type { PartWork } from './orchestration/term.ts';
-import { type LeadingParts, leadParts, partRoutes, partWarnings } from './parts/manager-parts.ts';
 import { Dispatcher } from './session/dispatcher.ts';
 import type { ProbeHost } from './session/node-monitor.ts';
 import type { LeaderGossip } from './session/reach-watch.ts';

@@ -2,7 +2,7 @@ import { formatIp } from '../core/net/ip.ts';
 import type { TrafficCounter } from '../dataplane/counters.ts';
 import type { Metrics, Sample } from '../io/metrics.ts';
 import { pickCounters } from './common/pick-counters.ts';
-import { addNamesMetrics } from './names/names-metrics.ts';
+import { addNamesMetrics } from './dns/names-metrics.ts';
 import type { Node } from './node.ts';
 import type { PathReport } from './underlay/path-monitor.ts';
 

@@ -3,12 +3,12 @@ import type { Scope } from '../core/scope.ts';
 import type { ReportedManagerState } from '../protocol/reported-states.ts';
 import type { AssignmentSet, NodeDescription } from '../protocol/session-protocol.ts';
 import type { HostEngine } from './common/shared-deps.ts';
+import type { NamesOptions } from './dns/names.ts';
 import type { AssignmentFile } from './files/assignment-cache.ts';
 import type { Identity } from './files/identity.ts';
 import type { NodeCertificate } from './files/node-certificate.ts';
 import type { GossipKeyFile } from './files/node-files.ts';
 import type { HostReconciler } from './host-network/host-reconciler.ts';
-import type { NamesOptions } from './names/names.ts';
 import type { RecoveryWatch } from './session/recovery-watch.ts';
 
 export interface NodeDeps {

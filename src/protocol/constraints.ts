@@ -1,6 +1,6 @@
 import { ipBits, widthOf } from '../core/net/cidr.ts';
 import { type Ip, isIpv6, parseIp } from '../core/net/ip.ts';
-import type { Placement } from '../core/service-spec.ts';
+import type { Placement } from './docker/service-spec.ts';
 import type { NodeDescription } from './session-protocol.ts';
 
 /** Attributes of a node that placement constraints can test. */

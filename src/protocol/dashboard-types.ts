@@ -13,8 +13,6 @@
  * Every text may come from a user.
  */
 
-import type { RecordedFlow } from '../core/flow-record.ts';
-import type { UsageSeries } from '../core/usage-series.ts';
 import type { Finding } from './finding.ts';
 import type {
   DashboardEvent,
@@ -23,6 +21,8 @@ import type {
   ReportedService,
   ReportedTask,
 } from './messages/dashboard-messages.ts';
+import type { RecordedFlow } from './messages/flow-record.ts';
+import type { UsageSeries } from './messages/usage-series.ts';
 
 /** Everything that the first screen and the pages of services and nodes show. */
 export interface DashboardState {

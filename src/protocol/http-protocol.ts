@@ -1,6 +1,6 @@
 // Contract between the leader, the agents and the HTTP proxy's tasks.
 
-import type { HttpRoute } from '../core/options/http-routes.ts';
+import type { HttpRoute } from './options/http-routes.ts';
 
 /** Routes of a service. */
 export interface HttpAssignment {

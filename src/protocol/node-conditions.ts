@@ -1,8 +1,8 @@
 // A node with a condition is sick: it keeps its tasks, and gets no new ones.
 
-import type { RuntimeKind } from '../core/options/runtimes.ts';
 import type { Infer } from '../core/schemas.ts';
 import type { conditionSchema } from './messages/session-schemas.ts';
+import type { RuntimeKind } from './options/runtimes.ts';
 
 export type NodeCondition = Infer<typeof conditionSchema>;
 

@@ -1,5 +1,5 @@
-import type { PartyNames } from '../core/flow-record.ts';
 import type { PairProblem, ReportedPair } from './messages/dashboard-messages.ts';
+import type { PartyNames } from './messages/flow-record.ts';
 
 export type PairSide = Pick<PartyNames, 'kind' | 'name' | 'serviceId'>;
 

@@ -18,7 +18,7 @@
  * - `POST /weft/v1/exec` {@link ExecRequest} -> 204. Managers only. The leader sends an `exec`
  *   message to the task's node.
  * - `GET /weft/v1/exec/<requestId>`, upgraded: the node's answer to that message, at the manager
- *   that has asked. See `src/io/exec/exec-channel.ts`.
+ *   that has asked. See `src/features/exec/exec-channel.ts`.
  * - `POST /weft/v1/addresses` {@link AddressRequest} -> {@link AddressResponse}. Leases addresses
  *   for containers that weft did not start.
  * - `POST /weft/v1/networks` {@link NetworkRequest} -> {@link NetworkAssignment}. 404 if the
@@ -51,23 +51,23 @@
  * in the `weft-peer` header.
  */
 
-import type { HealthConfig, Mount, Privileges } from '../core/container-spec.ts';
-import type { EncryptionMode } from '../core/encryption-mode.ts';
-import type { GraceTimes } from '../core/options/cluster-labels.ts';
-import type { HostConfig } from '../core/options/host-config-labels.ts';
-import type { MulticastSettings } from '../core/options/network-options.ts';
-import type { PortRestriction } from '../core/options/port-restrictions.ts';
-import type { RuntimeKind } from '../core/options/runtimes.ts';
-import type { Migration } from '../core/options/swarm-migration.ts';
-import type { DenyByDefault, ServiceRules } from '../core/options/traffic-rules.ts';
 import type { Infer } from '../core/schemas.ts';
-import type { VolumeBinding } from '../core/volume-reports.ts';
 import type { BalancingAssignment } from './balancing-protocol.ts';
 import type { DiskAssignment, LogDriverAssignment } from './disk-protocol.ts';
+import type { HealthConfig, Mount, Privileges } from './docker/container-spec.ts';
 import type { FloatingAssignment } from './floating-protocol.ts';
 import type { GossipKeysAssignment, GossipSettings } from './gossip-protocol.ts';
 import type { HttpAssignment, ProxyAssignment } from './http-protocol.ts';
 import type * as Schemas from './messages/session-schemas.ts';
+import type { VolumeBinding } from './messages/volume-reports.ts';
+import type { GraceTimes } from './options/cluster-labels.ts';
+import type { EncryptionMode } from './options/encryption-mode.ts';
+import type { HostConfig } from './options/host-config-labels.ts';
+import type { MulticastSettings } from './options/network-options.ts';
+import type { PortRestriction } from './options/port-restrictions.ts';
+import type { RuntimeKind } from './options/runtimes.ts';
+import type { Migration } from './options/swarm-migration.ts';
+import type { DenyByDefault, ServiceRules } from './options/traffic-rules.ts';
 import type { Recovery } from './recovery.ts';
 
 /** Hostname, platform, resources and capabilities that a node reports about itself. */

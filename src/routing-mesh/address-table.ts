@@ -1,6 +1,6 @@
-import { type FlowHashKey, keyedFlowHash } from '../connections/keyed-hash.ts';
-import { ticksBetween } from '../connections/ticks.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
+import { type FlowHashKey, keyedFlowHash } from './connections/keyed-hash.ts';
+import { ticksBetween } from './connections/ticks.ts';
 
 // Fields of an entry, in 32-bit words. An entry with the value 0 is free.
 const VALUE = 0;

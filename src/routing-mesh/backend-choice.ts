@@ -1,6 +1,6 @@
-import { ticksBetween } from '../connections/ticks.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
 import { isInRanges, type PortRange } from '../core/net/port-ranges.ts';
+import { ticksBetween } from './connections/ticks.ts';
 import { rehash } from './flow-hash.ts';
 import { MaglevTable } from './maglev.ts';
 import type { OpenFlows } from './open-flows.ts';

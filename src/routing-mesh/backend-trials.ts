@@ -1,5 +1,8 @@
-import { BACKENDS_HASH, type ConnectionEntries } from '../connections/connection-entries.ts';
-import type { ConnectionLog } from '../connections/connection-log.ts';
+import { type Packet, TCP_ACK, TCP_RST, TCP_SYN } from '../core/net/packet.ts';
+import { NO_BACKEND } from './backend-choice.ts';
+import { restoreSyn, saveAnswer } from './client-segment.ts';
+import { BACKENDS_HASH, type ConnectionEntries } from './connections/connection-entries.ts';
+import type { ConnectionLog } from './connections/connection-log.ts';
 import {
   awaitsAck,
   IS_HELD,
@@ -10,12 +13,9 @@ import {
   isEndedGuess,
   isLive,
   ON_TRIAL,
-} from '../connections/connection-status.ts';
-import { BEFORE_NAT } from '../connections/connection-table.ts';
-import { FlowKey, scopeOf } from '../connections/flow-key.ts';
-import { type Packet, TCP_ACK, TCP_RST, TCP_SYN } from '../core/net/packet.ts';
-import { NO_BACKEND } from './backend-choice.ts';
-import { restoreSyn, saveAnswer } from './client-segment.ts';
+} from './connections/connection-status.ts';
+import { BEFORE_NAT } from './connections/connection-table.ts';
+import { FlowKey, scopeOf } from './connections/flow-key.ts';
 import { ACTION_FORWARD, Flow } from './flow.ts';
 import type { BackendTarget, Service, ServiceTable } from './service-table.ts';
 import type { FollowedClient, FollowUp } from './verdict.ts';

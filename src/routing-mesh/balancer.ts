@@ -1,11 +1,16 @@
+import { AddressWords } from '../core/net/address-words.ts';
+import { GROUP_PORTS } from '../core/net/client-groups.ts';
+import { PROTO_TCP } from '../core/net/packet.ts';
+import { NO_BACKEND, withTried } from './backend-choice.ts';
+import { type ClientTable, clientHash } from './client-table.ts';
 import {
   ATTEMPT,
   BACKENDS_HASH,
   CLIENT_PORT,
   MADE,
   TRIED,
-} from '../connections/connection-entries.ts';
-import type { ConnectionLog } from '../connections/connection-log.ts';
+} from './connections/connection-entries.ts';
+import type { ConnectionLog } from './connections/connection-log.ts';
 import {
   firstStatus,
   HAS_NAT,
@@ -21,14 +26,9 @@ import {
   isMapped,
   isPing,
   opensConnection,
-} from '../connections/connection-status.ts';
-import { BEFORE_NAT, CLIENT_SIDE, NO_CONNECTION } from '../connections/connection-table.ts';
-import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../connections/flow-key.ts';
-import { AddressWords } from '../core/net/address-words.ts';
-import { GROUP_PORTS } from '../core/net/client-groups.ts';
-import { PROTO_TCP } from '../core/net/packet.ts';
-import { NO_BACKEND, withTried } from './backend-choice.ts';
-import { type ClientTable, clientHash } from './client-table.ts';
+} from './connections/connection-status.ts';
+import { BEFORE_NAT, CLIENT_SIDE, NO_CONNECTION } from './connections/connection-table.ts';
+import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from './connections/flow-key.ts';
 import { Flow } from './flow.ts';
 import { pickHash } from './flow-hash.ts';
 import type { OpenFlows } from './open-flows.ts';

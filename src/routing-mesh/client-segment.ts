@@ -1,6 +1,6 @@
-import { type ConnectionEntries, SEGMENT } from '../connections/connection-entries.ts';
-import type { FlowKey } from '../connections/flow-key.ts';
 import { type Packet, TCP_ACK, TCP_HEADER_BYTES_MIN, TCP_SYN } from '../core/net/packet.ts';
+import { type ConnectionEntries, SEGMENT } from './connections/connection-entries.ts';
+import type { FlowKey } from './connections/flow-key.ts';
 import { beginSegmentOf, finishSegment, TCP_RESET_FRAME_BYTES_MAX } from './replies.ts';
 import {
   nextOption,

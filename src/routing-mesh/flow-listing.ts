@@ -1,4 +1,5 @@
-import { MADE } from '../connections/connection-entries.ts';
+import type { Ip } from '../core/net/ip.ts';
+import { MADE } from './connections/connection-entries.ts';
 import {
   HAS_RETURN,
   IS_GONE,
@@ -8,11 +9,10 @@ import {
   isHalfOpen,
   isMapped,
   isPing,
-} from '../connections/connection-status.ts';
-import { CLIENT_SIDE, type ConnectionTable, SERVER_SIDE } from '../connections/connection-table.ts';
-import { FlowKey, protocolOf, scopeOf } from '../connections/flow-key.ts';
-import { TICK_MS, ticksBetween } from '../connections/ticks.ts';
-import type { Ip } from '../core/net/ip.ts';
+} from './connections/connection-status.ts';
+import { CLIENT_SIDE, type ConnectionTable, SERVER_SIDE } from './connections/connection-table.ts';
+import { FlowKey, protocolOf, scopeOf } from './connections/flow-key.ts';
+import { TICK_MS, ticksBetween } from './connections/ticks.ts';
 import { Flow } from './flow.ts';
 
 export type FlowStateName = 'syn-sent' | 'established' | 'closing' | 'datagram' | 'icmp';

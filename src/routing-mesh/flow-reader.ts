@@ -1,4 +1,4 @@
-import { CLIENT_SIDE, type ConnectionTable } from '../connections/connection-table.ts';
+import { CLIENT_SIDE, type ConnectionTable } from './connections/connection-table.ts';
 import { Flow } from './flow.ts';
 import { type FlowRecord, readFlow } from './flow-listing.ts';
 import { addFlowUsage, type UsageScan } from './flow-usage.ts';

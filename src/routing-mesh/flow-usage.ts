@@ -1,4 +1,5 @@
-import { CLOSED_AT, LAST_SEEN } from '../connections/connection-entries.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
+import { CLOSED_AT, LAST_SEEN } from './connections/connection-entries.ts';
 import {
   IS_GONE,
   IS_SEARCHING,
@@ -8,10 +9,9 @@ import {
   isOpen,
   isPing,
   occupiesBackend,
-} from '../connections/connection-status.ts';
-import { BEFORE_NAT, type ConnectionTable } from '../connections/connection-table.ts';
-import { ticksBetween, toTicks } from '../connections/ticks.ts';
-import type { AddressWords } from '../core/net/address-words.ts';
+} from './connections/connection-status.ts';
+import { BEFORE_NAT, type ConnectionTable } from './connections/connection-table.ts';
+import { ticksBetween, toTicks } from './connections/ticks.ts';
 import { ACTION_FORWARD, Flow } from './flow.ts';
 
 /** Time after its last packet for which a UDP flow counts as load. */

@@ -1,3 +1,4 @@
+import { AddressWords } from '../core/net/address-words.ts';
 import {
   ATTEMPT,
   CLIENT,
@@ -12,12 +13,11 @@ import {
   VIP,
   VTEP,
   VTEP_PORT,
-} from '../connections/connection-entries.ts';
-import { HAS_NAT, HAS_RETURN, IS_HAIRPIN } from '../connections/connection-status.ts';
-import { CLIENT_SIDE, NO_CONNECTION, SERVER_SIDE } from '../connections/connection-table.ts';
-import type { Found } from '../connections/connection-tracker.ts';
-import { scopeOf } from '../connections/flow-key.ts';
-import { AddressWords } from '../core/net/address-words.ts';
+} from './connections/connection-entries.ts';
+import { HAS_NAT, HAS_RETURN, IS_HAIRPIN } from './connections/connection-status.ts';
+import { CLIENT_SIDE, NO_CONNECTION, SERVER_SIDE } from './connections/connection-table.ts';
+import type { Found } from './connections/connection-tracker.ts';
+import { scopeOf } from './connections/flow-key.ts';
 import { Rewrite } from './nat.ts';
 import type { VtepOrigin } from './verdict.ts';
 

@@ -1,3 +1,5 @@
+import { PROTO_IPV6_FRAGMENT } from '../core/net/ipv6-headers.ts';
+import type { Packet } from '../core/net/packet.ts';
 import {
   CONNECTION_BYTES,
   ConnectionEntries,
@@ -5,16 +7,14 @@ import {
   OWNER,
   RULE,
   VTEP_PORT,
-} from '../connections/connection-entries.ts';
+} from './connections/connection-entries.ts';
 import {
   CLIENT_SIDE,
   type ConnectionTable,
   NO_CONNECTION,
-} from '../connections/connection-table.ts';
-import { FlowKey, packOwner, scopeOf } from '../connections/flow-key.ts';
-import { ticksBetween, toTicks } from '../connections/ticks.ts';
-import { PROTO_IPV6_FRAGMENT } from '../core/net/ipv6-headers.ts';
-import type { Packet } from '../core/net/packet.ts';
+} from './connections/connection-table.ts';
+import { FlowKey, packOwner, scopeOf } from './connections/flow-key.ts';
+import { ticksBetween, toTicks } from './connections/ticks.ts';
 import { ACTION_FORWARD, ACTION_NONE, ACTION_RETURN, type Flow } from './flow.ts';
 import type { Rewrite } from './nat.ts';
 import type { Verdict } from './verdict.ts';

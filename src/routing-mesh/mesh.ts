@@ -1,21 +1,21 @@
-import { STATUS } from '../connections/connection-entries.ts';
-import type { ConnectionLogDeps } from '../connections/connection-log.ts';
-import { IS_GONE, isClosing, isEndedGuess, SERVER_FIN } from '../connections/connection-status.ts';
-import {
-  BEFORE_NAT,
-  ConnectionTable,
-  type ConnectionTableOptions,
-  NO_CONNECTION,
-} from '../connections/connection-table.ts';
-import { ConnectionTracker } from '../connections/connection-tracker.ts';
-import type { FlowEnd } from '../connections/flow-event.ts';
-import { FlowKey, scopeOf } from '../connections/flow-key.ts';
-import { TICK_MS } from '../connections/ticks.ts';
 import { AddressMap } from '../core/net/address-map.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
 import type { Ip } from '../core/net/ip.ts';
 import type { Packet } from '../core/net/packet.ts';
 import type { ClientTable } from './client-table.ts';
+import { STATUS } from './connections/connection-entries.ts';
+import type { ConnectionLogDeps } from './connections/connection-log.ts';
+import { IS_GONE, isClosing, isEndedGuess, SERVER_FIN } from './connections/connection-status.ts';
+import {
+  BEFORE_NAT,
+  ConnectionTable,
+  type ConnectionTableOptions,
+  NO_CONNECTION,
+} from './connections/connection-table.ts';
+import { ConnectionTracker } from './connections/connection-tracker.ts';
+import type { FlowEnd } from './connections/flow-event.ts';
+import { FlowKey, scopeOf } from './connections/flow-key.ts';
+import { TICK_MS } from './connections/ticks.ts';
 import { ACTION_FORWARD, Flow } from './flow.ts';
 import { FragmentTable } from './fragment-table.ts';
 import type { OpenFlows } from './open-flows.ts';

@@ -1,6 +1,6 @@
-import type { BackendLoads } from '../connections/connection-table.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
 import { ADDRESS_ENTRY_BYTES, AddressTable } from './address-table.ts';
+import type { BackendLoads } from './connections/connection-table.ts';
 
 /** Size of the memory for the counts, with room for 32,768 backends that have open flows. */
 export const OPEN_FLOWS_BYTES: number = 32_768 * ADDRESS_ENTRY_BYTES;

@@ -1,39 +1,3 @@
-import { ATTEMPT, CLIENT_PORT } from '../connections/connection-entries.ts';
-import type { ConnectionLog } from '../connections/connection-log.ts';
-import {
-  awaitsAck,
-  HAS_NAT,
-  IS_DOUBTED,
-  IS_GONE,
-  IS_HELD,
-  IS_REJECTED,
-  IS_SEARCHING,
-  IS_SLOW,
-  IS_TRYING,
-  isClosing,
-  isHalfOpen,
-  isLive,
-  isMapped,
-  isOpen,
-  LAG_TICKS_MAX,
-  mayOpenFlow,
-  NEW,
-  ON_TRIAL,
-  opensConnection,
-  REPEAT_TICKS_MAX,
-  STALE_TICKS,
-  STATE_MASK,
-} from '../connections/connection-status.ts';
-import {
-  BEFORE_NAT,
-  CLIENT_SIDE,
-  type ConnectionTable,
-  NO_CONNECTION,
-} from '../connections/connection-table.ts';
-import type { ConnectionTracker } from '../connections/connection-tracker.ts';
-import type { FlowEnd } from '../connections/flow-event.ts';
-import { FlowKey, packOwner, packPorts, pingPorts } from '../connections/flow-key.ts';
-import { ticksBetween } from '../connections/ticks.ts';
 import {
   isEchoRequest,
   Packet,
@@ -60,6 +24,42 @@ import {
   OPEN_OVERTAKEN,
 } from './balancer.ts';
 import { type ClientSegment, wasOpenedBy } from './client-segment.ts';
+import { ATTEMPT, CLIENT_PORT } from './connections/connection-entries.ts';
+import type { ConnectionLog } from './connections/connection-log.ts';
+import {
+  awaitsAck,
+  HAS_NAT,
+  IS_DOUBTED,
+  IS_GONE,
+  IS_HELD,
+  IS_REJECTED,
+  IS_SEARCHING,
+  IS_SLOW,
+  IS_TRYING,
+  isClosing,
+  isHalfOpen,
+  isLive,
+  isMapped,
+  isOpen,
+  LAG_TICKS_MAX,
+  mayOpenFlow,
+  NEW,
+  ON_TRIAL,
+  opensConnection,
+  REPEAT_TICKS_MAX,
+  STALE_TICKS,
+  STATE_MASK,
+} from './connections/connection-status.ts';
+import {
+  BEFORE_NAT,
+  CLIENT_SIDE,
+  type ConnectionTable,
+  NO_CONNECTION,
+} from './connections/connection-table.ts';
+import type { ConnectionTracker } from './connections/connection-tracker.ts';
+import type { FlowEnd } from './connections/flow-event.ts';
+import { FlowKey, packOwner, packPorts, pingPorts } from './connections/flow-key.ts';
+import { ticksBetween } from './connections/ticks.ts';
 import { ACTION_FORWARD, ACTION_NONE, ACTION_RETURN, ACTION_REVERSE, Flow } from './flow.ts';
 import type { FragmentTable } from './fragment-table.ts';
 import { isIcmpError, QuotedPacket, readQuotedPacket, rewriteIcmpError } from './icmp-error.ts';

@@ -1,4 +1,3 @@
-import type { FlowKey } from '../connections/flow-key.ts';
 import { applyDelta, delta16, fold16, sum16BigEndian } from '../core/net/checksum.ts';
 import { IPV6_HEADER_BYTES, IPV6_HOP_LIMIT_OFFSET } from '../core/net/ipv6-headers.ts';
 import {
@@ -20,6 +19,7 @@ import {
   TCP_RST,
   TCP_SYN,
 } from '../core/net/packet.ts';
+import type { FlowKey } from './connections/flow-key.ts';
 import { IPV4_CHECKSUM_OFFSET, TCP_CHECKSUM_OFFSET } from './nat.ts';
 
 /** Maximum size of a frame from {@link writeTcpReset}: Ethernet, IPv6 and bare TCP headers. */

@@ -1,4 +1,5 @@
-import { FIRST_SEQUENCE, MADE, VTEP, VTEP_PORT } from '../connections/connection-entries.ts';
+import { isEchoRequest, type Packet, PROTO_UDP, TCP_RST } from '../core/net/packet.ts';
+import { FIRST_SEQUENCE, MADE, VTEP, VTEP_PORT } from './connections/connection-entries.ts';
 import {
   HAS_RETURN,
   IS_ROUTED,
@@ -6,11 +7,10 @@ import {
   isMapped,
   opensConnection,
   STALE_TICKS,
-} from '../connections/connection-status.ts';
-import { CLIENT_SIDE, NO_CONNECTION } from '../connections/connection-table.ts';
-import type { ConnectionTracker } from '../connections/connection-tracker.ts';
-import type { FlowKey } from '../connections/flow-key.ts';
-import { isEchoRequest, type Packet, PROTO_UDP, TCP_RST } from '../core/net/packet.ts';
+} from './connections/connection-status.ts';
+import { CLIENT_SIDE, NO_CONNECTION } from './connections/connection-table.ts';
+import type { ConnectionTracker } from './connections/connection-tracker.ts';
+import type { FlowKey } from './connections/flow-key.ts';
 import type { Flow } from './flow.ts';
 import { excludesSegment, noteLaterSyn } from './tcp-claims.ts';
 import { isClaimed, renewClaim, restartClaim } from './udp-claims.ts';

@@ -1,9 +1,9 @@
-import { toTicks } from '../connections/ticks.ts';
 import { AddressMap } from '../core/net/address-map.ts';
 import { AddressWords } from '../core/net/address-words.ts';
 import { formatIp, type Ip, isIpv6 } from '../core/net/ip.ts';
 import { BackendChoice, type BackendTraits, NO_BACKEND } from './backend-choice.ts';
 import { ClientSlots, type MeshSlot } from './client-slots.ts';
+import { toTicks } from './connections/ticks.ts';
 import { hashString } from './flow-hash.ts';
 import { MAGLEV_NONE } from './maglev.ts';
 

@@ -1,19 +1,20 @@
 // A client can use one source port at several nodes, so a mid-stream segment can meet another
 // connection's record at the task's node. An open connection therefore claims its ports against
 // sequence numbers that its client cannot have reached.
+
+import { forgetSyn, synSequenceOf } from './client-segment.ts';
 import {
   type ConnectionEntries,
   FIRST_SEQUENCE,
   STATUS,
-} from '../connections/connection-entries.ts';
+} from './connections/connection-entries.ts';
 import {
   ESTABLISHED,
   HAS_RETURN,
   IS_PICKED_UP,
   IS_TCP,
   STATE_MASK,
-} from '../connections/connection-status.ts';
-import { forgetSyn, synSequenceOf } from './client-segment.ts';
+} from './connections/connection-status.ts';
 
 /** Sequence number of a record that does not know its SYN. Such a record claims nothing. */
 const UNKNOWN = 0;

@@ -1,9 +1,10 @@
 // A datagram does not show whether its client uses a second node or has moved. A UDP flow therefore
 // claims its ports for a while when it begins, resumes or moves.
-import { CLAIMED } from '../connections/connection-entries.ts';
-import type { ConnectionTable } from '../connections/connection-table.ts';
-import { ticksBetween, toTicks } from '../connections/ticks.ts';
+
 import { PROTO_UDP } from '../core/net/packet.ts';
+import { CLAIMED } from './connections/connection-entries.ts';
+import type { ConnectionTable } from './connections/connection-table.ts';
+import { ticksBetween, toTicks } from './connections/ticks.ts';
 
 /** Length of a claim. It exceeds the interval at which the fast path's traffic is collected. */
 const CLAIM_TICKS = toTicks(2_000);

@@ -1,6 +1,6 @@
-import { FlowKey } from '../connections/flow-key.ts';
 import { AddressWords } from '../core/net/address-words.ts';
 import { ClientSegment } from './client-segment.ts';
+import { FlowKey } from './connections/flow-key.ts';
 
 /** Pseudo-VNI of the host interface, for published ports and the host's own traffic. */
 export const HOST_SCOPE = 0;

@@ -1,9 +1,9 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
-import type { CommandRun } from '../io/bounded-command.ts';
 import { TIMER_MS_MAX } from '../io/system.ts';
 import type { HealthCheckAssignment } from '../protocol/session-protocol.ts';
+import type { CommandRun } from './bounded-command.ts';
 import type { TaskHealth, UnhealthyTask } from './task-runtime.ts';
 
 /** Maximum stored output per health check (moby `daemon/health.go`, maxOutputLen). */

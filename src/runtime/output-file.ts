@@ -1,7 +1,7 @@
 import { type FileHandle, open, rm, truncate } from 'node:fs/promises';
 import type { Log } from '../core/capabilities.ts';
-import { MISSING_OUTPUT } from '../core/missing-output.ts';
 import type { RunCommand } from '../io/process.ts';
+import { MISSING_OUTPUT } from '../protocol/messages/missing-output.ts';
 
 /** Maximum length of a log line, as in Docker. Longer lines are split into pieces of this size. */
 const LINE_BYTES_MAX = 16 * 1024;

@@ -5,7 +5,6 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
 import { invariant } from '../core/invariant.ts';
-import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
 import { createNetns, deleteNetns, NETNS_PREFIX, netnsPath } from '../io/linux/netns.ts';
 import {
   isRunning,
@@ -15,6 +14,7 @@ import {
   signalProcess,
 } from '../io/process.ts';
 import type { TaskAssignment } from '../protocol/session-protocol.ts';
+import type { ExecCommand, RunningCommand } from './exec/running-command.ts';
 import {
   awaitEntry,
   awaitLastOutput,

@@ -1,5 +1,5 @@
-import { MISSING_OUTPUT } from '../core/missing-output.ts';
 import { type ProcessIdentity, SYSTEM_PATH } from '../io/process.ts';
+import { MISSING_OUTPUT } from '../protocol/messages/missing-output.ts';
 
 /** Suffix of the file that the supervisor writes to test whether a full disk has space again. */
 export const PROBE_SUFFIX = '.probe';

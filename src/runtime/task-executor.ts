@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
-import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
 import type { TaskAssignment, TaskStatusReport } from '../protocol/session-protocol.ts';
+import type { ExecCommand, RunningCommand } from './exec/running-command.ts';
 import type {
   AdoptedTask,
   LogOptions,

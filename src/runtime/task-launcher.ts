@@ -2,9 +2,6 @@ import { closeSync, fchownSync, type Stats } from 'node:fs';
 import { open, realpath, stat } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { Serial } from '../core/serial.ts';
-import { type CommandRun, runBounded } from '../io/bounded-command.ts';
-import { startHostCommand } from '../io/exec/host-command.ts';
-import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
 import { netnsPath } from '../io/linux/netns.ts';
 import { makePipe, type Pipe } from '../io/linux/pipe.ts';
 import {
@@ -14,6 +11,9 @@ import {
   spawnDetached,
 } from '../io/process.ts';
 import type { TaskAssignment } from '../protocol/session-protocol.ts';
+import { type CommandRun, runBounded } from './bounded-command.ts';
+import { startHostCommand } from './exec/host-command.ts';
+import type { ExecCommand, RunningCommand } from './exec/running-command.ts';
 import { awaitEntry } from './exit-watch.ts';
 import { CHECK_OUTPUT_BYTES_MAX } from './health-watch.ts';
 import {

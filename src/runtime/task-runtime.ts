@@ -1,5 +1,5 @@
-import type { ExecCommand, RunningCommand } from '../io/exec/running-command.ts';
 import type { PortAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
+import type { ExecCommand, RunningCommand } from './exec/running-command.ts';
 
 export interface TaskExit {
   /**

@@ -1,4 +1,4 @@
-import type { TaskState } from '../core/docker-api.ts';
+import type { TaskState } from '../protocol/docker/docker-api.ts';
 import type {
   PortAssignment,
   TaskAssignment,

@@ -1,6 +1,6 @@
 // Tests canary updates with nothing but `docker stack deploy` and a label.
 import { test } from 'tap';
-import type { Service, Task } from '../../src/core/docker-api.ts';
+import type { Service, Task } from '../../src/protocol/docker/docker-api.ts';
 import { DEBIAN_DOCKER, docker } from '../support/docker/docker-command.ts';
 import { eventually, startCluster } from '../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab/lab.ts';

@@ -3,7 +3,7 @@
 
 import { chmodSync, chownSync, existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { test } from 'tap';
-import { CONNECTION_CAPACITY } from '../../src/connections/connection-table.ts';
+import { CONNECTION_CAPACITY } from '../../src/routing-mesh/connections/connection-table.ts';
 import { HoldingLab } from '../support/lab/holding.ts';
 import { canMakeLab, Lab } from '../support/lab/lab.ts';
 import { ECHO_PORT, runningTasks, SERVER_COMMAND, TestClient } from '../support/lab/services.ts';

@@ -1,7 +1,7 @@
 // Tests outlier detection with containers, with IPv6 on an encrypted network, and with a fault that
 // only the clients' nodes can see.
 import { test } from 'tap';
-import type { EjectedBackend } from '../../src/core/ejection.ts';
+import type { EjectedBackend } from '../../src/protocol/messages/ejection.ts';
 import { BUSYBOX_IMAGE } from '../support/docker/docker-images.ts';
 import { startEngineCluster, stopEngines } from '../support/docker/engine-hosts.ts';
 import { eventually, type LabAgent } from '../support/lab/cluster.ts';

@@ -1,16 +1,16 @@
 // Sends the same protective settings through every path on which weft reads them.
 
 import { type Test, test } from 'tap';
-import { planAttachments } from '../../src/cni/attachment-plan.ts';
-import { CniError } from '../../src/cni/cni-error.ts';
-import { readPluginConfig } from '../../src/cni/plugin-config.ts';
-import { labelWarnings } from '../../src/cni/workload-labels.ts';
-import { accessLabelsOf } from '../../src/core/options/access-labels.ts';
-import { placeContainer } from '../../src/docker/label-placement.ts';
-import { attachSchema } from '../../src/features/cni/attachment-api.ts';
+import { planAttachments } from '../../src/features/cni/calls/attachment-plan.ts';
+import { CniError } from '../../src/features/cni/calls/cni-error.ts';
+import { readPluginConfig } from '../../src/features/cni/calls/plugin-config.ts';
+import { labelWarnings } from '../../src/features/cni/calls/workload-labels.ts';
+import { attachSchema } from '../../src/features/cni/node/attachment-api.ts';
+import { placeContainer } from '../../src/features/containers/driver/label-placement.ts';
 import { recordKey } from '../../src/manager/state/record-keys.ts';
+import { accessLabelsOf } from '../../src/protocol/options/access-labels.ts';
 import type { ServiceAssignment } from '../../src/protocol/session-protocol.ts';
-import { callWith } from '../cni/calls.ts';
+import { callWith } from '../features/cni/calls/calls.ts';
 import { engineContainer } from '../support/docker/engine-container.ts';
 import { type RealManager, startRealManager } from './real-manager.ts';
 

@@ -1,6 +1,6 @@
 // Tests of the network option `fast-path`, from the command line to the data plane's command.
 import { type Test, test } from 'tap';
-import { conflictOf } from '../../src/docker/requested-network.ts';
+import { conflictOf } from '../../src/features/containers/driver/requested-network.ts';
 import { DefinitionReader } from '../../src/node/forwarding/table-definitions.ts';
 import { FakeAgent } from '../support/manager/manager-agent.ts';
 import { startRealManager } from './real-manager.ts';

@@ -1,6 +1,6 @@
 import type { ServerResponse } from 'node:http';
 import { test } from 'tap';
-import { formatHttpAddress, HttpClient, HttpError } from '../../src/io/http-client.ts';
+import { formatHttpAddress, HttpClient, HttpError } from '../../src/io/http/http-client.ts';
 import { reservePort } from '../support/unique.ts';
 import { Refusal, startFakeAgent } from './fake-agent.ts';
 

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Test } from 'tap';
-import { serveHttp } from '../../src/io/http-server.ts';
+import { serveHttp } from '../../src/io/http/http-server.ts';
 import { FakeAgent } from '../support/manager/manager-agent.ts';
 import { type LabOptions, ManagerLab } from '../support/manager/manager-lab.ts';
 import { type WeftOptions, type WeftResult, weft } from './fake-agent.ts';

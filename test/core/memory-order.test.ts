@@ -5,13 +5,15 @@ import { mock } from 'node:test';
 import { test } from 'tap';
 
 Object.defineProperty(process, 'arch', { value: 'arm64' });
-const { LAYOUT } = await import('../../src/fast-path/bytecode.ts');
-const { Entry } = await import('../../src/fast-path/entry.ts');
+const { LAYOUT } = await import('../../src/dataplane/fast-path/bpf/bytecode.ts');
+const { Entry } = await import('../../src/dataplane/fast-path/bpf/entry.ts');
 const { CHUNK_BYTES, EntryTable, indexBytesOf } = await import(
-  '../../src/fast-path/entry-table.ts'
+  '../../src/dataplane/fast-path/bpf/entry-table.ts'
 );
-const { RecordRings, recordSlots } = await import('../../src/fast-path/record-rings.ts');
-const { FlowLock } = await import('../../src/connections/flow-lock.ts');
+const { RecordRings, recordSlots } = await import(
+  '../../src/dataplane/fast-path/bpf/record-rings.ts'
+);
+const { FlowLock } = await import('../../src/routing-mesh/connections/flow-lock.ts');
 
 /** Lists the atomic operations of `work`. Those outside `memory` are in parentheses. */
 function atomicsOf(memory: ArrayBufferView, work: () => unknown): string {

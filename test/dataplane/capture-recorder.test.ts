@@ -5,8 +5,8 @@ import { RecorderMemory } from '../../src/dataplane/capture/capture-memory.ts';
 import { openRecorder, PacketRecorder } from '../../src/dataplane/capture/capture-recorder.ts';
 import { dropIndex } from '../../src/dataplane/counters.ts';
 import { Decision } from '../../src/dataplane/decision.ts';
-import { LAYOUT } from '../../src/fast-path/bytecode.ts';
-import { RecordRings, recordSlots } from '../../src/fast-path/record-rings.ts';
+import { LAYOUT } from '../../src/dataplane/fast-path/bpf/bytecode.ts';
+import { RecordRings, recordSlots } from '../../src/dataplane/fast-path/bpf/record-rings.ts';
 import { bytesPerCall, NOISE_BYTES } from '../support/allocation.ts';
 import { ethernetFrame, type FrameSpec } from './frames.ts';
 

@@ -1,11 +1,11 @@
 // Forged segments, reused ports and floods, for each kind of mapping.
 
 import { type Test, test } from 'tap';
-import { STATUS } from '../../src/connections/connection-entries.ts';
-import { isOpen } from '../../src/connections/connection-status.ts';
 import { GATEWAY_MAC } from '../../src/core/net/address.ts';
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
-import { usedSlots } from '../connections/records.ts';
+import { STATUS } from '../../src/routing-mesh/connections/connection-entries.ts';
+import { isOpen } from '../../src/routing-mesh/connections/connection-status.ts';
+import { usedSlots } from '../routing-mesh/connections/records.ts';
 import { ethernetFrame } from './frames.ts';
 import { refusing, TestTracking } from './test-tracking.ts';
 import { BLUE, FAMILIES, type Family, frameIn, NOW_MS, namesOf, VIPS, World } from './world.ts';

@@ -4,18 +4,6 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { brotliDecompressSync } from 'node:zlib';
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { ConnectionEntries, STATUS } from '../../src/connections/connection-entries.ts';
-import {
-  ANSWERED,
-  CLOSED,
-  IS_SEARCHING,
-  NEW,
-  withState,
-} from '../../src/connections/connection-status.ts';
-import {
-  type ConnectionTable,
-  connectionTableBytes,
-} from '../../src/connections/connection-table.ts';
 import { formatIp, isIpv6 } from '../../src/core/net/ip.ts';
 import { PROTO_TCP } from '../../src/core/net/packet.ts';
 import {
@@ -24,10 +12,25 @@ import {
   importFlows,
 } from '../../src/dataplane/release-da68d879-tables.ts';
 import { openTableFiles } from '../../src/dataplane/table-files.ts';
+import {
+  ConnectionEntries,
+  STATUS,
+} from '../../src/routing-mesh/connections/connection-entries.ts';
+import {
+  ANSWERED,
+  CLOSED,
+  IS_SEARCHING,
+  NEW,
+  withState,
+} from '../../src/routing-mesh/connections/connection-status.ts';
+import {
+  type ConnectionTable,
+  connectionTableBytes,
+} from '../../src/routing-mesh/connections/connection-table.ts';
 import { type FlowRecord, readFlow } from '../../src/routing-mesh/flow-listing.ts';
-import { makeTable, sweepTable, usedSlots } from '../connections/records.ts';
 import { prepareWorld, type RecordedTables } from '../releases/record-tables.ts';
 import { FIRST_RELEASE, RELEASES } from '../releases/release.ts';
+import { makeTable, sweepTable, usedSlots } from '../routing-mesh/connections/records.ts';
 import { flowsOf } from '../routing-mesh/meshes.ts';
 import { ethernetFrame } from './frames.ts';
 import { refusing, TestTracking } from './test-tracking.ts';

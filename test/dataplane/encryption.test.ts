@@ -10,6 +10,9 @@ import { Packet, PROTO_UDP, parseFrame, TCP_ACK, TCP_FIN } from '../../src/core/
 import type { SecureEvent, ThreadPlace } from '../../src/dataplane/commands.ts';
 import { Egress } from '../../src/dataplane/egress.ts';
 import { Ingress } from '../../src/dataplane/ingress.ts';
+import { encodeInitiation } from '../../src/dataplane/noise/handshake-messages.ts';
+import { SESSION_LANES_MAX } from '../../src/dataplane/noise/keypairs.ts';
+import { REPLAY_WINDOW_WORDS } from '../../src/dataplane/noise/replay-window.ts';
 import { GSO_TCPV4, GSO_TCPV6, GSO_UDP_L4, Offload } from '../../src/dataplane/offload.ts';
 import { PathProbes } from '../../src/dataplane/path-probes.ts';
 import { type Peer, PeerAddress, Peers } from '../../src/dataplane/peers.ts';
@@ -29,9 +32,6 @@ import type { SecureSessions } from '../../src/dataplane/secure/secure-sessions.
 import { WAITING_FRAMES_MAX } from '../../src/dataplane/waiting-frames.ts';
 import { DatagramQueue } from '../../src/io/linux/datagram-queue.ts';
 import { VxlanSender } from '../../src/io/linux/vxlan-socket.ts';
-import { encodeInitiation } from '../../src/noise/handshake-messages.ts';
-import { SESSION_LANES_MAX } from '../../src/noise/keypairs.ts';
-import { REPLAY_WINDOW_WORDS } from '../../src/noise/replay-window.ts';
 import { Endpoint } from '../../src/vxlan/fdb.ts';
 import {
   ethernetFrame,

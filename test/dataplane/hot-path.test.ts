@@ -1,6 +1,5 @@
 import { closeSync, openSync } from 'node:fs';
 import { type Test, test } from 'tap';
-import { FlowEvent } from '../../src/connections/flow-event.ts';
 import { GATEWAY_MAC } from '../../src/core/net/address.ts';
 import {
   Packet,
@@ -18,6 +17,8 @@ import { Counters, DROP_REASONS, dropIndex, trafficIndex } from '../../src/datap
 import type { Decision } from '../../src/dataplane/decision.ts';
 import { Egress } from '../../src/dataplane/egress.ts';
 import { Ingress } from '../../src/dataplane/ingress.ts';
+import { SESSION_LANES_MAX } from '../../src/dataplane/noise/keypairs.ts';
+import { REPLAY_WINDOW_WORDS } from '../../src/dataplane/noise/replay-window.ts';
 import { GSO_TCPV4, GSO_UDP_L4, Offload, readOffload } from '../../src/dataplane/offload.ts';
 import { partialChecksumStart } from '../../src/dataplane/partial-checksum.ts';
 import { PathProbes } from '../../src/dataplane/path-probes.ts';
@@ -27,8 +28,7 @@ import { PortWriter } from '../../src/dataplane/port-writer.ts';
 import { makeOfferWords } from '../../src/dataplane/secure/packing.ts';
 import { RETRY_QUEUE_BYTES, ThreadRetries } from '../../src/dataplane/thread-retries.ts';
 import { EIO } from '../../src/io/linux/ffi.ts';
-import { SESSION_LANES_MAX } from '../../src/noise/keypairs.ts';
-import { REPLAY_WINDOW_WORDS } from '../../src/noise/replay-window.ts';
+import { FlowEvent } from '../../src/routing-mesh/connections/flow-event.ts';
 import { Endpoint } from '../../src/vxlan/fdb.ts';
 import { NEIGHBOR_ADVERTISEMENT_FRAME_BYTES } from '../../src/vxlan/nd.ts';
 import { endpoint } from '../routing-mesh/packets.ts';

@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { TICK_MS, toTicks } from '../../src/connections/ticks.ts';
 import { QueueLag } from '../../src/dataplane/queue-lag.ts';
+import { TICK_MS, toTicks } from '../../src/routing-mesh/connections/ticks.ts';
 
 /** Returns the lag of an idle thread, and a function that gives a turn's lag in milliseconds. */
 function idleThread() {

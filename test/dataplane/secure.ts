@@ -1,8 +1,8 @@
 import type { SecureEvent } from '../../src/dataplane/commands.ts';
 import type { Counters } from '../../src/dataplane/counters.ts';
 import type { Peers } from '../../src/dataplane/peers.ts';
+import { aeadProviders, chooseAead } from '../../src/dataplane/secure/choose.ts';
 import { SecureSessions } from '../../src/dataplane/secure/secure-sessions.ts';
-import { aeadProviders, chooseAead } from '../../src/io/aead/choose.ts';
 import type { Arena } from '../../src/io/linux/arena.ts';
 
 /** Creates the encryption sessions of a packet thread under test. The default clock stays at 0. */

@@ -3,7 +3,6 @@
 
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import { test } from 'tap';
-import { NO_CONNECTION } from '../../src/connections/connection-table.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import {
   PROTO_TCP,
@@ -13,6 +12,7 @@ import {
   TCP_RST,
   TCP_SYN,
 } from '../../src/core/net/packet.ts';
+import { NO_CONNECTION } from '../../src/routing-mesh/connections/connection-table.ts';
 import { flowsOf } from '../routing-mesh/meshes.ts';
 import { SEED } from '../support/seed.ts';
 import { makeRandom } from './frames.ts';

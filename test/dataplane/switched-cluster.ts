@@ -1,4 +1,3 @@
-import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import {
   formatIpv4,
   GATEWAY_MAC,
@@ -12,6 +11,7 @@ import type { SecureSessions } from '../../src/dataplane/secure/secure-sessions.
 import { Switch } from '../../src/dataplane/switch.ts';
 import { type TableCommand, Tables } from '../../src/dataplane/tables.ts';
 import { Arena } from '../../src/io/linux/arena.ts';
+import { connectionTableBytes } from '../../src/routing-mesh/connections/connection-table.ts';
 import { FlowReader } from '../../src/routing-mesh/flow-reader.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import { OPEN_FLOWS_BYTES, OpenFlows } from '../../src/routing-mesh/open-flows.ts';

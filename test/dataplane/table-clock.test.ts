@@ -1,9 +1,9 @@
 import { test } from 'tap';
-import { ConnectionTable } from '../../src/connections/connection-table.ts';
-import { TableClock } from '../../src/connections/table-clock.ts';
-import { toTicks } from '../../src/connections/ticks.ts';
 import { openTableFiles } from '../../src/dataplane/table-files.ts';
 import { SYSTEM_CLOCK } from '../../src/io/system.ts';
+import { ConnectionTable } from '../../src/routing-mesh/connections/connection-table.ts';
+import { TableClock } from '../../src/routing-mesh/connections/table-clock.ts';
+import { toTicks } from '../../src/routing-mesh/connections/ticks.ts';
 import { FakeTime } from '../support/manager/manager-lab.ts';
 
 const DAY_MS = 86_400_000;

@@ -9,19 +9,19 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { type Test, test } from 'tap';
-import { CONNECTION_BYTES } from '../../src/connections/connection-entries.ts';
-import { ESTABLISHED, NEW } from '../../src/connections/connection-status.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { openTableFiles } from '../../src/dataplane/table-files.ts';
+import { TableFile } from '../../src/io/linux/table-file.ts';
+import { CONNECTION_BYTES } from '../../src/routing-mesh/connections/connection-entries.ts';
+import { ESTABLISHED, NEW } from '../../src/routing-mesh/connections/connection-status.ts';
 import {
   CONNECTION_CAPACITY,
   ConnectionTable,
   NO_CONNECTION,
-} from '../../src/connections/connection-table.ts';
-import { FlowKey } from '../../src/connections/flow-key.ts';
-import { BLOCK_BYTES } from '../../src/connections/free-pages.ts';
-import { AddressWords } from '../../src/core/net/address-words.ts';
-import { openTableFiles } from '../../src/dataplane/table-files.ts';
-import { TableFile } from '../../src/io/linux/table-file.ts';
-import { addRecord, sweepTable, usedSlots } from '../connections/records.ts';
+} from '../../src/routing-mesh/connections/connection-table.ts';
+import { FlowKey } from '../../src/routing-mesh/connections/flow-key.ts';
+import { BLOCK_BYTES } from '../../src/routing-mesh/connections/free-pages.ts';
+import { addRecord, sweepTable, usedSlots } from '../routing-mesh/connections/records.ts';
 import { fill, makeRoom, tmpfsDirectory } from '../support/lab/full-directory.ts';
 
 const NEEDS_ROOT = { skip: process.getuid?.() !== 0 && 'needs root' };

@@ -1,6 +1,5 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import {
   GATEWAY_MAC,
   macOfIpv4,
@@ -25,6 +24,7 @@ import { Peers } from '../../src/dataplane/peers.ts';
 import { type Port, shareOfPort } from '../../src/dataplane/port.ts';
 import { Switch } from '../../src/dataplane/switch.ts';
 import { type TableCommand, Tables } from '../../src/dataplane/tables.ts';
+import { connectionTableBytes } from '../../src/routing-mesh/connections/connection-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import { ethernetFrame, makePacketMemory } from './frames.ts';
 import { secureSessions } from './secure.ts';

@@ -1,13 +1,20 @@
-import { listConnections } from '../../src/connections/connection-reviews.ts';
-import type { ConnectionTracker } from '../../src/connections/connection-tracker.ts';
-import { FlowEvent } from '../../src/connections/flow-event.ts';
-import { FlowEventRing, makeFlowEventMemory } from '../../src/connections/flow-event-ring.ts';
-import type { FlowJudge, FlowParties, Judgment } from '../../src/connections/flow-judge.ts';
 import type { AddressWords } from '../../src/core/net/address-words.ts';
 import { Packet, parseFrame, TCP_RST } from '../../src/core/net/packet.ts';
+import { TableChanges } from '../../src/dataplane/fast-path/bpf/table-changes.ts';
 import type { FlowRefuserDeps } from '../../src/dataplane/flow-refuser.ts';
 import { ThreadTracking } from '../../src/dataplane/thread-tracking.ts';
-import { TableChanges } from '../../src/fast-path/table-changes.ts';
+import { listConnections } from '../../src/routing-mesh/connections/connection-reviews.ts';
+import type { ConnectionTracker } from '../../src/routing-mesh/connections/connection-tracker.ts';
+import { FlowEvent } from '../../src/routing-mesh/connections/flow-event.ts';
+import {
+  FlowEventRing,
+  makeFlowEventMemory,
+} from '../../src/routing-mesh/connections/flow-event-ring.ts';
+import type {
+  FlowJudge,
+  FlowParties,
+  Judgment,
+} from '../../src/routing-mesh/connections/flow-judge.ts';
 import { endpointText, wrongChecksums } from '../routing-mesh/packets.ts';
 
 /** Ring that all test threads share. A test reads its events before the next test starts. */

@@ -1,5 +1,4 @@
 import { type Test, test } from 'tap';
-import { NO_CONNECT_TIME } from '../../src/connections/flow-event.ts';
 import { GATEWAY_MAC } from '../../src/core/net/address.ts';
 import { parseIp } from '../../src/core/net/ip.ts';
 import {
@@ -12,7 +11,8 @@ import {
   TCP_RST,
   TCP_SYN,
 } from '../../src/core/net/packet.ts';
-import { TableChanges } from '../../src/fast-path/table-changes.ts';
+import { TableChanges } from '../../src/dataplane/fast-path/bpf/table-changes.ts';
+import { NO_CONNECT_TIME } from '../../src/routing-mesh/connections/flow-event.ts';
 import { flowsOf } from '../routing-mesh/meshes.ts';
 import { endpoint } from '../routing-mesh/packets.ts';
 import { ethernetFrame, type FrameSpec } from './frames.ts';

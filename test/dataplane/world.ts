@@ -1,4 +1,3 @@
-import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import {
   formatIpv4,
   GATEWAY_MAC,
@@ -15,6 +14,7 @@ import { PeerCounters } from '../../src/dataplane/peer-counters.ts';
 import { type Peer, Peers } from '../../src/dataplane/peers.ts';
 import { Port } from '../../src/dataplane/port.ts';
 import { Switch } from '../../src/dataplane/switch.ts';
+import { connectionTableBytes } from '../../src/routing-mesh/connections/connection-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import {
   Endpoint,

@@ -2,7 +2,7 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Node } from '../../src/core/docker-api.ts';
+import type { Node } from '../../src/protocol/docker/docker-api.ts';
 import { nowMs } from './history.ts';
 import type { LabNode } from './lab-node.ts';
 import type { Testbed } from './testbed.ts';

@@ -1,7 +1,7 @@
 // Compares weft's tables with the world at the end of a run, and records the findings.
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Task } from '../../src/core/docker-api.ts';
+import type { Task } from '../../src/protocol/docker/docker-api.ts';
 import type { ScalingStatus } from '../../src/protocol/messages/service-messages.ts';
 import { controlGroups } from '../support/lab/leftovers.ts';
 import { isBetweenSites } from '../support/lab/sites.ts';

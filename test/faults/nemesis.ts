@@ -3,7 +3,7 @@ import { readdirSync, readFileSync, rmSync, statfsSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Task } from '../../src/core/docker-api.ts';
+import type { Task } from '../../src/protocol/docker/docker-api.ts';
 import { killMember } from '../support/lab/faults.ts';
 import { loseState, remove, restore } from './disasters.ts';
 import { nowMs } from './history.ts';

@@ -1,8 +1,8 @@
 // Carries out the planned operations of a plan.
 import { rmSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Service } from '../../src/core/docker-api.ts';
-import type { ServiceSpec } from '../../src/core/service-spec.ts';
+import type { Service } from '../../src/protocol/docker/docker-api.ts';
+import type { ServiceSpec } from '../../src/protocol/docker/service-spec.ts';
 import { RELEASE_STOP_MS } from '../releases/release.ts';
 import { SiteClient } from '../support/http/site-client.ts';
 import { nowMs } from './history.ts';

@@ -1,5 +1,5 @@
 // Draws the cluster, the services and the steps of a fault run from a seed.
-import { HTTP_PROXY_NAME } from '../../src/core/options/http-routes.ts';
+import { HTTP_PROXY_NAME } from '../../src/protocol/options/http-routes.ts';
 import { seededRandom } from '../support/manager/manager-lab.ts';
 
 /** Name of the host that is no node, and whose client uses published ports and floating addresses. */

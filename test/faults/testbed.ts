@@ -1,7 +1,7 @@
 import { join } from 'node:path';
-import type { Node } from '../../src/core/docker-api.ts';
 import { formatHostPort } from '../../src/core/net/ip.ts';
-import type { HttpRequestOptions } from '../../src/io/http-client.ts';
+import type { HttpRequestOptions } from '../../src/io/http/http-client.ts';
+import type { Node } from '../../src/protocol/docker/docker-api.ts';
 import { LATEST_RELEASE, releaseProgram } from '../releases/release.ts';
 import { allReady, eventually, WEFT } from '../support/lab/cluster.ts';
 import { Lab, type LabHost } from '../support/lab/lab.ts';

@@ -1,13 +1,13 @@
 import { test } from 'tap';
 import { parseIpv4 } from '../../src/core/net/address.ts';
 import { PROTO_TCP, PROTO_UDP, TCP_SYN } from '../../src/core/net/packet.ts';
-import { DASHBOARD } from '../../src/features/dashboard/dashboard-feature.ts';
-import { OUTLIERS } from '../../src/features/outliers/outliers-feature.ts';
-import { FEATURES } from '../../src/host/features.ts';
+import { OUTLIERS } from '../../src/features/balancing/node/outliers-feature.ts';
+import { DASHBOARD } from '../../src/features/dashboard/node/dashboard-feature.ts';
+import { FEATURES } from '../../src/features/feature-list.ts';
 import type { Feature } from '../../src/node/feature.ts';
 import { ejectionKey } from '../../src/node/gossip/ejection-index.ts';
 import { ethernetFrame } from '../dataplane/frames.ts';
-import { JOIN, report } from '../multicast/reports.ts';
+import { JOIN, report } from '../dataplane/multicast/reports.ts';
 import { eventually } from '../support/lab/cluster.ts';
 import { type LocalHost, localNodes, NETWORK } from '../support/sim/local-nodes.ts';
 

@@ -4,7 +4,7 @@ import type { Effect } from '../../src/gossip/effects.ts';
 import { MachineTime } from '../../src/gossip/machine-time.ts';
 import { SEEDS_MAX } from '../../src/gossip/reconnector.ts';
 import { Wire } from '../../src/gossip/wire.ts';
-import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
+import { NodeGossipCipher } from '../../src/node/gossip/gossip-cipher.ts';
 import { seededRandom } from '../support/seed.ts';
 import { GossipSim } from '../support/sim/gossip-sim.ts';
 

@@ -11,7 +11,7 @@ import {
   seal,
   sealedBytes,
 } from '../../src/gossip/sealing.ts';
-import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
+import { NodeGossipCipher } from '../../src/node/gossip/gossip-cipher.ts';
 import { seededRandom } from '../support/seed.ts';
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values);

@@ -9,8 +9,8 @@ import { Gossip } from '../../src/gossip/gossip.ts';
 import type { GossipConfig } from '../../src/gossip/gossip-config.ts';
 import { encodeMessage } from '../../src/gossip/messages.ts';
 import { StreamReader } from '../../src/gossip/push-pull.ts';
-import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
-import { GossipTransport } from '../../src/io/gossip-transport.ts';
+import { NodeGossipCipher } from '../../src/node/gossip/gossip-cipher.ts';
+import { GossipTransport } from '../../src/node/gossip/gossip-transport.ts';
 import { seededRandom } from '../support/seed.ts';
 import { reservePort } from '../support/unique.ts';
 

@@ -27,7 +27,7 @@ import {
 import { open, seal } from '../../src/gossip/sealing.ts';
 import { STREAM_BYTES_MAX } from '../../src/gossip/stream-envelope.ts';
 import { type KeyUse, type StreamSide, Wire, type WireOptions } from '../../src/gossip/wire.ts';
-import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
+import { NodeGossipCipher } from '../../src/node/gossip/gossip-cipher.ts';
 import { seededRandom } from '../support/seed.ts';
 
 interface Capture {

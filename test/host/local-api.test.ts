@@ -4,13 +4,13 @@ import { StoreError } from '../../src/core/store-error.ts';
 import { clusterInitOptions } from '../../src/host/init-options.ts';
 import { type LocalAgent, localApi } from '../../src/host/local-api.ts';
 import { IpCommand } from '../../src/io/routing/ip-command.ts';
-import { BackupError } from '../../src/io/store/backup-error.ts';
 import type { ClusterSpecRequest } from '../../src/manager/spec/cluster-spec.ts';
 import { LocalApiError } from '../../src/node/common/local-api-error.ts';
 import { chooseAddresses } from '../../src/node/common/swarm-addresses.ts';
 import type { InitRequest, JoinClusterRequest } from '../../src/node/common/swarm-requests.ts';
 import { invalid, ManagerError, malformed } from '../../src/protocol/http/manager-error.ts';
 import type { BackupRequest, InitState } from '../../src/protocol/messages/host-messages.ts';
+import { BackupError } from '../../src/store/backup-error.ts';
 
 /** Creates a local API on a fake agent that records its calls. */
 function fakeAgent(

@@ -7,25 +7,28 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
-import type { Service } from '../../src/core/docker-api.ts';
-import { encryptsEveryNetwork } from '../../src/core/encryption-mode.ts';
 import type { Store } from '../../src/core/store.ts';
-import { CniAttachments, type CniAttachmentsDeps } from '../../src/features/cni/cni-attachments.ts';
+import {
+  CniAttachments,
+  type CniAttachmentsDeps,
+} from '../../src/features/cni/node/cni-attachments.ts';
 import { hostFacts } from '../../src/host/host-options.ts';
 import { ClusterStore } from '../../src/host/manager/cluster-store.ts';
 import { ManagerFiles } from '../../src/host/manager/manager-files.ts';
 import { readBootId } from '../../src/io/process.ts';
-import { readBackup, restoreBackup } from '../../src/io/store/backup.ts';
-import { MemoryStore } from '../../src/io/store/memory.ts';
-import { SealedStore } from '../../src/io/store/sealed.ts';
-import { StateKeyFile } from '../../src/io/store/state-key.ts';
 import { SYSTEM_CLOCK, sha256, systemSchedule } from '../../src/io/system.ts';
 import { Manager } from '../../src/manager/manager.ts';
 import { RecordFormats } from '../../src/manager/state/record-formats.ts';
 import { NodeFiles } from '../../src/node/files/node-files.ts';
 import { AddressLeases, type AddressLeasesDeps } from '../../src/node/session/address-leases.ts';
+import type { Service } from '../../src/protocol/docker/docker-api.ts';
 import type { Attachment } from '../../src/protocol/messages/attachment-messages.ts';
+import { encryptsEveryNetwork } from '../../src/protocol/options/encryption-mode.ts';
 import { TaskStore } from '../../src/runtime/task-store.ts';
+import { readBackup, restoreBackup } from '../../src/store/backup.ts';
+import { MemoryStore } from '../../src/store/memory.ts';
+import { SealedStore } from '../../src/store/sealed.ts';
+import { StateKeyFile } from '../../src/store/state-key.ts';
 import { FIRST_RELEASE, RELEASES, SITE_RELEASES, unpackFixture } from '../releases/release.ts';
 import { FAKE_CERTIFICATES } from '../support/manager/fake-certificates.ts';
 import { timerScope } from '../support/scopes.ts';

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { credibleFailure, nextFailure } from '../../src/manager/parts/http/acme-schedule.ts';
+import { credibleFailure, nextFailure } from '../../src/features/http/manager/acme-schedule.ts';
 import { change, cluster } from '../support/manager/manager-cluster.ts';
 import { type ManagerLab, serviceSpec } from '../support/manager/manager-lab.ts';
 

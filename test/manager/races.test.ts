@@ -1,6 +1,6 @@
 import { test } from 'tap';
 import type { StoreCondition, StoreOp, StoreResult } from '../../src/core/store.ts';
-import { MemoryStore } from '../../src/io/store/memory.ts';
+import { MemoryStore } from '../../src/store/memory.ts';
 import { FakeAgent } from '../support/manager/manager-agent.ts';
 import { ManagerLab, settle } from '../support/manager/manager-lab.ts';
 

@@ -1,4 +1,4 @@
-import type { JsonObject } from '../../src/cni/json-fields.ts';
+import type { JsonObject } from '../../src/features/cni/calls/json-fields.ts';
 
 /** Calls of a real Nomad. To renew, run `WEFT_RECORD=1 npm test -- --suite nomad` and Biome. */
 export const RECORDED_CALLS: URL = new URL('./recorded-calls.json', import.meta.url);

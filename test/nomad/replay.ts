@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import type { Test } from 'tap';
-import { type JsonObject, valueAt } from '../../src/cni/json-fields.ts';
+import { type JsonObject, valueAt } from '../../src/features/cni/calls/json-fields.ts';
 import {
   answer,
   curl,

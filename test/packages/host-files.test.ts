@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { matchesGlob } from 'node:path';
 import { test } from 'tap';
-import { deviceOf } from '../../src/docker/driver-deps.ts';
+import { deviceOf } from '../../src/features/containers/driver/driver-deps.ts';
 import { HOST_DEVICE } from '../../src/node/host-network/host-interface.ts';
 import { vethNamesOf } from '../../src/node/tasks/veth-pair.ts';
 import { MISS_DEVICE, VXLAN_DEVICE } from '../../src/node/underlay/fast-path-tunnel.ts';

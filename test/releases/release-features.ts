@@ -1,7 +1,7 @@
 // Features that every release after the first has. The recorder stores them in a release's state,
 // and the upgrade test probes them after each step.
 import type { Test } from 'tap';
-import type { Service } from '../../src/core/docker-api.ts';
+import type { Service } from '../../src/protocol/docker/docker-api.ts';
 import { type Cluster, eventually, type LabAgent } from '../support/lab/cluster.ts';
 import { CniChain, type CniContainer } from '../support/lab/cni-chain.ts';
 import { floatingAddresses } from '../support/lab/floating-lab.ts';

@@ -2,13 +2,13 @@
 // from one number, so readers can detect torn reads.
 
 import { workerData } from 'node:worker_threads';
-import { VTEP, VTEP_PORT } from '../../src/connections/connection-entries.ts';
-import { ConnectionLog } from '../../src/connections/connection-log.ts';
-import { CLOSED, HAS_RETURN } from '../../src/connections/connection-status.ts';
-import type { Sharing } from '../../src/connections/connection-table.ts';
-import { FlowKey, packPorts } from '../../src/connections/flow-key.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
-import { makeTable } from '../connections/records.ts';
+import { VTEP, VTEP_PORT } from '../../src/routing-mesh/connections/connection-entries.ts';
+import { ConnectionLog } from '../../src/routing-mesh/connections/connection-log.ts';
+import { CLOSED, HAS_RETURN } from '../../src/routing-mesh/connections/connection-status.ts';
+import type { Sharing } from '../../src/routing-mesh/connections/connection-table.ts';
+import { FlowKey, packPorts } from '../../src/routing-mesh/connections/flow-key.ts';
+import { makeTable } from './connections/records.ts';
 
 const { memory, capacity, sharing, stop } = workerData as {
   readonly memory: SharedArrayBuffer;

@@ -2,13 +2,13 @@ import { once } from 'node:events';
 import { setImmediate as turn } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { type Test, test } from 'tap';
-import { isMapped, NEW } from '../../src/connections/connection-status.ts';
-import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import { type Ip, ipFromWords } from '../../src/core/net/ip.ts';
 import { PROTO_UDP } from '../../src/core/net/packet.ts';
+import { isMapped, NEW } from '../../src/routing-mesh/connections/connection-status.ts';
+import { connectionTableBytes } from '../../src/routing-mesh/connections/connection-table.ts';
 import { type FlowRecord, readFlow } from '../../src/routing-mesh/flow-listing.ts';
 import { FlowReader } from '../../src/routing-mesh/flow-reader.ts';
-import { addRecord, makeTable, parseKey, START_MS, usedSlots } from '../connections/records.ts';
+import { addRecord, makeTable, parseKey, START_MS, usedSlots } from './connections/records.ts';
 
 const CAPACITY = 64;
 /** Capacity small enough to fill at once, so that each new flow evicts another. */

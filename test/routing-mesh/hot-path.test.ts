@@ -1,5 +1,4 @@
 import { test } from 'tap';
-import { connectionTableBytes, type Sharing } from '../../src/connections/connection-table.ts';
 import { parseIpv4 } from '../../src/core/net/address.ts';
 import { formatIpPort, parseIp } from '../../src/core/net/ip.ts';
 import {
@@ -10,6 +9,10 @@ import {
   parseFrame,
   TCP_SYN,
 } from '../../src/core/net/packet.ts';
+import {
+  connectionTableBytes,
+  type Sharing,
+} from '../../src/routing-mesh/connections/connection-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import {
   TCP_RESET_FRAME_BYTES_MAX,

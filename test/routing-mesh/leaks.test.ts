@@ -1,7 +1,6 @@
 // Leak tests: half an hour of flows in virtual time must leave no expired records behind.
 
 import { test } from 'tap';
-import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import { parseIp } from '../../src/core/net/ip.ts';
 import {
   Packet,
@@ -14,6 +13,7 @@ import {
   TCP_RST,
   TCP_SYN,
 } from '../../src/core/net/packet.ts';
+import { connectionTableBytes } from '../../src/routing-mesh/connections/connection-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import { Verdict } from '../../src/routing-mesh/verdict.ts';
 import { flowsOf, sweep } from './meshes.ts';

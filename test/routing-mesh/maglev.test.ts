@@ -1,9 +1,9 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { keyedAddressHash, keyedFlowHash } from '../../src/connections/keyed-hash.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { ipFromWords, ipWords, isIpv6, parseIp } from '../../src/core/net/ip.ts';
 import { withTried } from '../../src/routing-mesh/backend-choice.ts';
+import { keyedAddressHash, keyedFlowHash } from '../../src/routing-mesh/connections/keyed-hash.ts';
 import { hashString, pickHash } from '../../src/routing-mesh/flow-hash.ts';
 import {
   buildMaglevTable,

@@ -1,7 +1,6 @@
 import fc from 'fast-check';
 import { Address6 } from 'ip-address';
 import { type Test, test } from 'tap';
-import { connectionTableBytes } from '../../src/connections/connection-table.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import {
   formatIp,
@@ -22,6 +21,7 @@ import {
   TCP_RST,
   TCP_SYN,
 } from '../../src/core/net/packet.ts';
+import { connectionTableBytes } from '../../src/routing-mesh/connections/connection-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import type { MeshBackend, MeshService } from '../../src/routing-mesh/service-table.ts';
 import { HOST_SCOPE, Verdict, VtepOrigin } from '../../src/routing-mesh/verdict.ts';

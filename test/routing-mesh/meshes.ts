@@ -1,5 +1,5 @@
-import { ConnectionReviews } from '../../src/connections/connection-reviews.ts';
-import { isMapped } from '../../src/connections/connection-status.ts';
+import { ConnectionReviews } from '../../src/routing-mesh/connections/connection-reviews.ts';
+import { isMapped } from '../../src/routing-mesh/connections/connection-status.ts';
 import type { FlowRecord } from '../../src/routing-mesh/flow-listing.ts';
 import { FlowReader } from '../../src/routing-mesh/flow-reader.ts';
 import type { Mesh } from '../../src/routing-mesh/mesh.ts';

@@ -2,15 +2,6 @@
 // randomness in the shares, so every run measures the same shares.
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { ConnectionLog } from '../../src/connections/connection-log.ts';
-import { occupiesBackend } from '../../src/connections/connection-status.ts';
-import {
-  BEFORE_NAT,
-  type ConnectionTable,
-  connectionTableBytes,
-} from '../../src/connections/connection-table.ts';
-import { FlowKey, packOwner, packPorts } from '../../src/connections/flow-key.ts';
-import { TICK_MS } from '../../src/connections/ticks.ts';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { formatIp, formatIpPort, type Ip, parseIp } from '../../src/core/net/ip.ts';
 import {
@@ -23,6 +14,15 @@ import {
 } from '../../src/core/net/packet.ts';
 import { Balancer } from '../../src/routing-mesh/balancer.ts';
 import { ClientTable, clientTableBytes } from '../../src/routing-mesh/client-table.ts';
+import { ConnectionLog } from '../../src/routing-mesh/connections/connection-log.ts';
+import { occupiesBackend } from '../../src/routing-mesh/connections/connection-status.ts';
+import {
+  BEFORE_NAT,
+  type ConnectionTable,
+  connectionTableBytes,
+} from '../../src/routing-mesh/connections/connection-table.ts';
+import { FlowKey, packOwner, packPorts } from '../../src/routing-mesh/connections/flow-key.ts';
+import { TICK_MS } from '../../src/routing-mesh/connections/ticks.ts';
 import { Flow } from '../../src/routing-mesh/flow.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import { OPEN_FLOWS_BYTES, OpenFlows } from '../../src/routing-mesh/open-flows.ts';
@@ -33,8 +33,8 @@ import {
   Service,
 } from '../../src/routing-mesh/service-table.ts';
 import { Verdict } from '../../src/routing-mesh/verdict.ts';
-import { makeTable, START_MS, usedSlots } from '../connections/records.ts';
 import { bytesPerCall, NOISE_BYTES } from '../support/allocation.ts';
+import { makeTable, START_MS, usedSlots } from './connections/records.ts';
 import { sweep } from './meshes.ts';
 import { frame, parsed } from './packets.ts';
 

@@ -1,8 +1,11 @@
 import { test } from 'tap';
-import { ConnectionTable, connectionTableBytes } from '../../src/connections/connection-table.ts';
-import { ConnectionTracker } from '../../src/connections/connection-tracker.ts';
 import { parseIp } from '../../src/core/net/ip.ts';
 import { TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
+import {
+  ConnectionTable,
+  connectionTableBytes,
+} from '../../src/routing-mesh/connections/connection-table.ts';
+import { ConnectionTracker } from '../../src/routing-mesh/connections/connection-tracker.ts';
 import { FragmentTable } from '../../src/routing-mesh/fragment-table.ts';
 import { PacketPath } from '../../src/routing-mesh/packet-path.ts';
 import { ServiceTable } from '../../src/routing-mesh/service-table.ts';

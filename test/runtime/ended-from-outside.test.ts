@@ -4,15 +4,20 @@ import { EventEmitter, once } from 'node:events';
 import { dirname, join } from 'node:path';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
-import type { Mount } from '../../src/core/container-spec.ts';
+import { Engine } from '../../src/io/docker/engine.ts';
 import { EngineClient } from '../../src/io/docker/engine-client.ts';
 import { EngineWatcher } from '../../src/io/docker/engine-watcher.ts';
-import { Engine } from '../../src/io/engine.ts';
+import type { Mount } from '../../src/protocol/docker/container-spec.ts';
 import type { TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import { TaskExecutor } from '../../src/runtime/task-executor.ts';
 import { hasEnded } from '../../src/runtime/task-steps.ts';
 import { TaskStore } from '../../src/runtime/task-store.ts';
-import { type DockerWorld, dockerTask, dockerWorld, OWNER_LABELS } from './docker-fixtures.ts';
+import {
+  type DockerWorld,
+  dockerTask,
+  dockerWorld,
+  OWNER_LABELS,
+} from './docker/docker-fixtures.ts';
 import { SYSTEM_CLOCK } from './fixtures.ts';
 
 const DATA: Mount = { Type: 'volume', Source: 'data', Target: '/data' };

@@ -2,8 +2,8 @@ import { readFile } from 'node:fs/promises';
 import { setImmediate } from 'node:timers/promises';
 import fc from 'fast-check';
 import { test } from 'tap';
-import { runBounded } from '../../src/io/bounded-command.ts';
 import type { HealthCheckAssignment } from '../../src/protocol/session-protocol.ts';
+import { runBounded } from '../../src/runtime/bounded-command.ts';
 import {
   CHECK_OUTPUT_BYTES_MAX,
   HealthState,

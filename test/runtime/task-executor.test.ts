@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
-import type { TaskState } from '../../src/core/docker-api.ts';
+import type { TaskState } from '../../src/protocol/docker/docker-api.ts';
 import type { PortAssignment, TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
 import { TaskExecutor } from '../../src/runtime/task-executor.ts';

@@ -1,5 +1,5 @@
-import type { SwarmSpec } from '../../core/docker-api.ts';
 import { incremented } from '../../core/int64.ts';
+import type { SwarmSpec } from '../../protocol/docker/docker-api.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';

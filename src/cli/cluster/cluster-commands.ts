@@ -1,7 +1,7 @@
 import { Argument, InvalidArgumentError } from 'commander';
-import type { SwarmJoinRequest } from '../../core/docker-api.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
-import { parseBoolean } from '../../core/options/host-config-values.ts';
+import type { SwarmJoinRequest } from '../../protocol/docker/docker-api.ts';
+import { parseBoolean } from '../../protocol/options/host-config-values.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { choice, flag, type Parsed } from '../common/flags.ts';

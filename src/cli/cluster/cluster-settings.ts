@@ -1,11 +1,11 @@
-import type { SwarmSpec } from '../../core/docker-api.ts';
-import type { EncryptionMode } from '../../core/encryption-mode.ts';
+import type { SwarmSpec } from '../../protocol/docker/docker-api.ts';
 import {
   CLUSTER_OPTIONS,
   CLUSTER_SWITCHES,
   type ClusterOption,
   GRACE_SETTINGS,
-} from '../../core/options/cluster-labels.ts';
+} from '../../protocol/options/cluster-labels.ts';
+import type { EncryptionMode } from '../../protocol/options/encryption-mode.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import {
   choice,

@@ -1,8 +1,8 @@
 import { toBase64 } from '../../core/base64.ts';
-import type { ContentKind } from '../../core/docker-api.ts';
 import { compareNames } from '../../core/natural-order.ts';
-import { CERTIFICATE_OPTION } from '../../core/options/http-routes.ts';
 import { capitalize } from '../../core/phrases.ts';
+import type { ContentKind } from '../../protocol/docker/docker-api.ts';
+import { CERTIFICATE_OPTION } from '../../protocol/options/http-routes.ts';
 import { refused } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import type { Content } from '../common/docker-types.ts';

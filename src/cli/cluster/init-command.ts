@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { ENCRYPTION_OPTION } from '../../core/options/cluster-labels.ts';
+import { ENCRYPTION_OPTION } from '../../protocol/options/cluster-labels.ts';
 import type { InitRequest } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';

@@ -1,4 +1,4 @@
-import { looksLikeSetting } from '../../core/options/access-labels.ts';
+import { looksLikeSetting } from '../../protocol/options/access-labels.ts';
 import type { Terminal } from '../common/terminal.ts';
 import type { Pair } from '../common/values.ts';
 

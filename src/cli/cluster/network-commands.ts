@@ -1,9 +1,9 @@
-import type { IpamConfig, NetworkCreateRequest } from '../../core/docker-api.ts';
 import { compareNames } from '../../core/natural-order.ts';
 import { ipCidrContains, isIpv6Cidr, parseIpCidr } from '../../core/net/cidr.ts';
 import { parseIp } from '../../core/net/ip.ts';
-import { DENY_BY_DEFAULT_OPTION } from '../../core/options/traffic-rules.ts';
 import { shortId } from '../../core/phrases.ts';
+import type { IpamConfig, NetworkCreateRequest } from '../../protocol/docker/docker-api.ts';
+import { DENY_BY_DEFAULT_OPTION } from '../../protocol/options/traffic-rules.ts';
 import { isNotFound } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';

@@ -1,7 +1,8 @@
-import type { TlsInfo } from '../../core/docker-api.ts';
 import { compareNames } from '../../core/natural-order.ts';
 import { capitalize } from '../../core/phrases.ts';
-import { HttpError } from '../../io/http-client.ts';
+import { readVolumesOn, warnAboutVolumes } from '../../features/volumes/cli/volume-commands.ts';
+import { HttpError } from '../../io/http/http-client.ts';
+import type { TlsInfo } from '../../protocol/docker/docker-api.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
@@ -36,7 +37,6 @@ import { AVAILABILITY } from './cluster-settings.ts';
 import { readMovingTasks, waitForDrain } from './drain-progress.ts';
 import { warnAboutLabels } from './label-warnings.ts';
 import { readPrimaryKey, waitForRemoval } from './removal-progress.ts';
-import { readVolumesOn, warnAboutVolumes } from './volume-commands.ts';
 
 const NODE_COLUMNS: readonly Column[] = [
   // In `node ls`, an asterisk follows this node's ID. The other IDs are padded to the same width.

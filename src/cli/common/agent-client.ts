@@ -1,19 +1,19 @@
+import type { Loose } from '../../core/schemas.ts';
+import { DockerExec } from '../../io/docker/docker-exec.ts';
+import type { HttpRequestOptions, Tunnel } from '../../io/http/http-client.ts';
+import { HttpClient, HttpError } from '../../io/http/http-client.ts';
+import type { HttpAddress } from '../../io/http/http-request.ts';
+import type { Api } from '../../protocol/api-routes.ts';
+import { COMPAT_HEADER, COMPAT_RELEASE } from '../../protocol/compat-setting.ts';
 import type {
   ContentKind,
   ContentSpec,
   NetworkCreateRequest,
   SwarmJoinRequest,
   SwarmSpec,
-} from '../../core/docker-api.ts';
-import type { Loose } from '../../core/schemas.ts';
-import { DockerExec } from '../../io/exec/docker-exec.ts';
-import type { ExecCommand } from '../../io/exec/running-command.ts';
-import type { HttpRequestOptions, Tunnel } from '../../io/http-client.ts';
-import { HttpClient, HttpError } from '../../io/http-client.ts';
-import type { HttpAddress } from '../../io/http-request.ts';
-import type { Api } from '../../protocol/api-routes.ts';
-import { COMPAT_HEADER, COMPAT_RELEASE } from '../../protocol/compat-setting.ts';
+} from '../../protocol/docker/docker-api.ts';
 import { type AnySent, type Output, type Sent, splitRequest } from '../../protocol/route.ts';
+import type { ExecCommand } from '../../runtime/exec/running-command.ts';
 import { SOCKET_DEFAULT } from './agent-paths.ts';
 import type { InitRequest } from './api-types.ts';
 import { refused, usageError } from './cli-error.ts';
@@ -400,7 +400,7 @@ export function agentAddress(
 
 async function isStarting(address: HttpAddress | Tunnel, localSocket: string): Promise<boolean> {
   if (address.kind !== 'unix') return false;
-  const { isAgentStarting } = await import('../../io/starting-agent.ts');
+  const { isAgentStarting } = await import('./starting-agent.ts');
   return isAgentStarting(address.path, address.path === localSocket);
 }
 

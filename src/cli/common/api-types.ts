@@ -1,6 +1,7 @@
 // weft's own responses as the CLI reads them. An agent of another version may omit any field.
-import type { SwarmInitRequest } from '../../core/docker-api.ts';
+
 import type { Loose } from '../../core/schemas.ts';
+import type { SwarmInitRequest } from '../../protocol/docker/docker-api.ts';
 import type * as Diagnostic from '../../protocol/messages/diagnostic-messages.ts';
 import type { GossipKeyList, InitGossip } from '../../protocol/messages/gossip-key-messages.ts';
 import type * as Host from '../../protocol/messages/host-messages.ts';

@@ -1,9 +1,9 @@
-import type { SshTunnel } from '../../io/ssh-tunnel.ts';
 import { AgentClient, connect } from './agent-client.ts';
 import { refused } from './cli-error.ts';
 import type { Cli } from './command.ts';
 import { localSocket } from './local-socket.ts';
 import { sshTargetOf } from './ssh-host.ts';
+import type { SshTunnel } from './ssh-tunnel.ts';
 import type { Terminal } from './terminal.ts';
 
 /** Top-level commands that act on the machine where they run, and not through an agent's API. */
@@ -23,7 +23,7 @@ export async function createCli(
 ): Promise<OwnedCli> {
   const socket = family === 'agent' ? undefined : await localSocket(terminal, host);
   const ssh = sshTargetOf(host, terminal.env);
-  const tunnels = ssh && (await import('../../io/ssh-tunnel.ts'));
+  const tunnels = ssh && (await import('./ssh-tunnel.ts'));
   let tunnel: SshTunnel | undefined;
   let isWaiting = false;
   const onWait = (): void => {

@@ -1,11 +1,11 @@
 import { Command, Help, type Option, type ParseOptionsResult } from 'commander';
-import { parseBoolean } from '../../core/options/host-config-values.ts';
 import { capitalize } from '../../core/phrases.ts';
-import type { SshTarget } from '../../io/ssh-tunnel.ts';
+import { parseBoolean } from '../../protocol/options/host-config-values.ts';
 import type { AgentClient } from './agent-client.ts';
 import { CliError, isExpected } from './cli-error.ts';
 import { adviceForCommand } from './command-advice.ts';
 import { isBoolean, readWords, type Word } from './flag-words.ts';
+import type { SshTarget } from './ssh-tunnel.ts';
 import type { Terminal } from './terminal.ts';
 
 /** Context that every CLI command receives: the terminal and access to the agent's API. */

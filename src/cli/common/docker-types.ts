@@ -3,10 +3,10 @@
  * another version may omit the field.
  */
 
-import type * as Container from '../../core/container-spec.ts';
-import type * as Api from '../../core/docker-api.ts';
 import type { Loose } from '../../core/schemas.ts';
-import type * as Spec from '../../core/service-spec.ts';
+import type * as Container from '../../protocol/docker/container-spec.ts';
+import type * as Api from '../../protocol/docker/docker-api.ts';
+import type * as Spec from '../../protocol/docker/service-spec.ts';
 
 export type Content = Loose<Api.Content>;
 export type Network = Loose<Api.Network>;

@@ -1,7 +1,7 @@
 // A list of flags is their only declaration: `Parsed` derives the type of their values from it.
 
 import { Option } from 'commander';
-import type { OptionRow } from '../../core/options/option.ts';
+import type { OptionRow } from '../../protocol/options/option.ts';
 import { refused } from './cli-error.ts';
 import { collect, type Parse } from './values.ts';
 

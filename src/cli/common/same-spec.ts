@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import { withoutZeros } from '../../core/engine-spec.ts';
+import { withoutZeros } from '../../protocol/docker/engine-spec.ts';
 
 /** Empty objects count as omitted, and so do the zero values that the API omits. */
 export function isSameSpec(a: unknown, b: unknown): boolean {

@@ -1,6 +1,6 @@
 import { isIpAddress } from '../../core/net/ip.ts';
-import type { SshTarget } from '../../io/ssh-tunnel.ts';
 import { usageError } from './cli-error.ts';
+import type { SshTarget } from './ssh-tunnel.ts';
 
 const SSH_URL =
   /^ssh:\/\/(?:(?<user>[^/]*)@)?(?:\[(?<ipv6>[^\]]*)\]|(?<name>[^:/]*))(?::(?<port>[^/]*))?(?<path>\/.*)?$/s;

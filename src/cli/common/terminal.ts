@@ -3,7 +3,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { escapeControlsInLines } from '../../core/control-characters.ts';
 import { readBounded, readBoundedFile } from '../../io/bounded-file.ts';
-import { promptSecret } from '../../io/secret-prompt.ts';
+import { promptSecret } from './secret-prompt.ts';
 
 export type StandardStreams = Pick<NodeJS.Process, 'stdin' | 'stdout' | 'stderr'>;
 

@@ -2,8 +2,8 @@ import { InvalidArgumentError } from 'commander';
 import { parseBase64 } from '../../core/base64.ts';
 import { formatIpCidr, parseIpCidr } from '../../core/net/cidr.ts';
 import { formatHostPort, formatIp, isIpAddress, parseIp } from '../../core/net/ip.ts';
-import type { Syntax } from '../../core/options/option.ts';
 import { parseDurationNs, parseNanoCpus, parseSizeBytes } from '../../core/units.ts';
+import type { Syntax } from '../../protocol/options/option.ts';
 import { usageError } from './cli-error.ts';
 
 /** Parser of a flag's value. It throws an `InvalidArgumentError` with the expected syntax. */

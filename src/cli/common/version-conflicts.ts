@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import { HttpError } from '../../io/http-client.ts';
+import { HttpError } from '../../io/http/http-client.ts';
 import { CliError } from './cli-error.ts';
 
 /** Attempts despite version conflicts. Each conflict means that another update succeeded. */

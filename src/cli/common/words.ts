@@ -1,5 +1,5 @@
 import { InvalidArgumentError } from 'commander';
-import { shellWords } from '../../stack/command-words.ts';
+import { shellWords } from '../../protocol/docker/command-words.ts';
 
 /**
  * Splits by a shell's rules for quotes and backslashes, without expansion. Throws an

@@ -7,9 +7,9 @@ import {
   LOG_LEVELS,
   type NodeResource,
 } from '../../agent-options.ts';
-import { ENCRYPTION_MODES } from '../../core/encryption-mode.ts';
 import { isIpAddress } from '../../core/net/ip.ts';
 import { parseSizeBytes } from '../../core/units.ts';
+import { ENCRYPTION_MODES } from '../../protocol/options/encryption-mode.ts';
 import { socketIn } from '../common/agent-paths.ts';
 import { usageError } from '../common/cli-error.ts';
 import {

@@ -2,13 +2,13 @@ import { once } from 'node:events';
 import { createConnection, type Socket } from 'node:net';
 import { Duplex, PassThrough, type Readable, type Writable } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
-import { reasonOf } from '../../io/http-client.ts';
-import { serveTunnel } from '../../io/ssh-tunnel.ts';
-import { isAgentStarting } from '../../io/starting-agent.ts';
+import { reasonOf } from '../../io/http/http-client.ts';
 import { agentAddress } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { localSocket } from '../common/local-socket.ts';
+import { serveTunnel } from '../common/ssh-tunnel.ts';
+import { isAgentStarting } from '../common/starting-agent.ts';
 
 const START_RETRY_MS = 250;
 

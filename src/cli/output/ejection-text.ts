@@ -1,6 +1,6 @@
 import { shortDuration } from '../../core/durations.ts';
-import type { TaskEjection } from '../../core/ejection.ts';
 import { describeFault } from '../../core/phrases.ts';
+import type { TaskEjection } from '../../protocol/messages/ejection.ts';
 
 /** Describes an ejection, such as `ejected 5s ago for 30s: frozen on port 80/tcp`. */
 export function describeEjection(ejection: Partial<TaskEjection>, nowMs: number): string {

@@ -1,10 +1,10 @@
 import { InvalidArgumentError } from 'commander';
-import type { Labels } from '../../core/docker-api.ts';
 import { DOCKER_FUNCTIONS, type TemplateFunctions } from '../../core/go-template/functions.ts';
 import { TemplateError } from '../../core/go-template/syntax.ts';
 import { GoTemplate, type TemplateOptions } from '../../core/go-template/template.ts';
 import type { Json } from '../../core/store.ts';
 import { readApiDocument } from '../../io/api-document.ts';
+import type { Labels } from '../../protocol/docker/docker-api.ts';
 import { usageError } from '../common/cli-error.ts';
 import { SuggestingOption } from '../common/flag-words.ts';
 import type { Flag } from '../common/flags.ts';

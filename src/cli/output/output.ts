@@ -1,6 +1,6 @@
-import type { Labels } from '../../core/docker-api.ts';
 import { humanDuration } from '../../core/durations.ts';
 import { sortedEntries } from '../../core/go-template/format.ts';
+import type { Labels } from '../../protocol/docker/docker-api.ts';
 import { usageError } from '../common/cli-error.ts';
 import { forEachTarget } from '../common/command.ts';
 import { type Flag, flag } from '../common/flags.ts';

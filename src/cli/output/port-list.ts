@@ -4,7 +4,7 @@ import {
   type PortRestriction,
   type PublishingSpec,
   restrictionFinder,
-} from '../../core/options/port-restrictions.ts';
+} from '../../protocol/options/port-restrictions.ts';
 import type { PortConfig } from '../common/docker-types.ts';
 
 /** Consecutive published ports that map to one target port or to consecutive target ports. */

@@ -4,9 +4,9 @@
  */
 
 import { parseBase64 } from '../../core/base64.ts';
-import type { ContentKind } from '../../core/docker-api.ts';
 import { sortedEntries } from '../../core/go-template/format.ts';
 import { capitalize } from '../../core/phrases.ts';
+import type { ContentKind } from '../../protocol/docker/docker-api.ts';
 import type { Content, Node } from '../common/docker-types.ts';
 import { binarySize, goTime } from './go-values.ts';
 

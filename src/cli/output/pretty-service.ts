@@ -3,12 +3,12 @@
  * Docker's layout.
  */
 
-import { formatRoutes, readRoutes } from '../../core/options/http-routes.ts';
-import { restrictionFinder } from '../../core/options/port-restrictions.ts';
-import { POLICY_ROWS, readPolicy } from '../../core/options/service-policies.ts';
-import { serviceRulesOf } from '../../core/options/traffic-rules.ts';
 import { capitalize } from '../../core/phrases.ts';
 import type { ScalingStatus } from '../../protocol/messages/service-messages.ts';
+import { formatRoutes, readRoutes } from '../../protocol/options/http-routes.ts';
+import { restrictionFinder } from '../../protocol/options/port-restrictions.ts';
+import { POLICY_ROWS, readPolicy } from '../../protocol/options/service-policies.ts';
+import { serviceRulesOf } from '../../protocol/options/traffic-rules.ts';
 import type { ContainerSpec, Service, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { binarySize, goDuration } from './go-values.ts';
 import { age } from './output.ts';

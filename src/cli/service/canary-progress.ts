@@ -1,7 +1,7 @@
 // Progress and texts for a service whose update runs its canary tasks.
 
-import { CANARY_BYPASS, POLICIES, readPolicies } from '../../core/options/service-policies.ts';
 import { countOf, percentOf } from '../../core/phrases.ts';
+import { CANARY_BYPASS, POLICIES, readPolicies } from '../../protocol/options/service-policies.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import { assessConvergence, type Convergence } from './convergence.ts';

@@ -1,6 +1,6 @@
-import { imageVolumeWarning } from '../../core/named-volumes.ts';
-import { runtimeOf } from '../../core/options/runtimes.ts';
-import { keepsVolumes } from '../../core/options/volume-labels.ts';
+import { imageVolumeWarning } from '../../protocol/docker/named-volumes.ts';
+import { runtimeOf } from '../../protocol/options/runtimes.ts';
+import { keepsVolumes } from '../../protocol/options/volume-labels.ts';
 import { isExpected } from '../common/cli-error.ts';
 import type { Service } from '../common/docker-types.ts';
 import type { WaitDeps } from './wait-clock.ts';

@@ -1,8 +1,8 @@
 /** Treatment of autoscaled services in `service ls`, `service inspect` and `service scale`. */
 
-import { readPolicies } from '../../core/options/service-policies.ts';
-import { HttpError } from '../../io/http-client.ts';
+import { HttpError } from '../../io/http/http-client.ts';
 import type { ScalingStatus } from '../../protocol/messages/service-messages.ts';
+import { readPolicies } from '../../protocol/options/service-policies.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Service, ServiceSpec } from '../common/docker-types.ts';

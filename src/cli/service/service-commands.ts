@@ -1,7 +1,9 @@
-import { PREDEFINED_NETWORKS } from '../../core/engine-networks.ts';
 import { withGoType } from '../../core/go-template/go-types.ts';
 import { compareNames } from '../../core/natural-order.ts';
 import { percentOf, shortId } from '../../core/phrases.ts';
+import { addExecCommand } from '../../features/exec/cli/service-exec.ts';
+import { addRunCommand } from '../../features/exec/cli/service-run.ts';
+import { PREDEFINED_NETWORKS } from '../../protocol/docker/engine-networks.ts';
 import { usageError } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
 import type { Service, ServiceStatus, Task } from '../common/docker-types.ts';
@@ -26,9 +28,7 @@ import { isGlobal, isJob, modeOf, replicasOf } from '../spec/service-mode.ts';
 import { readClosedPorts } from './port-progress.ts';
 import { formatRange, withScaling } from './scaling-display.ts';
 import { addCreateCommand } from './service-create.ts';
-import { addExecCommand } from './service-exec.ts';
 import { addLogsCommand } from './service-logs.ts';
-import { addRunCommand } from './service-run.ts';
 import { addUpdateCommands } from './service-update.ts';
 import { findTasks, isSelected, isTaskName, type TaskSelection } from './task-references.ts';
 import {

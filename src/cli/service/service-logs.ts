@@ -1,6 +1,6 @@
 import { escapeControls } from '../../core/control-characters.ts';
-import { frameText, readFrames, STDERR } from '../../core/docker-frames.ts';
 import { countOf, shortId } from '../../core/phrases.ts';
+import { frameText, readFrames, STDERR } from '../../protocol/docker/docker-frames.ts';
 import {
   type AgentClient,
   isNotFound,

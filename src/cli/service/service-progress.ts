@@ -1,5 +1,5 @@
-import { accessLabelsOf } from '../../core/options/access-labels.ts';
 import { countOf } from '../../core/phrases.ts';
+import { accessLabelsOf } from '../../protocol/options/access-labels.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { mapInBatches } from '../common/batches.ts';
 import { describeFailure, refused } from '../common/cli-error.ts';

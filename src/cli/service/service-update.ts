@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { NO_POLICY } from '../../core/options/service-policies.ts';
+import { NO_POLICY } from '../../protocol/options/service-policies.ts';
 import { usageError } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';

@@ -1,6 +1,6 @@
 // Reasons why a wait fails for a service, and their reports.
 
-import { frameText, readFrames } from '../../core/docker-frames.ts';
+import { frameText, readFrames } from '../../protocol/docker/docker-frames.ts';
 import { type AgentClient, isNotFound } from '../common/agent-client.ts';
 import { isExpected } from '../common/cli-error.ts';
 import type { Service, Task } from '../common/docker-types.ts';

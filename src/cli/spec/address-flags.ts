@@ -5,7 +5,7 @@ import {
   ADDRESS_OPTION,
   parseAddressSource,
   parseAddressSources,
-} from '../../core/options/floating-addresses.ts';
+} from '../../protocol/options/floating-addresses.ts';
 import { refused } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
 import { commaList, type Parsed } from '../common/flags.ts';

@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import { InvalidArgumentError, type Option } from 'commander';
-import type { Mount, Ulimit } from '../../core/container-spec.ts';
-import { parseUlimit } from '../../core/options/host-config-values.ts';
+import type { Mount, Ulimit } from '../../protocol/docker/container-spec.ts';
+import { parseUlimit } from '../../protocol/options/host-config-values.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import type { ContainerSpec } from '../common/docker-types.ts';
 import { type Flag, repeatable } from '../common/flags.ts';

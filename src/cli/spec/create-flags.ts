@@ -1,4 +1,4 @@
-import { RUNTIME_OPTION, RUNTIMES } from '../../core/options/runtimes.ts';
+import { RUNTIME_OPTION, RUNTIMES } from '../../protocol/options/runtimes.ts';
 import { choice, flag, helpOf, type Parsed, repeatable } from '../common/flags.ts';
 import { constraint, integer, label, nonEmpty, spread } from '../common/values.ts';
 import { WAIT_FLAGS } from '../common/wait-flags.ts';

@@ -1,4 +1,4 @@
-import { RUNTIME_LABEL } from '../../core/options/runtimes.ts';
+import { RUNTIME_LABEL } from '../../protocol/options/runtimes.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { withAddresses } from './address-flags.ts';

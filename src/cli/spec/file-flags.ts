@@ -1,7 +1,7 @@
 import { InvalidArgumentError } from 'commander';
-import type { FileTarget } from '../../core/container-spec.ts';
-import type { ContentKind } from '../../core/docker-api.ts';
 import { shortId } from '../../core/phrases.ts';
+import type { FileTarget } from '../../protocol/docker/container-spec.ts';
+import type { ContentKind } from '../../protocol/docker/docker-api.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { ContainerSpec } from '../common/docker-types.ts';

@@ -1,4 +1,4 @@
-import type { HealthConfig } from '../../core/container-spec.ts';
+import type { HealthConfig } from '../../protocol/docker/container-spec.ts';
 import { usageError } from '../common/cli-error.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import type { ContainerSpec } from '../common/docker-types.ts';

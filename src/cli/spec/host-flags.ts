@@ -1,12 +1,12 @@
 import { InvalidArgumentError } from 'commander';
 import { parseJson } from '../../core/json-values.ts';
-import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/cluster-labels.ts';
+import { PRIVILEGED_SERVICES_LABEL } from '../../protocol/options/cluster-labels.ts';
 import {
   formatHostConfig,
   HOST_OPTIONS,
   type HostConfig,
   parseHostConfig,
-} from '../../core/options/host-config-labels.ts';
+} from '../../protocol/options/host-config-labels.ts';
 import {
   type Device,
   HostConfigError,
@@ -15,7 +15,7 @@ import {
   parseSecurityOption,
   seccompFileOf,
   seccompOption,
-} from '../../core/options/host-config-values.ts';
+} from '../../protocol/options/host-config-values.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';

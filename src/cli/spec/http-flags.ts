@@ -6,7 +6,7 @@ import {
   parseRoutes,
   readRoutes,
   routeName,
-} from '../../core/options/http-routes.ts';
+} from '../../protocol/options/http-routes.ts';
 import { refused } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
 import { commaList, type Parsed } from '../common/flags.ts';

@@ -1,6 +1,6 @@
-import { RUNTIME_LABEL } from '../../core/options/runtimes.ts';
-import { HttpError } from '../../io/http-client.ts';
-import { IMAGE_LABEL } from '../../stack/namespace.ts';
+import { HttpError } from '../../io/http/http-client.ts';
+import { IMAGE_LABEL } from '../../protocol/docker/namespace.ts';
+import { RUNTIME_LABEL } from '../../protocol/options/runtimes.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import type { DistributionInspect, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { flag, type Parsed } from '../common/flags.ts';

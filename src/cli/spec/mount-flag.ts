@@ -1,5 +1,5 @@
 import { InvalidArgumentError } from 'commander';
-import type { Mount } from '../../core/container-spec.ts';
+import type { Mount } from '../../protocol/docker/container-spec.ts';
 import { csvFields, keyAndValue } from '../common/csv-fields.ts';
 import { bytes, label } from '../common/values.ts';
 

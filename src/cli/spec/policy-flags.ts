@@ -8,7 +8,7 @@ import {
   type Policy,
   policyProblem,
   unusedPolicies,
-} from '../../core/options/service-policies.ts';
+} from '../../protocol/options/service-policies.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
 import { type Flag, flag, helpOf, labelText } from '../common/flags.ts';

@@ -1,4 +1,5 @@
 import { InvalidArgumentError } from 'commander';
+import { tooManyPorts } from '../../protocol/docker/port-form.ts';
 import {
   formatPortRestrictions,
   formatRestriction,
@@ -12,8 +13,7 @@ import {
   restrictionKey,
   storedRestrictions,
   toRestriction,
-} from '../../core/options/port-restrictions.ts';
-import { tooManyPorts } from '../../stack/port-form.ts';
+} from '../../protocol/options/port-restrictions.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { PortConfig } from '../common/docker-types.ts';
 import { type Pair, PORT_MAX, rangeChecked } from '../common/values.ts';

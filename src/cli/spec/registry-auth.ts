@@ -1,6 +1,6 @@
 import { parseBase64, toBase64 } from '../../core/base64.ts';
-import { askCredentialHelper } from '../../io/credential-helper.ts';
 import { refused } from '../common/cli-error.ts';
+import { askCredentialHelper } from '../common/credential-helper.ts';
 import { DEFAULT_INDEX, DEFAULT_REGISTRY, registryOf } from '../common/image-reference.ts';
 import type { Terminal } from '../common/terminal.ts';
 

@@ -1,5 +1,5 @@
 import type { Option } from 'commander';
-import type { RestartPolicy, UpdateConfig } from '../../core/service-spec.ts';
+import type { RestartPolicy, UpdateConfig } from '../../protocol/docker/service-spec.ts';
 import { definedFields, type Undefinable } from '../common/defined-fields.ts';
 import type { ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { choice, type Flag, flag, type Parsed } from '../common/flags.ts';

@@ -1,6 +1,7 @@
 /** Flags for the traffic rules of a service, which the service's labels store. */
 
-import { INSTEAD_OF_EMPTY, RULE_OPTIONS, readRules } from '../../core/options/access-labels.ts';
+import { NAMESPACE_LABEL, scopedName } from '../../protocol/docker/namespace.ts';
+import { INSTEAD_OF_EMPTY, RULE_OPTIONS, readRules } from '../../protocol/options/access-labels.ts';
 import {
   formatRule,
   formatRules,
@@ -8,8 +9,7 @@ import {
   RULE_LABELS,
   serviceRulesOf,
   type TrafficRule,
-} from '../../core/options/traffic-rules.ts';
-import { NAMESPACE_LABEL, scopedName } from '../../stack/namespace.ts';
+} from '../../protocol/options/traffic-rules.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';

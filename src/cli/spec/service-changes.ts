@@ -1,6 +1,6 @@
 import { Option } from 'commander';
 import { incremented } from '../../core/int64.ts';
-import { RUNTIME_LABEL } from '../../core/options/runtimes.ts';
+import { RUNTIME_LABEL } from '../../protocol/options/runtimes.ts';
 import { refused } from '../common/cli-error.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../common/docker-types.ts';

@@ -1,9 +1,9 @@
-import { LAYOUT } from '../../fast-path/bytecode.ts';
-import { RecordRings, recordSlots } from '../../fast-path/record-rings.ts';
 import type { FdStore } from '../../io/linux/fd-store.ts';
 import { addressOf, check, close, ftruncate, memfdCreate } from '../../io/linux/ffi.ts';
 import { mapDescriptor, releaseMapping } from '../../io/linux/mapped-file.ts';
 import { DROP_REASONS } from '../counters.ts';
+import { LAYOUT } from '../fast-path/bpf/bytecode.ts';
+import { RecordRings, recordSlots } from '../fast-path/bpf/record-rings.ts';
 
 // Constant from linux/memfd.h.
 const MFD_CLOEXEC = 1;

@@ -8,12 +8,12 @@ import {
   TCP_RST,
   TCP_SYN,
 } from '../../core/net/packet.ts';
-import { LAYOUT } from '../../fast-path/bytecode.ts';
-import { FlowMeters } from '../../fast-path/flow-meters.ts';
-import { NOT_RECORDED, placeOf, RecordRings, TICK_MS } from '../../fast-path/record-rings.ts';
 import { addressOf, clockGettime, viewAt } from '../../io/linux/ffi.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { isNeighborDiscovery } from '../../vxlan/nd.ts';
+import { LAYOUT } from '../fast-path/bpf/bytecode.ts';
+import { FlowMeters } from '../fast-path/bpf/flow-meters.ts';
+import { NOT_RECORDED, placeOf, RecordRings, TICK_MS } from '../fast-path/bpf/record-rings.ts';
 import type { RecorderPlace } from './capture-memory.ts';
 
 /** Size of an ARP packet for Ethernet and IPv4 (RFC 826). */

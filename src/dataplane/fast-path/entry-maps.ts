@@ -1,12 +1,4 @@
 import { Serial } from '../../core/serial.ts';
-import { LAYOUT } from '../../fast-path/bytecode.ts';
-import {
-  CHUNK_BYTES,
-  CHUNK_ENTRIES,
-  chunksOf,
-  EntryTable,
-  indexBytesOf,
-} from '../../fast-path/entry-table.ts';
 import {
   BPF_F_MMAPABLE,
   createMap,
@@ -23,6 +15,14 @@ import {
   replaceMapping,
   reserveMapping,
 } from '../../io/linux/mapped-file.ts';
+import { LAYOUT } from './bpf/bytecode.ts';
+import {
+  CHUNK_BYTES,
+  CHUNK_ENTRIES,
+  chunksOf,
+  EntryTable,
+  indexBytesOf,
+} from './bpf/entry-table.ts';
 
 export type MapStore = Pick<FdStore, 'take' | 'keep' | 'drop'>;
 

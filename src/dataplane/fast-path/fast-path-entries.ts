@@ -1,5 +1,10 @@
-import { ENTRY_PAIR, LAST_SEEN } from '../../connections/connection-entries.ts';
-import type { ConnectionLog, RecordEntries } from '../../connections/connection-log.ts';
+import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../core/net/packet.ts';
+import { saveAnswer } from '../../routing-mesh/client-segment.ts';
+import { ENTRY_PAIR, LAST_SEEN } from '../../routing-mesh/connections/connection-entries.ts';
+import type {
+  ConnectionLog,
+  RecordEntries,
+} from '../../routing-mesh/connections/connection-log.ts';
 import {
   HAS_NAT,
   IS_DOUBTED,
@@ -7,25 +12,26 @@ import {
   IS_TRYING,
   isLive,
   USED_FAST_PATH,
-} from '../../connections/connection-status.ts';
-import { type ConnectionTable, NO_CONNECTION } from '../../connections/connection-table.ts';
-import { ticksBetween, toTicks } from '../../connections/ticks.ts';
-import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../core/net/packet.ts';
-import { LAYOUT } from '../../fast-path/bytecode.ts';
-import { Entry, type EntrySide } from '../../fast-path/entry.ts';
+} from '../../routing-mesh/connections/connection-status.ts';
+import {
+  type ConnectionTable,
+  NO_CONNECTION,
+} from '../../routing-mesh/connections/connection-table.ts';
+import { ticksBetween, toTicks } from '../../routing-mesh/connections/ticks.ts';
+import { VXLAN_HEADER_BYTES } from '../../vxlan/header.ts';
+import { type Counters, trafficIndex } from '../counters.ts';
+import { peerCounterIndex } from '../peer-counters.ts';
+import type { Peers } from '../peers.ts';
+import { LAYOUT } from './bpf/bytecode.ts';
+import { Entry, type EntrySide } from './bpf/entry.ts';
 import {
   CHUNK_PAIRS,
   EntryCounts,
   type EntryTable,
   NO_PAIR,
   PROBE_ENTRY,
-} from '../../fast-path/entry-table.ts';
-import type { TableChanges } from '../../fast-path/table-changes.ts';
-import { saveAnswer } from '../../routing-mesh/client-segment.ts';
-import { VXLAN_HEADER_BYTES } from '../../vxlan/header.ts';
-import { type Counters, trafficIndex } from '../counters.ts';
-import { peerCounterIndex } from '../peer-counters.ts';
-import type { Peers } from '../peers.ts';
+} from './bpf/entry-table.ts';
+import type { TableChanges } from './bpf/table-changes.ts';
 
 /** Time for which a closed connection keeps its entries, for its last segments. */
 const LINGER_TICKS: number = toTicks(1_000);

@@ -1,6 +1,3 @@
-import { opensConnection } from '../../connections/connection-status.ts';
-import { NO_CONNECTION } from '../../connections/connection-table.ts';
-import { packOwner, packPorts, scopeOf } from '../../connections/flow-key.ts';
 import { GATEWAY_MAC_WORDS } from '../../core/net/address.ts';
 import { IPV6_HEADER_BYTES } from '../../core/net/ipv6-headers.ts';
 import {
@@ -15,7 +12,9 @@ import {
   TCP_SYN,
   writeMacWords,
 } from '../../core/net/packet.ts';
-import { Entry, TO_HOST, TO_TASK, TO_VTEP } from '../../fast-path/entry.ts';
+import { opensConnection } from '../../routing-mesh/connections/connection-status.ts';
+import { NO_CONNECTION } from '../../routing-mesh/connections/connection-table.ts';
+import { packOwner, packPorts, scopeOf } from '../../routing-mesh/connections/flow-key.ts';
 import type { Mesh } from '../../routing-mesh/mesh.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import type { CaptureHooks } from '../capture/capture-hooks.ts';
@@ -23,6 +22,7 @@ import type { Decision } from '../decision.ts';
 import type { Peer } from '../peers.ts';
 import type { Port } from '../port.ts';
 import type { Switch } from '../switch.ts';
+import { Entry, TO_HOST, TO_TASK, TO_VTEP } from './bpf/entry.ts';
 import type { FastPathEntries } from './fast-path-entries.ts';
 
 /**

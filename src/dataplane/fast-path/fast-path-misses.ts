@@ -1,7 +1,5 @@
 import { AddressWords } from '../../core/net/address-words.ts';
 import { TCP_SYN } from '../../core/net/packet.ts';
-import { LAYOUT } from '../../fast-path/bytecode.ts';
-import { PROBE_FRAME_HEADER_BYTES, PROBE_VNI } from '../../fast-path/probe-frame.ts';
 import type { Arena } from '../../io/linux/arena.ts';
 import { readAt } from '../../io/linux/ffi.ts';
 import { VNET_HEADER_BYTES } from '../../io/linux/tap.ts';
@@ -17,6 +15,8 @@ import { peerCounterIndex } from '../peer-counters.ts';
 import type { Peer, Peers } from '../peers.ts';
 import type { PortWriter } from '../port-writer.ts';
 import type { Switch } from '../switch.ts';
+import { LAYOUT } from './bpf/bytecode.ts';
+import { PROBE_FRAME_HEADER_BYTES, PROBE_VNI } from './bpf/probe-frame.ts';
 import type { FastPathFlows } from './fast-path-flows.ts';
 
 /** Size of the headers that the kernel and the BPF program put in front of a frame. */

@@ -1,8 +1,5 @@
 import { release } from 'node:os';
-import { CONNECTION_CAPACITY } from '../../connections/connection-table.ts';
 import { type Ip, ipWords } from '../../core/net/ip.ts';
-import { BYTECODE, LAYOUT } from '../../fast-path/bytecode.ts';
-import { recordSlots } from '../../fast-path/record-rings.ts';
 import {
   BPF_F_MMAPABLE,
   BPF_F_NO_PREALLOC,
@@ -15,8 +12,11 @@ import {
   word,
 } from '../../io/linux/bpf.ts';
 import { close } from '../../io/linux/ffi.ts';
+import { CONNECTION_CAPACITY } from '../../routing-mesh/connections/connection-table.ts';
 import { recordsFormat } from '../capture/capture-memory.ts';
 import { clearOldEntries } from '../release-da68d879-tables.ts';
+import { BYTECODE, LAYOUT } from './bpf/bytecode.ts';
+import { recordSlots } from './bpf/record-rings.ts';
 import { EntryMaps, type MapStore, openMap } from './entry-maps.ts';
 
 /** Name of a BPF program. programs.bpf.c describes where each program runs. */

@@ -1,5 +1,3 @@
-import { probeEntry, steerProbe } from '../../fast-path/probe-frame.ts';
-import type { TableChanges } from '../../fast-path/table-changes.ts';
 import type { Destination } from '../../io/linux/datagram-queue.ts';
 import type { Epoll } from '../../io/linux/epoll.ts';
 import { EAGAIN, errno, writeAt } from '../../io/linux/ffi.ts';
@@ -8,6 +6,8 @@ import type { Mesh } from '../../routing-mesh/mesh.ts';
 import type { MissTap, ThreadPlace } from '../commands.ts';
 import { writePlain } from '../offload.ts';
 import { type QueueShare, shareOfPort } from '../port.ts';
+import { probeEntry, steerProbe } from './bpf/probe-frame.ts';
+import type { TableChanges } from './bpf/table-changes.ts';
 import { type EntryPlace, joinEntries } from './entry-maps.ts';
 import { FastPathEntries } from './fast-path-entries.ts';
 import { FastPathFlows } from './fast-path-flows.ts';

@@ -1,6 +1,6 @@
 import type { ChecksumKernel } from '../../core/net/checksum.ts';
 import type { DatagramQueue, Destination } from '../../io/linux/datagram-queue.ts';
-import { DATA_HEADER_BYTES, DATA_OVERHEAD_BYTES } from '../../noise/handshake-messages.ts';
+import { DATA_HEADER_BYTES, DATA_OVERHEAD_BYTES } from '../noise/handshake-messages.ts';
 import type { SendingSession } from '../peers.ts';
 import { IS_BUNDLE, writePacking } from './packing.ts';
 

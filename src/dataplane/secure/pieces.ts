@@ -5,12 +5,12 @@
 import type { ChecksumKernel } from '../../core/net/checksum.ts';
 import type { Arena } from '../../io/linux/arena.ts';
 import { UDP_PAYLOAD_BYTES_MAX } from '../../io/linux/udp-socket.ts';
+import { type Counters, dropIndex } from '../counters.ts';
 import {
   DATA_COUNTER_OFFSET,
   DATA_HEADER_BYTES,
   MESSAGE_DATA,
-} from '../../noise/handshake-messages.ts';
-import { type Counters, dropIndex } from '../counters.ts';
+} from '../noise/handshake-messages.ts';
 import { peerCounterIndex } from '../peer-counters.ts';
 import type { SecureSession } from './secure-session.ts';
 

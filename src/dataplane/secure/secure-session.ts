@@ -1,4 +1,3 @@
-import type { AeadProvider, RecordOpener, RecordSealer } from '../../io/aead/aead.ts';
 import type { Arena } from '../../io/linux/arena.ts';
 import type { Destination } from '../../io/linux/datagram-queue.ts';
 import {
@@ -6,10 +5,11 @@ import {
   DATA_HEADER_BYTES,
   DATA_OVERHEAD_BYTES,
   dataHeader,
-} from '../../noise/handshake-messages.ts';
-import { type Keypair, SESSION_LANES_MAX } from '../../noise/keypairs.ts';
-import { REPLAY_WINDOW_WORDS, ReplayWindow } from '../../noise/replay-window.ts';
+} from '../noise/handshake-messages.ts';
+import { type Keypair, SESSION_LANES_MAX } from '../noise/keypairs.ts';
+import { REPLAY_WINDOW_WORDS, ReplayWindow } from '../noise/replay-window.ts';
 import type { Peer, SendingSession } from '../peers.ts';
+import type { AeadProvider, RecordOpener, RecordSealer } from './aead.ts';
 import { Offers, PACKING_FLAGS_OFFSET } from './packing.ts';
 
 /** Per-thread resources that a session needs for encryption. */

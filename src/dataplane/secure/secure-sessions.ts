@@ -1,9 +1,9 @@
 import { AddressWords } from '../../core/net/address-words.ts';
 import type { Ip } from '../../core/net/ip.ts';
-import { REJECT_AFTER_MS } from '../../noise/constants.ts';
-import type { SessionActivity } from '../../noise/secure-peer.ts';
 import type { SecureCommand, SecureEvent } from '../commands.ts';
 import { type Counters, dropIndex } from '../counters.ts';
+import { REJECT_AFTER_MS } from '../noise/constants.ts';
+import type { SessionActivity } from '../noise/secure-peer.ts';
 import type { Offload } from '../offload.ts';
 import { type Peer, PeerAddress, type Peers } from '../peers.ts';
 import { WaitingFrames } from '../waiting-frames.ts';

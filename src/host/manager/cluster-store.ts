@@ -3,19 +3,14 @@ import * as z from 'zod';
 import { farthestMs } from '../../core/distance.ts';
 import type { Json } from '../../core/store.ts';
 import { StoreError } from '../../core/store-error.ts';
-import type { MemberStart } from '../../io/etcd/member-flags.ts';
-import {
-  type Backup,
-  type BackupSource,
-  restoreBackup,
-  writeBackup,
-} from '../../io/store/backup.ts';
-import { checkEmpty, checkFinished, copyStore } from '../../io/store/copy.ts';
-import { RotatingBackups } from '../../io/store/rotating-backups.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
-import type { Peer } from '../../pki/node-identity.ts';
 import { ETCD_PREFIX } from '../../protocol/messages/host-messages.ts';
+import type { Peer } from '../../protocol/pki/node-identity.ts';
+import { type Backup, type BackupSource, restoreBackup, writeBackup } from '../../store/backup.ts';
+import { checkEmpty, checkFinished, copyStore } from '../../store/copy.ts';
+import type { MemberStart } from '../../store/etcd/member-flags.ts';
+import { RotatingBackups } from '../../store/rotating-backups.ts';
 import type { ManagedEtcdOptions } from './managed-etcd.ts';
 import { ManagedEtcd } from './managed-etcd.ts';
 import {
@@ -278,7 +273,7 @@ export class ClusterStore {
   }
 
   async #stopMember(): Promise<void> {
-    const { MemberProcess } = await import('../../io/etcd/member-process.ts');
+    const { MemberProcess } = await import('../../store/etcd/member-process.ts');
     await new MemberProcess(this.#files.memberDirectory).stop();
   }
 

@@ -4,14 +4,14 @@ import type { Log } from '../../core/capabilities.ts';
 import type { RoundTripOf } from '../../core/distance.ts';
 import type { Scope } from '../../core/scope.ts';
 import { StoreError } from '../../core/store-error.ts';
-import type { LeadershipState } from '../../io/etcd/leadership.ts';
-import { ManagerClient } from '../../io/manager-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { SYSTEM_CLOCK, systemScope, within } from '../../io/system.ts';
 import type { Manager } from '../../manager/manager.ts';
 import { managerAddresses } from '../../manager/objects/managers.ts';
 import { possibleRivals } from '../../manager/objects/recover-cluster.ts';
 import { clusterOf } from '../../manager/state/cluster.ts';
+import { ManagerClient } from '../../node/session/manager-client.ts';
+import type { LeadershipState } from '../../store/etcd/leadership.ts';
 import { pulses, watchLeader } from './leader-pulse.ts';
 import { type Candidacy, type Leader, type ManagerState, noLeader } from './store-connection.ts';
 

@@ -1,9 +1,8 @@
 import { REQUEST_ROUND_TRIPS, type RoundTripOf } from '../../core/distance.ts';
 import { StoreError } from '../../core/store-error.ts';
-import { ConnectionPool } from '../../io/connection-pool.ts';
-import { UNAUTHORIZED } from '../../io/http-client.ts';
-import { type ForwardTarget, forward, NotSentError } from '../../io/http-proxy.ts';
-import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
+import { ConnectionPool } from '../../io/http/connection-pool.ts';
+import { UNAUTHORIZED } from '../../io/http/http-client.ts';
+import { type ForwardTarget, forward, NotSentError } from '../../io/http/http-proxy.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import { within } from '../../io/system.ts';
@@ -14,6 +13,7 @@ import {
   PEER_HEADER,
   type SessionBindings,
 } from '../../manager/session/session-api.ts';
+import { MANAGER_PORT, splitHostPort } from '../../node/session/manager-client.ts';
 import { FENCED_HEADER } from '../../protocol/http/http-errors.ts';
 import type { LeaderElection } from './leader-election.ts';
 import type { Leader, ManagerState } from './store-connection.ts';

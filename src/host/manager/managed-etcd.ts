@@ -3,18 +3,18 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
 import { farthestMs, type RoundTripOf } from '../../core/distance.ts';
 import { StoreError } from '../../core/store-error.ts';
-import type { EtcdClient } from '../../io/etcd/etcd-client.ts';
-import type { EtcdMember } from '../../io/etcd/etcd-member.ts';
-import type { MemberStart } from '../../io/etcd/member-flags.ts';
-import type { MemberList } from '../../io/etcd/member-list.ts';
-import type { PeerTunnels } from '../../io/etcd/peer-tunnels.ts';
-import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
+import { agreeToUpgrade, connectUpgraded } from '../../io/http/upgrade.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
-import { agreeToUpgrade, connectUpgraded } from '../../io/upgrade.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
-import type { Peer } from '../../pki/node-identity.ts';
+import { MANAGER_PORT, splitHostPort } from '../../node/session/manager-client.ts';
 import { preconditionFailed } from '../../protocol/http/manager-error.ts';
+import type { Peer } from '../../protocol/pki/node-identity.ts';
+import type { EtcdClient } from '../../store/etcd/etcd-client.ts';
+import type { EtcdMember } from '../../store/etcd/etcd-member.ts';
+import type { MemberStart } from '../../store/etcd/member-flags.ts';
+import type { MemberList } from '../../store/etcd/member-list.ts';
+import type { PeerTunnels } from '../../store/etcd/peer-tunnels.ts';
 import { type ManagerFiles, type ManagerPeer, ManagerPeers } from './manager-files.ts';
 
 /** Protocol name in the HTTP upgrade that tunnels etcd peer traffic through the manager port. */
@@ -83,7 +83,7 @@ export class ManagedEtcd {
     options: ManagedEtcdOptions,
     name: string,
   ): Promise<ManagedEtcd> {
-    const { PeerTunnels: tunnels } = await import('../../io/etcd/peer-tunnels.ts');
+    const { PeerTunnels: tunnels } = await import('../../store/etcd/peer-tunnels.ts');
     const peers = await ManagerPeers.read(files.peersFile, options.log);
     const members = new ManagedEtcd(files, options, { name, peers }, tunnels);
     await members.#tunnels.setPeers(peers.all.map(({ nodeId }) => nodeId));
@@ -115,7 +115,7 @@ export class ManagedEtcd {
   }
 
   async #launch(start: MemberStart): Promise<EtcdMember> {
-    const { EtcdMember } = await import('../../io/etcd/etcd-member.ts');
+    const { EtcdMember } = await import('../../store/etcd/etcd-member.ts');
     const { log, onLost } = this.#options;
     const { signal } = this.#release;
     return await EtcdMember.start({ ...this.#place, start, log, onLost, signal });
@@ -194,7 +194,7 @@ export class ManagedEtcd {
   /** Makes the member writable again after its database was full. */
   async reclaimSpace(): Promise<void> {
     if (performance.now() - this.#reclaimedAtMs < RECLAIM_INTERVAL_MS) return;
-    const { clearSpaceAlarm } = await import('../../io/etcd/nospace-alarm.ts');
+    const { clearSpaceAlarm } = await import('../../store/etcd/nospace-alarm.ts');
     const { addressOf } = this.#options;
     const isAbsent = (name: string) => addressOf(name) === undefined;
     const client = await this.#openClient();
@@ -246,7 +246,7 @@ export class ManagedEtcd {
 
   async erase(): Promise<void> {
     await this.release();
-    const { eraseMember } = await import('../../io/etcd/etcd-member.ts');
+    const { eraseMember } = await import('../../store/etcd/etcd-member.ts');
     await eraseMember(this.#place);
   }
 
@@ -272,7 +272,7 @@ export class ManagedEtcd {
   }
 
   async #memberList(): Promise<MemberList> {
-    const { MemberList: List } = await import('../../io/etcd/member-list.ts');
+    const { MemberList: List } = await import('../../store/etcd/member-list.ts');
     return new List({
       client: await this.#openClient(),
       log: this.#options.log,
@@ -282,7 +282,7 @@ export class ManagedEtcd {
 
   async #openClient(): Promise<EtcdClient> {
     if (this.#client === undefined) {
-      const { EtcdClient: Client } = await import('../../io/etcd/etcd-client.ts');
+      const { EtcdClient: Client } = await import('../../store/etcd/etcd-client.ts');
       const endpoints = [await this.#endpoint()];
       const { log, roundTripOf } = this.#options;
       const roundTripMs = () =>

@@ -5,12 +5,12 @@ import { isSameJson } from '../../core/json-values.ts';
 import type { Infer } from '../../core/schemas.ts';
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
 import { ignoreMissing, isFileDamage, tolerateDamage } from '../../io/file-error.ts';
-import { readBackupLines } from '../../io/store/backup-format.ts';
-import { parseBackupName } from '../../io/store/rotating-backups.ts';
-import { StateKeyFile } from '../../io/store/state-key.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
 import { SavedValue, VersionedFile } from '../../io/versioned-file.ts';
 import { type RecoveredSide, recoveredSideSchema } from '../../protocol/recovery.ts';
+import { readBackupLines } from '../../store/backup-format.ts';
+import { parseBackupName } from '../../store/rotating-backups.ts';
+import { StateKeyFile } from '../../store/state-key.ts';
 
 /** Files and directories that hold the cluster state. Backups are not included. */
 const STATE_FILES = ['state.key', 'state.db', 'state.db-wal', 'state.db-shm', 'etcd'] as const;

@@ -2,13 +2,14 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { formatHostPort } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
 import { StoreError } from '../../core/store-error.ts';
-import { EXEC_PATH } from '../../io/exec/exec-channel.ts';
-import { serveTls, type TlsServer } from '../../io/http-server.ts';
+import { EXEC_PATH } from '../../features/exec/exec-channel.ts';
+import { ExecApi } from '../../features/exec/host/exec-api.ts';
+import { certificateWarnings } from '../../features/http/manager/certificate-status.ts';
+import { serveTls, type TlsServer } from '../../io/http/http-server.ts';
 import { certificateMaker } from '../../io/pki/certificate-maker.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { ProbeSender } from '../../io/port-probes.ts';
-import { type Backup, readBackup } from '../../io/store/backup.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemScope, within } from '../../io/system.ts';
 import type { ManagerSnapshot } from '../../manager/cluster-health.ts';
 import type { LeaderTerm, Manager } from '../../manager/manager.ts';
@@ -19,7 +20,6 @@ import { type AbsentNode, absentNodes, isPresent } from '../../manager/objects/n
 import { isShuttingDown } from '../../manager/objects/node-shutdown.ts';
 import { cloneWarnings, nodeWarnings } from '../../manager/objects/node-warnings.ts';
 import { volumeProblems } from '../../manager/objects/volume-problems.ts';
-import { certificateWarnings } from '../../manager/parts/http/certificate-status.ts';
 import type { SessionBindings } from '../../manager/session/session-api.ts';
 import { newId } from '../../manager/state/ids.ts';
 import { ManagerError, preconditionFailed } from '../../protocol/http/manager-error.ts';
@@ -31,8 +31,8 @@ import type {
   JoinRequest,
   JoinResponse,
 } from '../../protocol/session-protocol.ts';
+import { type Backup, readBackup } from '../../store/backup.ts';
 import { ClusterStore } from './cluster-store.ts';
-import { ExecApi } from './exec-api.ts';
 import {
   damageAdvice,
   ManagerFiles,

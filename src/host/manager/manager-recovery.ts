@@ -1,5 +1,5 @@
 import { formatHostPort } from '../../core/net/ip.ts';
-import { HttpError } from '../../io/http-client.ts';
+import { HttpError } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { within } from '../../io/system.ts';
 import {

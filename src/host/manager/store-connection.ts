@@ -1,10 +1,10 @@
 import type { Log } from '../../core/capabilities.ts';
 import type { Store } from '../../core/store.ts';
-import type { EtcdClientOptions } from '../../io/etcd/etcd-client.ts';
-import type { Leadership, LeadershipState } from '../../io/etcd/leadership.ts';
-import { SealedStore } from '../../io/store/sealed.ts';
-import { SqliteStore } from '../../io/store/sqlite.ts';
 import { RecordFormats } from '../../manager/state/record-formats.ts';
+import type { EtcdClientOptions } from '../../store/etcd/etcd-client.ts';
+import type { Leadership, LeadershipState } from '../../store/etcd/leadership.ts';
+import { SealedStore } from '../../store/sealed.ts';
+import { SqliteStore } from '../../store/sqlite.ts';
 import type { EtcdSettings } from './manager-files.ts';
 
 /** One manager's place in the election. With a SQLite store, it always leads. */
@@ -69,9 +69,9 @@ export async function etcdState(
 ): Promise<ManagerState> {
   const { log, baseRevision, quorumAdvice, roundTripMs } = options;
   const [{ EtcdClient }, { EtcdStore }, { Leadership }] = await Promise.all([
-    import('../../io/etcd/etcd-client.ts'),
-    import('../../io/store/etcd.ts'),
-    import('../../io/etcd/leadership.ts'),
+    import('../../store/etcd/etcd-client.ts'),
+    import('../../store/etcd.ts'),
+    import('../../store/etcd/leadership.ts'),
   ]);
   const { endpoints, prefix, tls, credentials } = settings;
   const client = await EtcdClient.open({

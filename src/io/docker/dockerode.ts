@@ -7,8 +7,8 @@ import type Docker from 'dockerode';
 import * as z from 'zod';
 import { abortable } from '../../core/abortable.ts';
 import { LineSplitter } from '../../core/json-lines.ts';
-import { type Engine, EngineError } from '../engine.ts';
 import { isApiVersion, TESTED_API_VERSION } from './api-version.ts';
+import { type Engine, EngineError } from './engine.ts';
 
 const PING_TIMEOUT_MS = 10_000;
 /** Maximum size of a buffered response. A list of 10,000 containers has about 30 MB. */

@@ -1,7 +1,6 @@
 import type Docker from 'dockerode';
 import * as z from 'zod';
 import { abortable } from '../../core/abortable.ts';
-import { EngineError } from '../engine.ts';
 import {
   callEngine,
   createDocker,
@@ -11,6 +10,7 @@ import {
   negotiateApiVersion,
   readLines,
 } from './dockerode.ts';
+import { EngineError } from './engine.ts';
 import {
   containerSchema,
   type EngineContainer,

@@ -1,6 +1,6 @@
-import { EngineError } from '../engine.ts';
 import { check, close, connect, getsockopt } from '../linux/ffi.ts';
 import { unixAddress, unixSocket } from '../linux/unix-socket.ts';
+import { EngineError } from './engine.ts';
 
 const SOL_SOCKET = 1;
 const SO_PEERCRED = 17;

@@ -1,8 +1,8 @@
 import { type Backoff, backoffMs } from '../../core/backoff.ts';
 import type { Clock, Log } from '../../core/capabilities.ts';
 import type { Scope } from '../../core/scope.ts';
-import { EngineError } from '../engine.ts';
 import { systemScope } from '../system.ts';
+import { EngineError } from './engine.ts';
 import type { EngineClient } from './engine-client.ts';
 import type { EngineEvent } from './engine-objects.ts';
 

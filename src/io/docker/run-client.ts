@@ -1,9 +1,9 @@
 import type Docker from 'dockerode';
 import * as z from 'zod';
 import { abortable } from '../../core/abortable.ts';
-import type { ImageName } from '../../core/image-names.ts';
 import { SECRET_IMAGE_LABEL } from '../../core/masking.ts';
-import type { VolumeDriver } from '../../core/named-volumes.ts';
+import type { ImageName } from '../../protocol/docker/image-names.ts';
+import type { VolumeDriver } from '../../protocol/docker/named-volumes.ts';
 import { TIMER_MS_MAX } from '../system.ts';
 import { isApiVersion } from './api-version.ts';
 import { EngineRefusal, ignoreStatus, readLines, toEngineError } from './dockerode.ts';

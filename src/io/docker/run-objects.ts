@@ -1,6 +1,6 @@
 import * as z from 'zod';
-import type { HealthConfig, Mount } from '../../core/container-spec.ts';
-import { isMounted } from '../../core/named-volumes.ts';
+import type { HealthConfig, Mount } from '../../protocol/docker/container-spec.ts';
+import { isMounted } from '../../protocol/docker/named-volumes.ts';
 import { signalNumber } from './engine-objects.ts';
 
 /** The engine's default time between the stop signal and SIGKILL. */

@@ -1,7 +1,7 @@
 import { chmodSync, lstatSync } from 'node:fs';
 import { chmod, chown, realpath, rmdir, stat } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { removeStaleSocket } from '../http-server.ts';
+import { removeStaleSocket } from '../http/http-server.ts';
 import type { FdStore } from './fd-store.ts';
 import { bind, check, close, listen } from './ffi.ts';
 import { unixAddress, unixSocket } from './unix-socket.ts';

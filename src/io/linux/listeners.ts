@@ -1,7 +1,7 @@
 import { closeSync, existsSync, openSync, readFile as readDescriptor, readFileSync } from 'node:fs';
 import { readdir, readFile, readlink } from 'node:fs/promises';
 import { promisify } from 'node:util';
-import type { PortName } from '../../core/service-spec.ts';
+import type { PortName } from '../../protocol/docker/service-spec.ts';
 import { withNetlink } from '../routing/netlink.ts';
 import { runInNetns } from './run-in-netns.ts';
 

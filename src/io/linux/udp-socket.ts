@@ -1,5 +1,5 @@
 import { formatIpPort, type Ip, isIpv6, writeIp16 } from '../../core/net/ip.ts';
-import { swarmPortAdvice } from '../../core/options/swarm-migration.ts';
+import { swarmPortAdvice } from '../../protocol/options/swarm-migration.ts';
 import {
   bind,
   check,

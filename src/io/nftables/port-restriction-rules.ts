@@ -8,7 +8,7 @@ import {
   formatRestriction,
   isInterfaceName,
   type PortRestriction,
-} from '../../core/options/port-restrictions.ts';
+} from '../../protocol/options/port-restrictions.ts';
 import { type FloatingSet, floatingSets } from './floating-rules.ts';
 import { baseChain, block, chain } from './nft-syntax.ts';
 import { type PublishedPort, toPort } from './published-port-elements.ts';

@@ -1,7 +1,7 @@
 import { formatIpv4, parseIpv4 } from '../../core/net/address.ts';
 import { isUnspecified } from '../../core/net/cidr.ts';
 import { formatIp, isIpv6, parseIp, parseIpv6 } from '../../core/net/ip.ts';
-import type { PortRestriction } from '../../core/options/port-restrictions.ts';
+import type { PortRestriction } from '../../protocol/options/port-restrictions.ts';
 import { block } from './nft-syntax.ts';
 
 /** Port of this host that forwards to a service. */

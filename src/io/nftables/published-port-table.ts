@@ -10,8 +10,8 @@ import {
   parseCidrOrIp,
 } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../core/net/ip.ts';
-import { formatRestriction } from '../../core/options/port-restrictions.ts';
 import { Serial } from '../../core/serial.ts';
+import { formatRestriction } from '../../protocol/options/port-restrictions.ts';
 import { readOwnSysctl, type Sysctls, writeSysctls } from '../linux/netns.ts';
 import { type RunCommand, runCommand } from '../process.ts';
 import { type FlowEnds, forgetUdpFlows, type TrackedFlow } from '../routing/conntrack.ts';

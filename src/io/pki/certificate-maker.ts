@@ -1,5 +1,9 @@
 import { createPrivateKey, type KeyObject, type X509Certificate } from 'node:crypto';
-import type { CertificateFacts, CertificateMaker, RootAuthority } from '../../pki/authority.ts';
+import type {
+  CertificateFacts,
+  CertificateMaker,
+  RootAuthority,
+} from '../../protocol/pki/authority.ts';
 import { sha256 } from '../system.ts';
 import { CertificateThread } from './certificate-thread.ts';
 import { derParts } from './der.ts';

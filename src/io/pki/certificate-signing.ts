@@ -25,9 +25,9 @@ import {
   X509Certificate,
   X509CertificateGenerator,
 } from '@peculiar/x509';
-import type { CertificateOrder, RootAuthority } from '../../pki/authority.ts';
-import type { Validity } from '../../pki/certificate-life.ts';
-import { AUTHORITY_NAME, dnsNamesOf, ROLE_UNITS } from '../../pki/node-identity.ts';
+import type { CertificateOrder, RootAuthority } from '../../protocol/pki/authority.ts';
+import type { Validity } from '../../protocol/pki/certificate-life.ts';
+import { AUTHORITY_NAME, dnsNamesOf, ROLE_UNITS } from '../../protocol/pki/node-identity.ts';
 import { requireStrongKey } from './key-rules.ts';
 import { readCertificates } from './pem.ts';
 

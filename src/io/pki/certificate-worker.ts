@@ -1,5 +1,5 @@
 import { errorText } from '../../core/error-text.ts';
-import type { CertificateOrder, RootAuthority } from '../../pki/authority.ts';
+import type { CertificateOrder, RootAuthority } from '../../protocol/pki/authority.ts';
 import { serveRequests } from '../threads/serve-requests.ts';
 import { crossSign, issue, newRoot } from './certificate-signing.ts';
 

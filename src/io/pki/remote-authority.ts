@@ -2,8 +2,8 @@ import type { X509Certificate } from 'node:crypto';
 import { connect, type TLSSocket } from 'node:tls';
 import { shortDuration } from '../../core/durations.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
-import { ROLE_UNITS } from '../../pki/node-identity.ts';
-import { HttpError, reasonOf } from '../http-client.ts';
+import { ROLE_UNITS } from '../../protocol/pki/node-identity.ts';
+import { HttpError, reasonOf } from '../http/http-client.ts';
 import { sha256 } from '../system.ts';
 
 const CONNECT_TIMEOUT_MS = 10_000;

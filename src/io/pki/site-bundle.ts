@@ -1,5 +1,5 @@
 import { createPrivateKey, type KeyObject, type X509Certificate } from 'node:crypto';
-import type { SiteCertificate } from '../../pki/site-certificate.ts';
+import type { SiteCertificate } from '../../protocol/pki/site-certificate.ts';
 import { readCertificates, toPem } from './pem.ts';
 
 /** Maximum size of a bundle, which must fit into one of HAProxy's buffers of 16 KiB. */

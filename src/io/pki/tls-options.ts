@@ -1,6 +1,6 @@
 import { constants } from 'node:crypto';
 import type { ConnectionOptions, TlsOptions } from 'node:tls';
-import { ROLE_UNITS } from '../../pki/node-identity.ts';
+import { ROLE_UNITS } from '../../protocol/pki/node-identity.ts';
 import type { TlsIdentity } from './tls-identity.ts';
 
 /**

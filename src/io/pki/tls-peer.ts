@@ -1,6 +1,6 @@
 import type { X509Certificate } from 'node:crypto';
 import type { TLSSocket } from 'node:tls';
-import { identityOf, type Peer } from '../../pki/node-identity.ts';
+import { identityOf, type Peer } from '../../protocol/pki/node-identity.ts';
 import { readCertificates } from './pem.ts';
 
 /**

@@ -14,7 +14,7 @@ import {
 } from '../../core/net/host-subnet.ts';
 import { type Ip, isLoopback, parseIp } from '../../core/net/ip.ts';
 import { isDefaultRoute } from '../../ipam/address-space.ts';
-import { hostResolverAddresses } from '../dns/host-resolvers.ts';
+import { hostResolverAddresses } from '../host-resolvers.ts';
 import { type RoutingState, readRoutingState } from './routing-state.ts';
 
 /** Maximum number of routes to read. A host may have a million. */

@@ -1,7 +1,7 @@
-import type { EjectionLookup } from '../../core/ejection.ts';
-import type { PortName } from '../../core/service-spec.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import type { AddressHolder } from '../../protocol/address-holders.ts';
+import type { PortName } from '../../protocol/docker/service-spec.ts';
+import type { EjectionLookup } from '../../protocol/messages/ejection.ts';
 import type { EventLog } from '../events/event-stream.ts';
 import type { LogRelay } from '../session/log-relay.ts';
 import type { TaskLogs } from '../session/log-stream.ts';

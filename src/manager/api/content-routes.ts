@@ -1,5 +1,5 @@
 import type { Hono } from 'hono';
-import type { Content, ContentKind } from '../../core/docker-api.ts';
+import type { Content, ContentKind } from '../../protocol/docker/docker-api.ts';
 import {
   type Filters,
   parseFilters,

@@ -1,3 +1,4 @@
+import { formatMac, macOfIpv4, parseIpv4 } from '../../core/net/address.ts';
 import type {
   DriverOptions,
   EnginePlugin,
@@ -14,11 +15,10 @@ import type {
   NodeResources,
   ObjectHeader,
   TlsInfo,
-} from '../../core/docker-api.ts';
-import { withoutZeros } from '../../core/engine-spec.ts';
-import { formatMac, macOfIpv4, parseIpv4 } from '../../core/net/address.ts';
-import { VNI_OPTION } from '../../core/options/network-options.ts';
+} from '../../protocol/docker/docker-api.ts';
+import { withoutZeros } from '../../protocol/docker/engine-spec.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
+import { VNI_OPTION } from '../../protocol/options/network-options.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import { poolUsage } from '../objects/addresses.ts';
 import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';

@@ -1,4 +1,4 @@
-import type { ObjectHeader } from '../../core/docker-api.ts';
+import type { ObjectHeader } from '../../protocol/docker/docker-api.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 
 /** JSON of one service or task. Valid while no network has changed since `networksAt`. */

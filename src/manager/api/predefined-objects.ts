@@ -1,6 +1,6 @@
-import type { NetworkSummary, Task } from '../../core/docker-api.ts';
-import { findPredefined } from '../../core/engine-networks.ts';
-import type { TaskSpec } from '../../core/service-spec.ts';
+import type { NetworkSummary, Task } from '../../protocol/docker/docker-api.ts';
+import { findPredefined } from '../../protocol/docker/engine-networks.ts';
+import type { TaskSpec } from '../../protocol/docker/service-spec.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
 import { predefinedNetworksOf } from '../spec/predefined-networks.ts';
 import { clusterOf } from '../state/cluster.ts';

@@ -3,15 +3,15 @@ import type {
   ServiceEndpoint,
   ServiceStatus,
   UpdateStatus,
-} from '../../core/docker-api.ts';
-import { engineEndpointSpec, engineSpec, withoutZeros } from '../../core/engine-spec.ts';
+} from '../../protocol/docker/docker-api.ts';
+import { engineEndpointSpec, engineSpec, withoutZeros } from '../../protocol/docker/engine-spec.ts';
 import {
   isGlobal,
   isJob,
   replicasOf,
   type ServiceSpec,
   type UpdateConfig,
-} from '../../core/service-spec.ts';
+} from '../../protocol/docker/service-spec.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
 import { canaryCountOf, canaryShareOf, hasCanary } from '../objects/canary-updates.ts';
 import type { DiscoveredCount } from '../objects/discovered-rules.ts';

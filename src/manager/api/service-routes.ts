@@ -1,15 +1,15 @@
 import type { Context, Hono } from 'hono';
-import { runtimeOf } from '../../core/options/runtimes.ts';
 import {
   isIngressPort,
   modeOf,
   type PortConfig,
   type PortName,
   type ServiceSpec,
-} from '../../core/service-spec.ts';
+} from '../../protocol/docker/service-spec.ts';
 import { malformed } from '../../protocol/http/manager-error.ts';
 import { parseFilters, passes, passesSwarmLabels } from '../../protocol/http/query-filters.ts';
 import { parseDockerBody } from '../../protocol/http/request-body.ts';
+import { runtimeOf } from '../../protocol/options/runtimes.ts';
 import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-rules.ts';
 import { nodePorts, wantsOwnAddresses } from '../objects/floating-index.ts';
 import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';

@@ -1,6 +1,6 @@
 import type { Hono } from 'hono';
-import type { NodeRole, Swarm } from '../../core/docker-api.ts';
 import { toBigInt } from '../../core/int64.ts';
+import type { NodeRole, Swarm } from '../../protocol/docker/docker-api.ts';
 import { parseDockerBody } from '../../protocol/http/request-body.ts';
 import { updateCluster } from '../objects/swarm.ts';
 import { clusterSpecSchema, readClusterSpec } from '../spec/cluster-spec.ts';

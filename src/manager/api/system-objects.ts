@@ -1,13 +1,13 @@
+import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import type {
   ClusterInfo,
   SwarmInfo,
   SwarmSpec,
   SystemInfo,
   SystemVersion,
-} from '../../core/docker-api.ts';
-import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
-import { ENCRYPTION_OPTION } from '../../core/options/cluster-labels.ts';
+} from '../../protocol/docker/docker-api.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
+import { ENCRYPTION_OPTION } from '../../protocol/options/cluster-labels.ts';
 import { CLUSTER_NAME, reportedSettings } from '../spec/cluster-spec.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { ClusterState } from '../state/cluster-state.ts';

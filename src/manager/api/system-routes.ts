@@ -1,5 +1,5 @@
 import type { Hono } from 'hono';
-import type { SwarmInfo, SystemInfo, SystemVersion } from '../../core/docker-api.ts';
+import type { SwarmInfo, SystemInfo, SystemVersion } from '../../protocol/docker/docker-api.ts';
 import { managerAddress, managersOf } from '../objects/managers.ts';
 import { nodeWarnings } from '../objects/node-warnings.ts';
 import { isFinished } from '../state/task-states.ts';

@@ -1,9 +1,7 @@
 import type { Hono } from 'hono';
-import type { Task, TaskNetwork, TaskState, TaskStatus } from '../../core/docker-api.ts';
-import type { TaskEjection } from '../../core/ejection.ts';
-import { engineTaskSpec, withoutZeros } from '../../core/engine-spec.ts';
-import { runtimeOf } from '../../core/options/runtimes.ts';
-import type { PortConfig } from '../../core/service-spec.ts';
+import type { Task, TaskNetwork, TaskState, TaskStatus } from '../../protocol/docker/docker-api.ts';
+import { engineTaskSpec, withoutZeros } from '../../protocol/docker/engine-spec.ts';
+import type { PortConfig } from '../../protocol/docker/service-spec.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
 import {
   parseFilters,
@@ -12,6 +10,8 @@ import {
   requireValues,
   withKeywords,
 } from '../../protocol/http/query-filters.ts';
+import type { TaskEjection } from '../../protocol/messages/ejection.ts';
+import { runtimeOf } from '../../protocol/options/runtimes.ts';
 import { TASK_STATES } from '../../protocol/reported-states.ts';
 import type { PortAssignment } from '../../protocol/session-protocol.ts';
 import { hungNodeOf } from '../objects/sick-nodes.ts';

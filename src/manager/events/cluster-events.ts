@@ -1,8 +1,8 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { isSameJson } from '../../core/json-values.ts';
 import { hasSecretImage, MASK, maskCommand, maskProgram } from '../../core/masking.ts';
-import { argvOf } from '../../core/service-spec.ts';
 import type { StoreEvent } from '../../core/store.ts';
+import { argvOf } from '../../protocol/docker/service-spec.ts';
 import { canaryStateOf } from '../objects/canary-updates.ts';
 import { taskName } from '../state/lookup.ts';
 import { type TableName, tableOfKey } from '../state/record-keys.ts';

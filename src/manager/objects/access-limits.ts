@@ -1,17 +1,17 @@
 // Queries for the traffic rules and port restrictions that are in effect.
 
-import { accessLabelsOf } from '../../core/options/access-labels.ts';
+import { accessLabelsOf } from '../../protocol/options/access-labels.ts';
 import {
   isGuestInterface,
   isInterfaceName,
   restrictionFinder,
   storedRestrictions,
-} from '../../core/options/port-restrictions.ts';
+} from '../../protocol/options/port-restrictions.ts';
 import {
   denyByDefaultOf,
   type ServiceRules,
   serviceRulesOf,
-} from '../../core/options/traffic-rules.ts';
+} from '../../protocol/options/traffic-rules.ts';
 import { membersOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NetworkRecord, ServiceRecord, TaskRecord } from '../state/records.ts';

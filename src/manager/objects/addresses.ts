@@ -1,4 +1,3 @@
-import type { IpamConfig } from '../../core/docker-api.ts';
 import { invariant } from '../../core/invariant.ts';
 import {
   type AddressPool,
@@ -21,6 +20,7 @@ import {
   releaseHolder,
   usage,
 } from '../../ipam/pool.ts';
+import type { IpamConfig } from '../../protocol/docker/docker-api.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { ADDRESS_SPACE_KEY, poolKey } from '../state/record-keys.ts';
 import type { ClusterRecord, NetworkAddress, TaskRecord } from '../state/records.ts';

@@ -1,11 +1,11 @@
 // Start and end of canary updates. During a canary, `ServiceRecord.previous` stays the spec of the
 // old tasks, whatever else changes. A canary task shares its slot with an old task.
 
-import { HTTP_OPTION, routeName } from '../../core/options/http-routes.ts';
-import { POLICIES, readPolicies } from '../../core/options/service-policies.ts';
-import { isIngressPort, replicasOf } from '../../core/service-spec.ts';
 import type { CanaryAssignment } from '../../protocol/balancing-protocol.ts';
+import { isIngressPort, replicasOf } from '../../protocol/docker/service-spec.ts';
 import { invalid, preconditionFailed } from '../../protocol/http/manager-error.ts';
+import { HTTP_OPTION, routeName } from '../../protocol/options/http-routes.ts';
+import { POLICIES, readPolicies } from '../../protocol/options/service-policies.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { CanaryRecord, ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';

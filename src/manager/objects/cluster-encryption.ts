@@ -1,8 +1,11 @@
 // Conditions of the modes that encrypt every network. An older node would ignore such a mode, and
 // send plaintext.
 
-import { type EncryptionMode, encryptsEveryNetwork } from '../../core/encryption-mode.ts';
 import { preconditionFailed } from '../../protocol/http/manager-error.ts';
+import {
+  type EncryptionMode,
+  encryptsEveryNetwork,
+} from '../../protocol/options/encryption-mode.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { GOSSIP_KEYS_KEY } from '../state/record-keys.ts';
 import { requireFeature } from './node-features.ts';

@@ -1,5 +1,9 @@
 import type { Random } from '../../core/capabilities.ts';
-import type { ContentKind } from '../../core/docker-api.ts';
+import {
+  type CertificateReader,
+  ownCertificate,
+} from '../../features/http/manager/own-certificates.ts';
+import type { ContentKind } from '../../protocol/docker/docker-api.ts';
 import { invalid, ManagerError } from '../../protocol/http/manager-error.ts';
 import {
   CONTENT_TABLES,
@@ -14,7 +18,6 @@ import type { ContentRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { hasCanary } from './canary-updates.ts';
 import { requireManagerFeature } from './node-features.ts';
-import { type CertificateReader, ownCertificate } from './own-certificates.ts';
 
 export interface ContentContext {
   readonly random: Random;

@@ -1,10 +1,14 @@
-import type { Labels } from '../../core/docker-api.ts';
-import { hasSameAccess } from '../../core/options/access-labels.ts';
-import { PUBLISH_LABEL } from '../../core/options/port-restrictions.ts';
-import { runtimeOf } from '../../core/options/runtimes.ts';
-import { RULE_LABELS, serviceRulesOf } from '../../core/options/traffic-rules.ts';
-import { type PortConfig, replicasOf, type ServiceSpec } from '../../core/service-spec.ts';
+import type { Labels } from '../../protocol/docker/docker-api.ts';
+import {
+  type PortConfig,
+  replicasOf,
+  type ServiceSpec,
+} from '../../protocol/docker/service-spec.ts';
 import { invalid, preconditionFailed } from '../../protocol/http/manager-error.ts';
+import { hasSameAccess } from '../../protocol/options/access-labels.ts';
+import { PUBLISH_LABEL } from '../../protocol/options/port-restrictions.ts';
+import { runtimeOf } from '../../protocol/options/runtimes.ts';
+import { RULE_LABELS, serviceRulesOf } from '../../protocol/options/traffic-rules.ts';
 import type { DiscoveredContainer } from '../../protocol/session-protocol.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';

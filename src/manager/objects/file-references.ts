@@ -1,6 +1,6 @@
-import type { ConfigReference, SecretReference } from '../../core/container-spec.ts';
-import type { ContentKind } from '../../core/docker-api.ts';
-import type { ServiceSpec } from '../../core/service-spec.ts';
+import type { ConfigReference, SecretReference } from '../../protocol/docker/container-spec.ts';
+import type { ContentKind } from '../../protocol/docker/docker-api.ts';
+import type { ServiceSpec } from '../../protocol/docker/service-spec.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 import { fieldOf } from '../spec/task-files.ts';
 import type { StateView } from '../state/cluster-state.ts';

@@ -1,8 +1,6 @@
 // Queries about the floating addresses of a cluster. A service's record holds the service's own
 // addresses, so that both always change in one write. Shared addresses have their own table.
 
-import { ADDRESS_LABEL } from '../../core/options/floating-addresses.ts';
-import { isIngressPort, type PortConfig, type ServiceSpec } from '../../core/service-spec.ts';
 import {
   type AddressRange,
   parseRange,
@@ -10,7 +8,13 @@ import {
   subnetsOf,
 } from '../../ipam/address-range.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
+import {
+  isIngressPort,
+  type PortConfig,
+  type ServiceSpec,
+} from '../../protocol/docker/service-spec.ts';
 import { preconditionFailed } from '../../protocol/http/manager-error.ts';
+import { ADDRESS_LABEL } from '../../protocol/options/floating-addresses.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { FloatingEntry, FloatingPoolRecord } from '../state/floating-records.ts';
 import type { ServiceRecord } from '../state/records.ts';

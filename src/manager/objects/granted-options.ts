@@ -1,6 +1,6 @@
-import { neededDevices } from '../../core/options/host-config-devices.ts';
-import { type HostConfig, parseHostConfig } from '../../core/options/host-config-labels.ts';
-import type { TaskSpec } from '../../core/service-spec.ts';
+import type { TaskSpec } from '../../protocol/docker/service-spec.ts';
+import { neededDevices } from '../../protocol/options/host-config-devices.ts';
+import { type HostConfig, parseHostConfig } from '../../protocol/options/host-config-labels.ts';
 import { predefinedNetworksOf } from '../spec/predefined-networks.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 

@@ -1,15 +1,15 @@
-import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/cluster-labels.ts';
+import { isIngressPort, type ServiceSpec } from '../../protocol/docker/service-spec.ts';
+import { invalid, type ManagerError } from '../../protocol/http/manager-error.ts';
+import { PRIVILEGED_SERVICES_LABEL } from '../../protocol/options/cluster-labels.ts';
 import {
   HOST_CONFIG_LABELS,
   HOST_OPTIONS,
   type HostConfig,
   isPrivilegedOption,
   parseHostConfig,
-} from '../../core/options/host-config-labels.ts';
-import { HostConfigError } from '../../core/options/host-config-values.ts';
-import { runtimeOf } from '../../core/options/runtimes.ts';
-import { isIngressPort, type ServiceSpec } from '../../core/service-spec.ts';
-import { invalid, type ManagerError } from '../../protocol/http/manager-error.ts';
+} from '../../protocol/options/host-config-labels.ts';
+import { HostConfigError } from '../../protocol/options/host-config-values.ts';
+import { runtimeOf } from '../../protocol/options/runtimes.ts';
 import { overlaysOf, predefinedNetworksOf } from '../spec/predefined-networks.ts';
 import { needsNewTasks } from '../spec/service-rules.ts';
 import { clusterOf } from '../state/cluster.ts';

@@ -1,5 +1,4 @@
 import type { Clock, Random } from '../../core/capabilities.ts';
-import { encryptsEveryNetwork } from '../../core/encryption-mode.ts';
 import type { Store } from '../../core/store.ts';
 import {
   checkAddressPools,
@@ -9,9 +8,10 @@ import {
 } from '../../ipam/address-space.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { GLOBAL_ID_BYTES, uniqueLocalPrefix } from '../../ipam/unique-local.ts';
-import type { CertificateMaker } from '../../pki/authority.ts';
 import type { GossipSettings } from '../../protocol/gossip-protocol.ts';
 import { invalid, malformed, preconditionFailed } from '../../protocol/http/manager-error.ts';
+import { encryptsEveryNetwork } from '../../protocol/options/encryption-mode.ts';
+import type { CertificateMaker } from '../../protocol/pki/authority.ts';
 import { LEGACY_GOSSIP_SETTINGS } from '../../protocol/release-f6d55af-gossip.ts';
 import {
   type ClusterSpec,

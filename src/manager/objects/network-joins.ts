@@ -1,13 +1,13 @@
 import { formatIpCidr, parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, parseIp } from '../../core/net/ip.ts';
+import { invalid, ManagerError, notFound } from '../../protocol/http/manager-error.ts';
 import {
   FAST_PATH_OPTION,
   MULTICAST_OPTION,
   MULTICAST_RATE_OPTION,
   multicastOf,
   VNI_OPTION,
-} from '../../core/options/network-options.ts';
-import { invalid, ManagerError, notFound } from '../../protocol/http/manager-error.ts';
+} from '../../protocol/options/network-options.ts';
 import {
   ipamConfigsOf,
   isEncrypted,

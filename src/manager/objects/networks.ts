@@ -1,16 +1,16 @@
 import type { Random } from '../../core/capabilities.ts';
-import type { IpamConfig } from '../../core/docker-api.ts';
-import { MULTICAST_OPTION, NETWORK_OPTION_ROWS } from '../../core/options/network-options.ts';
-import { gatedOptions } from '../../core/options/option-tables.ts';
-import { DENY_BY_DEFAULT_OPTION } from '../../core/options/traffic-rules.ts';
 import { type HostRoute, POOL_SUBNET_PREFIX_IPV6 } from '../../ipam/address-space.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
+import type { IpamConfig } from '../../protocol/docker/docker-api.ts';
 import {
   invalid,
   ManagerError,
   notAvailable,
   preconditionFailed,
 } from '../../protocol/http/manager-error.ts';
+import { MULTICAST_OPTION, NETWORK_OPTION_ROWS } from '../../protocol/options/network-options.ts';
+import { gatedOptions } from '../../protocol/options/option-tables.ts';
+import { DENY_BY_DEFAULT_OPTION } from '../../protocol/options/traffic-rules.ts';
 import {
   ipamConfigsOf,
   type NetworkCreate,

@@ -1,7 +1,7 @@
 // A node whose agent is absent keeps its state and its tasks. Only the status message records the
 // absence. An older leader clears that message when the node returns, but would keep a new field.
 
-import type { NodeAbsence } from '../../core/docker-api.ts';
+import type { NodeAbsence } from '../../protocol/docker/docker-api.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
 

@@ -1,12 +1,12 @@
 // Clusters upgrade node by node, and an older weft ignores the settings that it does not know. The
 // manager therefore refuses a change while a node would ignore that change.
 
-import type { Labels } from '../../core/docker-api.ts';
-import { encryptsEveryNetwork } from '../../core/encryption-mode.ts';
-import { CLUSTER_OPTIONS } from '../../core/options/cluster-labels.ts';
-import { gatedOptions, OPTIONS, type OptionHolder } from '../../core/options/option-tables.ts';
-import { FEATURE_NAMES, type NodeFeature } from '../../core/options/version-gates.ts';
+import type { Labels } from '../../protocol/docker/docker-api.ts';
 import { preconditionFailed } from '../../protocol/http/manager-error.ts';
+import { CLUSTER_OPTIONS } from '../../protocol/options/cluster-labels.ts';
+import { encryptsEveryNetwork } from '../../protocol/options/encryption-mode.ts';
+import { gatedOptions, OPTIONS, type OptionHolder } from '../../protocol/options/option-tables.ts';
+import { FEATURE_NAMES, type NodeFeature } from '../../protocol/options/version-gates.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import { isTemplate } from '../spec/content-spec.ts';
 import { hasFullTemplates } from '../spec/templates.ts';

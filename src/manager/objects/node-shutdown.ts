@@ -1,7 +1,7 @@
 // A shutdown is part of the node's own description, and not of its spec. The first report after the
 // boot therefore ends it, under a leader of any version, and the operator's availability stays.
 
-import type { NodeAvailability } from '../../core/docker-api.ts';
+import type { NodeAvailability } from '../../protocol/docker/docker-api.ts';
 import type { NodeRecord } from '../state/records.ts';
 
 /** Checks whether a node's host is shutting down, or has not returned from that. */

@@ -1,6 +1,6 @@
 import { describeOffset, shortDuration } from '../../core/durations.ts';
-import { graceTimesOf } from '../../core/options/cluster-labels.ts';
 import { conditionWarning } from '../../protocol/node-conditions.ts';
+import { graceTimesOf } from '../../protocol/options/cluster-labels.ts';
 import { describeRecovery, type Recovery } from '../../protocol/recovery.ts';
 import { clusterOf, membersOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';

@@ -1,7 +1,7 @@
-import type { NodeAvailability, NodeRole, NodeState } from '../../core/docker-api.ts';
 import { errorText } from '../../core/error-text.ts';
 import { isSameFamily } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, isLoopback, parseIp } from '../../core/net/ip.ts';
+import type { NodeAvailability, NodeRole, NodeState } from '../../protocol/docker/docker-api.ts';
 import {
   invalid,
   ManagerError,

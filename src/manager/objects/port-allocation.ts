@@ -3,7 +3,7 @@ import {
   type PortConfig,
   type PortName,
   type ServiceSpec,
-} from '../../core/service-spec.ts';
+} from '../../protocol/docker/service-spec.ts';
 import { invalid, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { publishedPortKey } from '../state/record-keys.ts';

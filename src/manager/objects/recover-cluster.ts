@@ -1,6 +1,6 @@
-import { NO_VOLUMES } from '../../core/volume-reports.ts';
 import { skipSpace } from '../../ipam/address-space.ts';
 import { skipAddresses } from '../../ipam/pool.ts';
+import { NO_VOLUMES } from '../../protocol/messages/volume-reports.ts';
 import type { ClusterSide, Recovery } from '../../protocol/recovery.ts';
 import { clusterOf, hasRuntime } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';

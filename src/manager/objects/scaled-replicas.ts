@@ -1,7 +1,7 @@
 // The spec of an autoscaled service stores its replicas, but only the leader changes them.
 
-import { readPolicies } from '../../core/options/service-policies.ts';
-import { replicasOf, type ServiceSpec } from '../../core/service-spec.ts';
+import { replicasOf, type ServiceSpec } from '../../protocol/docker/service-spec.ts';
+import { readPolicies } from '../../protocol/options/service-policies.ts';
 import { recordKey } from '../state/record-keys.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';

@@ -2,6 +2,8 @@
 // open, so the manager refuses every doubtful change.
 
 import { isSameJson } from '../../core/json-values.ts';
+import type { PortConfig, ServiceSpec } from '../../protocol/docker/service-spec.ts';
+import { invalidLabel } from '../../protocol/http/manager-error.ts';
 import {
   ACCESS_WARNING,
   accessLabelsOf,
@@ -9,16 +11,14 @@ import {
   hasSameAccess,
   invalidAccessLabel,
   misdirectedDenial,
-} from '../../core/options/access-labels.ts';
+} from '../../protocol/options/access-labels.ts';
 import {
   type PortRestriction,
   PUBLISH_LABEL,
   restrictionKey,
   storedRestrictions,
-} from '../../core/options/port-restrictions.ts';
-import { RULE_LABELS } from '../../core/options/traffic-rules.ts';
-import type { PortConfig, ServiceSpec } from '../../core/service-spec.ts';
-import { invalidLabel } from '../../protocol/http/manager-error.ts';
+} from '../../protocol/options/port-restrictions.ts';
+import { RULE_LABELS } from '../../protocol/options/traffic-rules.ts';
 import { usesHostNetwork } from '../spec/predefined-networks.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord, TaskPortRecord } from '../state/records.ts';

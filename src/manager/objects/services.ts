@@ -1,17 +1,24 @@
 import type { Random } from '../../core/capabilities.ts';
-import { findPredefined } from '../../core/engine-networks.ts';
-import { isHttpProxy } from '../../core/options/http-routes.ts';
-import { MIGRATION_LABEL, migrationOf } from '../../core/options/swarm-migration.ts';
+import {
+  ADDRESS_FIELD,
+  checkOwnAddresses,
+  resolveAddresses,
+} from '../../features/addresses/manager/floating-allocation.ts';
+import { checkPolicies } from '../../features/balancing/manager/policy-rules.ts';
+import { admitRoutes, claimHttpNetwork } from '../../features/http/manager/route-rules.ts';
+import { IpamError } from '../../ipam/ipam-error.ts';
+import type { AddressPair } from '../../ipam/pool.ts';
+import { findPredefined } from '../../protocol/docker/engine-networks.ts';
 import {
   isIngressPort,
   isJob,
   type PortConfig,
   type PortName,
   type ServiceSpec,
-} from '../../core/service-spec.ts';
-import { IpamError } from '../../ipam/ipam-error.ts';
-import type { AddressPair } from '../../ipam/pool.ts';
+} from '../../protocol/docker/service-spec.ts';
 import { invalid, ManagerError, preconditionFailed } from '../../protocol/http/manager-error.ts';
+import { isHttpProxy } from '../../protocol/options/http-routes.ts';
+import { MIGRATION_LABEL, migrationOf } from '../../protocol/options/swarm-migration.ts';
 import { overlaysOf } from '../spec/predefined-networks.ts';
 import {
   checkServiceSpec,
@@ -32,14 +39,11 @@ import { claimAddress, releaseAddresses } from './addresses.ts';
 import { applyCanary, canaryTasksOf, hasCanary, stopCanaries } from './canary-updates.ts';
 import { checkDiscoveredUpdate, staysDiscovered } from './discovered-rules.ts';
 import { checkContents } from './file-references.ts';
-import { ADDRESS_FIELD, checkOwnAddresses, resolveAddresses } from './floating-allocation.ts';
 import { admitHostOptions } from './host-config-rules.ts';
 import { ingressNetworkOf } from './ingress-network.ts';
 import { requireFeature, requireManagerFeature } from './node-features.ts';
-import { checkPolicies } from './policy-rules.ts';
 import { claimPorts, releasePorts, resolvePorts } from './port-allocation.ts';
 import { chooseRegistryAuth, type RegistryAuthChange, withRegistryAuth } from './registry-auths.ts';
-import { admitRoutes, claimHttpNetwork } from './route-rules.ts';
 import { withScaledReplicas } from './scaled-replicas.ts';
 import {
   admitAccess,

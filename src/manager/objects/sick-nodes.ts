@@ -1,6 +1,6 @@
 import { describeOffset } from '../../core/durations.ts';
-import { runtimeOf } from '../../core/options/runtimes.ts';
 import { barsRuntime, type NodeCondition } from '../../protocol/node-conditions.ts';
+import { runtimeOf } from '../../protocol/options/runtimes.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import { occupiesNode } from '../state/task-states.ts';

@@ -1,9 +1,9 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { Random } from '../../core/capabilities.ts';
-import type { NodeRole } from '../../core/docker-api.ts';
-import { CLUSTER_OPTIONS } from '../../core/options/cluster-labels.ts';
-import { gatedOptions } from '../../core/options/option-tables.ts';
+import type { NodeRole } from '../../protocol/docker/docker-api.ts';
 import { preconditionFailed } from '../../protocol/http/manager-error.ts';
+import { CLUSTER_OPTIONS } from '../../protocol/options/cluster-labels.ts';
+import { gatedOptions } from '../../protocol/options/option-tables.ts';
 import type { ClusterSpec } from '../spec/cluster-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { clusterOf } from '../state/cluster.ts';

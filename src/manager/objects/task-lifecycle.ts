@@ -1,5 +1,5 @@
 import type { Random } from '../../core/capabilities.ts';
-import { readPolicies } from '../../core/options/service-policies.ts';
+import { readPolicies } from '../../protocol/options/service-policies.ts';
 import { newId } from '../state/ids.ts';
 import type { DesiredState, ServiceRecord, SlotFailure, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';

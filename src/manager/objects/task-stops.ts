@@ -1,5 +1,5 @@
-import type { ContainerSpec } from '../../core/container-spec.ts';
 import { millisecondsOf } from '../../protocol/common-spec.ts';
+import type { ContainerSpec } from '../../protocol/docker/container-spec.ts';
 
 /** Docker's default stop grace period. */
 const STOP_GRACE_MS = 10_000;

@@ -1,11 +1,11 @@
 // The leader renders all templates, so a node receives only results. The cluster store holds no
 // result, because a result may contain a secret. The same task record always gives the same result.
 
-import type { ContainerSpec } from '../../core/container-spec.ts';
-import type { ContentKind } from '../../core/docker-api.ts';
 import { fromBytes, toBytes } from '../../core/go-template/byte-strings.ts';
 import { stringFunction, type TemplateFunctions } from '../../core/go-template/functions.ts';
 import { TemplateError } from '../../core/go-template/syntax.ts';
+import type { ContainerSpec } from '../../protocol/docker/container-spec.ts';
+import type { ContentKind } from '../../protocol/docker/docker-api.ts';
 import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
 import { filesOf } from '../spec/task-files.ts';
 import { explained, TemplateExpander } from '../spec/template-expander.ts';

@@ -4,15 +4,18 @@ import {
   isNamedVolume,
   type NamedVolume,
   VOLUME_NAME_MAX,
-} from '../../core/named-volumes.ts';
-import { DELETED_VOLUMES_LABEL, LOCAL_VOLUMES_LABEL } from '../../core/options/cluster-labels.ts';
-import { keepsVolumes } from '../../core/options/volume-labels.ts';
+} from '../../protocol/docker/named-volumes.ts';
 import {
   UNKNOWN_TIME,
   type VolumeFault,
   type VolumeReport,
   volumeFault,
-} from '../../core/volume-reports.ts';
+} from '../../protocol/messages/volume-reports.ts';
+import {
+  DELETED_VOLUMES_LABEL,
+  LOCAL_VOLUMES_LABEL,
+} from '../../protocol/options/cluster-labels.ts';
+import { keepsVolumes } from '../../protocol/options/volume-labels.ts';
 import { TemplateExpander } from '../spec/template-expander.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { CLUSTER_KEY, nameKey } from '../state/record-keys.ts';

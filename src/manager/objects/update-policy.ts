@@ -1,5 +1,5 @@
-import type { UpdateConfig } from '../../core/service-spec.ts';
 import { millisecondsOf } from '../../protocol/common-spec.ts';
+import type { UpdateConfig } from '../../protocol/docker/service-spec.ts';
 import type { ServiceRecord } from '../state/records.ts';
 
 /** Default settings of a rolling update (swarmkit `api/defaults/service.go`). */

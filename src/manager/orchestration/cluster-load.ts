@@ -1,6 +1,6 @@
-import type { ConnectionCounts } from '../../core/backend-results.ts';
 import type { StoreEvent } from '../../core/store.ts';
 import type { LoadReport, ServiceLoad } from '../../protocol/load-protocol.ts';
+import type { ConnectionCounts } from '../../protocol/messages/backend-results.ts';
 import type { ManagerContext } from '../state/manager-context.ts';
 import { tableOfKey } from '../state/record-keys.ts';
 import type { NodeRecord, ServiceRecord } from '../state/records.ts';

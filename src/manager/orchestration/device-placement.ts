@@ -1,10 +1,10 @@
+import { meetsPlacement } from '../../protocol/constraints.ts';
 import {
   gpuIdOf,
   hasGpu,
   isGpuKind,
   neededDevices,
-} from '../../core/options/host-config-devices.ts';
-import { meetsPlacement } from '../../protocol/constraints.ts';
+} from '../../protocol/options/host-config-devices.ts';
 import { devicesOf, hostConfigOf } from '../objects/granted-options.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import { availabilityOf } from '../objects/node-shutdown.ts';

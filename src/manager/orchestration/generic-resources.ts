@@ -1,4 +1,4 @@
-import type { GenericResourceSpec } from '../../core/service-spec.ts';
+import type { GenericResourceSpec } from '../../protocol/docker/service-spec.ts';
 import type { GenericResource } from '../../protocol/session-protocol.ts';
 
 /** Free resources of one kind, such as GPUs (swarmkit `api/genericresource`). */

@@ -1,5 +1,5 @@
-import { isGlobal } from '../../core/service-spec.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
+import { isGlobal } from '../../protocol/docker/service-spec.ts';
 import { availabilityOf } from '../objects/node-shutdown.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';

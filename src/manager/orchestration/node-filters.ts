@@ -1,7 +1,7 @@
-import { runtimeOf } from '../../core/options/runtimes.ts';
 import { countOf } from '../../core/phrases.ts';
-import type { Placement } from '../../core/service-spec.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
+import type { Placement } from '../../protocol/docker/service-spec.ts';
+import { runtimeOf } from '../../protocol/options/runtimes.ts';
 import { isOnHttpNetwork, isProtected } from '../objects/access-limits.ts';
 import { hasHostConfig } from '../objects/granted-options.ts';
 import { hasFeature } from '../objects/node-features.ts';

@@ -1,5 +1,5 @@
-import { isGlobal, isJob, replicasOf } from '../../core/service-spec.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
+import { isGlobal, isJob, replicasOf } from '../../protocol/docker/service-spec.ts';
 import {
   canaryTasksOf,
   hasCanary,

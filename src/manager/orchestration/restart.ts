@@ -1,5 +1,5 @@
-import type { RestartPolicy } from '../../core/service-spec.ts';
 import { millisecondsOf } from '../../protocol/common-spec.ts';
+import type { RestartPolicy } from '../../protocol/docker/service-spec.ts';
 import type { TaskRecord } from '../state/records.ts';
 import { wasDispatched } from '../state/task-states.ts';
 

@@ -1,4 +1,4 @@
-import { isGlobal } from '../../core/service-spec.ts';
+import { isGlobal } from '../../protocol/docker/service-spec.ts';
 import { isPresent } from '../objects/node-absence.ts';
 import { isUnreachable } from '../objects/node-reach.ts';
 import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task-lifecycle.ts';

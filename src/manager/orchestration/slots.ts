@@ -1,5 +1,5 @@
-import { isGlobal } from '../../core/service-spec.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
+import { isGlobal } from '../../protocol/docker/service-spec.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import { isLive, newestFirst, slotKeyOf } from '../state/task-states.ts';
 

@@ -1,5 +1,9 @@
-import { hasWritableMount } from '../../core/named-volumes.ts';
-import { POLICIES, proxyDelayBoundMs, readPolicy } from '../../core/options/service-policies.ts';
+import { hasWritableMount } from '../../protocol/docker/named-volumes.ts';
+import {
+  POLICIES,
+  proxyDelayBoundMs,
+  readPolicy,
+} from '../../protocol/options/service-policies.ts';
 import { isPresent } from '../objects/node-absence.ts';
 import { drainAndStopMsOf } from '../objects/task-stops.ts';
 import { taskName } from '../state/lookup.ts';

@@ -1,5 +1,5 @@
-import type { EjectionLookup } from '../../core/ejection.ts';
 import type { FloatingAssignment } from '../../protocol/floating-protocol.ts';
+import type { EjectionLookup } from '../../protocol/messages/ejection.ts';
 import type {
   ContentAssignment,
   NodeAssignment,

@@ -1,4 +1,4 @@
-import type { UpdateState } from '../../core/docker-api.ts';
+import type { UpdateState } from '../../protocol/docker/docker-api.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { revertService } from '../objects/services.ts';
 import { isRollback, type UpdatePolicy, updatePolicyOf } from '../objects/update-policy.ts';

@@ -1,10 +1,10 @@
-import { keepsVolumes } from '../../core/options/volume-labels.ts';
 import {
   type BoundVolume,
   UNKNOWN_TIME,
   type VolumeBinding,
   type VolumeUse,
-} from '../../core/volume-reports.ts';
+} from '../../protocol/messages/volume-reports.ts';
+import { keepsVolumes } from '../../protocol/options/volume-labels.ts';
 import {
   claimOf,
   expectedTimeOf,

@@ -1,5 +1,5 @@
-import { replicasOf } from '../../core/service-spec.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
+import { replicasOf } from '../../protocol/docker/service-spec.ts';
 import { releaseCommand } from '../../protocol/volume-advice.ts';
 import { isShuttingDown } from '../objects/node-shutdown.ts';
 import { conditionsAgainst } from '../objects/sick-nodes.ts';

@@ -1,8 +1,8 @@
-import type { NodeRole } from '../../core/docker-api.ts';
 import { errorText } from '../../core/error-text.ts';
-import { validityFrom } from '../../pki/certificate-life.ts';
-import type { NodeIdentity, Peer } from '../../pki/node-identity.ts';
+import type { NodeRole } from '../../protocol/docker/docker-api.ts';
 import { invalid, ManagerError, nodeRemoved } from '../../protocol/http/manager-error.ts';
+import { validityFrom } from '../../protocol/pki/certificate-life.ts';
+import type { NodeIdentity, Peer } from '../../protocol/pki/node-identity.ts';
 import type {
   CertificateRequest,
   CertificateResponse,

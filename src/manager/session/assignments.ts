@@ -1,19 +1,19 @@
 import { toBase64 } from '../../core/base64.ts';
-import type { NodeRole } from '../../core/docker-api.ts';
-import { type EncryptionMode, encryptionOf } from '../../core/encryption-mode.ts';
 import { isSameJson } from '../../core/json-values.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
-import { graceTimesOf } from '../../core/options/cluster-labels.ts';
-import { isHttpProxy, PROXY_OPTIONS } from '../../core/options/http-routes.ts';
-import { multicastOf } from '../../core/options/network-options.ts';
-import { runtimeOf } from '../../core/options/runtimes.ts';
-import { readPolicies } from '../../core/options/service-policies.ts';
-import { migrationOf } from '../../core/options/swarm-migration.ts';
-import { denyByDefaultOf } from '../../core/options/traffic-rules.ts';
-import { NODE_FEATURES } from '../../core/options/version-gates.ts';
-import { isIngressPort } from '../../core/service-spec.ts';
 import type { DiskAssignment } from '../../protocol/disk-protocol.ts';
+import type { NodeRole } from '../../protocol/docker/docker-api.ts';
+import { isIngressPort } from '../../protocol/docker/service-spec.ts';
 import type { GossipKeysAssignment, GossipSettings } from '../../protocol/gossip-protocol.ts';
+import { graceTimesOf } from '../../protocol/options/cluster-labels.ts';
+import { type EncryptionMode, encryptionOf } from '../../protocol/options/encryption-mode.ts';
+import { isHttpProxy, PROXY_OPTIONS } from '../../protocol/options/http-routes.ts';
+import { multicastOf } from '../../protocol/options/network-options.ts';
+import { runtimeOf } from '../../protocol/options/runtimes.ts';
+import { readPolicies } from '../../protocol/options/service-policies.ts';
+import { migrationOf } from '../../protocol/options/swarm-migration.ts';
+import { denyByDefaultOf } from '../../protocol/options/traffic-rules.ts';
+import { NODE_FEATURES } from '../../protocol/options/version-gates.ts';
 import type { Recovery } from '../../protocol/recovery.ts';
 import type {
   AssignmentChange,

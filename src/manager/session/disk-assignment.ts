@@ -1,7 +1,7 @@
-import { imageKey } from '../../core/image-names.ts';
-import { BOUNDED_LOGS_LABEL, IMAGE_CLEANUP_LABEL } from '../../core/options/cluster-labels.ts';
-import { runtimeOf } from '../../core/options/runtimes.ts';
 import type { DiskAssignment } from '../../protocol/disk-protocol.ts';
+import { imageKey } from '../../protocol/docker/image-names.ts';
+import { BOUNDED_LOGS_LABEL, IMAGE_CLEANUP_LABEL } from '../../protocol/options/cluster-labels.ts';
+import { runtimeOf } from '../../protocol/options/runtimes.ts';
 import type { ServiceAssignment } from '../../protocol/session-protocol.ts';
 import type { ClusterRecord, ServiceRecord } from '../state/records.ts';
 

@@ -1,7 +1,7 @@
 import type { CancelSchedule } from '../../core/capabilities.ts';
-import type { Peer } from '../../pki/node-identity.ts';
 import type { Claimant } from '../../protocol/claimant.ts';
 import { ManagerError, nodeRemoved } from '../../protocol/http/manager-error.ts';
+import type { Peer } from '../../protocol/pki/node-identity.ts';
 import type {
   ExecSessionMessage,
   JoinRequest,

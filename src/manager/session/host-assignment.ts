@@ -1,5 +1,5 @@
-import { isGpuKind } from '../../core/options/host-config-devices.ts';
-import type { HostConfig } from '../../core/options/host-config-labels.ts';
+import { isGpuKind } from '../../protocol/options/host-config-devices.ts';
+import type { HostConfig } from '../../protocol/options/host-config-labels.ts';
 import type { ServiceAssignment } from '../../protocol/session-protocol.ts';
 import { devicesOf, hostConfigOf } from '../objects/granted-options.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';

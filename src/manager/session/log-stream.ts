@@ -1,5 +1,5 @@
-import { encodeFrame, STDERR, STDOUT } from '../../core/docker-frames.ts';
 import type { Scope } from '../../core/scope.ts';
+import { encodeFrame, STDERR, STDOUT } from '../../protocol/docker/docker-frames.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
 import { isLogUnavailable } from '../../protocol/http/manager-error.ts';
 import type { LogRecord } from '../../protocol/session-protocol.ts';

@@ -1,8 +1,8 @@
 import * as z from 'zod';
-import { MTU_OPTION, NETWORK_OPTIONS } from '../../core/options/network-options.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import { closedObject } from '../../protocol/http/closed-object.ts';
 import { parseValue } from '../../protocol/http/request-body.ts';
+import { MTU_OPTION, NETWORK_OPTIONS } from '../../protocol/options/network-options.ts';
 import type { NetworkAssignment, NetworkRequest } from '../../protocol/session-protocol.ts';
 import { joinNetwork } from '../objects/network-joins.ts';
 import { type NetworkCreate, networkCreateSchema } from '../spec/network-spec.ts';

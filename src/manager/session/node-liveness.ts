@@ -1,4 +1,4 @@
-import type { GraceTimes } from '../../core/options/cluster-labels.ts';
+import type { GraceTimes } from '../../protocol/options/cluster-labels.ts';
 import type { AbsenceCause } from '../objects/node-absence.ts';
 
 /** Maximum number of missed heartbeats. At this count, a node is silent. */

@@ -1,7 +1,7 @@
 import type { Backoff } from '../../core/backoff.ts';
 import type { CancelSchedule } from '../../core/capabilities.ts';
-import { graceTimesOf } from '../../core/options/cluster-labels.ts';
 import type { Loop } from '../../core/scope.ts';
+import { graceTimesOf } from '../../protocol/options/cluster-labels.ts';
 import { ABSENCES, absenceCauseOf, rejoinedAs } from '../objects/node-absence.ts';
 import { HEARTBEAT_FAILURE, setNodeState } from '../objects/nodes.ts';
 import { RETURN_TIMEOUT_MS } from '../objects/recover-cluster.ts';

@@ -1,13 +1,8 @@
 import { type Context, Hono } from 'hono';
 import { errorText } from '../../core/error-text.ts';
-import {
-  CLAIMANT_HEADER,
-  FEATURES_HEADER,
-  SESSION_HEADER,
-} from '../../core/options/version-gates.ts';
 import type { Json } from '../../core/store.ts';
+import { requestExec } from '../../features/exec/manager/exec-requests.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
-import type { Peer } from '../../pki/node-identity.ts';
 import { claimantSchema } from '../../protocol/claimant.ts';
 import { limitBody } from '../../protocol/http/body-limit.ts';
 import { answerErrors } from '../../protocol/http/http-errors.ts';
@@ -24,6 +19,12 @@ import {
   reportSchema,
   restartSchema,
 } from '../../protocol/messages/session-schemas.ts';
+import {
+  CLAIMANT_HEADER,
+  FEATURES_HEADER,
+  SESSION_HEADER,
+} from '../../protocol/options/version-gates.ts';
+import type { Peer } from '../../protocol/pki/node-identity.ts';
 import type { DrainProgress } from '../../protocol/session-protocol.ts';
 import { inventoryOf } from '../objects/lost-changes.ts';
 import { requireEncryptingNode } from '../objects/node-features.ts';
@@ -31,7 +32,6 @@ import { sideFor } from '../objects/recover-cluster.ts';
 import type { TermContext } from '../orchestration/term.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { Dispatcher } from './dispatcher.ts';
-import { requestExec } from './exec-requests.ts';
 import { answerNetworkRequest } from './network-requests.ts';
 
 /** Maximum size of a request body: enough for a status report on about ten thousand tasks. */

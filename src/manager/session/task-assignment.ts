@@ -1,9 +1,9 @@
-import type { ContainerSpec, HealthConfig } from '../../core/container-spec.ts';
-import { isHttpProxy } from '../../core/options/http-routes.ts';
-import { runtimeOf } from '../../core/options/runtimes.ts';
-import { argvOf, type TaskSpec } from '../../core/service-spec.ts';
 import { millisecondsOf } from '../../protocol/common-spec.ts';
+import type { ContainerSpec, HealthConfig } from '../../protocol/docker/container-spec.ts';
+import { argvOf, type TaskSpec } from '../../protocol/docker/service-spec.ts';
 import { PROXY_ADDRESS_VARIABLE } from '../../protocol/http-protocol.ts';
+import { isHttpProxy } from '../../protocol/options/http-routes.ts';
+import { runtimeOf } from '../../protocol/options/runtimes.ts';
 import type {
   ContainerAssignment,
   HealthCheckAssignment,

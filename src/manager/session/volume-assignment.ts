@@ -1,4 +1,4 @@
-import { keepsVolumes } from '../../core/options/volume-labels.ts';
+import { keepsVolumes } from '../../protocol/options/volume-labels.ts';
 import type { TaskAssignment } from '../../protocol/session-protocol.ts';
 import { volumesOf } from '../objects/task-volumes.ts';
 import type { TaskRecord } from '../state/records.ts';

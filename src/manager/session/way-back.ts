@@ -1,7 +1,7 @@
 import { formatIp, parseIp } from '../../core/net/ip.ts';
+import { specialRangeOf } from '../../features/addresses/manager/floating-allocation.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 import type { ProbedPort, WayBack, WayBackRequest } from '../../protocol/session-protocol.ts';
-import { specialRangeOf } from '../objects/floating-allocation.ts';
 import { requireUsableAddress } from '../objects/nodes.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';

@@ -1,9 +1,5 @@
 import * as z from 'zod';
-import type { SwarmSpec } from '../../core/docker-api.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
-import type { EncryptionMode } from '../../core/encryption-mode.ts';
-import { CLUSTER_OPTIONS, ENCRYPTION_OPTION } from '../../core/options/cluster-labels.ts';
-import { CERTIFICATE_LIFE_MIN_MS, CERTIFICATE_LIFE_MS } from '../../pki/certificate-life.ts';
 import {
   flagSchema,
   integerSchema,
@@ -12,7 +8,14 @@ import {
   nanosecondsSchema,
   uint64Schema,
 } from '../../protocol/common-spec.ts';
+import type { SwarmSpec } from '../../protocol/docker/docker-api.ts';
 import { invalid, malformed, notAvailable } from '../../protocol/http/manager-error.ts';
+import { CLUSTER_OPTIONS, ENCRYPTION_OPTION } from '../../protocol/options/cluster-labels.ts';
+import type { EncryptionMode } from '../../protocol/options/encryption-mode.ts';
+import {
+  CERTIFICATE_LIFE_MIN_MS,
+  CERTIFICATE_LIFE_MS,
+} from '../../protocol/pki/certificate-life.ts';
 
 /** Default number of finished tasks kept per service slot (swarmkit `manager/manager.go`). */
 const TASK_HISTORY_LIMIT = 5;

@@ -1,5 +1,4 @@
 import * as z from 'zod';
-import type { ContainerSpec } from '../../core/container-spec.ts';
 import {
   countSchema,
   cStringSchema,
@@ -10,6 +9,7 @@ import {
   labelsSchema,
   nanosecondsSchema,
 } from '../../protocol/common-spec.ts';
+import type { ContainerSpec } from '../../protocol/docker/container-spec.ts';
 import { oneOf } from '../../protocol/http/engine-messages.ts';
 import { parseSignal } from './signals.ts';
 

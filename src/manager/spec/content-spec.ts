@@ -1,7 +1,7 @@
 import * as z from 'zod';
 import { base64Bytes, toBase64 } from '../../core/base64.ts';
-import type { ContentKind, ContentSpec } from '../../core/docker-api.ts';
 import { labelsSchema } from '../../protocol/common-spec.ts';
+import type { ContentKind, ContentSpec } from '../../protocol/docker/docker-api.ts';
 import { unsupportedField } from '../../protocol/http/closed-object.ts';
 import { invalid, malformed } from '../../protocol/http/manager-error.ts';
 

@@ -1,6 +1,6 @@
-import type { ContainerSpec, Mount } from '../../core/container-spec.ts';
-import { isImageReference } from '../../core/image-syntax.ts';
-import type { ServiceSpec } from '../../core/service-spec.ts';
+import type { ContainerSpec, Mount } from '../../protocol/docker/container-spec.ts';
+import { isImageReference } from '../../protocol/docker/image-syntax.ts';
+import type { ServiceSpec } from '../../protocol/docker/service-spec.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 
 const PATH = 'TaskTemplate.ContainerSpec';

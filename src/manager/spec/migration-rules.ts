@@ -1,12 +1,12 @@
-import type { Labels } from '../../core/docker-api.ts';
+import type { Labels } from '../../protocol/docker/docker-api.ts';
+import type { ServiceSpec } from '../../protocol/docker/service-spec.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
 import {
   isEngineProcess,
   MIGRATION_LABEL,
   MIGRATION_PHASES,
   migrationOf,
-} from '../../core/options/swarm-migration.ts';
-import type { ServiceSpec } from '../../core/service-spec.ts';
-import { invalid } from '../../protocol/http/manager-error.ts';
+} from '../../protocol/options/swarm-migration.ts';
 
 /** @throws {ManagerError} INVALID if the label names no phase */
 export function checkMigrationLabel(labels: Labels): void {

@@ -1,10 +1,12 @@
 import * as z from 'zod';
+import { cStringSchema, flagSchema, labelsSchema, nameSchema } from '../../protocol/common-spec.ts';
 import type {
   DriverOptions,
   Ipam,
   IpamConfig,
   NetworkCreateRequest,
-} from '../../core/docker-api.ts';
+} from '../../protocol/docker/docker-api.ts';
+import { refusedAs } from '../../protocol/http/engine-messages.ts';
 import {
   ENCRYPTED_OPTION,
   ENCRYPTED_VALUES,
@@ -16,9 +18,7 @@ import {
   NETWORK_OPTIONS,
   networkOptionProblem,
   VNI_OPTION,
-} from '../../core/options/network-options.ts';
-import { cStringSchema, flagSchema, labelsSchema, nameSchema } from '../../protocol/common-spec.ts';
-import { refusedAs } from '../../protocol/http/engine-messages.ts';
+} from '../../protocol/options/network-options.ts';
 
 /** Body of `POST /networks/create`, narrowed to the values that weft accepts. */
 export interface NetworkCreate extends NetworkCreateRequest {

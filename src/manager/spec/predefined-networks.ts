@@ -1,6 +1,6 @@
-import { findPredefined, type PredefinedNetwork } from '../../core/engine-networks.ts';
-import { HOST_OPTIONS } from '../../core/options/host-config-labels.ts';
-import type { ServiceSpec, TaskSpec } from '../../core/service-spec.ts';
+import { findPredefined, type PredefinedNetwork } from '../../protocol/docker/engine-networks.ts';
+import type { ServiceSpec, TaskSpec } from '../../protocol/docker/service-spec.ts';
+import { HOST_OPTIONS } from '../../protocol/options/host-config-labels.ts';
 
 export function predefinedNetworksOf({ Networks = [] }: TaskSpec): PredefinedNetwork[] {
   return Networks.flatMap(({ Target }) => findPredefined(Target) ?? []);

@@ -1,7 +1,7 @@
-import type { ContainerSpec } from '../../core/container-spec.ts';
 import { isIpAddress } from '../../core/net/ip.ts';
-import { argvOf, type ServiceSpec, type TaskSpec } from '../../core/service-spec.ts';
 import { isZeroValue } from '../../protocol/common-spec.ts';
+import type { ContainerSpec } from '../../protocol/docker/container-spec.ts';
+import { argvOf, type ServiceSpec, type TaskSpec } from '../../protocol/docker/service-spec.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 
 /** Fields of `ContainerSpec` that are refused for processes, each with the reason. */

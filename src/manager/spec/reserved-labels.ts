@@ -1,20 +1,20 @@
-import type { Labels } from '../../core/docker-api.ts';
 import { nearestName } from '../../core/nearest-name.ts';
+import type { Labels } from '../../protocol/docker/docker-api.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
 import {
   isOwnLookalike,
   LABEL_WARNING,
   looksLikeSetting,
   protectiveNameOf,
-} from '../../core/options/access-labels.ts';
-import { HOST_REACH_LABEL } from '../../core/options/cluster-labels.ts';
-import { HOST_OPTIONS } from '../../core/options/host-config-labels.ts';
-import { ENCRYPTED_OPTION, NETWORK_OPTIONS } from '../../core/options/network-options.ts';
-import type { OptionRow, Syntax } from '../../core/options/option.ts';
-import { OPTIONS } from '../../core/options/option-tables.ts';
-import { isContainerWeight } from '../../core/options/service-policies.ts';
-import { SOCKET_OPTION } from '../../core/options/socket-option.ts';
-import { VOLUMES_OPTION } from '../../core/options/volume-labels.ts';
-import { invalid } from '../../protocol/http/manager-error.ts';
+} from '../../protocol/options/access-labels.ts';
+import { HOST_REACH_LABEL } from '../../protocol/options/cluster-labels.ts';
+import { HOST_OPTIONS } from '../../protocol/options/host-config-labels.ts';
+import { ENCRYPTED_OPTION, NETWORK_OPTIONS } from '../../protocol/options/network-options.ts';
+import type { OptionRow, Syntax } from '../../protocol/options/option.ts';
+import { OPTIONS } from '../../protocol/options/option-tables.ts';
+import { isContainerWeight } from '../../protocol/options/service-policies.ts';
+import { SOCKET_OPTION } from '../../protocol/options/socket-option.ts';
+import { VOLUMES_OPTION } from '../../protocol/options/volume-labels.ts';
 import { checkMigrationLabel } from './migration-rules.ts';
 
 type Kind = 'cluster' | 'config' | 'container' | 'network' | 'node' | 'secret' | 'service';

@@ -1,14 +1,14 @@
-import { engineSpec } from '../../core/engine-spec.ts';
-import { type HttpRoute, isHttpProxy } from '../../core/options/http-routes.ts';
-import { RUNTIME_LABEL, RUNTIME_OPTION, runtimeOf } from '../../core/options/runtimes.ts';
+import { engineSpec } from '../../protocol/docker/engine-spec.ts';
 import {
   isIngressPort,
   isJob,
   modeOf,
   type ResourceRequirements,
   type ServiceSpec,
-} from '../../core/service-spec.ts';
+} from '../../protocol/docker/service-spec.ts';
 import { invalid, ManagerError } from '../../protocol/http/manager-error.ts';
+import { type HttpRoute, isHttpProxy } from '../../protocol/options/http-routes.ts';
+import { RUNTIME_LABEL, RUNTIME_OPTION, runtimeOf } from '../../protocol/options/runtimes.ts';
 import { checkDockerSpec } from './docker-rules.ts';
 import { overlaysOf, usesHostNetwork } from './predefined-networks.ts';
 import { checkProcessSpec } from './process-rules.ts';

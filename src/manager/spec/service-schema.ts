@@ -1,5 +1,4 @@
 import * as z from 'zod';
-import type { ServiceSpec } from '../../core/service-spec.ts';
 import {
   aliasSchema,
   countSchema,
@@ -13,6 +12,7 @@ import {
   uint64Schema,
 } from '../../protocol/common-spec.ts';
 import { constraintProblem } from '../../protocol/constraints.ts';
+import type { ServiceSpec } from '../../protocol/docker/service-spec.ts';
 import { unsupportedField } from '../../protocol/http/closed-object.ts';
 import { oneOf, refusedAs } from '../../protocol/http/engine-messages.ts';
 import { containerSpecSchema } from './container-schema.ts';

@@ -1,4 +1,9 @@
-import { modeOf, replicasOf, type ServiceMode, type ServiceSpec } from '../../core/service-spec.ts';
+import {
+  modeOf,
+  replicasOf,
+  type ServiceMode,
+  type ServiceSpec,
+} from '../../protocol/docker/service-spec.ts';
 
 /** Sets the name and mode, and moves the deprecated `Networks` into `TaskTemplate`. */
 export function storedSpec({ Networks, ...spec }: ServiceSpec, Name: string): ServiceSpec {

@@ -3,10 +3,10 @@ import type {
   ContainerSpec,
   FileTarget,
   SecretReference,
-} from '../../core/container-spec.ts';
-import type { ContentKind } from '../../core/docker-api.ts';
-import { FILE_MODE } from '../../core/engine-spec.ts';
-import type { ServiceSpec } from '../../core/service-spec.ts';
+} from '../../protocol/docker/container-spec.ts';
+import type { ContentKind } from '../../protocol/docker/docker-api.ts';
+import { FILE_MODE } from '../../protocol/docker/engine-spec.ts';
+import type { ServiceSpec } from '../../protocol/docker/service-spec.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 import type { FileAssignment } from '../../protocol/session-protocol.ts';
 

@@ -1,5 +1,5 @@
-import type { ContainerSpec } from '../../core/container-spec.ts';
 import { TemplateError } from '../../core/go-template/syntax.ts';
+import type { ContainerSpec } from '../../protocol/docker/container-spec.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 import { type TemplateContext, TemplateExpander } from './template-expander.ts';
 import { expandField, TEMPLATE_FIELDS } from './templates.ts';

@@ -1,6 +1,6 @@
-import type { ContainerSpec, Mount } from '../../core/container-spec.ts';
 import { quoted } from '../../core/go-template/format.ts';
 import { TemplateError } from '../../core/go-template/syntax.ts';
+import type { ContainerSpec, Mount } from '../../protocol/docker/container-spec.ts';
 import { explained, type TemplateExpander } from './template-expander.ts';
 
 /**

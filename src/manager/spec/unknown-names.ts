@@ -1,4 +1,4 @@
-import type { ServiceSpec } from '../../core/service-spec.ts';
+import type { ServiceSpec } from '../../protocol/docker/service-spec.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 import { checkReservedLabels, unusedLabelWarnings } from './reserved-labels.ts';
 

@@ -1,7 +1,7 @@
 // Records of ACME. They have private keys, so no response, event or log shows them.
 
-import type { AcmeProblem } from '../../pki/acme.ts';
-import type { SiteCertificate } from '../../pki/site-certificate.ts';
+import type { AcmeProblem } from '../../protocol/pki/acme.ts';
+import type { SiteCertificate } from '../../protocol/pki/site-certificate.ts';
 
 /** Failed attempts in a row. */
 export interface AcmeFailure extends Pick<AcmeProblem, 'type' | 'detail'> {

@@ -1,6 +1,6 @@
-import { HOST_REACH_LABEL } from '../../core/options/cluster-labels.ts';
-import type { RuntimeKind } from '../../core/options/runtimes.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
+import { HOST_REACH_LABEL } from '../../protocol/options/cluster-labels.ts';
+import type { RuntimeKind } from '../../protocol/options/runtimes.ts';
 import { HEARTBEAT_MS } from '../spec/cluster-spec.ts';
 import type { StateView } from './cluster-state.ts';
 import { CLUSTER_KEY } from './record-keys.ts';

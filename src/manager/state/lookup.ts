@@ -1,6 +1,6 @@
-import type { ContentKind } from '../../core/docker-api.ts';
-import { HTTP_PROXY_NAME, isHttpProxy } from '../../core/options/http-routes.ts';
+import type { ContentKind } from '../../protocol/docker/docker-api.ts';
 import { ManagerError, notFound, type ObjectKind } from '../../protocol/http/manager-error.ts';
+import { HTTP_PROXY_NAME, isHttpProxy } from '../../protocol/options/http-routes.ts';
 import { CONTENT_TABLES } from '../spec/content-spec.ts';
 import type { StateView } from './cluster-state.ts';
 import { nameKey, type TableName, type Tables } from './record-keys.ts';

@@ -1,7 +1,7 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import type { Scope } from '../../core/scope.ts';
-import type { AcmeClient } from '../../pki/acme.ts';
-import type { CertificateMaker } from '../../pki/authority.ts';
+import type { AcmeClient } from '../../protocol/pki/acme.ts';
+import type { CertificateMaker } from '../../protocol/pki/authority.ts';
 import type { ClusterState } from './cluster-state.ts';
 import type { StateWriter } from './state-writer.ts';
 

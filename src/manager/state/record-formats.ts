@@ -1,6 +1,6 @@
-import { encryptsEveryNetwork } from '../../core/encryption-mode.ts';
 import { latestVersion, type Migration, migrate } from '../../core/migration.ts';
 import type { Json } from '../../core/store.ts';
+import { encryptsEveryNetwork } from '../../protocol/options/encryption-mode.ts';
 import { CLUSTER_KEY, type TableName, tableOfKey } from './record-keys.ts';
 import { fromStored, toStored } from './release-f6d55af-records.ts';
 

@@ -5,24 +5,24 @@ import type {
   NodeState,
   TaskState,
   UpdateState,
-} from '../../core/docker-api.ts';
-import type { EncryptionMode } from '../../core/encryption-mode.ts';
-import type { HttpRoute } from '../../core/options/http-routes.ts';
-import type { PortRestriction } from '../../core/options/port-restrictions.ts';
+} from '../../protocol/docker/docker-api.ts';
 import type {
   GenericResourceSpec,
   PortConfig,
   ServiceSpec,
   TaskSpec,
-} from '../../core/service-spec.ts';
-import type { VolumeBinding } from '../../core/volume-reports.ts';
-import type { RootAuthority } from '../../pki/authority.ts';
-import type { SiteCertificate } from '../../pki/site-certificate.ts';
+} from '../../protocol/docker/service-spec.ts';
 import type {
   GossipKeyMode,
   GossipKeysReport,
   GossipSettings,
 } from '../../protocol/gossip-protocol.ts';
+import type { VolumeBinding } from '../../protocol/messages/volume-reports.ts';
+import type { EncryptionMode } from '../../protocol/options/encryption-mode.ts';
+import type { HttpRoute } from '../../protocol/options/http-routes.ts';
+import type { PortRestriction } from '../../protocol/options/port-restrictions.ts';
+import type { RootAuthority } from '../../protocol/pki/authority.ts';
+import type { SiteCertificate } from '../../protocol/pki/site-certificate.ts';
 import type { Recovery } from '../../protocol/recovery.ts';
 import type { ReportedManagerState } from '../../protocol/reported-states.ts';
 import type {

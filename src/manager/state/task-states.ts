@@ -1,4 +1,4 @@
-import type { TaskState } from '../../core/docker-api.ts';
+import type { TaskState } from '../../protocol/docker/docker-api.ts';
 import { TASK_STATES } from '../../protocol/reported-states.ts';
 import type { TaskRecord, TaskStatus } from './records.ts';
 

@@ -1,4 +1,4 @@
-import type { VolumeReport } from '../../core/volume-reports.ts';
+import type { VolumeReport } from '../../protocol/messages/volume-reports.ts';
 
 /** Nodes that have the data of a local volume. The record outlives the volume's services. */
 export interface VolumeRecord {

@@ -1,7 +1,7 @@
-import type { NodeRole } from '../../core/docker-api.ts';
-import type { CertificateMaker, RootAuthority } from '../../pki/authority.ts';
-import type { NodeIdentity } from '../../pki/node-identity.ts';
+import type { NodeRole } from '../../protocol/docker/docker-api.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
+import type { CertificateMaker, RootAuthority } from '../../protocol/pki/authority.ts';
+import type { NodeIdentity } from '../../protocol/pki/node-identity.ts';
 import type {
   CertificateAssignment,
   CertificateResponse,

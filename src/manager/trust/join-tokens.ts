@@ -1,5 +1,5 @@
 import type { Random } from '../../core/capabilities.ts';
-import type { NodeRole } from '../../core/docker-api.ts';
+import type { NodeRole } from '../../protocol/docker/docker-api.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { equalInConstantTime, newSecret } from '../state/ids.ts';
 import type { AuthorityRecord, ClusterRecord } from '../state/records.ts';

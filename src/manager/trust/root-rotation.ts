@@ -1,7 +1,7 @@
 import { errorText } from '../../core/error-text.ts';
-import type { CertificateMaker } from '../../pki/authority.ts';
-import { ROOT_LIFE_MIN_MS } from '../../pki/certificate-life.ts';
 import { invalid, preconditionFailed } from '../../protocol/http/manager-error.ts';
+import type { CertificateMaker } from '../../protocol/pki/authority.ts';
+import { ROOT_LIFE_MIN_MS } from '../../protocol/pki/certificate-life.ts';
 import type { ClusterSpecRequest } from '../spec/cluster-spec.ts';
 import type { AuthorityRecord, Signer } from '../state/records.ts';
 import { rotationTo, signerOf } from './cluster-ca.ts';

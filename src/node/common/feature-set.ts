@@ -1,10 +1,10 @@
 import { invariant } from '../../core/invariant.ts';
-import type { VolumeReport } from '../../core/volume-reports.ts';
 import type { MemberChange } from '../../gossip/effects.ts';
 import type { MemberView } from '../../gossip/member.ts';
 import type { RefusedClient } from '../../io/nftables/published-port-table.ts';
 import type { FailedCheck } from '../../protocol/messages/doctor-examination.ts';
 import type { WeftStatus } from '../../protocol/messages/status-messages.ts';
+import type { VolumeReport } from '../../protocol/messages/volume-reports.ts';
 import type {
   AssignmentSet,
   DiscoveredContainer,

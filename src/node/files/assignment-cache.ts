@@ -1,7 +1,7 @@
 import * as z from 'zod';
-import { encryptsEveryNetwork } from '../../core/encryption-mode.ts';
 import type { PendingWrites } from '../../io/pending-writes.ts';
 import { VersionedFile } from '../../io/versioned-file.ts';
+import { encryptsEveryNetwork } from '../../protocol/options/encryption-mode.ts';
 import type {
   AssignmentSet,
   NetworkAssignment,

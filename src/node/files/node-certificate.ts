@@ -10,8 +10,8 @@ import {
   renewalDelayMs,
   renewalRetryMs,
   type Validity,
-} from '../../pki/certificate-life.ts';
-import { identityOf, type NodeIdentity } from '../../pki/node-identity.ts';
+} from '../../protocol/pki/certificate-life.ts';
+import { identityOf, type NodeIdentity } from '../../protocol/pki/node-identity.ts';
 import type {
   CertificateAssignment,
   CertificateRequest,

@@ -1,9 +1,9 @@
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Log } from '../../core/capabilities.ts';
-import { peerSocket } from '../../io/etcd/peer-socket.ts';
-import { removeStaleSocket } from '../../io/http-server.ts';
+import { removeStaleSocket } from '../../io/http/http-server.ts';
 import { unfinishedPath } from '../../io/replace-file.ts';
+import { peerSocket } from '../../store/etcd/peer-socket.ts';
 import { removeFlowFiles } from './flow-file.ts';
 
 /** Files that can outlast the node, besides the tables. */

@@ -1,9 +1,9 @@
-import { SAME_SITE } from '../../core/options/service-policies.ts';
 import type {
   BalancingAssignment,
   SlotAssignment,
   WeightAssignment,
 } from '../../protocol/balancing-protocol.ts';
+import { SAME_SITE } from '../../protocol/options/service-policies.ts';
 import type { NodeAssignment } from '../../protocol/session-protocol.ts';
 import type { MeshSlot } from '../../routing-mesh/client-slots.ts';
 import type { MeshBackend, MeshBalancing, MeshService } from '../../routing-mesh/service-table.ts';

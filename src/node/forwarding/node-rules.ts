@@ -1,9 +1,9 @@
-import type { FlowEvent } from '../../connections/flow-event.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
+import { RuleBook, type RuleMode } from '../../dataplane/rules/rule-book.ts';
+import { RuleCompiler } from '../../dataplane/rules/rule-compiler.ts';
+import { RuleNames } from '../../dataplane/rules/rule-names.ts';
 import type { ServiceAssignment } from '../../protocol/session-protocol.ts';
-import { RuleBook, type RuleMode } from '../../rules/rule-book.ts';
-import { RuleCompiler } from '../../rules/rule-compiler.ts';
-import { RuleNames } from '../../rules/rule-names.ts';
+import type { FlowEvent } from '../../routing-mesh/connections/flow-event.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { EndpointIndex } from '../gossip/endpoint-index.ts';
 

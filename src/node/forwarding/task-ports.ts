@@ -1,5 +1,5 @@
-import { isEngineProcess } from '../../core/options/swarm-migration.ts';
-import type { PortName } from '../../core/service-spec.ts';
+import type { PortName } from '../../protocol/docker/service-spec.ts';
+import { isEngineProcess } from '../../protocol/options/swarm-migration.ts';
 import type { PortAssignment, TaskAssignment } from '../../protocol/session-protocol.ts';
 import type { TaskPortName } from './task-port-address.ts';
 

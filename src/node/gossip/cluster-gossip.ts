@@ -14,13 +14,11 @@ import type { MemberView } from '../../gossip/member.ts';
 import { LOCAL_TAG, MOVED_TAG, QUERIES_TAG } from '../../gossip/member-tags.ts';
 import type { PeerAddress } from '../../gossip/peer-address.ts';
 import type { Wire } from '../../gossip/wire.ts';
-import { NodeGossipCipher } from '../../io/gossip-cipher.ts';
-import { type GossipRoutes, GossipTransport } from '../../io/gossip-transport.ts';
 import { removeFile } from '../../io/json-file.ts';
-import { splitHostPort } from '../../io/manager-client.ts';
 import type { GossipSettings } from '../../protocol/gossip-protocol.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import { type Identity, sourceAddressOf } from '../files/identity.ts';
+import { splitHostPort } from '../session/manager-client.ts';
 import { SIDE_KEY } from '../session/recovery-watch.ts';
 import {
   type EndpointRecord,
@@ -32,6 +30,8 @@ import {
 } from './announcements.ts';
 import { EndpointCache, type EndpointCacheDeps, type Verdicts } from './endpoint-cache.ts';
 import { EndpointIndex, type VisibleEntry } from './endpoint-index.ts';
+import { NodeGossipCipher } from './gossip-cipher.ts';
+import { type GossipRoutes, GossipTransport } from './gossip-transport.ts';
 
 /** Takes a peer's untrusted entry, or undefined if the entry is gone. */
 type EntryListener = (nodeId: string, announced: Json | undefined) => void;

@@ -1,6 +1,6 @@
 import * as z from 'zod';
-import { EJECTION_REASONS, type EjectionReason } from '../../core/ejection.ts';
 import type { Json } from '../../core/store.ts';
+import { EJECTION_REASONS, type EjectionReason } from '../../protocol/messages/ejection.ts';
 import type { MeshService } from '../../routing-mesh/service-table.ts';
 
 /** Decision of one node to avoid a backend. The node withdraws the decision when its time is up. */

@@ -1,6 +1,5 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import * as z from 'zod';
-import { type GraceTimes, graceTimesOf } from '../../core/options/cluster-labels.ts';
 import type { Loop, Scope } from '../../core/scope.ts';
 import { Serial } from '../../core/serial.ts';
 import type { Json } from '../../core/store.ts';
@@ -8,6 +7,7 @@ import type { EndpointChange } from '../../gossip/effects.ts';
 import type { MemberState } from '../../gossip/member.ts';
 import { removeFile } from '../../io/json-file.ts';
 import { appendLines, readLines, replaceLines } from '../../io/line-file.ts';
+import { type GraceTimes, graceTimesOf } from '../../protocol/options/cluster-labels.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
 import type { EndpointIndex, VisibleEntry } from './endpoint-index.ts';
 

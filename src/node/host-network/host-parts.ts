@@ -1,13 +1,13 @@
 import type { Log } from '../../core/capabilities.ts';
 import { formatIp, parseIp } from '../../core/net/ip.ts';
-import { isEngineProcess } from '../../core/options/swarm-migration.ts';
 import { Serial } from '../../core/serial.ts';
-import type { PortName } from '../../core/service-spec.ts';
 import type { DockerForwardRules } from '../../io/nftables/docker-forward-rules.ts';
 import type { FastPathVtep } from '../../io/nftables/nftables.ts';
 import type { PublishedPort } from '../../io/nftables/published-port-elements.ts';
 import type { PublishedPortTable } from '../../io/nftables/published-port-table.ts';
 import type { IpForwarding } from '../../io/routing/ip-forwarding.ts';
+import type { PortName } from '../../protocol/docker/service-spec.ts';
+import { isEngineProcess } from '../../protocol/options/swarm-migration.ts';
 import { nameOf, type PortConflict, type PortHolders } from '../forwarding/task-ports.ts';
 import type { FastPath } from '../underlay/fast-path.ts';
 import type { HostDifference, HostDifferenceKind, HostPart } from './host-reconciler.ts';

@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs';
-import { INTERFACES_MAX, isGuestInterface } from '../../core/options/port-restrictions.ts';
 import type { Scope } from '../../core/scope.ts';
 import { watchInterfaces } from '../../io/routing/interface-watch.ts';
+import { INTERFACES_MAX, isGuestInterface } from '../../protocol/options/port-restrictions.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
 
 /** Directory with one entry per interface of this namespace, besides `all` and `default`. */

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Loop } from '../../core/scope.ts';
-import { hostResolverAddresses } from '../../io/dns/host-resolvers.ts';
+import { hostResolverAddresses } from '../../io/host-resolvers.ts';
 import { dynamicPortRange, listeningPorts } from '../../io/linux/listeners.ts';
 import type { PortRefusals } from '../../io/nftables/published-port-table.ts';
 import { nodePortsOf } from '../../protocol/ingress-ports.ts';

@@ -6,17 +6,17 @@ import { escapeControls } from '../../core/control-characters.ts';
 import { REQUEST_ROUND_TRIPS, type RoundTripOf } from '../../core/distance.ts';
 import { isLive, type MemberView } from '../../gossip/member.ts';
 import { decodeTags, isWeftMeta, QUERIES_TAG } from '../../gossip/member-tags.ts';
-import { ConnectionPool } from '../../io/connection-pool.ts';
-import { HttpClient, HttpError, reasonOf } from '../../io/http-client.ts';
-import { formatQuery } from '../../io/http-request.ts';
-import { type TlsAcceptor, tlsAcceptor } from '../../io/http-server.ts';
+import { ConnectionPool } from '../../io/http/connection-pool.ts';
+import { HttpClient, HttpError, reasonOf } from '../../io/http/http-client.ts';
+import { formatQuery } from '../../io/http/http-request.ts';
+import { type TlsAcceptor, tlsAcceptor } from '../../io/http/http-server.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import { type Reach, tlsClientOptions } from '../../io/pki/tls-options.ts';
-import type { NodeIdentity, Peer } from '../../pki/node-identity.ts';
 import { limitBody } from '../../protocol/http/body-limit.ts';
 import { boundedMessage } from '../../protocol/http/http-errors.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { serveRoutes } from '../../protocol/http/route-server.ts';
+import type { NodeIdentity, Peer } from '../../protocol/pki/node-identity.ts';
 import {
   type AnySent,
   type Output,

@@ -1,7 +1,7 @@
 import { errorText } from '../../core/error-text.ts';
 import type { MemberState } from '../../gossip/member.ts';
-import type { NodeIdentity } from '../../pki/node-identity.ts';
 import type { Handlers } from '../../protocol/http/route-server.ts';
+import type { NodeIdentity } from '../../protocol/pki/node-identity.ts';
 import type { Output, Route, Routes, Sent } from '../../protocol/route.ts';
 
 export interface QueriedNode {

@@ -1,8 +1,12 @@
 import * as z from 'zod';
 import type { Log, Random } from '../../core/capabilities.ts';
 import { Serial } from '../../core/serial.ts';
-import { DriverError, type LeasedAddress, type Leases } from '../../docker/driver-deps.ts';
-import { HttpError } from '../../io/http-client.ts';
+import {
+  DriverError,
+  type LeasedAddress,
+  type Leases,
+} from '../../features/containers/driver/driver-deps.ts';
+import { HttpError } from '../../io/http/http-client.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
 import type {
   AddressRequest,

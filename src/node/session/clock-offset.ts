@@ -1,8 +1,8 @@
 import type { Log } from '../../core/capabilities.ts';
 import { describeOffset } from '../../core/durations.ts';
-import { HttpError } from '../../io/http-client.ts';
-import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
+import { HttpError } from '../../io/http/http-client.ts';
 import { explainDates } from '../../io/pki/remote-authority.ts';
+import { MANAGER_PORT, splitHostPort } from './manager-client.ts';
 
 /** Maximum difference at which two clocks count as synchronized. */
 export const TOLERANCE_MS = 5_000;

@@ -2,7 +2,7 @@ import { networkInterfaces } from 'node:os';
 import { toHex } from '../../core/byte-arrays.ts';
 import type { Random } from '../../core/capabilities.ts';
 import type { Scope } from '../../core/scope.ts';
-import { HttpError } from '../../io/http-client.ts';
+import { HttpError } from '../../io/http/http-client.ts';
 import type { PortOwner } from '../../io/tcp-checks.ts';
 import type { Claimant } from '../../protocol/claimant.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';

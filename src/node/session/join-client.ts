@@ -1,11 +1,11 @@
 import { errorText } from '../../core/error-text.ts';
-import { HttpError, UNAUTHORIZED } from '../../io/http-client.ts';
-import { MANAGER_PORT, ManagerClient, splitHostPort } from '../../io/manager-client.ts';
+import { HttpError, UNAUTHORIZED } from '../../io/http/http-client.ts';
 import { remoteAuthority } from '../../io/pki/remote-authority.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import { clockFault } from './clock-offset.ts';
+import { MANAGER_PORT, ManagerClient, splitHostPort } from './manager-client.ts';
 
 /**
  * Joins through each manager in turn, after verifying the manager's CA against the join token. An

@@ -1,8 +1,8 @@
 import type { Log } from '../../core/capabilities.ts';
-import type { ManagerClient } from '../../io/manager-client.ts';
 import { logUnavailable, NO_SUCH_LOG } from '../../protocol/http/manager-error.ts';
 import type { LogRecord, LogRefusal, LogSessionMessage } from '../../protocol/session-protocol.ts';
 import { RuntimeError } from '../../runtime/task-runtime.ts';
+import type { ManagerClient } from './manager-client.ts';
 
 /** Maximum number of uploads at once. The leader requests no more from all nodes together. */
 const ANSWERS_MAX = 500;

@@ -1,4 +1,4 @@
-import { HttpError } from '../../io/http-client.ts';
+import { HttpError } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import {
   type ClusterSide,

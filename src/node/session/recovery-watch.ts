@@ -1,6 +1,5 @@
 import type { Scope } from '../../core/scope.ts';
 import type { Json } from '../../core/store.ts';
-import { ManagerClient } from '../../io/manager-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import {
   type ClusterSide,
@@ -9,6 +8,7 @@ import {
   type RecoveredSide,
   recoveredSideSchema,
 } from '../../protocol/recovery.ts';
+import { ManagerClient } from './manager-client.ts';
 
 /** Key under which a node gossips the last recovery that it has accepted. */
 export const SIDE_KEY = 'cluster';

@@ -1,8 +1,7 @@
 import { backoffMs } from '../../core/backoff.ts';
 import { errorText } from '../../core/error-text.ts';
 import type { Scope } from '../../core/scope.ts';
-import { HttpError, UNAUTHORIZED } from '../../io/http-client.ts';
-import { MANAGER_PORT, ManagerClient, splitHostPort } from '../../io/manager-client.ts';
+import { HttpError, UNAUTHORIZED } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
 import type { GossipKeysReport } from '../../protocol/gossip-protocol.ts';
@@ -31,6 +30,7 @@ import { applyChange } from './assignment-changes.ts';
 import { ClockOffset, clockFault } from './clock-offset.ts';
 import type { IdentityClaim } from './identity-claim.ts';
 import { LogAnswers, type ReadTaskLog } from './log-answers.ts';
+import { MANAGER_PORT, ManagerClient, splitHostPort } from './manager-client.ts';
 import { askStanding, unknownAdvice } from './node-standing.ts';
 
 /** HTTP status of a report for which the leader has no session. */

@@ -1,7 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import type { Log } from '../../core/capabilities.ts';
-import { HttpError, UNAUTHORIZED } from '../../io/http-client.ts';
-import { MANAGER_PORT, type ManagerClient, splitHostPort } from '../../io/manager-client.ts';
+import { HttpError, UNAUTHORIZED } from '../../io/http/http-client.ts';
 import { ProbeListener, probedPortName, sourceTowards } from '../../io/port-probes.ts';
 import { checkTcpPort } from '../../io/tcp-checks.ts';
 import type { JoinRequest, WayBack, WayBackRequest } from '../../protocol/session-protocol.ts';
@@ -11,6 +10,7 @@ import {
   hiddenManager,
   otherSource,
 } from './blocked-way-back.ts';
+import { MANAGER_PORT, type ManagerClient, splitHostPort } from './manager-client.ts';
 
 /** Longest wait after each request for probes. A port is blocked if all of its probes are lost. */
 const WAITS_MS = [500, 500, 1_000, 1_000, 2_000];

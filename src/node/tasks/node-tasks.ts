@@ -1,21 +1,21 @@
 import { parseIpv4 } from '../../core/net/address.ts';
 import type { Scope } from '../../core/scope.ts';
-import type { ExpectedEndpoint } from '../../docker/driver-deps.ts';
+import type { ExpectedEndpoint } from '../../features/containers/driver/driver-deps.ts';
 import { runCommand } from '../../io/process.ts';
 import type {
   ContentAssignment,
   TaskAssignment,
   TaskStatusReport,
 } from '../../protocol/session-protocol.ts';
-import type { DockerRuntime } from '../../runtime/docker-runtime.ts';
+import type { DockerRuntime } from '../../runtime/docker/docker-runtime.ts';
 import { ProcessRuntime } from '../../runtime/process-runtime.ts';
 import { SecretStore } from '../../runtime/secret-store.ts';
 import { TaskExecutor } from '../../runtime/task-executor.ts';
 import type { LogOptions, LogRecord } from '../../runtime/task-runtime.ts';
 import { TaskStore } from '../../runtime/task-store.ts';
+import { readHostResolvConf } from '../dns/host-resolver.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { HostPorts } from '../host-network/port-publisher.ts';
-import { readHostResolvConf } from '../names/host-resolver.ts';
 import { usedContents } from '../session/assignment-changes.ts';
 import type { UnderlayTransport } from '../underlay/underlay.ts';
 import { Attachments } from './attachments.ts';

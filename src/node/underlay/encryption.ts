@@ -3,19 +3,19 @@ import { invariant } from '../../core/invariant.ts';
 import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { DataPlaneCommand, SecureEvent } from '../../dataplane/commands.ts';
-import { makeOfferWords } from '../../dataplane/secure/packing.ts';
-import { NODE_NOISE_CRYPTO } from '../../io/noise-crypto.ts';
-import { labelBytes } from '../../noise/crypto.ts';
-import type { ProbedPeer } from '../../noise/direct-paths.ts';
-import type { HandshakeIdentity } from '../../noise/handshake.ts';
-import { SESSION_LANES_MAX } from '../../noise/keypairs.ts';
-import { REPLAY_WINDOW_WORDS } from '../../noise/replay-window.ts';
-import { type SecureChannelStatus, SecureChannels } from '../../noise/secure-channels.ts';
+import { labelBytes } from '../../dataplane/noise/crypto.ts';
+import type { ProbedPeer } from '../../dataplane/noise/direct-paths.ts';
+import type { HandshakeIdentity } from '../../dataplane/noise/handshake.ts';
+import { SESSION_LANES_MAX } from '../../dataplane/noise/keypairs.ts';
+import { REPLAY_WINDOW_WORDS } from '../../dataplane/noise/replay-window.ts';
+import { type SecureChannelStatus, SecureChannels } from '../../dataplane/noise/secure-channels.ts';
 import {
   HANDSHAKE_DROPS,
   type HandshakeDrop,
   type SecureEffect,
-} from '../../noise/secure-effects.ts';
+} from '../../dataplane/noise/secure-effects.ts';
+import { NODE_NOISE_CRYPTO } from '../../dataplane/secure/noise-crypto.ts';
+import { makeOfferWords } from '../../dataplane/secure/packing.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
 
 export interface EncryptionDeps {

@@ -2,7 +2,11 @@ import type { Random } from '../../core/capabilities.ts';
 import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
-import { type BlockedAt, PortProber, type PortState } from '../../fast-path/port-prober.ts';
+import {
+  type BlockedAt,
+  PortProber,
+  type PortState,
+} from '../../dataplane/fast-path/bpf/port-prober.ts';
 import { outerHeaderBytes } from '../../vxlan/overhead.ts';
 import type { PathMtu } from '../../vxlan/path-mtu.ts';
 import { PROBE_HEADER_BYTES } from '../../vxlan/path-probe.ts';

@@ -3,14 +3,13 @@ import type { Log } from '../../core/capabilities.ts';
 import { errorText } from '../../core/error-text.ts';
 import { type Ip, parseIp } from '../../core/net/ip.ts';
 import { Serial } from '../../core/serial.ts';
-import type { PortName } from '../../core/service-spec.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
+import type { EntryTable } from '../../dataplane/fast-path/bpf/entry-table.ts';
 import type { EntryMaps } from '../../dataplane/fast-path/entry-maps.ts';
 import {
   FastPathPrograms,
   type ProgramOptions,
 } from '../../dataplane/fast-path/fast-path-programs.ts';
-import type { EntryTable } from '../../fast-path/entry-table.ts';
 import type { FdStore } from '../../io/linux/fd-store.ts';
 import { SyscallError } from '../../io/linux/ffi.ts';
 import { TapOpener } from '../../io/linux/tap-opener.ts';
@@ -25,6 +24,7 @@ import {
   listLinks,
 } from '../../io/routing/links.ts';
 import { attachFilter } from '../../io/routing/tc-filters.ts';
+import type { PortName } from '../../protocol/docker/service-spec.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { type Identity, sourceAddressOf } from '../files/identity.ts';
 import {

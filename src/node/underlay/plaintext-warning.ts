@@ -1,4 +1,4 @@
-import { encryptsEveryNetwork, isExposed } from '../../core/encryption-mode.ts';
+import { encryptsEveryNetwork, isExposed } from '../../protocol/options/encryption-mode.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
 import type { Identity } from '../files/identity.ts';
 

@@ -1,13 +1,17 @@
 import * as z from 'zod';
 import type { Random } from '../../core/capabilities.ts';
-import { ENCRYPTION_MODES, type EncryptionMode } from '../../core/encryption-mode.ts';
 import { isPrivate } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpAddress, parseIp } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
+import {
+  type DirectEffect,
+  DirectPaths,
+  type ProbedPeer,
+} from '../../dataplane/noise/direct-paths.ts';
+import type { HandshakeIdentity } from '../../dataplane/noise/handshake.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
-import { type DirectEffect, DirectPaths, type ProbedPeer } from '../../noise/direct-paths.ts';
-import type { HandshakeIdentity } from '../../noise/handshake.ts';
+import { ENCRYPTION_MODES, type EncryptionMode } from '../../protocol/options/encryption-mode.ts';
 
 /** Time for which a changed mode coexists with the old one, because nodes switch one by one. */
 const MODE_OVERLAP_MS = 5_000;

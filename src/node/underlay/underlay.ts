@@ -1,15 +1,15 @@
 import type { Random } from '../../core/capabilities.ts';
-import { encryptionOf, encryptsEveryNetwork } from '../../core/encryption-mode.ts';
 import { formatIpPort, type Ip, isIpv6, parseIp, parseIpv6 } from '../../core/net/ip.ts';
 import { Scope } from '../../core/scope.ts';
 import { RecorderMemory } from '../../dataplane/capture/capture-memory.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { DataPlane } from '../../dataplane/data-plane.ts';
+import type { ProbedPeer } from '../../dataplane/noise/direct-paths.ts';
+import { MESSAGE_DIRECT_PROBE } from '../../dataplane/noise/direct-probes.ts';
 import { PacketThread } from '../../dataplane/packet-thread.ts';
 import type { FdStore } from '../../io/linux/fd-store.ts';
 import { openSharedPort } from '../../io/linux/shared-port.ts';
-import type { ProbedPeer } from '../../noise/direct-paths.ts';
-import { MESSAGE_DIRECT_PROBE } from '../../noise/direct-probes.ts';
+import { encryptionOf, encryptsEveryNetwork } from '../../protocol/options/encryption-mode.ts';
 import type { AssignmentSet, NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { type Identity, sourceAddressOf } from '../files/identity.ts';
 import { Encryption, encryptedPeers } from './encryption.ts';

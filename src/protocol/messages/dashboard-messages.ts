@@ -1,13 +1,13 @@
 // Queries of the dashboard. Another node's answer is untrusted, so every text and list has a bound.
 // Times are by the clock of the answering node.
 import * as z from 'zod';
-import { PARTY_KINDS } from '../../core/recorded-flow.ts';
-import { ROUTE_COUNTERS } from '../../core/request-counts.ts';
 import { cutText, flag, type Infer, lazyObject } from '../../core/schemas.ts';
-import { USAGE_SAMPLES_MAX } from '../../core/usage-series.ts';
 import { TASK_STATES } from '../reported-states.ts';
 import type { Output, Routes } from '../route.ts';
 import { isStatusCommand } from '../status-findings.ts';
+import { PARTY_KINDS } from './recorded-flow.ts';
+import { ROUTE_COUNTERS } from './request-counts.ts';
+import { USAGE_SAMPLES_MAX } from './usage-series.ts';
 
 /** Maximum number of pairs of services in the report of one node. */
 export const PAIRS_MAX = 200;

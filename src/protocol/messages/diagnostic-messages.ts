@@ -1,5 +1,4 @@
 import * as z from 'zod';
-import { ejectedBackendSchema } from '../../core/ejection.ts';
 import {
   component,
   flag,
@@ -11,6 +10,7 @@ import {
   texts,
 } from '../../core/schemas.ts';
 import type { ApiRoutes } from '../route.ts';
+import { ejectedBackendSchema } from './ejection.ts';
 import { filterParameter, integerParameter, nameParameter } from './query-parameters.ts';
 
 /** Default number of bytes to capture of each frame: whole frames, as in tcpdump. */

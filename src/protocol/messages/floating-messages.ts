@@ -1,7 +1,5 @@
 import * as z from 'zod';
 import { isIpAddress } from '../../core/net/ip.ts';
-import { POOL_NAME } from '../../core/options/floating-addresses.ts';
-import { isInterfaceName } from '../../core/options/port-restrictions.ts';
 import {
   component,
   type Infer,
@@ -12,9 +10,11 @@ import {
   text,
   texts,
 } from '../../core/schemas.ts';
-import type { PortConfig } from '../../core/service-spec.ts';
 import { constraintProblem } from '../constraints.ts';
+import type { PortConfig } from '../docker/service-spec.ts';
 import { closedObject } from '../http/closed-object.ts';
+import { POOL_NAME } from '../options/floating-addresses.ts';
+import { isInterfaceName } from '../options/port-restrictions.ts';
 import type { ApiRoutes, Routes } from '../route.ts';
 
 /** Maximum number of ranges of a pool, and of constraints of a pool or address. */

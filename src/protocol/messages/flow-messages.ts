@@ -1,7 +1,4 @@
 import * as z from 'zod';
-import { recordedFlowSchema } from '../../core/flow-record.ts';
-import { parseFlowTerms } from '../../core/flow-terms.ts';
-import { FLOWS_LIMIT_MAX } from '../../core/recorded-flow.ts';
 import {
   component,
   flag,
@@ -12,7 +9,10 @@ import {
   text,
 } from '../../core/schemas.ts';
 import type { ApiRoutes, Output, Routes } from '../route.ts';
+import { recordedFlowSchema } from './flow-record.ts';
+import { parseFlowTerms } from './flow-terms.ts';
 import { integerParameter } from './query-parameters.ts';
+import { FLOWS_LIMIT_MAX } from './recorded-flow.ts';
 
 /** Maximum length of the terms of a query. */
 const TERMS_CHARS_MAX = 8_192;

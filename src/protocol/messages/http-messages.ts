@@ -1,6 +1,4 @@
 import * as z from 'zod';
-import { PROXY_OPTIONS } from '../../core/options/http-routes.ts';
-import { RUNTIMES } from '../../core/options/runtimes.ts';
 import {
   component,
   flag,
@@ -14,6 +12,8 @@ import {
   time,
 } from '../../core/schemas.ts';
 import { closedObject } from '../http/closed-object.ts';
+import { PROXY_OPTIONS } from '../options/http-routes.ts';
+import { RUNTIMES } from '../options/runtimes.ts';
 import type { ApiRoutes } from '../route.ts';
 import { constraint } from './floating-messages.ts';
 

@@ -1,7 +1,7 @@
 import * as z from 'zod';
-import { EJECTION_REASONS } from '../../core/ejection.ts';
 import { flag, lazyObject, port, text } from '../../core/schemas.ts';
 import type { Routes } from '../route.ts';
+import { EJECTION_REASONS } from './ejection.ts';
 
 const suspectSchema = lazyObject(() => ({
   serviceId: text,

@@ -1,7 +1,7 @@
 import * as z from 'zod';
-import { DENY_BY_DEFAULT_SYNTAX } from '../../core/options/network-options.ts';
 import { flag, type Infer, lazy, lazyObject, optional, text, texts } from '../../core/schemas.ts';
 import { closedObject } from '../http/closed-object.ts';
+import { DENY_BY_DEFAULT_SYNTAX } from '../options/network-options.ts';
 import type { ApiRoutes, Output } from '../route.ts';
 import { nameParameter } from './query-parameters.ts';
 

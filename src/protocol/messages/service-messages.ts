@@ -1,5 +1,4 @@
 import * as z from 'zod';
-import { DRY_RUN_CHANGES_MAX } from '../../core/dry-run-types.ts';
 import {
   component,
   type Infer,
@@ -12,6 +11,7 @@ import {
 } from '../../core/schemas.ts';
 import { closedObject } from '../http/closed-object.ts';
 import type { ApiRoutes } from '../route.ts';
+import { DRY_RUN_CHANGES_MAX } from './dry-run-types.ts';
 
 export type ScalingStatus = Infer<typeof scalingSchema>;
 const scalingSchema = component('ScalingStatus', () => ({

@@ -2,17 +2,17 @@
 // A status report cuts long texts and lists, because a node whose reports fail appears to be down.
 
 import * as z from 'zod';
-import { REMOTE_VOLUMES_MAX, VOLUME_NAME_MAX } from '../../core/named-volumes.ts';
 import { parseIpCidr } from '../../core/net/cidr.ts';
 import { HOST_SUBNETS_MAX } from '../../core/net/host-subnet.ts';
 import { isIpAddress } from '../../core/net/ip.ts';
-import { accessLabelsOf } from '../../core/options/access-labels.ts';
-import { DEVICES_MAX } from '../../core/options/host-config-devices.ts';
-import { INTERFACES_MAX } from '../../core/options/port-restrictions.ts';
 import { cutText, lazyObject } from '../../core/schemas.ts';
-import { boundedReport, volumeReportSchema } from '../../core/volume-reports.ts';
+import { REMOTE_VOLUMES_MAX, VOLUME_NAME_MAX } from '../docker/named-volumes.ts';
 import { GOSSIP_KEY_MODES } from '../gossip-protocol.ts';
+import { accessLabelsOf } from '../options/access-labels.ts';
+import { DEVICES_MAX } from '../options/host-config-devices.ts';
+import { INTERFACES_MAX } from '../options/port-restrictions.ts';
 import { MANAGER_STATES, TASK_STATES } from '../reported-states.ts';
+import { boundedReport, volumeReportSchema } from './volume-reports.ts';
 
 /** Maximum timestamp in a message: the latest time that a Date can hold (ECMA-262, time values). */
 export const TIMESTAMP_MS_MAX = 8_640_000_000_000_000;

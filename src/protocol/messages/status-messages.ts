@@ -1,5 +1,4 @@
 import * as z from 'zod';
-import { ENCRYPTION_MODES } from '../../core/encryption-mode.ts';
 import {
   component,
   flag,
@@ -11,6 +10,7 @@ import {
   texts,
   time,
 } from '../../core/schemas.ts';
+import { ENCRYPTION_MODES } from '../options/encryption-mode.ts';
 import { namesAddressSchema } from './diagnostic-messages.ts';
 
 const role = z.enum(['manager', 'worker']);

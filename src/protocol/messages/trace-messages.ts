@@ -11,12 +11,8 @@ import {
   port,
   text,
 } from '../../core/schemas.ts';
-import {
-  REPLY_TIMEOUT_MS_DEFAULT,
-  REPLY_TIMEOUT_MS_MAX,
-  TRACE_PROTOCOLS,
-} from '../../core/trace-types.ts';
 import type { ApiRoutes, Routes } from '../route.ts';
+import { REPLY_TIMEOUT_MS_DEFAULT, REPLY_TIMEOUT_MS_MAX, TRACE_PROTOCOLS } from './trace-types.ts';
 
 /** Maximum number of steps that one node reports. A trace normally has at most six. */
 export const STEPS_MAX = 32;

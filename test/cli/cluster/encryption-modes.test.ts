@@ -1,7 +1,7 @@
 // Tests the setting --encryption, with a real manager and simulated nodes.
 import { type Test, test } from 'tap';
-import { NODE_FEATURES } from '../../../src/core/options/version-gates.ts';
 import { plaintextWarning } from '../../../src/node/underlay/plaintext-warning.ts';
+import { NODE_FEATURES } from '../../../src/protocol/options/version-gates.ts';
 import { describeHost, FakeAgent } from '../../support/manager/manager-agent.ts';
 import { type LabOptions, ManagerLab } from '../../support/manager/manager-lab.ts';
 import { startFakeAgent, weft } from '../fake-agent.ts';

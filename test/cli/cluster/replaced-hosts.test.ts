@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { NODE_FEATURES } from '../../../src/core/options/version-gates.ts';
+import { NODE_FEATURES } from '../../../src/protocol/options/version-gates.ts';
 import { describeHost, FakeAgent } from '../../support/manager/manager-agent.ts';
 import { startRealManager } from '../real-manager.ts';
 

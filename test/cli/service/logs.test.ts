@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import { parseLogLine } from '../../../src/cli/service/service-logs.ts';
-import { FrameSplitter, frameText } from '../../../src/core/docker-frames.ts';
+import { FrameSplitter, frameText } from '../../../src/protocol/docker/docker-frames.ts';
 import { lines, startFakeAgent, weft } from '../fake-agent.ts';
 
 const ID = 'svcsvcsvcsvcsvcsvcsvcsvcs';

@@ -2,7 +2,7 @@ import { renameSync } from 'node:fs';
 import type { ServerResponse } from 'node:http';
 import { type Test, test } from 'tap';
 import type { Service, ServiceSpec, Task } from '../../../src/cli/common/docker-types.ts';
-import type { TaskState } from '../../../src/core/docker-api.ts';
+import type { TaskState } from '../../../src/protocol/docker/docker-api.ts';
 import { type FakeAgent, lines, NOW_MS, secondsAgo, startFakeAgent, weft } from '../fake-agent.ts';
 
 /** Number of polls in one second of the CLI's time. */

@@ -1,6 +1,6 @@
 import { test } from 'tap';
 import type { Service, Task } from '../../../src/cli/common/docker-types.ts';
-import type { TaskState } from '../../../src/core/docker-api.ts';
+import type { TaskState } from '../../../src/protocol/docker/docker-api.ts';
 import { lines, Refusal, startFakeAgent, weft } from '../fake-agent.ts';
 
 const ID = 'svcsvcsvcsvcsvcsvcsvcsvcs';

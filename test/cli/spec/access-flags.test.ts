@@ -1,6 +1,6 @@
 // Tests the flags and Compose fields for traffic rules and restricted ports, with a real manager.
 import { type Test, test } from 'tap';
-import { accessLabelsOf } from '../../../src/core/options/access-labels.ts';
+import { accessLabelsOf } from '../../../src/protocol/options/access-labels.ts';
 import { startRealManager } from '../real-manager.ts';
 
 const DEPLOY = 'stack deploy -d -c stack.yml st';

@@ -1,7 +1,7 @@
 // Tests the flags, labels and Compose fields for the policies of a service, with a real manager.
 import { type Test, test } from 'tap';
-import { readPolicies } from '../../../src/core/options/service-policies.ts';
 import { nodeWarnings } from '../../../src/manager/objects/node-warnings.ts';
+import { readPolicies } from '../../../src/protocol/options/service-policies.ts';
 import { weft } from '../fake-agent.ts';
 import { startRealManager } from '../real-manager.ts';
 

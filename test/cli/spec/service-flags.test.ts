@@ -2,8 +2,8 @@ import { test } from 'tap';
 import type { Service, Task } from '../../../src/cli/common/docker-types.ts';
 import { formatPorts } from '../../../src/cli/output/port-list.ts';
 import { changePorts, publishedPorts, removedPorts } from '../../../src/cli/spec/publish-flags.ts';
-import type { TaskState } from '../../../src/core/docker-api.ts';
-import type { PortConfig } from '../../../src/core/service-spec.ts';
+import type { TaskState } from '../../../src/protocol/docker/docker-api.ts';
+import type { PortConfig } from '../../../src/protocol/docker/service-spec.ts';
 import { lines, startFakeAgent, weft } from '../fake-agent.ts';
 
 const ID = 'svcsvcsvcsvcsvcsvcsvcsvcs';

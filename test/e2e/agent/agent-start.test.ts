@@ -1,6 +1,6 @@
 // Tests the API of an agent that is restarting, the order of its start, and its exit.
 import { test } from 'tap';
-import { HttpError } from '../../../src/io/http-client.ts';
+import { HttpError } from '../../../src/io/http/http-client.ts';
 import { eventually, LabAgent, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { startManagers } from '../../support/lab/manager-hosts.ts';

@@ -4,7 +4,7 @@
 import { readFile } from 'node:fs/promises';
 import { type Test, test } from 'tap';
 import type { AgentStatus } from '../../../src/cli/common/api-types.ts';
-import type { Service, Task } from '../../../src/core/docker-api.ts';
+import type { Service, Task } from '../../../src/protocol/docker/docker-api.ts';
 import {
   FIRST_RELEASE,
   RELEASE_STOP_MS,

@@ -1,6 +1,6 @@
 // Tests a cluster that starts on a loopback address, gains a node and replaces its ingress network.
 import { test } from 'tap';
-import type { Node, Service, Swarm } from '../../../src/core/docker-api.ts';
+import type { Node, Service, Swarm } from '../../../src/protocol/docker/docker-api.ts';
 import { allReady, eventually, LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import {

@@ -1,6 +1,6 @@
 // Tests clusters that store their state in an external etcd with TLS, users and key prefixes.
 import { test } from 'tap';
-import { ETCD_TXN_OPS } from '../../../src/io/store/etcd-access.ts';
+import { ETCD_TXN_OPS } from '../../../src/store/etcd-access.ts';
 import { LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { join, leaderOf, WriteLedger } from '../../support/lab/manager-hosts.ts';

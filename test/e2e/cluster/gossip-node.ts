@@ -7,9 +7,9 @@ import type { GossipEvent } from '../../../src/gossip/effects.ts';
 import { Gossip } from '../../../src/gossip/gossip.ts';
 import { decodeTags } from '../../../src/gossip/member-tags.ts';
 import type { PeerAddress } from '../../../src/gossip/peer-address.ts';
-import { NodeGossipCipher } from '../../../src/io/gossip-cipher.ts';
-import { GossipTransport } from '../../../src/io/gossip-transport.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, systemLog } from '../../../src/io/system.ts';
+import { NodeGossipCipher } from '../../../src/node/gossip/gossip-cipher.ts';
+import { GossipTransport } from '../../../src/node/gossip/gossip-transport.ts';
 
 /** Configuration of the gossip process, passed as its only argument. */
 export interface GossipNodeConfig extends PeerAddress {

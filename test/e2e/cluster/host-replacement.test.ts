@@ -2,7 +2,7 @@
 // manager.
 
 import { test } from 'tap';
-import { StateKeyFile } from '../../../src/io/store/state-key.ts';
+import { StateKeyFile } from '../../../src/store/state-key.ts';
 import { eventually, LabAgent } from '../../support/lab/cluster.ts';
 import { killMember } from '../../support/lab/faults.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';

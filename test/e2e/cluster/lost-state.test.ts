@@ -11,7 +11,7 @@ import {
 } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { type Test, test } from 'tap';
-import { parseBackupName } from '../../../src/io/store/rotating-backups.ts';
+import { parseBackupName } from '../../../src/store/rotating-backups.ts';
 import { eventually, type LabAgent, startCluster } from '../../support/lab/cluster.ts';
 import { inForce } from '../../support/lab/in-force.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';

@@ -2,8 +2,8 @@
 // managers and two workers.
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import { EtcdClient } from '../../../src/io/etcd/etcd-client.ts';
-import { CLIENT_SOCKET } from '../../../src/io/etcd/peer-socket.ts';
+import { EtcdClient } from '../../../src/store/etcd/etcd-client.ts';
+import { CLIENT_SOCKET } from '../../../src/store/etcd/peer-socket.ts';
 import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import {

@@ -1,7 +1,7 @@
 // Attaches plain network namespaces through the agent's routes for the CNI plugin, on two hosts.
 import { readFileSync, rmSync } from 'node:fs';
 import { type Test, test } from 'tap';
-import { HttpError } from '../../../src/io/http-client.ts';
+import { HttpError } from '../../../src/io/http/http-client.ts';
 import type {
   Attachment,
   AttachRequest,

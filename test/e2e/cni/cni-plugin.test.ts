@@ -1,7 +1,7 @@
 // Runs the real plugin on two hosts. `npm test -- --suite cni` repeats this file with the real
 // libcni.
 import { test } from 'tap';
-import type { CniResult } from '../../../src/cni/cni-result.ts';
+import type { CniResult } from '../../../src/features/cni/calls/cni-result.ts';
 import { parseInterfaces } from '../../../src/io/routing/ip-command.ts';
 import type { Attachment } from '../../../src/protocol/messages/attachment-messages.ts';
 import { eventually, type LabAgent } from '../../support/lab/cluster.ts';

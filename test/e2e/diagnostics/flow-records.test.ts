@@ -2,8 +2,8 @@
 // which also asks. Both are workers.
 import { once } from 'node:events';
 import { type Test, test } from 'tap';
-import type { RecordedFlow } from '../../../src/core/flow-record.ts';
 import type { FlowQueryResult } from '../../../src/protocol/messages/flow-messages.ts';
+import type { RecordedFlow } from '../../../src/protocol/messages/flow-record.ts';
 import {
   type Cluster,
   eventually,

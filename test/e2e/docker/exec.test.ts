@@ -8,7 +8,7 @@ import { Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { type Test, test } from 'tap';
-import { DockerExec } from '../../../src/io/exec/docker-exec.ts';
+import { DockerExec } from '../../../src/io/docker/docker-exec.ts';
 import { RELEASE_STOP_MS, releaseProgram, SECOND_RELEASE } from '../../releases/release.ts';
 import { docker, spawnDocker } from '../../support/docker/docker-command.ts';
 import { BUSYBOX_IMAGE } from '../../support/docker/docker-images.ts';

@@ -3,7 +3,7 @@ import { generateKeyPairSync } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
-import { ProxySocket } from '../../../src/features/http/proxy-socket.ts';
+import { ProxySocket } from '../../../src/features/http/node/proxy-socket.ts';
 import {
   createCertificateSecret,
   SITE_ROOT,

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import { type Test, test } from 'tap';
-import type { TaskEjection } from '../../../src/core/ejection.ts';
+import type { TaskEjection } from '../../../src/protocol/messages/ejection.ts';
 import {
   SITE_ROOT as ca,
   createCertificateSecret,

@@ -3,11 +3,11 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
-import { CONNECTION_CAPACITY } from '../../../src/connections/connection-table.ts';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { LAYOUT } from '../../../src/dataplane/fast-path/bpf/bytecode.ts';
 import { FastPathPrograms } from '../../../src/dataplane/fast-path/fast-path-programs.ts';
-import { LAYOUT } from '../../../src/fast-path/bytecode.ts';
 import { FdStore } from '../../../src/io/linux/fd-store.ts';
+import { CONNECTION_CAPACITY } from '../../../src/routing-mesh/connections/connection-table.ts';
 import { type Cluster, eventually, startCluster } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import {

@@ -12,9 +12,11 @@ const MACHINE = 'scripts/kernel-machine.mjs';
 const PRELOAD = '--import=./scripts/test-preload.mjs';
 const IS_FULL = Number(PACKET_SHARE) >= 1;
 const PROGRAMS = [
-  'test/fast-path/programs.test.ts',
+  'test/dataplane/fast-path/programs.test.ts',
   'test/e2e/network/packet-path.test.ts',
-  ...(IS_FULL ? ['test/fast-path/both-paths.test.ts', 'test/e2e/network/fast-path.test.ts'] : []),
+  ...(IS_FULL
+    ? ['test/dataplane/fast-path/both-paths.test.ts', 'test/e2e/network/fast-path.test.ts']
+    : []),
 ];
 /** Timeout for one kernel's tests. Allows for the full traffic volume on a busy machine. */
 const TIMEOUT_MS = 3_600_000;

@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { connect, isIPv6 } from 'node:net';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
-import type { Service } from '../../../src/core/docker-api.ts';
+import type { Service } from '../../../src/protocol/docker/docker-api.ts';
 import { type Cluster, eventually } from '../../support/lab/cluster.ts';
 import { inForce } from '../../support/lab/in-force.ts';
 import { canMakeLab, type Lab, type LabHost } from '../../support/lab/lab.ts';

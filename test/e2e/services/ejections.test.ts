@@ -1,6 +1,6 @@
 // Tests outlier detection on three hosts, with real faults of a service's four tasks.
 import { test } from 'tap';
-import type { TaskEjection } from '../../../src/core/ejection.ts';
+import type { TaskEjection } from '../../../src/protocol/messages/ejection.ts';
 import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 import { runningTasks, TestClient } from '../../support/lab/services.ts';

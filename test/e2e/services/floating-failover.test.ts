@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap';
-import { rankNodes } from '../../../src/features/addresses/address-offers.ts';
+import { rankNodes } from '../../../src/features/addresses/node/address-offers.ts';
 import { eventually } from '../../support/lab/cluster.ts';
 import {
   Download,

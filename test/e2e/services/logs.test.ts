@@ -1,7 +1,7 @@
 // Tests the logs, task names, job runs and events of a stack of process services on two hosts.
 import { writeFileSync } from 'node:fs';
 import { test } from 'tap';
-import { FrameSplitter, frameText } from '../../../src/core/docker-frames.ts';
+import { FrameSplitter, frameText } from '../../../src/protocol/docker/docker-frames.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 import { HTTP_PORT, runningTasks, SERVER_COMMAND } from '../../support/lab/services.ts';
 import { borrowCluster } from '../../support/lab/shared-cluster.ts';

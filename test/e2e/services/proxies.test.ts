@@ -1,7 +1,7 @@
 // Tests the stop of tasks whose clients use the tasks' own addresses, as a proxy with an outdated
 // list does. The suite `tools` runs the real Traefik.
 import { test } from 'tap';
-import type { Task } from '../../../src/core/docker-api.ts';
+import type { Task } from '../../../src/protocol/docker/docker-api.ts';
 import { type Cluster, eventually } from '../../support/lab/cluster.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 import { type PlacedTask, runningTasks, statusOf, vipOf } from '../../support/lab/services.ts';

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { test } from 'tap';
-import type { Task } from '../../../src/core/docker-api.ts';
+import type { Task } from '../../../src/protocol/docker/docker-api.ts';
 import { BUSYBOX_IMAGE } from '../../support/docker/docker-images.ts';
 import { startEngineCluster, stopEngines } from '../../support/docker/engine-hosts.ts';
 import { importTraefik } from '../../support/docker/traefik-image.ts';

@@ -4,7 +4,7 @@ import { createPublicKey, X509Certificate } from 'node:crypto';
 import { certificateMaker } from '../../../src/io/pki/certificate-maker.ts';
 import { readRequest } from '../../../src/io/pki/certificate-signing.ts';
 import { toPem } from '../../../src/io/pki/pem.ts';
-import { identityOf } from '../../../src/pki/node-identity.ts';
+import { identityOf } from '../../../src/protocol/pki/node-identity.ts';
 import { bytesOf, type FuzzTarget, require } from '../target.ts';
 
 const MAKER = certificateMaker();

@@ -1,19 +1,30 @@
 // Fuzz target for the input of the CNI plugin.
+
+import { escapeControls } from '../../../src/core/control-characters.ts';
 import {
   concernsWeft,
   planAttachments,
   validInterfaces,
-} from '../../../src/cni/attachment-plan.ts';
-import { type CniCall, decodeConfig, readVersion } from '../../../src/cni/cni-call.ts';
-import { CniError } from '../../../src/cni/cni-error.ts';
+} from '../../../src/features/cni/calls/attachment-plan.ts';
+import {
+  type CniCall,
+  decodeConfig,
+  readVersion,
+} from '../../../src/features/cni/calls/cni-call.ts';
+import { CniError } from '../../../src/features/cni/calls/cni-error.ts';
 import {
   checkAgainstResult,
   extendResult,
   readPreviousResult,
-} from '../../../src/cni/cni-result.ts';
-import { readPluginConfig } from '../../../src/cni/plugin-config.ts';
-import { escapeControls } from '../../../src/core/control-characters.ts';
-import { annotated, attachmentOf, BRIDGE_RESULT, callWith, POD_ARGS } from '../../cni/calls.ts';
+} from '../../../src/features/cni/calls/cni-result.ts';
+import { readPluginConfig } from '../../../src/features/cni/calls/plugin-config.ts';
+import {
+  annotated,
+  attachmentOf,
+  BRIDGE_RESULT,
+  callWith,
+  POD_ARGS,
+} from '../../features/cni/calls/calls.ts';
 import { bytesOf, type FuzzTarget, type Outcome, require, textOf } from '../target.ts';
 
 const SEEDS: readonly CniCall[] = [

@@ -1,7 +1,10 @@
-import { CONNECTION_BYTES, STATUS } from '../../../src/connections/connection-entries.ts';
-import { connectionTableBytes } from '../../../src/connections/connection-table.ts';
 import { GATEWAY_MAC, parseIpv4 } from '../../../src/core/net/address.ts';
 import { Packet, PROTO_TCP, PROTO_UDP, parseFrame, TCP_SYN } from '../../../src/core/net/packet.ts';
+import {
+  CONNECTION_BYTES,
+  STATUS,
+} from '../../../src/routing-mesh/connections/connection-entries.ts';
+import { connectionTableBytes } from '../../../src/routing-mesh/connections/connection-table.ts';
 import { Mesh } from '../../../src/routing-mesh/mesh.ts';
 import { Verdict } from '../../../src/routing-mesh/verdict.ts';
 import { ethernetFrame } from '../../dataplane/frames.ts';

@@ -1,7 +1,7 @@
 // Fuzz target for the handshake messages that any sender can deliver to the VXLAN port of a node
 // with encrypted networks.
-import { NODE_NOISE_CRYPTO as crypto } from '../../../src/io/noise-crypto.ts';
-import { CookieJar } from '../../../src/noise/cookie.ts';
+
+import { CookieJar } from '../../../src/dataplane/noise/cookie.ts';
 import {
   COOKIE_REPLY_BYTES,
   decodeHandshake,
@@ -14,7 +14,8 @@ import {
   MESSAGE_COOKIE_REPLY,
   MESSAGE_INITIATION,
   RESPONSE_BYTES,
-} from '../../../src/noise/handshake-messages.ts';
+} from '../../../src/dataplane/noise/handshake-messages.ts';
+import { NODE_NOISE_CRYPTO as crypto } from '../../../src/dataplane/secure/noise-crypto.ts';
 import { seededRandom } from '../../support/seed.ts';
 import { NoiseSim, type SimNode } from '../../support/sim/noise-sim.ts';
 import { type FuzzTarget, require } from '../target.ts';

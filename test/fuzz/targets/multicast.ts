@@ -1,17 +1,17 @@
 import { AddressWords } from '../../../src/core/net/address-words.ts';
-import { readGroups, writeGroups } from '../../../src/features/multicast/announced-groups.ts';
-import { isCarriedGroup } from '../../../src/multicast/group-addresses.ts';
-import { readReport } from '../../../src/multicast/membership-messages.ts';
-import { ENDPOINT_GROUPS_MAX, Memberships } from '../../../src/multicast/memberships.ts';
-import { BLUE } from '../../dataplane/world.ts';
-import { MulticastWorld, toGroup } from '../../multicast/multicast-world.ts';
+import { isCarriedGroup } from '../../../src/dataplane/multicast/group-addresses.ts';
+import { readReport } from '../../../src/dataplane/multicast/membership-messages.ts';
+import { ENDPOINT_GROUPS_MAX, Memberships } from '../../../src/dataplane/multicast/memberships.ts';
+import { readGroups, writeGroups } from '../../../src/features/multicast/node/announced-groups.ts';
+import { MulticastWorld, toGroup } from '../../dataplane/multicast/multicast-world.ts';
 import {
   JOIN,
   membershipFrame,
   olderMessage,
   report,
   reportMessage,
-} from '../../multicast/reports.ts';
+} from '../../dataplane/multicast/reports.ts';
+import { BLUE } from '../../dataplane/world.ts';
 import { bytesOf, type FuzzTarget, require, textOf } from '../target.ts';
 
 /** IGMP and MLD messages. The target adds the IP header and a valid checksum. */

@@ -6,7 +6,7 @@ import {
   answerFrame,
   readEchoFrame,
   readNeighborFrame,
-} from '../../../src/features/addresses/neighbor-frames.ts';
+} from '../../../src/features/addresses/node/neighbor-frames.ts';
 import { addressProbe } from '../../../src/io/linux/address-claims.ts';
 import { type FuzzTarget, require } from '../target.ts';
 

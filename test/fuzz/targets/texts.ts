@@ -3,7 +3,6 @@
 import * as values from '../../../src/cli/common/values.ts';
 import { parseLogLine } from '../../../src/cli/service/service-logs.ts';
 import { publishedPorts } from '../../../src/cli/spec/publish-flags.ts';
-import { FrameError, FrameSplitter, frameText } from '../../../src/core/docker-frames.ts';
 import { parseCidr, parseIpv4, parseMac } from '../../../src/core/net/address.ts';
 import { formatIp, parseIp } from '../../../src/core/net/ip.ts';
 import { parseDurationNs } from '../../../src/core/units.ts';
@@ -11,6 +10,11 @@ import { parseListeners } from '../../../src/io/linux/listeners.ts';
 import { parseProcessStat } from '../../../src/io/process.ts';
 import { networkCreateSchema } from '../../../src/manager/spec/network-spec.ts';
 import { serviceSpecSchema } from '../../../src/manager/spec/service-schema.ts';
+import {
+  FrameError,
+  FrameSplitter,
+  frameText,
+} from '../../../src/protocol/docker/docker-frames.ts';
 import { parseBody } from '../../../src/protocol/http/request-body.ts';
 import { parseExitFile, parseProcessFile } from '../../../src/runtime/supervisor.ts';
 import { bytesOf, type FuzzTarget, type Outcome, require, textOf } from '../target.ts';

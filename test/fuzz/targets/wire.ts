@@ -8,7 +8,7 @@ import { encodePacket } from '../../../src/gossip/packet-codec.ts';
 import { encodePushPull, StreamReader } from '../../../src/gossip/push-pull.ts';
 import { seal } from '../../../src/gossip/sealing.ts';
 import { Wire } from '../../../src/gossip/wire.ts';
-import { NodeGossipCipher } from '../../../src/io/gossip-cipher.ts';
+import { NodeGossipCipher } from '../../../src/node/gossip/gossip-cipher.ts';
 import { bytesOf, type FuzzTarget, type Outcome, require } from '../target.ts';
 import { DICTIONARY, json, MESSAGES, PEER, packet, requireBounded } from './gossip.ts';
 

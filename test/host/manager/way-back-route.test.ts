@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap';
 import { answerWayBack } from '../../../src/host/manager/way-back-route.ts';
-import { HttpError } from '../../../src/io/http-client.ts';
+import { HttpError } from '../../../src/io/http/http-client.ts';
 import { ProbeListener, ProbeSender, probedPortName } from '../../../src/io/port-probes.ts';
 import { systemLog } from '../../../src/io/system.ts';
 import { type Blockage, blockedPorts } from '../../../src/node/session/blocked-way-back.ts';

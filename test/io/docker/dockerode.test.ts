@@ -7,10 +7,10 @@ import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { type Test, test } from 'tap';
+import { createPlugin, pluginConfig } from '../../../src/features/containers/cli/managed-plugin.ts';
 import { callEngine, EngineRefusal } from '../../../src/io/docker/dockerode.ts';
+import { Engine } from '../../../src/io/docker/engine.ts';
 import { EngineClient } from '../../../src/io/docker/engine-client.ts';
-import { createPlugin, pluginConfig } from '../../../src/io/docker/managed-plugin.ts';
-import { Engine } from '../../../src/io/engine.ts';
 
 function socketPath(t: Test): string {
   const folder = mkdtempSync(join(tmpdir(), 'weft-dockerode-'));

@@ -6,11 +6,11 @@ import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { TESTED_API_VERSION } from '../../../src/io/docker/api-version.ts';
+import { Engine } from '../../../src/io/docker/engine.ts';
 import { EngineClient, EngineRefusal } from '../../../src/io/docker/engine-client.ts';
 import { listenerPid, pathInEngine } from '../../../src/io/docker/engine-process.ts';
 import { type EngineListener, EngineWatcher } from '../../../src/io/docker/engine-watcher.ts';
 import { RunClient } from '../../../src/io/docker/run-client.ts';
-import { Engine } from '../../../src/io/engine.ts';
 import { SYSTEM_CLOCK } from '../../../src/io/system.ts';
 import { FakeEngine } from '../../support/docker/fake-engine.ts';
 

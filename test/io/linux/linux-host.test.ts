@@ -2,7 +2,6 @@ import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'tap';
-import type { PortName } from '../../../src/core/service-spec.ts';
 import {
   dynamicPortRange,
   type Listener,
@@ -27,6 +26,7 @@ import {
   toSignal,
 } from '../../../src/io/process.ts';
 import { parseInterfaces } from '../../../src/io/routing/ip-command.ts';
+import type { PortName } from '../../../src/protocol/docker/service-spec.ts';
 import { reservePort } from '../../support/unique.ts';
 
 const PROC_NET_TCP = `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode

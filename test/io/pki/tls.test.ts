@@ -19,13 +19,13 @@ import {
   type TlsOptions,
 } from 'node:tls';
 import { type Test, test } from 'tap';
-import { HttpError } from '../../../src/io/http-client.ts';
+import { HttpError } from '../../../src/io/http/http-client.ts';
 import { explainDates, remoteAuthority } from '../../../src/io/pki/remote-authority.ts';
 import { type TlsIdentity, TlsIdentityFile } from '../../../src/io/pki/tls-identity.ts';
 import { tlsClientOptions, tlsServerOptions } from '../../../src/io/pki/tls-options.ts';
 import { peerOf } from '../../../src/io/pki/tls-peer.ts';
 import { identifyServer } from '../../../src/io/tcp-checks.ts';
-import type { RootAuthority } from '../../../src/pki/authority.ts';
+import type { RootAuthority } from '../../../src/protocol/pki/authority.ts';
 import { datedRoot } from '../../support/http/site-certificates.ts';
 import {
   identityFrom,

@@ -2,7 +2,7 @@ import { type Test, test } from 'tap';
 import { API_PREFIX, PEER_HEADER } from '../../../src/manager/session/session-api.ts';
 import { authorityOf } from '../../../src/manager/trust/cluster-ca.ts';
 import { digestOfToken } from '../../../src/manager/trust/join-tokens.ts';
-import type { Peer } from '../../../src/pki/node-identity.ts';
+import type { Peer } from '../../../src/protocol/pki/node-identity.ts';
 import { FAKE_CERTIFICATES, fakeChain, fakeRoot } from '../../support/manager/fake-certificates.ts';
 import { FakeAgent, joinRequest } from '../../support/manager/manager-agent.ts';
 import { type Answer, type LabOptions, ManagerLab } from '../../support/manager/manager-lab.ts';

@@ -1,8 +1,8 @@
 import { test } from 'tap';
-import { imageKey } from '../../../src/core/image-names.ts';
 import { ClusterState } from '../../../src/manager/state/cluster-state.ts';
 import { CLUSTER_KEY } from '../../../src/manager/state/record-keys.ts';
 import { StateWriter } from '../../../src/manager/state/state-writer.ts';
+import { imageKey } from '../../../src/protocol/docker/image-names.ts';
 import { startRealManager } from '../../cli/real-manager.ts';
 import { describeHost, FakeAgent } from '../../support/manager/manager-agent.ts';
 

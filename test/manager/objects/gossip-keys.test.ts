@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { MemoryStore } from '../../../src/io/store/memory.ts';
 import { type InitGossipOptions, initCluster } from '../../../src/manager/objects/init-cluster.ts';
+import { MemoryStore } from '../../../src/store/memory.ts';
 import { FAKE_CERTIFICATES } from '../../support/manager/fake-certificates.ts';
 import { FakeAgent, joinRequest } from '../../support/manager/manager-agent.ts';
 import { FakeTime, ManagerLab, sha256 } from '../../support/manager/manager-lab.ts';

@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { NODE_FEATURES } from '../../../src/core/options/version-gates.ts';
 import { requireAbleToLead } from '../../../src/manager/objects/node-features.ts';
+import { NODE_FEATURES } from '../../../src/protocol/options/version-gates.ts';
 import { ManagerLab } from '../../support/manager/manager-lab.ts';
 
 const TaskTemplate = { ContainerSpec: { Image: 'web' } };

@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap';
 import type { InitGossipOptions } from '../../../src/manager/objects/init-cluster.ts';
 import { GOSSIP_KEYS_KEY } from '../../../src/manager/state/record-keys.ts';
-import type { Peer } from '../../../src/pki/node-identity.ts';
+import type { Peer } from '../../../src/protocol/pki/node-identity.ts';
 import type { ClusterSide } from '../../../src/protocol/recovery.ts';
 import { FakeAgent, joinRequest } from '../../support/manager/manager-agent.ts';
 import { ManagerLab } from '../../support/manager/manager-lab.ts';

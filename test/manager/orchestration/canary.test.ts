@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap';
-import type { ConnectionCounts } from '../../../src/core/backend-results.ts';
-import { clusterReport } from '../../../src/features/dashboard/cluster-report.ts';
+import { clusterReport } from '../../../src/features/dashboard/node/cluster-report.ts';
+import type { ConnectionCounts } from '../../../src/protocol/messages/backend-results.ts';
 import { rehash } from '../../../src/routing-mesh/flow-hash.ts';
 import { type Cluster, change, cluster, replicas } from '../../support/manager/manager-cluster.ts';
 import { type Answer, type ManagerLab, serviceSpec } from '../../support/manager/manager-lab.ts';

@@ -1,4 +1,8 @@
-import { type ImageVolume, type VolumeUse, volumeFault } from '../../../src/core/volume-reports.ts';
+import {
+  type ImageVolume,
+  type VolumeUse,
+  volumeFault,
+} from '../../../src/protocol/messages/volume-reports.ts';
 import type { NodeDescription, TaskAssignment } from '../../../src/protocol/session-protocol.ts';
 import type { FakeAgent } from '../../support/manager/manager-agent.ts';
 

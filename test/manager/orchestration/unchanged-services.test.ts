@@ -1,8 +1,6 @@
 import { deepStrictEqual } from 'node:assert/strict';
 import fc from 'fast-check';
 import { test } from 'tap';
-import type { ServiceSpec } from '../../../src/core/service-spec.ts';
-import { MemoryStore } from '../../../src/io/store/memory.ts';
 import { initCluster } from '../../../src/manager/objects/init-cluster.ts';
 import { removeNode, setNodeState } from '../../../src/manager/objects/nodes.ts';
 import {
@@ -23,9 +21,11 @@ import { serviceSpecSchema } from '../../../src/manager/spec/service-schema.ts';
 import { ClusterState } from '../../../src/manager/state/cluster-state.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../../../src/manager/state/records.ts';
 import { Draft } from '../../../src/manager/state/state-writer.ts';
+import type { ServiceSpec } from '../../../src/protocol/docker/service-spec.ts';
 import { ManagerError } from '../../../src/protocol/http/manager-error.ts';
 import { parseBody } from '../../../src/protocol/http/request-body.ts';
 import { TASK_STATES } from '../../../src/protocol/reported-states.ts';
+import { MemoryStore } from '../../../src/store/memory.ts';
 import { FAKE_CERTIFICATES } from '../../support/manager/fake-certificates.ts';
 import { FakeTime, serviceSpec, sha256 } from '../../support/manager/manager-lab.ts';
 import { seededRandom } from '../../support/seed.ts';

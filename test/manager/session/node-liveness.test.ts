@@ -1,10 +1,10 @@
 import { test } from 'tap';
-import { graceTimesOf } from '../../../src/core/options/cluster-labels.ts';
 import {
   type LivenessTimes,
   NodeLiveness,
   type Verdict,
 } from '../../../src/manager/session/node-liveness.ts';
+import { graceTimesOf } from '../../../src/protocol/options/cluster-labels.ts';
 import { seededRandom } from '../../support/seed.ts';
 
 const DEFAULTS: LivenessTimes = { heartbeatMs: 5_000, ...graceTimesOf() };

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { SESSION_HEADER } from '../../../src/core/options/version-gates.ts';
+import { SESSION_HEADER } from '../../../src/protocol/options/version-gates.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
 import { ManagerLab } from '../../support/manager/manager-lab.ts';
 

@@ -1,7 +1,7 @@
 // Calls every route of the managers' port as every kind of client.
 import { test } from 'tap';
 import { PEER_HEADER } from '../../../src/manager/session/session-api.ts';
-import type { Peer } from '../../../src/pki/node-identity.ts';
+import type { Peer } from '../../../src/protocol/pki/node-identity.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
 import { ManagerLab } from '../../support/manager/manager-lab.ts';
 

@@ -1,13 +1,13 @@
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import type { TaskState } from '../../../src/core/docker-api.ts';
 import { StoreError } from '../../../src/core/store-error.ts';
-import { MemoryStore } from '../../../src/io/store/memory.ts';
 import { AssignmentBuilder } from '../../../src/manager/session/assignments.ts';
 import { Session } from '../../../src/manager/session/session-stream.ts';
 import type { NodeRecord } from '../../../src/manager/state/records.ts';
-import type { Peer } from '../../../src/pki/node-identity.ts';
+import type { TaskState } from '../../../src/protocol/docker/docker-api.ts';
+import type { Peer } from '../../../src/protocol/pki/node-identity.ts';
 import type { SessionMessage } from '../../../src/protocol/session-protocol.ts';
+import { MemoryStore } from '../../../src/store/memory.ts';
 import { FakeAgent, joinRequest } from '../../support/manager/manager-agent.ts';
 import {
   type LabOptions,

@@ -1,11 +1,11 @@
 // Tests settings that the Docker Engine accepts, and that have a bounded effect or none in weft.
 import { type Test, test } from 'tap';
-import { MTU_OPTION, VNI_OPTION } from '../../../src/core/options/network-options.ts';
 import {
   mergeSpecs,
   readClusterSpec,
   reportedSettings,
 } from '../../../src/manager/spec/cluster-spec.ts';
+import { MTU_OPTION, VNI_OPTION } from '../../../src/protocol/options/network-options.ts';
 import { FakeAgent, joinRequest } from '../../support/manager/manager-agent.ts';
 import { type LabOptions, ManagerLab } from '../../support/manager/manager-lab.ts';
 

@@ -1,10 +1,10 @@
 import { test } from 'tap';
-import type { ContainerSpec } from '../../../src/core/container-spec.ts';
 import {
   type TemplateContext,
   TemplateExpander,
 } from '../../../src/manager/spec/template-expander.ts';
 import { expandContainer } from '../../../src/manager/spec/templates.ts';
+import type { ContainerSpec } from '../../../src/protocol/docker/container-spec.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
 import { ManagerLab, serviceSpec } from '../../support/manager/manager-lab.ts';
 

@@ -1,8 +1,8 @@
 import { test } from 'tap';
 import type { Json } from '../../../src/core/store.ts';
-import { MemoryStore } from '../../../src/io/store/memory.ts';
-import { SealedStore } from '../../../src/io/store/sealed.ts';
 import { RecordFormats } from '../../../src/manager/state/record-formats.ts';
+import { MemoryStore } from '../../../src/store/memory.ts';
+import { SealedStore } from '../../../src/store/sealed.ts';
 
 const STATE_KEY = new Uint8Array(32);
 const SERVICE = 'services/a';

@@ -1,11 +1,11 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import type { Store } from '../../../src/core/store.ts';
-import { MemoryStore } from '../../../src/io/store/memory.ts';
 import { ClusterState } from '../../../src/manager/state/cluster-state.ts';
 import { CLUSTER_KEY, type Key, recordKey } from '../../../src/manager/state/record-keys.ts';
 import type { ServiceRecord, TaskRecord } from '../../../src/manager/state/records.ts';
 import { type Draft, StateWriter } from '../../../src/manager/state/state-writer.ts';
+import { MemoryStore } from '../../../src/store/memory.ts';
 
 /** Creates a writer on a slow store, so that concurrent writes share a transaction. */
 async function slowWriter(): Promise<{

@@ -9,7 +9,6 @@ import type {
   StoreOp,
   StoreResult,
 } from '../../../src/core/store.ts';
-import { MemoryStore } from '../../../src/io/store/memory.ts';
 import { Manager } from '../../../src/manager/manager.ts';
 import { initCluster } from '../../../src/manager/objects/init-cluster.ts';
 import { parseSignal } from '../../../src/manager/spec/signals.ts';
@@ -20,6 +19,7 @@ import { Draft, StateWriter } from '../../../src/manager/state/state-writer.ts';
 import { WriteBatcher } from '../../../src/manager/state/write-batcher.ts';
 import { meetsConstraints, parseConstraint } from '../../../src/protocol/constraints.ts';
 import { ManagerError } from '../../../src/protocol/http/manager-error.ts';
+import { MemoryStore } from '../../../src/store/memory.ts';
 import { FAKE_CERTIFICATES } from '../../support/manager/fake-certificates.ts';
 import { FakeTime, LAB_HOST, sha256 } from '../../support/manager/manager-lab.ts';
 import { seededRandom } from '../../support/seed.ts';

@@ -1,11 +1,11 @@
 import { truncateSync, writeFileSync } from 'node:fs';
 import { test } from 'tap';
+import { flowFileIn, flowFileProblem } from '../../../src/node/files/flow-file.ts';
 import {
   CONNECTION_CAPACITY,
   connectionFixedBytes,
   connectionTableBytes,
-} from '../../../src/connections/connection-table.ts';
-import { flowFileIn, flowFileProblem } from '../../../src/node/files/flow-file.ts';
+} from '../../../src/routing-mesh/connections/connection-table.ts';
 import { tmpfsDirectory } from '../../support/lab/full-directory.ts';
 
 const skip = process.getuid?.() !== 0 && 'needs root';

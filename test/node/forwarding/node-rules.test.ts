@@ -1,9 +1,9 @@
 import { test } from 'tap';
-import { FlowEvent } from '../../../src/connections/flow-event.ts';
+import { RuleNames } from '../../../src/dataplane/rules/rule-names.ts';
 import { NodeRules } from '../../../src/node/forwarding/node-rules.ts';
 import type { Announced } from '../../../src/node/gossip/endpoint-index.ts';
-import { RuleNames } from '../../../src/rules/rule-names.ts';
-import { NETWORKS, service } from '../../rules/sample-cluster.ts';
+import { FlowEvent } from '../../../src/routing-mesh/connections/flow-event.ts';
+import { NETWORKS, service } from '../../dataplane/rules/sample-cluster.ts';
 
 function rulesOfDb() {
   const known = { networks: NETWORKS, services: [service('db', 'back', { allowFrom: 'none' })] };

@@ -2,9 +2,6 @@
 // Tasks start and stop in random steps, while each node has its own suspicions and delays.
 
 import { type Test, test } from 'tap';
-import { ConnectionLog } from '../../../src/connections/connection-log.ts';
-import { BEFORE_NAT } from '../../../src/connections/connection-table.ts';
-import { FlowKey, packOwner, packPorts } from '../../../src/connections/flow-key.ts';
 import { macOfIpv4, parseIpv4 } from '../../../src/core/net/address.ts';
 import { AddressWords } from '../../../src/core/net/address-words.ts';
 import { PROTO_TCP, TCP_SYN } from '../../../src/core/net/packet.ts';
@@ -19,10 +16,13 @@ import {
   clientHash,
   clientTableBytes,
 } from '../../../src/routing-mesh/client-table.ts';
+import { ConnectionLog } from '../../../src/routing-mesh/connections/connection-log.ts';
+import { BEFORE_NAT } from '../../../src/routing-mesh/connections/connection-table.ts';
+import { FlowKey, packOwner, packPorts } from '../../../src/routing-mesh/connections/flow-key.ts';
 import { Flow } from '../../../src/routing-mesh/flow.ts';
 import { rehash } from '../../../src/routing-mesh/flow-hash.ts';
 import { Service } from '../../../src/routing-mesh/service-table.ts';
-import { makeTable } from '../../connections/records.ts';
+import { makeTable } from '../../routing-mesh/connections/records.ts';
 import { type Cluster, change, cluster, replicas } from '../../support/manager/manager-cluster.ts';
 import { serviceSpec } from '../../support/manager/manager-lab.ts';
 import { SEED } from '../../support/seed.ts';

@@ -3,14 +3,14 @@ import { test } from 'tap';
 import { cidrContains, parseCidr } from '../../../src/core/net/address.ts';
 import { ipCidrContains, parseIpv6Cidr } from '../../../src/core/net/cidr.ts';
 import { formatIp } from '../../../src/core/net/ip.ts';
-import type { PortName } from '../../../src/core/service-spec.ts';
-import { mappedPortsOf } from '../../../src/features/cni/attachment-record.ts';
+import { mappedPortsOf } from '../../../src/features/cni/node/attachment-record.ts';
 import {
   TASK_PORT_SUBNET,
   taskPortAddress,
   taskPortAddress6,
 } from '../../../src/node/forwarding/task-port-address.ts';
 import { TaskPorts } from '../../../src/node/forwarding/task-ports.ts';
+import type { PortName } from '../../../src/protocol/docker/service-spec.ts';
 import type { PortAssignment, TaskAssignment } from '../../../src/protocol/session-protocol.ts';
 import { attachmentRecord } from '../../support/samples/attachment-samples.ts';
 

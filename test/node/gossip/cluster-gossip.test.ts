@@ -3,10 +3,10 @@ import { join } from 'node:path';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { parseIpv4 } from '../../../src/core/net/address.ts';
-import { GossipTransport } from '../../../src/io/gossip-transport.ts';
 import { systemScope } from '../../../src/io/system.ts';
 import type { Identity } from '../../../src/node/files/identity.ts';
 import { ClusterGossip } from '../../../src/node/gossip/cluster-gossip.ts';
+import { GossipTransport } from '../../../src/node/gossip/gossip-transport.ts';
 import { TASK } from '../../support/samples/endpoint-value.ts';
 import { seededRandom } from '../../support/seed.ts';
 

@@ -1,9 +1,9 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { EJECTION_REASONS } from '../../../src/core/ejection.ts';
 import { parseIp } from '../../../src/core/net/ip.ts';
 import { readEndpointRecord } from '../../../src/node/gossip/announcements.ts';
 import { EjectionIndex, ejectionKey } from '../../../src/node/gossip/ejection-index.ts';
+import { EJECTION_REASONS } from '../../../src/protocol/messages/ejection.ts';
 
 const EJECTION = { reason: 'refused', port: 80, sinceMs: 0, durationMs: 30_000, count: 1 };
 

@@ -4,15 +4,15 @@
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
-import { connectionTableBytes } from '../../../src/connections/connection-table.ts';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { TCP_ACK, TCP_SYN } from '../../../src/core/net/packet.ts';
-import { graceTimesOf } from '../../../src/core/options/cluster-labels.ts';
 import { Scope } from '../../../src/core/scope.ts';
 import type { GossipEvent } from '../../../src/gossip/effects.ts';
 import { DesiredTables } from '../../../src/node/forwarding/desired-tables.ts';
 import { EndpointCache } from '../../../src/node/gossip/endpoint-cache.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
+import { graceTimesOf } from '../../../src/protocol/options/cluster-labels.ts';
+import { connectionTableBytes } from '../../../src/routing-mesh/connections/connection-table.ts';
 import { Mesh } from '../../../src/routing-mesh/mesh.ts';
 import { Verdict, VtepOrigin } from '../../../src/routing-mesh/verdict.ts';
 import { frame, parsed } from '../../routing-mesh/packets.ts';

@@ -1,8 +1,8 @@
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import type { PortName } from '../../../src/core/service-spec.ts';
 import type { PublishedPort } from '../../../src/io/nftables/published-port-elements.ts';
 import { PortRules } from '../../../src/node/host-network/host-parts.ts';
+import type { PortName } from '../../../src/protocol/docker/service-spec.ts';
 
 const VIP = '10.255.0.5';
 

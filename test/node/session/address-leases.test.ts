@@ -4,7 +4,7 @@ import { setImmediate } from 'node:timers/promises';
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import { HttpError } from '../../../src/io/http-client.ts';
+import { HttpError } from '../../../src/io/http/http-client.ts';
 import {
   AddressLeases,
   ATTACHED,

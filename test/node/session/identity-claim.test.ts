@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { Scope } from '../../../src/core/scope.ts';
-import { HttpError } from '../../../src/io/http-client.ts';
+import { HttpError } from '../../../src/io/http/http-client.ts';
 import type { PortOwner } from '../../../src/io/tcp-checks.ts';
 import type { Identity } from '../../../src/node/files/identity.ts';
 import { IdentityClaim } from '../../../src/node/session/identity-claim.ts';

@@ -6,7 +6,6 @@ import { setImmediate } from 'node:timers/promises';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { StoreEntry } from '../../../src/core/store.ts';
-import { MemoryStore } from '../../../src/io/store/memory.ts';
 import { systemScope } from '../../../src/io/system.ts';
 import { claimAddress, claimNetwork } from '../../../src/manager/objects/addresses.ts';
 import { managersOf } from '../../../src/manager/objects/managers.ts';
@@ -19,6 +18,7 @@ import { ClusterState } from '../../../src/manager/state/cluster-state.ts';
 import { type Draft, StateWriter } from '../../../src/manager/state/state-writer.ts';
 import { RecoveryWatch } from '../../../src/node/session/recovery-watch.ts';
 import { type ClusterSide, isBefore, type Recovery } from '../../../src/protocol/recovery.ts';
+import { MemoryStore } from '../../../src/store/memory.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
 import { ManagerLab } from '../../support/manager/manager-lab.ts';
 

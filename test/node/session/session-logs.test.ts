@@ -3,14 +3,14 @@
 import { setImmediate } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import { serveTls, type TlsServer } from '../../../src/io/http-server.ts';
-import { ManagerClient } from '../../../src/io/manager-client.ts';
+import { serveTls, type TlsServer } from '../../../src/io/http/http-server.ts';
 import { newCertificateRequest } from '../../../src/io/pki/node-key.ts';
 import type { Caller } from '../../../src/io/pki/tls-options.ts';
 import { systemScope } from '../../../src/io/system.ts';
 import { SUCCESSOR_MS } from '../../../src/manager/session/later-tasks.ts';
 import { authorityOf } from '../../../src/manager/trust/cluster-ca.ts';
 import { ownRecords, type ReadTaskLog } from '../../../src/node/session/log-answers.ts';
+import { ManagerClient } from '../../../src/node/session/manager-client.ts';
 import { SessionClient } from '../../../src/node/session/session-client.ts';
 import { isLogUnavailable } from '../../../src/protocol/http/manager-error.ts';
 import type {

@@ -3,14 +3,14 @@ import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { Ip } from '../../../src/core/net/ip.ts';
 import { Scope } from '../../../src/core/scope.ts';
 import type { DataPlaneCommand, SecureCommand } from '../../../src/dataplane/commands.ts';
-import { NODE_NOISE_CRYPTO as crypto } from '../../../src/io/noise-crypto.ts';
+import { SESSION_LANES_MAX } from '../../../src/dataplane/noise/keypairs.ts';
+import { REPLAY_WINDOW_WORDS } from '../../../src/dataplane/noise/replay-window.ts';
+import { NODE_NOISE_CRYPTO as crypto } from '../../../src/dataplane/secure/noise-crypto.ts';
 import {
   type EncryptedPeer,
   Encryption,
   encryptedPeers,
 } from '../../../src/node/underlay/encryption.ts';
-import { SESSION_LANES_MAX } from '../../../src/noise/keypairs.ts';
-import { REPLAY_WINDOW_WORDS } from '../../../src/noise/replay-window.ts';
 import type { AssignmentSet } from '../../../src/protocol/session-protocol.ts';
 import { seededRandom } from '../../support/seed.ts';
 

@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { formatIp, parseIp } from '../../../src/core/net/ip.ts';
 import { PEER_SLOTS, PeerCounters, SLOT_OF_OTHERS } from '../../../src/dataplane/peer-counters.ts';
-import { peerReports } from '../../../src/features/diagnostics/peer-report.ts';
+import { peerReports } from '../../../src/features/diagnostics/node/peer-report.ts';
 import { PeerSlots } from '../../../src/node/underlay/peer-slots.ts';
 
 function peersAt(...addresses: readonly string[]) {

@@ -3,12 +3,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import type { EncryptionMode } from '../../../src/core/encryption-mode.ts';
 import { parseIp } from '../../../src/core/net/ip.ts';
 import { Scope } from '../../../src/core/scope.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
-import { NODE_NOISE_CRYPTO as crypto } from '../../../src/io/noise-crypto.ts';
+import { NODE_NOISE_CRYPTO as crypto } from '../../../src/dataplane/secure/noise-crypto.ts';
 import { SitePaths } from '../../../src/node/underlay/site-paths.ts';
+import type { EncryptionMode } from '../../../src/protocol/options/encryption-mode.ts';
 import { seededRandom } from '../../support/seed.ts';
 
 const random = seededRandom();

@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../../src/core/capabilities.ts';
-import { SERVICE_LABEL } from '../../../src/core/options/discovery-labels.ts';
+import { SERVICE_LABEL } from '../../../src/protocol/options/discovery-labels.ts';
 import { BUSYBOX_IMAGE } from '../docker/docker-images.ts';
 import { eventually } from '../lab/cluster.ts';
 import { seededRandom } from '../seed.ts';

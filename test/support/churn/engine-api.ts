@@ -1,4 +1,4 @@
-import { HttpClient } from '../../../src/io/http-client.ts';
+import { HttpClient } from '../../../src/io/http/http-client.ts';
 import type { DockerEngine } from '../docker/docker-engine.ts';
 import type { ContainerFact } from './facts.ts';
 

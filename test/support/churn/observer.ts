@@ -1,5 +1,5 @@
-import { SERVICE_LABEL } from '../../../src/core/options/discovery-labels.ts';
 import type { EndpointReport } from '../../../src/protocol/messages/diagnostic-messages.ts';
+import { SERVICE_LABEL } from '../../../src/protocol/options/discovery-labels.ts';
 import type { EngineCluster, EngineHost } from '../docker/engine-hosts.ts';
 import { readState } from '../lab/manager-state.ts';
 import type { Baseline } from './checker.ts';

@@ -1,4 +1,4 @@
-import { HTTP_PROXY_IMAGE } from '../../../src/core/options/http-routes.ts';
+import { HTTP_PROXY_IMAGE } from '../../../src/protocol/options/http-routes.ts';
 
 /**
  * Image with dash and Debian's HAProxy, under the name and with the user, folder and entrypoint of

@@ -8,7 +8,7 @@ import {
   SubjectAlternativeNameExtension,
   X509CertificateGenerator,
 } from '@peculiar/x509';
-import type { RootAuthority } from '../../../src/pki/authority.ts';
+import type { RootAuthority } from '../../../src/protocol/pki/authority.ts';
 import type { LabAgent } from '../lab/cluster.ts';
 import type { Lab } from '../lab/lab.ts';
 import { seededBytes } from '../seed.ts';

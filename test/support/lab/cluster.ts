@@ -4,7 +4,7 @@ import { mkdirSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { formatHostPort } from '../../../src/core/net/ip.ts';
-import { HttpClient } from '../../../src/io/http-client.ts';
+import { HttpClient } from '../../../src/io/http/http-client.ts';
 import { probing, runInline, runsInline } from './inline-cli.ts';
 import type { Lab, LabHost, Output } from './lab.ts';
 import { Lines } from './lines.ts';

@@ -2,8 +2,8 @@ import { once } from 'node:events';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import type { CniResult } from '../../../src/cni/cni-result.ts';
-import type { JsonObject } from '../../../src/cni/json-fields.ts';
+import type { CniResult } from '../../../src/features/cni/calls/cni-result.ts';
+import type { JsonObject } from '../../../src/features/cni/calls/json-fields.ts';
 import { type LabAgent, WEFT } from './cluster.ts';
 import type { Lab } from './lab.ts';
 

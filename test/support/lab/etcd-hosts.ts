@@ -6,12 +6,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import { EtcdClient } from '../../../src/io/etcd/etcd-client.ts';
-import { EtcdMember, eraseMember, type MemberPlace } from '../../../src/io/etcd/etcd-member.ts';
-import type { MemberError } from '../../../src/io/etcd/member-error.ts';
-import type { MemberStart } from '../../../src/io/etcd/member-flags.ts';
-import { MemberList } from '../../../src/io/etcd/member-list.ts';
-import { PeerTunnels } from '../../../src/io/etcd/peer-tunnels.ts';
+import { EtcdClient } from '../../../src/store/etcd/etcd-client.ts';
+import { EtcdMember, eraseMember, type MemberPlace } from '../../../src/store/etcd/etcd-member.ts';
+import type { MemberError } from '../../../src/store/etcd/member-error.ts';
+import type { MemberStart } from '../../../src/store/etcd/member-flags.ts';
+import { MemberList } from '../../../src/store/etcd/member-list.ts';
+import { PeerTunnels } from '../../../src/store/etcd/peer-tunnels.ts';
 import { eventually } from './cluster.ts';
 
 /**

@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import { EtcdClient } from '../../../src/io/etcd/etcd-client.ts';
-import { ETCD_TXN_OPS } from '../../../src/io/store/etcd-access.ts';
+import { EtcdClient } from '../../../src/store/etcd/etcd-client.ts';
+import { ETCD_TXN_OPS } from '../../../src/store/etcd-access.ts';
 
 /** Reason for skipping the etcd tests, or false if etcd is installed. */
 export const ETCD_MISSING: string | false =

@@ -1,5 +1,5 @@
 import { formatHostPort } from '../../../src/core/net/ip.ts';
-import type { AddressStatus } from '../../../src/features/addresses/node-addresses.ts';
+import type { AddressStatus } from '../../../src/features/addresses/node/node-addresses.ts';
 import { eventually, type LabAgent } from './cluster.ts';
 import type { Lab, LabHost, Output } from './lab.ts';
 import { Lines } from './lines.ts';

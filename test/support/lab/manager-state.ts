@@ -2,8 +2,8 @@ import { copyFileSync, existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { ManagerFiles } from '../../../src/host/manager/manager-files.ts';
-import { SealedStore } from '../../../src/io/store/sealed.ts';
-import { SqliteStore } from '../../../src/io/store/sqlite.ts';
+import { SealedStore } from '../../../src/store/sealed.ts';
+import { SqliteStore } from '../../../src/store/sqlite.ts';
 import type { LabAgent } from './cluster.ts';
 import type { Lab } from './lab.ts';
 

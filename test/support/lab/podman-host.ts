@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { HttpClient } from '../../../src/io/http-client.ts';
+import { HttpClient } from '../../../src/io/http/http-client.ts';
 import { imageFiles } from '../docker/docker-images.ts';
 import { eventually } from './cluster.ts';
 import { IsolatedHost } from './isolated-host.ts';

@@ -9,8 +9,8 @@ import type {
   CertificateMaker,
   CertificateOrder,
   RootAuthority,
-} from '../../../src/pki/authority.ts';
-import type { NodeIdentity } from '../../../src/pki/node-identity.ts';
+} from '../../../src/protocol/pki/authority.ts';
+import type { NodeIdentity } from '../../../src/protocol/pki/node-identity.ts';
 
 const HOUR_MS = 3_600_000;
 

@@ -1,6 +1,6 @@
 import { readSiteBundle } from '../../../src/io/pki/site-bundle.ts';
 import { sha256 } from '../../../src/io/system.ts';
-import type { CertificateMaker, RootAuthority } from '../../../src/pki/authority.ts';
+import type { CertificateMaker, RootAuthority } from '../../../src/protocol/pki/authority.ts';
 
 /** Content of a certificate that {@link FAKE_CERTIFICATES} issues. */
 export interface FakeCertificate {

@@ -1,12 +1,12 @@
-import type { TaskState } from '../../../src/core/docker-api.ts';
+import type { Claimant } from '../../../src/protocol/claimant.ts';
+import type { TaskState } from '../../../src/protocol/docker/docker-api.ts';
+import type { GossipKeysReport } from '../../../src/protocol/gossip-protocol.ts';
 import {
   CLAIMANT_HEADER,
   FEATURES_HEADER,
   NODE_FEATURES,
-} from '../../../src/core/options/version-gates.ts';
-import type { Peer } from '../../../src/pki/node-identity.ts';
-import type { Claimant } from '../../../src/protocol/claimant.ts';
-import type { GossipKeysReport } from '../../../src/protocol/gossip-protocol.ts';
+} from '../../../src/protocol/options/version-gates.ts';
+import type { Peer } from '../../../src/protocol/pki/node-identity.ts';
 import type {
   AssignmentSet,
   CertificateResponse,

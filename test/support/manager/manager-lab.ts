@@ -2,13 +2,13 @@ import { createHash } from 'node:crypto';
 import { setImmediate } from 'node:timers/promises';
 import type { CancelSchedule, Schedule } from '../../../src/core/capabilities.ts';
 import { type Clock, type Random, SILENT_LOG } from '../../../src/core/capabilities.ts';
-import type { TaskEjection } from '../../../src/core/ejection.ts';
 import type { Store } from '../../../src/core/store.ts';
-import { copyStore } from '../../../src/io/store/copy.ts';
-import { MemoryStore } from '../../../src/io/store/memory.ts';
 import type { HostFacts } from '../../../src/manager/api/system-objects.ts';
 import { Manager, type ManagerDeps } from '../../../src/manager/manager.ts';
 import { type InitClusterOptions, initCluster } from '../../../src/manager/objects/init-cluster.ts';
+import type { TaskEjection } from '../../../src/protocol/messages/ejection.ts';
+import { copyStore } from '../../../src/store/copy.ts';
+import { MemoryStore } from '../../../src/store/memory.ts';
 import { seededRandom } from '../seed.ts';
 import { FAKE_CERTIFICATES } from './fake-certificates.ts';
 

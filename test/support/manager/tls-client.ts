@@ -1,7 +1,7 @@
 // Client process that calls managers with the TLS credentials given in each request. Reads requests
 // from stdin and prints responses, both as JSON lines. See `TlsClient` in tls-manager.ts.
 import { createInterface } from 'node:readline';
-import { HttpClient } from '../../../src/io/http-client.ts';
+import { HttpClient } from '../../../src/io/http/http-client.ts';
 import { tlsClientOptions } from '../../../src/io/pki/tls-options.ts';
 import type { TlsRequest } from './tls-manager.ts';
 

@@ -7,9 +7,9 @@ import { newCertificateRequest } from '../../../src/io/pki/node-key.ts';
 import type { TlsIdentity } from '../../../src/io/pki/tls-identity.ts';
 import type { Caller } from '../../../src/io/pki/tls-options.ts';
 import { tlsServerOptions } from '../../../src/io/pki/tls-options.ts';
-import type { CertificateMaker, RootAuthority } from '../../../src/pki/authority.ts';
-import { type Validity, validityFrom } from '../../../src/pki/certificate-life.ts';
-import type { NodeIdentity } from '../../../src/pki/node-identity.ts';
+import type { CertificateMaker, RootAuthority } from '../../../src/protocol/pki/authority.ts';
+import { type Validity, validityFrom } from '../../../src/protocol/pki/certificate-life.ts';
+import type { NodeIdentity } from '../../../src/protocol/pki/node-identity.ts';
 import type { Lab, LabHost } from '../lab/lab.ts';
 import { Lines } from '../lab/lines.ts';
 

@@ -5,7 +5,7 @@
 // Writes test/swarm-import/recorded/MAJOR.json, named after the engine's major version.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { readSwarm } from '../../../src/cli/stack/swarm-reader.ts';
+import { readSwarm } from '../../../src/features/stacks/cli/swarm-reader.ts';
 import { DEBIAN_DOCKER } from '../docker/docker-command.ts';
 import { DockerEngine } from '../docker/docker-engine.ts';
 import { Lab } from '../lab/lab.ts';
@@ -107,7 +107,7 @@ try {
     `${CREATE} --name seed --mode replicated-job --replicas 4 --max-concurrent 2 example/seed`,
   );
   const swarm = await readSwarm(engine.socket);
-  const file = new URL(`../../swarm-import/recorded/${major}.json`, import.meta.url);
+  const file = new URL(`../../features/stacks/import/recorded/${major}.json`, import.meta.url);
   writeFileSync(file, `${JSON.stringify({ ...swarm, tasks: [] }, null, 2)}\n`);
 } finally {
   await engine.stop();

@@ -1,4 +1,4 @@
-import type { AttachmentRecord } from '../../../src/features/cni/attachment-record.ts';
+import type { AttachmentRecord } from '../../../src/features/cni/node/attachment-record.ts';
 import type { AttachRequest } from '../../../src/protocol/messages/attachment-messages.ts';
 
 export const ATTACHMENT_KEY = { cniNetwork: 'podman', containerId: 'c1', ifName: 'eth0' };

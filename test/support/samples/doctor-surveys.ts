@@ -1,7 +1,7 @@
 // Builds the facts of imaginary clusters for the doctor's diagnosis. host1 manages and surveys.
 
-import type { Survey, SurveyedNode } from '../../../src/features/doctor/doctor-facts.ts';
-import { samplePeers } from '../../../src/features/doctor/survey.ts';
+import type { Survey, SurveyedNode } from '../../../src/features/doctor/node/doctor-facts.ts';
+import { samplePeers } from '../../../src/features/doctor/node/survey.ts';
 import type {
   Examination,
   InspectedHost,

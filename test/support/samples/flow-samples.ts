@@ -1,5 +1,5 @@
-import type { RecordedFlow } from '../../../src/core/flow-record.ts';
 import type { FlowQueryResult } from '../../../src/protocol/messages/flow-messages.ts';
+import type { RecordedFlow } from '../../../src/protocol/messages/flow-record.ts';
 
 /** Record of a closed connection from web.1 on node a to db.1 on node b. */
 export const RECORDED_FLOW: RecordedFlow = {

@@ -10,7 +10,7 @@ import { type Log, SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { formatIpv4, parseIpv4 } from '../../../src/core/net/address.ts';
 import { ETHERTYPE_IPV4, PROTO_UDP } from '../../../src/core/net/packet.ts';
 import { Scope } from '../../../src/core/scope.ts';
-import { FEATURES } from '../../../src/host/features.ts';
+import { FEATURES } from '../../../src/features/feature-list.ts';
 import { describeHost, type HostOptions } from '../../../src/host/host-options.ts';
 import { socketPair } from '../../../src/io/linux/fd-queue.ts';
 import { VNET_HEADER_BYTES } from '../../../src/io/linux/tap.ts';

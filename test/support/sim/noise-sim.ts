@@ -1,11 +1,15 @@
 import type { Clock } from '../../../src/core/capabilities.ts';
 import { formatIpPort, type Ip } from '../../../src/core/net/ip.ts';
-import { NODE_NOISE_CRYPTO as crypto } from '../../../src/io/noise-crypto.ts';
-import { KEY_BYTES, type KeyPair } from '../../../src/noise/crypto.ts';
-import type { Keypair } from '../../../src/noise/keypairs.ts';
-import { SecureChannels } from '../../../src/noise/secure-channels.ts';
-import type { Endpoint, HandshakeDrop, SecureEffect } from '../../../src/noise/secure-effects.ts';
-import type { PeerSpec, SessionActivity } from '../../../src/noise/secure-peer.ts';
+import { KEY_BYTES, type KeyPair } from '../../../src/dataplane/noise/crypto.ts';
+import type { Keypair } from '../../../src/dataplane/noise/keypairs.ts';
+import { SecureChannels } from '../../../src/dataplane/noise/secure-channels.ts';
+import type {
+  Endpoint,
+  HandshakeDrop,
+  SecureEffect,
+} from '../../../src/dataplane/noise/secure-effects.ts';
+import type { PeerSpec, SessionActivity } from '../../../src/dataplane/noise/secure-peer.ts';
+import { NODE_NOISE_CRYPTO as crypto } from '../../../src/dataplane/secure/noise-crypto.ts';
 import { seededRandom } from '../seed.ts';
 
 const PORT = 4789;

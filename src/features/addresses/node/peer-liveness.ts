@@ -1,0 +1,178 @@
+import type { Random } from '../../../core/capabilities.ts';
+import { farthestMs, type RoundTripOf } from '../../../core/distance.ts';
+import { bytesEqual } from '../../../gossip/bytes.ts';
+
+/** Timeouts count ticks, so an agent that stalls does not blame its peers for the lost time. */
+export const TICK_MS = 250;
+/** Numbers of unanswered checks after which a peer is late, and after which a peer has failed. */
+const LATE_CHECKS = 2;
+const FAILED_CHECKS = 5;
+/** Maximum number of unanswered checks of a peer that counts as reachable. */
+const REACHABLE_CHECKS = 2;
+/** Length of a roll call in ticks. A roll call outlasts {@link FAILED_CHECKS}. */
+const ROLL_CALL_TICKS = 8;
+/** Number of ticks after which the answers to a roll call count. */
+const ROLL_CALL_WAIT_TICKS = 2;
+export const NONCE_BYTES = 8;
+
+/**
+ * Part of the cluster that a node reaches:
+ * - `managers`: most of the managers
+ * - `peers`: too few managers, but so many nodes that the managers are probably down
+ * - `isolated`: too few nodes, so the node is probably on the small side of a partition
+ */
+export type Reach = 'managers' | 'peers' | 'isolated';
+
+/** Nodes that a roll call asks. The lists may include this node. */
+export interface Witnesses {
+  readonly managers: readonly string[];
+  readonly workers: readonly string[];
+}
+
+export interface Check {
+  readonly node: string;
+  readonly nonce: Uint8Array;
+}
+
+interface Peer {
+  /** Value of the checks since the last answer. A replayed answer thus counts for nothing. */
+  nonce: Uint8Array;
+  /** Number of checks that have been unanswered for a whole tick. */
+  missed: number;
+  isAsked: boolean;
+  hasAnswered: boolean;
+}
+
+/**
+ * Failure detector for the few peers that matter to this node's floating addresses. After a sign of
+ * trouble, a roll call among witnesses tells the failure of a peer from this node's own isolation.
+ */
+export class PeerLiveness {
+  readonly #random: Random;
+  readonly #self: string;
+  /** Peers that get checks. The map is BOUNDED by the nodes of the cluster. */
+  #peers = new Map<string, Peer>();
+  #witnesses: Witnesses = { managers: [], workers: [] };
+  /**
+   * Witnesses that failed while this node reached enough others. Roll calls do not count them, so
+   * the last of several nodes that fail in turn is not isolated. The set is BOUNDED by the witnesses.
+   */
+  #excused = new Set<string>();
+  #reach: Reach = 'isolated';
+  /**
+   * Whole ticks in the round trip to the farthest witness. They lengthen all timeouts alike, so that
+   * a roll call still ends before a peer counts as failed.
+   */
+  #distanceTicks = 0;
+  /** Ticks since the start of the current roll call, and until its end. */
+  #rollCall: { age: number; left: number } | undefined;
+
+  constructor(random: Random, self: string) {
+    this.#random = random;
+    this.#self = self;
+  }
+
+  get reach(): Reach {
+    return this.#reach;
+  }
+
+  setWitnesses(witnesses: Witnesses): void {
+    this.#witnesses = witnesses;
+    this.#excused = new Set(this.#allWitnesses.filter((node) => this.#excused.has(node)));
+  }
+
+  /** Adapts the timeouts to the current round-trip times. */
+  measure(roundTripOf: RoundTripOf): void {
+    this.#distanceTicks = Math.floor(farthestMs(this.#allWitnesses, roundTripOf) / TICK_MS);
+  }
+
+  /** Starts a roll call, or prolongs the current one. */
+  callRoll(): void {
+    this.#rollCall = { age: this.#rollCall?.age ?? 0, left: ROLL_CALL_TICKS + this.#distanceTicks };
+  }
+
+  /** Counts the checks that are still unanswered, and judges the roll call. */
+  advance(): void {
+    for (const peer of this.#peers.values()) if (peer.isAsked) peer.missed += 1;
+    const rollCall = this.#rollCall;
+    if (rollCall === undefined) return;
+    if (rollCall.age >= ROLL_CALL_WAIT_TICKS + this.#distanceTicks) this.#judge();
+    if (rollCall.left === 0) this.#rollCall = undefined;
+  }
+
+  /** Returns the checks of this tick, for `partners` and for the witnesses of a roll call. */
+  checks(partners: ReadonlySet<string>): Check[] {
+    if ([...partners].some((node) => this.isLate(node))) this.callRoll();
+    const nodes = new Set(partners);
+    if (this.#rollCall !== undefined) {
+      this.#rollCall.age += 1;
+      this.#rollCall.left -= 1;
+      for (const node of this.#allWitnesses) nodes.add(node);
+    }
+    nodes.delete(this.#self);
+    this.#peers = new Map([...nodes].map((id) => [id, this.#peers.get(id) ?? this.#newPeer()]));
+    return [...this.#peers].map(([node, peer]) => {
+      peer.isAsked = true;
+      return { node, nonce: peer.nonce };
+    });
+  }
+
+  /** Takes the answer to a check. Ignores an unknown nonce. */
+  answered(nonce: Uint8Array): void {
+    for (const [node, peer] of this.#peers) {
+      if (!bytesEqual(peer.nonce, nonce)) continue;
+      this.#peers.set(node, { ...this.#newPeer(), hasAnswered: true });
+      this.#excused.delete(node);
+      return;
+    }
+  }
+
+  /** Checks whether a peer has answered recently. */
+  isReachable(node: string): boolean {
+    const peer = this.#peers.get(node);
+    return node === this.#self || (peer?.hasAnswered === true && !this.#isOverdue(peer));
+  }
+
+  isLate(node: string): boolean {
+    return (this.#peers.get(node)?.missed ?? 0) >= LATE_CHECKS;
+  }
+
+  hasFailed(node: string): boolean {
+    return (this.#peers.get(node)?.missed ?? 0) >= FAILED_CHECKS + this.#distanceTicks;
+  }
+
+  #isOverdue({ missed }: Peer): boolean {
+    return missed > REACHABLE_CHECKS + this.#distanceTicks;
+  }
+
+  get #allWitnesses(): readonly string[] {
+    return [...this.#witnesses.managers, ...this.#witnesses.workers];
+  }
+
+  #newPeer(): Peer {
+    const nonce = this.#random.bytes(NONCE_BYTES);
+    return { nonce, missed: 0, isAsked: false, hasAnswered: false };
+  }
+
+  #judge(): void {
+    const wasIsolated = this.#reach === 'isolated';
+    this.#reach = this.#count();
+    if (this.#reach === 'isolated') return;
+    // Silence during this node's own isolation says nothing about a peer.
+    for (const peer of wasIsolated ? this.#peers.values() : []) {
+      if (this.#isOverdue(peer)) Object.assign(peer, { missed: 0, hasAnswered: false });
+    }
+    for (const node of this.#allWitnesses) if (this.hasFailed(node)) this.#excused.add(node);
+  }
+
+  #count(): Reach {
+    const { managers, workers } = this.#witnesses;
+    const reached = (nodes: readonly string[]): number =>
+      nodes.filter((node) => this.isReachable(node)).length;
+    if (2 * reached(managers) > managers.length) return 'managers';
+    const voters = this.#allWitnesses.filter((node) => !this.#excused.has(node));
+    if (2 * reached(voters) >= voters.length) return 'peers';
+    const hasAllWorkers = workers.every((id) => this.#excused.has(id) || this.isReachable(id));
+    return hasAllWorkers && !managers.includes(this.#self) ? 'peers' : 'isolated';
+  }
+}

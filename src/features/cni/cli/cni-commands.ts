@@ -1,0 +1,125 @@
+import { join, resolve } from 'node:path';
+import { refused, usageError } from '../../../cli/common/cli-error.ts';
+import type { Cli, WeftCommand } from '../../../cli/common/command.ts';
+import { flag, type Parsed } from '../../../cli/common/flags.ts';
+import type { Terminal } from '../../../cli/common/terminal.ts';
+import { nonEmpty } from '../../../cli/common/values.ts';
+import { ANNOTATIONS_CAPABILITY } from '../calls/plugin-config.ts';
+import { followDirectory } from './directory-changes.ts';
+import { InstallError } from './install-error.ts';
+import { chainPlugin, unchainPlugin } from './plugin-chain.ts';
+import { hasPlugin, installPlugin, removeUnusedCopies, uninstallPlugin } from './plugin-copy.ts';
+import { pluginFiles } from './plugin-files.ts';
+import { PLUGIN_NAME } from './plugin-list.ts';
+
+const BIN_DIR = flag(
+  '--bin-dir <path>',
+  "Directory of the runtime's plugins",
+  nonEmpty,
+  '/opt/cni/bin',
+);
+
+const INSTALL_FLAGS = [
+  BIN_DIR,
+  flag(
+    '--chain <path>',
+    'Append weft-cni to the first network configuration in this directory, such as /etc/cni/net.d',
+    nonEmpty,
+  ),
+  flag('--socket <path>', "Agent's socket on the host, for the entry of --chain", nonEmpty),
+  flag('--watch', 'Keep running, and restore the entry of --chain whenever it is missing'),
+];
+type InstallOptions = Parsed<typeof INSTALL_FLAGS>;
+
+const UNINSTALL_FLAGS = [
+  BIN_DIR,
+  flag('--chain <path>', 'Remove weft-cni from the configurations in this directory', nonEmpty),
+  flag('--keep-plugin', 'Remove only the entry of --chain'),
+];
+type UninstallOptions = Parsed<typeof UNINSTALL_FLAGS>;
+
+export function fillCni(cni: WeftCommand, { terminal }: Cli): void {
+  cni
+    .command('install')
+    .description('Install a copy of weft-cni that needs no Node on the host')
+    .addFlags(INSTALL_FLAGS)
+    .action((options: InstallOptions) => install(terminal, options).catch(rethrow('install')));
+  cni
+    .command('uninstall')
+    .description('Remove the copy of weft-cni')
+    .addFlags(UNINSTALL_FLAGS)
+    .action((options: UninstallOptions) =>
+      uninstall(terminal, options).catch(rethrow('uninstall')),
+    );
+}
+
+async function install(terminal: Terminal, options: InstallOptions): Promise<void> {
+  const { chain, socket, watch = false } = options;
+  requireChain(options, { '--socket': socket, '--watch': options.watch });
+  if (socket?.startsWith('/') === false) {
+    throw usageError(`Cannot use --socket ${JSON.stringify(socket)}: expected an absolute path`);
+  }
+  const binDir = resolve(terminal.directory, options.binDir);
+  const copy = async (): Promise<readonly string[]> => {
+    await removeUnusedCopies(binDir, terminal.epochMs());
+    const versions = await installPlugin(binDir, pluginFiles(), terminal.epochMs());
+    terminal.write(`Installed ${join(binDir, PLUGIN_NAME)}\n`);
+    return versions;
+  };
+  const versions = await copy();
+  if (chain === undefined) return;
+  const directory = resolve(terminal.directory, chain);
+  const entry = { type: PLUGIN_NAME, socket, capabilities: { [ANNOTATIONS_CAPABILITY]: true } };
+  let keepsOtherEntry = false;
+  const append = async (): Promise<string> => {
+    const path = await chainPlugin(directory, { entry, versions, keepsOtherEntry });
+    // The installers of an old and a new pod overlap during an update. The later one must win.
+    keepsOtherEntry = true;
+    return `Chained ${PLUGIN_NAME} in ${path}\n`;
+  };
+  if (!watch) return terminal.write(await append());
+  let last = '';
+  await followDirectory(directory, async () => {
+    // An entry without the plugin would fail every pod of the node.
+    if (!(await hasPlugin(binDir))) await copy();
+    await removeUnusedCopies(binDir, terminal.epochMs());
+    const line = await append().catch((error: unknown) => {
+      if (!(error instanceof InstallError) && !isSystemError(error)) throw error;
+      return `${error.message}; waiting for a change\n`;
+    });
+    if (line !== last) terminal.write(line);
+    last = line;
+  });
+}
+
+async function uninstall(terminal: Terminal, options: UninstallOptions): Promise<void> {
+  const { chain, keepPlugin } = options;
+  requireChain(options, { '--keep-plugin': keepPlugin });
+  // The entries go first, so that no configuration names a missing plugin.
+  const paths = chain === undefined ? [] : await unchainPlugin(resolve(terminal.directory, chain));
+  for (const path of paths) terminal.write(`Unchained ${PLUGIN_NAME} in ${path}\n`);
+  const binDir = resolve(terminal.directory, options.binDir);
+  if (keepPlugin !== true && (await uninstallPlugin(binDir))) {
+    terminal.write(`Removed ${join(binDir, PLUGIN_NAME)}\n`);
+  }
+}
+
+/** Refuses flags that have no effect without `--chain`. */
+function requireChain({ chain }: InstallOptions, flags: Readonly<Record<string, unknown>>): void {
+  const given = Object.keys(flags).find((name) => flags[name]);
+  if (chain === undefined && given !== undefined) {
+    throw usageError(`Cannot use ${given} alone: expected --chain as well`);
+  }
+}
+
+/** Returns a handler that turns the failure of a system call into a message for the user. */
+function rethrow(action: string): (error: unknown) => never {
+  return (error) => {
+    if (!isSystemError(error)) throw error;
+    throw refused(`Cannot ${action} ${PLUGIN_NAME}: ${error.message}`, { cause: error });
+  };
+}
+
+function isSystemError(error: unknown): error is NodeJS.ErrnoException {
+  return error instanceof Error && 'syscall' in error;
+}

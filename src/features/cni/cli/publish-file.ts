@@ -1,0 +1,43 @@
+import { randomUUID } from 'node:crypto';
+import { readFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { ignoreMissing } from '../../../io/file-error.ts';
+import { writeAtomically } from '../../../io/replace-file.ts';
+import { InstallError } from './install-error.ts';
+
+export interface PublishOptions {
+  readonly mode: number;
+  readonly owner?: { readonly uid: number; readonly gid: number };
+  /** Content that the file must still have. */
+  readonly replaces?: string;
+}
+
+/**
+ * Replaces a file atomically in a shared directory. Calls for one path may overlap. Runtimes ignore
+ * the temporary file's extension. Throws an `InstallError` unless `replaces` still matches.
+ */
+export async function publishFile(
+  path: string,
+  content: string,
+  { mode, owner, replaces }: PublishOptions,
+): Promise<void> {
+  await writeAtomically(path, content, {
+    durability: 'oldOrNew',
+    isExclusive: true,
+    temporary: join(dirname(path), `.weft-${randomUUID()}.new`),
+    prepare: async (file) => {
+      if (owner !== undefined) await file.chown(owner.uid, owner.gid);
+      await file.chmod(mode);
+    },
+    beforeRename: async () => {
+      if (replaces !== undefined && replaces !== (await readText(path))) {
+        throw new InstallError(`another program is changing ${path}`);
+      }
+    },
+  });
+}
+
+/** Reads a text file. Returns undefined if the file does not exist. */
+export async function readText(path: string): Promise<string | undefined> {
+  return await readFile(path, 'utf8').catch(ignoreMissing);
+}

@@ -1,0 +1,67 @@
+import { access, constants, open, rm, statfs } from 'node:fs/promises';
+import { abortable } from '../../../core/abortable.ts';
+import type { Scope } from '../../../core/scope.ts';
+import { diskFault } from '../../../io/file-error.ts';
+import type { NodeCondition } from '../../../protocol/node-conditions.ts';
+
+/** Interval of the checks that need no I/O. An update must not stop a task on a disk just filled. */
+const CHECK_INTERVAL_MS = 1_000;
+/** Interval of the writes to a disk that looks sound. Only a write finds a stall. */
+const WRITE_INTERVAL_MS = 10_000;
+/** Time after which a write counts as stalled. A busy disk needs a few seconds. */
+export const STALL_MS = 15_000;
+/** Size of a write: about the files of one new task. */
+const WRITE_BYTES = 16 * 1024;
+
+export interface Disk {
+  /** Checks for free space and write access. A disk that fails this may still take root's writes. */
+  looksSound(): Promise<boolean>;
+  write(): Promise<void>;
+}
+
+export function diskAt(directory: string): Disk {
+  const path = `${directory}/disk-probe`;
+  return {
+    looksSound: () =>
+      Promise.all([statfs(directory), access(directory, constants.W_OK)]).then(
+        ([{ bavail, bsize }]) => bavail * bsize >= WRITE_BYTES,
+        () => false,
+      ),
+    async write() {
+      const file = await open(path, 'w', 0o600);
+      try {
+        await rm(path);
+        await file.writeFile(new Uint8Array(WRITE_BYTES));
+        await file.datasync();
+      } finally {
+        await file.close();
+      }
+    },
+  };
+}
+
+/** Tells `report` after each check whether a disk is full, read-only, failing or stalled. */
+export function watchDisk(
+  scope: Scope,
+  disk: Disk,
+  report: (condition: NodeCondition | undefined) => void,
+): void {
+  let writeAtMs = scope.clock.nowMs() + WRITE_INTERVAL_MS;
+  const probe = async (): Promise<undefined> => {
+    if (scope.clock.nowMs() < writeAtMs && (await disk.looksSound())) return;
+    writeAtMs = Number.NEGATIVE_INFINITY; // Only a successful write ends a fault.
+    await disk.write();
+    writeAtMs = scope.clock.nowMs() + WRITE_INTERVAL_MS;
+  };
+  const check = async (): Promise<number> => {
+    const cancel = scope.after(STALL_MS, () =>
+      report({ kind: 'disk', reason: 'writes to the state directory hang', isHung: true }),
+    );
+    const fault = await abortable(probe(), scope.signal).catch(diskFault);
+    cancel();
+    const reason = `the state directory takes no writes: ${fault}`;
+    if (!scope.isClosed) report(fault === undefined ? undefined : { kind: 'disk', reason });
+    return CHECK_INTERVAL_MS;
+  };
+  scope.loop('check the disk', check).wake();
+}

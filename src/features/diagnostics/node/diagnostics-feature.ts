@@ -1,0 +1,21 @@
+import type { Feature } from '../../../node/feature.ts';
+import { OUTLIERS } from '../../balancing/node/outliers-feature.ts';
+import { Diagnostics } from './diagnostics.ts';
+import { diagnosticsApi } from './diagnostics-api.ts';
+import { addFastPathMetrics } from './fast-path-report.ts';
+import { addPeerMetrics } from './peer-report.ts';
+
+export const DIAGNOSTICS: Feature<Diagnostics> = {
+  name: 'diagnostics',
+  create(node, scope) {
+    const { board } = node.features.use(OUTLIERS);
+    const diagnostics = new Diagnostics(node, () => board.list());
+    scope.own(diagnostics.captures);
+    return { api: diagnostics, status: () => ({ peers: diagnostics.peers() }) };
+  },
+  routes: diagnosticsApi,
+  metrics(metrics, diagnostics) {
+    addFastPathMetrics(metrics, diagnostics);
+    addPeerMetrics(metrics, () => diagnostics()?.peers() ?? []);
+  },
+};

@@ -1,0 +1,95 @@
+import { CommanderError } from 'commander';
+import { refused } from '../../../cli/common/cli-error.ts';
+import type { Cli, WeftCommand } from '../../../cli/common/command.ts';
+import { flag, type Parsed } from '../../../cli/common/flags.ts';
+import type { StandardStreams } from '../../../cli/common/terminal.ts';
+import { findRunningTask } from '../../../cli/service/task-references.ts';
+import { errorText } from '../../../core/error-text.ts';
+import type { DockerExec } from '../../../io/docker/docker-exec.ts';
+import { HttpError } from '../../../io/http/http-client.ts';
+import { STDOUT } from '../../../protocol/docker/docker-frames.ts';
+import type { TerminalSize, WriteOutput } from '../../../runtime/exec/running-command.ts';
+
+const EXEC_FLAGS = [
+  flag('-i, --interactive', 'Send standard input to the command'),
+  flag('-t, --tty', 'Give the command a terminal'),
+];
+type ExecOptions = Parsed<typeof EXEC_FLAGS>;
+
+export function addExecCommand(service: WeftCommand, cli: Cli): void {
+  service
+    .command('exec')
+    .description('Run a command in a running task on any node')
+    .argument('<service|task>', "Name or ID, or SERVICE.SLOT; a service's name selects one task")
+    .argument('<command...>', 'Command and its arguments')
+    .addFlags(EXEC_FLAGS)
+    .passThroughOptions()
+    .action((reference: string, words: string[], options: ExecOptions) =>
+      execInTask(cli, reference, words[0] === '--' ? words.slice(1) : words, options),
+    );
+}
+
+async function execInTask(
+  { client, terminal }: Cli,
+  reference: string,
+  argv: readonly string[],
+  { interactive: hasInput = false, tty: hasTerminal = false }: ExecOptions,
+): Promise<void> {
+  const streams = terminal.streams();
+  if (hasInput && hasTerminal && !streams.stdin.isTTY) {
+    throw refused('Cannot use --interactive with --tty: the input device is not a TTY');
+  }
+  terminal.requireOutput();
+  const task = await findRunningTask(client(), reference, 'run a command in');
+  const size = hasTerminal ? sizeOf(streams) : undefined;
+  const exec = await client()
+    .exec(task.ID ?? '', { argv, env: [], hasInput, hasTerminal, size })
+    .catch((cause: unknown) => {
+      // An older agent passes the request on to its engine, if it has one.
+      const status = cause instanceof HttpError && 'status' in cause.detail && cause.detail.status;
+      if (status !== 404 && status !== 501) throw cause;
+      const reason = 'the task is gone, or this manager runs an older weft';
+      throw refused(`Cannot run a command in ${reference}: ${reason}`, { cause });
+    });
+  const disconnect = connect(exec, streams, hasInput, hasTerminal);
+  const write: WriteOutput = (stream, bytes) =>
+    new Promise((resolve) => {
+      (stream === STDOUT ? streams.stdout : streams.stderr).write(bytes, () => resolve());
+    });
+  const exitCode = await exec
+    .finish(write)
+    .finally(disconnect)
+    .catch((cause: unknown) => {
+      const reason = `the connection to this manager's agent has ended (${errorText(cause)})`;
+      throw refused(`Lost the command in ${reference}: ${reason}`, { cause });
+    });
+  if (exitCode !== 0) throw new CommanderError(exitCode, 'weft.exec', 'the command has failed');
+}
+
+/** Sends the input and each change of size to the command, until the result is called. */
+function connect(
+  exec: DockerExec,
+  streams: StandardStreams,
+  hasInput: boolean,
+  hasTerminal: boolean,
+): () => void {
+  const { stdin, stdout } = streams;
+  const isRaw = hasInput && hasTerminal;
+  const resize = (): void => {
+    const size = sizeOf(streams);
+    if (size !== undefined) exec.resize(size);
+  };
+  if (hasTerminal) stdout.on('resize', resize);
+  // Unlike `true`, the mode `io` also leaves the output as it is. Node's types lack it.
+  if (isRaw) stdin.setRawMode('io' as never);
+  if (hasInput) stdin.pipe(exec.input);
+  return () => {
+    stdout.off('resize', resize);
+    if (isRaw) stdin.setRawMode(false);
+    if (hasInput) stdin.destroy();
+  };
+}
+
+function sizeOf({ stdout }: StandardStreams): TerminalSize | undefined {
+  return stdout.isTTY ? { rows: stdout.rows, columns: stdout.columns } : undefined;
+}

@@ -1,0 +1,116 @@
+import { CommanderError } from 'commander';
+import { refused } from '../../../cli/common/cli-error.ts';
+import type { Cli, WeftCommand } from '../../../cli/common/command.ts';
+import { definedFields } from '../../../cli/common/defined-fields.ts';
+import { flag, type Parsed } from '../../../cli/common/flags.ts';
+import { findTasks, isTaskName } from '../../../cli/service/task-references.ts';
+import { LineSplitter } from '../../../core/json-lines.ts';
+import { HttpError } from '../../../io/http/http-client.ts';
+import { MISSING_OUTPUT } from '../../../protocol/messages/missing-output.ts';
+import type { RunMessage } from '../../../protocol/messages/run-messages.ts';
+
+/** Time without a message after which the connection counts as lost: six missed heartbeats. */
+const SILENCE_MS = 60_000;
+/** Maximum length of a message, far above a log line of 16 KiB in JSON. */
+const MESSAGE_CHARS_MAX = 1024 * 1024;
+/** Exit code that shells give a command which SIGINT has ended. */
+const INTERRUPTED = 130;
+const LOST = 'the connection to the leader was lost, so the task is stopped';
+const NO_INPUT =
+  'gets no input: use "weft service exec -i" to send some, or add "</dev/null" to send none';
+
+const RUN_FLAGS = [
+  flag('--entrypoint <program>', 'Replace the entry point of a container; "" for none', String),
+];
+type RunOptions = Parsed<typeof RUN_FLAGS>;
+
+export function addRunCommand(service: WeftCommand, cli: Cli): void {
+  service
+    .command('run')
+    .description('Run a command once in a new task of a service, which gets no traffic')
+    .argument('<service>', 'Name or ID, or a slot such as db.2')
+    .argument('<argv...>', 'Command and its arguments')
+    .passThroughOptions()
+    .addFlags(RUN_FLAGS)
+    .action((reference: string, argv: string[], options: RunOptions) =>
+      // The parser passes on a `--` that follows the service.
+      run(cli, reference, argv[0] === '--' ? argv.slice(1) : argv, options),
+    );
+}
+
+async function run(cli: Cli, id: string, argv: string[], options: RunOptions): Promise<void> {
+  const { terminal } = cli;
+  const action = `run ${argv[0]} with service ${id}`;
+  const input = terminal.redirectedInput();
+  if (input === 'file') throw refused(`Cannot ${action}: the task ${NO_INPUT}`);
+  // Under ssh or CI, the input is a pipe even if nothing comes. Reading could take a script's lines.
+  if (input === 'pipe') terminal.writeError(`weft: The task ${NO_INPUT}\n`);
+  terminal.requireOutput();
+  const client = cli.client();
+  const slot = isTaskName(id) ? await findTasks(client, id, `run ${argv[0]} with`) : undefined;
+  const fields = definedFields({ Entrypoint: options.entrypoint, Task: slot?.tasks?.[0]?.ID });
+  const body = { Command: argv, ...fields };
+  const lost = new AbortController();
+  const request = { id: slot?.serviceId ?? id, body, signal: lost.signal };
+  const chunks = await client.stream('POST /weft/services/:id/run', request);
+  let stopping: Promise<unknown> | undefined;
+  let restore = (): void => {};
+  let result: RunMessage = { Error: LOST };
+  let damage: string | undefined;
+  try {
+    for await (const message of messagesOf(chunks, lost)) {
+      const { TaskID, Stdout, Stderr } = message;
+      if (TaskID !== undefined) {
+        restore = terminal.onInterrupt(() => {
+          restore(); // A second Ctrl-C ends the process, and the leader then removes the task.
+          const stopped = client.call('POST /weft/runs/:id/stop', { id: TaskID });
+          stopping = stopped.catch(() => lost.abort());
+        });
+      }
+      if (Stdout !== undefined) terminal.writeRaw(Stdout);
+      if (Stdout !== undefined && !terminal.isInteractive) damage ??= damageOf(Stdout);
+      if (Stderr !== undefined) terminal.writeRawError(Stderr);
+      if ((message.ExitCode ?? message.Error) !== undefined) result = message;
+      await terminal.drained();
+    }
+  } finally {
+    restore();
+    await stopping;
+  }
+  if (stopping !== undefined) throw new CommanderError(INTERRUPTED, 'interrupted', '');
+  const { ExitCode: code, Error: reason } = result;
+  if (code === undefined) throw refused(`Cannot ${action}: ${reason}`);
+  if (reason !== undefined) terminal.writeError(`weft: ${reason}\n`);
+  if (damage !== undefined) {
+    const advice = 'use "weft service exec", which carries any output unchanged';
+    terminal.writeError(`weft: The command exited with ${code}, but ${damage}: ${advice}\n`);
+  }
+  if (code !== 0 || damage !== undefined) throw new CommanderError(code || 1, 'exit code', '');
+}
+
+/** Detects output that the task's log has changed. */
+function damageOf(text: string): string | undefined {
+  if (text.startsWith(MISSING_OUTPUT)) return 'a part of its output is missing';
+  return text.includes('\uFFFD') ? 'bytes of its output were replaced by U+FFFD' : undefined;
+}
+
+/** Yields the leader's messages until the connection ends, breaks or falls silent. */
+async function* messagesOf(
+  chunks: AsyncIterable<Uint8Array>,
+  lost: AbortController,
+): AsyncGenerator<RunMessage, void> {
+  const lines = new LineSplitter(MESSAGE_CHARS_MAX);
+  const awaitNext = () => setTimeout(() => lost.abort(), SILENCE_MS);
+  let timer = awaitNext();
+  try {
+    for await (const chunk of chunks) {
+      clearTimeout(timer); // A slow reader of the output is no silence.
+      for (const line of lines.take(chunk)) yield JSON.parse(line);
+      timer = awaitNext();
+    }
+  } catch (error) {
+    if (!(error instanceof HttpError) && !lost.signal.aborted) throw error;
+  } finally {
+    clearTimeout(timer);
+  }
+}

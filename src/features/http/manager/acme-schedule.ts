@@ -1,0 +1,120 @@
+// Times of orders and of their repetition.
+
+import type { AcmeFailure, CertificateRecord } from '../../../manager/state/acme-records.ts';
+import type { StateView } from '../../../manager/state/cluster-state.ts';
+import { httpProxyOf } from '../../../manager/state/lookup.ts';
+import type { Draft } from '../../../manager/state/state-writer.ts';
+import { DEFAULT_ACME_DIRECTORY, PROXY_OPTIONS } from '../../../protocol/options/http-routes.ts';
+import type { AcmeProblem } from '../../../protocol/pki/acme.ts';
+import type { SiteCertificate } from '../../../protocol/pki/site-certificate.ts';
+
+const HOUR_MS = 3_600_000;
+/** The delays are 30 s, 2.5 min, 12.5 min and 1 h, which leaves a user one validation that hour. */
+const FIRST_RETRY_MS = 30_000;
+const RETRY_FACTOR = 5;
+/** Longest delay of one host, and of a whole account. */
+const RETRY_MS_MAX = { host: 6 * HOUR_MS, account: HOUR_MS } as const;
+/** Longest Retry-After that weft honors, which is the longest period of Let's Encrypt's limits. */
+const RETRY_AFTER_MS_MAX = 7 * 24 * HOUR_MS;
+/** Let's Encrypt's limit of failed validations per host, account and hour. */
+const VALIDATIONS_PER_HOUR_MAX = 5;
+
+export interface AcmeSettings {
+  readonly directory: string;
+  readonly roots: string | undefined;
+  readonly email: string | undefined;
+}
+
+/** Returns undefined unless the leader is to order certificates. */
+export function acmeSettingsOf(view: StateView): AcmeSettings | undefined {
+  const labels = httpProxyOf(view)?.spec.Labels ?? {};
+  const { proxy, directory, ca, email } = PROXY_OPTIONS;
+  if (labels[proxy.label] !== 'acme') return undefined;
+  return {
+    directory: labels[directory.label] || DEFAULT_ACME_DIRECTORY,
+    roots: labels[ca.label] || undefined,
+    email: labels[email.label] || undefined,
+  };
+}
+
+/** Returns a host's record, without the order and failure at another CA. */
+export function certificateAt(view: StateView, host: string, directory: string): CertificateRecord {
+  const record = view.find('certificates', host);
+  if (record?.directory === directory) return record;
+  return { id: host, directory, ...(record?.issued && { issued: record.issued }) };
+}
+
+/** Returns the time from which a host needs a new certificate. */
+export function dueAtMs({ issued, directory }: CertificateRecord): number {
+  return issued?.directory === directory ? issued.renewAtMs : 0;
+}
+
+/** Returns the end of two thirds of the lifetime, but no past time for a backdated certificate. */
+export function renewalAtMs({ notBeforeMs, notAfterMs }: SiteCertificate, nowMs: number): number {
+  return Math.round(Math.max((notBeforeMs + 2 * notAfterMs) / 3, (nowMs + notAfterMs) / 2));
+}
+
+/** Returns the time until which the record of a host without orders is of use. */
+export function keptUntilMs({ issued, failure }: CertificateRecord): number {
+  const counted = (failure?.validationsAtMs ?? []).map((atMs) => atMs + HOUR_MS);
+  return Math.max(issued?.notAfterMs ?? 0, failure?.earliestAtMs ?? 0, ...counted);
+}
+
+/** Checks whether a problem would meet every host. A limit on names quotes them. */
+export function affectsAccount(problem: AcmeProblem, host: string): boolean {
+  const { type, detail, outcome, retryAfterMs } = problem;
+  if (outcome === 'invalid' || type === 'slow') return false;
+  if (['unreachable', 'untrusted', 'accountDoesNotExist'].includes(type)) return true;
+  if (type !== 'rateLimited') return outcome === 'transient' && retryAfterMs !== undefined;
+  // Every detail of Let's Encrypt has a link to its limits, whose address could pass for a name.
+  const text = detail.replaceAll(/https:\S+/g, '');
+  return !text.includes(host.split('.').slice(-2).join('.')) && !text.includes('exact set');
+}
+
+/** Ignores a failure whose delay is impossibly long, because a clock that was ahead has dated it. */
+export function credibleFailure(
+  failure: AcmeFailure | undefined,
+  nowMs: number,
+): AcmeFailure | undefined {
+  return failure && failure.retryAtMs <= nowMs + RETRY_AFTER_MS_MAX + HOUR_MS ? failure : undefined;
+}
+
+export function nextFailure(
+  stored: AcmeFailure | undefined,
+  { type, detail, outcome, retryAfterMs }: AcmeProblem,
+  holder: keyof typeof RETRY_MS_MAX,
+  nowMs: number,
+): AcmeFailure {
+  const before = credibleFailure(stored, nowMs);
+  // Orders that run together meet the same fault of the account.
+  const isSameRound = before !== undefined && before.retryAtMs > nowMs;
+  const count = (before?.count ?? 0) + Number(!isSameRound);
+  const validationsAtMs = [...(before?.validationsAtMs ?? [])];
+  if (outcome === 'invalid') validationsAtMs.push(nowMs);
+  const limitMs = retryAfterMs ?? (type === 'rateLimited' ? HOUR_MS : 0);
+  const earliestAtMs = Math.max(
+    before?.earliestAtMs ?? 0,
+    nowMs + Math.min(limitMs, RETRY_AFTER_MS_MAX),
+    (validationsAtMs.at(-VALIDATIONS_PER_HOUR_MAX) ?? -HOUR_MS) + HOUR_MS,
+  );
+  const delayMs = Math.min(FIRST_RETRY_MS * RETRY_FACTOR ** (count - 1), RETRY_MS_MAX[holder]);
+  return {
+    type,
+    detail,
+    count,
+    retryAtMs: Math.max(earliestAtMs, nowMs + delayMs),
+    earliestAtMs,
+    validationsAtMs: validationsAtMs.slice(-VALIDATIONS_PER_HOUR_MAX),
+  };
+}
+
+/** Ends every back-off, as far as the CA's limits allow. */
+export function retryOrders(draft: Draft): void {
+  for (const table of ['acme-accounts', 'certificates'] as const) {
+    for (const record of [...draft.all(table)]) {
+      const { failure } = record;
+      if (failure === undefined || failure.retryAtMs === failure.earliestAtMs) continue;
+      draft.save(table, { ...record, failure: { ...failure, retryAtMs: failure.earliestAtMs } });
+    }
+  }
+}

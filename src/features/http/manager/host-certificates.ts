@@ -1,0 +1,66 @@
+import type { StateView } from '../../../manager/state/cluster-state.ts';
+import { httpProxyOf } from '../../../manager/state/lookup.ts';
+import type { NodeRecord } from '../../../manager/state/records.ts';
+import { isLive } from '../../../manager/state/task-states.ts';
+import {
+  isValidAt,
+  namesCovering,
+  type SiteCertificate,
+} from '../../../protocol/pki/site-certificate.ts';
+import type { ContentAssignment } from '../../../protocol/session-protocol.ts';
+import { acmeSettingsOf } from './acme-schedule.ts';
+
+/** Longest rest of a timer that waits for a date. The wall clock may jump meanwhile. */
+export const DATE_CHECK_MS = 600_000;
+
+/** Certificate that may serve a host. `data` includes the key. */
+export interface Candidate extends SiteCertificate, ContentAssignment {
+  /** Name of the secret. Absent if weft has ordered the certificate. */
+  readonly secret?: string;
+}
+
+export interface HostCertificates {
+  /** Certificate in use by routed host name. BOUNDED by the routes. */
+  readonly byHost: ReadonlyMap<string, Candidate | undefined>;
+  /** Time at which a certificate begins or ends, so that the choice may change. */
+  readonly changesAtMs: number;
+}
+
+/** Chooses each host's certificate: a valid one first, then an own one, then the latest expiry. */
+export function hostCertificates(view: StateView, nowMs: number): HostCertificates {
+  const own = [...view.all('secrets')].flatMap(({ id, spec, certificate }) => {
+    const candidate = certificate && { ...certificate, id, data: spec.Data, secret: spec.Name };
+    return candidate?.names.map((name) => ({ name, candidate })) ?? [];
+  });
+  const byName = Map.groupBy(own, ({ name }) => name);
+  const rank = (one: Candidate): number =>
+    2 * Number(isValidAt(one, nowMs)) + Number(one.secret !== undefined);
+  const isOwnOnly = httpProxyOf(view) !== undefined && acmeSettingsOf(view) === undefined;
+  const byHost = new Map<string, Candidate | undefined>();
+  let changesAtMs = Number.POSITIVE_INFINITY;
+  for (const { host } of [...view.all('services')].flatMap(({ routes = [] }) => routes)) {
+    const issued = isOwnOnly ? undefined : view.find('certificates', host)?.issued;
+    const candidates = namesCovering(host)
+      .flatMap((name) => byName.get(name) ?? [])
+      .map(({ candidate }): Candidate => candidate)
+      .concat(issued ?? [])
+      .sort((a, b) => rank(b) - rank(a) || b.notAfterMs - a.notAfterMs || (a.id < b.id ? -1 : 1));
+    byHost.set(host, candidates[0]);
+    for (const atMs of candidates.flatMap((one) => [one.notBeforeMs, one.notAfterMs]))
+      if (atMs > nowMs) changesAtMs = Math.min(changesAtMs, atMs);
+  }
+  return { byHost, changesAtMs };
+}
+
+/** Checks whether a host relies on ACME. HTTP-01 cannot validate a wildcard. */
+export function needsOrders(host: string, used: Candidate | undefined, nowMs: number): boolean {
+  return !host.startsWith('*') && (used?.secret === undefined || !isValidAt(used, nowMs));
+}
+
+/** Lists the ready nodes on which a task of the proxy runs. */
+export function proxyNodes(view: StateView): NodeRecord[] {
+  return [...view.tasksOfService(httpProxyOf(view)?.id ?? '')]
+    .filter((task) => isLive(task) && task.status.state === 'running')
+    .flatMap(({ nodeId = '' }) => view.find('nodes', nodeId) ?? [])
+    .filter(({ state }) => state === 'ready');
+}

@@ -1,0 +1,98 @@
+import type { Hono } from 'hono';
+import { countOf } from '../../../core/phrases.ts';
+import type { ApiContext } from '../../../manager/api/api-context.ts';
+import { contextFor, readRegistryAuth, warningsOf } from '../../../manager/api/service-routes.ts';
+import type { StateView } from '../../../manager/state/cluster-state.ts';
+import { httpProxyOf } from '../../../manager/state/lookup.ts';
+import type { ServiceRecord } from '../../../manager/state/records.ts';
+import { serveRoutes } from '../../../protocol/http/route-server.ts';
+import { HTTP_ROUTES, type HttpListing } from '../../../protocol/messages/http-messages.ts';
+import {
+  HTTP_OPTION,
+  HTTP_WARNING,
+  readRoutes,
+  routeName,
+} from '../../../protocol/options/http-routes.ts';
+import { retryOrders } from './acme-schedule.ts';
+import { type CertificateStatus, certificateStatuses } from './certificate-status.ts';
+import { proxyNodes } from './host-certificates.ts';
+import { disableProxy, enableProxy, proxySpec } from './proxy-service.ts';
+
+export function httpRoutes(app: Hono, context: ApiContext): void {
+  const { state, writer, clock } = context;
+  serveRoutes(app, HTTP_ROUTES, {
+    HttpEnable: async ({ body }) => {
+      const before = httpProxyOf(state);
+      const registryAuth = readRegistryAuth(body.RegistryAuth);
+      const found = await contextFor(context, proxySpec(before?.spec, body), before);
+      const lost = body.Acme === false ? lostCertificates(state, clock.epochMs()) : [];
+      const proxy = await writer.write((draft) => {
+        retryOrders(draft);
+        return enableProxy(draft, body, { ...found, registryAuth });
+      });
+      return { ID: proxy.id, Warnings: [...warningsOf(context, proxy, before), ...lost] };
+    },
+    HttpDisable: () => writer.write((draft) => disableProxy(draft, clock.epochMs())),
+    HttpList: () => listRoutes(state, clock.epochMs()),
+  });
+}
+
+function lostCertificates(view: StateView, nowMs: number): string[] {
+  const { length } = certificateStatuses(view, nowMs).filter(({ source }) => source === 'acme');
+  if (length === 0) return [];
+  return [
+    `${HTTP_WARNING}plain HTTP replaces the ACME certificates of ${countOf(length, 'host name')}, which browsers may refuse: --email brings them back`,
+  ];
+}
+
+function listRoutes(view: StateView, nowMs: number): HttpListing {
+  const all = [...view.all('services')].flatMap(({ id, spec, routes = [] }) =>
+    routes.map((route) => ({ route, Service: { ID: id, Name: spec.Name ?? '' } })),
+  );
+  const byHost = Map.groupBy(all, ({ route }) => route.host);
+  const Routes = certificateStatuses(view, nowMs).flatMap((status) =>
+    (byHost.get(status.host) ?? []).map(({ route, Service }) => ({
+      Route: routeName(route),
+      Service,
+      Port: route.port,
+      Certificate: certificateObject(status),
+    })),
+  );
+  return {
+    Enabled: httpProxyOf(view) !== undefined,
+    RunningProxies: proxyNodes(view).length,
+    Routes: Routes.sort((a, b) => (a.Route < b.Route ? -1 : 1)),
+  };
+}
+
+function certificateObject(
+  status: CertificateStatus,
+): HttpListing['Routes'][number]['Certificate'] {
+  const { source, secret, expiresAtMs, failures, error, nextAttemptAtMs } = status;
+  return {
+    Source: source,
+    ...(secret && { Secret: secret }),
+    ...(expiresAtMs && { ExpiresAt: new Date(expiresAtMs).toISOString() }),
+    Failures: failures,
+    ...(error && { Error: error }),
+    ...(nextAttemptAtMs && { NextAttemptAt: new Date(nextAttemptAtMs).toISOString() }),
+  };
+}
+
+export function httpWarnings(
+  view: StateView,
+  { spec, routes }: ServiceRecord,
+  before?: ServiceRecord,
+): string[] {
+  if (routes === undefined && readRoutes(spec.Labels).length > 0) {
+    return [
+      `${HTTP_WARNING}the label ${HTTP_OPTION.label} has no effect until you change it, because an older weft stored it`,
+    ];
+  }
+  const known = new Set(before?.routes?.map(routeName));
+  const hasNew = routes?.some((route) => !known.has(routeName(route)));
+  if (!hasNew || httpProxyOf(view) !== undefined) return [];
+  return [
+    `${HTTP_WARNING}no proxy serves the routes of service ${spec.Name}: run "weft http enable"`,
+  ];
+}

@@ -1,0 +1,175 @@
+// The HTTP proxy as an ordinary service with two configs.
+
+import { toBase64 } from '../../../core/base64.ts';
+import {
+  type ContentContext,
+  createContent,
+  deleteContent,
+} from '../../../manager/objects/contents.ts';
+import { deleteNetwork, userOf } from '../../../manager/objects/networks.ts';
+import {
+  createService,
+  deleteService,
+  type ServiceContext,
+  updateService,
+} from '../../../manager/objects/services.ts';
+import { httpNetworkOf, httpProxyOf } from '../../../manager/state/lookup.ts';
+import type { ConfigRecord, ServiceRecord } from '../../../manager/state/records.ts';
+import type { Draft } from '../../../manager/state/state-writer.ts';
+import type { PortConfig, ServiceSpec } from '../../../protocol/docker/service-spec.ts';
+import { invalid, ManagerError } from '../../../protocol/http/manager-error.ts';
+import { PROXY_FILES, PROXY_PORTS } from '../../../protocol/http-protocol.ts';
+import type { HttpSettings } from '../../../protocol/messages/http-messages.ts';
+import { ADDRESS_LABEL } from '../../../protocol/options/floating-addresses.ts';
+import {
+  HTTP_PROXY_IMAGE,
+  HTTP_PROXY_NAME,
+  PROXY_OPTIONS,
+} from '../../../protocol/options/http-routes.ts';
+import { PUBLISH_LABEL } from '../../../protocol/options/port-restrictions.ts';
+import { RUNTIME_LABEL, runtimeOf } from '../../../protocol/options/runtimes.ts';
+import { POLICIES } from '../../../protocol/options/service-policies.ts';
+import { EMPTY_FILE, PROXY_COMMAND, proxyConfig } from './proxy-config.ts';
+
+/** ID of the user and group `nobody`. */
+const PROXY_USER = '65534:65534';
+const CONFIG_LABEL = 'com.weft.http-proxy';
+
+const NEW_PROXY: ServiceSpec = {
+  Name: HTTP_PROXY_NAME,
+  Labels: { [POLICIES.prefer.label]: 'same-node' },
+  TaskTemplate: {
+    // HAProxy finishes its requests on SIGUSR1.
+    ContainerSpec: { User: PROXY_USER, StopSignal: 'SIGUSR1' },
+  },
+  Mode: { Global: {} },
+  UpdateConfig: { Parallelism: 1, Order: 'start-first', FailureAction: 'rollback' },
+  RollbackConfig: { Parallelism: 1, Order: 'start-first' },
+  EndpointSpec: { Mode: 'vip', Ports: [port(80, PROXY_PORTS.http), port(443, PROXY_PORTS.https)] },
+};
+
+function port(PublishedPort: number, TargetPort: number): PortConfig {
+  return { Protocol: 'tcp', PublishedPort, TargetPort, PublishMode: 'ingress' };
+}
+
+/** Applies the given settings to the proxy's spec. Everything else stays. */
+export function proxySpec(before: ServiceSpec | undefined, settings: HttpSettings): ServiceSpec {
+  const spec = before ?? NEW_PROXY;
+  const Labels = proxyLabels(spec, settings);
+  const { Image: known, ...container } = spec.TaskTemplate.ContainerSpec;
+  const isProcess = runtimeOf(Labels) === 'process';
+  if (isProcess && settings.Image !== undefined) {
+    throw invalid(
+      'Cannot use an image for the runtime process: expected --runtime docker',
+      'Image',
+    );
+  }
+  const image = isProcess ? {} : { Image: settings.Image ?? (known || HTTP_PROXY_IMAGE) };
+  const { Constraints } = settings;
+  const TaskTemplate = {
+    ...spec.TaskTemplate,
+    ContainerSpec: { ...container, ...image, Command: PROXY_COMMAND },
+    ...(Constraints && { Placement: { ...spec.TaskTemplate.Placement, Constraints } }),
+  };
+  return { ...spec, Labels, TaskTemplate };
+}
+
+function proxyLabels(spec: ServiceSpec, settings: HttpSettings): Record<string, string> {
+  const { Email, AcmeDirectory, AcmeCA, Runtime, Addresses, From } = settings;
+  const isAcme = settings.Acme ?? ((Email ?? AcmeDirectory) === undefined ? undefined : true);
+  const restricted = (spec.EndpointSpec?.Ports ?? []).map(({ PublishedPort }) =>
+    [PublishedPort, ...(From ?? []).map((clients) => `from=${clients}`)].join(','),
+  );
+  const given = Object.entries({
+    [PROXY_OPTIONS.proxy.label]: isAcme === undefined ? undefined : isAcme ? 'acme' : 'no-acme',
+    [PROXY_OPTIONS.email.label]: Email,
+    [PROXY_OPTIONS.directory.label]: AcmeDirectory,
+    [PROXY_OPTIONS.ca.label]: AcmeCA,
+    [RUNTIME_LABEL]: Runtime,
+    [ADDRESS_LABEL]: Addresses?.join(','),
+    [PUBLISH_LABEL]:
+      From && (From.length === 0 ? spec.Labels?.[PUBLISH_LABEL] && '' : restricted.join(' ')),
+  });
+  const labels = { ...spec.Labels };
+  // The roots of one directory would make the connection to another fail.
+  const directory = labels[PROXY_OPTIONS.directory.label];
+  if ((AcmeDirectory ?? directory) !== directory) delete labels[PROXY_OPTIONS.ca.label];
+  for (const [name, value] of given) if (value !== undefined) labels[name] = value;
+  const hasChoice =
+    labels[PROXY_OPTIONS.proxy.label] === 'no-acme' || PROXY_OPTIONS.email.label in labels;
+  if (hasChoice) return labels;
+  throw invalid(
+    'Cannot order certificates without a contact: expected --email or --no-acme',
+    'Email',
+  );
+}
+
+/** Creates the proxy or changes it, and gives it this version's configuration. */
+export function enableProxy(
+  draft: Draft,
+  settings: HttpSettings,
+  context: ServiceContext,
+): ServiceRecord {
+  const before = httpProxyOf(draft);
+  const spec = proxySpec(before?.spec, settings);
+  const config = claimConfig(draft, 'config', proxyConfig(), context);
+  const empty = claimConfig(draft, 'empty', EMPTY_FILE, context);
+  const paths: readonly string[] = Object.values(PROXY_FILES);
+  const { ContainerSpec } = spec.TaskTemplate;
+  const Configs = [
+    ...(ContainerSpec.Configs ?? []).filter(({ File }) => !paths.includes(File?.Name ?? '')),
+    ...paths.map((Name) => {
+      const { id, spec: content } = Name === PROXY_FILES.config ? config : empty;
+      const File = { Name, UID: '0', GID: '0', Mode: 0o444 };
+      return { ConfigID: id, ConfigName: content.Name, File };
+    }),
+  ];
+  const TaskTemplate = { ...spec.TaskTemplate, ContainerSpec: { ...ContainerSpec, Configs } };
+  try {
+    if (before === undefined) return createService(draft, { ...spec, TaskTemplate }, context);
+    return updateService(draft, before, { ...spec, TaskTemplate }, context);
+  } catch (error) {
+    throw namingSetting(error);
+  }
+}
+
+/** Turns the refusal of a label into that of the setting from which the label comes. */
+function namingSetting(error: unknown): unknown {
+  if (!(error instanceof ManagerError && 'field' in error.detail)) return error;
+  const settings = {
+    [`Labels["${ADDRESS_LABEL}"]`]: 'Addresses',
+    [`Labels["${PUBLISH_LABEL}"]`]: 'From',
+  };
+  const { field = '' } = error.detail;
+  const setting = settings[field];
+  if (setting === undefined) return error;
+  const reason = error.message.replace(`Invalid ${field}: `, '');
+  return invalid(`Invalid ${setting}: ${reason}`, setting, error);
+}
+
+/** Removes the proxy and its configs. Routes and certificates stay. */
+export function disableProxy(draft: Draft, nowMs: number): void {
+  const proxy = httpProxyOf(draft);
+  if (proxy !== undefined) deleteService(draft, proxy, nowMs);
+  for (const config of configsOf(draft)) deleteContent(draft, 'config', config);
+  const network = httpNetworkOf(draft);
+  if (network !== undefined && userOf(draft, network) === undefined) deleteNetwork(draft, network);
+}
+
+function configsOf(draft: Draft): ConfigRecord[] {
+  return [...draft.all('configs')].filter(({ spec }) => spec.Labels?.[CONFIG_LABEL] !== undefined);
+}
+
+/** Returns the config with a text. The configs of other versions stay, for a rollback. */
+function claimConfig(
+  draft: Draft,
+  kind: string,
+  text: string,
+  context: ContentContext,
+): ConfigRecord {
+  const Data = toBase64(new TextEncoder().encode(text));
+  const known = configsOf(draft).find(({ spec }) => spec.Data === Data);
+  const Name = `${HTTP_PROXY_NAME}-${kind}-${context.nowMs.toString(36)}`;
+  const Labels = { [CONFIG_LABEL]: kind };
+  return known ?? createContent(draft, 'config', { Name, Data, Labels }, context);
+}

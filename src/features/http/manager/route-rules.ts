@@ -1,0 +1,123 @@
+// Rules for the HTTP routes of services, and the network between them and the proxy.
+
+import { nodeNetworkOf } from '../../../manager/objects/ingress-network.ts';
+import { createNetwork, type NetworkContext } from '../../../manager/objects/networks.ts';
+import { requireFeature } from '../../../manager/objects/node-features.ts';
+import { isEncrypted } from '../../../manager/spec/network-spec.ts';
+import { usesHostNetwork } from '../../../manager/spec/predefined-networks.ts';
+import { clusterOf } from '../../../manager/state/cluster.ts';
+import type { StateView } from '../../../manager/state/cluster-state.ts';
+import { httpNetworkOf } from '../../../manager/state/lookup.ts';
+import { nameKey } from '../../../manager/state/record-keys.ts';
+import type { NetworkRecord, ServiceRecord } from '../../../manager/state/records.ts';
+import type { Draft } from '../../../manager/state/state-writer.ts';
+import { isJob, type ServiceSpec } from '../../../protocol/docker/service-spec.ts';
+import { invalidLabel, preconditionFailed } from '../../../protocol/http/manager-error.ts';
+import {
+  HTTP_OPTION,
+  HTTP_PROXY_NAME,
+  type HttpRoute,
+  isHttpProxy,
+  PROXY_OPTIONS,
+  parseRoutes,
+  routeName,
+} from '../../../protocol/options/http-routes.ts';
+import { ENCRYPTED_OPTION, HOST_REACH_OPTION } from '../../../protocol/options/network-options.ts';
+
+/**
+ * Validates the routes of a new or changed service, and the labels of the proxy. A label that an
+ * older version stored has brought no route, and takes effect only when it changes.
+ *
+ * @throws {ManagerError} INVALID, also if another service has a route
+ */
+export function admitRoutes(
+  view: StateView,
+  id: string,
+  spec: ServiceSpec,
+  before: Partial<ServiceRecord>,
+): Pick<ServiceRecord, 'routes'> {
+  checkProxyLabels(spec, before.spec);
+  const { label } = HTTP_OPTION;
+  const isUnchanged = spec.Labels?.[label] === before.spec?.Labels?.[label];
+  const routes = isUnchanged ? (before.routes ?? []) : parseOrRefuse(spec.Labels?.[label]);
+  if (routes.length === 0) return {};
+  const misfit = misfitOf(spec);
+  if (misfit !== undefined) throw invalidLabel(label, misfit);
+  const names = new Set(routes.map(routeName));
+  for (const other of view.all('services')) {
+    const taken = other.routes?.map(routeName).find((name) => names.has(name));
+    if (taken === undefined || other.id === id) continue;
+    throw invalidLabel(
+      label,
+      `service ${other.spec.Name} has the route ${taken}, expected another host name or prefix`,
+    );
+  }
+  return { routes };
+}
+
+function parseOrRefuse(text: string | undefined): HttpRoute[] {
+  try {
+    return parseRoutes(text);
+  } catch (error) {
+    if (!(error instanceof RangeError)) throw error;
+    throw invalidLabel(HTTP_OPTION.label, error.message);
+  }
+}
+
+function misfitOf(spec: ServiceSpec): string | undefined {
+  if (isHttpProxy(spec.Labels)) return 'this is the HTTP proxy, expected another service';
+  if (isJob(spec)) return 'the service is a job, expected the mode replicated or global';
+  if (usesHostNetwork(spec.TaskTemplate)) {
+    return 'the network host has no load balancer, expected an overlay network';
+  }
+  if (spec.EndpointSpec?.Mode !== 'dnsrr') return undefined;
+  return 'the endpoint mode dnsrr has no load balancer, expected the mode vip';
+}
+
+function checkProxyLabels({ Name, Labels = {} }: ServiceSpec, before?: ServiceSpec): void {
+  if (isHttpProxy(before?.Labels) && !isHttpProxy(Labels)) {
+    const reason = 'the HTTP proxy needs this label, expected "weft http disable" to remove it';
+    throw invalidLabel(PROXY_OPTIONS.proxy.label, reason);
+  }
+  if (!isHttpProxy(Labels)) return;
+  if (Name !== HTTP_PROXY_NAME) {
+    const reason = `only the service ${HTTP_PROXY_NAME} has this label, expected "weft http enable"`;
+    throw invalidLabel(PROXY_OPTIONS.proxy.label, reason);
+  }
+  for (const { label, parse, expected } of Object.values(PROXY_OPTIONS)) {
+    const text = Labels[label];
+    if (text !== undefined && parse(text) === undefined)
+      throw invalidLabel(label, `expected ${expected}`);
+  }
+}
+
+/**
+ * Returns the proxy's network, and creates it for the proxy or the first route. It replaces the
+ * ingress network for services without a network, and so inherits its encryption.
+ *
+ * @throws {ManagerError} PRECONDITION if a node is too old to isolate the network's tasks, or if a
+ *   user's network has the name
+ */
+export function claimHttpNetwork(
+  draft: Draft,
+  { random, nowMs }: Omit<NetworkContext, 'hostRoutes'>,
+): NetworkRecord {
+  const known = httpNetworkOf(draft);
+  if (known !== undefined) return known;
+  requireFeature(draft.all('nodes'), 'http-routes', 'use HTTP routes');
+  if (draft.get(nameKey('networks', HTTP_PROXY_NAME)) !== undefined) {
+    throw preconditionFailed(
+      `Cannot use HTTP routes: they need the name ${HTTP_PROXY_NAME} for their network, expected no other network of that name`,
+    );
+  }
+  const spec = {
+    Name: HTTP_PROXY_NAME,
+    EnableIPv6: (clusterOf(draft).addressPools6 ?? []).length > 0,
+    Options: {
+      // The VIPs lead into networks that hosts may not reach.
+      [HOST_REACH_OPTION]: 'false',
+      ...(isEncrypted(nodeNetworkOf(draft).spec) && { [ENCRYPTED_OPTION]: '' }),
+    },
+  };
+  return createNetwork(draft, spec, { random, nowMs, hostRoutes: [] }, 'http');
+}

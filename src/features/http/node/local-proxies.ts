@@ -1,0 +1,233 @@
+import type { Loop, Scope } from '../../../core/scope.ts';
+import type { Node } from '../../../node/node.ts';
+import { HTTP_PROXY_NAME } from '../../../protocol/options/http-routes.ts';
+import type { ServiceAssignment, TaskAssignment } from '../../../protocol/session-protocol.ts';
+import { ProxyRefusal, ProxySocket } from './proxy-socket.ts';
+import { RouteMap } from './route-map.ts';
+
+/** Intervals between attempts to reach a proxy that starts, and one that has worked before. */
+const RETRY_MS = 50;
+const STOPPING_RETRY_MS = 500;
+/** Time after which a proxy without a socket counts as a fault. */
+const START_MS_MAX = 30_000;
+/** Errors of a proxy that does not listen yet, or no longer. */
+const ABSENT = new Set(['ECONNREFUSED', 'ECONNRESET', 'EPIPE', 'ENOENT', 'ESRCH']);
+
+/** State of one HAProxy, as far as this agent has set it. */
+interface Proxy {
+  /** IDs of the certificates by host name, empty for an earlier agent's. BOUNDED by the routes. */
+  certificates: Map<string, string> | undefined;
+  /** Certificates that HAProxy has refused, by host name. BOUNDED by the routes. */
+  readonly refused: Map<string, { readonly id: string; readonly reason: string }>;
+  map: string | undefined;
+  readonly loaded: PromiseWithResolvers<void>;
+}
+
+export type LocalProxiesDeps = Pick<Node, 'known' | 'view' | 'tasks' | 'inNetnsOf' | 'session'>;
+
+/** Loader of routes and certificates into this node's tasks of the HTTP proxy. */
+export class LocalProxies {
+  readonly #node: LocalProxiesDeps;
+  readonly #scope: Scope;
+  readonly #routeMap: RouteMap;
+  readonly #loop: Loop;
+  /** Proxies by task ID. BOUNDED by the tasks of this node. */
+  readonly #proxies = new Map<string, Proxy>();
+  #service: ServiceAssignment | undefined;
+  #thumbprint: string | undefined;
+  #absentSinceMs: number | undefined;
+  #hasFailed = false;
+  /** Callers of {@link untilCurrent}. BOUNDED by the assignments during one run and its back-off. */
+  readonly #waiting: (() => void)[] = [];
+
+  constructor(node: LocalProxiesDeps, scope: Scope) {
+    this.#node = node;
+    this.#scope = scope;
+    this.#routeMap = new RouteMap(node.view);
+    this.#loop = scope.loop('HTTP routes', () => this.#run(), [RETRY_MS, 2_000]);
+  }
+
+  get service(): ServiceAssignment | undefined {
+    return this.#service;
+  }
+
+  /** True if the last attempt to load the routes has failed. */
+  get hasFailed(): boolean {
+    return this.#hasFailed;
+  }
+
+  /** Host names whose certificate HAProxy has refused. */
+  get refusedHosts(): string[] {
+    return [...this.#refused.keys()];
+  }
+
+  /** Describes the certificates that HAProxy has refused. */
+  get problems(): string[] {
+    return Array.from(
+      this.#refused,
+      ([host, { reason }]) => `The certificate of ${host} is not in use; replace it. ${reason}`,
+    );
+  }
+
+  get #refused(): Proxy['refused'] {
+    return new Map(this.started.flatMap((id) => [...(this.#proxies.get(id)?.refused ?? [])]));
+  }
+
+  /** Thumbprint with which all proxies of this node have answered challenges at the last check. */
+  get thumbprint(): string | undefined {
+    return this.#thumbprint;
+  }
+
+  define(services: readonly ServiceAssignment[]): void {
+    this.#service = services.find(({ httpProxy }) => httpProxy !== undefined);
+  }
+
+  /** Brings the proxies up to date. Costs nothing in a cluster without a proxy. */
+  wake(): void {
+    if (this.#service !== undefined || this.#proxies.size > 0) this.#loop.wake();
+  }
+
+  /** Waits for an attempt to load the current routes. Returns undefined without a proxy. */
+  untilCurrent(): Promise<void> | undefined {
+    if (this.started.length + this.#waiting.length === 0) return undefined;
+    this.#loop.wake();
+    return new Promise((resolve) => this.#waiting.push(resolve));
+  }
+
+  /** Waits until a task has all routes and certificates. Returns undefined unless it is a proxy. */
+  untilLoaded({ id, serviceId }: TaskAssignment): Promise<void> | undefined {
+    if (serviceId !== this.#service?.id) return undefined;
+    this.wake();
+    return this.#proxyOf(id).loaded.promise;
+  }
+
+  /** Runs `work` with the socket of each started proxy. Returns false if one did not listen. */
+  async forEach(work: (socket: ProxySocket, taskId: string) => Promise<void>): Promise<boolean> {
+    // One failure must not end the call, or the next one would run beside the remaining work.
+    const results = await Promise.allSettled(
+      this.started.map((taskId) =>
+        this.#node.inNetnsOf(taskId, async (path) => {
+          await work(new ProxySocket(path, this.#scope.signal), taskId);
+          return true;
+        }),
+      ),
+    );
+    for (const one of results)
+      if (one.status === 'rejected' && !ABSENT.has(one.reason?.code)) throw one.reason;
+    return results.every((one) => one.status === 'fulfilled' && one.value === true);
+  }
+
+  /** IDs of the local tasks of the proxy that have started and not ended. */
+  get started(): string[] {
+    const { known, tasks } = this.#node;
+    const service = this.#service;
+    if (service === undefined) return [];
+    return tasks.executor.statuses().flatMap(({ taskId, state }) => {
+      const isStarted = state === 'starting' || state === 'running';
+      const task = isStarted ? known.task(taskId) : undefined;
+      return task?.serviceId === service.id && !task.isOneOff ? taskId : [];
+    });
+  }
+
+  #proxyOf(taskId: string): Proxy {
+    const proxy = this.#proxies.get(taskId) ?? {
+      certificates: undefined,
+      refused: new Map(),
+      map: undefined,
+      loaded: Promise.withResolvers<void>(),
+    };
+    this.#proxies.set(taskId, proxy);
+    return proxy;
+  }
+
+  async #run(): Promise<number | undefined> {
+    // A caller that arrives during this run may have newer assignments.
+    const callers = this.#waiting.length;
+    let hasFailed = true;
+    try {
+      const delayMs = await this.#loadAll();
+      hasFailed = false;
+      return delayMs;
+    } finally {
+      this.#hasFailed = hasFailed;
+      for (const resolve of this.#waiting.splice(0, callers)) resolve();
+    }
+  }
+
+  async #loadAll(): Promise<number | undefined> {
+    const { known } = this.#node;
+    for (const id of this.#proxies.keys()) if (!known.task(id)) this.#proxies.delete(id);
+    const settings = this.#service?.httpProxy;
+    if (settings === undefined) return this.#confirm(undefined);
+    let hasLoaded = false;
+    const { services } = known;
+    const isComplete = await this.forEach(async (socket, taskId) => {
+      const proxy = this.#proxyOf(taskId);
+      // A host must have its certificate before its clients are sent to HTTPS.
+      const hasAll = await this.#loadCertificates(socket, proxy, services);
+      // Contents follow their routes, and only for a task that is to run.
+      if (!hasAll && known.task(taskId)?.desiredState === 'running') return;
+      const lines = this.#routeMap.lines(services, settings);
+      const map = lines.join('\n');
+      if (map !== proxy.map) await socket.setMap(lines);
+      proxy.map = map;
+      proxy.loaded.resolve();
+      hasLoaded = true;
+    });
+    if (isComplete && hasLoaded) this.#confirm(settings.thumbprint);
+    const nowMs = this.#scope.clock.nowMs();
+    this.#absentSinceMs = isComplete ? undefined : (this.#absentSinceMs ?? nowMs);
+    if (this.#absentSinceMs === undefined) return undefined;
+    // A task that stops has closed its socket, and may finish its requests for a long time.
+    const isAwaited = this.started.some(
+      (id) =>
+        known.task(id)?.desiredState === 'running' && this.#proxies.get(id)?.map === undefined,
+    );
+    if (!isAwaited || nowMs - this.#absentSinceMs < START_MS_MAX)
+      return isAwaited ? RETRY_MS : STOPPING_RETRY_MS;
+    throw new Error(
+      `HAProxy has not opened its socket: see "weft service logs ${HTTP_PROXY_NAME}"`,
+    );
+  }
+
+  #confirm(thumbprint: string | undefined): undefined {
+    if (thumbprint === this.#thumbprint) return;
+    this.#thumbprint = thumbprint;
+    this.#node.session.descriptionChanged();
+  }
+
+  /** Returns false if a host still waits for the content with its first certificate. */
+  async #loadCertificates(
+    socket: ProxySocket,
+    proxy: Proxy,
+    services: readonly ServiceAssignment[],
+  ): Promise<boolean> {
+    const routes = services.flatMap(({ http }) => http?.routes ?? []);
+    const wanted = new Map(routes.map(({ host, certificateId }) => [host, certificateId]));
+    if (proxy.certificates === undefined) await socket.abortTransaction();
+    const loaded = proxy.certificates ?? new Map((await socket.hosts()).map((host) => [host, '']));
+    // After a failure, HAProxy may have applied a command without an answer.
+    proxy.certificates = undefined;
+    for (const [host, { id }] of proxy.refused)
+      if (wanted.get(host) !== id) proxy.refused.delete(host);
+    for (const host of loaded.keys()) {
+      if (wanted.get(host) !== undefined) continue;
+      await socket.removeCertificate(host);
+      loaded.delete(host);
+    }
+    for (const [host, id] of wanted) {
+      if (id === undefined || loaded.get(host) === id || proxy.refused.has(host)) continue;
+      const pem = this.#node.tasks.content(id);
+      if (pem === undefined) continue;
+      try {
+        await socket.setCertificate(host, new TextDecoder().decode(pem), loaded.has(host));
+        loaded.set(host, id);
+      } catch (error) {
+        if (!(error instanceof ProxyRefusal || error instanceof RangeError)) throw error;
+        proxy.refused.set(host, { id, reason: error.message });
+      }
+    }
+    proxy.certificates = loaded;
+    return [...wanted].every(([host, id]) => !id || loaded.has(host) || proxy.refused.has(host));
+  }
+}

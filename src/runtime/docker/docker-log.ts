@@ -1,0 +1,61 @@
+import { byteLines } from '../../io/byte-lines.ts';
+import { FrameSplitter, frameText, STDERR, SYSTEM } from '../../protocol/docker/docker-frames.ts';
+import type { LogRecord } from '../task-runtime.ts';
+
+/** Maximum length of a terminal's line. Docker splits lines at 16 KiB, but some log drivers do not. */
+const LINE_BYTES_MAX = 1_048_576;
+
+/**
+ * Parses a container's log stream into timestamped lines.
+ *
+ * @param bytes - Log stream from the Docker Engine, with timestamps. The stream consists of frames
+ *   unless the container has a TTY (Docker API, `ContainerAttach`: stream format).
+ * @throws {Error} if the framing is invalid, or if the engine sends an error frame
+ */
+export async function* logRecords(
+  bytes: AsyncIterable<Uint8Array>,
+  { tty }: { readonly tty: boolean },
+): AsyncGenerator<LogRecord, void, undefined> {
+  const pieces = tty ? lines(bytes) : frames(bytes);
+  for await (const { stream, text } of pieces) {
+    const record = recordOf(stream, text, tty ? '\r\n' : '\n');
+    if (record !== undefined) yield record;
+  }
+}
+
+interface Piece {
+  readonly stream: LogRecord['stream'];
+  readonly text: string;
+}
+
+/** Ignores an incomplete last frame, as after an abort. */
+async function* frames(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
+  const splitter = new FrameSplitter();
+  for await (const chunk of bytes) {
+    for (const frame of splitter.take(chunk)) {
+      const text = frameText(frame);
+      if (frame.type === SYSTEM) throw new Error(text.trim());
+      yield { stream: frame.type === STDERR ? 'stderr' : 'stdout', text };
+    }
+  }
+}
+
+async function* lines(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
+  for await (const line of byteLines(bytes, LINE_BYTES_MAX))
+    yield { stream: 'stdout', text: line.toString() };
+}
+
+/**
+ * Parses a Docker log entry of the form `<RFC 3339 time> <text>`. Text without a line ending
+ * continues in the next entry.
+ *
+ * @param end - Line ending to strip. A TTY adds a carriage return.
+ */
+function recordOf(stream: LogRecord['stream'], text: string, end: string): LogRecord | undefined {
+  const space = text.indexOf(' ');
+  const timestampMs = Date.parse(text.slice(0, space));
+  if (space < 0 || Number.isNaN(timestampMs)) return undefined;
+  const partial = !text.endsWith('\n');
+  const line = text.slice(space + 1, text.endsWith(end) ? -end.length : partial ? undefined : -1);
+  return { timestampMs, stream, line, partial };
+}

@@ -1,0 +1,72 @@
+import fc from 'fast-check';
+import { test } from 'tap';
+import {
+  formatRoutes,
+  parseRoutes,
+  readRoutes,
+} from '../../../src/protocol/options/http-routes.ts';
+
+const hosts = (count: number) => Array.from({ length: count }, (_, at) => `h${at}.test:80`).join();
+/** Host name of 253 characters, the most that DNS allows. */
+const LONGEST = `${`${'a'.repeat(63)}.`.repeat(3)}${'b'.repeat(61)}`;
+
+test('routes have one spelling, which is that of a browser', (t) => {
+  const cases = {
+    '': '',
+    'Shop.Example.COM.:3000': 'shop.example.com:3000',
+    'a.test/:80': 'a.test:80',
+    'a.test/Api/v1/:080': 'a.test/Api/v1:80',
+    'a.test/v:1:80': 'a.test/v:1:80',
+    '*.a.test:1, b:65535\n c.test:2,,': '*.a.test:1,b:65535,c.test:2',
+    'a.test:80,A.test/:80': 'a.test:80',
+    'Bücher.example:80': 'xn--bcher-kva.example:80',
+    '*.例え。テスト:80': '*.xn--r8jz45g.xn--zckzah:80',
+    "a.test/a;b$(c)'d&e%20f/..x:80": "a.test/a;b$(c)'d&e%20f/..x:80",
+    [`${LONGEST}/${'p'.repeat(254)}:80`]: `${LONGEST}/${'p'.repeat(254)}:80`,
+  };
+  for (const [text, spelled] of Object.entries(cases)) {
+    t.equal(formatRoutes(parseRoutes(text)), spelled, text);
+  }
+  t.equal(parseRoutes(hosts(1_000)).length, 1_000);
+  t.end();
+});
+
+test('an invalid route is refused with the part that is wrong', (t) => {
+  const cases = {
+    'HOST[/PREFIX]:PORT': ['a.test', 'https://a.test:80', ':80', '/api:80', '[::1]:80', 'a:80/x'],
+    'a host name': [
+      ...['*', '*.*.a', 'a.*.b', '*a.b', '-a.b', 'a-.b', 'a..b', 'a_b', '10.0.0.1', '１.２.３.４'],
+      ...['u@ü.test', 'ü.test?x', 'a\0b', '=thumbprint', 'a'.repeat(64), `${LONGEST}b`],
+    ].map((host) => `${host}:80`),
+    'a prefix': [
+      ...['//x', '/a//', '/..', '/a/./b', '/*', '/a?b', '/a#b', '/ü', '/%2', '/a\\b', '/"', '/<<'],
+      `/${'p'.repeat(255)}`,
+    ].map((prefix) => `a.test${prefix}:80`),
+    'a port': ['a.test:0', 'a.test:65536'],
+    'one port': ['a.test:80,A.test:81'],
+    '1000 at most': [hosts(1_001)],
+  };
+  for (const [expected, texts] of Object.entries(cases)) {
+    for (const text of texts) {
+      const refusal = { name: 'RangeError', message: `expected ${expected}` };
+      t.throws(() => parseRoutes(text), refusal, JSON.stringify(text.slice(0, 40)));
+    }
+  }
+  t.same(readRoutes({ 'weft.http': 'true' }), [], 'a stored label never throws');
+  t.end();
+});
+
+test('an accepted route is one word of ASCII, and reads back the same', (t) => {
+  const unit = fc.constantFrom(...'aaaaZ0.-*/%:;#\\"üİß\u00ad\u2028\uff0c\uff0f');
+  const part = fc.string({ unit, maxLength: 4 });
+  let accepted = 0;
+  const property = fc.property(part, part, (host, path) => {
+    const routes = readRoutes({ 'weft.http': `${host}.test/${path}:80` });
+    const text = formatRoutes(routes);
+    accepted += routes.length;
+    return /^[!$-[\]-~]*$/.test(text) && formatRoutes(parseRoutes(text)) === text;
+  });
+  fc.assert(property, { numRuns: 3_000 });
+  t.ok(accepted > 30);
+  t.end();
+});
