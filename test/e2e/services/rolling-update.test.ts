@@ -165,7 +165,8 @@ test('no client request fails during rolling updates', {
   skip: !canMakeLab() && 'needs root',
   timeout: 270_000,
 }, async (t) => {
-  const lab = new Lab();
+  // In the clients' session, a packet thread would share its CPU time with seven load generators.
+  const lab = new Lab({ separatesAgents: true });
   t.teardown(() => lab.close());
   const client = lab.addHost('client');
   const cluster = await startCluster(lab, 3);
