@@ -14,7 +14,7 @@ const FOLDER = 'node_modules/.cache/weft/package';
 const EXTERNAL = ['koffi'];
 /** Entry points of the programs `weft` and `weft-cni`. */
 const PROGRAMS = ['src/cli/main.ts', 'src/features/cni/plugin/weft-cni.ts'];
-/** Folder of the dashboard's page, below `dist`. `src/features/dashboard/node/dashboard-page.ts` reads the folder. */
+/** Folder of the dashboard's page, below `dist`. `dashboard-page.ts` reads the folder. */
 const PAGE_FOLDER = 'src/dashboard';
 /** Preamble that defines `require` for the CommonJS packages in the ES module bundle. */
 const BANNER =
