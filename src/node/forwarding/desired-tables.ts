@@ -279,7 +279,7 @@ export function meshService(
   networks: ReadonlyMap<string, SetNetwork>,
   nodes: NodeTraits = NO_TRAITS,
 ): MeshService {
-  const candidates: Candidate[] = [];
+  const all: Candidate[] = [];
   for (const one of announced) {
     const { record } = one;
     const isBehind = networkId === undefined ? record.primary : record.networkId === networkId;
@@ -287,14 +287,18 @@ export function meshService(
     if (!isBehind || address === undefined || !isReachable(one.by)) continue;
     // A host-mode port serves only its local task, even if a peer announces the same task id.
     if (taskId !== undefined && !(record.taskId === taskId && one.by.isSelf)) continue;
-    candidates.push({ announced: one, address });
+    all.push({ announced: one, address });
   }
+  // Every node must build the same Maglev table, so the backends need a deterministic order. A host
+  // that has joined again announces its tasks under two node IDs, until the old one has failed.
+  const candidates = [
+    ...new Map(all.sort(inOrder).map((one) => [one.announced.record.taskId, one])).values(),
+  ];
   const policies = new BackendPolicies(balancing, nodes);
   const isEligible = eligibleBackends(
     candidates.map(({ announced }) => announced).filter((one) => policies.weightOf(one) > 0),
   );
-  // Every node must build the same Maglev table, so the backends need a deterministic order.
-  const backends = candidates.sort(inOrder).flatMap(({ announced, address }): MeshBackend[] => {
+  const backends = candidates.flatMap(({ announced, address }): MeshBackend[] => {
     const { taskId: id, state, networkId: on, closedPorts } = announced.record;
     const network = networks.get(on);
     if (network === undefined || state === 'warm') return [];

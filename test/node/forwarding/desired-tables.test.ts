@@ -140,6 +140,17 @@ function commands(changes: Partial<TableSources>): DataPlaneCommand[] {
   return new Harness().update(sources(changes));
 }
 
+test('a task that a rejoined host announces under two node IDs is one backend', (t) => {
+  const twice = { address: '10.0.1.5', taskId: 'a', vtep: VTEP_B };
+  const other = { address: '10.0.1.6', taskId: 'b', vtep: VTEP_C };
+  const endpoints = [twice, { ...twice, suspect: true }, other].map(placed);
+  const backends = commands({ endpoints }).flatMap((one) =>
+    one.kind === 'setService' ? [one.service.backends.map(({ id }) => id).join()] : [],
+  );
+  t.strictSame(backends, ['a,b', 'a,b'], 'behind the VIP and behind the published port');
+  t.end();
+});
+
 test('only encrypted networks are marked as encrypted in the data plane', (t) => {
   const networks = [INGRESS, { ...BLUE, encrypted: true }];
   const set = commands({ networks }).filter((command) => command.kind === 'setNetwork');
@@ -396,7 +407,7 @@ test("every node sorts a VIP's backends in the same order", (t) => {
   const endpoints = fc.shuffledSubarray(specs, { minLength: specs.length });
   fc.assert(
     fc.property(endpoints, (shuffled) => {
-      t.same(backendsOf(4097, shuffled), ['B/active', 'a/active', 'a/active', 'b/active']);
+      t.same(backendsOf(4097, shuffled), ['B/active', 'a/active', 'b/active']);
     }),
     { numRuns: 24 },
   );

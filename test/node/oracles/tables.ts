@@ -168,7 +168,15 @@ function meshService(
   const isTrusted = ({ record, suspect }: PlacedEndpoint): boolean =>
     record.state === 'active' && suspect !== true;
   const address = parseIp(vip);
-  const reachable = placed.filter(({ record }) => addressLike(address, record) !== undefined);
+  // Every node must build the same Maglev table, so the backends need a deterministic order.
+  const rank = ({ record }: PlacedEndpoint): string =>
+    `${record.taskId} ${formatIp(addressLike(address, record) ?? 0)}`;
+  const sorted = placed
+    .filter(({ record }) => addressLike(address, record) !== undefined)
+    .sort((a, b) => (rank(a) < rank(b) ? -1 : 1));
+  const reachable = sorted.filter(
+    ({ record }, index) => record.taskId !== sorted[index + 1]?.record.taskId,
+  );
   // If all active backends are suspect, this node is probably the isolated one, so they stay
   // eligible. Endpoints with weight 0 do not influence this choice.
   const weighted = reachable.filter(({ record }) => record.weight !== 0);
@@ -183,10 +191,6 @@ function meshService(
     const meshState = isEligible ? ('active' as const) : ('draining' as const);
     return [{ id: taskId, address: own, scope: network.vni, weight, state: meshState }];
   });
-  // Every node must build the same Maglev table, so the backends need a deterministic order.
-  const rank = (backend: { readonly id: string; readonly address: Ip }): string =>
-    `${backend.id} ${formatIp(backend.address)}`;
-  backends.sort((a, b) => (rank(a) < rank(b) ? -1 : 1));
   return { scope, vip: address, gateway: parseIp(gateway), backends };
 }
 
