@@ -35,13 +35,18 @@ export function writeEdns(view: DataView, offset: number, rcode: number): void {
   view.setUint16(10, view.getUint16(10) + 1);
 }
 
-/** Builds a recursive query. With `hasEdns`, it advertises a larger UDP payload size. */
-export function upstreamQuery(id: number, questionBytes: Uint8Array, hasEdns: boolean): Uint8Array {
+/** Builds a query. With `hasEdns`, it advertises a larger UDP payload size. */
+export function upstreamQuery(
+  id: number,
+  questionBytes: Uint8Array,
+  hasEdns: boolean,
+  isRecursive = true,
+): Uint8Array {
   const end = HEADER_BYTES + questionBytes.length;
   const bytes = new Uint8Array(end + (hasEdns ? EDNS_BYTES : 0));
   const view = new DataView(bytes.buffer);
   view.setUint16(0, id);
-  view.setUint16(2, FLAG.recursionDesired);
+  view.setUint16(2, isRecursive ? FLAG.recursionDesired : 0);
   view.setUint16(4, 1);
   bytes.set(questionBytes, HEADER_BYTES);
   if (hasEdns) writeEdns(view, end, 0);

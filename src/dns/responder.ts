@@ -112,7 +112,8 @@ export class Responder {
     if (recordClass !== CLASS_IN) return fail(RCODE.refused);
     // Refuse zone transfers and the meta-type OPT (RFC 6895 section 3.1).
     if (type === TYPE.axfr || type === TYPE.ixfr || type === TYPE.opt) return fail(RCODE.refused);
-    const isForeign = from.isForeign?.(query.question.name) === true;
+    const isRecursive = (query.flags & FLAG.recursionDesired) !== 0;
+    const isForeign = isRecursive && from.isForeign?.(query.question.name) === true;
     const local = isForeign
       ? undefined
       : answerLocally(this.#zones, query.question, from, this.#random);
@@ -121,7 +122,7 @@ export class Responder {
     }
     if (local !== undefined) return this.#answer(query, local);
     // Forward only queries with the RD flag. Refusing the rest prevents cache snooping.
-    if ((query.flags & FLAG.recursionDesired) === 0) return fail(RCODE.refused);
+    if (!isRecursive) return fail(RCODE.refused);
     // Any other error would end a resolver's search list, and make musl wait for its timeout.
     if (!isForeign && this.isConfined(from)) return fail(RCODE.nxDomain);
     const { name } = query.question;

@@ -14,7 +14,7 @@ import {
 import { addressOf, createNetwork, docker, WEFT } from '../../support/docker/network-containers.ts';
 import { eventually, startScript } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
-import { vipOf } from '../../support/lab/services.ts';
+import { runningTasks, vipOf } from '../../support/lab/services.ts';
 
 const STUB = '127.0.0.53';
 const OUTSIDE = '198.51.100.7';
@@ -156,6 +156,30 @@ test('containers resolve cluster names, names of local Docker containers and ext
     },
   );
 
+  let sealed = '';
+  await t.test('a task on internal networks resolves their names, and no others', async (t) => {
+    const weft = (...args: string[]) => one.agent.weft(...args);
+    await weft('network', 'create', '--internal', 'safe');
+    const locks = await service('locks', 'safe');
+    const { vip: keys } = await vipOf(cluster, 'keys', 'vault');
+    const task = async (name: string, ...networks: string[]): Promise<string> => {
+      const flags = ['--no-resolve-image', '--init', '--name', name, '--hostname', `${name}-host`];
+      const joins = networks.flatMap((network) => ['--network', network]);
+      await weft('service', 'create', '--detach', ...flags, ...joins, TOOLS_IMAGE, 'sleep', '1d');
+      await runningTasks(cluster, name, 1);
+      return (await docker(one, 'ps', '--quiet', '--filter', `name=^${name}\\.`)).trim();
+    };
+    const mixed = await task('mixed', 'safe', 'front');
+    sealed = await task('sealed', 'safe', 'vault');
+    const sibling = await addressOf(one, mixed, 'safe');
+    await finds(t, one, sealed, { keys, locks, 'tasks.mixed': sibling, 'mixed-host': sibling });
+    t.equal(await lookUp(one, sealed, ...dig('locks', '+tcp')), locks);
+    for (const name of ['a.example', 'shop']) {
+      t.match(await docker(one, 'exec', sealed, 'dig', name), 'status: NXDOMAIN', name);
+    }
+    await finds(t, one, mixed, { locks, shop, 'a.example': OUTSIDE });
+  });
+
   await t.test(
     'DNS names resolve after restarts of the container, the agent and the engine',
     async (t) => {
@@ -174,6 +198,7 @@ test('containers resolve cluster names, names of local Docker containers and ext
       await finds(t, one, 'c1', everything);
       await finds(t, one, 'c3', { ...all, db });
       await finds(t, one, 'c6', { 'a.example': OUTSIDE });
+      await finds(t, one, sealed, { locks: (await vipOf(cluster, 'locks', 'safe')).vip });
     },
   );
 

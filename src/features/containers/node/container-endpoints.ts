@@ -2,11 +2,11 @@ import type { Log } from '../../../core/capabilities.ts';
 import { parseIpv4, parseMac } from '../../../core/net/address.ts';
 import { type Ip, parseIp, parseIpv6 } from '../../../core/net/ip.ts';
 import { Serial } from '../../../core/serial.ts';
-import type { EngineUpstreams } from '../../../io/docker/name-servers.ts';
 import { close } from '../../../io/linux/ffi.ts';
 import { OWN_NETNS } from '../../../io/linux/tap-opener.ts';
 import {
   clearContainer,
+  type NameRedirect,
   redirectNames,
   setUpContainer,
   setUpUdpReplies,
@@ -52,7 +52,7 @@ interface Endpoint {
   name: string | undefined;
   /** Name servers configured for the container. Undefined if the container specifies none. */
   servers: readonly Ip[] | undefined;
-  /** Upstream resolvers, as JSON, when the redirect rules were last written. */
+  /** Selection of the redirected queries, as JSON, when the rules were last written. */
   redirected: string | undefined;
   readonly closed: AbortController;
 }
@@ -133,7 +133,7 @@ export class ContainerEndpoints implements EndpointDevices {
     }
     const endpoint = this.#register(record, network, port);
     // DNS redirect rules survive an agent restart.
-    this.#updateResolver(endpoint, this.#upstreamsOf(endpoint));
+    this.#updateResolver(endpoint, this.#queriesOf(endpoint));
     ports.setEndpointNames(owner.named.id, network.id, place.address, record.names);
     this.#announce(record, owner.named.id);
     const refresh = async (): Promise<void> => {
@@ -171,10 +171,10 @@ export class ContainerEndpoints implements EndpointDevices {
     const endpoint = this.#endpoints.get(endpointId);
     if (endpoint === undefined) return;
     endpoint.servers = dnsServers.length === 0 ? undefined : dnsServers.map(parseIp);
-    const upstreams = this.#upstreamsOf(endpoint);
+    const queries = this.#queriesOf(endpoint);
     if (!isSetUp(endpoint)) this.#setUp(endpoint);
-    else if (endpoint.redirected === JSON.stringify(upstreams))
-      this.#updateResolver(endpoint, upstreams);
+    else if (endpoint.redirected === JSON.stringify(queries))
+      this.#updateResolver(endpoint, queries);
     else void this.#run(endpoint, (path, name) => this.#redirect(path, endpoint, name));
   }
 
@@ -286,41 +286,40 @@ export class ContainerEndpoints implements EndpointDevices {
 
   /** Redirects DNS queries in a container to the gateway of its first network. */
   async #redirect(path: string, endpoint: Endpoint, device: string): Promise<void> {
-    const upstreams = this.#upstreamsOf(endpoint);
-    this.#updateResolver(endpoint, upstreams);
+    const queries = this.#queriesOf(endpoint);
+    this.#updateResolver(endpoint, queries);
     const first = this.#inSandbox(endpoint.record.sandboxKey).find(isSetUp);
     if (first !== undefined && first !== endpoint) return;
-    if (upstreams === undefined) return;
-    const queries = upstreams.isHostAsked ? 'container' : upstreams.servers;
+    if (queries === undefined) return;
     await redirectNames(path, {
       queries,
       device,
       ...addressesOf(endpoint.record, endpoint.network),
     });
-    endpoint.redirected = JSON.stringify(upstreams);
+    endpoint.redirected = JSON.stringify(queries);
   }
 
-  /** Returns the upstreams of Docker's embedded DNS server in an endpoint's container. */
-  #upstreamsOf({ servers, record }: Endpoint): EngineUpstreams | undefined {
+  /** Selects the DNS queries to redirect in an endpoint's container. */
+  #queriesOf({ servers, record }: Endpoint): NameRedirect['queries'] | undefined {
     const upstreams = this.#deps.resolvers.upstreams();
     if (upstreams === undefined) return undefined;
+    // Some engines' fix of CVE-2024-29018 forwards nothing from internal networks, not even to weft.
+    const isInternal = this.#inSandbox(record.sandboxKey).every(({ network }) => network.internal);
+    if (isInternal && (record.isTask || servers === undefined)) return 'container';
     // A task's name servers are the gateways of its networks. Docker reports a container's name
     // servers only after its start, so treat a missing list as empty.
-    if (record.isTask) return { servers: servers ?? [], isHostAsked: false };
-    return servers === undefined ? upstreams : { servers, isHostAsked: false };
+    if (record.isTask) return servers ?? [];
+    return servers ?? (upstreams.isHostAsked ? 'container' : upstreams.servers);
   }
 
-  /**
-   * Lets weft's DNS server forward a container's redirected queries to Docker's embedded server,
-   * unless that server itself forwards to weft, which would loop.
-   */
-  #updateResolver(endpoint: Endpoint, upstreams: EngineUpstreams | undefined): void {
+  /** Lets weft's DNS server ask Docker's embedded server, if the redirection bypasses that one. */
+  #updateResolver(endpoint: Endpoint, queries: NameRedirect['queries'] | undefined): void {
     const { ownerId: containerId, record } = endpoint;
-    const { sandboxKey, address } = record;
-    const isQueried = sandboxKey !== undefined && upstreams?.isHostAsked === true;
+    const { sandboxKey, address, isTask } = record;
+    const isQueried = sandboxKey !== undefined && queries === 'container';
     this.#deps.resolvers.set(
       parseIpv4(address),
-      isQueried ? { containerId, sandboxKey } : undefined,
+      isQueried ? { containerId, sandboxKey, forwardsToWeft: isTask === true } : undefined,
     );
   }
 

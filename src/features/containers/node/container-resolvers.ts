@@ -10,6 +10,8 @@ export interface ContainerResolver {
   readonly sandboxKey: string;
   /** True if the server also knows the services of Docker Swarm. */
   readonly isSwarmTask?: boolean;
+  /** True if the server's upstreams are weft's gateways, as in a task. */
+  readonly forwardsToWeft?: boolean;
 }
 
 export interface ContainerResolversDeps {
@@ -49,9 +51,10 @@ export class ContainerResolvers {
     return { apiVersion: this.#apiVersion, engineNames: Object.fromEntries(this.#engineNames) };
   }
 
-  /** Ids of the containers whose embedded DNS server is registered. */
+  /** Ids of the containers whose embedded DNS server goes first only for its own names. */
   get containers(): ReadonlySet<string> {
-    return new Set([...this.#resolvers.values()].map(({ containerId }) => containerId));
+    const resolvers = [...this.#resolvers.values()].filter((one) => !one.forwardsToWeft);
+    return new Set(resolvers.map(({ containerId }) => containerId));
   }
 
   /**
@@ -128,11 +131,13 @@ export class ContainerResolvers {
     return this.#deps.apiVersion() ?? this.#lastApiVersion;
   }
 
-  #register(address: Ip, { containerId, sandboxKey, isSwarmTask }: ContainerResolver): void {
+  #register(address: Ip, resolver: ContainerResolver): void {
+    const { containerId, sandboxKey, isSwarmTask, forwardsToWeft = false } = resolver;
     const names = this.#engineNames.get(containerId) ?? [];
     this.#deps.names?.setEngineResolver(address, {
       netnsPath: this.#namespaceOf(sandboxKey),
       engineNames: isSwarmTask ? [...names, ...this.#swarmNames] : names,
+      forwardsToWeft,
     });
   }
 

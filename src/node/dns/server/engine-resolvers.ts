@@ -17,12 +17,17 @@ export interface EngineResolver {
   readonly netnsPath: string;
   /** Names on the container's non-weft networks. For these, Docker's response takes precedence. */
   readonly engineNames: readonly string[];
+  /**
+   * True if Docker's upstream is weft's server. Docker then goes first for every name. weft asks it
+   * without the RD flag, which Docker passes on, so that the query cannot loop.
+   */
+  readonly forwardsToWeft?: boolean;
 }
 
 interface Question {
   /** IP address of the container that sent the DNS query. */
   readonly client: string;
-  readonly netnsPath: string;
+  readonly resolver: Resolver;
   readonly query: Query;
   readonly queryId: number;
   readonly done: (answer: UpstreamAnswer | undefined) => void;
@@ -31,8 +36,7 @@ interface Question {
   exchange: number;
 }
 
-interface Resolver {
-  readonly netnsPath: string;
+interface Resolver extends Omit<EngineResolver, 'engineNames'> {
   readonly engineNames: ReadonlySet<string>;
 }
 
@@ -59,7 +63,7 @@ export class EngineResolvers implements UpstreamDelegate {
     if (resolver === undefined) this.#resolvers.delete(client);
     else {
       const engineNames = new Set(resolver.engineNames.map(nameKey));
-      this.#resolvers.set(client, { netnsPath: resolver.netnsPath, engineNames });
+      this.#resolvers.set(client, { ...resolver, engineNames });
     }
   }
 
@@ -67,9 +71,10 @@ export class EngineResolvers implements UpstreamDelegate {
     return this.#resolvers.has(client);
   }
 
-  /** Checks whether a name belongs to one of the container's networks that Docker manages. */
+  /** Checks whether Docker's response for a name takes precedence over weft's. */
   isEngineName(client: string, name: string): boolean {
-    return this.#resolvers.get(client)?.engineNames.has(nameKey(name)) === true;
+    const resolver = this.#resolvers.get(client);
+    return resolver?.forwardsToWeft === true || resolver?.engineNames.has(nameKey(name)) === true;
   }
 
   /** Calls `done` once, asynchronously: with undefined if the server is unreachable or silent. */
@@ -84,7 +89,7 @@ export class EngineResolvers implements UpstreamDelegate {
     this.#waiting.set(client, waiting + 1);
     const question: Question = {
       client,
-      netnsPath: resolver.netnsPath,
+      resolver,
       query,
       done,
       queryId: randomInt(0x1_0000),
@@ -114,13 +119,13 @@ export class EngineResolvers implements UpstreamDelegate {
   }
 
   #send(question: Question): void {
-    const { transport, queryId, query, netnsPath } = question;
+    const { transport, queryId, query, resolver } = question;
     question.exchange = ++this.#lastExchange;
     this.#questions.set(question.exchange, question);
-    const bytes = upstreamQuery(queryId, query.questionBytes, true);
+    const bytes = upstreamQuery(queryId, query.questionBytes, true, !resolver.forwardsToWeft);
     const to = { address: ENGINE_RESOLVER, port: DNS_PORT };
     this.#sockets.send(question.exchange, transport, to, bytes, () =>
-      openSocketIn(netnsPath, transport, ENGINE_RESOLVER_MARK),
+      openSocketIn(resolver.netnsPath, transport, ENGINE_RESOLVER_MARK),
     );
   }
 
