@@ -217,6 +217,10 @@ test('1: a connection waits only as long as an outage and TCP explain', async (t
   t.same(brokenBy(restart, long('late', 10, 29), probed), [], 'TCP expects a long round trip');
   t.same(brokenBy(restart, long('late', 10, 29, { sourcePort: 2 }), probed), [1]);
   t.same(brokenBy(restart, long('late', 10, 31), long('late', 31.2, 37)), [1], 'on a free path');
+  const resent = (atSeconds: number) => [long('late', 10, 23), long('late', 23.2, atSeconds)];
+  t.same(brokenBy(restart, resent(42)), [], 'the outage loses the loss probe too');
+  t.same(brokenBy(restart, resent(45)), [1], 'later than the retransmission timeout');
+  t.same(brokenBy(fault('sigterm', 'host2', 10, 26), resent(42)), [1], 'a probe on a free path');
   const twice = [fault('sigterm', 'host2', 10, 28), fault('sigstop', 'host2', 29, 30)];
   t.same(brokenBy(twice, long('late', 10, 29), probed), [1], 'another outage loses the message');
   const cut = fault('partition', 'host2', 10, 25);

@@ -144,7 +144,7 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
 /**
  * Returns the time after which TCP repeats a message that an agent's outage loses, if that outage has
  * delayed the previous answer. An eighth of the delay enters the smoothed round trip (RFC 6298), and a
- * loss probe waits for two (RFC 8985).
+ * loss probe waits for two (RFC 8985). If that is lost too, the timeout adds nine eighths of the delay.
  */
 function lossProbeMs(timeline: Timeline, exchange: Exchange, path: Path): number {
   const { askedMs } = exchange;
@@ -152,7 +152,12 @@ function lossProbeMs(timeline: Timeline, exchange: Exchange, path: Path): number
   const delay = timeline.delaysOf(exchange).find(({ toMs }) => isWithin(toMs, justBefore));
   if (delay === undefined) return 0;
   const outages = path.outages.filter((one) => lacksOnlyAgent(one) && isWithin(askedMs, one));
-  return Math.max(0, ...outages.map((outage) => coveredMs(delay, [outage]) / 4));
+  const times = outages.map((outage) => {
+    const delayMs = coveredMs(delay, [outage]);
+    const probeMs = delayMs / 4;
+    return isWithin(askedMs + probeMs, outage) ? probeMs + (delayMs * 9) / 8 : probeMs;
+  });
+  return Math.max(0, ...times);
 }
 
 /** Checks whether an idle connection has outlived its task, although its path was free. */
