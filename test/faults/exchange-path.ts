@@ -84,7 +84,11 @@ export function pathOf(timeline: Timeline, exchange: Exchange): Path {
       toMs: permit?.succeededMs ?? permit?.atMs ?? NEVER,
     }),
   );
-  const proxyOutages = ofProxies.filter((outage) => strikesAfter(outage, connectedMs));
+  // A removed host's proxy accepts connections while that host still answers for a floating address.
+  const holders = holdersOf(timeline, route.host, { fromMs: connectedMs, toMs: connectedMs });
+  const isUnaware = (outage: Outage) =>
+    outage.cause === 'removal' && holders.includes(outage.node) && isWithin(connectedMs, outage);
+  const proxyOutages = ofProxies.filter((one) => strikesAfter(one, connectedMs) || isUnaware(one));
   return {
     servers,
     boundMs,

@@ -782,6 +782,10 @@ test("1: the proxy's node is on the path of a request by name", async (t) => {
   t.same(brokenBy(moved, cut, kept(15, floating)), [], 'the proxy stays behind');
   t.same(brokenBy(moved, cut, kept(25, floating)), [2]);
   t.same(brokenBy(moved, cut, kept(15, { route: FLOATING })), [1], 'without a proxy');
+  const removal = fault('removal', 'host1', 16, 60);
+  t.same(brokenBy(moved, removal, kept(19, floating)), [], 'a removed host still has the address');
+  t.not(brokenBy(moved, removal, kept(25, floating)).length, 0, 'it has released the address');
+  t.not(brokenBy(moved, fault('power-cut', 'host1', 16, 60), kept(19, floating)).length, 0);
 });
 
 test('1: a reboot can displace a kept connection that waits for its response', async (t) => {
