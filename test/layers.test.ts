@@ -71,7 +71,7 @@ const EXCEPTIONS: readonly string[] = [
   'cluster-health.ts -> certificate-status.ts',
   'contents.ts -> own-certificates.ts',
   'docker-exec.ts -> running-command.ts',
-  'exec-api.ts -> running-manager.ts',
+  'exec-api.ts -> leader-or-follower.ts',
   'exec-connections.ts -> leader-proxy.ts',
   'manager.ts -> manager-parts.ts',
   'node-commands.ts -> volume-commands.ts',

@@ -9,11 +9,11 @@ import {
 } from '../node/host-network/host-reconciler.ts';
 import { addNodeMetrics } from '../node/node-metrics.ts';
 import { latestRenewalAtMs } from '../protocol/pki/certificate-life.ts';
-import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import { addManagerMetrics } from './manager-metrics.ts';
+import type { MembershipChanges } from './membership-changes.ts';
 
 type Membership = Pick<
-  ClusterLifecycle,
+  MembershipChanges,
   'identity' | 'node' | 'manager' | 'certificate' | 'condition'
 >;
 type Reconciler = Pick<HostReconciler, 'repairs' | 'failures'>;

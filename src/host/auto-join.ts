@@ -16,14 +16,14 @@ import { BlockedWayBack } from '../node/session/blocked-way-back.ts';
 import { ManagerError } from '../protocol/http/manager-error.ts';
 import { ENCRYPTION_OPTION } from '../protocol/options/cluster-labels.ts';
 import type { EncryptionMode } from '../protocol/options/encryption-mode.ts';
-import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import type { HostOptions } from './host-options.ts';
+import type { MembershipChanges } from './membership-changes.ts';
 
 const RETRY: Backoff = [500, 10_000];
 /** Maximum size of the token file. A join token has 85 characters. */
 const TOKEN_BYTES_MAX = 4_096;
 
-type Membership = Pick<ClusterLifecycle, 'identity' | 'obstacle' | 'init' | 'join'>;
+type Membership = Pick<MembershipChanges, 'identity' | 'obstacle' | 'init' | 'join'>;
 
 /** Settings for init and join, with the facts that identify this host. */
 export interface AutoJoinSettings

@@ -31,10 +31,10 @@ import { removeRunDirectory } from '../node/files/run-directory.ts';
 import { HostReconciler } from '../node/host-network/host-reconciler.ts';
 import type { Node } from '../node/node.ts';
 import { AutoJoin } from './auto-join.ts';
-import { ClusterLifecycle } from './cluster-lifecycle.ts';
 import { hostFacts } from './host-options.ts';
 import { type LocalAgent, localApi } from './local-api.ts';
-import type { ManagerHost } from './manager/manager-host.ts';
+import type { ManagerServer } from './manager/manager-server.ts';
+import { MembershipChanges } from './membership-changes.ts';
 import { controlStatus, nodeInfo, nodeStatus, nodeVersion } from './status.ts';
 
 /** Interval between checks that the agent's socket files still exist. */
@@ -56,7 +56,7 @@ export class HostAgent {
   /** Undefined until the agent has checked the host's prerequisites. */
   #changes: KernelChanges | undefined;
   readonly #reconciler: HostReconciler;
-  readonly #membership: ClusterLifecycle;
+  readonly #membership: MembershipChanges;
   readonly #autoJoin: AutoJoin | undefined;
   readonly #dashboard: DashboardListener;
   readonly #scope: Scope;
@@ -78,7 +78,7 @@ export class HostAgent {
     const reconciler = new HostReconciler({ scope, takeChanges });
     this.#reconciler = reconciler;
     const onNode = (node: Node): void => serveReports(host, node.features.use(DASHBOARD));
-    const membership = new ClusterLifecycle(
+    const membership = new MembershipChanges(
       { scope, engine, reconciler, onFailure, onNode },
       options,
     );
@@ -347,8 +347,8 @@ async function requirePrerequisites(): Promise<void> {
  */
 function managerApiFor(
   path: string,
-  manager: ClusterLifecycle['manager'],
-): ManagerHost['api'] | undefined {
+  manager: MembershipChanges['manager'],
+): ManagerServer['api'] | undefined {
   if (manager === undefined || manager.isLocked || manager.isLeaving) return undefined;
   return manager.isReady || !HOST_PATHS.has(path) ? manager.api : undefined;
 }

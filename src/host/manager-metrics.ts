@@ -5,10 +5,10 @@ import { absenceOf } from '../manager/objects/node-absence.ts';
 import { commonOffsetMs, conditionsOf } from '../manager/objects/sick-nodes.ts';
 import { NODE_ABSENCES } from '../protocol/docker/docker-api.ts';
 import { CONDITION_KINDS } from '../protocol/node-conditions.ts';
-import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
+import type { MembershipChanges } from './membership-changes.ts';
 
-type Membership = Pick<ClusterLifecycle, 'identity' | 'manager' | 'condition'>;
+type Membership = Pick<MembershipChanges, 'identity' | 'manager' | 'condition'>;
 
 const MANAGER_STATES: readonly ManagerCondition['state'][] = [
   'leading',

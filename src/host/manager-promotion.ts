@@ -23,9 +23,9 @@ import type { Node } from '../node/node.ts';
 import { MANAGER_PORT, splitHostPort } from '../node/session/manager-client.ts';
 import { isRefusal, type ManagerRequests } from '../node/session/manager-requests.ts';
 import { type HostOptions, hostFacts } from './host-options.ts';
+import type { HostRecovery, ManagerServerOptions } from './manager/leader-or-follower.ts';
 import type { ManagerPeer } from './manager/manager-files.ts';
-import type { ManagerHost } from './manager/manager-host.ts';
-import type { HostRecovery, ManagerHostOptions } from './manager/running-manager.ts';
+import type { ManagerServer } from './manager/manager-server.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
 
 /** Timeout for admitting a manager. The CLI waits longer, so that it receives the reason. */
@@ -41,8 +41,8 @@ interface ManagerMember {
 }
 
 /** Loads the manager's code on demand, because most nodes are workers. */
-export function loadManager(): Promise<typeof import('./manager/manager-host.ts')> {
-  return import('./manager/manager-host.ts');
+export function loadManager(): Promise<typeof import('./manager/manager-server.ts')> {
+  return import('./manager/manager-server.ts');
 }
 
 /** @param member - Returns undefined while a new cluster has no node yet. */
@@ -51,7 +51,7 @@ export function managerOptions(
   log: Log,
   { underlay, listenAddress }: ChosenAddresses,
   member: () => ManagerMember | undefined,
-): ManagerHostOptions {
+): ManagerServerOptions {
   const required = (): ManagerMember => {
     const present = member();
     invariant(present !== undefined, 'only a host in a cluster has a certificate');
@@ -103,11 +103,11 @@ function assignedManagers(node: Node | undefined): ManagerPeer[] {
  * Throws if the other managers cannot admit this host yet. `ending` cancels the wait for them.
  */
 export async function followRole(
-  manager: ManagerHost | undefined,
-  options: ManagerHostOptions,
+  manager: ManagerServer | undefined,
+  options: ManagerServerOptions,
   { role, nodeId }: Pick<Identity, 'role' | 'nodeId'>,
   ending: AbortSignal,
-): Promise<ManagerHost | undefined> {
+): Promise<ManagerServer | undefined> {
   if ((role === 'manager') === (manager !== undefined)) return manager;
   const { log } = options;
   if (manager !== undefined) {
@@ -115,8 +115,8 @@ export async function followRole(
     await manager.leave();
     return undefined;
   }
-  const { ManagerHost } = await loadManager();
-  const entered = await ManagerHost.enter(options, nodeId, ending);
+  const { ManagerServer } = await loadManager();
+  const entered = await ManagerServer.enter(options, nodeId, ending);
   log.info({}, 'this node is a manager');
   return entered;
 }
@@ -156,7 +156,7 @@ function listenOn(
 }
 
 /** Returns Docker's error for a leave without `--force` (moby `daemon/cluster/swarm.go`). */
-export function leavingManager(manager: ManagerHost): LocalApiError {
+export function leavingManager(manager: ManagerServer): LocalApiError {
   const consequence =
     manager.managers === 1
       ? 'Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message.'

@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import type { ManagerHost } from './manager/manager-host.ts';
+import type { ManagerServer } from './manager/manager-server.ts';
 
 /** Timeout for a request that waits for the agent to start. */
 const START_TIMEOUT_MS = 10_000;
@@ -20,7 +20,7 @@ export class RequestGate {
   }
 
   /** Lets requests proceed once the manager has opened its store, or after a timeout. */
-  async open(manager?: ManagerHost): Promise<void> {
+  async open(manager?: ManagerServer): Promise<void> {
     const { resolve } = this.#started;
     if (manager !== undefined && !manager.isLocked) {
       await Promise.race([manager.whenReady, delay(MANAGER_START_MS, undefined, { ref: false })]);

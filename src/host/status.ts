@@ -18,10 +18,10 @@ import { plaintextWarning } from '../node/underlay/plaintext-warning.ts';
 import type { SwarmInfo, SystemInfo, SystemVersion } from '../protocol/docker/docker-api.ts';
 import type { WeftStatus } from '../protocol/messages/status-messages.ts';
 import { encryptionOf } from '../protocol/options/encryption-mode.ts';
-import type { ClusterLifecycle } from './cluster-lifecycle.ts';
+import type { MembershipChanges } from './membership-changes.ts';
 
 type HostMembership = Pick<
-  ClusterLifecycle,
+  MembershipChanges,
   'identity' | 'node' | 'certificate' | 'condition' | 'manager' | 'problems' | 'recovery'
 >;
 

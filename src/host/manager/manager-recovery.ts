@@ -15,9 +15,9 @@ import { ManagerRequests } from '../../node/session/manager-requests.ts';
 import { readSide, undoAdvice } from '../../node/session/recovery-watch.ts';
 import { describeRecovery, isBefore, type RecoveredSide } from '../../protocol/recovery.ts';
 import type { ClusterStore } from './cluster-store.ts';
+import type { ManagerServerOptions } from './leader-or-follower.ts';
 import type { ManagerFiles } from './manager-files.ts';
-import type { ManagerLifecycle } from './manager-lifecycle.ts';
-import type { ManagerHostOptions } from './running-manager.ts';
+import type { ManagerStarter } from './manager-starter.ts';
 import { backupFacts } from './store-maintenance.ts';
 
 const INTERRUPTED =
@@ -30,10 +30,10 @@ const ANSWER_TIMEOUT_MS = 3_000;
 const UNKNOWN_PATH = 404;
 
 export interface ManagerRecoveryDeps {
-  readonly options: ManagerHostOptions;
+  readonly options: ManagerServerOptions;
   readonly files: ManagerFiles;
   readonly clusterStore: ClusterStore;
-  readonly lifecycle: ManagerLifecycle;
+  readonly starter: ManagerStarter;
 }
 
 /** Runs `--force-new-cluster`, and stops this manager after a recovery on another host. */
@@ -60,26 +60,26 @@ export class ManagerRecovery {
 
   /** Last recovery that this host knows of, if it is newer than this manager's state. */
   get rival(): RecoveredSide | undefined {
-    const { options, lifecycle } = this.#deps;
+    const { options, starter } = this.#deps;
     const side = options.recovery()?.watch.followed;
-    const own = lifecycle.running && clusterOf(lifecycle.running.manager.state).recovery;
+    const own = starter.running && clusterOf(starter.running.manager.state).recovery;
     return isBefore(own, side?.recovery) ? side : undefined;
   }
 
   /** Halts and returns true if marker files show an obsolete state or an unfinished recovery. */
   async loadSaved(): Promise<boolean> {
-    const { files, lifecycle } = this.#deps;
+    const { files, starter } = this.#deps;
     const side = await files.superseded.read().catch(() => undefined);
     const forcing = await files.forcing.read().catch(() => ({}));
     if (side === undefined && forcing === undefined) return false;
     this.#isSuperseded = side !== undefined;
-    await lifecycle.halt(side === undefined ? INTERRUPTED : supersededBy(side));
+    await starter.halt(side === undefined ? INTERRUPTED : supersededBy(side));
     return true;
   }
 
   /** Makes this host the only manager, and records a recovery that overrides earlier ones. */
   async force(nodeId: string): Promise<RecoveredSide> {
-    const { options, files, clusterStore, lifecycle } = this.#deps;
+    const { options, files, clusterStore, starter } = this.#deps;
     const hasMember = (await files.settings()).kind === 'members';
     // Write a marker file, so that this manager does not lead after an interrupted
     // `--force-new-cluster`. Its etcd member may already have a quorum by itself then.
@@ -88,8 +88,8 @@ export class ManagerRecovery {
     try {
       await this.#saved;
       this.#saved = undefined;
-      await lifecycle.pause(() => clusterStore.forceNew());
-      const { manager } = lifecycle.required();
+      await starter.pause(() => clusterStore.forceNew());
+      const { manager } = starter.required();
       const recovery = await manager.recover({
         kind: 'force',
         hostname: options.hostname,
@@ -102,7 +102,7 @@ export class ManagerRecovery {
       this.#isSuperseded = false;
       return { recovery, managers: managerAddresses(manager.state, nodeId) };
     } catch (error) {
-      if (hasMember) await lifecycle.halt(INTERRUPTED);
+      if (hasMember) await starter.halt(INTERRUPTED);
       throw error;
     } finally {
       this.#isForcing = false;
@@ -111,20 +111,20 @@ export class ManagerRecovery {
 
   /** Stops this manager if another host has recovered from another copy. Never rejects. */
   async check(): Promise<void> {
-    const { options, files, lifecycle } = this.#deps;
+    const { options, files, starter } = this.#deps;
     if (this.rival === undefined || this.#isForcing) return;
     // This host may itself be a manager of the recovered cluster.
     const address = formatHostPort(options.advertiseAddress, options.listen.port);
-    if (lifecycle.running === undefined && this.rival.managers.includes(address))
-      await lifecycle.waitUntilReady();
+    if (starter.running === undefined && this.rival.managers.includes(address))
+      await starter.waitUntilReady();
     if ((await files.settings().catch(() => undefined))?.kind === 'etcd') {
       // With an external etcd, `--force-new-cluster` on another host writes to the same store as
       // this manager. Catch up with the store before treating this manager's state as obsolete.
-      if (lifecycle.running === undefined) return;
-      await lifecycle.running.proxy?.isCurrent();
+      if (starter.running === undefined) return;
+      await starter.running.proxy?.isCurrent();
     }
     const { rival } = this;
-    if (rival === undefined || this.#isForcing || lifecycle.retirement.aborted) return;
+    if (rival === undefined || this.#isForcing || starter.retirement.aborted) return;
     await this.supersede(rival);
   }
 
@@ -153,9 +153,9 @@ export class ManagerRecovery {
   }
 
   async #stopAndSave(side: RecoveredSide): Promise<void> {
-    const { options, files, clusterStore, lifecycle } = this.#deps;
+    const { options, files, clusterStore, starter } = this.#deps;
     options.log.error({}, supersededBy(side));
-    await lifecycle.halt(supersededBy(side));
+    await starter.halt(supersededBy(side));
     await files.superseded.write(side);
     const inventory = this.#inventory(side);
     try {

@@ -1,7 +1,7 @@
 import type { SessionBindings } from '../../manager/session/session-api.ts';
+import type { LeaderOrFollower, ManagerServerOptions } from './leader-or-follower.ts';
 import { readBody } from './leader-proxy.ts';
 import { PULSE_PATH } from './leader-pulse.ts';
-import type { ManagerHostOptions, RunningManager } from './running-manager.ts';
 
 const RECOVERY_PATH = '/weft/v1/recovery';
 
@@ -13,8 +13,8 @@ const RECOVERY_PATH = '/weft/v1/recovery';
 export function answerManager(
   request: Request,
   peer: SessionBindings['peer'],
-  options: ManagerHostOptions,
-  running: RunningManager | undefined,
+  options: ManagerServerOptions,
+  running: LeaderOrFollower | undefined,
 ): Response | Promise<Response> | undefined {
   const { pathname } = new URL(request.url);
   const isRecovery = pathname === RECOVERY_PATH && request.method === 'POST';
@@ -33,7 +33,7 @@ export function answerManager(
 async function receiveRecovery(
   request: Request,
   nodeId: string,
-  options: ManagerHostOptions,
+  options: ManagerServerOptions,
 ): Promise<Response> {
   const body = await readBody(request);
   const text = body instanceof Uint8Array ? Buffer.from(body).toString() : '';

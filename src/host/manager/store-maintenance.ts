@@ -10,8 +10,8 @@ import type { ClusterState } from '../../manager/state/cluster-state.ts';
 import { UNLOCK_KEY } from '../../manager/state/record-keys.ts';
 import type { StoreReport } from '../../protocol/messages/host-messages.ts';
 import type { BackupFacts, ClusterStore } from './cluster-store.ts';
+import type { LeaderOrFollower } from './leader-or-follower.ts';
 import type { StateSettings } from './manager-files.ts';
-import type { RunningManager } from './running-manager.ts';
 
 /** Interval of the work on managed etcd, such as promoting learners and clearing alarms. */
 const MAINTENANCE_INTERVAL_MS = 2_000;
@@ -30,12 +30,16 @@ export type ManagerCondition =
 /** Periodic work while the cluster store is open: etcd maintenance and automatic backups. */
 export class StoreMaintenance {
   readonly #clusterStore: ClusterStore;
-  readonly #running: () => RunningManager | undefined;
+  readonly #running: () => LeaderOrFollower | undefined;
   readonly #loops: Readonly<Record<'members' | 'backups', Loop>>;
   #isBackupOverdue = false;
 
   /** @param running - Returns this host's manager, or undefined while the store is not open. */
-  constructor(scope: Scope, clusterStore: ClusterStore, running: () => RunningManager | undefined) {
+  constructor(
+    scope: Scope,
+    clusterStore: ClusterStore,
+    running: () => LeaderOrFollower | undefined,
+  ) {
     this.#clusterStore = clusterStore;
     this.#running = running;
     const loop = (what: string, intervalMs: number, step: LoopStep): Loop =>
@@ -94,7 +98,7 @@ export function backupFacts(
 export function storeReport(
   settings: StateSettings,
   manager: ManagerCondition,
-  running: RunningManager | undefined,
+  running: LeaderOrFollower | undefined,
 ): StoreReport {
   const leaderId = running?.election?.leader?.nodeId;
   const managers = running === undefined ? [] : managersOf(running.manager.state);

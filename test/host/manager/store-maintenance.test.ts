@@ -2,7 +2,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { Scope } from '../../../src/core/scope.ts';
 import type { ClusterStore } from '../../../src/host/manager/cluster-store.ts';
-import type { RunningManager } from '../../../src/host/manager/running-manager.ts';
+import type { LeaderOrFollower } from '../../../src/host/manager/leader-or-follower.ts';
 import { StoreMaintenance } from '../../../src/host/manager/store-maintenance.ts';
 import { FakeTime } from '../../support/manager/manager-lab.ts';
 
@@ -13,7 +13,7 @@ function startMaintenance(backUpRegularly: () => Promise<void>) {
   const maintenance = new StoreMaintenance(
     scope,
     { backUpRegularly } as unknown as ClusterStore,
-    () => running as unknown as RunningManager,
+    () => running as unknown as LeaderOrFollower,
   );
   maintenance.start();
   return { time, scope, maintenance };

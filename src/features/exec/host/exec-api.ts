@@ -7,7 +7,7 @@ import * as z from 'zod';
 import { errorText } from '../../../core/error-text.ts';
 import { type Infer, lazyObject } from '../../../core/schemas.ts';
 import type { Scope } from '../../../core/scope.ts';
-import type { RunningManager } from '../../../host/manager/running-manager.ts';
+import type { LeaderOrFollower } from '../../../host/manager/leader-or-follower.ts';
 import type { Diversion, RawReply, RequestHead } from '../../../io/docker/docker-proxy.ts';
 import { hijack, readRawBody } from '../../../io/http/raw-exchange.ts';
 import { withoutVersion } from '../../../manager/api/version-routing.ts';
@@ -67,7 +67,7 @@ export interface ExecApiDeps {
   readonly scope: Scope;
   readonly nodeId: string;
   /** Returns undefined while the cluster store is not open. */
-  readonly running: () => RunningManager | undefined;
+  readonly running: () => LeaderOrFollower | undefined;
 }
 
 export class ExecApi {

@@ -25,19 +25,19 @@ import {
   identityAt,
   UnderlayFinder,
 } from './advertised-address.ts';
-import { ClusterEntry, reportLeave } from './cluster-entry.ts';
-import { ClusterMember, type ClusterMemberDeps, type MemberFacts } from './cluster-member.ts';
 import type { HostOptions } from './host-options.ts';
+import { InitAndJoin, reportLeave } from './init-and-join.ts';
 import { stateSettings } from './init-options.ts';
-import type { ManagerHost } from './manager/manager-host.ts';
+import { JoinedHost, type JoinedHostDeps, type MemberFacts } from './joined-host.ts';
+import type { ManagerServer } from './manager/manager-server.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
 import { leavingManager, promotionText } from './manager-promotion.ts';
 import type { RecoveryReport } from './node-recovery.ts';
 import type { OrphanedState } from './orphaned-state.ts';
 import { RequestGate } from './request-gate.ts';
 
-export interface ClusterLifecycleDeps
-  extends Pick<ClusterMemberDeps, 'scope' | 'engine' | 'reconciler' | 'onFailure'> {
+export interface MembershipChangesDeps
+  extends Pick<JoinedHostDeps, 'scope' | 'engine' | 'reconciler' | 'onFailure'> {
   /** Called with each node that this host has started. */
   readonly onNode?: (node: Node) => void;
 }
@@ -45,14 +45,14 @@ export interface ClusterLifecycleDeps
 type RecalledMember = Pick<MemberFacts, 'identity' | 'tls'> & ChosenUnderlay;
 
 /** Cluster membership of this host. Runs `init`, `join` and `leave`, one change at a time. */
-export class ClusterLifecycle {
-  readonly #deps: ClusterLifecycleDeps;
+export class MembershipChanges {
+  readonly #deps: MembershipChangesDeps;
   readonly #options: HostOptions;
   readonly #files: NodeFiles;
-  readonly #entry: ClusterEntry;
+  readonly #initAndJoin: InitAndJoin;
   readonly #ip = new IpCommand();
   /** Undefined while the host is in no cluster. */
-  #member: ClusterMember | undefined;
+  #member: JoinedHost | undefined;
   readonly #changes = new Serial();
   #obstacle: string | undefined;
   /** Reason why the node has not followed a change of the agent's address flags. */
@@ -66,11 +66,11 @@ export class ClusterLifecycle {
   /** Preloaded threads, which the first data plane takes over. */
   #threads: readonly PacketThread[] | undefined;
 
-  constructor(deps: ClusterLifecycleDeps, options: HostOptions) {
+  constructor(deps: MembershipChangesDeps, options: HostOptions) {
     this.#deps = deps;
     this.#options = options;
     this.#files = new NodeFiles(options.stateDirectory, deps.scope.log);
-    this.#entry = new ClusterEntry(
+    this.#initAndJoin = new InitAndJoin(
       {
         log: deps.scope.log,
         files: this.#files,
@@ -94,7 +94,7 @@ export class ClusterLifecycle {
     return this.#member?.node;
   }
 
-  get manager(): ManagerHost | undefined {
+  get manager(): ManagerServer | undefined {
     return this.#member?.manager;
   }
 
@@ -225,7 +225,7 @@ export class ClusterLifecycle {
     void this.#gate.open(member.manager);
   }
 
-  async #enterAgain({ identity: known, tls, ...chosen }: RecalledMember): Promise<ClusterMember> {
+  async #enterAgain({ identity: known, tls, ...chosen }: RecalledMember): Promise<JoinedHost> {
     const { runDirectory } = this.#options;
     const generation = await nextGeneration(runDirectory, known.generation, SYSTEM_CLOCK.epochMs());
     const identity = identityAt(known, chosen, generation);
@@ -241,7 +241,7 @@ export class ClusterLifecycle {
     return await this.#enter({ identity, tls, underlay });
   }
 
-  #watchAddress(member: ClusterMember): void {
+  #watchAddress(member: JoinedHost): void {
     const { underlay, identity } = member;
     const finder = new UnderlayFinder(this.#ip, identity);
     this.#addressWatch = new AddressWatch({
@@ -256,7 +256,7 @@ export class ClusterLifecycle {
   }
 
   /** Restarts the node at another address. Tasks and their connections survive. */
-  async #move(member: ClusterMember, underlay: Underlay): Promise<void> {
+  async #move(member: JoinedHost, underlay: Underlay): Promise<void> {
     if (this.#member !== member) return;
     const { identity, certificate } = member;
     const { wanted, flag, listenFlag } = identity.addressChoice ?? {};
@@ -275,11 +275,11 @@ export class ClusterLifecycle {
   }
 
   init(request: InitRequest): Promise<string> {
-    return this.#entry.init(request);
+    return this.#initAndJoin.init(request);
   }
 
   join(request: JoinClusterRequest): Promise<void> {
-    return this.#entry.join(request);
+    return this.#initAndJoin.join(request);
   }
 
   /** Stops the tasks and leaves; a manager needs `force`. A cluster ends with its last manager. */
@@ -329,12 +329,12 @@ export class ClusterLifecycle {
     this.#files.close();
   }
 
-  #requireMember(): ClusterMember {
+  #requireMember(): JoinedHost {
     if (this.#member !== undefined) return this.#member;
     throw new LocalApiError(503, 'This node is not part of a swarm');
   }
 
-  #requireManager(): ManagerHost {
+  #requireManager(): ManagerServer {
     if (this.manager !== undefined) return this.manager;
     throw new LocalApiError(
       503,
@@ -347,10 +347,10 @@ export class ClusterLifecycle {
     return new Orphan(this.#files, this.#options, this.#deps.scope.log);
   }
 
-  async #enter(facts: MemberFacts): Promise<ClusterMember> {
+  async #enter(facts: MemberFacts): Promise<JoinedHost> {
     const threads = this.#threads;
     this.#threads = undefined;
-    const member = await ClusterMember.start(
+    const member = await JoinedHost.start(
       {
         ...this.#deps,
         files: this.#files,

@@ -22,27 +22,27 @@ import { testWayBack } from '../node/session/way-back-test.ts';
 import { malformed } from '../protocol/http/manager-error.ts';
 import type { JoinResponse } from '../protocol/session-protocol.ts';
 import { addressesAt, flagsOf } from './advertised-address.ts';
-import type { ClusterMember, MemberFacts } from './cluster-member.ts';
 import { type HostJoinRequest, type HostOptions, newJoinRequest } from './host-options.ts';
 import { clusterInitOptions, specOf, specOfNewCluster, stateSettings } from './init-options.ts';
-import type { ManagerHost } from './manager/manager-host.ts';
+import type { JoinedHost, MemberFacts } from './joined-host.ts';
+import type { ManagerServer } from './manager/manager-server.ts';
 import { loadManager, managerOptions } from './manager-promotion.ts';
 import type { OrphanedState } from './orphaned-state.ts';
 import { applySpec } from './recovered-spec.ts';
 import { seekManagers, untilReady } from './seek-managers.ts';
 
-export interface ClusterEntryDeps {
+export interface InitAndJoinDeps {
   readonly log: Log;
   readonly files: NodeFiles;
   /** Queue of all changes of this host's membership. */
   readonly changes: Serial;
-  readonly member: () => ClusterMember | undefined;
-  readonly requireMember: () => ClusterMember;
-  readonly requireManager: () => ManagerHost;
+  readonly member: () => JoinedHost | undefined;
+  readonly requireMember: () => JoinedHost;
+  readonly requireManager: () => ManagerServer;
   readonly orphan: () => Promise<OrphanedState>;
   /** Starts the node of a saved identity. */
-  readonly enter: (facts: MemberFacts) => Promise<ClusterMember>;
-  /** Ends the membership. See {@link ClusterMember.leave}. */
+  readonly enter: (facts: MemberFacts) => Promise<JoinedHost>;
+  /** Ends the membership. See {@link JoinedHost.leave}. */
   readonly forget: (keepsState?: boolean) => Promise<void>;
 }
 
@@ -51,23 +51,23 @@ interface Joining extends ChosenAddresses {
   readonly key: string;
   readonly managers: readonly string[];
   /** Manager of the new cluster, if this host created the cluster. */
-  readonly manager?: ManagerHost;
+  readonly manager?: ManagerServer;
 }
 
 /** Ways into a cluster: `init` and `join`, also as a recovery or a second join. */
-export class ClusterEntry {
-  readonly #deps: ClusterEntryDeps;
+export class InitAndJoin {
+  readonly #deps: InitAndJoinDeps;
   readonly #options: HostOptions;
   readonly #ip = new IpCommand();
   /** True while `join` or `init` writes keys on a host that is in no cluster yet. */
   #writesKeys = false;
 
-  constructor(deps: ClusterEntryDeps, options: HostOptions) {
+  constructor(deps: InitAndJoinDeps, options: HostOptions) {
     this.#deps = deps;
     this.#options = options;
   }
 
-  get #member(): ClusterMember | undefined {
+  get #member(): JoinedHost | undefined {
     return this.#deps.member();
   }
 
@@ -170,8 +170,8 @@ export class ClusterEntry {
     };
     const { log } = this.#deps;
     const options = managerOptions(this.#options, log, addresses, () => this.#member);
-    const { ManagerHost } = await loadManager();
-    const manager = await ManagerHost.create(options, cluster, {
+    const { ManagerServer } = await loadManager();
+    const manager = await ManagerServer.create(options, cluster, {
       settings: stateSettings(request.State),
       restored: restore && { path: restore.Path, secret: restore.Secret },
     });
@@ -206,7 +206,7 @@ export class ClusterEntry {
   }
 
   /** Deletes a newly created cluster after this host failed to become its first node. */
-  async #abandon(manager: ManagerHost): Promise<void> {
+  async #abandon(manager: ManagerServer): Promise<void> {
     await this.#deps.files.identity.remove();
     await (this.#member === undefined ? manager.leave() : this.#deps.forget());
   }
@@ -220,7 +220,7 @@ export class ClusterEntry {
 
   /** Reconnects with a certificate outside its dates, after a move of the managers, or a recovery. */
   async #joinAgain(
-    member: ClusterMember,
+    member: JoinedHost,
     request: JoinClusterRequest,
     digest: Uint8Array,
   ): Promise<void> {
@@ -243,7 +243,7 @@ export class ClusterEntry {
 
   /** Renews for a rejoin. The old certificate identifies the node, and the token authorizes. */
   async #certifyAgain(
-    { certificate, underlay, identity }: ClusterMember,
+    { certificate, underlay, identity }: JoinedHost,
     request: JoinClusterRequest,
     digest: Uint8Array,
   ): Promise<void> {
@@ -279,7 +279,7 @@ export class ClusterEntry {
   async #become(
     { gossipKeys, certificate, trust, ...joined }: JoinResponse,
     { key, underlay, wanted, listenAddress, managers, manager }: Joining,
-  ): Promise<ClusterMember> {
+  ): Promise<JoinedHost> {
     if (gossipKeys === undefined) await this.#deps.files.gossipKeys.remove();
     else await this.#deps.files.gossipKeys.write(gossipKeys);
     const tls = { certificate, trust, key };

@@ -1,6 +1,6 @@
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import { ManagerLifecycle } from '../../../src/host/manager/manager-lifecycle.ts';
+import { ManagerStarter } from '../../../src/host/manager/manager-starter.ts';
 import { systemScope } from '../../../src/io/system.ts';
 
 test('a recurring failure to open the cluster store is logged only once until the store opens successfully', async (t) => {
@@ -8,7 +8,7 @@ test('a recurring failure to open the cluster store is logged only once until th
   const note = ({ error }: { error?: unknown }) => void logged.push(String(error));
   let fault: string | undefined = 'the disk is read-only';
   const running = { close: async () => {} };
-  const holder = new ManagerLifecycle({
+  const holder = new ManagerStarter({
     clusterStore: {
       open: async () => {
         if (fault !== undefined) throw new Error(fault);

@@ -3,7 +3,7 @@ import type { Scope } from '../../core/scope.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { within } from '../../io/system.ts';
 import type { ClusterStore } from './cluster-store.ts';
-import type { RunningManager } from './running-manager.ts';
+import type { LeaderOrFollower } from './leader-or-follower.ts';
 import type { ManagerState } from './store-connection.ts';
 
 /** Interval between attempts to open a cluster store that is temporarily unavailable. */
@@ -14,22 +14,22 @@ const REPAIR_RETRY_MS = 10_000;
 const START_TIMEOUT_MS = 10_000;
 const STARTING = 'the manager is starting';
 
-export interface ManagerLifecycleOptions {
+export interface ManagerStarterOptions {
   readonly clusterStore: ClusterStore;
   /** Closed when the manager retires. */
   readonly scope: Scope;
   /** @throws {ManagerError} if the store holds no cluster */
-  readonly start: (state: ManagerState) => Promise<RunningManager>;
-  /** API requests keep waiting until {@link ManagerLifecycle.markReady} is called. */
+  readonly start: (state: ManagerState) => Promise<LeaderOrFollower>;
+  /** API requests keep waiting until {@link ManagerStarter.markReady} is called. */
   readonly onStarted: () => void;
   /** Returns advice if `error` means a damaged store, and undefined if it may be temporary. */
   readonly adviceFor: (error: unknown) => Promise<string | undefined>;
 }
 
 /** Runs at most one manager, and reopens the store after a migration or a failure. */
-export class ManagerLifecycle {
-  readonly #options: ManagerLifecycleOptions;
-  #running: RunningManager | undefined;
+export class ManagerStarter {
+  readonly #options: ManagerStarterOptions;
+  #running: LeaderOrFollower | undefined;
   #unavailableReason = STARTING;
   /** Last logged reason why the store did not open, which retries do not log again. */
   #reported = '';
@@ -43,12 +43,12 @@ export class ManagerLifecycle {
   /** Promise on which API requests wait until the manager is ready or has failed to start. */
   #readiness = Promise.withResolvers<void>();
 
-  constructor(options: ManagerLifecycleOptions) {
+  constructor(options: ManagerStarterOptions) {
     this.#options = options;
   }
 
   /** Running manager. Undefined while the cluster store is not open. */
-  get running(): RunningManager | undefined {
+  get running(): LeaderOrFollower | undefined {
     return this.#running;
   }
 
@@ -68,13 +68,13 @@ export class ManagerLifecycle {
   }
 
   /** @throws {StoreError} STORE_NO_QUORUM if the cluster store is not open */
-  required(): RunningManager {
+  required(): LeaderOrFollower {
     if (this.#running !== undefined) return this.#running;
     throw new StoreError({ code: 'STORE_NO_QUORUM', reason: this.#unavailableReason });
   }
 
   /** Returns undefined if the store is still closed after a timeout or a failure. */
-  async waitUntilReady(): Promise<RunningManager | undefined> {
+  async waitUntilReady(): Promise<LeaderOrFollower | undefined> {
     if (this.#running?.proxy === undefined) await within(START_TIMEOUT_MS, this.#readiness.promise);
     return this.#running;
   }
@@ -84,7 +84,7 @@ export class ManagerLifecycle {
   }
 
   /** Starts the manager on a store that this host has just created and filled. */
-  async take(state: ManagerState): Promise<RunningManager> {
+  async take(state: ManagerState): Promise<LeaderOrFollower> {
     return await this.#start(state, this.#nextTurn());
   }
 
@@ -211,7 +211,7 @@ export class ManagerLifecycle {
     }
   }
 
-  async #start(state: ManagerState, turn: Scope): Promise<RunningManager> {
+  async #start(state: ManagerState, turn: Scope): Promise<LeaderOrFollower> {
     const running = await this.#options.start(state);
     if (turn.isClosed) await running.close();
     else {

@@ -34,7 +34,7 @@ export interface HostRecovery {
   recordLosses(losses: RecoveryLosses): Promise<void>;
 }
 
-export interface ManagerHostOptions {
+export interface ManagerServerOptions {
   readonly log: Log;
   readonly hostname: string;
   readonly hostFacts: () => HostFacts;
@@ -71,7 +71,7 @@ export interface ManagerHostOptions {
   readonly portHolders: PortHolders;
 }
 
-export interface RunningManagerEvents {
+export interface LeaderOrFollowerEvents {
   /** Called with the IDs and addresses of all managers, at startup and after each change. */
   readonly managers: (peers: readonly ManagerPeer[]) => void;
   /** Called with the cluster's unlock key, or with undefined if autolock is off. */
@@ -81,24 +81,24 @@ export interface RunningManagerEvents {
   readonly invite: Invite;
 }
 
-export interface RunningManagerOptions extends ManagerHostOptions {
+export interface LeaderOrFollowerOptions extends ManagerServerOptions {
   readonly certificates: CertificateMaker;
 }
 
 /** Manager with an open cluster store. Acts as the leader, or forwards requests to the leader. */
-export class RunningManager {
+export class LeaderOrFollower {
   readonly manager: Manager;
   readonly state: ManagerState;
-  readonly #options: RunningManagerOptions;
-  readonly #events: RunningManagerEvents;
+  readonly #options: LeaderOrFollowerOptions;
+  readonly #events: LeaderOrFollowerEvents;
   #election: LeaderElection | undefined;
   #proxy: LeaderProxy | undefined;
   #notified = '';
 
   private constructor(
-    options: RunningManagerOptions,
+    options: LeaderOrFollowerOptions,
     state: ManagerState,
-    events: RunningManagerEvents,
+    events: LeaderOrFollowerEvents,
   ) {
     const { log, nodeId, taskLogs, portHolders, hostname, certificates } = options;
     const ip = new IpCommand();
@@ -142,11 +142,11 @@ export class RunningManager {
 
   /** @throws {ManagerError} UNAVAILABLE if the store holds no cluster */
   static async start(
-    options: RunningManagerOptions,
+    options: LeaderOrFollowerOptions,
     state: ManagerState,
-    events: RunningManagerEvents,
-  ): Promise<RunningManager> {
-    const running = new RunningManager(options, state, events);
+    events: LeaderOrFollowerEvents,
+  ): Promise<LeaderOrFollower> {
+    const running = new LeaderOrFollower(options, state, events);
     await running.manager.start();
     running.#notify();
     running.manager.state.subscribe(() => running.#notify());

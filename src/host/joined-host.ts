@@ -18,8 +18,8 @@ import { ManagerRequests } from '../node/session/manager-requests.ts';
 import type { ReportedManagerState } from '../protocol/reported-states.ts';
 import type { AssignmentSet } from '../protocol/session-protocol.ts';
 import { describeHost, type HostOptions } from './host-options.ts';
-import type { ManagerHost } from './manager/manager-host.ts';
-import type { ManagerHostOptions } from './manager/running-manager.ts';
+import type { ManagerServerOptions } from './manager/leader-or-follower.ts';
+import type { ManagerServer } from './manager/manager-server.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
 import { followRole, loadManager, managerOptions } from './manager-promotion.ts';
 import { NodeRecovery } from './node-recovery.ts';
@@ -35,7 +35,7 @@ const REPORTED_STATES: Readonly<Record<ManagerCondition['state'], ReportedManage
   waiting: 'unreachable',
 };
 
-export interface ClusterMemberDeps {
+export interface JoinedHostDeps {
   /** Scope of the agent. The member shares its problems, but ends only by `close` or `leave`. */
   readonly scope: Scope;
   /** Docker Engine of this host. Undefined if the agent uses no engine. */
@@ -55,20 +55,20 @@ export interface MemberFacts {
   /** Interface and address at which other nodes reach this host. */
   readonly underlay: Underlay;
   /** Manager of the cluster that this host creates, which starts before the node. */
-  readonly manager?: ManagerHost;
+  readonly manager?: ManagerServer;
 }
 
 /** Parts that run on a host in a cluster: certificate, node and, if promoted, manager. */
-export class ClusterMember {
+export class JoinedHost {
   readonly certificate: NodeCertificate;
   readonly recovery: NodeRecovery;
   readonly underlay: Underlay;
-  readonly #deps: ClusterMemberDeps;
+  readonly #deps: JoinedHostDeps;
   readonly #options: HostOptions;
   #identity: Identity;
   #running: NodeLifecycle | undefined;
   readonly #scope: Scope;
-  #manager: ManagerHost | undefined;
+  #manager: ManagerServer | undefined;
   /** Reason why the last attempt to become a manager failed. */
   #promotionFailure: string | undefined;
   #cancelRoleRetry: CancelSchedule | undefined;
@@ -76,7 +76,7 @@ export class ClusterMember {
   readonly #ending = new AbortController();
 
   private constructor(
-    deps: ClusterMemberDeps,
+    deps: JoinedHostDeps,
     options: HostOptions,
     { identity, tls, underlay, manager }: MemberFacts,
   ) {
@@ -119,12 +119,12 @@ export class ClusterMember {
 
   /** Starts the node. Throws for a taken port or a damaged file, and then stops all parts. */
   static async start(
-    deps: ClusterMemberDeps,
+    deps: JoinedHostDeps,
     options: HostOptions,
     facts: MemberFacts,
     threads?: readonly PacketThread[],
-  ): Promise<ClusterMember> {
-    const member = new ClusterMember(deps, options, facts);
+  ): Promise<JoinedHost> {
+    const member = new JoinedHost(deps, options, facts);
     try {
       await member.#startNode(threads);
       return member;
@@ -144,7 +144,7 @@ export class ClusterMember {
     return this.#running?.node;
   }
 
-  get manager(): ManagerHost | undefined {
+  get manager(): ManagerServer | undefined {
     return this.#manager;
   }
 
@@ -184,12 +184,12 @@ export class ClusterMember {
     if (this.refusal !== undefined) return;
     const { role, nodeId } = this.#identity;
     if (role === 'manager') {
-      const { ManagerHost } = await loadManager();
+      const { ManagerServer } = await loadManager();
       const options = this.#managerOptions();
       // The previous agent may have exited in the middle of a promotion.
       const hasOthers = (this.node?.assignments?.managers.length ?? 0) > 1;
-      if (hasOthers && !(await ManagerHost.hasState(options))) this.retryRole();
-      else this.#manager = await ManagerHost.open(options, this.certificate.identity, nodeId);
+      if (hasOthers && !(await ManagerServer.hasState(options))) this.retryRole();
+      else this.#manager = await ManagerServer.open(options, this.certificate.identity, nodeId);
     }
     if (role !== this.certificate.owner.role) this.retryRole();
   }
@@ -207,7 +207,7 @@ export class ClusterMember {
 
   /**
    * Starts or removes this host's manager to match the role in the node's certificate. Must run
-   * inside {@link ClusterMemberDeps.exclusively}.
+   * inside {@link JoinedHostDeps.exclusively}.
    *
    * @throws {Error} if the other managers cannot admit this host yet
    */
@@ -347,7 +347,7 @@ export class ClusterMember {
     await this.#deps.files.identity.keep(this.#identity);
   }
 
-  #managerOptions(): ManagerHostOptions {
+  #managerOptions(): ManagerServerOptions {
     const addresses = { underlay: this.underlay, listenAddress: this.#identity.listenAddress };
     return managerOptions(this.#options, this.#scope.log, addresses, () => this);
   }

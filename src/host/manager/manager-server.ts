@@ -33,16 +33,16 @@ import type {
 } from '../../protocol/session-protocol.ts';
 import { type Backup, readBackup } from '../../store/backup.ts';
 import { ClusterStore } from './cluster-store.ts';
+import { LeaderOrFollower, type ManagerServerOptions } from './leader-or-follower.ts';
 import {
   damageAdvice,
   ManagerFiles,
   type ManagerPeer,
   type StateSettings,
 } from './manager-files.ts';
-import { ManagerLifecycle } from './manager-lifecycle.ts';
 import { ManagerRecovery, requireNoLeader } from './manager-recovery.ts';
+import { ManagerStarter } from './manager-starter.ts';
 import { answerManager } from './peer-routes.ts';
-import { type ManagerHostOptions, RunningManager } from './running-manager.ts';
 import { type ManagerState, noLeader } from './store-connection.ts';
 import {
   backupFacts,
@@ -74,10 +74,10 @@ export type ClusterInitOptions = Omit<
  * Manager role of this host. Serves the manager port and the Docker Engine API. It exists before
  * the store is open, because opening may need other managers or an unlock key.
  */
-export class ManagerHost {
+export class ManagerServer {
   readonly recovery: ManagerRecovery;
   readonly execs: ExecApi;
-  readonly #options: ManagerHostOptions;
+  readonly #options: ManagerServerOptions;
   /** ID of this host's node. A new cluster assigns the ID before its first node joins. */
   readonly #nodeId: string;
   readonly #scope: Scope;
@@ -85,7 +85,7 @@ export class ManagerHost {
   readonly #clusterStore: ClusterStore;
   readonly #maintenance: StoreMaintenance;
   readonly #certificates = certificateMaker();
-  readonly #lifecycle: ManagerLifecycle;
+  readonly #starter: ManagerStarter;
   readonly #wayBack: WayBackRouteDeps;
   #server: TlsServer | undefined;
   #isLocked = false;
@@ -95,7 +95,7 @@ export class ManagerHost {
   #formerManagers: readonly string[] = [];
   readonly #ready = Promise.withResolvers<void>();
 
-  private constructor(options: ManagerHostOptions, nodeId: string) {
+  private constructor(options: ManagerServerOptions, nodeId: string) {
     const { log, runDirectory, trust, addressOf, roundTripOf, invitation } = options;
     this.#options = options;
     this.#nodeId = nodeId;
@@ -111,12 +111,12 @@ export class ManagerHost {
         addressOf,
         roundTripOf,
         assignedManagers: options.assignedManagers,
-        invitation: () => invitation(this.#lifecycle.retirement),
-        onLost: (error) => void this.#lifecycle.restart(error),
+        invitation: () => invitation(this.#starter.retirement),
+        onLost: (error) => void this.#starter.restart(error),
       },
       nodeId,
     );
-    this.#lifecycle = new ManagerLifecycle({
+    this.#starter = new ManagerStarter({
       clusterStore: this.#clusterStore,
       scope: this.#scope,
       start: (state) => this.#start(state),
@@ -126,24 +126,24 @@ export class ManagerHost {
     this.#maintenance = new StoreMaintenance(
       this.#scope,
       this.#clusterStore,
-      () => this.#lifecycle.running,
+      () => this.#starter.running,
     );
     this.execs = new ExecApi({
       scope: this.#scope,
       nodeId,
-      running: () => this.#lifecycle.running,
+      running: () => this.#starter.running,
     });
     this.recovery = new ManagerRecovery({
       options,
       files: this.#files,
       clusterStore: this.#clusterStore,
-      lifecycle: this.#lifecycle,
+      starter: this.#starter,
     });
   }
 
   /**
-   * Creates a cluster. The caller must then call {@link ManagerHost.join} and
-   * {@link ManagerHost.serve}. An existing cluster state on this host is moved aside. A failure
+   * Creates a cluster. The caller must then call {@link ManagerServer.join} and
+   * {@link ManagerServer.serve}. An existing cluster state on this host is moved aside. A failure
    * deletes the new state and moves the old state back.
    *
    * @throws {ManagerError} if an address pool cannot be used
@@ -151,11 +151,11 @@ export class ManagerHost {
    * @throws {BackupError} if the backup cannot be used
    */
   static async create(
-    options: ManagerHostOptions,
+    options: ManagerServerOptions,
     cluster: ClusterInitOptions,
     { settings, restored }: StoreChoice,
-  ): Promise<ManagerHost> {
-    const host = new ManagerHost(options, newId(SYSTEM_RANDOM));
+  ): Promise<ManagerServer> {
+    const host = new ManagerServer(options, newId(SYSTEM_RANDOM));
     const backup = restored && (await readBackup(restored.path, restored.secret));
     const aside = await host.#clusterStore.prepareNewState();
     try {
@@ -167,7 +167,7 @@ export class ManagerHost {
           certificates: host.#certificates,
           ...cluster,
         });
-        (await host.#lifecycle.take(state)).manager.lead();
+        (await host.#starter.take(state)).manager.lead();
       } else {
         await host.#restore(settings, backup);
       }
@@ -186,11 +186,11 @@ export class ManagerHost {
    * @throws {Error} if the TCP address is in use
    */
   static async open(
-    options: ManagerHostOptions,
+    options: ManagerServerOptions,
     identity: TlsIdentity,
     nodeId: string,
-  ): Promise<ManagerHost> {
-    const host = new ManagerHost(options, nodeId);
+  ): Promise<ManagerServer> {
+    const host = new ManagerServer(options, nodeId);
     try {
       await host.serve(identity);
       // Ignore a damaged file here. Opening the cluster store reports the damage later.
@@ -205,7 +205,7 @@ export class ManagerHost {
     }
   }
 
-  static async hasState({ stateDirectory }: ManagerHostOptions): Promise<boolean> {
+  static async hasState({ stateDirectory }: ManagerServerOptions): Promise<boolean> {
     return await new ManagerFiles(stateDirectory).hasState();
   }
 
@@ -215,11 +215,11 @@ export class ManagerHost {
    * @throws {Error} if the managers refuse this host, or `ending` aborts first
    */
   static async enter(
-    options: ManagerHostOptions,
+    options: ManagerServerOptions,
     nodeId: string,
     ending: AbortSignal,
-  ): Promise<ManagerHost> {
-    const host = new ManagerHost(options, nodeId);
+  ): Promise<ManagerServer> {
+    const host = new ManagerServer(options, nodeId);
     host.#isEntering = true;
     try {
       await host.serve(options.trust());
@@ -237,7 +237,7 @@ export class ManagerHost {
 
   async #restore(settings: StateSettings, backup: Backup): Promise<void> {
     const state = await this.#clusterStore.restore(settings, backup);
-    const { manager } = await this.#lifecycle.take(state);
+    const { manager } = await this.#starter.take(state);
     this.#formerManagers = managersOf(manager.state).map(managerAddress);
     const { hostname } = this.#options;
     await manager.recover({ kind: 'restore', hostname, revision: backup.revision });
@@ -251,7 +251,7 @@ export class ManagerHost {
 
   /** Joins this host as the first node of the cluster that it created. */
   async join(request: Omit<JoinRequest, 'token'>): Promise<JoinResponse> {
-    const { manager } = this.#lifecycle.required();
+    const { manager } = this.#starter.required();
     const token = manager.joinTokens().manager;
     return await manager.join({ ...request, token }, this.#nodeId);
   }
@@ -281,7 +281,7 @@ export class ManagerHost {
    * after a long power outage, cannot authenticate a renewal over TLS.
    */
   async renewCertificate(request: CertificateRequest): Promise<CertificateResponse | undefined> {
-    const manager = this.#lifecycle.running?.manager;
+    const manager = this.#starter.running?.manager;
     const node = manager?.state.find('nodes', this.#nodeId);
     if (manager?.isLeading !== true || node === undefined) return undefined;
     return await manager.renew(node, request);
@@ -299,12 +299,12 @@ export class ManagerHost {
 
   /** True once this host has started to shut down its manager. */
   get isLeaving(): boolean {
-    return this.#lifecycle.retirement.aborted;
+    return this.#starter.retirement.aborted;
   }
 
   /** True if the cluster store is open and this manager serves requests. */
   get isReady(): boolean {
-    return this.#lifecycle.running?.proxy !== undefined;
+    return this.#starter.running?.proxy !== undefined;
   }
 
   /** @throws {StoreError} if `unlockKey` is wrong */
@@ -324,7 +324,7 @@ export class ManagerHost {
     if (this.managers > 1) {
       throw preconditionFailed('Cannot migrate the state of a cluster with several managers');
     }
-    await this.#lifecycle.pause(() => this.#clusterStore.move(settings));
+    await this.#starter.pause(() => this.#clusterStore.move(settings));
   }
 
   /** Makes this host the only manager. Lost managers become workers if they return. */
@@ -337,46 +337,46 @@ export class ManagerHost {
 
   /** @throws {StoreError} STORE_NO_QUORUM if the store is unavailable, or after a timeout */
   async waitForLeader(): Promise<void> {
-    await this.#lifecycle.required().election?.waitForLeader(LEAD_TIMEOUT_MS);
+    await this.#starter.required().election?.waitForLeader(LEAD_TIMEOUT_MS);
   }
 
   /** Writes a backup to a file on this host. Restoring it needs `secret`. */
   async backUp(path: string, secret?: string): Promise<void> {
     this.#requireUnlocked();
-    const { manager, state } = this.#lifecycle.required();
+    const { manager, state } = this.#starter.required();
     await this.#clusterStore.backUp(path, state, backupFacts(manager.state, secret));
   }
 
   /** Handles a Docker Engine API request. */
   readonly api = async (request: Request): Promise<Response> => {
-    const proxy = (await this.#lifecycle.waitUntilReady())?.proxy;
+    const proxy = (await this.#starter.waitUntilReady())?.proxy;
     return proxy === undefined ? this.#refusal() : await proxy.api(request);
   };
 
   /** Reports that gossip declared a node dead, so that its tasks are replaced sooner. */
   nodeSuspected(nodeId: string): void {
-    this.#lifecycle.running?.manager.nodeSuspected(nodeId);
+    this.#starter.running?.manager.nodeSuspected(nodeId);
   }
 
   get condition(): ManagerCondition {
     if (this.#isLocked) return { state: 'locked' };
-    if (this.#lifecycle.isStarting) return { state: 'starting' };
-    if (this.#lifecycle.running === undefined)
-      return { state: 'waiting', reason: this.#lifecycle.unavailableReason };
-    if (this.#lifecycle.running.manager.isLeading) return { state: 'leading' };
-    const isLed = this.#lifecycle.running.election?.leader !== undefined;
+    if (this.#starter.isStarting) return { state: 'starting' };
+    if (this.#starter.running === undefined)
+      return { state: 'waiting', reason: this.#starter.unavailableReason };
+    if (this.#starter.running.manager.isLeading) return { state: 'leading' };
+    const isLed = this.#starter.running.election?.leader !== undefined;
     return isLed
       ? { state: 'following' }
-      : { state: 'waiting', reason: noLeader(this.#lifecycle.running.state) };
+      : { state: 'waiting', reason: noLeader(this.#starter.running.state) };
   }
 
   async store(): Promise<StoreReport> {
-    return storeReport(await this.#files.settings(), this.condition, this.#lifecycle.running);
+    return storeReport(await this.#files.settings(), this.condition, this.#starter.running);
   }
 
   /** Warnings about other nodes and certificates. Each warning names the command that fixes the problem. */
   get warnings(): readonly string[] {
-    const { running } = this.#lifecycle;
+    const { running } = this.#starter;
     return running === undefined
       ? []
       : [
@@ -388,53 +388,53 @@ export class ManagerHost {
 
   /** Describes each loop whose last run has failed. */
   get problems(): readonly string[] {
-    return [...this.#scope.problems, ...(this.#lifecycle.running?.manager.problems ?? [])];
+    return [...this.#scope.problems, ...(this.#starter.running?.manager.problems ?? [])];
   }
 
   /** The part of {@link warnings} about cloned hosts and about volumes. */
   get clusterProblems(): readonly string[] {
-    const { running } = this.#lifecycle;
+    const { running } = this.#starter;
     const state = running?.manager.state;
     return state === undefined ? [] : [...cloneWarnings(state), ...volumeProblems(state)];
   }
 
   /** The part of {@link warnings} about interfaces that ports name, but that no node has. */
   get unknownInterfaces(): readonly string[] {
-    const { running } = this.#lifecycle;
+    const { running } = this.#starter;
     return running === undefined ? [] : unknownInterfaces(running.manager.state);
   }
 
   /** Nodes that send no heartbeats. Undefined while the cluster store is not open. */
   get absentNodes(): readonly AbsentNode[] | undefined {
-    const { running } = this.#lifecycle;
+    const { running } = this.#starter;
     return running && absentNodes(running.manager.state);
   }
 
   /** Number of managers in the cluster. Zero while the cluster store is not open. */
   get managers(): number {
-    const state = this.#lifecycle.running?.manager.state;
+    const state = this.#starter.running?.manager.state;
     return state === undefined ? 0 : managersOf(state).length;
   }
 
   /** Undefined while the cluster store is not open. */
   snapshot(): ManagerSnapshot | undefined {
-    return this.#lifecycle.running?.manager.snapshot();
+    return this.#starter.running?.manager.snapshot();
   }
 
   /** Undefined unless this manager is the leader. */
   get term(): LeaderTerm | undefined {
-    return this.#lifecycle.running?.manager.term;
+    return this.#starter.running?.manager.term;
   }
 
   /** State, health and events of the cluster. Undefined unless this manager is the leader. */
   get leader(): Pick<Manager, 'state' | 'health' | 'events'> | undefined {
-    const manager = this.#lifecycle.running?.manager;
+    const manager = this.#starter.running?.manager;
     return manager?.isLeading === true ? manager : undefined;
   }
 
   /** Number of failed transactions since the cluster store was opened. */
   get failedCommits(): number | undefined {
-    return this.#lifecycle.running?.manager.failedCommits;
+    return this.#starter.running?.manager.failedCommits;
   }
 
   /** True if an automatic backup is due and could not be written. */
@@ -444,18 +444,18 @@ export class ManagerHost {
 
   /** True if the cluster store needs a majority of the managers, as managed etcd does. */
   get needsQuorum(): boolean {
-    return this.#lifecycle.running?.state.quorumAdvice !== undefined;
+    return this.#starter.running?.state.quorumAdvice !== undefined;
   }
 
   /** True if this host's cluster state is missing or damaged. */
   get isDamaged(): boolean {
-    return this.#lifecycle.isDamaged;
+    return this.#starter.isDamaged;
   }
 
   /** Passes the leadership of etcd and of the cluster on, if another manager stays. Never rejects. */
   async handOver(): Promise<void> {
     const { log, nodeId } = this.#options;
-    const { manager, election } = this.#lifecycle.running ?? {};
+    const { manager, election } = this.#starter.running ?? {};
     if (manager === undefined || election?.leader === undefined) return;
     const others = managersOf(manager.state).filter(({ id }) => id !== nodeId());
     if (!others.some((node) => isPresent(node) && !isShuttingDown(node))) return;
@@ -471,9 +471,9 @@ export class ManagerHost {
   /** Removes this host from the managers. Deletes the local state unless `keepsState`. */
   async leave(keepsState = false): Promise<void> {
     const { rival } = this.recovery;
-    this.#lifecycle.retire();
+    this.#starter.retire();
     if (rival !== undefined && !keepsState) return await this.#leaveOutdated(rival);
-    await this.#lifecycle.running?.election?.resign();
+    await this.#starter.running?.election?.resign();
     await this.#clusterStore.depart().catch((error: unknown) => {
       this.#options.log.warn(
         { error: String(error) },
@@ -494,30 +494,30 @@ export class ManagerHost {
 
   /** Disconnects all nodes and closes the store. Another manager takes over at once. */
   async close(): Promise<void> {
-    await this.#lifecycle.close();
+    await this.#starter.close();
     await this.#server?.close();
     await this.recovery.settled();
     await this.#clusterStore.close();
-    await this.#lifecycle.settled();
+    await this.#starter.settled();
   }
 
   /** Waits only for a SQLite store, because etcd may depend on hosts that start later. */
   async #open(): Promise<void> {
     if (await this.recovery.loadSaved()) return;
     const { kind } = await this.#files.settings().catch(() => ({ kind: 'file' }));
-    await this.#lifecycle.open(kind === 'file');
+    await this.#starter.open(kind === 'file');
   }
 
-  async #start(state: ManagerState): Promise<RunningManager> {
+  async #start(state: ManagerState): Promise<LeaderOrFollower> {
     const options = { ...this.#options, certificates: this.#certificates };
     const events = {
       managers: (peers: readonly ManagerPeer[]) => void this.#setPeers(peers),
       unlockKey: (key: string | undefined) => void this.#lock(key),
-      lost: (error: unknown) => void this.#lifecycle.restart(error),
+      lost: (error: unknown) => void this.#starter.restart(error),
       invite: (nodeId: string) =>
-        this.#clusterStore.invite(nodeId, managersOf(this.#lifecycle.required().manager.state)),
+        this.#clusterStore.invite(nodeId, managersOf(this.#starter.required().manager.state)),
     };
-    return await RunningManager.start(options, state, events).catch((error: unknown) => {
+    return await LeaderOrFollower.start(options, state, events).catch((error: unknown) => {
       const isEmpty = error instanceof ManagerError && error.detail.code === 'UNAVAILABLE';
       if (!isEmpty || state.isShared) throw error;
       const { stateFile: path } = this.#files;
@@ -527,7 +527,7 @@ export class ManagerHost {
   }
 
   async #setPeers(peers: readonly ManagerPeer[]): Promise<void> {
-    if (this.#lifecycle.retirement.aborted) return;
+    if (this.#starter.retirement.aborted) return;
     // The state lists the lost managers until `--force-new-cluster` has finished.
     const kept = peers.filter(({ nodeId }) => !this.recovery.isForcing || nodeId === this.#nodeId);
     await this.#clusterStore.setPeers(kept).catch((error: unknown) => {
@@ -538,7 +538,7 @@ export class ManagerHost {
   /** Enters the leader election once the cluster store is open and the manager port listens. */
   #stand(): void {
     const { advertiseAddress } = this.#options;
-    const { running } = this.#lifecycle;
+    const { running } = this.#starter;
     if (this.#server === undefined || running === undefined || this.recovery.isForcing) return;
     if (running.election !== undefined) return;
     if (this.recovery.rival !== undefined) {
@@ -548,7 +548,7 @@ export class ManagerHost {
     const address = formatHostPort(advertiseAddress, this.#server.port);
     running.stand({ nodeId: this.#nodeId, address });
     this.#isEntering = false;
-    this.#lifecycle.markReady();
+    this.#starter.markReady();
     this.#ready.resolve();
     this.#maintenance.start();
   }
@@ -561,7 +561,7 @@ export class ManagerHost {
     const isStarting = this.condition.state === 'starting';
     const message = this.#isLocked
       ? 'the manager is locked: "weft unlock" on its host opens it'
-      : this.#lifecycle.unavailableReason;
+      : this.#starter.unavailableReason;
     return Response.json(
       { message },
       { status: 503, headers: isStarting ? { 'retry-after': '1' } : {} },
@@ -580,11 +580,11 @@ export class ManagerHost {
   }
 
   async #session(request: Request, bindings: SessionBindings, from: string): Promise<Response> {
-    const answer = answerManager(request, bindings.peer, this.#options, this.#lifecycle.running);
+    const answer = answerManager(request, bindings.peer, this.#options, this.#starter.running);
     if (answer !== undefined) return await answer;
     // Refuse at once, so that nodes try another manager instead of waiting.
     if (this.#isLocked || this.#isEntering) return this.#refusal();
-    const running = await this.#lifecycle.waitUntilReady();
+    const running = await this.#starter.waitUntilReady();
     if (running?.proxy === undefined) return this.#refusal();
     const probed = answerWayBack(this.#wayBack, running.manager.state, request, from);
     return await (probed ?? running.proxy.session(request, bindings));
