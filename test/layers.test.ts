@@ -84,7 +84,6 @@ const EXCEPTIONS: readonly string[] = [
   'services.ts -> policy-rules.ts',
   'services.ts -> route-rules.ts',
   'session-api.ts -> exec-requests.ts',
-  'swarm-addresses.ts -> manager-client.ts',
   'way-back.ts -> floating-allocation.ts',
 ];
 /** npm packages that do I/O, each with the only role that may load the package. */

@@ -1,7 +1,7 @@
 import type { Log } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
 import { isSameFamily } from '../core/net/cidr.ts';
-import { formatHostPort, isIpAddress, isLoopback, parseIp } from '../core/net/ip.ts';
+import { formatHostPort, isIpAddress, isLoopback, parseIp, splitHostPort } from '../core/net/ip.ts';
 import type { Scope } from '../core/scope.ts';
 import {
   advertisedAddressOf,
@@ -17,7 +17,7 @@ import type { AddressDefaults } from '../node/common/swarm-addresses.ts';
 import { type AddressFlags, chooseUnderlay, specificHost } from '../node/common/underlay-choice.ts';
 import { type AddressChoice, type Identity, sourceAddressOf } from '../node/files/identity.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
-import { MANAGER_PORT, splitHostPort } from '../node/session/manager-client.ts';
+import { MANAGER_PORT } from '../protocol/manager-port.ts';
 
 /** Delay before a lost advertised address yields to another existing one of its interface. */
 const RETURN_MS = 2_000;

@@ -1,3 +1,4 @@
+import { splitHostPort } from '../core/net/ip.ts';
 import { NODE_NOISE_CRYPTO } from '../dataplane/secure/noise-crypto.ts';
 import { advertisedAddressOf, machineFacts, systemFacts, type Underlay } from '../io/host-facts.ts';
 import { packageVersion } from '../io/package-version.ts';
@@ -7,7 +8,7 @@ import type { HostFacts } from '../manager/api/system-objects.ts';
 import type { ChosenAddresses } from '../node/common/swarm-addresses.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 import type { NodeSettings } from '../node/node-options.ts';
-import { MANAGER_PORT, splitHostPort } from '../node/session/manager-client.ts';
+import { MANAGER_PORT } from '../protocol/manager-port.ts';
 import { NODE_FEATURES } from '../protocol/options/version-gates.ts';
 import type {
   GenericResource,

@@ -1,6 +1,6 @@
 import type { Log } from '../core/capabilities.ts';
 import { cidrOfOne, formatIpCidr } from '../core/net/cidr.ts';
-import { formatHostPort, parseIp } from '../core/net/ip.ts';
+import { formatHostPort, parseIp, splitHostPort } from '../core/net/ip.ts';
 import type { Serial } from '../core/serial.ts';
 import { advertisedAddressOf, hostRoutes } from '../io/host-facts.ts';
 import { HttpError } from '../io/http/http-client.ts';
@@ -16,10 +16,11 @@ import type { InitRequest, JoinClusterRequest } from '../node/common/swarm-reque
 import type { NodeFiles } from '../node/files/node-files.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 import { requestJoin } from '../node/session/join-client.ts';
-import { MANAGER_PORT, type ManagerClient, splitHostPort } from '../node/session/manager-client.ts';
+import type { ManagerClient } from '../node/session/manager-client.ts';
 import { ManagerRequests } from '../node/session/manager-requests.ts';
 import { testWayBack } from '../node/session/way-back-test.ts';
 import { malformed } from '../protocol/http/manager-error.ts';
+import { MANAGER_PORT } from '../protocol/manager-port.ts';
 import type { JoinResponse } from '../protocol/session-protocol.ts';
 import { addressesAt, flagsOf } from './advertised-address.ts';
 import { type HostJoinRequest, type HostOptions, newJoinRequest } from './host-options.ts';

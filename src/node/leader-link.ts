@@ -1,7 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { HostSubnet } from '../core/net/host-subnet.ts';
-import { formatHostPort, isIpAddress } from '../core/net/ip.ts';
+import { formatHostPort, isIpAddress, splitHostPort } from '../core/net/ip.ts';
 import { readHostSubnets } from '../io/routing/host-subnets.ts';
+import { MANAGER_PORT } from '../protocol/manager-port.ts';
 import type {
   AssignmentSet,
   DiscoveredContainer,
@@ -17,7 +18,6 @@ import { InterfaceNames } from './host-network/interface-names.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { AddressLeases } from './session/address-leases.ts';
 import type { IdentityClaim } from './session/identity-claim.ts';
-import { MANAGER_PORT, splitHostPort } from './session/manager-client.ts';
 import { locateManagers, ManagerRequests } from './session/manager-requests.ts';
 import { NetworkLookups } from './session/network-lookups.ts';
 import { SessionClient, type SessionClientDeps } from './session/session-client.ts';

@@ -1,6 +1,7 @@
 import { Argument, InvalidArgumentError } from 'commander';
 import { formatHostPort } from '../../core/net/ip.ts';
 import type { SwarmJoinRequest } from '../../protocol/docker/docker-api.ts';
+import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import { parseBoolean } from '../../protocol/options/host-config-values.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
@@ -8,7 +9,6 @@ import { choice, flag, type Parsed } from '../common/flags.ts';
 import {
   addressOrInterface,
   hostAndPort,
-  MANAGER_PORT,
   managerAddress,
   nonEmpty,
   parseHostAndPort,

@@ -3,6 +3,7 @@ import { parseBase64 } from '../../core/base64.ts';
 import { formatIpCidr, parseIpCidr } from '../../core/net/cidr.ts';
 import { formatHostPort, formatIp, isIpAddress, parseIp } from '../../core/net/ip.ts';
 import { parseDurationNs, parseNanoCpus, parseSizeBytes } from '../../core/units.ts';
+import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import type { Syntax } from '../../protocol/options/option.ts';
 import { usageError } from './cli-error.ts';
 
@@ -166,9 +167,6 @@ export function hostAndPort(text: string): string {
   }
   return text;
 }
-
-/** Default port of managers, the same as in Docker Swarm. */
-export const MANAGER_PORT = 2_377;
 
 /** Adds the default port if needed. An IPv6 address without a port needs no brackets. */
 export function managerAddress(text: string): string {

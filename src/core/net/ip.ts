@@ -66,6 +66,21 @@ export function formatHostPort(host: string, port: number): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
+/** Splits `host[:port]`, or throws a RangeError. IPv6 needs brackets if a port follows. */
+export function splitHostPort(text: string, defaultPort: number): { host: string; port: number } {
+  const bracketed = /^\[([^\]]*)\](?::([^:]*))?$/.exec(text);
+  const isBareIpv6 = text.indexOf(':') !== text.lastIndexOf(':');
+  const plain = isBareIpv6 ? [text, text] : (/^(.*?)(?::([^:]*))?$/.exec(text) ?? []);
+  const [, host = '', portText] = bracketed ?? plain;
+  const port = portText === undefined ? defaultPort : Number(portText);
+  if (host === '' || !Number.isInteger(port) || port < 1 || port > 65_535) {
+    throw new RangeError(
+      `Cannot use ${JSON.stringify(text)} as an address: expected HOST:PORT or [IPV6]:PORT`,
+    );
+  }
+  return { host, port };
+}
+
 /**
  * Splits `ip` into four signed 32-bit words, most significant first, for the packet path. An IPv4
  * address takes its IPv4-mapped form, so both families share one address space.

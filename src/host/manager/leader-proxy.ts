@@ -1,4 +1,5 @@
 import { REQUEST_ROUND_TRIPS, type RoundTripOf } from '../../core/distance.ts';
+import { splitHostPort } from '../../core/net/ip.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { ConnectionPool } from '../../io/http/connection-pool.ts';
 import { UNAUTHORIZED } from '../../io/http/http-client.ts';
@@ -13,8 +14,8 @@ import {
   PEER_HEADER,
   type SessionBindings,
 } from '../../manager/session/session-api.ts';
-import { MANAGER_PORT, splitHostPort } from '../../node/session/manager-client.ts';
 import { FENCED_HEADER } from '../../protocol/http/http-errors.ts';
+import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import type { LeaderElection } from './leader-election.ts';
 import type { Leader, ManagerState } from './store-connection.ts';
 

@@ -1,11 +1,12 @@
 // The leader's heartbeats let another manager take over long before its etcd lease expires.
 
 import { REQUEST_ROUND_TRIPS, type RoundTripOf } from '../../core/distance.ts';
+import { splitHostPort } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
 import { HttpClient } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
-import { MANAGER_PORT, splitHostPort } from '../../node/session/manager-client.ts';
+import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import type { Leader } from './store-connection.ts';
 
 /** Path of the leader's heartbeat stream, which carries one byte per heartbeat. */

@@ -1,9 +1,14 @@
 import { errorText } from '../../core/error-text.ts';
-import { formatHostPort, formatIp, isIpAddress, parseIp } from '../../core/net/ip.ts';
+import {
+  formatHostPort,
+  formatIp,
+  isIpAddress,
+  parseIp,
+  splitHostPort,
+} from '../../core/net/ip.ts';
 import { advertisedAddressOf, findUnderlay, type Underlay } from '../../io/host-facts.ts';
 import type { IpCommand } from '../../io/routing/ip-command.ts';
 import { malformed, notAvailable } from '../../protocol/http/manager-error.ts';
-import { splitHostPort } from '../session/manager-client.ts';
 import { LocalApiError } from './local-api-error.ts';
 import type { InitRequest } from './swarm-requests.ts';
 import { chooseUnderlay, specificHost, type UnderlayChoice } from './underlay-choice.ts';

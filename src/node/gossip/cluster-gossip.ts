@@ -3,7 +3,7 @@ import { setImmediate as endOfTurn } from 'node:timers/promises';
 import type { Random } from '../../core/capabilities.ts';
 import type { RoundTripOf } from '../../core/distance.ts';
 import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
-import { parseIp } from '../../core/net/ip.ts';
+import { parseIp, splitHostPort } from '../../core/net/ip.ts';
 import { Scope } from '../../core/scope.ts';
 import type { Json } from '../../core/store.ts';
 import type { EndpointChange, GossipEvent, MemberChange } from '../../gossip/effects.ts';
@@ -18,7 +18,6 @@ import { removeFile } from '../../io/json-file.ts';
 import type { GossipSettings } from '../../protocol/gossip-protocol.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import { type Identity, sourceAddressOf } from '../files/identity.ts';
-import { splitHostPort } from '../session/manager-client.ts';
 import { SIDE_KEY } from '../session/recovery-watch.ts';
 import {
   type EndpointRecord,

@@ -7,11 +7,18 @@ import {
   ipCidrContains,
   ipCidrsOverlap,
 } from '../../core/net/cidr.ts';
-import { formatIp, type Ip, isIpAddress, isIpv6, parseIp } from '../../core/net/ip.ts';
+import {
+  formatIp,
+  type Ip,
+  isIpAddress,
+  isIpv6,
+  parseIp,
+  splitHostPort,
+} from '../../core/net/ip.ts';
 import type { RouteState, RoutingState } from '../../io/routing/routing-state.ts';
 import { isDefaultRoute } from '../../ipam/address-space.ts';
+import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
-import { MANAGER_PORT, splitHostPort } from '../session/manager-client.ts';
 
 /** Network that this host's programs cannot reach, because the host needs a part of its subnet. */
 export interface NetworkConflict {

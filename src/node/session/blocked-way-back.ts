@@ -1,9 +1,9 @@
 import { isSameFamily } from '../../core/net/cidr.ts';
 import { formatHostPort, isIpv6, parseIp } from '../../core/net/ip.ts';
 import { shellCommand } from '../../core/shell-words.ts';
+import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import type { JoinRequest, WayBack } from '../../protocol/session-protocol.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
-import { MANAGER_PORT } from './manager-client.ts';
 
 const OUTGOING_ONLY =
   'If this host has outgoing connections only, join over WireGuard (see guide/sites.md in the manual)';

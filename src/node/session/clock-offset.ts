@@ -1,8 +1,9 @@
 import type { Log } from '../../core/capabilities.ts';
 import { describeOffset } from '../../core/durations.ts';
+import { splitHostPort } from '../../core/net/ip.ts';
 import { HttpError } from '../../io/http/http-client.ts';
 import { explainDates } from '../../io/pki/remote-authority.ts';
-import { MANAGER_PORT, splitHostPort } from './manager-client.ts';
+import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 
 /** Maximum difference at which two clocks count as synchronized. */
 export const TOLERANCE_MS = 5_000;

@@ -1,11 +1,13 @@
 import { errorText } from '../../core/error-text.ts';
+import { splitHostPort } from '../../core/net/ip.ts';
 import { HttpError, UNAUTHORIZED } from '../../io/http/http-client.ts';
 import { remoteAuthority } from '../../io/pki/remote-authority.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
+import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import { clockFault } from './clock-offset.ts';
-import { MANAGER_PORT, ManagerClient, splitHostPort } from './manager-client.ts';
+import { ManagerClient } from './manager-client.ts';
 
 /**
  * Joins through each manager in turn, after verifying the manager's CA against the join token. An

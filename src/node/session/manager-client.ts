@@ -1,12 +1,14 @@
 import { randomUUID } from 'node:crypto';
 import { parseExactJson } from '../../core/int64.ts';
 import { LineSplitter } from '../../core/json-lines.ts';
+import { splitHostPort } from '../../core/net/ip.ts';
 import { ConnectionPool } from '../../io/http/connection-pool.ts';
 import { HttpClient } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import type { Claimant } from '../../protocol/claimant.ts';
 import type { LoadReport } from '../../protocol/load-protocol.ts';
+import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import {
   CLAIMANT_HEADER,
   FEATURES_HEADER,
@@ -33,8 +35,6 @@ import type {
   WayBackRequest,
 } from '../../protocol/session-protocol.ts';
 
-/** Default TCP port of managers, as in Docker Swarm. */
-export const MANAGER_PORT = 2377;
 const RESPONSE_TIMEOUT_MS = 10_000;
 /** Issuing a certificate can be slow, and a retry would register this host as a second node. */
 const JOIN_TIMEOUT_MS = 60_000;
@@ -216,19 +216,4 @@ async function* decodeLines(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<S
 async function* encodeLines(lines: AsyncIterable<object>): AsyncGenerator<Uint8Array> {
   const encoder = new TextEncoder();
   for await (const line of lines) yield encoder.encode(`${JSON.stringify(line)}\n`);
-}
-
-/** Splits `host[:port]`, or throws a RangeError. IPv6 needs brackets if a port follows. */
-export function splitHostPort(text: string, defaultPort: number): { host: string; port: number } {
-  const bracketed = /^\[([^\]]*)\](?::([^:]*))?$/.exec(text);
-  const isBareIpv6 = text.indexOf(':') !== text.lastIndexOf(':');
-  const plain = isBareIpv6 ? [text, text] : (/^(.*?)(?::([^:]*))?$/.exec(text) ?? []);
-  const [, host = '', portText] = bracketed ?? plain;
-  const port = portText === undefined ? defaultPort : Number(portText);
-  if (host === '' || !Number.isInteger(port) || port < 1 || port > 65_535) {
-    throw new RangeError(
-      `Cannot use ${JSON.stringify(text)} as an address: expected HOST:PORT or [IPV6]:PORT`,
-    );
-  }
-  return { host, port };
 }

@@ -1,6 +1,7 @@
-import { formatHostPort } from '../../core/net/ip.ts';
+import { formatHostPort, splitHostPort } from '../../core/net/ip.ts';
 import { HttpError } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
+import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import type {
   AddressRequest,
   AddressResponse,
@@ -12,7 +13,7 @@ import type {
   NodeAssignment,
   RestartNotice,
 } from '../../protocol/session-protocol.ts';
-import { MANAGER_PORT, ManagerClient, splitHostPort } from './manager-client.ts';
+import { ManagerClient } from './manager-client.ts';
 
 /** Maximum time by which the announcement of a restart delays an agent's exit. */
 const ANNOUNCEMENT_TIMEOUT_MS = 1_500;

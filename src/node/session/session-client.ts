@@ -1,11 +1,13 @@
 import { backoffMs } from '../../core/backoff.ts';
 import { errorText } from '../../core/error-text.ts';
+import { splitHostPort } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
 import { HttpError, UNAUTHORIZED } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
 import type { GossipKeysReport } from '../../protocol/gossip-protocol.ts';
 import type { LoadReport } from '../../protocol/load-protocol.ts';
+import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import {
   describeRecovery,
   isBefore,
@@ -30,7 +32,7 @@ import { applyChange } from './assignment-changes.ts';
 import { ClockOffset, clockFault } from './clock-offset.ts';
 import type { IdentityClaim } from './identity-claim.ts';
 import { LogAnswers, type ReadTaskLog } from './log-answers.ts';
-import { MANAGER_PORT, ManagerClient, splitHostPort } from './manager-client.ts';
+import { ManagerClient } from './manager-client.ts';
 import { askStanding, unknownAdvice } from './node-standing.ts';
 
 /** HTTP status of a report for which the leader has no session. */

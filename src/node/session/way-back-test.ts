@@ -1,8 +1,10 @@
 import { randomBytes } from 'node:crypto';
 import type { Log } from '../../core/capabilities.ts';
+import { splitHostPort } from '../../core/net/ip.ts';
 import { HttpError, UNAUTHORIZED } from '../../io/http/http-client.ts';
 import { ProbeListener, probedPortName, sourceTowards } from '../../io/port-probes.ts';
 import { checkTcpPort } from '../../io/tcp-checks.ts';
+import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import type { JoinRequest, WayBack, WayBackRequest } from '../../protocol/session-protocol.ts';
 import {
   type BlockedWayBack,
@@ -10,7 +12,7 @@ import {
   hiddenManager,
   otherSource,
 } from './blocked-way-back.ts';
-import { MANAGER_PORT, type ManagerClient, splitHostPort } from './manager-client.ts';
+import type { ManagerClient } from './manager-client.ts';
 
 /** Longest wait after each request for probes. A port is blocked if all of its probes are lost. */
 const WAITS_MS = [500, 500, 1_000, 1_000, 2_000];

@@ -1,14 +1,15 @@
 import { EventEmitter, once } from 'node:events';
 import type { Random } from '../../../core/capabilities.ts';
 import type { RoundTripOf } from '../../../core/distance.ts';
+import { splitHostPort } from '../../../core/net/ip.ts';
 import type { Scope } from '../../../core/scope.ts';
 import type { Json } from '../../../core/store.ts';
 import type { PeerAddress } from '../../../gossip/peer-address.ts';
 import { KernelChanges } from '../../../io/routing/kernel-changes.ts';
 import type { Identity } from '../../../node/files/identity.ts';
 import type { ClusterGossip } from '../../../node/gossip/cluster-gossip.ts';
-import { MANAGER_PORT, splitHostPort } from '../../../node/session/manager-client.ts';
 import { type AddressHolder, vacancyWarnings } from '../../../protocol/address-holders.ts';
+import { MANAGER_PORT } from '../../../protocol/manager-port.ts';
 import type { AssignmentSet } from '../../../protocol/session-protocol.ts';
 import { AddressElection, type ElectionEffect } from './address-election.ts';
 import { AddressLinks } from './address-links.ts';

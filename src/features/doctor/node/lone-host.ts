@@ -1,5 +1,5 @@
 import { lookup } from 'node:dns/promises';
-import { formatIp, parseIp } from '../../../core/net/ip.ts';
+import { formatIp, parseIp, splitHostPort } from '../../../core/net/ip.ts';
 import { portHolders } from '../../../io/linux/listeners.ts';
 import { kernelPathMtu } from '../../../io/linux/udp-socket.ts';
 import { IpCommand } from '../../../io/routing/ip-command.ts';
@@ -8,7 +8,7 @@ import { findNamed } from '../../../node/common/find-named.ts';
 import { LocalApiError } from '../../../node/common/local-api-error.ts';
 import { chooseUnderlay, specificHost } from '../../../node/common/underlay-choice.ts';
 import type { HostReconciler } from '../../../node/host-network/host-reconciler.ts';
-import { MANAGER_PORT, splitHostPort } from '../../../node/session/manager-client.ts';
+import { MANAGER_PORT } from '../../../protocol/manager-port.ts';
 import type { DoctorReport } from '../../../protocol/messages/doctor-messages.ts';
 import { diagnoseLoneHost } from './diagnosis.ts';
 import type { JoinFacts } from './doctor-facts.ts';

@@ -1,15 +1,15 @@
 import { createSocket } from 'node:dgram';
 import { setTimeout as delay } from 'node:timers/promises';
-import { isIpv6, parseIp } from '../../../core/net/ip.ts';
+import { isIpv6, parseIp, splitHostPort } from '../../../core/net/ip.ts';
 import { drawSourcePorts } from '../../../dataplane/fast-path/bpf/probe-frame.ts';
 import { encodeMessage } from '../../../gossip/messages.ts';
 import { kernelPathMtu } from '../../../io/linux/udp-socket.ts';
 import { checkTcpPort, readUnverifiedDates } from '../../../io/tcp-checks.ts';
 import { sourceAddressOf } from '../../../node/files/identity.ts';
 import { QueryError } from '../../../node/queries/node-queries.ts';
-import { MANAGER_PORT, splitHostPort } from '../../../node/session/manager-client.ts';
 import type { Vtep } from '../../../node/underlay/path-monitor.ts';
 import { seriesNonce } from '../../../node/underlay/test-probes.ts';
+import { MANAGER_PORT } from '../../../protocol/manager-port.ts';
 import type { PathFacts } from '../../../protocol/messages/doctor-examination.ts';
 import type { Echo } from '../../../protocol/messages/doctor-messages.ts';
 import { outerHeaderBytes } from '../../../vxlan/overhead.ts';

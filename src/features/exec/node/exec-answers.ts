@@ -1,9 +1,10 @@
 import { errorText } from '../../../core/error-text.ts';
+import { splitHostPort } from '../../../core/net/ip.ts';
 import type { Scope } from '../../../core/scope.ts';
 import { connectUpgraded } from '../../../io/http/upgrade.ts';
 import type { Caller } from '../../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../../io/pki/tls-options.ts';
-import { MANAGER_PORT, splitHostPort } from '../../../node/session/manager-client.ts';
+import { MANAGER_PORT } from '../../../protocol/manager-port.ts';
 import type { ExecSessionMessage } from '../../../protocol/session-protocol.ts';
 import type { ExecCommand, RunningCommand } from '../../../runtime/exec/running-command.ts';
 import { EXEC_PATH, EXEC_PROTOCOL, ExecChannel } from '../exec-channel.ts';

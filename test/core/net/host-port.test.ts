@@ -1,6 +1,5 @@
 import { test } from 'tap';
-import { formatHostPort } from '../../../src/core/net/ip.ts';
-import { splitHostPort } from '../../../src/node/session/manager-client.ts';
+import { formatHostPort, splitHostPort } from '../../../src/core/net/ip.ts';
 
 for (const [text, host, port] of [
   ['192.0.2.1', '192.0.2.1', 2377],

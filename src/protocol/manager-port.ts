@@ -1,0 +1,2 @@
+/** Default TCP port of managers, as in Docker Swarm. */
+export const MANAGER_PORT = 2377;
