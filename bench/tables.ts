@@ -231,7 +231,7 @@ function packetThreadMegabytes(): number {
   const memory = new Uint8Array(connectionTableBytes(64));
   const mesh = new Mesh({ memory, capacity: 64, hashKey: new Uint8Array(8) });
   const peers = new Peers();
-  const decide = new Switch({
+  const vswitch = new Switch({
     view: new DataView(new ArrayBuffer(2_048)),
     mesh,
     peers,
@@ -239,7 +239,7 @@ function packetThreadMegabytes(): number {
   });
   const { arena, counters, hooks } = makePacketMemory();
   const tables = new Tables({
-    decide,
+    vswitch,
     mesh,
     peers,
     secure: secureSessions(arena, counters, peers),

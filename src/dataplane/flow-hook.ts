@@ -51,7 +51,7 @@ const REFUSAL_OF_DROP: readonly (FlowRefusal | undefined)[] = DROP_REASONS.map((
 
 export interface FlowHookDeps {
   readonly view: DataView;
-  readonly decide: Switch;
+  readonly vswitch: Switch;
   readonly mesh: Mesh;
   readonly refuser: FlowRefuser;
   readonly judge: FlowJudge;
@@ -68,7 +68,7 @@ export interface FlowHookDeps {
 export class FlowHook {
   readonly #deps: FlowHookDeps;
   readonly #tracker: ConnectionTracker;
-  readonly #decide: Switch;
+  readonly #switch: Switch;
   readonly #packet: Packet;
   readonly #flow = new NewFlow();
   readonly #ownKey = new FlowKey();
@@ -81,14 +81,14 @@ export class FlowHook {
   constructor(deps: FlowHookDeps) {
     this.#deps = deps;
     this.#tracker = deps.mesh.tracker;
-    this.#decide = deps.decide;
-    this.#packet = deps.decide.packet;
+    this.#switch = deps.vswitch;
+    this.#packet = deps.vswitch.packet;
   }
 
   /** Checks the switch's current decision, and replaces it if the flow is refused. */
   check(sender: Port | undefined): void {
     const packet = this.#packet;
-    const { action } = this.#decide.decision;
+    const { action } = this.#switch.decision;
     this.#sender = sender;
     if (this.#deps.judge.hasRules && this.#isMisdirected()) this.#deps.refuser.postpone();
     else if (action !== 'port' && action !== 'vtep') this.#checkUnforwarded();
@@ -102,7 +102,7 @@ export class FlowHook {
     const { mesh, refuser } = this.#deps;
     const packet = this.#packet;
     const tracker = this.#tracker;
-    const { decision } = this.#decide;
+    const { decision } = this.#switch;
     const hasMapping = tracker.following !== undefined;
     // A packet that has only the key of another flow's mapping must not change that flow.
     const isForeign = !hasMapping && isMapped(found.status);
@@ -167,7 +167,7 @@ export class FlowHook {
 
   /** Tracks a ping that the switch answers for a VIP, or reports a flow that the switch refused. */
   #checkUnforwarded(): void {
-    const { decision, verdict } = this.#decide;
+    const { decision, verdict } = this.#switch;
     if (this.#sender === undefined) return;
     if (verdict.followUp !== 'none' && this.#checkHeld()) return;
     if (verdict.kind === 'echo') this.#checkVipPing();
@@ -190,7 +190,7 @@ export class FlowHook {
    * @returns false for an allowed datagram, which is reported as dropped
    */
   #checkHeld(): boolean {
-    const { decision, verdict } = this.#decide;
+    const { decision, verdict } = this.#switch;
     const isHold = verdict.followUp === 'hold' || verdict.followUp === 'hold-again';
     if (isHold) this.#admit(this.#key(), false);
     return !decision.isTracked || this.#packet.protocol === PROTO_TCP;
@@ -205,7 +205,7 @@ export class FlowHook {
     const tracker = this.#tracker;
     tracker.read(this.#key(), this.#found);
     this.#checkPacket(this.#key(), this.#found);
-    if (this.#decide.decision.isTracked) tracker.answerPing(this.#key(), packet.length);
+    if (this.#switch.decision.isTracked) tracker.answerPing(this.#key(), packet.length);
   }
 
   /** Has a new flow judged. `needsRecord` is false for a packet that starts no lasting flow. */
@@ -215,7 +215,7 @@ export class FlowHook {
     const { judgment } = tracker;
     const flow = this.#flow;
     this.#describe(key);
-    const { kind } = this.#decide.verdict;
+    const { kind } = this.#switch.verdict;
     if (kind === 'echo' || kind === 'drop') this.#addVipWithoutBackend();
     judgment.reset();
     judge.judge(flow, judgment, false);
@@ -228,7 +228,7 @@ export class FlowHook {
 
   /** Fills `#flow` from the current packet, which has `key`. */
   #describe(key: FlowKey): void {
-    const { decision, origin, verdict } = this.#decide;
+    const { decision, origin, verdict } = this.#switch;
     const packet = this.#packet;
     const flow = this.#flow;
     const isTcp = packet.protocol === PROTO_TCP;
@@ -246,7 +246,7 @@ export class FlowHook {
     flow.isOrigin = clientPort !== undefined;
     flow.isFromHost = clientPort?.scope === HOST_SCOPE;
     const isFromProxy =
-      flow.isOrigin && !flow.isFromHost && this.#decide.isOutside(clientPort?.scope ?? 0);
+      flow.isOrigin && !flow.isFromHost && this.#switch.isOutside(clientPort?.scope ?? 0);
     flow.isRouted = isRouted || isFromProxy || verdict.kind === 'viaVtep';
     flow.bytes = packet.length;
     flow.status =
@@ -288,7 +288,7 @@ export class FlowHook {
 
   /** Returns the current packet's key on the server's side of NAT. */
   #key(): FlowKey {
-    const { verdict, reachedScope } = this.#decide;
+    const { verdict, reachedScope } = this.#switch;
     const { key, flow } = this.#deps.mesh;
     const { protocol } = this.#packet;
     const own = this.#ownKey;
@@ -307,20 +307,20 @@ export class FlowHook {
 
   /** Checks whether the frame's MAC leads to another endpoint than the address that rules judge. */
   #isMisdirected(): boolean {
-    const { decision, verdict } = this.#decide;
+    const { decision, verdict } = this.#switch;
     if (decision.action !== 'port' || verdict.kind !== 'pass') return false;
     return decision.port?.has(this.#deps.mesh.key.destination) === false;
   }
 
   /** Checks whether a flow of the routing mesh has decided the current packet. */
   #isMeshed(): boolean {
-    const { kind } = this.#decide.verdict;
+    const { kind } = this.#switch.verdict;
     return kind === 'forward' || kind === 'viaVtep';
   }
 
   /** Checks whether the routing mesh knows the current packet as a server's. */
   #isReply(): boolean {
-    const { kind, changed } = this.#decide.verdict;
+    const { kind, changed } = this.#switch.verdict;
     return kind === 'viaVtep' || (changed && this.#deps.mesh.flow.action === ACTION_REVERSE);
   }
 

@@ -31,7 +31,7 @@ export interface FrameOutlet {
 
 export interface FlowRefuserDeps {
   readonly view: DataView;
-  readonly decide: Switch;
+  readonly vswitch: Switch;
   readonly mesh: Mesh;
   readonly outlet: FrameOutlet;
   /** Arena offset of the switch's buffer for generated replies. */
@@ -54,7 +54,7 @@ export class FlowRefuser {
   /** Drops a packet that the rules cannot judge yet. The sender's next packet is judged again. */
   postpone(): void {
     this.#withdraw();
-    this.#deps.decide.decision.toNowhere(RULE_PENDING);
+    this.#deps.vswitch.decision.toNowhere(RULE_PENDING);
   }
 
   /**
@@ -64,7 +64,7 @@ export class FlowRefuser {
    * @param sender - Undefined for a packet from a peer.
    */
   refuse(sender: Port | undefined, rule: number): void {
-    const { decision } = this.#deps.decide;
+    const { decision } = this.#deps.vswitch;
     this.#withdraw();
     this.#endReturnFlow(sender);
     decision.toNowhere(RULE);
@@ -75,7 +75,7 @@ export class FlowRefuser {
 
   /** Refuses a packet of a connection that a rule has ended. Both ends of TCP get a reset. */
   cut(sender: Port | undefined, rule: number): void {
-    const { packet } = this.#deps.decide;
+    const { packet } = this.#deps.vswitch;
     const isTcp = packet.protocol === PROTO_TCP;
     if (isTcp && (packet.tcpFlags & TCP_RST) !== 0) {
       // Pass on the reset that the other node has generated. A reset with data is not such a reset.
@@ -106,9 +106,9 @@ export class FlowRefuser {
   }
 
   #probe(scope: number, key: FlowKey, receiver: AddressWords): void {
-    const { view, decide, outlet, scratch } = this.#deps;
+    const { view, vswitch, outlet, scratch } = this.#deps;
     const isHost = scope === HOST_SCOPE;
-    const port = decide.localPortOf(scope, receiver);
+    const port = vswitch.localPortOf(scope, receiver);
     // Conntrack translates no segment outside the window, except a SYN-ACK. The client answers that
     // with an acknowledgment too (RFC 5961 section 4.2). Linux answers only one bare
     // acknowledgment outside the window per 0.5 s (`tcp_invalid_ratelimit`), but every FIN.
@@ -121,8 +121,8 @@ export class FlowRefuser {
 
   /** Takes back what the routing mesh has done for the current packet. */
   #withdraw(): void {
-    const { view, decide, mesh } = this.#deps;
-    const { decision, packet, verdict } = decide;
+    const { view, vswitch, mesh } = this.#deps;
+    const { decision, packet, verdict } = vswitch;
     decision.isTracked = false;
     if (!verdict.changed) return;
     mesh.removeFlow();
@@ -131,13 +131,13 @@ export class FlowRefuser {
     original.destination.copy(mesh.key.destination);
     original.sourcePort = mesh.key.ports >>> 16;
     original.destinationPort = mesh.key.ports & 0xffff;
-    rewritePacket(view, packet, original, decide.needsChecksum);
+    rewritePacket(view, packet, original, vswitch.needsChecksum);
   }
 
   /** Removes the return flow of a refused segment. No generated reset passes that flow. */
   #endReturnFlow(sender: Port | undefined): void {
-    const { decide, mesh } = this.#deps;
-    const { packet, verdict, origin } = decide;
+    const { vswitch, mesh } = this.#deps;
+    const { packet, verdict, origin } = vswitch;
     if (packet.protocol !== PROTO_TCP) return;
     if (verdict.kind === 'viaVtep') mesh.removeFlow();
     else if (verdict.kind === 'pass' && sender === undefined && origin.routed) {
@@ -147,20 +147,20 @@ export class FlowRefuser {
   }
 
   #resetSender(sender: Port | undefined): void {
-    const { view, decide, mesh, scratch } = this.#deps;
-    const bytes = writeTcpReset(view, scratch, decide.packet);
+    const { view, vswitch, mesh, scratch } = this.#deps;
+    const bytes = writeTcpReset(view, scratch, vswitch.packet);
     if (bytes === 0) return;
     // The switch has rewritten the packet's MACs. A client outside the overlay has no endpoint.
-    const receiver = sender ?? decide.networks.get(decide.origin.scope)?.find(mesh.key.source);
+    const receiver = sender ?? vswitch.networks.get(vswitch.origin.scope)?.find(mesh.key.source);
     writeMacWords(view, scratch, receiver ?? GATEWAY_MAC_WORDS);
     writeMacWords(view, scratch + 6, GATEWAY_MAC_WORDS);
-    decide.decision.toSender('reset', scratch, bytes);
+    vswitch.decision.toSender('reset', scratch, bytes);
   }
 
   /** Sends a reset in place of the current segment, with the segment's sequence number. */
   #resetReceiver(): void {
-    const { view, decide, outlet, scratch } = this.#deps;
-    const { packet, decision } = decide;
+    const { view, vswitch, outlet, scratch } = this.#deps;
+    const { packet, decision } = vswitch;
     const key = this.#key;
     key.source.read(view, packet.sourceStart, packet.family);
     key.destination.read(view, packet.destinationStart, packet.family);

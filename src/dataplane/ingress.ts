@@ -64,7 +64,7 @@ export interface IngressDeps {
   readonly checksum: ChecksumKernel;
   readonly counters: Counters;
   readonly receiver: VxlanReceiver;
-  readonly decide: Switch;
+  readonly vswitch: Switch;
   readonly ports: PortWriter;
   readonly egress: Egress;
   readonly hooks: CaptureHooks;
@@ -330,18 +330,18 @@ export class Ingress {
     size: number,
     nowMs: number,
   ): number {
-    const { arena, counters, decide, hooks, probes, secure } = this.#deps;
+    const { arena, counters, vswitch, hooks, probes, secure } = this.#deps;
     const length = Math.min(size, end - at);
     const vni = readVxlanVni(arena.view, at, length);
-    const network = decide.networks.get(vni);
+    const network = vswitch.networks.get(vni);
     if (network === undefined) {
       if (vni === NOT_VXLAN && probes.receive(peer, at, length, nowMs)) return 1;
       counters.drop(vni === NOT_VXLAN ? NOT_VXLAN_DROP : UNKNOWN_VNI);
       peer.count(PEER_DROPS_IN, 1);
       return 1;
     }
-    decide.origin.vtep.copy(peer.words);
-    decide.origin.vtepPort = peer.port;
+    vswitch.origin.vtep.copy(peer.words);
+    vswitch.origin.vtepPort = peer.port;
     const joined = this.#coalescer;
     if (this.#gsoBytes === 0) joined.join(at, stride, end, size);
     else joined.adopt(at, length, this.#gsoBytes);
@@ -356,7 +356,7 @@ export class Ingress {
       ? joined.checksumStart
       : partialChecksumStart(arena.view, this.#deps.checksum, frame, frameBytes);
     this.fastPath?.arriving(frame);
-    const decision = decide.fromVtep(network, frame, frameBytes, partialStart !== 0, nowMs);
+    const decision = vswitch.fromVtep(network, frame, frameBytes, partialStart !== 0, nowMs);
     hooks.decided(decision);
     if (decision.action === 'drop') {
       counters.drop(decision.drop);
@@ -368,7 +368,7 @@ export class Ingress {
     } else if (decision.action === 'group') this.#writeToMembers(partialStart, nowMs);
     else if (decision.port !== undefined) {
       // The MSS of an incoming SYN sets the size of the segments sent back to the peer.
-      const { packet } = decide;
+      const { packet } = vswitch;
       if ((packet.tcpFlags & TCP_SYN) !== 0) {
         const isEncrypted = peer.isEncrypted || secure.encryptedVnis.has(vni);
         const mtuBytes = peer.innerMtuBytes - (isEncrypted ? DATA_OVERHEAD_BYTES : 0);
@@ -383,7 +383,7 @@ export class Ingress {
 
   /** Writes the current multicast frame to the local members of its group. */
   #writeToMembers(partialStart: number, nowMs: number): void {
-    const { multicast, packet } = this.#deps.decide;
+    const { multicast, packet } = this.#deps.vswitch;
     const joined = this.#coalescer;
     if (multicast?.admit(joined.segments, nowMs) !== true) return;
     for (let index = 0; index < multicast.members; index += 1) {
@@ -412,7 +412,7 @@ export class Ingress {
     const header = frame - VNET_HEADER_BYTES;
     if (partialStart === 0) writePlain(view, header);
     else {
-      const isTcp = this.#deps.decide.packet.protocol === PROTO_TCP;
+      const isTcp = this.#deps.vswitch.packet.protocol === PROTO_TCP;
       const offset = isTcp ? TCP_CHECKSUM_OFFSET : UDP_CHECKSUM_OFFSET;
       writeNeedsChecksum(view, header, partialStart, offset);
     }
@@ -426,8 +426,8 @@ export class Ingress {
    * @param received - Offloads of the received frame, which apply if that frame itself goes back.
    */
   answer(vni: number, peer: Peer, received: Offload): void {
-    const { counters, decide, egress, ports } = this.#deps;
-    const { decision, packet } = decide;
+    const { counters, vswitch, egress, ports } = this.#deps;
+    const { decision, packet } = vswitch;
     ports.countAnswer(decision.answer);
     packet.start = decision.answerStart;
     packet.length = decision.answerBytes;

@@ -194,7 +194,7 @@ export class PacketLoop {
       checksum,
       counters: this.#counters,
       receiver: this.#receiver,
-      decide: this.#switch,
+      vswitch: this.#switch,
       ports: this.#ports,
       egress: this.#egress,
       hooks: this.#hooks,
@@ -205,7 +205,7 @@ export class PacketLoop {
     this.#epoll = new Epoll(arena);
     this.#epoll.add(this.#wakeFd, TOKEN_WAKE_UP);
     this.#tables = new Tables({
-      decide: this.#switch,
+      vswitch: this.#switch,
       mesh,
       peers,
       secure,
@@ -244,7 +244,7 @@ export class PacketLoop {
     const { view } = this.#arena;
     const deps = {
       view,
-      decide: this.#switch,
+      vswitch: this.#switch,
       mesh: this.#mesh,
       scratch: this.#scratch,
       outlet: makeFrameOutlet(view, this.#ports, this.#egress),
@@ -258,7 +258,7 @@ export class PacketLoop {
     return new ThreadMulticast(
       {
         view,
-        decide: this.#switch,
+        vswitch: this.#switch,
         scratch: this.#scratch,
         outlet: makeFrameOutlet(view, this.#ports, this.#egress),
         post: (event) => this.#post(event),
@@ -278,14 +278,14 @@ export class PacketLoop {
     return new ThreadRetries({
       view: this.#arena.view,
       queue: this.#arena.allocate(RETRY_QUEUE_BYTES),
-      decide: this.#switch,
+      vswitch: this.#switch,
       counters: this.#counters,
       post: (event) => this.#post({ kind: 'hold', event }),
     });
   }
 
   #makeSearchData(): SearchData {
-    return new SearchData({ view: this.#arena.view, mesh: this.#mesh, decide: this.#switch });
+    return new SearchData({ view: this.#arena.view, mesh: this.#mesh, vswitch: this.#switch });
   }
 
   #makeFastPath({ entries, place }: DataPlaneWorkerData): ThreadFastPath | undefined {
@@ -294,7 +294,7 @@ export class PacketLoop {
       {
         arena: this.#arena,
         counters: this.#counters,
-        decide: this.#switch,
+        vswitch: this.#switch,
         mesh: this.#mesh,
         onResize: () => this.#post({ kind: 'resizeEntries' }),
         ports: this.#ports,

@@ -37,7 +37,7 @@ export interface KeptSegment {
 export interface SearchDataDeps {
   readonly view: DataView;
   readonly mesh: Mesh;
-  readonly decide: Switch;
+  readonly vswitch: Switch;
 }
 
 /**
@@ -87,8 +87,8 @@ export class SearchData {
   }
 
   #keep(sender: Port, nowMs: number): void {
-    const { mesh, decide } = this.#deps;
-    const { packet, decision } = decide;
+    const { mesh, vswitch } = this.#deps;
+    const { packet, decision } = vswitch;
     const isSent = decision.isTracked && (decision.action === 'port' || decision.action === 'vtep');
     if (!isSent || !hasData(packet)) return;
     if (this.#bytes + packet.length > BYTES_MAX || !this.#copies.take(nowMs)) return;
@@ -101,8 +101,8 @@ export class SearchData {
   }
 
   #copyBeforeNat(sender: Port, { source, destination, ports }: FlowKey): Uint8Array {
-    const { view, decide } = this.#deps;
-    const { start, length } = decide.packet;
+    const { view, vswitch } = this.#deps;
+    const { start, length } = vswitch.packet;
     const offset = view.byteOffset + start - VNET_HEADER_BYTES;
     const bytes = new Uint8Array(view.buffer, offset, VNET_HEADER_BYTES + length).slice();
     const copy = new DataView(bytes.buffer);
@@ -112,7 +112,7 @@ export class SearchData {
     to.sourcePort = ports >>> 16;
     to.destinationPort = ports & 0xffff;
     parseFrame(copy, VNET_HEADER_BYTES, length, this.#packet);
-    rewritePacket(copy, this.#packet, to, decide.needsChecksum);
+    rewritePacket(copy, this.#packet, to, vswitch.needsChecksum);
     writeMacWords(copy, VNET_HEADER_BYTES, GATEWAY_MAC_WORDS);
     writeMacWords(copy, VNET_HEADER_BYTES + 6, sender);
     return bytes;

@@ -23,7 +23,7 @@ const PROMPT_RESPONSE_MS = 100;
 
 export interface SnoopingDeps {
   readonly view: DataView;
-  readonly decide: Pick<Switch, 'networks'>;
+  readonly vswitch: Pick<Switch, 'networks'>;
   /** Arena offset of a buffer for queries, with the headroom that `outlet` needs. */
   readonly scratch: number;
   readonly outlet: Pick<FrameOutlet, 'toPort'>;
@@ -113,8 +113,8 @@ export class Snooping {
   }
 
   #query(port: Port, responseMs: number): void {
-    const { view, decide, scratch, outlet } = this.#deps;
-    const gateway = decide.networks.get(port.scope)?.gateway;
+    const { view, vswitch, scratch, outlet } = this.#deps;
+    const gateway = vswitch.networks.get(port.scope)?.gateway;
     if (gateway === undefined) return;
     outlet.toPort(port, scratch, writeIgmpQuery(view, scratch, gateway, responseMs));
     if (port.address6 === undefined) return;

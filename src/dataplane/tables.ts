@@ -38,7 +38,7 @@ type Command<Kind extends DataPlaneCommand['kind']> = Extract<
 >;
 
 export interface TablesDeps {
-  readonly decide: Switch;
+  readonly vswitch: Switch;
   readonly mesh: Mesh;
   readonly peers: Peers;
   readonly secure: SecureSessions;
@@ -68,8 +68,8 @@ export class Tables {
   readonly #ports = new Map<number, Port>();
 
   constructor(deps: TablesDeps) {
-    this.#switch = deps.decide;
-    this.rules = new RuleJudge(deps.decide.networks);
+    this.#switch = deps.vswitch;
+    this.rules = new RuleJudge(deps.vswitch.networks);
     this.#mesh = deps.mesh;
     this.#peers = deps.peers;
     this.#secure = deps.secure;

@@ -33,7 +33,7 @@ const PORT_COPIES = trafficIndex('multicast-port-copies');
 const PEER_COPIES = trafficIndex('multicast-peer-copies');
 
 export interface ThreadMulticastDeps extends SnoopingDeps {
-  readonly decide: Switch;
+  readonly vswitch: Switch;
   readonly counters: Counters;
   readonly hooks: Pick<CaptureHooks, 'dropped'>;
   readonly judge: FlowJudge;
@@ -74,7 +74,7 @@ export class ThreadMulticast implements SwitchMulticast {
   constructor(deps: ThreadMulticastDeps, isFirst: boolean) {
     this.#deps = deps;
     this.snooping = new Snooping(deps, isFirst);
-    deps.decide.multicast = this;
+    deps.vswitch.multicast = this;
   }
 
   apply(command: MulticastCommand, nowMs: number): void {
@@ -104,9 +104,9 @@ export class ThreadMulticast implements SwitchMulticast {
 
   /** Decides about the switch's current frame, whose source MAC is that of `port`. */
   fromPort(port: Port, nowMs: number): Decision {
-    const { view, decide } = this.#deps;
-    const { decision, packet } = decide;
-    const network = this.#networks.has(port.scope) ? decide.networks.get(port.scope) : undefined;
+    const { view, vswitch } = this.#deps;
+    const { decision, packet } = vswitch;
+    const network = this.#networks.has(port.scope) ? vswitch.networks.get(port.scope) : undefined;
     if (network === undefined || (packet.family === 6 && port.address6 === undefined)) {
       return decision.toNowhere(MULTICAST);
     }
@@ -122,8 +122,8 @@ export class ThreadMulticast implements SwitchMulticast {
   }
 
   #decide(network: Network<Port, Peer>, spoofed: number): Decision {
-    const { view, decide } = this.#deps;
-    const { decision, packet } = decide;
+    const { view, vswitch } = this.#deps;
+    const { decision, packet } = vswitch;
     const { client } = this.#flow;
     const destination = this.#destination;
     const multicast = this.#networks.get(network.vni);
@@ -152,8 +152,8 @@ export class ThreadMulticast implements SwitchMulticast {
    * @returns 0, or the MTU to report to the sender if an IPv6 packet was too big for a peer
    */
   replicate(offload: Offload, nowMs: number): number {
-    const { decide, ports } = this.#deps;
-    const { packet } = decide;
+    const { vswitch, ports } = this.#deps;
+    const { packet } = vswitch;
     const group = this.#group;
     if (group === undefined) return 0;
     const isSingle = offload.gsoType === GSO_NONE;
@@ -170,8 +170,8 @@ export class ThreadMulticast implements SwitchMulticast {
   }
 
   #sendToPeers({ vteps }: Group, offload: Offload): number {
-    const { counters, decide, egress, peers } = this.#deps;
-    const { decision, packet } = decide;
+    const { counters, vswitch, egress, peers } = this.#deps;
+    const { decision, packet } = vswitch;
     if (offload.gsoType === GSO_NONE && offload.needsChecksum) {
       // The checksum is completed in place, which must happen only once.
       if (!egress.completeChecksum(packet, offload)) return 0;
@@ -199,7 +199,7 @@ export class ThreadMulticast implements SwitchMulticast {
       this.#drop(MULTICAST_LIMITED, datagrams);
       return false;
     }
-    const { packet } = this.#deps.decide;
+    const { packet } = this.#deps.vswitch;
     const flow = this.#flow;
     this.#datagrams = datagrams;
     flow.scope = network.vni;

@@ -34,7 +34,7 @@ export interface ThreadRetriesDeps {
   readonly view: DataView;
   /** Arena offset of {@link RETRY_QUEUE_BYTES}. */
   readonly queue: number;
-  readonly decide: Switch;
+  readonly vswitch: Switch;
   readonly counters: Counters;
   readonly post: (event: HoldEvent) => void;
 }
@@ -60,7 +60,7 @@ export class ThreadRetries {
   /** Installs the handler in the switch. */
   constructor(deps: ThreadRetriesDeps) {
     this.#deps = deps;
-    deps.decide.retries = this;
+    deps.vswitch.retries = this;
   }
 
   get isEmpty(): boolean {
@@ -83,8 +83,8 @@ export class ThreadRetries {
 
   /** Carries out the follow-up of the switch's current verdict. */
   follow(sender: Port | undefined, nowMs: number): void {
-    const { decide, post } = this.#deps;
-    const { decision, verdict } = decide;
+    const { vswitch, post } = this.#deps;
+    const { decision, verdict } = vswitch;
     const client = decision.action === 'port' ? decision.port : undefined;
     switch (verdict.followUp) {
       case 'hold':
@@ -115,7 +115,7 @@ export class ThreadRetries {
    */
   repeatSyn(entries: ConnectionEntries, slot: number): void {
     const client = this.#recall(entries, slot);
-    if (this.#deps.decide.verdict.client.segment.isSyn) this.#repeat(client, RETRIED_SYNS);
+    if (this.#deps.vswitch.verdict.client.segment.isSyn) this.#repeat(client, RETRIED_SYNS);
   }
 
   /**
@@ -128,11 +128,11 @@ export class ThreadRetries {
 
   /** Makes a record's client the current one, and returns its switch port. */
   #recall(entries: ConnectionEntries, slot: number): Port | undefined {
-    const { decide } = this.#deps;
-    const { key, segment } = decide.verdict.client;
+    const { vswitch } = this.#deps;
+    const { key, segment } = vswitch.verdict.client;
     entries.readOriginal(slot, key);
     segment.load(entries, slot);
-    return decide.localPortOf(scopeOf(key.owner), key.source);
+    return vswitch.localPortOf(scopeOf(key.owner), key.source);
   }
 
   #repeat(client: Port | undefined, counter: number, isKeepalive = false): void {
@@ -145,8 +145,8 @@ export class ThreadRetries {
   }
 
   #hold(sender: Port, nowMs: number): void {
-    const { view, queue, decide, post } = this.#deps;
-    const { key, segment, serviceId, holdMs, isRefused } = decide.verdict.client;
+    const { view, queue, vswitch, post } = this.#deps;
+    const { key, segment, serviceId, holdMs, isRefused } = vswitch.verdict.client;
     this.#advance(nowMs);
     if (protocolOf(key.owner) !== PROTO_TCP) {
       if (!this.#woken.has(serviceId)) post({ kind: 'datagram', serviceId, holdMs });
@@ -154,8 +154,8 @@ export class ThreadRetries {
       return;
     }
     // The control thread sets the pace of its own releases.
-    if (decide.verdict.followUp === 'hold' && !this.#admits(serviceId)) {
-      decide.decision.toNowhere(HOLD_LIMITED);
+    if (vswitch.verdict.followUp === 'hold' && !this.#admits(serviceId)) {
+      vswitch.decision.toNowhere(HOLD_LIMITED);
       return;
     }
     const start = queue + QUEUED_MAX * SLOT_BYTES;
@@ -171,7 +171,7 @@ export class ThreadRetries {
       portId: sender.id,
       frame: frame.slice(),
     });
-    decide.decision.keep();
+    vswitch.decision.keep();
   }
 
   /** Starts a new second for the limits, also after a step of the clock. */
@@ -193,8 +193,8 @@ export class ThreadRetries {
 
   /** Writes the current client's first segment as a frame from its switch port. */
   #write(client: Port, start: number, isKeepalive = false): number {
-    const { view, decide } = this.#deps;
-    const { key, segment } = decide.verdict.client;
+    const { view, vswitch } = this.#deps;
+    const { key, segment } = vswitch.verdict.client;
     writeMacWords(view, start, GATEWAY_MAC_WORDS);
     writeMacWords(view, start + 6, client);
     return segment.write(view, start, key, isKeepalive);

@@ -41,7 +41,7 @@ export class ThreadTracking {
   readonly #tracker: ConnectionTracker;
   readonly #judge: FlowJudge;
   readonly #mesh: Mesh;
-  readonly #decide: Switch;
+  readonly #switch: Switch;
   readonly #refuser: FlowRefuser;
   readonly #reviews: ConnectionReviews;
   readonly #goneFlows: GoneFlowProbes;
@@ -53,7 +53,7 @@ export class ThreadTracking {
 
   readonly #repeatStuck = (slot: number): void => {
     const { table, log } = this.#tracker;
-    const { retries } = this.#decide;
+    const { retries } = this.#switch;
     if (!awaitsBackend(log.status(slot))) retries?.repeatSearch(table.entries, slot);
     else if (this.#mesh.mayMoveSyn(slot)) retries?.repeatSyn(table.entries, slot);
   };
@@ -66,13 +66,13 @@ export class ThreadTracking {
     this.#judge = deps.judge;
     this.#generation = deps.judge.generation;
     this.#mesh = deps.mesh;
-    this.#decide = deps.decide;
+    this.#switch = deps.vswitch;
     this.#refuser = refuser;
     this.#reviews = new ConnectionReviews(tracker);
     this.#goneFlows = new GoneFlowProbes({ mesh: deps.mesh, refuser });
     this.#isFirst = isFirst;
     if (isFirst) this.#reviews.forgetJudgments();
-    deps.decide.hook = new FlowHook({ ...deps, refuser });
+    deps.vswitch.hook = new FlowHook({ ...deps, refuser });
   }
 
   /** Judges the connections of the previous agent. Call before the first packet. */
@@ -155,12 +155,12 @@ export class ThreadTracking {
       },
       ({ scope, client, server }) =>
         (this.#find(scope, client)?.port ?? this.#find(scope, server)?.port) !== undefined,
-      (slot) => this.#decide.retries?.repeatSyn(this.#tracker.table.entries, slot),
+      (slot) => this.#switch.retries?.repeatSyn(this.#tracker.table.entries, slot),
     );
   }
 
   #find(scope: number, address: AddressWords): Endpoint<Port, Peer> | undefined {
-    return this.#decide.networks.get(scope)?.find(address);
+    return this.#switch.networks.get(scope)?.find(address);
   }
 
   #judgeAgain(isAffected?: (flow: FlowParties) => boolean): void {

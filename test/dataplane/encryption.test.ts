@@ -95,7 +95,7 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
     checksum,
     counters,
     receiver: underlay.receiver,
-    decide: world.decide,
+    vswitch: world.vswitch,
     ports: new PortWriter({ arena, checksum, counters, hooks }),
     egress: back,
     hooks,
@@ -108,7 +108,7 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
   const path = join(t.testdir({ tap: '' }), 'tap');
   const fd = openSync(path, 'a');
   const port = new Port({ id: 9, fd, scope: BLUE, ...namesOf('bob') });
-  const blue = world.decide.networks.get(BLUE);
+  const blue = world.vswitch.networks.get(BLUE);
   blue?.set(new Endpoint(port, { port }));
   blue?.set(new Endpoint<Port, Peer>(namesOf('remote'), { peer: here }));
   const raw = new VxlanSender(arena, LOOPBACK, 1, {

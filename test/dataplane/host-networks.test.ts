@@ -37,7 +37,7 @@ function decides(name: string, rows: readonly Row[], makeWorld: () => World): vo
       const world = makeWorld();
       t.equal(world.send(from, spec, family), expected, what);
       if (expected.startsWith('drop')) continue;
-      const { action, answerStart } = world.decide.decision;
+      const { action, answerStart } = world.vswitch.decision;
       const start = action === 'back' ? answerStart : world.start;
       t.same(wrongChecksums(world.view, start), [], `${what}: every checksum is right`);
     }
@@ -106,14 +106,14 @@ decides('the host serves DNS on the gateway of a host-reachable network', NAME_R
 
 test('the switch drops a task’s DNS query if there is no host interface', (t) => {
   const world = new World();
-  world.decide.hostInterface = undefined;
+  world.vswitch.hostInterface = undefined;
   t.equal(world.send('alice', query), 'drop no-route');
   t.end();
 });
 
 test('drops DNS responses from the gateway of a removed network', (t) => {
   const world = new World();
-  world.decide.removeNetwork(BLUE);
+  world.vswitch.removeNetwork(BLUE);
   t.equal(world.send('host', answer), 'drop no-route');
   t.equal(
     world.send('host', { ...answer, from: RED_DNS, to: CAROL }),

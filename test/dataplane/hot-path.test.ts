@@ -172,13 +172,13 @@ const CALLS = 10_000;
 const LATER_MS: number = NOW_MS + 10_000;
 
 function decideOnce(world: World, from: Case['from'], length: number, nowMs: number): Decision {
-  const { decide, start } = world;
+  const { vswitch, start } = world;
   if (from !== 'underlay') {
-    return decide.fromPort(world.ports[from], start, length, false, nowMs);
+    return vswitch.fromPort(world.ports[from], start, length, false, nowMs);
   }
-  const network = decide.networks.get(BLUE);
+  const network = vswitch.networks.get(BLUE);
   if (network === undefined) throw new Error('The world has a blue network');
-  return decide.fromVtep(network, start, length, false, nowMs);
+  return vswitch.fromVtep(network, start, length, false, nowMs);
 }
 
 test('a refused SYN and a flood of held SYNs allocate no memory', (t) => {
@@ -203,7 +203,7 @@ test('a refused SYN and a flood of held SYNs allocate no memory', (t) => {
     }
   });
   t.ok(bytes < NOISE_BYTES, `${bytes.toFixed(2)} bytes per call`);
-  t.equal(DROP_REASONS[world.decide.decision.drop], 'hold-limited');
+  t.equal(DROP_REASONS[world.vswitch.decision.drop], 'hold-limited');
   t.end();
 });
 
@@ -224,7 +224,7 @@ test('the switch allocates no memory for forwarding decisions', (t) => {
     if (one.before !== undefined) run(one.before, 1);
     const bytes = bytesPerCall(CALLS, (calls) => run(one, calls));
     t.ok(bytes < NOISE_BYTES, `${name}: ${bytes.toFixed(2)} bytes per call`);
-    t.equal(world.decide.decision.action, one.outcome, name);
+    t.equal(world.vswitch.decision.action, one.outcome, name);
   }
   t.end();
 });
@@ -316,7 +316,7 @@ function makeHost(t: Test) {
     checksum,
     counters,
     receiver,
-    decide: world.decide,
+    vswitch: world.vswitch,
     ports,
     egress,
     hooks,
@@ -328,8 +328,8 @@ function makeHost(t: Test) {
   const farPeer = world.peers.at(VTEP);
   const fd = openSync('/dev/null', 'w');
   const port = new Port({ id: 9, fd, scope: BLUE, ...namesOf('bob') });
-  world.decide.networks.get(BLUE)?.set(new Endpoint(port, { port }));
-  world.decide.networks.get(BLUE)?.set(new Endpoint<Port, Peer>(namesOf('remote'), { peer }));
+  world.vswitch.networks.get(BLUE)?.set(new Endpoint(port, { port }));
+  world.vswitch.networks.get(BLUE)?.set(new Endpoint<Port, Peer>(namesOf('remote'), { peer }));
   t.teardown(() => {
     closeSync(fd);
     egress.close();
@@ -502,7 +502,7 @@ function isFiller(bytes: Uint8Array, start: number, end: number): boolean {
 test('the switch stays within its buffers for 100,000 mutated frames', (t) => {
   const random = makeRandom(0x5eed);
   const world = new World();
-  const { decide, bytes, start, scratch } = world;
+  const { vswitch, bytes, start, scratch } = world;
   const inputs = Object.values(CASES);
   const servedPorts = new Set(Object.values(world.ports));
   const seen = new Set<string>();
@@ -531,7 +531,7 @@ test('the switch stays within its buffers for 100,000 mutated frames', (t) => {
     if (action === 'vtep') return decision.peer?.address === VTEP && decision.vni === BLUE;
     if (answer === 'reset') return answerStart === scratch && [54, 74].includes(answerBytes);
     if (answer === 'nd') return answerStart === scratch && answerBytes === SCRATCH_BYTES;
-    return answerStart === start && answerBytes <= decide.packet.length;
+    return answerStart === start && answerBytes <= vswitch.packet.length;
   }
   t.same(
     [...seen].sort(),

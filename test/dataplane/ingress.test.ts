@@ -64,7 +64,7 @@ function makeHost(t: Test) {
     checksum,
     counters,
     receiver: underlay.receiver,
-    decide: world.decide,
+    vswitch: world.vswitch,
     ports: new PortWriter({ arena, checksum, counters, hooks }),
     egress,
     hooks,
@@ -87,10 +87,10 @@ function makeHost(t: Test) {
   /** Redirects bob's switch port to `descriptor`. */
   function serveBob(descriptor: number): void {
     const port = new Port({ id: 9, fd: descriptor, scope: BLUE, ...namesOf('bob') });
-    world.decide.networks.get(BLUE)?.set(new Endpoint(port, { port }));
+    world.vswitch.networks.get(BLUE)?.set(new Endpoint(port, { port }));
   }
   serveBob(fd);
-  world.decide.networks.get(BLUE)?.set(new Endpoint<Port, Peer>(namesOf('remote'), { peer }));
+  world.vswitch.networks.get(BLUE)?.set(new Endpoint<Port, Peer>(namesOf('remote'), { peer }));
 
   /** Sends a frame as a peer does. */
   function sendFrame(bytes: Uint8Array, offload: Offload): void {
@@ -337,10 +337,10 @@ test('returns coalesced datagrams whose source port is taken as they came', (t) 
   const host = makeHost(t);
   const { world, underlay, arena } = host;
   const routed = { from: '192.0.2.7:7000', to: BOB, protocol: PROTO_UDP, fromMac: GATEWAY_MAC };
-  const { decide } = world;
+  const { vswitch } = world;
   const first = ethernetFrame(routed);
   arena.bytes.set(first, world.start);
-  decide.fromVtep(decide.networks.get(BLUE)!, world.start, first.length, false, NOW_MS);
+  vswitch.fromVtep(vswitch.networks.get(BLUE)!, world.start, first.length, false, NOW_MS);
   world.peers.at(LOOPBACK).changesUdpPorts = true;
   const superframe = ethernetFrame({
     ...routed,

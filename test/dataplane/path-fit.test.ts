@@ -383,9 +383,9 @@ function tooBig(world: World, from: 'alice' | 'host', spec: FrameSpec) {
   const payload = new Uint8Array(1300);
   const bytes = ethernetFrame({ fromMac: port.mac, protocol: PROTO_UDP, payload, ...spec });
   world.bytes.set(bytes, world.start);
-  const { action } = world.decide.fromPort(port, world.start, bytes.length, false, NOW_MS);
+  const { action } = world.vswitch.fromPort(port, world.start, bytes.length, false, NOW_MS);
   if (action !== 'vtep') throw new Error(`Expected it to leave for a VTEP: ${action}`);
-  const decision = world.decide.tooBig(port, INNER_MTU, NOW_MS);
+  const decision = world.vswitch.tooBig(port, INNER_MTU, NOW_MS);
   const { answerStart, answerBytes } = decision;
   return { decision, answer: world.bytes.slice(answerStart, answerStart + answerBytes) };
 }

@@ -18,8 +18,8 @@ for (const family of FAMILIES) {
     const spec = { from: `${from}:7000`, to: `${to}:53`, protocol: PROTO_UDP, ...macs };
     const frame = ethernetFrame(frameIn(family, spec));
     const fate = world.sendBytes(sender, frame);
-    const isAnswered = world.decide.refuseDatagram(port, NOW_MS);
-    return { frame, fate, answer: isAnswered ? world.describe(world.decide.decision) : 'none' };
+    const isAnswered = world.vswitch.refuseDatagram(port, NOW_MS);
+    return { frame, fate, answer: isAnswered ? world.describe(world.vswitch.decision) : 'none' };
   };
 
   test(`IPv${family}: a UDP port without a backend is unreachable`, async (t) => {
@@ -33,7 +33,7 @@ for (const family of FAMILIES) {
       const { frame, fate, answer } = ask(world, sender, from, to);
       t.equal(fate, 'drop no-backend');
       t.equal(answer, `unreachable: gateway>${sender} ${to}>${from}`);
-      const { answerStart, answerBytes } = world.decide.decision;
+      const { answerStart, answerBytes } = world.vswitch.decision;
       const error = world.bytes.slice(answerStart, answerStart + answerBytes);
       const view = new DataView(error.buffer);
       const { l4Start } = parsedAt(view, 0, answerBytes);

@@ -67,12 +67,12 @@ class Thread {
   nowMs = NOW_MS;
 
   constructor(family: Family, states: readonly MeshBackend['state'][], holdMs = 0) {
-    const { view, decide } = this.world;
+    const { view, vswitch } = this.world;
     const post = (event: HoldEvent): void => void this.events.push(event);
     this.retries = new ThreadRetries({
       view,
       queue: QUEUE,
-      decide,
+      vswitch,
       counters: new Counters(),
       post,
     });
@@ -107,7 +107,7 @@ class Thread {
     const names = namesOf(this.backend === BOB ? 'bob' : 'remote');
     const changes = new TableChanges();
     this.replaceBackend(() => []);
-    this.world.decide.networks.get(BLUE)?.delete(names.address);
+    this.world.vswitch.networks.get(BLUE)?.delete(names.address);
     changes.departed.add(BLUE, names);
     this.tracking.thread.follow(changes, this.nowMs);
   }
@@ -124,7 +124,7 @@ class Thread {
     this.searchData.observe(this.world.ports.alice, this.nowMs);
     if (!/^(port bob|vtep)/.test(decision)) return decision;
     this.backend = decision.startsWith('port') ? BOB : REMOTE;
-    this.port = this.world.decide.packet.sourcePort;
+    this.port = this.world.vswitch.packet.sourcePort;
     return 'forwarded';
   }
 
@@ -170,13 +170,13 @@ class Thread {
   }
 
   #pass(sender: 'alice' | 'bob' | typeof BLUE, frame: Uint8Array): string {
-    const { bytes, start, decide, ports } = this.world;
-    const network = decide.networks.get(BLUE);
+    const { bytes, start, vswitch, ports } = this.world;
+    const network = vswitch.networks.get(BLUE);
     bytes.set(frame, start);
-    if (sender !== BLUE) decide.fromPort(ports[sender], start, frame.length, false, this.nowMs);
+    if (sender !== BLUE) vswitch.fromPort(ports[sender], start, frame.length, false, this.nowMs);
     else if (network !== undefined)
-      decide.fromVtep(network, start, frame.length, false, this.nowMs);
-    return this.world.describe(decide.decision).replace(/: .*/, '');
+      vswitch.fromVtep(network, start, frame.length, false, this.nowMs);
+    return this.world.describe(vswitch.decision).replace(/: .*/, '');
   }
 }
 
@@ -256,7 +256,7 @@ for (const family of FAMILIES) {
       thread.nowMs += waitedMs;
       sweep(thread.world.mesh, thread.nowMs);
       // The last packet needed a keepalive, which must not change the SYN.
-      thread.world.decide.verdict.followUp = 'confirm';
+      thread.world.vswitch.verdict.followUp = 'confirm';
       thread.loseBackend();
       const syn = thread.repeated();
       t.same(tcpOf(syn), tcpOf(thread.frame(SYN)));
@@ -572,7 +572,7 @@ test('a search starts again if a backend leaves without an answer', async (t) =>
 test('a search starts again if its silent backend leaves and returns', async (t) => {
   for (const late of [[], [STRANGER], [{ tcpFlags: TCP_ACK }]]) {
     const thread = new Thread(4, ['draining', 'active']);
-    const network = thread.world.decide.networks.get(BLUE)!;
+    const network = thread.world.vswitch.networks.get(BLUE)!;
     const endpoint = network.endpoints().find(({ address }) => address === parseIpv4(REMOTE))!;
     thread.send(thread.frame(DATA));
     thread.loseBackend();
@@ -660,7 +660,7 @@ for (const family of FAMILIES) {
     t.match(visits.slice(0, 2), [{ port: 40_000 }, { port: 40_000 }], 'one move keeps the port');
     const comesFromVip = visits.map((one) => {
       Object.assign(thread, one).answer(SYN_ACK);
-      return thread.world.decide.verdict.changed;
+      return thread.world.vswitch.verdict.changed;
     });
     t.same(comesFromVip, [...Array(6).fill(false), true], 'only the last visit can connect');
   });

@@ -287,7 +287,7 @@ for (const [name, from, spec, expected] of DECISIONS) {
       const world = new World();
       t.equal(world.send(from, spec, family), expected, `IPv${family}`);
       if (!expected.startsWith('drop')) {
-        const { action, answerStart } = world.decide.decision;
+        const { action, answerStart } = world.vswitch.decision;
         const start = action === 'back' ? answerStart : world.start;
         t.same(wrongChecksums(world.view, start), [], 'every checksum is right');
       }
@@ -369,7 +369,7 @@ test("switch: accepts a remote task's frames only from its node's VTEP", (t) => 
   for (const vtep of [parseIp('198.51.100.3'), parseIp('2001:db8::3')]) {
     const world = new World();
     t.match(world.send(BLUE, { from: REMOTE, to: BOB }), /^port bob/);
-    world.decide.origin.vtep.copy(AddressWords.of(vtep));
+    world.vswitch.origin.vtep.copy(AddressWords.of(vtep));
     t.equal(world.send(BLUE, { from: REMOTE, to: BOB }), 'drop spoofed-vtep');
     t.equal(world.sendBytes(BLUE, arpRequest('240.0.1.13', '240.0.1.12')), 'drop spoofed-vtep');
     t.match(world.send(BLUE, { from: CLIENT, to: BOB, ...routed }), /^port bob/, 'routed');
@@ -763,7 +763,7 @@ eachFamily('switch: replies on a published port return through the client’s no
     'port host: gateway>host 240.255.0.101:80>192.0.2.7:7000',
     'the reply goes to the host interface',
   );
-  ingress.decide.hostInterface = undefined;
+  ingress.vswitch.hostInterface = undefined;
   t.equal(
     ingress.send(BLUE, { from: REMOTE, to: CLIENT, ...toGateway, fromMac: GATEWAY_MAC }, family),
     'drop no-route',
@@ -880,7 +880,7 @@ eachFamily('switch: fragments follow the first one to a backend', (t, family) =>
 test('switch: returns the buffer offset and length of each reply frame that it generates', (t) => {
   const world = new World();
   world.send('alice', { from: ALICE, to: `${VIPS.nobody}:80`, ...toGateway, tcpFlags: TCP_SYN });
-  t.match(world.decide.decision, { action: 'back', answerStart: world.scratch, answerBytes: 54 });
+  t.match(world.vswitch.decision, { action: 'back', answerStart: world.scratch, answerBytes: 54 });
   world.send('alice', {
     from: ALICE,
     to: GATEWAY,
@@ -888,13 +888,13 @@ test('switch: returns the buffer offset and length of each reply frame that it g
     ...ping,
     payload: new Uint8Array(56),
   });
-  t.match(world.decide.decision, { action: 'back', answerStart: world.start, answerBytes: 98 });
+  t.match(world.vswitch.decision, { action: 'back', answerStart: world.start, answerBytes: 98 });
   world.sendBytes(
     'alice',
     Uint8Array.of(...arpRequest('240.0.1.11', GATEWAY), ...new Uint8Array(18)),
   );
   t.match(
-    world.decide.decision,
+    world.vswitch.decision,
     { answerStart: world.start, answerBytes: 42 },
     'the reply has no padding',
   );

@@ -57,7 +57,7 @@ export class SwitchedNode {
   readonly openFlows: OpenFlows = new OpenFlows(new ArrayBuffer(OPEN_FLOWS_BYTES));
   readonly mesh: Mesh;
   readonly reader: FlowReader;
-  readonly decide: Switch;
+  readonly vswitch: Switch;
   readonly tables: Tables;
   readonly tracking: TestTracking;
 
@@ -73,16 +73,16 @@ export class SwitchedNode {
       openFlows: this.openFlows,
     });
     const peers = new Peers();
-    const decide = new Switch({ view, mesh, peers, scratch: SCRATCH });
+    const vswitch = new Switch({ view, mesh, peers, scratch: SCRATCH });
     this.vtep = parseIpv4(`198.51.100.${number}`);
     this.host = { node: this, portId: HOST_PORT, address: `240.255.0.${number}` };
     this.mesh = mesh;
     this.reader = new FlowReader(mesh.table);
-    this.decide = decide;
-    this.tracking = new TestTracking({ view, decide, mesh, scratch: SCRATCH });
+    this.vswitch = vswitch;
+    this.tracking = new TestTracking({ view, vswitch, mesh, scratch: SCRATCH });
     this.tracking.thread.serve(NOW_MS);
     this.tables = new Tables({
-      decide,
+      vswitch,
       mesh,
       peers,
       hooks: new CaptureHooks(arena, { nowMs: () => 0, epochMs: () => 0 }),
@@ -195,7 +195,7 @@ export class SwitchedCluster {
     let vni = BLUE;
     arena.bytes.set(frame, FRAME);
     let [node, previous] = [sender.node, sender.node];
-    let decision = node.decide.fromPort(port, FRAME, frame.length, false, this.nowMs);
+    let decision = node.vswitch.fromPort(port, FRAME, frame.length, false, this.nowMs);
     if (decision.action === 'back') return arrival(node, port.id, SCRATCH, decision.answerBytes);
     for (let hop = 0; hop < HOPS_MAX; hop++) {
       const { action, peer } = decision;
@@ -204,12 +204,12 @@ export class SwitchedCluster {
       const next =
         action === 'back' ? previous : this.nodes.find((one) => one.vtep === peer?.address);
       if (action === 'vtep') vni = decision.vni;
-      const network = next?.decide.networks.get(vni);
+      const network = next?.vswitch.networks.get(vni);
       if (next === undefined || network === undefined) return undefined;
       [node, previous] = [next, node];
-      node.decide.origin.vtep.setIpv4(previous.vtep | 0);
-      node.decide.origin.vtepPort = VTEP_PORT;
-      decision = node.decide.fromVtep(network, FRAME, frame.length, false, this.nowMs);
+      node.vswitch.origin.vtep.setIpv4(previous.vtep | 0);
+      node.vswitch.origin.vtepPort = VTEP_PORT;
+      decision = node.vswitch.fromVtep(network, FRAME, frame.length, false, this.nowMs);
     }
     throw new Error(`A packet from ${sender.address} circles between nodes`);
   }

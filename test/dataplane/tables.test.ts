@@ -39,7 +39,7 @@ function makeTables(thread: ThreadPlace = { index: 0, count: 1 }, segmentation =
   const mesh = new Mesh({ memory, capacity: 64, hashKey: new Uint8Array(8) });
   const view = new DataView(new ArrayBuffer(2048));
   const peers = new Peers();
-  const decide = new Switch({ view, mesh, peers, scratch: 34 });
+  const vswitch = new Switch({ view, mesh, peers, scratch: 34 });
   const served: string[] = [];
   const listener = {
     added: ({ id }: Port) => served.push(`+${id}`),
@@ -50,7 +50,7 @@ function makeTables(thread: ThreadPlace = { index: 0, count: 1 }, segmentation =
   const { arena, counters, hooks } = makePacketMemory();
   const secure = secureSessions(arena, counters, peers);
   const tables = new Tables({
-    decide,
+    vswitch,
     mesh,
     peers,
     secure,
@@ -68,12 +68,12 @@ function makeTables(thread: ThreadPlace = { index: 0, count: 1 }, segmentation =
     return place(parseIpv4(address));
   };
   const place = (address: Ip): string => {
-    const endpoint = decide.networks.get(BLUE)?.find(AddressWords.of(address));
+    const endpoint = vswitch.networks.get(BLUE)?.find(AddressWords.of(address));
     if (endpoint === undefined) return 'nowhere';
     const { port, peer } = endpoint;
     return port === undefined ? `vtep ${(peer?.words.w3 ?? 0) & 255}` : `port ${port.id}`;
   };
-  return { tables, apply, where, place, decide, mesh, view, peers, secure, served, probed, hooks };
+  return { tables, apply, where, place, vswitch, mesh, view, peers, secure, served, probed, hooks };
 }
 
 const NETWORK: TableCommand = {
@@ -238,7 +238,7 @@ for (const [name, commands, expected] of [
 }
 
 test('forwarding tables: an updated network answers pings only at its new gateway address', (t) => {
-  const { apply, decide, tables, view } = makeTables();
+  const { apply, vswitch, tables, view } = makeTables();
   apply(NETWORK, addPort(1, '10.0.1.5'), { ...NETWORK, gateway: parseIpv4('10.0.1.254') });
   const ping = { protocol: 1, from: '10.0.1.5', toMac: GATEWAY_MAC };
   const port = tables.port(1);
@@ -250,25 +250,28 @@ test('forwarding tables: an updated network answers pings only at its new gatewa
     new Uint8Array(view.buffer).set(frame, 98);
     t.ok(port);
     if (port === undefined) continue;
-    t.equal(decide.fromPort(port, 98, frame.length, false, NOW_MS).action, action, to);
+    t.equal(vswitch.fromPort(port, 98, frame.length, false, NOW_MS).action, action, to);
   }
   t.end();
 });
 
 test('forwarding tables: each added or removed switch port triggers one callback', (t) => {
-  const { apply, tables, decide, served } = makeTables();
+  const { apply, tables, vswitch, served } = makeTables();
   const hostMac = parseMac('02:42:0a:ff:00:02');
   apply(NETWORK, addPort(1, '10.0.1.5'));
   apply({ kind: 'addHostPort', id: 2, fds: [9], address: parseIpv4('10.255.0.2'), mac: hostMac });
   t.match(tables.port(1), { id: 1, fd: 101, scope: BLUE, address: parseIpv4('10.0.1.5') });
-  t.match(decide.hostInterface, { id: 2, fd: 9, scope: 0, mac: hostMac });
+  t.match(vswitch.hostInterface, { id: 2, fd: 9, scope: 0, mac: hostMac });
   apply(
     { kind: 'removePort', id: 2 },
     { kind: 'removePort', id: 2 },
     { kind: 'removePort', id: 1 },
   );
   t.same(served, ['+1', '+2', '-2', '-1'], 'a port that is gone may be removed again');
-  t.same([tables.port(1), tables.port(2), decide.hostInterface], [undefined, undefined, undefined]);
+  t.same(
+    [tables.port(1), tables.port(2), vswitch.hostInterface],
+    [undefined, undefined, undefined],
+  );
   t.end();
 });
 
@@ -301,7 +304,7 @@ test('forwarding tables: commands set the PMTU of a known VTEP and send it a PMT
 });
 
 test('forwarding tables: the reported sizes follow added and removed VTEPs, services and networks', (t) => {
-  const { apply, tables, mesh, peers, decide, view } = makeTables();
+  const { apply, tables, mesh, peers, vswitch, view } = makeTables();
   const vip = parseIpv4('10.0.1.100');
   const gateway = parseIpv4('10.0.1.1');
   const backend = { id: 't1', address: parseIpv4('10.0.1.6'), scope: BLUE, weight: 1 };
@@ -327,7 +330,7 @@ test('forwarding tables: the reported sizes follow added and removed VTEPs, serv
   new Uint8Array(view.buffer).set(frame, 98);
   const port = tables.port(1);
   t.ok(port);
-  if (port !== undefined) decide.fromPort(port, 98, frame.length, false, NOW_MS);
+  if (port !== undefined) vswitch.fromPort(port, 98, frame.length, false, NOW_MS);
   t.equal(mesh.table.mappings(PROTO_TCP), 1);
   t.strictSame(tables.status(), {
     ports: 1,
@@ -414,10 +417,10 @@ test('forwarding tables: a peer is kept only while it is a cluster member or has
   );
   fc.assert(
     fc.property(fc.array(command, { minLength: 20, maxLength: 200 }), (commands) => {
-      const { apply, tables, decide, peers } = makeTables();
+      const { apply, tables, vswitch, peers } = makeTables();
       const known = new Set<Ip>();
       for (const one of commands) {
-        const { networks } = decide;
+        const { networks } = vswitch;
         if (one.kind === 'addPort' && tables.port(one.id) !== undefined) continue;
         if ('vni' in one && one.kind !== 'setNetwork' && !networks.has(one.vni)) continue;
         if (one.kind === 'removeNetwork' && tables.port(1)?.scope === one.vni) continue;

@@ -41,7 +41,7 @@ class Node {
       const macs = { fromMac: namesOf('host').mac, toMac: GATEWAY_MAC };
       return this.#send('host', { ...segment, ...macs, to: `${VIPS.publishedBob}:80` });
     }
-    this.world.decide.origin.vtep.setIpv4(parseIpv4(PEERS[entry]) | 0);
+    this.world.vswitch.origin.vtep.setIpv4(parseIpv4(PEERS[entry]) | 0);
     return this.#send(BLUE, { ...segment, to: BOB, fromMac: GATEWAY_MAC });
   }
 

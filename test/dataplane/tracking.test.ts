@@ -205,7 +205,7 @@ inBothFamilies('a SYN that has waited with its retransmissions passes once', (t,
 
 inBothFamilies('a thread that is far behind its queues drops only SYNs', (t, node) => {
   node.connect(BOB, 'bob', BOB, ALICE);
-  node.world.decide.dropsSyns = true;
+  node.world.vswitch.dropsSyns = true;
   t.equal(node.send('alice', ALICE, `${VIPS.remote}:80`, SYN), 'drop stale-syn');
   t.equal(node.send(BLUE, REMOTE_CLIENT, BOB, SYN), 'drop stale-syn');
   t.equal(node.world.mesh.table.mappings(PROTO_TCP), 0);
@@ -236,7 +236,7 @@ inBothFamilies(
     changes.departed.add(BLUE, namesOf('alice'));
     node.tracking.thread.follow(changes, node.nowMs);
     t.equal(node.world.mesh.table.mappings(PROTO_TCP), 1);
-    node.world.decide.networks.get(BLUE)?.delete(namesOf('alice').address);
+    node.world.vswitch.networks.get(BLUE)?.delete(namesOf('alice').address);
     node.tracking = new TestTracking(node.world);
     node.tracking.thread.serve(node.nowMs);
     node.wait(31_000);
@@ -256,7 +256,7 @@ function leaveServices(node: Node): void {
 
 function depart(node: Node, name: 'remote' | 'bob'): void {
   const changes = new TableChanges();
-  node.world.decide.networks.get(BLUE)?.delete(namesOf(name).address);
+  node.world.vswitch.networks.get(BLUE)?.delete(namesOf(name).address);
   changes.departed.add(BLUE, namesOf(name));
   node.tracking.thread.follow(changes, node.nowMs);
 }
@@ -337,7 +337,7 @@ inBothFamilies('a task that reaches itself through its VIP is the client', (t, n
 inBothFamilies('a connection keeps its entry when NAT changes the source port', (t, node) => {
   node.send('host', OUTSIDE, `${VIPS.publishedRemote}:80`, SYN);
   t.equal(node.send(BLUE, OUTSIDE, REMOTE, { ...SYN, ...ROUTED }), 'port-taken');
-  const moved = `192.0.2.7:${node.world.decide.packet.sourcePort}`;
+  const moved = `192.0.2.7:${node.world.vswitch.packet.sourcePort}`;
   t.not(moved, OUTSIDE);
   node.send(BLUE, REMOTE, moved, { ...SYN_ACK, ...ROUTED });
   t.same(node.wait(20_000), [`open ${OUTSIDE}>${REMOTE} via ${VIPS.publishedRemote} from-host`]);
@@ -383,7 +383,7 @@ inBothFamilies('a refused flow is reported once, and leaves no NAT flow', (t, no
   for (let count = 0; count < 3; count++) {
     t.equal(node.send('alice', ALICE, `${VIPS.bob}:80`, UDP), 'drop rule');
   }
-  t.match(node.world.decide.decision, { refusal: 'rule', rule: 7 });
+  t.match(node.world.vswitch.decision, { refusal: 'rule', rule: 7 });
   const syn = frameIn(node.family, {
     from: ALICE,
     to: `${VIPS.remote}:80`,
@@ -526,7 +526,7 @@ inBothFamilies('a trial rule only reports, and a pending judgment only delays', 
     });
   }
   t.equal(node.send('alice', ALICE, BOB, UDP), 'port bob');
-  t.equal(node.world.decide.decision.trialRule, 9);
+  t.equal(node.world.vswitch.decision.trialRule, 9);
   t.same(node.lines(), Array(2).fill(`would-refuse ${ALICE}>${BOB} trial 9`));
   node.setRules((_flow, judgment) => {
     judgment.isAllowed = false;
@@ -621,7 +621,7 @@ inBothFamilies('the next agent ends the connections of endpoints that have gone'
   node.connect(BOB);
   node.connect(REMOTE, BLUE, REMOTE);
   node.tracking = new TestTracking(node.world);
-  node.world.decide.networks.get(BLUE)?.delete(namesOf('remote').address);
+  node.world.vswitch.networks.get(BLUE)?.delete(namesOf('remote').address);
   node.tracking.thread.serve(node.nowMs);
   t.same(node.wait(5_000), [], 'gossip may still announce the endpoint');
   t.same(node.wait(30_000), [`end server-gone ${ALICE}>${REMOTE}`]);

@@ -34,7 +34,7 @@ class Node {
   /** Sends a datagram of the client to bob, and returns its fate. */
   ask(entry: Entry, to = `${VIPS.publishedBob}:53`): string {
     const macs = { fromMac: namesOf('host').mac, toMac: GATEWAY_MAC };
-    if (entry !== 'host') this.world.decide.origin.vtep.setIpv4(parseIpv4(PEERS[entry]) | 0);
+    if (entry !== 'host') this.world.vswitch.origin.vtep.setIpv4(parseIpv4(PEERS[entry]) | 0);
     const decision =
       entry === 'host'
         ? this.send('host', { from: CLIENT, to, ...macs })

@@ -123,7 +123,7 @@ export function frameIn(family: Family, spec: FrameSpec): FrameSpec {
 export class World {
   readonly view: DataView;
   readonly bytes: Uint8Array;
-  readonly decide: Switch;
+  readonly vswitch: Switch;
   readonly mesh: Mesh;
   readonly peerCounters: PeerCounters = new PeerCounters();
   readonly peers: Peers = new Peers(undefined, this.peerCounters);
@@ -162,7 +162,7 @@ export class World {
       hashKey: Uint8Array.of(1, 9, 2, 8, 3, 7, 4, 6),
     });
     const { mesh, peers, scratch } = this;
-    this.decide = new Switch({ view, mesh, peers, scratch });
+    this.vswitch = new Switch({ view, mesh, peers, scratch });
     this.ports = {
       alice: this.#makePort(1, 'alice', BLUE),
       bob: this.#makePort(2, 'bob', BLUE),
@@ -176,11 +176,11 @@ export class World {
     blue.set(new Endpoint<Port, Peer>({ ...namesOf('remote'), mac: macs.remote }, { peer }));
     const red = makeNetwork(RED, '240.0.2.0/24', '240.0.2.1');
     red.set(new Endpoint(carol, { port: carol }));
-    this.decide.setNetwork(blue);
-    this.decide.setNetwork(red);
-    this.decide.hostInterface = host;
-    this.decide.origin.vtep.setIpv4(VTEP | 0);
-    this.decide.origin.vtepPort = VTEP_PORT;
+    this.vswitch.setNetwork(blue);
+    this.vswitch.setNetwork(red);
+    this.vswitch.hostInterface = host;
+    this.vswitch.origin.vtep.setIpv4(VTEP | 0);
+    this.vswitch.origin.vtepPort = VTEP_PORT;
     this.#addServices();
   }
 
@@ -227,11 +227,11 @@ export class World {
     this.bytes.set(frame, start);
     let decision: Decision;
     if (typeof from === 'number') {
-      const network = this.decide.networks.get(from);
+      const network = this.vswitch.networks.get(from);
       if (network === undefined) throw new Error(`There is no network ${from}`);
-      decision = this.decide.fromVtep(network, start, frame.length, false, nowMs);
+      decision = this.vswitch.fromVtep(network, start, frame.length, false, nowMs);
     } else {
-      decision = this.decide.fromPort(this.ports[from], start, frame.length, false, nowMs);
+      decision = this.vswitch.fromPort(this.ports[from], start, frame.length, false, nowMs);
     }
     if (this.bytes.subarray(start + frame.length).some((byte) => byte !== 0xee)) {
       throw new Error('The switch wrote behind the frame');
@@ -241,10 +241,10 @@ export class World {
 
   /** Sets the flags of the blue network, keeping its endpoints. */
   makeBlue(kind: NetworkKind): void {
-    const before = this.decide.networks.get(BLUE);
+    const before = this.vswitch.networks.get(BLUE);
     const blue = makeNetwork(BLUE, BLUE_SUBNET, GATEWAY, kind);
     for (const one of before?.endpoints() ?? []) blue.set(one);
-    this.decide.setNetwork(blue);
+    this.vswitch.setNetwork(blue);
   }
 
   #addServices(): void {

@@ -37,7 +37,7 @@ const ANY_MTU_BYTES = 0xffff;
 
 export interface FastPathFlowsDeps {
   readonly view: DataView;
-  readonly decide: Switch;
+  readonly vswitch: Switch;
   readonly mesh: Mesh;
   readonly hooks: Pick<CaptureHooks, 'covers' | 'admitsConnection'>;
   readonly entries: FastPathEntries;
@@ -79,26 +79,26 @@ export class FastPathFlows {
 
   /** Checks whether the programs can parse the current frame and reach its receiver. */
   #mayHaveEntry(): boolean {
-    const { decide, mesh } = this.#deps;
-    const { action, port, peer, isTracked } = decide.decision;
+    const { vswitch, mesh } = this.#deps;
+    const { action, port, peer, isTracked } = vswitch.decision;
     if (!isTracked || mesh.tracker.slot === NO_CONNECTION) return false;
     const isReachable =
       action === 'port' ? port?.ifindex !== 0 : action === 'vtep' && hasFastPathPort(peer);
-    if (!isReachable || !isPlain(decide.packet)) return false;
-    return this.#allows(scopeOf(mesh.key.owner)) && this.#allows(outScopeOf(decide.decision));
+    if (!isReachable || !isPlain(vswitch.packet)) return false;
+    return this.#allows(scopeOf(mesh.key.owner)) && this.#allows(outScopeOf(vswitch.decision));
   }
 
   #deservesEntry(): boolean {
     const { table, slot, isFromClient } = this.#deps.mesh.tracker;
-    if (this.#deps.decide.packet.protocol === PROTO_TCP) return true;
+    if (this.#deps.vswitch.packet.protocol === PROTO_TCP) return true;
     if (table.entries.packets(slot, isFromClient) < DATAGRAM_PACKETS) return false;
     return Math.abs(table.entries.ageMs(slot, table)) >= DATAGRAM_AGE_MS;
   }
 
   /** Adds the entry for the current frame, which a switch port or a peer has sent. */
   #add(port: Port | undefined, peer: Peer | undefined): void {
-    const { view, decide, mesh, entries, hooks } = this.#deps;
-    const { decision, packet } = decide;
+    const { view, vswitch, mesh, entries, hooks } = this.#deps;
+    const { decision, packet } = vswitch;
     const { table, slot, isFromClient } = mesh.tracker;
     const entry = this.#entry;
     const { from, to } = entry;
@@ -133,17 +133,17 @@ export class FastPathFlows {
    * @returns false if the answer needs the userspace path
    */
   #foreseeReply(port: Port | undefined, peer: Peer | undefined): boolean {
-    const { decide } = this.#deps;
-    const { decision, origin } = decide;
+    const { vswitch } = this.#deps;
+    const { decision, origin } = vswitch;
     const { from, to } = this.#entry;
     const reply = this.#reply;
-    const network = decide.networks.get(scopeOf(to.key.owner));
+    const network = vswitch.networks.get(scopeOf(to.key.owner));
     const server = network?.find(to.key.destination);
     const isLocal = decision.action === 'port';
     if (network === undefined || server === undefined) return false;
     if (isLocal ? server.port !== decision.port : server.peer !== decision.peer) return false;
     if (peer !== undefined && !hasFastPathPort(peer)) return false;
-    const isRouted = port === undefined ? origin.routed : decide.isOutside(port.scope);
+    const isRouted = port === undefined ? origin.routed : vswitch.isOutside(port.scope);
     const client = isRouted ? undefined : network.find(from.key.source);
     const isBehindSender = client !== undefined && client.port === port && client.peer === peer;
     if (!isRouted && (!isBehindSender || this.#deps.mesh.isVip(network.vni, from.key.source)))
@@ -165,9 +165,9 @@ export class FastPathFlows {
 
   /** Checks whether the flows of a VNI or of HOST_SCOPE may leave the userspace path. */
   #allows(scope: number): boolean {
-    const { decide, hooks } = this.#deps;
-    if (hooks.covers(scope, decide.packet.sourcePort)) return false;
-    return scope === HOST_SCOPE || decide.networks.get(scope)?.hasFastPath === true;
+    const { vswitch, hooks } = this.#deps;
+    if (hooks.covers(scope, vswitch.packet.sourcePort)) return false;
+    return scope === HOST_SCOPE || vswitch.networks.get(scope)?.hasFastPath === true;
   }
 }
 

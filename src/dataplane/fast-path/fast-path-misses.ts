@@ -37,7 +37,7 @@ const NOT_ENCRYPTED = dropIndex('not-encrypted');
 export interface FastPathMissesDeps {
   readonly arena: Arena;
   readonly counters: Counters;
-  readonly decide: Switch;
+  readonly vswitch: Switch;
   readonly ports: PortWriter;
   readonly peers: Peers;
   readonly hooks: CaptureHooks;
@@ -92,11 +92,11 @@ export class FastPathMisses {
   }
 
   #forward(peer: Peer, vni: number, frame: number, length: number, nowMs: number): void {
-    const { arena, decide, encryptedVnis, flows, hooks, ingress, peers, ports } = this.#deps;
-    const { decision, packet } = decide;
+    const { arena, vswitch, encryptedVnis, flows, hooks, ingress, peers, ports } = this.#deps;
+    const { decision, packet } = vswitch;
     const offload = this.#offload;
     const datagrams = this.#count(peer, length);
-    const network = decide.networks.get(vni);
+    const network = vswitch.networks.get(vni);
     const isRefused = encryptedVnis.has(vni) || !peers.acceptsPlaintext(peer, this.#vtep);
     if (network === undefined || isRefused) {
       this.#drop(peer, network === undefined ? UNKNOWN_VNI : NOT_ENCRYPTED, datagrams);
@@ -104,10 +104,10 @@ export class FastPathMisses {
     }
     hooks.arrived(CROSSING_PEER_IN, vni, frame, length, nowMs);
     if (hooks.active) hooks.frame(CROSSING_PEER_IN, vni, peer.slot, frame, length);
-    decide.origin.vtep.copy(peer.words);
-    decide.origin.vtepPort = peer.port;
+    vswitch.origin.vtep.copy(peer.words);
+    vswitch.origin.vtepPort = peer.port;
     flows.arriving(frame);
-    decide.fromVtep(network, frame, length, offload.needsChecksum, nowMs);
+    vswitch.fromVtep(network, frame, length, offload.needsChecksum, nowMs);
     // Peers send multicast only to the data path port.
     if (decision.action === 'group') decision.toNowhere(MULTICAST);
     hooks.decided(decision);

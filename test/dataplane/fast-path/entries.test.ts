@@ -128,7 +128,7 @@ function checkEntry(number: number, thread: TestThread, oracle: TestThread): voi
     const scope = scopeOf(key.owner);
     ok(!oracle.hooks.covers(scope, key.ports >>> 16), 'no capture runs');
     ok(
-      scope === HOST_SCOPE || oracle.decide.networks.get(scope)?.hasFastPath,
+      scope === HOST_SCOPE || oracle.vswitch.networks.get(scope)?.hasFastPath,
       'the network allows',
     );
     if (ifindex !== 0)
@@ -387,7 +387,7 @@ test('a draining backend keeps its entries until it leaves the service', (t) => 
   thread.apply(setService(VIPS.remote, []));
   t.equal(toBackend().length, 0);
   thread.send(forward.sender, frameOf(forward));
-  t.strictSame([thread.decide.decision.action, thread.decide.decision.answer], ['back', 'reset']);
+  t.strictSame([thread.vswitch.decision.action, thread.vswitch.decision.answer], ['back', 'reset']);
   t.end();
 });
 
@@ -453,7 +453,7 @@ test('a running ping gets no entry with NAT when its destination becomes a VIP',
     ...setService('240.0.1.13', ['alice']),
   ]);
   warmUp(thread, ping);
-  t.strictSame([thread.decide.decision.action, thread.decide.decision.answer], ['back', 'echo']);
+  t.strictSame([thread.vswitch.decision.action, thread.vswitch.decision.answer], ['back', 'echo']);
   t.equal(table.size, 0);
   t.end();
 });

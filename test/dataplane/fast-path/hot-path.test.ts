@@ -76,7 +76,7 @@ for (const family of FAMILIES) {
   test(`conflicts of IPv${family} source ports and refused datagrams allocate nothing`, (t) => {
     const thread = new TestThread(new PlainTable());
     thread.apply([...cluster(6), ...setService(OTHER_VIP, [])]);
-    const { decide, mesh } = thread;
+    const { vswitch, mesh } = thread;
     const packetOf = (route: string, protocol: 'tcp' | 'udp', changes = {}) => {
       const direction = request({ route, protocol, family, underlay: 6 });
       return { sender: direction.sender, frame: frameOf(direction, changes) };
@@ -101,14 +101,14 @@ for (const family of FAMILIES) {
       for (let call = 0; call < calls; call++) {
         seen.rounds += 1;
         send(direct);
-        if (decide.verdict.changed) seen.translated += 1;
+        if (vswitch.verdict.changed) seen.translated += 1;
         mesh.removeFlow();
         send(syn);
-        if (decide.decision.action === 'drop') seen.duplicate += 1;
+        if (vswitch.decision.action === 'drop') seen.duplicate += 1;
         send(returned);
-        if (decide.decision.action === 'back') seen.resent += 1;
+        if (vswitch.decision.action === 'back') seen.resent += 1;
         send(refused);
-        if (decide.refuseDatagram(alice, seen.rounds * 10)) seen.unreachable += 1;
+        if (vswitch.refuseDatagram(alice, seen.rounds * 10)) seen.unreachable += 1;
       }
     });
     t.ok(bytes < NOISE_BYTES, `${bytes} bytes per round`);

@@ -98,7 +98,7 @@ export class TestThread {
   readonly encryptedVnis: Set<number> = new Set();
   readonly loads: OpenFlows | undefined;
   readonly mesh: Mesh;
-  readonly decide: Switch;
+  readonly vswitch: Switch;
   readonly tables: Tables;
   readonly entries: FastPathEntries | undefined;
   readonly tracking: TestTracking;
@@ -121,15 +121,15 @@ export class TestThread {
       capacity,
       hashKey: new Uint8Array(8),
     });
-    const decide = new Switch({ view, mesh, peers, scratch: SCRATCH });
-    this.tracking = new TestTracking({ view, decide, mesh, scratch: SCRATCH });
+    const vswitch = new Switch({ view, mesh, peers, scratch: SCRATCH });
+    this.tracking = new TestTracking({ view, vswitch, mesh, scratch: SCRATCH });
     this.tracking.thread.serve(this.nowMs);
     this.table = table;
     this.flowMemory = flowMemory;
     this.mesh = mesh;
-    this.decide = decide;
+    this.vswitch = vswitch;
     this.tables = new Tables({
-      decide,
+      vswitch,
       mesh,
       peers,
       hooks,
@@ -139,12 +139,12 @@ export class TestThread {
       place: { index: 0, count: 1 },
       underlay: { segmentation: true, gro: true },
     });
-    const retryDeps = { view, queue: RETRY_QUEUE, decide, counters, post: () => {} };
+    const retryDeps = { view, queue: RETRY_QUEUE, vswitch, counters, post: () => {} };
     if (isComplete) this.#retries = new ThreadRetries(retryDeps);
     if (!hasFastPath) return;
     const onResize = (): void => void this.resizes++;
     this.entries = new FastPathEntries({ table, log: mesh.tracker.log, peers, counters, onResize });
-    this.#flows = new FastPathFlows({ view, decide, mesh, hooks, entries: this.entries });
+    this.#flows = new FastPathFlows({ view, vswitch, mesh, hooks, entries: this.entries });
   }
 
   /** Applies one batch of commands. */
@@ -173,21 +173,22 @@ export class TestThread {
    */
   send(from: Side, frame: Uint8Array, needsChecksum = false): Delivery | undefined {
     if (!this.switchFrame(from, frame, needsChecksum, this.nowMs)) return undefined;
-    const { action, port, peer, vni } = this.decide.decision;
+    const { action, port, peer, vni } = this.vswitch.decision;
     const name = action === 'port' ? nameOf(port?.id) : undefined;
     const to = action === 'vtep' && peer?.isKnown ? { vtep: peer.address, vni } : name;
-    const sender = typeof from === 'string' ? undefined : this.peers.find(this.decide.origin.vtep);
+    const sender = typeof from === 'string' ? undefined : this.peers.find(this.vswitch.origin.vtep);
     const tunnel = action === 'vtep' ? peer : sender;
-    if (to && tunnel) clampMss(arena.view, this.decide.packet, tunnel.innerMtuBytes, needsChecksum);
+    if (to && tunnel)
+      clampMss(arena.view, this.vswitch.packet, tunnel.innerMtuBytes, needsChecksum);
     return to && { to, frame: arena.bytes.slice(FRAME, FRAME + frame.length) };
   }
 
   /** Works like {@link send}, but also returns the switch's answer and the segments that it repeats. */
   handle(from: Side, frame: Uint8Array): Delivery[] {
-    this.decide.decision.toNowhere(0);
+    this.vswitch.decision.toNowhere(0);
     const delivery = this.send(from, frame);
     const deliveries = delivery === undefined ? [] : [delivery];
-    const { action, answerStart, answerBytes } = this.decide.decision;
+    const { action, answerStart, answerBytes } = this.vswitch.decision;
     if (action === 'back') {
       deliveries.push({
         to: from,
@@ -209,23 +210,23 @@ export class TestThread {
    * @returns false if the tables do not admit the sender
    */
   switchFrame(from: Side, frame: Uint8Array, needsChecksum: boolean, nowMs: number): boolean {
-    const { decide } = this;
+    const { vswitch } = this;
     arena.bytes.set(frame, FRAME);
     this.#flows?.arriving(FRAME);
     if (typeof from === 'string') {
       const port = this.tables.port(PORTS[from]);
       if (port === undefined) return false;
-      decide.fromPort(port, FRAME, frame.length, needsChecksum, nowMs);
+      vswitch.fromPort(port, FRAME, frame.length, needsChecksum, nowMs);
       if (port.ifindex !== 0) this.#flows?.fromPort(port);
       return true;
     }
     const peer = this.peers.find(VTEP_WORDS.get(from.vtep) ?? NO_VTEP);
-    const network = decide.networks.get(from.vni);
+    const network = vswitch.networks.get(from.vni);
     if (!peer?.isKnown || network === undefined || this.encryptedVnis.has(from.vni)) return false;
-    decide.origin.vtep.copy(peer.words);
-    decide.origin.vtepPort = peer.port;
-    decide.fromVtep(network, FRAME, frame.length, needsChecksum, nowMs);
-    if (decide.decision.action === 'port') this.#flows?.fromPeer(peer);
+    vswitch.origin.vtep.copy(peer.words);
+    vswitch.origin.vtepPort = peer.port;
+    vswitch.fromVtep(network, FRAME, frame.length, needsChecksum, nowMs);
+    if (vswitch.decision.action === 'port') this.#flows?.fromPeer(peer);
     return true;
   }
 }

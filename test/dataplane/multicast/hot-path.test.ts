@@ -5,13 +5,13 @@ import { MulticastWorld, toGroup } from './multicast-world.ts';
 
 test('the replication of a frame allocates nothing', (t) => {
   const world = new MulticastWorld();
-  const { decide, multicast, ports, start, offload } = world;
+  const { vswitch, multicast, ports, start, offload } = world;
   world.copies = undefined;
   for (const frame of [toGroup(), toGroup({ payload: new Uint8Array(16), moreFragments: true })]) {
     world.bytes.set(frame, start);
     const bytes = bytesPerCall(10_000, (calls) => {
       for (let call = 0; call < calls; call += 1) {
-        decide.fromPort(ports.alice, start, frame.length, false, NOW_MS);
+        vswitch.fromPort(ports.alice, start, frame.length, false, NOW_MS);
         multicast.replicate(offload, NOW_MS);
       }
     });

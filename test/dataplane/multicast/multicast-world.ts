@@ -25,10 +25,10 @@ export class MulticastWorld extends World {
 
   constructor(copiesPerSecond = 1_000_000) {
     super();
-    const { view, decide, scratch, judge, counters, peers } = this;
+    const { view, vswitch, scratch, judge, counters, peers } = this;
     this.multicast = new ThreadMulticast(
       {
-        ...{ view, decide, scratch, judge, counters, peers },
+        ...{ view, vswitch, scratch, judge, counters, peers },
         outlet: { toPort: ({ id }) => this.queried.push(id) },
         post: (event) => this.events.push(event),
         hooks: { dropped: () => {} },

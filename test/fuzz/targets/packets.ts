@@ -361,7 +361,7 @@ function decideIn(
   outside: number,
   nowMs: number,
 ): Outcome {
-  const { decide, start, scratch } = world;
+  const { vswitch, start, scratch } = world;
   world.bytes.fill(outside);
   world.bytes.set(bytes, start);
   const end = start + bytes.length;
@@ -374,7 +374,7 @@ function decideIn(
   const from = decision.action === 'back' ? decision.answerStart : start;
   const length = decision.action === 'back' ? decision.answerBytes : bytes.length;
   const hex = Buffer.from(world.bytes.subarray(from, from + length)).toString('hex');
-  require(decide.packet.length <= bytes.length || decision.action === 'back', 'no frame grows');
+  require(vswitch.packet.length <= bytes.length || decision.action === 'back', 'no frame grows');
   return { kind, detail: `${kind} ${hex}` };
 }
 
@@ -384,13 +384,13 @@ function decideAbout(
   isPartial: boolean,
   nowMs: number,
 ): Decision {
-  const { decide, ports, start } = world;
+  const { vswitch, ports, start } = world;
   if (origin !== 'underlay') {
-    return decide.fromPort(ports[origin], start, length, isPartial, nowMs);
+    return vswitch.fromPort(ports[origin], start, length, isPartial, nowMs);
   }
-  const network = decide.networks.get(BLUE);
+  const network = vswitch.networks.get(BLUE);
   if (network === undefined) throw new Error('Cannot find the blue test network');
-  return decide.fromVtep(network, start, length, isPartial, nowMs);
+  return vswitch.fromVtep(network, start, length, isPartial, nowMs);
 }
 
 /** Checks that a forwarding decision is valid, and returns a short label for the decision. */
