@@ -637,7 +637,7 @@ export class PacketLoop {
     if (!this.#retries.isEmpty) this.#repeatRefused(nowMs);
     this.#multicast.snooping.sweep(nowMs);
     this.#counters.set(UNTRACKED, this.#mesh.tracker.untracked);
-    this.#counters.set(EVICTED, this.#mesh.tracker.log.evictions);
+    this.#counters.set(EVICTED, this.#mesh.tracker.writer.evictions);
     this.#secure.sweep();
     if (nowMs >= this.#nextSegmentRetryMs) {
       this.#nextSegmentRetryMs = nowMs + SEGMENT_RETRY_MS;

@@ -52,9 +52,9 @@ export class ThreadTracking {
   #adoptionEndMs = Number.POSITIVE_INFINITY;
 
   readonly #repeatStuck = (slot: number): void => {
-    const { table, log } = this.#tracker;
+    const { table, writer } = this.#tracker;
     const { retries } = this.#switch;
-    if (!awaitsBackend(log.status(slot))) retries?.repeatSearch(table.entries, slot);
+    if (!awaitsBackend(writer.status(slot))) retries?.repeatSearch(table.entries, slot);
     else if (this.#mesh.mayMoveSyn(slot)) retries?.repeatSyn(table.entries, slot);
   };
 

@@ -2,7 +2,6 @@ import { type Packet, TCP_ACK, TCP_RST, TCP_SYN } from '../core/net/packet.ts';
 import { NO_BACKEND } from './backend-choice.ts';
 import { restoreSyn, saveAnswer } from './client-segment.ts';
 import { BACKENDS_HASH, type ConnectionEntries } from './connections/connection-entries.ts';
-import type { ConnectionLog } from './connections/connection-log.ts';
 import {
   awaitsAck,
   IS_HELD,
@@ -15,6 +14,7 @@ import {
   ON_TRIAL,
 } from './connections/connection-status.ts';
 import { BEFORE_NAT } from './connections/connection-table.ts';
+import type { ConnectionWriter } from './connections/connection-writer.ts';
 import { FlowKey, scopeOf } from './connections/flow-key.ts';
 import { ACTION_FORWARD, Flow } from './flow.ts';
 import type { BackendTarget, Service, ServiceTable } from './service-table.ts';
@@ -75,13 +75,13 @@ function indexOfBackend(targets: readonly BackendTarget[], { outScope, rewrite }
  */
 export class BackendTrials {
   readonly #services: ServiceTable;
-  readonly #log: ConnectionLog;
+  readonly #writer: ConnectionWriter;
   readonly #forward = new Flow();
   readonly #original = new FlowKey();
 
-  constructor(services: ServiceTable, log: ConnectionLog) {
+  constructor(services: ServiceTable, writer: ConnectionWriter) {
     this.#services = services;
-    this.#log = log;
+    this.#writer = writer;
   }
 
   /**
@@ -92,9 +92,9 @@ export class BackendTrials {
    * @param client - Output.
    */
   judge(replies: FlowKey, view: DataView, packet: Packet, client: FollowedClient): FollowUp {
-    const { table } = this.#log;
+    const { table } = this.#writer;
     table.lock();
-    const slot = this.#log.find(replies, false);
+    const slot = this.#writer.find(replies, false);
     this.#forward.read(table.entries, slot, BEFORE_NAT);
     // Another thread may have moved the flow to the next backend since the lookup.
     let followUp: FollowUp = (packet.tcpFlags & TCP_RST) !== 0 ? 'discard' : 'none';
@@ -110,7 +110,7 @@ export class BackendTrials {
 
   /** See `Mesh.mayMoveSyn`. */
   mayMoveSyn(slot: number): boolean {
-    const { entries } = this.#log.table;
+    const { entries } = this.#writer.table;
     this.#forward.read(entries, slot, BEFORE_NAT);
     entries.readOriginal(slot, this.#original);
     const service = this.#serviceOf(this.#original);
@@ -125,15 +125,15 @@ export class BackendTrials {
    * SYN-ACK was lost, and the backend has stopped listening since.
    */
   #resumeIfRefused(view: DataView, { tcpFlags, l4Start }: Packet): void {
-    const { entries } = this.#log.table;
+    const { entries } = this.#writer.table;
     const { slot, status, attempt } = this.#forward;
     if (!awaitsAck(status) || tcpFlags !== (TCP_RST | TCP_ACK)) return;
     // A refusal has the sequence number 0, unlike an abort (RFC 9293 section 3.10.7.1).
     if (view.getInt32(l4Start + 4) !== 0) return;
     if (!restoreSyn(entries, slot, (view.getInt32(l4Start + 8) - 1) | 0)) return;
-    this.#log.mark(slot, IS_TRYING, true);
+    this.#writer.mark(slot, IS_TRYING, true);
     // At the first backend, the flag stems from a repeated SYN-ACK, and no backend was silent.
-    if (attempt === 0) this.#log.mark(slot, IS_SLOW, false);
+    if (attempt === 0) this.#writer.mark(slot, IS_SLOW, false);
     this.#forward.read(entries, slot, BEFORE_NAT);
   }
 
@@ -157,16 +157,16 @@ export class BackendTrials {
     // A SYN-ACK can have another sequence number than an earlier one that carried a SYN cookie.
     const answersSyn = (status & IS_TRYING) !== 0 || (tcpFlags & TCP_SYN) !== 0;
     if (answersSyn && (tcpFlags & TCP_ACK) !== 0)
-      saveAnswer(this.#log.table.entries, slot, sequence);
-    if ((status & ON_TRIAL) !== 0) this.#log.mark(slot, ON_TRIAL, false);
+      saveAnswer(this.#writer.table.entries, slot, sequence);
+    if ((status & ON_TRIAL) !== 0) this.#writer.mark(slot, ON_TRIAL, false);
     return (status & IS_HELD) === 0 ? 'none' : 'accepted';
   }
 
   /** Ends the connection to this backend, and leaves the mapping to the next try. */
   #reject(): FollowUp {
     const { slot, status } = this.#forward;
-    this.#log.close(slot, 'port-closed');
-    this.#log.mark(slot, IS_REJECTED, true);
+    this.#writer.close(slot, 'port-closed');
+    this.#writer.mark(slot, IS_REJECTED, true);
     if ((status & IS_REJECTED) !== 0) return 'discard';
     return (status & IS_TRYING) !== 0 ? 'retry' : 'search';
   }
@@ -180,7 +180,7 @@ export class BackendTrials {
     if (service === undefined || (status & IS_TRYING) === 0) return false;
     if (!client.segment.isSynOf(view.getInt32(l4Start + 8))) return false;
     if (service.holdMs > 0 || (status & IS_SLOW) !== 0) return true;
-    if (hasChangedSince(service, this.#log.table.entries, slot)) return true;
+    if (hasChangedSince(service, this.#writer.table.entries, slot)) return true;
     return hasUntried(service, attempt + 1, client.key.ports & 0xffff);
   }
 
@@ -189,7 +189,7 @@ export class BackendTrials {
     const service = this.#serviceOf(client.key);
     if (service === undefined || !isSearching(status)) return false;
     return (
-      hasUnasked(service, attempt + 1) || hasChangedSince(service, this.#log.table.entries, slot)
+      hasUnasked(service, attempt + 1) || hasChangedSince(service, this.#writer.table.entries, slot)
     );
   }
 

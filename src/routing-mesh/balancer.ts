@@ -10,7 +10,6 @@ import {
   MADE,
   TRIED,
 } from './connections/connection-entries.ts';
-import type { ConnectionLog } from './connections/connection-log.ts';
 import {
   firstStatus,
   HAS_NAT,
@@ -28,6 +27,7 @@ import {
   opensConnection,
 } from './connections/connection-status.ts';
 import { BEFORE_NAT, CLIENT_SIDE, NO_CONNECTION } from './connections/connection-table.ts';
+import type { ConnectionWriter } from './connections/connection-writer.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from './connections/flow-key.ts';
 import { Flow } from './flow.ts';
 import { pickHash } from './flow-hash.ts';
@@ -51,7 +51,7 @@ const PORT_COUNT = 0x1_0000 - FIRST_PORT;
 const PORT_STEP = 7919;
 
 export interface BalancerDeps {
-  readonly log: ConnectionLog;
+  readonly writer: ConnectionWriter;
   readonly openFlows?: OpenFlows | undefined;
   /** Backends of the clients under the policy `client`. The table's lock guards them too. */
   readonly clients?: ClientTable | undefined;
@@ -73,7 +73,7 @@ const NO_PACKET: PacketChecks = { isOvertaken: () => false, isForeignTo: () => f
  */
 export class Balancer {
   readonly #deps: BalancerDeps;
-  readonly #log: ConnectionLog;
+  readonly #writer: ConnectionWriter;
   readonly #packet: PacketChecks;
   /** Key of the client's packets as the backend gets them, and that of the replies. */
   readonly #key = new FlowKey();
@@ -83,14 +83,14 @@ export class Balancer {
 
   constructor(deps: BalancerDeps, packet: PacketChecks = NO_PACKET) {
     this.#deps = deps;
-    this.#log = deps.log;
+    this.#writer = deps.writer;
     this.#packet = packet;
   }
 
   /** Returns the slot of the flow whose client sends packets with `key` before NAT. */
   find(key: FlowKey): number {
-    const slot = this.#log.find(key, true);
-    return this.#log.table.side === BEFORE_NAT ? slot : NO_CONNECTION;
+    const slot = this.#writer.find(key, true);
+    return this.#writer.table.side === BEFORE_NAT ? slot : NO_CONNECTION;
   }
 
   /**
@@ -109,13 +109,13 @@ export class Balancer {
    * @returns the slot, or an `OPEN_` code
    */
   open(client: FlowKey, tcpFlags: number, service: Service, attempt: number): number {
-    const { entries } = this.#log.table;
+    const { entries } = this.#writer.table;
     const known = this.find(client);
     if (known !== NO_CONNECTION && this.#packet.isOvertaken(known)) return OPEN_OVERTAKEN;
     const tried = attempt > 0 && known !== NO_CONNECTION ? entries.get(known, TRIED) : 0;
     this.#flow.read(entries, known, BEFORE_NAT);
     if (known !== NO_CONNECTION) {
-      this.#log.unmap(known, (this.#flow.status & IS_GONE) === 0 ? 'replaced' : 'server-gone');
+      this.#writer.unmap(known, (this.#flow.status & IS_GONE) === 0 ? 'replaced' : 'server-gone');
     }
     const index = this.#choose(client, tcpFlags, service, tried);
     const target = service.take(index);
@@ -165,7 +165,7 @@ export class Balancer {
     this.#key.set(owner, source, target.address, packPorts(port, client.ports & 0xffff));
     const slot = this.#map(client, tcpFlags);
     if (slot >= 0 && protocolOf(owner) === PROTO_TCP)
-      this.#log.table.entries.set(slot, BACKENDS_HASH, service.backendsHash);
+      this.#writer.table.entries.set(slot, BACKENDS_HASH, service.backendsHash);
     return slot;
   }
 
@@ -173,7 +173,7 @@ export class Balancer {
   #choose(client: FlowKey, tcpFlags: number, service: Service, tried: number): number {
     const { choice, policy } = service;
     const { clients, openFlows } = this.#deps;
-    const now = this.#log.table.nowTicks;
+    const now = this.#writer.table.nowTicks;
     const isTcp = protocolOf(client.owner) === PROTO_TCP;
     const tcpPort = isTcp ? client.ports & 0xffff : 0;
     if (policy === 'client') {
@@ -187,7 +187,7 @@ export class Balancer {
     if (policy !== 'least-connections' || !isNew || openFlows === undefined) {
       return choice.byHash(hashOf(client), tried, tcpPort);
     }
-    this.#log.fastPath?.collectNoted();
+    this.#writer.fastPath?.collectNoted();
     return choice.byLoad(hashOf(client), tried, tcpPort, openFlows);
   }
 
@@ -212,17 +212,17 @@ export class Balancer {
 
   /** Frees the key of a client's packets from a flow that has ended. Returns false if it is in use. */
   vacate(key: FlowKey, tcpFlags: number): boolean {
-    const log = this.#log;
+    const writer = this.#writer;
     this.#replies.setReplyTo(key);
-    const slot = log.find(this.#replies, true);
+    const slot = writer.find(this.#replies, true);
     if (slot === NO_CONNECTION) return true;
-    const status = log.status(slot);
+    const status = writer.status(slot);
     if (!isMapped(status)) {
       // A current or recent flow between tasks has only its record to keep its port.
-      return (status & (IS_FROM_HOST | IS_ROUTED)) !== 0 || log.table.entries.isTranslated(slot);
+      return (status & (IS_FROM_HOST | IS_ROUTED)) !== 0 || writer.table.entries.isTranslated(slot);
     }
-    if (log.table.side === CLIENT_SIDE || !this.#mayTakeOver(slot, tcpFlags)) return false;
-    log.unmap(slot, (status & IS_GONE) === 0 ? 'replaced' : 'server-gone');
+    if (writer.table.side === CLIENT_SIDE || !this.#mayTakeOver(slot, tcpFlags)) return false;
+    writer.unmap(slot, (status & IS_GONE) === 0 ? 'replaced' : 'server-gone');
     return true;
   }
 
@@ -234,20 +234,20 @@ export class Balancer {
    * @returns the slot, or {@link OPEN_NO_PORT}
    */
   changePort(key: FlowKey): number {
-    const log = this.#log;
-    const slot = log.find(key, false);
-    const isMappedNow = slot !== NO_CONNECTION && isMapped(log.status(slot));
+    const writer = this.#writer;
+    const slot = writer.find(key, false);
+    const isMappedNow = slot !== NO_CONNECTION && isMapped(writer.status(slot));
     // Further datagrams may have left before the first one returned.
     if (!isMappedNow) return this.#changedFlow(key);
-    if (log.table.side !== CLIENT_SIDE) return OPEN_NO_PORT;
-    log.leaveFastPath(slot);
-    const status = log.status(slot);
+    if (writer.table.side !== CLIENT_SIDE) return OPEN_NO_PORT;
+    writer.leaveFastPath(slot);
+    const status = writer.status(slot);
     const mayChange = (status & HAS_NAT) !== 0 && (status & (IS_TCP | IS_TRYING)) !== IS_TCP;
     for (let attempt = 1; mayChange && attempt <= PORT_TRIES; attempt++) {
       const other = this.#findOtherPort(key, attempt);
-      if (other !== NO_CONNECTION && isMapped(log.status(other))) continue;
-      if (other !== NO_CONNECTION) log.remove(other, 'replaced');
-      log.table.move(slot, this.#key);
+      if (other !== NO_CONNECTION && isMapped(writer.status(other))) continue;
+      if (other !== NO_CONNECTION) writer.remove(other, 'replaced');
+      writer.table.move(slot, this.#key);
       return slot;
     }
     return OPEN_NO_PORT;
@@ -255,11 +255,11 @@ export class Balancer {
 
   /** Returns the flow that has just given up its client's port, or {@link OPEN_NO_PORT}. */
   #changedFlow(key: FlowKey): number {
-    const { entries } = this.#log.table;
+    const { entries } = this.#writer.table;
     for (let attempt = 1; attempt <= PORT_TRIES; attempt++) {
       const slot = this.#findOtherPort(key, attempt);
       if (slot === NO_CONNECTION) break;
-      const hasNat = (this.#log.status(slot) & HAS_NAT) !== 0;
+      const hasNat = (this.#writer.status(slot) & HAS_NAT) !== 0;
       if (hasNat && entries.get(slot, CLIENT_PORT) === key.ports >>> 16) return slot;
     }
     return OPEN_NO_PORT;
@@ -270,15 +270,15 @@ export class Balancer {
    * per node, so that two nodes do not meet again.
    */
   #findOtherPort(key: FlowKey, attempt: number): number {
-    const port = portAfter(this.#log.table.hash(key) & 0xffff, attempt);
+    const port = portAfter(this.#writer.table.hash(key) & 0xffff, attempt);
     this.#key.copy(key);
     this.#key.ports = packPorts(port, key.ports & 0xffff);
-    return this.#log.find(this.#key, false);
+    return this.#writer.find(this.#key, false);
   }
 
   /** Translates a client's packets to `#key`, with another source port if that one is in use. */
   #map(client: FlowKey, tcpFlags: number): number {
-    const { table } = this.#log;
+    const { table } = this.#writer;
     const key = this.#key;
     // An ICMP echo identifier is never rewritten, so a ping gets one try.
     const tries = isPing(firstStatus(protocolOf(key.owner), tcpFlags)) ? 1 : PORT_TRIES;
@@ -286,12 +286,12 @@ export class Balancer {
       if (attempt === tries) return OPEN_NO_PORT;
       key.ports = packPorts(portAfter(hashOf(client) >>> 1, attempt), key.ports & 0xffff);
     }
-    const slot = this.#log.forMapping(key, client, tcpFlags);
+    const slot = this.#writer.forMapping(key, client, tcpFlags);
     if (slot === NO_CONNECTION) return OPEN_NO_ROOM;
     table.entries.setOriginal(slot, client);
     table.entries.set(slot, MADE, table.nowTicks);
     restartClaim(table, slot);
-    table.setStatus(slot, withNat(this.#log.status(slot), key, client));
+    table.setStatus(slot, withNat(this.#writer.status(slot), key, client));
     return slot;
   }
 
@@ -303,10 +303,10 @@ export class Balancer {
    * A SYN never replaces it: the task's kernel may still hold that connection, at least in TIME-WAIT.
    */
   #mayTakeOver(slot: number, tcpFlags: number): boolean {
-    const status = this.#log.status(slot);
+    const status = this.#writer.status(slot);
     if ((status & HAS_NAT) !== 0) return (status & IS_GONE) !== 0 || isClosing(status);
     if (opensConnection(tcpFlags)) return false;
-    return !isClaimed(this.#log.table, slot) && !this.#packet.isForeignTo(slot);
+    return !isClaimed(this.#writer.table, slot) && !this.#packet.isForeignTo(slot);
   }
 }
 

@@ -4,7 +4,6 @@ import type { Ip } from '../core/net/ip.ts';
 import type { Packet } from '../core/net/packet.ts';
 import type { ClientTable } from './client-table.ts';
 import { STATUS } from './connections/connection-entries.ts';
-import type { ConnectionLogDeps } from './connections/connection-log.ts';
 import { IS_GONE, isClosing, isEndedGuess, SERVER_FIN } from './connections/connection-status.ts';
 import {
   BEFORE_NAT,
@@ -13,6 +12,7 @@ import {
   NO_CONNECTION,
 } from './connections/connection-table.ts';
 import { ConnectionTracker } from './connections/connection-tracker.ts';
+import type { ConnectionWriterDeps } from './connections/connection-writer.ts';
 import type { FlowEnd } from './connections/flow-event.ts';
 import { FlowKey, scopeOf } from './connections/flow-key.ts';
 import { TICK_MS } from './connections/ticks.ts';
@@ -37,7 +37,7 @@ import {
 /** Backend addresses of a service, by VNI. */
 type BackendAddresses = ReadonlyMap<number, AddressMap<true>>;
 
-export interface MeshOptions extends ConnectionTableOptions, ConnectionLogDeps {
+export interface MeshOptions extends ConnectionTableOptions, ConnectionWriterDeps {
   readonly openFlows?: OpenFlows;
   readonly clients?: ClientTable;
   /** Zeroed {@link FRAGMENT_TABLE_BYTES} that all threads share. Private memory if absent. */
@@ -273,7 +273,7 @@ export class Mesh {
     const changed = this.#unmarked;
     if (changed.size === 0) return;
     this.#unmarked = new Map();
-    const { table, log } = this.tracker;
+    const { table, writer } = this.tracker;
     const [key, flow] = [new FlowKey(), new Flow()];
     const isWrong = (slot: number): boolean => {
       flow.read(table.entries, table.isUsed(slot) ? slot : NO_CONNECTION, BEFORE_NAT);
@@ -286,7 +286,7 @@ export class Mesh {
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
       if (!isWrong(slot)) continue;
       table.lock();
-      if (isWrong(slot)) log.mark(slot, IS_GONE, (flow.status & IS_GONE) === 0);
+      if (isWrong(slot)) writer.mark(slot, IS_GONE, (flow.status & IS_GONE) === 0);
       table.unlock();
     }
   }

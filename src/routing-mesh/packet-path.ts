@@ -25,7 +25,6 @@ import {
 } from './balancer.ts';
 import { type ClientSegment, wasOpenedBy } from './client-segment.ts';
 import { ATTEMPT, CLIENT_PORT } from './connections/connection-entries.ts';
-import type { ConnectionLog } from './connections/connection-log.ts';
 import {
   awaitsAck,
   HAS_NAT,
@@ -57,6 +56,7 @@ import {
   NO_CONNECTION,
 } from './connections/connection-table.ts';
 import type { ConnectionTracker } from './connections/connection-tracker.ts';
+import type { ConnectionWriter } from './connections/connection-writer.ts';
 import type { FlowEnd } from './connections/flow-event.ts';
 import { FlowKey, packOwner, packPorts, pingPorts } from './connections/flow-key.ts';
 import { ticksBetween } from './connections/ticks.ts';
@@ -80,7 +80,7 @@ import {
 /** Value returned instead of a retry count when a flow keeps its current backend. */
 const KEEP_BACKEND = -1;
 
-export interface PacketPathDeps extends Omit<BalancerDeps, 'log'> {
+export interface PacketPathDeps extends Omit<BalancerDeps, 'writer'> {
   readonly services: ServiceTable;
   readonly tracker: ConnectionTracker;
   readonly fragments: FragmentTable;
@@ -96,7 +96,7 @@ export class PacketPath {
   readonly trials: BackendTrials;
   readonly #services: ServiceTable;
   readonly #tracker: ConnectionTracker;
-  readonly #log: ConnectionLog;
+  readonly #writer: ConnectionWriter;
   readonly #table: ConnectionTable;
   readonly #fragments: FragmentTable;
   readonly #balancer: Balancer;
@@ -125,21 +125,21 @@ export class PacketPath {
 
   constructor(deps: PacketPathDeps) {
     const { services, tracker } = deps;
-    const { log } = tracker;
+    const { writer } = tracker;
     this.#services = services;
     this.#tracker = tracker;
-    this.#log = log;
+    this.#writer = writer;
     this.#table = tracker.table;
     this.#fragments = deps.fragments;
     this.#balancer = new Balancer(
-      { ...deps, log },
+      { ...deps, writer },
       {
         isOvertaken: (slot) => this.#isOvertaken(slot),
         isForeignTo: (slot) => excludesSegment(this.#table.entries, slot, this.#sequence()),
       },
     );
     this.#returns = new ReturnFlows(tracker);
-    this.trials = new BackendTrials(services, log);
+    this.trials = new BackendTrials(services, writer);
   }
 
   /** See `Mesh.fromLocal`. */
@@ -201,7 +201,7 @@ export class PacketPath {
     const known = balancer.find(this.#key);
     if (known !== NO_CONNECTION) this.#opened(known);
     else if (balancer.vacate(this.#key, tcpFlags)) {
-      this.#flow.read(this.#table.entries, this.#log.find(this.#key, true), this.#table.side);
+      this.#flow.read(this.#table.entries, this.#writer.find(this.#key, true), this.#table.side);
       this.#table.unlock();
     } else this.#opened(balancer.openDirect(this.#key, tcpFlags, this.#scope));
   }
@@ -223,7 +223,7 @@ export class PacketPath {
     if (!hasFlow) return false;
     this.#table.lock();
     if (!isAnswered && this.#balancer.find(this.#key) === flow.slot)
-      this.#log.mark(flow.slot, IS_HELD, true);
+      this.#writer.mark(flow.slot, IS_HELD, true);
     this.#table.unlock();
     // Like a retransmission, the SYN leaves a backend that is silent or gone.
     if (!isAnswered && this.#nextAttempt() !== KEEP_BACKEND) return false;
@@ -309,7 +309,7 @@ export class PacketPath {
   isSettled(): boolean {
     const { slot } = this.#tracker;
     const current = this.#currentFlow;
-    current.read(this.#table.entries, this.#log.find(this.#key, true), this.#table.side);
+    current.read(this.#table.entries, this.#writer.find(this.#key, true), this.#table.side);
     const { status } = current;
     if (slot === NO_CONNECTION || current.slot !== slot || !isLive(status)) return false;
     if ((status & (IS_GONE | ON_TRIAL)) !== 0 || !current.hasSameEffect(this.#flow)) return false;
@@ -388,7 +388,7 @@ export class PacketPath {
     const { tcpFlags } = this.#packet;
     if (!opensConnection(tcpFlags) || !isClosing(status) || isHalfOpen(status)) return false;
     // No copy waits longer, and a simple client may use one sequence number for all connections.
-    if (this.#log.closedTicks(slot) >= LAG_TICKS_MAX) return false;
+    if (this.#writer.closedTicks(slot) >= LAG_TICKS_MAX) return false;
     return wasOpenedBy(this.#table.entries, slot, this.#sequence());
   }
 
@@ -464,7 +464,7 @@ export class PacketPath {
     segment.read(this.#view, this.#packet);
     this.#table.lock();
     if (this.#balancer.find(this.#key) === slot) {
-      this.#log.leaveFastPath(slot);
+      this.#writer.leaveFastPath(slot);
       segment.saveRepeated(entries, slot);
     }
     this.#table.unlock();
@@ -644,7 +644,8 @@ export class PacketPath {
   #joinCurrent(marks: number): void {
     const { slot, status } = this.#currentFlow;
     // The backend's answer must still release the other held SYNs.
-    if ((status & IS_TRYING) !== 0 && (marks & IS_HELD) !== 0) this.#log.mark(slot, IS_HELD, true);
+    if ((status & IS_TRYING) !== 0 && (marks & IS_HELD) !== 0)
+      this.#writer.mark(slot, IS_HELD, true);
     this.#opened(slot);
   }
 
@@ -676,7 +677,7 @@ export class PacketPath {
       key.copy(this.#key);
     }
     const marks = kept | (isMidStream(packet.tcpFlags) ? IS_SEARCHING : 0);
-    if (marks !== 0) this.#log.mark(slot, marks, true);
+    if (marks !== 0) this.#writer.mark(slot, marks, true);
   }
 
   /** Handles a packet that no backend can take. A SYN or datagram may wait for a backend. */
@@ -708,9 +709,9 @@ export class PacketPath {
   #lockAndRemoveFlow(end: FlowEnd = 'replaced', key: FlowKey = this.#key): void {
     const table = this.#table;
     table.lock();
-    this.#currentFlow.read(table.entries, this.#log.find(key, true), table.side);
+    this.#currentFlow.read(table.entries, this.#writer.find(key, true), table.side);
     const { action, slot } = this.#currentFlow;
-    if (action !== ACTION_NONE) this.#log.unmap(slot, end);
+    if (action !== ACTION_NONE) this.#writer.unmap(slot, end);
   }
 
   /** Releases the lock and applies the new flow. A negative `slot` is a code for a rejection. */

@@ -42,11 +42,11 @@ export class ReturnFlows {
     sequence: number,
   ): 'pass' | 'port-taken' | 'table-full' {
     const tracker = this.#tracker;
-    const { table, log } = tracker;
+    const { table, writer } = tracker;
     if (packet.isIcmp && !isEchoRequest(packet)) return 'pass';
     if (!flow.leadsTo(origin) || opensConnection(packet.tcpFlags)) {
       table.lock();
-      flow.read(table.entries, log.find(key, false), table.side);
+      flow.read(table.entries, writer.find(key, false), table.side);
       const isFree = !this.#conflicts(packet, flow, origin, sequence);
       if (isFree) this.#upsert(packet, key, flow, origin, sequence);
       // The peer gives this port up. Its datagrams that are still under way must not move the flow.
@@ -83,7 +83,7 @@ export class ReturnFlows {
     origin: VtepOrigin,
     sequence: number,
   ): void {
-    const { table, log } = this.#tracker;
+    const { table, writer } = this.#tracker;
     const { status } = flow;
     let { slot } = flow;
     const isStale =
@@ -92,14 +92,14 @@ export class ReturnFlows {
     if (isNew) {
       // A reset gets no reply, so it needs no return path, and must not end another node's flow.
       if ((tcpFlags & TCP_RST) !== 0) return;
-      if (isMapped(status)) log.unmap(slot, isStale ? 'replaced' : 'client-gone');
-      slot = log.forMapping(key, key, tcpFlags);
+      if (isMapped(status)) writer.unmap(slot, isStale ? 'replaced' : 'client-gone');
+      slot = writer.forMapping(key, key, tcpFlags);
     } else if (flow.leadsTo(origin)) {
       if (opensConnection(tcpFlags)) noteLaterSyn(table.entries, slot, sequence);
       return;
     }
     if (slot !== NO_CONNECTION) {
-      log.leaveFastPath(slot);
+      writer.leaveFastPath(slot);
       table.change(slot);
       table.entries.setAddress(slot, VTEP, origin.vtep);
       table.entries.set(slot, VTEP_PORT, origin.vtepPort);
@@ -107,7 +107,7 @@ export class ReturnFlows {
         table.entries.set(slot, MADE, table.nowTicks);
         table.entries.set(slot, FIRST_SEQUENCE, opensConnection(tcpFlags) ? sequence : 0);
       }
-      table.setStatus(slot, log.status(slot) | HAS_RETURN | IS_ROUTED);
+      table.setStatus(slot, writer.status(slot) | HAS_RETURN | IS_ROUTED);
       restartClaim(table, slot);
     }
     flow.read(table.entries, slot, CLIENT_SIDE);

@@ -197,7 +197,7 @@ forEachKind('a flood of SYNs evicts no established connection, however long idle
     if (port % 50 === 0) clients.wait(1_000);
   }
   t.same([...fates], ['port bob']);
-  t.ok(clients.tracking.tracker.log.evictions > 300);
+  t.ok(clients.tracking.tracker.writer.evictions > 300);
   t.same(clients.open, Array(ports.length).fill(0));
   t.ok(ports.every((port) => clients.passes(port)));
   clients.connect(2);

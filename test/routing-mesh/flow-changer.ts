@@ -4,9 +4,9 @@
 import { workerData } from 'node:worker_threads';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { VTEP, VTEP_PORT } from '../../src/routing-mesh/connections/connection-entries.ts';
-import { ConnectionLog } from '../../src/routing-mesh/connections/connection-log.ts';
 import { CLOSED, HAS_RETURN } from '../../src/routing-mesh/connections/connection-status.ts';
 import type { Sharing } from '../../src/routing-mesh/connections/connection-table.ts';
+import { ConnectionWriter } from '../../src/routing-mesh/connections/connection-writer.ts';
 import { FlowKey, packPorts } from '../../src/routing-mesh/connections/flow-key.ts';
 import { makeTable } from './connections/records.ts';
 
@@ -17,7 +17,7 @@ const { memory, capacity, sharing, stop } = workerData as {
   readonly stop: Int32Array;
 };
 const table = makeTable(capacity, { memory: new Uint8Array(memory), sharing });
-const log = new ConnectionLog(table);
+const writer = new ConnectionWriter(table);
 const key = new FlowKey();
 const address = new AddressWords();
 for (let number = 1; Atomics.load(stop, 0) === 0; number = (number % 0xffff) + 1) {
@@ -25,7 +25,7 @@ for (let number = 1; Atomics.load(stop, 0) === 0; number = (number % 0xffff) + 1
   else address.set(number, number, number, number);
   key.set(number, address, address, packPorts(number, number));
   table.lock();
-  const slot = table.find(key, false) || log.insert(key, CLOSED | HAS_RETURN);
+  const slot = table.find(key, false) || writer.insert(key, CLOSED | HAS_RETURN);
   table.entries.setAddress(slot, VTEP, address);
   table.entries.set(slot, VTEP_PORT, number);
   table.unlock();

@@ -119,7 +119,7 @@ test('the connection table’s size stays constant under a steady rate of short 
     clients.tick();
     if (second % 300 === 0) sizes.push(clients.size[0]);
   }
-  t.equal(clients.mesh.tracker.log.evictions, 0, 'no flow was evicted');
+  t.equal(clients.mesh.tracker.writer.evictions, 0, 'no flow was evicted');
   const [first = 0] = sizes;
   t.ok(first > 500, `${first} records after five minutes`);
   t.same(new Set(sizes), new Set([first]), 'the size stays constant');

@@ -1002,7 +1002,7 @@ eachFamily(
     const picked = new Set<string>();
     for (let port = 10_000; port < 20_000; port++) picked.add(pickedBy(node.send(syn(port))));
     t.same([...picked], ['10.0.1.11']);
-    t.ok(node.mesh.tracker.log.evictions > 5000);
+    t.ok(node.mesh.tracker.writer.evictions > 5000);
     t.equal(node.mesh.table.mappings(PROTO_TCP), CAPACITY - 1);
     node.wait(61_000);
     t.equal(node.mesh.table.mappings(PROTO_TCP), 0);

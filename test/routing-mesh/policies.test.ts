@@ -14,13 +14,13 @@ import {
 } from '../../src/core/net/packet.ts';
 import { Balancer } from '../../src/routing-mesh/balancer.ts';
 import { ClientTable, clientTableBytes } from '../../src/routing-mesh/client-table.ts';
-import { ConnectionLog } from '../../src/routing-mesh/connections/connection-log.ts';
 import { occupiesBackend } from '../../src/routing-mesh/connections/connection-status.ts';
 import {
   BEFORE_NAT,
   type ConnectionTable,
   connectionTableBytes,
 } from '../../src/routing-mesh/connections/connection-table.ts';
+import { ConnectionWriter } from '../../src/routing-mesh/connections/connection-writer.ts';
 import { FlowKey, packOwner, packPorts } from '../../src/routing-mesh/connections/flow-key.ts';
 import { TICK_MS } from '../../src/routing-mesh/connections/ticks.ts';
 import { Flow } from '../../src/routing-mesh/flow.ts';
@@ -91,7 +91,7 @@ class Node {
     const openFlows = new OpenFlows(new ArrayBuffer(OPEN_FLOWS_BYTES));
     this.flows = makeTable(16_384, { hashKey: HASH_KEY, openFlows });
     this.balancer = new Balancer({
-      log: new ConnectionLog(this.flows),
+      writer: new ConnectionWriter(this.flows),
       openFlows,
       clients: new ClientTable(clients, HASH_KEY),
     });

@@ -1,10 +1,6 @@
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../core/net/packet.ts';
 import { saveAnswer } from '../../routing-mesh/client-segment.ts';
 import { ENTRY_PAIR, LAST_SEEN } from '../../routing-mesh/connections/connection-entries.ts';
-import type {
-  ConnectionLog,
-  RecordEntries,
-} from '../../routing-mesh/connections/connection-log.ts';
 import {
   HAS_NAT,
   IS_DOUBTED,
@@ -17,6 +13,10 @@ import {
   type ConnectionTable,
   NO_CONNECTION,
 } from '../../routing-mesh/connections/connection-table.ts';
+import type {
+  ConnectionWriter,
+  RecordEntries,
+} from '../../routing-mesh/connections/connection-writer.ts';
 import { ticksBetween, toTicks } from '../../routing-mesh/connections/ticks.ts';
 import { VXLAN_HEADER_BYTES } from '../../vxlan/header.ts';
 import { type Counters, trafficIndex } from '../counters.ts';
@@ -58,7 +58,7 @@ const OUTBOUND = sideCounters('out');
 
 export interface FastPathEntriesDeps {
   readonly table: EntryTable;
-  readonly log: ConnectionLog;
+  readonly writer: ConnectionWriter;
   readonly peers: Peers;
   readonly counters: Counters;
   /** Asks the control thread to add or release chunks. */
@@ -73,7 +73,7 @@ export interface FastPathEntriesDeps {
 export class FastPathEntries implements RecordEntries {
   readonly #deps: FastPathEntriesDeps;
   readonly #table: EntryTable;
-  readonly #log: ConnectionLog;
+  readonly #writer: ConnectionWriter;
   readonly #connections: ConnectionTable;
   readonly #entry = new Entry();
   readonly #counts = new EntryCounts();
@@ -85,9 +85,9 @@ export class FastPathEntries implements RecordEntries {
   constructor(deps: FastPathEntriesDeps) {
     this.#deps = deps;
     this.#table = deps.table;
-    this.#log = deps.log;
-    this.#connections = deps.log.table;
-    deps.log.fastPath = this;
+    this.#writer = deps.writer;
+    this.#connections = deps.writer.table;
+    deps.writer.fastPath = this;
   }
 
   /**
@@ -202,7 +202,7 @@ export class FastPathEntries implements RecordEntries {
     const pair = table.claim(slot);
     this.#connections.entries.set(slot, ENTRY_PAIR, pair);
     if (pair !== NO_PAIR)
-      this.#connections.setStatus(slot, this.#log.status(slot) | USED_FAST_PATH);
+      this.#connections.setStatus(slot, this.#writer.status(slot) | USED_FAST_PATH);
     // Repeat a request about once per second, because the kernel may have refused.
     const request = (this.#connections.nowTicks & ~127) ^ table.chunks;
     if (table.needsChunk && this.#request !== request) {
@@ -225,8 +225,8 @@ export class FastPathEntries implements RecordEntries {
 
   #hasEnded(pair: number): boolean {
     const slot = this.#slotOf(pair);
-    if (slot === NO_CONNECTION || isLive(this.#log.status(slot))) return false;
-    return this.#log.closedTicks(slot) >= LINGER_TICKS;
+    if (slot === NO_CONNECTION || isLive(this.#writer.status(slot))) return false;
+    return this.#writer.closedTicks(slot) >= LINGER_TICKS;
   }
 
   #isAffected(number: number, changes: TableChanges): boolean {
@@ -257,42 +257,42 @@ export class FastPathEntries implements RecordEntries {
     } while (client !== this.#table.notes(pair * 2));
     const hasClientSent = this.#collectTraffic(pair * 2, slot);
     const hasServerSent = this.#collectTraffic(pair * 2 + 1, slot);
-    const status = this.#log.status(slot);
+    const status = this.#writer.status(slot);
     if (slot === NO_CONNECTION || !isLive(status)) return;
     if ((status & IS_TCP) !== 0) this.#replay(pair, slot, client, server);
     else {
-      if (hasServerSent) this.#log.advance(slot, 0, false);
-      if (hasClientSent) this.#log.advance(slot, 0, true);
+      if (hasServerSent) this.#writer.advance(slot, 0, false);
+      if (hasClientSent) this.#writer.advance(slot, 0, true);
     }
   }
 
   /** Passes the noted segments to the state machine. Those that it has seen change nothing. */
   #replay(pair: number, slot: number, client: number, server: number): void {
     const table = this.#table;
-    const log = this.#log;
+    const writer = this.#writer;
     const number = pair * 2 + 1;
-    const status = log.status(slot);
+    const status = writer.status(slot);
     if ((server & LAYOUT.noteSynAck) !== 0 && (status & (IS_TRYING | IS_DOUBTED)) === IS_TRYING) {
       if ((status & HAS_NAT) !== 0)
-        saveAnswer(log.table.entries, slot, table.get(number, LAYOUT.sequence));
-      log.advance(slot, TCP_SYN | TCP_ACK, false, table.get(number, LAYOUT.answeredUs));
+        saveAnswer(writer.table.entries, slot, table.get(number, LAYOUT.sequence));
+      writer.advance(slot, TCP_SYN | TCP_ACK, false, table.get(number, LAYOUT.answeredUs));
     }
-    if ((client & LAYOUT.noteAck) !== 0) log.advance(slot, TCP_ACK, true);
+    if ((client & LAYOUT.noteAck) !== 0) writer.advance(slot, TCP_ACK, true);
     if (((client | server) & END_NOTES) === 0) return;
     // The end has the time of the last note.
-    let ageMs = Math.max(0, log.table.entries.ageMs(slot, log.table));
+    let ageMs = Math.max(0, writer.table.entries.ageMs(slot, writer.table));
     if ((client & END_NOTES) !== 0) ageMs = Math.min(ageMs, this.#noteAgeMs(pair * 2));
     if ((server & END_NOTES) !== 0) ageMs = Math.min(ageMs, this.#noteAgeMs(number));
-    log.table.shiftTime(-ageMs | 0); // V8 would box a negative zero.
-    if ((client & LAYOUT.noteFin) !== 0) log.advance(slot, TCP_FIN | TCP_ACK, true);
-    if ((server & LAYOUT.noteFin) !== 0) log.advance(slot, TCP_FIN | TCP_ACK, false);
-    if ((client & LAYOUT.noteRst) !== 0) log.advance(slot, TCP_RST, true);
-    if ((server & LAYOUT.noteRst) !== 0) log.advance(slot, TCP_RST, false);
-    log.table.shiftTime(ageMs);
+    writer.table.shiftTime(-ageMs | 0); // V8 would box a negative zero.
+    if ((client & LAYOUT.noteFin) !== 0) writer.advance(slot, TCP_FIN | TCP_ACK, true);
+    if ((server & LAYOUT.noteFin) !== 0) writer.advance(slot, TCP_FIN | TCP_ACK, false);
+    if ((client & LAYOUT.noteRst) !== 0) writer.advance(slot, TCP_RST, true);
+    if ((server & LAYOUT.noteRst) !== 0) writer.advance(slot, TCP_RST, false);
+    writer.table.shiftTime(ageMs);
   }
 
   #noteAgeMs(number: number): number {
-    const ageUs = (this.#log.nowUs() - this.#table.get(number, LAYOUT.notedUs)) | 0;
+    const ageUs = (this.#writer.nowUs() - this.#table.get(number, LAYOUT.notedUs)) | 0;
     return (Math.max(0, ageUs) / 1_000) | 0;
   }
 

@@ -49,7 +49,7 @@ export class ThreadFastPath {
     this.#deps = deps;
     this.#options = options;
     const table = joinEntries(options.entries);
-    const entries = new FastPathEntries({ ...deps, table, log: deps.mesh.tracker.log });
+    const entries = new FastPathEntries({ ...deps, table, writer: deps.mesh.tracker.writer });
     this.#entries = entries;
     this.flows = new FastPathFlows({ ...deps, view: deps.arena.view, entries });
     this.#misses = new FastPathMisses({ ...deps, flows: this.flows });

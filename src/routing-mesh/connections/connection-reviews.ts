@@ -53,9 +53,9 @@ export class ConnectionReviews {
    * @param onStuck - Gets each record of a SYN or search that has had no answer and no repetition.
    */
   sweep(onStuck?: (slot: number) => void): void {
-    const { table, log } = this.#tracker;
+    const { table, writer } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
-      const isDue = this.#hasExpired(slot) || log.isOverdue(slot) || this.#isAbandoned(slot);
+      const isDue = this.#hasExpired(slot) || writer.isOverdue(slot) || this.#isAbandoned(slot);
       if (!isDue && !this.#isStuck(slot)) continue;
       table.lock();
       if (table.isUsed(slot)) {
@@ -86,7 +86,7 @@ export class ConnectionReviews {
     onForbidden: ForbiddenListener,
     isAffected?: (flow: FlowParties) => boolean,
   ): void {
-    const { table, log, rulesVersion } = this.#tracker;
+    const { table, writer, rulesVersion } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
       if (isAffected !== undefined) {
         table.entries.readParties(slot, this.#flow);
@@ -95,7 +95,7 @@ export class ConnectionReviews {
       table.lock();
       const version = table.isUsed(slot) ? table.entries.get(slot, JUDGED) : NEVER_JUDGED;
       const isOutdated = version !== NEVER_JUDGED && version < rulesVersion;
-      const isEnded = isOutdated && this.#judge(slot, judge) && log.forbid(slot);
+      const isEnded = isOutdated && this.#judge(slot, judge) && writer.forbid(slot);
       if (isEnded) table.entries.readKey(slot, this.#key);
       table.unlock();
       if (isEnded) onForbidden(this.#flow, this.#key);
@@ -113,45 +113,45 @@ export class ConnectionReviews {
     mayResume: (flow: FlowParties) => boolean,
     onLostSyn: (slot: number) => void,
   ): void {
-    const { table, log } = this.#tracker;
+    const { table, writer } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
       if (this.#endOf(slot, endOf) === 'none') continue;
       table.lock();
       const end = table.isUsed(slot) ? this.#endOf(slot, endOf) : 'none';
       if (end === 'server-gone') {
-        log.leaveFastPath(slot); // The fast path may have noted an answer.
-        if (awaitsBackend(log.status(slot))) onLostSyn(slot);
+        writer.leaveFastPath(slot); // The fast path may have noted an answer.
+        if (awaitsBackend(writer.status(slot))) onLostSyn(slot);
       }
-      if (end !== 'none') log.orphan(slot, end, mayResume(this.#flow));
+      if (end !== 'none') writer.orphan(slot, end, mayResume(this.#flow));
       table.unlock();
     }
   }
 
   #endOf(slot: number, endOf: EndOfOrphan): FlowEnd {
-    const { table, log } = this.#tracker;
+    const { table, writer } = this.#tracker;
     table.entries.readParties(slot, this.#flow);
-    return endOf(this.#flow, isMapped(log.status(slot)));
+    return endOf(this.#flow, isMapped(writer.status(slot)));
   }
 
   #review(slot: number): void {
-    const { log } = this.#tracker;
-    if (log.hasEntries(slot)) log.fastPath?.collect(slot);
-    if (this.#hasExpired(slot)) log.expire(slot);
-    else if (this.#isAbandoned(slot)) log.evict(slot);
-    else if (log.isOverdue(slot)) log.overdue(slot);
+    const { writer } = this.#tracker;
+    if (writer.hasEntries(slot)) writer.fastPath?.collect(slot);
+    if (this.#hasExpired(slot)) writer.expire(slot);
+    else if (this.#isAbandoned(slot)) writer.evict(slot);
+    else if (writer.isOverdue(slot)) writer.overdue(slot);
   }
 
   #hasExpired(slot: number): boolean {
-    const { table, log } = this.#tracker;
+    const { table, writer } = this.#tracker;
     const idleTicks = table.idleTicks(slot);
     // Reset a future timestamp, from an agent with another clock, which would keep a dead flow.
     if (idleTicks < 0) table.entries.set(slot, LAST_SEEN, table.nowTicks);
-    return idleTicks > idleLimit(log.status(slot));
+    return idleTicks > idleLimit(writer.status(slot));
   }
 
   #isStuck(slot: number): boolean {
-    const { table, log } = this.#tracker;
-    const status = log.status(slot);
+    const { table, writer } = this.#tracker;
+    const status = writer.status(slot);
     const idleTicks = table.idleTicks(slot);
     if (!isLive(status) || idleTicks >= REPEAT_TICKS_MAX) return false;
     if (awaitsBackend(status)) return idleTicks >= BACKOFF_TICKS;
@@ -161,24 +161,24 @@ export class ConnectionReviews {
 
   /** Checks whether an idle connection must leave a crowded table. No flood of SYNs crowds it. */
   #isAbandoned(slot: number): boolean {
-    const { table, log } = this.#tracker;
-    const status = log.status(slot);
+    const { table, writer } = this.#tracker;
+    const status = writer.status(slot);
     return table.isCrowded && isOpen(status) && table.idleTicks(slot) > crowdedIdleLimit(status);
   }
 
   /** Judges one record under the lock. Returns true for a connection that must become forbidden. */
   #judge(slot: number, judge: FlowJudge): boolean {
-    const { table, log, rulesVersion } = this.#tracker;
+    const { table, writer, rulesVersion } = this.#tracker;
     const judgment = this.#judgment;
-    if (log.hasEntries(slot)) log.fastPath?.collect(slot);
-    const state = log.status(slot) & STATE_MASK;
+    if (writer.hasEntries(slot)) writer.fastPath?.collect(slot);
+    const state = writer.status(slot) & STATE_MASK;
     if (state === REFUSED) return false;
     table.entries.set(slot, JUDGED, rulesVersion);
     table.entries.readParties(slot, this.#flow);
     judgment.reset();
     judge.judge(this.#flow, judgment, isLive(state));
     if (judgment.isPending) return false;
-    if (isLive(state) || !judgment.isAllowed) log.judged(slot, judgment);
+    if (isLive(state) || !judgment.isAllowed) writer.judged(slot, judgment);
     // A TCP connection that was reset stays ended, even if the rules allow the connection again.
     const mayResume = state === FORBIDDEN && this.#flow.protocol !== PROTO_TCP;
     if (judgment.isAllowed && mayResume) table.remove(slot);

@@ -8,7 +8,6 @@ import {
   STATUS,
   TRIAL_RULE,
 } from './connection-entries.ts';
-import { ConnectionLog, type ConnectionLogDeps } from './connection-log.ts';
 import {
   CLOSED,
   ESTABLISHED,
@@ -38,6 +37,7 @@ import {
   SERVER_SIDE,
   type Snapshot,
 } from './connection-table.ts';
+import { ConnectionWriter, type ConnectionWriterDeps } from './connection-writer.ts';
 import type { FlowRefusal } from './flow-event.ts';
 import { FlowParties, Judgment } from './flow-judge.ts';
 import { FlowKey, protocolOf, scopeOf } from './flow-key.ts';
@@ -87,7 +87,7 @@ export interface Found extends Snapshot {
 /** A packet thread's way from packets to connections. The methods take the lock. Allocates nothing. */
 export class ConnectionTracker {
   readonly table: ConnectionTable;
-  readonly log: ConnectionLog;
+  readonly writer: ConnectionWriter;
   /** Rules of the current packet's connection. */
   readonly judgment: Judgment = new Judgment();
   /** Fate of the current packet. Undefined until {@link follow} has seen the packet. */
@@ -102,9 +102,9 @@ export class ConnectionTracker {
   /** Minimum time after which a repeated SYN passes, and leaves a silent backend. */
   synRetryTicks: number = SYN_RETRY_TICKS;
 
-  constructor(table: ConnectionTable, deps?: ConnectionLogDeps) {
+  constructor(table: ConnectionTable, deps?: ConnectionWriterDeps) {
     this.table = table;
-    this.log = new ConnectionLog(table, deps);
+    this.writer = new ConnectionWriter(table, deps);
   }
 
   /** Starts a packet. */
@@ -116,11 +116,11 @@ export class ConnectionTracker {
 
   /** Copies the record that has packets with `key`, with the fast path's news. */
   read(key: FlowKey, found: Found): void {
-    const { table, log } = this;
+    const { table, writer } = this;
     table.read(key, found);
-    if (found.slot === NO_CONNECTION || !log.hasEntries(found.slot)) return;
+    if (found.slot === NO_CONNECTION || !writer.hasEntries(found.slot)) return;
     table.lock();
-    found.read(table.entries, log.find(key, true), table.side);
+    found.read(table.entries, writer.find(key, true), table.side);
     table.unlock();
   }
 
@@ -143,11 +143,11 @@ export class ConnectionTracker {
 
   /** Accounts for the switch's own reply to the echo request with `key`. */
   answerPing(key: FlowKey, bytes: number): void {
-    const { table, log } = this;
+    const { table, writer } = this;
     table.lock();
-    const slot = log.find(key, false);
+    const slot = writer.find(key, false);
     table.entries.touch(slot, false, bytes, table.nowTicks);
-    if (slot !== NO_CONNECTION) log.advance(slot, 0, false);
+    if (slot !== NO_CONNECTION) writer.advance(slot, 0, false);
     table.unlock();
   }
 
@@ -159,10 +159,10 @@ export class ConnectionTracker {
 
   /** Records a flow that {@link judgment} allows. */
   open(flow: NewFlow): void {
-    const { table, log } = this;
+    const { table, writer } = this;
     table.lock();
-    const known = log.find(flow.key, false);
-    const status = log.status(known);
+    const known = writer.find(flow.key, false);
+    const status = writer.status(known);
     if (known === NO_CONNECTION) this.#add(flow);
     else if (table.entries.get(known, JUDGED) === NEVER_JUDGED) this.#admit(known, flow);
     // Another thread may have added the flow since this thread's lookup.
@@ -171,11 +171,11 @@ export class ConnectionTracker {
       if (this.isFromClient) table.setStatus(known, status | IS_DOUBTED);
       table.entries.touch(known, this.isFromClient, flow.bytes, table.nowTicks);
     } else if (isMapped(status)) {
-      log.renew(known, flow.status & (IS_TRYING | IS_PICKED_UP | IS_SERVER_FIRST));
+      writer.renew(known, flow.status & (IS_TRYING | IS_PICKED_UP | IS_SERVER_FIRST));
       table.entries.count(known, this.isFromClient, 1, flow.bytes);
       this.#admit(known, flow);
     } else {
-      log.remove(known, 'replaced');
+      writer.remove(known, 'replaced');
       this.#add(flow);
     }
     table.unlock();
@@ -183,26 +183,26 @@ export class ConnectionTracker {
 
   /** Reports a refused flow, unless the flow was reported recently. */
   refuse(flow: NewFlow, reason: FlowRefusal): void {
-    const { table, log } = this;
+    const { table, writer } = this;
     const { entries } = table;
     table.lock();
-    let known = log.find(flow.key, false);
-    const state = log.status(known) & STATE_MASK;
+    let known = writer.find(flow.key, false);
+    const state = writer.status(known) & STATE_MASK;
     const isUnjudged = entries.get(known, JUDGED) === NEVER_JUDGED;
     if (known !== NO_CONNECTION && (state === CLOSED || isUnjudged)) {
-      log.remove(known, 'replaced');
+      writer.remove(known, 'replaced');
       known = NO_CONNECTION;
     }
     if (known === NO_CONNECTION || state !== REFUSED) {
       const status = withState(flow.status, REFUSED);
       // The scratch slot describes a flow whose key belongs to a connection.
-      const slot = known === NO_CONNECTION ? log.insert(flow.key, status) : NO_CONNECTION;
+      const slot = known === NO_CONNECTION ? writer.insert(flow.key, status) : NO_CONNECTION;
       if (slot === NO_CONNECTION) entries.start(slot, flow.key, table);
       entries.set(slot, STATUS, status);
       this.#describe(slot, flow);
       entries.set(slot, JUDGED, this.rulesVersion);
-      log.judged(slot, this.judgment);
-      log.refused(slot, reason);
+      writer.judged(slot, this.judgment);
+      writer.refused(slot, reason);
     }
     table.unlock();
     this.slot = NO_CONNECTION;
@@ -215,11 +215,12 @@ export class ConnectionTracker {
    * @param isPortClosed - True if the error says that nothing listens on the quoted port.
    */
   followError(key: FlowKey, isPortClosed: boolean): boolean {
-    const { table, log } = this;
+    const { table, writer } = this;
     table.lock();
-    const slot = log.find(key, true);
-    const state = slot === NO_CONNECTION ? REFUSED : log.status(slot) & STATE_MASK;
-    if (isPortClosed && state === NEW && table.side === SERVER_SIDE) log.close(slot, 'port-closed');
+    const slot = writer.find(key, true);
+    const state = slot === NO_CONNECTION ? REFUSED : writer.status(slot) & STATE_MASK;
+    if (isPortClosed && state === NEW && table.side === SERVER_SIDE)
+      writer.close(slot, 'port-closed');
     table.unlock();
     return state <= CLOSED;
   }
@@ -227,13 +228,13 @@ export class ConnectionTracker {
   /** Accounts for a later fragment in the first one's connection. Returns false if that is forbidden. */
   followFragment(slot: number, isFromClient: boolean, bytes: number): boolean {
     if (!this.table.isUsed(slot)) return true;
-    if ((this.log.status(slot) & STATE_MASK) === FORBIDDEN) return false;
+    if ((this.writer.status(slot) & STATE_MASK) === FORBIDDEN) return false;
     this.table.entries.count(slot, isFromClient, 1, bytes);
     return true;
   }
 
   #follow(key: FlowKey, found: Found, packet: Packet): Following {
-    const { table, log, isFromClient } = this;
+    const { table, writer, isFromClient } = this;
     const { slot, status } = found;
     const { tcpFlags } = packet;
     const state = status & STATE_MASK;
@@ -250,17 +251,17 @@ export class ConnectionTracker {
       return 'forbidden';
     }
     const mayReopen = state === CLOSED && isFromClient && (status & IS_TCP) === 0;
-    if (mayReopen && log.closedTicks(slot) >= REOPEN_TICKS) return 'unknown';
+    if (mayReopen && writer.closedTicks(slot) >= REOPEN_TICKS) return 'unknown';
     table.entries.touch(slot, isFromClient, packet.length, table.nowTicks);
     const mayRenew = (status & IS_DOUBTED) !== 0 && (tcpFlags & TCP_SYN) !== 0;
     const isQuiet = state !== CLOSED && !mayRenew;
     if (isQuiet && nextStatus(status, tcpFlags, isFromClient) === status) return 'known';
     table.lock();
-    if (log.find(key, true) === slot) {
+    if (writer.find(key, true) === slot) {
       // The programs can follow a handshake only if they see all of it, and must know of a reset.
       const isHandshake = state < ESTABLISHED && (status & IS_TCP) !== 0;
-      if (isHandshake || (tcpFlags & TCP_RST) !== 0) log.leaveFastPath(slot);
-      log.advance(slot, tcpFlags, isFromClient);
+      if (isHandshake || (tcpFlags & TCP_RST) !== 0) writer.leaveFastPath(slot);
+      writer.advance(slot, tcpFlags, isFromClient);
     }
     table.unlock();
     return 'known';
@@ -275,14 +276,14 @@ export class ConnectionTracker {
 
   /** Checks whether a connection stays until its server accepts the SYN that has its key. */
   #outlastsSyn(slot: number, flow: NewFlow): boolean {
-    const status = this.log.status(slot);
+    const status = this.writer.status(slot);
     if (!isLive(status) || (flow.status & IS_TCP) === 0) return false;
     const isCertain = (status & (STATE_MASK | IS_PICKED_UP)) === ESTABLISHED;
     return isMapped(status) || (isCertain && this.table.side === CLIENT_SIDE);
   }
 
   #add(flow: NewFlow): void {
-    this.slot = this.log.insert(flow.key, flow.status);
+    this.slot = this.writer.insert(flow.key, flow.status);
     this.isFromClient = (flow.status & IS_SERVER_FIRST) === 0;
     if (this.slot === NO_CONNECTION) this.untracked += 1;
     else {
@@ -298,13 +299,13 @@ export class ConnectionTracker {
   }
 
   #admit(slot: number, flow: NewFlow): void {
-    const { table, log } = this;
-    const status = log.status(slot) | (flow.status & PARTIES);
+    const { table, writer } = this;
+    const status = writer.status(slot) | (flow.status & PARTIES);
     this.slot = slot;
     table.setStatus(slot, status);
     table.entries.set(slot, JUDGED, this.rulesVersion);
     const isTimed = (status & (STATE_MASK | IS_ORIGIN | IS_PICKED_UP)) === (NEW | IS_ORIGIN);
-    if (isTimed) table.entries.set(slot, CONNECT, log.nowUs() || -1);
-    log.judged(slot, this.judgment);
+    if (isTimed) table.entries.set(slot, CONNECT, writer.nowUs() || -1);
+    writer.judged(slot, this.judgment);
   }
 }

@@ -155,7 +155,7 @@ function checkKill(wiring: Wiring, writes: number): boolean {
   ok(first.hits(before) && first.hits(after), 'the other entries of the bucket go on');
   const next = start(wiring, wiring.table, { flowMemory });
   next.thread.entries?.removeOutdated(next.thread.nowMs);
-  ok(isClosing(next.thread.mesh.tracker.log.status(slot)), 'the notes have reached the record');
+  ok(isClosing(next.thread.mesh.tracker.writer.status(slot)), 'the notes have reached the record');
   equal(wiring.table.pairAfter(0), NO_PAIR);
   const index = viewAt(wiring.programs.entries.place.indexAddress, indexBytesOf(CONNECTIONS_MAX));
   const buckets = index.subarray(

@@ -28,16 +28,16 @@ for (const family of FAMILIES) {
       const bytes = bytesPerCall(5_000, (calls) => {
         for (let call = 0; call < calls; call++) {
           thread.switchFrame(forward.sender, syns[seen.rounds % 2]!, false, NOW_MS);
-          const { slot, log } = mesh.tracker;
+          const { slot, writer } = mesh.tracker;
           const client = mesh.table.entries.get(slot, ENTRY_PAIR) * 2;
           table.note(client + 1, noteSynAck);
           table.note(client, noteAck);
           entries?.collectNews(NOW_MS);
-          if (isOpen(log.status(slot))) seen.opened += 1;
+          if (isOpen(writer.status(slot))) seen.opened += 1;
           table.note(client, noteFin);
           table.note(client + 1, noteAck | (call % 2 === 0 ? noteFin : noteRst));
           entries?.sweep(NOW_MS);
-          if (isClosing(log.status(slot))) seen.closed += 1;
+          if (isClosing(writer.status(slot))) seen.closed += 1;
           while (tracking.ring.next(event));
           seen.rounds += 1;
         }

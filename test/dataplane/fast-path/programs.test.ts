@@ -303,7 +303,7 @@ function checkFlips(wiring: Wiring, kind: FlowKind): void {
   let flow = open(wiring, kind);
   const property = fc.property(flips, (changes) => {
     // A damaged flag can have ended the connection.
-    if (!isLive(flow.thread.mesh.tracker.log.status(flow.thread.mesh.tracker.slot))) {
+    if (!isLive(flow.thread.mesh.tracker.writer.status(flow.thread.mesh.tracker.slot))) {
       flow = open(wiring, kind);
     }
     for (const direction of flow.directions) {

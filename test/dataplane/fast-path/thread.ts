@@ -143,7 +143,13 @@ export class TestThread {
     if (isComplete) this.#retries = new ThreadRetries(retryDeps);
     if (!hasFastPath) return;
     const onResize = (): void => void this.resizes++;
-    this.entries = new FastPathEntries({ table, log: mesh.tracker.log, peers, counters, onResize });
+    this.entries = new FastPathEntries({
+      table,
+      writer: mesh.tracker.writer,
+      peers,
+      counters,
+      onResize,
+    });
     this.#flows = new FastPathFlows({ view, vswitch, mesh, hooks, entries: this.entries });
   }
 

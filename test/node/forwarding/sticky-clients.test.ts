@@ -16,8 +16,8 @@ import {
   clientHash,
   clientTableBytes,
 } from '../../../src/routing-mesh/client-table.ts';
-import { ConnectionLog } from '../../../src/routing-mesh/connections/connection-log.ts';
 import { BEFORE_NAT } from '../../../src/routing-mesh/connections/connection-table.ts';
+import { ConnectionWriter } from '../../../src/routing-mesh/connections/connection-writer.ts';
 import { FlowKey, packOwner, packPorts } from '../../../src/routing-mesh/connections/flow-key.ts';
 import { Flow } from '../../../src/routing-mesh/flow.ts';
 import { rehash } from '../../../src/routing-mesh/flow-hash.ts';
@@ -53,7 +53,7 @@ interface View {
 class Entry {
   readonly #table = makeTable(32);
   readonly #balancer = new Balancer({
-    log: new ConnectionLog(this.#table),
+    writer: new ConnectionWriter(this.#table),
     clients: new ClientTable(new Uint8Array(clientTableBytes(4_096)), HASH_KEY),
   });
   service: Service | undefined;

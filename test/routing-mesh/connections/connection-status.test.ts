@@ -2,7 +2,6 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { PROTO_TCP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../../src/core/net/packet.ts';
 import { CLOSED_AT } from '../../../src/routing-mesh/connections/connection-entries.ts';
-import { ConnectionLog } from '../../../src/routing-mesh/connections/connection-log.ts';
 import {
   ANSWERED,
   CLIENT_FIN,
@@ -30,6 +29,7 @@ import {
   SERVER_FIN,
   STATE_MASK,
 } from '../../../src/routing-mesh/connections/connection-status.ts';
+import { ConnectionWriter } from '../../../src/routing-mesh/connections/connection-writer.ts';
 import { addRecord, makeTable, parseKey, sweepTable } from './records.ts';
 
 const WORDS: Readonly<Record<string, number>> = {
@@ -84,10 +84,10 @@ for (const [before, packet, side, after] of [
   test(`${before} + ${packet} from the ${side} is ${after}`, async (t) => {
     const table = makeTable(32);
     const slot = addRecord(table, parseKey(1, PROTO_TCP, '::1 1 ::2 2'), bitsOf(before));
-    const log = new ConnectionLog(table);
+    const writer = new ConnectionWriter(table);
     table.entries.set(slot, CLOSED_AT, table.nowTicks);
-    log.advance(slot, bitsOf(packet), side === 'client');
-    t.equal(log.status(slot) & ~SAID_OPEN, bitsOf(after));
+    writer.advance(slot, bitsOf(packet), side === 'client');
+    t.equal(writer.status(slot) & ~SAID_OPEN, bitsOf(after));
   });
 }
 

@@ -13,7 +13,6 @@ import {
   CONNECTION_BYTES,
   STATUS,
 } from '../../../src/routing-mesh/connections/connection-entries.ts';
-import { ConnectionLog } from '../../../src/routing-mesh/connections/connection-log.ts';
 import {
   CLIENT_FIN,
   CLOSED,
@@ -39,6 +38,7 @@ import {
   NO_CONNECTION,
   SERVER_SIDE,
 } from '../../../src/routing-mesh/connections/connection-table.ts';
+import { ConnectionWriter } from '../../../src/routing-mesh/connections/connection-writer.ts';
 import { type FlowKey, protocolOf } from '../../../src/routing-mesh/connections/flow-key.ts';
 import { Flow } from '../../../src/routing-mesh/flow.ts';
 import { readFlow } from '../../../src/routing-mesh/flow-listing.ts';
@@ -199,36 +199,36 @@ test('a key before NAT takes precedence over the same key after NAT', async (t) 
 
 test('a full table evicts an ended record, then the oldest SYN, and never an open one', async (t) => {
   const table = makeTable(32);
-  const log = new ConnectionLog(table);
+  const writer = new ConnectionWriter(table);
   const add = (number: number, status: number): number => {
     table.shiftTime(1_000);
-    return log.insert(keyOf(2 * number), status);
+    return writer.insert(keyOf(2 * number), status);
   };
   for (let number = 1; number < 32; number++) add(number, number < 28 ? OPEN : TRYING);
-  log.close(30, 'fin');
+  writer.close(30, 'fin');
   const slots = [32, 33, 34, 35, 36].map((number) => add(number, OPEN));
   t.same(slots, [30, 28, 29, 31, NO_CONNECTION]);
-  t.equal(log.evictions, 3, 'only live connections count');
+  t.equal(writer.evictions, 3, 'only live connections count');
 });
 
 test('an eviction examines a lone candidate once', async (t) => {
   const table = makeTable(32);
-  const log = new ConnectionLog(table);
+  const writer = new ConnectionWriter(table);
   for (let number = 1; number < 32; number++)
-    log.insert(keyOf(number), number < 31 ? OPEN : TRYING);
+    writer.insert(keyOf(number), number < 31 ? OPEN : TRYING);
   const searches = t.capture(table.expendable, 'after', table.expendable.after);
-  t.equal(log.insert(keyOf(0), TRYING), 31);
+  t.equal(writer.insert(keyOf(0), TRYING), 31);
   t.ok(searches().length <= 3, 'each search can cross the whole table');
 });
 
 test('a flood of refusals takes little memory, and removes no record that may be needed', async (t) => {
   const table = makeTable(8_192);
-  const log = new ConnectionLog(table);
-  log.advance(addRecord(table, keyOf(0), OPEN), TCP_RST, true);
-  log.advance(addRecord(table, keyOf(2), OPEN | SERVER_FIN, keyOf(2, true)), TCP_FIN, true);
-  log.forbid(addRecord(table, keyOf(4), OPEN));
+  const writer = new ConnectionWriter(table);
+  writer.advance(addRecord(table, keyOf(0), OPEN), TCP_RST, true);
+  writer.advance(addRecord(table, keyOf(2), OPEN | SERVER_FIN, keyOf(2, true)), TCP_FIN, true);
+  writer.forbid(addRecord(table, keyOf(4), OPEN));
   for (let number = 5; number < 6_000; number++)
-    log.refused(log.insert(keyOf(number), REFUSED), 'rule');
+    writer.refused(writer.insert(keyOf(number), REFUSED), 'rule');
   t.ok(usedSlots(table).length < 2_100);
   t.same(
     [0, 2, 4].map((number) => table.find(keyOf(number), false)),

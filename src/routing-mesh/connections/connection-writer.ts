@@ -90,7 +90,7 @@ export interface RecordEntries {
   remove(slot: number): void;
 }
 
-export interface ConnectionLogDeps {
+export interface ConnectionWriterDeps {
   readonly events?: FlowEventRing;
   /** Returns microseconds of CLOCK_MONOTONIC, modulo 2^32. */
   readonly nowUs?: () => number;
@@ -100,7 +100,7 @@ export interface ConnectionLogDeps {
  * Changes of single connections, with the events that the changes cause. The caller of every method
  * must hold the table's lock, unless the method says otherwise. Allocates nothing.
  */
-export class ConnectionLog {
+export class ConnectionWriter {
   readonly table: ConnectionTable;
   readonly nowUs: () => number;
   fastPath: RecordEntries | undefined = undefined;
@@ -113,7 +113,7 @@ export class ConnectionLog {
   #oldest = 0;
   #evictionHand = 0;
 
-  constructor(table: ConnectionTable, { events, nowUs = () => 0 }: ConnectionLogDeps = {}) {
+  constructor(table: ConnectionTable, { events, nowUs = () => 0 }: ConnectionWriterDeps = {}) {
     this.table = table;
     this.nowUs = nowUs;
     this.#entries = table.entries;
@@ -316,7 +316,7 @@ export class ConnectionLog {
     return this.#entries.ageMs(slot, this.table) >= UNANSWERED_MS;
   }
 
-  /** Reports a flow for which {@link ConnectionLog.isOverdue} holds. */
+  /** Reports a flow for which {@link ConnectionWriter.isOverdue} holds. */
   overdue(slot: number): void {
     if ((this.status(slot) & NEEDS_ANSWER) === 0) this.opened(slot);
     else if (this.#addFlag(slot, SAID_UNANSWERED)) this.#sayAtOrigin(slot, UNANSWERED);
