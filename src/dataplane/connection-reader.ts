@@ -1,4 +1,4 @@
-import { ENTRY_PAIR } from '../routing-mesh/connections/connection-entries.ts';
+import { ENTRY_PAIR } from '../routing-mesh/connections/connection-records.ts';
 import {
   isOwnAndOpen,
   listConnections,
@@ -86,7 +86,7 @@ export class ConnectionReader implements FlowSource {
     if (this.#isClosed) return false;
     const table = this.#join();
     if (!table.isUsed(id)) return false;
-    table.entries.readEvent(id, flow);
+    table.records.readEvent(id, flow);
     const number = this.#entryOf(id) + 1;
     if (number === PROBE_ENTRY) return true;
     // The server's first data shows that it works, long before the next sweep.
@@ -126,7 +126,7 @@ export class ConnectionReader implements FlowSource {
 
   /** Returns the number of the entry for a record's client, or 0. */
   #entryOf(slot: number): number {
-    const pair = this.#join().entries.get(slot, ENTRY_PAIR);
+    const pair = this.#join().records.get(slot, ENTRY_PAIR);
     return this.#entries?.ownerOf(pair) === slot ? pair * 2 : 0;
   }
 }

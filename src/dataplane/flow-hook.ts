@@ -129,7 +129,7 @@ export class FlowHook {
     const tracker = this.#tracker;
     const isDirect = found.side === CLIENT_SIDE && mayOpenFlow(this.#packet);
     const isReplaced =
-      isDirect && found.slot !== NO_CONNECTION && tracker.table.entries.isTranslated(found.slot);
+      isDirect && found.slot !== NO_CONNECTION && tracker.table.records.isTranslated(found.slot);
     if (!isReplaced) return tracker.follow(key, found, this.#packet);
     tracker.slot = found.slot;
     return 'unknown';

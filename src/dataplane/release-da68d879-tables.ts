@@ -10,7 +10,7 @@ import { withNat } from '../routing-mesh/balancer.ts';
 import {
   CLOSED_AT,
   CONNECTION_BYTES,
-  ConnectionEntries,
+  ConnectionRecords,
   JUDGED,
   LAST_SEEN,
   MADE,
@@ -19,7 +19,7 @@ import {
   VIP,
   VTEP,
   VTEP_PORT,
-} from '../routing-mesh/connections/connection-entries.ts';
+} from '../routing-mesh/connections/connection-records.ts';
 import {
   awaitsAck,
   CLIENT_FIN,
@@ -89,7 +89,7 @@ export function importConnections(file: DataView, table: ConnectionTable): void 
   const capacity = capacityOf(file, 0x77_66_63_74, 1);
   const start = Math.ceil((4_096 + capacity / 8 + capacity * 2) / 4_096) * 4_096;
   if (file.byteLength < start + capacity * ENTRY_BYTES) return;
-  const record = new ConnectionEntries(new ArrayBuffer(CONNECTION_BYTES), 0, 1);
+  const record = new ConnectionRecords(new ArrayBuffer(CONNECTION_BYTES), 0, 1);
   const key = new FlowKey();
   for (let slot = 1; slot < capacity; slot++) {
     if ((file.getUint8(4_096 + (slot >> 3)) & (1 << (slot & 7))) === 0) continue;
@@ -135,7 +135,7 @@ export function exportFlows(table: ConnectionTable, capacity: number, key: Uint8
   file.set(key, 12);
   file[IS_EXPORTED] = 1;
   const hashKey = { low: file.readInt32LE(12), high: file.readInt32LE(16) };
-  const { entries } = table;
+  const { records } = table;
   const [original, reply, flow] = [new FlowKey(), new FlowKey(), new Flow()];
 
   /** Writes `flow` for the packets with a key. Returns its slot, or -1 if its set is full. */
@@ -152,24 +152,24 @@ export function exportFlows(table: ConnectionTable, capacity: number, key: Uint8
       ...[rewrite.source.w3, rewrite.destination.w3],
       packPorts(rewrite.destinationPort, rewrite.sourcePort),
       ...[vtep.w3, packPorts(source.isIpv4 ? 4 : 6, flow.vtepPort), -1],
-      ...[table.nowTicks, entries.get(flow.slot, MADE), 0, 0],
+      ...[table.nowTicks, records.get(flow.slot, MADE), 0, 0],
       ...addresses.flatMap(({ w0, w1, w2 }) => [w0, w1, w2]),
     ]);
     return slot;
   };
 
   for (const slot of table.slotsPreferring(isOpen)) {
-    flow.read(entries, slot, SERVER_SIDE);
+    flow.read(records, slot, SERVER_SIDE);
     const { status } = flow;
     // In the releases, the SYN-ACK establishes a flow.
     const state = EXPORTED_STATES[awaitsAck(status) ? 'established' : stateNameOf(status)];
     if (state === undefined || !isMapped(status) || (status & (IS_GONE | ON_TRIAL)) !== 0) continue;
-    entries.readKey(slot, original);
+    records.readKey(slot, original);
     reply.setReplyTo(original);
     const reverse = write(reply, state);
     if (flow.action === ACTION_RETURN || reverse < 0) continue;
-    flow.read(entries, slot, BEFORE_NAT);
-    entries.readOriginal(slot, original);
+    flow.read(records, slot, BEFORE_NAT);
+    records.readOriginal(slot, original);
     const forward = write(original, state);
     if (forward < 0) continue; // The releases drop an entry without a pair.
     file.writeInt32LE(reverse, flowAt(capacity, forward) + 44);
@@ -202,7 +202,7 @@ function capacityOf(file: DataView, magic: number, version: number): number {
 
 /** Imports the forward entry or return flow at `at`, whose other direction is at `pairAt`. */
 function importFlow(file: DataView, at: number, pairAt: number, table: ConnectionTable): void {
-  const { entries } = table;
+  const { records } = table;
   const word = (offset: number): number => file.getInt32(at + offset, true);
   // A VTEP always has its upper words.
   const address = (to: AddressWords, low: number, upper: number): void => {
@@ -229,22 +229,22 @@ function importFlow(file: DataView, at: number, pairAt: number, table: Connectio
   const first = firstStatus(protocol, TCP_ACK) & ~IS_PICKED_UP;
   if (isPing(first)) original.ports = key.ports = pingPorts(key.ports >>> 16, true);
   let slot = table.find(key, false);
-  if (slot !== NO_CONNECTION && (table.side !== CLIENT_SIDE || isMapped(entries.get(slot, STATUS))))
+  if (slot !== NO_CONNECTION && (table.side !== CLIENT_SIDE || isMapped(records.get(slot, STATUS))))
     return;
   slot ||= table.insert(key, withState(first, ESTABLISHED) | SAID_OPEN | (isNat ? IS_ORIGIN : 0));
   if (slot === NO_CONNECTION) return;
   const [seen, pairSeen] = [word(48), file.getInt32(pairAt + 48, true)];
   const last = ticksBetween(seen, pairSeen) > 0 ? pairSeen : seen;
-  for (const field of [LAST_SEEN, CLOSED_AT]) entries.set(slot, field, last);
-  entries.set(slot, JUDGED, -1);
-  entries.set(slot, MADE, word(52));
-  entries.setOriginal(slot, original);
-  const status = statusWith(entries.get(slot, STATUS), file.getUint16(at + 16, true));
+  for (const field of [LAST_SEEN, CLOSED_AT]) records.set(slot, field, last);
+  records.set(slot, JUDGED, -1);
+  records.set(slot, MADE, word(52));
+  records.setOriginal(slot, original);
+  const status = statusWith(records.get(slot, STATUS), file.getUint16(at + 16, true));
   // Write the mapping's flag last, because the next agent repeats an interrupted conversion.
   if (!isNat) {
     address(key.source, 36, 112);
-    entries.setAddress(slot, VTEP, key.source);
-    entries.set(slot, VTEP_PORT, word(40) & 0xffff);
+    records.setAddress(slot, VTEP, key.source);
+    records.set(slot, VTEP_PORT, word(40) & 0xffff);
   }
   table.setStatus(slot, isNat ? withNat(status, key, original) : status | HAS_RETURN | IS_ROUTED);
 }

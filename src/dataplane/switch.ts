@@ -10,7 +10,7 @@ import {
   parseFrame,
   writeMacWords,
 } from '../core/net/packet.ts';
-import type { ConnectionEntries } from '../routing-mesh/connections/connection-entries.ts';
+import type { ConnectionRecords } from '../routing-mesh/connections/connection-records.ts';
 import { opensConnection } from '../routing-mesh/connections/connection-status.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { writeEchoReply, writeTcpReset } from '../routing-mesh/replies.ts';
@@ -120,8 +120,8 @@ export class Switch {
   retries:
     | {
         follow(sender: Port | undefined, nowMs: number): void;
-        repeatSyn(entries: ConnectionEntries, slot: number): void;
-        repeatSearch(entries: ConnectionEntries, slot: number): void;
+        repeatSyn(records: ConnectionRecords, slot: number): void;
+        repeatSearch(records: ConnectionRecords, slot: number): void;
       }
     | undefined = undefined;
   /** Multicast. Without it, the switch drops all frames to a group MAC. */

@@ -17,7 +17,7 @@ import {
   ENTRY_PAIR,
   LAST_SEEN,
   STATUS,
-} from '../routing-mesh/connections/connection-entries.ts';
+} from '../routing-mesh/connections/connection-records.ts';
 import { isExpendable, isLive, nextStatus } from '../routing-mesh/connections/connection-status.ts';
 import {
   CLIENT_SIDE,
@@ -162,7 +162,7 @@ function viewOf(path: string): DataView {
 
 function open(at: TableFileOptions, suffix: string, bytes: number, fixedBytes: number): TableFile {
   const file = TableFile.open(`${at.flowFile}.${suffix}`, bytes, openSpare(at.fdStore, suffix));
-  file.reserve(0, fixedBytes); // Other pages take memory only with entries.
+  file.reserve(0, fixedBytes); // Other pages take memory only with records.
   return file;
 }
 
@@ -181,8 +181,8 @@ function importTable(options: TableFileOptions, table: ConnectionTable): void {
   table.served ||= other.served;
   let lost = 0;
   for (const slot of other.slotsPreferring((status) => !isExpendable(status))) {
-    const isImported = table.import(other.entries, slot);
-    if (!isImported && !isExpendable(other.entries.get(slot, STATUS))) lost += 1;
+    const isImported = table.import(other.records, slot);
+    if (!isImported && !isExpendable(other.records.get(slot, STATUS))) lost += 1;
   }
   if (lost > 0) options.onConnectionsLost?.(lost);
   ftruncateSync(file.place.spareFd, 0);
@@ -196,14 +196,14 @@ function drainEntries(entries: EntryTable, table: ConnectionTable): void {
     const slot = entries.ownerOf(pair);
     for (const side of [CLIENT_SIDE, SERVER_SIDE]) {
       entries.remove(pair * 2 + side);
-      if (!table.isUsed(slot) || table.entries.get(slot, ENTRY_PAIR) !== pair) continue;
+      if (!table.isUsed(slot) || table.records.get(slot, ENTRY_PAIR) !== pair) continue;
       entries.takeCounts(pair * 2 + side, counts);
-      table.entries.count(slot, side === CLIENT_SIDE, counts.packets, counts.bytes);
+      table.records.count(slot, side === CLIENT_SIDE, counts.packets, counts.bytes);
       const notes = entries.notes(pair * 2 + side);
       const flags = (notes & LAYOUT.noteFin ? TCP_FIN : 0) | (notes & LAYOUT.noteRst ? TCP_RST : 0);
-      const status = table.entries.get(slot, STATUS);
+      const status = table.records.get(slot, STATUS);
       if (flags === 0 || !isLive(status)) continue;
-      table.entries.set(slot, CLOSED_AT, table.entries.get(slot, LAST_SEEN));
+      table.records.set(slot, CLOSED_AT, table.records.get(slot, LAST_SEEN));
       table.setStatus(slot, nextStatus(status, flags | TCP_ACK, side === CLIENT_SIDE));
     }
   }

@@ -2,7 +2,7 @@ import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
 import { PROTO_TCP, writeMacWords } from '../core/net/packet.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
 import { CLIENT_SEGMENT_BYTES_MAX } from '../routing-mesh/client-segment.ts';
-import type { ConnectionEntries } from '../routing-mesh/connections/connection-entries.ts';
+import type { ConnectionRecords } from '../routing-mesh/connections/connection-records.ts';
 import { type FlowKey, protocolOf, scopeOf } from '../routing-mesh/connections/flow-key.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { HoldEvent } from './held-syns.ts';
@@ -113,8 +113,8 @@ export class ThreadRetries {
    * Queues the unanswered SYN of a record that needs another backend. After a pause, the client's
    * own retransmission can be many seconds away. Call between packets, with the table's lock.
    */
-  repeatSyn(entries: ConnectionEntries, slot: number): void {
-    const client = this.#recall(entries, slot);
+  repeatSyn(records: ConnectionRecords, slot: number): void {
+    const client = this.#recall(records, slot);
     if (this.#deps.vswitch.verdict.client.segment.isSyn) this.#repeat(client, RETRIED_SYNS);
   }
 
@@ -122,16 +122,16 @@ export class ThreadRetries {
    * Queues a keepalive for a search without an answer. A connection with the same ports at another
    * node can have taken that answer. Call like {@link repeatSyn}.
    */
-  repeatSearch(entries: ConnectionEntries, slot: number): void {
-    this.#repeat(this.#recall(entries, slot), PROBES, true);
+  repeatSearch(records: ConnectionRecords, slot: number): void {
+    this.#repeat(this.#recall(records, slot), PROBES, true);
   }
 
   /** Makes a record's client the current one, and returns its switch port. */
-  #recall(entries: ConnectionEntries, slot: number): Port | undefined {
+  #recall(records: ConnectionRecords, slot: number): Port | undefined {
     const { vswitch } = this.#deps;
     const { key, segment } = vswitch.verdict.client;
-    entries.readOriginal(slot, key);
-    segment.load(entries, slot);
+    records.readOriginal(slot, key);
+    segment.load(records, slot);
     return vswitch.localPortOf(scopeOf(key.owner), key.source);
   }
 

@@ -54,8 +54,8 @@ export class ThreadTracking {
   readonly #repeatStuck = (slot: number): void => {
     const { table, writer } = this.#tracker;
     const { retries } = this.#switch;
-    if (!awaitsBackend(writer.status(slot))) retries?.repeatSearch(table.entries, slot);
-    else if (this.#mesh.mayMoveSyn(slot)) retries?.repeatSyn(table.entries, slot);
+    if (!awaitsBackend(writer.status(slot))) retries?.repeatSearch(table.records, slot);
+    else if (this.#mesh.mayMoveSyn(slot)) retries?.repeatSyn(table.records, slot);
   };
 
   /** @param isFirst - True for the thread that has adopted the table, before the others start. */
@@ -155,7 +155,7 @@ export class ThreadTracking {
       },
       ({ scope, client, server }) =>
         (this.#find(scope, client)?.port ?? this.#find(scope, server)?.port) !== undefined,
-      (slot) => this.#switch.retries?.repeatSyn(this.#tracker.table.entries, slot),
+      (slot) => this.#switch.retries?.repeatSyn(this.#tracker.table.records, slot),
     );
   }
 

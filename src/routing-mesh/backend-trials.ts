@@ -1,7 +1,7 @@
 import { type Packet, TCP_ACK, TCP_RST, TCP_SYN } from '../core/net/packet.ts';
 import { NO_BACKEND } from './backend-choice.ts';
 import { restoreSyn, saveAnswer } from './client-segment.ts';
-import { BACKENDS_HASH, type ConnectionEntries } from './connections/connection-entries.ts';
+import { BACKENDS_HASH, type ConnectionRecords } from './connections/connection-records.ts';
 import {
   awaitsAck,
   IS_HELD,
@@ -39,10 +39,10 @@ export function decidesTrial(status: number, tcpFlags: number): boolean {
  */
 export function hasChangedSince(
   service: Service,
-  entries: ConnectionEntries,
+  records: ConnectionRecords,
   slot: number,
 ): boolean {
-  return entries.get(slot, BACKENDS_HASH) !== service.backendsHash;
+  return records.get(slot, BACKENDS_HASH) !== service.backendsHash;
 }
 
 /** Checks whether a SYN that `tried` backends have not accepted may go to a further backend. */
@@ -95,13 +95,13 @@ export class BackendTrials {
     const { table } = this.#writer;
     table.lock();
     const slot = this.#writer.find(replies, false);
-    this.#forward.read(table.entries, slot, BEFORE_NAT);
+    this.#forward.read(table.records, slot, BEFORE_NAT);
     // Another thread may have moved the flow to the next backend since the lookup.
     let followUp: FollowUp = (packet.tcpFlags & TCP_RST) !== 0 ? 'discard' : 'none';
     if (this.#forward.action === ACTION_FORWARD) {
       this.#resumeIfRefused(view, packet);
-      table.entries.readOriginal(slot, client.key);
-      client.segment.load(table.entries, slot);
+      table.records.readOriginal(slot, client.key);
+      client.segment.load(table.records, slot);
       followUp = this.#judge(view, packet, client);
     }
     table.unlock();
@@ -110,9 +110,9 @@ export class BackendTrials {
 
   /** See `Mesh.mayMoveSyn`. */
   mayMoveSyn(slot: number): boolean {
-    const { entries } = this.#writer.table;
-    this.#forward.read(entries, slot, BEFORE_NAT);
-    entries.readOriginal(slot, this.#original);
+    const { records } = this.#writer.table;
+    this.#forward.read(records, slot, BEFORE_NAT);
+    records.readOriginal(slot, this.#original);
     const service = this.#serviceOf(this.#original);
     if (service === undefined || this.#forward.attempt >= SILENT_TRIES_MAX) return false;
     const tcpPort = this.#original.ports & 0xffff;
@@ -125,16 +125,16 @@ export class BackendTrials {
    * SYN-ACK was lost, and the backend has stopped listening since.
    */
   #resumeIfRefused(view: DataView, { tcpFlags, l4Start }: Packet): void {
-    const { entries } = this.#writer.table;
+    const { records } = this.#writer.table;
     const { slot, status, attempt } = this.#forward;
     if (!awaitsAck(status) || tcpFlags !== (TCP_RST | TCP_ACK)) return;
     // A refusal has the sequence number 0, unlike an abort (RFC 9293 section 3.10.7.1).
     if (view.getInt32(l4Start + 4) !== 0) return;
-    if (!restoreSyn(entries, slot, (view.getInt32(l4Start + 8) - 1) | 0)) return;
+    if (!restoreSyn(records, slot, (view.getInt32(l4Start + 8) - 1) | 0)) return;
     this.#writer.mark(slot, IS_TRYING, true);
     // At the first backend, the flag stems from a repeated SYN-ACK, and no backend was silent.
     if (attempt === 0) this.#writer.mark(slot, IS_SLOW, false);
-    this.#forward.read(entries, slot, BEFORE_NAT);
+    this.#forward.read(records, slot, BEFORE_NAT);
   }
 
   #judge(view: DataView, packet: Packet, client: FollowedClient): FollowUp {
@@ -157,7 +157,7 @@ export class BackendTrials {
     // A SYN-ACK can have another sequence number than an earlier one that carried a SYN cookie.
     const answersSyn = (status & IS_TRYING) !== 0 || (tcpFlags & TCP_SYN) !== 0;
     if (answersSyn && (tcpFlags & TCP_ACK) !== 0)
-      saveAnswer(this.#writer.table.entries, slot, sequence);
+      saveAnswer(this.#writer.table.records, slot, sequence);
     if ((status & ON_TRIAL) !== 0) this.#writer.mark(slot, ON_TRIAL, false);
     return (status & IS_HELD) === 0 ? 'none' : 'accepted';
   }
@@ -180,7 +180,7 @@ export class BackendTrials {
     if (service === undefined || (status & IS_TRYING) === 0) return false;
     if (!client.segment.isSynOf(view.getInt32(l4Start + 8))) return false;
     if (service.holdMs > 0 || (status & IS_SLOW) !== 0) return true;
-    if (hasChangedSince(service, this.#writer.table.entries, slot)) return true;
+    if (hasChangedSince(service, this.#writer.table.records, slot)) return true;
     return hasUntried(service, attempt + 1, client.key.ports & 0xffff);
   }
 
@@ -189,7 +189,7 @@ export class BackendTrials {
     const service = this.#serviceOf(client.key);
     if (service === undefined || !isSearching(status)) return false;
     return (
-      hasUnasked(service, attempt + 1) || hasChangedSince(service, this.#writer.table.entries, slot)
+      hasUnasked(service, attempt + 1) || hasChangedSince(service, this.#writer.table.records, slot)
     );
   }
 

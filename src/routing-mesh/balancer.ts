@@ -9,7 +9,7 @@ import {
   CLIENT_PORT,
   MADE,
   TRIED,
-} from './connections/connection-entries.ts';
+} from './connections/connection-records.ts';
 import {
   firstStatus,
   HAS_NAT,
@@ -109,11 +109,11 @@ export class Balancer {
    * @returns the slot, or an `OPEN_` code
    */
   open(client: FlowKey, tcpFlags: number, service: Service, attempt: number): number {
-    const { entries } = this.#writer.table;
+    const { records } = this.#writer.table;
     const known = this.find(client);
     if (known !== NO_CONNECTION && this.#packet.isOvertaken(known)) return OPEN_OVERTAKEN;
-    const tried = attempt > 0 && known !== NO_CONNECTION ? entries.get(known, TRIED) : 0;
-    this.#flow.read(entries, known, BEFORE_NAT);
+    const tried = attempt > 0 && known !== NO_CONNECTION ? records.get(known, TRIED) : 0;
+    this.#flow.read(records, known, BEFORE_NAT);
     if (known !== NO_CONNECTION) {
       this.#writer.unmap(known, (this.#flow.status & IS_GONE) === 0 ? 'replaced' : 'server-gone');
     }
@@ -123,8 +123,8 @@ export class Balancer {
     const port = this.#portOfSuccessor(client, target);
     const slot = this.openTo(client, tcpFlags, service, target, port);
     if (slot < 0) return slot;
-    entries.set(slot, ATTEMPT, attempt);
-    entries.set(slot, TRIED, withTried(tried, index));
+    records.set(slot, ATTEMPT, attempt);
+    records.set(slot, TRIED, withTried(tried, index));
     return slot;
   }
 
@@ -165,7 +165,7 @@ export class Balancer {
     this.#key.set(owner, source, target.address, packPorts(port, client.ports & 0xffff));
     const slot = this.#map(client, tcpFlags);
     if (slot >= 0 && protocolOf(owner) === PROTO_TCP)
-      this.#writer.table.entries.set(slot, BACKENDS_HASH, service.backendsHash);
+      this.#writer.table.records.set(slot, BACKENDS_HASH, service.backendsHash);
     return slot;
   }
 
@@ -219,7 +219,7 @@ export class Balancer {
     const status = writer.status(slot);
     if (!isMapped(status)) {
       // A current or recent flow between tasks has only its record to keep its port.
-      return (status & (IS_FROM_HOST | IS_ROUTED)) !== 0 || writer.table.entries.isTranslated(slot);
+      return (status & (IS_FROM_HOST | IS_ROUTED)) !== 0 || writer.table.records.isTranslated(slot);
     }
     if (writer.table.side === CLIENT_SIDE || !this.#mayTakeOver(slot, tcpFlags)) return false;
     writer.unmap(slot, (status & IS_GONE) === 0 ? 'replaced' : 'server-gone');
@@ -255,12 +255,12 @@ export class Balancer {
 
   /** Returns the flow that has just given up its client's port, or {@link OPEN_NO_PORT}. */
   #changedFlow(key: FlowKey): number {
-    const { entries } = this.#writer.table;
+    const { records } = this.#writer.table;
     for (let attempt = 1; attempt <= PORT_TRIES; attempt++) {
       const slot = this.#findOtherPort(key, attempt);
       if (slot === NO_CONNECTION) break;
       const hasNat = (this.#writer.status(slot) & HAS_NAT) !== 0;
-      if (hasNat && entries.get(slot, CLIENT_PORT) === key.ports >>> 16) return slot;
+      if (hasNat && records.get(slot, CLIENT_PORT) === key.ports >>> 16) return slot;
     }
     return OPEN_NO_PORT;
   }
@@ -288,8 +288,8 @@ export class Balancer {
     }
     const slot = this.#writer.forMapping(key, client, tcpFlags);
     if (slot === NO_CONNECTION) return OPEN_NO_ROOM;
-    table.entries.setOriginal(slot, client);
-    table.entries.set(slot, MADE, table.nowTicks);
+    table.records.setOriginal(slot, client);
+    table.records.set(slot, MADE, table.nowTicks);
     restartClaim(table, slot);
     table.setStatus(slot, withNat(this.#writer.status(slot), key, client));
     return slot;

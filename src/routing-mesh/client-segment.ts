@@ -1,5 +1,5 @@
 import { type Packet, TCP_ACK, TCP_HEADER_BYTES_MIN, TCP_SYN } from '../core/net/packet.ts';
-import { type ConnectionEntries, SEGMENT } from './connections/connection-entries.ts';
+import { type ConnectionRecords, SEGMENT } from './connections/connection-records.ts';
 import type { FlowKey } from './connections/flow-key.ts';
 import { beginSegmentOf, finishSegment, TCP_RESET_FRAME_BYTES_MAX } from './replies.ts';
 import {
@@ -43,44 +43,44 @@ const KEEPALIVE_LAG_BYTES = 2 ** 20;
 const FLIGHT_BYTES_MAX = 2 ** 27;
 
 /** Replaces the SYN in a record with NAT by the SYN-ACK that has this sequence number. */
-export function saveAnswer(entries: ConnectionEntries, slot: number, sequence: number): void {
-  const traits = entries.get(slot, SEGMENT + 3);
+export function saveAnswer(records: ConnectionRecords, slot: number, sequence: number): void {
+  const traits = records.get(slot, SEGMENT + 3);
   if ((traits & IS_SYN) !== 0) {
-    entries.set(slot, SEGMENT + 1, entries.get(slot, SEGMENT));
-    entries.set(slot, SEGMENT + 5, 0);
+    records.set(slot, SEGMENT + 1, records.get(slot, SEGMENT));
+    records.set(slot, SEGMENT + 5, 0);
   }
-  entries.set(slot, SEGMENT, sequence);
-  entries.set(slot, SEGMENT + 3, (traits & (IS_SYN | WAS_SYN)) === 0 ? 0 : WAS_SYN);
+  records.set(slot, SEGMENT, sequence);
+  records.set(slot, SEGMENT + 3, (traits & (IS_SYN | WAS_SYN)) === 0 ? 0 : WAS_SYN);
 }
 
 /**
  * Undoes {@link saveAnswer}, if the client has repeated the SYN with this sequence number. Returns
  * false otherwise. See {@link ClientSegment.saveRepeated}.
  */
-export function restoreSyn(entries: ConnectionEntries, slot: number, sequence: number): boolean {
-  const traits = entries.get(slot, SEGMENT + 5);
-  if (!wasOpenedBy(entries, slot, sequence) || (traits & IS_SYN) === 0) return false;
-  entries.set(slot, SEGMENT, sequence);
-  entries.set(slot, SEGMENT + 1, entries.get(slot, SEGMENT + 4));
-  entries.set(slot, SEGMENT + 3, traits);
+export function restoreSyn(records: ConnectionRecords, slot: number, sequence: number): boolean {
+  const traits = records.get(slot, SEGMENT + 5);
+  if (!wasOpenedBy(records, slot, sequence) || (traits & IS_SYN) === 0) return false;
+  records.set(slot, SEGMENT, sequence);
+  records.set(slot, SEGMENT + 1, records.get(slot, SEGMENT + 4));
+  records.set(slot, SEGMENT + 3, traits);
   return true;
 }
 
 /** Checks whether a SYN with this sequence number has opened a record, and has had its answer. */
-export function wasOpenedBy(entries: ConnectionEntries, slot: number, sequence: number): boolean {
-  return entries.get(slot, SEGMENT + 3) === WAS_SYN && entries.get(slot, SEGMENT + 1) === sequence;
+export function wasOpenedBy(records: ConnectionRecords, slot: number, sequence: number): boolean {
+  return records.get(slot, SEGMENT + 3) === WAS_SYN && records.get(slot, SEGMENT + 1) === sequence;
 }
 
 /** Returns the sequence number of the SYN that has opened a record with NAT, or else 0. */
-export function synSequenceOf(entries: ConnectionEntries, slot: number): number {
-  const traits = entries.get(slot, SEGMENT + 3);
-  if (traits === WAS_SYN) return entries.get(slot, SEGMENT + 1);
-  return (traits & IS_SYN) === 0 ? 0 : entries.get(slot, SEGMENT);
+export function synSequenceOf(records: ConnectionRecords, slot: number): number {
+  const traits = records.get(slot, SEGMENT + 3);
+  if (traits === WAS_SYN) return records.get(slot, SEGMENT + 1);
+  return (traits & IS_SYN) === 0 ? 0 : records.get(slot, SEGMENT);
 }
 
 /** Makes a record with NAT forget which SYN has opened it. */
-export function forgetSyn(entries: ConnectionEntries, slot: number): void {
-  entries.set(slot, SEGMENT + 3, entries.get(slot, SEGMENT + 3) & ~(IS_SYN | WAS_SYN));
+export function forgetSyn(records: ConnectionRecords, slot: number): void {
+  records.set(slot, SEGMENT + 3, records.get(slot, SEGMENT + 3) & ~(IS_SYN | WAS_SYN));
 }
 
 /**
@@ -111,29 +111,29 @@ export class ClientSegment {
   }
 
   /** Stores the segment in a record with NAT. */
-  save(entries: ConnectionEntries, slot: number): void {
-    entries.set(slot, SEGMENT, this.sequence);
-    entries.set(slot, SEGMENT + 1, this.stamp);
-    entries.set(slot, SEGMENT + 2, this.sizes);
-    entries.set(slot, SEGMENT + 3, this.traits);
-    entries.set(slot, SEGMENT + 4, this.ackStamp);
-    entries.set(slot, SEGMENT + 5, this.ackEcho);
+  save(records: ConnectionRecords, slot: number): void {
+    records.set(slot, SEGMENT, this.sequence);
+    records.set(slot, SEGMENT + 1, this.stamp);
+    records.set(slot, SEGMENT + 2, this.sizes);
+    records.set(slot, SEGMENT + 3, this.traits);
+    records.set(slot, SEGMENT + 4, this.ackStamp);
+    records.set(slot, SEGMENT + 5, this.ackEcho);
   }
 
   /** Stores a retransmitted SYN beside its SYN-ACK, in the words that only an ACK needs. */
-  saveRepeated(entries: ConnectionEntries, slot: number): void {
-    if (!wasOpenedBy(entries, slot, this.sequence)) return;
-    entries.set(slot, SEGMENT + 4, this.stamp);
-    entries.set(slot, SEGMENT + 5, this.traits);
+  saveRepeated(records: ConnectionRecords, slot: number): void {
+    if (!wasOpenedBy(records, slot, this.sequence)) return;
+    records.set(slot, SEGMENT + 4, this.stamp);
+    records.set(slot, SEGMENT + 5, this.traits);
   }
 
-  load(entries: ConnectionEntries, slot: number): void {
-    this.sequence = entries.get(slot, SEGMENT);
-    this.stamp = entries.get(slot, SEGMENT + 1);
-    this.sizes = entries.get(slot, SEGMENT + 2);
-    this.traits = entries.get(slot, SEGMENT + 3);
-    this.ackStamp = entries.get(slot, SEGMENT + 4);
-    this.ackEcho = entries.get(slot, SEGMENT + 5);
+  load(records: ConnectionRecords, slot: number): void {
+    this.sequence = records.get(slot, SEGMENT);
+    this.stamp = records.get(slot, SEGMENT + 1);
+    this.sizes = records.get(slot, SEGMENT + 2);
+    this.traits = records.get(slot, SEGMENT + 3);
+    this.ackStamp = records.get(slot, SEGMENT + 4);
+    this.ackEcho = records.get(slot, SEGMENT + 5);
   }
 
   /** Summarizes a TCP packet. */

@@ -1,5 +1,5 @@
 import type { Ip } from '../core/net/ip.ts';
-import { MADE } from './connections/connection-entries.ts';
+import { MADE } from './connections/connection-records.ts';
 import {
   HAS_RETURN,
   IS_GONE,
@@ -58,14 +58,14 @@ export function readFlow(table: ConnectionTable, slot: number): FlowRecord | und
 }
 
 function recordOf(table: ConnectionTable, slot: number): FlowRecord {
-  const { entries, nowMs, nowTicks } = table;
+  const { records, nowMs, nowTicks } = table;
   const [key, original, flow] = [new FlowKey(), new FlowKey(), new Flow()];
-  entries.readKey(slot, key);
-  entries.readOriginal(slot, original);
-  flow.read(entries, slot, SERVER_SIDE);
+  records.readKey(slot, key);
+  records.readOriginal(slot, original);
+  flow.read(records, slot, SERVER_SIDE);
   const { status } = flow;
   const isReturn = (status & HAS_RETURN) !== 0;
-  const sinceMapping = ticksBetween(entries.get(slot, MADE), nowTicks) * TICK_MS;
+  const sinceMapping = ticksBetween(records.get(slot, MADE), nowTicks) * TICK_MS;
   return {
     slot,
     kind: isReturn ? 'return' : isMapped(status) ? 'forward' : 'direct',
@@ -84,7 +84,7 @@ function recordOf(table: ConnectionTable, slot: number): FlowRecord {
     vtep: isReturn ? flow.vtep.toIp() : 0,
     vtepPort: isReturn ? flow.vtepPort : 0,
     attempt: flow.attempt,
-    ageMs: isMapped(status) ? sinceMapping : nowMs - entries.startMs(slot),
+    ageMs: isMapped(status) ? sinceMapping : nowMs - records.startMs(slot),
     idleMs: table.idleTicks(slot) * TICK_MS,
   };
 }

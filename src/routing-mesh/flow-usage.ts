@@ -1,5 +1,5 @@
 import type { AddressWords } from '../core/net/address-words.ts';
-import { CLOSED_AT, LAST_SEEN } from './connections/connection-entries.ts';
+import { CLOSED_AT, LAST_SEEN } from './connections/connection-records.ts';
 import {
   IS_GONE,
   IS_SEARCHING,
@@ -51,7 +51,7 @@ export function addFlowUsage(
   end: number,
   scan: UsageScan,
 ): void {
-  const { entries, nowTicks } = table;
+  const { records, nowTicks } = table;
   const flow = new Flow();
   for (
     let slot = table.usedAfter(first - 1);
@@ -60,7 +60,7 @@ export function addFlowUsage(
   ) {
     if (!table.readSlot(slot, BEFORE_NAT, flow) || flow.action !== ACTION_FORWARD) continue;
     const { status } = flow;
-    if (isPing(status) || (status & IS_GONE) !== 0 || entries.isBetweenTasks(slot)) continue;
+    if (isPing(status) || (status & IS_GONE) !== 0 || records.isBetweenTasks(slot)) continue;
     const usage = scan.usageOf(flow.outScope, flow.rewrite.destination);
     if (usage === undefined) continue;
     const isComplete = !isHalfOpen(status) && (status & IS_SEARCHING) === 0;
@@ -76,7 +76,7 @@ export function addFlowUsage(
 
 /** Returns the time since the end of a flow that is not an open TCP connection. */
 function closedTicksOf(table: ConnectionTable, slot: number, status: number): number {
-  const endedAt = table.entries.get(slot, isClosing(status) ? CLOSED_AT : LAST_SEEN);
+  const endedAt = table.records.get(slot, isClosing(status) ? CLOSED_AT : LAST_SEEN);
   const ticks = ticksBetween(endedAt, table.nowTicks);
   return Math.max(0, (status & IS_TCP) === 0 ? ticks - DATAGRAM_OPEN_TICKS : ticks);
 }

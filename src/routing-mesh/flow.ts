@@ -3,7 +3,7 @@ import {
   ATTEMPT,
   CLIENT,
   CLIENT_PORT,
-  type ConnectionEntries,
+  type ConnectionRecords,
   MADE,
   ORIGINAL_OWNER,
   OWNER,
@@ -13,7 +13,7 @@ import {
   VIP,
   VTEP,
   VTEP_PORT,
-} from './connections/connection-entries.ts';
+} from './connections/connection-records.ts';
 import { HAS_NAT, HAS_RETURN, IS_HAIRPIN } from './connections/connection-status.ts';
 import { CLIENT_SIDE, NO_CONNECTION, SERVER_SIDE } from './connections/connection-table.ts';
 import type { Found } from './connections/connection-tracker.ts';
@@ -49,17 +49,17 @@ export class Flow implements Found {
   readonly vtep: AddressWords = new AddressWords();
   vtepPort = 0;
 
-  read(entries: ConnectionEntries, slot: number, side: number): void {
-    const status = slot === NO_CONNECTION ? 0 : entries.get(slot, STATUS);
+  read(records: ConnectionRecords, slot: number, side: number): void {
+    const status = slot === NO_CONNECTION ? 0 : records.get(slot, STATUS);
     this.slot = slot;
     this.side = side;
     this.status = status;
     this.action = ACTION_NONE;
     if ((status & HAS_RETURN) !== 0) {
       if (side === SERVER_SIDE) this.action = ACTION_RETURN;
-      entries.readAddress(slot, VTEP, this.vtep);
-      this.vtepPort = entries.get(slot, VTEP_PORT);
-    } else if ((status & HAS_NAT) !== 0 && side !== CLIENT_SIDE) this.#readNat(entries);
+      records.readAddress(slot, VTEP, this.vtep);
+      this.vtepPort = records.get(slot, VTEP_PORT);
+    } else if ((status & HAS_NAT) !== 0 && side !== CLIENT_SIDE) this.#readNat(records);
   }
 
   /** Checks whether this is a return flow through a VTEP. */
@@ -81,18 +81,18 @@ export class Flow implements Found {
     );
   }
 
-  #readNat(entries: ConnectionEntries): void {
+  #readNat(records: ConnectionRecords): void {
     const { slot, rewrite } = this;
-    const ports = entries.get(slot, PORTS);
+    const ports = records.get(slot, PORTS);
     const isReply = this.side === SERVER_SIDE;
     const client = (this.status & IS_HAIRPIN) === 0 ? CLIENT : SERVER;
     this.action = isReply ? ACTION_REVERSE : ACTION_FORWARD;
-    this.attempt = entries.get(slot, ATTEMPT);
-    this.made = entries.get(slot, MADE);
-    this.outScope = scopeOf(entries.get(slot, isReply ? ORIGINAL_OWNER : OWNER));
-    entries.readAddress(slot, isReply ? VIP : CLIENT, rewrite.source);
-    entries.readAddress(slot, isReply ? client : SERVER, rewrite.destination);
+    this.attempt = records.get(slot, ATTEMPT);
+    this.made = records.get(slot, MADE);
+    this.outScope = scopeOf(records.get(slot, isReply ? ORIGINAL_OWNER : OWNER));
+    records.readAddress(slot, isReply ? VIP : CLIENT, rewrite.source);
+    records.readAddress(slot, isReply ? client : SERVER, rewrite.destination);
     rewrite.sourcePort = isReply ? ports & 0xffff : ports >>> 16;
-    rewrite.destinationPort = isReply ? entries.get(slot, CLIENT_PORT) : ports & 0xffff;
+    rewrite.destinationPort = isReply ? records.get(slot, CLIENT_PORT) : ports & 0xffff;
   }
 }

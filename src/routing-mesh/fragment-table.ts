@@ -2,12 +2,12 @@ import { PROTO_IPV6_FRAGMENT } from '../core/net/ipv6-headers.ts';
 import type { Packet } from '../core/net/packet.ts';
 import {
   CONNECTION_BYTES,
-  ConnectionEntries,
+  ConnectionRecords,
   LAST_SEEN,
   OWNER,
   RULE,
   VTEP_PORT,
-} from './connections/connection-entries.ts';
+} from './connections/connection-records.ts';
 import {
   CLIENT_SIDE,
   type ConnectionTable,
@@ -51,7 +51,7 @@ export class FragmentTable {
   fate: number = FATE_UNKNOWN;
   rule = 0;
   readonly #connections: ConnectionTable;
-  readonly #entries: ConnectionEntries;
+  readonly #records: ConnectionRecords;
   readonly #key = new FlowKey();
 
   constructor(
@@ -59,48 +59,48 @@ export class FragmentTable {
     memory: ArrayBufferLike = new ArrayBuffer(FRAGMENT_TABLE_BYTES),
   ) {
     this.#connections = connections;
-    this.#entries = new ConnectionEntries(memory, 0, DATAGRAMS_MAX);
+    this.#records = new ConnectionRecords(memory, 0, DATAGRAMS_MAX);
   }
 
   /** Copies the decision about the first fragment into `flow`, for a later fragment with `key`. */
   read(packet: Packet, key: FlowKey, flow: Flow): void {
-    const entries = this.#entries;
+    const records = this.#records;
     const slot = this.#lockAndFind(packet, key);
-    const isKnown = entries.matches(slot, this.#key, true) && this.#ageOf(slot) <= TIMEOUT_TICKS;
-    flow.read(entries, NO_CONNECTION, CLIENT_SIDE);
-    this.fate = isKnown ? entries.get(slot, FATE) : FATE_UNKNOWN;
-    this.rule = entries.get(slot, RULE);
-    if (isKnown) flow.action = entries.get(slot, ACTION);
-    flow.outScope = entries.get(slot, OUT_SCOPE);
-    flow.vtepPort = entries.get(slot, VTEP_PORT);
-    entries.readAddress(slot, NEW_SOURCE, flow.rewrite.source);
-    entries.readAddress(slot, NEW_DESTINATION, flow.rewrite.destination);
+    const isKnown = records.matches(slot, this.#key, true) && this.#ageOf(slot) <= TIMEOUT_TICKS;
+    flow.read(records, NO_CONNECTION, CLIENT_SIDE);
+    this.fate = isKnown ? records.get(slot, FATE) : FATE_UNKNOWN;
+    this.rule = records.get(slot, RULE);
+    if (isKnown) flow.action = records.get(slot, ACTION);
+    flow.outScope = records.get(slot, OUT_SCOPE);
+    flow.vtepPort = records.get(slot, VTEP_PORT);
+    records.readAddress(slot, NEW_SOURCE, flow.rewrite.source);
+    records.readAddress(slot, NEW_DESTINATION, flow.rewrite.destination);
     flow.vtep.copy(flow.rewrite.destination);
     this.#connections.unlock();
   }
 
   /** Saves the verdict for a first fragment with `key`, and the NAT that `rewrite` has applied. */
   remember(packet: Packet, key: FlowKey, rewrite: Rewrite, verdict: Verdict): void {
-    const entries = this.#entries;
+    const records = this.#records;
     const slot = this.#lockAndFind(packet, key);
     const isReturn = verdict.kind === 'viaVtep';
-    entries.start(slot, this.#key, this.#connections);
+    records.start(slot, this.#key, this.#connections);
     const action = verdict.changed ? ACTION_FORWARD : ACTION_NONE;
-    entries.set(slot, ACTION, isReturn ? ACTION_RETURN : action);
-    entries.set(slot, OUT_SCOPE, verdict.outScope);
-    entries.set(slot, FATE, FATE_UNKNOWN);
-    entries.set(slot, VTEP_PORT, verdict.vtepPort);
-    entries.setAddress(slot, NEW_SOURCE, rewrite.source);
-    entries.setAddress(slot, NEW_DESTINATION, isReturn ? verdict.vtep : rewrite.destination);
+    records.set(slot, ACTION, isReturn ? ACTION_RETURN : action);
+    records.set(slot, OUT_SCOPE, verdict.outScope);
+    records.set(slot, FATE, FATE_UNKNOWN);
+    records.set(slot, VTEP_PORT, verdict.vtepPort);
+    records.setAddress(slot, NEW_SOURCE, rewrite.source);
+    records.setAddress(slot, NEW_DESTINATION, isReturn ? verdict.vtep : rewrite.destination);
     this.#connections.unlock();
   }
 
   /** Adds the result of the rules to a first fragment that {@link remember} has saved. */
   judged(packet: Packet, key: FlowKey, fate: number, rule: number): void {
     const slot = this.#lockAndFind(packet, key);
-    if (this.#entries.matches(slot, this.#key, true)) {
-      this.#entries.set(slot, FATE, fate);
-      this.#entries.set(slot, RULE, rule);
+    if (this.#records.matches(slot, this.#key, true)) {
+      this.#records.set(slot, FATE, fate);
+      this.#records.set(slot, RULE, rule);
     }
     this.#connections.unlock();
   }
@@ -117,14 +117,14 @@ export class FragmentTable {
     let oldest = first;
     this.#connections.lock();
     for (let slot = first; slot < first + WAYS; slot++) {
-      if (this.#entries.matches(slot, this.#key, true)) return slot;
+      if (this.#records.matches(slot, this.#key, true)) return slot;
       if (this.#ageOf(slot) > this.#ageOf(oldest)) oldest = slot;
     }
     return oldest;
   }
 
   #ageOf(slot: number): number {
-    if (this.#entries.get(slot, OWNER) === 0) return TIMEOUT_TICKS + 1;
-    return Math.abs(ticksBetween(this.#entries.get(slot, LAST_SEEN), this.#connections.nowTicks));
+    if (this.#records.get(slot, OWNER) === 0) return TIMEOUT_TICKS + 1;
+    return Math.abs(ticksBetween(this.#records.get(slot, LAST_SEEN), this.#connections.nowTicks));
   }
 }

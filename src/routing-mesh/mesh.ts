@@ -3,7 +3,7 @@ import type { AddressWords } from '../core/net/address-words.ts';
 import type { Ip } from '../core/net/ip.ts';
 import type { Packet } from '../core/net/packet.ts';
 import type { ClientTable } from './client-table.ts';
-import { STATUS } from './connections/connection-entries.ts';
+import { STATUS } from './connections/connection-records.ts';
 import { IS_GONE, isClosing, isEndedGuess, SERVER_FIN } from './connections/connection-status.ts';
 import {
   BEFORE_NAT,
@@ -250,9 +250,9 @@ export class Mesh {
     const { table } = this;
     const key = new FlowKey();
     for (let slot = table.usedAfter(first - 1); slot > 0; slot = table.usedAfter(slot)) {
-      const status = table.entries.get(slot, STATUS);
+      const status = table.records.get(slot, STATUS);
       if (!isClosing(status) || (status & (IS_GONE | SERVER_FIN)) !== IS_GONE) continue;
-      table.entries.readOriginal(slot, key);
+      table.records.readOriginal(slot, key);
       if (!visit(key, table.idleTicks(slot) * TICK_MS)) return slot + 1;
     }
     return 0;
@@ -276,9 +276,9 @@ export class Mesh {
     const { table, writer } = this.tracker;
     const [key, flow] = [new FlowKey(), new Flow()];
     const isWrong = (slot: number): boolean => {
-      flow.read(table.entries, table.isUsed(slot) ? slot : NO_CONNECTION, BEFORE_NAT);
+      flow.read(table.records, table.isUsed(slot) ? slot : NO_CONNECTION, BEFORE_NAT);
       if (flow.action !== ACTION_FORWARD || isEndedGuess(flow.status)) return false;
-      table.entries.readOriginal(slot, key);
+      table.records.readOriginal(slot, key);
       const listed = backendsOf(changed, key, flow);
       const isListed = listed?.get(flow.outScope)?.find(flow.rewrite.destination) === true;
       return listed !== undefined && isListed === ((flow.status & IS_GONE) !== 0);

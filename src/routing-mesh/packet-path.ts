@@ -24,7 +24,7 @@ import {
   OPEN_OVERTAKEN,
 } from './balancer.ts';
 import { type ClientSegment, wasOpenedBy } from './client-segment.ts';
-import { ATTEMPT, CLIENT_PORT } from './connections/connection-entries.ts';
+import { ATTEMPT, CLIENT_PORT } from './connections/connection-records.ts';
 import {
   awaitsAck,
   HAS_NAT,
@@ -135,7 +135,7 @@ export class PacketPath {
       { ...deps, writer },
       {
         isOvertaken: (slot) => this.#isOvertaken(slot),
-        isForeignTo: (slot) => excludesSegment(this.#table.entries, slot, this.#sequence()),
+        isForeignTo: (slot) => excludesSegment(this.#table.records, slot, this.#sequence()),
       },
     );
     this.#returns = new ReturnFlows(tracker);
@@ -201,7 +201,7 @@ export class PacketPath {
     const known = balancer.find(this.#key);
     if (known !== NO_CONNECTION) this.#opened(known);
     else if (balancer.vacate(this.#key, tcpFlags)) {
-      this.#flow.read(this.#table.entries, this.#writer.find(this.#key, true), this.#table.side);
+      this.#flow.read(this.#table.records, this.#writer.find(this.#key, true), this.#table.side);
       this.#table.unlock();
     } else this.#opened(balancer.openDirect(this.#key, tcpFlags, this.#scope));
   }
@@ -266,7 +266,7 @@ export class PacketPath {
     const flow = this.#flow;
     this.#table.lock();
     const slot = this.#balancer.changePort(this.#key);
-    if (slot >= 0) flow.read(this.#table.entries, slot, BEFORE_NAT);
+    if (slot >= 0) flow.read(this.#table.records, slot, BEFORE_NAT);
     this.#table.unlock();
     if (slot < 0 || (this.#packet.protocol === PROTO_TCP && !this.#mayResendSyn())) return false;
     rewritePacket(this.#view, this.#packet, flow.rewrite, this.#partialChecksum);
@@ -279,7 +279,7 @@ export class PacketPath {
    */
   #mayResendSyn(): boolean {
     const { slot, status, made } = this.#flow;
-    const hasOwnPort = this.#packet.sourcePort === this.#table.entries.get(slot, CLIENT_PORT);
+    const hasOwnPort = this.#packet.sourcePort === this.#table.records.get(slot, CLIENT_PORT);
     if (hasOwnPort && (status & IS_TRYING) !== 0) return true;
     return ticksBetween(made, this.#table.nowTicks) < this.#tracker.synRetryTicks;
   }
@@ -309,7 +309,7 @@ export class PacketPath {
   isSettled(): boolean {
     const { slot } = this.#tracker;
     const current = this.#currentFlow;
-    current.read(this.#table.entries, this.#writer.find(this.#key, true), this.#table.side);
+    current.read(this.#table.records, this.#writer.find(this.#key, true), this.#table.side);
     const { status } = current;
     if (slot === NO_CONNECTION || current.slot !== slot || !isLive(status)) return false;
     if ((status & (IS_GONE | ON_TRIAL)) !== 0 || !current.hasSameEffect(this.#flow)) return false;
@@ -389,7 +389,7 @@ export class PacketPath {
     if (!opensConnection(tcpFlags) || !isClosing(status) || isHalfOpen(status)) return false;
     // No copy waits longer, and a simple client may use one sequence number for all connections.
     if (this.#writer.closedTicks(slot) >= LAG_TICKS_MAX) return false;
-    return wasOpenedBy(this.#table.entries, slot, this.#sequence());
+    return wasOpenedBy(this.#table.records, slot, this.#sequence());
   }
 
   /**
@@ -405,7 +405,7 @@ export class PacketPath {
     const direct = this.#currentFlow;
     client.setReplyTo(this.#key);
     this.#table.read(client, direct);
-    if (direct.action !== ACTION_FORWARD || !this.#table.entries.isBetweenTasks(direct.slot))
+    if (direct.action !== ACTION_FORWARD || !this.#table.records.isBetweenTasks(direct.slot))
       return false;
     this.#drop('no-flow');
     return true;
@@ -439,7 +439,7 @@ export class PacketPath {
       this.#openFlow(service, attempt, attempt === 0 ? held : held | IS_SLOW);
     } else if (attempt === 0 && this.#isDirect) {
       this.#openDirect();
-    } else if (attempt === 0 && this.#table.entries.isBetweenTasks(flow.slot)) {
+    } else if (attempt === 0 && this.#table.records.isBetweenTasks(flow.slot)) {
       this.removeFlow();
       this.#tracker.read(this.#key, flow);
       this.#avoidNatFlow();
@@ -457,15 +457,15 @@ export class PacketPath {
   /** Notes a SYN that keeps its flow. A backend that has accepted the SYN may refuse it this time. */
   #noteSyn(): void {
     const { slot, status } = this.#flow;
-    const { entries } = this.#table;
-    noteLaterSyn(entries, slot, this.#sequence());
+    const { records } = this.#table;
+    noteLaterSyn(records, slot, this.#sequence());
     if (!awaitsAck(status)) return;
     const { segment } = this.#verdict.client;
     segment.read(this.#view, this.#packet);
     this.#table.lock();
     if (this.#balancer.find(this.#key) === slot) {
       this.#writer.leaveFastPath(slot);
-      segment.saveRepeated(entries, slot);
+      segment.saveRepeated(records, slot);
     }
     this.#table.unlock();
   }
@@ -484,7 +484,7 @@ export class PacketPath {
 
   #savedSegment(): ClientSegment {
     const { segment } = this.#verdict.client;
-    segment.load(this.#table.entries, this.#flow.slot);
+    segment.load(this.#table.records, this.#flow.slot);
     return segment;
   }
 
@@ -527,7 +527,7 @@ export class PacketPath {
     if (isTrying || !isMidStream(tcpFlags)) return false;
     // Another thread can see the refusal before this thread has sent its keepalive.
     if (this.#savedSegment().isOfKeepalive(this.#acknowledged())) return false;
-    const asked = hasChangedSince(service, this.#table.entries, slot) ? 0 : attempt + 1;
+    const asked = hasChangedSince(service, this.#table.records, slot) ? 0 : attempt + 1;
     // Without a reset, each retransmission would displace the connections that have these ports.
     const next = hasUnasked(service, asked) ? backendAfter(service, this.#flow) : undefined;
     this.#guess(service, next, asked);
@@ -538,7 +538,7 @@ export class PacketPath {
   #retry(service: Service): void {
     const { slot, status, attempt } = this.#flow;
     const marks = status & (IS_HELD | IS_SLOW);
-    if (hasChangedSince(service, this.#table.entries, slot)) {
+    if (hasChangedSince(service, this.#table.records, slot)) {
       this.#openFlow(service, 0, marks);
     } else if (hasUntried(service, attempt + 1, this.#packet.destinationPort)) {
       this.#openFlow(service, attempt + 1, marks);
@@ -630,7 +630,7 @@ export class PacketPath {
   #isOvertaken(slot: number): boolean {
     const seen = this.#flow;
     const current = this.#currentFlow;
-    current.read(this.#table.entries, slot, BEFORE_NAT);
+    current.read(this.#table.records, slot, BEFORE_NAT);
     if (isClosing(current.status)) return false;
     if (seen.action !== ACTION_FORWARD || isClosing(seen.status)) return true;
     if (((seen.status ^ current.status) & IS_TRYING) !== 0) return true;
@@ -657,7 +657,7 @@ export class PacketPath {
       target === undefined
         ? OPEN_NO_BACKEND
         : this.#balancer.openTo(this.#key, tcpFlags, service, target);
-    if (slot >= 0) this.#table.entries.set(slot, ATTEMPT, attempt);
+    if (slot >= 0) this.#table.records.set(slot, ATTEMPT, attempt);
     this.#startTrial(slot, 0);
     this.#opened(slot);
   }
@@ -671,7 +671,7 @@ export class PacketPath {
     if (slot < 0 || packet.protocol !== PROTO_TCP) return;
     const { key, segment } = this.#verdict.client;
     segment.read(this.#view, packet);
-    segment.save(this.#table.entries, slot);
+    segment.save(this.#table.records, slot);
     if (isBareAck(packet)) {
       this.#verdict.followUp = 'confirm';
       key.copy(this.#key);
@@ -709,14 +709,14 @@ export class PacketPath {
   #lockAndRemoveFlow(end: FlowEnd = 'replaced', key: FlowKey = this.#key): void {
     const table = this.#table;
     table.lock();
-    this.#currentFlow.read(table.entries, this.#writer.find(key, true), table.side);
+    this.#currentFlow.read(table.records, this.#writer.find(key, true), table.side);
     const { action, slot } = this.#currentFlow;
     if (action !== ACTION_NONE) this.#writer.unmap(slot, end);
   }
 
   /** Releases the lock and applies the new flow. A negative `slot` is a code for a rejection. */
   #opened(slot: number): void {
-    if (slot >= 0) this.#flow.read(this.#table.entries, slot, BEFORE_NAT);
+    if (slot >= 0) this.#flow.read(this.#table.records, slot, BEFORE_NAT);
     this.#table.unlock();
     if (slot >= 0) {
       this.#tracker.follow(this.#key, this.#flow, this.#packet);
@@ -736,7 +736,7 @@ export class PacketPath {
   #followIcmpError(): boolean {
     const quoted = this.#quoted;
     const flow = this.#flow;
-    flow.read(this.#table.entries, NO_CONNECTION, CLIENT_SIDE);
+    flow.read(this.#table.records, NO_CONNECTION, CLIENT_SIDE);
     if (!readQuotedPacket(this.#view, this.#packet, quoted)) return false;
     const { protocol, source, destination, sourcePort, destinationPort } = quoted;
     const isPingQuoted = protocol === this.#packet.protocol;

@@ -1,5 +1,5 @@
 import { isEchoRequest, type Packet, PROTO_UDP, TCP_RST } from '../core/net/packet.ts';
-import { FIRST_SEQUENCE, MADE, VTEP, VTEP_PORT } from './connections/connection-entries.ts';
+import { FIRST_SEQUENCE, MADE, VTEP, VTEP_PORT } from './connections/connection-records.ts';
 import {
   HAS_RETURN,
   IS_ROUTED,
@@ -46,7 +46,7 @@ export class ReturnFlows {
     if (packet.isIcmp && !isEchoRequest(packet)) return 'pass';
     if (!flow.leadsTo(origin) || opensConnection(packet.tcpFlags)) {
       table.lock();
-      flow.read(table.entries, writer.find(key, false), table.side);
+      flow.read(table.records, writer.find(key, false), table.side);
       const isFree = !this.#conflicts(packet, flow, origin, sequence);
       if (isFree) this.#upsert(packet, key, flow, origin, sequence);
       // The peer gives this port up. Its datagrams that are still under way must not move the flow.
@@ -70,7 +70,7 @@ export class ReturnFlows {
   #conflicts({ tcpFlags }: Packet, flow: Flow, origin: VtepOrigin, sequence: number): boolean {
     if (!isMapped(flow.status) || flow.leadsTo(origin)) return false;
     const { table } = this.#tracker;
-    if (opensConnection(tcpFlags) || excludesSegment(table.entries, flow.slot, sequence))
+    if (opensConnection(tcpFlags) || excludesSegment(table.records, flow.slot, sequence))
       return true;
     return origin.changesUdpPorts && isClaimed(table, flow.slot);
   }
@@ -95,21 +95,21 @@ export class ReturnFlows {
       if (isMapped(status)) writer.unmap(slot, isStale ? 'replaced' : 'client-gone');
       slot = writer.forMapping(key, key, tcpFlags);
     } else if (flow.leadsTo(origin)) {
-      if (opensConnection(tcpFlags)) noteLaterSyn(table.entries, slot, sequence);
+      if (opensConnection(tcpFlags)) noteLaterSyn(table.records, slot, sequence);
       return;
     }
     if (slot !== NO_CONNECTION) {
       writer.leaveFastPath(slot);
       table.change(slot);
-      table.entries.setAddress(slot, VTEP, origin.vtep);
-      table.entries.set(slot, VTEP_PORT, origin.vtepPort);
+      table.records.setAddress(slot, VTEP, origin.vtep);
+      table.records.set(slot, VTEP_PORT, origin.vtepPort);
       if (isNew) {
-        table.entries.set(slot, MADE, table.nowTicks);
-        table.entries.set(slot, FIRST_SEQUENCE, opensConnection(tcpFlags) ? sequence : 0);
+        table.records.set(slot, MADE, table.nowTicks);
+        table.records.set(slot, FIRST_SEQUENCE, opensConnection(tcpFlags) ? sequence : 0);
       }
       table.setStatus(slot, writer.status(slot) | HAS_RETURN | IS_ROUTED);
       restartClaim(table, slot);
     }
-    flow.read(table.entries, slot, CLIENT_SIDE);
+    flow.read(table.records, slot, CLIENT_SIDE);
   }
 }

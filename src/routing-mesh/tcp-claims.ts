@@ -4,10 +4,10 @@
 
 import { forgetSyn, synSequenceOf } from './client-segment.ts';
 import {
-  type ConnectionEntries,
+  type ConnectionRecords,
   FIRST_SEQUENCE,
   STATUS,
-} from './connections/connection-entries.ts';
+} from './connections/connection-records.ts';
 import {
   ESTABLISHED,
   HAS_RETURN,
@@ -23,30 +23,30 @@ const UNCOUNTED_BYTES_MAX = 2 ** 26;
 
 /** Checks whether a client's segment cannot belong to the connection of a record with a mapping. */
 export function excludesSegment(
-  entries: ConnectionEntries,
+  records: ConnectionRecords,
   slot: number,
   sequence: number,
 ): boolean {
-  const state = entries.get(slot, STATUS) & (STATE_MASK | IS_TCP | IS_PICKED_UP);
-  const first = firstSequenceOf(entries, slot);
+  const state = records.get(slot, STATUS) & (STATE_MASK | IS_TCP | IS_PICKED_UP);
+  const first = firstSequenceOf(records, slot);
   if (state !== (ESTABLISHED | IS_TCP) || first === UNKNOWN) return false;
   // A congestion window grows at most by the acknowledged data, which bounds the data in flight.
-  return (sequence - first) >>> 0 > 2 * entries.clientBytes(slot) + UNCOUNTED_BYTES_MAX;
+  return (sequence - first) >>> 0 > 2 * records.clientBytes(slot) + UNCOUNTED_BYTES_MAX;
 }
 
 /** Ends a record's claim at another connection's SYN, which the server may or may not accept. */
-export function noteLaterSyn(entries: ConnectionEntries, slot: number, sequence: number): void {
-  if (sequence === firstSequenceOf(entries, slot)) return;
-  if (isReturnFlow(entries, slot)) entries.set(slot, FIRST_SEQUENCE, UNKNOWN);
-  else forgetSyn(entries, slot);
+export function noteLaterSyn(records: ConnectionRecords, slot: number, sequence: number): void {
+  if (sequence === firstSequenceOf(records, slot)) return;
+  if (isReturnFlow(records, slot)) records.set(slot, FIRST_SEQUENCE, UNKNOWN);
+  else forgetSyn(records, slot);
 }
 
-function firstSequenceOf(entries: ConnectionEntries, slot: number): number {
-  return isReturnFlow(entries, slot)
-    ? entries.get(slot, FIRST_SEQUENCE)
-    : synSequenceOf(entries, slot);
+function firstSequenceOf(records: ConnectionRecords, slot: number): number {
+  return isReturnFlow(records, slot)
+    ? records.get(slot, FIRST_SEQUENCE)
+    : synSequenceOf(records, slot);
 }
 
-function isReturnFlow(entries: ConnectionEntries, slot: number): boolean {
-  return (entries.get(slot, STATUS) & HAS_RETURN) !== 0;
+function isReturnFlow(records: ConnectionRecords, slot: number): boolean {
+  return (records.get(slot, STATUS) & HAS_RETURN) !== 0;
 }

@@ -2,7 +2,7 @@
 // claims its ports for a while when it begins, resumes or moves.
 
 import { PROTO_UDP } from '../core/net/packet.ts';
-import { CLAIMED } from './connections/connection-entries.ts';
+import { CLAIMED } from './connections/connection-records.ts';
 import type { ConnectionTable } from './connections/connection-table.ts';
 import { ticksBetween, toTicks } from './connections/ticks.ts';
 
@@ -10,13 +10,13 @@ import { ticksBetween, toTicks } from './connections/ticks.ts';
 const CLAIM_TICKS = toTicks(2_000);
 
 /** Checks whether a datagram with a flow's ports, through another node, is a second flow. */
-export function isClaimed({ entries, nowTicks }: ConnectionTable, slot: number): boolean {
-  if (entries.protocol(slot) !== PROTO_UDP) return false;
-  return Math.abs(ticksBetween(entries.get(slot, CLAIMED), nowTicks)) < CLAIM_TICKS;
+export function isClaimed({ records, nowTicks }: ConnectionTable, slot: number): boolean {
+  if (records.protocol(slot) !== PROTO_UDP) return false;
+  return Math.abs(ticksBetween(records.get(slot, CLAIMED), nowTicks)) < CLAIM_TICKS;
 }
 
-export function restartClaim({ entries, nowTicks }: ConnectionTable, slot: number): void {
-  entries.set(slot, CLAIMED, nowTicks);
+export function restartClaim({ records, nowTicks }: ConnectionTable, slot: number): void {
+  records.set(slot, CLAIMED, nowTicks);
 }
 
 /** Restarts the claim if the client's next packet ends a pause. */

@@ -3,7 +3,7 @@
 import { type Test, test } from 'tap';
 import { GATEWAY_MAC } from '../../src/core/net/address.ts';
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
-import { STATUS } from '../../src/routing-mesh/connections/connection-entries.ts';
+import { STATUS } from '../../src/routing-mesh/connections/connection-records.ts';
 import { isOpen } from '../../src/routing-mesh/connections/connection-status.ts';
 import { usedSlots } from '../routing-mesh/connections/records.ts';
 import { ethernetFrame } from './frames.ts';
@@ -89,9 +89,9 @@ class Clients {
 
   /** Start times of the open connections, counted from the start of the test. */
   get open(): number[] {
-    const { entries } = this.table;
-    const slots = usedSlots(this.table).filter((slot) => isOpen(entries.get(slot, STATUS)));
-    return slots.map((slot) => entries.startMs(slot) - NOW_MS);
+    const { records } = this.table;
+    const slots = usedSlots(this.table).filter((slot) => isOpen(records.get(slot, STATUS)));
+    return slots.map((slot) => records.startMs(slot) - NOW_MS);
   }
 
   /** Checks the events since the last call. The node of a return flow reports none. */

@@ -13,9 +13,9 @@ import {
 } from '../../src/dataplane/release-da68d879-tables.ts';
 import { openTableFiles } from '../../src/dataplane/table-files.ts';
 import {
-  ConnectionEntries,
+  ConnectionRecords,
   STATUS,
-} from '../../src/routing-mesh/connections/connection-entries.ts';
+} from '../../src/routing-mesh/connections/connection-records.ts';
 import {
   ANSWERED,
   CLOSED,
@@ -77,7 +77,7 @@ function upgrade(t: Test, files: Files, prepare?: (tracking: TestTracking) => vo
   const source = makeTable(CAPACITY, { memory: opened.connections.memory });
   const world = new World();
   prepareWorld(world);
-  for (const slot of usedSlots(source)) world.mesh.table.import(source.entries, slot);
+  for (const slot of usedSlots(source)) world.mesh.table.import(source.records, slot);
   const left = readdirSync(directory).sort();
   opened.close();
   const tracking = new TestTracking(world);
@@ -179,9 +179,9 @@ for (const release of RELEASES) {
       const memory = new Uint8Array(connectionTableBytes(64));
       const killed = makeTable(64, { memory });
       let left = writes;
-      killed.entries.set = (...field) => {
+      killed.records.set = (...field) => {
         if (left-- === 0) throw new RangeError('Killed');
-        ConnectionEntries.prototype.set.apply(killed.entries, field);
+        ConnectionRecords.prototype.set.apply(killed.records, field);
       };
       try {
         convert(files, killed);
@@ -265,7 +265,7 @@ for (const release of RELEASES) {
         const flow = readFlow(table, slot)!;
         if (flow.state !== 'established' || isIpv6(flow.source)) table.remove(slot);
         else if (flow.sourcePort !== 40_013)
-          table.setStatus(slot, withState(table.entries.get(slot, STATUS), state) | flags);
+          table.setStatus(slot, withState(table.records.get(slot, STATUS), state) | flags);
       }
       // The release overwrites the mark of an export with its counts.
       const flows = exportFlows(table, capacity, new Uint8Array(8)).fill(0, 128, 132);

@@ -12,7 +12,7 @@ import { type Test, test } from 'tap';
 import { AddressWords } from '../../src/core/net/address-words.ts';
 import { openTableFiles } from '../../src/dataplane/table-files.ts';
 import { TableFile } from '../../src/io/linux/table-file.ts';
-import { CONNECTION_BYTES } from '../../src/routing-mesh/connections/connection-entries.ts';
+import { CONNECTION_BYTES } from '../../src/routing-mesh/connections/connection-records.ts';
 import { ESTABLISHED, NEW } from '../../src/routing-mesh/connections/connection-status.ts';
 import {
   CONNECTION_CAPACITY,

@@ -95,7 +95,7 @@ eachPair('a connection moves with a keepalive, and back with data', (t, node, on
 eachPair('a connection moves after a large upload', (t, node, one, other) => {
   node.connect(one);
   const { table, slot } = node.world.mesh.tracker;
-  table.entries.count(slot, true, 2 ** 20, FAR - FIRST);
+  table.records.count(slot, true, 2 ** 20, FAR - FIRST);
   node.ask(other, FAR);
   t.equal(node.replyEntry(), other);
 });

@@ -3,7 +3,7 @@
 
 import { workerData } from 'node:worker_threads';
 import { AddressWords } from '../../src/core/net/address-words.ts';
-import { VTEP, VTEP_PORT } from '../../src/routing-mesh/connections/connection-entries.ts';
+import { VTEP, VTEP_PORT } from '../../src/routing-mesh/connections/connection-records.ts';
 import { CLOSED, HAS_RETURN } from '../../src/routing-mesh/connections/connection-status.ts';
 import type { Sharing } from '../../src/routing-mesh/connections/connection-table.ts';
 import { ConnectionWriter } from '../../src/routing-mesh/connections/connection-writer.ts';
@@ -26,7 +26,7 @@ for (let number = 1; Atomics.load(stop, 0) === 0; number = (number % 0xffff) + 1
   key.set(number, address, address, packPorts(number, number));
   table.lock();
   const slot = table.find(key, false) || writer.insert(key, CLOSED | HAS_RETURN);
-  table.entries.setAddress(slot, VTEP, address);
-  table.entries.set(slot, VTEP_PORT, number);
+  table.records.setAddress(slot, VTEP, address);
+  table.records.set(slot, VTEP_PORT, number);
   table.unlock();
 }

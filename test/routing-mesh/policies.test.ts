@@ -110,7 +110,7 @@ class Node {
     const ports = packPorts(1024 + this.#sequence, port);
     this.#key.set(packOwner(NET, PROTO_TCP), source, AddressWords.of(this.service.vip), ports);
     const slot = this.balancer.open(this.#key, flags, this.service, attempt);
-    this.#flow.read(this.flows.entries, slot, BEFORE_NAT);
+    this.#flow.read(this.flows.records, slot, BEFORE_NAT);
     const { destination } = this.#flow.rewrite;
     return this.service.targets.findIndex(({ address }) => address.equals(destination));
   }

@@ -1,6 +1,6 @@
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../core/net/packet.ts';
 import { saveAnswer } from '../../routing-mesh/client-segment.ts';
-import { ENTRY_PAIR, LAST_SEEN } from '../../routing-mesh/connections/connection-entries.ts';
+import { ENTRY_PAIR, LAST_SEEN } from '../../routing-mesh/connections/connection-records.ts';
 import {
   HAS_NAT,
   IS_DOUBTED,
@@ -129,7 +129,7 @@ export class FastPathEntries implements RecordEntries {
 
   remove(slot: number): void {
     this.#remove(this.#pairOf(slot));
-    this.#connections.entries.set(slot, ENTRY_PAIR, NO_PAIR);
+    this.#connections.records.set(slot, ENTRY_PAIR, NO_PAIR);
   }
 
   /** Passes the programs' new notes on to their records. Takes the lock. */
@@ -200,7 +200,7 @@ export class FastPathEntries implements RecordEntries {
   #claim(slot: number): number {
     const table = this.#table;
     const pair = table.claim(slot);
-    this.#connections.entries.set(slot, ENTRY_PAIR, pair);
+    this.#connections.records.set(slot, ENTRY_PAIR, pair);
     if (pair !== NO_PAIR)
       this.#connections.setStatus(slot, this.#writer.status(slot) | USED_FAST_PATH);
     // Repeat a request about once per second, because the kernel may have refused.
@@ -214,7 +214,7 @@ export class FastPathEntries implements RecordEntries {
 
   /** Returns a record's pair. Both must name each other, because only one may survive a restart. */
   #pairOf(slot: number): number {
-    const pair = this.#connections.entries.get(slot, ENTRY_PAIR);
+    const pair = this.#connections.records.get(slot, ENTRY_PAIR);
     return this.#table.ownerOf(pair) === slot ? pair : NO_PAIR;
   }
 
@@ -243,7 +243,7 @@ export class FastPathEntries implements RecordEntries {
     table.remove(pair * 2 + 1);
     this.#collect(pair, slot);
     table.release(pair); // Until here, the next agent would find the notes.
-    this.#connections.entries.set(slot, ENTRY_PAIR, NO_PAIR);
+    this.#connections.records.set(slot, ENTRY_PAIR, NO_PAIR);
   }
 
   /** Counts a pair's new traffic, and advances its record, if `slot` is one. */
@@ -274,13 +274,13 @@ export class FastPathEntries implements RecordEntries {
     const status = writer.status(slot);
     if ((server & LAYOUT.noteSynAck) !== 0 && (status & (IS_TRYING | IS_DOUBTED)) === IS_TRYING) {
       if ((status & HAS_NAT) !== 0)
-        saveAnswer(writer.table.entries, slot, table.get(number, LAYOUT.sequence));
+        saveAnswer(writer.table.records, slot, table.get(number, LAYOUT.sequence));
       writer.advance(slot, TCP_SYN | TCP_ACK, false, table.get(number, LAYOUT.answeredUs));
     }
     if ((client & LAYOUT.noteAck) !== 0) writer.advance(slot, TCP_ACK, true);
     if (((client | server) & END_NOTES) === 0) return;
     // The end has the time of the last note.
-    let ageMs = Math.max(0, writer.table.entries.ageMs(slot, writer.table));
+    let ageMs = Math.max(0, writer.table.records.ageMs(slot, writer.table));
     if ((client & END_NOTES) !== 0) ageMs = Math.min(ageMs, this.#noteAgeMs(pair * 2));
     if ((server & END_NOTES) !== 0) ageMs = Math.min(ageMs, this.#noteAgeMs(number));
     writer.table.shiftTime(-ageMs | 0); // V8 would box a negative zero.
@@ -307,9 +307,9 @@ export class FastPathEntries implements RecordEntries {
     counters.add(BYTES, counts.bytes);
     this.#count(this.#entry.from, INBOUND);
     this.#count(this.#entry.to, OUTBOUND);
-    const { entries, nowTicks } = this.#connections;
-    entries.count(slot, (number & 1) === 0, counts.packets, counts.bytes);
-    entries.set(slot, LAST_SEEN, nowTicks);
+    const { records, nowTicks } = this.#connections;
+    records.count(slot, (number & 1) === 0, counts.packets, counts.bytes);
+    records.set(slot, LAST_SEEN, nowTicks);
     return true;
   }
 

@@ -91,8 +91,8 @@ export class FastPathFlows {
   #deservesEntry(): boolean {
     const { table, slot, isFromClient } = this.#deps.mesh.tracker;
     if (this.#deps.vswitch.packet.protocol === PROTO_TCP) return true;
-    if (table.entries.packets(slot, isFromClient) < DATAGRAM_PACKETS) return false;
-    return Math.abs(table.entries.ageMs(slot, table)) >= DATAGRAM_AGE_MS;
+    if (table.records.packets(slot, isFromClient) < DATAGRAM_PACKETS) return false;
+    return Math.abs(table.records.ageMs(slot, table)) >= DATAGRAM_AGE_MS;
   }
 
   /** Adds the entry for the current frame, which a switch port or a peer has sent. */

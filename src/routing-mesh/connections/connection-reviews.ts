@@ -1,5 +1,5 @@
 import { PROTO_TCP } from '../../core/net/packet.ts';
-import { JUDGED, LAST_SEEN, NEVER_JUDGED, STATUS } from './connection-entries.ts';
+import { JUDGED, LAST_SEEN, NEVER_JUDGED, STATUS } from './connection-records.ts';
 import {
   awaitsBackend,
   CLOSED,
@@ -71,7 +71,7 @@ export class ConnectionReviews {
   forgetJudgments(): void {
     const { table } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
-      table.entries.set(slot, JUDGED, Math.min(-1, table.entries.get(slot, JUDGED)));
+      table.records.set(slot, JUDGED, Math.min(-1, table.records.get(slot, JUDGED)));
     }
   }
 
@@ -89,14 +89,14 @@ export class ConnectionReviews {
     const { table, writer, rulesVersion } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
       if (isAffected !== undefined) {
-        table.entries.readParties(slot, this.#flow);
+        table.records.readParties(slot, this.#flow);
         if (!isAffected(this.#flow)) continue;
       }
       table.lock();
-      const version = table.isUsed(slot) ? table.entries.get(slot, JUDGED) : NEVER_JUDGED;
+      const version = table.isUsed(slot) ? table.records.get(slot, JUDGED) : NEVER_JUDGED;
       const isOutdated = version !== NEVER_JUDGED && version < rulesVersion;
       const isEnded = isOutdated && this.#judge(slot, judge) && writer.forbid(slot);
-      if (isEnded) table.entries.readKey(slot, this.#key);
+      if (isEnded) table.records.readKey(slot, this.#key);
       table.unlock();
       if (isEnded) onForbidden(this.#flow, this.#key);
     }
@@ -129,7 +129,7 @@ export class ConnectionReviews {
 
   #endOf(slot: number, endOf: EndOfOrphan): FlowEnd {
     const { table, writer } = this.#tracker;
-    table.entries.readParties(slot, this.#flow);
+    table.records.readParties(slot, this.#flow);
     return endOf(this.#flow, isMapped(writer.status(slot)));
   }
 
@@ -145,7 +145,7 @@ export class ConnectionReviews {
     const { table, writer } = this.#tracker;
     const idleTicks = table.idleTicks(slot);
     // Reset a future timestamp, from an agent with another clock, which would keep a dead flow.
-    if (idleTicks < 0) table.entries.set(slot, LAST_SEEN, table.nowTicks);
+    if (idleTicks < 0) table.records.set(slot, LAST_SEEN, table.nowTicks);
     return idleTicks > idleLimit(writer.status(slot));
   }
 
@@ -156,7 +156,7 @@ export class ConnectionReviews {
     if (!isLive(status) || idleTicks >= REPEAT_TICKS_MAX) return false;
     if (awaitsBackend(status)) return idleTicks >= BACKOFF_TICKS;
     const isDue = (status & IS_SEARCHING) !== 0 && idleTicks >= SYN_RETRY_TICKS;
-    return isDue && table.entries.packets(slot, true) === 1;
+    return isDue && table.records.packets(slot, true) === 1;
   }
 
   /** Checks whether an idle connection must leave a crowded table. No flood of SYNs crowds it. */
@@ -173,8 +173,8 @@ export class ConnectionReviews {
     if (writer.hasEntries(slot)) writer.fastPath?.collect(slot);
     const state = writer.status(slot) & STATE_MASK;
     if (state === REFUSED) return false;
-    table.entries.set(slot, JUDGED, rulesVersion);
-    table.entries.readParties(slot, this.#flow);
+    table.records.set(slot, JUDGED, rulesVersion);
+    table.records.readParties(slot, this.#flow);
     judgment.reset();
     judge.judge(this.#flow, judgment, isLive(state));
     if (judgment.isPending) return false;
@@ -211,15 +211,15 @@ export function listConnections(
   visit: (flow: FlowEvent) => void,
   isListed: (status: number) => boolean = isOwnAndOpen,
 ): void {
-  const { entries } = table;
+  const { records } = table;
   const flow = new FlowEvent();
   flow.timeMs = nowMs;
   for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
-    const status = entries.get(slot, STATUS);
+    const status = records.get(slot, STATUS);
     if (!isListed(status)) continue;
-    const startMs = entries.startMs(slot);
-    entries.readEvent(slot, flow);
-    if (!table.isUsed(slot) || entries.startMs(slot) !== startMs) continue;
+    const startMs = records.startMs(slot);
+    records.readEvent(slot, flow);
+    if (!table.isUsed(slot) || records.startMs(slot) !== startMs) continue;
     flow.id = slot;
     flow.kind = isUnanswered(status) ? 'unanswered' : 'open';
     visit(flow);

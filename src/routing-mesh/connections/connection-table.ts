@@ -2,7 +2,7 @@ import type { AddressWords } from '../../core/net/address-words.ts';
 import {
   BUCKET,
   CONNECTION_BYTES,
-  ConnectionEntries,
+  ConnectionRecords,
   ENTRY_PAIR,
   LAST_SEEN,
   type Moment,
@@ -10,7 +10,7 @@ import {
   ORIGINAL_BUCKET,
   ORIGINAL_NEXT,
   STATUS,
-} from './connection-entries.ts';
+} from './connection-records.ts';
 import {
   FORBIDDEN,
   HAS_NAT,
@@ -122,7 +122,7 @@ export interface ConnectionTableOptions extends PagedMemory {
 /** Copy of a record, or of the part that its reader needs. */
 export interface Snapshot {
   /** Copies a record, which is none for {@link NO_CONNECTION}. The copy may be torn and repeated. */
-  read(entries: ConnectionEntries, slot: number, side: number): void;
+  read(records: ConnectionRecords, slot: number, side: number): void;
 }
 
 /**
@@ -136,7 +136,7 @@ export interface Snapshot {
  */
 export class ConnectionTable implements Moment {
   readonly capacity: number;
-  readonly entries: ConnectionEntries;
+  readonly records: ConnectionRecords;
   /** True if the memory held a table of the same version and capacity. */
   readonly attached: boolean;
   /** Time of this thread's packet or sweep on the `TableClock`, from {@link setTime}. */
@@ -172,7 +172,7 @@ export class ConnectionTable implements Moment {
     this.#used = new SlotSet(words.subarray(SETS, SETS + setWords));
     this.expendable = new SlotSet(words.subarray(SETS + setWords, bucketsAt));
     this.#buckets = words.subarray(bucketsAt, bucketsAt + bucketsOf(capacity));
-    this.entries = new ConnectionEntries(memory.buffer, memory.byteOffset + start, capacity);
+    this.records = new ConnectionRecords(memory.buffer, memory.byteOffset + start, capacity);
     this.attached = hasShape(words, capacity);
     if (!this.attached && sharing === 'further') {
       throw new Error('Cannot join a connection table: the first thread has not initialized it');
@@ -237,18 +237,18 @@ export class ConnectionTable implements Moment {
     let version: number;
     do {
       version = this.#lock.version(bucket % STRIPES);
-      copy.read(this.entries, this.#search(key, bucket, true), this.side);
+      copy.read(this.records, this.#search(key, bucket, true), this.side);
     } while (!this.#lock.isAt(bucket % STRIPES, version));
   }
 
   /** Copies the record in a slot, like {@link read}. Returns false for a free slot. */
   readSlot(slot: number, side: number, copy: Snapshot): boolean {
-    const { entries } = this;
+    const { records } = this;
     while (this.isUsed(slot)) {
-      const stripe = entries.get(slot, BUCKET) % STRIPES;
+      const stripe = records.get(slot, BUCKET) % STRIPES;
       const version = this.#lock.version(stripe);
-      const isSame = this.isUsed(slot) && entries.get(slot, BUCKET) % STRIPES === stripe;
-      if (isSame) copy.read(entries, slot, side);
+      const isSame = this.isUsed(slot) && records.get(slot, BUCKET) % STRIPES === stripe;
+      if (isSame) copy.read(records, slot, side);
       if (isSame && this.#lock.isAt(stripe, version)) return true;
     }
     return false;
@@ -277,8 +277,8 @@ export class ConnectionTable implements Moment {
   insert(key: FlowKey, status: number): number {
     const slot = this.#used.firstFree();
     this.#freePages.prepare(slot);
-    this.entries.start(slot, key, this);
-    this.entries.set(slot, STATUS, status);
+    this.records.start(slot, key, this);
+    this.records.set(slot, STATUS, status);
     if (slot === NO_CONNECTION) return slot;
     this.#link(slot * 2, key);
     this.#account(slot, 0, status);
@@ -287,18 +287,18 @@ export class ConnectionTable implements Moment {
   }
 
   /** Copies a record of another table, unless this one has the key. False if full. Call while alone. */
-  import(source: ConnectionEntries, from: number): boolean {
+  import(source: ConnectionRecords, from: number): boolean {
     const slot = this.#used.firstFree();
     if (slot === NO_CONNECTION) return false;
     this.#freePages.prepare(slot);
-    source.copyTo(from, this.entries, slot, CONNECTION_BYTES / 4);
-    this.entries.set(slot, ENTRY_PAIR, 0);
+    source.copyTo(from, this.records, slot, CONNECTION_BYTES / 4);
+    this.records.set(slot, ENTRY_PAIR, 0);
     if (this.#index(slot)) this.#used.add(slot);
     return true;
   }
 
   remove(slot: number): void {
-    const status = this.entries.get(slot, STATUS);
+    const status = this.records.get(slot, STATUS);
     this.#unlink(slot * 2);
     if ((status & HAS_NAT) !== 0) this.#unlink(slot * 2 + 1);
     this.#account(slot, status, 0);
@@ -309,24 +309,24 @@ export class ConnectionTable implements Moment {
   move(slot: number, key: FlowKey): void {
     this.change(slot);
     this.#unlink(slot * 2);
-    this.entries.setKey(slot, key);
+    this.records.setKey(slot, key);
     this.#link(slot * 2, key);
   }
 
   /** Makes the readers of a record repeat their read. Call before a change of its mapping. */
   change(slot: number): void {
-    const { entries } = this;
-    this.#lock.open(entries.get(slot, BUCKET) % STRIPES);
-    if ((entries.get(slot, STATUS) & HAS_NAT) === 0) return;
-    this.#lock.open(entries.get(slot, ORIGINAL_BUCKET) % STRIPES);
+    const { records } = this;
+    this.#lock.open(records.get(slot, BUCKET) % STRIPES);
+    if ((records.get(slot, STATUS) & HAS_NAT) === 0) return;
+    this.#lock.open(records.get(slot, ORIGINAL_BUCKET) % STRIPES);
   }
 
   /** Changes a status, with all that depends on it. Store the key before NAT ahead of `HAS_NAT`. */
   setStatus(slot: number, status: number): void {
-    const before = this.entries.get(slot, STATUS);
+    const before = this.records.get(slot, STATUS);
     if (isMapped(before ^ status)) this.change(slot);
     if ((before & ~status & HAS_NAT) !== 0) this.#unlink(slot * 2 + 1);
-    this.entries.set(slot, STATUS, status);
+    this.records.set(slot, STATUS, status);
     if ((status & ~before & HAS_NAT) !== 0) this.#linkOriginal(slot);
     this.#account(slot, before, status);
   }
@@ -344,14 +344,14 @@ export class ConnectionTable implements Moment {
   *slotsPreferring(isPreferred: (status: number) => boolean): Generator<number> {
     for (const wanted of [true, false]) {
       for (let slot = this.usedAfter(0); slot !== NO_CONNECTION; slot = this.usedAfter(slot)) {
-        if (isPreferred(this.entries.get(slot, STATUS)) === wanted) yield slot;
+        if (isPreferred(this.records.get(slot, STATUS)) === wanted) yield slot;
       }
     }
   }
 
   /** Returns the time since a record's last packet. Negative if the clock was set back. */
   idleTicks(slot: number): number {
-    return ticksBetween(this.entries.get(slot, LAST_SEEN), this.nowTicks);
+    return ticksBetween(this.records.get(slot, LAST_SEEN), this.nowTicks);
   }
 
   /** Releases the pages that stayed empty since the last call. The caller must not hold the lock. */
@@ -361,16 +361,16 @@ export class ConnectionTable implements Moment {
 
   /** Walks a bucket. A concurrent change can lead the walk astray, but not for ever. */
   #search(key: FlowKey, bucket: number, isBeforeNat: boolean): number {
-    const { entries } = this;
+    const { records } = this;
     let found = NO_CONNECTION;
     let link = this.#buckets[bucket] ?? 0;
     // Check that a slot is used, because reading a free slot would allocate its page.
     for (let steps = 2 * this.capacity; steps > 0 && this.isUsed(link >> 1); steps--) {
       const slot = link >> 1;
       if ((link & 1) !== 0) {
-        if (isBeforeNat && entries.hasOriginal(slot, key)) return this.#found(slot, BEFORE_NAT);
-      } else if (entries.matches(slot, key, true)) found = this.#found(slot, CLIENT_SIDE);
-      else if (entries.matches(slot, key, false)) found = this.#found(slot, SERVER_SIDE);
+        if (isBeforeNat && records.hasOriginal(slot, key)) return this.#found(slot, BEFORE_NAT);
+      } else if (records.matches(slot, key, true)) found = this.#found(slot, CLIENT_SIDE);
+      else if (records.matches(slot, key, false)) found = this.#found(slot, SERVER_SIDE);
       link = this.#after(link);
     }
     return found;
@@ -386,28 +386,28 @@ export class ConnectionTable implements Moment {
   }
 
   #after(link: number): number {
-    return this.entries.get(link >> 1, (link & 1) === 0 ? NEXT : ORIGINAL_NEXT);
+    return this.records.get(link >> 1, (link & 1) === 0 ? NEXT : ORIGINAL_NEXT);
   }
 
   #setAfter(link: number, next: number): void {
-    this.entries.set(link >> 1, (link & 1) === 0 ? NEXT : ORIGINAL_NEXT, next);
+    this.records.set(link >> 1, (link & 1) === 0 ? NEXT : ORIGINAL_NEXT, next);
   }
 
   #link(link: number, key: FlowKey): void {
     const bucket = this.#bucketOf(key);
     this.#lock.open(bucket % STRIPES);
-    this.entries.set(link >> 1, (link & 1) === 0 ? BUCKET : ORIGINAL_BUCKET, bucket);
+    this.records.set(link >> 1, (link & 1) === 0 ? BUCKET : ORIGINAL_BUCKET, bucket);
     this.#setAfter(link, this.#buckets[bucket] ?? 0);
     this.#buckets[bucket] = link;
   }
 
   #linkOriginal(slot: number): void {
-    this.entries.readOriginal(slot, this.#key);
+    this.records.readOriginal(slot, this.#key);
     this.#link(slot * 2 + 1, this.#key);
   }
 
   #unlink(link: number): void {
-    const bucket = this.entries.get(link >> 1, (link & 1) === 0 ? BUCKET : ORIGINAL_BUCKET);
+    const bucket = this.records.get(link >> 1, (link & 1) === 0 ? BUCKET : ORIGINAL_BUCKET);
     this.#lock.open(bucket % STRIPES);
     let before = this.#buckets[bucket] ?? 0;
     if (before === link) this.#buckets[bucket] = this.#after(link);
@@ -419,31 +419,31 @@ export class ConnectionTable implements Moment {
 
   /** Updates the counts for a change of a status. The status 0 stands for no record. */
   #account(slot: number, before: number, status: number): void {
-    const { entries } = this;
+    const { records } = this;
     const words = this.#words;
-    const mappings = HEADER_MAPPINGS + entries.protocol(slot);
+    const mappings = HEADER_MAPPINGS + records.protocol(slot);
     words[mappings] = (words[mappings] ?? 0) + Number(isMapped(status)) - Number(isMapped(before));
     const kept = Number(!isExpendable(status)) - Number(!isExpendable(before));
     words[HEADER_KEPT] = (words[HEADER_KEPT] ?? 0) + kept;
     if (status !== 0 && isExpendable(status)) this.expendable.add(slot);
     else this.expendable.delete(slot);
     const load = Number(occupiesBackend(status)) - Number(occupiesBackend(before));
-    if (load === 0 || entries.isBetweenTasks(slot)) return;
-    entries.readKey(slot, this.#key);
+    if (load === 0 || records.isBetweenTasks(slot)) return;
+    records.readKey(slot, this.#key);
     this.#loads?.add(scopeOf(this.#key.owner), this.#key.destination, load, this.nowTicks);
   }
 
   /** Links and counts a record that another table or process wrote. Returns false if it is damaged. */
   #index(slot: number): boolean {
-    const { entries } = this;
+    const { records } = this;
     const key = this.#key;
-    const status = entries.get(slot, STATUS);
+    const status = records.get(slot, STATUS);
     const hasNat = (status & HAS_NAT) !== 0;
     if ((status & STATE_MASK) < NEW || (status & STATE_MASK) > FORBIDDEN) return false;
-    entries.readOriginal(slot, key);
+    records.readOriginal(slot, key);
     const isTaken = this.find(key, true) !== NO_CONNECTION && this.side === BEFORE_NAT;
     if (hasNat && (isTaken || (status & HAS_RETURN) !== 0)) return false;
-    entries.readKey(slot, key);
+    records.readKey(slot, key);
     if (this.find(key, false) !== NO_CONNECTION) return false;
     this.lock();
     this.#link(slot * 2, key);

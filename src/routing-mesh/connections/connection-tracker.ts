@@ -7,7 +7,7 @@ import {
   RULE,
   STATUS,
   TRIAL_RULE,
-} from './connection-entries.ts';
+} from './connection-records.ts';
 import {
   CLOSED,
   ESTABLISHED,
@@ -120,7 +120,7 @@ export class ConnectionTracker {
     table.read(key, found);
     if (found.slot === NO_CONNECTION || !writer.hasEntries(found.slot)) return;
     table.lock();
-    found.read(table.entries, writer.find(key, true), table.side);
+    found.read(table.records, writer.find(key, true), table.side);
     table.unlock();
   }
 
@@ -129,14 +129,14 @@ export class ConnectionTracker {
     this.slot = found.slot;
     this.isFromClient = found.side !== SERVER_SIDE;
     const following = found.slot === NO_CONNECTION ? 'unknown' : this.#follow(key, found, packet);
-    const isJudged = this.table.entries.get(found.slot, JUDGED) !== NEVER_JUDGED;
+    const isJudged = this.table.records.get(found.slot, JUDGED) !== NEVER_JUDGED;
     this.following = isJudged ? following : 'unknown';
     return this.following;
   }
 
   /** Accounts for a server's packet that the client will not see. */
   skip({ slot }: Found, bytes: number): void {
-    this.table.entries.touch(slot, false, bytes, this.table.nowTicks);
+    this.table.records.touch(slot, false, bytes, this.table.nowTicks);
     this.slot = slot;
     this.following = 'known';
   }
@@ -146,15 +146,15 @@ export class ConnectionTracker {
     const { table, writer } = this;
     table.lock();
     const slot = writer.find(key, false);
-    table.entries.touch(slot, false, bytes, table.nowTicks);
+    table.records.touch(slot, false, bytes, table.nowTicks);
     if (slot !== NO_CONNECTION) writer.advance(slot, 0, false);
     table.unlock();
   }
 
   /** Sets {@link judgment} to the rules of the current packet's connection. */
   recallRules(): void {
-    this.judgment.rule = this.table.entries.get(this.slot, RULE);
-    this.judgment.trialRule = this.table.entries.get(this.slot, TRIAL_RULE);
+    this.judgment.rule = this.table.records.get(this.slot, RULE);
+    this.judgment.trialRule = this.table.records.get(this.slot, TRIAL_RULE);
   }
 
   /** Records a flow that {@link judgment} allows. */
@@ -164,15 +164,15 @@ export class ConnectionTracker {
     const known = writer.find(flow.key, false);
     const status = writer.status(known);
     if (known === NO_CONNECTION) this.#add(flow);
-    else if (table.entries.get(known, JUDGED) === NEVER_JUDGED) this.#admit(known, flow);
+    else if (table.records.get(known, JUDGED) === NEVER_JUDGED) this.#admit(known, flow);
     // Another thread may have added the flow since this thread's lookup.
     else if (known !== this.slot && isLive(status)) this.slot = known;
     else if (this.#outlastsSyn(known, flow)) {
       if (this.isFromClient) table.setStatus(known, status | IS_DOUBTED);
-      table.entries.touch(known, this.isFromClient, flow.bytes, table.nowTicks);
+      table.records.touch(known, this.isFromClient, flow.bytes, table.nowTicks);
     } else if (isMapped(status)) {
       writer.renew(known, flow.status & (IS_TRYING | IS_PICKED_UP | IS_SERVER_FIRST));
-      table.entries.count(known, this.isFromClient, 1, flow.bytes);
+      table.records.count(known, this.isFromClient, 1, flow.bytes);
       this.#admit(known, flow);
     } else {
       writer.remove(known, 'replaced');
@@ -184,11 +184,11 @@ export class ConnectionTracker {
   /** Reports a refused flow, unless the flow was reported recently. */
   refuse(flow: NewFlow, reason: FlowRefusal): void {
     const { table, writer } = this;
-    const { entries } = table;
+    const { records } = table;
     table.lock();
     let known = writer.find(flow.key, false);
     const state = writer.status(known) & STATE_MASK;
-    const isUnjudged = entries.get(known, JUDGED) === NEVER_JUDGED;
+    const isUnjudged = records.get(known, JUDGED) === NEVER_JUDGED;
     if (known !== NO_CONNECTION && (state === CLOSED || isUnjudged)) {
       writer.remove(known, 'replaced');
       known = NO_CONNECTION;
@@ -197,10 +197,10 @@ export class ConnectionTracker {
       const status = withState(flow.status, REFUSED);
       // The scratch slot describes a flow whose key belongs to a connection.
       const slot = known === NO_CONNECTION ? writer.insert(flow.key, status) : NO_CONNECTION;
-      if (slot === NO_CONNECTION) entries.start(slot, flow.key, table);
-      entries.set(slot, STATUS, status);
+      if (slot === NO_CONNECTION) records.start(slot, flow.key, table);
+      records.set(slot, STATUS, status);
       this.#describe(slot, flow);
-      entries.set(slot, JUDGED, this.rulesVersion);
+      records.set(slot, JUDGED, this.rulesVersion);
       writer.judged(slot, this.judgment);
       writer.refused(slot, reason);
     }
@@ -229,7 +229,7 @@ export class ConnectionTracker {
   followFragment(slot: number, isFromClient: boolean, bytes: number): boolean {
     if (!this.table.isUsed(slot)) return true;
     if ((this.writer.status(slot) & STATE_MASK) === FORBIDDEN) return false;
-    this.table.entries.count(slot, isFromClient, 1, bytes);
+    this.table.records.count(slot, isFromClient, 1, bytes);
     return true;
   }
 
@@ -247,12 +247,12 @@ export class ConnectionTracker {
     if (state > CLOSED) {
       if (state === REFUSED) return 'unknown';
       // The server's packets do not prolong the record, because the server may open flows of its own.
-      if (isFromClient) table.entries.set(slot, LAST_SEEN, table.nowTicks);
+      if (isFromClient) table.records.set(slot, LAST_SEEN, table.nowTicks);
       return 'forbidden';
     }
     const mayReopen = state === CLOSED && isFromClient && (status & IS_TCP) === 0;
     if (mayReopen && writer.closedTicks(slot) >= REOPEN_TICKS) return 'unknown';
-    table.entries.touch(slot, isFromClient, packet.length, table.nowTicks);
+    table.records.touch(slot, isFromClient, packet.length, table.nowTicks);
     const mayRenew = (status & IS_DOUBTED) !== 0 && (tcpFlags & TCP_SYN) !== 0;
     const isQuiet = state !== CLOSED && !mayRenew;
     if (isQuiet && nextStatus(status, tcpFlags, isFromClient) === status) return 'known';
@@ -271,7 +271,7 @@ export class ConnectionTracker {
   #isDuplicateSyn(status: number): boolean {
     const { table, slot } = this;
     const isRecent = Math.abs(table.idleTicks(slot)) < this.synRetryTicks;
-    return isRecent && mayRepeatSyn(status) && table.entries.packets(slot, true) > 0;
+    return isRecent && mayRepeatSyn(status) && table.records.packets(slot, true) > 0;
   }
 
   /** Checks whether a connection stays until its server accepts the SYN that has its key. */
@@ -293,9 +293,9 @@ export class ConnectionTracker {
   }
 
   #describe(slot: number, flow: NewFlow): void {
-    const { entries } = this.table;
-    entries.setOriginal(slot, flow.original);
-    entries.count(slot, (flow.status & IS_SERVER_FIRST) === 0, 1, flow.bytes);
+    const { records } = this.table;
+    records.setOriginal(slot, flow.original);
+    records.count(slot, (flow.status & IS_SERVER_FIRST) === 0, 1, flow.bytes);
   }
 
   #admit(slot: number, flow: NewFlow): void {
@@ -303,9 +303,9 @@ export class ConnectionTracker {
     const status = writer.status(slot) | (flow.status & PARTIES);
     this.slot = slot;
     table.setStatus(slot, status);
-    table.entries.set(slot, JUDGED, this.rulesVersion);
+    table.records.set(slot, JUDGED, this.rulesVersion);
     const isTimed = (status & (STATE_MASK | IS_ORIGIN | IS_PICKED_UP)) === (NEW | IS_ORIGIN);
-    if (isTimed) table.entries.set(slot, CONNECT, writer.nowUs() || -1);
+    if (isTimed) table.records.set(slot, CONNECT, writer.nowUs() || -1);
     writer.judged(slot, this.judgment);
   }
 }

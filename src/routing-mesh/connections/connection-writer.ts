@@ -2,7 +2,7 @@ import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../core/net/packet.ts';
 import {
   CLOSED_AT,
   CONNECT,
-  type ConnectionEntries,
+  type ConnectionRecords,
   ENTRY_PAIR,
   JUDGED,
   LAST_SEEN,
@@ -10,7 +10,7 @@ import {
   RULE,
   STATUS,
   TRIAL_RULE,
-} from './connection-entries.ts';
+} from './connection-records.ts';
 import {
   BRIEF_TICKS,
   CLIENT_FIN,
@@ -106,7 +106,7 @@ export class ConnectionWriter {
   fastPath: RecordEntries | undefined = undefined;
   /** Number of live connections that this thread has evicted. */
   evictions = 0;
-  readonly #entries: ConnectionEntries;
+  readonly #records: ConnectionRecords;
   readonly #events: FlowEventRing | undefined;
   /** Ring of the slots whose flows this thread has last ended or refused. */
   readonly #lingering = new Int32Array(LINGERING_MAX);
@@ -116,13 +116,13 @@ export class ConnectionWriter {
   constructor(table: ConnectionTable, { events, nowUs = () => 0 }: ConnectionWriterDeps = {}) {
     this.table = table;
     this.nowUs = nowUs;
-    this.#entries = table.entries;
+    this.#records = table.records;
     this.#events = events;
   }
 
   /** Returns a record's status, which may lag behind the fast path. Needs no lock. */
   status(slot: number): number {
-    return this.#entries.get(slot, STATUS);
+    return this.#records.get(slot, STATUS);
   }
 
   /** Works like {@link ConnectionTable.find}, and adds the fast path's news to the record. */
@@ -134,7 +134,7 @@ export class ConnectionWriter {
 
   /** Checks whether a record may have entries of the fast path. Needs no lock. */
   hasEntries(slot: number): boolean {
-    return (this.status(slot) & USED_FAST_PATH) !== 0 && this.#entries.get(slot, ENTRY_PAIR) !== 0;
+    return (this.status(slot) & USED_FAST_PATH) !== 0 && this.#records.get(slot, ENTRY_PAIR) !== 0;
   }
 
   /** Removes a record's entries. Their last news can change the status. */
@@ -168,7 +168,7 @@ export class ConnectionWriter {
       const isRepeated =
         isSyn &&
         (status & (STATE_MASK | IS_TRYING)) === (NEW | IS_TRYING) &&
-        this.#entries.hasOriginal(known, original);
+        this.#records.hasOriginal(known, original);
       const stays = isRepeated || state === REFUSED || (state === FORBIDDEN && !isSyn);
       if (stays && this.table.side === CLIENT_SIDE) {
         this.table.setStatus(known, status & ~MAPPING);
@@ -185,7 +185,7 @@ export class ConnectionWriter {
    */
   unmap(slot: number, end: FlowEnd): void {
     this.leaveFastPath(slot);
-    if (this.#entries.get(slot, JUDGED) === NEVER_JUDGED) {
+    if (this.#records.get(slot, JUDGED) === NEVER_JUDGED) {
       this.table.remove(slot);
       return;
     }
@@ -226,22 +226,22 @@ export class ConnectionWriter {
   renew(slot: number, flags: number): void {
     this.close(slot, 'replaced');
     this.table.setStatus(slot, renewedStatus(this.status(slot)) | flags);
-    this.#entries.restart(slot, this.table);
+    this.#records.restart(slot, this.table);
   }
 
   /** Stores the rules of a judgment, and reports a trial rule that is new for the connection. */
   judged(slot: number, { isAllowed, rule, trialRule }: Judgment): void {
-    const entries = this.#entries;
-    const isNews = trialRule !== NO_RULE && trialRule !== entries.get(slot, TRIAL_RULE);
-    entries.set(slot, RULE, rule);
-    entries.set(slot, TRIAL_RULE, trialRule);
+    const records = this.#records;
+    const isNews = trialRule !== NO_RULE && trialRule !== records.get(slot, TRIAL_RULE);
+    records.set(slot, RULE, rule);
+    records.set(slot, TRIAL_RULE, trialRule);
     if (isNews && isAllowed && !isDormant(this.status(slot))) this.#sayAtOrigin(slot, WOULD_REFUSE);
   }
 
   refused(slot: number, reason: FlowRefusal): void {
     const code = REFUSAL | (FLOW_REFUSALS.indexOf(reason) << 8);
     this.#linger(slot);
-    this.#events?.write(this.#entries, slot, code, this.table);
+    this.#events?.write(this.#records, slot, code, this.table);
   }
 
   /** Reports a connection as open, once. */
@@ -264,7 +264,7 @@ export class ConnectionWriter {
     if (isLive(status) && (status & IS_ORIGIN) !== 0) this.#end(slot, 'rule');
     else if (isLive(status) && !isDormant(status)) this.refused(slot, 'rule');
     this.table.setStatus(slot, withState(status & ~(ON_TRIAL | IS_TRYING), FORBIDDEN));
-    this.#entries.set(slot, LAST_SEEN, this.table.nowTicks);
+    this.#records.set(slot, LAST_SEEN, this.table.nowTicks);
     return isLive(status);
   }
 
@@ -285,11 +285,11 @@ export class ConnectionWriter {
     const stays = mayResume && !isMapped(status);
     if (hasNat && end === 'server-gone') {
       this.close(slot, end);
-      if (isLive(status)) this.#entries.set(slot, LAST_SEEN, this.table.nowTicks);
+      if (isLive(status)) this.#records.set(slot, LAST_SEEN, this.table.nowTicks);
     } else if (stays && (status & (STATE_MASK | IS_TCP)) === (ESTABLISHED | IS_TCP)) {
       this.#end(slot, end);
       this.table.setStatus(slot, dormantStatus(status));
-      this.#entries.restart(slot, this.table);
+      this.#records.restart(slot, this.table);
     } else if (!stays || !isDormant(status)) this.remove(slot, end);
   }
 
@@ -298,7 +298,7 @@ export class ConnectionWriter {
     const status = this.status(slot);
     const isUnanswered = (status & (STATE_MASK | NEEDS_ANSWER)) === (NEW | NEEDS_ANSWER);
     this.close(slot, isUnanswered ? 'no-answer' : 'idle');
-    this.#entries.set(slot, CLOSED_AT, this.#entries.get(slot, LAST_SEEN));
+    this.#records.set(slot, CLOSED_AT, this.#records.get(slot, LAST_SEEN));
     const mayStay = isMapped(status) && this.table.idleTicks(slot) <= idleLimit(this.status(slot));
     if (!mayStay) this.table.remove(slot);
   }
@@ -313,7 +313,7 @@ export class ConnectionWriter {
   isOverdue(slot: number): boolean {
     const watched = STATE_MASK | IS_PICKED_UP | SAID_OPEN | SAID_UNANSWERED;
     if ((this.status(slot) & watched) !== NEW) return false;
-    return this.#entries.ageMs(slot, this.table) >= UNANSWERED_MS;
+    return this.#records.ageMs(slot, this.table) >= UNANSWERED_MS;
   }
 
   /** Reports a flow for which {@link ConnectionWriter.isOverdue} holds. */
@@ -324,7 +324,7 @@ export class ConnectionWriter {
 
   /** Returns the time since a connection's end. Needs no lock. */
   closedTicks(slot: number): number {
-    return Math.abs(ticksBetween(this.#entries.get(slot, CLOSED_AT), this.table.nowTicks));
+    return Math.abs(ticksBetween(this.#records.get(slot, CLOSED_AT), this.table.nowTicks));
   }
 
   /** Starts a closed connection again if a packet shows that it goes on. */
@@ -367,18 +367,18 @@ export class ConnectionWriter {
 
   /** Turns the time of the first packet into the connect time. */
   #time(slot: number, atUs: number): void {
-    const entries = this.#entries;
-    const startUs = entries.get(slot, CONNECT);
+    const records = this.#records;
+    const startUs = records.get(slot, CONNECT);
     if (startUs === 0) return;
     const connectUs = Math.max(0, ((atUs || this.nowUs()) - startUs) | 0);
-    if (connectUs / 1_000 > entries.ageMs(slot, this.table) + CLOCK_SLACK_MS) return;
-    entries.set(slot, CONNECT, connectUs);
+    if (connectUs / 1_000 > records.ageMs(slot, this.table) + CLOCK_SLACK_MS) return;
+    records.set(slot, CONNECT, connectUs);
     this.#addFlag(slot, IS_TIMED);
   }
 
   #end(slot: number, end: FlowEnd): void {
     const status = this.status(slot);
-    this.#entries.set(slot, CLOSED_AT, this.table.nowTicks);
+    this.#records.set(slot, CLOSED_AT, this.table.nowTicks);
     this.#linger(slot);
     if (isDormant(status) || (isUnconfirmed(status) && end !== 'rule')) return;
     this.#sayAtOrigin(slot, END | (FLOW_ENDS.indexOf(end) << 8));
@@ -391,13 +391,13 @@ export class ConnectionWriter {
 
   #sayAtOrigin(slot: number, code: number): void {
     if ((this.status(slot) & IS_ORIGIN) === 0) return;
-    this.#events?.write(this.#entries, slot, code, this.table);
+    this.#events?.write(this.#records, slot, code, this.table);
   }
 
   /** Sets a flag that no count depends on. Returns false if the flag was already set. */
   #addFlag(slot: number, flag: number): boolean {
     const status = this.status(slot);
-    this.#entries.set(slot, STATUS, status | flag);
+    this.#records.set(slot, STATUS, status | flag);
     return (status & flag) === 0;
   }
 }

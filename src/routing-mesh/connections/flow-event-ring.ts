@@ -2,12 +2,12 @@
 // the connection table admits one writer at a time, and the control thread is the only reader.
 import {
   CONNECTION_BYTES,
-  ConnectionEntries,
+  ConnectionRecords,
   DESCRIPTION_WORDS,
   JUDGED,
   type Moment,
   NEXT,
-} from './connection-entries.ts';
+} from './connection-records.ts';
 import { FLOW_ENDS, FLOW_EVENT_KINDS, FLOW_REFUSALS, type FlowEvent } from './flow-event.ts';
 
 /** Maximum number of unread events. Further events are lost and counted. */
@@ -32,14 +32,14 @@ export function makeFlowEventMemory(): SharedArrayBuffer {
 export class FlowEventRing {
   readonly #header: Int32Array;
   readonly #times: Float64Array;
-  readonly #copies: ConnectionEntries;
+  readonly #copies: ConnectionRecords;
 
   /** @param memory - Result of {@link makeFlowEventMemory}. */
   constructor(memory: SharedArrayBuffer) {
     this.#header = new Int32Array(memory, 0, HEADER_BYTES / 4);
     this.#times = new Float64Array(memory, HEADER_BYTES, FLOW_EVENTS_MAX);
     const copiesAt = HEADER_BYTES + FLOW_EVENTS_MAX * 8;
-    this.#copies = new ConnectionEntries(memory, copiesAt, FLOW_EVENTS_MAX);
+    this.#copies = new ConnectionRecords(memory, copiesAt, FLOW_EVENTS_MAX);
   }
 
   /** Number of events that found the ring full. */
@@ -52,7 +52,7 @@ export class FlowEventRing {
    *
    * @param code - Position in FLOW_EVENT_KINDS, plus 256 times the position of the reason.
    */
-  write(entries: ConnectionEntries, slot: number, code: number, { nowMs }: Moment): void {
+  write(records: ConnectionRecords, slot: number, code: number, { nowMs }: Moment): void {
     const header = this.#header;
     const position = header[WRITE] ?? 0;
     if (((position - Atomics.load(header, READ)) | 0) >= FLOW_EVENTS_MAX) {
@@ -60,7 +60,7 @@ export class FlowEventRing {
       return;
     }
     const index = position & (FLOW_EVENTS_MAX - 1);
-    entries.copyTo(slot, this.#copies, index, DESCRIPTION_WORDS);
+    records.copyTo(slot, this.#copies, index, DESCRIPTION_WORDS);
     this.#copies.set(index, ID, slot);
     this.#copies.set(index, KIND_AND_REASON, code);
     this.#times[index] = nowMs;

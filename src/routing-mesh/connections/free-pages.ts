@@ -1,4 +1,4 @@
-import { CONNECTION_BYTES } from './connection-entries.ts';
+import { CONNECTION_BYTES } from './connection-records.ts';
 import type { FlowLock } from './flow-lock.ts';
 import type { SlotSet } from './slot-set.ts';
 

@@ -7,7 +7,7 @@ import { test } from 'tap';
 import { AddressWords } from '../../../src/core/net/address-words.ts';
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../../src/core/net/packet.ts';
 import type { TableCommand } from '../../../src/dataplane/tables.ts';
-import { STATUS } from '../../../src/routing-mesh/connections/connection-entries.ts';
+import { STATUS } from '../../../src/routing-mesh/connections/connection-records.ts';
 import { USED_FAST_PATH } from '../../../src/routing-mesh/connections/connection-status.ts';
 import { NO_CONNECTION } from '../../../src/routing-mesh/connections/connection-table.ts';
 import { FlowEvent, NO_CONNECT_TIME } from '../../../src/routing-mesh/connections/flow-event.ts';
@@ -212,8 +212,8 @@ class Run {
     const records: string[] = [];
     const flow = new FlowEvent();
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
-      table.entries.readEvent(slot, flow);
-      const status = (table.entries.get(slot, STATUS) & ~USED_FAST_PATH).toString(2);
+      table.records.readEvent(slot, flow);
+      const status = (table.records.get(slot, STATUS) & ~USED_FAST_PATH).toString(2);
       const { clientPackets, clientBytes, serverPackets, serverBytes } = flow;
       const counts = [clientPackets, clientBytes, serverPackets, serverBytes];
       records.push(`${nameOf(flow)} ${status} ${counts} idle ${table.idleTicks(slot)}`);

@@ -13,7 +13,7 @@ import {
 } from '../../../src/dataplane/fast-path/bpf/entry-table.ts';
 import { EntryMaps, joinEntries } from '../../../src/dataplane/fast-path/entry-maps.ts';
 import { viewAt } from '../../../src/io/linux/ffi.ts';
-import { ENTRY_PAIR } from '../../../src/routing-mesh/connections/connection-entries.ts';
+import { ENTRY_PAIR } from '../../../src/routing-mesh/connections/connection-records.ts';
 import { isClosing } from '../../../src/routing-mesh/connections/connection-status.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 import { KeptMaps } from './kept-maps.ts';
@@ -45,7 +45,7 @@ function chunkNames(store: KeptMaps): string[] {
 }
 
 function pairOf({ thread: { mesh } }: NodeUnderTest): number {
-  return mesh.table.entries.get(mesh.tracker.slot, ENTRY_PAIR);
+  return mesh.table.records.get(mesh.tracker.slot, ENTRY_PAIR);
 }
 
 /** Returns flows whose client's entries share a hash bucket. */

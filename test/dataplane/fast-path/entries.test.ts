@@ -15,7 +15,7 @@ import {
 } from '../../../src/dataplane/fast-path/bpf/entry.ts';
 import type { TableCommand } from '../../../src/dataplane/tables.ts';
 import type { EncryptionMode } from '../../../src/protocol/options/encryption-mode.ts';
-import { ENTRY_PAIR } from '../../../src/routing-mesh/connections/connection-entries.ts';
+import { ENTRY_PAIR } from '../../../src/routing-mesh/connections/connection-records.ts';
 import { ESTABLISHED, IS_TCP } from '../../../src/routing-mesh/connections/connection-status.ts';
 import { NO_CONNECTION } from '../../../src/routing-mesh/connections/connection-table.ts';
 import { FlowKey, protocolOf, scopeOf } from '../../../src/routing-mesh/connections/flow-key.ts';
@@ -403,7 +403,7 @@ test('the entries of both directions end with a reset, or a second after both FI
           const direction = directions[side ^ index]!;
           thread.send(direction.sender, frameOf(direction, { tcpFlags }));
         }
-        const pair = thread.mesh.table.entries.get(thread.mesh.tracker.slot, ENTRY_PAIR);
+        const pair = thread.mesh.table.records.get(thread.mesh.tracker.slot, ENTRY_PAIR);
         const sizes = [0, 990, 10].map((ms) => {
           thread.wait(ms);
           return numbersOf(table).filter((number) => number >> 1 === pair).length;

@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { TCP_SYN } from '../../../src/core/net/packet.ts';
 import { LAYOUT } from '../../../src/dataplane/fast-path/bpf/bytecode.ts';
-import { ENTRY_PAIR } from '../../../src/routing-mesh/connections/connection-entries.ts';
+import { ENTRY_PAIR } from '../../../src/routing-mesh/connections/connection-records.ts';
 import { isClosing, isOpen } from '../../../src/routing-mesh/connections/connection-status.ts';
 import { FlowEvent } from '../../../src/routing-mesh/connections/flow-event.ts';
 import { bytesPerCall, NOISE_BYTES } from '../../support/allocation.ts';
@@ -29,7 +29,7 @@ for (const family of FAMILIES) {
         for (let call = 0; call < calls; call++) {
           thread.switchFrame(forward.sender, syns[seen.rounds % 2]!, false, NOW_MS);
           const { slot, writer } = mesh.tracker;
-          const client = mesh.table.entries.get(slot, ENTRY_PAIR) * 2;
+          const client = mesh.table.records.get(slot, ENTRY_PAIR) * 2;
           table.note(client + 1, noteSynAck);
           table.note(client, noteAck);
           entries?.collectNews(NOW_MS);

@@ -3,7 +3,7 @@ import { Packet, PROTO_TCP, PROTO_UDP, parseFrame, TCP_SYN } from '../../../src/
 import {
   CONNECTION_BYTES,
   STATUS,
-} from '../../../src/routing-mesh/connections/connection-entries.ts';
+} from '../../../src/routing-mesh/connections/connection-records.ts';
 import { connectionTableBytes } from '../../../src/routing-mesh/connections/connection-table.ts';
 import { Mesh } from '../../../src/routing-mesh/mesh.ts';
 import { Verdict } from '../../../src/routing-mesh/verdict.ts';

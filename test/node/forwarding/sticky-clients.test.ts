@@ -84,7 +84,7 @@ class Entry {
       key.set(packOwner(VNI, PROTO_TCP), client, AddressWords.of(VIP), packPorts(5_000, 80));
       const slot = this.#balancer.open(key, TCP_SYN, service, 0);
       if (slot < 0) return undefined;
-      flow.read(this.#table.entries, slot, BEFORE_NAT);
+      flow.read(this.#table.records, slot, BEFORE_NAT);
       this.#table.remove(slot);
       return service.targets.find(({ address }) => address.equals(flow.rewrite.destination))?.id;
     });

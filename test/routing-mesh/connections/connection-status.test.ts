@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import { PROTO_TCP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../../src/core/net/packet.ts';
-import { CLOSED_AT } from '../../../src/routing-mesh/connections/connection-entries.ts';
+import { CLOSED_AT } from '../../../src/routing-mesh/connections/connection-records.ts';
 import {
   ANSWERED,
   CLIENT_FIN,
@@ -85,7 +85,7 @@ for (const [before, packet, side, after] of [
     const table = makeTable(32);
     const slot = addRecord(table, parseKey(1, PROTO_TCP, '::1 1 ::2 2'), bitsOf(before));
     const writer = new ConnectionWriter(table);
-    table.entries.set(slot, CLOSED_AT, table.nowTicks);
+    table.records.set(slot, CLOSED_AT, table.nowTicks);
     writer.advance(slot, bitsOf(packet), side === 'client');
     t.equal(writer.status(slot) & ~SAID_OPEN, bitsOf(after));
   });

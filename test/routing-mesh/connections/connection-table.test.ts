@@ -12,7 +12,7 @@ import {
 import {
   CONNECTION_BYTES,
   STATUS,
-} from '../../../src/routing-mesh/connections/connection-entries.ts';
+} from '../../../src/routing-mesh/connections/connection-records.ts';
 import {
   CLIENT_FIN,
   CLOSED,
@@ -252,7 +252,7 @@ test('traffic of either side keeps a record and both of its keys', async (t) => 
   const slot = addRecord(table, keyOf(1), ESTABLISHED, keyOf(1, true));
   for (const isFromClient of [false, true]) {
     table.shiftTime(170_000);
-    table.entries.touch(slot, isFromClient, 60, table.nowTicks);
+    table.records.touch(slot, isFromClient, 60, table.nowTicks);
     sweepTable(table);
   }
   t.same([table.find(keyOf(1, true), true), table.find(replyTo(keyOf(1)), true)], [slot, slot]);
@@ -277,7 +277,7 @@ test('an adopted table keeps its records and its hash key', async (t) => {
     keys.map((key) => table.find(key, true)),
     [1, 1, 2, 3],
   );
-  t.equal(table.entries.get(1, STATUS), OPEN | CLIENT_FIN | HAS_NAT | HAS_VIP);
+  t.equal(table.records.get(1, STATUS), OPEN | CLIENT_FIN | HAS_NAT | HAS_VIP);
   t.same(
     [PROTO_TCP, PROTO_UDP, PROTO_ICMP].map((one) => table.mappings(one)),
     [1, 1, 0],
@@ -321,10 +321,10 @@ test('a table in damaged memory remains usable', async (t) => {
 
 test('an adopted table drops a contradictory record with both of its keys', async (t) => {
   for (const [damage, change] of Object.entries({
-    'no state': ({ entries }) => entries.set(4, STATUS, HAS_NAT),
-    'two mappings': ({ entries }) => entries.set(4, STATUS, OPEN | HAS_NAT | HAS_RETURN),
-    'the key of another record': ({ entries }) => entries.setKey(4, replyTo(keyOf(2))),
-    'the same key before NAT': ({ entries }) => entries.setOriginal(4, keyOf(0, true)),
+    'no state': ({ records }) => records.set(4, STATUS, HAS_NAT),
+    'two mappings': ({ records }) => records.set(4, STATUS, OPEN | HAS_NAT | HAS_RETURN),
+    'the key of another record': ({ records }) => records.setKey(4, replyTo(keyOf(2))),
+    'the same key before NAT': ({ records }) => records.setOriginal(4, keyOf(0, true)),
   } satisfies Record<string, (table: ConnectionTable) => void>)) {
     const memory = leftBehind();
     const killed = makeTable(64, { memory });

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { CONNECTION_BYTES } from '../../../src/routing-mesh/connections/connection-entries.ts';
+import { CONNECTION_BYTES } from '../../../src/routing-mesh/connections/connection-records.ts';
 import { FlowLock } from '../../../src/routing-mesh/connections/flow-lock.ts';
 import {
   BLOCK_BYTES,

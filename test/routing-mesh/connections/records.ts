@@ -1,6 +1,6 @@
 import { AddressWords } from '../../../src/core/net/address-words.ts';
 import { withNat } from '../../../src/routing-mesh/balancer.ts';
-import { JUDGED, MADE } from '../../../src/routing-mesh/connections/connection-entries.ts';
+import { JUDGED, MADE } from '../../../src/routing-mesh/connections/connection-records.ts';
 import { ConnectionReviews } from '../../../src/routing-mesh/connections/connection-reviews.ts';
 import {
   ConnectionTable,
@@ -54,10 +54,10 @@ export function addRecord(
 ): number {
   const slot = table.insert(key, status);
   if (slot === NO_CONNECTION) return slot;
-  table.entries.set(slot, MADE, table.nowTicks);
-  table.entries.set(slot, JUDGED, 0);
+  table.records.set(slot, MADE, table.nowTicks);
+  table.records.set(slot, JUDGED, 0);
   if (original === undefined) return slot;
-  table.entries.setOriginal(slot, original);
+  table.records.setOriginal(slot, original);
   table.setStatus(slot, withNat(status, key, original));
   return slot;
 }

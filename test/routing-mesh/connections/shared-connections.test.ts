@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { test } from 'tap';
-import { STATUS } from '../../../src/routing-mesh/connections/connection-entries.ts';
+import { STATUS } from '../../../src/routing-mesh/connections/connection-records.ts';
 import {
   CONNECTION_CAPACITY,
   ConnectionTable,
@@ -73,9 +73,9 @@ test('the next agent releases the lock of a killed agent, and drops damaged reco
   const key = new FlowKey();
   table.lock();
   table.remove(1);
-  table.entries.set(2, STATUS, 0xff);
-  table.entries.readKey(3, key);
-  table.entries.setKey(4, key);
+  table.records.set(2, STATUS, 0xff);
+  table.records.readKey(3, key);
+  table.records.setKey(4, key);
   const next = adopt();
   t.same(usedSlots(next), [3, 5, 6, 7, 8, 9, 10]);
   t.equal(next.find(key, false), 3);

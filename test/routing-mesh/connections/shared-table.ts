@@ -1,7 +1,7 @@
 import { AddressWords } from '../../../src/core/net/address-words.ts';
 import { ipFromWords } from '../../../src/core/net/ip.ts';
 import { PROTO_TCP, PROTO_UDP } from '../../../src/core/net/packet.ts';
-import { ATTEMPT } from '../../../src/routing-mesh/connections/connection-entries.ts';
+import { ATTEMPT } from '../../../src/routing-mesh/connections/connection-records.ts';
 import { NEW } from '../../../src/routing-mesh/connections/connection-status.ts';
 import {
   BEFORE_NAT,
@@ -95,7 +95,7 @@ function make(table: ConnectionTable, flow: number): boolean {
       table.remove(1 + (flow % (table.capacity - 1)));
       slot = add();
     }
-    table.entries.set(slot, ATTEMPT, flow % 251);
+    table.records.set(slot, ATTEMPT, flow % 251);
   }
   table.unlock();
   return isNew;
@@ -180,7 +180,7 @@ class Hammer {
     if (copy.slot === NO_CONNECTION) return false;
     this.#found += 1;
     if (!isOf(flow, side, copy)) this.#torn += 1;
-    this.#table.entries.touch(copy.slot, true, 1, this.#table.nowTicks);
+    this.#table.records.touch(copy.slot, true, 1, this.#table.nowTicks);
     return true;
   }
 }

@@ -11,7 +11,7 @@ import type {
   FlowRequest,
   FlowView,
 } from '../../../../src/protocol/messages/diagnostic-messages.ts';
-import { LAST_SEEN } from '../../../../src/routing-mesh/connections/connection-entries.ts';
+import { LAST_SEEN } from '../../../../src/routing-mesh/connections/connection-records.ts';
 import {
   ANSWERED,
   CLOSED,
@@ -80,7 +80,7 @@ function sourceOf(samples: readonly Sample[]): FlowSource {
   const table = makeTable(32);
   table.shiftTime(-90_000);
   for (const { key, original, status = OPEN } of samples) {
-    table.entries.set(
+    table.records.set(
       addRecord(table, key, status, original),
       LAST_SEEN,
       toTicks(START_MS - 60_000),

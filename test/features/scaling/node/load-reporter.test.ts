@@ -9,7 +9,7 @@ import type { LoadReport } from '../../../../src/protocol/load-protocol.ts';
 import {
   CLOSED_AT,
   LAST_SEEN,
-} from '../../../../src/routing-mesh/connections/connection-entries.ts';
+} from '../../../../src/routing-mesh/connections/connection-records.ts';
 import {
   CLOSED,
   ESTABLISHED,
@@ -50,7 +50,7 @@ function tableOf(flows: readonly Sample[]): FlowReader {
     table.setTime(NOW_MS - firstMs);
     const slot = addRecord(table, keyTo(to), status, isMapped(status) ? undefined : keyTo(vip));
     for (const field of [LAST_SEEN, CLOSED_AT])
-      table.entries.set(slot, field, toTicks(NOW_MS - lastMs));
+      table.records.set(slot, field, toTicks(NOW_MS - lastMs));
   }
   return new FlowReader(table);
 }

@@ -82,7 +82,7 @@ export interface Moment {
 }
 
 /** Accessors for an array of connections: the records of the table, or their copies in events. */
-export class ConnectionEntries {
+export class ConnectionRecords {
   readonly #words: Int32Array;
   readonly #doubles: Float64Array;
 
@@ -233,7 +233,7 @@ export class ConnectionEntries {
   }
 
   /** Copies the first `count` words of a record. */
-  copyTo(slot: number, target: ConnectionEntries, targetSlot: number, count: number): void {
+  copyTo(slot: number, target: ConnectionRecords, targetSlot: number, count: number): void {
     const from = slot * WORDS;
     const to = targetSlot * WORDS;
     const words = target.#words;
