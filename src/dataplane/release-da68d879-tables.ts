@@ -22,6 +22,7 @@ import {
 } from '../routing-mesh/connections/connection-records.ts';
 import {
   awaitsAck,
+  BACKEND_PENDING,
   CLIENT_FIN,
   CLOSED,
   ESTABLISHED,
@@ -42,7 +43,6 @@ import {
   isPing,
   MAPPING,
   NEW,
-  ON_TRIAL,
   SAID_OPEN,
   STATE_MASK,
   withState,
@@ -163,7 +163,8 @@ export function exportFlows(table: ConnectionTable, capacity: number, key: Uint8
     const { status } = flow;
     // In the releases, the SYN-ACK establishes a flow.
     const state = EXPORTED_STATES[awaitsAck(status) ? 'established' : stateNameOf(status)];
-    if (state === undefined || !isMapped(status) || (status & (IS_GONE | ON_TRIAL)) !== 0) continue;
+    if (state === undefined || !isMapped(status) || (status & (IS_GONE | BACKEND_PENDING)) !== 0)
+      continue;
     records.readKey(slot, original);
     reply.setReplyTo(original);
     const reverse = write(reply, state);

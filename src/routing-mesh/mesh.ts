@@ -203,7 +203,7 @@ export class Mesh {
 
   /** Checks whether a flow's unanswered SYN has an attempt and a backend left. Needs the lock. */
   mayMoveSyn(slot: number): boolean {
-    return this.#path.trials.mayMoveSyn(slot);
+    return this.#path.attempts.mayMoveSyn(slot);
   }
 
   /** Marks the following packets as held SYNs that the control thread has released. */

@@ -9,13 +9,13 @@ import {
   TCP_SYN,
 } from '../core/net/packet.ts';
 import {
-  BackendTrials,
+  BackendAttempts,
   backendAfter,
-  decidesTrial,
+  decidesAttempt,
   hasChangedSince,
   hasUnasked,
   hasUntried,
-} from './backend-trials.ts';
+} from './backend-attempts.ts';
 import {
   Balancer,
   type BalancerDeps,
@@ -27,6 +27,7 @@ import { type ClientSegment, wasOpenedBy } from './client-segment.ts';
 import { ATTEMPT, CLIENT_PORT } from './connections/connection-records.ts';
 import {
   awaitsAck,
+  BACKEND_PENDING,
   HAS_NAT,
   IS_DOUBTED,
   IS_GONE,
@@ -43,7 +44,6 @@ import {
   LAG_TICKS_MAX,
   mayOpenFlow,
   NEW,
-  ON_TRIAL,
   opensConnection,
   REPEAT_TICKS_MAX,
   STALE_TICKS,
@@ -93,7 +93,7 @@ export interface PacketPathDeps extends Omit<BalancerDeps, 'writer'> {
 export class PacketPath {
   /** Reason for which the current packet, a held SYN, is here again. See `Mesh.setRelease`. */
   release: Release = 'none';
-  readonly trials: BackendTrials;
+  readonly attempts: BackendAttempts;
   readonly #services: ServiceTable;
   readonly #tracker: ConnectionTracker;
   readonly #writer: ConnectionWriter;
@@ -139,7 +139,7 @@ export class PacketPath {
       },
     );
     this.#returns = new ReturnFlows(tracker);
-    this.trials = new BackendTrials(services, writer);
+    this.attempts = new BackendAttempts(services, writer);
   }
 
   /** See `Mesh.fromLocal`. */
@@ -312,7 +312,8 @@ export class PacketPath {
     current.read(this.#table.records, this.#writer.find(this.#key, true), this.#table.side);
     const { status } = current;
     if (slot === NO_CONNECTION || current.slot !== slot || !isLive(status)) return false;
-    if ((status & (IS_GONE | ON_TRIAL)) !== 0 || !current.hasSameEffect(this.#flow)) return false;
+    if ((status & (IS_GONE | BACKEND_PENDING)) !== 0 || !current.hasSameEffect(this.#flow))
+      return false;
     if (isMapped(status) && this.#verdict.kind === 'pass') {
       if (this.#mayLeave || current.side !== CLIENT_SIDE || !current.leadsTo(this.#origin))
         return false;
@@ -411,12 +412,12 @@ export class PacketPath {
     return true;
   }
 
-  /** Updates a NAT flow for a packet of its backend. A hidden reset leaves the flow to the trial. */
+  /** Updates a NAT flow for a packet of its backend. A hidden reset leaves the flow to the next try. */
   #observeBackend(): void {
     const packet = this.#packet;
     const verdict = this.#verdict;
-    if (decidesTrial(this.#flow.status, packet.tcpFlags)) {
-      verdict.followUp = this.trials.judge(this.#key, this.#view, packet, verdict.client);
+    if (decidesAttempt(this.#flow.status, packet.tcpFlags)) {
+      verdict.followUp = this.attempts.evaluate(this.#key, this.#view, packet, verdict.client);
     }
     const isHidden = verdict.followUp !== 'none' && verdict.followUp !== 'accepted';
     if (isHidden) this.#tracker.skip(this.#flow, packet.length);
@@ -613,7 +614,7 @@ export class PacketPath {
       return;
     }
     if (slot !== OPEN_NO_BACKEND) {
-      this.#startTrial(slot, marks);
+      this.#startAttempt(slot, marks);
       this.#opened(slot);
       return;
     }
@@ -658,7 +659,7 @@ export class PacketPath {
         ? OPEN_NO_BACKEND
         : this.#balancer.openTo(this.#key, tcpFlags, service, target);
     if (slot >= 0) this.#table.records.set(slot, ATTEMPT, attempt);
-    this.#startTrial(slot, 0);
+    this.#startAttempt(slot, 0);
     this.#opened(slot);
   }
 
@@ -666,7 +667,7 @@ export class PacketPath {
    * Saves what another backend needs if this backend refuses a new TCP flow, and makes sure that this
    * backend answers. Needs the lock.
    */
-  #startTrial(slot: number, kept: number): void {
+  #startAttempt(slot: number, kept: number): void {
     const packet = this.#packet;
     if (slot < 0 || packet.protocol !== PROTO_TCP) return;
     const { key, segment } = this.#verdict.client;

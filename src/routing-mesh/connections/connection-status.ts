@@ -82,9 +82,9 @@ export const IS_DOUBTED: number = 1 << 30;
 
 const BOTH_FINS = CLIENT_FIN | SERVER_FIN;
 /** Flags of a backend that has not answered yet, and whose answer the agent must see. */
-export const ON_TRIAL: number = IS_REJECTED | IS_SEARCHING | IS_HELD;
+export const BACKEND_PENDING: number = IS_REJECTED | IS_SEARCHING | IS_HELD;
 /** Flags that begin and end with a mapping. */
-export const MAPPING: number = HAS_NAT | HAS_RETURN | IS_GONE | ON_TRIAL;
+export const MAPPING: number = HAS_NAT | HAS_RETURN | IS_GONE | BACKEND_PENDING;
 /** Flags that tell who the parties are, and so survive a new start. */
 export const PARTIES: number =
   IS_ORIGIN | IS_FROM_HOST | IS_ROUTED | IS_GUESSED | HAS_VIP | IS_SERVER_LOCAL | IS_HAIRPIN;
@@ -241,7 +241,7 @@ export function isHalfOpen(status: number): boolean {
 /** Checks whether a SYN to a VIP has had no answer, and neither a retry nor a hold will repeat it. */
 export function awaitsBackend(status: number): boolean {
   const awaiting = HAS_NAT | HAS_VIP | IS_TRYING;
-  return (status & (awaiting | ON_TRIAL)) === awaiting;
+  return (status & (awaiting | BACKEND_PENDING)) === awaiting;
 }
 
 /** Checks whether a record may stem from leftover packets, so that no event has named the flow. */

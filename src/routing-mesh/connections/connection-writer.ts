@@ -12,6 +12,7 @@ import {
   TRIAL_RULE,
 } from './connection-records.ts';
 import {
+  BACKEND_PENDING,
   BRIEF_TICKS,
   CLIENT_FIN,
   CLOSED,
@@ -41,7 +42,6 @@ import {
   NEEDS_ANSWER,
   NEW,
   nextStatus,
-  ON_TRIAL,
   opensConnection,
   REFUSED,
   renewedStatus,
@@ -263,7 +263,7 @@ export class ConnectionWriter {
     const status = this.status(slot);
     if (isLive(status) && (status & IS_ORIGIN) !== 0) this.#end(slot, 'rule');
     else if (isLive(status) && !isDormant(status)) this.refused(slot, 'rule');
-    this.table.setStatus(slot, withState(status & ~(ON_TRIAL | IS_TRYING), FORBIDDEN));
+    this.table.setStatus(slot, withState(status & ~(BACKEND_PENDING | IS_TRYING), FORBIDDEN));
     this.#records.set(slot, LAST_SEEN, this.table.nowTicks);
     return isLive(status);
   }

@@ -4,6 +4,7 @@ import { restoreSyn, saveAnswer } from './client-segment.ts';
 import { BACKENDS_HASH, type ConnectionRecords } from './connections/connection-records.ts';
 import {
   awaitsAck,
+  BACKEND_PENDING,
   IS_HELD,
   IS_REJECTED,
   IS_SEARCHING,
@@ -11,7 +12,6 @@ import {
   IS_TRYING,
   isEndedGuess,
   isLive,
-  ON_TRIAL,
 } from './connections/connection-status.ts';
 import { BEFORE_NAT } from './connections/connection-table.ts';
 import type { ConnectionWriter } from './connections/connection-writer.ts';
@@ -27,10 +27,10 @@ const SILENT_TRIES_MAX = 3;
 /** Maximum number of backends that are asked for the connection of a mid-stream segment. */
 const GUESSES_MAX = 64;
 
-/** Checks whether a backend's packet needs {@link BackendTrials.judge}. Most packets do not. */
-export function decidesTrial(status: number, tcpFlags: number): boolean {
+/** Checks whether a backend's packet needs {@link BackendAttempts.evaluate}. Most packets do not. */
+export function decidesAttempt(status: number, tcpFlags: number): boolean {
   if ((tcpFlags & TCP_RST) !== 0 && awaitsAck(status)) return true;
-  return (tcpFlags & TCP_SYN) !== 0 || (status & (ON_TRIAL | IS_TRYING)) !== 0;
+  return (tcpFlags & TCP_SYN) !== 0 || (status & (BACKEND_PENDING | IS_TRYING)) !== 0;
 }
 
 /**
@@ -70,10 +70,10 @@ function indexOfBackend(targets: readonly BackendTarget[], { outScope, rewrite }
 }
 
 /**
- * Judge of a backend's first answer to a TCP flow. A reset refuses a SYN, or shows that a mid-stream
- * segment went to the wrong backend. Allocates nothing.
+ * Evaluator of a backend's first answer to a TCP flow. A reset refuses a SYN, or shows that a
+ * mid-stream segment went to the wrong backend. Allocates nothing.
  */
-export class BackendTrials {
+export class BackendAttempts {
   readonly #services: ServiceTable;
   readonly #writer: ConnectionWriter;
   readonly #forward = new Flow();
@@ -85,13 +85,13 @@ export class BackendTrials {
   }
 
   /**
-   * Marks the flow as rejected if another try follows, or ends the trial if the backend has
+   * Marks the flow as rejected if another try follows, or ends the attempt if the backend has
    * accepted. Takes the table's lock.
    *
    * @param replies - Key of the backend's packet.
    * @param client - Output.
    */
-  judge(replies: FlowKey, view: DataView, packet: Packet, client: FollowedClient): FollowUp {
+  evaluate(replies: FlowKey, view: DataView, packet: Packet, client: FollowedClient): FollowUp {
     const { table } = this.#writer;
     table.lock();
     const slot = this.#writer.find(replies, false);
@@ -102,7 +102,7 @@ export class BackendTrials {
       this.#resumeIfRefused(view, packet);
       table.records.readOriginal(slot, client.key);
       client.segment.load(table.records, slot);
-      followUp = this.#judge(view, packet, client);
+      followUp = this.#evaluate(view, packet, client);
     }
     table.unlock();
     return followUp;
@@ -121,7 +121,7 @@ export class BackendTrials {
   }
 
   /**
-   * Resumes the trial if a backend refuses the retransmission of a SYN that it had accepted. The
+   * Resumes the attempt if a backend refuses the retransmission of a SYN that it had accepted. The
    * SYN-ACK was lost, and the backend has stopped listening since.
    */
   #resumeIfRefused(view: DataView, { tcpFlags, l4Start }: Packet): void {
@@ -137,7 +137,7 @@ export class BackendTrials {
     this.#forward.read(records, slot, BEFORE_NAT);
   }
 
-  #judge(view: DataView, packet: Packet, client: FollowedClient): FollowUp {
+  #evaluate(view: DataView, packet: Packet, client: FollowedClient): FollowUp {
     const { slot, status } = this.#forward;
     // A late reset would end a connection that another backend may have.
     if (isEndedGuess(status)) return 'discard';
@@ -158,7 +158,7 @@ export class BackendTrials {
     const answersSyn = (status & IS_TRYING) !== 0 || (tcpFlags & TCP_SYN) !== 0;
     if (answersSyn && (tcpFlags & TCP_ACK) !== 0)
       saveAnswer(this.#writer.table.records, slot, sequence);
-    if ((status & ON_TRIAL) !== 0) this.#writer.mark(slot, ON_TRIAL, false);
+    if ((status & BACKEND_PENDING) !== 0) this.#writer.mark(slot, BACKEND_PENDING, false);
     return (status & IS_HELD) === 0 ? 'none' : 'accepted';
   }
 
