@@ -36,6 +36,7 @@ import { ACTION_REVERSE, Flow } from '../routing-mesh/flow.ts';
 import { FATE_REFUSED, FATE_UNKNOWN } from '../routing-mesh/fragment-table.ts';
 import { isIcmpError, QuotedPacket, readQuotedPacket } from '../routing-mesh/icmp-error.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
+import type { PacketPath } from '../routing-mesh/packet-path.ts';
 import { PORT_UNREACHABLE, PORT_UNREACHABLE_6 } from '../routing-mesh/too-big.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { DROP_REASONS, dropIndex } from './counters.ts';
@@ -68,6 +69,7 @@ export interface FlowHookDeps {
 export class FlowHook {
   readonly #deps: FlowHookDeps;
   readonly #tracker: ConnectionTracker;
+  readonly #path: PacketPath;
   readonly #switch: Switch;
   readonly #packet: Packet;
   readonly #flow = new NewFlow();
@@ -81,6 +83,7 @@ export class FlowHook {
   constructor(deps: FlowHookDeps) {
     this.#deps = deps;
     this.#tracker = deps.mesh.tracker;
+    this.#path = deps.mesh.path;
     this.#switch = deps.vswitch;
     this.#packet = deps.vswitch.packet;
   }
@@ -94,7 +97,7 @@ export class FlowHook {
     else if (action !== 'port' && action !== 'vtep') this.#checkUnforwarded();
     else if (packet.isLaterFragment) this.#checkLaterFragment();
     else if (packet.isIcmp && isIcmpError(packet)) this.#checkError();
-    else this.#checkPacket(this.#deps.mesh.key, this.#deps.mesh.flow);
+    else this.#checkPacket(this.#path.key, this.#path.flow);
   }
 
   /** Checks a packet whose `key` has led to `found`. */
@@ -121,7 +124,7 @@ export class FlowHook {
     const fate = decision.isTracked
       ? tracker.slot * 2 + Number(tracker.isFromClient)
       : FATE_REFUSED;
-    mesh.fragments.judged(packet, mesh.key, fate, tracker.judgment.rule);
+    mesh.fragments.judged(packet, this.#path.key, fate, tracker.judgment.rule);
   }
 
   /** Follows a packet without a mapping. A direct flow replaces a record whose NAT has gone. */
@@ -152,15 +155,16 @@ export class FlowHook {
 
   /** Lets an ICMP error pass if the error quotes a packet that its receiver sent in a known flow. */
   #checkError(): void {
-    const { view, mesh } = this.#deps;
+    const { view } = this.#deps;
+    const path = this.#path;
     const quoted = this.#quoted;
     const key = this.#otherKey;
     const isMeshed = this.#isMeshed();
-    if (isMeshed) key.copy(mesh.quotedKey);
+    if (isMeshed) key.copy(path.quotedKey);
     else if (readQuotedPacket(view, this.#packet, quoted)) {
-      const owner = packOwner(scopeOf(mesh.key.owner), quoted.protocol);
-      key.set(owner, quoted.destination, mesh.key.destination, mesh.quotedKey.ports);
-    } else key.copy(mesh.key);
+      const owner = packOwner(scopeOf(path.key.owner), quoted.protocol);
+      key.set(owner, quoted.destination, path.key.destination, path.quotedKey.ports);
+    } else key.copy(path.key);
     const isRelated = this.#tracker.followError(key, isPortUnreachable(view, this.#packet));
     if (!isRelated && !isMeshed) this.#admit(this.#key(), false);
   }
@@ -263,7 +267,7 @@ export class FlowHook {
 
   /** Adds what the client sees of a translated flow to `#flow`. */
   #describeNat(isReply: boolean): void {
-    const { key, flow: found } = this.#deps.mesh;
+    const { key, flow: found } = this.#path;
     const { rewrite } = found;
     const flow = this.#flow;
     const client = isReply ? rewrite.destination : key.source;
@@ -281,7 +285,7 @@ export class FlowHook {
     const flow = this.#flow;
     const { mesh } = this.#deps;
     flow.hasVip =
-      mesh.isVip(flow.scope, flow.server) || mesh.isVip(scopeOf(mesh.key.owner), flow.server);
+      mesh.isVip(flow.scope, flow.server) || mesh.isVip(scopeOf(this.#path.key.owner), flow.server);
     flow.vip.copy(flow.server);
     if (flow.hasVip) flow.status |= HAS_VIP;
   }
@@ -289,7 +293,7 @@ export class FlowHook {
   /** Returns the current packet's key on the server's side of NAT. */
   #key(): FlowKey {
     const { verdict, reachedScope } = this.#switch;
-    const { key, flow } = this.#deps.mesh;
+    const { key, flow } = this.#path;
     const { protocol } = this.#packet;
     const own = this.#ownKey;
     if (verdict.changed && flow.action !== ACTION_REVERSE) {
@@ -309,7 +313,7 @@ export class FlowHook {
   #isMisdirected(): boolean {
     const { decision, verdict } = this.#switch;
     if (decision.action !== 'port' || verdict.kind !== 'pass') return false;
-    return decision.port?.has(this.#deps.mesh.key.destination) === false;
+    return decision.port?.has(this.#path.key.destination) === false;
   }
 
   /** Checks whether a flow of the routing mesh has decided the current packet. */
@@ -321,7 +325,7 @@ export class FlowHook {
   /** Checks whether the routing mesh knows the current packet as a server's. */
   #isReply(): boolean {
     const { kind, changed } = this.#switch.verdict;
-    return kind === 'viaVtep' || (changed && this.#deps.mesh.flow.action === ACTION_REVERSE);
+    return kind === 'viaVtep' || (changed && this.#path.flow.action === ACTION_REVERSE);
   }
 
   #isDatagram(): boolean {

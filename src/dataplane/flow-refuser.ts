@@ -125,12 +125,12 @@ export class FlowRefuser {
     const { decision, packet, verdict } = vswitch;
     decision.isTracked = false;
     if (!verdict.changed) return;
-    mesh.removeFlow();
+    mesh.path.removeFlow();
     const original = this.#original;
-    original.source.copy(mesh.key.source);
-    original.destination.copy(mesh.key.destination);
-    original.sourcePort = mesh.key.ports >>> 16;
-    original.destinationPort = mesh.key.ports & 0xffff;
+    original.source.copy(mesh.path.key.source);
+    original.destination.copy(mesh.path.key.destination);
+    original.sourcePort = mesh.path.key.ports >>> 16;
+    original.destinationPort = mesh.path.key.ports & 0xffff;
     rewritePacket(view, packet, original, vswitch.needsChecksum);
   }
 
@@ -139,10 +139,10 @@ export class FlowRefuser {
     const { vswitch, mesh } = this.#deps;
     const { packet, verdict, origin } = vswitch;
     if (packet.protocol !== PROTO_TCP) return;
-    if (verdict.kind === 'viaVtep') mesh.removeFlow();
+    if (verdict.kind === 'viaVtep') mesh.path.removeFlow();
     else if (verdict.kind === 'pass' && sender === undefined && origin.routed) {
-      this.#key.setReplyTo(mesh.key);
-      mesh.removeFlow('rule', this.#key);
+      this.#key.setReplyTo(mesh.path.key);
+      mesh.path.removeFlow('rule', this.#key);
     }
   }
 
@@ -151,7 +151,8 @@ export class FlowRefuser {
     const bytes = writeTcpReset(view, scratch, vswitch.packet);
     if (bytes === 0) return;
     // The switch has rewritten the packet's MACs. A client outside the overlay has no endpoint.
-    const receiver = sender ?? vswitch.networks.get(vswitch.origin.scope)?.find(mesh.key.source);
+    const receiver =
+      sender ?? vswitch.networks.get(vswitch.origin.scope)?.find(mesh.path.key.source);
     writeMacWords(view, scratch, receiver ?? GATEWAY_MAC_WORDS);
     writeMacWords(view, scratch + 6, GATEWAY_MAC_WORDS);
     vswitch.decision.toSender('reset', scratch, bytes);

@@ -623,9 +623,9 @@ export class PacketLoop {
       this.#ports.write(port, this.#frame, frame.length);
       return;
     }
-    this.#mesh.setRelease(command.release ?? 'none');
+    this.#mesh.path.release = command.release ?? 'none';
     this.#forward(port, frame.length, this.#clock.nowMs());
-    this.#mesh.setRelease('none');
+    this.#mesh.path.release = 'none';
     this.#flush();
   }
 

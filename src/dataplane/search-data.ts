@@ -64,7 +64,7 @@ export class SearchData {
 
   /** Copies the frame that the switch has just decided about, if it takes data to a guessed backend. */
   observe(sender: Port, nowMs: number): void {
-    const { status, action } = this.#deps.mesh.flow;
+    const { status, action } = this.#deps.mesh.path.flow;
     if ((status & IS_SEARCHING) !== 0 && action === ACTION_FORWARD) this.#keep(sender, nowMs);
   }
 
@@ -93,9 +93,9 @@ export class SearchData {
     if (!isSent || !hasData(packet)) return;
     if (this.#bytes + packet.length > BYTES_MAX || !this.#copies.take(nowMs)) return;
     const key = new FlowKey();
-    key.copy(mesh.key);
+    key.copy(mesh.path.key);
     const bytes = this.#copyBeforeNat(sender, key);
-    const guess = mesh.flow.rewrite.destination.toIp();
+    const guess = mesh.path.flow.rewrite.destination.toIp();
     this.#kept.add({ portId: sender.id, bytes, key, guess, sinceMs: nowMs });
     this.#bytes += bytes.length;
   }

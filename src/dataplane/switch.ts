@@ -213,7 +213,7 @@ export class Switch {
     if (!this.#isOwnSource(port)) return this.decision.toNowhere(SPOOFED);
     if (this.#usesForeignVip(port)) return this.decision.toNowhere(NO_ROUTE);
     this.#enterMesh(port.scope, needsChecksum);
-    mesh.fromLocal(this.packet, view, port.scope, needsChecksum, nowMs, verdict);
+    mesh.path.fromLocal(this.packet, view, port.scope, needsChecksum, nowMs, verdict);
     if (verdict.kind === 'pass') return this.#switchFromPort(port);
     if (verdict.kind === 'viaVtep') return this.#viaVtep(port.scope);
     return this.#balanced(port.scope);
@@ -273,7 +273,7 @@ export class Switch {
     origin.isStray = origin.routed && receiver?.port === undefined;
     const isToTask = packet.protocol === PROTO_UDP && receiver !== undefined;
     origin.changesUdpPorts = isToTask && peers.find(origin.vtep)?.changesUdpPorts === true;
-    mesh.fromVtep(packet, view, origin, needsChecksum, nowMs, this.verdict);
+    mesh.path.fromVtep(packet, view, origin, needsChecksum, nowMs, this.verdict);
     if (this.verdict.kind === 'port-taken') return this.#sendBack();
     if (this.verdict.kind === 'reset' && origin.routed) return this.#resetRouted();
     if (this.verdict.kind === 'pass' && receiver?.peer !== undefined) return this.#changePort();
@@ -335,7 +335,7 @@ export class Switch {
       return this.decision.toNowhere(TOO_BIG);
     }
     this.#answerOrigin.scope = vni;
-    mesh.fromVtep(this.#answer, view, this.#answerOrigin, false, nowMs, this.verdict);
+    mesh.path.fromVtep(this.#answer, view, this.#answerOrigin, false, nowMs, this.verdict);
     writeMacWords(view, scratch, port);
     return this.decision.toSender('too-big', scratch, bytes);
   }
@@ -352,7 +352,7 @@ export class Switch {
     if (decision.drop !== NO_BACKEND || packet.protocol !== PROTO_UDP) return false;
     if (verdict.dropReason !== 'no-backend' || verdict.followUp !== 'none') return false;
     if (!port.refusals.take(nowMs)) return false;
-    const bytes = writePortUnreachable(view, scratch, packet, mesh.key.destination);
+    const bytes = writePortUnreachable(view, scratch, packet, mesh.path.key.destination);
     decision.toSender('unreachable', scratch, bytes);
     return true;
   }
@@ -371,11 +371,11 @@ export class Switch {
     const reached = this.#hostNetworks.reached(address);
     this.#enterMesh(reached?.vni ?? HOST_SCOPE, needsChecksum);
     if (reached === undefined) {
-      mesh.fromLocal(packet, view, HOST_SCOPE, needsChecksum, nowMs, verdict);
+      mesh.path.fromLocal(packet, view, HOST_SCOPE, needsChecksum, nowMs, verdict);
     } else {
       target.scope = reached.vni;
       target.isEndpoint = reached.find(address) !== undefined;
-      mesh.fromHost(packet, view, target, needsChecksum, nowMs, verdict);
+      mesh.path.fromHost(packet, view, target, needsChecksum, nowMs, verdict);
     }
     return verdict.kind === 'pass' ? this.decision.toNowhere(NO_ROUTE) : this.#balanced(HOST_SCOPE);
   }
@@ -464,7 +464,7 @@ export class Switch {
 
   /** Resends a routed packet that a peer has returned, with another source port. */
   #changePort(): Decision {
-    if (!this.#deps.mesh.changePort()) return this.decision.toNowhere(NOT_LOCAL);
+    if (!this.#deps.mesh.path.changePort()) return this.decision.toNowhere(NOT_LOCAL);
     return this.#sendBack();
   }
 

@@ -55,7 +55,7 @@ export class ThreadTracking {
     const { table, writer } = this.#tracker;
     const { retries } = this.#switch;
     if (!awaitsBackend(writer.status(slot))) retries?.repeatSearch(table.records, slot);
-    else if (this.#mesh.mayMoveSyn(slot)) retries?.repeatSyn(table.records, slot);
+    else if (this.#mesh.path.attempts.mayMoveSyn(slot)) retries?.repeatSyn(table.records, slot);
   };
 
   /** @param isFirst - True for the thread that has adopted the table, before the others start. */
@@ -125,7 +125,7 @@ export class ThreadTracking {
       this.#tracker.read(key, flow);
       if (flow.action !== ACTION_FORWARD) continue;
       const isLocal = this.#find(flow.outScope, flow.rewrite.destination)?.port !== undefined;
-      if (!isLocal) this.#mesh.removeFlow('client-gone', key);
+      if (!isLocal) this.#mesh.path.removeFlow('client-gone', key);
     }
   }
 

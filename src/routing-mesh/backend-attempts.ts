@@ -108,7 +108,7 @@ export class BackendAttempts {
     return followUp;
   }
 
-  /** See `Mesh.mayMoveSyn`. */
+  /** Checks whether a flow's unanswered SYN has an attempt and a backend left. Needs the lock. */
   mayMoveSyn(slot: number): boolean {
     const { records } = this.#writer.table;
     this.#forward.read(records, slot, BEFORE_NAT);

@@ -1,7 +1,6 @@
 import { AddressMap } from '../core/net/address-map.ts';
 import type { AddressWords } from '../core/net/address-words.ts';
 import type { Ip } from '../core/net/ip.ts';
-import type { Packet } from '../core/net/packet.ts';
 import type { ClientTable } from './client-table.ts';
 import { STATUS } from './connections/connection-records.ts';
 import { IS_GONE, isClosing, isEndedGuess, SERVER_FIN } from './connections/connection-status.ts';
@@ -13,7 +12,6 @@ import {
 } from './connections/connection-table.ts';
 import { ConnectionTracker } from './connections/connection-tracker.ts';
 import type { ConnectionWriterDeps } from './connections/connection-writer.ts';
-import type { FlowEnd } from './connections/flow-event.ts';
 import { FlowKey, scopeOf } from './connections/flow-key.ts';
 import { TICK_MS } from './connections/ticks.ts';
 import { ACTION_FORWARD, Flow } from './flow.ts';
@@ -26,13 +24,7 @@ import {
   type MeshService,
   ServiceTable,
 } from './service-table.ts';
-import {
-  HOST_SCOPE,
-  type HostTarget,
-  type Release,
-  type Verdict,
-  type VtepOrigin,
-} from './verdict.ts';
+import { HOST_SCOPE } from './verdict.ts';
 
 /** Backend addresses of a service, by VNI. */
 type BackendAddresses = ReadonlyMap<number, AddressMap<true>>;
@@ -46,16 +38,15 @@ export interface MeshOptions extends ConnectionTableOptions, ConnectionWriterDep
 
 /**
  * Routing mesh: load-balances packets to VIPs over backends, and routes the replies back to the
- * clients.
- * The data plane calls the mesh once per frame or superframe and executes the {@link Verdict}. The
- * mesh never sends or blocks, and never throws or allocates per packet.
+ * clients. This class owns the tables, and keeps the flows in line with the services. Packets go
+ * to {@link Mesh.path}.
  */
 export class Mesh {
   readonly table: ConnectionTable;
   readonly tracker: ConnectionTracker;
   readonly fragments: FragmentTable;
+  readonly path: PacketPath;
   readonly #services = new ServiceTable();
-  readonly #path: PacketPath;
   /**
    * Changed VIPs whose flows must still be checked for removed backends, by VNI or HOST_SCOPE. The
    * map is BOUNDED, because it is emptied after each batch of service updates.
@@ -73,7 +64,7 @@ export class Mesh {
     this.tracker = new ConnectionTracker(this.table, options);
     this.fragments = new FragmentTable(this.table, options.fragments);
     const { tracker, fragments } = this;
-    this.#path = new PacketPath({ ...options, services: this.#services, tracker, fragments });
+    this.path = new PacketPath({ ...options, services: this.#services, tracker, fragments });
   }
 
   /**
@@ -130,114 +121,6 @@ export class Mesh {
     for (const { scope, vip, gateway, backends, balancing } of this.#services.values()) {
       yield { scope, vip, gateway, backends, ...(balancing && { balancing }) };
     }
-  }
-
-  /**
-   * Computes the verdict for a packet from a local switch port, and applies NAT.
-   *
-   * @param packet - Headers parsed from `view`. NAT updates both the bytes and this object.
-   * @param scope - VNI of the task's network, or HOST_SCOPE for the host interface.
-   * @param partialChecksum - True if the frame carries `VIRTIO_NET_HDR_F_NEEDS_CSUM`.
-   * @param nowMs - Time on the `TableClock`.
-   * @param verdict - Output; all fields are overwritten.
-   */
-  fromLocal(
-    packet: Packet,
-    view: DataView,
-    scope: number,
-    partialChecksum: boolean,
-    nowMs: number,
-    verdict: Verdict,
-  ): void {
-    this.#path.fromLocal(packet, view, scope, partialChecksum, nowMs, verdict);
-  }
-
-  /**
-   * Applies load balancing and NAT to a packet from the host to an overlay address, like
-   * {@link Mesh.fromLocal}. Creates a flow between the host interface and the network, whether the
-   * destination is a VIP or an endpoint. Replies reach the host through that flow. Packets without
-   * such a flow cannot reach the host.
-   */
-  fromHost(
-    packet: Packet,
-    view: DataView,
-    target: HostTarget,
-    partialChecksum: boolean,
-    nowMs: number,
-    verdict: Verdict,
-  ): void {
-    this.#path.fromHost(packet, view, target, partialChecksum, nowMs, verdict);
-  }
-
-  /**
-   * Decides how to handle a packet from a peer, and applies NAT. If the peer routed the packet and
-   * no flow matches, records the peer as the return path. Replies must leave through the node where
-   * the client entered.
-   *
-   * @param packet - Headers parsed from `view`. NAT updates both the bytes and this object.
-   * @param partialChecksum - True if the transport checksum is partial, as after coalescing.
-   * @param nowMs - Time on the `TableClock`.
-   * @param verdict - Output. Never `viaVtep`, because packets from the underlay do not return to
-   *   it.
-   */
-  fromVtep(
-    packet: Packet,
-    view: DataView,
-    origin: VtepOrigin,
-    partialChecksum: boolean,
-    nowMs: number,
-    verdict: Verdict,
-  ): void {
-    this.#path.fromVtep(packet, view, origin, partialChecksum, nowMs, verdict);
-  }
-
-  /**
-   * Assigns another source port to a SYN or datagram that the backend's node sent back because of
-   * a 4-tuple conflict. The packet is that of the last {@link Mesh.fromVtep} call.
-   *
-   * @returns false if this node did not send the packet recently, or finds no free port
-   */
-  changePort(): boolean {
-    return this.#path.changePort();
-  }
-
-  /** Checks whether a flow's unanswered SYN has an attempt and a backend left. Needs the lock. */
-  mayMoveSyn(slot: number): boolean {
-    return this.#path.attempts.mayMoveSyn(slot);
-  }
-
-  /** Marks the following packets as held SYNs that the control thread has released. */
-  setRelease(release: Release): void {
-    this.#path.release = release;
-  }
-
-  /** Flow key, before NAT, of the packet that the mesh handled last. */
-  get key(): FlowKey {
-    return this.#path.key;
-  }
-
-  /** Copy of the record that the last packet matched, or of its datagram's mapping. */
-  get flow(): Flow {
-    return this.#path.flow;
-  }
-
-  /** Key of the record that the last packet matched, if that packet was an ICMP error. */
-  get quotedKey(): FlowKey {
-    return this.#path.quotedKey;
-  }
-
-  /** Removes the mapping for packets with `key`, by default the last packet's. Takes the lock. */
-  removeFlow(end?: FlowEnd, key?: FlowKey): void {
-    this.#path.removeFlow(end, key);
-  }
-
-  /**
-   * Checks whether the fast path may repeat the verdict for the last packet: for the following
-   * packets of that side, and after a SYN for the handshake. The answer holds until the record loses
-   * its entries. Needs the lock, because another thread may have changed the record.
-   */
-  isSettled(): boolean {
-    return this.#path.isSettled();
   }
 
   /**

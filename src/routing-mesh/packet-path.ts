@@ -87,12 +87,20 @@ export interface PacketPathDeps extends Omit<BalancerDeps, 'writer'> {
 }
 
 /**
- * Per-packet logic of the routing mesh. Fields hold the current packet, so the methods need not
- * pass six arguments along. Only the service, connection and fragment tables carry state between packets.
+ * Per-packet logic of the routing mesh. The data plane calls it once per frame or superframe, and
+ * executes the {@link Verdict}. It never sends or blocks, and never throws or allocates per packet.
+ * Fields hold the current packet until the next one begins. Only the service, connection and
+ * fragment tables carry state between packets.
  */
 export class PacketPath {
-  /** Reason for which the current packet, a held SYN, is here again. See `Mesh.setRelease`. */
+  /** Reason for which the control thread has released the following packets, which are held SYNs. */
   release: Release = 'none';
+  /** Flow key of the current packet before NAT. */
+  readonly key: FlowKey = new FlowKey();
+  /** Copy of the record that the current packet matched, or of its datagram's mapping. */
+  readonly flow: Flow = new Flow();
+  /** Key of the replies to the packet that the current ICMP error quotes. */
+  readonly quotedKey: FlowKey = new FlowKey();
   readonly attempts: BackendAttempts;
   readonly #services: ServiceTable;
   readonly #tracker: ConnectionTracker;
@@ -101,13 +109,8 @@ export class PacketPath {
   readonly #fragments: FragmentTable;
   readonly #balancer: Balancer;
   readonly #returns: ReturnFlows;
-  /** Flow key of the current packet before NAT. */
-  readonly #key = new FlowKey();
-  /** Copy of the record that matches the current packet. */
-  readonly #flow = new Flow();
   readonly #currentFlow = new Flow();
   readonly #quoted = new QuotedPacket();
-  readonly #quotedKey = new FlowKey();
   readonly #repliesKey = new FlowKey();
   #packet: Packet = new Packet();
   #view: DataView = new DataView(new ArrayBuffer(0));
@@ -142,7 +145,15 @@ export class PacketPath {
     this.attempts = new BackendAttempts(services, writer);
   }
 
-  /** See `Mesh.fromLocal`. */
+  /**
+   * Computes the verdict for a packet from a local switch port, and applies NAT.
+   *
+   * @param packet - Headers parsed from `view`. NAT updates both the bytes and this object.
+   * @param scope - VNI of the task's network, or HOST_SCOPE for the host interface.
+   * @param partialChecksum - True if the frame carries `VIRTIO_NET_HDR_F_NEEDS_CSUM`.
+   * @param nowMs - Time on the `TableClock`.
+   * @param verdict - Output; all fields are overwritten.
+   */
   fromLocal(
     packet: Packet,
     view: DataView,
@@ -157,7 +168,12 @@ export class PacketPath {
     this.#decideLocal(scope);
   }
 
-  /** See `Mesh.fromHost`. */
+  /**
+   * Applies load balancing and NAT to a packet from the host to an overlay address, like
+   * {@link PacketPath.fromLocal}. Creates a flow between the host interface and the network, whether the
+   * destination is a VIP or an endpoint. Replies reach the host through that flow. Packets without
+   * such a flow cannot reach the host.
+   */
   fromHost(
     packet: Packet,
     view: DataView,
@@ -193,17 +209,17 @@ export class PacketPath {
    * client may use one port for a VIP and for the backend's own address.
    */
   #avoidNatFlow(): void {
-    if ((this.#flow.status & HAS_NAT) === 0 || !mayOpenFlow(this.#packet)) return;
+    if ((this.flow.status & HAS_NAT) === 0 || !mayOpenFlow(this.#packet)) return;
     const { tcpFlags } = this.#packet;
     const balancer = this.#balancer;
     this.#table.lock();
     // Another thread may have created the flow since this thread's lookup.
-    const known = balancer.find(this.#key);
+    const known = balancer.find(this.key);
     if (known !== NO_CONNECTION) this.#opened(known);
-    else if (balancer.vacate(this.#key, tcpFlags)) {
-      this.#flow.read(this.#table.records, this.#writer.find(this.#key, true), this.#table.side);
+    else if (balancer.vacate(this.key, tcpFlags)) {
+      this.flow.read(this.#table.records, this.#writer.find(this.key, true), this.#table.side);
       this.#table.unlock();
-    } else this.#opened(balancer.openDirect(this.#key, tcpFlags, this.#scope));
+    } else this.#opened(balancer.openDirect(this.key, tcpFlags, this.#scope));
   }
 
   /**
@@ -211,8 +227,8 @@ export class PacketPath {
    * Returns false if the SYN needs a backend.
    */
   #settleReleased(): boolean {
-    const flow = this.#flow;
-    this.#tracker.read(this.#key, flow);
+    const flow = this.flow;
+    this.#tracker.read(this.key, flow);
     const hasFlow = flow.action === ACTION_FORWARD;
     const isAnswered = hasFlow && (flow.status & IS_TRYING) === 0;
     if (this.release === 'expired' && !isAnswered) {
@@ -222,18 +238,28 @@ export class PacketPath {
     }
     if (!hasFlow) return false;
     this.#table.lock();
-    if (!isAnswered && this.#balancer.find(this.#key) === flow.slot)
+    if (!isAnswered && this.#balancer.find(this.key) === flow.slot)
       this.#writer.mark(flow.slot, IS_HELD, true);
     this.#table.unlock();
     // Like a retransmission, the SYN leaves a backend that is silent or gone.
     if (!isAnswered && this.#nextAttempt() !== KEEP_BACKEND) return false;
     this.#drop('none');
     this.#verdict.followUp = isAnswered ? 'accepted' : 'discard';
-    this.#verdict.client.key.copy(this.#key);
+    this.#verdict.client.key.copy(this.key);
     return true;
   }
 
-  /** See `Mesh.fromVtep`. */
+  /**
+   * Decides how to handle a packet from a peer, and applies NAT. If the peer routed the packet and
+   * no flow matches, records the peer as the return path. Replies must leave through the node where
+   * the client entered.
+   *
+   * @param packet - Headers parsed from `view`. NAT updates both the bytes and this object.
+   * @param partialChecksum - True if the transport checksum is partial, as after coalescing.
+   * @param nowMs - Time on the `TableClock`.
+   * @param verdict - Output. Never `viaVtep`, because packets from the underlay do not return to
+   *   it.
+   */
   fromVtep(
     packet: Packet,
     view: DataView,
@@ -251,7 +277,7 @@ export class PacketPath {
     this.#setKey(origin.scope);
     const isFollowed = this.#follow();
     if (!isFollowed && origin.routed && !origin.isStray && !packet.isLaterFragment) {
-      const fate = this.#returns.record(packet, this.#key, this.#flow, origin, this.#sequence());
+      const fate = this.#returns.record(packet, this.key, this.flow, origin, this.#sequence());
       if (fate === 'table-full') this.#drop(fate);
       // The reset tells a search that this task does not have its connection.
       else if (fate === 'port-taken' && !mayOpenFlow(packet)) this.#refuse('no-flow');
@@ -260,12 +286,17 @@ export class PacketPath {
     if (packet.isFragment) this.#rememberFragment();
   }
 
-  /** See `Mesh.changePort`. */
+  /**
+   * Assigns another source port to a SYN or datagram that the backend's node sent back because of
+   * a 4-tuple conflict. The packet is that of the last {@link PacketPath.fromVtep} call.
+   *
+   * @returns false if this node did not send the packet recently, or finds no free port
+   */
   changePort(): boolean {
     if (!mayOpenFlow(this.#packet)) return false;
-    const flow = this.#flow;
+    const flow = this.flow;
     this.#table.lock();
-    const slot = this.#balancer.changePort(this.#key);
+    const slot = this.#balancer.changePort(this.key);
     if (slot >= 0) flow.read(this.#table.records, slot, BEFORE_NAT);
     this.#table.unlock();
     if (slot < 0 || (this.#packet.protocol === PROTO_TCP && !this.#mayResendSyn())) return false;
@@ -278,41 +309,30 @@ export class PacketPath {
    * change is exempt: after a pause, the client's next retransmission can be a minute away.
    */
   #mayResendSyn(): boolean {
-    const { slot, status, made } = this.#flow;
+    const { slot, status, made } = this.flow;
     const hasOwnPort = this.#packet.sourcePort === this.#table.records.get(slot, CLIENT_PORT);
     if (hasOwnPort && (status & IS_TRYING) !== 0) return true;
     return ticksBetween(made, this.#table.nowTicks) < this.#tracker.synRetryTicks;
   }
 
-  /** Removes the mapping that applies to packets with `key`, by default the current packet's. */
-  removeFlow(end: FlowEnd = 'replaced', key: FlowKey = this.#key): void {
+  /** Removes the mapping for packets with `key`, by default the current packet's. Takes the lock. */
+  removeFlow(end: FlowEnd = 'replaced', key: FlowKey = this.key): void {
     this.#lockAndRemoveFlow(end, key);
     this.#table.unlock();
   }
 
-  /** Flow key of the current packet before NAT. */
-  get key(): FlowKey {
-    return this.#key;
-  }
-
-  /** Record that the current packet matched. See `Mesh.flow`. */
-  get flow(): Flow {
-    return this.#flow;
-  }
-
-  /** Key of the replies to the packet that the current ICMP error quotes. See `Mesh.quotedKey`. */
-  get quotedKey(): FlowKey {
-    return this.#quotedKey;
-  }
-
-  /** Checks whether further packets of the current packet's flow get its verdict. See `Mesh`. */
+  /**
+   * Checks whether the fast path may repeat the verdict for the current packet: for the following
+   * packets of that side, and after a SYN for the handshake. The answer holds until the record loses
+   * its entries. Needs the lock, because another thread may have changed the record.
+   */
   isSettled(): boolean {
     const { slot } = this.#tracker;
     const current = this.#currentFlow;
-    current.read(this.#table.records, this.#writer.find(this.#key, true), this.#table.side);
+    current.read(this.#table.records, this.#writer.find(this.key, true), this.#table.side);
     const { status } = current;
     if (slot === NO_CONNECTION || current.slot !== slot || !isLive(status)) return false;
-    if ((status & (IS_GONE | BACKEND_PENDING)) !== 0 || !current.hasSameEffect(this.#flow))
+    if ((status & (IS_GONE | BACKEND_PENDING)) !== 0 || !current.hasSameEffect(this.flow))
       return false;
     if (isMapped(status) && this.#verdict.kind === 'pass') {
       if (this.#mayLeave || current.side !== CLIENT_SIDE || !current.leadsTo(this.#origin))
@@ -351,7 +371,7 @@ export class PacketPath {
   #setKey(scope: number): void {
     const packet = this.#packet;
     const { family, protocol, sourceStart, destinationStart, sourcePort, destinationPort } = packet;
-    const key = this.#key;
+    const key = this.key;
     this.#scope = scope;
     key.owner = packOwner(scope, protocol);
     key.source.read(this.#view, sourceStart, family);
@@ -365,15 +385,15 @@ export class PacketPath {
   #follow(): boolean {
     if (this.#packet.isLaterFragment) return this.#followFragment();
     if (isIcmpError(this.#packet)) return this.#followIcmpError();
-    const flow = this.#flow;
-    this.#tracker.read(this.#key, flow);
+    const flow = this.flow;
+    this.#tracker.read(this.key, flow);
     if (flow.action === ACTION_NONE) return this.#dropAbandonedAnswer();
     if (flow.action === ACTION_FORWARD) {
       if (this.#isLateSyn()) this.#drop('stale-syn');
       else this.#followForward();
     } else {
       if (flow.action === ACTION_REVERSE) this.#observeBackend();
-      else if (this.#mayLeave) this.#tracker.follow(this.#key, flow, this.#packet);
+      else if (this.#mayLeave) this.#tracker.follow(this.key, flow, this.#packet);
       this.#applyFlow();
     }
     return true;
@@ -385,7 +405,7 @@ export class PacketPath {
    * contradict the second SYN-ACK, and so start a search that displaces other connections.
    */
   #isLateSyn(): boolean {
-    const { status, slot } = this.#flow;
+    const { status, slot } = this.flow;
     const { tcpFlags } = this.#packet;
     if (!opensConnection(tcpFlags) || !isClosing(status) || isHalfOpen(status)) return false;
     // No copy waits longer, and a simple client may use one sequence number for all connections.
@@ -404,7 +424,7 @@ export class PacketPath {
     if ((this.#packet.tcpFlags & (TCP_SYN | TCP_ACK)) !== (TCP_SYN | TCP_ACK)) return false;
     const client = this.#repliesKey;
     const direct = this.#currentFlow;
-    client.setReplyTo(this.#key);
+    client.setReplyTo(this.key);
     this.#table.read(client, direct);
     if (direct.action !== ACTION_FORWARD || !this.#table.records.isBetweenTasks(direct.slot))
       return false;
@@ -416,16 +436,16 @@ export class PacketPath {
   #observeBackend(): void {
     const packet = this.#packet;
     const verdict = this.#verdict;
-    if (decidesAttempt(this.#flow.status, packet.tcpFlags)) {
-      verdict.followUp = this.attempts.evaluate(this.#key, this.#view, packet, verdict.client);
+    if (decidesAttempt(this.flow.status, packet.tcpFlags)) {
+      verdict.followUp = this.attempts.evaluate(this.key, this.#view, packet, verdict.client);
     }
     const isHidden = verdict.followUp !== 'none' && verdict.followUp !== 'accepted';
-    if (isHidden) this.#tracker.skip(this.#flow, packet.length);
-    else this.#tracker.follow(this.#key, this.#flow, packet);
+    if (isHidden) this.#tracker.skip(this.flow, packet.length);
+    else this.#tracker.follow(this.key, this.flow, packet);
   }
 
   #followForward(): void {
-    const flow = this.#flow;
+    const flow = this.flow;
     const { status } = flow;
     const isGone = (status & IS_GONE) !== 0;
     const isLost = isGone && (status & IS_SEARCHING) !== 0;
@@ -442,14 +462,14 @@ export class PacketPath {
       this.#openDirect();
     } else if (attempt === 0 && this.#table.records.isBetweenTasks(flow.slot)) {
       this.removeFlow();
-      this.#tracker.read(this.#key, flow);
+      this.#tracker.read(this.key, flow);
       this.#avoidNatFlow();
     } else if (isGone) {
       this.removeFlow('server-gone');
       this.#refuse('backend-gone');
     } else {
       if (this.#packet.protocol === PROTO_UDP) renewClaim(this.#table, flow.slot);
-      const following = this.#tracker.follow(this.#key, flow, this.#packet);
+      const following = this.#tracker.follow(this.key, flow, this.#packet);
       if (following !== 'duplicate' && opensConnection(this.#packet.tcpFlags)) this.#noteSyn();
       this.#applyFlow();
     }
@@ -457,14 +477,14 @@ export class PacketPath {
 
   /** Notes a SYN that keeps its flow. A backend that has accepted the SYN may refuse it this time. */
   #noteSyn(): void {
-    const { slot, status } = this.#flow;
+    const { slot, status } = this.flow;
     const { records } = this.#table;
     noteLaterSyn(records, slot, this.#sequence());
     if (!awaitsAck(status)) return;
     const { segment } = this.#verdict.client;
     segment.read(this.#view, this.#packet);
     this.#table.lock();
-    if (this.#balancer.find(this.#key) === slot) {
+    if (this.#balancer.find(this.key) === slot) {
       this.#writer.leaveFastPath(slot);
       segment.saveRepeated(records, slot);
     }
@@ -476,7 +496,7 @@ export class PacketPath {
    * copies of a SYN can reach two holders of a floating address, and so open two connections.
    */
   #hasOtherHandshake(): boolean {
-    const { status } = this.#flow;
+    const { status } = this.flow;
     const { tcpFlags } = this.#packet;
     if (this.#scope !== HOST_SCOPE || !isHalfOpen(status) || !isMidStream(tcpFlags)) return false;
     if ((status & IS_TRYING) !== 0) return true;
@@ -485,7 +505,7 @@ export class PacketPath {
 
   #savedSegment(): ClientSegment {
     const { segment } = this.#verdict.client;
-    segment.load(this.#table.records, this.#flow.slot);
+    segment.load(this.#table.records, this.flow.slot);
     return segment;
   }
 
@@ -514,7 +534,7 @@ export class PacketPath {
    * no repetition of the refused segment.
    */
   #followRefused(): boolean {
-    const { slot, status, attempt } = this.#flow;
+    const { slot, status, attempt } = this.flow;
     const { tcpFlags } = this.#packet;
     const service = this.#targetService();
     const isTrying = (status & IS_TRYING) !== 0;
@@ -530,14 +550,14 @@ export class PacketPath {
     if (this.#savedSegment().isOfKeepalive(this.#acknowledged())) return false;
     const asked = hasChangedSince(service, this.#table.records, slot) ? 0 : attempt + 1;
     // Without a reset, each retransmission would displace the connections that have these ports.
-    const next = hasUnasked(service, asked) ? backendAfter(service, this.#flow) : undefined;
+    const next = hasUnasked(service, asked) ? backendAfter(service, this.flow) : undefined;
     this.#guess(service, next, asked);
     return true;
   }
 
   /** Passes a refused SYN to the next backend, unless all have refused the SYN. */
   #retry(service: Service): void {
-    const { slot, status, attempt } = this.#flow;
+    const { slot, status, attempt } = this.flow;
     const marks = status & (IS_HELD | IS_SLOW);
     if (hasChangedSince(service, this.#table.records, slot)) {
       this.#openFlow(service, 0, marks);
@@ -554,7 +574,7 @@ export class PacketPath {
 
   /** Returns the destination's service. For the host, its own VIPs precede the network's. */
   #targetService(): Service | undefined {
-    const { destination } = this.#key;
+    const { destination } = this.key;
     const own = this.#services.find(this.#scope, destination);
     if (own !== undefined || this.#reachedScope === this.#scope) return own;
     return this.#services.find(this.#reachedScope, destination);
@@ -562,7 +582,7 @@ export class PacketPath {
 
   /** Returns the number of backends tried if the flow needs a new one, else KEEP_BACKEND. */
   #nextAttempt(): number {
-    const { status, slot, made, attempt } = this.#flow;
+    const { status, slot, made, attempt } = this.flow;
     const isGone = (status & IS_GONE) !== 0;
     if (this.#packet.protocol !== PROTO_TCP) return isGone ? 0 : KEEP_BACKEND;
     if (!opensConnection(this.#packet.tcpFlags)) return KEEP_BACKEND;
@@ -608,7 +628,7 @@ export class PacketPath {
   #openFlow(service: Service, attempt: number, marks: number): void {
     this.#table.lock();
     const { tcpFlags } = this.#packet;
-    const slot = this.#balancer.open(this.#key, tcpFlags, service, attempt);
+    const slot = this.#balancer.open(this.key, tcpFlags, service, attempt);
     if (slot === OPEN_OVERTAKEN) {
       this.#joinCurrent(marks);
       return;
@@ -629,7 +649,7 @@ export class PacketPath {
    * thread's lookup. Leaves the record in `#currentFlow`. Needs the lock.
    */
   #isOvertaken(slot: number): boolean {
-    const seen = this.#flow;
+    const seen = this.flow;
     const current = this.#currentFlow;
     current.read(this.#table.records, slot, BEFORE_NAT);
     if (isClosing(current.status)) return false;
@@ -657,7 +677,7 @@ export class PacketPath {
     const slot =
       target === undefined
         ? OPEN_NO_BACKEND
-        : this.#balancer.openTo(this.#key, tcpFlags, service, target);
+        : this.#balancer.openTo(this.key, tcpFlags, service, target);
     if (slot >= 0) this.#table.records.set(slot, ATTEMPT, attempt);
     this.#startAttempt(slot, 0);
     this.#opened(slot);
@@ -675,7 +695,7 @@ export class PacketPath {
     segment.save(this.#table.records, slot);
     if (isBareAck(packet)) {
       this.#verdict.followUp = 'confirm';
-      key.copy(this.#key);
+      key.copy(this.key);
     }
     const marks = kept | (isMidStream(packet.tcpFlags) ? IS_SEARCHING : 0);
     if (marks !== 0) this.#writer.mark(slot, marks, true);
@@ -692,7 +712,7 @@ export class PacketPath {
     this.#drop('no-backend');
     this.#verdict.followUp = (marks & IS_HELD) === 0 ? 'hold' : 'hold-again';
     const { client } = this.#verdict;
-    client.key.copy(this.#key);
+    client.key.copy(this.key);
     if (isTcp) client.segment.read(this.#view, packet);
     client.serviceId = service.serviceId;
     client.holdMs = service.holdMs;
@@ -703,11 +723,11 @@ export class PacketPath {
   #openDirect(): void {
     this.#lockAndRemoveFlow();
     const { tcpFlags } = this.#packet;
-    this.#opened(this.#balancer.openDirect(this.#key, tcpFlags, this.#reachedScope));
+    this.#opened(this.#balancer.openDirect(this.key, tcpFlags, this.#reachedScope));
   }
 
   /** Takes the lock and removes a flow's mapping. The caller must release the lock. */
-  #lockAndRemoveFlow(end: FlowEnd = 'replaced', key: FlowKey = this.#key): void {
+  #lockAndRemoveFlow(end: FlowEnd = 'replaced', key: FlowKey = this.key): void {
     const table = this.#table;
     table.lock();
     this.#currentFlow.read(table.records, this.#writer.find(key, true), table.side);
@@ -717,18 +737,18 @@ export class PacketPath {
 
   /** Releases the lock and applies the new flow. A negative `slot` is a code for a rejection. */
   #opened(slot: number): void {
-    if (slot >= 0) this.#flow.read(this.#table.records, slot, BEFORE_NAT);
+    if (slot >= 0) this.flow.read(this.#table.records, slot, BEFORE_NAT);
     this.#table.unlock();
     if (slot >= 0) {
-      this.#tracker.follow(this.#key, this.#flow, this.#packet);
+      this.#tracker.follow(this.key, this.flow, this.#packet);
       this.#applyFlow();
     } else if (slot === OPEN_NO_ROOM) this.#drop('table-full');
     else this.#refuse(slot === OPEN_NO_BACKEND ? 'no-backend' : 'no-port');
   }
 
   #followFragment(): boolean {
-    this.#fragments.read(this.#packet, this.#key, this.#flow);
-    if (this.#flow.action === ACTION_NONE) return false;
+    this.#fragments.read(this.#packet, this.key, this.flow);
+    if (this.flow.action === ACTION_NONE) return false;
     this.#applyFlow();
     return true;
   }
@@ -736,7 +756,7 @@ export class PacketPath {
   /** Treats an ICMP error like a reply in the flow of the packet that it quotes. */
   #followIcmpError(): boolean {
     const quoted = this.#quoted;
-    const flow = this.#flow;
+    const flow = this.flow;
     flow.read(this.#table.records, NO_CONNECTION, CLIENT_SIDE);
     if (!readQuotedPacket(this.#view, this.#packet, quoted)) return false;
     const { protocol, source, destination, sourcePort, destinationPort } = quoted;
@@ -744,8 +764,8 @@ export class PacketPath {
     const ports = isPingQuoted
       ? pingPorts(sourcePort, false)
       : packPorts(destinationPort, sourcePort);
-    this.#quotedKey.set(packOwner(this.#scope, protocol), destination, source, ports);
-    this.#table.read(this.#quotedKey, flow);
+    this.quotedKey.set(packOwner(this.#scope, protocol), destination, source, ports);
+    this.#table.read(this.quotedKey, flow);
     if (flow.action === ACTION_NONE) return false;
     if (flow.action === ACTION_RETURN) {
       this.#applyFlow();
@@ -758,7 +778,7 @@ export class PacketPath {
 
   /** Performs the flow's NAT, or directs a reply to the VTEP where the client entered. */
   #applyFlow(): void {
-    const flow = this.#flow;
+    const flow = this.flow;
     if (flow.action !== ACTION_RETURN) {
       rewritePacket(this.#view, this.#packet, flow.rewrite, this.#partialChecksum);
       this.#setForward(flow.outScope);
@@ -773,7 +793,7 @@ export class PacketPath {
   /** Saves the forwarding decision of a first IP fragment for the datagram's later fragments. */
   #rememberFragment(): void {
     if (this.#packet.isLaterFragment) return;
-    this.#fragments.remember(this.#packet, this.#key, this.#flow.rewrite, this.#verdict);
+    this.#fragments.remember(this.#packet, this.key, this.flow.rewrite, this.#verdict);
   }
 
   #setForward(outScope: number): void {

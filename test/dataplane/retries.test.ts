@@ -118,9 +118,9 @@ class Thread {
 
   /** Sends a frame of the client. Returns `forwarded`, or else the decision. */
   send(frame: Uint8Array, release: Release = 'none'): string {
-    this.world.mesh.setRelease(release);
+    this.world.mesh.path.release = release;
     const decision = this.#pass('alice', frame);
-    this.world.mesh.setRelease('none');
+    this.world.mesh.path.release = 'none';
     this.searchData.observe(this.world.ports.alice, this.nowMs);
     if (!/^(port bob|vtep)/.test(decision)) return decision;
     this.backend = decision.startsWith('port') ? BOB : REMOTE;
@@ -461,7 +461,7 @@ test('a search keeps a bounded number and size of segments, also the second time
     for (let count = 0; count < 2_000; count++) thread.send(frame);
     thread.findAtNextBackend();
     const { length } = thread.resent();
-    thread.world.mesh.removeFlow();
+    thread.world.mesh.path.removeFlow();
     return length;
   };
   t.equal(keptOf(1), 1_024);
@@ -541,7 +541,7 @@ test('a guess stays off the fast path until its backend answers', async (t) => {
   const thread = new Thread(4, ['active']);
   const isSettled = () => {
     thread.send(thread.frame(DATA));
-    return thread.world.mesh.isSettled();
+    return thread.world.mesh.path.isSettled();
   };
   t.same([isSettled(), isSettled()], [false, false]);
   thread.answer({ tcpFlags: TCP_ACK });

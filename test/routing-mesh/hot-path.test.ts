@@ -161,8 +161,8 @@ function looper(mesh: Mesh, spec: Case): { round: (count: number) => void; verdi
       port = (port + 1) & 0xffff;
       if (isNew) view.setUint16(portAt, port);
       parseFrame(view, 0, bytes.length, packet);
-      if (spec.routed) mesh.fromVtep(packet, view, origin, false, NOW_MS, verdict);
-      else mesh.fromLocal(packet, view, scope, false, NOW_MS, verdict);
+      if (spec.routed) mesh.path.fromVtep(packet, view, origin, false, NOW_MS, verdict);
+      else mesh.path.fromLocal(packet, view, scope, false, NOW_MS, verdict);
     }
   };
   return { round, verdict };
@@ -235,8 +235,8 @@ test('the routing mesh stays within its buffers for 100,000 mutated packets', (t
     if (fault === 'none') {
       origin.routed = random(2) === 0;
       const partial = random(4) === 0;
-      if (random(3) === 0) mesh.fromVtep(packet, view, origin, partial, nowMs, verdict);
-      else mesh.fromLocal(packet, view, spec.scope ?? NET, partial, nowMs, verdict);
+      if (random(3) === 0) mesh.path.fromVtep(packet, view, origin, partial, nowMs, verdict);
+      else mesh.path.fromLocal(packet, view, spec.scope ?? NET, partial, nowMs, verdict);
       if (verdict.kind === 'echo') writeEchoReply(view, packet);
       if (verdict.kind === 'reset') {
         const written = writeTcpReset(view, 400, packet);

@@ -69,7 +69,7 @@ class Clients {
   send(spec: PacketSpec): string {
     const view = frame(spec);
     parseFrame(view, 0, view.byteLength, this.#packet);
-    this.mesh.fromLocal(this.#packet, view, SCOPE, false, this.nowMs, this.#verdict);
+    this.mesh.path.fromLocal(this.#packet, view, SCOPE, false, this.nowMs, this.#verdict);
     const { kind, dropReason } = this.#verdict;
     return kind === 'drop' ? dropReason : kind;
   }

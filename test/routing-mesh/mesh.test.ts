@@ -163,9 +163,9 @@ class Node {
     const origin = originOf(inFamily(family, line), scope);
     const partial = change.partial === true;
     if (origin === undefined) {
-      this.mesh.fromLocal(packet, view, scope, partial, this.nowMs, this.verdict);
+      this.mesh.path.fromLocal(packet, view, scope, partial, this.nowMs, this.verdict);
     } else {
-      this.mesh.fromVtep(packet, view, origin, partial, this.nowMs, this.verdict);
+      this.mesh.path.fromVtep(packet, view, origin, partial, this.nowMs, this.verdict);
     }
     const wrong = wrongChecksums(view, 0, partial);
     if (wrong.length > 0) throw new Error(`Wrong checksums after "${line}": ${wrong}`);
@@ -1016,9 +1016,9 @@ eachFamily('frames that are not IP pass', (t, { make, service }) => {
   const view = frame({ from: '10.0.1.5:1', to: `${VIP}:80` });
   view.setUint16(12, ETHERTYPE_ARP);
   const packet = parsed(view);
-  node.mesh.fromLocal(packet, view, NET, false, START_MS, node.verdict);
+  node.mesh.path.fromLocal(packet, view, NET, false, START_MS, node.verdict);
   t.equal(node.verdict.kind, 'pass');
-  node.mesh.fromVtep(packet, view, new VtepOrigin(), false, START_MS, node.verdict);
+  node.mesh.path.fromVtep(packet, view, new VtepOrigin(), false, START_MS, node.verdict);
   t.equal(node.verdict.kind, 'pass');
   t.end();
 });
@@ -1040,8 +1040,8 @@ test('IPv4 and IPv6 flows coexist, and replies may return through a VTEP of the 
     ] as const) {
       const view = frame(line);
       const packet = parsed(view);
-      if (isReply) node.mesh.fromLocal(packet, view, NET, false, START_MS, node.verdict);
-      else node.mesh.fromVtep(packet, view, origin, false, START_MS, node.verdict);
+      if (isReply) node.mesh.path.fromLocal(packet, view, NET, false, START_MS, node.verdict);
+      else node.mesh.path.fromVtep(packet, view, origin, false, START_MS, node.verdict);
     }
     t.equal(node.verdict.kind, 'viaVtep');
     t.equal(formatIp(node.verdict.vtep.toIp()), vtep);

@@ -403,7 +403,7 @@ class Threads {
     const view = frame({ from, to, tcpFlags, protocol: client % 4 === 3 ? PROTO_UDP : PROTO_TCP });
     const packet = parsed(view);
     const verdict = new Verdict();
-    this.#meshes[Number(isReply)]!.fromLocal(packet, view, NET, false, this.nowMs, verdict);
+    this.#meshes[Number(isReply)]!.path.fromLocal(packet, view, NET, false, this.nowMs, verdict);
     if (from !== own || verdict.kind !== 'forward') return;
     const backend = new AddressWords();
     backend.read(view, packet.destinationStart, packet.family);

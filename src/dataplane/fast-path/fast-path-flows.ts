@@ -85,7 +85,7 @@ export class FastPathFlows {
     const isReachable =
       action === 'port' ? port?.ifindex !== 0 : action === 'vtep' && hasFastPathPort(peer);
     if (!isReachable || !isPlain(vswitch.packet)) return false;
-    return this.#allows(scopeOf(mesh.key.owner)) && this.#allows(outScopeOf(vswitch.decision));
+    return this.#allows(scopeOf(mesh.path.key.owner)) && this.#allows(outScopeOf(vswitch.decision));
   }
 
   #deservesEntry(): boolean {
@@ -109,7 +109,7 @@ export class FastPathFlows {
     to.key.destination.read(view, packet.destinationStart, packet.family);
     to.key.ports = packPorts(packet.sourcePort, packet.destinationPort);
     to.readMacs(view, packet.start);
-    from.key.copy(mesh.key);
+    from.key.copy(mesh.path.key);
     if (packet.isIcmp) from.key.ports = to.key.ports;
     setSender(entry, port, peer);
     setReceiver(entry, isToPort ? decision.port : undefined, isToPort ? undefined : decision.peer);
@@ -118,7 +118,7 @@ export class FastPathFlows {
     entry.mutedPackets = isSyn && !hooks.admitsConnection() ? MUTED_PACKETS : 0;
     const hasReply = isSyn && this.#foreseeReply(port, peer);
     table.lock();
-    if ((isFromClient || !isSyn) && mesh.isSettled()) {
+    if ((isFromClient || !isSyn) && mesh.path.isSettled()) {
       entries.add(slot, isFromClient, entry);
       if (hasReply) entries.add(slot, false, this.#reply);
       if (isSyn) this.handshakes = (this.handshakes + 1) & 0xffff;

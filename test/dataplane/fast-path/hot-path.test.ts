@@ -102,7 +102,7 @@ for (const family of FAMILIES) {
         seen.rounds += 1;
         send(direct);
         if (vswitch.verdict.changed) seen.translated += 1;
-        mesh.removeFlow();
+        mesh.path.removeFlow();
         send(syn);
         if (vswitch.decision.action === 'drop') seen.duplicate += 1;
         send(returned);

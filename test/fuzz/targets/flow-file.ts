@@ -58,7 +58,7 @@ function traffic(mesh: Mesh, nowMs: number): string {
     const bytes = frameOf(5_000 + (index >> 1), index % 2 === 0 ? PROTO_TCP : PROTO_UDP);
     const view = new DataView(bytes.buffer);
     parseFrame(view, 0, bytes.length, packet);
-    mesh.fromLocal(packet, view, SCOPE, false, nowMs + index, verdict);
+    mesh.path.fromLocal(packet, view, SCOPE, false, nowMs + index, verdict);
     return `${verdict.kind} ${verdict.dropReason}`;
   }).join();
 }

@@ -94,7 +94,7 @@ class Observer {
       tcpFlags: TCP_SYN | TCP_ACK,
     });
     const origin = Object.assign(new VtepOrigin(), { scope: VNI });
-    this.#mesh.fromVtep(parsed(view), view, origin, false, this.sim.nowMs, new Verdict());
+    this.#mesh.path.fromVtep(parsed(view), view, origin, false, this.sim.nowMs, new Verdict());
     this.send(port, TCP_ACK);
     return [port, backend];
   }
@@ -103,7 +103,7 @@ class Observer {
   send(port: number, tcpFlags: number): string | undefined {
     const view = frame({ from: `10.0.0.9:${port}`, to: `${VIP}:80`, tcpFlags });
     const [packet, verdict] = [parsed(view), new Verdict()];
-    this.#mesh.fromLocal(packet, view, VNI, false, this.sim.nowMs, verdict);
+    this.#mesh.path.fromLocal(packet, view, VNI, false, this.sim.nowMs, verdict);
     if (verdict.kind !== 'forward') return undefined;
     return new Uint8Array(view.buffer, view.byteOffset + packet.destinationStart, 4).join('.');
   }
