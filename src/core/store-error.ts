@@ -1,3 +1,4 @@
+import { CodedError } from './coded-error.ts';
 import { newerFormat } from './migration.ts';
 
 export type StoreErrorDetail =
@@ -44,13 +45,11 @@ export type StoreErrorDetail =
   | { readonly code: 'STORE_CLOSED' };
 
 /** Failure of a cluster store. Match on `detail.code`, never on `message`. */
-export class StoreError extends Error {
+export class StoreError extends CodedError<StoreErrorDetail> {
   override readonly name = 'StoreError';
-  readonly detail: StoreErrorDetail;
 
   constructor(detail: StoreErrorDetail, options?: ErrorOptions) {
-    super(describe(detail), options);
-    this.detail = detail;
+    super(detail, describe(detail), options);
   }
 }
 

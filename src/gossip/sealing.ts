@@ -1,3 +1,4 @@
+import { CodedError } from '../core/coded-error.ts';
 import { bytesEqual } from './bytes.ts';
 
 // Gossip encryption with AES-GCM, in the format of memberlist security.go:
@@ -87,14 +88,8 @@ export function open(
 }
 
 /** Rejection of a key, which callers should handle. Match on `detail.code`, never on `message`. */
-export class KeyringError extends Error {
+export class KeyringError extends CodedError<KeyringErrorDetail> {
   override readonly name = 'KeyringError';
-  readonly detail: KeyringErrorDetail;
-
-  constructor(message: string, detail: KeyringErrorDetail) {
-    super(message);
-    this.detail = detail;
-  }
 }
 
 /**
@@ -134,15 +129,15 @@ export class Keyring {
   install(key: Uint8Array): void {
     if (!KEY_SIZES.includes(key.length)) {
       throw new KeyringError(
-        `Cannot use a gossip key of ${key.length} bytes: expected 16, 24 or 32`,
         { code: 'KEY_SIZE', bytes: key.length },
+        `Cannot use a gossip key of ${key.length} bytes: expected 16, 24 or 32`,
       );
     }
     if (this.#find(key) !== undefined) return;
     if (this.#keys.length >= KEYS_MAX) {
       throw new KeyringError(
-        `Cannot install another gossip key: the keyring is full, expected at most ${KEYS_MAX} keys`,
         { code: 'KEYRING_FULL', keysMax: KEYS_MAX },
+        `Cannot install another gossip key: the keyring is full, expected at most ${KEYS_MAX} keys`,
       );
     }
     this.#keys = [...this.#keys, key.slice()];
@@ -153,8 +148,8 @@ export class Keyring {
     const known = this.#find(key);
     if (known === undefined) {
       throw new KeyringError(
-        'Cannot make this gossip key primary: expected a key that is installed in the keyring',
         { code: 'KEY_UNKNOWN' },
+        'Cannot make this gossip key primary: expected a key that is installed in the keyring',
       );
     }
     this.#keys = [known, ...this.#keys.filter((other) => other !== known)];
@@ -165,8 +160,8 @@ export class Keyring {
     const known = this.#find(key);
     if (known !== undefined && known === this.primary) {
       throw new KeyringError(
-        'Cannot remove the primary gossip key: expected a key that is not primary',
         { code: 'KEY_IS_PRIMARY' },
+        'Cannot remove the primary gossip key: expected a key that is not primary',
       );
     }
     this.#keys = this.#keys.filter((other) => other !== known);

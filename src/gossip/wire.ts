@@ -111,8 +111,8 @@ export class Wire {
   setKeys(keys: readonly Uint8Array[], use: KeyUse): void {
     if (keys.length > 0 && this.#cipher === undefined) {
       throw new KeyringError(
-        'Cannot use gossip keys: this node has no cipher, expected one in its dependencies',
         { code: 'NO_CIPHER' },
+        'Cannot use gossip keys: this node has no cipher, expected one in its dependencies',
       );
     }
     this.#keyring = new Keyring(keys);

@@ -1,4 +1,5 @@
 import type { Log } from '../core/capabilities.ts';
+import { CodedError } from '../core/coded-error.ts';
 import { newerFormat } from '../core/migration.ts';
 
 export type FileErrorDetail =
@@ -28,14 +29,12 @@ export interface FileErrorOptions extends ErrorOptions {
 }
 
 /** Error for a file that cannot be read or written. Match on `detail.code`, never on `message`. */
-export class FileError extends Error {
+export class FileError extends CodedError<FileErrorDetail> {
   override readonly name = 'FileError';
-  readonly detail: FileErrorDetail;
 
   constructor(detail: FileErrorDetail, options: FileErrorOptions = {}) {
     const { advice } = options;
-    super(describe(detail) + (advice === undefined ? '' : `; ${advice}`), options);
-    this.detail = detail;
+    super(detail, describe(detail) + (advice === undefined ? '' : `; ${advice}`), options);
   }
 }
 

@@ -3,6 +3,7 @@ import { constants as fsConstants } from 'node:fs';
 import { access, readFile, stat } from 'node:fs/promises';
 import { constants as osConstants } from 'node:os';
 import { resolve } from 'node:path';
+import { CodedError } from '../core/coded-error.ts';
 import { outlivingContainer } from './linux/container-host.ts';
 
 /** Search path for system programs: Debian's PATH for root, whatever the agent's environment. */
@@ -20,16 +21,14 @@ export type CommandErrorDetail =
   | { readonly code: 'COMMAND_FAILED'; readonly exitCode: number | null; readonly stderr: string };
 
 /** Error of a system program that is missing, failed or timed out. Match on `detail.code`. */
-export class CommandError extends Error {
+export class CommandError extends CodedError<CommandErrorDetail> {
   override readonly name = 'CommandError';
   /** Command line of the failed program, with the arguments joined by spaces. */
   readonly command: string;
-  readonly detail: CommandErrorDetail;
 
   constructor(command: string, detail: CommandErrorDetail, cause: unknown) {
-    super(`Cannot run \`${command}\`: ${describeDetail(detail)}`, { cause });
+    super(detail, `Cannot run \`${command}\`: ${describeDetail(detail)}`, { cause });
     this.command = command;
-    this.detail = detail;
   }
 }
 

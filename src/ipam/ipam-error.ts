@@ -1,3 +1,5 @@
+import { CodedError } from '../core/coded-error.ts';
+
 /** Machine-readable reason why an address, a subnet or a VNI was refused. */
 export type IpamErrorDetail =
   /** The IP range has no free address. `capacity` is the number of allocatable addresses. */
@@ -35,13 +37,11 @@ export type IpamErrorDetail =
     };
 
 /** Refused request, which callers should handle. Match on `detail.code`, never on `message`. */
-export class IpamError extends Error {
+export class IpamError extends CodedError<IpamErrorDetail> {
   override readonly name = 'IpamError';
-  readonly detail: IpamErrorDetail;
 
   constructor(detail: IpamErrorDetail, options?: ErrorOptions) {
-    super(describe(detail), options);
-    this.detail = detail;
+    super(detail, describe(detail), options);
   }
 }
 

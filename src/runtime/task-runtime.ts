@@ -1,3 +1,4 @@
+import { CodedError } from '../core/coded-error.ts';
 import type { PortAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
 import type { ExecCommand, RunningCommand } from './exec/running-command.ts';
 
@@ -107,13 +108,11 @@ export type RuntimeErrorDetail =
   | { readonly code: 'LOG_UNREADABLE'; readonly reason: string };
 
 /** Error for a task that cannot run as specified. The operator sees the message verbatim. */
-export class RuntimeError extends Error {
+export class RuntimeError extends CodedError<RuntimeErrorDetail> {
   override readonly name = 'RuntimeError';
-  readonly detail: RuntimeErrorDetail;
 
   constructor(detail: RuntimeErrorDetail, options?: ErrorOptions) {
-    super(runtimeErrorMessage(detail), options);
-    this.detail = detail;
+    super(detail, runtimeErrorMessage(detail), options);
   }
 }
 

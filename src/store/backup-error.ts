@@ -1,3 +1,4 @@
+import { CodedError } from '../core/coded-error.ts';
 import { newerFormat } from '../core/migration.ts';
 
 export type BackupErrorDetail =
@@ -28,13 +29,11 @@ const LOCK_WORDS: Readonly<Record<BackupLock, string>> = {
 };
 
 /** Error for a backup that cannot be restored. Match on `detail.code`, never on `message`. */
-export class BackupError extends Error {
+export class BackupError extends CodedError<BackupErrorDetail> {
   override readonly name = 'BackupError';
-  readonly detail: BackupErrorDetail;
 
   constructor(detail: BackupErrorDetail, options?: ErrorOptions) {
-    super(`Cannot restore ${detail.path}: ${describe(detail)}`, options);
-    this.detail = detail;
+    super(detail, `Cannot restore ${detail.path}: ${describe(detail)}`, options);
   }
 }
 

@@ -1,3 +1,5 @@
+import { CodedError } from '../../core/coded-error.ts';
+
 export type CliErrorDetail =
   /** The command line is invalid. The user should read the help of `command`. */
   | { readonly code: 'USAGE'; readonly command?: string }
@@ -9,14 +11,8 @@ export type CliErrorDetail =
   | { readonly code: 'TARGETS' };
 
 /** Failure that the user can act on. The CLI prints the message without a stack trace. */
-export class CliError extends Error {
+export class CliError extends CodedError<CliErrorDetail> {
   override readonly name = 'CliError';
-  readonly detail: CliErrorDetail;
-
-  constructor(detail: CliErrorDetail, message: string, options?: ErrorOptions) {
-    super(message, options);
-    this.detail = detail;
-  }
 }
 
 /** @param message - Text that names the flag, the given value and the expected value. */

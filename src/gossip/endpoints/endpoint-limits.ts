@@ -1,3 +1,4 @@
+import { CodedError } from '../../core/coded-error.ts';
 import { utf8Bytes } from '../bytes.ts';
 import { type EndpointRecord, RECORD_ENTRIES_MAX } from './endpoint-record.ts';
 
@@ -34,14 +35,8 @@ export type EndpointErrorDetail =
   | { readonly code: 'RECORD_TOO_LARGE'; readonly bytesMax: number };
 
 /** Rejection of an endpoint, for callers to handle. Match on `detail.code`, never on `message`. */
-export class EndpointError extends Error {
+export class EndpointError extends CodedError<EndpointErrorDetail> {
   override readonly name = 'EndpointError';
-  readonly detail: EndpointErrorDetail;
-
-  constructor(message: string, detail: EndpointErrorDetail) {
-    super(message);
-    this.detail = detail;
-  }
 }
 
 /** Throws an {@link EndpointError} if the key or the JSON `text` is too large or too deep. */
@@ -51,21 +46,21 @@ export function checkEndpoint(key: string, text: string): void {
   const name = JSON.stringify(key);
   if (keyBytes > ENDPOINT_KEY_BYTES_MAX) {
     throw new EndpointError(
-      `Cannot use an endpoint key of ${keyBytes} bytes: expected at most ${ENDPOINT_KEY_BYTES_MAX}`,
       { code: 'KEY_TOO_LONG', bytes: keyBytes, bytesMax: ENDPOINT_KEY_BYTES_MAX },
+      `Cannot use an endpoint key of ${keyBytes} bytes: expected at most ${ENDPOINT_KEY_BYTES_MAX}`,
     );
   }
   if (valueBytes > ENDPOINT_VALUE_BYTES_MAX) {
     throw new EndpointError(
+      { code: 'VALUE_TOO_LARGE', bytes: valueBytes, bytesMax: ENDPOINT_VALUE_BYTES_MAX },
       `Cannot set endpoint ${name} to ${valueBytes} bytes of JSON: ` +
         `expected at most ${ENDPOINT_VALUE_BYTES_MAX}`,
-      { code: 'VALUE_TOO_LARGE', bytes: valueBytes, bytesMax: ENDPOINT_VALUE_BYTES_MAX },
     );
   }
   if (isJsonTooDeep(text)) {
     throw new EndpointError(
-      `Cannot set endpoint ${name}: expected JSON nested at most ${JSON_DEPTH_MAX} deep`,
       { code: 'VALUE_TOO_DEEP', depthMax: JSON_DEPTH_MAX },
+      `Cannot set endpoint ${name}: expected JSON nested at most ${JSON_DEPTH_MAX} deep`,
     );
   }
 }
@@ -75,17 +70,17 @@ export function checkRoom(own: EndpointRecord, key: string, text: string): void 
   const known = own.get(key);
   if (known === undefined && own.entryCount >= RECORD_ENTRIES_MAX) {
     throw new EndpointError(
-      `Cannot add endpoint ${JSON.stringify(key)}: this node has ${RECORD_ENTRIES_MAX} entries`,
       { code: 'RECORD_FULL', entriesMax: RECORD_ENTRIES_MAX },
+      `Cannot add endpoint ${JSON.stringify(key)}: this node has ${RECORD_ENTRIES_MAX} entries`,
     );
   }
   // A peer that cannot store all of this node's endpoints would never converge with the others.
   const grownBytes = key.length + text.length - (known?.length ?? 0);
   if (grownBytes > 0 && own.bytes + grownBytes > RECORD_BYTES_MAX) {
     throw new EndpointError(
+      { code: 'RECORD_TOO_LARGE', bytesMax: RECORD_BYTES_MAX },
       `Cannot set endpoint ${JSON.stringify(key)}: this node has ${own.bytes} bytes of ` +
         `endpoints, expected at most ${RECORD_BYTES_MAX}`,
-      { code: 'RECORD_TOO_LARGE', bytesMax: RECORD_BYTES_MAX },
     );
   }
 }

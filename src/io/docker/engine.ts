@@ -4,6 +4,7 @@ import { stat } from 'node:fs/promises';
 import type { IncomingMessage } from 'node:http';
 import { createConnection, type Socket } from 'node:net';
 import { Readable } from 'node:stream';
+import { CodedError } from '../../core/coded-error.ts';
 import { jsonHeaders, sendRequest } from '../http/http-request.ts';
 
 export type EngineErrorDetail =
@@ -13,14 +14,8 @@ export type EngineErrorDetail =
   | { readonly code: 'ENGINE_AWAY' };
 
 /** Error for an unavailable engine. Its message is a fragment that callers embed in theirs. */
-export class EngineError extends Error {
+export class EngineError extends CodedError<EngineErrorDetail> {
   override readonly name = 'EngineError';
-  readonly detail: EngineErrorDetail;
-
-  constructor(detail: EngineErrorDetail, message: string, options?: ErrorOptions) {
-    super(message, options);
-    this.detail = detail;
-  }
 
   /** 501 if the host has no Docker Engine, 503 if the engine does not respond. */
   get status(): 501 | 503 {

@@ -1,6 +1,7 @@
 import type { ClientRequest, IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { pipeline } from 'node:stream/promises';
+import { CodedError } from '../../core/coded-error.ts';
 import { parseExactJson } from '../../core/int64.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
 import { capitalize } from '../../core/phrases.ts';
@@ -32,15 +33,9 @@ export type HttpErrorDetail =
 export const UNAUTHORIZED = 401;
 const SWITCHING_PROTOCOLS = 101;
 
-/** Error of a failed HTTP request. Match on `detail.code`, never on `message`. */
-export class HttpError extends Error {
+/** Error of a failed HTTP request. */
+export class HttpError extends CodedError<HttpErrorDetail> {
   override readonly name = 'HttpError';
-  readonly detail: HttpErrorDetail;
-
-  constructor(detail: HttpErrorDetail, message: string, options?: ErrorOptions) {
-    super(message, options);
-    this.detail = detail;
-  }
 }
 
 /** Route to a server through another program, such as `ssh`. */

@@ -1,3 +1,4 @@
+import { CodedError } from '../../core/coded-error.ts';
 import { errorText } from '../../core/error-text.ts';
 import type { MemberState } from '../../gossip/member.ts';
 import type { Handlers } from '../../protocol/http/route-server.ts';
@@ -52,14 +53,8 @@ export interface QueryErrorDetail {
 }
 
 /** Error of a query. The message completes "node NAME is missing: …", and is safe on a terminal. */
-export class QueryError extends Error {
+export class QueryError extends CodedError<QueryErrorDetail> {
   override readonly name = 'QueryError';
-  readonly detail: QueryErrorDetail;
-
-  constructor(detail: QueryErrorDetail, message: string, options?: ErrorOptions) {
-    super(message, options);
-    this.detail = detail;
-  }
 }
 
 /** Node whose answer is missing from a result of the whole cluster. */

@@ -1,3 +1,5 @@
+import { CodedError } from '../../core/coded-error.ts';
+
 /** Machine-readable reason why the manager refused a request. */
 export type ManagerErrorDetail =
   /** The request has invalid JSON, a field of the wrong type, or an invalid query parameter. */
@@ -73,14 +75,8 @@ const HTTP_STATUS: Readonly<Record<ManagerErrorDetail['code'], RefusalStatus>> =
 };
 
 /** Refusal of a request by the manager. Match on `detail.code`, never on `message`. */
-export class ManagerError extends Error {
+export class ManagerError extends CodedError<ManagerErrorDetail> {
   override readonly name = 'ManagerError';
-  readonly detail: ManagerErrorDetail;
-
-  constructor(detail: ManagerErrorDetail, message: string, options?: ErrorOptions) {
-    super(message, options);
-    this.detail = detail;
-  }
 }
 
 export function httpStatusOf(detail: ManagerErrorDetail): RefusalStatus {

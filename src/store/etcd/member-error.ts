@@ -1,3 +1,5 @@
+import { CodedError } from '../../core/coded-error.ts';
+
 export type MemberErrorDetail =
   | { readonly code: 'ETCD_MISSING' }
   /** The installed etcd does not fit the member's data. `reason` names a version to install. */
@@ -12,13 +14,11 @@ export type MemberErrorDetail =
   | { readonly code: 'MEMBER_FAILED'; readonly reason: string };
 
 /** Error for an etcd member that is not running. Match on `detail.code`, never on `message`. */
-export class MemberError extends Error {
+export class MemberError extends CodedError<MemberErrorDetail> {
   override readonly name = 'MemberError';
-  readonly detail: MemberErrorDetail;
 
   constructor(detail: MemberErrorDetail, options?: ErrorOptions) {
-    super(describe(detail), options);
-    this.detail = detail;
+    super(detail, describe(detail), options);
   }
 }
 
