@@ -1,6 +1,6 @@
+import { mapConcurrently } from '../../core/map-concurrently.ts';
 import type { NodeVolume } from '../../protocol/messages/volume-messages.ts';
-import type { AgentClient } from '../common/agent-client.ts';
-import { mapInBatches } from '../common/batches.ts';
+import { type AgentClient, REQUESTS_AT_ONCE } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Node, Service, Task } from '../common/docker-types.ts';
 import { waitForChange } from '../service/change-progress.ts';
@@ -63,7 +63,9 @@ export async function waitForDrain(deps: WaitDeps, drain: Drain): Promise<void> 
     throw refused([state, ...obstacles.map(({ text }) => text), advice].join('\n'));
   }
   const serviceIds = new Set(drain.moving.map(({ ServiceID = '' }) => ServiceID));
-  const missing = await mapInBatches([...serviceIds], (id) => confirmEndpoints(client, id));
+  const missing = await mapConcurrently([...serviceIds], REQUESTS_AT_ONCE, (id) =>
+    confirmEndpoints(client, id),
+  );
   for (const name of new Set(missing.flat()))
     terminal.writeError(`Warning: node ${name} has not confirmed the new tasks\n`);
 }
@@ -83,7 +85,11 @@ async function readObstacles(client: AgentClient, drain: Drain): Promise<Obstacl
   const moved = services.filter(({ ID }) => drain.moving.some(({ ServiceID }) => ServiceID === ID));
   return [
     ...left.map(({ ID }) => ({ text: `task ${ID} has not stopped`, isStuck: false })),
-    ...(await mapInBatches(moved, (service) => lateReplacements(client, service, drain))).flat(),
+    ...(
+      await mapConcurrently(moved, REQUESTS_AT_ONCE, (service) =>
+        lateReplacements(client, service, drain),
+      )
+    ).flat(),
   ];
 }
 

@@ -36,6 +36,8 @@ import { respell } from './release-f6d55af-spelling.ts';
 import { parseHostAndPort } from './values.ts';
 import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
 
+/** Maximum number of parallel requests. A Unix socket refuses connections beyond its backlog. */
+export const REQUESTS_AT_ONCE = 32;
 /** Timeout for waiting until a starting agent serves its API. */
 const START_TIMEOUT_MS = 60_000;
 /** The agent's own timeouts are shorter, so the user sees the agent's error. */

@@ -1,7 +1,8 @@
 import { compareNames } from '../../core/natural-order.ts';
+import { isGlobal, isJob } from '../../protocol/docker/service-spec.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import { isSameSpec } from '../common/same-spec.ts';
-import { isGlobal, isJob, replicasOf } from '../spec/service-mode.ts';
+import { replicasOf } from '../spec/service-mode.ts';
 import { newestFirst, slotOf } from './task-references.ts';
 
 /** Convergence progress of one slot of a replicated service, or of one node of a global service. */

@@ -1,8 +1,14 @@
-import { type AgentClient, isNotFound, isUnavailable } from '../common/agent-client.ts';
+import { mapConcurrently } from '../../core/map-concurrently.ts';
+import { isGlobal, isJob } from '../../protocol/docker/service-spec.ts';
+import {
+  type AgentClient,
+  isNotFound,
+  isUnavailable,
+  REQUESTS_AT_ONCE,
+} from '../common/agent-client.ts';
 import type { Endpoint } from '../common/api-types.ts';
-import { mapInBatches } from '../common/batches.ts';
 import type { Service } from '../common/docker-types.ts';
-import { isGlobal, isJob, replicasOf } from '../spec/service-mode.ts';
+import { replicasOf } from '../spec/service-mode.ts';
 import type { WaitClock } from './wait-clock.ts';
 
 /** Maximum number of polls (15 s) until a port accepts connections. */
@@ -21,7 +27,9 @@ export async function readClosedPorts(
   client: AgentClient,
   services: readonly string[],
 ): Promise<ReadonlyMap<string, readonly string[]>> {
-  const endpoints = await mapInBatches(services, (service) => readEndpoints(client, service));
+  const endpoints = await mapConcurrently(services, REQUESTS_AT_ONCE, (service) =>
+    readEndpoints(client, service),
+  );
   return new Map(
     endpoints
       .flatMap((those) => those ?? [])

@@ -4,6 +4,7 @@ import { percentOf, shortId } from '../../core/phrases.ts';
 import { addExecCommand } from '../../features/exec/cli/service-exec.ts';
 import { addRunCommand } from '../../features/exec/cli/service-run.ts';
 import { PREDEFINED_NETWORKS } from '../../protocol/docker/engine-networks.ts';
+import { isGlobal, isJob, modeOf } from '../../protocol/docker/service-spec.ts';
 import { usageError } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
 import type { Service, ServiceStatus, Task } from '../common/docker-types.ts';
@@ -24,7 +25,7 @@ import {
 } from '../output/output.ts';
 import { formatPorts } from '../output/port-list.ts';
 import { prettyService } from '../output/pretty-service.ts';
-import { isGlobal, isJob, modeOf, replicasOf } from '../spec/service-mode.ts';
+import { replicasOf } from '../spec/service-mode.ts';
 import { readClosedPorts } from './port-progress.ts';
 import { formatRange, withScaling } from './scaling-display.ts';
 import { addCreateCommand } from './service-create.ts';

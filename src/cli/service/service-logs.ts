@@ -1,4 +1,5 @@
 import { escapeControls } from '../../core/control-characters.ts';
+import { mapConcurrently } from '../../core/map-concurrently.ts';
 import { countOf, shortId } from '../../core/phrases.ts';
 import { frameText, readFrames, STDERR } from '../../protocol/docker/docker-frames.ts';
 import {
@@ -6,9 +7,9 @@ import {
   isNotFound,
   type LogsQuery,
   logsParameters,
+  REQUESTS_AT_ONCE,
   unlessMissing,
 } from '../common/agent-client.ts';
-import { mapInBatches } from '../common/batches.ts';
 import { refused } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import type { Task } from '../common/docker-types.ts';
@@ -129,7 +130,7 @@ async function openLogs(
     });
   } catch (cause) {
     if (!isNotFound(cause)) throw cause;
-    await mapInBatches(services, (one) => client.service(one)); // A service may be what is missing.
+    await mapConcurrently(services, REQUESTS_AT_ONCE, (one) => client.service(one)); // A service may be what is missing.
     const remedy = "upgrade it, or name one service or one task's ID";
     throw refused(`Cannot merge several logs: the leader's weft is too old, ${remedy}`, { cause });
   }

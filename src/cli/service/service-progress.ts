@@ -1,7 +1,7 @@
+import { mapConcurrently } from '../../core/map-concurrently.ts';
 import { countOf } from '../../core/phrases.ts';
 import { accessLabelsOf } from '../../protocol/options/access-labels.ts';
-import type { AgentClient } from '../common/agent-client.ts';
-import { mapInBatches } from '../common/batches.ts';
+import { type AgentClient, REQUESTS_AT_ONCE } from '../common/agent-client.ts';
 import { describeFailure, refused } from '../common/cli-error.ts';
 import type { Service } from '../common/docker-types.ts';
 import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
@@ -62,11 +62,15 @@ async function watchServices(
   );
   const failed = watches.filter(({ failure }) => failure !== undefined);
   try {
-    await mapInBatches(watches, async ({ service, name, isVerified, hasNewTasks }) => {
-      if (service === undefined || !isVerified || !(hasNewTasks || hasPorts(service))) return;
-      const late = await clock.patiently(() => waitForPorts(client, service, clock));
-      for (const text of late) display.note(isList ? `${name}: ${text}` : text);
-    });
+    await mapConcurrently(
+      watches,
+      REQUESTS_AT_ONCE,
+      async ({ service, name, isVerified, hasNewTasks }) => {
+        if (service === undefined || !isVerified || !(hasNewTasks || hasPorts(service))) return;
+        const late = await clock.patiently(() => waitForPorts(client, service, clock));
+        for (const text of late) display.note(isList ? `${name}: ${text}` : text);
+      },
+    );
     await confirm(deps, targets, watches);
   } finally {
     if (isList) printList(watches, terminal, display);
@@ -118,10 +122,10 @@ async function watchTasks(
     };
     const open = watches.filter(({ isOpen }) => isOpen);
     const settled = watches.filter(({ isOpen }) => !isOpen);
-    await mapInBatches(open, (watch) => watch.poll(moment));
+    await mapConcurrently(open, REQUESTS_AT_ONCE, (watch) => watch.poll(moment));
     // A service may have crashed since its own verification, while the others were starting.
     if (!open.some(({ isOpen }) => isOpen)) {
-      await mapInBatches(settled, (watch) => watch.poll(moment));
+      await mapConcurrently(settled, REQUESTS_AT_ONCE, (watch) => watch.poll(moment));
     }
     display.show(watches.flatMap(({ view }) => view ?? []));
   } while (watches.some(({ isOpen }) => isOpen) && (await clock.pause()));

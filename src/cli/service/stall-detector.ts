@@ -1,6 +1,6 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
+import { isGlobal, isJob } from '../../protocol/docker/service-spec.ts';
 import type { ServiceSpec, Task } from '../common/docker-types.ts';
-import { isGlobal, isJob } from '../spec/service-mode.ts';
 import type { Convergence, SlotProgress } from './convergence.ts';
 
 /** Timeout without progress. A task that waits for a rebooting node needs this time. */

@@ -1,3 +1,4 @@
+import { SERVICE_MODES } from '../../protocol/docker/service-spec.ts';
 import { RUNTIME_OPTION, RUNTIMES } from '../../protocol/options/runtimes.ts';
 import { choice, flag, helpOf, type Parsed, repeatable } from '../common/flags.ts';
 import { constraint, integer, label, nonEmpty, spread } from '../common/values.ts';
@@ -17,7 +18,6 @@ import { publishedPorts } from './publish-flags.ts';
 import { RESOURCE_FLAGS } from './resource-flags.ts';
 import { RESTART_FLAGS, ROLLOUT_FLAGS, type RolloutFlags } from './rollout-flags.ts';
 import { RULE_FLAGS } from './rule-flags.ts';
-import { SERVICE_MODES } from './service-mode.ts';
 
 export const CREATE_FLAGS = [
   flag('--name <name>', 'Service name (default: a random name)'),

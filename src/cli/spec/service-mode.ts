@@ -1,33 +1,14 @@
+import { isGlobal, type ModeName } from '../../protocol/docker/service-spec.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
 import { fewestReplicas } from './policy-flags.ts';
 
-/** Service modes, by their names in flags and tables. */
-export const SERVICE_MODES = ['replicated', 'global', 'replicated-job', 'global-job'] as const;
-export type ServiceMode = (typeof SERVICE_MODES)[number];
-
 export interface ModeFlags {
-  readonly mode?: ServiceMode;
+  readonly mode?: ModeName;
   /** Number of tasks, or a range such as `0..10`. */
   readonly replicas?: number | string;
   readonly maxConcurrent?: number;
   readonly replicasMaxPerNode?: number;
-}
-
-/** Returns the mode of a service. The default is `replicated`. */
-export function modeOf(spec: ServiceSpec | undefined): ServiceMode {
-  const { Global, GlobalJob, ReplicatedJob } = spec?.Mode ?? {};
-  if (GlobalJob !== undefined) return 'global-job';
-  if (ReplicatedJob !== undefined) return 'replicated-job';
-  return Global === undefined ? 'replicated' : 'global';
-}
-
-export function isGlobal(spec: ServiceSpec | undefined): boolean {
-  return modeOf(spec).startsWith('global');
-}
-
-export function isJob(spec: ServiceSpec | undefined): boolean {
-  return modeOf(spec).endsWith('-job');
 }
 
 /** Returns the desired tasks of a replicated service, or the completions of a replicated job. */

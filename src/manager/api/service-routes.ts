@@ -1,4 +1,5 @@
 import type { Context, Hono } from 'hono';
+import { NAMESPACE_LABEL } from '../../protocol/docker/namespace.ts';
 import {
   isIngressPort,
   modeOf,
@@ -21,7 +22,6 @@ import {
   deleteService,
   revertService,
   type ServiceContext,
-  STACK_LABEL,
   updateService,
 } from '../objects/services.ts';
 import { refuseHeldPorts } from '../spec/migration-rules.ts';
@@ -163,7 +163,7 @@ export function warningsOf(
 function runtimeWarnings(view: StateView, service: ServiceRecord): string[] {
   const runtime = runtimeOf(service.spec.Labels);
   if ([...view.all('nodes')].some((node) => hasRuntime(node, runtime))) return [];
-  const isOfStack = service.spec.Labels?.[STACK_LABEL] !== undefined;
+  const isOfStack = service.spec.Labels?.[NAMESPACE_LABEL] !== undefined;
   const way = isOfStack
     ? '"x-weft-runtime: process" in the Compose file'
     : 'weft service create --runtime process';

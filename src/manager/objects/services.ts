@@ -9,6 +9,7 @@ import { admitRoutes, claimHttpNetwork } from '../../features/http/manager/route
 import { IpamError } from '../../ipam/ipam-error.ts';
 import type { AddressPair } from '../../ipam/pool.ts';
 import { findPredefined } from '../../protocol/docker/engine-networks.ts';
+import { NAMESPACE_LABEL } from '../../protocol/docker/namespace.ts';
 import {
   isIngressPort,
   isJob,
@@ -54,9 +55,6 @@ import {
 import { randomServiceName } from './service-names.ts';
 import { retireTask } from './task-lifecycle.ts';
 import { abandonVolumes } from './task-volumes.ts';
-
-/** The label by which Docker's clients and weft mark the objects of a stack. */
-export const STACK_LABEL = 'com.docker.stack.namespace';
 
 const KEPT: RegistryAuthChange = { kind: 'kept', from: 'current' };
 
@@ -379,10 +377,10 @@ function withNetworkIds(draft: Draft, spec: ServiceSpec): ServiceSpec {
  */
 function ownNetworkIds(draft: Draft, spec: ServiceSpec): readonly string[] {
   const ids = overlaysOf(spec);
-  const stack = spec.Labels?.[STACK_LABEL];
+  const stack = spec.Labels?.[NAMESPACE_LABEL];
   if (stack === undefined) return ids;
   const isForeign = (id: string): boolean =>
-    draft.find('networks', id)?.spec.Labels?.[STACK_LABEL] !== stack;
+    draft.find('networks', id)?.spec.Labels?.[NAMESPACE_LABEL] !== stack;
   return ids.toSorted((a, b) => Number(isForeign(a)) - Number(isForeign(b)));
 }
 

@@ -3,6 +3,7 @@ import { isSameJson } from '../../core/json-values.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
 import type { DiskAssignment } from '../../protocol/disk-protocol.ts';
 import type { NodeRole } from '../../protocol/docker/docker-api.ts';
+import { NAMESPACE_LABEL } from '../../protocol/docker/namespace.ts';
 import { isIngressPort } from '../../protocol/docker/service-spec.ts';
 import type { GossipKeysAssignment, GossipSettings } from '../../protocol/gossip-protocol.ts';
 import { graceTimesOf } from '../../protocol/options/cluster-labels.ts';
@@ -27,7 +28,6 @@ import type {
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 import { restrictionsOf, rulesOf } from '../objects/access-limits.ts';
-import { STACK_LABEL } from '../objects/services.ts';
 import type { PartWork, SharedAssignments } from '../orchestration/term.ts';
 import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
 import { isEncrypted, isFastPathOff, isReachedByHosts } from '../spec/network-spec.ts';
@@ -322,7 +322,7 @@ function serviceAssignment(
   const migration = migrationOf(service.spec);
   const rules = rulesOf(service);
   const { spec, routes } = service;
-  const stack = spec.Labels?.[STACK_LABEL];
+  const stack = spec.Labels?.[NAMESPACE_LABEL];
   const httpId = httpNetworkOf(view)?.id;
   const httpVip = service.vips.find((vip) => vip.networkId === httpId);
   const isOwn = (networkId: string): boolean => networkId !== ingressId && networkId !== httpId;

@@ -4,6 +4,7 @@ import { abortable } from '../../core/abortable.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { escapeControls } from '../../core/control-characters.ts';
 import { REQUEST_ROUND_TRIPS, type RoundTripOf } from '../../core/distance.ts';
+import { mapConcurrently } from '../../core/map-concurrently.ts';
 import { isLive, type MemberView } from '../../gossip/member.ts';
 import { decodeTags, isWeftMeta, QUERIES_TAG } from '../../gossip/member-tags.ts';
 import { ConnectionPool } from '../../io/http/connection-pool.ts';
@@ -26,7 +27,6 @@ import {
 } from '../../protocol/route.ts';
 import type { NodeAssignment } from '../../protocol/session-protocol.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
-import { mapConcurrently } from '../common/map-concurrently.ts';
 import type { NodeCertificate } from '../files/node-certificate.ts';
 import {
   type Answers,

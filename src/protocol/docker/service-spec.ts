@@ -137,18 +137,21 @@ export function replicasOf(spec: ServiceSpec): number {
   return spec.Mode?.Replicated?.Replicas ?? 1;
 }
 
-export function isGlobal(spec: ServiceSpec): boolean {
-  return spec.Mode?.Global !== undefined || spec.Mode?.GlobalJob !== undefined;
+/** Service modes, as list filters and the CLI spell them. */
+export const SERVICE_MODES = ['replicated', 'global', 'replicated-job', 'global-job'] as const;
+export type ModeName = (typeof SERVICE_MODES)[number];
+
+type WithMode = Pick<ServiceSpec, 'Mode'> | undefined;
+
+export function isGlobal(spec: WithMode): boolean {
+  return spec?.Mode?.Global !== undefined || spec?.Mode?.GlobalJob !== undefined;
 }
 
-export function isJob(spec: ServiceSpec): boolean {
-  return spec.Mode?.ReplicatedJob !== undefined || spec.Mode?.GlobalJob !== undefined;
+export function isJob(spec: WithMode): boolean {
+  return spec?.Mode?.ReplicatedJob !== undefined || spec?.Mode?.GlobalJob !== undefined;
 }
 
-/** Returns the name of a service's mode, as list filters and the CLI spell it. */
-export function modeOf(
-  spec: ServiceSpec,
-): 'replicated' | 'global' | 'replicated-job' | 'global-job' {
+export function modeOf(spec: WithMode): ModeName {
   if (isJob(spec)) return isGlobal(spec) ? 'global-job' : 'replicated-job';
   return isGlobal(spec) ? 'global' : 'replicated';
 }

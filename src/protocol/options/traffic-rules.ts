@@ -9,6 +9,7 @@ import {
 } from '../../core/net/cidr.ts';
 import { formatIp, parseIp } from '../../core/net/ip.ts';
 import { formatPortRange, type PortRange } from '../../core/net/port-ranges.ts';
+import { NAMESPACE_LABEL } from '../docker/namespace.ts';
 
 /** Service labels that hold the lists of rules. The trial lists only count. */
 export const RULE_LABELS = {
@@ -55,7 +56,6 @@ export interface ServiceRules extends Readonly<Partial<Record<RuleList, string>>
   readonly stack?: string;
 }
 
-const STACK_LABEL = 'com.docker.stack.namespace';
 const NAME = /^[A-Za-z0-9][A-Za-z0-9_.-]{0,254}$/;
 const PORTS = /^(\d+)(?:-(\d+))?(?:\/([A-Za-z]+))?$/;
 /** Text that can only be meant as an IPv4 address or subnet. */
@@ -70,7 +70,7 @@ export function serviceRulesOf(
     labels[label] === undefined ? [] : [[list, labels[label]]],
   );
   if (lists.length === 0) return undefined;
-  const stack = labels[STACK_LABEL];
+  const stack = labels[NAMESPACE_LABEL];
   return { ...Object.fromEntries(lists), ...(stack === undefined ? {} : { stack }) };
 }
 

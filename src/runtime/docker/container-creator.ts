@@ -11,17 +11,13 @@ import {
 import type { ContainerAssignment, TaskAssignment } from '../../protocol/session-protocol.ts';
 import type { LogBounds } from '../log-bounds.ts';
 import { RuntimeError } from '../task-runtime.ts';
-import {
-  containerRequest,
-  TASK_LABEL,
-  type TaskEngineNetwork,
-  taskEndpoints,
-} from './docker-container.ts';
+import { containerRequest, type TaskEngineNetwork, taskEndpoints } from './docker-container.ts';
 import type { DockerFiles } from './docker-files.ts';
 import type { DockerImages } from './docker-images.ts';
 import type { DockerTask } from './docker-task.ts';
 import type { DockerOwner, DockerTasks } from './docker-tasks.ts';
 import type { DockerVolumes } from './docker-volumes.ts';
+import { TASK_LABEL } from './swarm-tasks.ts';
 
 /** Docker networks that represent the cluster's overlay networks on this node. */
 export interface EngineNetworks {

@@ -13,9 +13,8 @@ import type {
 } from '../../protocol/session-protocol.ts';
 import { withHostOptions } from './docker-host-config.ts';
 import { qualifiedImage } from './docker-images.ts';
+import { TASK_LABEL } from './swarm-tasks.ts';
 
-/** Container label that holds the task id. */
-export const TASK_LABEL = 'weft.task';
 /** Container label that holds the cluster id. */
 export const CLUSTER_LABEL = 'weft.cluster';
 /** Container label that holds the node id, as in Docker Swarm. */

@@ -1,6 +1,7 @@
 import { abortable } from '../../core/abortable.ts';
 import type { Clock, Log } from '../../core/capabilities.ts';
 import { invariant } from '../../core/invariant.ts';
+import { mapConcurrently } from '../../core/map-concurrently.ts';
 import { Serial } from '../../core/serial.ts';
 import { EngineError } from '../../io/docker/engine.ts';
 import { EngineRefusal } from '../../io/docker/engine-client.ts';
@@ -30,7 +31,7 @@ import { graceSeconds } from './docker-container.ts';
 import type { DockerFiles } from './docker-files.ts';
 import { logRecords } from './docker-log.ts';
 import type { DockerTask } from './docker-task.ts';
-import { type DockerOwner, DockerTasks, forEachConcurrently } from './docker-tasks.ts';
+import { CONCURRENCY_MAX, type DockerOwner, DockerTasks } from './docker-tasks.ts';
 import { reasonToWait } from './volume-writers.ts';
 
 /** Timeout for the engine at startup, after which the agent trusts its saved task states. */
@@ -333,7 +334,7 @@ export class DockerRuntime implements TaskRuntime {
       log.warn({ error: String(error) }, 'cannot delete the files of removed tasks');
     });
     const pending = this.#tasks.all().filter(({ isReleasePending }) => isReleasePending);
-    await forEachConcurrently(pending, (task) => this.#releaseResources(task));
+    await mapConcurrently(pending, CONCURRENCY_MAX, (task) => this.#releaseResources(task));
   }
 
   #require(taskId: string): DockerTask {

@@ -1,17 +1,19 @@
 import type { Clock, Log } from '../../core/capabilities.ts';
+import { mapConcurrently } from '../../core/map-concurrently.ts';
 import type { EngineEvent } from '../../io/docker/engine-objects.ts';
 import type { EngineWatcher } from '../../io/docker/engine-watcher.ts';
 import type { ListedRun, RunClient } from '../../io/docker/run-client.ts';
 import type { RunState } from '../../io/docker/run-objects.ts';
 import type { TaskAssignment } from '../../protocol/session-protocol.ts';
-import { CLUSTER_LABEL, nodeLabels, TASK_LABEL } from './docker-container.ts';
+import { CLUSTER_LABEL, nodeLabels } from './docker-container.ts';
 import { DockerTask } from './docker-task.ts';
 import type { DockerVolumes } from './docker-volumes.ts';
 import { EngineAvailability } from './engine-availability.ts';
+import { TASK_LABEL } from './swarm-tasks.ts';
 import { isTaskContainer } from './volume-writers.ts';
 
 /** Maximum number of containers that the agent inspects, cleans up or removes concurrently. */
-const CONCURRENCY_MAX = 16;
+export const CONCURRENCY_MAX = 16;
 
 export interface DockerTasksDeps {
   readonly clock: Clock;
@@ -116,13 +118,15 @@ export class DockerTasks {
     const listed = await this.#deps.client.list(TASK_LABEL);
     const own = listed.filter(({ labels }) => this.isOurs(labels));
     const found = new Set(own.map(({ labels }) => labels[TASK_LABEL]));
-    await forEachConcurrently(this.all(), (task) => this.#catchUp(task, found.has(task.id)));
+    await mapConcurrently(this.all(), CONCURRENCY_MAX, (task) =>
+      this.#catchUp(task, found.has(task.id)),
+    );
     this.#hasEngineExited = false;
     const strays = listed.filter((one) => this.#isStray(one));
     this.availability.set(true);
     this.#noteExit();
     // Events must not wait for a grace period.
-    void forEachConcurrently(strays, (one) => this.#removeStray(one));
+    void mapConcurrently(strays, CONCURRENCY_MAX, (one) => this.#removeStray(one));
     await this.#deps.onConnected();
   }
 
@@ -209,16 +213,4 @@ export class DockerTasks {
       task.died(exitCode);
     }
   }
-}
-
-/** Runs `action` on every item, at most {@link CONCURRENCY_MAX} at a time. */
-export async function forEachConcurrently<Item>(
-  items: readonly Item[],
-  action: (item: Item) => Promise<void>,
-): Promise<void> {
-  const rest = [...items];
-  const turn = async (): Promise<void> => {
-    for (let item = rest.shift(); item !== undefined; item = rest.shift()) await action(item);
-  };
-  await Promise.all(Array.from({ length: CONCURRENCY_MAX }, turn));
 }

@@ -21,8 +21,8 @@ import {
 } from '../../protocol/messages/volume-reports.ts';
 import type { TaskAssignment } from '../../protocol/session-protocol.ts';
 import { RuntimeError } from '../task-runtime.ts';
-import { TASK_LABEL } from './docker-container.ts';
 import { ImageVolumes, type ImageVolumesDeps } from './image-volumes.ts';
+import { TASK_LABEL } from './swarm-tasks.ts';
 
 /** Label with a volume's time of creation. It stays when the engine's data moves to a new disk. */
 const CREATED_LABEL = 'weft.created';

@@ -5,7 +5,7 @@ import type { NetworkAssignment, ServiceAssignment } from '../../protocol/sessio
 
 /** Label that holds the service name on the task containers of Docker Swarm and of weft. */
 const SWARM_SERVICE_LABEL = 'com.docker.swarm.service.name';
-/** Label that marks the containers of weft's tasks. */
+/** Label that marks the container of one of weft's tasks, and holds the task's ID. */
 export const TASK_LABEL = 'weft.task';
 
 /** Returns the name of the Docker Swarm service that runs a container, if there is one. */

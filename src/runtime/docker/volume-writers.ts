@@ -5,7 +5,7 @@ import { posix } from 'node:path';
 import type { ListedRun, RunClient } from '../../io/docker/run-client.ts';
 import type { TaskAssignment } from '../../protocol/session-protocol.ts';
 import type { WriterWait } from '../task-runtime.ts';
-import { TASK_LABEL } from './docker-container.ts';
+import { TASK_LABEL } from './swarm-tasks.ts';
 
 /** Tells a task's container from one that has only inherited the labels, by `docker commit`. */
 export function isTaskContainer({ name, labels }: ListedRun): boolean {

@@ -1,4 +1,5 @@
 import { setImmediate as endOfTurn } from 'node:timers/promises';
+import { mapConcurrently } from '../../../core/map-concurrently.ts';
 import { AddressWords } from '../../../core/net/address-words.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../../core/net/ip.ts';
 import { ETHERNET_HEADER_BYTES, TCP_ACK } from '../../../core/net/packet.ts';
@@ -12,7 +13,6 @@ import {
   type TrackedConnection,
   type TrackedFlow,
 } from '../../../io/routing/conntrack.ts';
-import { mapConcurrently } from '../../../node/common/map-concurrently.ts';
 import type { AssignmentCache } from '../../../node/files/assignment-cache.ts';
 import type { EndpointIndex } from '../../../node/gossip/endpoint-index.ts';
 import { portsAt } from '../../../node/host-network/floating-ports.ts';

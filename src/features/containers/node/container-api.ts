@@ -9,7 +9,7 @@ import { refusalOf } from '../../../io/docker/docker-proxy.ts';
 import { type Engine, EngineError } from '../../../io/docker/engine.ts';
 import type { FetchHandler } from '../../../io/http/http-server.ts';
 import { withoutVersion } from '../../../manager/api/version-routing.ts';
-import { TASK_LABEL } from '../../../runtime/docker/docker-container.ts';
+import { TASK_LABEL } from '../../../runtime/docker/swarm-tasks.ts';
 import { isNamed, type LocalOverlay, type LocalOverlays, statusOf } from './local-overlays.ts';
 import type { ToolSocket } from './tool-socket.ts';
 

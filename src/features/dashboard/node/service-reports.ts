@@ -7,10 +7,10 @@ import {
   hasCanary,
   isCanaryTask,
 } from '../../../manager/objects/canary-updates.ts';
-import { STACK_LABEL } from '../../../manager/objects/services.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
 import type { ServiceRecord, TaskRecord } from '../../../manager/state/records.ts';
 import { isFinished, isLive, slotKeyOf } from '../../../manager/state/task-states.ts';
+import { NAMESPACE_LABEL } from '../../../protocol/docker/namespace.ts';
 import {
   isGlobal,
   isJob,
@@ -43,7 +43,7 @@ export function reportedServices(
       update: canaryStateOf(service) === 'waiting' ? 'canary' : update?.state,
       updated,
       canary: stable && { share: canaryShareOf(service), failures: update?.failures ?? 0 },
-      stack: spec.Labels?.[STACK_LABEL],
+      stack: spec.Labels?.[NAMESPACE_LABEL],
       mode: modeOf(spec),
       job: isJob(spec) ? lastRun(service, tasks) : undefined,
       details: {

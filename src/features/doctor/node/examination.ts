@@ -1,3 +1,4 @@
+import { mapConcurrently } from '../../../core/map-concurrently.ts';
 import { parseIp } from '../../../core/net/ip.ts';
 import { readOwnSysctl } from '../../../io/linux/netns.ts';
 import { kernelPathMtu } from '../../../io/linux/udp-socket.ts';
@@ -5,7 +6,6 @@ import { IpCommand } from '../../../io/routing/ip-command.ts';
 import { hasIpsecPolicy } from '../../../io/routing/ipsec-policies.ts';
 import { readRoutingState, routesThrough } from '../../../io/routing/routing-state.ts';
 import { isDefaultRoute } from '../../../ipam/address-space.ts';
-import { mapConcurrently } from '../../../node/common/map-concurrently.ts';
 import { sourceAddressOf } from '../../../node/files/identity.ts';
 import { findUplinks } from '../../../node/host-network/uplinks.ts';
 import type { Node } from '../../../node/node.ts';

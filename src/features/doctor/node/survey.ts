@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
+import { mapConcurrently } from '../../../core/map-concurrently.ts';
 import { checkTcpPort } from '../../../io/tcp-checks.ts';
 import { findNamed } from '../../../node/common/find-named.ts';
-import { mapConcurrently } from '../../../node/common/map-concurrently.ts';
 import {
   type NodeQueries,
   type QueriedNode,

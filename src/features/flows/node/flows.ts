@@ -1,6 +1,6 @@
 import { setMaxListeners } from 'node:events';
+import { mapConcurrently } from '../../../core/map-concurrently.ts';
 import type { RefusedClient } from '../../../io/nftables/published-port-table.ts';
-import { mapConcurrently } from '../../../node/common/map-concurrently.ts';
 import { type NodeQueries, requireLive } from '../../../node/queries/node-queries.ts';
 import type { EjectionLookup } from '../../../protocol/messages/ejection.ts';
 import {

@@ -3,10 +3,10 @@
  * `NAME-2`, `NAME-3` and so on. Names and labels reveal nothing about the data.
  */
 
-import type { AgentClient } from '../../../cli/common/agent-client.ts';
-import { mapInBatches } from '../../../cli/common/batches.ts';
+import { type AgentClient, REQUESTS_AT_ONCE } from '../../../cli/common/agent-client.ts';
 import type { Content, Task } from '../../../cli/common/docker-types.ts';
 import { toBase64 } from '../../../core/base64.ts';
+import { mapConcurrently } from '../../../core/map-concurrently.ts';
 import { compareNames } from '../../../core/natural-order.ts';
 import type { ContentKind } from '../../../protocol/docker/docker-api.ts';
 import {
@@ -54,7 +54,7 @@ export async function withVersions(
   const warnings: Problem[] = [];
   for (const kind of KINDS) {
     const stored = found[`${kind}s`];
-    const matches = await mapInBatches(plan[`${kind}s`], async (spec) => {
+    const matches = await mapConcurrently(plan[`${kind}s`], REQUESTS_AT_ONCE, async (spec) => {
       const versions = versionsOf(plan.name, spec.Name, stored);
       return { spec, versions, ...(await findVersion(client, kind, versions, spec)) };
     });

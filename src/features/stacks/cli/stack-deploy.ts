@@ -1,10 +1,14 @@
-import { type AgentClient, isNameTaken } from '../../../cli/common/agent-client.ts';
-import { mapInBatches } from '../../../cli/common/batches.ts';
+import {
+  type AgentClient,
+  isNameTaken,
+  REQUESTS_AT_ONCE,
+} from '../../../cli/common/agent-client.ts';
 import { isExpected, refused } from '../../../cli/common/cli-error.ts';
 import type { Service } from '../../../cli/common/docker-types.ts';
 import type { Terminal } from '../../../cli/common/terminal.ts';
 import type { WaitTarget } from '../../../cli/service/service-progress.ts';
 import type { ImageResolver } from '../../../cli/spec/image-resolver.ts';
+import { mapConcurrently } from '../../../core/map-concurrently.ts';
 import { NAMESPACE_LABEL } from '../../../protocol/docker/namespace.ts';
 import { DENY_BY_DEFAULT_OPTION } from '../../../protocol/options/traffic-rules.ts';
 import { bindReferences, type ServiceSpec } from '../compose/api-objects.ts';
@@ -144,7 +148,7 @@ export class StackDeployment {
       const stored = found.services.get(service.spec.Name)?.Spec;
       return { ...service, spec: await this.#images.resolve(service.spec, stored) };
     };
-    const services = await mapInBatches(this.#plan.services, resolve);
+    const services = await mapConcurrently(this.#plan.services, REQUESTS_AT_ONCE, resolve);
     return { ...this.#plan, services };
   }
 
