@@ -115,14 +115,14 @@ function addService(
   }
   const id = newId(context.random);
   const auth = chooseRegistryAuth(undefined, context.registryAuth ?? KEPT, context.random);
-  const spec = storedSpec(requested, name);
-  checkPolicies(draft, { spec: withNetworkIds(draft, spec), ...mark });
+  const spec = withNetworkIds(draft, storedSpec(requested, name));
+  checkPolicies(draft, { spec, ...mark });
   const created: ServiceRecord = {
     id,
     createdAtMs: nowMs,
     updatedAtMs: nowMs,
     taskVersion: 1,
-    ...admitAccess(draft, withNetworkIds(draft, spec)),
+    ...admitAccess(draft, spec),
     ...claimParts(draft, { id, vips: [] }, spec, context),
     ...(isJob(requested) ? { job: { iteration: 0, startedAtMs: nowMs } } : {}),
     ...mark,
@@ -162,12 +162,13 @@ export function updateService(
   } = service;
   const { registryAuth: authChange = KEPT, random } = context;
   const registryAuth = chooseRegistryAuth(service, authChange, random);
-  const spec = storedSpec(withClosedAllowList(requested, service.spec), service.spec.Name ?? '');
-  if (isDiscovered) checkDiscoveredUpdate(draft, service, withNetworkIds(draft, spec));
+  const stored = storedSpec(withClosedAllowList(requested, service.spec), service.spec.Name ?? '');
+  const spec = withNetworkIds(draft, stored);
+  if (isDiscovered) checkDiscoveredUpdate(draft, service, spec);
   refuseLostRestrictions(service, spec);
-  const access = admitAccess(draft, withNetworkIds(draft, spec), service);
+  const access = admitAccess(draft, spec, service);
   const mark = isDiscovered && labelled !== undefined ? { labelled } : {};
-  checkPolicies(draft, { spec: withNetworkIds(draft, spec), ...mark }, service.spec);
+  checkPolicies(draft, { spec, ...mark }, service.spec);
   const changed = { ...kept, ...mark, ...access, ...claimParts(draft, service, spec, context) };
   const lastTaskVersion = service.lastTaskVersion ?? service.taskVersion;
   const isAsNow = !needsNewTasks(service, changed);
@@ -212,7 +213,8 @@ export function revertService(
     throw preconditionFailed(`service ${service.id} does not have a previous spec`);
   }
   const { nowMs } = context;
-  const parts = claimParts(draft, service, previous.spec, context, previous);
+  const spec = withNetworkIds(draft, previous.spec);
+  const parts = claimParts(draft, service, spec, context, previous);
   if (hasCanary(service)) stopCanaries(draft, canaryTasksOf(draft, service), nowMs);
   const isManual = cause.kind === 'manual';
   const rollback: UpdateRecord = {
@@ -278,7 +280,7 @@ export function reshapeService(
   context: ServiceContext,
 ): void {
   const access = admitAccess(draft, spec, service);
-  const parts = claimParts(draft, service, spec, context);
+  const parts = claimParts(draft, service, withNetworkIds(draft, spec), context);
   const record = { ...service, ...access, ...parts, updatedAtMs: context.nowMs };
   claimPorts(draft, record, service);
   draft.save('services', record);
@@ -298,8 +300,9 @@ export function deleteService(draft: Draft, service: ServiceRecord, nowMs: numbe
 }
 
 /**
- * Resolves a spec's networks, ports and VIPs. After a refusal, nothing stays allocated.
+ * Resolves a spec's ports and VIPs. After a refusal, nothing stays allocated.
  *
+ * @param requested - Result of {@link withNetworkIds}.
  * @param origin - Stored state whose routes stay unless `requested` changes their label.
  */
 function claimParts(
@@ -309,7 +312,7 @@ function claimParts(
   context: ServiceContext,
   origin: Partial<ServiceRecord> = service,
 ): ServiceParts {
-  const spec = withScaledReplicas(withNetworkIds(draft, requested), service.spec);
+  const spec = withScaledReplicas(requested, service.spec);
   checkContents(draft, spec);
   const grant = admitHostOptions(draft, spec, service);
   if (hasFullTemplates(spec.TaskTemplate.ContainerSpec)) {
