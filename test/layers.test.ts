@@ -239,6 +239,21 @@ test('no file reads its own network namespace by a path that follows the main th
   t.end();
 });
 
+test('a constant of the kernel is declared once', (t) => {
+  const declaration =
+    /^(?:export )?const ((?:AF|CLONE|FRA|IFA|IFF|IFLA|IPPROTO|MAP|MFD|MSG|NDA|NF[A-Z]+|NLM|O|PROT|RT[A-Z]*|SO|SOCK|SOL)_\w+) = (?:0[xo])?[\d_a-f]+;/gm;
+  const names = files.flatMap((file) =>
+    Array.from(readFileSync(file, 'utf8').matchAll(declaration), ([, name]) => name),
+  );
+  t.ok(names.length > 100, 'the constants were found');
+  t.same(
+    names.filter((name, index) => names.indexOf(name) !== index),
+    [],
+    'see kernel-constants.ts',
+  );
+  t.end();
+});
+
 test('no two source files have the same name', (t) => {
   const byName = Map.groupBy(files, (file) => basename(file));
   t.same(

@@ -1,12 +1,10 @@
 import type { FdStore } from '../../io/linux/fd-store.ts';
 import { addressOf, check, close, ftruncate, memfdCreate } from '../../io/linux/ffi.ts';
+import { MFD_CLOEXEC } from '../../io/linux/kernel-constants.ts';
 import { mapDescriptor, releaseMapping } from '../../io/linux/mapped-file.ts';
 import { DROP_REASONS } from '../counters.ts';
 import { LAYOUT } from '../fast-path/bpf/bytecode.ts';
 import { RecordRings, recordSlots } from '../fast-path/bpf/record-rings.ts';
-
-// Constant from linux/memfd.h.
-const MFD_CLOEXEC = 1;
 
 /** Location of the recorder's rings in this process. */
 export interface RecorderPlace {

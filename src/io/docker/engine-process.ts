@@ -1,8 +1,8 @@
 import { check, close, connect, getsockopt } from '../linux/ffi.ts';
+import { SOL_SOCKET } from '../linux/kernel-constants.ts';
 import { unixAddress, unixSocket } from '../linux/unix-socket.ts';
 import { EngineError } from './engine.ts';
 
-const SOL_SOCKET = 1;
 const SO_PEERCRED = 17;
 /** Size of `struct ucred`, which holds pid, uid and gid (unix(7)). */
 const UCRED_BYTES = 12;

@@ -7,11 +7,10 @@ import { type Ip, isIpv6, parseIp, writeIp16 } from '../../core/net/ip.ts';
 import { getLink } from '../routing/links.ts';
 import { macIn } from '../routing/netlink.ts';
 import { addressOf, bind, check, close, readAt, socket, writeBuffer } from './ffi.ts';
-import { SOCK_CLOEXEC, SOCK_NONBLOCK } from './udp-socket.ts';
+import { SOCK_CLOEXEC, SOCK_NONBLOCK, SOCK_RAW } from './kernel-constants.ts';
 
 // Constants from sys/socket.h and linux/if_ether.h.
 const AF_PACKET = 17;
-const SOCK_RAW = 3;
 const SOCKADDR_LL_BYTES = 20;
 const ETH_P_ARP = 0x0806;
 const ETH_P_IPV6 = 0x86dd;

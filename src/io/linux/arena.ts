@@ -10,15 +10,12 @@ import {
   munmap,
   SyscallError,
 } from './ffi.ts';
+import { MAP_FIXED, MAP_SHARED, MFD_CLOEXEC, PROT_READ_WRITE } from './kernel-constants.ts';
 
 const PAGE_BYTES = 65_536;
 const ALIGNMENT_BYTES = 64;
-// Constants from asm-generic/mman-common.h and linux/memfd.h.
-const PROT_READ_WRITE = 3;
-const MAP_SHARED = 0x1;
-const MAP_FIXED = 0x10;
+// Constant from asm-generic/mman-common.h.
 const MAP_FIXED_NOREPLACE = 0x10_0000;
-const MFD_CLOEXEC = 1;
 /** Address range of the arenas. V8 handles addresses below 2^31 without a heap allocation. */
 const LOW_START = 0x4000_0000;
 const LOW_END = 0x8000_0000;

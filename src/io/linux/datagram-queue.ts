@@ -4,13 +4,15 @@ import { EINTR, EINVAL, EIO, EMSGSIZE, errno, sendmmsg, sendmsg } from './ffi.ts
 import {
   AF_INET,
   AF_INET6,
-  CMSGHDR_BYTES,
-  MMSGHDR_BYTES,
   MSG_CONTROL,
   MSG_CONTROL_LENGTH,
   MSG_IOV,
   MSG_IOV_COUNT,
   MSG_NAME_LENGTH,
+} from './kernel-constants.ts';
+import {
+  CMSGHDR_BYTES,
+  MMSGHDR_BYTES,
   SOCKADDR_IN_BYTES,
   SOCKADDR_IN6_BYTES,
   SOL_UDP,

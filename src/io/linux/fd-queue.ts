@@ -1,21 +1,23 @@
 import { Arena, IOVEC_BYTES } from './arena.ts';
 import { check, close, recvmsg, sendmsg, setsockopt, socketpair } from './ffi.ts';
+import {
+  AF_UNIX,
+  MSG_CONTROL,
+  MSG_CONTROL_LENGTH,
+  MSG_IOV,
+  MSG_IOV_COUNT,
+  MSGHDR_BYTES,
+  SO_SNDBUFFORCE,
+  SOCK_CLOEXEC,
+  SOCK_NONBLOCK,
+  SOL_SOCKET,
+} from './kernel-constants.ts';
 
 // Constants from asm-generic/socket.h and linux/socket.h.
-const AF_UNIX = 1;
 const SOCK_SEQPACKET = 5;
-const SOCK_NONBLOCK = 0x800;
-const SOCK_CLOEXEC = 0x8_0000;
-const SOL_SOCKET = 1;
-const SO_SNDBUFFORCE = 32;
 const SCM_RIGHTS = 1;
 const MSG_CMSG_CLOEXEC = 0x4000_0000;
-// Layout of `struct msghdr` and `struct cmsghdr` on 64-bit systems.
-const MSGHDR_BYTES = 56;
-const MSG_IOV = 16;
-const MSG_IOV_COUNT = 24;
-const MSG_CONTROL = 32;
-const MSG_CONTROL_LENGTH = 40;
+// Layout of `struct cmsghdr` on 64-bit systems.
 const CMSG_BYTES = 20;
 const CMSG_SPACE_BYTES = 24;
 const CMSG_DATA = 16;

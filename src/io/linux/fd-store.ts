@@ -5,6 +5,7 @@ import { killProcess, runCommand, spawnDetached } from '../process.ts';
 import { seesContainerHost } from './container-host.ts';
 import { FdQueue, socketPair } from './fd-queue.ts';
 import { check, close, memfdCreate, pidfdGetfd, pidfdOpen } from './ffi.ts';
+import { MFD_CLOEXEC } from './kernel-constants.ts';
 
 const SHELL = '/bin/sh';
 /** Name of the keeper process in `ps`. The agent's run directory follows it. */
@@ -14,8 +15,6 @@ const KEEPER_SCRIPT = 'read -r never';
 /** Descriptor numbers of the socket pair in the keeper. */
 const KEEPER_INLET = 3;
 const KEEPER_OUTLET = 4;
-// Constant from linux/memfd.h.
-const MFD_CLOEXEC = 1;
 
 /**
  * Store that keeps file descriptors open while no agent runs. TAPs keep their carrier, ports stay

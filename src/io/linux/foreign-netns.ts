@@ -2,8 +2,8 @@
 import { closeSync, constants, openSync, statfsSync, statSync } from 'node:fs';
 import { pathInEngine } from '../docker/engine-process.ts';
 import { close, getsockopt } from './ffi.ts';
+import { SOL_SOCKET } from './kernel-constants.ts';
 import { openSocketIn } from './run-in-netns.ts';
-import { SOL_SOCKET } from './udp-socket.ts';
 
 // Constants from linux/magic.h and asm-generic/socket.h.
 const NSFS_MAGIC = 0x6e73_6673;

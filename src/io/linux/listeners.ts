@@ -3,6 +3,7 @@ import { readdir, readFile, readlink } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import type { PortName } from '../../protocol/docker/service-spec.ts';
 import { withNetlink } from '../routing/netlink.ts';
+import { AF_INET, AF_INET6, IPPROTO_TCP } from './kernel-constants.ts';
 import { runInNetns } from './run-in-netns.ts';
 
 const SYN_RECV = '03';
@@ -21,9 +22,6 @@ const DYNAMIC_PORTS = { first: 49_153, last: 65_535 };
 // Constants from linux/netlink.h, sock_diag.h, inet_diag.h and net/tcp_states.h.
 const NETLINK_SOCK_DIAG = 4;
 const SOCK_DIAG_BY_FAMILY = 20;
-const AF_INET = 2;
-const AF_INET6 = 10;
-const IPPROTO_TCP = 6;
 const TCP_LISTEN = 10;
 /** Size of `inet_diag_req_v2`, and offset of its bit mask of TCP states. */
 const REQUEST_BYTES = 56;

@@ -1,10 +1,8 @@
 import { addressOf, errno, mapAt, mapShared, SyscallError } from './ffi.ts';
+import { MAP_FIXED, MAP_SHARED, PROT_READ_WRITE } from './kernel-constants.ts';
 
-// Constants from asm-generic/mman-common.h.
-const PROT_READ_WRITE = 3;
-const MAP_SHARED = 1;
+// Constant from asm-generic/mman-common.h.
 const MAP_PRIVATE_ANONYMOUS_NORESERVE = 0x4022;
-const MAP_FIXED = 0x10;
 
 /** Maps an open file or BPF array into memory. The mapping outlives the descriptor. */
 export function mapDescriptor(fd: number, length: number): Uint8Array {

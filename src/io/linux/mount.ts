@@ -1,5 +1,6 @@
 import { constants } from 'node:fs';
 import { check, close, EINVAL, errno, mount, open, SyscallError, umount2 } from './ffi.ts';
+import { O_CLOEXEC } from './kernel-constants.ts';
 
 // Constants from linux/mount.h.
 const MS_RDONLY = 1;
@@ -13,7 +14,6 @@ const MS_SLAVE = 1 << 19;
 const MNT_DETACH = 2;
 // Constants from fcntl.h. The value of O_NOFOLLOW differs between x86-64 and arm64.
 const { O_NOFOLLOW } = constants;
-const O_CLOEXEC = 0o2_000_000;
 const O_PATH = 0o10_000_000;
 
 export interface TmpfsSize {

@@ -10,8 +10,9 @@ import {
   socket,
   writeBuffer,
 } from './ffi.ts';
+import { AF_INET6, SOCK_CLOEXEC, SOCK_DGRAM } from './kernel-constants.ts';
 import { attachFilter, type FilterInstruction } from './socket-filter.ts';
-import { AF_INET6, IPPROTO_IPV6, SOCK_CLOEXEC, SOCK_DGRAM } from './udp-socket.ts';
+import { IPPROTO_IPV6 } from './udp-socket.ts';
 
 // Constants from asm-generic/socket.h, linux/in6.h, linux/filter.h and linux/if_packet.h.
 const SO_ATTACH_FILTER = 26;

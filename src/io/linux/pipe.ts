@@ -1,7 +1,5 @@
 import { check, pipe2 } from './ffi.ts';
-
-// Constant from fcntl.h.
-const O_CLOEXEC = 0o2_000_000;
+import { O_CLOEXEC } from './kernel-constants.ts';
 
 /** Descriptors of a pipe: `outlet` is the read end, and `inlet` is the write end. */
 export interface Pipe {

@@ -1,8 +1,8 @@
 import { closeSync, constants, openSync } from 'node:fs';
 import { check, ioctlBuffer, ioctlNumber } from './ffi.ts';
+import { O_CLOEXEC } from './kernel-constants.ts';
 
-// Constants from fcntl.h and asm-generic/ioctls.h.
-const O_CLOEXEC = 0o2_000_000;
+// Constants from asm-generic/ioctls.h.
 const TIOCSWINSZ = 0x5414;
 const TIOCGPTPEER = 0x5441;
 const TIOCSPTLCK = 0x4004_5431;

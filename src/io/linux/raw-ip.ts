@@ -1,10 +1,14 @@
 import { type Ip, isIpv6 } from '../../core/net/ip.ts';
 import { check, close, sendto, socket } from './ffi.ts';
-import { AF_INET, AF_INET6, SOCK_CLOEXEC, SOCK_NONBLOCK, socketAddress } from './udp-socket.ts';
-
-// Constants from sys/socket.h and netinet/in.h.
-const SOCK_RAW = 3;
-const IPPROTO_RAW = 255;
+import {
+  AF_INET,
+  AF_INET6,
+  IPPROTO_RAW,
+  SOCK_CLOEXEC,
+  SOCK_NONBLOCK,
+  SOCK_RAW,
+} from './kernel-constants.ts';
+import { socketAddress } from './udp-socket.ts';
 
 /**
  * Sends complete IP packets with any source address, through the host's routes (raw(7)). A packet

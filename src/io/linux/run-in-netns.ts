@@ -1,20 +1,20 @@
 import { check, close, open, setns, setsockopt, socket } from './ffi.ts';
 import {
   AF_INET,
-  option,
+  O_CLOEXEC,
   SOCK_CLOEXEC,
   SOCK_DGRAM,
   SOCK_NONBLOCK,
+  SOCK_STREAM,
   SOL_SOCKET,
-} from './udp-socket.ts';
+} from './kernel-constants.ts';
+import { option } from './udp-socket.ts';
 
 // Constants from asm-generic/fcntl.h and linux/sched.h.
 const O_RDONLY = 0;
-const O_CLOEXEC = 0x8_0000;
 const CLONE_NEWNET = 0x4000_0000;
 
 // Constants from asm-generic/socket.h.
-const SOCK_STREAM = 1;
 const SO_MARK = 36;
 
 /**

@@ -19,6 +19,7 @@ import { basename, dirname, join, normalize } from 'node:path';
 import { append } from '../../core/collections.ts';
 import { errorText } from '../../core/error-text.ts';
 import { chdir, check, chroot, close, open, SyscallError, setns, unshare } from './ffi.ts';
+import { O_CLOEXEC } from './kernel-constants.ts';
 import {
   bindMount,
   bindReadOnly,
@@ -75,7 +76,6 @@ export class SecretMountError extends Error {
 const COPIES_MAX = 3;
 
 const CLONE_NEWNS = 0x2_0000;
-const O_CLOEXEC = 0o2_000_000;
 /** Path of the calling thread's mount namespace. */
 const NAMESPACE = '/proc/thread-self/ns/mnt';
 

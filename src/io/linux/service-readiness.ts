@@ -1,10 +1,6 @@
 import type { Log } from '../../core/capabilities.ts';
 import { close, errno, errorName, sendto, socket } from './ffi.ts';
-
-// Constants from linux/socket.h and asm-generic/socket.h.
-const AF_UNIX = 1;
-const SOCK_DGRAM = 2;
-const SOCK_CLOEXEC = 0x8_0000;
+import { AF_UNIX, SOCK_CLOEXEC, SOCK_DGRAM } from './kernel-constants.ts';
 
 /** Tells systemd that the agent is ready (sd_notify(3)). Does nothing outside a `Type=notify` unit. */
 export function notifyReady(log: Log): void {

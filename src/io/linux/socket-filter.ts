@@ -1,5 +1,5 @@
 import { addressOf, setsockopt } from './ffi.ts';
-import { SOL_SOCKET } from './udp-socket.ts';
+import { SOL_SOCKET } from './kernel-constants.ts';
 
 // 64-bit sizes of `struct sock_filter` and `struct sock_fprog` (linux/filter.h).
 const SOCK_FILTER_BYTES = 8;

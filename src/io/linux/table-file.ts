@@ -9,12 +9,12 @@ import {
 } from 'node:fs';
 import { diskFault } from '../file-error.ts';
 import { addressOf, check, dup3, EINTR, EOPNOTSUPP, errno, fallocate, viewAt } from './ffi.ts';
+import { O_CLOEXEC } from './kernel-constants.ts';
 import { mapDescriptor, releaseMapping, replaceMapping } from './mapped-file.ts';
 
 // Constants from linux/falloc.h and asm-generic/fcntl.h.
 const FALLOC_FL_KEEP_SIZE = 1;
 const FALLOC_FL_PUNCH_HOLE = 2;
-const O_CLOEXEC = 0x8_0000;
 const PAGE_BYTES = 4096;
 const COPY_BYTES = 256 * PAGE_BYTES;
 

@@ -10,13 +10,12 @@ import {
   SyscallError,
   socket,
 } from './ffi.ts';
+import { AF_INET, O_CLOEXEC, SOCK_CLOEXEC, SOCK_DGRAM } from './kernel-constants.ts';
 import { runInNetns } from './run-in-netns.ts';
-import { AF_INET, SOCK_CLOEXEC, SOCK_DGRAM } from './udp-socket.ts';
 
 // Constants from linux/if_tun.h, linux/sockios.h and asm-generic/fcntl.h.
 const O_RDWR = 0x2;
 const O_NONBLOCK = 0x800;
-const O_CLOEXEC = 0x8_0000;
 const TUNSETIFF = 0x4004_54ca;
 const TUNGETIFF = 0x8004_54d2;
 const TUNGETDEVNETNS = 0x54e3;

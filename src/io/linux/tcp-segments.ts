@@ -1,9 +1,9 @@
 import type { Server } from 'node:net';
 import { setsockopt } from './ffi.ts';
+import { IPPROTO_TCP } from './kernel-constants.ts';
 import { option } from './udp-socket.ts';
 
-// Constants from netinet/in.h and netinet/tcp.h.
-const IPPROTO_TCP = 6;
+// Constant from netinet/tcp.h.
 const TCP_MAXSEG = 2;
 
 /**

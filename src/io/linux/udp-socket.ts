@@ -13,16 +13,18 @@ import {
   setsockopt,
   socket,
 } from './ffi.ts';
+import {
+  AF_INET,
+  AF_INET6,
+  SO_SNDBUFFORCE,
+  SOCK_CLOEXEC,
+  SOCK_DGRAM,
+  SOCK_NONBLOCK,
+  SOL_SOCKET,
+} from './kernel-constants.ts';
 
 // Constants from asm-generic/socket.h, linux/udp.h, linux/in.h and linux/in6.h.
-export const AF_INET = 2;
-export const AF_INET6 = 10;
-export const SOCK_DGRAM = 2;
-export const SOCK_NONBLOCK = 0x800;
-export const SOCK_CLOEXEC = 0x8_0000;
-export const SOL_SOCKET = 1;
 const SO_REUSEPORT = 15;
-export const SO_SNDBUFFORCE = 32;
 export const SO_RCVBUFFORCE = 33;
 const SO_MEMINFO = 55;
 export const IPPROTO_IP = 0;
@@ -45,14 +47,6 @@ const UDP_NO_CHECK6_RX = 102;
 /** Sizes of `struct sockaddr_in` and `struct sockaddr_in6`. */
 export const SOCKADDR_IN_BYTES = 16;
 export const SOCKADDR_IN6_BYTES = 28;
-/** Size and field offsets of `struct msghdr` on 64-bit systems. */
-export const MSGHDR_BYTES = 56;
-export const MSG_NAME_LENGTH = 8;
-export const MSG_IOV = 16;
-export const MSG_IOV_COUNT = 24;
-export const MSG_CONTROL = 32;
-export const MSG_CONTROL_LENGTH = 40;
-export const MSG_FLAGS = 48;
 /** Flags of sendmsg(2) and recvmsg(2), from linux/socket.h. */
 export const MSG_TRUNC = 0x20;
 export const MSG_DONTWAIT = 0x40;

@@ -1,8 +1,5 @@
 import { check, socket } from './ffi.ts';
-
-const AF_UNIX = 1;
-const SOCK_STREAM = 1;
-const SOCK_CLOEXEC = 0x8_0000;
+import { AF_UNIX, SOCK_CLOEXEC, SOCK_STREAM } from './kernel-constants.ts';
 
 /** Opens a unix stream socket. `action` completes "Cannot …" in an error. */
 export function unixSocket(action: string): number {

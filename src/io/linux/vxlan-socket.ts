@@ -3,16 +3,18 @@ import { type Ip, isIpv6 } from '../../core/net/ip.ts';
 import { type Arena, IOVEC_BYTES } from './arena.ts';
 import { DatagramQueue, type DatagramQueueOptions, type Destination } from './datagram-queue.ts';
 import { close, recvmmsg, setsockopt } from './ffi.ts';
-import { openSender } from './shared-port.ts';
 import {
-  CMSGHDR_BYTES,
-  MMSGHDR_BYTES,
   MSG_CONTROL,
   MSG_CONTROL_LENGTH,
   MSG_IOV,
   MSG_IOV_COUNT,
   MSG_NAME_LENGTH,
   MSGHDR_BYTES,
+} from './kernel-constants.ts';
+import { openSender } from './shared-port.ts';
+import {
+  CMSGHDR_BYTES,
+  MMSGHDR_BYTES,
   ON,
   openUdp,
   SOCKADDR_IN6_BYTES,

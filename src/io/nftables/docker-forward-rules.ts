@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import { Serial } from '../../core/serial.ts';
 import { close, getsockopt, socket } from '../linux/ffi.ts';
+import { IPPROTO_RAW, SOCK_CLOEXEC, SOCK_RAW } from '../linux/kernel-constants.ts';
 import { type RunCommand, runCommand } from '../process.ts';
 import { BRIDGE_REPLIES_TABLE, renderBridgeReplies } from './bridge-client-rules.ts';
 import { readNftRules } from './nft-reader.ts';
@@ -24,8 +25,6 @@ const WAIT = ['--wait', '5'];
 
 // Constants from linux/netfilter_ipv4/ip_tables.h, linux/netfilter_ipv6/ip6_tables.h and
 // sys/socket.h.
-const SOCK_RAW_CLOEXEC = 0x8_0003;
-const IPPROTO_RAW = 255;
 const SO_GET_INFO = 64;
 const SO_GET_ENTRIES = 65;
 const TABLE_NAME_BYTES = 32;
@@ -177,7 +176,7 @@ async function readDockerForward(family: Family): Promise<readonly string[] | un
 function readLegacy(family: Family): readonly string[] | undefined {
   const { domain, level, nextOffsetAt } = FAMILIES[family];
   if (!hasLegacyTable(family, 'filter')) return undefined;
-  const fd = socket(domain, SOCK_RAW_CLOEXEC, IPPROTO_RAW);
+  const fd = socket(domain, SOCK_RAW | SOCK_CLOEXEC, IPPROTO_RAW);
   if (fd < 0) return undefined;
   try {
     const info = Buffer.from(

@@ -12,6 +12,21 @@ import {
   socket,
 } from '../linux/ffi.ts';
 import {
+  AF_NETLINK,
+  NFGENMSG_BYTES,
+  NFNL_SUBSYS_NFTABLES,
+  NFTA_DATA_VALUE,
+  NFTA_SET_ELEM_DATA,
+  NFTA_SET_ELEM_KEY,
+  NFTA_SET_ELEM_LIST_ELEMENTS,
+  NFTA_SET_ELEM_LIST_SET,
+  NLM_F_REQUEST,
+  NLMSG_HEADER_BYTES,
+  SOCK_CLOEXEC,
+  SOCK_NONBLOCK,
+  SOCK_RAW,
+} from '../linux/kernel-constants.ts';
+import {
   attribute,
   attributeText,
   NETLINK_NETFILTER,
@@ -21,25 +36,14 @@ import {
 } from '../routing/netlink.ts';
 import type { ElementChange } from './published-port-elements.ts';
 
-// Constants from linux/netlink.h, netfilter/nfnetlink.h, netfilter/nf_tables.h and sys/socket.h.
-const AF_NETLINK = 16;
-const SOCK_RAW_CLOEXEC_NONBLOCK = 0x8_0803;
-const NLM_F_REQUEST = 1;
-const NLMSG_HEADER_BYTES = 16;
-const NFGENMSG_BYTES = 4;
+// Constants from linux/netfilter/nfnetlink.h and nf_tables.h.
 const NFPROTO_INET = 1;
-const NFNL_SUBSYS_NFTABLES = 10;
 const NFNL_MSG_BATCH_BEGIN = 16;
 const NFNL_MSG_BATCH_END = 17;
 /** Message types NFT_MSG_NEWSETELEM and NFT_MSG_DELSETELEM. */
 const MESSAGE_TYPES = { add: 12, delete: 14 } as const;
 const NFTA_SET_ELEM_LIST_TABLE = 1;
-const NFTA_SET_ELEM_LIST_SET = 2;
-const NFTA_SET_ELEM_LIST_ELEMENTS = 3;
 const NFTA_LIST_ELEM = 1;
-const NFTA_SET_ELEM_KEY = 1;
-const NFTA_SET_ELEM_DATA = 2;
-const NFTA_DATA_VALUE = 1;
 /** Alignment of each field in an nftables concatenation. */
 const REGISTER_BYTES = 4;
 const WHAT = 'change elements of nftables';
@@ -61,7 +65,7 @@ export async function changeNftElements(
     message(NFNL_MSG_BATCH_END, []),
   ]);
   const fd = check(
-    socket(AF_NETLINK, SOCK_RAW_CLOEXEC_NONBLOCK, NETLINK_NETFILTER),
+    socket(AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, NETLINK_NETFILTER),
     'socket',
     WHAT,
   );

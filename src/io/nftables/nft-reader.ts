@@ -2,6 +2,15 @@ import { viewOf } from '../../core/byte-arrays.ts';
 import { formatIp } from '../../core/net/ip.ts';
 import { SyscallError } from '../linux/ffi.ts';
 import {
+  NFGENMSG_BYTES,
+  NFNL_SUBSYS_NFTABLES,
+  NFTA_DATA_VALUE,
+  NFTA_SET_ELEM_DATA,
+  NFTA_SET_ELEM_KEY,
+  NFTA_SET_ELEM_LIST_ELEMENTS,
+  NFTA_SET_ELEM_LIST_SET,
+} from '../linux/kernel-constants.ts';
+import {
   attributesOf,
   attributeText,
   eachAttribute,
@@ -15,7 +24,6 @@ import {
 import type { ElementSet } from './published-port-elements.ts';
 
 // Constants from linux/netfilter/nf_tables.h and nfnetlink.h.
-const NFNL_SUBSYS_NFTABLES = 10 << 8;
 const NFT_MSG_GETTABLE = 1;
 const NFT_MSG_GETCHAIN = 4;
 const NFT_MSG_GETRULE = 7;
@@ -23,7 +31,6 @@ const NFT_MSG_GETSET = 10;
 const NFT_MSG_GETSETELEM = 13;
 const NFT_MSG_GETGEN = 16;
 const NFT_MSG_GETOBJ = 19;
-const NFGENMSG_BYTES = 4;
 /** Attribute of the table's name, the same in the messages for all kinds of objects. */
 const NFTA_TABLE = 1;
 const NFTA_GEN_ID = 1;
@@ -32,11 +39,6 @@ const NFTA_RULE_CHAIN = 2;
 const NFTA_RULE_EXPRESSIONS = 4;
 const NFTA_RULE_USERDATA = 7;
 const NFTA_SET_NAME = 2;
-const NFTA_SET_ELEM_LIST_SET = 2;
-const NFTA_SET_ELEM_LIST_ELEMENTS = 3;
-const NFTA_SET_ELEM_KEY = 1;
-const NFTA_SET_ELEM_DATA = 2;
-const NFTA_DATA_VALUE = 1;
 const NFTA_OBJ_NAME = 2;
 const NFTA_OBJ_TYPE = 3;
 const NFTA_OBJ_DATA = 4;
@@ -178,7 +180,7 @@ async function find(
   body: readonly Uint8Array[],
   isDump: boolean,
 ): Promise<readonly NetlinkMessage[] | undefined> {
-  const request = { what: 'read nftables', type: NFNL_SUBSYS_NFTABLES | type, isDump, body };
+  const request = { what: 'read nftables', type: (NFNL_SUBSYS_NFTABLES << 8) | type, isDump, body };
   return await socket.ask(request).catch((error: unknown) => {
     if (error instanceof SyscallError && error.code === 'ENOENT') return undefined;
     throw error;

@@ -1,9 +1,9 @@
+import { RT_SCOPE_LINK } from '../linux/kernel-constants.ts';
 import { parseMessages } from './netlink.ts';
 import { NetlinkSubscription, ROUTE_GROUPS } from './netlink-subscription.ts';
 
 /** Offset of `ifa_scope` in `ifaddrmsg` (linux/if_addr.h). */
 const SCOPE_OFFSET = 3;
-const RT_SCOPE_LINK = 253;
 
 /** Changes of the IP addresses in this network namespace. */
 export class AddressEvents extends NetlinkSubscription {

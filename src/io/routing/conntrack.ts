@@ -1,6 +1,13 @@
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import { type Ip, isIpv6 } from '../../core/net/ip.ts';
 import {
+  AF_INET,
+  AF_INET6,
+  IPPROTO_TCP,
+  IPPROTO_UDP,
+  NFGENMSG_BYTES,
+} from '../linux/kernel-constants.ts';
+import {
   attribute,
   attribute32,
   attributesOf,
@@ -18,7 +25,6 @@ const NFNL_SUBSYS_CTNETLINK = 1 << 8;
 const IPCTNL_MSG_CT_NEW = 0;
 const IPCTNL_MSG_CT_GET = 1;
 const IPCTNL_MSG_CT_DELETE = 2;
-const NFGENMSG_BYTES = 4;
 const CTA_TUPLE_ORIG = 1;
 const CTA_TUPLE_REPLY = 2;
 const CTA_STATUS = 3;
@@ -49,10 +55,6 @@ const CTA_IP_V6_DST = 4;
 const CTA_PROTO_NUM = 1;
 const CTA_PROTO_SRC_PORT = 2;
 const CTA_PROTO_DST_PORT = 3;
-const AF_INET = 2;
-const AF_INET6 = 10;
-const IPPROTO_TCP = 6;
-const IPPROTO_UDP = 17;
 const AWAITED: Readonly<Record<number, TrackedConnection['awaits']>> = {
   [TCP_CONNTRACK_SYN_SENT]: 'syn-ack',
   [TCP_CONNTRACK_SYN_RECV]: 'ack',

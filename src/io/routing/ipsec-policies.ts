@@ -1,5 +1,6 @@
 import { cidrAround, ipCidrContains, widthOf } from '../../core/net/cidr.ts';
 import { IPV6_BYTES, type Ip, isIpv6 } from '../../core/net/ip.ts';
+import { AF_INET, AF_INET6, IPPROTO_UDP } from '../linux/kernel-constants.ts';
 import { attributesOf, ignoring, ipIn, number32, withNetlink } from './netlink.ts';
 
 // Constants from linux/netlink.h, linux/xfrm.h and sys/socket.h.
@@ -10,9 +11,6 @@ const XFRM_POLICY_BLOCK = 1;
 const XFRMA_TMPL = 5;
 const XFRMA_MARK = 21;
 const XFRMA_IF_ID = 31;
-const AF_INET = 2;
-const AF_INET6 = 10;
-const IPPROTO_UDP = 17;
 /** Size of `xfrm_userpolicy_info`, and offsets of its fields. */
 const POLICY_BYTES = 168;
 const AT = {

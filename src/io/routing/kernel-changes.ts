@@ -1,6 +1,7 @@
 import type { Log } from '../../core/capabilities.ts';
 import { check, setsockopt } from '../linux/ffi.ts';
-import { option, SOL_SOCKET } from '../linux/udp-socket.ts';
+import { SOL_SOCKET } from '../linux/kernel-constants.ts';
+import { option } from '../linux/udp-socket.ts';
 import { NETLINK_NETFILTER, NETLINK_ROUTE, OWN_CHANGES_PORT_ID } from './netlink.ts';
 import { NetlinkSubscription, ROUTE_GROUPS } from './netlink-subscription.ts';
 

@@ -1,16 +1,18 @@
 import type { Log } from '../../core/capabilities.ts';
 import { check, setsockopt } from '../linux/ffi.ts';
+import {
+  IFF_UP,
+  IFLA_ADDRESS,
+  IFLA_IFNAME,
+  LINK_HEADER_BYTES,
+  RTM_NEWLINK,
+} from '../linux/kernel-constants.ts';
 import { ON } from '../linux/udp-socket.ts';
 import { attributesOf, macIn, parseMessages, SOL_NETLINK, textOf } from './netlink.ts';
 import { NetlinkSubscription, ROUTE_GROUPS } from './netlink-subscription.ts';
 
-// Constants from linux/netlink.h, linux/rtnetlink.h, linux/if_link.h and linux/if.h.
+// Constant from linux/netlink.h.
 const NETLINK_LISTEN_ALL_NSID = 8;
-const RTM_NEWLINK = 16;
-const IFF_UP = 1;
-const IFLA_ADDRESS = 1;
-const IFLA_IFNAME = 3;
-const LINK_HEADER_BYTES = 16;
 
 /** State of a network interface after a change, as rtnetlink reports it. */
 export interface LinkChange {

@@ -5,6 +5,15 @@
 import { randomInt } from 'node:crypto';
 import { closeSync, openSync, write as writeCallback } from 'node:fs';
 import { promisify } from 'node:util';
+import {
+  IFF_UP,
+  IFLA_ADDRESS,
+  IFLA_IFNAME,
+  IFLA_MTU,
+  LINK_HEADER_BYTES,
+  RTM_GETLINK,
+  RTM_NEWLINK,
+} from '../linux/kernel-constants.ts';
 import { readOwnSysctl } from '../linux/netns.ts';
 import {
   askRoute,
@@ -23,16 +32,9 @@ import {
 } from './netlink.ts';
 
 // Constants from linux/rtnetlink.h, if_link.h, veth.h and if.h.
-const RTM_NEWLINK = 16;
 const RTM_DELLINK = 17;
-const RTM_GETLINK = 18;
-const LINK_HEADER_BYTES = 16;
-const IFF_UP = 0x1;
 const IFF_RUNNING = 0x40;
 const IFF_NOARP = 0x80;
-const IFLA_ADDRESS = 1;
-const IFLA_IFNAME = 3;
-const IFLA_MTU = 4;
 const IFLA_LINK = 5;
 const IFLA_QDISC = 6;
 const IFLA_LINKINFO = 18;

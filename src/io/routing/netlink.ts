@@ -2,23 +2,26 @@ import { read as readCallback, readSync, write as writeCallback } from 'node:fs'
 import { promisify } from 'node:util';
 import { type Ip, ipFromWords } from '../../core/net/ip.ts';
 import { bind, check, close, SyscallError, setsockopt, socket, writeBuffer } from '../linux/ffi.ts';
+import {
+  AF_NETLINK,
+  NLM_F_REQUEST,
+  NLMSG_HEADER_BYTES,
+  SOCK_CLOEXEC,
+  SOCK_NONBLOCK,
+  SOCK_RAW,
+  SOL_SOCKET,
+} from '../linux/kernel-constants.ts';
 import { runInNetns } from '../linux/run-in-netns.ts';
 
 // Constants from linux/netlink.h and sys/socket.h.
-const AF_NETLINK = 16;
-const SOCK_RAW_CLOEXEC = 0x8_0003;
-const SOCK_NONBLOCK = 0x800;
-const SOL_SOCKET = 1;
 const SO_RCVTIMEO = 20;
 export const SOL_NETLINK = 270;
 const NETLINK_GET_STRICT_CHK = 12;
-const NLM_F_REQUEST = 0x01;
 const NLM_F_ACK = 0x04;
 const NLM_F_DUMP_INTR = 0x10;
 const NLM_F_DUMP = 0x300;
 const NLMSG_ERROR = 2;
 const NLMSG_DONE = 3;
-const MESSAGE_HEADER_BYTES = 16;
 const ATTRIBUTE_HEADER_BYTES = 4;
 /** Removes the flags for nesting and network byte order from an attribute's type. */
 const ATTRIBUTE_TYPE_MASK = 0x3fff;
@@ -164,7 +167,7 @@ export function openNetlink(
   { isBlocking = false, groups = 0, what = 'open netlink' },
   configure?: (fd: number) => void,
 ): number {
-  const type = SOCK_RAW_CLOEXEC | (isBlocking ? 0 : SOCK_NONBLOCK);
+  const type = SOCK_RAW | SOCK_CLOEXEC | (isBlocking ? 0 : SOCK_NONBLOCK);
   const fd = check(socket(AF_NETLINK, type, family), 'socket', 'open netlink');
   try {
     configure?.(fd);
@@ -301,14 +304,14 @@ export function parseMessages(bytes: Uint8Array, sequence?: number): readonly Ne
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const messages: NetlinkMessage[] = [];
   let at = 0;
-  while (at + MESSAGE_HEADER_BYTES <= bytes.length) {
+  while (at + NLMSG_HEADER_BYTES <= bytes.length) {
     const length = view.getUint32(at, true);
-    if (length < MESSAGE_HEADER_BYTES || at + length > bytes.length) break;
+    if (length < NLMSG_HEADER_BYTES || at + length > bytes.length) break;
     if (sequence === undefined || view.getUint32(at + 8, true) === sequence) {
       messages.push({
         type: view.getUint16(at + 4, true),
         flags: view.getUint16(at + 6, true),
-        body: bytes.subarray(at + MESSAGE_HEADER_BYTES, at + length),
+        body: bytes.subarray(at + NLMSG_HEADER_BYTES, at + length),
       });
     }
     at += align(length);
@@ -322,9 +325,9 @@ function message(
   sequence: number,
   body: readonly Uint8Array[],
 ): Uint8Array {
-  const header = new Uint8Array(MESSAGE_HEADER_BYTES);
+  const header = new Uint8Array(NLMSG_HEADER_BYTES);
   const view = new DataView(header.buffer);
-  const length = body.reduce((sum, part) => sum + part.length, MESSAGE_HEADER_BYTES);
+  const length = body.reduce((sum, part) => sum + part.length, NLMSG_HEADER_BYTES);
   view.setUint32(0, length, true);
   view.setUint16(4, type, true);
   view.setUint16(6, flags, true);

@@ -6,6 +6,22 @@ import { cidrAround, type IpCidr } from '../../core/net/cidr.ts';
 import { IPV6_BYTES, type Ip, isIpv6, writeIp16 } from '../../core/net/ip.ts';
 import { SyscallError } from '../linux/ffi.ts';
 import {
+  AF_INET,
+  AF_INET6,
+  FRA_PRIORITY,
+  FRA_SRC,
+  FRA_SUPPRESS_PREFIXLEN,
+  FRA_TABLE,
+  ROUTE_HEADER_BYTES,
+  RTA_DST,
+  RTA_GATEWAY,
+  RTA_OIF,
+  RTA_PRIORITY,
+  RTA_TABLE,
+  RTA_VIA,
+  RTM_GETROUTE,
+} from '../linux/kernel-constants.ts';
+import {
   askRoute,
   attribute,
   attribute32,
@@ -19,29 +35,14 @@ import {
 } from './netlink.ts';
 
 // Constants from linux/rtnetlink.h, fib_rules.h and sys/socket.h.
-const AF_INET = 2;
-const AF_INET6 = 10;
 const RTM_NEWROUTE = 24;
-const RTM_GETROUTE = 26;
 const RTM_NEWRULE = 32;
 const RTM_DELRULE = 33;
 const RTPROT_BOOT = 3;
 const RTN_UNICAST = 1;
-const RTA_DST = 1;
-const RTA_OIF = 4;
-const RTA_GATEWAY = 5;
-const RTA_PRIORITY = 6;
-const RTA_TABLE = 15;
-const RTA_VIA = 18;
 const RTM_F_FIB_MATCH = 0x2000;
 const FR_ACT_TO_TBL = 1;
 const FRA_DST = 1;
-const FRA_SRC = 2;
-const FRA_PRIORITY = 6;
-const FRA_SUPPRESS_PREFIXLEN = 14;
-const FRA_TABLE = 15;
-/** Size of `rtmsg` and of `fib_rule_hdr`, which have the same layout. */
-const HEADER_BYTES = 12;
 
 /** Number of the main routing table (`RT_TABLE_MAIN`). */
 export const MAIN_TABLE = 254;
@@ -122,7 +123,7 @@ export async function findOnLinkRoute(
   const route = await matchRoute(to, netnsPath);
   const [, prefix = 0, , , , , , type] = route ?? [];
   if (route === undefined || prefix === 0 || type !== RTN_UNICAST) return undefined;
-  const attributes = attributesOf(route, HEADER_BYTES);
+  const attributes = attributesOf(route, ROUTE_HEADER_BYTES);
   const device = number32(attributes.get(RTA_OIF));
   const isRouted = attributes.has(RTA_GATEWAY) || attributes.has(RTA_VIA);
   return isRouted || device === undefined ? undefined : { subnet: cidrAround(to, prefix), device };
@@ -134,14 +135,14 @@ export async function findGatewayLink(
   netnsPath: string,
 ): ReturnType<typeof findOnLinkRoute> {
   const route = await matchRoute(to, netnsPath);
-  const gateway = route && ipIn(attributesOf(route, HEADER_BYTES).get(RTA_GATEWAY));
+  const gateway = route && ipIn(attributesOf(route, ROUTE_HEADER_BYTES).get(RTA_GATEWAY));
   return gateway === undefined ? undefined : await findOnLinkRoute(gateway, netnsPath);
 }
 
 /** Returns the index of the interface through which a program of this host reaches an address. */
 export async function routedInterface(to: Ip): Promise<number | undefined> {
   const route = await matchRoute(to);
-  return route && number32(attributesOf(route, HEADER_BYTES).get(RTA_OIF));
+  return route && number32(attributesOf(route, ROUTE_HEADER_BYTES).get(RTA_OIF));
 }
 
 /** Returns the route that the kernel chooses for an address, like `ip route get fibmatch`. */
@@ -245,7 +246,7 @@ function header(ip: Ip, fields: HeaderFields): Uint8Array {
   const { hasDestination, hasSource, protocol = 0, type = 0 } = fields;
   const [family, width] = isIpv6(ip) ? [AF_INET6, 128] : [AF_INET, 32];
   const bits = fields.prefix ?? width;
-  const bytes = new Uint8Array(HEADER_BYTES);
+  const bytes = new Uint8Array(ROUTE_HEADER_BYTES);
   bytes.set([family, hasDestination ? bits : 0, hasSource ? bits : 0, 0, 0, protocol, 0, type]);
   return bytes;
 }

@@ -2,6 +2,18 @@
 
 import { type Ip, parseIpv6 } from '../../core/net/ip.ts';
 import {
+  IFLA_IFNAME,
+  LINK_HEADER_BYTES,
+  ROUTE_HEADER_BYTES,
+  RTA_DST,
+  RTA_METRICS,
+  RTA_OIF,
+  RTAX_MTU,
+  RTM_GETLINK,
+  RTM_GETROUTE,
+  RTPROT_KERNEL,
+} from '../linux/kernel-constants.ts';
+import {
   attributesOf,
   ipIn,
   NETLINK_ROUTE,
@@ -14,18 +26,8 @@ import { MAIN_TABLE } from './route-changes.ts';
 
 // Constants from linux/rtnetlink.h, if_link.h and sys/socket.h.
 const ADDRESS_FAMILIES = { 4: 2, 6: 10 } as const;
-const RTM_GETLINK = 18;
-const LINK_BYTES = 16;
-const IFLA_IFNAME = 3;
-const RTM_GETROUTE = 26;
-const ROUTE_BYTES = 12;
 const TABLE_OFFSET = 4;
-const RTPROT_KERNEL = 2;
-const RTA_DST = 1;
-const RTA_OIF = 4;
-const RTA_METRICS = 8;
 const RTA_MULTIPATH = 9;
-const RTAX_MTU = 2;
 /** Size of `rtnexthop`. */
 const NEXT_HOP_BYTES = 8;
 const RTNH_F_DEAD = 1;
@@ -51,14 +53,14 @@ export type ScanRoutes = typeof scanRoutes;
 export async function scanRoutes(family: 4 | 6, take: (route: MainRoute) => void): Promise<void> {
   const names = await withNetlink(NETLINK_ROUTE, interfaceNames);
   const any = family === 4 ? 0 : parseIpv6('::');
-  const header = new Uint8Array(ROUTE_BYTES);
+  const header = new Uint8Array(ROUTE_HEADER_BYTES);
   header[0] = ADDRESS_FAMILIES[family];
   const request = { what: 'read the routes', type: RTM_GETROUTE, isDump: true, body: [header] };
   await withNetlink(NETLINK_ROUTE, (socket) =>
     socket.each(request, ({ body }) => {
       // A kernel without IPv6 returns the routes of other families.
       if (body[0] !== header[0] || body[TABLE_OFFSET] !== MAIN_TABLE) return;
-      const attributes = attributesOf(body, ROUTE_BYTES);
+      const attributes = attributesOf(body, ROUTE_HEADER_BYTES);
       const metrics = attributes.get(RTA_METRICS);
       take({
         address: () => ipIn(attributes.get(RTA_DST)) ?? any,
@@ -73,11 +75,11 @@ export async function scanRoutes(family: 4 | 6, take: (route: MainRoute) => void
 
 async function interfaceNames(socket: NetlinkSocket): Promise<Map<number | undefined, string>> {
   const request = { what: 'list interfaces', type: RTM_GETLINK, isDump: true };
-  const links = await socket.ask({ ...request, body: [new Uint8Array(LINK_BYTES)] });
+  const links = await socket.ask({ ...request, body: [new Uint8Array(LINK_HEADER_BYTES)] });
   return new Map(
     links.map(({ body }) => [
       number32(body.subarray(4)),
-      textOf(attributesOf(body, LINK_BYTES).get(IFLA_IFNAME)),
+      textOf(attributesOf(body, LINK_HEADER_BYTES).get(IFLA_IFNAME)),
     ]),
   );
 }

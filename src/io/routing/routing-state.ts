@@ -3,6 +3,39 @@ import { cidrAround, type IpCidr } from '../../core/net/cidr.ts';
 import { type Ip, isIpv6, parseIpv6 } from '../../core/net/ip.ts';
 import { SyscallError } from '../linux/ffi.ts';
 import {
+  AF_INET,
+  AF_INET6,
+  FRA_FWMARK,
+  FRA_FWMASK,
+  FRA_GOTO,
+  FRA_IIFNAME,
+  FRA_PRIORITY,
+  FRA_PROTOCOL,
+  FRA_SRC,
+  FRA_SUPPRESS_PREFIXLEN,
+  FRA_TABLE,
+  IFF_UP,
+  IFLA_ADDRESS,
+  IFLA_IFNAME,
+  IFLA_MTU,
+  LINK_HEADER_BYTES,
+  ROUTE_HEADER_BYTES,
+  RT_SCOPE_LINK,
+  RTA_DST,
+  RTA_GATEWAY,
+  RTA_METRICS,
+  RTA_OIF,
+  RTA_PREFSRC,
+  RTA_PRIORITY,
+  RTA_TABLE,
+  RTA_VIA,
+  RTAX_MTU,
+  RTM_GETLINK,
+  RTM_GETROUTE,
+  RTN_LOCAL,
+  RTPROT_KERNEL,
+} from '../linux/kernel-constants.ts';
+import {
   attribute32,
   attributesOf,
   attributeText,
@@ -18,31 +51,12 @@ import {
 import { routedInterface } from './route-changes.ts';
 
 // Constants from linux/{rtnetlink,if_link,if_addr,neighbour,fib_rules,if}.h and sys/socket.h.
-const RTM_GETLINK = 18;
 const RTM_GETADDR = 22;
-const RTM_GETROUTE = 26;
 const RTM_GETNEIGH = 30;
 const RTM_GETRULE = 34;
-const LINK_BYTES = 16;
-const IFLA_ADDRESS = 1;
-const IFLA_IFNAME = 3;
-const IFLA_MTU = 4;
-const IFF_UP = 1;
 const ADDRESS_BYTES = 8;
 const IFA_ADDRESS = 1;
 const IFA_LOCAL = 2;
-const SCOPE_LINK = 253;
-const ROUTE_BYTES = 12;
-const RTA_DST = 1;
-const RTA_OIF = 4;
-const RTA_GATEWAY = 5;
-const RTA_PRIORITY = 6;
-const RTA_PREFSRC = 7;
-const RTA_METRICS = 8;
-const RTA_TABLE = 15;
-const RTA_VIA = 18;
-const RTAX_MTU = 2;
-const RTN_LOCAL = 2;
 /** Route types that are not ordinary unicast routes: local, broadcast, anycast and multicast. */
 const OTHER_ROUTES: readonly number[] = [RTN_LOCAL, 3, 4, 5];
 const RTM_F_CLONED = 0x200;
@@ -51,25 +65,10 @@ const NDA_DST = 1;
 const NDA_LLADDR = 2;
 const NDA_IFINDEX = 8;
 const NUD_PERMANENT = 0x80;
-const RULE_BYTES = 12;
-const FRA_SRC = 2;
-const FRA_IIFNAME = 3;
-const FRA_GOTO = 4;
-const FRA_PRIORITY = 6;
-const FRA_FWMARK = 10;
-const FRA_SUPPRESS_PREFIXLEN = 14;
-const FRA_TABLE = 15;
-const FRA_FWMASK = 16;
-const FRA_PROTOCOL = 21;
 const FIB_RULE_INVERT = 2;
-const RTPROT_KERNEL = 2;
 const NOT_SUPPRESSED = 0xffff_ffff;
-const AF_INET = 2;
-const AF_INET6 = 10;
 const FAMILIES = [AF_INET, AF_INET6] as const;
 
-/** Routing table that applies unless a rule selects another (RT_TABLE_MAIN). */
-export const MAIN_TABLE = 254;
 const LOOPBACK6 = parseIpv6('::1');
 const LINK_LOCAL = /^(fe80|ff00):/i;
 
@@ -236,7 +235,7 @@ class TableReader {
       const [family, prefix = 0, , scope] = body;
       const device = this.#nameOf(viewOf(body).getUint32(4, true));
       const address = addressIn(body);
-      const isLinkLocal = family === AF_INET6 && scope === SCOPE_LINK;
+      const isLinkLocal = family === AF_INET6 && scope === RT_SCOPE_LINK;
       if (device === undefined || address === undefined || isLinkLocal) return [];
       return [{ device, address, subnet: cidrAround(address, prefix) }];
     });
@@ -248,9 +247,9 @@ class TableReader {
     const entries = await dumpFamilies(
       this.#socket,
       RTM_GETROUTE,
-      (family) => [headerOf(ROUTE_BYTES, family), ...this.#filter(RTA_OIF)],
+      (family) => [headerOf(ROUTE_HEADER_BYTES, family), ...this.#filter(RTA_OIF)],
       ({ body }) => {
-        const attributes = attributesOf(body, ROUTE_BYTES);
+        const attributes = attributesOf(body, ROUTE_HEADER_BYTES);
         const device = this.#nameOf(number32(attributes.get(RTA_OIF)));
         return keeps(destinationOf(body, attributes), device);
       },
@@ -259,7 +258,7 @@ class TableReader {
     const loopbacks6: string[] = [];
     for (const { body } of entries) {
       const [, , , , , , , type = 0] = body;
-      const attributes = attributesOf(body, ROUTE_BYTES);
+      const attributes = attributesOf(body, ROUTE_HEADER_BYTES);
       const device = this.#nameOf(number32(attributes.get(RTA_OIF)));
       if (this.#only !== undefined && device === undefined) continue;
       if ((viewOf(body).getUint32(8, true) & RTM_F_CLONED) !== 0) continue;
@@ -306,7 +305,7 @@ async function readLinks(
   device: string | undefined,
 ): Promise<ReadonlyMap<number, LinkState>> {
   const name = device === undefined ? [] : [attributeText(IFLA_IFNAME, device)];
-  const body = [headerOf(LINK_BYTES, 0), ...name];
+  const body = [headerOf(LINK_HEADER_BYTES, 0), ...name];
   const request = {
     what: 'list interfaces',
     type: RTM_GETLINK,
@@ -319,7 +318,7 @@ async function readLinks(
   });
   return new Map(
     entries.map(({ body }) => {
-      const attributes = attributesOf(body, LINK_BYTES);
+      const attributes = attributesOf(body, LINK_HEADER_BYTES);
       const link: LinkState = {
         device: textOf(attributes.get(IFLA_IFNAME)),
         mtuBytes: number32(attributes.get(IFLA_MTU)) ?? 0,
@@ -332,11 +331,11 @@ async function readLinks(
 }
 
 async function readRules(socket: NetlinkSocket): Promise<RoutingRule[]> {
-  const header = (family: number) => [headerOf(RULE_BYTES, family)];
+  const header = (family: number) => [headerOf(ROUTE_HEADER_BYTES, family)];
   const entries = await dumpFamilies(socket, RTM_GETRULE, header);
   return entries.map(({ body }) => {
     const [family, , sourcePrefix = 0, , table = 0] = body;
-    const attributes = attributesOf(body, RULE_BYTES);
+    const attributes = attributesOf(body, ROUTE_HEADER_BYTES);
     const input = textOf(attributes.get(FRA_IIFNAME));
     const from = ipIn(attributes.get(FRA_SRC));
     const mask = number32(attributes.get(FRA_FWMASK));

@@ -12,13 +12,9 @@ import {
   parseIpv6Cidr,
 } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIpv6 } from '../../core/net/ip.ts';
+import { MAIN_TABLE } from '../../io/routing/route-changes.ts';
 import { OVERLAY_MARK, UPLINK_MASK, UPLINK_SHIFT } from '../../io/routing/route-marks.ts';
-import {
-  MAIN_TABLE,
-  type RouteState,
-  type RoutingRule,
-  type RoutingState,
-} from '../../io/routing/routing-state.ts';
+import type { RouteState, RoutingRule, RoutingState } from '../../io/routing/routing-state.ts';
 import { DEFAULT_ROUTE_PREFIX_MAX } from '../../ipam/address-space.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { TASK_PORT_SUBNET } from '../forwarding/task-port-address.ts';

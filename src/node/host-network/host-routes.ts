@@ -6,9 +6,9 @@ import { RULE_HOLDER } from '../../core/net/host-subnet.ts';
 import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
 import { type RunCommand, runCommand } from '../../io/process.ts';
 import { IpCommand } from '../../io/routing/ip-command.ts';
+import { MAIN_TABLE } from '../../io/routing/route-changes.ts';
 import type { RouteMarks } from '../../io/routing/route-marks.ts';
 import {
-  MAIN_TABLE,
   NOTHING,
   type RoutingState,
   readNeighbours,

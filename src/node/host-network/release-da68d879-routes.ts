@@ -2,7 +2,8 @@
 
 import { hostBitsOf } from '../../core/net/cidr.ts';
 import type { Ip } from '../../core/net/ip.ts';
-import { MAIN_TABLE, type RoutingState } from '../../io/routing/routing-state.ts';
+import { MAIN_TABLE } from '../../io/routing/route-changes.ts';
+import type { RoutingState } from '../../io/routing/routing-state.ts';
 
 /** Priority of the rules that select the table of the reachable networks. */
 export const OLD_REACH_PRIORITY = 32_765;

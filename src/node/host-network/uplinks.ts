@@ -2,8 +2,9 @@
 
 import { ipCidrContains } from '../../core/net/cidr.ts';
 import { isIpv6 } from '../../core/net/ip.ts';
+import { MAIN_TABLE } from '../../io/routing/route-changes.ts';
 import { UPLINK_MASK, UPLINK_SHIFT } from '../../io/routing/route-marks.ts';
-import { MAIN_TABLE, type RouteState, type RoutingState } from '../../io/routing/routing-state.ts';
+import type { RouteState, RoutingState } from '../../io/routing/routing-state.ts';
 import { isDefaultRoute } from '../../ipam/address-space.ts';
 import { hashString } from '../../routing-mesh/flow-hash.ts';
 

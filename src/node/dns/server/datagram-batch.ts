@@ -5,14 +5,16 @@ import { HEADER_BYTES, UDP_BYTES_MAX } from '../../../dns/protocol.ts';
 import { IOVEC_BYTES } from '../../../io/linux/arena.ts';
 import { addressOf, EINTR, errno, recvmmsg, sendmmsg } from '../../../io/linux/ffi.ts';
 import {
-  MMSGHDR_BYTES,
-  MSG_DONTWAIT,
   MSG_FLAGS,
   MSG_IOV,
   MSG_IOV_COUNT,
   MSG_NAME_LENGTH,
-  MSG_TRUNC,
   MSGHDR_BYTES,
+} from '../../../io/linux/kernel-constants.ts';
+import {
+  MMSGHDR_BYTES,
+  MSG_DONTWAIT,
+  MSG_TRUNC,
   SOCKADDR_IN_BYTES,
   SOCKADDR_IN6_BYTES,
   socketAddress,

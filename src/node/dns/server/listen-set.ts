@@ -18,17 +18,20 @@ import {
 import {
   AF_INET,
   AF_INET6,
+  SO_SNDBUFFORCE,
+  SOCK_CLOEXEC,
+  SOCK_DGRAM,
+  SOCK_NONBLOCK,
+  SOCK_STREAM,
+  SOL_SOCKET,
+} from '../../../io/linux/kernel-constants.ts';
+import {
   IPPROTO_IP,
   IPPROTO_IPV6,
   IPV6_V6ONLY,
   ON,
   option,
   SO_RCVBUFFORCE,
-  SO_SNDBUFFORCE,
-  SOCK_CLOEXEC,
-  SOCK_DGRAM,
-  SOCK_NONBLOCK,
-  SOL_SOCKET,
   socketAddress,
   udpPort,
 } from '../../../io/linux/udp-socket.ts';
@@ -38,7 +41,6 @@ import type { DnsCommand } from './dns-commands.ts';
 const RETRY: Backoff = [100, 5_000];
 
 // Constants from asm-generic/socket.h, linux/in.h and linux/in6.h.
-const SOCK_STREAM = 1;
 const SO_REUSEADDR = 2;
 const IP_FREEBIND = 15;
 const IPV6_FREEBIND = 78;
