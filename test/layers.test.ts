@@ -72,7 +72,6 @@ const EXCEPTIONS: readonly string[] = [
   'contents.ts -> own-certificates.ts',
   'docker-exec.ts -> running-command.ts',
   'exec-api.ts -> leader-or-follower.ts',
-  'exec-connections.ts -> leader-proxy.ts',
   'manager.ts -> manager-parts.ts',
   'node-commands.ts -> volume-commands.ts',
   'node-tasks.ts -> driver-deps.ts',

@@ -21,6 +21,7 @@ import { ManagerRequests } from '../node/session/manager-requests.ts';
 import { testWayBack } from '../node/session/way-back-test.ts';
 import { malformed } from '../protocol/http/manager-error.ts';
 import { MANAGER_PORT } from '../protocol/manager-port.ts';
+import { PEER_ROUTES } from '../protocol/peer-routes.ts';
 import type { JoinResponse } from '../protocol/session-protocol.ts';
 import { addressesAt, flagsOf } from './advertised-address.ts';
 import { type HostJoinRequest, type HostOptions, newJoinRequest } from './host-options.ts';
@@ -312,7 +313,7 @@ export async function reportLeave(
   tls: Caller,
 ): Promise<void> {
   const requests = new ManagerRequests({ trust: () => tls, managers: () => managers });
-  await requests.leave().catch((error: unknown) => {
+  await requests.call(PEER_ROUTES.NodeLeave, {}).catch((error: unknown) => {
     log.warn({ error: String(error) }, 'cannot report the leave to a manager');
   });
 }

@@ -4,10 +4,10 @@ import type { ClusterSpecRequest } from '../manager/spec/cluster-spec.ts';
 import type { InitRequest } from '../node/common/swarm-requests.ts';
 import type { InitGossip } from '../protocol/messages/gossip-key-messages.ts';
 import { ETCD_PREFIX, type InitState } from '../protocol/messages/host-messages.ts';
+import type { StateSettings } from '../protocol/messages/invitation.ts';
 import { ENCRYPTION_OPTION } from '../protocol/options/cluster-labels.ts';
 import { isExposed } from '../protocol/options/encryption-mode.ts';
 import type { JoinRequest } from '../protocol/session-protocol.ts';
-import type { StateSettings } from './manager/manager-files.ts';
 
 /** Converts a `POST /swarm/init` request to the options of the new cluster. */
 export function clusterInitOptions(

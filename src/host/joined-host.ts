@@ -15,6 +15,7 @@ import type { HostReconciler } from '../node/host-network/host-reconciler.ts';
 import type { Node } from '../node/node.ts';
 import { NodeLifecycle } from '../node/node-lifecycle.ts';
 import { ManagerRequests } from '../node/session/manager-requests.ts';
+import { PEER_ROUTES } from '../protocol/peer-routes.ts';
 import type { ReportedManagerState } from '../protocol/reported-states.ts';
 import type { AssignmentSet } from '../protocol/session-protocol.ts';
 import { describeHost, type HostOptions } from './host-options.ts';
@@ -99,7 +100,7 @@ export class JoinedHost {
         file: deps.files.certificate,
         renew: async (request) =>
           (await this.#manager?.renewCertificate(request)) ??
-          (await this.requests.renewCertificate(request)),
+          (await this.requests.call(PEER_ROUTES.CertificateRenew, { body: request })),
         changed: () => this.#certificateChanged(),
       },
       tls,

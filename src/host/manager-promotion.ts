@@ -23,6 +23,8 @@ import { pingMembers } from '../node/gossip/member-pings.ts';
 import type { Node } from '../node/node.ts';
 import { isRefusal, type ManagerRequests } from '../node/session/manager-requests.ts';
 import { MANAGER_PORT } from '../protocol/manager-port.ts';
+import type { Invitation } from '../protocol/messages/invitation.ts';
+import { PEER_ROUTES } from '../protocol/peer-routes.ts';
 import { type HostOptions, hostFacts } from './host-options.ts';
 import type { HostRecovery, ManagerServerOptions } from './manager/leader-or-follower.ts';
 import type { ManagerPeer } from './manager/manager-files.ts';
@@ -130,11 +132,11 @@ export async function untilInvited(
   requests: ManagerRequests,
   log: Log,
   signal: AbortSignal,
-): Promise<unknown> {
+): Promise<Invitation> {
   const deadlineMs = SYSTEM_CLOCK.nowMs() + INVITATION_TIMEOUT_MS;
   for (;;) {
     try {
-      return await abortable(requests.invitation(), signal);
+      return await abortable(requests.call(PEER_ROUTES.ManagerInvite, {}), signal);
     } catch (error) {
       if (error instanceof HttpError && isRefusal(error)) throw error;
       if (signal.aborted || SYSTEM_CLOCK.nowMs() > deadlineMs) throw error;

@@ -25,10 +25,12 @@ import { type RecoveryRequest, recoverCluster } from './objects/recover-cluster.
 import { ClusterLoad } from './orchestration/cluster-load.ts';
 import { Reconciler } from './orchestration/reconciler.ts';
 import type { PartWork } from './orchestration/term.ts';
+import { authenticateToken } from './session/admission.ts';
 import { Dispatcher } from './session/dispatcher.ts';
+import type { SessionBindings } from './session/leader-callers.ts';
 import type { ProbeHost } from './session/node-monitor.ts';
 import type { LeaderGossip } from './session/reach-watch.ts';
-import { type Invite, type SessionBindings, sessionApi } from './session/session-api.ts';
+import { type Invite, sessionApi } from './session/session-api.ts';
 import { clusterOf } from './state/cluster.ts';
 import { ClusterState } from './state/cluster-state.ts';
 import { newId } from './state/ids.ts';
@@ -148,7 +150,9 @@ export class Manager {
 
   /** Registers the leader's own host as a node of the cluster. */
   async join(request: JoinRequest, nodeId?: string): Promise<JoinResponse> {
-    return await this.#requireTerm().dispatcher.join(request, { kind: 'none' }, nodeId);
+    const { dispatcher } = this.#requireTerm();
+    const role = authenticateToken(this.state, request.token);
+    return await dispatcher.join(request, { role, peer: { kind: 'none' } }, nodeId);
   }
 
   /** Renews a node's certificate. Throws UNAVAILABLE on a follower. */

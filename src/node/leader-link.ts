@@ -3,6 +3,7 @@ import type { HostSubnet } from '../core/net/host-subnet.ts';
 import { formatHostPort, isIpAddress, splitHostPort } from '../core/net/ip.ts';
 import { readHostSubnets } from '../io/routing/host-subnets.ts';
 import { MANAGER_PORT } from '../protocol/manager-port.ts';
+import { PEER_ROUTES } from '../protocol/peer-routes.ts';
 import type {
   AssignmentSet,
   DiscoveredContainer,
@@ -72,13 +73,13 @@ export class LeaderLink {
       random,
       nodeId: options.identity.nodeId,
       file: `${options.stateDir}/address-leases.json`,
-      request: (request) => requests.addresses(request),
+      request: (body) => requests.call(PEER_ROUTES.AddressLease, { body }),
       network: (id) => known.network(id),
       recoveryId: () => known.current?.recovery?.id,
       alsoUsed: () => features.all.flatMap((one) => [...(one.leasedNetworks?.() ?? [])]),
     });
     this.networkLookups = new NetworkLookups({
-      request: (request) => requests.network(request),
+      request: (body) => requests.call(PEER_ROUTES.NetworkLookup, { body }),
       network: (id) => known.network(id),
     });
     this.session = this.#makeSession();

@@ -1,18 +1,22 @@
 /** Gossip settings and keys, as part of the messages in session-protocol.ts. */
 
+import * as z from 'zod';
+import { flag, type Infer, lazyObject, text } from '../core/schemas.ts';
+
 /** Timing profiles of memberlist and serf, which trade detection time against packet rate. */
 export const GOSSIP_PROFILES = ['lan', 'wan', 'local'] as const;
 export type GossipProfile = (typeof GOSSIP_PROFILES)[number];
 
 /** Settings that are chosen at a cluster's creation, and are the same on every node. */
-export interface GossipSettings {
+export type GossipSettings = Infer<typeof gossipSettingsSchema>;
+export const gossipSettingsSchema = lazyObject(() => ({
   /** True if a node must not gossip until it has an encryption key. */
-  readonly encryption: boolean;
-  readonly profile: GossipProfile;
-  readonly compression: boolean;
+  encryption: flag,
+  profile: z.enum(GOSSIP_PROFILES),
+  compression: flag,
   /** memberlist label before every packet and stream: 1 to 255 bytes of UTF-8, or absent. */
-  readonly label?: string;
-}
+  label: text.exactOptional(),
+}));
 
 /**
  * Stages of gossip encryption:
@@ -24,19 +28,21 @@ export const GOSSIP_KEY_MODES = ['accept', 'seal', 'strict'] as const;
 export type GossipKeyMode = (typeof GOSSIP_KEY_MODES)[number];
 
 /** A gossip key as the leader sends it to nodes. Contains secret key material. */
-export interface GossipKeyAssignment {
+export type GossipKeyAssignment = Infer<typeof keySchema>;
+const keySchema = lazyObject(() => ({
   /** ID of the gossip key: the first 10 hexadecimal digits of its SHA-256. The ID is not secret. */
-  readonly id: string;
+  id: text,
   /** Gossip encryption key of 16, 24 or 32 bytes (AES-128, AES-192, AES-256) in base64. */
-  readonly key: string;
-}
+  key: text,
+}));
 
 /** Exact set of gossip keys that a node must hold. */
-export interface GossipKeysAssignment {
-  readonly mode: GossipKeyMode;
+export type GossipKeysAssignment = Infer<typeof gossipKeysSchema>;
+export const gossipKeysSchema = lazyObject(() => ({
+  mode: z.enum(GOSSIP_KEY_MODES),
   /** Gossip keys, starting with the primary key, which encrypts outgoing messages. */
-  readonly keys: readonly GossipKeyAssignment[];
-}
+  keys: z.array(keySchema),
+}));
 
 /** Encryption mode and gossip keys that a node currently uses. */
 export interface GossipKeysReport {

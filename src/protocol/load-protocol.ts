@@ -1,7 +1,7 @@
 /**
- * Load reports: `POST /weft/v1/load` {@link LoadReport} -> 204. A node reports the services that
- * autoscale or have a canary, and only the connections that the node itself balances. The leader
- * keeps the reports in memory. An older leader never asks for reports.
+ * Load reports. A node reports the services that autoscale or have a canary, and only the
+ * connections that the node itself balances. The leader keeps the reports in memory. An older leader
+ * never asks for reports.
  */
 
 import * as z from 'zod';

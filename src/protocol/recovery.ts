@@ -52,6 +52,24 @@ export const recoveredSideSchema = lazyObject(() => ({
   managers: managersSchema,
 }));
 
+/** Cluster store tables of the objects that users create, update and remove. */
+export const INVENTORY_TABLES = ['services', 'networks', 'secrets', 'configs'] as const;
+
+/** Summary of a recovered cluster, by which a manager of the original finds its losses. */
+export type Inventory = Infer<typeof inventorySchema>;
+export const inventorySchema = lazyObject(() => ({
+  recoveries: z.array(recoverySchema),
+  /** Services, networks, secrets and configs that were created before the last recovery. */
+  objects: z.array(
+    z.object({
+      table: z.enum(INVENTORY_TABLES),
+      id: z.string(),
+      name: z.string(),
+      createdAtMs: z.number(),
+    }),
+  ),
+}));
+
 /** Undefined stands for a cluster that was never recovered, and precedes every recovery. */
 export function isBefore(recovery: Recovery | undefined, other: Recovery | undefined): boolean {
   if (other === undefined) return false;

@@ -1,13 +1,16 @@
-// A route is declared once, in ./messages. Servers, clients and api/weft.json derive from it.
+// A route is declared once, in ./messages or in peer-routes.ts. Servers, clients and api/weft.json
+// derive from it.
 // This file loads no package, because the CLI must start fast.
 import type { z } from 'zod';
 import type { Infer, Input } from '../core/schemas.ts';
 
 /** Request and response. A route without `output` and `stream` answers with status 204. */
 export interface Route {
-  /** Method and path. The path may have the parameter `:id`. */
-  readonly request: `${'GET' | 'POST' | 'DELETE'} /${string}`;
+  /** Method and path. The path may have the parameter `:id`. `ALL` passes on any response. */
+  readonly request: `${'GET' | 'POST' | 'DELETE' | 'ALL'} /${string}`;
   readonly query?: z.ZodType;
+  /** Headers by their names in lower case. */
+  readonly headers?: z.ZodType;
   readonly body?: z.ZodType;
   /** True if errors must not quote the body. */
   readonly isSecret?: true;
@@ -42,6 +45,49 @@ export interface ApiRoute extends Route {
   readonly errors: readonly ErrorName[];
 }
 
+/** Client that a route of the managers' port admits. */
+export type CallerKind =
+  /** Any host with a join token in the body. */
+  | 'token'
+  /** A node that the cluster state lists. */
+  | 'member'
+  /** A member that is a manager, both by its certificate and in the cluster state. */
+  | 'manager'
+  /** A manager on its own behalf: the request cannot name another client. */
+  | 'follower'
+  /** A certificate of the cluster, even an expired one. A restored state may lack its node. */
+  | 'certified'
+  /** A manager's certificate, or a node that was a manager before a recovery. */
+  | 'formerManager'
+  /** A manager's certificate. The cluster state is not asked, because it may be unavailable. */
+  | 'certifiedManager'
+  /** A manager's certificate of a node in the saved list of managers. */
+  | 'etcdPeer'
+  /** The one node from which the manager awaits the connection with this ID. */
+  | 'awaited';
+
+/** Route on the managers' port. */
+export interface PeerRoute extends Route {
+  readonly caller: CallerKind;
+  /** Limit of `body`, instead of {@link PEER_BODY_BYTES_MAX}. */
+  readonly bodyBytesMax?: number;
+  /** Content type of a streamed request, which has no limit. */
+  readonly upload?: string;
+  /** Protocol to which the connection switches (RFC 9110 7.8). */
+  readonly upgrade?: string;
+  /** True if the request is frequent and may arrive twice, so that it uses persistent connections. */
+  readonly isRepeatable?: true;
+}
+
+export interface UpgradeRoute extends PeerRoute {
+  readonly caller: 'etcdPeer' | 'awaited';
+  readonly upgrade: string;
+}
+
+/** Maximum size of a request body: enough for a status report on about ten thousand tasks. */
+export const PEER_BODY_BYTES_MAX: number = 8 * 1024 * 1024;
+
+export type PeerRoutes = Readonly<Record<string, PeerRoute>>;
 export type Routes = Readonly<Record<string, Route>>;
 /** Routes by their operation ID. */
 export type ApiRoutes = Readonly<Record<string, ApiRoute>>;
@@ -69,6 +115,7 @@ type Parameters<Query> = {
 export interface Received<R> {
   readonly id: string;
   readonly query: R extends { query: infer Query } ? Infer<Query> : undefined;
+  readonly headers: R extends { headers: infer Headers } ? Infer<Headers> : undefined;
   readonly body: R extends { body: infer Body } ? Infer<Body> : undefined;
   /** Aborted when the client has gone. */
   readonly signal: AbortSignal;
@@ -81,4 +128,15 @@ export type Output<R> = R extends { output: infer Schema } ? Infer<Schema> : und
 export function splitRequest(request: string, id?: string): [method: string, path: string] {
   const [method = '', path = ''] = request.split(' ');
   return [method, id === undefined ? path : path.replace(':id', encodeURIComponent(id))];
+}
+
+/** Checks whether a request is for `route`. `id` is empty if the route has no parameter. */
+export function matchRoute(
+  route: Route,
+  method: string,
+  path: string,
+): { readonly id: string } | undefined {
+  const pattern = route.request.replace('ALL', '\\w+').replace(':id', '([^/]+)').replace('*', '.*');
+  const match = new RegExp(`^${pattern}$`).exec(`${method} ${path}`);
+  return match === null ? undefined : { id: match[1] ?? '' };
 }

@@ -1,55 +1,4 @@
-/**
- * Protocol between agents and managers: JSON over HTTP on the managers' TCP port (2377).
- *
- * - `POST /weft/v1/join` {@link JoinRequest} -> {@link JoinResponse}. The join token is the
- *   credential.
- * - `POST /weft/v1/way-back` {@link WayBackRequest} -> {@link WayBack}. Precedes a join, with the
- *   same credential. A follower answers it itself. Older managers answer 404.
- * - `GET /weft/v1/session` -> newline-delimited {@link SessionMessage}, until either side closes
- *   the stream. 409 if another host answers on the node's session, and 403 while that is in doubt.
- * - `POST /weft/v1/clone` `Claimant` -> 204. A refused host repeats this while it runs.
- * - `POST /weft/v1/status` {@link StatusReport} -> {@link StatusResponse}. Also serves as the
- *   heartbeat.
- * - `POST /weft/v1/load` -> 204. See load-protocol.ts.
- * - `POST /weft/v1/logs/<requestId>` newline-delimited {@link LogRecord} -> 204. Streams the log
- *   that a `logs` message requested. The upload ends with the log, or early with a
- *   {@link LogRefusal}. The manager can stop the upload by sending `endLogs` or by responding.
- * - `POST /weft/v1/logs/<requestId>/refusal` {@link LogRefusal} -> 204. Refuses a `logs` message.
- * - `POST /weft/v1/exec` {@link ExecRequest} -> 204. Managers only. The leader sends an `exec`
- *   message to the task's node.
- * - `GET /weft/v1/exec/<requestId>`, upgraded: the node's answer to that message, at the manager
- *   that has asked. See `src/features/exec/exec-channel.ts`.
- * - `POST /weft/v1/addresses` {@link AddressRequest} -> {@link AddressResponse}. Leases addresses
- *   for containers that weft did not start.
- * - `POST /weft/v1/networks` {@link NetworkRequest} -> {@link NetworkAssignment}. 404 if the
- *   network does not exist and the request does not create it. 409 if the existing network differs
- *   from the request. 403 if the network is not attachable.
- * - `POST /weft/v1/certificate` {@link CertificateRequest} -> {@link CertificateResponse}
- * - `POST /weft/v1/restart` {@link RestartNotice} -> 204. Needs no session. Older leaders answer 404.
- * - `GET /weft/v1/drain` -> {@link DrainProgress}, after a short wait. 409 until the leader knows of
- *   the node's shutdown. Older leaders answer 404.
- * - `POST /weft/v1/leave` -> 204
- * - `GET /weft/v1/recovery` -> {@link ClusterSide}. Also open to nodes that the cluster does not
- *   know.
- * - `POST /weft/v1/recovery` {@link RecoveredSide} -> 204. A recovered cluster sends this to a
- *   manager of an earlier fork.
- * - `GET /weft/v1/recovery/inventory` -> {@link Inventory}. For managers of this fork and of
- *   earlier forks.
- * - `POST /weft/v1/invitation` -> the data that a new manager needs to reach the cluster store.
- *   Managers only.
- * - `/weft/v1/api/…`: a user's Docker API request, forwarded by a follower. Managers only.
- *
- * Errors have the body `{"message": …}`:
- * - 400: malformed message
- * - 401: invalid certificate or token
- * - 403: a worker called a route that is for managers only
- * - 404: a log that the manager did not request from this node, or no longer waits for
- * - 409: a status report whose session is not open, or that a later report has overtaken
- *
- * Connections use TLS, and the client certificate identifies the node (`src/io/pki`). Only a join
- * needs no certificate. A follower that forwards a request to the leader names the original client
- * in the `weft-peer` header.
- */
+// Messages between agents and managers. peer-routes.ts lists the routes that carry them.
 
 import type { Infer } from '../core/schemas.ts';
 import type { BalancingAssignment } from './balancing-protocol.ts';
@@ -58,6 +7,7 @@ import type { HealthConfig, Mount, Privileges } from './docker/container-spec.ts
 import type { FloatingAssignment } from './floating-protocol.ts';
 import type { GossipKeysAssignment, GossipSettings } from './gossip-protocol.ts';
 import type { HttpAssignment, ProxyAssignment } from './http-protocol.ts';
+import type * as Responses from './messages/session-responses.ts';
 import type * as Schemas from './messages/session-schemas.ts';
 import type { VolumeBinding } from './messages/volume-reports.ts';
 import type { GraceTimes } from './options/cluster-labels.ts';
@@ -85,44 +35,19 @@ export type JoinRequest = Infer<typeof Schemas.joinSchema>;
 /** Request of a host that wants to join, to be probed on its ports. */
 export type WayBackRequest = Infer<typeof Schemas.wayBackSchema>;
 
-export interface ProbedPort {
-  readonly port: number;
-  readonly protocol: 'tcp' | 'udp';
-}
+export type ProbedPort = WayBack['ports'][number];
 
 /** Address and ports at which a manager probes a host. */
-export interface WayBack {
-  /** Source address of the host's connection, as the manager sees it. */
-  readonly source: string;
-  readonly address: string;
-  readonly ports: readonly ProbedPort[];
-  /** Advertised address and gossip port of the manager, unless it is behind NAT. */
-  readonly manager?: { readonly host: string; readonly port: number };
-}
+export type WayBack = Infer<typeof Responses.wayBackResponseSchema>;
 
 /** Request of a node to renew its certificate. */
 export type CertificateRequest = Infer<typeof Schemas.certificateSchema>;
 
 /** A node's certificate and the root certificate that the node must trust. */
-export interface CertificateResponse {
-  /** Node certificate with its intermediates, in PEM. The certificate includes the node's role. */
-  readonly certificate: string;
-  /** Root certificate of the cluster, in PEM. */
-  readonly trust: string;
-}
+export type CertificateResponse = Infer<typeof Responses.certificateResponseSchema>;
 
 /** The new node's ID, role and certificate, and the cluster's settings. */
-export interface JoinResponse extends CertificateResponse {
-  readonly clusterId: string;
-  readonly nodeId: string;
-  readonly role: 'worker' | 'manager';
-  /** UDP port of VXLAN, the same on every node of the cluster. */
-  readonly dataPathPort: number;
-  /** Gossip settings of the cluster. Managers of older weft versions omit the field. */
-  readonly gossip?: GossipSettings;
-  /** Keys that the node needs before its first gossip packet. Absent if the cluster has none. */
-  readonly gossipKeys?: GossipKeysAssignment;
-}
+export type JoinResponse = Infer<typeof Responses.joinResponseSchema>;
 
 /** An overlay network as the leader describes it to nodes. Every node receives every network. */
 export interface NetworkAssignment {
@@ -586,14 +511,7 @@ export type RevisionReport = Infer<typeof Schemas.revisionSchema>;
 export type StatusReport = Infer<typeof Schemas.reportSchema>;
 
 /** Confirmation that the leader has stored a status report. */
-export interface StatusResponse {
-  /** The leader's time, in milliseconds since the Unix epoch; absent from older managers. */
-  readonly nowMs?: number;
-  /** Maximum delay until the node's next report, in milliseconds. */
-  readonly heartbeatMs: number;
-  /** Reasons why the last reconciliation could not apply `weft.*` labels. Absent if none. */
-  readonly labelRefusals?: readonly LabelRefusal[];
-}
+export type StatusResponse = Infer<typeof Responses.statusResponseSchema>;
 
 /** Announcement that a node's agent exits and will return. The node's tasks keep running. */
 export type RestartNotice = Infer<typeof Schemas.restartSchema>;
@@ -608,11 +526,7 @@ export type DiscoveredContainer = Infer<typeof Schemas.discoveredContainerSchema
  * Notice that the leader refused a service, network or port named in a container's `weft.*` labels.
  * The container still joins its service where possible.
  */
-export interface LabelRefusal {
-  readonly containerId: string;
-  /** Reason why the container's label was refused, as a complete sentence. */
-  readonly message: string;
-}
+export type LabelRefusal = Infer<typeof Responses.labelRefusalSchema>;
 
 /**
  * Request of a node to release address leases and then to claim new ones. A lease lasts until the
@@ -625,13 +539,7 @@ export type AddressRequest = Infer<typeof Schemas.addressRequestSchema>;
 export type LeaseClaim = Infer<typeof Schemas.claimSchema>;
 
 /** Result for each requested address lease, in the order of the request. */
-export interface AddressResponse {
-  readonly claims: readonly (
-    | { readonly leaseId: string; readonly address: string; readonly address6?: string }
-    /** A refused address lease, with the reason as a complete sentence. */
-    | { readonly leaseId: string; readonly message: string }
-  )[];
-}
+export type AddressResponse = Infer<typeof Responses.addressResponseSchema>;
 
 /** Request for a network by name, optionally creating the network if it does not exist. */
 export type NetworkRequest = Infer<typeof Schemas.networkRequestSchema>;
@@ -640,8 +548,4 @@ export type NetworkRequest = Infer<typeof Schemas.networkRequestSchema>;
 export type NetworkChoice = Infer<typeof Schemas.choiceSchema>;
 
 /** Progress of the drain of a node whose host shuts down. */
-export interface DrainProgress {
-  readonly hasTasks: boolean;
-  /** True if the tasks have ended, and the other nodes have the replacements. */
-  readonly isInForce: boolean;
-}
+export type DrainProgress = Infer<typeof Responses.drainProgressSchema>;

@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap';
-import { PEER_HEADER } from '../../src/manager/session/session-api.ts';
+import { PEER_HEADER } from '../../src/protocol/peer-routes.ts';
 import { FakeAgent, joinRequest } from '../support/manager/manager-agent.ts';
 import { type Answer, ManagerLab, serviceSpec } from '../support/manager/manager-lab.ts';
 

@@ -10,10 +10,6 @@ import { type Infer, lazy } from '../../core/schemas.ts';
 import type { Scope } from '../../core/scope.ts';
 import { encodeFrame, frameText, readFrames, SYSTEM } from '../../protocol/docker/docker-frames.ts';
 
-/** Token of the HTTP upgrade. The path is {@link EXEC_PATH} followed by the request's ID. */
-export const EXEC_PROTOCOL = 'weft-exec/1';
-export const EXEC_PATH = '/weft/v1/exec/';
-
 const WINDOW_BYTES = 512 * 1024;
 const DATA_BYTES_MAX = 64 * 1024;
 /** Maximum of unsent bytes. Only a peer that does not read can reach it. */

@@ -1,35 +1,17 @@
-import type { Duplex } from 'node:stream';
-import * as z from 'zod';
 import { farthestMs } from '../../core/distance.ts';
-import type { Json } from '../../core/store.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
 import { ETCD_PREFIX } from '../../protocol/messages/host-messages.ts';
-import type { Peer } from '../../protocol/pki/node-identity.ts';
+import type { Invitation, StateSettings } from '../../protocol/messages/invitation.ts';
 import { type Backup, type BackupSource, restoreBackup, writeBackup } from '../../store/backup.ts';
 import { checkEmpty, checkFinished, copyStore } from '../../store/copy.ts';
 import type { MemberStart } from '../../store/etcd/member-flags.ts';
 import { RotatingBackups } from '../../store/rotating-backups.ts';
 import type { ManagedEtcdOptions } from './managed-etcd.ts';
 import { ManagedEtcd } from './managed-etcd.ts';
-import {
-  type ManagerFiles,
-  type ManagerPeer,
-  type StateSettings,
-  stateSettingsSchema,
-} from './manager-files.ts';
+import type { ManagerFiles, ManagerPeer } from './manager-files.ts';
 import { etcdState, fileState, type ManagerState } from './store-connection.ts';
-
-/** Store settings and encryption key that the leader sends to a new manager. Secret. */
-const invitationSchema = z.object({
-  settings: stateSettingsSchema,
-  /** Key that encrypts the cluster state, in base64. */
-  stateKey: z.string(),
-  /** Names of the etcd members. Absent unless the cluster uses managed etcd. */
-  members: z.array(z.string()).exactOptional(),
-  managers: z.array(z.object({ nodeId: z.string(), address: z.string() })),
-});
 
 const QUORUM_ADVICE =
   'More than half of the managers must run: start or unlock the others. ' +
@@ -44,7 +26,7 @@ export type BackupFacts = Pick<BackupSource, 'clusterId' | 'secret'>;
 
 export interface ClusterStoreOptions extends ManagedEtcdOptions {
   /** Asks the leader for the store settings and key again, so that this host can rejoin. */
-  readonly invitation: () => Promise<unknown>;
+  readonly invitation: () => Promise<Invitation>;
 }
 
 /** Store of this host's manager: SQLite, managed etcd or external etcd. */
@@ -185,20 +167,19 @@ export class ClusterStore {
   }
 
   /** Admits a node as a manager, and returns its invitation. */
-  async invite(nodeId: string, managers: readonly NodeRecord[]): Promise<Json> {
+  async invite(nodeId: string, managers: readonly NodeRecord[]): Promise<Invitation> {
     const settings = await this.#files.settings();
     const members = await this.#members?.invite(nodeId, managers);
     return {
-      settings: JSON.parse(JSON.stringify(settings)),
+      settings,
       stateKey: Buffer.from(await this.#openKey()).toString('base64'),
-      managers: (this.#members?.peers ?? []).map((peer) => ({ ...peer })),
+      managers: this.#members?.peers ?? [],
       ...(members === undefined ? {} : { members }),
     };
   }
 
   /** Erases this host's state, and joins the store that {@link invite} has described. */
-  async accept(invitation: unknown): Promise<void> {
-    const { settings, stateKey, members, managers } = invitationSchema.parse(invitation);
+  async accept({ settings, stateKey, members, managers }: Invitation): Promise<void> {
     await this.erase();
     const key = new Uint8Array(Buffer.from(stateKey, 'base64'));
     this.#stateKey = await this.#files.stateKey.create({ key });
@@ -209,10 +190,9 @@ export class ClusterStore {
     await own.start({ kind: 'join', members });
   }
 
-  /** Passes a connection from another manager's etcd member to this host's member. */
-  takeOver(socket: Duplex, peer: Peer): void {
-    if (this.#members === undefined) socket.destroy();
-    else this.#members.accept(socket, peer);
+  /** Undefined unless this host has a member of managed etcd. */
+  get members(): Pick<ManagedEtcd, 'isPeer' | 'accept'> | undefined {
+    return this.#members;
   }
 
   async setPeers(peers: readonly ManagerPeer[]): Promise<void> {

@@ -11,6 +11,7 @@ import { managerAddresses } from '../../manager/objects/managers.ts';
 import { possibleRivals } from '../../manager/objects/recover-cluster.ts';
 import { clusterOf } from '../../manager/state/cluster.ts';
 import { ManagerClient } from '../../node/session/manager-client.ts';
+import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
 import type { LeadershipState } from '../../store/etcd/leadership.ts';
 import { pulses, watchLeader } from './leader-pulse.ts';
 import { type Candidacy, type Leader, type ManagerState, noLeader } from './store-connection.ts';
@@ -201,7 +202,10 @@ async function announceRecovery(
       const sent = rivals
         .slice(at, at + ANNOUNCEMENTS_MAX)
         .map((rival) =>
-          new ManagerClient(rival, trust).announceRecovery(side, AbortSignal.any([term.signal])),
+          new ManagerClient(rival, trust).call(PEER_ROUTES.RecoveryAnnounce, {
+            body: side,
+            signal: AbortSignal.any([term.signal]),
+          }),
         );
       await Promise.allSettled(sent); // Ignore failed recovery notices: most recipients are down or are not managers.
     }

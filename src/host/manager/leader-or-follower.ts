@@ -22,6 +22,7 @@ import { ownRecords } from '../../node/session/log-answers.ts';
 import type { RecoveryWatch } from '../../node/session/recovery-watch.ts';
 import type { AddressHolder } from '../../protocol/address-holders.ts';
 import type { EjectionLookup } from '../../protocol/messages/ejection.ts';
+import type { Invitation } from '../../protocol/messages/invitation.ts';
 import type { CertificateMaker } from '../../protocol/pki/authority.ts';
 import { LeaderElection } from './leader-election.ts';
 import { LeaderProxy } from './leader-proxy.ts';
@@ -59,7 +60,7 @@ export interface ManagerServerOptions {
   readonly gossip: LeaderGossip;
   readonly roundTripOf: RoundTripOf;
   /** Asks the leader to admit this host as a manager. Retries until `signal` or a timeout. */
-  readonly invitation: (signal: AbortSignal) => Promise<unknown>;
+  readonly invitation: (signal: AbortSignal) => Promise<Invitation>;
   /** Returns undefined until the host has joined a cluster. */
   readonly recovery: () => HostRecovery | undefined;
   /** Called when the manager's status may have changed, as after an election. */

@@ -2,20 +2,26 @@ import { REQUEST_ROUND_TRIPS, type RoundTripOf } from '../../core/distance.ts';
 import { splitHostPort } from '../../core/net/ip.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { ConnectionPool } from '../../io/http/connection-pool.ts';
-import { UNAUTHORIZED } from '../../io/http/http-client.ts';
+import { messageOf, UNAUTHORIZED } from '../../io/http/http-client.ts';
 import { type ForwardTarget, forward, NotSentError } from '../../io/http/http-proxy.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import { within } from '../../io/system.ts';
 import { withoutVersion } from '../../manager/api/version-routing.ts';
 import type { Manager } from '../../manager/manager.ts';
-import {
-  API_PREFIX,
-  PEER_HEADER,
-  type SessionBindings,
-} from '../../manager/session/session-api.ts';
+import type { SessionBindings } from '../../manager/session/leader-callers.ts';
 import { FENCED_HEADER } from '../../protocol/http/http-errors.ts';
+import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { MANAGER_PORT } from '../../protocol/manager-port.ts';
+import { API_PREFIX, PEER_HEADER, PEER_ROUTES } from '../../protocol/peer-routes.ts';
+import type { NodeIdentity } from '../../protocol/pki/node-identity.ts';
+import {
+  matchRoute,
+  PEER_BODY_BYTES_MAX,
+  type PeerRoute,
+  type Sent,
+  splitRequest,
+} from '../../protocol/route.ts';
 import type { LeaderElection } from './leader-election.ts';
 import type { Leader, ManagerState } from './store-connection.ts';
 
@@ -33,11 +39,7 @@ const NOT_LEADING_HEADER = 'weft-not-leading';
 /** API paths that only the leader can serve, because it holds the nodes' sessions. */
 const FOR_LEADER =
   /^\/(?:(?:services|tasks)\/[^/]+\/logs|weft\/(?:logs|scaling|rules\/unconfirmed))$/;
-/** Path on which a node uploads a task's log. The body has no size limit. */
-const LOG = /^\/weft\/v1\/logs\/[^/]+$/;
-/** Paths on which nodes report task status and load. These requests are frequent and may repeat. */
-const REPORT_PATHS: readonly string[] = ['/weft/v1/status', '/weft/v1/load'];
-const BODY_BYTES_MAX = 8 * 1024 * 1024;
+const ROUTES: readonly PeerRoute[] = Object.values(PEER_ROUTES);
 
 export interface LeaderProxyDeps {
   readonly manager: Manager;
@@ -97,6 +99,21 @@ export class LeaderProxy {
     return await this.#answer(request, bindings);
   };
 
+  /**
+   * Calls a route of the leader as this manager, whether or not it leads.
+   *
+   * @throws {ManagerError} UNAVAILABLE with the message of any refusal
+   */
+  async send<R extends PeerRoute>(own: NodeIdentity, route: R, sent: Sent<R>): Promise<void> {
+    const [method, path] = splitRequest(route.request, sent.id);
+    const body = JSON.stringify(sent.body);
+    const request = new Request(`https://manager${path}`, { method, body });
+    const answer = await this.session(request, { peer: { kind: 'node', identity: own } });
+    if (answer.ok) return;
+    const text = await answer.text();
+    throw new ManagerError({ code: 'UNAVAILABLE' }, messageOf(text) ?? text);
+  }
+
   /** Serves a node. A 401 makes it stop its tasks, so the list of nodes must be current. */
   async #answer(request: Request, bindings: SessionBindings): Promise<Response> {
     const { manager, state } = this.#deps;
@@ -121,7 +138,8 @@ export class LeaderProxy {
   ): Promise<Response | Request> {
     const { manager, election } = this.#deps;
     const deadlineMs = performance.now() + LEADER_TIMEOUT_MS;
-    const body = LOG.test(path) ? request.body : await readBody(request);
+    const route = ROUTES.find((one) => matchRoute(one, request.method, path));
+    const body = route?.upload ? request.body : await readBody(request);
     if (body === 'too large') return refusal('the request body is too large', 413);
     // Retries stop early if the leader's failure has also cost etcd its quorum.
     for (let outage: Promise<never> | undefined; ; outage ??= election.outage()) {
@@ -132,7 +150,7 @@ export class LeaderProxy {
         const target = {
           ...this.#targetOf(leader, path),
           headers,
-          pool: REPORT_PATHS.includes(path) ? this.#pool : undefined,
+          pool: route?.isRepeatable ? this.#pool : undefined,
         };
         const answer = await forward(request, target, body);
         if (!answer.headers.has(NOT_LEADING_HEADER)) return answer;
@@ -207,13 +225,13 @@ function refusal(message: string, status = 503): Response {
 }
 
 /** Buffers a body for retries. The leader has the same size limit, or a stricter one. */
-export async function readBody({ body }: Request): Promise<Uint8Array | null | 'too large'> {
+async function readBody({ body }: Request): Promise<Uint8Array | null | 'too large'> {
   if (body === null) return null;
-  const chunks: Uint8Array[] = []; // The buffered request body is BOUNDED by BODY_BYTES_MAX.
+  const chunks: Uint8Array[] = []; // The buffered request body is BOUNDED by PEER_BODY_BYTES_MAX.
   let bytes = 0;
   for await (const chunk of body) {
     bytes += chunk.length;
-    if (bytes > BODY_BYTES_MAX) return 'too large';
+    if (bytes > PEER_BODY_BYTES_MAX) return 'too large';
     chunks.push(chunk);
   }
   return Buffer.concat(chunks);

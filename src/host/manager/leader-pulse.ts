@@ -7,10 +7,10 @@ import { HttpClient } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import { MANAGER_PORT } from '../../protocol/manager-port.ts';
+import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
+import { splitRequest } from '../../protocol/route.ts';
 import type { Leader } from './store-connection.ts';
 
-/** Path of the leader's heartbeat stream, which carries one byte per heartbeat. */
-export const PULSE_PATH = '/weft/v1/pulse';
 const PULSE_MS = 500;
 /** Timeout of three missed heartbeats, after which a leader counts as dead or cut off. */
 const SILENCE_MS = 1_500;
@@ -21,7 +21,7 @@ const RECONNECT_TIMEOUT_MS = 1_000;
 /** Delay between attempts to connect to an unreachable leader. */
 const RETRY_MS = 500;
 
-/** Returns the response body for {@link PULSE_PATH}: heartbeats until the term ends. */
+/** Returns a stream of heartbeats, until the term ends. */
 export function pulses(term: Scope): ReadableStream<Uint8Array> {
   const beat = Uint8Array.of(0x0a);
   return new ReadableStream({
@@ -79,7 +79,8 @@ async function listen(
   let hasPulse = false;
   try {
     const signal = AbortSignal.any([scope.signal, silence.signal]);
-    for await (const _ of await http.stream('GET', PULSE_PATH, { signal })) {
+    const request = splitRequest(PEER_ROUTES.LeaderPulse.request);
+    for await (const _ of await http.stream(...request, { signal })) {
       if (!hasPulse && !scope.isClosed) onPulse();
       hasPulse = true;
       cancelTimeout();

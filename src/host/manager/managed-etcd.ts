@@ -4,13 +4,13 @@ import type { Log } from '../../core/capabilities.ts';
 import { farthestMs, type RoundTripOf } from '../../core/distance.ts';
 import { splitHostPort } from '../../core/net/ip.ts';
 import { StoreError } from '../../core/store-error.ts';
-import { agreeToUpgrade, connectUpgraded } from '../../io/http/upgrade.ts';
+import { connectUpgraded } from '../../io/http/upgrade.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
 import { preconditionFailed } from '../../protocol/http/manager-error.ts';
 import { MANAGER_PORT } from '../../protocol/manager-port.ts';
-import type { Peer } from '../../protocol/pki/node-identity.ts';
+import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
 import type { EtcdClient } from '../../store/etcd/etcd-client.ts';
 import type { EtcdMember } from '../../store/etcd/etcd-member.ts';
 import type { MemberStart } from '../../store/etcd/member-flags.ts';
@@ -18,9 +18,6 @@ import type { MemberList } from '../../store/etcd/member-list.ts';
 import type { PeerTunnels } from '../../store/etcd/peer-tunnels.ts';
 import { type ManagerFiles, type ManagerPeer, ManagerPeers } from './manager-files.ts';
 
-/** Protocol name in the HTTP upgrade that tunnels etcd peer traffic through the manager port. */
-const PROTOCOL = 'weft-etcd';
-const PATH = '/weft/v1/etcd';
 /** Timeout for a tunnel's TCP connection. The peer's kernel accepts it even if the peer is busy. */
 const CONNECT_TIMEOUT_MS = 1_000;
 /** Round trips added to that timeout, so that the repeated SYN counts, which follows after 1 s. */
@@ -205,15 +202,12 @@ export class ManagedEtcd {
     this.#options.log.warn({}, 'the database of etcd was full: its history was compacted');
   }
 
-  /** Accepts a tunnel to the local member. Responds with 403 unless the peer is a manager. */
-  accept(socket: Duplex, peer: Peer): void {
-    const nodeId =
-      peer.kind === 'node' && peer.identity.role === 'manager' ? peer.identity.nodeId : '';
-    if (this.#peers.addressOf(nodeId) === undefined) {
-      socket.end('HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n');
-      return;
-    }
-    agreeToUpgrade(socket, PROTOCOL);
+  isPeer(nodeId: string): boolean {
+    return this.#peers.addressOf(nodeId) !== undefined;
+  }
+
+  /** Joins a peer's tunnel to the local member. */
+  accept(socket: Duplex): void {
     this.#tunnels.accept(socket);
   }
 
@@ -266,7 +260,7 @@ export class ManagedEtcd {
     const { host: known, port } = splitHostPort(address, MANAGER_PORT);
     const host = this.#options.addressOf(peer) ?? known;
     const options = tlsClientOptions(this.#options.trust());
-    const target = { host, port, options, path: PATH, protocol: PROTOCOL };
+    const target = { host, port, options, route: PEER_ROUTES.EtcdTunnel };
     const connectTimeoutMs =
       CONNECT_TIMEOUT_MS + CONNECT_ROUND_TRIPS * this.#options.roundTripOf(peer);
     return await connectUpgraded({ ...target, connectTimeoutMs });

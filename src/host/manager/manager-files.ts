@@ -7,6 +7,7 @@ import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
 import { ignoreMissing, isFileDamage, tolerateDamage } from '../../io/file-error.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
 import { SavedValue, VersionedFile } from '../../io/versioned-file.ts';
+import { type StateSettings, stateSettingsSchema } from '../../protocol/messages/invitation.ts';
 import { type RecoveredSide, recoveredSideSchema } from '../../protocol/recovery.ts';
 import { readBackupLines } from '../../store/backup-format.ts';
 import { parseBackupName } from '../../store/rotating-backups.ts';
@@ -32,29 +33,6 @@ const DAMAGES: ReadonlySet<StoreErrorDetail['code']> = new Set([
   'STORE_SEALED',
   'STORE_UNFINISHED',
   'STATE_KEY_UNUSABLE',
-]);
-
-/** Type and location of the cluster store. May hold credentials, so keep the value secret. */
-export type StateSettings = Infer<typeof stateSettingsSchema>;
-export type EtcdSettings = Omit<Extract<StateSettings, { kind: 'etcd' }>, 'kind'>;
-export const stateSettingsSchema = z.discriminatedUnion('kind', [
-  // SQLite, for a cluster with one manager.
-  z.object({ kind: z.literal('file') }),
-  // etcd that weft runs, with one member on each manager.
-  z.object({ kind: z.literal('members') }),
-  z.object({
-    kind: z.literal('etcd'),
-    endpoints: z.array(z.string()).min(1),
-    prefix: z.string(),
-    tls: z
-      .object({
-        ca: z.string().exactOptional(),
-        cert: z.string().exactOptional(),
-        key: z.string().exactOptional(),
-      })
-      .optional(),
-    credentials: z.object({ user: z.string(), password: z.string() }).optional(),
-  }),
 ]);
 
 /** Files of a manager in the state directory. */

@@ -2,18 +2,20 @@ import { formatHostPort } from '../../core/net/ip.ts';
 import { HttpError } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { within } from '../../io/system.ts';
-import {
-  type Inventory,
-  inventorySchema,
-  lostChanges,
-} from '../../manager/objects/lost-changes.ts';
+import { lostChanges } from '../../manager/objects/lost-changes.ts';
 import { managerAddresses } from '../../manager/objects/managers.ts';
 import { clusterOf } from '../../manager/state/cluster.ts';
 import { ClusterState } from '../../manager/state/cluster-state.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import { ManagerRequests } from '../../node/session/manager-requests.ts';
 import { readSide, undoAdvice } from '../../node/session/recovery-watch.ts';
-import { describeRecovery, isBefore, type RecoveredSide } from '../../protocol/recovery.ts';
+import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
+import {
+  describeRecovery,
+  type Inventory,
+  isBefore,
+  type RecoveredSide,
+} from '../../protocol/recovery.ts';
 import type { ClusterStore } from './cluster-store.ts';
 import type { ManagerServerOptions } from './leader-or-follower.ts';
 import type { ManagerFiles } from './manager-files.ts';
@@ -26,7 +28,7 @@ const INTERRUPTED =
 /** Timeout for the managers that a backup lists. Lost managers never respond. */
 const ANSWER_TIMEOUT_MS = 3_000;
 
-/** Status of `/weft/v1/recovery` on an older leader, which does not know the route. */
+/** Status from an older leader, which lacks the route `RecoveryInspect`. */
 const UNKNOWN_PATH = 404;
 
 export interface ManagerRecoveryDeps {
@@ -190,7 +192,7 @@ export class ManagerRecovery {
     const { trust, log } = this.#deps.options;
     try {
       const requests = new ManagerRequests({ trust, managers: () => managers });
-      return inventorySchema.parse(await requests.inventory());
+      return await requests.call(PEER_ROUTES.RecoveryInventory, {});
     } catch (error) {
       log.warn(
         { error: String(error) },

@@ -2,10 +2,10 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { formatHostPort } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
 import { StoreError } from '../../core/store-error.ts';
-import { EXEC_PATH } from '../../features/exec/exec-channel.ts';
 import { ExecApi } from '../../features/exec/host/exec-api.ts';
 import { certificateWarnings } from '../../features/http/manager/certificate-status.ts';
 import { serveTls, type TlsServer } from '../../io/http/http-server.ts';
+import type { Upgrade } from '../../io/http/upgrade.ts';
 import { certificateMaker } from '../../io/pki/certificate-maker.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
@@ -20,10 +20,11 @@ import { type AbsentNode, absentNodes, isPresent } from '../../manager/objects/n
 import { isShuttingDown } from '../../manager/objects/node-shutdown.ts';
 import { cloneWarnings, nodeWarnings } from '../../manager/objects/node-warnings.ts';
 import { volumeProblems } from '../../manager/objects/volume-problems.ts';
-import type { SessionBindings } from '../../manager/session/session-api.ts';
 import { newId } from '../../manager/state/ids.ts';
 import { ManagerError, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { StoreReport } from '../../protocol/messages/host-messages.ts';
+import type { StateSettings } from '../../protocol/messages/invitation.ts';
+import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
 import type { RecoveredSide } from '../../protocol/recovery.ts';
 import type {
   CertificateRequest,
@@ -34,15 +35,10 @@ import type {
 import { type Backup, readBackup } from '../../store/backup.ts';
 import { ClusterStore } from './cluster-store.ts';
 import { LeaderOrFollower, type ManagerServerOptions } from './leader-or-follower.ts';
-import {
-  damageAdvice,
-  ManagerFiles,
-  type ManagerPeer,
-  type StateSettings,
-} from './manager-files.ts';
+import { damageAdvice, ManagerFiles, type ManagerPeer } from './manager-files.ts';
 import { ManagerRecovery, requireNoLeader } from './manager-recovery.ts';
 import { ManagerStarter } from './manager-starter.ts';
-import { answerManager } from './peer-routes.ts';
+import { PortRoutes } from './port-routes.ts';
 import { type ManagerState, noLeader } from './store-connection.ts';
 import {
   backupFacts,
@@ -50,7 +46,6 @@ import {
   StoreMaintenance,
   storeReport,
 } from './store-maintenance.ts';
-import { answerWayBack, type WayBackRouteDeps } from './way-back-route.ts';
 
 /** Timeout of each step that passes a leadership on before a shutdown. */
 const HANDOVER_TIMEOUT_MS = 5_000;
@@ -86,7 +81,7 @@ export class ManagerServer {
   readonly #maintenance: StoreMaintenance;
   readonly #certificates = certificateMaker();
   readonly #starter: ManagerStarter;
-  readonly #wayBack: WayBackRouteDeps;
+  readonly #routes: PortRoutes;
   #server: TlsServer | undefined;
   #isLocked = false;
   /** True from this host's promotion to manager until it has opened the cluster store. */
@@ -100,7 +95,6 @@ export class ManagerServer {
     this.#options = options;
     this.#nodeId = nodeId;
     this.#scope = systemScope(log);
-    this.#wayBack = { log, nodeId, sender: this.#scope.own(new ProbeSender()) };
     this.#files = new ManagerFiles(options.stateDirectory);
     this.#clusterStore = new ClusterStore(
       this.#files,
@@ -139,6 +133,7 @@ export class ManagerServer {
       clusterStore: this.#clusterStore,
       starter: this.#starter,
     });
+    this.#routes = this.#makeRoutes();
   }
 
   /**
@@ -260,13 +255,10 @@ export class ManagerServer {
   async serve(identity: TlsIdentity): Promise<void> {
     await this.#files.setComplete();
     this.#server = await serveTls(
-      (request, { peer, from }) => this.#session(request, { peer }, from),
+      this.#routes.answer,
       this.#options.listen,
       identity,
-      ({ url = '' }, socket, peer) => {
-        if (url.startsWith(EXEC_PATH)) this.execs.connections.accept(url, socket, peer);
-        else this.#clusterStore.takeOver(socket, peer);
-      },
+      ({ method = '', url = '' }, socket, peer) => this.#routes.upgrade(method, url, socket, peer),
     );
     this.#stand();
   }
@@ -579,14 +571,32 @@ export class ManagerServer {
     }
   }
 
-  async #session(request: Request, bindings: SessionBindings, from: string): Promise<Response> {
-    const answer = answerManager(request, bindings.peer, this.#options, this.#starter.running);
-    if (answer !== undefined) return await answer;
-    // Refuse at once, so that nodes try another manager instead of waiting.
-    if (this.#isLocked || this.#isEntering) return this.#refusal();
-    const running = await this.#starter.waitUntilReady();
-    if (running?.proxy === undefined) return this.#refusal();
-    const probed = answerWayBack(this.#wayBack, running.manager.state, request, from);
-    return await (probed ?? running.proxy.session(request, bindings));
+  #makeRoutes(): PortRoutes {
+    const { log, clusterId, recovery } = this.#options;
+    const store = this.#clusterStore;
+    const etcd: Upgrade = {
+      route: PEER_ROUTES.EtcdTunnel,
+      receiver: () => ({ take: (socket) => store.members?.accept(socket) }),
+    };
+    return new PortRoutes({
+      log,
+      clusterId,
+      nodeId: this.#nodeId,
+      sender: this.#scope.own(new ProbeSender()),
+      isEtcdPeer: (nodeId) => store.members?.isPeer(nodeId) === true,
+      upgrades: [etcd, this.execs.connections],
+      pulses: () => {
+        const { manager, election } = this.#starter.running ?? {};
+        return manager?.isLeading === true ? election?.pulses() : undefined;
+      },
+      onRecovery: (nodeId, side) => recovery()?.watch.receiveAnnouncement(nodeId, side),
+      ready: async () => {
+        // Refuse at once, so that nodes try another manager instead of waiting.
+        if (this.#isLocked || this.#isEntering) return undefined;
+        const running = await this.#starter.waitUntilReady();
+        return running?.proxy && { state: running.manager.state, proxy: running.proxy };
+      },
+      refusal: () => this.#refusal(),
+    });
   }
 }

@@ -1,11 +1,11 @@
 import type { Log } from '../../core/capabilities.ts';
 import type { Store } from '../../core/store.ts';
 import { RecordFormats } from '../../manager/state/record-formats.ts';
+import type { EtcdSettings } from '../../protocol/messages/invitation.ts';
 import type { EtcdClientOptions } from '../../store/etcd/etcd-client.ts';
 import type { Leadership, LeadershipState } from '../../store/etcd/leadership.ts';
 import { SealedStore } from '../../store/sealed.ts';
 import { SqliteStore } from '../../store/sqlite.ts';
-import type { EtcdSettings } from './manager-files.ts';
 
 /** One manager's place in the election. With a SQLite store, it always leads. */
 export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'resign' | 'close'>;

@@ -9,9 +9,9 @@ import { clusterOf } from '../../manager/state/cluster.ts';
 import type { ClusterState } from '../../manager/state/cluster-state.ts';
 import { UNLOCK_KEY } from '../../manager/state/record-keys.ts';
 import type { StoreReport } from '../../protocol/messages/host-messages.ts';
+import type { StateSettings } from '../../protocol/messages/invitation.ts';
 import type { BackupFacts, ClusterStore } from './cluster-store.ts';
 import type { LeaderOrFollower } from './leader-or-follower.ts';
-import type { StateSettings } from './manager-files.ts';
 
 /** Interval of the work on managed etcd, such as promoting learners and clearing alarms. */
 const MAINTENANCE_INTERVAL_MS = 2_000;

@@ -1,16 +1,12 @@
 import { Hono } from 'hono';
 import type { Log } from '../../core/capabilities.ts';
 import { type ProbeSender, probedPortName } from '../../io/port-probes.ts';
-import { PEER_HEADER } from '../../manager/session/session-api.ts';
+import { roleOfJoiner } from '../../manager/session/leader-callers.ts';
 import { planWayBack } from '../../manager/session/way-back.ts';
 import type { StateView } from '../../manager/state/cluster-state.ts';
-import { limitBody } from '../../protocol/http/body-limit.ts';
 import { answerErrors } from '../../protocol/http/http-errors.ts';
-import { parseBody } from '../../protocol/http/request-body.ts';
-import { wayBackSchema } from '../../protocol/messages/session-schemas.ts';
-
-const PATH = '/weft/v1/way-back';
-const BODY_BYTES_MAX = 64 * 1024;
+import { servePeerRoutes } from '../../protocol/http/route-server.ts';
+import { WAY_BACK_ROUTES } from '../../protocol/peer-routes.ts';
 
 export interface WayBackRouteDeps {
   readonly log: Log;
@@ -19,36 +15,39 @@ export interface WayBackRouteDeps {
   readonly sender: Pick<ProbeSender, 'send'>;
 }
 
+interface WayBackBindings {
+  readonly view: StateView;
+  /** Source address of the request's connection. */
+  readonly from: string;
+}
+
 /**
- * Probes a host that wants to join, and returns undefined for any other request. A follower does so
- * too, because only the manager that a host calls sees its source address. A request causes at most
- * four small probes, and the response tells nothing about them.
- *
- * @param from - Source address of the request's connection.
+ * Builds the route that probes a host that wants to join. A request causes at most four small
+ * probes, and the response tells nothing about them.
  */
-export function answerWayBack(
-  { log, nodeId, sender }: WayBackRouteDeps,
-  view: StateView,
-  request: Request,
-  from: string,
-): Response | Promise<Response> | undefined {
-  // The leader answers 404 to what an older follower has forwarded, and the host joins untested.
-  if (!request.url.endsWith(PATH) || request.headers.has(PEER_HEADER)) return undefined;
-  const app = new Hono();
+export function wayBackApi(deps: WayBackRouteDeps): Hono<{ Bindings: WayBackBindings }> {
+  const { log, nodeId, sender } = deps;
+  const app = new Hono<{ Bindings: WayBackBindings }>();
   answerErrors(app, log);
-  app.post(PATH, limitBody(BODY_BYTES_MAX), async (context) => {
-    const asked = parseBody(wayBackSchema, await context.req.text());
-    const way = planWayBack(view, asked, from);
-    if (asked.probe !== undefined) {
-      const { nonce, missing } = asked.probe;
-      const ports = way.ports.filter((port) => missing.includes(probedPortName(port)));
-      await sender.send(way.address, ports, nonce, ownSource(view, nodeId));
-    }
-    const own = view.find('nodes', nodeId);
-    if (own === undefined || own.description.localAddress !== undefined) return context.json(way);
-    return context.json({ ...way, manager: { host: own.advertiseAddress, port: own.gossipPort } });
-  });
-  return app.fetch(request);
+  servePeerRoutes(
+    app,
+    WAY_BACK_ROUTES,
+    { token: ({ env, req }) => roleOfJoiner(env.view, req) },
+    {
+      async WayBackProbe({ caller: role, body }, { env: { view, from } }) {
+        const way = planWayBack(view, body, role, from);
+        if (body.probe !== undefined) {
+          const { nonce, missing } = body.probe;
+          const ports = way.ports.filter((port) => missing.includes(probedPortName(port)));
+          await sender.send(way.address, ports, nonce, ownSource(view, nodeId));
+        }
+        const own = view.find('nodes', nodeId);
+        if (own === undefined || own.description.localAddress !== undefined) return way;
+        return { ...way, manager: { host: own.advertiseAddress, port: own.gossipPort } };
+      },
+    },
+  );
+  return app;
 }
 
 /** Returns the source address of this node's gossip, which the host's firewall must admit. */

@@ -338,7 +338,8 @@ function isSuccess(status: number | undefined): boolean {
   return status === SWITCHING_PROTOCOLS || (status !== undefined && status >= 200 && status < 300);
 }
 
-function messageOf(text: string): string | undefined {
+/** Returns the message of an error response in Docker's format. */
+export function messageOf(text: string): string | undefined {
   try {
     const message: unknown = JSON.parse(text)?.message;
     return typeof message === 'string' && message !== '' ? message : undefined;

@@ -21,6 +21,7 @@ import { ConnectionPeers } from '../pki/tls-peer.ts';
 import { type ConnectionBounds, ConnectionLimit } from './connection-limit.ts';
 import { IDLE_TIMEOUT_MS, KEEPALIVE_MS } from './connection-pool.ts';
 import { HANDSHAKE_TIMEOUT_MS, UnauthenticatedClients } from './unauthenticated-clients.ts';
+import { refuseUpgrade } from './upgrade.ts';
 
 /** Timeout for a request's headers, and the interval between checks of that timeout. */
 const HEADERS_TIMEOUT_MS = 10_000;
@@ -38,7 +39,6 @@ const NODE_BOUNDS: ConnectionBounds = {
   perClientMax: 1_024,
   idleMs: 2 * IDLE_TIMEOUT_MS,
 };
-const UPGRADE_REFUSAL = 'HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n';
 
 /** HTTP request handler, with the signature of `app.fetch` in the Hono web framework. */
 export type FetchHandler = (request: Request) => Response | Promise<Response>;
@@ -160,7 +160,7 @@ export async function serveTls(
     nodes.hold(socket);
     const peer = peerBehind(socket);
     if (peer.kind === 'node') onUpgrade(request, socket, peer);
-    else socket.end(UPGRADE_REFUSAL, () => socket.destroy());
+    else refuseUpgrade(socket);
   });
   await listen(server, { kind: 'tcp', ...address });
   limitSegments(server);

@@ -1,28 +1,13 @@
-import * as z from 'zod';
-import { type Infer, lazyObject } from '../../core/schemas.ts';
-import { type Recovery, recoverySchema } from '../../protocol/recovery.ts';
+import { INVENTORY_TABLES, type Inventory, type Recovery } from '../../protocol/recovery.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { CLUSTER_KEY, type NamedTable, recordKey, type Tables } from '../state/record-keys.ts';
 import { recoveriesOf } from './recover-cluster.ts';
 
-/** Cluster store tables of the objects that users create, update and remove. */
-const TABLES = ['services', 'networks', 'secrets', 'configs'] as const;
-
-/** Summary of a recovered cluster, by which a manager of the original finds its losses. */
-export type Inventory = Infer<typeof inventorySchema>;
-export const inventorySchema = lazyObject(() => ({
-  recoveries: z.array(recoverySchema),
-  /** Services, networks, secrets and configs that were created before the last recovery. */
-  objects: z.array(
-    z.object({ table: z.enum(TABLES), id: z.string(), name: z.string(), createdAtMs: z.number() }),
-  ),
-}));
-
 /** Lists the cluster's recoveries, and the objects that predate the last one. */
 export function inventoryOf(view: StateView): Inventory {
   const cluster = clusterOf(view);
-  const objects = TABLES.flatMap((table) =>
+  const objects = INVENTORY_TABLES.flatMap((table) =>
     Array.from(view.all(table))
       .filter(({ createdAtMs }) => createdAtMs < (cluster.recovery?.atMs ?? 0))
       .map((record) => ({
@@ -43,7 +28,7 @@ export function lostChanges(state: ClusterState, recovered: Inventory): readonly
   const forks = [...theirs, ...without(own, recovered.recoveries)];
   const commonRevision = Math.min(...forks.map(({ revision }) => revision));
   const forkedAtMs = Math.min(...forks.map(({ atMs }) => atMs));
-  const objects = TABLES.flatMap((table) => {
+  const objects = INVENTORY_TABLES.flatMap((table) => {
     const changed = Array.from(state.all(table))
       .filter(({ id }) => state.revisionOf(recordKey(table, id)) > commonRevision)
       .map(nameOf);

@@ -14,12 +14,19 @@ import { requireAbleToEnforce, requireAbleToLead } from '../objects/node-feature
 import { admitNode, requireSharedState } from '../objects/nodes.ts';
 import { standingOf } from '../objects/removals.ts';
 import { clusterOf } from '../state/cluster.ts';
+import type { StateView } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';
 import type { ManagerContext } from '../state/manager-context.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { authorityOf, certify } from '../trust/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../trust/gossip-keys.ts';
 import { roleOfToken } from '../trust/join-tokens.ts';
+
+/** Host with a valid join token, which grants `role`. */
+export interface Joiner {
+  readonly role: NodeRole;
+  readonly peer: Peer;
+}
 
 export class Admission {
   readonly #context: ManagerContext;
@@ -36,17 +43,16 @@ export class Admission {
    * role, even if the certificate has expired.
    *
    * @param nodeId - ID to give a new node.
-   * @throws {ManagerError} UNAUTHENTICATED for a wrong token or a replayed request, INVALID for a
-   *   bad address or certificate request
+   * @throws {ManagerError} UNAUTHENTICATED for a replayed request, INVALID for a bad address or
+   *   certificate request
    */
   async join(
     request: JoinRequest,
-    peer: Peer = { kind: 'none' },
+    { role: tokenRole, peer }: Joiner,
     nodeId: string = newId(this.#context.random),
   ): Promise<JoinResponse> {
     const { state, log } = this.#context;
     const cluster = clusterOf(state);
-    const tokenRole = roleOfToken(request.token, cluster, authorityOf(state));
     const member = this.#memberBehind(peer);
     const { role, ...certificate } =
       member === undefined
@@ -198,6 +204,11 @@ export class Admission {
       throw invalid(`Invalid certificateRequest: ${errorText(error)}`, 'certificateRequest', error);
     }
   }
+}
+
+/** Returns the role that a join token grants, or throws UNAUTHENTICATED. */
+export function authenticateToken(view: StateView, token: string): NodeRole {
+  return roleOfToken(token, clusterOf(view), authorityOf(view));
 }
 
 /** Returns the reason why a peer has no valid certificate of this cluster, if any. */

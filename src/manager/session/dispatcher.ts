@@ -1,7 +1,6 @@
 import type { CancelSchedule } from '../../core/capabilities.ts';
 import type { Claimant } from '../../protocol/claimant.ts';
 import { ManagerError, nodeRemoved } from '../../protocol/http/manager-error.ts';
-import type { Peer } from '../../protocol/pki/node-identity.ts';
 import type {
   ExecSessionMessage,
   JoinRequest,
@@ -17,7 +16,7 @@ import { clusterOf, heartbeatMsOf } from '../state/cluster.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { WriteBatcher } from '../state/write-batcher.ts';
-import { Admission } from './admission.ts';
+import { Admission, type Joiner } from './admission.ts';
 import { AssignmentBuilder } from './assignments.ts';
 import { CloneGuard } from './clone-guard.ts';
 import { LeaseRequests } from './lease-requests.ts';
@@ -95,8 +94,8 @@ export class Dispatcher {
   }
 
   /** Admits a node, and starts the timeout for its first session. */
-  async join(request: JoinRequest, peer?: Peer, nodeId?: string): Promise<JoinResponse> {
-    const joined = await this.admission.join(request, peer, nodeId);
+  async join(request: JoinRequest, joiner: Joiner, nodeId?: string): Promise<JoinResponse> {
+    const joined = await this.admission.join(request, joiner, nodeId);
     this.#monitor.liveness.expect(joined.nodeId, this.#context.clock.nowMs(), { isUnknown: true });
     this.#monitor.check();
     return joined;

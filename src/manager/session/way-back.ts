@@ -1,24 +1,26 @@
 import { formatIp, parseIp } from '../../core/net/ip.ts';
 import { specialRangeOf } from '../../features/addresses/manager/floating-allocation.ts';
+import type { NodeRole } from '../../protocol/docker/docker-api.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 import type { ProbedPort, WayBack, WayBackRequest } from '../../protocol/session-protocol.ts';
 import { requireUsableAddress } from '../objects/nodes.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { authorityOf } from '../trust/cluster-ca.ts';
-import { roleOfToken } from '../trust/join-tokens.ts';
 
 /**
  * Chooses the address and the ports at which a manager probes a host that wants to join. A host
  * that connects from its local address shares the manager's site, which may lack hairpin NAT.
  *
  * @param from - Source address of the request's connection.
- * @throws {ManagerError} UNAUTHENTICATED for a wrong token, INVALID or PRECONDITION for an address
- *   that the host cannot advertise
+ * @throws {ManagerError} INVALID or PRECONDITION for an address that the host cannot advertise
  */
-export function planWayBack(view: StateView, request: WayBackRequest, from: string): WayBack {
+export function planWayBack(
+  view: StateView,
+  request: WayBackRequest,
+  role: NodeRole,
+  from: string,
+): WayBack {
   const cluster = clusterOf(view);
-  const role = roleOfToken(request.token, cluster, authorityOf(view));
   const advertised = formatIp(requireUsableAddress(view, request.advertiseAddress, request));
   // A dual-stack listener shows an IPv4 client as an IPv4-mapped address.
   const source = from.replace(/^::ffff:(?=\d+\.)|%.*$/g, '');

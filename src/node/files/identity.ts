@@ -2,15 +2,8 @@ import * as z from 'zod';
 import type { Infer } from '../../core/schemas.ts';
 import type { PendingWrites } from '../../io/pending-writes.ts';
 import { VersionedFile } from '../../io/versioned-file.ts';
-import { GOSSIP_PROFILES } from '../../protocol/gossip-protocol.ts';
+import { gossipSettingsSchema } from '../../protocol/gossip-protocol.ts';
 import { recoveredSideSchema } from '../../protocol/recovery.ts';
-
-const gossipSchema = z.object({
-  encryption: z.boolean(),
-  profile: z.enum(GOSSIP_PROFILES),
-  compression: z.boolean(),
-  label: z.string().exactOptional(),
-});
 
 /** Record of how the advertised address was chosen, and of its interface. */
 export type AddressChoice = Infer<typeof addressChoiceSchema>;
@@ -61,7 +54,7 @@ const identitySchema = z.object({
   /** Highest gossip generation (restart counter) used. The next start needs a higher one. */
   generation: z.number().int(),
   /** Settings of the join response. Absent if the node joined under an older weft. */
-  gossip: gossipSchema.optional(),
+  gossip: gossipSettingsSchema.optional(),
   /** Last recovery that this node accepted, with the recovered cluster's managers. */
   recovered: recoveredSideSchema.exactOptional(),
   losses: lossesSchema.exactOptional(),

@@ -1,5 +1,6 @@
 import type { Log } from '../../core/capabilities.ts';
 import { logUnavailable, NO_SUCH_LOG } from '../../protocol/http/manager-error.ts';
+import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
 import type { LogRecord, LogRefusal, LogSessionMessage } from '../../protocol/session-protocol.ts';
 import { RuntimeError } from '../../runtime/task-runtime.ts';
 import type { ManagerClient } from './manager-client.ts';
@@ -48,7 +49,7 @@ export class LogAnswers {
     const records = this.#read(request, answer.signal);
     try {
       if (typeof records === 'string') {
-        await client.refuseLog(requestId, { message: records });
+        await client.call(PEER_ROUTES.LogRefuse, { id: requestId, body: { message: records } });
       } else {
         this.#open.set(requestId, answer);
         const lines = linesOf(records, (error) =>

@@ -3,11 +3,10 @@ import { parseExactJson } from '../../core/int64.ts';
 import { LineSplitter } from '../../core/json-lines.ts';
 import { splitHostPort } from '../../core/net/ip.ts';
 import { ConnectionPool } from '../../io/http/connection-pool.ts';
-import { HttpClient } from '../../io/http/http-client.ts';
+import { HttpClient, HttpError, type HttpRequestOptions } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import type { Claimant } from '../../protocol/claimant.ts';
-import type { LoadReport } from '../../protocol/load-protocol.ts';
 import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import {
   CLAIMANT_HEADER,
@@ -15,19 +14,19 @@ import {
   NODE_FEATURES,
   SESSION_HEADER,
 } from '../../protocol/options/version-gates.ts';
+import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
+import {
+  type AnySent,
+  type Output,
+  type PeerRoute,
+  type Sent,
+  splitRequest,
+} from '../../protocol/route.ts';
 import type {
-  AddressRequest,
-  AddressResponse,
-  CertificateRequest,
-  CertificateResponse,
-  DrainProgress,
   JoinRequest,
   JoinResponse,
   LogRecord,
   LogRefusal,
-  NetworkAssignment,
-  NetworkRequest,
-  RestartNotice,
   SessionMessage,
   StatusReport,
   StatusResponse,
@@ -38,12 +37,14 @@ import type {
 const RESPONSE_TIMEOUT_MS = 10_000;
 /** Issuing a certificate can be slow, and a retry would register this host as a second node. */
 const JOIN_TIMEOUT_MS = 60_000;
+/** Timeouts that allow a slow handshake: the manager has just sent its root certificate. */
+const JOIN_TIMEOUTS = { timeoutMs: JOIN_TIMEOUT_MS, handshakeTimeoutMs: JOIN_TIMEOUT_MS };
 /** Maximum length of a manager's message. One with 10,000 tasks and their specs stays below it. */
 const LINE_CHARS_MAX = 64 * 1024 * 1024;
 
 /**
  * HTTPS client through which a node talks to one manager. All methods throw
- * {@link file://./http-client.ts HttpError} if the manager refuses the request or is unreachable.
+ * {@link HttpError} if the manager is unreachable, refuses the request, or answers wrongly.
  */
 export class ManagerClient {
   readonly manager: string;
@@ -66,96 +67,40 @@ export class ManagerClient {
     );
   }
 
-  async join(request: JoinRequest): Promise<JoinResponse> {
-    return (await this.#askAsStranger('/weft/v1/join', request)) as JoinResponse;
+  /** Returns the validated response of a route. */
+  call<R extends PeerRoute>(route: R, sent: Sent<R> & HttpRequestOptions): Promise<Output<R>>;
+  async call(route: PeerRoute, sent: AnySent & HttpRequestOptions): Promise<unknown> {
+    const pool = route.isRepeatable && this.#pool;
+    const answer = await this.#http.json(...splitRequest(route.request, sent.id), {
+      ...sent,
+      pool,
+    });
+    const parsed = route.output?.safeParse(answer);
+    if (parsed?.success !== false) return parsed?.data;
+    // The response may hold secrets, so the message quotes none of it.
+    const field = parsed.error.issues[0]?.path.join('.') || 'body';
+    throw new HttpError(
+      { code: 'BAD_REPLY' },
+      `Cannot read the answer of the manager at ${this.manager}: its ${field} is invalid`,
+      { cause: parsed.error },
+    );
   }
 
-  /** Returns undefined if the response has no body. */
-  async wayBack(request: WayBackRequest): Promise<WayBack | undefined> {
-    return (await this.#askAsStranger('/weft/v1/way-back', request)) as WayBack | undefined;
+  async join(body: JoinRequest): Promise<JoinResponse> {
+    return await this.call(PEER_ROUTES.NodeJoin, { body, ...JOIN_TIMEOUTS });
   }
 
-  async #askAsStranger(path: string, body: object): Promise<unknown> {
-    // Allow a slow handshake: the manager has just sent its root certificate, so it is reachable.
-    const options = { body, timeoutMs: JOIN_TIMEOUT_MS, handshakeTimeoutMs: JOIN_TIMEOUT_MS };
-    return await this.#http.json('POST', path, options);
-  }
-
-  async renewCertificate(request: CertificateRequest): Promise<CertificateResponse> {
-    return (await this.#http.json('POST', '/weft/v1/certificate', {
-      body: request,
-    })) as CertificateResponse;
-  }
-
-  /** Fetches the data that a promoted node needs to run as a manager. */
-  async invitation(): Promise<unknown> {
-    return await this.#http.json('POST', '/weft/v1/invitation');
+  async wayBack(body: WayBackRequest): Promise<WayBack> {
+    return await this.call(PEER_ROUTES.WayBackProbe, { body, ...JOIN_TIMEOUTS });
   }
 
   /** Sends the status report, which also serves as the node's heartbeat. */
   async report(report: StatusReport): Promise<StatusResponse> {
     this.#order &&= { ...this.#order, number: this.#order.number + 1 };
-    return (await this.#http.json('POST', '/weft/v1/status', {
-      body: { ...report, order: this.#order },
-      pool: this.#pool,
+    return await this.call(PEER_ROUTES.StatusReport, {
+      body: { ...report, ...(this.#order && { order: this.#order }) },
       handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow manager, because no other manager has this node's session.
-    })) as StatusResponse;
-  }
-
-  /** Sends the node's load report over the connection of the status reports. */
-  async reportLoad(report: LoadReport): Promise<void> {
-    await this.#http.json('POST', '/weft/v1/load', { body: report, pool: this.#pool });
-  }
-
-  /** Leases or releases overlay addresses for containers that weft did not start. */
-  async addresses(request: AddressRequest): Promise<AddressResponse> {
-    return (await this.#http.json('POST', '/weft/v1/addresses', {
-      body: request,
-    })) as AddressResponse;
-  }
-
-  /** Asks the manager to look up an overlay network by name, or to create the network. */
-  async network(request: NetworkRequest): Promise<NetworkAssignment> {
-    return (await this.#http.json('POST', '/weft/v1/networks', {
-      body: request,
-    })) as NetworkAssignment;
-  }
-
-  /**
-   * Asks the manager about its cluster's last disaster recovery (`--force-new-cluster` or
-   * `--restore`). The cluster ID does not reveal a recovery, because the ID stays the same.
-   */
-  async recovery(): Promise<unknown> {
-    return await this.#http.json('GET', '/weft/v1/recovery');
-  }
-
-  /** Tells a manager of the original cluster that the cluster was recovered elsewhere. */
-  async announceRecovery(side: object, signal: AbortSignal): Promise<void> {
-    await this.#http.json('POST', '/weft/v1/recovery', { body: side, signal });
-  }
-
-  /** Fetches the history of recoveries, with the objects that predate the last one. */
-  async inventory(): Promise<unknown> {
-    return await this.#http.json('GET', '/weft/v1/recovery/inventory');
-  }
-
-  /** Notifies the leader that this node's agent exits and will return. */
-  async announceRestart(notice: RestartNotice, signal: AbortSignal): Promise<void> {
-    await this.#http.json('POST', '/weft/v1/restart', { body: notice, signal });
-  }
-
-  /** Reminds the leader of a host that it has refused as a clone. */
-  async reportClone(claimant: Claimant, signal: AbortSignal): Promise<void> {
-    await this.#http.json('POST', '/weft/v1/clone', { body: claimant, signal });
-  }
-
-  async drainProgress(signal: AbortSignal): Promise<DrainProgress> {
-    return (await this.#http.json('GET', '/weft/v1/drain', { signal })) as DrainProgress;
-  }
-
-  /** Notifies the manager that this node is leaving the cluster permanently. */
-  async leave(): Promise<void> {
-    await this.#http.json('POST', '/weft/v1/leave');
+    });
   }
 
   /**
@@ -167,17 +112,11 @@ export class ManagerClient {
     lines: AsyncIterable<LogRecord | LogRefusal>,
     signal: AbortSignal,
   ): Promise<void> {
-    await this.#http.json('POST', `/weft/v1/logs/${requestId}`, {
+    await this.call(PEER_ROUTES.LogUpload, {
+      id: requestId,
       bodyStream: encodeLines(lines),
-      headers: { 'content-type': 'application/x-ndjson' },
+      headers: { 'content-type': PEER_ROUTES.LogUpload.upload },
       signal,
-    });
-  }
-
-  /** Reports to the manager that this node cannot read the task log that the manager requested. */
-  async refuseLog(requestId: string, refusal: LogRefusal): Promise<void> {
-    await this.#http.json('POST', `/weft/v1/logs/${requestId}/refusal`, {
-      body: refusal,
     });
   }
 
@@ -187,7 +126,7 @@ export class ManagerClient {
    */
   async *session(signal: AbortSignal, claimant?: Claimant): AsyncGenerator<SessionMessage> {
     this.#order = { sessionId: randomUUID(), number: 0 };
-    const chunks = await this.#http.stream('GET', '/weft/v1/session', {
+    const chunks = await this.#http.stream(...splitRequest(PEER_ROUTES.SessionOpen.request), {
       signal,
       headers: {
         [FEATURES_HEADER]: NODE_FEATURES.join(','),
@@ -206,6 +145,7 @@ export class ManagerClient {
   }
 }
 
+/** Trusts the leader's messages, because validating all assignments would delay each of them. */
 async function* decodeLines(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<SessionMessage> {
   const lines = new LineSplitter(LINE_CHARS_MAX, 'The manager sent a line without end');
   for await (const chunk of chunks) {

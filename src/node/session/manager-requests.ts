@@ -1,18 +1,10 @@
 import { formatHostPort, splitHostPort } from '../../core/net/ip.ts';
-import { HttpError } from '../../io/http/http-client.ts';
+import { HttpError, type HttpRequestOptions } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { MANAGER_PORT } from '../../protocol/manager-port.ts';
-import type {
-  AddressRequest,
-  AddressResponse,
-  CertificateRequest,
-  CertificateResponse,
-  DrainProgress,
-  NetworkAssignment,
-  NetworkRequest,
-  NodeAssignment,
-  RestartNotice,
-} from '../../protocol/session-protocol.ts';
+import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
+import type { Output, PeerRoute, Sent } from '../../protocol/route.ts';
+import type { NodeAssignment, RestartNotice } from '../../protocol/session-protocol.ts';
 import { ManagerClient } from './manager-client.ts';
 
 /** Maximum time by which the announcement of a restart delays an agent's exit. */
@@ -35,47 +27,20 @@ export class ManagerRequests {
     this.#deps = deps;
   }
 
-  async addresses(request: AddressRequest): Promise<AddressResponse> {
-    return await this.#ask((client) => client.addresses(request));
-  }
-
-  async renewCertificate(request: CertificateRequest): Promise<CertificateResponse> {
-    return await this.#ask((client) => client.renewCertificate(request));
-  }
-
-  /** Requests the store settings and encryption key that this node needs to become a manager. */
-  async invitation(): Promise<unknown> {
-    return await this.#ask((client) => client.invitation());
-  }
-
-  /** Requests the history of cluster recoveries and the list of cluster objects from a manager. */
-  async inventory(): Promise<unknown> {
-    return await this.#ask((client) => client.inventory());
-  }
-
   /** Reports that the agent will return. Throws after {@link ANNOUNCEMENT_TIMEOUT_MS} too. */
-  async announceRestart(notice: RestartNotice): Promise<void> {
+  async announceRestart(body: RestartNotice): Promise<void> {
     const signal = AbortSignal.timeout(ANNOUNCEMENT_TIMEOUT_MS);
-    await this.#ask((client) => client.announceRestart(notice, signal));
+    await this.call(PEER_ROUTES.RestartAnnounce, { body, signal });
   }
 
-  async drainProgress(signal: AbortSignal): Promise<DrainProgress> {
-    return await this.#ask((client) => client.drainProgress(signal));
-  }
-
-  async leave(): Promise<void> {
-    await this.#ask((client) => client.leave());
-  }
-
-  async network(request: NetworkRequest): Promise<NetworkAssignment> {
-    return await this.#ask((client) => client.network(request));
-  }
-
-  async #ask<Answer>(ask: (client: ManagerClient) => Promise<Answer>): Promise<Answer> {
+  async call<R extends PeerRoute>(
+    route: R,
+    sent: Sent<R> & HttpRequestOptions,
+  ): Promise<Output<R>> {
     let last: HttpError | undefined;
     for (const manager of this.#deps.managers()) {
       try {
-        return await ask(new ManagerClient(manager, this.#deps.trust));
+        return await new ManagerClient(manager, this.#deps.trust).call(route, sent);
       } catch (error) {
         if (!(error instanceof HttpError) || isRefusal(error)) throw error;
         last = error;

@@ -4,7 +4,7 @@ import type { NetworkAssignment, NetworkRequest } from '../../protocol/session-p
 const ASSIGNMENT_TIMEOUT_MS = 10_000;
 
 export interface NetworkLookupsDeps {
-  readonly request: (request: NetworkRequest) => Promise<NetworkAssignment>;
+  readonly request: (request: NetworkRequest) => Promise<Pick<NetworkAssignment, 'id'>>;
   readonly network: (networkId: string) => NetworkAssignment | undefined;
 }
 

@@ -1,9 +1,9 @@
 import type { Scope } from '../../core/scope.ts';
 import type { Json } from '../../core/store.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
+import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
 import {
   type ClusterSide,
-  clusterSideSchema,
   isBefore,
   type RecoveredSide,
   recoveredSideSchema,
@@ -17,7 +17,7 @@ const RETRY_MS = 2_000;
 
 /** Asks a manager for the last recovery and the managers. Throws without a valid answer. */
 export async function readSide(manager: string, trust: () => Caller): Promise<ClusterSide> {
-  return clusterSideSchema.parse(await new ManagerClient(manager, trust).recovery());
+  return await new ManagerClient(manager, trust).call(PEER_ROUTES.RecoveryInspect, {});
 }
 
 export interface RecoveryWatchDeps {

@@ -8,6 +8,7 @@ import { SYSTEM_CLOCK } from '../../io/system.ts';
 import type { GossipKeysReport } from '../../protocol/gossip-protocol.ts';
 import type { LoadReport } from '../../protocol/load-protocol.ts';
 import { MANAGER_PORT } from '../../protocol/manager-port.ts';
+import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
 import {
   describeRecovery,
   isBefore,
@@ -176,7 +177,7 @@ export class SessionClient {
   /** @throws {Error} if the node has no session, or the request fails */
   async reportLoad(report: LoadReport): Promise<void> {
     if (this.#connected === undefined) throw new Error('No manager is connected');
-    await this.#connected.reportLoad(report);
+    await this.#connected.call(PEER_ROUTES.LoadReport, { body: report });
   }
 
   taskChanged(status: TaskStatusReport): void {
@@ -275,7 +276,10 @@ export class SessionClient {
   async #serve(manager: string): Promise<void> {
     const { trust, taskLog, claim } = this.#deps;
     const client = new ManagerClient(manager, trust);
-    if (claim?.refusal) return await client.reportClone(claim.claimant, this.#scope.signal);
+    if (claim?.refusal) {
+      const reminder = { body: claim.claimant, signal: this.#scope.signal };
+      return await client.call(PEER_ROUTES.CloneReport, reminder);
+    }
     const logAnswers = new LogAnswers({ client, log: this.#scope.log, taskLog });
     const silence = new AbortController();
     this.#attempt = { manager, end: silence };

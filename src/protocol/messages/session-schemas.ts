@@ -1,5 +1,5 @@
-// Requests from nodes to managers. session-protocol.ts lists the routes, and names the types.
-// A status report cuts long texts and lists, because a node whose reports fail appears to be down.
+// Requests from nodes to managers. peer-routes.ts lists the routes, and session-protocol.ts names the
+// types. A status report cuts long texts and lists, because a node whose reports fail appears down.
 
 import * as z from 'zod';
 import { parseIpCidr } from '../../core/net/cidr.ts';
@@ -141,9 +141,12 @@ export const descriptionSchema = lazyObject(() => ({
 const certificateRequest = text(16_384).min(1, 'expected a PKCS #10 request in PEM');
 export const certificateSchema = lazyObject(() => ({ certificateRequest }));
 
+/** Join token: `SWMTKN-1-<digest>-<secret>`. */
+const token = text(256);
+export const tokenSchema = lazyObject(() => ({ token }));
+
 export const joinSchema = lazyObject(() => ({
-  /** Join token: `SWMTKN-1-<digest>-<secret>`. */
-  token: text(256),
+  token,
   description: descriptionSchema,
   /** IP address at which other nodes reach this node, for VXLAN and gossip. */
   advertiseAddress: text(64),
@@ -156,7 +159,7 @@ export const joinSchema = lazyObject(() => ({
 }));
 
 export const wayBackSchema = lazyObject(() => ({
-  token: text(256),
+  token,
   /** Tells a reinstalled host from a second one behind the same address. */
   hostname: text(255).exactOptional(),
   advertiseAddress: text(64),

@@ -45,7 +45,7 @@ async function answer(request: IncomingMessage, response: ServerResponse): Promi
     for (const task of (JSON.parse(body) as StatusReport).tasks) console.log(JSON.stringify(task));
     return void end({ heartbeatMs: 1_000 });
   }
-  response.statusCode = 204;
+  response.statusCode = request.url === '/weft/v1/way-back' ? 404 : 204;
   response.end();
 }
 

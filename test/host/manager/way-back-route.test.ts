@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap';
-import { answerWayBack } from '../../../src/host/manager/way-back-route.ts';
+import { wayBackApi } from '../../../src/host/manager/way-back-route.ts';
 import { HttpError } from '../../../src/io/http/http-client.ts';
 import { ProbeListener, ProbeSender, probedPortName } from '../../../src/io/port-probes.ts';
 import { systemLog } from '../../../src/io/system.ts';
@@ -26,7 +26,7 @@ async function startManager(t: Test) {
   const send = async (to: string, ports: readonly ProbedPort[], _: string, from?: string) => {
     sent.push(...ports.map((port) => `${from} > ${to} ${probedPortName(port)}`));
   };
-  const ask = async (from: string, fields: object = {}, headers = {}) => {
+  const ask = async (from: string, fields: object = {}) => {
     const body = JSON.stringify({
       token: lab.manager.joinTokens().worker,
       localAddress: '192.168.70.3',
@@ -36,10 +36,13 @@ async function startManager(t: Test) {
       probe: { nonce: NONCE, missing: ALL },
       ...fields,
     });
-    const init = { method: 'POST', body, headers };
+    const init = { method: 'POST', body };
     const request = new Request('https://manager/weft/v1/way-back', init);
-    const response = await answerWayBack({ log, nodeId, sender: { send } }, state, request, from);
-    return response && { status: response.status, ...((await response.json()) as object) };
+    const response = await wayBackApi({ log, nodeId, sender: { send } }).fetch(request, {
+      view: state,
+      from,
+    });
+    return { status: response.status, ...((await response.json()) as object) };
   };
   return { lab, own, sent, ask };
 }
@@ -72,7 +75,6 @@ test('a manager sends no probe for a bad request', async (t) => {
   ] as const) {
     t.match(await ask('203.0.113.12', fields), { status, message });
   }
-  t.equal(await ask('203.0.113.12', {}, { 'weft-peer': '{}' }), undefined, 'a forwarded request');
   t.same(sent, []);
 });
 

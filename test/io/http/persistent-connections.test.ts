@@ -11,6 +11,7 @@ import type { TlsIdentity } from '../../../src/io/pki/tls-identity.ts';
 import { tlsClientOptions, tlsServerOptions } from '../../../src/io/pki/tls-options.ts';
 import { ManagerClient } from '../../../src/node/session/manager-client.ts';
 import { SESSION_HEADER } from '../../../src/protocol/options/version-gates.ts';
+import { PEER_ROUTES } from '../../../src/protocol/peer-routes.ts';
 import { identityFrom, MAKER } from '../../support/manager/certificates.ts';
 import { reservePort } from '../../support/unique.ts';
 
@@ -19,6 +20,8 @@ const REPORT = { tasks: [], portConflicts: [] };
 const root = await MAKER.newRoot(Date.now());
 const manager = await identityFrom(root, { role: 'manager', nodeId: 'manager1' });
 const worker = await identityFrom(root);
+
+const ANSWER = { heartbeatMs: 5_000 };
 
 /** Fake manager that records the connection of each report. */
 interface Recorder {
@@ -34,7 +37,7 @@ async function record(t: Test, identity: TlsIdentity = manager): Promise<Recorde
     if (url === '/weft/v1/session') return void response.write('{"kind":"ping"}\n');
     recorder.sockets.push(socket);
     if (recorder.drops-- > 0) socket.destroy();
-    else response.end('{}');
+    else response.end(JSON.stringify(ANSWER));
   });
   const stop = (): void => server.close().closeAllConnections();
   const recorder: Recorder = { port: 0, sockets: [], drops: 0, stop };
@@ -57,7 +60,7 @@ test('a node’s status reports share one connection until the certificate chang
   await Promise.all([once(sockets[0]!, 'close'), client.report(REPORT)]);
   const last = client.report(REPORT);
   await Promise.all([once(sockets[3]!, 'close'), session.return(undefined)]);
-  t.same(await last, {}, 'a report under way gets its answer');
+  t.same(await last, ANSWER, 'a report under way gets its answer');
   t.equal(new Set(sockets).size, 2);
 });
 
@@ -68,7 +71,7 @@ test('a node’s status report is sent once more if the server closes the persis
   await session.next();
   await client.report(REPORT);
   server.drops = 1;
-  t.same(await client.report(REPORT), {});
+  t.same(await client.report(REPORT), ANSWER);
   await client.report(REPORT);
   server.drops = 2;
   await t.rejects(client.report(REPORT), { message: /the connection was closed/ });
@@ -80,7 +83,7 @@ test('a node’s status reports name their session, and count up', async (t) => 
   const server = createServer(tlsServerOptions(manager), async (request, response) => {
     const body = await text(request);
     seen.push(body === '' ? request.headers[SESSION_HEADER] : JSON.parse(body).order);
-    response.end('{}\n');
+    response.end(`${JSON.stringify(ANSWER)}\n`);
   });
   await once(server.listen(0, HOST), 'listening');
   t.teardown(() => server.close().closeAllConnections());
@@ -122,7 +125,7 @@ test('status reports forwarded to the leader share one connection and are retrie
   for (let count = 0; count < 3; count++) await relay();
   t.equal(new Set(server.sockets).size, 1);
   server.drops = 1;
-  t.equal(await relay(), '{}');
+  t.equal(await relay(), JSON.stringify(ANSWER));
   await relay();
   server.stop();
   await t.rejects(relay(), NotSentError, 'the next leader can get the report');
@@ -139,7 +142,7 @@ test('a node’s session request waits for a slow TLS handshake, while other req
   const session = client.session(new AbortController().signal);
   const first = session.next();
   const [socket] = await once(busy, 'connection');
-  await t.rejects(client.leave(), { message: /the connection timed out/ });
+  await t.rejects(client.call(PEER_ROUTES.NodeLeave, {}), { message: /the connection timed out/ });
   server.emit('connection', socket);
   t.same((await first).value, {});
   await session.return(undefined);

@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap';
-import { API_PREFIX, PEER_HEADER } from '../../../src/manager/session/session-api.ts';
 import { authorityOf } from '../../../src/manager/trust/cluster-ca.ts';
 import { digestOfToken } from '../../../src/manager/trust/join-tokens.ts';
+import { API_PREFIX, PEER_HEADER } from '../../../src/protocol/peer-routes.ts';
 import type { Peer } from '../../../src/protocol/pki/node-identity.ts';
 import { FAKE_CERTIFICATES, fakeChain, fakeRoot } from '../../support/manager/fake-certificates.ts';
 import { FakeAgent, joinRequest } from '../../support/manager/manager-agent.ts';
@@ -151,7 +151,8 @@ test('a manager can renew its own node certificate locally only while it is the 
 });
 
 test('manager-only routes refuse workers and unauthenticated clients', async (t) => {
-  const invite = async (nodeId: string) => ({ invited: nodeId });
+  const invite = async (nodeId: string) =>
+    ({ settings: { kind: 'members' }, stateKey: '', managers: [], members: [nodeId] }) as const;
   const lab = await startLab(t, { deps: { invite } });
   const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
   const beta = await FakeAgent.join(lab, 'beta');
@@ -165,7 +166,7 @@ test('manager-only routes refuse workers and unauthenticated clients', async (t)
   const { clusterId, nodeId } = alpha.identity;
   const ofAnother = { clusterId: 'another', nodeId, role: 'manager' } as const;
   t.same(await statuses(alpha.peer), [200, 200, 400]);
-  t.same(await ask(lab, alpha.peer, routes[0]), [200, JSON.stringify({ invited: alpha.id })]);
+  t.same(await ask(lab, alpha.peer, routes[0]), [200, JSON.stringify(await invite(alpha.id))]);
   t.same(await statuses(STRANGER), [401, 401, 401]);
   t.same(await statuses({ kind: 'node', identity: ofAnother }), [401, 401, 401]);
   t.same(await statuses(beta.peer), [403, 403, 403]);

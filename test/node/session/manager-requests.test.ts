@@ -2,6 +2,7 @@ import type { Server } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { type Test, test } from 'tap';
 import { ManagerRequests } from '../../../src/node/session/manager-requests.ts';
+import { PEER_ROUTES } from '../../../src/protocol/peer-routes.ts';
 import { TestAuthority } from '../../support/manager/tls-manager.ts';
 
 /** Creates a node's client for fake managers that respond with the given statuses, or never for 0. */
@@ -31,19 +32,19 @@ async function requestsTo(t: Test, ...statuses: readonly number[]) {
 
 test('a node tries the next manager after a 503 response', async (t) => {
   const { requests, asked } = await requestsTo(t, 503, 200, 200);
-  await requests.leave();
+  await requests.call(PEER_ROUTES.NodeLeave, {});
   t.same(asked, ['/weft/v1/leave 503', '/weft/v1/leave 200']);
 });
 
 test('a node does not try another manager after a 403 response', async (t) => {
   const { requests, asked } = await requestsTo(t, 403, 200);
-  await t.rejects(requests.leave(), { message: 'says 403' });
+  await t.rejects(requests.call(PEER_ROUTES.NodeLeave, {}), { message: 'says 403' });
   t.same(asked, ['/weft/v1/leave 403']);
 });
 
 test('a node’s request fails with the error of the last manager if all managers fail', async (t) => {
   const { requests, asked } = await requestsTo(t, 503, 500);
-  await t.rejects(requests.leave(), { message: 'says 500' });
+  await t.rejects(requests.call(PEER_ROUTES.NodeLeave, {}), { message: 'says 500' });
   t.equal(asked.length, 2);
 });
 

@@ -13,6 +13,7 @@ import { ownRecords, type ReadTaskLog } from '../../../src/node/session/log-answ
 import { ManagerClient } from '../../../src/node/session/manager-client.ts';
 import { SessionClient } from '../../../src/node/session/session-client.ts';
 import { isLogUnavailable } from '../../../src/protocol/http/manager-error.ts';
+import { PEER_ROUTES } from '../../../src/protocol/peer-routes.ts';
 import type {
   AssignmentSet,
   JoinRequest,
@@ -503,7 +504,10 @@ test('the manager accepts a task log upload only once, and only from the request
   }
   const refused = { detail: { code: 'STATUS', status: 404 }, message: /log request .* not found/ };
   await t.rejects(otherClient.sendLog(requestId, forged(), signal), refused);
-  await t.rejects(otherClient.refuseLog(requestId, { message: 'no' }), refused);
+  await t.rejects(
+    otherClient.call(PEER_ROUTES.LogRefuse, { id: requestId, body: { message: 'no' } }),
+    refused,
+  );
   await t.rejects(client.sendLog('unknown', forged(), signal), refused);
   await t.rejects(cluster.client().sendLog(requestId, forged(), signal), {
     message: /it has shown no certificate/,
@@ -636,7 +640,7 @@ test('a log request reports that the node of the task is down or removed', async
   t.match(await rest, [/^2 Cannot read .*: node alpha (broke off|has lost its connection)/]);
 
   await left.session.close();
-  await cluster.client(left.identity).leave();
+  await cluster.client(left.identity).call(PEER_ROUTES.NodeLeave, {});
   const { body } = await cluster.lab.get('/tasks');
   const [task] = body.filter(({ NodeID }: { NodeID: string }) => NodeID === left.identity.nodeId);
   t.match(await (await cluster.logs(`/tasks/${task.ID}`)).json(), {

@@ -24,6 +24,8 @@ import {
   preconditionFailed,
 } from '../../../protocol/http/manager-error.ts';
 import { parseDockerBody, parseValue } from '../../../protocol/http/request-body.ts';
+import { PEER_ROUTES } from '../../../protocol/peer-routes.ts';
+import type { ExecRequest } from '../../../protocol/session-protocol.ts';
 import type { TerminalSize } from '../../../runtime/exec/running-command.ts';
 import {
   cannotExec,
@@ -157,7 +159,8 @@ export class ExecApi {
     const clusterId = clusterOf(manager.state).id;
     const own = { nodeId: this.#deps.nodeId, role: 'manager', clusterId } as const;
     const scope = this.#deps.scope.child();
-    const connecting = this.connections.open(proxy, own, exec.plan, scope);
+    const ask = (body: ExecRequest) => proxy.send(own, PEER_ROUTES.ExecRequest, { body });
+    const connecting = this.connections.open(ask, exec.plan, scope);
     if (body.Detach) {
       const message = await exec.detach(connecting, scope);
       return message === undefined ? { status: 200 } : { status: 503, json: { message } };

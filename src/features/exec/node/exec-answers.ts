@@ -5,9 +5,10 @@ import { connectUpgraded } from '../../../io/http/upgrade.ts';
 import type { Caller } from '../../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../../io/pki/tls-options.ts';
 import { MANAGER_PORT } from '../../../protocol/manager-port.ts';
+import { PEER_ROUTES } from '../../../protocol/peer-routes.ts';
 import type { ExecSessionMessage } from '../../../protocol/session-protocol.ts';
 import type { ExecCommand, RunningCommand } from '../../../runtime/exec/running-command.ts';
-import { EXEC_PATH, EXEC_PROTOCOL, ExecChannel } from '../exec-channel.ts';
+import { ExecChannel } from '../exec-channel.ts';
 
 /** Maximum number of commands at once. Each holds up to 512 KiB of input, and four descriptors. */
 const COMMANDS_MAX = 64;
@@ -45,8 +46,8 @@ export class ExecAnswers {
     const socket = await connectUpgraded({
       ...splitHostPort(manager, MANAGER_PORT),
       options: tlsClientOptions(this.#deps.trust()),
-      path: `${EXEC_PATH}${requestId}`,
-      protocol: EXEC_PROTOCOL,
+      route: PEER_ROUTES.ExecConnect,
+      id: requestId,
     });
     const channel = new ExecChannel(socket, scope);
     let started = Promise.resolve<RunningCommand | undefined>(undefined);

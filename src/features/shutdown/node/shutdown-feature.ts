@@ -1,4 +1,5 @@
 import type { Feature } from '../../../node/feature.ts';
+import { PEER_ROUTES } from '../../../protocol/peer-routes.ts';
 import { hasEnded } from '../../../runtime/task-steps.ts';
 import { ShutdownDrain } from './shutdown-drain.ts';
 
@@ -12,7 +13,7 @@ export const SHUTDOWN: Feature<ShutdownDrain> = {
     const drain = new ShutdownDrain({
       scope,
       announce: () => leader.session.descriptionChanged(),
-      progress: (signal) => leader.requests.drainProgress(signal),
+      progress: (signal) => leader.requests.call(PEER_ROUTES.DrainWait, { signal }),
       hasAdopted: () => hasStarted,
       halt: () => executor.halt(),
       tasks: () =>

@@ -4,7 +4,6 @@ import { setImmediate as turn } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../../src/core/capabilities.ts';
 import { Scope } from '../../../../src/core/scope.ts';
-import { EXEC_PROTOCOL } from '../../../../src/features/exec/exec-channel.ts';
 import { ExecAnswers } from '../../../../src/features/exec/node/exec-answers.ts';
 import { serveTls } from '../../../../src/io/http/http-server.ts';
 import { agreeToUpgrade } from '../../../../src/io/http/upgrade.ts';
@@ -14,6 +13,7 @@ import {
   STDIN,
   SYSTEM,
 } from '../../../../src/protocol/docker/docker-frames.ts';
+import { PEER_ROUTES } from '../../../../src/protocol/peer-routes.ts';
 import type { RunningCommand } from '../../../../src/runtime/exec/running-command.ts';
 import { identityFrom, MAKER } from '../../../support/manager/certificates.ts';
 import { FakeTime } from '../../../support/manager/manager-lab.ts';
@@ -27,7 +27,7 @@ async function announce(t: Test, start: () => Promise<RunningCommand>) {
   const { promise: connected, resolve, reject } = Promise.withResolvers<Duplex>();
   const address = { host: '127.0.0.1', port: 0 };
   const server = await serveTls(Response.error, address, manager, (_, socket) => {
-    agreeToUpgrade(socket, EXEC_PROTOCOL);
+    agreeToUpgrade(socket, PEER_ROUTES.ExecConnect.upgrade);
     resolve(socket);
   });
   const time = new FakeTime();
