@@ -18,6 +18,14 @@ interface Family {
   readonly name: string;
   readonly description: string;
   readonly load: () => Promise<Fill>;
+  readonly additions?: readonly Addition[];
+}
+
+/** Subcommand that a feature adds to a command of the core. */
+interface Addition {
+  /** Subcommand that precedes it in the help. */
+  readonly after: string;
+  readonly load: () => Promise<Fill>;
 }
 
 /** Runs `argv`, which lacks the interpreter and the script, and sets the exit code. */
@@ -68,7 +76,7 @@ async function runRealAgent(...parameters: Parameters<RunAgent>): Promise<void> 
 /** Returns the command `weft` with all its subcommands and flags defined. */
 export async function commandTree(terminal: ProcessTerminal): Promise<WeftCommand> {
   const { program, load } = createProgram(escapingTerminal(terminal), runRealAgent);
-  for (const command of program.commands) await load(command as WeftCommand);
+  for (const command of program.commands) await load(command);
   return program;
 }
 
@@ -105,7 +113,7 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): Program {
     if (family === undefined) return;
     families.delete(command); // Shell completion may ask for a command that is already defined.
     const [fill, { createCli }] = await Promise.all([
-      family.load(),
+      loadFamily(family),
       import('./common/cli-context.ts'),
     ]);
     const { host } = program.opts<{ readonly host?: string }>();
@@ -124,6 +132,17 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): Program {
   }
   program.hook('preSubcommand', (_, command) => load(command as WeftCommand));
   return { program, load, close: () => close() };
+}
+
+async function loadFamily({ load, additions = [] }: Family): Promise<Fill> {
+  const [fill, added] = await Promise.all([
+    load(),
+    Promise.all(additions.map(async (one) => ({ after: one.after, add: await one.load() }))),
+  ]);
+  return (command, cli) => {
+    fill(command, cli);
+    for (const { after, add } of added) command.insertAfter(after, () => add(command, cli));
+  };
 }
 
 function listFamilies(runAgent: RunAgent): readonly Family[] {
@@ -301,6 +320,16 @@ const OBJECT_FAMILIES: readonly Family[] = [
     name: 'service',
     description: 'Manage services',
     load: async () => (await import('./service/service-commands.ts')).fillService,
+    additions: [
+      {
+        after: 'rollback',
+        load: async () => (await import('../features/exec/cli/service-run.ts')).addRunCommand,
+      },
+      {
+        after: 'logs',
+        load: async () => (await import('../features/exec/cli/service-exec.ts')).addExecCommand,
+      },
+    ],
   },
   {
     name: 'address',

@@ -1,6 +1,5 @@
 import { compareNames } from '../../core/natural-order.ts';
 import { capitalize } from '../../core/phrases.ts';
-import { readVolumesOn, warnAboutVolumes } from '../../features/volumes/cli/volume-commands.ts';
 import { HttpError } from '../../io/http/http-client.ts';
 import type { TlsInfo } from '../../protocol/docker/docker-api.ts';
 import type { AgentClient } from '../common/agent-client.ts';
@@ -36,6 +35,7 @@ import { runWait, type WaitDeps } from '../service/wait-clock.ts';
 import { AVAILABILITY } from './cluster-settings.ts';
 import { readMovingTasks, waitForDrain } from './drain-progress.ts';
 import { warnAboutLabels } from './label-warnings.ts';
+import { readVolumesOn, warnAboutVolumes } from './node-volumes.ts';
 import { readPrimaryKey, waitForRemoval } from './removal-progress.ts';
 
 const NODE_COLUMNS: readonly Column[] = [

@@ -1,4 +1,5 @@
 import { Command, Help, type Option, type ParseOptionsResult } from 'commander';
+import { invariant } from '../../core/invariant.ts';
 import { capitalize } from '../../core/phrases.ts';
 import { parseBoolean } from '../../protocol/options/host-config-values.ts';
 import type { AgentClient } from './agent-client.ts';
@@ -19,6 +20,7 @@ export interface Cli {
 
 /** Command that throws a {@link CliError} for an invalid command line instead of exiting. */
 export class WeftCommand extends Command {
+  declare readonly commands: WeftCommand[];
   #isPassingThrough = false;
 
   override createCommand(name?: string): WeftCommand {
@@ -36,6 +38,15 @@ export class WeftCommand extends Command {
       this.addOption(Object.assign(Object.create(Object.getPrototypeOf(option)), option));
     }
     return this;
+  }
+
+  /** Places the subcommands that `define` adds behind the subcommand `name`. */
+  insertAfter(name: string, define: () => void): void {
+    const at = this.commands.findIndex((command) => command.name() === name);
+    invariant(at >= 0, `${this.name()} has the subcommand ${name}`);
+    const later = this.commands.splice(at + 1);
+    define();
+    this.commands.push(...later);
   }
 
   /** Splits the words after the command's name into flags and arguments. */

@@ -1,8 +1,6 @@
 import { withGoType } from '../../core/go-template/go-types.ts';
 import { compareNames } from '../../core/natural-order.ts';
 import { percentOf, shortId } from '../../core/phrases.ts';
-import { addExecCommand } from '../../features/exec/cli/service-exec.ts';
-import { addRunCommand } from '../../features/exec/cli/service-run.ts';
 import { PREDEFINED_NETWORKS } from '../../protocol/docker/engine-networks.ts';
 import { isGlobal, isJob, modeOf } from '../../protocol/docker/service-spec.ts';
 import { usageError } from '../common/cli-error.ts';
@@ -84,9 +82,7 @@ export function fillService(service: WeftCommand, cli: Cli): void {
       inspectServices(cli, references, options),
     );
   addUpdateCommands(service, cli);
-  addRunCommand(service, cli);
   addLogsCommand(service, cli);
-  addExecCommand(service, cli);
   service
     .command('rm')
     .alias('remove')

@@ -1,3 +1,4 @@
+import { ignoreRefusal, userName } from '../../../cli/cluster/node-volumes.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../../../cli/common/command.ts';
 import { flag } from '../../../cli/common/flags.ts';
 import { nonEmpty } from '../../../cli/common/values.ts';
@@ -8,13 +9,7 @@ import {
   printList,
   type Row,
 } from '../../../cli/output/output.ts';
-import { HttpError } from '../../../io/http/http-client.ts';
 import type { NodeVolume } from '../../../protocol/messages/volume-messages.ts';
-import { releaseCommandOf } from '../../../protocol/volume-advice.ts';
-
-type User = NodeVolume['Users'][number];
-/** A volume with the command that releases it. */
-type Releasable = NodeVolume & { readonly release: string };
 
 const COLUMNS: readonly Column[] = [
   ['NAME', 'Name'],
@@ -53,7 +48,9 @@ export function fillVolume(command: WeftCommand, cli: Cli): void {
 
 function volumeRow(volume: NodeVolume): Row {
   const { Name, Node, Binding, Users, CreatedAt = '', LastUsedAt = '' } = volume;
-  const users = Users.map((user) => noted(nameOf(user), user.State === 'active' ? '' : user.State));
+  const users = Users.map((user) =>
+    noted(userName(user), user.State === 'active' ? '' : user.State),
+  );
   return {
     Binding,
     CreatedAt,
@@ -75,38 +72,4 @@ function notesOf({ LeftBy, Fault, ImagePath, KeptUntil }: NodeVolume): string[] 
 
 function noted(text: string, note: string | undefined): string {
   return note ? `${text} (${note})` : text;
-}
-
-function nameOf({ Service, Slot }: User): string {
-  return Slot === undefined ? Service : `${Service}.${Slot}`;
-}
-
-/** Tolerates an older agent, which refuses an unknown route with a status that depends on its engine. */
-function ignoreRefusal(error: unknown): undefined {
-  if (error instanceof HttpError && error.detail.code === 'STATUS') return undefined;
-  throw error;
-}
-
-export async function readVolumesOn(cli: Cli, nodeId: string | undefined): Promise<Releasable[]> {
-  const all = (await cli.client().list('GET /weft/volumes').catch(ignoreRefusal)) ?? [];
-  return all
-    .filter(({ Node }) => Node.ID === nodeId)
-    .map((volume) => ({ ...volume, release: releaseCommandOf(volume, all) }));
-}
-
-/** Names the tasks that wait, or lose their data, because the node of `volumes` is drained. */
-export function warnAboutVolumes({ terminal }: Cli, volumes: readonly Releasable[]): void {
-  for (const { Name, Node, Binding, Users, release } of volumes) {
-    if (Binding === 'none') continue;
-    const volume = `volume ${Name} on ${Node.Hostname}`;
-    const outcome =
-      Binding === 'wait'
-        ? `waits for ${volume}; to start it elsewhere without that data: ${release}`
-        : `moves without the data of ${volume}; to make such tasks wait: weft update --local-volumes wait`;
-    for (const user of Users) {
-      const hasTask = user.State === 'active' || user.State === 'waiting' || user.HasSuccessor;
-      if (user.Slot === undefined || !hasTask) continue;
-      terminal.writeError(`Warning: task ${nameOf(user)} ${outcome}\n`);
-    }
-  }
 }

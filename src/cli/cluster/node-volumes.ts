@@ -1,0 +1,42 @@
+import { HttpError } from '../../io/http/http-client.ts';
+import type { NodeVolume } from '../../protocol/messages/volume-messages.ts';
+import { releaseCommandOf } from '../../protocol/volume-advice.ts';
+import type { Cli } from '../common/command.ts';
+
+type User = NodeVolume['Users'][number];
+/** A volume with the command that releases it. */
+type Releasable = NodeVolume & { readonly release: string };
+
+export function userName({ Service, Slot }: User): string {
+  return Slot === undefined ? Service : `${Service}.${Slot}`;
+}
+
+/** Tolerates an older agent, which refuses an unknown route with a status that depends on its engine. */
+export function ignoreRefusal(error: unknown): undefined {
+  if (error instanceof HttpError && error.detail.code === 'STATUS') return undefined;
+  throw error;
+}
+
+export async function readVolumesOn(cli: Cli, nodeId: string | undefined): Promise<Releasable[]> {
+  const all = (await cli.client().list('GET /weft/volumes').catch(ignoreRefusal)) ?? [];
+  return all
+    .filter(({ Node }) => Node.ID === nodeId)
+    .map((volume) => ({ ...volume, release: releaseCommandOf(volume, all) }));
+}
+
+/** Names the tasks that wait, or lose their data, because the node of `volumes` is drained. */
+export function warnAboutVolumes({ terminal }: Cli, volumes: readonly Releasable[]): void {
+  for (const { Name, Node, Binding, Users, release } of volumes) {
+    if (Binding === 'none') continue;
+    const volume = `volume ${Name} on ${Node.Hostname}`;
+    const outcome =
+      Binding === 'wait'
+        ? `waits for ${volume}; to start it elsewhere without that data: ${release}`
+        : `moves without the data of ${volume}; to make such tasks wait: weft update --local-volumes wait`;
+    for (const user of Users) {
+      const hasTask = user.State === 'active' || user.State === 'waiting' || user.HasSuccessor;
+      if (user.Slot === undefined || !hasTask) continue;
+      terminal.writeError(`Warning: task ${userName(user)} ${outcome}\n`);
+    }
+  }
+}
