@@ -42,7 +42,7 @@ const ROLES: Readonly<Record<string, Role>> = {
   'features/stacks/import': { may: `${MODEL} features/stacks/compose` },
   'features/*/manager': { may: `${MODEL} ipam routing-mesh manager` },
   'features/*/cli': { may: `${MODEL} io cli features/stacks features/cni/calls`, io: true },
-  'features/manager-parts.ts': { may: 'manager features/*/manager' },
+  'features/manager-parts.ts': { may: 'manager features/*/manager features/http/acme' },
   features: {
     may: `${BELOW_NODE} node features/*/manager features/cni/calls features/containers/driver`,
     io: true,
@@ -68,19 +68,12 @@ const FOLDER_ORDER: Readonly<Record<string, string>> = {
 const EXCEPTIONS: readonly string[] = [
   'address-leases.ts -> driver-deps.ts',
   'agent-client.ts -> running-command.ts',
-  'cluster-health.ts -> certificate-status.ts',
-  'contents.ts -> own-certificates.ts',
   'docker-exec.ts -> running-command.ts',
   'exec-api.ts -> leader-or-follower.ts',
-  'manager.ts -> manager-parts.ts',
   'node-tasks.ts -> driver-deps.ts',
   'node.ts -> exec-answers.ts',
   'service-exec.ts -> running-command.ts',
-  'services.ts -> floating-allocation.ts',
-  'services.ts -> policy-rules.ts',
-  'services.ts -> route-rules.ts',
   'session-api.ts -> exec-requests.ts',
-  'way-back.ts -> floating-allocation.ts',
 ];
 /** npm packages that do I/O, each with the only role that may load the package. */
 const OUTSIDE_PACKAGES: Readonly<Record<string, string>> = {

@@ -25,7 +25,8 @@ export function agentMetrics(membership: Membership, reconciler: Reconciler, hos
   const node = () => membership.node;
   addIdentityMetrics(metrics, membership, host);
   addNodeMetrics(metrics, node);
-  for (const one of FEATURES) one.metrics?.(metrics, () => node()?.features.use(one));
+  const parts = () => membership.manager?.term?.parts;
+  for (const one of FEATURES) one.metrics?.(metrics, () => node()?.features.use(one), parts);
   addManagerMetrics(metrics, membership);
   addHealthMetrics(metrics, membership, reconciler, host);
   return metrics;

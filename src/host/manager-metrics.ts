@@ -48,8 +48,6 @@ export function addManagerMetrics(metrics: Metrics, membership: Membership): voi
   });
   addObjectMetrics(metrics, membership);
   addNodeHealthMetrics(metrics, membership);
-  addCertificateMetrics(metrics, membership);
-  addScalingMetrics(metrics, membership);
 }
 
 function addObjectMetrics(metrics: Metrics, membership: Membership): void {
@@ -99,21 +97,6 @@ function addObjectMetrics(metrics: Metrics, membership: Membership): void {
     'weft_service_task_failures_total{service}': {
       help: 'Tasks of each service that failed or were rejected since this manager became the leader.',
       read: perService('failures'),
-    },
-  });
-}
-
-function addCertificateMetrics(metrics: Metrics, membership: Membership): void {
-  const hosts = () => membership.manager?.term?.health.certificates();
-  metrics.add({
-    'weft_http_certificate_expiry_seconds{host}': {
-      help: 'Expiry of the certificate of each routed host, in seconds since the Unix epoch.',
-      read: () =>
-        hosts()?.map(({ host, expiresAtMs }) => [host, expiresAtMs && expiresAtMs / 1000]),
-    },
-    'weft_http_certificate_failures{host}': {
-      help: 'Failed attempts in a row to obtain the certificate of each routed host.',
-      read: () => hosts()?.map(({ host, failures }) => [host, failures]),
     },
   });
 }
@@ -174,43 +157,6 @@ function addNodeHealthMetrics(metrics: Metrics, membership: Membership): void {
         const count = managers()?.length;
         return count && (membership.manager?.needsQuorum === true ? Math.floor(count / 2) + 1 : 1);
       },
-    },
-  });
-}
-
-function addScalingMetrics(metrics: Metrics, membership: Membership): void {
-  const parts = () => membership.manager?.term?.parts;
-  const scaled = () => parts()?.autoscaling.statuses();
-  metrics.add({
-    'weft_autoscaler_connections{service}': {
-      help: 'Average number of open connections of each autoscaled service.',
-      read: () => scaled()?.map((one) => [one.Name, one.Connections]),
-    },
-    'weft_autoscaler_target_connections{service}': {
-      help: 'Target of open connections per task of each autoscaled service.',
-      read: () => scaled()?.map((one) => [one.Name, one.TargetConnections]),
-    },
-    'weft_autoscaler_replicas_min{service}': {
-      help: 'Minimum number of replicas of each autoscaled service.',
-      read: () => scaled()?.map((one) => [one.Name, one.MinReplicas]),
-    },
-    'weft_autoscaler_replicas_max{service}': {
-      help: 'Maximum number of replicas of each autoscaled service.',
-      read: () => scaled()?.map((one) => [one.Name, one.MaxReplicas]),
-    },
-    'weft_autoscaler_changes_total{service,direction}': {
-      help: 'Changes of the number of replicas since this manager became the leader.',
-      read: () =>
-        parts()
-          ?.autoscaling.changes()
-          .flatMap(({ name, up, down }) => [
-            [name, 'up', up],
-            [name, 'down', down],
-          ]),
-    },
-    'weft_rebalancer_moves_total{result}': {
-      help: 'Moves of tasks that completed or failed since this manager became the leader.',
-      read: () => Object.entries(parts()?.rebalancing.moves ?? {}),
     },
   });
 }

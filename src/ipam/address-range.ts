@@ -24,6 +24,29 @@ export interface AddressRange {
   readonly last: bigint;
 }
 
+/** Addresses that something occupies, with a name such as `address pool public`. */
+export interface OccupiedRange {
+  readonly range: AddressRange;
+  readonly holder: string;
+}
+
+/** Blocks whose addresses no host can announce (RFC 6890, RFC 5771, RFC 4291 section 2.4). */
+export const SPECIAL_RANGES: readonly OccupiedRange[] = Object.entries({
+  unspecified: ['0.0.0.0/8', '::/128'],
+  loopback: ['127.0.0.0/8', '::1/128'],
+  'link-local': ['169.254.0.0/16', 'fe80::/10'],
+  multicast: ['224.0.0.0/4', 'ff00::/8'],
+  'reserved and broadcast': ['240.0.0.0/4'],
+  'IPv4-mapped': ['::ffff:0:0/96'],
+}).flatMap(([kind, blocks]) =>
+  blocks.map((block) => ({ range: parseRange(block), holder: `the ${kind} addresses (${block})` })),
+);
+
+/** Describes the special block that contains an address, if any. */
+export function specialRangeOf(address: string): string | undefined {
+  return SPECIAL_RANGES.find(({ range }) => rangesOverlap(range, parseRange(address)))?.holder;
+}
+
 /**
  * Parses `192.0.2.100`, `192.0.2.96/28` or `192.0.2.100-192.0.2.119`, in either family.
  *

@@ -1,10 +1,5 @@
-import type { Clock } from '../core/capabilities.ts';
 import { increment } from '../core/collections.ts';
 import type { StoreEvent } from '../core/store.ts';
-import {
-  type CertificateStatus,
-  certificateStatuses,
-} from '../features/http/manager/certificate-status.ts';
 import type { NodeState, TaskState } from '../protocol/docker/docker-api.ts';
 import { isJob } from '../protocol/docker/service-spec.ts';
 import { TASK_STATES } from '../protocol/reported-states.ts';
@@ -13,7 +8,6 @@ import { poolUsage } from './objects/addresses.ts';
 import { discoveredCounts } from './objects/discovered-rules.ts';
 import { membersOf } from './state/cluster.ts';
 import type { ClusterState } from './state/cluster-state.ts';
-import { httpProxyOf } from './state/lookup.ts';
 import type { ManagerContext } from './state/manager-context.ts';
 import { GOSSIP_KEYS_KEY, tableOfKey } from './state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from './state/records.ts';
@@ -34,12 +28,10 @@ export interface ServiceHealth {
 /** Leader's view of the health of the cluster's services and nodes, for metrics. */
 export class ClusterHealth {
   readonly #state: ClusterState;
-  readonly #clock: Clock;
   /** Failures by service ID, which the short task history loses. BOUNDED by the services. */
   readonly #failures = new Map<string, number>();
 
-  constructor({ state, scope, clock }: ManagerContext) {
-    this.#clock = clock;
+  constructor({ state, scope }: ManagerContext) {
     this.#state = state;
     state.subscribe((changes) => {
       for (const change of changes) this.#count(change);
@@ -66,12 +58,6 @@ export class ClusterHealth {
   /** Returns the cluster's nodes, without the nodes that ran `weft leave`. */
   nodes(): readonly NodeRecord[] {
     return membersOf(this.#state);
-  }
-
-  /** Lists the routed hosts, while the HTTP proxy exists. */
-  certificates(): readonly CertificateStatus[] {
-    if (httpProxyOf(this.#state) === undefined) return [];
-    return certificateStatuses(this.#state, this.#clock.epochMs());
   }
 
   #updatedTasks({ id, update, taskVersion }: ServiceRecord): number | undefined {

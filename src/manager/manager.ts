@@ -1,12 +1,6 @@
 import type { Hono } from 'hono';
 import { Scope, type ScopeDeps } from '../core/scope.ts';
 import type { Store } from '../core/store.ts';
-import {
-  type LeadingParts,
-  leadParts,
-  partRoutes,
-  partWarnings,
-} from '../features/manager-parts.ts';
 import { ManagerError } from '../protocol/http/manager-error.ts';
 import type { Recovery } from '../protocol/recovery.ts';
 import type {
@@ -18,9 +12,12 @@ import type {
 import type { ApiContext, HostFacilities, LocalNode } from './api/api-context.ts';
 import { managerApi } from './api/manager-api.ts';
 import { ClusterHealth, type ManagerSnapshot, snapshotOf } from './cluster-health.ts';
+import { Confirmations, confirmationRoutes } from './confirmation/confirmations.ts';
 import { type ClusterEvent, clusterEvents } from './events/cluster-events.ts';
 import { EventLog } from './events/event-stream.ts';
+import { LeadingParts, type ManagerPart } from './manager-part.ts';
 import { managerAddresses } from './objects/managers.ts';
+import { nodeWarnings } from './objects/node-warnings.ts';
 import { type RecoveryRequest, recoverCluster } from './objects/recover-cluster.ts';
 import { ClusterLoad } from './orchestration/cluster-load.ts';
 import { Reconciler } from './orchestration/reconciler.ts';
@@ -43,7 +40,8 @@ import { type JoinTokens, joinTokensOf } from './trust/join-tokens.ts';
 export interface ManagerDeps
   extends ScopeDeps,
     HostFacilities,
-    Pick<ManagerContext, 'random' | 'sha256' | 'certificates' | 'acme'> {
+    Pick<ManagerContext, 'random' | 'sha256' | 'certificates'> {
+  readonly parts: readonly ManagerPart[];
   /** Must hold an initialized cluster. The manager does not close it. */
   readonly store: Store;
   readonly probeHost: ProbeHost;
@@ -61,6 +59,7 @@ export interface LeaderTerm {
   readonly dispatcher: Dispatcher;
   readonly reconciler: Reconciler;
   readonly health: ClusterHealth;
+  readonly confirmations: Confirmations;
   readonly parts: LeadingParts;
   readonly sessionApi: Hono<{ Bindings: SessionBindings }>;
 }
@@ -76,6 +75,7 @@ export class Manager {
   #term: LeaderTerm | undefined;
 
   constructor(deps: ManagerDeps, local: LocalNode) {
+    const { parts } = deps;
     this.state = new ClusterState(deps.store, deps.onStateLost);
     this.#writer = new StateWriter(deps.store, this.state);
     this.#context = {
@@ -87,11 +87,15 @@ export class Manager {
       local,
       joinTokens: () => this.joinTokens(),
       logRelay: () => this.#requireTerm().dispatcher.logRelay,
-      partWarnings,
+      rules: parts,
+      partWarnings: (...change) => parts.flatMap((part) => part.warnings?.(...change) ?? []),
     };
-    this.api = managerApi(this.#context, (routes) =>
-      partRoutes(routes, this.#context, () => this.#requireTerm().parts),
-    );
+    this.api = managerApi(this.#context, (routes) => {
+      confirmationRoutes(routes, () => this.#requireTerm().confirmations);
+      for (const part of parts) {
+        part.routes?.(routes, this.#context, () => this.#requireTerm().parts.workOf(part.name));
+      }
+    });
   }
 
   /** Loads and watches the store. Call once, first. Throws UNAVAILABLE without a cluster. */
@@ -132,6 +136,13 @@ export class Manager {
 
   get isLeading(): boolean {
     return this.#term !== undefined;
+  }
+
+  /** Warnings about the nodes, and those of the parts. Each names its remedy. */
+  get warnings(): readonly string[] {
+    const { state, parts, clock } = this.#context;
+    const ofParts = parts.flatMap((part) => part.problems?.(state, clock.epochMs()) ?? []);
+    return [...nodeWarnings(state), ...ofParts];
   }
 
   /** Describes each loop whose last run has failed. */
@@ -206,12 +217,14 @@ export class Manager {
       isStateShared: () => local.isStateShared(),
       managers: () => managerAddresses(this.state, local.leaderId()),
     };
-    const parts = leadParts(term);
-    const works = Object.values(parts) as PartWork[];
+    const confirmations = new Confirmations(term);
+    const parts = new LeadingParts(this.#context.parts, term);
+    const works: PartWork[] = [confirmations, ...parts.all];
     const dispatcher = new Dispatcher({ ...term, parts: works, nodeId: local.nodeId });
     const api = (request: Request): Response | Promise<Response> => this.api.fetch(request);
     return {
       scope: term.scope,
+      confirmations,
       parts,
       dispatcher,
       reconciler: new Reconciler(term, works),
@@ -222,7 +235,7 @@ export class Manager {
         api,
         invite,
         hostRoutes,
-        drains: parts.confirmation,
+        drains: confirmations,
       }),
     };
   }

@@ -2,6 +2,7 @@ import type { Hono } from 'hono';
 import type { AgentOptions } from '../agent-options.ts';
 import type { Scope } from '../core/scope.ts';
 import type { Metrics } from '../io/metrics.ts';
+import type { LeadingParts } from '../manager/manager-part.ts';
 import type { Running } from './common/feature-set.ts';
 import type { HostReconciler } from './host-network/host-reconciler.ts';
 import type { Node } from './node.ts';
@@ -29,5 +30,10 @@ export interface Feature<Api = unknown> {
   create(node: Node, scope: Scope): Running<Api>;
   /** Returns routes of the agent's socket. */
   routes?(current: () => Api | undefined, host: FeatureHost): Hono;
-  metrics?(metrics: Metrics, current: () => Api | undefined): void;
+  /** @param leading - Returns the work of the manager's parts, while this host leads. */
+  metrics?(
+    metrics: Metrics,
+    current: () => Api | undefined,
+    leading: () => LeadingParts | undefined,
+  ): void;
 }

@@ -12,6 +12,7 @@ import {
   CniAttachments,
   type CniAttachmentsDeps,
 } from '../../src/features/cni/node/cni-attachments.ts';
+import { PARTS } from '../../src/features/manager-parts.ts';
 import { hostFacts } from '../../src/host/host-options.ts';
 import { ClusterStore } from '../../src/host/manager/cluster-store.ts';
 import { ManagerFiles } from '../../src/host/manager/manager-files.ts';
@@ -85,6 +86,7 @@ async function sameObjects(
     clock: SYSTEM_CLOCK,
     random: RANDOM,
     schedule: systemSchedule,
+    parts: PARTS,
     probeHost: async () => false,
     sha256,
     log: SILENT_LOG,

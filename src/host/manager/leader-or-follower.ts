@@ -1,6 +1,6 @@
 import type { Log } from '../../core/capabilities.ts';
 import type { RoundTripOf } from '../../core/distance.ts';
-import { acmeOnThread } from '../../features/http/acme/acme-thread.ts';
+import { systemParts } from '../../features/manager-parts.ts';
 import { hostRoutes } from '../../io/host-facts.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
@@ -119,7 +119,7 @@ export class LeaderOrFollower {
         probeHost: (host, port) => probeHost(options.reach?.(host) ?? host, port),
         gossip: options.gossip,
         certificates,
-        acme: acmeOnThread(),
+        parts: systemParts(),
         hostRoutes: () => hostRoutes(ip, HOST_DEVICE),
         taskLogs: (taskId, logOptions) => {
           const records = taskLogs(taskId, logOptions);

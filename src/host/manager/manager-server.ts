@@ -3,7 +3,6 @@ import { formatHostPort } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { ExecApi } from '../../features/exec/host/exec-api.ts';
-import { certificateWarnings } from '../../features/http/manager/certificate-status.ts';
 import { serveTls, type TlsServer } from '../../io/http/http-server.ts';
 import type { Upgrade } from '../../io/http/upgrade.ts';
 import { certificateMaker } from '../../io/pki/certificate-maker.ts';
@@ -18,7 +17,7 @@ import { type InitClusterOptions, initCluster } from '../../manager/objects/init
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
 import { type AbsentNode, absentNodes, isPresent } from '../../manager/objects/node-absence.ts';
 import { isShuttingDown } from '../../manager/objects/node-shutdown.ts';
-import { cloneWarnings, nodeWarnings } from '../../manager/objects/node-warnings.ts';
+import { cloneWarnings } from '../../manager/objects/node-warnings.ts';
 import { volumeProblems } from '../../manager/objects/volume-problems.ts';
 import { newId } from '../../manager/state/ids.ts';
 import { ManagerError, preconditionFailed } from '../../protocol/http/manager-error.ts';
@@ -371,11 +370,7 @@ export class ManagerServer {
     const { running } = this.#starter;
     return running === undefined
       ? []
-      : [
-          ...running.unknownNodeWarnings,
-          ...nodeWarnings(running.manager.state),
-          ...certificateWarnings(running.manager.state, SYSTEM_CLOCK.epochMs()),
-        ];
+      : [...running.unknownNodeWarnings, ...running.manager.warnings];
   }
 
   /** Describes each loop whose last run has failed. */

@@ -24,7 +24,7 @@ const FILTERS = ['id', 'label', 'name', 'names'];
 export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind): void {
   const { state, writer, clock, random } = context;
   const table = CONTENT_TABLES[kind];
-  const reader = kind === 'secret' && { certificates: context.certificates };
+  const admission = kind === 'secret' && { secrets: context };
   const read = (body: string) =>
     parseDockerBody(CONTENT_SCHEMAS[kind], body, context.log, { isSecret: true });
 
@@ -45,7 +45,7 @@ export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind)
     const request = read(await c.req.text());
     checkReservedLabels(kind, request.Labels);
     const content = await writer.write((draft) =>
-      createContent(draft, kind, request, { ...reader, random, nowMs: clock.epochMs() }),
+      createContent(draft, kind, request, { ...admission, random, nowMs: clock.epochMs() }),
     );
     return c.json({ ID: content.id }, 201);
   });
@@ -55,7 +55,7 @@ export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind)
     await writer.write((draft) => {
       const content = findContent(draft, kind, c.req.param('id'));
       checkReservedLabels(kind, request.Labels, content.spec.Labels);
-      updateContent(draft, kind, content, { ...reader, request, nowMs: clock.epochMs() });
+      updateContent(draft, kind, content, { ...admission, request, nowMs: clock.epochMs() });
       // As in Docker, a forbidden change is reported before an outdated version.
       checkVersion(c.req.query('version'), state.revisionOf(recordKey(table, content.id)));
     });

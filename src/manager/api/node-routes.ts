@@ -76,7 +76,7 @@ export function nodeRoutes(app: Hono, context: ApiContext): void {
     await writer.write((draft) => {
       const node = find(draft, c.req.param('id'));
       checkVersion(c.req.query('version'), state.revisionOf(recordKey('nodes', node.id)));
-      updateNode(draft, node, change, clock.epochMs());
+      updateNode(draft, node, change, clock.epochMs(), context.rules);
     });
     return c.body(null, 200);
   });

@@ -181,8 +181,8 @@ export async function contextFor(
 ): Promise<ServiceContext> {
   const held = await heldPorts(context, spec, previous);
   refuseHeldPorts(spec, held.requested);
-  const { random, clock } = context;
-  return { random, nowMs: clock.epochMs(), heldPorts: held.automatic };
+  const { random, clock, rules } = context;
+  return { random, rules, nowMs: clock.epochMs(), heldPorts: held.automatic };
 }
 
 function selectServices(

@@ -15,7 +15,6 @@ import type {
   RevisionReport,
   StatusReport,
 } from '../../protocol/session-protocol.ts';
-import type { ApiContext } from '../api/api-context.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import { isShuttingDown } from '../objects/node-shutdown.ts';
 import type { PartWork, SharedAssignments, TermContext } from '../orchestration/term.ts';
@@ -166,7 +165,7 @@ export class Confirmations implements PartWork {
   }
 }
 
-export function confirmationRoutes(app: Hono, _: ApiContext, work: () => Confirmations): void {
+export function confirmationRoutes(app: Hono, work: () => Confirmations): void {
   serveRoutes(app, CONFIRMATION_ROUTES, {
     ChangeWait: ({ body, signal }) => work().wait(body, signal),
     RuleUnconfirmedList: () => work().unconfirmedRules(),

@@ -1,9 +1,5 @@
 import type { Random } from '../../core/capabilities.ts';
-import {
-  type CertificateReader,
-  ownCertificate,
-} from '../../features/http/manager/own-certificates.ts';
-import type { ContentKind } from '../../protocol/docker/docker-api.ts';
+import type { ContentKind, ContentSpec } from '../../protocol/docker/docker-api.ts';
 import { invalid, ManagerError } from '../../protocol/http/manager-error.ts';
 import {
   CONTENT_TABLES,
@@ -13,8 +9,9 @@ import {
   readData,
 } from '../spec/content-spec.ts';
 import { newId } from '../state/ids.ts';
+import type { ManagerContext } from '../state/manager-context.ts';
 import { nameKey } from '../state/record-keys.ts';
-import type { ContentRecord, ServiceRecord } from '../state/records.ts';
+import type { ContentRecord, SecretRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { hasCanary } from './canary-updates.ts';
 import { requireManagerFeature } from './node-features.ts';
@@ -23,8 +20,8 @@ export interface ContentContext {
   readonly random: Random;
   /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
-  /** Present for a secret, which may be labeled as a certificate. */
-  readonly certificates?: CertificateReader;
+  /** Present for a secret, which the parts admit. */
+  readonly secrets?: Pick<ManagerContext, 'rules' | 'certificates'>;
 }
 
 /** @throws {ManagerError} INVALID, NAME_CONFLICT, or PRECONDITION if a manager cannot render it */
@@ -32,7 +29,7 @@ export function createContent(
   draft: Draft,
   kind: ContentKind,
   request: ContentRequest,
-  { random, nowMs, certificates }: ContentContext,
+  { random, nowMs, secrets }: ContentContext,
 ): ContentRecord {
   const spec = readContentSpec(kind, request);
   if (isTemplate(spec)) requireManagerFeature(draft, 'templates', 'use this template');
@@ -41,7 +38,7 @@ export function createContent(
   if (draft.get(nameKey(table, name)) !== undefined) {
     throw new ManagerError({ code: 'NAME_CONFLICT', kind, name }, `${kind} ${name} already exists`);
   }
-  const own = certificates && ownCertificate(draft, spec, certificates);
+  const own = secrets && admitSecret(draft, spec, secrets);
   const record = { id: newId(random), createdAtMs: nowMs, updatedAtMs: nowMs, spec, ...own };
   draft.put(nameKey(table, name), record.id);
   draft.save(table, record);
@@ -69,8 +66,18 @@ export function updateContent(
   }
   const spec = { ...content.spec, Labels };
   const { certificate: _, ...record } = content;
-  const own = change.certificates && ownCertificate(draft, spec, change.certificates);
+  const own = change.secrets && admitSecret(draft, spec, change.secrets);
   draft.save(CONTENT_TABLES[kind], { ...record, spec, updatedAtMs: change.nowMs, ...own });
+}
+
+function admitSecret(
+  draft: Draft,
+  spec: ContentSpec,
+  { rules, certificates }: NonNullable<ContentContext['secrets']>,
+): Pick<SecretRecord, 'certificate'> {
+  const fields: Pick<SecretRecord, 'certificate'> = {};
+  for (const part of rules) Object.assign(fields, part.admitSecret?.(draft, spec, certificates));
+  return fields;
 }
 
 /** @throws {ManagerError} INVALID while services use the secret or config */

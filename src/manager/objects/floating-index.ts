@@ -3,6 +3,7 @@
 
 import {
   type AddressRange,
+  type OccupiedRange,
   parseRange,
   rangesOverlap,
   subnetsOf,
@@ -22,12 +23,6 @@ import type { ServiceRecord } from '../state/records.ts';
 /** A floating address with its service. A shared address has none. */
 export interface OwnedAddress extends FloatingEntry {
   readonly service?: ServiceRecord;
-}
-
-/** Addresses that something occupies, with a name such as `address pool public`. */
-export interface OccupiedRange {
-  readonly range: AddressRange;
-  readonly holder: string;
 }
 
 /** Cache of the parsed ranges of each pool. Records are immutable. */

@@ -11,6 +11,7 @@ import {
 import type { JoinRequest, NodeDescription } from '../../protocol/session-protocol.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { StateView } from '../state/cluster-state.ts';
+import type { PartRules } from '../state/part-rules.ts';
 import type { ClusterRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { occupiesNode } from '../state/task-states.ts';
@@ -250,13 +251,14 @@ export function updateNode(
     readonly isShared: boolean;
   },
   nowMs: number,
+  rules: readonly PartRules[],
 ): void {
   const { name, availability, labels, role } = change;
   checkReservedLabels('node', labels, node.labels);
   if (role !== node.role) {
     if (role === 'manager') {
       requireSharedState(change.isShared);
-      requireAbleToLead(draft, node.description);
+      requireAbleToLead(draft, node.description, rules);
     } else if (managersOf(draft).every(({ id }) => id === node.id)) {
       throw preconditionFailed('attempting to demote the last manager of the swarm');
     }

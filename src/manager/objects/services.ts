@@ -1,11 +1,4 @@
 import type { Random } from '../../core/capabilities.ts';
-import {
-  ADDRESS_FIELD,
-  checkOwnAddresses,
-  resolveAddresses,
-} from '../../features/addresses/manager/floating-allocation.ts';
-import { checkPolicies } from '../../features/balancing/manager/policy-rules.ts';
-import { admitRoutes, claimHttpNetwork } from '../../features/http/manager/route-rules.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import type { AddressPair } from '../../ipam/pool.ts';
 import { findPredefined } from '../../protocol/docker/engine-networks.ts';
@@ -18,14 +11,12 @@ import {
   type ServiceSpec,
 } from '../../protocol/docker/service-spec.ts';
 import { invalid, ManagerError, preconditionFailed } from '../../protocol/http/manager-error.ts';
-import { isHttpProxy } from '../../protocol/options/http-routes.ts';
-import { MIGRATION_LABEL, migrationOf } from '../../protocol/options/swarm-migration.ts';
+import { gatedOptions, OPTIONS } from '../../protocol/options/option-tables.ts';
 import { overlaysOf } from '../spec/predefined-networks.ts';
 import {
   checkServiceSpec,
   checkServiceUpdate,
   needsNewTasks,
-  usesHttpNetwork,
   usesIngress,
 } from '../spec/service-rules.ts';
 import { storedSpec } from '../spec/stored-spec.ts';
@@ -33,9 +24,10 @@ import { hasFullTemplates } from '../spec/templates.ts';
 import { refuseUnknownNames } from '../spec/unknown-names.ts';
 import { newId } from '../state/ids.ts';
 import { findNetwork } from '../state/lookup.ts';
+import type { PartRules, ServiceChange, ServiceGrant } from '../state/part-rules.ts';
 import { nameKey, recordKey } from '../state/record-keys.ts';
 import type { NetworkAddress, ServiceRecord, UpdateRecord } from '../state/records.ts';
-import type { Draft } from '../state/state-writer.ts';
+import { Draft } from '../state/state-writer.ts';
 import { claimAddress, releaseAddresses } from './addresses.ts';
 import { applyCanary, canaryTasksOf, hasCanary, stopCanaries } from './canary-updates.ts';
 import { checkDiscoveredUpdate, staysDiscovered } from './discovered-rules.ts';
@@ -64,15 +56,17 @@ export interface ServiceContext {
   readonly nowMs: number;
   /** Ports on this node that something other than a service uses. */
   readonly heldPorts: ReadonlySet<PortName>;
+  readonly rules: readonly PartRules[];
   /** If absent, the service keeps its credentials. A rollback ignores this field. */
   readonly registryAuth?: RegistryAuthChange;
 }
 
 /** Fields of a service record that are derived from its spec. */
-type ServiceParts = Pick<
+type DerivedFields = Pick<
   ServiceRecord,
-  'spec' | 'ports' | 'vips' | 'networkIds' | 'hasHostOptions' | 'addresses' | 'routes'
->;
+  'spec' | 'ports' | 'vips' | 'networkIds' | 'hasHostOptions'
+> &
+  ServiceGrant['fields'];
 
 /**
  * Creates a service with its VIPs and published ports. The reconciler creates the tasks later.
@@ -116,14 +110,14 @@ function addService(
   const id = newId(context.random);
   const auth = chooseRegistryAuth(undefined, context.registryAuth ?? KEPT, context.random);
   const spec = withNetworkIds(draft, storedSpec(requested, name));
-  checkPolicies(draft, { spec, ...mark });
+  const change = { ...context, id, isDiscovered: mark.labelled !== undefined, isRequested: true };
   const created: ServiceRecord = {
     id,
     createdAtMs: nowMs,
     updatedAtMs: nowMs,
     taskVersion: 1,
     ...admitAccess(draft, spec),
-    ...claimParts(draft, { id, vips: [] }, spec, context),
+    ...admitSpec(draft, spec, undefined, change),
     ...(isJob(requested) ? { job: { iteration: 0, startedAtMs: nowMs } } : {}),
     ...mark,
   };
@@ -152,24 +146,17 @@ export function updateService(
   const isDiscovered = staysDiscovered(service, requested);
   if (!isDiscovered) checkServiceSpec(requested);
   checkServiceUpdate(service, requested);
-  const {
-    previous,
-    update: _,
-    addresses: _addresses,
-    routes: _routes,
-    labelled,
-    ...kept
-  } = service;
+  const { previous, update: _, labelled, ...kept } = withoutGrants(service);
   const { registryAuth: authChange = KEPT, random } = context;
   const registryAuth = chooseRegistryAuth(service, authChange, random);
-  const stored = storedSpec(withClosedAllowList(requested, service.spec), service.spec.Name ?? '');
-  const spec = withNetworkIds(draft, stored);
+  const closed = withClosedAllowList(requested, service.spec);
+  const spec = withNetworkIds(draft, storedSpec(closed, service.spec.Name ?? ''));
   if (isDiscovered) checkDiscoveredUpdate(draft, service, spec);
   refuseLostRestrictions(service, spec);
   const access = admitAccess(draft, spec, service);
   const mark = isDiscovered && labelled !== undefined ? { labelled } : {};
-  checkPolicies(draft, { spec, ...mark }, service.spec);
-  const changed = { ...kept, ...mark, ...access, ...claimParts(draft, service, spec, context) };
+  const change = { ...context, id: service.id, isDiscovered, isRequested: true };
+  const changed = { ...kept, ...mark, ...access, ...admitSpec(draft, spec, service, change) };
   const lastTaskVersion = service.lastTaskVersion ?? service.taskVersion;
   const isAsNow = !needsNewTasks(service, changed);
   // A return to the previous definition reuses its version, so that its tasks keep running.
@@ -201,20 +188,13 @@ export function revertService(
   context: ServiceContext,
   cause: { readonly kind: 'manual' | 'automatic' } & Pick<UpdateRecord, 'message' | 'verdict'>,
 ): ServiceRecord {
-  const {
-    previous,
-    update,
-    hasAccessLabels: _,
-    addresses: _addresses,
-    routes: _routes,
-    ...kept
-  } = service;
+  const { previous, update, hasAccessLabels: _, ...kept } = withoutGrants(service);
   if (previous === undefined) {
     throw preconditionFailed(`service ${service.id} does not have a previous spec`);
   }
   const { nowMs } = context;
-  const spec = withNetworkIds(draft, previous.spec);
-  const parts = claimParts(draft, service, spec, context, previous);
+  const change = { ...context, ...unrequested(service), restored: previous };
+  const derived = admitSpec(draft, withNetworkIds(draft, previous.spec), service, change);
   if (hasCanary(service)) stopCanaries(draft, canaryTasksOf(draft, service), nowMs);
   const isManual = cause.kind === 'manual';
   const rollback: UpdateRecord = {
@@ -227,7 +207,7 @@ export function revertService(
   };
   const record: ServiceRecord = {
     ...kept,
-    ...parts,
+    ...derived,
     ...(previous.hasAccessLabels === true ? { hasAccessLabels: true } : {}),
     taskVersion: previous.taskVersion,
     lastTaskVersion: Math.max(kept.lastTaskVersion ?? 0, service.taskVersion),
@@ -280,8 +260,9 @@ export function reshapeService(
   context: ServiceContext,
 ): void {
   const access = admitAccess(draft, spec, service);
-  const parts = claimParts(draft, service, withNetworkIds(draft, spec), context);
-  const record = { ...service, ...access, ...parts, updatedAtMs: context.nowMs };
+  const change = { ...context, ...unrequested(service) };
+  const derived = admitSpec(draft, withNetworkIds(draft, spec), service, change);
+  const record = { ...withoutGrants(service), ...access, ...derived, updatedAtMs: context.nowMs };
   claimPorts(draft, record, service);
   draft.save('services', record);
 }
@@ -299,42 +280,56 @@ export function deleteService(draft: Draft, service: ServiceRecord, nowMs: numbe
   abandonVolumes(draft, service);
 }
 
+function withoutGrants({ addresses: _, routes: _routes, ...rest }: ServiceRecord): ServiceRecord {
+  return rest;
+}
+
+function unrequested({ id, labelled }: ServiceRecord): Omit<ServiceChange, keyof ServiceContext> {
+  return { id, isDiscovered: labelled !== undefined, isRequested: false };
+}
+
 /**
- * Resolves a spec's ports and VIPs. After a refusal, nothing stays allocated.
+ * Checks a spec, and allocates its ports, its VIPs and what the parts grant. Writes nothing to
+ * `outer` after a refusal, because a reconciliation pass goes on.
  *
- * @param requested - Result of {@link withNetworkIds}.
- * @param origin - Stored state whose routes stay unless `requested` changes their label.
+ * @param given - Spec that names its networks by their IDs.
  */
-function claimParts(
-  draft: Draft,
-  service: Pick<ServiceRecord, 'id' | 'vips'> & Partial<ServiceRecord>,
-  requested: ServiceSpec,
-  context: ServiceContext,
-  origin: Partial<ServiceRecord> = service,
-): ServiceParts {
-  const spec = withScaledReplicas(requested, service.spec);
+function admitSpec(
+  outer: Draft,
+  given: ServiceSpec,
+  before: ServiceRecord | undefined,
+  change: ServiceChange & ServiceContext,
+): DerivedFields {
+  const draft = new Draft(outer);
+  const spec = withScaledReplicas(given, before?.spec);
   checkContents(draft, spec);
-  const grant = admitHostOptions(draft, spec, service);
+  const hostOptions = admitHostOptions(draft, spec, before ?? {});
+  checkGates(draft, spec, before?.spec);
+  const grants = change.rules.flatMap((part) => part.admit?.(draft, spec, before, change) ?? []);
+  const fields: ServiceGrant['fields'] = {};
+  for (const grant of grants) Object.assign(fields, grant.fields);
+  const ports = resolvePorts(draft, { spec, previous: before, avoid: change.heldPorts, ...fields });
+  const networkIds = usesIngress({ spec, ...fields })
+    ? [ingressNetworkOf(draft).id]
+    : [...grants.flatMap((one) => one.taskNetworkId ?? []), ...ownNetworkIds(draft, spec)];
+  const service = { spec, ports, networkIds, ...hostOptions, ...fields };
+  for (const part of change.rules) part.verify?.(draft, service);
+  const others = grants.flatMap((one) => one.vipNetworkId ?? []);
+  const vips = claimVips(draft, change.id, { spec, ports, others, previous: before?.vips ?? [] });
+  outer.absorb(draft);
+  return { ...service, vips };
+}
+
+/** @throws {ManagerError} PRECONDITION if a node is too old for a template, or for a new option */
+function checkGates(draft: Draft, spec: ServiceSpec, before: ServiceSpec | undefined): void {
   if (hasFullTemplates(spec.TaskTemplate.ContainerSpec)) {
     requireManagerFeature(draft, 'templates', 'use this template');
   }
-  if (migrationOf(spec) !== undefined && migrationOf(service.spec ?? {}) === undefined) {
-    requireFeature(draft.all('nodes'), 'swarm-migration', `use the label ${MIGRATION_LABEL}`);
+  const known = gatedOptions(OPTIONS.service, before?.Labels);
+  for (const row of gatedOptions(OPTIONS.service, spec.Labels)) {
+    if (row.gate.checkedBy !== 'first-use' || known.includes(row)) continue;
+    requireFeature(draft.all('nodes'), row.gate.feature, `use the label ${row.label}`);
   }
-  const previous =
-    service.ports === undefined ? undefined : { id: service.id, ports: service.ports };
-  const floating = resolveAddresses(draft, spec, service);
-  const ports = resolvePorts(draft, { spec, previous, avoid: context.heldPorts, ...floating });
-  const http = admitRoutes(draft, service.id, spec, origin);
-  const isOnHttp = http.routes !== undefined || isHttpProxy(spec.Labels);
-  const httpIds = isOnHttp ? [claimHttpNetwork(draft, context).id] : [];
-  const networkIds = usesIngress({ spec, ...http })
-    ? [ingressNetworkOf(draft).id]
-    : [...(usesHttpNetwork({ spec, ...http }) ? httpIds : []), ...ownNetworkIds(draft, spec)];
-  checkOwnAddresses(draft, { spec, ports, networkIds, ...floating }, ADDRESS_FIELD);
-  const others = http.routes === undefined ? [] : httpIds;
-  const vips = claimVips(draft, service.id, { spec, ports, others, previous: service.vips });
-  return { spec, ports, vips, networkIds, ...grant, ...floating, ...http };
 }
 
 /** Replaces network names by IDs, because another network may take a name later. */
@@ -403,22 +398,17 @@ function claimVips(
   const own = overlaysOf(spec);
   const ingress = ports.some(isIngressPort) ? [ingressNetworkOf(draft).id] : [];
   const wanted = spec.EndpointSpec?.Mode === 'dnsrr' ? [] : [...own, ...others, ...ingress];
-  const fresh = wanted.filter((id) => previous.every((vip) => vip.networkId !== id));
-  const claimed = new Map<string, AddressPair>();
-  try {
-    for (const networkId of fresh) claimed.set(networkId, claimVip(draft, serviceId, networkId));
-  } catch (error) {
-    for (const networkId of claimed.keys()) releaseAddresses(draft, networkId, serviceId);
-    throw error;
-  }
+  const vips = wanted.map(
+    (networkId) =>
+      previous.find((vip) => vip.networkId === networkId) ?? {
+        networkId,
+        ...claimVip(draft, serviceId, networkId),
+      },
+  );
   for (const vip of previous) {
     if (!wanted.includes(vip.networkId)) releaseAddresses(draft, vip.networkId, serviceId);
   }
-  return wanted.flatMap((networkId) => {
-    const addresses = claimed.get(networkId);
-    const kept = previous.find((vip) => vip.networkId === networkId);
-    return addresses === undefined ? (kept ?? []) : { networkId, ...addresses };
-  });
+  return vips;
 }
 
 function claimVip(draft: Draft, serviceId: string, networkId: string): AddressPair {

@@ -1,5 +1,7 @@
 import type { Random } from '../../core/capabilities.ts';
+import type { ServiceContext } from '../objects/services.ts';
 import type { Notice } from '../state/manager-context.ts';
+import type { PartRules } from '../state/part-rules.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { STEP_MS_MIN, type SteadyPeriod } from './clock-steps.ts';
@@ -30,6 +32,8 @@ export class ReconcilePass {
   readonly historyLimit: number;
   /** Returns the number of a task's open connections, or 0 if it is unknown. */
   readonly openOf: (task: TaskRecord) => number;
+  /** Context for the changes of services that the pass makes by itself. */
+  readonly serviceContext: ServiceContext;
   /** Messages to log once the pass is committed. */
   readonly notices: Notice[] = [];
   /** Nodes that may have used volumes of which the records know nothing, and have yet to report. */
@@ -45,12 +49,15 @@ export class ReconcilePass {
     readonly nowMs: number;
     readonly steady: SteadyPeriod;
     readonly random: Random;
+    readonly rules: readonly PartRules[];
     readonly historyLimit: number;
     readonly openOf?: (task: TaskRecord) => number;
   }) {
-    this.nowMs = options.nowMs;
+    const { nowMs, random, rules } = options;
+    this.serviceContext = { nowMs, random, rules, heldPorts: new Set() };
+    this.nowMs = nowMs;
     this.#steady = options.steady;
-    this.random = options.random;
+    this.random = random;
     this.historyLimit = options.historyLimit;
     this.openOf = options.openOf ?? (() => 0);
   }

@@ -78,10 +78,11 @@ export class Reconciler {
   }
 
   #pass(draft: Draft): ReconcilePass {
-    const { random, sha256, state, load } = this.#term;
+    const { random, sha256, state, load, rules } = this.#term;
     const pass = new ReconcilePass({
       ...this.#steps.read(),
       random,
+      rules,
       historyLimit: state.get(CLUSTER_KEY)?.taskHistoryLimit ?? 0,
       openOf: (task) => load.openOf(task.serviceId, task.id),
     });

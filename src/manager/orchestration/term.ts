@@ -35,7 +35,7 @@ export interface SharedAssignments {
 }
 
 /** Work of an optional part during one term. Each hook runs in the order of the list of parts. */
-export interface PartWork {
+export type PartWork = object & {
   /** Runs first in a reconciliation pass. The pass plans the services that it changes. */
   beforeTasks?(draft: Draft, pass: ReconcilePass): void;
   /** Runs in the same transaction, after the tasks are planned and scheduled. */
@@ -48,4 +48,4 @@ export interface PartWork {
   reported?(nodeId: string, report: StatusReport): void;
   /** Receives each service for which a client waits. */
   awaited?(serviceId: string): void;
-}
+};

@@ -65,14 +65,11 @@ function act(
   if (failureAction === 'pause') {
     return save(plan, paused(service, 'paused', `update paused ${reason}`));
   }
-  const { random, nowMs } = plan.pass;
   try {
-    return revertService(
-      plan.draft,
-      service,
-      { random, nowMs, heldPorts: new Set() },
-      { kind: 'automatic', message: `update rolled back ${reason}` },
-    );
+    return revertService(plan.draft, service, plan.pass.serviceContext, {
+      kind: 'automatic',
+      message: `update rolled back ${reason}`,
+    });
   } catch (error) {
     if (!(error instanceof ManagerError)) throw error;
     const message = `update paused ${reason}; it cannot be rolled back: ${error.message}`;

@@ -168,13 +168,13 @@ export class Admission {
     role: NodeRole,
     nodeId: string,
   ): Promise<CertificateResponse & { readonly nodeId: string; readonly role: NodeRole }> {
-    const { state, writer, clock } = this.#context;
+    const { state, writer, clock, rules } = this.#context;
     // The first manager is this host, which creates or restores the cluster.
     if (role === 'manager' && managersOf(state).length > 0) {
       requireSharedState(this.#isStateShared());
-      requireAbleToLead(state, request.description);
+      requireAbleToLead(state, request.description, rules);
     }
-    requireAbleToEnforce(state, request.description);
+    requireAbleToEnforce(state, request.description, rules);
     const cluster = clusterOf(state);
     const identity = { clusterId: cluster.id, nodeId, role };
     const { certifiedKey, ...certificate } = await this.#certify(identity, request);

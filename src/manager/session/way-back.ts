@@ -1,5 +1,5 @@
 import { formatIp, parseIp } from '../../core/net/ip.ts';
-import { specialRangeOf } from '../../features/addresses/manager/floating-allocation.ts';
+import { specialRangeOf } from '../../ipam/address-range.ts';
 import type { NodeRole } from '../../protocol/docker/docker-api.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
 import type { ProbedPort, WayBack, WayBackRequest } from '../../protocol/session-protocol.ts';

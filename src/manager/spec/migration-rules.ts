@@ -1,22 +1,6 @@
-import type { Labels } from '../../protocol/docker/docker-api.ts';
 import type { ServiceSpec } from '../../protocol/docker/service-spec.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
-import {
-  isEngineProcess,
-  MIGRATION_LABEL,
-  MIGRATION_PHASES,
-  migrationOf,
-} from '../../protocol/options/swarm-migration.ts';
-
-/** @throws {ManagerError} INVALID if the label names no phase */
-export function checkMigrationLabel(labels: Labels): void {
-  const value = labels[MIGRATION_LABEL];
-  if (value === undefined || migrationOf({ Labels: labels }) !== undefined) return;
-  throw invalid(
-    `Invalid Labels["${MIGRATION_LABEL}"] ${JSON.stringify(value)}: expected ${MIGRATION_PHASES.join(' or ')}`,
-    'Labels',
-  );
-}
+import { isEngineProcess, migrationOf } from '../../protocol/options/swarm-migration.ts';
 
 /** Refuses ports in use on this host, but not the engine's during a migration from Swarm. */
 export function refuseHeldPorts(

@@ -10,12 +10,9 @@ import {
 import { HOST_REACH_LABEL } from '../../protocol/options/cluster-labels.ts';
 import { HOST_OPTIONS } from '../../protocol/options/host-config-labels.ts';
 import { ENCRYPTED_OPTION, NETWORK_OPTIONS } from '../../protocol/options/network-options.ts';
-import type { OptionRow, Syntax } from '../../protocol/options/option.ts';
+import type { OptionRow } from '../../protocol/options/option.ts';
 import { OPTIONS } from '../../protocol/options/option-tables.ts';
 import { isContainerWeight } from '../../protocol/options/service-policies.ts';
-import { SOCKET_OPTION } from '../../protocol/options/socket-option.ts';
-import { VOLUMES_OPTION } from '../../protocol/options/volume-labels.ts';
-import { checkMigrationLabel } from './migration-rules.ts';
 
 type Kind = 'cluster' | 'config' | 'container' | 'network' | 'node' | 'secret' | 'service';
 
@@ -25,6 +22,12 @@ const PROTECTIVE_NAMES = [
   `weft.${ENCRYPTED_OPTION}`,
   HOST_OPTIONS.securityOpt.label,
 ];
+
+/** Options that are labels. Those of a network are driver options. */
+const LABEL_ROWS: Readonly<Partial<Record<Kind, readonly OptionRow[]>>> = {
+  ...OPTIONS,
+  network: [],
+};
 
 /** Labels in the `weft.` namespace that each kind of object supports. */
 const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
@@ -36,38 +39,26 @@ const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
 const ALL_NAMES = [...Object.values(KNOWN_LABELS).flat(), ...NETWORK_OPTIONS];
 
 /**
- * Refuses a new label that has no effect, but resembles a protective setting. Users may choose any
- * other name, also in the `weft.` namespace. The `stored` labels stay valid.
+ * Refuses a value that its option's row refuses, and a new label that has no effect, but resembles a
+ * protective setting. Users may choose any other name, also in the `weft.` namespace.
  */
 export function checkReservedLabels(kind: Kind, requested: Labels = {}, stored: Labels = {}): void {
-  if (kind === 'service') checkMigrationLabel(requested);
-  if (kind === 'service') checkValue(VOLUMES_OPTION, 'Labels', requested, stored);
-  if (kind === 'container')
-    checkValue(SOCKET_OPTION, 'TaskTemplate.ContainerSpec.Labels', requested, stored);
+  const field = kind === 'container' ? 'TaskTemplate.ContainerSpec.Labels' : 'Labels';
+  for (const { label, refusal } of LABEL_ROWS[kind] ?? []) {
+    const text = requested[label];
+    if (text === undefined) continue;
+    const message = refusal?.(`${field}["${label}"]`, text, stored[label]);
+    if (message !== undefined) throw invalid(message, field);
+  }
   for (const name of Object.keys(requested)) {
     if (KNOWN_LABELS[kind]?.includes(name) || Object.hasOwn(stored, name)) continue;
     const meant = protectiveNameOf(name, PROTECTIVE_NAMES);
     if (meant === undefined) continue;
-    const field = kind === 'container' ? 'TaskTemplate.ContainerSpec.Labels' : 'Labels';
     throw invalid(
       `Invalid ${field}[${JSON.stringify(name)}]: weft has no such label for a ${kind}, expected ${placeOf(kind, meant, name)}`,
       field,
     );
   }
-}
-
-function checkValue(
-  { label, parse, expected }: OptionRow & Syntax<unknown>,
-  field: string,
-  requested: Labels,
-  stored: Labels,
-): void {
-  const value = requested[label];
-  if (!value || value === stored[label] || parse(value) !== undefined) return;
-  throw invalid(
-    `Invalid ${field}["${label}"]: ${JSON.stringify(value)} was given, expected ${expected}`,
-    field,
-  );
 }
 
 /** Describes the new labels of an object that look like settings of weft, but have no effect. */

@@ -1,8 +1,8 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import type { Scope } from '../../core/scope.ts';
-import type { AcmeClient } from '../../protocol/pki/acme.ts';
 import type { CertificateMaker } from '../../protocol/pki/authority.ts';
 import type { ClusterState } from './cluster-state.ts';
+import type { PartRules } from './part-rules.ts';
 import type { StateWriter } from './state-writer.ts';
 
 /** The cluster state and the capabilities that all components of a manager share. */
@@ -16,8 +16,7 @@ export interface ManagerContext {
   readonly log: Log;
   readonly sha256: (data: Uint8Array) => Uint8Array;
   readonly certificates: CertificateMaker;
-  /** If absent, the manager orders no certificates. */
-  readonly acme?: AcmeClient;
+  readonly rules: readonly PartRules[];
 }
 
 /** A log message from a transaction, which must not log because it may run again. */

@@ -23,7 +23,7 @@ import {
   type TrafficRule,
 } from './traffic-rules.ts';
 
-const gate: Gate = { feature: 'traffic-rules' };
+const gate: Gate = { feature: 'traffic-rules', checkedBy: 'record' };
 
 export const RULE_OPTIONS = {
   allowFrom: {

@@ -10,7 +10,7 @@ export const ADDRESS_OPTION = {
   flag: '--address <pool|address>',
   expected: `up to ${SERVICE_ADDRESSES_MAX} addresses and names of pools`,
   help: 'Publish the ports only at this floating address, or at one from this pool',
-  gate: { feature: 'floating-addresses' },
+  gate: { feature: 'floating-addresses', checkedBy: 'record' },
 } as const satisfies OptionRow;
 
 export const ADDRESS_LABEL = ADDRESS_OPTION.label;

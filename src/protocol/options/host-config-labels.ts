@@ -49,7 +49,7 @@ interface Codec<Value> {
 
 const ITEMS_MAX = 64;
 
-const gate: Gate = { feature: 'host-options' };
+const gate: Gate = { feature: 'host-options', checkedBy: 'record' };
 
 export const HOST_OPTIONS = {
   privileged: {

@@ -1,7 +1,7 @@
 // HTTP routes of services, and the labels of the proxy that serves them.
 
 import type { Labels } from '../docker/docker-api.ts';
-import { named, type OptionRow, oneOf, type Syntax } from './option.ts';
+import { checked, named, type OptionRow, oneOf, type Syntax } from './option.ts';
 
 /** Name of the proxy's service, and of the network on which it reaches the routed services. */
 export const HTTP_PROXY_NAME = 'weft-http';
@@ -20,7 +20,7 @@ const LABEL = '[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?';
 const HOST = new RegExp(`^(?:\\*\\.)?(?:${LABEL}\\.)*(?!\\d+$)${LABEL}$`);
 /** Pattern of a path (RFC 3986 section 3.3), without the characters that suggest a pattern. */
 const PREFIX = /^(?:\/(?!\.\.?(?:\/|$))(?:[\w.~!$&'()+;=:@-]|%[0-9A-Fa-f]{2})+)*$/;
-const GATE = { feature: 'http-routes' } as const;
+const GATE = { feature: 'http-routes', checkedBy: 'record' } as const;
 
 export interface HttpRoute {
   /** Host name in lower case. `*.` stands for exactly one label. */
@@ -41,7 +41,7 @@ export const HTTP_OPTION = {
 
 export const CERTIFICATE_OPTION = {
   label: 'weft.certificate',
-  ...oneOf('true', 'false'),
+  ...checked(oneOf('true', 'false')),
   default: 'false',
   help: 'The secret has a certificate chain and its key in PEM, for the routed hosts that it names',
   gate: GATE,

@@ -43,7 +43,7 @@ export const NETWORK_OPTION_ROWS: readonly NetworkOption[] = [
     ...DENY_BY_DEFAULT_SYNTAX,
     default: 'false',
     help: 'Refuse every flow that no rule allows; a trial only counts these flows',
-    gate: { feature: 'traffic-rules', isNeeded: (text) => text !== 'false' },
+    gate: { feature: 'traffic-rules', isNeeded: (text) => text !== 'false', checkedBy: 'record' },
     action: (network) => `make network ${network} deny by default`,
   },
   {

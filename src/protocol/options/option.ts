@@ -19,13 +19,30 @@ export interface OptionRow {
   readonly help: string;
   /** Undefined only if every released version knows the option, or may safely ignore it. */
   readonly gate: Gate | undefined;
+  /** Checks the label of each request. If absent, the code that admits the object checks it. */
+  readonly refusal?: Refusal;
 }
+
+/**
+ * Returns the message that refuses a value, or undefined if the value may be stored.
+ *
+ * @param place - Label as a field of the request, such as `Labels["weft.volumes"]`.
+ * @param stored - Value that the object has now.
+ */
+export type Refusal = (place: string, text: string, stored?: string) => string | undefined;
 
 /** Feature of nodes without which an option would be ignored. */
 export interface Gate {
   readonly feature: NodeFeature;
   /** Checks whether a value needs the feature. By default, every value does. */
   readonly isNeeded?: (text: string) => boolean;
+  /**
+   * If absent, the label keeps an older node from becoming a manager.
+   * - `record`: only a record or its mark does, because an older version may have stored the label
+   *   as a plain one.
+   * - `first-use`: nothing does, but every node needs the feature when a service gets the label.
+   */
+  readonly checkedBy?: 'record' | 'first-use';
 }
 
 /** Text form of an option's values. */
@@ -48,6 +65,27 @@ export function oneOf<const T extends string>(...choices: readonly T[]): Require
     expected: `${quoted.slice(0, -1).join(', ')} or ${quoted.at(-1)}`,
     choices,
     parse: (text) => choices.find((choice) => choice === text),
+  };
+}
+
+/** Adds the refusal of every value that does not parse. */
+export function checked<S extends Syntax<unknown>>(syntax: S): S & { readonly refusal: Refusal } {
+  const refusal: Refusal = (place, text) =>
+    syntax.parse(text) === undefined
+      ? `Invalid ${place}: ${JSON.stringify(text)} was given, expected ${syntax.expected}`
+      : undefined;
+  return { ...syntax, refusal };
+}
+
+/** Like {@link checked}, but accepts an empty value, and one that an older version has stored. */
+export function checkedIfNew<S extends Syntax<unknown>>(
+  syntax: S,
+): S & { readonly refusal: Refusal } {
+  const { refusal } = checked(syntax);
+  return {
+    ...syntax,
+    refusal: (place, text, stored) =>
+      text === '' || text === stored ? undefined : refusal(place, text),
   };
 }
 

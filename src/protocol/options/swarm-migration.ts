@@ -11,12 +11,19 @@ export const MIGRATION_SOURCE_LABEL = 'weft.migration.from';
  */
 export const MIGRATION_PHASES = ['standby', 'takeover'] as const;
 
+const PHASE = oneOf(...MIGRATION_PHASES);
+const isPhase = (text: string): boolean => PHASE.parse(text) !== undefined;
+
 export const MIGRATION_OPTIONS: readonly OptionRow[] = [
   {
     label: MIGRATION_LABEL,
-    ...oneOf(...MIGRATION_PHASES),
+    ...PHASE,
     help: 'Phase of the migration from a service of a Docker Swarm on the same hosts',
-    gate: { feature: 'swarm-migration' },
+    gate: { feature: 'swarm-migration', isNeeded: isPhase, checkedBy: 'first-use' },
+    refusal: (place, text) =>
+      isPhase(text)
+        ? undefined
+        : `Invalid ${place} ${JSON.stringify(text)}: expected ${MIGRATION_PHASES.join(' or ')}`,
   },
   {
     label: MIGRATION_SOURCE_LABEL,

@@ -1,9 +1,9 @@
 import type { Labels } from '../docker/docker-api.ts';
-import { type OptionRow, oneOf } from './option.ts';
+import { checkedIfNew, type OptionRow, oneOf } from './option.ts';
 
 export const VOLUMES_OPTION = {
   label: 'weft.volumes',
-  ...oneOf('keep', 'any'),
+  ...checkedIfNew(oneOf('keep', 'any')),
   default: 'keep',
   help: 'Keep each task with its local volumes, or run it on any node, as suits caches',
   // An older leader treats every service as `any`. The cluster's setting has the gate.

@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import { PARTS } from '../../../src/features/manager-parts.ts';
 import { requireAbleToLead } from '../../../src/manager/objects/node-features.ts';
 import { NODE_FEATURES } from '../../../src/protocol/options/version-gates.ts';
 import { ManagerLab } from '../../support/manager/manager-lab.ts';
@@ -25,7 +26,7 @@ for (const [feature, user, path, body] of [
       agentVersion: '0.1.0',
       features: NODE_FEATURES.filter((one) => one !== feature),
     };
-    const promote = () => requireAbleToLead(lab.manager.state, description);
+    const promote = () => requireAbleToLead(lab.manager.state, description, PARTS);
     const Labels = { 'weft.balance': 'none' };
     t.match(await lab.post('/services/create', { Name: 'plain', Labels, TaskTemplate }), {
       status: 201,

@@ -1,6 +1,7 @@
 import { deepStrictEqual } from 'node:assert/strict';
 import fc from 'fast-check';
 import { test } from 'tap';
+import { PARTS } from '../../../src/features/manager-parts.ts';
 import { initCluster } from '../../../src/manager/objects/init-cluster.ts';
 import { removeNode, setNodeState } from '../../../src/manager/objects/nodes.ts';
 import {
@@ -187,6 +188,7 @@ class World {
       random: seededRandom(this.nowMs + this.passes),
       nowMs: this.nowMs,
       heldPorts: new Set(),
+      rules: PARTS,
     };
   }
 
@@ -281,6 +283,7 @@ class World {
       const pass = new ReconcilePass({
         nowMs,
         steady,
+        rules: PARTS,
         historyLimit,
         random: seededRandom(this.passes),
       });

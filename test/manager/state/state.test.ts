@@ -304,6 +304,7 @@ test('a manager does not start without a cluster', async (t) => {
   const time = new FakeTime();
   const manager = new Manager(
     {
+      parts: [],
       store: new MemoryStore(),
       clock: time,
       random: seededRandom(1),

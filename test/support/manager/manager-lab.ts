@@ -3,6 +3,7 @@ import { setImmediate } from 'node:timers/promises';
 import type { CancelSchedule, Schedule } from '../../../src/core/capabilities.ts';
 import { type Clock, type Random, SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { Store } from '../../../src/core/store.ts';
+import { PARTS } from '../../../src/features/manager-parts.ts';
 import type { HostFacts } from '../../../src/manager/api/system-objects.ts';
 import { Manager, type ManagerDeps } from '../../../src/manager/manager.ts';
 import { type InitClusterOptions, initCluster } from '../../../src/manager/objects/init-cluster.ts';
@@ -156,6 +157,7 @@ export class ManagerLab {
       sha256,
       certificates: FAKE_CERTIFICATES,
       schedule: this.time.schedule,
+      parts: PARTS,
       probeHost: async (address: string) => this.livingHosts.has(address),
       ...this.#options.deps,
     };

@@ -199,7 +199,12 @@ export class LocalHost {
   /** Returns the samples of the features' metrics. */
   async metrics(): Promise<string[]> {
     const metrics = new Metrics();
-    for (const one of this.#features) one.metrics?.(metrics, () => this.node.features.use(one));
+    for (const one of this.#features)
+      one.metrics?.(
+        metrics,
+        () => this.node.features.use(one),
+        () => undefined,
+      );
     return (await metrics.text()).split('\n').filter((line) => line.startsWith('weft_'));
   }
 

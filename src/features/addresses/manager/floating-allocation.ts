@@ -5,13 +5,14 @@ import { isIpAddress, isIpv6, parseIp } from '../../../core/net/ip.ts';
 import {
   type AddressRange,
   firstFree,
+  type OccupiedRange,
   parseRange,
   rangesOverlap,
+  SPECIAL_RANGES,
 } from '../../../ipam/address-range.ts';
 import {
   addressLabelOf,
   floatingAddressesOf,
-  type OccupiedRange,
   type OwnedAddress,
   poolAround,
   rangesOf,
@@ -35,23 +36,6 @@ export const FLOATING_ADDRESSES_MAX = 256;
 
 /** Field of a service spec that requests addresses. */
 export const ADDRESS_FIELD: string = `Labels[${JSON.stringify(ADDRESS_LABEL)}]`;
-
-/** Blocks whose addresses no host can announce (RFC 6890, RFC 5771, RFC 4291 section 2.4). */
-const SPECIAL_RANGES: readonly OccupiedRange[] = Object.entries({
-  unspecified: ['0.0.0.0/8', '::/128'],
-  loopback: ['127.0.0.0/8', '::1/128'],
-  'link-local': ['169.254.0.0/16', 'fe80::/10'],
-  multicast: ['224.0.0.0/4', 'ff00::/8'],
-  'reserved and broadcast': ['240.0.0.0/4'],
-  'IPv4-mapped': ['::ffff:0:0/96'],
-}).flatMap(([kind, blocks]) =>
-  blocks.map((block) => ({ range: parseRange(block), holder: `the ${kind} addresses (${block})` })),
-);
-
-/** Describes the special block that contains an address, if any. */
-export function specialRangeOf(address: string): string | undefined {
-  return SPECIAL_RANGES.find(({ range }) => rangesOverlap(range, parseRange(address)))?.holder;
-}
 
 /** Runs a parser, and turns its RangeError into an INVALID error of `field`. */
 export function parseField<T>(field: string, parse: () => T): T {

@@ -240,10 +240,9 @@ function isRunning({ service, tasks }: Trial): boolean {
 
 function rollBack(trial: Trial, verdict: string): void {
   const { draft, pass, service } = trial;
-  const context = { random: pass.random, nowMs: pass.nowMs, heldPorts: new Set<never>() };
   try {
     const message = `update rolled back: ${verdict}`;
-    revertService(draft, service, context, { kind: 'automatic', message, verdict });
+    revertService(draft, service, pass.serviceContext, { kind: 'automatic', message, verdict });
   } catch (error) {
     if (!(error instanceof ManagerError)) throw error;
     const message = `canary failed, and cannot be rolled back: ${error.message}`;

@@ -1,7 +1,6 @@
 import { requireFeature, requireManagerFeature } from '../../../manager/objects/node-features.ts';
 import { usesHostNetwork } from '../../../manager/spec/predefined-networks.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
-import type { ServiceRecord } from '../../../manager/state/records.ts';
 import { isJob, type ServiceSpec } from '../../../protocol/docker/service-spec.ts';
 import { invalidLabel } from '../../../protocol/http/manager-error.ts';
 import { gatedOptions } from '../../../protocol/options/option-tables.ts';
@@ -24,8 +23,9 @@ import {
  */
 export function checkPolicies(
   view: StateView,
-  { spec, labelled }: Pick<ServiceRecord, 'spec' | 'labelled'>,
-  before?: ServiceSpec,
+  spec: ServiceSpec,
+  before: ServiceSpec | undefined,
+  isDiscovered: boolean,
 ): void {
   const changed = POLICY_ROWS.filter((row) => {
     const text = spec.Labels?.[row.label];
@@ -37,7 +37,7 @@ export function checkPolicies(
   });
   for (const row of POLICY_ROWS) {
     if ((readPolicy(row, spec.Labels) ?? false) === false) continue;
-    const reason = misfitOf(row, spec, labelled !== undefined);
+    const reason = misfitOf(row, spec, isDiscovered);
     if (reason !== undefined) throw invalidLabel(row.label, reason);
   }
   const policies = readPolicies(spec.Labels);

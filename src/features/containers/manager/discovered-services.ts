@@ -149,7 +149,7 @@ function shapeService(
   draft: Draft,
   { name, service, requests }: NamedByLabels,
   refusals: LabelRefusals,
-  { nowMs, random, notices }: ReconcilePass,
+  { serviceContext: context, notices }: ReconcilePass,
 ): void {
   if (!nameSchema.safeParse(name).success) {
     refusals.addAll(requests, `${JSON.stringify(name)} cannot be the name of a service`);
@@ -163,7 +163,6 @@ function shapeService(
   const spec = { ...shaped, Labels: withRequestedAccess(shaped.Labels ?? {}, containers) };
   refuseOtherAccess(spec, placed, refusals, 'has those of another container');
   try {
-    const context = { random, nowMs, heldPorts: new Set<never>() };
     if (service === undefined) {
       createDiscoveredService(draft, spec, context);
       const message = 'discovered service created';

@@ -7,8 +7,6 @@ import { invalid } from '../../../protocol/http/manager-error.ts';
 import { CERTIFICATE_OPTION } from '../../../protocol/options/http-routes.ts';
 import type { CertificateMaker } from '../../../protocol/pki/authority.ts';
 
-export type CertificateReader = Pick<CertificateMaker, 'readSite'>;
-
 /**
  * Returns the record's field for a secret that is labeled as a certificate.
  *
@@ -17,15 +15,10 @@ export type CertificateReader = Pick<CertificateMaker, 'readSite'>;
 export function ownCertificate(
   view: StateView,
   spec: ContentSpec,
-  certificates: CertificateReader,
+  certificates: Pick<CertificateMaker, 'readSite'>,
 ): Pick<SecretRecord, 'certificate'> {
-  const { label, parse, expected, gate } = CERTIFICATE_OPTION;
-  const value = spec.Labels?.[label] ?? 'false';
-  if (parse(value) === undefined) {
-    const given = `${JSON.stringify(value)} was given`;
-    throw invalid(`Invalid Labels["${label}"]: ${given}, expected ${expected}`, 'Labels');
-  }
-  if (value === 'false') return {};
+  const { label, gate } = CERTIFICATE_OPTION;
+  if (spec.Labels?.[label] !== 'true') return {};
   const action = `use secret ${spec.Name} as a certificate`;
   requireManagerFeature(view, gate.feature, action);
   if (isTemplate(spec)) throw invalid(`Cannot ${action}: expected no template`, 'Templating');

@@ -5,9 +5,11 @@ import { createNetwork, type NetworkContext } from '../../../manager/objects/net
 import { requireFeature } from '../../../manager/objects/node-features.ts';
 import { isEncrypted } from '../../../manager/spec/network-spec.ts';
 import { usesHostNetwork } from '../../../manager/spec/predefined-networks.ts';
+import { usesHttpNetwork } from '../../../manager/spec/service-rules.ts';
 import { clusterOf } from '../../../manager/state/cluster.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
 import { httpNetworkOf } from '../../../manager/state/lookup.ts';
+import type { ServiceChange, ServiceGrant } from '../../../manager/state/part-rules.ts';
 import { nameKey } from '../../../manager/state/record-keys.ts';
 import type { NetworkRecord, ServiceRecord } from '../../../manager/state/records.ts';
 import type { Draft } from '../../../manager/state/state-writer.ts';
@@ -24,13 +26,30 @@ import {
 } from '../../../protocol/options/http-routes.ts';
 import { ENCRYPTED_OPTION, HOST_REACH_OPTION } from '../../../protocol/options/network-options.ts';
 
+/** Grants a service its routes, and puts it or the proxy on their network. */
+export function admitToProxy(
+  draft: Draft,
+  spec: ServiceSpec,
+  before: ServiceRecord | undefined,
+  change: ServiceChange,
+): ServiceGrant {
+  const fields = admitRoutes(draft, change.id, spec, change.restored ?? before ?? {});
+  if (fields.routes === undefined && !isHttpProxy(spec.Labels)) return {};
+  const { id } = claimHttpNetwork(draft, change);
+  return {
+    fields,
+    ...(usesHttpNetwork({ spec, ...fields }) && { taskNetworkId: id }),
+    ...(fields.routes && { vipNetworkId: id }),
+  };
+}
+
 /**
  * Validates the routes of a new or changed service, and the labels of the proxy. A label that an
  * older version stored has brought no route, and takes effect only when it changes.
  *
  * @throws {ManagerError} INVALID, also if another service has a route
  */
-export function admitRoutes(
+function admitRoutes(
   view: StateView,
   id: string,
   spec: ServiceSpec,
@@ -98,7 +117,7 @@ function checkProxyLabels({ Name, Labels = {} }: ServiceSpec, before?: ServiceSp
  * @throws {ManagerError} PRECONDITION if a node is too old to isolate the network's tasks, or if a
  *   user's network has the name
  */
-export function claimHttpNetwork(
+function claimHttpNetwork(
   draft: Draft,
   { random, nowMs }: Omit<NetworkContext, 'hostRoutes'>,
 ): NetworkRecord {

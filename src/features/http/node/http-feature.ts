@@ -1,6 +1,6 @@
 import type { Feature } from '../../../node/feature.ts';
 import { CanaryErrors } from './canary-errors.ts';
-import { addHttpMetrics } from './http-metrics.ts';
+import { addCertificateMetrics, addHttpMetrics } from './http-metrics.ts';
 import { LocalProxies } from './local-proxies.ts';
 import { RouteCounters } from './route-counters.ts';
 
@@ -52,5 +52,8 @@ export const HTTP: Feature<HttpApi> = {
       check: async () => await (await import('./http-checks.ts')).checkHttp(deps),
     };
   },
-  metrics: (metrics, api) => addHttpMetrics(metrics, () => api()?.counters),
+  metrics(metrics, api, leading) {
+    addHttpMetrics(metrics, () => api()?.counters);
+    addCertificateMetrics(metrics, leading);
+  },
 };

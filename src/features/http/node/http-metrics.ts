@@ -1,5 +1,7 @@
 import type { Metrics, Sample } from '../../../io/metrics.ts';
+import type { LeadingParts } from '../../../manager/manager-part.ts';
 import { LATENCY_BOUNDS_MS, STATUS_CLASSES } from '../../../protocol/messages/request-counts.ts';
+import type { HTTP_PART } from '../manager/http-part.ts';
 import type { RouteCounters } from './route-counters.ts';
 
 export function addHttpMetrics(
@@ -29,5 +31,23 @@ export function addHttpMetrics(
         const counts = { bounds, counts: latencies, count, sum: latencySumMs / 1_000 };
         return count === 0 ? [] : { labels: { route, service }, counts };
       }),
+  });
+}
+
+export function addCertificateMetrics(
+  metrics: Metrics,
+  leading: () => LeadingParts | undefined,
+): void {
+  const hosts = () => leading()?.workOf<typeof HTTP_PART>('http').certificates();
+  metrics.add({
+    'weft_http_certificate_expiry_seconds{host}': {
+      help: 'Expiry of the certificate of each routed host, in seconds since the Unix epoch.',
+      read: () =>
+        hosts()?.map(({ host, expiresAtMs }) => [host, expiresAtMs && expiresAtMs / 1000]),
+    },
+    'weft_http_certificate_failures{host}': {
+      help: 'Failed attempts in a row to obtain the certificate of each routed host.',
+      read: () => hosts()?.map(({ host, failures }) => [host, failures]),
+    },
   });
 }

@@ -4,6 +4,7 @@ import { OUTLIERS } from '../../balancing/node/outliers-feature.ts';
 import { HTTP } from '../../http/node/http-feature.ts';
 import { PROXIES } from '../../proxy-delay/node/proxies-feature.ts';
 import { LoadReporter } from './load-reporter.ts';
+import { addScalingMetrics } from './scaling-metrics.ts';
 
 /** Load reports for autoscaling, rebalancing and canaries, and the metrics of held connections. */
 export const LOAD: Feature<Node> = {
@@ -23,7 +24,8 @@ export const LOAD: Feature<Node> = {
     });
     return { api: node, defined: () => reporter.assignmentsChanged() };
   },
-  metrics(metrics, node) {
+  metrics(metrics, node, leading) {
+    addScalingMetrics(metrics, leading);
     const syns = () => node()?.dataPlane.waiting.syns;
     const nameOf = (id: string): string => node()?.known.service(id)?.name ?? id;
     metrics.add({

@@ -1,6 +1,9 @@
 // Tests the choice, orders and renewal of certificates, with a test clock and a simulated CA.
+
 import { type Test, test } from 'tap';
 import { certificateWarnings } from '../../../../src/features/http/manager/certificate-status.ts';
+import { acmePart, type HTTP_PART } from '../../../../src/features/http/manager/http-part.ts';
+import { PARTS } from '../../../../src/features/manager-parts.ts';
 import { type AcmeClient, AcmeError, type AcmeProblem } from '../../../../src/protocol/pki/acme.ts';
 import { FAKE_CERTIFICATES } from '../../../support/manager/fake-certificates.ts';
 import { describeHost, FakeAgent } from '../../../support/manager/manager-agent.ts';
@@ -67,7 +70,10 @@ function bundle(names: readonly string[], notBeforeMs: number, lifeMs: number): 
 async function start(t: Test, ...hosts: string[]) {
   const ca = new FakeCa();
   const readSite = (pem: string) => JSON.parse(pem.replace(/\n.*/s, ''));
-  const deps = { acme: ca, certificates: { ...FAKE_CERTIFICATES, readSite } };
+  const deps = {
+    parts: [...PARTS, acmePart(ca)],
+    certificates: { ...FAKE_CERTIFICATES, readSite },
+  };
   const lab = await ManagerLab.start({ deps });
   t.teardown(() => lab.stop());
   const { time } = lab;
@@ -195,7 +201,9 @@ test('a renewal follows two thirds of the lifetime, and its failure changes noth
   await lab.time.advance(70_000);
   t.equal(served('a.test'), first);
   t.match(await status('a.test'), { Source: 'acme', Failures: 1, Error: /cannot reach port 80/ });
-  t.match(lab.manager.health?.certificates(), [{ host: 'a.test', failures: 1 }]);
+  t.match(lab.manager.term?.parts.workOf<typeof HTTP_PART>('http').certificates(), [
+    { host: 'a.test', failures: 1 },
+  ]);
   await skip(17 * DAY_MS);
   t.match(warnings(), [/^Cannot obtain a certificate for a\.test/, /expires soon/]);
   ca.onStep = () => undefined;

@@ -2,6 +2,7 @@
 
 import { type Test, test } from 'tap';
 import type { Json } from '../../../../src/core/store.ts';
+import { PARTS } from '../../../../src/features/manager-parts.ts';
 import { attachRefusal } from '../../../../src/manager/objects/leases.ts';
 import { requireAbleToLead } from '../../../../src/manager/objects/node-features.ts';
 import { findService, httpNetworkOf } from '../../../../src/manager/state/lookup.ts';
@@ -106,7 +107,7 @@ test('older nodes prevent routes, and routes keep older nodes out', async (t) =>
   const tooOld = refusal(/node old runs an older weft/);
   t.match([await mixed.create('shop', 'a.test:80'), await mixed.enable()], [tooOld, tooOld]);
   const { lab, create } = await start(t);
-  const promote = () => requireAbleToLead(lab.manager.state, OLDER.description);
+  const promote = () => requireAbleToLead(lab.manager.state, OLDER.description, PARTS);
   t.doesNotThrow(promote);
   await create('shop', 'a.test:80');
   t.throws(promote, { message: 'a cluster with HTTP routes: node old runs an older weft' });
@@ -130,7 +131,7 @@ for (const stored of ['a.test:80', 'true']) {
     const { status, body } = await change(lab, 'shop', replicas(2));
     t.same([status, state(), await names('networks')], [200, [undefined, 1, 'ingress'], []]);
     t.equal(/no effect until you change it/.test(body.Warnings.join()), stored !== 'true');
-    t.doesNotThrow(() => requireAbleToLead(lab.manager.state, OLDER.description));
+    t.doesNotThrow(() => requireAbleToLead(lab.manager.state, OLDER.description, PARTS));
     await change(lab, 'shop', routed('b.test:80'));
     t.same(state(), [1, 2, 'weft-http']);
     await change(lab, 'shop', {}, ROLLBACK);

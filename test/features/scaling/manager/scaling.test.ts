@@ -1,5 +1,7 @@
 // Autoscaling and rebalancing in a real manager, with simulated agents and a fake clock.
+
 import { type Test, test } from 'tap';
+import type { REBALANCING } from '../../../../src/features/scaling/manager/scaling-parts.ts';
 import type { ServiceLoad } from '../../../../src/protocol/load-protocol.ts';
 import { describeHost, FakeAgent } from '../../../support/manager/manager-agent.ts';
 import {
@@ -206,7 +208,10 @@ test('tasks move to a stable new node, one at a time, and then stay', async (t) 
   t.same([await spread(sim, 'web'), await spread(sim, 'api')], ['2 2 2', '1 1 1']);
   t.equal(await spread(sim, 'other'), `${other} 0`);
   t.same([sim.tried.size, sim.mostMoves], [3, 1]);
-  t.same(sim.lab.manager.term?.parts.rebalancing.moves, { completed: 3, failed: 0 });
+  t.same(sim.lab.manager.term?.parts.workOf<typeof REBALANCING>('rebalancing').moves, {
+    completed: 3,
+    failed: 0,
+  });
   t.match(sim.lab.manager.events.at(-1)?.Actor.Attributes, { 'node.new': sim.agents[2]?.id });
 });
 
@@ -240,7 +245,10 @@ test('a failed move keeps the old task, and is repeated ever more rarely', async
     before,
   );
   t.equal(await spread(sim, 'web'), '2 0');
-  t.same(sim.lab.manager.term?.parts.rebalancing.moves, { completed: 0, failed: 4 });
+  t.same(sim.lab.manager.term?.parts.workOf<typeof REBALANCING>('rebalancing').moves, {
+    completed: 0,
+    failed: 4,
+  });
 });
 
 test('a move ends when its task never serves, its service changes, or a node fails', async (t) => {

@@ -1,0 +1,38 @@
+import type { ManagerPart } from '../../../manager/manager-part.ts';
+import type { SharedAssignments } from '../../../manager/orchestration/term.ts';
+import { httpNetworkOf, httpProxyOf } from '../../../manager/state/lookup.ts';
+import type { AcmeClient } from '../../../protocol/pki/acme.ts';
+import { AcmeOrders } from './acme-orders.ts';
+import { certificateStatuses, certificateWarnings } from './certificate-status.ts';
+import { httpRoutes, httpWarnings } from './http-api.ts';
+import { HttpAssignments } from './http-assignments.ts';
+import { ownCertificate } from './own-certificates.ts';
+import { admitToProxy } from './route-rules.ts';
+
+/** HTTP routes of services, their proxy and its certificates. */
+export const HTTP_PART = {
+  name: 'http',
+  lead: (term) => {
+    const { state, clock } = term;
+    const assignments = new HttpAssignments(term);
+    return {
+      assign: (plain: SharedAssignments) => assignments.assign(plain),
+      /** Lists the routed hosts, while the proxy exists. */
+      certificates: () => (httpProxyOf(state) ? certificateStatuses(state, clock.epochMs()) : []),
+    };
+  },
+  routes: httpRoutes,
+  admit: admitToProxy,
+  admitSecret: ownCertificate,
+  inUse: (view) =>
+    httpNetworkOf(view)
+      ? [{ feature: 'http-routes', user: 'HTTP routes', joinRefusal: 'with HTTP routes' }]
+      : [],
+  warnings: httpWarnings,
+  problems: certificateWarnings,
+} as const satisfies ManagerPart;
+
+/** Returns the part that orders the proxy's certificates. */
+export function acmePart(client: AcmeClient): ManagerPart {
+  return { name: 'acme', lead: (term) => new AcmeOrders(term, client) };
+}
