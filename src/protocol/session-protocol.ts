@@ -413,38 +413,62 @@ export interface CertificateAssignment {
   readonly trust: string;
 }
 
-/** Incremental update: the new or changed objects, and the IDs of removed ones. */
-export interface AssignmentChange {
-  readonly networks: readonly NetworkAssignment[];
-  readonly services: readonly ServiceAssignment[];
-  readonly tasks: readonly TaskAssignment[];
-  readonly nodes: readonly NodeAssignment[];
-  /** New contents. Removals are not sent: the node discards data that no task uses. */
-  readonly contents?: readonly ContentAssignment[];
-  readonly removedNetworks: readonly string[];
-  readonly removedServices: readonly string[];
-  readonly removedTasks: readonly string[];
-  readonly removedNodes: readonly string[];
-  /** Absent if unchanged. */
-  readonly rulesRevision?: number;
-  /** Absent if unchanged. */
-  readonly encryption?: EncryptionMode;
-  readonly managers: readonly string[];
-  readonly certificate: CertificateAssignment;
-  readonly gossipSeeds: readonly string[];
-  /** An update includes `gossip`, `gossipKeys` and `recovery` only if they changed. */
-  readonly gossip?: GossipSettings;
-  readonly gossipKeys?: GossipKeysAssignment;
-  readonly recovery?: Recovery;
-  /** Absent if unchanged. */
-  readonly disk?: DiskAssignment;
-  /** All floating addresses. Absent if none has changed. */
-  readonly addresses?: readonly FloatingAssignment[];
-  /** Absent if unchanged. */
-  readonly liveness?: LivenessAssignment;
-  /** Absent if unchanged. */
-  readonly bannedNodeIds?: readonly string[];
-}
+/** Rule by which a field of {@link AssignmentSet} travels in an {@link AssignmentChange}. */
+type FieldRule<Value> =
+  /** Never: another value needs a complete set. */
+  | { readonly sent: 'never' }
+  /** In every change, because older agents take the field from each. */
+  | (undefined extends Value ? never : { readonly sent: 'always' })
+  /** If it has changed. A complete set omits the value `unset`, and a change takes a value back by it. */
+  | { readonly sent: 'changed'; readonly unset: NonNullable<Value> }
+  /** If it has changed and has a value. A node keeps the last one. */
+  | { readonly sent: 'replaced' }
+  | (Value extends readonly { readonly id: string }[]
+      ? /** Its new and changed items, with the IDs of the removed ones under the name `removed`. */
+          | { readonly sent: 'items'; readonly removed: string }
+          /** Its new items, if any. An item never changes, and the node discards it when unused. */
+          | { readonly sent: 'once' }
+      : never);
+
+/** One row for each field. The complete set, a change and its merge derive from it. */
+export const ASSIGNMENT_FIELDS = {
+  leaderFeatures: { sent: 'never' },
+  rulesRevision: { sent: 'changed', unset: 0 },
+  clusterId: { sent: 'never' },
+  nodeId: { sent: 'never' },
+  ingressAddress: { sent: 'never' },
+  ingressAddress6: { sent: 'never' },
+  networks: { sent: 'items', removed: 'removedNetworks' },
+  services: { sent: 'items', removed: 'removedServices' },
+  tasks: { sent: 'items', removed: 'removedTasks' },
+  contents: { sent: 'once' },
+  nodes: { sent: 'items', removed: 'removedNodes' },
+  encryption: { sent: 'changed', unset: 'per-network' },
+  managers: { sent: 'always' },
+  certificate: { sent: 'always' },
+  gossipSeeds: { sent: 'always' },
+  gossip: { sent: 'replaced' },
+  gossipKeys: { sent: 'replaced' },
+  recovery: { sent: 'replaced' },
+  disk: { sent: 'replaced' },
+  addresses: { sent: 'changed', unset: [] },
+  liveness: { sent: 'replaced' },
+  bannedNodeIds: { sent: 'changed', unset: [] },
+} as const satisfies {
+  readonly [Name in keyof Required<AssignmentSet>]: FieldRule<AssignmentSet[Name]>;
+};
+
+type Fields = typeof ASSIGNMENT_FIELDS;
+export type FieldSent = Fields[keyof Fields]['sent'];
+/** Names of the fields with one of the rules `Sent`. */
+export type FieldName<Sent extends FieldSent> = {
+  [Name in keyof Fields]: Fields[Name]['sent'] extends Sent ? Name : never;
+}[keyof Fields];
+
+/** Incremental update of an {@link AssignmentSet}. */
+export type AssignmentChange = Pick<AssignmentSet, FieldName<'items' | 'always'>> &
+  Partial<Pick<AssignmentSet, FieldName<'changed' | 'replaced' | 'once'>>> &
+  Readonly<Record<Fields[FieldName<'items'>]['removed'], readonly string[]>>;
 
 /**
  * One message in the stream from the leader to a node. The first message has the kind `complete`

@@ -1,13 +1,10 @@
 import { toBase64 } from '../../core/base64.ts';
-import { isSameJson } from '../../core/json-values.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
-import type { DiskAssignment } from '../../protocol/disk-protocol.ts';
-import type { NodeRole } from '../../protocol/docker/docker-api.ts';
+import type { Assignments } from '../../protocol/assignment-changes.ts';
 import { NAMESPACE_LABEL } from '../../protocol/docker/namespace.ts';
 import { isIngressPort } from '../../protocol/docker/service-spec.ts';
-import type { GossipKeysAssignment, GossipSettings } from '../../protocol/gossip-protocol.ts';
 import { graceTimesOf } from '../../protocol/options/cluster-labels.ts';
-import { type EncryptionMode, encryptionOf } from '../../protocol/options/encryption-mode.ts';
+import { encryptionOf } from '../../protocol/options/encryption-mode.ts';
 import { isHttpProxy, PROXY_OPTIONS } from '../../protocol/options/http-routes.ts';
 import { multicastOf } from '../../protocol/options/network-options.ts';
 import { runtimeOf } from '../../protocol/options/runtimes.ts';
@@ -15,11 +12,7 @@ import { readPolicies } from '../../protocol/options/service-policies.ts';
 import { migrationOf } from '../../protocol/options/swarm-migration.ts';
 import { denyByDefaultOf } from '../../protocol/options/traffic-rules.ts';
 import { NODE_FEATURES } from '../../protocol/options/version-gates.ts';
-import type { Recovery } from '../../protocol/recovery.ts';
 import type {
-  AssignmentChange,
-  AssignmentSet,
-  CertificateAssignment,
   ContentAssignment,
   LivenessAssignment,
   NetworkAssignment,
@@ -32,10 +25,10 @@ import type { PartWork, SharedAssignments } from '../orchestration/term.ts';
 import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
 import { isEncrypted, isFastPathOff, isReachedByHosts } from '../spec/network-spec.ts';
 import { filesOf } from '../spec/task-files.ts';
-import { hostReachOf } from '../state/cluster.ts';
+import { clusterOf, hostReachOf } from '../state/cluster.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { httpNetworkOf } from '../state/lookup.ts';
-import { CLUSTER_KEY, REMOVALS_KEY, type TableName, type Tables } from '../state/record-keys.ts';
+import { REMOVALS_KEY, type TableName, type Tables } from '../state/record-keys.ts';
 import type {
   ClusterRecord,
   ContentRecord,
@@ -57,23 +50,6 @@ import { expandedAssignment, type LazyContent, renderedContents } from './templa
 const GOSSIP_SEEDS_MAX = 8;
 const NO_ADDRESSES: SharedAssignments['addresses'] = [];
 
-/** Everything that the leader sends to a node, indexed by ID for comparisons. */
-export interface Assignments extends SharedAssignments {
-  readonly networks: ReadonlyMap<string, NetworkAssignment>;
-  readonly tasks: ReadonlyMap<string, TaskAssignment>;
-  readonly contents: ReadonlyMap<string, LazyContent>;
-  readonly encryption: EncryptionMode;
-  readonly disk?: DiskAssignment;
-  readonly managers: readonly string[];
-  readonly certificate: CertificateAssignment;
-  readonly gossipSeeds: readonly string[];
-  readonly gossip: GossipSettings | undefined;
-  readonly gossipKeys: GossipKeysAssignment | undefined;
-  readonly recovery: Recovery | undefined;
-  readonly liveness: LivenessAssignment;
-  readonly bannedNodeIds?: readonly string[] | undefined;
-}
-
 /** Converts each record only once, so that all nodes share it and can compare by identity. */
 export class AssignmentBuilder {
   readonly #view: ClusterState;
@@ -93,7 +69,7 @@ export class AssignmentBuilder {
   #liveness:
     | {
         readonly changedAt: number;
-        readonly cluster: ClusterRecord | undefined;
+        readonly cluster: ClusterRecord;
         readonly assignment: LivenessAssignment;
       }
     | undefined;
@@ -105,15 +81,24 @@ export class AssignmentBuilder {
     this.#parts = parts;
   }
 
+  /** @param node - Record from the start of the session. The node may have changed or gone since. */
   build(node: NodeRecord): Assignments {
-    const cluster = this.#view.get(CLUSTER_KEY);
+    const cluster = clusterOf(this.#view);
+    const current = this.#view.find('nodes', node.id);
+    const { role, ingressAddress, ingressAddress6 } = current ?? node;
     this.#noteHostReach(hostReachOf(cluster));
     const records = [...this.#view.tasksOfNode(node.id)].filter(wasDispatched);
     const tasks = mapOf(records, (record) =>
       memoise(this.#tasks, record, (task) => expandedAssignment(task, node)),
     );
-    const { proxyContents, ...shared } = this.#sharedAssignments();
+    const { proxyContents, revision, ...shared } = this.#sharedAssignments();
     return {
+      leaderFeatures: NODE_FEATURES,
+      rulesRevision: revision,
+      clusterId: cluster.id,
+      nodeId: node.id,
+      ingressAddress,
+      ingressAddress6,
       networks: this.#table('networks', (networks) =>
         mapOf(networks, (record) =>
           memoise(this.#networks, record, (network) => networkAssignment(network, cluster)),
@@ -123,14 +108,14 @@ export class AssignmentBuilder {
       tasks,
       contents: this.#contentsOf(records, node, proxyContents),
       encryption: encryptionOf(cluster),
-      ...(cluster && { disk: diskAssignment(cluster) }),
+      disk: diskAssignment(cluster),
       managers: this.#managers(),
-      certificate: certificateAssignment(authorityOf(this.#view), currentRole(this.#view, node)),
+      certificate: certificateAssignment(authorityOf(this.#view), role),
       gossipSeeds: this.#seedsFor(node),
-      gossip: cluster && gossipSettingsOf(this.#view, cluster),
+      gossip: gossipSettingsOf(this.#view, cluster),
       // A removed node's session ends a moment later, and must not carry the next key.
-      gossipKeys: this.#view.find('nodes', node.id) && gossipKeysOf(this.#view),
-      recovery: cluster?.recovery,
+      gossipKeys: current && gossipKeysOf(this.#view),
+      recovery: cluster.recovery,
       liveness: this.#livenessOf(cluster),
       bannedNodeIds: this.#view.get(REMOVALS_KEY)?.nodeIds,
     };
@@ -160,12 +145,12 @@ export class AssignmentBuilder {
     return shared;
   }
 
-  #livenessOf(cluster: ClusterRecord | undefined): LivenessAssignment {
+  #livenessOf(cluster: ClusterRecord): LivenessAssignment {
     const changedAt = this.#view.changedAt('nodes');
     if (this.#liveness?.changedAt !== changedAt || this.#liveness.cluster !== cluster) {
       const down = [...this.#view.all('nodes')].filter(({ state }) => state === 'down');
       const downNodeIds = down.map(({ id }) => id).sort();
-      const assignment = { downNodeIds, ...graceTimesOf(cluster?.labels) };
+      const assignment = { downNodeIds, ...graceTimesOf(cluster.labels) };
       this.#liveness = { changedAt, cluster, assignment };
     }
     return this.#liveness.assignment;
@@ -369,11 +354,6 @@ function aliasesOf({ spec }: ServiceRecord, networkId: string): readonly string[
   return Networks.find(({ Target }) => Target === networkId)?.Aliases ?? [];
 }
 
-/** The node may have been promoted or demoted since its session opened. */
-function currentRole(view: StateView, node: NodeRecord): NodeRole {
-  return view.find('nodes', node.id)?.role ?? node.role;
-}
-
 /**
  * Lists candidates for gossip seeds: ready nodes first, and managers before workers. Older nodes
  * come first, so that a join does not change a full list. The list has one spare entry, because no
@@ -386,121 +366,4 @@ function gossipSeeds(view: StateView): readonly NodeRecord[] {
     .filter((node) => node.state !== 'down')
     .sort((a, b) => rank(a) - rank(b) || a.createdAtMs - b.createdAtMs || (a.id < b.id ? -1 : 1))
     .slice(0, GOSSIP_SEEDS_MAX + 1);
-}
-
-/** Builds the first message of a session, which carries all of the node's assignments. */
-export function completeSet(
-  assignments: Assignments,
-  node: NodeRecord,
-  clusterId: string,
-): AssignmentSet {
-  return {
-    leaderFeatures: NODE_FEATURES,
-    ...(assignments.revision ? { rulesRevision: assignments.revision } : {}),
-    clusterId,
-    nodeId: node.id,
-    ingressAddress: node.ingressAddress,
-    ...(node.ingressAddress6 === undefined ? {} : { ingressAddress6: node.ingressAddress6 }),
-    networks: [...assignments.networks.values()],
-    services: [...assignments.services.values()],
-    tasks: [...assignments.tasks.values()],
-    contents: [...assignments.contents.values()].flatMap((content) => content() ?? []),
-    nodes: [...assignments.nodes.values()],
-    ...(assignments.encryption !== 'per-network' && { encryption: assignments.encryption }),
-    ...(assignments.disk && { disk: assignments.disk }),
-    managers: assignments.managers,
-    certificate: assignments.certificate,
-    gossipSeeds: assignments.gossipSeeds,
-    ...gossipPart(assignments.gossip, assignments.gossipKeys),
-    ...(assignments.recovery === undefined ? {} : { recovery: assignments.recovery }),
-    ...(assignments.addresses.length === 0 ? {} : { addresses: assignments.addresses }),
-    liveness: assignments.liveness,
-    ...(assignments.bannedNodeIds && { bannedNodeIds: assignments.bannedNodeIds }),
-  };
-}
-
-function gossipPart(
-  gossip: GossipSettings | undefined,
-  gossipKeys: GossipKeysAssignment | undefined,
-): Pick<AssignmentSet, 'gossip' | 'gossipKeys'> {
-  return {
-    ...(gossip === undefined ? {} : { gossip }),
-    ...(gossipKeys === undefined ? {} : { gossipKeys }),
-  };
-}
-
-/** Returns undefined if nothing changed. */
-export function changeBetween(
-  before: Assignments,
-  after: Assignments,
-): AssignmentChange | undefined {
-  const gossip = isSameJson(before.gossip, after.gossip) ? undefined : after.gossip;
-  const gossipKeys = isSameJson(before.gossipKeys, after.gossipKeys) ? undefined : after.gossipKeys;
-  const recovery = isSameJson(before.recovery, after.recovery) ? undefined : after.recovery;
-  const contents = [...after.contents].flatMap(([id, content]) =>
-    before.contents.has(id) ? [] : (content() ?? []),
-  );
-  const change: AssignmentChange = {
-    networks: changed(before.networks, after.networks),
-    services: changed(before.services, after.services),
-    tasks: changed(before.tasks, after.tasks),
-    ...(contents.length === 0 ? {} : { contents }),
-    nodes: changed(before.nodes, after.nodes),
-    removedNetworks: removed(before.networks, after.networks),
-    removedServices: removed(before.services, after.services),
-    removedTasks: removed(before.tasks, after.tasks),
-    removedNodes: removed(before.nodes, after.nodes),
-    ...(before.revision !== after.revision && {
-      rulesRevision: after.revision ?? 0,
-    }),
-    ...(before.encryption !== after.encryption && { encryption: after.encryption }),
-    ...(after.disk && !isSameJson(before.disk, after.disk) && { disk: after.disk }),
-    managers: after.managers,
-    certificate: after.certificate,
-    gossipSeeds: after.gossipSeeds,
-    ...gossipPart(gossip, gossipKeys),
-    ...(recovery === undefined ? {} : { recovery }),
-    ...(before.addresses === after.addresses ? {} : { addresses: after.addresses }),
-    ...(isSameJson(before.liveness, after.liveness) ? {} : { liveness: after.liveness }),
-    ...(before.bannedNodeIds !== after.bannedNodeIds && {
-      bannedNodeIds: after.bannedNodeIds ?? [],
-    }),
-  };
-  const nothingMoved =
-    change.networks.length + change.services.length + change.tasks.length === 0 &&
-    contents.length === 0 &&
-    change.removedNetworks.length + change.removedServices.length === 0 &&
-    change.removedTasks.length + change.nodes.length + change.removedNodes.length === 0;
-  const isSame =
-    nothingMoved &&
-    change.rulesRevision === undefined &&
-    change.encryption === undefined &&
-    change.disk === undefined &&
-    gossip === undefined &&
-    gossipKeys === undefined &&
-    recovery === undefined &&
-    change.addresses === undefined &&
-    change.liveness === undefined &&
-    change.bannedNodeIds === undefined &&
-    isSameJson(before.managers, after.managers) &&
-    isSameJson(before.certificate, after.certificate) &&
-    isSameJson(before.gossipSeeds, after.gossipSeeds);
-  return isSame ? undefined : change;
-}
-
-function changed<A>(before: ReadonlyMap<string, A>, after: ReadonlyMap<string, A>): A[] {
-  const assignments: A[] = [];
-  if (before === after) return assignments;
-  for (const [id, assignment] of after) {
-    const known = before.get(id);
-    if (known !== assignment && !isSameJson(known, assignment)) assignments.push(assignment);
-  }
-  return assignments;
-}
-
-function removed(
-  before: ReadonlyMap<string, unknown>,
-  after: ReadonlyMap<string, unknown>,
-): string[] {
-  return before === after ? [] : [...before.keys()].filter((id) => !after.has(id));
 }

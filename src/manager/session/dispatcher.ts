@@ -12,7 +12,7 @@ import type {
 } from '../../protocol/session-protocol.ts';
 import { releaseNode, setNodeState } from '../objects/nodes.ts';
 import type { PartWork } from '../orchestration/term.ts';
-import { clusterOf, heartbeatMsOf } from '../state/cluster.ts';
+import { heartbeatMsOf } from '../state/cluster.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { WriteBatcher } from '../state/write-batcher.ts';
@@ -108,7 +108,7 @@ export class Dispatcher {
     sessionId: string | undefined,
     request: AbortSignal,
   ): Promise<ReadableStream<Uint8Array>> {
-    const { scope, state, writer, clock } = this.#context;
+    const { scope, writer, clock } = this.#context;
     const nodeId = claimed.id;
     const rival = this.clones.rivalOf(nodeId, claimant);
     if (claimant && rival) await this.clones.contest(claimed, claimant);
@@ -129,8 +129,6 @@ export class Dispatcher {
     this.#sessions.get(nodeId)?.end('superseded');
     const session = new Session({
       id: sessionId,
-      node: () => state.find('nodes', nodeId) ?? node,
-      clusterId: clusterOf(state).id,
       assignments: () => this.#builder.build(node),
       onEnd: () => {
         if (this.#sessions.get(nodeId) === session) this.#sessions.delete(nodeId);

@@ -1,3 +1,9 @@
+import {
+  type Assignments,
+  changeBetween,
+  completeSet,
+  needsCompleteSet,
+} from '../../protocol/assignment-changes.ts';
 import type {
   ExecSessionMessage,
   LogSessionMessage,
@@ -5,8 +11,6 @@ import type {
   SessionMessage,
   StatusReport,
 } from '../../protocol/session-protocol.ts';
-import type { NodeRecord } from '../state/records.ts';
-import { type Assignments, changeBetween, completeSet } from './assignments.ts';
 
 /** Maximum number of messages queued for a slow node. Further updates are merged. */
 const QUEUED_MESSAGES_MAX = 4;
@@ -19,8 +23,6 @@ type Unnumbered<M> = M extends unknown ? Omit<M, 'sequence'> : never;
 export interface SessionOptions {
   /** ID that the node has chosen, unless its agent is older. */
   readonly id?: string | undefined;
-  readonly node: () => NodeRecord;
-  readonly clusterId: string;
   readonly assignments: () => Assignments;
   /** Called once, when the node disconnects or the leader closes the session. */
   readonly onEnd: () => void;
@@ -36,8 +38,6 @@ export class Session {
   readonly #encoder = new TextEncoder();
   #controller: ReadableStreamDefaultController<Uint8Array> | undefined;
   #sent: Assignments;
-  /** Record of the node at the time of the last complete set of assignments. */
-  #sentNode: NodeRecord;
   #sequence = 0;
   #lastReport = 0;
   #isBehind = false;
@@ -45,7 +45,6 @@ export class Session {
   constructor(options: SessionOptions) {
     this.#options = options;
     this.#sent = options.assignments();
-    this.#sentNode = options.node();
     const source = {
       start: (controller: ReadableStreamDefaultController<Uint8Array>) => {
         this.#controller = controller;
@@ -81,21 +80,18 @@ export class Session {
     if (this.#controller === undefined) return;
     this.#isBehind = (this.#controller.desiredSize ?? 0) <= 0;
     if (this.#isBehind) return;
-    const next = this.#options.assignments();
-    const change = changeBetween(this.#sent, next);
-    this.#sent = next;
-    const node = this.#options.node();
-    const { ingressAddress, ingressAddress6 } = this.#sentNode;
-    // Only a complete set carries the node's own addresses, which a new ingress network changes.
-    if (node.ingressAddress !== ingressAddress || node.ingressAddress6 !== ingressAddress6) {
-      this.#sentNode = node;
+    const before = this.#sent;
+    this.#sent = this.#options.assignments();
+    if (needsCompleteSet(before, this.#sent)) {
       this.#sendComplete();
-    } else if (change !== undefined) this.#send({ kind: 'change', change });
+      return;
+    }
+    const change = changeBetween(before, this.#sent);
+    if (change !== undefined) this.#send({ kind: 'change', change });
   }
 
   #sendComplete(): void {
-    const assignments = completeSet(this.#sent, this.#sentNode, this.#options.clusterId);
-    this.#send({ kind: 'complete', assignments });
+    this.#send({ kind: 'complete', assignments: completeSet(this.#sent) });
   }
 
   /** Sends a keepalive, unless queued messages already show that the connection is alive. */

@@ -5,6 +5,7 @@ import type { Scope } from '../../core/scope.ts';
 import { HttpError, UNAUTHORIZED } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
+import { applyChange } from '../../protocol/assignment-changes.ts';
 import type { GossipKeysReport } from '../../protocol/gossip-protocol.ts';
 import type { LoadReport } from '../../protocol/load-protocol.ts';
 import { MANAGER_PORT } from '../../protocol/manager-port.ts';
@@ -29,7 +30,6 @@ import type {
   TaskStatusReport,
 } from '../../protocol/session-protocol.ts';
 import { pause } from '../common/pause.ts';
-import { applyChange } from './assignment-changes.ts';
 import { ClockOffset, clockFault } from './clock-offset.ts';
 import type { IdentityClaim } from './identity-claim.ts';
 import { LogAnswers, type ReadTaskLog } from './log-answers.ts';

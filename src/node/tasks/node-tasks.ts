@@ -2,6 +2,7 @@ import { parseIpv4 } from '../../core/net/address.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { ExpectedEndpoint } from '../../features/containers/driver/driver-deps.ts';
 import { runCommand } from '../../io/process.ts';
+import { usedContents } from '../../protocol/assignment-changes.ts';
 import type {
   ContentAssignment,
   TaskAssignment,
@@ -16,7 +17,6 @@ import { TaskStore } from '../../runtime/task-store.ts';
 import { readHostResolvConf } from '../dns/host-resolver.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { HostPorts } from '../host-network/port-publisher.ts';
-import { usedContents } from '../session/assignment-changes.ts';
 import type { UnderlayTransport } from '../underlay/underlay.ts';
 import { Attachments } from './attachments.ts';
 import type { EndpointPorts } from './endpoint-ports.ts';

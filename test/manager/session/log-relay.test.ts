@@ -8,6 +8,7 @@ import { Session } from '../../../src/manager/session/session-stream.ts';
 import type { NodeRecord } from '../../../src/manager/state/records.ts';
 import type { LogSessionMessage } from '../../../src/protocol/session-protocol.ts';
 import { FakeTime } from '../../support/manager/manager-lab.ts';
+import { NO_ASSIGNMENTS } from '../../support/manager/no-assignments.ts';
 import { seededRandom } from '../../support/seed.ts';
 
 const NODE = { id: 'n1', state: 'ready', description: { hostname: 'alpha' } } as NodeRecord;
@@ -92,24 +93,7 @@ test('a malformed task log upload fails with a reason, and the manager asks the 
 test('the manager queues only a limited number of task log requests for one node', async (t) => {
   let ends = 0;
   const session = new Session({
-    node: () => ({ id: 'n1', ingressAddress: '' }) as NodeRecord,
-    clusterId: 'c',
-    assignments: () => ({
-      networks: new Map(),
-      services: new Map(),
-      tasks: new Map(),
-      contents: new Map(),
-      nodes: new Map(),
-      encryption: 'per-network',
-      managers: [],
-      certificate: { role: 'worker', issuerPublicKey: '', trust: '' },
-      gossipSeeds: [],
-      gossip: undefined,
-      gossipKeys: undefined,
-      recovery: undefined,
-      addresses: [],
-      liveness: { downNodeIds: [], restartGraceMs: 0, silenceGraceMs: 0, outageGraceMs: 0 },
-    }),
+    assignments: () => NO_ASSIGNMENTS,
     onEnd: () => {
       ends += 1;
     },

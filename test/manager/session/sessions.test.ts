@@ -320,8 +320,6 @@ test("the leader handles the end of a node's session only once, even if the node
   const [node] = lab.manager.state.all('nodes');
   let ends = 0;
   const session = new Session({
-    node: () => node as NodeRecord,
-    clusterId: 'cluster1',
     assignments: () =>
       new AssignmentBuilder(lab.manager.state, () => [], []).build(node as NodeRecord),
     onEnd: () => {

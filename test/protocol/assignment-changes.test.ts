@@ -1,5 +1,12 @@
 import { test } from 'tap';
-import { applyChange, usedContents } from '../../../src/node/session/assignment-changes.ts';
+import {
+  type Assignments,
+  applyChange,
+  changeBetween,
+  completeSet,
+  needsCompleteSet,
+  usedContents,
+} from '../../src/protocol/assignment-changes.ts';
 import type {
   AssignmentChange,
   AssignmentSet,
@@ -7,7 +14,8 @@ import type {
   NodeAssignment,
   ServiceAssignment,
   TaskAssignment,
-} from '../../../src/protocol/session-protocol.ts';
+} from '../../src/protocol/session-protocol.ts';
+import { NO_ASSIGNMENTS } from '../support/manager/no-assignments.ts';
 
 function network(id: string, name = id): NetworkAssignment {
   return { id, name, vni: 4096, subnet: '10.0.0.0/24', gateway: '10.0.0.1', ingress: false };
@@ -155,4 +163,80 @@ test('secrets and configs reach a node with their tasks and are dropped with the
     'drops the secrets of a stopped task',
   );
   t.end();
+});
+
+const byId = <Item extends { readonly id: string }>(item: Item) => new Map([[item.id, item]]);
+const SECRET = { id: 'auth', data: 'AAAA' };
+const CONTAINER = { image: 'nginx', labels: {}, registryAuthId: SECRET.id };
+/** Assignments whose task uses the secret, so that the node keeps it. */
+const BASE: Assignments = {
+  ...NO_ASSIGNMENTS,
+  tasks: byId({ ...task('t1'), container: CONTAINER }),
+};
+
+/** Another value for each field. A new field does not compile without one. */
+const OTHER: { readonly [Name in keyof Assignments]: NonNullable<Assignments[Name]> } = {
+  leaderFeatures: ['exec'],
+  rulesRevision: 7,
+  clusterId: 'other',
+  nodeId: 'other',
+  ingressAddress: '10.255.0.3',
+  ingressAddress6: 'fd00::3',
+  networks: byId(network('n1')),
+  services: byId(service('s1')),
+  tasks: byId(task('t2')),
+  contents: new Map([[SECRET.id, () => SECRET]]),
+  nodes: byId(node('w1')),
+  encryption: 'all',
+  managers: KNOWN.managers,
+  certificate: { ...KNOWN.certificate, role: 'manager' },
+  gossipSeeds: KNOWN.gossipSeeds,
+  gossip: GOSSIP,
+  gossipKeys: { mode: 'seal', keys: [] },
+  recovery: { atMs: 1, id: 'a', kind: 'force', hostname: 'alpha', revision: 3 },
+  disk: { removesImages: true, boundsLogs: true },
+  addresses: [{ address: '192.0.2.50', nodeIds: ['w1'] }],
+  liveness: LIVENESS,
+  bannedNodeIds: ['w3'],
+};
+
+/** Returns what a node has after an update from `before` to `after`, as a session sends it. */
+function deliver(known: AssignmentSet, before: Assignments, after: Assignments): AssignmentSet {
+  if (needsCompleteSet(before, after)) return completeSet(after);
+  const change = changeBetween(before, after);
+  return change === undefined ? known : applyChange(known, JSON.parse(JSON.stringify(change)));
+}
+
+for (const [name, value] of Object.entries(OTHER)) {
+  test(`a new value of ${name} reaches the node, and is sent once`, async (t) => {
+    const after = { ...BASE, [name]: value };
+    const known = completeSet(BASE);
+    t.strictNotSame(completeSet(after), known);
+    t.strictSame({ contents: [], ...deliver(known, BASE, after) }, completeSet(after));
+    const copy = name === 'contents' ? value : structuredClone(value);
+    t.equal(changeBetween(after, { ...after, [name]: copy }), undefined);
+  });
+}
+
+test('a complete set and a change have the fields that agents of every release read', async (t) => {
+  const { certificate } = NO_ASSIGNMENTS;
+  const lists = { networks: [], services: [], tasks: [], nodes: [] };
+  const always = { ...lists, managers: [], gossipSeeds: [], certificate };
+  const own = { clusterId: 'cluster', nodeId: 'node', ingressAddress: '10.255.0.2' };
+  t.strictSame(completeSet(NO_ASSIGNMENTS), { ...always, ...own, contents: [] });
+  t.strictSame(
+    changeBetween(OTHER, NO_ASSIGNMENTS),
+    {
+      ...always,
+      removedNetworks: ['n1'],
+      removedServices: ['s1'],
+      removedTasks: ['t2'],
+      removedNodes: ['w1'],
+      rulesRevision: 0,
+      encryption: 'per-network',
+      addresses: [],
+      bannedNodeIds: [],
+    },
+    'a change takes values back, but leaves the keys, the recovery and the settings',
+  );
 });
