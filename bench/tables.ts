@@ -7,6 +7,7 @@ import type { DataPlaneCommand } from '../src/dataplane/commands.ts';
 import { DataPlane } from '../src/dataplane/data-plane.ts';
 import { Peers } from '../src/dataplane/peers.ts';
 import { Switch } from '../src/dataplane/switch.ts';
+import { systemTables } from '../src/dataplane/table-files.ts';
 import { type TableCommand, Tables } from '../src/dataplane/tables.ts';
 import { collectGarbage } from '../src/io/idle-gc.ts';
 import { openSharedPort } from '../src/io/linux/shared-port.ts';
@@ -128,7 +129,7 @@ async function onDataPlane(measured: (plane: Plane) => Promise<Figures>): Promis
     vtepAddress,
     sockets: openSharedPort(vtepAddress, 0, 1),
     linkMtuBytes: 1_500,
-    flowFile: join(directory, 'flows'),
+    io: systemTables(join(directory, 'flows')),
     onPortGone: () => {},
     onPath: () => {},
     onSecureEvent: () => {},

@@ -3,7 +3,6 @@ import type { Random } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
 import type { Ip } from '../core/net/ip.ts';
 import { Serial } from '../core/serial.ts';
-import { close } from '../io/linux/ffi.ts';
 import {
   CONNECTION_CAPACITY,
   HASH_KEY_BYTES,
@@ -31,9 +30,10 @@ import { reportOffloads } from './offload-report.ts';
 import { PacketThread } from './packet-thread.ts';
 import { makePeerCounterMemory, PeerCounters } from './peer-counters.ts';
 import { SynHolder } from './syn-holder.ts';
-import { openTableFiles, type TableFileOptions, type TableFiles } from './table-files.ts';
+import type { TableFiles, TableOptions, TablesIo } from './table-files.ts';
 
-export interface DataPlaneOptions extends Omit<TableFileOptions, 'capacity' | 'hashKey'> {
+export interface DataPlaneOptions extends Omit<TableOptions, 'capacity' | 'hashKey'> {
+  readonly io: TablesIo;
   /** This node's underlay address: the source and destination of its VXLAN traffic. */
   readonly vtepAddress: Ip;
   /** Sockets from `openSharedPort`, at least one per thread, in the VTEP's family. Takes ownership. */
@@ -139,7 +139,7 @@ export class DataPlane {
     const { vtepAddress, linkMtuBytes, held = false } = options;
     const { udpSegmentation = true, capacity = CONNECTION_CAPACITY } = options;
     const hashKey = random.bytes(HASH_KEY_BYTES);
-    const files = openTableFiles({ ...options, capacity, hashKey });
+    const files = options.io.openTables({ ...options, capacity, hashKey });
     const { connections, clients } = files;
     const shared: SharedData = {
       vtepAddress,
@@ -300,6 +300,6 @@ export class DataPlane {
   }
 
   #closeSockets(): void {
-    for (const socket of this.#options.sockets) close(socket);
+    for (const socket of this.#options.sockets) this.#options.io.closeSocket(socket);
   }
 }

@@ -9,6 +9,7 @@ import {
 import { basename, dirname, join } from 'node:path';
 import { TCP_ACK, TCP_FIN, TCP_RST } from '../core/net/packet.ts';
 import { type FdStore, openSpare, type SpareStore } from '../io/linux/fd-store.ts';
+import { close } from '../io/linux/ffi.ts';
 import { TableFile } from '../io/linux/table-file.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import { CLIENT_TABLE_BYTES, clientTableBytes } from '../routing-mesh/client-table.ts';
@@ -70,6 +71,21 @@ export interface TableFileOptions {
 }
 
 /** File of a table. That of an earlier release has the size 0. */
+export type TableOptions = Omit<TableFileOptions, 'flowFile' | 'fdStore'>;
+
+/** Resources of a data plane that its control thread opens and closes. */
+export interface TablesIo {
+  openTables(options: TableOptions): TableFiles;
+  closeSocket(fd: number): void;
+}
+
+export function systemTables(flowFile: string, fdStore?: TableFileOptions['fdStore']): TablesIo {
+  return {
+    openTables: (options) => openTableFiles({ ...options, flowFile, fdStore }),
+    closeSocket: close,
+  };
+}
+
 interface ListedFile {
   readonly path: string;
   /** Full size of the table. */

@@ -18,6 +18,7 @@ import type {
 
 /** Settings of this host that do not depend on a cluster. */
 export interface HostOptions extends NodeSettings {
+  readonly netnsPrefix: string;
   readonly stateDirectory: string;
   readonly runDirectory: string;
   readonly hostname: string;

@@ -15,6 +15,7 @@ import type { HostReconciler } from '../node/host-network/host-reconciler.ts';
 import type { Node } from '../node/node.ts';
 import { NodeLifecycle } from '../node/node-lifecycle.ts';
 import { ManagerRequests } from '../node/session/manager-requests.ts';
+import { openSystemIo } from '../node/system-io.ts';
 import { PEER_ROUTES } from '../protocol/peer-routes.ts';
 import type { ReportedManagerState } from '../protocol/reported-states.ts';
 import type { AssignmentSet } from '../protocol/session-protocol.ts';
@@ -280,11 +281,14 @@ export class JoinedHost {
   async #startNode(threads: readonly PacketThread[] | undefined): Promise<void> {
     const { engine, reconciler, files, onFailure, onRemoved } = this.#deps;
     const encryptionKey = await files.encryptionKey.load();
+    const { stateDirectory: stateDir, runDirectory: runDir, netnsPrefix } = this.#options;
+    const io = await openSystemIo(this.#scope.log, { stateDir, runDir, netnsPrefix, threads });
     this.#running = await NodeLifecycle.start(
       {
         // No child, because a node that stops needs its timers to hand over.
         scope: new Scope(this.#scope),
         random: SYSTEM_RANDOM,
+        io,
         engine,
         onFailure,
         onRemoved,
@@ -308,13 +312,12 @@ export class JoinedHost {
         description: describeHost(this.#options, encryptionKey, this.underlay),
         gossipKeyFile: files.gossipKeys,
         assignmentFile: files.assignments,
-        stateDir: this.#options.stateDirectory,
-        runDir: this.#options.runDirectory,
+        stateDir,
+        runDir,
         underlayMtuBytes: this.underlay.mtuBytes,
         isAddressMissing: this.underlay.isMissing === true,
       },
       FEATURES,
-      threads,
     );
     this.recovery.resume();
   }

@@ -1,11 +1,14 @@
-import { readFile, rm } from 'node:fs/promises';
 import { parseExactJson } from '../core/int64.ts';
-import { FileError, ignoreMissing } from './file-error.ts';
-import { replaceFile } from './replace-file.ts';
+import { type Disk, SYSTEM_DISK } from './disk.ts';
+import { FileError } from './file-error.ts';
 
 /** Returns undefined for a missing file. Invalid JSON throws FILE_DAMAGED with `advice`. */
-export async function readJsonFile(path: string, advice?: string): Promise<unknown> {
-  const text = await readFile(path, 'utf8').catch(ignoreMissing);
+export async function readJsonFile(
+  path: string,
+  advice?: string,
+  disk: Disk = SYSTEM_DISK,
+): Promise<unknown> {
+  const text = await disk.read(path);
   if (text === undefined) return undefined;
   try {
     return parseExactJson(text);
@@ -22,10 +25,14 @@ export async function readJsonFile(path: string, advice?: string): Promise<unkno
  *
  * @throws {FileError} DISK_REFUSES if the disk is full or read-only. The old value then remains.
  */
-export async function writeJsonFile(path: string, value: unknown): Promise<void> {
-  await replaceFile(path, `${JSON.stringify(value, null, 2)}\n`, { durability: 'oldOrNew' });
+export async function writeJsonFile(
+  path: string,
+  value: unknown,
+  disk: Disk = SYSTEM_DISK,
+): Promise<void> {
+  await disk.replace(path, `${JSON.stringify(value, null, 2)}\n`, { durability: 'oldOrNew' });
 }
 
 export async function removeFile(path: string): Promise<void> {
-  await rm(path, { force: true });
+  await SYSTEM_DISK.remove(path);
 }

@@ -4,6 +4,7 @@ import { access, readFile, stat } from 'node:fs/promises';
 import { constants as osConstants } from 'node:os';
 import { resolve } from 'node:path';
 import { CodedError } from '../core/coded-error.ts';
+import { readBootId } from './disk.ts';
 import { outlivingContainer } from './linux/container-host.ts';
 
 /** Search path for system programs: Debian's PATH for root, whatever the agent's environment. */
@@ -193,14 +194,6 @@ export function parseProcessStat(line: string): ProcessStat | undefined {
   const [state = ''] = fields; // Field 22 of /proc/PID/stat has index 19: the list starts at field 3.
   const startTicks = Number(fields[19]);
   return state === '' || !Number.isInteger(startTicks) ? undefined : { state, startTicks };
-}
-
-let bootId: string | undefined;
-
-/** Returns the kernel's boot ID, which changes with every reboot. */
-export async function readBootId(): Promise<string> {
-  bootId ??= (await readFile('/proc/sys/kernel/random/boot_id', 'utf8')).trim();
-  return bootId;
 }
 
 /** A zombie counts as exited. */

@@ -1,7 +1,8 @@
 import { request } from 'node:https';
-import { connect, type Socket } from 'node:net';
+import type { Socket } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
-import { type ConnectionOptions, connect as connectTls, type TLSSocket } from 'node:tls';
+import type { ConnectionOptions, TLSSocket } from 'node:tls';
+import { type Network, SYSTEM_NETWORK } from './linux/network.ts';
 
 /** Number of connection attempts, and the interval between them. Random loss rarely takes all. */
 const ATTEMPTS = 12;
@@ -23,12 +24,13 @@ export interface TcpTarget {
 export async function checkTcpPort(
   target: TcpTarget,
   attempts: number = ATTEMPTS,
+  network: Network = SYSTEM_NETWORK,
 ): Promise<'open' | 'refused' | 'silent'> {
   const sockets: Socket[] = [];
   const { promise, resolve } = Promise.withResolvers<'open' | 'refused'>();
   try {
     for (let attempt = 0; attempt < attempts; attempt += 1) {
-      const socket = connect(target, () => resolve('open'));
+      const socket = network.connect(target).once('connect', () => resolve('open'));
       socket.on('error', ({ code }: NodeJS.ErrnoException) => {
         if (code === 'ECONNREFUSED') resolve('refused');
       });
@@ -46,8 +48,8 @@ export async function checkTcpPort(
  * Checks whether a host's kernel accepts or refuses a TCP connection. An ICMP host unreachable comes
  * from another machine, and is no answer.
  */
-export async function probeHost(host: string, port: number): Promise<boolean> {
-  return (await checkTcpPort({ host, port }, PROBE_ATTEMPTS)) !== 'silent';
+export async function probeHost(host: string, port: number, network?: Network): Promise<boolean> {
+  return (await checkTcpPort({ host, port }, PROBE_ATTEMPTS, network)) !== 'silent';
 }
 
 /** Owner of a TLS port. It is `unknown` if only the host's kernel answers. */
@@ -57,9 +59,10 @@ export type PortOwner = 'expected' | 'other' | 'unknown' | 'nobody';
 export async function identifyServer(
   target: TcpTarget,
   tls: ConnectionOptions,
+  network: Network = SYSTEM_NETWORK,
 ): Promise<PortOwner> {
-  if (!(await probeHost(target.host, target.port))) return 'nobody';
-  const socket = connectTls({ ...tls, ...target, rejectUnauthorized: false });
+  if (!(await probeHost(target.host, target.port, network))) return 'nobody';
+  const socket = network.connectTls({ ...tls, ...target, rejectUnauthorized: false });
   return await new Promise<PortOwner>((resolve) => {
     socket.once('secureConnect', () => resolve(socket.authorized ? 'expected' : 'other'));
     socket.on('error', () => resolve('unknown'));

@@ -2,8 +2,9 @@ import type { z } from 'zod';
 import { errorText } from '../core/error-text.ts';
 import { latestVersion, type Migration, migrate, NewerFormatError } from '../core/migration.ts';
 import { Serial } from '../core/serial.ts';
+import { type Disk, SYSTEM_DISK } from './disk.ts';
 import { FileError } from './file-error.ts';
-import { readJsonFile, removeFile, writeJsonFile } from './json-file.ts';
+import { readJsonFile, writeJsonFile } from './json-file.ts';
 import type { PendingWrites } from './pending-writes.ts';
 
 const VERSION_FIELD = 'version';
@@ -24,15 +25,22 @@ export class VersionedFile<Value extends object> {
   readonly path: string;
   readonly #format: FileFormat<Value>;
   readonly #pending: PendingWrites | undefined;
+  readonly #disk: Disk;
   readonly #serial = new Serial();
   /** Number of successful writes and removals. A change cancels the retry of a failed write. */
   #changes = 0;
 
   /** @param pending - Retries the writes of {@link keep}. Without it, a disk error throws. */
-  constructor(path: string, format: FileFormat<Value>, pending?: PendingWrites) {
+  constructor(
+    path: string,
+    format: FileFormat<Value>,
+    pending?: PendingWrites,
+    disk: Disk = SYSTEM_DISK,
+  ) {
     this.path = path;
     this.#format = format;
     this.#pending = pending;
+    this.#disk = disk;
   }
 
   /** Error message of the write that {@link keep} still retries. Undefined if there is none. */
@@ -45,7 +53,7 @@ export class VersionedFile<Value extends object> {
    * Throws FILE_DAMAGED or FILE_NEWER, and then leaves it unchanged.
    */
   async read(): Promise<Value | undefined> {
-    const content = await readJsonFile(this.path, this.#format.advice);
+    const content = await readJsonFile(this.path, this.#format.advice, this.#disk);
     if (content === undefined) return undefined;
     const { value, found } = migrateFile(this.path, content, this.#format.migrations);
     const parsed = parseFile(this.path, value, this.#format);
@@ -80,13 +88,17 @@ export class VersionedFile<Value extends object> {
   async remove(): Promise<void> {
     await this.#serial.run(async () => {
       this.#pending?.settle(this.path);
-      await removeFile(this.path);
+      await this.#disk.remove(this.path);
       this.#changes += 1;
     });
   }
 
   async #put(value: Value): Promise<void> {
-    await writeJsonFile(this.path, { [VERSION_FIELD]: this.#versionFor(value), ...value });
+    await writeJsonFile(
+      this.path,
+      { [VERSION_FIELD]: this.#versionFor(value), ...value },
+      this.#disk,
+    );
   }
 
   #versionFor(value: Value): number {
@@ -141,19 +153,21 @@ export function withVersion(value: object, migrations: readonly Migration[] = []
 /** Value in a JSON file of version 1. All saves during a write share one further write. */
 export class SavedValue<Value> {
   readonly #path: string;
+  readonly #disk: Disk;
   readonly #writes = new Serial();
   #next: Promise<void> | undefined;
   readonly #value: () => Value;
 
   /** @param value - Returns the current value. Each write calls it at its start. */
-  constructor(path: string, value: () => Value) {
+  constructor(path: string, value: () => Value, disk: Disk = SYSTEM_DISK) {
     this.#path = path;
     this.#value = value;
+    this.#disk = disk;
   }
 
   /** Returns undefined if the file does not exist. Throws FILE_DAMAGED or FILE_NEWER. */
   async read(advice?: string): Promise<unknown> {
-    return migrateFile(this.#path, await readJsonFile(this.#path, advice), []).value;
+    return migrateFile(this.#path, await readJsonFile(this.#path, advice, this.#disk), []).value;
   }
 
   /** Like {@link read}, but also throws FILE_DAMAGED for a value that does not fit the schema. */
@@ -166,7 +180,7 @@ export class SavedValue<Value> {
   save(): Promise<void> {
     this.#next ??= this.#writes.run(async () => {
       this.#next = undefined;
-      await writeJsonFile(this.#path, versioned(this.#value()));
+      await writeJsonFile(this.#path, versioned(this.#value()), this.#disk);
     });
     return this.#next;
   }
@@ -174,7 +188,7 @@ export class SavedValue<Value> {
   /** Removes the file after any pending write has finished. */
   async remove(): Promise<void> {
     await this.#writes.idle;
-    await removeFile(this.#path);
+    await this.#disk.remove(this.#path);
   }
 }
 

@@ -1,7 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { HostSubnet } from '../core/net/host-subnet.ts';
 import { formatHostPort, isIpAddress, splitHostPort } from '../core/net/ip.ts';
-import { readHostSubnets } from '../io/routing/host-subnets.ts';
 import { MANAGER_PORT } from '../protocol/manager-port.ts';
 import { PEER_ROUTES } from '../protocol/peer-routes.ts';
 import type {
@@ -14,8 +13,7 @@ import type { FeatureSet } from './common/feature-set.ts';
 import type { AssignmentCache } from './files/assignment-cache.ts';
 import { sourceAddressOf } from './files/identity.ts';
 import type { ClusterGossip } from './gossip/cluster-gossip.ts';
-import { HOST_DEVICE } from './host-network/host-interface.ts';
-import { InterfaceNames } from './host-network/interface-names.ts';
+import type { InterfaceNames } from './host-network/interface-names.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { AddressLeases } from './session/address-leases.ts';
 import type { IdentityClaim } from './session/identity-claim.ts';
@@ -51,7 +49,7 @@ export class LeaderLink {
   readonly networkLookups: NetworkLookups;
   readonly #deps: LeaderLinkDeps;
   readonly #options: NodeOptions;
-  readonly #interfaces: InterfaceNames;
+  readonly #interfaces: Pick<InterfaceNames, 'described'>;
   #manager: string | undefined;
   #isAddressMissing: boolean;
   #isUnheardOutside = false;
@@ -72,6 +70,7 @@ export class LeaderLink {
       log: scope.log,
       random,
       nodeId: options.identity.nodeId,
+      disk: deps.io.disk,
       file: `${options.stateDir}/address-leases.json`,
       request: (body) => requests.call(PEER_ROUTES.AddressLease, { body }),
       network: (id) => known.network(id),
@@ -83,7 +82,7 @@ export class LeaderLink {
       network: (id) => known.network(id),
     });
     this.session = this.#makeSession();
-    this.#interfaces = new InterfaceNames(scope, () => this.session.descriptionChanged());
+    this.#interfaces = deps.io.host.interfaceNames(scope, () => this.session.descriptionChanged());
     this.#checkOutside();
   }
 
@@ -134,7 +133,7 @@ export class LeaderLink {
 
   /** Tells the leader which subnets this host needs, so that new networks avoid them. */
   async describeSubnets(): Promise<void> {
-    const subnets = await readHostSubnets(HOST_DEVICE);
+    const subnets = await this.#deps.io.host.subnets();
     if (isDeepStrictEqual(subnets, this.#hostSubnets)) return;
     this.#hostSubnets = subnets;
     this.session.descriptionChanged();

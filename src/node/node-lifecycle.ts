@@ -1,14 +1,10 @@
 import type { Scope } from '../core/scope.ts';
-import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { tolerateDamage } from '../io/file-error.ts';
-import { FdStore } from '../io/linux/fd-store.ts';
-import { canHaveIpv6 } from '../io/linux/netns.ts';
 import { LEGACY_GOSSIP_SETTINGS } from '../protocol/release-f6d55af-gossip.ts';
 import type { AssignmentSet } from '../protocol/session-protocol.ts';
 import { NewestOnly } from './common/newest-only.ts';
 import type { Feature } from './feature.ts';
 import { AssignmentCache } from './files/assignment-cache.ts';
-import { flowFileIn, removeFlowFiles, watchRoom } from './files/flow-file.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { fastPathPart } from './host-network/host-parts.ts';
 import { Node, type NodeResources } from './node.ts';
@@ -20,7 +16,6 @@ import { UnderlayTransport } from './underlay/underlay.ts';
 /** Order of a node's steps: its start, each set of assignments, its stop and its leave. */
 export class NodeLifecycle {
   readonly node: Node;
-  readonly #fdStore: FdStore;
   readonly #assignments: NewestOnly<AssignmentSet>;
   /** Owner of the reconciler's checks of the fast path. */
   readonly #fastPathWatch: Scope;
@@ -37,7 +32,6 @@ export class NodeLifecycle {
     const assigned = (assignments: AssignmentSet) => this.assign(assignments);
     const node = new Node(deps, options, { ...resources, assigned });
     this.node = node;
-    this.#fdStore = resources.fdStore;
     this.#assignments = new NewestOnly((newest) =>
       node.inTurn('assignments', () => this.#assigned(newest())),
     );
@@ -56,32 +50,31 @@ export class NodeLifecycle {
    * Starts a node, and adopts the tasks that kept running across an agent restart. Does not connect
    * to the leader yet.
    *
-   * @param threads - Preloaded packet threads. Their number must match `options.packetThreads`.
    * @throws {Error} if a port is in use or a file is unusable; all started parts then stop
    */
   static async start(
     deps: NodeDeps,
     options: NodeOptions,
     features: readonly Feature[],
-    threads?: readonly PacketThread[],
   ): Promise<NodeLifecycle> {
-    const { identity, runDir } = options;
-    const { scope, random, onFailure } = deps;
-    const fdStore = await FdStore.open(scope.log, runDir);
+    const { identity } = options;
+    const { scope, random, io, onFailure } = deps;
     let started: NodeLifecycle | undefined;
     const onPortGone = (portId: number): void => {
       if (started !== undefined) started.#portGone(portId);
     };
     const transport = await UnderlayTransport.open(
-      { scope, random, fdStore, onFailure, onPortGone },
-      { ...options, flowFile: flowFileIn(runDir) },
-      threads,
-    );
+      { scope, random, io, onFailure, onPortGone },
+      options,
+    ).catch(async (error: unknown) => {
+      await io.close();
+      throw error;
+    });
     const known = new AssignmentCache(options.assignmentFile);
     const cached = await known.read().catch(() => undefined);
     // The settings that the leader sent last are newer than those of the join.
     const settings = cached?.gossip ?? identity.gossip ?? LEGACY_GOSSIP_SETTINGS;
-    const resources = { fdStore, known, transport, settings };
+    const resources = { known, transport, settings };
     started = new NodeLifecycle(deps, options, resources, features);
     try {
       await started.#begin();
@@ -137,8 +130,8 @@ export class NodeLifecycle {
     await node.known.removeFile();
     await node.scope.close();
     await node.transport.site.removeFile();
-    await this.#fdStore.end();
-    await removeFlowFiles(node.options.runDir);
+    await node.deps.io.host.fdStore.end();
+    await node.deps.io.dataPlane.removeTables();
   }
 
   /** Lets a late restoration finish, or keeps it from beginning. */
@@ -202,7 +195,7 @@ export class NodeLifecycle {
     this.#followFastPathPort();
     fastPath.onChange(() => this.#followFastPathPort());
     await ports.sweep();
-    this.#fdStore.dropOffered();
+    node.deps.io.host.fdStore.dropOffered();
     if (cached !== undefined) await publishedPorts.yieldFastPath(cached);
     if (node.claim.hold === undefined) await gossip.start();
     node.peers.join(cached?.gossipSeeds ?? []);
@@ -211,7 +204,7 @@ export class NodeLifecycle {
     ports.startRefreshes();
     if (cached !== undefined) for (const one of features) one.published?.(cached);
     for (const one of features) one.start?.();
-    watchRoom(node.options.runDir, scope);
+    node.deps.io.dataPlane.watchRoom(scope);
     if (!fastPath.report.isActive) return;
     this.#fastPathWatch.defer(node.deps.reconciler.add(fastPathPart(fastPath)));
   }
@@ -277,9 +270,9 @@ export class NodeLifecycle {
 
   /** Never rejects, because networks and tasks work without DNS. */
   async #defineNames(assignments: AssignmentSet): Promise<void> {
-    const { names, transport, scope } = this.node;
+    const { names, transport, scope, deps } = this.node;
     try {
-      names?.define(assignments, await canHaveIpv6(transport.innerMtuBytes));
+      names?.define(assignments, await deps.io.host.canHaveIpv6(transport.innerMtuBytes));
     } catch (error) {
       scope.failed('names', error);
     }

@@ -9,13 +9,19 @@ import type { Identity } from './files/identity.ts';
 import type { NodeCertificate } from './files/node-certificate.ts';
 import type { GossipKeyFile } from './files/node-files.ts';
 import type { HostReconciler } from './host-network/host-reconciler.ts';
+import type { NodeIo } from './node-io.ts';
 import type { RecoveryWatch } from './session/recovery-watch.ts';
 
 export interface NodeDeps {
   /** Scope of this node alone, which the node closes. */
   readonly scope: Scope;
   readonly random: Random;
-  readonly certificate: NodeCertificate;
+  /** The node closes it. */
+  readonly io: NodeIo;
+  readonly certificate: Pick<
+    NodeCertificate,
+    'identity' | 'owner' | 'description' | 'validity' | 'expect'
+  >;
   readonly onRemoved: () => void;
   /** Called when another host turns out to run this node. */
   readonly onRefused?: () => void;
@@ -56,7 +62,6 @@ export interface NodeSettings {
   readonly recorderBytes: number;
   /** Number of slots of the connection table, a multiple of 32. */
   readonly maxConnections?: number;
-  readonly netnsPrefix: string;
   /** DNS options. Absent if the node serves no DNS. */
   readonly dns?: NamesOptions;
 }

@@ -1,14 +1,11 @@
-import { closeSync } from 'node:fs';
 import { formatIp } from '../core/net/ip.ts';
+import type { Public } from '../core/public.ts';
 import type { Scope } from '../core/scope.ts';
 import { Serial } from '../core/serial.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import type { ProbedPeer } from '../dataplane/noise/direct-paths.ts';
 import { ExecAnswers } from '../features/exec/node/exec-answers.ts';
 import { decodeTags, LOCAL_TAG } from '../gossip/member-tags.ts';
-import { type FdStore, openSpare } from '../io/linux/fd-store.ts';
-import { portHolders, possiblyHeld } from '../io/linux/listeners.ts';
-import { TapOpener } from '../io/linux/tap-opener.ts';
 import { type Caller, tlsClientOptions } from '../io/pki/tls-options.ts';
 import { identifyServer } from '../io/tcp-checks.ts';
 import type { PortName } from '../protocol/docker/service-spec.ts';
@@ -44,7 +41,6 @@ const ASSIGNMENTS_LOST =
 
 /** Resources that are opened before a node is constructed. The node closes them. */
 export interface NodeResources {
-  readonly fdStore: FdStore;
   readonly known: AssignmentCache;
   readonly transport: UnderlayTransport;
   /** Fixed until the node restarts. */
@@ -65,7 +61,6 @@ export class Node {
   readonly features = new FeatureSet();
   /** Queue of the changes of assignments and published ports. */
   readonly work = new Serial();
-  readonly fdStore: FdStore;
   readonly known: AssignmentCache;
   readonly transport: UnderlayTransport;
   readonly gossip: NodeGossip;
@@ -82,8 +77,8 @@ export class Node {
   #nextPortId = 1;
 
   constructor(deps: NodeDeps, options: NodeOptions, resources: NodeResources) {
-    const { fdStore, known, transport, settings } = resources;
-    const { scope, certificate } = deps;
+    const { known, transport, settings } = resources;
+    const { scope, certificate, io } = deps;
     const { log } = scope;
     this.deps = deps;
     this.options = options;
@@ -91,14 +86,12 @@ export class Node {
     this.known = known;
     this.transport = transport;
     this.claim = this.#makeClaim();
-    this.fdStore = scope.own(fdStore);
-    const spareFd = openSpare(fdStore, 'endpoints');
-    scope.defer(() => closeSync(spareFd));
-    const opener = scope.own(new TapOpener(fdStore));
-    this.gossip = this.#makeGossip(settings, spareFd);
+    scope.own(io);
+    this.gossip = this.#makeGossip(settings);
     const { peers } = this.gossip;
     this.queries = new ClusterQueries({
       log,
+      network: io.network,
       certificate,
       reach: transport.site.reach,
       members: () => peers.members(),
@@ -107,9 +100,9 @@ export class Node {
     });
     const taskPorts = () => this.publishedPorts.ofTasks;
     this.tables = new NodeTables({ log, transport, known, peers, taskPorts });
-    this.ports = this.#makePorts(opener);
+    this.ports = this.#makePorts();
     scope.defer(() => this.ports.detach());
-    this.publishedPorts = scope.own(this.#makePublishedPorts(opener));
+    this.publishedPorts = scope.own(this.#makePublishedPorts());
     this.names = this.#makeNames();
     // The packet threads stop before the descriptors above close.
     scope.own(transport);
@@ -142,7 +135,7 @@ export class Node {
     return this.transport.dataPlane;
   }
 
-  get fastPath(): FastPath {
+  get fastPath(): Public<FastPath> {
     return this.transport.fastPath;
   }
 
@@ -152,7 +145,9 @@ export class Node {
 
   /** Credentials and routes for connections to other nodes. */
   get caller(): Caller {
-    return { ...this.deps.certificate.identity, reach: this.transport.site.reach };
+    const { certificate, io } = this.deps;
+    const { reach } = this.transport.site;
+    return { ...certificate.identity, reach, connect: io.network.connectTls };
   }
 
   get assignments(): AssignmentSet | undefined {
@@ -181,8 +176,8 @@ export class Node {
 
   /** Names the processes that listen on `ports`, other than weft's DNS server and fast path. */
   async portHolders(ports: readonly PortName[]): Promise<ReadonlyMap<PortName, string>> {
-    return await portHolders(
-      await possiblyHeld(ports.filter((port) => !this.fastPath.holds(port))),
+    return await this.deps.io.host.sockets.portHolders(
+      ports.filter((port) => !this.fastPath.holds(port)),
       (listener) => this.names?.isOwn(listener) === true,
     );
   }
@@ -246,7 +241,11 @@ export class Node {
   #makeClaim(): IdentityClaim {
     const { nodeId: servername, gossipPort: port } = this.options.identity;
     const identify = (host: string) =>
-      identifyServer({ host, port }, { ...tlsClientOptions(this.caller), servername });
+      identifyServer(
+        { host, port },
+        { ...tlsClientOptions(this.caller), servername },
+        this.deps.io.network,
+      );
     const onDecided = () => this.#claimDecided();
     return new IdentityClaim({ ...this.deps, identify, onDecided }, this.options);
   }
@@ -281,12 +280,14 @@ export class Node {
     await this.tables.apply();
   }
 
-  #makeGossip(settings: GossipSettings, spareFd: number): NodeGossip {
-    const { scope, random, onPeerFailed, recoveries } = this.deps;
+  #makeGossip(settings: GossipSettings): NodeGossip {
+    const { scope, random, onPeerFailed, recoveries, io } = this.deps;
     return new NodeGossip(
       {
         scope,
         random,
+        network: io.network,
+        disk: io.disk,
         routes: this.transport.site,
         roundTripOf: this.paths.roundTripOf,
         onFailed: onPeerFailed,
@@ -304,7 +305,7 @@ export class Node {
         applied: () => this.#applied(),
         keysChanged: () => this.session.stateChanged(),
       },
-      { ...this.options, settings, spareFd },
+      { ...this.options, settings, spareFd: io.host.spareFd },
     );
   }
 
@@ -316,10 +317,10 @@ export class Node {
       if (value) void this.peers.settled([]);
     };
     const { scope, view } = this;
-    return dns && new Names({ scope, view, announce }, dns);
+    return dns && new Names({ scope, view, announce, host: this.deps.io.host }, dns);
   }
 
-  #makePorts(opener: TapOpener): EndpointPorts {
+  #makePorts(): EndpointPorts {
     const { dataPlane, fastPath, scope } = this;
     const slowStart = new SlowStart({
       scope,
@@ -330,7 +331,7 @@ export class Node {
     return new EndpointPorts({
       dataPlane,
       fastPath,
-      opener,
+      host: this.deps.io.host,
       queueDrops: this.transport.queueDrops,
       log: scope.log,
       announce: (key, value) => slowStart.announce(key, value),
@@ -343,14 +344,14 @@ export class Node {
     });
   }
 
-  #makePublishedPorts(opener: TapOpener): PortPublisher {
+  #makePublishedPorts(): PortPublisher {
     const { dataPlane, fastPath, known, tables, transport, scope } = this;
     const { identity, dns, runDir, stateDir, forwardGuard = 'auto' } = this.options;
     return new PortPublisher(
       {
         dataPlane,
         fastPath,
-        opener,
+        host: this.deps.io.host,
         known,
         tables,
         scope,
@@ -385,6 +386,7 @@ export class Node {
     return new NodeTasks(
       {
         scope,
+        io: this.deps.io,
         known,
         transport,
         ports,

@@ -5,14 +5,9 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
 import { invariant } from '../core/invariant.ts';
+import { readBootId } from '../io/disk.ts';
 import { createNetns, deleteNetns, NETNS_PREFIX, netnsPath } from '../io/linux/netns.ts';
-import {
-  isRunning,
-  type ProcessIdentity,
-  readBootId,
-  runCommand,
-  signalProcess,
-} from '../io/process.ts';
+import { isRunning, type ProcessIdentity, runCommand, signalProcess } from '../io/process.ts';
 import type { TaskAssignment } from '../protocol/session-protocol.ts';
 import type { ExecCommand, RunningCommand } from './exec/running-command.ts';
 import {

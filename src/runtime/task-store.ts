@@ -1,10 +1,8 @@
-import { mkdir, readdir, readFile, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import type { Log } from '../core/capabilities.ts';
 import { parseExactJson } from '../core/int64.ts';
+import { type Disk, SYSTEM_DISK } from '../io/disk.ts';
 import { FileError } from '../io/file-error.ts';
-import { readBootId } from '../io/process.ts';
-import { writeAtomically } from '../io/replace-file.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import { migrateFile, withVersion } from '../io/versioned-file.ts';
 import { assignedStatus, type TaskRecord } from './task-steps.ts';
@@ -14,6 +12,7 @@ type SavedTask = TaskRecord & { readonly bootId?: string };
 
 export interface TaskStoreDeps {
   readonly log: Log;
+  readonly disk?: Disk;
   /** Returns a task's assignment from another source, for the repair of a damaged record. */
   readonly assigned?: (taskId: string) => TaskRecord['assignment'] | undefined;
 }
@@ -21,16 +20,22 @@ export interface TaskStoreDeps {
 /** Saves a node's tasks to disk, so that a restarted agent knows them without a manager. */
 export class TaskStore {
   readonly #deps: TaskStoreDeps;
+  readonly #disk: Disk;
   readonly #directory: string;
 
   /** @param directory - Directory with one file per task. Two agents never share the directory. */
   constructor(deps: TaskStoreDeps, directory: string) {
     this.#deps = deps;
+    this.#disk = deps.disk ?? SYSTEM_DISK;
     this.#directory = directory;
   }
 
   async hasRecords(): Promise<boolean> {
-    return (await readdir(this.#directory).catch(() => [])).some((name) => name.endsWith('.json'));
+    return (await this.#names().catch(() => [])).length > 0;
+  }
+
+  async #names(): Promise<string[]> {
+    return (await this.#disk.list(this.#directory)).filter((name) => name.endsWith('.json')).sort();
   }
 
   /**
@@ -40,19 +45,18 @@ export class TaskStore {
    *   the agent kill the task.
    */
   async list(): Promise<readonly TaskRecord[]> {
-    await mkdir(this.#directory, { recursive: true, mode: 0o700 });
-    const names = (await readdir(this.#directory)).filter((name) => name.endsWith('.json')).sort();
+    const names = await this.#names();
     const records = await Promise.all(names.map((name) => this.#read(join(this.#directory, name))));
     return records.filter((record) => record !== undefined);
   }
 
   async #read(path: string): Promise<TaskRecord | undefined> {
     try {
-      const { value } = migrateFile(path, parseExactJson(await readFile(path, 'utf8')), []);
+      const { value } = migrateFile(path, parseExactJson((await this.#disk.read(path)) ?? ''), []);
       const { assignment, status, hasRebooted, bootId } = value as Partial<SavedTask>;
       if (assignment !== undefined && status?.taskId === assignment.id) {
         const wasStarted = status.state === 'starting' || status.state === 'running';
-        const isCut = wasStarted && bootId !== undefined && bootId !== (await readBootId());
+        const isCut = wasStarted && bootId !== undefined && bootId !== (await this.#disk.bootId());
         return { assignment, status, ...((hasRebooted || isCut) && { hasRebooted: true }) };
       }
       throw new Error('Cannot read a task record: expected an assignment and its status');
@@ -83,13 +87,13 @@ export class TaskStore {
    */
   async save(record: TaskRecord): Promise<void> {
     const path = this.#path(record.assignment.id);
-    const saved: SavedTask = { ...record, bootId: await readBootId() };
-    await writeAtomically(path, JSON.stringify(withVersion(saved)), { durability: 'new' });
+    const saved: SavedTask = { ...record, bootId: await this.#disk.bootId() };
+    await this.#disk.replace(path, JSON.stringify(withVersion(saved)), { durability: 'new' });
   }
 
   /** Deletes the file that holds a task's assignment and status, if there is one. */
   async remove(taskId: string): Promise<void> {
-    await rm(this.#path(taskId), { force: true });
+    await this.#disk.remove(this.#path(taskId));
   }
 
   #path(taskId: string): string {

@@ -1,9 +1,11 @@
 // Tests of notices (commands without a response) on real packet threads.
+
 import { join } from 'node:path';
 import { test } from 'tap';
 import { macOfIpv4, parseCidr, parseIpv4 } from '../../src/core/net/address.ts';
 import type { DataPlaneCommand } from '../../src/dataplane/commands.ts';
 import { DataPlane } from '../../src/dataplane/data-plane.ts';
+import { systemTables } from '../../src/dataplane/table-files.ts';
 import { openSharedPort } from '../../src/io/linux/shared-port.ts';
 import { toVni } from '../../src/vxlan/header.ts';
 import { seededRandom } from '../support/seed.ts';
@@ -30,7 +32,7 @@ for (const threads of [1, 2]) {
       vtepAddress: LOOPBACK,
       sockets: Array.from({ length: threads }, () => openSharedPort(LOOPBACK, 0, 1)).flat(),
       linkMtuBytes: 1500,
-      flowFile: join(t.testdir(), 'flows'),
+      io: systemTables(join(t.testdir(), 'flows')),
       onPath: () => {},
       onSecureEvent: () => {},
       onPortGone: () => {},

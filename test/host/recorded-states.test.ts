@@ -16,7 +16,7 @@ import { PARTS } from '../../src/features/manager-parts.ts';
 import { hostFacts } from '../../src/host/host-options.ts';
 import { ClusterStore } from '../../src/host/manager/cluster-store.ts';
 import { ManagerFiles } from '../../src/host/manager/manager-files.ts';
-import { readBootId } from '../../src/io/process.ts';
+import { readBootId } from '../../src/io/disk.ts';
 import { SYSTEM_CLOCK, sha256, systemSchedule } from '../../src/io/system.ts';
 import { Manager } from '../../src/manager/manager.ts';
 import { RecordFormats } from '../../src/manager/state/record-formats.ts';

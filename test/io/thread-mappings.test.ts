@@ -1,10 +1,12 @@
 // The kernel limits a process to about 65,000 mappings, and a crash loop starts threads for ever.
+
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
 import { parseIpv4 } from '../../src/core/net/address.ts';
 import { DataPlane } from '../../src/dataplane/data-plane.ts';
 import { PacketThread } from '../../src/dataplane/packet-thread.ts';
+import { systemTables } from '../../src/dataplane/table-files.ts';
 import { FdQueue } from '../../src/io/linux/fd-queue.ts';
 import { openSharedPort } from '../../src/io/linux/shared-port.ts';
 import { IdleThread } from '../../src/io/threads/idle-thread.ts';
@@ -62,7 +64,7 @@ test('a data plane leaves no arena behind', async (t) => {
       vtepAddress: LOOPBACK,
       sockets: Array.from({ length: threads }, () => openSharedPort(LOOPBACK, 0, 1)).flat(),
       linkMtuBytes: 1500,
-      flowFile,
+      io: systemTables(flowFile),
       onPath: () => {},
       onSecureEvent: () => {},
       onPortGone: () => {},

@@ -19,9 +19,9 @@ export class ConnectionPool {
   #current: { readonly agent: Agent; readonly options: ConnectionOptions } | undefined;
   #isClosed = false;
 
-  /** Returns the pool's `https.Agent`. A changed certificate or CA closes its connections. */
-  agentFor(options: ConnectionOptions): Agent | false {
-    if (this.#isClosed) return false;
+  /** Returns the pool's `https.Agent`, unless the pool is closed. A changed certificate or CA closes its connections. */
+  agentFor(options: ConnectionOptions): Agent | undefined {
+    if (this.#isClosed) return undefined;
     const { cert, ca } = this.#current?.options ?? {};
     if (cert !== options.cert || ca !== options.ca) this.#retire();
     this.#current ??= { agent: newAgent(), options };

@@ -1,5 +1,6 @@
 import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http';
 import type { Socket } from 'node:net';
+import type { ConnectionOptions } from 'node:tls';
 import type { TlsClientOptions } from '../pki/tls-options.ts';
 import { type ConnectionPool, KEEPALIVE_MS } from './connection-pool.ts';
 
@@ -132,13 +133,13 @@ function openRequest(outgoing: OutgoingRequest): ClientRequest {
     case 'tcp':
       return http.request({ ...common, host: server.host, port: server.port, agent: false });
     case 'tls': {
-      const { reach, ...tls } = server.options();
+      const { reach, connect, ...tls } = server.options();
       const { port } = server;
       const host = reach?.(server.host) ?? server.host;
-      const agent = pool?.agentFor(tls) ?? false;
-      return process
-        .getBuiltinModule('node:https')
-        .request({ ...tls, ...common, host, port, agent });
+      const https = process.getBuiltinModule('node:https');
+      const agent = pool?.agentFor(tls) ?? new https.Agent();
+      if (connect !== undefined) agent.createConnection = (to) => connect(to as ConnectionOptions);
+      return https.request({ ...tls, ...common, host, port, agent });
     }
   }
 }

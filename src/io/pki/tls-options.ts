@@ -1,5 +1,5 @@
 import { constants } from 'node:crypto';
-import type { ConnectionOptions, TlsOptions } from 'node:tls';
+import type { ConnectionOptions, TLSSocket, TlsOptions } from 'node:tls';
 import { ROLE_UNITS } from '../../protocol/pki/node-identity.ts';
 import type { TlsIdentity } from './tls-identity.ts';
 
@@ -22,12 +22,18 @@ const CIPHERS = [
 /** Returns the address at which this host reaches a node's advertised address. */
 export type Reach = (address: string) => string;
 
-/** This host as a client of other nodes. A host without a certificate has only the trusted roots. */
-export type Caller = (TlsIdentity | Pick<TlsIdentity, 'trust'>) & { readonly reach?: Reach };
+export type ConnectTls = (options: ConnectionOptions) => TLSSocket;
 
-export interface TlsClientOptions extends ConnectionOptions {
+/** Way of this host's connections to other nodes. The default is Node's, to the advertised address. */
+export interface Dialing {
   readonly reach?: Reach | undefined;
+  readonly connect?: ConnectTls | undefined;
 }
+
+/** This host as a client of other nodes. A host without a certificate has only the trusted roots. */
+export type Caller = (TlsIdentity | Pick<TlsIdentity, 'trust'>) & Dialing;
+
+export type TlsClientOptions = ConnectionOptions & Dialing;
 
 const COMMON = {
   minVersion: 'TLSv1.2',
@@ -65,6 +71,7 @@ export function tlsClientOptions(identity: Caller): TlsClientOptions {
     ...COMMON,
     ...own,
     reach: identity.reach,
+    connect: identity.connect,
     ca: identity.trust,
     servername: ROLE_UNITS.manager,
     rejectUnauthorized: true,

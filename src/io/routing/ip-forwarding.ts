@@ -1,13 +1,14 @@
 import { readdirSync } from 'node:fs';
 import * as z from 'zod';
 import type { Log } from '../../core/capabilities.ts';
+import { readBootId } from '../disk.ts';
 import { readJsonFile, removeFile, writeJsonFile } from '../json-file.ts';
 import { readOwnSysctl, type Sysctls, writeSysctls } from '../linux/netns.ts';
 import { hasDockerFirewall, hasLegacyTable } from '../nftables/docker-forward-rules.ts';
 import { GUARD_TABLE, type IpFamily, renderGuard } from '../nftables/forward-guard-rules.ts';
 import { readNftRules } from '../nftables/nft-reader.ts';
 import { NftTable } from '../nftables/nft-table.ts';
-import { type RunCommand, readBootId, runCommand } from '../process.ts';
+import { type RunCommand, runCommand } from '../process.ts';
 
 /** Use of the guard. With `auto`, weft guards the families whose forwarding it has enabled. */
 export type ForwardGuard = 'auto' | 'on' | 'off';

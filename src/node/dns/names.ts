@@ -1,4 +1,5 @@
 import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
+import type { Public } from '../../core/public.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { Listener } from '../../io/linux/listeners.ts';
 import type {
@@ -7,7 +8,7 @@ import type {
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 import type { EndpointIndex } from '../gossip/endpoint-index.ts';
-import { DnsServer } from './server/dns-server.ts';
+import type { DnsServer, DnsServerOptions } from './server/dns-server.ts';
 import type { EngineResolver } from './server/engine-resolvers.ts';
 import type { DnsListen, DnsListenState } from './server/listen-set.ts';
 import { TaskLookups, type TaskLookupsDeps } from './task-lookups.ts';
@@ -18,7 +19,12 @@ const DNS_PORT = 53;
 /** Minimum interval between zone updates that endpoint changes cause. */
 const UPDATE_INTERVAL_MS = 50;
 
+export interface NameServerIo {
+  nameServer(options: DnsServerOptions): Public<DnsServer>;
+}
+
 export interface NamesDeps extends Pick<TaskLookupsDeps, 'announce'> {
+  readonly host: NameServerIo;
   readonly scope: Scope;
   readonly view: EndpointIndex;
 }
@@ -48,7 +54,7 @@ export interface NamesSources {
 export class Names {
   readonly #deps: NamesDeps;
   readonly #options: NamesOptions;
-  readonly #server: DnsServer;
+  readonly #server: Public<DnsServer>;
   readonly #lookups: TaskLookups;
   #sources: NamesSources = { networks: [], services: [] };
   #zones: ZoneBuilder | undefined;
@@ -67,7 +73,7 @@ export class Names {
     this.#options = options;
     const upstreams = options.upstreams.map(({ host: address, port }) => ({ address, port }));
     const forward = upstreams.length === 0 ? {} : { upstreams };
-    this.#server = DnsServer.start({
+    this.#server = deps.host.nameServer({
       log: deps.scope.log,
       forward,
       beforeStart: () => this.zones(),

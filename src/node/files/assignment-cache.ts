@@ -1,4 +1,5 @@
 import * as z from 'zod';
+import type { Disk } from '../../io/disk.ts';
 import type { PendingWrites } from '../../io/pending-writes.ts';
 import { VersionedFile } from '../../io/versioned-file.ts';
 import { encryptsEveryNetwork } from '../../protocol/options/encryption-mode.ts';
@@ -25,10 +26,10 @@ const assignmentsSchema = z.custom<AssignmentSet>(
  * that encrypts every network: an older agent must refuse that file, or it would send plaintext.
  */
 export class AssignmentFile extends VersionedFile<AssignmentSet> {
-  constructor(path: string, pending?: PendingWrites) {
+  constructor(path: string, pending?: PendingWrites, disk?: Disk) {
     const versionFor = (value: AssignmentSet): number => (encryptsEveryNetwork(value) ? 2 : 1);
     const migrations = [(value: unknown) => value];
-    super(path, { schema: assignmentsSchema, migrations, versionFor }, pending);
+    super(path, { schema: assignmentsSchema, migrations, versionFor }, pending, disk);
   }
 }
 

@@ -4,6 +4,7 @@ import { parseBase64 } from '../../core/base64.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { KEY_BYTES } from '../../dataplane/noise/crypto.ts';
 import { NODE_NOISE_CRYPTO } from '../../dataplane/secure/noise-crypto.ts';
+import type { Disk } from '../../io/disk.ts';
 import { diskFault, FileError, ignoreMissing, tolerateDamage } from '../../io/file-error.ts';
 import { readJsonFile, removeFile } from '../../io/json-file.ts';
 import { PendingWrites } from '../../io/pending-writes.ts';
@@ -129,7 +130,7 @@ export class EncryptionKeyFile {
 
 /** Keys that let a node gossip while no manager is reachable. Only the owner may read them. */
 export class GossipKeyFile extends VersionedFile<GossipKeysAssignment> {
-  constructor(path: string, pending?: PendingWrites) {
-    super(path, { schema: keysSchema, migrations: [] }, pending);
+  constructor(path: string, pending?: PendingWrites, disk?: Disk) {
+    super(path, { schema: keysSchema, migrations: [] }, pending, disk);
   }
 }

@@ -14,7 +14,7 @@ import type { MemberView } from '../../gossip/member.ts';
 import { LOCAL_TAG, MOVED_TAG, QUERIES_TAG } from '../../gossip/member-tags.ts';
 import type { PeerAddress } from '../../gossip/peer-address.ts';
 import type { Wire } from '../../gossip/wire.ts';
-import { removeFile } from '../../io/json-file.ts';
+import type { Network } from '../../io/linux/network.ts';
 import type { GossipSettings } from '../../protocol/gossip-protocol.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import { type Identity, sourceAddressOf } from '../files/identity.ts';
@@ -35,7 +35,9 @@ import { type GossipRoutes, GossipTransport } from './gossip-transport.ts';
 /** Takes a peer's untrusted entry, or undefined if the entry is gone. */
 type EntryListener = (nodeId: string, announced: Json | undefined) => void;
 
-export interface ClusterGossipDeps extends Pick<EndpointCacheDeps, 'scope' | 'graceTimes'> {
+export interface ClusterGossipDeps
+  extends Pick<EndpointCacheDeps, 'scope' | 'disk' | 'graceTimes'> {
+  readonly network: Network;
   readonly random: Random;
   readonly routes?: GossipRoutes;
   readonly roundTripOf?: RoundTripOf;
@@ -62,7 +64,7 @@ export interface ClusterGossipOptions {
   /** Path of the tmpfs file that caches the gossiped endpoints across an agent restart. */
   readonly memoryFile: string;
   /** Memfd that replaces `memoryFile` while its file system is full. */
-  readonly spareFd?: number;
+  readonly spareFd?: number | undefined;
 }
 
 export interface AnnouncedEndpoint {
@@ -140,7 +142,7 @@ export class ClusterGossip {
       clock.nowMs(),
     );
     this.#transport = new GossipTransport(
-      { clock, log, routes: deps.routes, gossip: this.#gossip },
+      { clock, log, network: deps.network, routes: deps.routes, gossip: this.#gossip },
       {
         bindAddress: sourceAddressOf(identity),
         onEvent: (event) => this.#handleEvent(event),
@@ -362,7 +364,7 @@ export class ClusterGossip {
   /** Like {@link leave}, but silent, for a host whose node runs elsewhere. */
   async withdraw(): Promise<void> {
     await this.close();
-    await removeFile(this.#memoryFile);
+    await this.#deps.disk.remove(this.#memoryFile);
   }
 
   /** Stops silently. Peers keep this node's endpoints until the leader declares it down. */

@@ -1,11 +1,11 @@
-import { existsSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import * as z from 'zod';
 import type { Loop, Scope } from '../../core/scope.ts';
 import { Serial } from '../../core/serial.ts';
 import type { Json } from '../../core/store.ts';
 import type { EndpointChange } from '../../gossip/effects.ts';
 import type { MemberState } from '../../gossip/member.ts';
-import { removeFile } from '../../io/json-file.ts';
+import type { Disk } from '../../io/disk.ts';
 import { appendLines, readLines, replaceLines } from '../../io/line-file.ts';
 import { type GraceTimes, graceTimesOf } from '../../protocol/options/cluster-labels.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
@@ -56,6 +56,7 @@ interface Kept {
 }
 
 export interface EndpointCacheDeps {
+  readonly disk: Disk;
   readonly scope: Scope;
   readonly view: EndpointIndex;
   /** Returns the cluster's grace times, if a leader has ever sent them. */
@@ -84,7 +85,7 @@ export class EndpointCache {
   constructor(deps: EndpointCacheDeps, file: CacheFile) {
     this.#deps = deps;
     this.#view = deps.view;
-    this.#log = new EndpointLog(deps.scope, file, () => deps.view.others());
+    this.#log = new EndpointLog(deps, file, () => deps.view.others());
     this.#ticks = deps.scope.loop('endpoint cache', () => this.#tick());
   }
 
@@ -214,6 +215,7 @@ export class EndpointCache {
  * a snapshot, at which a new snapshot replaces the file.
  */
 class EndpointLog {
+  readonly #disk: Disk;
   readonly #path: string;
   readonly #sparePath: string | undefined;
   readonly #snapshot: () => Iterable<VisibleEntry>;
@@ -225,7 +227,12 @@ class EndpointLog {
   #changesChars = 0;
 
   /** @param snapshot - May change during iteration, if {@link append} gets each change. */
-  constructor(scope: Scope, { path, spareFd }: CacheFile, snapshot: () => Iterable<VisibleEntry>) {
+  constructor(
+    { scope, disk }: EndpointCacheDeps,
+    { path, spareFd }: CacheFile,
+    snapshot: () => Iterable<VisibleEntry>,
+  ) {
+    this.#disk = disk;
     this.#path = path;
     this.#sparePath = spareFd === undefined ? undefined : `/proc/self/fd/${spareFd}`;
     this.#snapshot = snapshot;
@@ -237,8 +244,10 @@ class EndpointLog {
   async read(): Promise<Map<string, Map<string, Json>>> {
     const nodes = new Map<string, Map<string, Json>>();
     try {
-      const path = existsSync(this.#path) ? this.#path : (this.#sparePath ?? this.#path);
-      for (const text of await readLines(path)) {
+      const lines =
+        (await readLines(this.#disk, this.#path)) ??
+        (await readLines(this.#disk, this.#sparePath ?? this.#path));
+      for (const text of lines ?? []) {
         const line = lineSchema.parse(JSON.parse(text));
         const entries = nodes.get(line.node) ?? new Map<string, Json>();
         nodes.set(line.node, entries);
@@ -278,11 +287,11 @@ class EndpointLog {
     this.#snapshotChars = undefined; // After a failed write, rewrite the whole cache file.
     try {
       if (snapshotChars === undefined || isFull) {
-        this.#snapshotChars = await replaceLines(this.#path, this.#entryLines());
+        this.#snapshotChars = await replaceLines(this.#disk, this.#path, this.#entryLines());
         this.#changesChars = 0;
       } else {
         const texts = lines.map((line) => JSON.stringify(line));
-        this.#changesChars += appendLines(this.#path, texts);
+        this.#changesChars += appendLines(this.#disk, this.#path, texts);
         this.#snapshotChars = snapshotChars;
       }
     } catch {
@@ -295,7 +304,7 @@ class EndpointLog {
   async #writeSpare(): Promise<void> {
     if (this.#sparePath === undefined) return;
     writeFileSync(this.#sparePath, Array.from(this.#entryLines(), (line) => `${line}\n`).join(''));
-    await removeFile(this.#path);
+    await this.#disk.remove(this.#path);
   }
 
   *#entryLines(): Generator<string> {

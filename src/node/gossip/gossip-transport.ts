@@ -1,6 +1,6 @@
-import { createSocket, type RemoteInfo, type Socket as UdpSocket } from 'node:dgram';
+import type { RemoteInfo, Socket as UdpSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { connect, createServer, isIPv6, type Server, type Socket } from 'node:net';
+import { isIPv6, type Server, type Socket } from 'node:net';
 import type { Clock, Log } from '../../core/capabilities.ts';
 import { errorText } from '../../core/error-text.ts';
 import type {
@@ -15,7 +15,7 @@ import { formatPeer, type PeerAddress } from '../../gossip/peer-address.ts';
 import type { StreamDrop, StreamMessage, StreamReader } from '../../gossip/push-pull.ts';
 import { REFUSALS } from '../../gossip/stream-envelope.ts';
 import { ConnectionLimit } from '../../io/http/connection-limit.ts';
-import { limitSegments } from '../../io/linux/tcp-segments.ts';
+import { type Network, SYSTEM_NETWORK } from '../../io/linux/network.ts';
 import { swarmPortAdvice } from '../../protocol/options/swarm-migration.ts';
 
 /** Maximum number of inbound TCP connections (memberlist `maxPushPullRequests`). */
@@ -40,6 +40,7 @@ export interface GossipRoutes {
 const NO_ROUTES: GossipRoutes = { reach: (to) => to, advertisedOf: (from) => from };
 
 export interface GossipTransportDeps {
+  readonly network?: Network | undefined;
   readonly routes?: GossipRoutes | undefined;
   readonly gossip: Gossip;
   readonly clock: Clock;
@@ -76,6 +77,7 @@ interface StreamReading {
  */
 export class GossipTransport {
   readonly #gossip: Gossip;
+  readonly #network: Network;
   readonly #routes: GossipRoutes;
   readonly #clock: Clock;
   readonly #log: Log;
@@ -103,6 +105,7 @@ export class GossipTransport {
 
   constructor(deps: GossipTransportDeps, options: GossipTransportOptions) {
     this.#gossip = deps.gossip;
+    this.#network = deps.network ?? SYSTEM_NETWORK;
     this.#routes = deps.routes ?? NO_ROUTES;
     this.#clock = deps.clock;
     this.#log = deps.log;
@@ -113,8 +116,8 @@ export class GossipTransport {
   async start(): Promise<void> {
     const { address, port } = this.#gossip.config;
     const host = this.#options.bindAddress ?? address;
-    const udp = createSocket({ type: isIPv6(host) ? 'udp6' : 'udp4' });
-    const server = createServer((socket) => this.#accept(socket));
+    const udp = this.#network.udpSocket(isIPv6(host) ? 'udp6' : 'udp4');
+    const server = this.#network.tcpServer((socket) => this.#accept(socket));
     this.#udp = udp;
     this.#server = server;
     try {
@@ -131,7 +134,6 @@ export class GossipTransport {
         cause: error,
       });
     }
-    limitSegments(server);
     udp.on('message', (bytes, from) => this.#receive(bytes, from));
     udp.on('error', (error) => this.#fault('udp_socket', error));
     server.on('error', (error) => this.#fault('tcp_socket', error));
@@ -333,7 +335,7 @@ export class GossipTransport {
       this.#count('streams_out_full');
       return undefined;
     }
-    const socket = connect({ host: this.#routes.reach(to.address), port: to.port });
+    const socket = this.#network.connect({ host: this.#routes.reach(to.address), port: to.port });
     this.#streamsOut.set(key, socket);
     socket.on('close', () => this.#end(socket, key));
     socket.on('error', () => {}); // After a socket error, the 'close' handler cleans up.

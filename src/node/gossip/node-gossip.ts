@@ -26,7 +26,7 @@ export interface NodeGossipOptions {
   /** Directory on a tmpfs for state that survives an agent restart but not a reboot. */
   readonly runDir: string;
   /** Memfd that holds the endpoints of peers while `runDir` is full. */
-  readonly spareFd: number;
+  readonly spareFd: number | undefined;
   /** True if no interface has the advertised address. The node then does not gossip. */
   readonly isAddressMissing: boolean;
   /** Gossip settings, which stay fixed until the node restarts. */

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { Public } from '../../core/public.ts';
 import type { Loop } from '../../core/scope.ts';
-import { hostResolverAddresses } from '../../io/host-resolvers.ts';
-import { dynamicPortRange, listeningPorts } from '../../io/linux/listeners.ts';
+import type { hostResolverAddresses } from '../../io/host-resolvers.ts';
 import type { PortRefusals } from '../../io/nftables/published-port-table.ts';
 import { nodePortsOf } from '../../protocol/ingress-ports.ts';
 import type {
@@ -10,6 +10,7 @@ import type {
   PortAssignment,
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
+import type { SocketTables } from '../common/socket-tables.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { NodeTables } from '../forwarding/node-tables.ts';
 import {
@@ -19,17 +20,31 @@ import {
   TaskPorts,
   withAssignedRestrictions,
 } from '../forwarding/task-ports.ts';
-import { closedInterfaces } from './closed-interfaces.ts';
 import {
   HOST_DEVICE,
-  HostInterface,
+  type HostInterface,
   type HostInterfaceDeps,
   type HostInterfaceOptions,
 } from './host-interface.ts';
 import type { HostReconciler } from './host-reconciler.ts';
 import { type NeededAddress, type NetworkConflict, neededAddresses } from './subnet-holders.ts';
 
-export interface PortPublisherDeps extends HostInterfaceDeps {
+type InterfaceDeps = Omit<HostInterfaceDeps, 'opener'>;
+
+export interface PublishingIo {
+  readonly sockets: SocketTables;
+  /** Opens `weft0`, which has the host's routes and rules for weft. */
+  openHostInterface(
+    deps: InterfaceDeps,
+    options: HostInterfaceOptions,
+  ): Promise<Public<HostInterface>>;
+  /** Returns the interfaces without IP forwarding. */
+  closedInterfaces(): readonly string[];
+  readonly resolvers: typeof hostResolverAddresses;
+}
+
+export interface PortPublisherDeps extends InterfaceDeps {
+  readonly host: PublishingIo;
   readonly known: Pick<AssignmentCache, 'networks' | 'services' | 'task' | 'current'>;
   readonly tables: Pick<NodeTables, 'define' | 'isBalancing'>;
   readonly reconciler: Pick<HostReconciler, 'add' | 'observe'>;
@@ -63,7 +78,7 @@ export class PortPublisher implements HostPorts {
   readonly #options: PortPublisherOptions;
   readonly #taskPorts: TaskPorts;
   /** Undefined until a manager assigns this node's address on the ingress network. */
-  #hostInterface: HostInterface | undefined;
+  #hostInterface: Public<HostInterface> | undefined;
   #place: IngressPlace | undefined;
   /** Last attempt to open the host interface. Never rejects. */
   #opened: Promise<void> = Promise.resolve();
@@ -74,13 +89,13 @@ export class PortPublisher implements HostPorts {
   #watches: readonly (() => Promise<void>)[] = [];
 
   constructor(deps: PortPublisherDeps, options: PortPublisherOptions) {
-    const { known, portHolders, scope } = deps;
+    const { host, known, portHolders, scope } = deps;
     this.#deps = deps;
     this.#options = options;
     this.#taskPorts = new TaskPorts({
       portHolders,
-      listeningPorts,
-      portRange: dynamicPortRange,
+      listeningPorts: host.sockets.listeningPorts,
+      portRange: host.sockets.dynamicPortRange,
       published: () => known.services.flatMap(nodePortsOf),
       isMigrating: (serviceId) =>
         known.services.some(({ id, migration }) => id === serviceId && migration !== undefined),
@@ -107,7 +122,7 @@ export class PortPublisher implements HostPorts {
 
   /** Interfaces without IP forwarding. Empty until this node has tried to enable it. */
   get closedInterfaces(): readonly string[] {
-    return this.#wasUp || this.#hasFailed ? closedInterfaces() : [];
+    return this.#wasUp || this.#hasFailed ? this.#deps.host.closedInterfaces() : [];
   }
 
   get networkConflicts(): readonly NetworkConflict[] {
@@ -187,7 +202,7 @@ export class PortPublisher implements HostPorts {
 
   #needed(): readonly NeededAddress[] {
     const { current } = this.#deps.known;
-    return current === undefined ? [] : neededAddresses(current, hostResolverAddresses());
+    return current === undefined ? [] : neededAddresses(current, this.#deps.host.resolvers());
   }
 
   /** Stops repairing the host's network state, and waits for any repair in progress. */
@@ -217,7 +232,10 @@ export class PortPublisher implements HostPorts {
       await this.endWatch();
       this.#hostInterface = undefined;
       await old?.removeInterface();
-      this.#hostInterface = await HostInterface.open(this.#deps, { ...this.#options, ...place });
+      this.#hostInterface = await this.#deps.host.openHostInterface(this.#deps, {
+        ...this.#options,
+        ...place,
+      });
       this.#place = place;
     } catch (error) {
       this.#deps.scope.failed(STEP_NAME, error);

@@ -10,7 +10,8 @@ import { decodeTags, isWeftMeta, QUERIES_TAG } from '../../gossip/member-tags.ts
 import { ConnectionPool } from '../../io/http/connection-pool.ts';
 import { HttpClient, HttpError, reasonOf } from '../../io/http/http-client.ts';
 import { formatQuery } from '../../io/http/http-request.ts';
-import { type TlsAcceptor, tlsAcceptor } from '../../io/http/http-server.ts';
+import type { TlsAcceptor } from '../../io/http/http-server.ts';
+import type { Network } from '../../io/linux/network.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import { type Reach, tlsClientOptions } from '../../io/pki/tls-options.ts';
 import { limitBody } from '../../protocol/http/body-limit.ts';
@@ -50,6 +51,7 @@ const ANSWER_BYTES_MAX = 8 * 1024 * 1024;
 
 export interface ClusterQueriesDeps {
   readonly log: Log;
+  readonly network: Network;
   readonly reach?: Reach;
   readonly certificate: Pick<NodeCertificate, 'identity' | 'owner'>;
   /** Returns the gossip members, with this node first. */
@@ -149,7 +151,10 @@ export class ClusterQueries implements NodeQueries {
     }
     const { identity } = this.#deps.certificate;
     this.#server ??= {
-      acceptor: tlsAcceptor((request, { peer }) => this.#answerPeer(request, peer), identity),
+      acceptor: this.#deps.network.tlsAcceptor(
+        (request, { peer }) => this.#answerPeer(request, peer),
+        identity,
+      ),
       identity,
     };
     if (this.#server.identity !== identity) this.#server.acceptor.setIdentity(identity);
@@ -262,9 +267,10 @@ export class ClusterQueries implements NodeQueries {
       return await bodyOf(await this.#answer(request, this.#owner), signal);
     }
     if (node.isTooOld) throw new QueryError({ code: 'too-old' }, 'it runs an older weft');
-    const { identity } = this.#deps.certificate;
+    const { certificate, reach, network } = this.#deps;
+    const caller = { ...certificate.identity, reach, connect: network.connectTls };
     // A node's certificate has the node's ID as a DNS name.
-    const tls = { ...tlsClientOptions(identity), servername: node.id, reach: this.#deps.reach };
+    const tls = { ...tlsClientOptions(caller), servername: node.id };
     const client = new HttpClient(
       { kind: 'tls', host: node.address, port: node.port, options: () => tls },
       // The client's default timeout would end a long query early.

@@ -6,6 +6,7 @@ import {
   type LeasedAddress,
   type Leases,
 } from '../../features/containers/driver/driver-deps.ts';
+import type { Disk } from '../../io/disk.ts';
 import { HttpError } from '../../io/http/http-client.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
 import type {
@@ -21,6 +22,7 @@ export interface AddressLeasesDeps {
   readonly nodeId: string;
   /** File that lets containers keep their addresses across agent restarts. */
   readonly file: string;
+  readonly disk?: Disk;
   /** Asks a manager to lease or release. Throws an `HttpError` if none responds. */
   readonly request: (request: AddressRequest) => Promise<AddressResponse>;
   readonly network: (networkId: string) => NetworkAssignment | undefined;
@@ -138,12 +140,13 @@ export class AddressLeases implements Leases {
 
   constructor(deps: AddressLeasesDeps) {
     this.#deps = deps;
-    this.#saved = new SavedValue(deps.file, () => ({
+    const saved = () => ({
       leases: Array.from(this.#leases.values(), toSaved),
       returned: Array.from(this.#returned.values(), toSaved),
       recoveryId: this.#recoveryId,
       nodeId: deps.nodeId,
-    }));
+    });
+    this.#saved = new SavedValue(deps.file, saved, deps.disk);
   }
 
   /** @throws {Error} if the file is damaged */

@@ -2,9 +2,9 @@ import { basename } from 'node:path';
 import { formatIpv4, type Ipv4, macOfIpv4, parseCidr, parseIpv4 } from '../../core/net/address.ts';
 import { parseIpv6Cidr } from '../../core/net/cidr.ts';
 import { type Ip, parseIpv6 } from '../../core/net/ip.ts';
-import { canHaveIpv6, configureInterface, type InterfaceIpv6 } from '../../io/linux/netns.ts';
-import { setUpMulticast } from '../../io/routing/multicast-interface.ts';
-import { type SourceRoute, setSourceRoute } from '../../io/routing/source-route.ts';
+import type { canHaveIpv6, configureInterface, InterfaceIpv6 } from '../../io/linux/netns.ts';
+import type { setUpMulticast } from '../../io/routing/multicast-interface.ts';
+import type { SourceRoute, setSourceRoute } from '../../io/routing/source-route.ts';
 import type {
   AddressAssignment,
   NetworkAssignment,
@@ -21,7 +21,16 @@ import type { EndpointOwner, EndpointPorts } from './endpoint-ports.ts';
 /** Base of a task's source routing tables. `ethN`, except `eth0`, uses this number plus N. */
 const SOURCE_TABLES = 4789;
 
+/** Settings of an interface in a task's namespace. */
+export interface AttachingIo {
+  readonly canHaveIpv6: typeof canHaveIpv6;
+  readonly configureInterface: typeof configureInterface;
+  readonly setSourceRoute: typeof setSourceRoute;
+  readonly setUpMulticast: typeof setUpMulticast;
+}
+
 export interface AttachmentsDeps {
+  readonly host: AttachingIo;
   readonly ports: EndpointPorts;
   readonly network: (networkId: string) => NetworkAssignment | undefined;
   readonly mtuBytes: (network: NetworkAssignment) => number;
@@ -134,13 +143,16 @@ export class Attachments implements TaskNetwork {
   ): Promise<void> {
     const { assigned, index, netnsPath } = where;
     const { networkId } = assigned;
+    const { host } = this.#deps;
     const network = this.#deps.network(networkId);
     if (network === undefined) {
       throw new Error(`Cannot attach to network ${networkId}: this node does not know it`);
     }
     const address = parseIpv4(assigned.address);
     const mtuBytes = this.#deps.mtuBytes(network);
-    const ipv6 = (await canHaveIpv6(mtuBytes)) ? ipv6Of(network, assigned, index === 0) : undefined;
+    const ipv6 = (await host.canHaveIpv6(mtuBytes))
+      ? ipv6Of(network, assigned, index === 0)
+      : undefined;
     const mac = macOfIpv4(address);
     const device = `eth${index}`;
     const opened = await this.#deps.ports.open(ownerOf(task), {
@@ -166,9 +178,9 @@ export class Attachments implements TaskNetwork {
     };
     const routes = sourceRoutesOf(network, address, ipv6?.address);
     const configure = async (): Promise<void> => {
-      await configureInterface(netns, config);
-      if (index > 0) await setSourceRoutes(netns, device, SOURCE_TABLES + index, routes);
-      if (network.multicast) await setUpMulticast(netns, device, ipv6 !== undefined);
+      await host.configureInterface(netns, config);
+      if (index > 0) await setSourceRoutes(host, netns, device, SOURCE_TABLES + index, routes);
+      if (network.multicast) await host.setUpMulticast(netns, device, ipv6 !== undefined);
     };
     // A running task's interface works. This only corrects settings of another agent version.
     if (!isAdopted) return await configure();
@@ -190,12 +202,13 @@ export function firstStateOf(task: TaskAssignment | undefined, isRunning: boolea
 
 /** Makes packets from a further network's address leave there, not by the default route. */
 async function setSourceRoutes(
+  host: AttachingIo,
   netns: string,
   device: string,
   table: number,
   routes: readonly Omit<SourceRoute, 'device' | 'table'>[],
 ): Promise<void> {
-  for (const route of routes) await setSourceRoute(netns, { device, table, ...route });
+  for (const route of routes) await host.setSourceRoute(netns, { device, table, ...route });
 }
 
 function sourceRoutesOf(

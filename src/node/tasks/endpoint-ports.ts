@@ -14,15 +14,26 @@ import {
   writeEndpointRecord,
 } from '../gossip/announcements.ts';
 import type { HostPart } from '../host-network/host-reconciler.ts';
-import {
-  type EndpointInterface,
+import type {
+  EndpointInterface,
   EndpointInterfaces,
-  type EndpointInterfacesDeps,
-  type InterfacePlace,
+  EndpointInterfacesDeps,
+  InterfacePlace,
 } from './endpoint-interfaces.ts';
-import type { VethEvents } from './endpoint-veths.ts';
+import type { EndpointVeths, VethEvents } from './endpoint-veths.ts';
 
-export interface EndpointPortsDeps extends EndpointInterfacesDeps {
+type InterfacesDeps = Omit<EndpointInterfacesDeps, 'opener'>;
+
+interface Interfaces extends Pick<EndpointInterfaces, 'open' | 'adopt'> {
+  readonly veths: HostPart & Pick<EndpointVeths, 'sweep' | 'close'>;
+}
+
+export interface InterfacesIo {
+  endpointInterfaces(deps: InterfacesDeps): Interfaces;
+}
+
+export interface EndpointPortsDeps extends InterfacesDeps {
+  readonly host: InterfacesIo;
   /** Sets one of this node's entries in the endpoint table. Undefined deletes it. */
   readonly announce: (key: string, value: Json | undefined) => void;
   /** Returns a new switch port id. Ids are never reused. */
@@ -95,7 +106,7 @@ interface Entry {
 /** Endpoints of local tasks and containers: interfaces, switch ports and announcements. */
 export class EndpointPorts {
   readonly #deps: EndpointPortsDeps;
-  readonly #interfaces: EndpointInterfaces;
+  readonly #interfaces: Interfaces;
   /** Entries by owner id. BOUNDED by the tasks and containers of this node. */
   readonly #entries = new Map<string, Entry>();
   /** Memberships by container id, even without endpoints. BOUNDED by labelled containers. */
@@ -105,7 +116,7 @@ export class EndpointPorts {
 
   constructor(deps: EndpointPortsDeps) {
     this.#deps = deps;
-    this.#interfaces = new EndpointInterfaces(deps);
+    this.#interfaces = deps.host.endpointInterfaces(deps);
   }
 
   /** Veths of the endpoints, for the host reconciler. */

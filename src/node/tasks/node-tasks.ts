@@ -1,7 +1,8 @@
 import { parseIpv4 } from '../../core/net/address.ts';
+import type { Public } from '../../core/public.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { ExpectedEndpoint } from '../../features/containers/driver/driver-deps.ts';
-import { runCommand } from '../../io/process.ts';
+import type { Disk } from '../../io/disk.ts';
 import { usedContents } from '../../protocol/assignment-changes.ts';
 import type {
   ContentAssignment,
@@ -9,23 +10,35 @@ import type {
   TaskStatusReport,
 } from '../../protocol/session-protocol.ts';
 import type { DockerRuntime } from '../../runtime/docker/docker-runtime.ts';
-import { ProcessRuntime } from '../../runtime/process-runtime.ts';
-import { SecretStore } from '../../runtime/secret-store.ts';
+import type { ProcessRuntimeDeps } from '../../runtime/process-runtime.ts';
+import type { SecretStore } from '../../runtime/secret-store.ts';
 import { TaskExecutor } from '../../runtime/task-executor.ts';
-import type { LogOptions, LogRecord } from '../../runtime/task-runtime.ts';
+import type { LogOptions, LogRecord, TaskRuntime } from '../../runtime/task-runtime.ts';
 import { TaskStore } from '../../runtime/task-store.ts';
-import { readHostResolvConf } from '../dns/host-resolver.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { HostPorts } from '../host-network/port-publisher.ts';
 import type { UnderlayTransport } from '../underlay/underlay.ts';
-import { Attachments } from './attachments.ts';
+import { type AttachingIo, Attachments } from './attachments.ts';
 import type { EndpointPorts } from './endpoint-ports.ts';
 import { TaskFlows, type TaskFlowsDeps } from './task-flows.ts';
 import { resolverText } from './task-resolver.ts';
 
+/** Means of running tasks as processes. A feature adds the runtime of containers. */
+export interface RuntimeIo {
+  processes(deps: ProcessRuntimeDeps): TaskRuntime;
+  readonly contents: Public<SecretStore>;
+  /** Returns the search list of the host's resolver. */
+  searchDomains(): Promise<readonly string[]>;
+}
+
 export interface NodeTasksDeps
   extends Pick<TaskFlowsDeps, 'view' | 'settled' | 'isLookedUp' | 'delayStart' | 'delayStop'> {
   readonly scope: Scope;
+  readonly io: {
+    readonly disk: Disk;
+    readonly runtime: RuntimeIo;
+    readonly host: AttachingIo & Pick<TaskFlowsDeps, 'sockets'>;
+  };
   readonly known: AssignmentCache;
   readonly transport: UnderlayTransport;
   readonly ports: EndpointPorts;
@@ -41,41 +54,36 @@ export interface NodeTasksDeps
 export interface NodeTasksOptions {
   /** Directory for state that survives a reboot. */
   readonly stateDir: string;
-  /** Directory on a tmpfs for state that survives an agent restart but not a reboot. */
-  readonly runDir: string;
-  readonly netnsPrefix: string;
 }
 
 export class NodeTasks {
   readonly executor: TaskExecutor;
   readonly store: TaskStore;
   readonly #deps: NodeTasksDeps;
-  readonly #contents: SecretStore;
+  readonly #contents: Public<SecretStore>;
   readonly #flows: TaskFlows;
   readonly #attachments: Attachments;
-  readonly #processes: ProcessRuntime;
-  readonly #runtimes: { process: ProcessRuntime; docker?: DockerRuntime };
+  readonly #processes: TaskRuntime;
+  readonly #runtimes: { process: TaskRuntime; docker?: DockerRuntime };
   readonly #restored = Promise.withResolvers<void>();
   #whenDockerLost: (() => Promise<unknown>) | undefined;
 
-  constructor(deps: NodeTasksDeps, { stateDir, runDir, netnsPrefix }: NodeTasksOptions) {
+  constructor(deps: NodeTasksDeps, { stateDir }: NodeTasksOptions) {
     const { clock, log } = deps.scope;
+    const { disk, runtime } = deps.io;
     this.#deps = deps;
-    this.#contents = new SecretStore({ log, run: runCommand }, `${runDir}/contents`);
+    this.#contents = runtime.contents;
     this.#attachments = this.#makeAttachments();
     this.#flows = this.#makeFlows();
-    this.#processes = new ProcessRuntime(
-      {
-        clock,
-        log,
-        content: (id) => this.content(id),
-        resolver: (task) => this.#resolverText(task),
-      },
-      { stateDirectory: `${stateDir}/tasks`, netnsPrefix },
-    );
+    this.#processes = runtime.processes({
+      clock,
+      log,
+      content: (id) => this.content(id),
+      resolver: (task) => this.#resolverText(task),
+    });
     this.#runtimes = { process: this.#processes };
     const assigned = (taskId: string) => deps.known.task(taskId);
-    this.store = new TaskStore({ log, assigned }, `${stateDir}/assigned-tasks`);
+    this.store = new TaskStore({ log, disk, assigned }, `${stateDir}/assigned-tasks`);
     this.executor = new TaskExecutor({
       clock,
       log,
@@ -178,6 +186,7 @@ export class NodeTasks {
   #makeAttachments(): Attachments {
     const { ports, hostPorts, known, transport, scope } = this.#deps;
     return new Attachments({
+      host: this.#deps.io.host,
       ports,
       hostPorts,
       network: (id) => known.network(id),
@@ -195,6 +204,7 @@ export class NodeTasks {
     const { scope, known, transport, view, settled, ports } = this.#deps;
     return new TaskFlows({
       log: scope.log,
+      sockets: this.#deps.io.host.sockets,
       known,
       dataPlane: transport.dataPlane,
       view,
@@ -215,7 +225,7 @@ export class NodeTasks {
     return resolverText(task, {
       networks: this.#deps.known.networks,
       answers: this.#deps.servesNames,
-      hostSearch: (await readHostResolvConf()).search,
+      hostSearch: await this.#deps.io.runtime.searchDomains(),
     });
   }
 

@@ -1,7 +1,6 @@
-import { readFile } from 'node:fs/promises';
 import { isInRanges } from '../../core/net/port-ranges.ts';
-import { parseListeners, tcpListeners } from '../../io/linux/listeners.ts';
 import { pause } from '../common/pause.ts';
+import type { Listening, SocketTables } from '../common/socket-tables.ts';
 import { eligibleBackends } from '../forwarding/eligible-backends.ts';
 import { type Announced, type EndpointIndex, isReachable } from '../gossip/endpoint-index.ts';
 
@@ -25,6 +24,8 @@ const REPORT_DELAY_MS = 2_000;
 export const READY_TIMEOUT_MS = 60_000;
 /** First port of Linux's default `ip_local_port_range`. */
 const EPHEMERAL_PORT_MIN = 32_768;
+
+const NO_LISTENER: Listening = { all: [], reachable: [] };
 
 export interface Readiness {
   /** True if the task may get new flows. */
@@ -133,6 +134,7 @@ function comparable(listens: readonly number[], published: readonly number[]): n
 }
 
 export interface FollowOptions {
+  readonly sockets: Pick<SocketTables, 'listeningOf'>;
   /** TCP target ports of the task's published ports. */
   readonly ports: readonly number[];
   /** Returns the ports that other tasks of the service currently serve. */
@@ -149,7 +151,7 @@ export interface FollowOptions {
 /** Polls a task, by a procfs directory, until it listens on all its ports or exits. */
 export async function followReadiness(
   processDirectory: string,
-  { ports, served, isActive, report, onListens, signal }: FollowOptions,
+  { sockets, ports, served, isActive, report, onListens, signal }: FollowOptions,
 ): Promise<void> {
   const beganMs = performance.now();
   let partlySinceMs: number | undefined;
@@ -159,7 +161,7 @@ export async function followReadiness(
   let isComplete = false;
   while (!signal.aborted) {
     const isNeeded = ports.length > 0 || onListens !== undefined;
-    const found = isNeeded ? await listeningOf(processDirectory) : NO_LISTENER;
+    const found = isNeeded ? await sockets.listeningOf(processDirectory) : NO_LISTENER;
     if (found === undefined || signal.aborted) return;
     if (found.reachable.join() !== listens) onListens?.(found.reachable);
     listens = found.reachable.join();
@@ -191,43 +193,4 @@ export async function followReadiness(
 
 function isSame(a: Readiness, b: Readiness | undefined): boolean {
   return a.isReady === b?.isReady && a.closed.join() === b.closed.join();
-}
-
-export interface Listening {
-  readonly all: readonly number[];
-  /** Ports that are not only bound to a loopback address, in ascending order. */
-  readonly reachable: readonly number[];
-}
-
-const NO_LISTENER: Listening = { all: [], reachable: [] };
-
-/** Reads the namespace of a process. Returns undefined if the process does not exist. */
-export async function listeningOf(processDirectory: string): Promise<Listening | undefined> {
-  const listeners = await tcpListeners(`${processDirectory}/ns/net`).catch(() =>
-    listenersFromFiles(processDirectory),
-  );
-  if (listeners === undefined) return undefined;
-  const reachable = new Set(listeners.flatMap(({ port, isLoopback }) => (isLoopback ? [] : port)));
-  return {
-    all: listeners.map(({ port }) => port),
-    reachable: [...reachable].sort((a, b) => a - b),
-  };
-}
-
-/**
- * Needs neither `tcp_diag` nor access to the namespace. A read scans the connections of all
- * namespaces, which takes milliseconds.
- */
-async function listenersFromFiles(
-  processDirectory: string,
-): Promise<{ port: number; isLoopback: boolean }[] | undefined> {
-  const texts = await Promise.all(
-    ['tcp', 'tcp6'].map((file) =>
-      readFile(`${processDirectory}/net/${file}`, 'utf8').catch(() => undefined),
-    ),
-  );
-  if (texts.every((text) => text === undefined)) return undefined;
-  return texts
-    .flatMap((text) => parseListeners('tcp', text ?? ''))
-    .map(({ port, address }) => ({ port, isLoopback: /^(127\.|(0:){7}1$)/.test(address) }));
 }

@@ -1,14 +1,13 @@
-import { readFile } from 'node:fs/promises';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
 import { portRanges } from '../../core/net/port-ranges.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { LOCAL_TTL_SECONDS } from '../../dns/answers.ts';
-import { type Connection, parseConnections } from '../../io/linux/listeners.ts';
 import { servedTargetsOf } from '../../protocol/ingress-ports.ts';
 import type { TaskAssignment } from '../../protocol/session-protocol.ts';
 import type { TaskExecutor } from '../../runtime/task-executor.ts';
 import { pause } from '../common/pause.ts';
+import type { SocketTables } from '../common/socket-tables.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { Attachments } from './attachments.ts';
 import { Draining, type DrainingDeps } from './draining.ts';
@@ -17,13 +16,13 @@ import {
   announcedOf,
   expectedPorts,
   followReadiness,
-  listeningOf,
   otherBackends,
   READY_TIMEOUT_MS,
 } from './readiness.ts';
 
 export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly log: Log;
+  readonly sockets: SocketTables;
   readonly dataPlane: Pick<DataPlane, 'status'>;
   readonly known: Pick<AssignmentCache, 'task' | 'service'>;
   readonly announceState: Attachments['announceState'];
@@ -60,6 +59,7 @@ const POLL_INTERVAL_MS = 50;
 const HALF_OPEN_MS = 1_000;
 
 export interface UnusedOptions {
+  readonly sockets: Pick<SocketTables, 'connectionsOf'>;
   /** TCP ports to watch. With none, the task counts as unused. */
   readonly ports: readonly number[];
   /** Minimum time without a connection, in which packets in flight can arrive. */
@@ -130,7 +130,7 @@ export class TaskFlows {
    * otherwise break their connections. Autoscaling and rebalancing wait longer.
    */
   async end(task: TaskAssignment): Promise<void> {
-    const { log, dataPlane, signal, processDirectory, known } = this.#deps;
+    const { log, sockets, dataPlane, signal, processDirectory, known } = this.#deps;
     this.forget(task.id); // A draining task must not become `active`.
     if (this.#isBalanced(task)) await this.#draining.drain(task);
     const answersEndMs = performance.now() + ANSWER_LIFE_MS;
@@ -140,9 +140,10 @@ export class TaskFlows {
     if (directory === undefined) return;
     // A task without attachments may share the host's sockets.
     const hasClients = task.attachments.length > 0 && known.service(task.serviceId) !== undefined;
-    const { reachable = [] } = (hasClients && (await listeningOf(directory))) || {};
+    const { reachable = [] } = (hasClients && (await sockets.listeningOf(directory))) || {};
     const minimumMs = this.#stopsUnasked(task) ? UNASKED_DRAIN_MS : IN_FLIGHT_MS;
     const options = {
+      sockets,
       ports: [...this.#publishedTargets(task), ...reachable],
       quietMs: IN_FLIGHT_MS,
       boundMs: Math.max(minimumMs, task.stopGraceMs / 2),
@@ -179,6 +180,7 @@ export class TaskFlows {
     };
     const admit = (): void => (prepared === undefined ? activate() : void prepared.then(activate));
     void followReadiness(directory, {
+      sockets: this.#deps.sockets,
       ports,
       served,
       isActive: isReady,
@@ -243,11 +245,12 @@ export async function waitUntilUnused(
   processDirectory: string,
   options: UnusedOptions,
 ): Promise<number> {
-  const { quietMs, boundMs, signal } = options;
+  const { sockets, quietMs, boundMs, signal } = options;
   const ports = new Set(options.ports);
   const startMs = performance.now();
   for (let usedMs = startMs; ; ) {
-    const all = await openConnections(processDirectory, ports);
+    const open = ports.size === 0 ? [] : await sockets.connectionsOf(processDirectory);
+    const all = open.filter(({ localPort }) => ports.has(localPort));
     const nowMs = performance.now();
     const withHalfOpen = nowMs - startMs < HALF_OPEN_MS;
     const left = all.filter(({ isHalfOpen }) => withHalfOpen || !isHalfOpen).length;
@@ -255,17 +258,4 @@ export async function waitUntilUnused(
     if (nowMs - usedMs >= quietMs || nowMs - startMs >= boundMs || signal.aborted) return left;
     await delay(POLL_INTERVAL_MS, undefined, { signal }).catch(() => {});
   }
-}
-
-async function openConnections(
-  processDirectory: string,
-  ports: ReadonlySet<number>,
-): Promise<readonly Connection[]> {
-  if (ports.size === 0) return [];
-  const texts = await Promise.all(
-    ['tcp', 'tcp6'].map((file) =>
-      readFile(`${processDirectory}/net/${file}`, 'utf8').catch(() => ''),
-    ),
-  );
-  return texts.flatMap(parseConnections).filter(({ localPort }) => ports.has(localPort));
 }

@@ -10,6 +10,7 @@ import {
   type ProbedPeer,
 } from '../../dataplane/noise/direct-paths.ts';
 import type { HandshakeIdentity } from '../../dataplane/noise/handshake.ts';
+import type { Disk } from '../../io/disk.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
 import { ENCRYPTION_MODES, type EncryptionMode } from '../../protocol/options/encryption-mode.ts';
 
@@ -25,6 +26,7 @@ const savedSchema = z.object({ from: addressSchema, to: z.record(z.string(), add
 
 export interface SitePathsDeps {
   readonly scope: Scope;
+  readonly disk?: Disk;
   readonly random: Random;
   readonly identity: HandshakeIdentity;
   /** Sends commands to the data plane, in order. */
@@ -76,12 +78,13 @@ export class SitePaths {
     this.#deps = deps;
     this.#own = own;
     this.#paths = new DirectPaths({ ...deps, clock: deps.scope.clock, address: own.localAddress });
-    this.#file = new SavedValue(file, () => ({
+    const saved = () => ({
       from: formatIp(own.localAddress),
       to: Object.fromEntries(
         [...this.#direct.values()].map((to) => [to.nodeId, formatIp(to.address)]),
       ),
-    }));
+    });
+    this.#file = new SavedValue(file, saved, deps.disk);
     this.#index();
   }
 

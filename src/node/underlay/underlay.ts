@@ -1,30 +1,42 @@
 import type { Random } from '../../core/capabilities.ts';
-import { formatIpPort, type Ip, isIpv6, parseIp, parseIpv6 } from '../../core/net/ip.ts';
+import { type Ip, isIpv6, parseIp, parseIpv6 } from '../../core/net/ip.ts';
+import type { Public } from '../../core/public.ts';
 import { Scope } from '../../core/scope.ts';
-import { RecorderMemory } from '../../dataplane/capture/capture-memory.ts';
+import type { RecorderMemory } from '../../dataplane/capture/capture-memory.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { DataPlane } from '../../dataplane/data-plane.ts';
 import type { ProbedPeer } from '../../dataplane/noise/direct-paths.ts';
 import { MESSAGE_DIRECT_PROBE } from '../../dataplane/noise/direct-probes.ts';
-import { PacketThread } from '../../dataplane/packet-thread.ts';
-import type { FdStore } from '../../io/linux/fd-store.ts';
-import { openSharedPort } from '../../io/linux/shared-port.ts';
+import type { PacketThread } from '../../dataplane/packet-thread.ts';
+import type { TablesIo } from '../../dataplane/table-files.ts';
+import type { Disk } from '../../io/disk.ts';
 import { encryptionOf, encryptsEveryNetwork } from '../../protocol/options/encryption-mode.ts';
 import type { AssignmentSet, NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { type Identity, sourceAddressOf } from '../files/identity.ts';
 import { Encryption, encryptedPeers } from './encryption.ts';
-import { FastPath, type FastPathOptions } from './fast-path.ts';
+import type { FastPath, FastPathOptions } from './fast-path.ts';
 import { interfaceMtuBytes } from './interface-mtu.ts';
 import { PathMonitor } from './path-monitor.ts';
 import { PeerSlots } from './peer-slots.ts';
 import { QueueDrops } from './queue-drops.ts';
 import { hasNat, SitePaths } from './site-paths.ts';
 
+/** Threads, sockets and memory of a data plane. All but the threads outlive the agent. */
+export interface DataPlaneIo extends TablesIo {
+  openFastPath(options: FastPathOptions): Promise<Public<FastPath>>;
+  openRecorder(bytes: number, recordsFd: number | undefined): RecorderMemory;
+  /** Returns at least `count` sockets of the data path port. */
+  openSockets(anyAddress: Ip, port: number, count: number): readonly number[];
+  threads(count: number): readonly PacketThread[];
+  /** Warns, until `scope` closes, when the tables lack room. */
+  watchRoom(scope: Scope): void;
+  removeTables(): Promise<void>;
+}
+
 export interface UnderlayTransportDeps {
   readonly scope: Scope;
   readonly random: Random;
-  /** File descriptor store that keeps the VXLAN sockets open across agent restarts. */
-  readonly fdStore: FdStore;
+  readonly io: { readonly disk: Disk; readonly dataPlane: DataPlaneIo };
   /** Called when a packet thread dies. */
   readonly onFailure: (error: Error) => void;
   /** Called with the id of a switch port whose interface was deleted. */
@@ -38,14 +50,13 @@ export interface UnderlayTransportOptions extends FastPathOptions {
   readonly underlayMtuBytes: number;
   /** False if the kernel must not segment or coalesce UDP datagrams (GSO, GRO). */
   readonly udpSegmentation: boolean;
-  readonly flowFile: string;
   readonly runDir: string;
 }
 
 /** Transport of packets to the peers: data plane, path monitor and encrypted channels. */
 export class UnderlayTransport {
   readonly dataPlane: DataPlane;
-  readonly fastPath: FastPath;
+  readonly fastPath: Public<FastPath>;
   /** Rings of the recorder. Undefined if the recorder is off. */
   readonly recorder: RecorderMemory | undefined;
   /** Index of each peer in the data plane's traffic counters. */
@@ -107,6 +118,7 @@ export class UnderlayTransport {
       {
         scope,
         random,
+        disk: deps.io.disk,
         identity: this.encryption.identity,
         apply: (commands) => scope.detach('direct paths', apply(commands)),
       },
@@ -117,22 +129,21 @@ export class UnderlayTransport {
   /**
    * Opens the VTEP and starts the threads. Packets queue until {@link DataPlane.serve}.
    *
-   * @param threads - Preloaded threads. Their number must equal `packetThreads`.
    * @throws {Error} if the VXLAN port is in use, or the connection table cannot be mapped
    */
   static async open(
     deps: UnderlayTransportDeps,
     options: UnderlayTransportOptions,
-    threads?: readonly PacketThread[],
   ): Promise<UnderlayTransport> {
-    const fastPath = await FastPath.open({ ...deps, log: deps.scope.log }, options);
+    const io = deps.io.dataPlane;
+    const fastPath = await io.openFastPath(options);
     const { recorderBytes = 0 } = options;
     let recorder: RecorderMemory | undefined;
     try {
       if (recorderBytes > 0) {
-        recorder = new RecorderMemory(deps.fdStore, recorderBytes, fastPath.programs?.recordsFd);
+        recorder = io.openRecorder(recorderBytes, fastPath.programs?.recordsFd);
       }
-      return await UnderlayTransport.#start(deps, options, { fastPath, recorder }, threads);
+      return await UnderlayTransport.#start(deps, options, { fastPath, recorder });
     } catch (error) {
       recorder?.close();
       await fastPath.abandon();
@@ -145,23 +156,22 @@ export class UnderlayTransport {
     deps: UnderlayTransportDeps,
     options: UnderlayTransportOptions,
     { fastPath, recorder }: Pick<UnderlayTransport, 'fastPath' | 'recorder'>,
-    threads: readonly PacketThread[] | undefined,
   ): Promise<UnderlayTransport> {
-    const { random, fdStore, onFailure, onPortGone } = deps;
-    const { identity, packetThreads, flowFile, underlayMtuBytes: linkMtuBytes } = options;
+    const { random, onFailure, onPortGone } = deps;
+    const io = deps.io.dataPlane;
+    const { identity, packetThreads, underlayMtuBytes: linkMtuBytes } = options;
     const { udpSegmentation } = options;
     const source = parseIp(sourceAddressOf(identity));
     // A missing address cannot be a socket's source, so let the kernel choose one.
     const vtepAddress = options.isAddressMissing ? anyAddress(source) : source;
-    const sockets = underlaySockets(fdStore, vtepAddress, identity.dataPathPort, packetThreads);
+    const sockets = io.openSockets(anyAddress(source), identity.dataPathPort, packetThreads);
     let transport: UnderlayTransport | undefined;
     const dataPlane = await DataPlane.start(
       random,
       {
         vtepAddress,
         held: true,
-        flowFile,
-        fdStore,
+        io,
         linkMtuBytes,
         udpSegmentation,
         capacity: options.maxConnections,
@@ -184,7 +194,7 @@ export class UnderlayTransport {
           else transport?.encryption.receive(event);
         },
       },
-      threads ?? Array.from({ length: packetThreads }, () => new PacketThread()),
+      io.threads(packetThreads),
     );
     transport = new UnderlayTransport(deps, options, { dataPlane, fastPath, recorder }, sockets);
     await fastPath.connect(dataPlane);
@@ -230,21 +240,6 @@ export class UnderlayTransport {
   async close(): Promise<void> {
     await this.#scope.close();
   }
-}
-
-/** Reuses the previous agent's sockets, which may hold datagrams, and opens missing ones. */
-function underlaySockets(
-  fdStore: FdStore,
-  vtepAddress: Ip,
-  port: number,
-  count: number,
-): readonly number[] {
-  const any = anyAddress(vtepAddress);
-  const name = `udp ${formatIpPort(any, port)}`;
-  const kept = fdStore.takeGroup(name);
-  const sockets = openSharedPort(any, port, Math.max(count, kept.length), kept);
-  fdStore.keepGroup(name, sockets, kept.length);
-  return sockets;
 }
 
 function anyAddress(like: Ip): Ip {

@@ -1,6 +1,7 @@
 import * as z from 'zod';
 import { isSameJson } from '../../core/json-values.ts';
 import type { Loop, Scope } from '../../core/scope.ts';
+import type { Disk } from '../../io/disk.ts';
 import { FileError } from '../../io/file-error.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
 import {
@@ -12,6 +13,7 @@ import {
 
 export interface VolumeJournalDeps {
   readonly scope: Scope;
+  readonly disk?: Disk;
   readonly onChanged: () => void;
 }
 
@@ -30,7 +32,7 @@ export class VolumeJournal {
   ) {
     this.#deps = deps;
     this.#clusterId = clusterId;
-    this.#file = new SavedValue(path, () => ({ clusterId, volumes: this.#entries }));
+    this.#file = new SavedValue(path, () => ({ clusterId, volumes: this.#entries }), deps.disk);
     this.#retry = deps.scope.loop('save the record of volumes', () => this.#file.save());
   }
 

@@ -3,13 +3,13 @@ import { basename, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import * as z from 'zod';
 import { type Log, SILENT_LOG } from '../../core/capabilities.ts';
+import { readBootId } from '../../io/disk.ts';
 import { tolerateDamage } from '../../io/file-error.ts';
 import {
   findExecutable,
   isRunning,
   type ProcessIdentity,
   parseProcessStat,
-  readBootId,
   SYSTEM_PATH,
   signalProcess,
   spawnDetached,

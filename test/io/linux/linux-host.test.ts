@@ -2,6 +2,7 @@ import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'tap';
+import { readBootId } from '../../../src/io/disk.ts';
 import {
   dynamicPortRange,
   type Listener,
@@ -20,7 +21,6 @@ import {
   findExecutable,
   isRunning,
   parseProcessStat,
-  readBootId,
   runCommand,
   signalProcess,
   toSignal,

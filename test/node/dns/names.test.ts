@@ -6,6 +6,7 @@ import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { systemScope } from '../../../src/io/system.ts';
 import { Names, type NamesDeps } from '../../../src/node/dns/names.ts';
+import { DnsServer } from '../../../src/node/dns/server/dns-server.ts';
 import { ZoneBuilder } from '../../../src/node/dns/zone-builder.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { TASK } from '../../support/samples/endpoint-value.ts';
@@ -32,7 +33,12 @@ const QUERY_TIMEOUT_MS = 30_000;
 /** Creates the DNS service of the node `self`, and announces a task on `node`. */
 function namesWithTaskOn(t: Test, node: string, announce: NamesDeps['announce'] = () => {}): Names {
   const view = new EndpointIndex('self');
-  const deps = { scope: systemScope(SILENT_LOG), view, announce };
+  const deps = {
+    scope: systemScope(SILENT_LOG),
+    host: { nameServer: DnsServer.start },
+    view,
+    announce,
+  };
   const names = new Names(deps, {
     stub: { host: GATEWAY, port: 0 },
     upstreams: [{ host: GATEWAY, port: 9 }],

@@ -3,6 +3,8 @@ import { join } from 'node:path';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { parseIpv4 } from '../../../src/core/net/address.ts';
+import { SYSTEM_DISK } from '../../../src/io/disk.ts';
+import { SYSTEM_NETWORK } from '../../../src/io/linux/network.ts';
 import { systemScope } from '../../../src/io/system.ts';
 import type { Identity } from '../../../src/node/files/identity.ts';
 import { ClusterGossip } from '../../../src/node/gossip/cluster-gossip.ts';
@@ -29,6 +31,8 @@ function makePeers(memoryFile: string, name: string, address: string) {
   };
   const peers = new ClusterGossip(
     {
+      network: SYSTEM_NETWORK,
+      disk: SYSTEM_DISK,
       scope: systemScope(SILENT_LOG),
       random: RANDOM,
       applied: async () => {},

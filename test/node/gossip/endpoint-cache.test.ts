@@ -2,6 +2,7 @@ import { appendFile, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { mock } from 'node:test';
 import { type Test, test } from 'tap';
+import { SYSTEM_DISK } from '../../../src/io/disk.ts';
 import { openSpare } from '../../../src/io/linux/fd-store.ts';
 import { EndpointCache } from '../../../src/node/gossip/endpoint-cache.ts';
 import { EndpointIndex, type VisibleEntry } from '../../../src/node/gossip/endpoint-index.ts';
@@ -31,7 +32,7 @@ function makeCache(t: Test, path: string, spareFd?: number) {
   };
   const scope = timerScope(STOPPED_CLOCK);
   const cache = new EndpointCache(
-    { scope, view, graceTimes: () => GRACE, onChanged },
+    { disk: SYSTEM_DISK, scope, view, graceTimes: () => GRACE, onChanged },
     { path, spareFd },
   );
   t.teardown(() => scope.close());

@@ -8,6 +8,7 @@ import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { Json } from '../../../src/core/store.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
 import type { GossipEvent } from '../../../src/gossip/effects.ts';
+import { SYSTEM_DISK } from '../../../src/io/disk.ts';
 import { DesiredTables } from '../../../src/node/forwarding/desired-tables.ts';
 import { TableSync } from '../../../src/node/forwarding/node-tables.ts';
 import { EndpointCache } from '../../../src/node/gossip/endpoint-cache.ts';
@@ -120,7 +121,7 @@ test('the forwarding tables match the endpoint table while nodes die and return'
   const file = join(t.testdir(), 'endpoints.jsonl');
   const scope = timerScope();
   const cache = new EndpointCache(
-    { scope, view, graceTimes: () => undefined, onChanged: () => {} },
+    { disk: SYSTEM_DISK, scope, view, graceTimes: () => undefined, onChanged: () => {} },
     { path: file },
   );
   // The leader gives every node up, so the tables show exactly the live members.

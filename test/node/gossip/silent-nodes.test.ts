@@ -8,6 +8,7 @@ import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { TCP_ACK, TCP_SYN } from '../../../src/core/net/packet.ts';
 import { Scope } from '../../../src/core/scope.ts';
 import type { GossipEvent } from '../../../src/gossip/effects.ts';
+import { SYSTEM_DISK } from '../../../src/io/disk.ts';
 import { DesiredTables } from '../../../src/node/forwarding/desired-tables.ts';
 import { EndpointCache } from '../../../src/node/gossip/endpoint-cache.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
@@ -55,7 +56,13 @@ class Observer {
     const scope = new Scope({ clock: STOPPED_CLOCK, schedule: () => () => {}, log: SILENT_LOG });
     // Before `testdir`, or tap would remove the directory while the cache still writes.
     t.teardown(() => scope.close());
-    const deps = { scope, view, graceTimes: () => undefined, onChanged: () => this.#apply() };
+    const deps = {
+      scope,
+      view,
+      disk: SYSTEM_DISK,
+      graceTimes: () => undefined,
+      onChanged: () => this.#apply(),
+    };
     this.cache = new EndpointCache(deps, { path: join(t.testdir(), 'endpoints.jsonl') });
     this.#desired = new DesiredTables(view, (vteps) => vteps.map((one) => ({ ...one, slot: 0 })));
     const networks = [{ ...NETWORK, ingress: false }];

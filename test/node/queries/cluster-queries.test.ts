@@ -5,6 +5,7 @@ import { z } from 'zod';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { MemberState, MemberView } from '../../../src/gossip/member.ts';
 import { encodeTags } from '../../../src/gossip/member-tags.ts';
+import { SYSTEM_NETWORK } from '../../../src/io/linux/network.ts';
 import { LocalApiError } from '../../../src/node/common/local-api-error.ts';
 import { ClusterQueries } from '../../../src/node/queries/cluster-queries.ts';
 import type { QueryHandlers } from '../../../src/node/queries/node-queries.ts';
@@ -43,6 +44,7 @@ class Nodes {
   async add(id: string, wish: NodeWish = {}): Promise<ClusterQueries> {
     const identity = await identityFrom(ROOT, { nodeId: id, ...wish });
     const queries = new ClusterQueries({
+      network: SYSTEM_NETWORK,
       roundTripOf: () => 0,
       log: SILENT_LOG,
       certificate: {

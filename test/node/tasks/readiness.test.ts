@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server } from 'node:net';
 import { type Test, test } from 'tap';
 import { parseIpv4, parseMac } from '../../../src/core/net/address.ts';
+import { SYSTEM_SOCKETS } from '../../../src/node/common/socket-tables.ts';
 import {
   type EndpointRecord,
   endpointKey,
@@ -43,6 +44,7 @@ function follow(
   const reports: Readiness[] = [];
   let wake = (): void => {};
   const done = followReadiness(OWN, {
+    sockets: SYSTEM_SOCKETS,
     ports,
     served: () => new Set(served),
     isActive,
@@ -117,7 +119,14 @@ test('a readiness check stops when its signal aborts or the task exits', async (
   await once(child, 'exit');
   const report = () => t.fail('an exited task must not be reported');
   const served = () => new Set<number>();
-  const options = { ports: [80], served, isActive: false, report, signal: NEVER };
+  const options = {
+    sockets: SYSTEM_SOCKETS,
+    ports: [80],
+    served,
+    isActive: false,
+    report,
+    signal: NEVER,
+  };
   await followReadiness(`/proc/${pid}`, options);
 });
 

@@ -3,6 +3,7 @@ import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
+import { SYSTEM_SOCKETS } from '../../../src/node/common/socket-tables.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { TaskFlows } from '../../../src/node/tasks/task-flows.ts';
 import type { TaskAssignment } from '../../../src/protocol/session-protocol.ts';
@@ -19,6 +20,7 @@ async function stepsOfEnd(task: TaskAssignment, hasService: boolean): Promise<re
   const steps: string[] = [];
   const service = { id: task.serviceId, name: task.serviceName, vips: [], ports: [] };
   const flows = new TaskFlows({
+    sockets: SYSTEM_SOCKETS,
     log: SILENT_LOG,
     view: new EndpointIndex('self'),
     known: { task: () => task, service: () => (hasService ? service : undefined) },
@@ -63,6 +65,7 @@ for (const isStopped of [false, true]) {
     const [listens, prepared] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const states: string[] = [];
     const flows = new TaskFlows({
+      sockets: SYSTEM_SOCKETS,
       log: SILENT_LOG,
       view: new EndpointIndex('self'),
       known: { task: () => task, service: () => undefined },

@@ -1,8 +1,10 @@
 // Tests the admission and the drain of a task without published ports, with real sockets.
+
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { parseIpv4 } from '../../../src/core/net/address.ts';
 import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
+import { SYSTEM_SOCKETS } from '../../../src/node/common/socket-tables.ts';
 import { writeEndpointRecord } from '../../../src/node/gossip/announcements.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { TaskFlows, waitUntilUnused } from '../../../src/node/tasks/task-flows.ts';
@@ -49,6 +51,7 @@ async function start(t: Test, listens: readonly number[], fields: Partial<TaskAs
   const directory = `/proc/${child.pid}`;
   const service = { id: task.serviceId, name: task.serviceName, vips: [], ports: [] };
   const flows = new TaskFlows({
+    sockets: SYSTEM_SOCKETS,
     log: SILENT_LOG,
     view,
     known: { task: () => task, service: () => service },
@@ -109,7 +112,13 @@ test('a drain waits for the data of a socket that the task has closed', { skip }
   const { directory, run } = await start(t, [80]);
   const { signal } = new AbortController();
   const left = (boundMs: number) =>
-    waitUntilUnused(directory, { ports: [80], quietMs: 100, boundMs, signal });
+    waitUntilUnused(directory, {
+      sockets: SYSTEM_SOCKETS,
+      ports: [80],
+      quietMs: 100,
+      boundMs,
+      signal,
+    });
   // The response exceeds the window of a client that does not read.
   const respond = `(one) => one.end(Buffer.alloc(30_000), () => { one.destroy(); done(); })`;
   const smallWindow = `require('node:fs').writeFileSync('/proc/sys/net/ipv4/tcp_rmem', '4096 4096 4096')`;

@@ -8,6 +8,7 @@ import { macOfIpv4, parseCidr, parseIpv4, parseMac } from '../../../src/core/net
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
 import { DataPlane } from '../../../src/dataplane/data-plane.ts';
 import { SLOT_OF_OTHERS } from '../../../src/dataplane/peer-counters.ts';
+import { systemTables } from '../../../src/dataplane/table-files.ts';
 import { configureInterface } from '../../../src/io/linux/netns.ts';
 import { openSharedPort } from '../../../src/io/linux/shared-port.ts';
 import { TapOpener } from '../../../src/io/linux/tap-opener.ts';
@@ -50,7 +51,7 @@ const dataPlane = await DataPlane.start(SYSTEM_RANDOM, {
   vtepAddress: parseIpv4(tables.vtep),
   sockets: openSharedPort(0, VXLAN_PORT, threads),
   linkMtuBytes,
-  flowFile: tables.flowFile,
+  io: systemTables(tables.flowFile),
   onPath: (event) => paths.handleEvent(event),
   onSecureEvent: (event) => encryption?.receive(event),
   onPortGone: (id) => console.error(`port ${id} is gone`),

@@ -24,6 +24,7 @@ import { HostReconciler } from '../../../src/node/host-network/host-reconciler.t
 import type { Node } from '../../../src/node/node.ts';
 import { NodeLifecycle } from '../../../src/node/node-lifecycle.ts';
 import { RecoveryWatch } from '../../../src/node/session/recovery-watch.ts';
+import { openSystemIo } from '../../../src/node/system-io.ts';
 import type { AssignmentSet, NetworkAssignment } from '../../../src/protocol/session-protocol.ts';
 import { macOf } from '../../dataplane/frames.ts';
 import { eventually } from '../lab/cluster.ts';
@@ -115,6 +116,11 @@ export class LocalHost {
       {
         ...base,
         scope: new Scope(scope),
+        io: await openSystemIo(log, {
+          stateDir: `${directory}/state`,
+          runDir: `${directory}/run`,
+          netnsPrefix: 'weft-local',
+        }),
         certificate: this.#certificate,
         recoveries: new RecoveryWatch({ scope, ask: never, onFollow: never }, undefined),
         reconciler: new HostReconciler({ scope, takeChanges: () => [] }),
@@ -144,7 +150,6 @@ export class LocalHost {
         udpSegmentation: false,
         fastPath: 'off',
         recorderBytes: 1024 * 1024,
-        netnsPrefix: 'weft-local',
       },
       this.#features,
     );

@@ -14,6 +14,7 @@ export const OUTLIERS: Feature<Outliers> = {
       roundTripOf: node.paths.roundTripOf,
       announce: (key, value) => node.peers.announce(key, value),
       onDoubt: () => node.viewChanged(),
+      portActivityIn: node.deps.io.host.sockets.portActivityIn,
       inNetnsOf: (id, work) => node.inNetnsOf(id, work),
     });
     return {

@@ -3,7 +3,7 @@ import { AddressMap } from '../../../core/net/address-map.ts';
 import { parseIp } from '../../../core/net/ip.ts';
 import type { Loop, Scope } from '../../../core/scope.ts';
 import type { Json } from '../../../core/store.ts';
-import { type PortActivity, portActivityIn } from '../../../io/linux/listeners.ts';
+import type { PortActivity, portActivityIn } from '../../../io/linux/listeners.ts';
 import { pause } from '../../../node/common/pause.ts';
 import type { AssignmentCache } from '../../../node/files/assignment-cache.ts';
 import type { EndpointIndex } from '../../../node/gossip/endpoint-index.ts';
@@ -37,6 +37,7 @@ const GOSSIP_MS = 1_000;
 
 export interface OutliersDeps {
   readonly scope: Scope;
+  readonly portActivityIn: typeof portActivityIn;
   readonly view: EndpointIndex;
   readonly known: Pick<AssignmentCache, 'service' | 'services'>;
   readonly queries: Pick<NodeQueries, 'json' | 'serve'>;
@@ -261,7 +262,7 @@ export class Outliers implements BackendResults {
 
   async #look({ taskId, port }: Suspect): Promise<PortActivity | undefined> {
     try {
-      return await this.#deps.inNetnsOf(taskId, (path) => portActivityIn(path, port));
+      return await this.#deps.inNetnsOf(taskId, (path) => this.#deps.portActivityIn(path, port));
     } catch (error) {
       this.#deps.scope.log.debug(
         { taskId, error: String(error) },

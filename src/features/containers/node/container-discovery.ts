@@ -182,6 +182,7 @@ export class ContainerDiscovery {
     const { promise: ready, resolve } = Promise.withResolvers<void>();
     const follow = async () =>
       await followReadiness(this.#networks.enginePath(`/proc/${container.pid}`), {
+        sockets: this.#node.deps.io.host.sockets,
         ports: targets,
         ...announcedOf(view, { id, serviceId }, targets),
         report: ({ isReady, closed }) => {

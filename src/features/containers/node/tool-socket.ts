@@ -102,7 +102,7 @@ export class ToolSocket {
   }
 
   async #reopen(): Promise<void> {
-    const { fdStore } = this.#node;
+    const { fdStore } = this.#node.deps.io.host;
     this.#release();
     if (this.#name !== undefined) fdStore.drop(new Set([this.#name]));
     this.#name = undefined;

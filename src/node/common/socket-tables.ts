@@ -1,0 +1,73 @@
+import { readFile } from 'node:fs/promises';
+import {
+  type Connection,
+  dynamicPortRange,
+  listeningPorts,
+  parseConnections,
+  parseListeners,
+  portActivityIn,
+  portHolders,
+  possiblyHeld,
+  tcpListeners,
+} from '../../io/linux/listeners.ts';
+
+export interface Listening {
+  readonly all: readonly number[];
+  /** Ports that are not only bound to a loopback address, in ascending order. */
+  readonly reachable: readonly number[];
+}
+
+/** Sockets of a host and of its tasks. A task is given by the procfs directory of its process. */
+export interface SocketTables {
+  /** Returns undefined if the process does not exist. */
+  listeningOf(processDirectory: string): Promise<Listening | undefined>;
+  connectionsOf(processDirectory: string): Promise<readonly Connection[]>;
+  readonly portActivityIn: typeof portActivityIn;
+  readonly portHolders: typeof portHolders;
+  readonly listeningPorts: typeof listeningPorts;
+  readonly dynamicPortRange: typeof dynamicPortRange;
+}
+
+export const SYSTEM_SOCKETS: SocketTables = {
+  listeningOf,
+  connectionsOf: async (processDirectory) =>
+    (await readTcpTables(processDirectory)).flatMap((text) => parseConnections(text ?? '')),
+  portActivityIn,
+  portHolders: async (ports, isOwn) => await portHolders(await possiblyHeld(ports), isOwn),
+  listeningPorts,
+  dynamicPortRange,
+};
+
+async function listeningOf(processDirectory: string): Promise<Listening | undefined> {
+  const listeners = await tcpListeners(`${processDirectory}/ns/net`).catch(() =>
+    listenersFromFiles(processDirectory),
+  );
+  if (listeners === undefined) return undefined;
+  const reachable = new Set(listeners.flatMap(({ port, isLoopback }) => (isLoopback ? [] : port)));
+  return {
+    all: listeners.map(({ port }) => port),
+    reachable: [...reachable].sort((a, b) => a - b),
+  };
+}
+
+/**
+ * Needs neither `tcp_diag` nor access to the namespace. A read scans the connections of all
+ * namespaces, which takes milliseconds.
+ */
+async function listenersFromFiles(
+  processDirectory: string,
+): Promise<{ port: number; isLoopback: boolean }[] | undefined> {
+  const texts = await readTcpTables(processDirectory);
+  if (texts.every((text) => text === undefined)) return undefined;
+  return texts
+    .flatMap((text) => parseListeners('tcp', text ?? ''))
+    .map(({ port, address }) => ({ port, isLoopback: /^(127\.|(0:){7}1$)/.test(address) }));
+}
+
+function readTcpTables(processDirectory: string): Promise<(string | undefined)[]> {
+  return Promise.all(
+    ['tcp', 'tcp6'].map((file) =>
+      readFile(`${processDirectory}/net/${file}`, 'utf8').catch(() => undefined),
+    ),
+  );
+}
