@@ -42,7 +42,9 @@ const ROLES: Readonly<Record<string, Role>> = {
   'features/stacks/import': { may: `${MODEL} features/stacks/compose` },
   'features/*/manager': { may: `${MODEL} ipam routing-mesh manager` },
   'features/*/cli': { may: `${MODEL} io cli features/stacks features/cni/calls`, io: true },
-  'features/manager-parts.ts': { may: 'manager features/*/manager features/http/acme' },
+  'features/manager-parts.ts': {
+    may: 'manager node/hosted-part.ts features/*/manager features/*/host features/http/acme',
+  },
   features: {
     may: `${BELOW_NODE} node features/*/manager features/cni/calls features/containers/driver`,
     io: true,
@@ -67,13 +69,7 @@ const FOLDER_ORDER: Readonly<Record<string, string>> = {
 /** Imports against the rules above, which a hook has yet to replace. */
 const EXCEPTIONS: readonly string[] = [
   'address-leases.ts -> driver-deps.ts',
-  'agent-client.ts -> running-command.ts',
-  'docker-exec.ts -> running-command.ts',
-  'exec-api.ts -> leader-or-follower.ts',
   'node-tasks.ts -> driver-deps.ts',
-  'node.ts -> exec-answers.ts',
-  'service-exec.ts -> running-command.ts',
-  'session-api.ts -> exec-requests.ts',
 ];
 /** npm packages that do I/O, each with the only role that may load the package. */
 const OUTSIDE_PACKAGES: Readonly<Record<string, string>> = {

@@ -8,6 +8,7 @@ import { DASHBOARD } from './dashboard/node/dashboard-feature.ts';
 import { DIAGNOSTICS } from './diagnostics/node/diagnostics-feature.ts';
 import { RECORDER } from './diagnostics/recorder/recorder-feature.ts';
 import { DOCTOR } from './doctor/node/doctor-feature.ts';
+import { EXEC } from './exec/node/exec-feature.ts';
 import { FLOWS } from './flows/node/flows-feature.ts';
 import { HTTP } from './http/node/http-feature.ts';
 import { MULTICAST } from './multicast/node/multicast-feature.ts';
@@ -27,6 +28,7 @@ export const FEATURES: readonly Feature[] = [
   PROXIES,
   HTTP,
   LOAD,
+  EXEC,
   SHUTDOWN,
   DIAGNOSTICS,
   DOCTOR,

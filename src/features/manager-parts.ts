@@ -1,7 +1,10 @@
 import type { ManagerPart } from '../manager/manager-part.ts';
+import type { HostedPart } from '../node/hosted-part.ts';
 import { FLOATING } from './addresses/manager/floating-part.ts';
 import { BALANCING, CANARIES } from './balancing/manager/balancing-parts.ts';
 import { DISCOVERY } from './containers/manager/discovery-part.ts';
+import { EXEC_API } from './exec/host/exec-api.ts';
+import { EXEC_REQUESTS } from './exec/manager/exec-requests.ts';
 import { RUNS } from './exec/manager/runs-part.ts';
 import { acmeOnThread } from './http/acme/acme-thread.ts';
 import { acmePart, HTTP_PART } from './http/manager/http-part.ts';
@@ -19,11 +22,12 @@ export const PARTS: readonly ManagerPart[] = [
   AUTOSCALING,
   REBALANCING,
   RUNS,
+  EXEC_REQUESTS,
   HTTP_PART,
   VOLUMES,
 ];
 
-/** Returns {@link PARTS}, and the parts that reach beyond the cluster. */
-export function systemParts(): readonly ManagerPart[] {
-  return [...PARTS, acmePart(acmeOnThread())];
+/** Returns {@link PARTS}, and the parts that do I/O. */
+export function systemParts(): readonly HostedPart[] {
+  return [...PARTS, acmePart(acmeOnThread()), EXEC_API];
 }

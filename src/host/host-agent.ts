@@ -235,8 +235,7 @@ export class HostAgent {
       engine: this.#engine,
       isForEngine,
       isTranslated,
-      divert: async (head, path) =>
-        await this.#membership.manager?.execs.divert(head, path, isInEngine),
+      divert: async (head, path) => await this.#membership.manager?.divert(head, path, isInEngine),
     };
   }
 

@@ -2,6 +2,7 @@ import type { Hono } from 'hono';
 import { invariant } from '../core/invariant.ts';
 import type { ApiContext } from './api/api-context.ts';
 import type { PartWork, TermContext } from './orchestration/term.ts';
+import type { LeaderPort } from './session/session-api.ts';
 import type { StateView } from './state/cluster-state.ts';
 import type { PartRules } from './state/part-rules.ts';
 import type { ServiceRecord } from './state/records.ts';
@@ -13,6 +14,8 @@ export interface ManagerPart<Work extends PartWork = PartWork> extends PartRules
   lead?(term: TermContext): Work;
   /** Adds routes to the Docker API. `work` throws UNAVAILABLE unless this manager leads. */
   routes?(app: Hono, context: ApiContext, work: () => Work): void;
+  /** Adds routes to the managers' port, at the start of each term. */
+  peerRoutes?(port: LeaderPort, term: TermContext): void;
   /** Returns the warnings about a service that was created, or updated from `before`. */
   warnings?(view: StateView, service: ServiceRecord, before?: ServiceRecord): string[];
   /** Returns findings for `weft status` on a manager. Each names its remedy. */

@@ -222,6 +222,7 @@ export class Manager {
     const works: PartWork[] = [confirmations, ...parts.all];
     const dispatcher = new Dispatcher({ ...term, parts: works, nodeId: local.nodeId });
     const api = (request: Request): Response | Promise<Response> => this.api.fetch(request);
+    const served = { ...term, dispatcher, api, invite, hostRoutes, drains: confirmations };
     return {
       scope: term.scope,
       confirmations,
@@ -229,13 +230,8 @@ export class Manager {
       dispatcher,
       reconciler: new Reconciler(term, works),
       health: new ClusterHealth(term),
-      sessionApi: sessionApi({
-        ...term,
-        dispatcher,
-        api,
-        invite,
-        hostRoutes,
-        drains: confirmations,
+      sessionApi: sessionApi(served, (port) => {
+        for (const part of this.#context.parts) part.peerRoutes?.(port, term);
       }),
     };
   }

@@ -6,7 +6,6 @@ import { PEER_ROUTES } from '../protocol/peer-routes.ts';
 import type {
   AssignmentSet,
   DiscoveredContainer,
-  ExecSessionMessage,
   NodeDescription,
 } from '../protocol/session-protocol.ts';
 import type { FeatureSet } from './common/feature-set.ts';
@@ -38,7 +37,6 @@ export interface LeaderLinkDeps extends NodeDeps {
     'allStatuses' | 'portConflicts' | 'gossipKeys' | 'revision' | 'taskLog'
   >;
   readonly assigned: (assignments: AssignmentSet) => void;
-  readonly execRequested: (request: ExecSessionMessage) => void;
 }
 
 /** Everything for which a node needs a manager: the session, address leases and lookups. */
@@ -171,7 +169,9 @@ export class LeaderLink {
             this.#isRemoved = true;
             this.#deps.onRemoved();
           },
-          execRequested: this.#deps.execRequested,
+          requested: (message) => {
+            for (const one of features.all) one.requested?.(message);
+          },
           recovered: (side) => void recoveries.follow(side),
           labelsRefused: (refusals) => {
             for (const containers of features.labelled) containers.refused(refusals);

@@ -4,7 +4,6 @@ import type { Scope } from '../core/scope.ts';
 import { Serial } from '../core/serial.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import type { ProbedPeer } from '../dataplane/noise/direct-paths.ts';
-import { ExecAnswers } from '../features/exec/node/exec-answers.ts';
 import { decodeTags, LOCAL_TAG } from '../gossip/member-tags.ts';
 import { type Caller, tlsClientOptions } from '../io/pki/tls-options.ts';
 import { identifyServer } from '../io/tcp-checks.ts';
@@ -417,14 +416,8 @@ export class Node {
       revision: () => this.revision.report(),
       taskLog: tasks.logs.bind(tasks),
     };
-    const execs = new ExecAnswers({
-      scope: this.scope,
-      trust: () => this.caller,
-      start: (taskId, command) => tasks.executor.exec(taskId, command),
-    });
-    const execRequested = execs.receive.bind(execs);
     const trust = () => this.caller;
-    const deps = { ...this.deps, known, peers, features, reports, trust, assigned, execRequested };
+    const deps = { ...this.deps, known, peers, features, reports, trust, assigned };
     return new LeaderLink({ ...deps, claim: this.claim, site: this.transport.site }, this.options);
   }
 }

@@ -483,13 +483,16 @@ export type SessionMessage =
   | { readonly kind: 'superseded'; readonly sequence: number }
   /** The node was removed. The agent must stop all tasks and forget the cluster. */
   | { readonly kind: 'removed'; readonly sequence: number }
-  | ((LogSessionMessage | ExecSessionMessage | RollCallMessage) & { readonly sequence: number });
+  | ((LogSessionMessage | FeatureMessage | RollCallMessage) & { readonly sequence: number });
 
 /** The leader's request for a report with this number, because another host claims the node. */
 export interface RollCallMessage {
   readonly kind: 'rollCall';
   readonly number: number;
 }
+
+/** Request that a part of the manager sends to its feature on a node. */
+export type FeatureMessage = ExecSessionMessage;
 
 /** The leader's order to connect to a manager, and to run the command that it sends in a task. */
 export interface ExecSessionMessage {

@@ -8,8 +8,9 @@ import { invariant } from '../core/invariant.ts';
 import { readBootId } from '../io/disk.ts';
 import { createNetns, deleteNetns, NETNS_PREFIX, netnsPath } from '../io/linux/netns.ts';
 import { isRunning, type ProcessIdentity, runCommand, signalProcess } from '../io/process.ts';
+import type { ExecCommand } from '../protocol/docker/exec-command.ts';
 import type { TaskAssignment } from '../protocol/session-protocol.ts';
-import type { ExecCommand, RunningCommand } from './exec/running-command.ts';
+import type { RunningCommand } from './exec/running-command.ts';
 import {
   awaitEntry,
   awaitLastOutput,

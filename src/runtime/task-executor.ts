@@ -1,7 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
+import type { ExecCommand } from '../protocol/docker/exec-command.ts';
 import type { TaskAssignment, TaskStatusReport } from '../protocol/session-protocol.ts';
-import type { ExecCommand, RunningCommand } from './exec/running-command.ts';
+import type { RunningCommand } from './exec/running-command.ts';
 import type {
   AdoptedTask,
   LogOptions,

@@ -10,10 +10,11 @@ import {
   type RunCommand,
   spawnDetached,
 } from '../io/process.ts';
+import type { ExecCommand } from '../protocol/docker/exec-command.ts';
 import type { TaskAssignment } from '../protocol/session-protocol.ts';
 import { type CommandRun, runBounded } from './bounded-command.ts';
 import { startHostCommand } from './exec/host-command.ts';
-import type { ExecCommand, RunningCommand } from './exec/running-command.ts';
+import type { RunningCommand } from './exec/running-command.ts';
 import { awaitEntry } from './exit-watch.ts';
 import { CHECK_OUTPUT_BYTES_MAX } from './health-watch.ts';
 import {

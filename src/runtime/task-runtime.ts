@@ -1,6 +1,7 @@
 import { CodedError } from '../core/coded-error.ts';
+import type { ExecCommand } from '../protocol/docker/exec-command.ts';
 import type { PortAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
-import type { ExecCommand, RunningCommand } from './exec/running-command.ts';
+import type { RunningCommand } from './exec/running-command.ts';
 
 export interface TaskExit {
   /**

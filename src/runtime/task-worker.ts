@@ -2,8 +2,9 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
 import { Serial } from '../core/serial.ts';
+import type { ExecCommand } from '../protocol/docker/exec-command.ts';
 import type { TaskAssignment, TaskStatusReport } from '../protocol/session-protocol.ts';
-import type { ExecCommand, RunningCommand } from './exec/running-command.ts';
+import type { RunningCommand } from './exec/running-command.ts';
 import { TaskEvents } from './task-events.ts';
 import {
   type AdoptedTask,

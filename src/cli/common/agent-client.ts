@@ -1,5 +1,4 @@
 import type { Loose } from '../../core/schemas.ts';
-import { DockerExec } from '../../io/docker/docker-exec.ts';
 import type { HttpRequestOptions, Tunnel } from '../../io/http/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http/http-client.ts';
 import type { HttpAddress } from '../../io/http/http-request.ts';
@@ -13,7 +12,6 @@ import type {
   SwarmSpec,
 } from '../../protocol/docker/docker-api.ts';
 import { type AnySent, type Output, type Sent, splitRequest } from '../../protocol/route.ts';
-import type { ExecCommand } from '../../runtime/exec/running-command.ts';
 import { SOCKET_DEFAULT } from './agent-paths.ts';
 import type { InitRequest } from './api-types.ts';
 import { refused, usageError } from './cli-error.ts';
@@ -82,6 +80,11 @@ export class AgentClient {
       isStarting: () => isStarting(address, localSocket),
       onWait,
     });
+  }
+
+  /** Client for the Docker routes that only one feature calls. */
+  get http(): HttpClient {
+    return this.#http;
   }
 
   /** Calls one of weft's own routes that returns an object or nothing. */
@@ -309,11 +312,6 @@ export class AgentClient {
 
   task(reference: string): Promise<Task> {
     return this.#object(path('tasks', reference));
-  }
-
-  /** Starts a command in a task, through Docker's exec API. */
-  exec(taskId: string, command: ExecCommand): Promise<DockerExec> {
-    return DockerExec.start(this.#http, taskId, command);
   }
 
   /** Streams a multiplexed log. Each line includes the IDs of its task and node. */

@@ -1,6 +1,5 @@
 import type { Log } from '../../core/capabilities.ts';
 import type { RoundTripOf } from '../../core/distance.ts';
-import { systemParts } from '../../features/manager-parts.ts';
 import { hostRoutes } from '../../io/host-facts.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
@@ -11,13 +10,16 @@ import { probeHost } from '../../io/tcp-checks.ts';
 import type { PortHolders } from '../../manager/api/api-context.ts';
 import type { HostFacts } from '../../manager/api/system-objects.ts';
 import { Manager } from '../../manager/manager.ts';
+import type { ManagerPart } from '../../manager/manager-part.ts';
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
 import type { TaskLogs } from '../../manager/session/log-stream.ts';
 import type { LeaderGossip } from '../../manager/session/reach-watch.ts';
 import type { Invite } from '../../manager/session/session-api.ts';
+import { clusterOf } from '../../manager/state/cluster.ts';
 import { UNLOCK_KEY } from '../../manager/state/record-keys.ts';
 import type { RecoveryLosses } from '../../node/files/identity.ts';
 import { HOST_DEVICE } from '../../node/host-network/host-interface.ts';
+import type { LeaderAccess } from '../../node/hosted-part.ts';
 import { ownRecords } from '../../node/session/log-answers.ts';
 import type { RecoveryWatch } from '../../node/session/recovery-watch.ts';
 import type { AddressHolder } from '../../protocol/address-holders.ts';
@@ -84,6 +86,7 @@ export interface LeaderOrFollowerEvents {
 
 export interface LeaderOrFollowerOptions extends ManagerServerOptions {
   readonly certificates: CertificateMaker;
+  readonly parts: readonly ManagerPart[];
 }
 
 /** Manager with an open cluster store. Acts as the leader, or forwards requests to the leader. */
@@ -119,7 +122,7 @@ export class LeaderOrFollower {
         probeHost: (host, port) => probeHost(options.reach?.(host) ?? host, port),
         gossip: options.gossip,
         certificates,
-        parts: systemParts(),
+        parts: options.parts,
         hostRoutes: () => hostRoutes(ip, HOST_DEVICE),
         taskLogs: (taskId, logOptions) => {
           const records = taskLogs(taskId, logOptions);
@@ -184,6 +187,21 @@ export class LeaderOrFollower {
   /** Undefined until this manager has entered the leader election. */
   get proxy(): LeaderProxy | undefined {
     return this.#proxy;
+  }
+
+  /** Returns undefined until this manager, whose node is `ownId`, has entered the election. */
+  leaderAccess(ownId: string): LeaderAccess | undefined {
+    const proxy = this.#proxy;
+    if (proxy === undefined) return undefined;
+    const own = {
+      nodeId: ownId,
+      role: 'manager',
+      clusterId: clusterOf(this.manager.state).id,
+    } as const;
+    return {
+      nodeId: this.#election?.leader?.nodeId,
+      send: (route, sent) => proxy.send(own, route, sent),
+    };
   }
 
   /** Stops the manager and closes the store. Another manager takes over at once. */

@@ -2,7 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { formatHostPort } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
 import { StoreError } from '../../core/store-error.ts';
-import { ExecApi } from '../../features/exec/host/exec-api.ts';
+import { systemParts } from '../../features/manager-parts.ts';
 import { serveTls, type TlsServer } from '../../io/http/http-server.ts';
 import type { Upgrade } from '../../io/http/upgrade.ts';
 import { certificateMaker } from '../../io/pki/certificate-maker.ts';
@@ -20,6 +20,7 @@ import { isShuttingDown } from '../../manager/objects/node-shutdown.ts';
 import { cloneWarnings } from '../../manager/objects/node-warnings.ts';
 import { volumeProblems } from '../../manager/objects/volume-problems.ts';
 import { newId } from '../../manager/state/ids.ts';
+import type { ConnectionHooks, LocalManager } from '../../node/hosted-part.ts';
 import { ManagerError, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { StoreReport } from '../../protocol/messages/host-messages.ts';
 import type { StateSettings } from '../../protocol/messages/invitation.ts';
@@ -70,7 +71,6 @@ export type ClusterInitOptions = Omit<
  */
 export class ManagerServer {
   readonly recovery: ManagerRecovery;
-  readonly execs: ExecApi;
   readonly #options: ManagerServerOptions;
   /** ID of this host's node. A new cluster assigns the ID before its first node joins. */
   readonly #nodeId: string;
@@ -79,6 +79,8 @@ export class ManagerServer {
   readonly #clusterStore: ClusterStore;
   readonly #maintenance: StoreMaintenance;
   readonly #certificates = certificateMaker();
+  readonly #parts = systemParts();
+  readonly #hooks: readonly ConnectionHooks[];
   readonly #starter: ManagerStarter;
   readonly #routes: PortRoutes;
   #server: TlsServer | undefined;
@@ -121,11 +123,13 @@ export class ManagerServer {
       this.#clusterStore,
       () => this.#starter.running,
     );
-    this.execs = new ExecApi({
+    const local: LocalManager = {
       scope: this.#scope,
       nodeId,
-      running: () => this.#starter.running,
-    });
+      state: () => this.#starter.running?.manager.state,
+      leader: () => this.#starter.running?.leaderAccess(nodeId),
+    };
+    this.#hooks = this.#parts.flatMap((part) => part.serve?.(local) ?? []);
     this.recovery = new ManagerRecovery({
       options,
       files: this.#files,
@@ -344,6 +348,15 @@ export class ManagerServer {
     return proxy === undefined ? this.#refusal() : await proxy.api(request);
   };
 
+  /** Asks the parts in turn. See {@link ConnectionHooks.divert}. */
+  readonly divert: NonNullable<ConnectionHooks['divert']> = async (...request) => {
+    for (const hooks of this.#hooks) {
+      const diversion = await hooks.divert?.(...request);
+      if (diversion !== undefined) return diversion;
+    }
+    return undefined;
+  };
+
   /** Reports that gossip declared a node dead, so that its tasks are replaced sooner. */
   nodeSuspected(nodeId: string): void {
     this.#starter.running?.manager.nodeSuspected(nodeId);
@@ -496,7 +509,7 @@ export class ManagerServer {
   }
 
   async #start(state: ManagerState): Promise<LeaderOrFollower> {
-    const options = { ...this.#options, certificates: this.#certificates };
+    const options = { ...this.#options, certificates: this.#certificates, parts: this.#parts };
     const events = {
       managers: (peers: readonly ManagerPeer[]) => void this.#setPeers(peers),
       unlockKey: (key: string | undefined) => void this.#lock(key),
@@ -579,7 +592,7 @@ export class ManagerServer {
       nodeId: this.#nodeId,
       sender: this.#scope.own(new ProbeSender()),
       isEtcdPeer: (nodeId) => store.members?.isPeer(nodeId) === true,
-      upgrades: [etcd, this.execs.connections],
+      upgrades: [etcd, ...this.#hooks.flatMap(({ upgrades = [] }) => upgrades)],
       pulses: () => {
         const { manager, election } = this.#starter.running ?? {};
         return manager?.isLeading === true ? election?.pulses() : undefined;

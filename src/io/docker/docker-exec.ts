@@ -1,7 +1,7 @@
 import type { Duplex } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
 import { readFrames, STDERR, STDOUT } from '../../protocol/docker/docker-frames.ts';
-import type { ExecCommand, TerminalSize, WriteOutput } from '../../runtime/exec/running-command.ts';
+import type { ExecCommand, TerminalSize, WriteOutput } from '../../protocol/docker/exec-command.ts';
 import type { HttpClient } from '../http/http-client.ts';
 
 /** The engine's record of a command can lag behind its stream, and no request waits for it. */

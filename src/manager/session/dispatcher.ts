@@ -2,7 +2,7 @@ import type { CancelSchedule } from '../../core/capabilities.ts';
 import type { Claimant } from '../../protocol/claimant.ts';
 import { ManagerError, nodeRemoved } from '../../protocol/http/manager-error.ts';
 import type {
-  ExecSessionMessage,
+  FeatureMessage,
   JoinRequest,
   JoinResponse,
   LogSessionMessage,
@@ -174,7 +174,7 @@ export class Dispatcher {
   }
 
   /** Sends a request on a node's session. Returns false if it has none, or its queue is full. */
-  request(nodeId: string, message: LogSessionMessage | ExecSessionMessage): boolean {
+  request(nodeId: string, message: LogSessionMessage | FeatureMessage): boolean {
     return this.#sessions.get(nodeId)?.request(message) ?? false;
   }
 

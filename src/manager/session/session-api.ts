@@ -1,16 +1,16 @@
 import { Hono } from 'hono';
-import { requestExec } from '../../features/exec/manager/exec-requests.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import { answerErrors } from '../../protocol/http/http-errors.ts';
-import { servePeerRoutes } from '../../protocol/http/route-server.ts';
+import { type PeerHandlers, servePeerRoutes } from '../../protocol/http/route-server.ts';
 import type { Invitation } from '../../protocol/messages/invitation.ts';
 import {
   CLAIMANT_HEADER,
   FEATURES_HEADER,
   SESSION_HEADER,
 } from '../../protocol/options/version-gates.ts';
-import { API_PREFIX, EXEC_ROUTES, LEADER_ROUTES } from '../../protocol/peer-routes.ts';
-import type { DrainProgress } from '../../protocol/session-protocol.ts';
+import { API_PREFIX, LEADER_ROUTES } from '../../protocol/peer-routes.ts';
+import type { PeerRoute } from '../../protocol/route.ts';
+import type { DrainProgress, FeatureMessage } from '../../protocol/session-protocol.ts';
 import { inventoryOf } from '../objects/lost-changes.ts';
 import { requireEncryptingNode } from '../objects/node-features.ts';
 import { sideFor } from '../objects/recover-cluster.ts';
@@ -34,8 +34,24 @@ export interface SessionApiDeps extends TermContext {
   readonly managers: () => readonly string[];
 }
 
-/** Builds the leader's routes on the managers' port. */
-export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindings }> {
+type LeaderCallers = ReturnType<typeof leaderCallers>;
+
+/** Access of a part to the nodes during a term. */
+export interface LeaderPort {
+  /** Adds routes to the managers' port. A follower forwards them to the leader. */
+  serve<Table extends Readonly<Record<string, PeerRoute & { caller: keyof LeaderCallers }>>>(
+    routes: Table,
+    handlers: NoInfer<PeerHandlers<Table, LeaderCallers, { Bindings: SessionBindings }>>,
+  ): void;
+  /** Sends a message on a node's session. Returns false if it has none, or its queue is full. */
+  request(nodeId: string, message: FeatureMessage): boolean;
+}
+
+/** Builds the leader's routes on the managers' port. `addRoutes` adds those of the parts. */
+export function sessionApi(
+  deps: SessionApiDeps,
+  addRoutes: (port: LeaderPort) => void,
+): Hono<{ Bindings: SessionBindings }> {
   const { dispatcher, state } = deps;
   const { admission, logRelay } = dispatcher;
   const app = new Hono<{ Bindings: SessionBindings }>();
@@ -72,9 +88,9 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
     ManagerInvite: ({ caller }) => deps.invite(caller.id),
     ApiForward: (_, { req }) => deps.api(new Request(req.url.replace(API_PREFIX, ''), req.raw)),
   });
-  const execs = deps.scope.serial();
-  servePeerRoutes(app, EXEC_ROUTES, callers, {
-    ExecRequest: ({ caller, body }) => execs.run(() => requestExec(deps, caller, body)),
+  addRoutes({
+    serve: (routes, handlers) => servePeerRoutes(app, routes, callers, handlers),
+    request: (nodeId, message) => dispatcher.request(nodeId, message),
   });
   return app;
 }

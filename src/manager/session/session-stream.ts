@@ -5,7 +5,7 @@ import {
   needsCompleteSet,
 } from '../../protocol/assignment-changes.ts';
 import type {
-  ExecSessionMessage,
+  FeatureMessage,
   LogSessionMessage,
   RollCallMessage,
   SessionMessage,
@@ -100,7 +100,7 @@ export class Session {
   }
 
   /** Returns false if the session has ended or its queue is full. */
-  request(message: LogSessionMessage | ExecSessionMessage | RollCallMessage): boolean {
+  request(message: LogSessionMessage | FeatureMessage | RollCallMessage): boolean {
     if ((this.#controller?.desiredSize ?? -Infinity) <= -REQUESTS_MAX) return false;
     this.#send(message);
     return true;

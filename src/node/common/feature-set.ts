@@ -8,6 +8,7 @@ import type { VolumeReport } from '../../protocol/messages/volume-reports.ts';
 import type {
   AssignmentSet,
   DiscoveredContainer,
+  FeatureMessage,
   LabelRefusal,
   NodeDescription,
   TaskAssignment,
@@ -53,6 +54,8 @@ export interface Hooks {
   viewChanged?(): void;
   memberChanged?(change: MemberChange, member: MemberView): void;
   sessionChanged?(isOpen: boolean): void;
+  /** Receives each request of a manager's part. A newer leader may send an unknown `kind`. */
+  requested?(message: FeatureMessage): void;
   taskChanged?(status: TaskStatusReport): void;
   /** Keeps flows from a started task until the result resolves. */
   delayStart?(task: TaskAssignment): Promise<void> | undefined;

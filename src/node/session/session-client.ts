@@ -21,8 +21,9 @@ import type {
   AdvertisedAddress,
   AssignmentSet,
   DiscoveredContainer,
-  ExecSessionMessage,
+  FeatureMessage,
   LabelRefusal,
+  LogSessionMessage,
   NodeDescription,
   RevisionReport,
   SessionMessage,
@@ -48,6 +49,8 @@ const HEARTBEAT_MS_DEFAULT = 5_000;
 /** Maximum number of silent intervals before a reconnect. The leader pings once in each. */
 const SILENT_HEARTBEATS_MAX = 3;
 
+type AcceptedMessage = Exclude<SessionMessage, LogSessionMessage>;
+
 export interface SessionEvents {
   /** Called with the complete assignments after every update. */
   readonly assigned: (assignments: AssignmentSet) => void;
@@ -58,7 +61,8 @@ export interface SessionEvents {
   readonly recovered?: (side: RecoveredSide) => void;
   /** Called with the leader's reasons for rejecting the `weft.*` labels of containers. */
   readonly labelsRefused?: (refusals: readonly LabelRefusal[]) => void;
-  readonly execRequested?: (request: ExecSessionMessage) => void;
+  /** Called with each message that the session itself does not know. */
+  readonly requested?: (message: FeatureMessage) => void;
 }
 
 export interface SessionClientDeps {
@@ -305,7 +309,7 @@ export class SessionClient {
     }
   }
 
-  #accept(message: SessionMessage, manager: string, client: ManagerClient): 'removed' | undefined {
+  #accept(message: AcceptedMessage, manager: string, client: ManagerClient): 'removed' | undefined {
     if (message.kind === 'complete') this.#requireLatest(message.assignments.recovery, manager);
     if (message.kind === 'change')
       this.#requireLatest(message.change.recovery ?? this.#current?.recovery, manager);
@@ -321,7 +325,7 @@ export class SessionClient {
     return this.#receive(message);
   }
 
-  #receive(message: SessionMessage): 'removed' | undefined {
+  #receive(message: AcceptedMessage): 'removed' | undefined {
     switch (message.kind) {
       case 'complete':
         this.#current = message.assignments;
@@ -334,9 +338,6 @@ export class SessionClient {
         void this.close();
         this.#deps.events.removed();
         return 'removed';
-      case 'exec':
-        this.#deps.events.execRequested?.(message);
-        return undefined;
       case 'rollCall':
         this.#rollCall = message.number;
         this.stateChanged();
@@ -344,7 +345,10 @@ export class SessionClient {
       case 'superseded':
         this.#scope.log.error({}, 'another agent has taken over this node: is it started twice?');
         return undefined;
+      case 'ping':
+        return undefined;
       default:
+        this.#deps.events.requested?.(message);
         return undefined;
     }
     const { managers, recovery } = this.#current;

@@ -7,10 +7,11 @@ import { EngineError } from '../../io/docker/engine.ts';
 import { EngineRefusal } from '../../io/docker/engine-client.ts';
 import type { EngineWatcher } from '../../io/docker/engine-watcher.ts';
 import type { RunClient } from '../../io/docker/run-client.ts';
+import type { ExecCommand } from '../../protocol/docker/exec-command.ts';
 import { hasWritableMount } from '../../protocol/docker/named-volumes.ts';
 import type { TaskAssignment } from '../../protocol/session-protocol.ts';
 import { startContainerCommand } from '../exec/container-command.ts';
-import type { ExecCommand, RunningCommand } from '../exec/running-command.ts';
+import type { RunningCommand } from '../exec/running-command.ts';
 import {
   type AdoptedTask,
   type LogOptions,

@@ -1,8 +1,9 @@
 import { readFile } from 'node:fs/promises';
 import { DockerExec } from '../../io/docker/docker-exec.ts';
 import { HttpClient } from '../../io/http/http-client.ts';
+import type { ExecCommand } from '../../protocol/docker/exec-command.ts';
 import { endSession } from './end-session.ts';
-import type { ExecCommand, RunningCommand } from './running-command.ts';
+import type { RunningCommand } from './running-command.ts';
 
 export interface ContainerPlace {
   readonly engineSocketPath: string;

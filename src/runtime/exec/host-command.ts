@@ -7,9 +7,10 @@ import type { Writable } from 'node:stream';
 import { makePipe } from '../../io/linux/pipe.ts';
 import { openPseudoterminal, setTerminalSize } from '../../io/linux/pseudoterminal.ts';
 import { STDERR, STDOUT } from '../../protocol/docker/docker-frames.ts';
+import type { ExecCommand, TerminalSize } from '../../protocol/docker/exec-command.ts';
 import { readDescriptor, terminalInput } from './descriptor-streams.ts';
 import { endSession } from './end-session.ts';
-import type { ExecCommand, RunningCommand, TerminalSize } from './running-command.ts';
+import type { RunningCommand } from './running-command.ts';
 
 /** Time for which the children of an exited command may keep its output open. */
 const LAST_OUTPUT_MS = 1_000;

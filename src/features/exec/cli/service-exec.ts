@@ -5,10 +5,10 @@ import { flag, type Parsed } from '../../../cli/common/flags.ts';
 import type { StandardStreams } from '../../../cli/common/terminal.ts';
 import { findRunningTask } from '../../../cli/service/task-references.ts';
 import { errorText } from '../../../core/error-text.ts';
-import type { DockerExec } from '../../../io/docker/docker-exec.ts';
+import { DockerExec } from '../../../io/docker/docker-exec.ts';
 import { HttpError } from '../../../io/http/http-client.ts';
 import { STDOUT } from '../../../protocol/docker/docker-frames.ts';
-import type { TerminalSize, WriteOutput } from '../../../runtime/exec/running-command.ts';
+import type { TerminalSize, WriteOutput } from '../../../protocol/docker/exec-command.ts';
 
 const EXEC_FLAGS = [
   flag('-i, --interactive', 'Send standard input to the command'),
@@ -42,15 +42,16 @@ async function execInTask(
   terminal.requireOutput();
   const task = await findRunningTask(client(), reference, 'run a command in');
   const size = hasTerminal ? sizeOf(streams) : undefined;
-  const exec = await client()
-    .exec(task.ID ?? '', { argv, env: [], hasInput, hasTerminal, size })
-    .catch((cause: unknown) => {
+  const command = { argv, env: [], hasInput, hasTerminal, size };
+  const exec = await DockerExec.start(client().http, task.ID ?? '', command).catch(
+    (cause: unknown) => {
       // An older agent passes the request on to its engine, if it has one.
       const status = cause instanceof HttpError && 'status' in cause.detail && cause.detail.status;
       if (status !== 404 && status !== 501) throw cause;
       const reason = 'the task is gone, or this manager runs an older weft';
       throw refused(`Cannot run a command in ${reference}: ${reason}`, { cause });
-    });
+    },
+  );
   const disconnect = connect(exec, streams, hasInput, hasTerminal);
   const write: WriteOutput = (stream, bytes) =>
     new Promise((resolve) => {

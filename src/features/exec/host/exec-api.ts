@@ -6,16 +6,15 @@ import type { Socket } from 'node:net';
 import * as z from 'zod';
 import { errorText } from '../../../core/error-text.ts';
 import { type Infer, lazyObject } from '../../../core/schemas.ts';
-import type { Scope } from '../../../core/scope.ts';
-import type { LeaderOrFollower } from '../../../host/manager/leader-or-follower.ts';
 import type { Diversion, RawReply, RequestHead } from '../../../io/docker/docker-proxy.ts';
 import { hijack, readRawBody } from '../../../io/http/raw-exchange.ts';
 import { withoutVersion } from '../../../manager/api/version-routing.ts';
 import { requireFeature } from '../../../manager/objects/node-features.ts';
-import { clusterOf } from '../../../manager/state/cluster.ts';
 import { taskName } from '../../../manager/state/lookup.ts';
 import type { TaskRecord } from '../../../manager/state/records.ts';
+import type { ConnectionHooks, HostedPart, LocalManager } from '../../../node/hosted-part.ts';
 import { STDERR, STDOUT } from '../../../protocol/docker/docker-frames.ts';
+import type { TerminalSize } from '../../../protocol/docker/exec-command.ts';
 import {
   httpStatusOf,
   ManagerError,
@@ -26,7 +25,6 @@ import {
 import { parseDockerBody, parseValue } from '../../../protocol/http/request-body.ts';
 import { PEER_ROUTES } from '../../../protocol/peer-routes.ts';
 import type { ExecRequest } from '../../../protocol/session-protocol.ts';
-import type { TerminalSize } from '../../../runtime/exec/running-command.ts';
 import {
   cannotExec,
   execAction,
@@ -65,28 +63,21 @@ const startSchema = lazyObject(() => ({
 }));
 const resizeSchema = lazyObject(() => ({ h: lengthSchema(), w: lengthSchema() }));
 
-export interface ExecApiDeps {
-  readonly scope: Scope;
-  readonly nodeId: string;
-  /** Returns undefined while the cluster store is not open. */
-  readonly running: () => LeaderOrFollower | undefined;
-}
+/** The side of `weft service exec` on the manager that the client calls. */
+export const EXEC_API: HostedPart = { name: 'exec-api', serve: (manager) => new ExecApi(manager) };
 
-export class ExecApi {
-  readonly connections: ExecConnections = new ExecConnections();
-  readonly #deps: ExecApiDeps;
+class ExecApi implements ConnectionHooks {
+  readonly #connections = new ExecConnections();
+  readonly upgrades = [this.#connections];
+  readonly #manager: LocalManager;
   /** Commands by ID, oldest first. The map is BOUNDED by {@link EXECS_MAX}. */
   readonly #execs = new Map<string, RemoteExec>();
 
-  constructor(deps: ExecApiDeps) {
-    this.#deps = deps;
+  constructor(manager: LocalManager) {
+    this.#manager = manager;
   }
 
-  /**
-   * Returns the handler of a request about a task, or undefined if it is the engine's.
-   *
-   * @param isInEngine - Checks for a container of this host, which takes precedence over a task.
-   */
+  /** Takes the requests about tasks. A container of this host takes precedence over a task. */
   async divert(
     head: RequestHead,
     path: string,
@@ -101,7 +92,7 @@ export class ExecApi {
       if (route === 'POST exec start') return guard((client) => this.#start(client, head, exec));
       if (route === 'POST exec resize') return guard(() => resize(head, exec));
     }
-    const state = this.#deps.running()?.manager.state;
+    const state = this.#manager.state();
     if (state === undefined || !TASK_ROUTES.includes(route)) return undefined;
     // A task's ID names no container in an inspection, where `docker inspect` must find the task.
     const byId = action === 'json' ? undefined : state.find('tasks', name);
@@ -109,7 +100,7 @@ export class ExecApi {
     if (task === undefined) return undefined;
     const { containerId } = task.status;
     const isOwnName = name === taskName(task) || containerId?.startsWith(name) === true;
-    if (task.nodeId === this.#deps.nodeId && containerId !== undefined && isOwnName)
+    if (task.nodeId === this.#manager.nodeId && containerId !== undefined && isOwnName)
       return undefined;
     if (byId === undefined && (await isInEngine(name).catch(() => false))) return undefined;
     if (action === 'exec') return guard((client) => this.#create(client, head, task));
@@ -120,10 +111,10 @@ export class ExecApi {
   async #create(client: Socket, head: RequestHead, task: TaskRecord): Promise<RawReply> {
     const body = await this.#read(client, head, createSchema);
     if (body.Privileged) throw notAvailable(`Cannot ${execAction(task)} with Privileged`);
-    const { manager, election } = this.#required(task);
-    const { hostname } = requireExecNode(manager.state, task).description;
-    const leader = manager.state.find('nodes', election.leader?.nodeId ?? '');
-    if (leader !== undefined) requireFeature([leader], 'exec', execAction(task));
+    const { state, leader } = this.#required(task);
+    const { hostname } = requireExecNode(state, task).description;
+    const leading = state.find('nodes', leader.nodeId ?? '');
+    if (leading !== undefined) requireFeature([leading], 'exec', execAction(task));
     if (this.#execs.size >= EXECS_MAX) {
       const [oldest] = [...this.#execs].find(([, { state }]) => state !== 'running') ?? [];
       if (oldest === undefined) throw cannotExec(task, `this manager serves ${EXECS_MAX} commands`);
@@ -155,12 +146,10 @@ export class ExecApi {
     }
     const size = sizeOf(body.ConsoleSize);
     if (size !== undefined) exec.resize(size);
-    const { manager, proxy } = this.#required(task);
-    const clusterId = clusterOf(manager.state).id;
-    const own = { nodeId: this.#deps.nodeId, role: 'manager', clusterId } as const;
-    const scope = this.#deps.scope.child();
-    const ask = (body: ExecRequest) => proxy.send(own, PEER_ROUTES.ExecRequest, { body });
-    const connecting = this.connections.open(ask, exec.plan, scope);
+    const { leader } = this.#required(task);
+    const scope = this.#manager.scope.child();
+    const ask = (body: ExecRequest) => leader.send(PEER_ROUTES.ExecRequest, { body });
+    const connecting = this.#connections.open(ask, exec.plan, scope);
     if (body.Detach) {
       const message = await exec.detach(connecting, scope);
       return message === undefined ? { status: 200 } : { status: 503, json: { message } };
@@ -179,12 +168,12 @@ export class ExecApi {
     if (text === undefined) {
       throw malformed(`Cannot read the body: expected a Content-Length up to ${BODY_BYTES_MAX}`);
     }
-    return parseDockerBody(schema, text || '{}', this.#deps.scope.log, { isSecret: true });
+    return parseDockerBody(schema, text || '{}', this.#manager.scope.log, { isSecret: true });
   }
 
   #required(task: TaskRecord) {
-    const { manager, election, proxy } = this.#deps.running() ?? {};
-    if (manager && election && proxy) return { manager, election, proxy };
+    const [state, leader] = [this.#manager.state(), this.#manager.leader()];
+    if (state && leader) return { state, leader };
     throw cannotExec(task, 'this manager is not ready');
   }
 }

@@ -6,8 +6,8 @@ import type { Scope } from '../../../core/scope.ts';
 import { taskName } from '../../../manager/state/lookup.ts';
 import type { TaskRecord } from '../../../manager/state/records.ts';
 import { encodeFrame, STDERR, STDIN } from '../../../protocol/docker/docker-frames.ts';
+import type { ExecCommand, TerminalSize } from '../../../protocol/docker/exec-command.ts';
 import { ManagerError } from '../../../protocol/http/manager-error.ts';
-import type { ExecCommand, TerminalSize } from '../../../runtime/exec/running-command.ts';
 import { ExecChannel } from '../exec-channel.ts';
 import { execAction } from '../manager/exec-targets.ts';
 

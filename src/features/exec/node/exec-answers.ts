@@ -4,10 +4,11 @@ import type { Scope } from '../../../core/scope.ts';
 import { connectUpgraded } from '../../../io/http/upgrade.ts';
 import type { Caller } from '../../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../../io/pki/tls-options.ts';
+import type { ExecCommand } from '../../../protocol/docker/exec-command.ts';
 import { MANAGER_PORT } from '../../../protocol/manager-port.ts';
 import { PEER_ROUTES } from '../../../protocol/peer-routes.ts';
 import type { ExecSessionMessage } from '../../../protocol/session-protocol.ts';
-import type { ExecCommand, RunningCommand } from '../../../runtime/exec/running-command.ts';
+import type { RunningCommand } from '../../../runtime/exec/running-command.ts';
 import { ExecChannel } from '../exec-channel.ts';
 
 /** Maximum number of commands at once. Each holds up to 512 KiB of input, and four descriptors. */
