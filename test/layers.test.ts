@@ -239,6 +239,16 @@ test('a constant of the kernel is declared once', (t) => {
   t.end();
 });
 
+test('no constructor of the packet path installs anything in another object', (t) => {
+  const installers = files.filter((file) => {
+    if (!isIn(file, 'dataplane') && !isIn(file, 'routing-mesh')) return false;
+    const constructors = readFileSync(file, 'utf8').match(/^ {2}constructor\(.*?^ {2}\}$/gms) ?? [];
+    return constructors.some((body) => /^ +(?!this\.#?\w+ )\w+(\.#?\w+)+ = /m.test(body));
+  });
+  t.same(installers, [], 'see PacketLoop.#wire()');
+  t.end();
+});
+
 test('no two source files have the same name', (t) => {
   const byName = Map.groupBy(files, (file) => basename(file));
   t.same(

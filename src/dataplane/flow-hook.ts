@@ -42,7 +42,7 @@ import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { DROP_REASONS, dropIndex } from './counters.ts';
 import type { FlowRefuser } from './flow-refuser.ts';
 import type { Port } from './port.ts';
-import type { Switch } from './switch.ts';
+import type { Switch, SwitchHook } from './switch.ts';
 
 const STALE_SYN = dropIndex('stale-syn');
 /** Refusals by the index of a drop reason. Other drops concern single packets, not flows. */
@@ -66,7 +66,7 @@ export interface FlowHookDeps {
  * A connection's key has the addresses and ports that the server sees, and so is the same on both
  * nodes.
  */
-export class FlowHook {
+export class FlowHook implements SwitchHook {
   readonly #deps: FlowHookDeps;
   readonly #tracker: ConnectionTracker;
   readonly #path: PacketPath;

@@ -216,12 +216,26 @@ export class PacketLoop {
       underlay: { segmentation: data.udpSegmentation, gro: this.#receiver.hasGro },
     });
     this.#secureControl = this.#makeSecureControl(data);
+    this.#retries = this.#makeRetries();
     this.#tracking = this.#makeTracking(data);
     this.#multicast = this.#makeMulticast();
-    this.#retries = this.#makeRetries();
     this.#searchData = this.#makeSearchData();
     this.#fastPath = this.#makeFastPath(data);
+    this.#wire();
     if (!data.held) this.#startServing();
+  }
+
+  /**
+   * Connects the parts that call a part which is made after them. All other links are arguments of
+   * constructors, and no constructor changes the links of another part.
+   */
+  #wire(): void {
+    this.#switch.hook = this.#tracking.hook;
+    this.#switch.retries = this.#retries;
+    this.#switch.multicast = this.#multicast;
+    this.#mesh.tracker.writer.fastPath = this.#fastPath?.entries;
+    this.#ingress.fastPath = this.#fastPath?.flows;
+    this.#probes.fastPath = this.#fastPath;
   }
 
   #makeSecureControl({ vtepAddress, place }: DataPlaneWorkerData): SecureControl {
@@ -249,6 +263,7 @@ export class PacketLoop {
       scratch: this.#scratch,
       outlet: makeFrameOutlet(view, this.#ports, this.#egress),
       judge: this.#tables.rules,
+      retries: this.#retries,
     };
     return new ThreadTracking(deps, place.index === 0);
   }
@@ -290,7 +305,7 @@ export class PacketLoop {
 
   #makeFastPath({ entries, place }: DataPlaneWorkerData): ThreadFastPath | undefined {
     if (entries === undefined) return undefined;
-    const fastPath = new ThreadFastPath(
+    return new ThreadFastPath(
       {
         arena: this.#arena,
         counters: this.#counters,
@@ -307,9 +322,6 @@ export class PacketLoop {
       },
       { place, entries, token: TOKEN_MISSES },
     );
-    this.#probes.fastPath = fastPath;
-    this.#ingress.fastPath = fastPath.flows;
-    return fastPath;
   }
 
   #portListener(): PortListener {

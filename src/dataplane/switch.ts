@@ -10,7 +10,6 @@ import {
   parseFrame,
   writeMacWords,
 } from '../core/net/packet.ts';
-import type { ConnectionRecords } from '../routing-mesh/connections/connection-records.ts';
 import { opensConnection } from '../routing-mesh/connections/connection-status.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { writeEchoReply, writeTcpReset } from '../routing-mesh/replies.ts';
@@ -76,6 +75,11 @@ export interface SwitchHook {
   check(sender: Port | undefined): void;
 }
 
+/** Handler of a verdict's follow-up. See `ThreadRetries`. */
+export interface SwitchRetries {
+  follow(sender: Port | undefined, nowMs: number): void;
+}
+
 /** Decider about frames to a group MAC, and source of their receivers. See `ThreadMulticast`. */
 export interface SwitchMulticast {
   readonly members: number;
@@ -114,16 +118,10 @@ export class Switch {
   reachedScope = 0;
   /** True if the current frame's transport checksum is partial. */
   needsChecksum = false;
-  /** Connection tracking, which can overrule a decision. */
+  /** Connection tracking and the rules, which can overrule a decision. */
   hook: SwitchHook | undefined = undefined;
-  /** Handler of lost segments, and of a verdict's follow-up after the hook. See `ThreadRetries`. */
-  retries:
-    | {
-        follow(sender: Port | undefined, nowMs: number): void;
-        repeatSyn(records: ConnectionRecords, slot: number): void;
-        repeatSearch(records: ConnectionRecords, slot: number): void;
-      }
-    | undefined = undefined;
+  /** Retries and holding, which see a frame after the hook. */
+  retries: SwitchRetries | undefined = undefined;
   /** Multicast. Without it, the switch drops all frames to a group MAC. */
   multicast: SwitchMulticast | undefined = undefined;
   /** True while the packet thread is too far behind its queues to complete a handshake. */

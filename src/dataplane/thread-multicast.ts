@@ -50,10 +50,9 @@ interface MulticastNetwork {
 }
 
 /**
- * A packet thread's part of multicast. Installs itself in the switch, which asks for a decision
- * about each frame to a group MAC. The action `group` then needs {@link replicate} for a frame from
- * a switch port, or {@link admit} and {@link member} for a frame from a peer. Forwarding allocates
- * nothing.
+ * A packet thread's part of multicast. The switch asks it for a decision about each frame to a
+ * group MAC. The action `group` then needs {@link replicate} for a frame from a switch port, or
+ * {@link admit} and {@link member} for a frame from a peer. Forwarding allocates nothing.
  */
 export class ThreadMulticast implements SwitchMulticast {
   readonly snooping: Snooping;
@@ -74,7 +73,6 @@ export class ThreadMulticast implements SwitchMulticast {
   constructor(deps: ThreadMulticastDeps, isFirst: boolean) {
     this.#deps = deps;
     this.snooping = new Snooping(deps, isFirst);
-    deps.vswitch.multicast = this;
   }
 
   apply(command: MulticastCommand, nowMs: number): void {

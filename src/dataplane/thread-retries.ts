@@ -7,7 +7,7 @@ import { type FlowKey, protocolOf, scopeOf } from '../routing-mesh/connections/f
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { HoldEvent } from './held-syns.ts';
 import type { Port } from './port.ts';
-import type { Switch } from './switch.ts';
+import type { Switch, SwitchRetries } from './switch.ts';
 
 /** Maximum number of segments that wait for the end of a burst. Further clients retransmit. */
 const QUEUED_MAX = 512;
@@ -44,7 +44,7 @@ export interface ThreadRetriesDeps {
  * queues the refused segment for the next backend. Passes SYNs without a backend to the control
  * thread. Only the rate-limited messages to that thread allocate.
  */
-export class ThreadRetries {
+export class ThreadRetries implements SwitchRetries {
   readonly #deps: ThreadRetriesDeps;
   /** Switch port and frame size of each queued segment. The last segment leaves first. */
   readonly #portIds = new Int32Array(QUEUED_MAX);
@@ -57,10 +57,8 @@ export class ThreadRetries {
   #allHolds = 0;
   #secondStartMs = 0;
 
-  /** Installs the handler in the switch. */
   constructor(deps: ThreadRetriesDeps) {
     this.#deps = deps;
-    deps.vswitch.retries = this;
   }
 
   get isEmpty(): boolean {

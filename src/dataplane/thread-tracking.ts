@@ -20,6 +20,7 @@ import { GoneFlowProbes } from './gone-flow-probes.ts';
 import type { Peer } from './peers.ts';
 import type { Port } from './port.ts';
 import type { Switch } from './switch.ts';
+import type { ThreadRetries } from './thread-retries.ts';
 
 /** Time after the start by which gossip has announced all endpoints that still exist. */
 const ADOPTION_MS = 30_000;
@@ -34,14 +35,18 @@ type IsGone = (
 
 export interface ThreadTrackingDeps extends FlowRefuserDeps {
   readonly judge: FlowJudge;
+  readonly retries: Pick<ThreadRetries, 'repeatSyn' | 'repeatSearch'>;
 }
 
-/** A packet thread's part of connection tracking. Installs the hook in the switch. */
+/** A packet thread's part of connection tracking. */
 export class ThreadTracking {
+  /** Part that sees each packet, as the switch's hook. The other methods run between packets. */
+  readonly hook: FlowHook;
   readonly #tracker: ConnectionTracker;
   readonly #judge: FlowJudge;
   readonly #mesh: Mesh;
   readonly #switch: Switch;
+  readonly #retries: ThreadTrackingDeps['retries'];
   readonly #refuser: FlowRefuser;
   readonly #reviews: ConnectionReviews;
   readonly #goneFlows: GoneFlowProbes;
@@ -53,26 +58,27 @@ export class ThreadTracking {
 
   readonly #repeatStuck = (slot: number): void => {
     const { table, writer } = this.#tracker;
-    const { retries } = this.#switch;
-    if (!awaitsBackend(writer.status(slot))) retries?.repeatSearch(table.records, slot);
-    else if (this.#mesh.path.attempts.mayMoveSyn(slot)) retries?.repeatSyn(table.records, slot);
+    const retries = this.#retries;
+    if (!awaitsBackend(writer.status(slot))) retries.repeatSearch(table.records, slot);
+    else if (this.#mesh.path.attempts.mayMoveSyn(slot)) retries.repeatSyn(table.records, slot);
   };
 
   /** @param isFirst - True for the thread that has adopted the table, before the others start. */
   constructor(deps: ThreadTrackingDeps, isFirst: boolean) {
     const { tracker } = deps.mesh;
     const refuser = new FlowRefuser(deps);
+    this.hook = new FlowHook({ ...deps, refuser });
     this.#tracker = tracker;
     this.#judge = deps.judge;
     this.#generation = deps.judge.generation;
     this.#mesh = deps.mesh;
     this.#switch = deps.vswitch;
+    this.#retries = deps.retries;
     this.#refuser = refuser;
     this.#reviews = new ConnectionReviews(tracker);
     this.#goneFlows = new GoneFlowProbes({ mesh: deps.mesh, refuser });
     this.#isFirst = isFirst;
     if (isFirst) this.#reviews.forgetJudgments();
-    deps.vswitch.hook = new FlowHook({ ...deps, refuser });
   }
 
   /** Judges the connections of the previous agent. Call before the first packet. */
@@ -155,7 +161,7 @@ export class ThreadTracking {
       },
       ({ scope, client, server }) =>
         (this.#find(scope, client)?.port ?? this.#find(scope, server)?.port) !== undefined,
-      (slot) => this.#switch.retries?.repeatSyn(this.#tracker.table.records, slot),
+      (slot) => this.#retries.repeatSyn(this.#tracker.table.records, slot),
     );
   }
 

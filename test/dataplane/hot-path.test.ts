@@ -185,7 +185,7 @@ test('a refused SYN and a flood of held SYNs allocate no memory', (t) => {
   const queue = 2048;
   const world = new World(new DataView(new ArrayBuffer(queue + RETRY_QUEUE_BYTES)));
   const retries = new ThreadRetries({ ...world, queue, counters: new Counters(), post: () => {} });
-  new TestTracking(world).thread.serve(NOW_MS);
+  new TestTracking(world, retries).thread.serve(NOW_MS);
   for (const service of [...world.mesh.services()]) {
     world.mesh.setService({ ...service, balancing: { holdMs: 1_000 } });
   }

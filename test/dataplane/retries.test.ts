@@ -55,7 +55,7 @@ type Extra = Omit<FrameSpec, 'from' | 'to'>;
 /** A packet thread without I/O. Alice is the client of a service with the tasks bob and remote. */
 class Thread {
   readonly world = new World(new DataView(new ArrayBuffer(QUEUE + RETRY_QUEUE_BYTES)));
-  readonly tracking = new TestTracking(this.world);
+  readonly tracking: TestTracking;
   readonly events: HoldEvent[] = [];
   readonly retries: ThreadRetries;
   readonly searchData = new SearchData(this.world);
@@ -76,6 +76,7 @@ class Thread {
       counters: new Counters(),
       post,
     });
+    this.tracking = new TestTracking(this.world, this.retries);
     this.#family = family;
     this.tracking.thread.serve(NOW_MS);
     this.setService(states, holdMs);

@@ -2,6 +2,7 @@ import type { AddressWords } from '../../src/core/net/address-words.ts';
 import { Packet, parseFrame, TCP_RST } from '../../src/core/net/packet.ts';
 import { TableChanges } from '../../src/dataplane/fast-path/bpf/table-changes.ts';
 import type { FlowRefuserDeps } from '../../src/dataplane/flow-refuser.ts';
+import type { ThreadRetries } from '../../src/dataplane/thread-retries.ts';
 import { ThreadTracking } from '../../src/dataplane/thread-tracking.ts';
 import { listConnections } from '../../src/routing-mesh/connections/connection-reviews.ts';
 import type { ConnectionTracker } from '../../src/routing-mesh/connections/connection-tracker.ts';
@@ -24,6 +25,8 @@ const EVENTS = makeFlowEventMemory();
 export const CLOCK = { nowUs: 1 };
 /** Options for a mesh whose events and clock belong to {@link TestTracking}. */
 export const TRACKED = { events: new FlowEventRing(EVENTS), nowUs: () => CLOCK.nowUs };
+
+const NO_RETRIES = { repeatSyn: () => {}, repeatSearch: () => {} };
 
 /** Judge whose rules are a function. */
 export class TestJudge implements FlowJudge {
@@ -48,7 +51,8 @@ export class TestTracking {
   /** Segments that tracking has sent beside the switch's decisions. */
   readonly sent: string[] = [];
 
-  constructor(deps: Omit<FlowRefuserDeps, 'outlet'>) {
+  /** Connects tracking and `retries` to the switch, as `PacketLoop` does. */
+  constructor(deps: Omit<FlowRefuserDeps, 'outlet'>, retries?: ThreadRetries) {
     const note = (to: string, start: number, bytes: number): void => {
       this.sent.push(`${to}: ${segmentText(deps.view, start, bytes)}`);
     };
@@ -57,7 +61,12 @@ export class TestTracking {
       toPort: (port, start, bytes) => note(`port ${port.id}`, start, bytes),
       toPeer: (vni, _peer, start, bytes) => note(`vtep/${vni}`, start, bytes),
     };
-    this.thread = new ThreadTracking({ ...deps, judge: this.judge, outlet }, true);
+    this.thread = new ThreadTracking(
+      { ...deps, judge: this.judge, outlet, retries: retries ?? NO_RETRIES },
+      true,
+    );
+    deps.vswitch.hook = this.thread.hook;
+    deps.vswitch.retries = retries;
     this.events();
   }
 

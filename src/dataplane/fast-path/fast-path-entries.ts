@@ -87,7 +87,6 @@ export class FastPathEntries implements RecordEntries {
     this.#table = deps.table;
     this.#writer = deps.writer;
     this.#connections = deps.writer.table;
-    deps.writer.fastPath = this;
   }
 
   /**

@@ -33,9 +33,9 @@ export interface ThreadFastPathOptions {
 export class ThreadFastPath {
   /** Observer of the switch, which adds the entries. */
   readonly flows: FastPathFlows;
+  readonly entries: FastPathEntries;
   readonly #deps: ThreadFastPathDeps;
   readonly #options: ThreadFastPathOptions;
-  readonly #entries: FastPathEntries;
   readonly #misses: FastPathMisses;
   readonly #probe = probeEntry();
   /** This thread's queues of the TAP of the misses. */
@@ -50,7 +50,7 @@ export class ThreadFastPath {
     this.#options = options;
     const table = joinEntries(options.entries);
     const entries = new FastPathEntries({ ...deps, table, writer: deps.mesh.tracker.writer });
-    this.#entries = entries;
+    this.entries = entries;
     this.flows = new FastPathFlows({ ...deps, view: deps.arena.view, entries });
     this.#misses = new FastPathMisses({ ...deps, flows: this.flows });
   }
@@ -61,13 +61,13 @@ export class ThreadFastPath {
    */
   serve(nowMs: number): void {
     this.#isServing = true;
-    this.#entries.removeOutdated(nowMs);
+    this.entries.removeOutdated(nowMs);
     this.#watchTap();
   }
 
   /** Removes the entries that changes of the forwarding tables affect. */
   follow(changes: TableChanges, nowMs: number): void {
-    if (this.#isServing && !changes.isEmpty) this.#entries.removeOutdated(nowMs, changes);
+    if (this.#isServing && !changes.isEmpty) this.entries.removeOutdated(nowMs, changes);
   }
 
   /** True if the programs have lately got handshakes to follow, whose news should not wait. */
@@ -77,12 +77,12 @@ export class ThreadFastPath {
 
   /** Passes the programs' notes on to the connections. */
   collectNews(nowMs: number): void {
-    this.#entries.collectNews(nowMs);
+    this.entries.collectNews(nowMs);
   }
 
   /** Passes the entries' traffic on to the counters and the connections. */
   collect(nowMs: number): void {
-    if (this.#options.place.index === 0) this.#entries.sweep(nowMs);
+    if (this.#options.place.index === 0) this.entries.sweep(nowMs);
   }
 
   /** Does the periodic work. Call once per second. */
@@ -134,7 +134,7 @@ export class ThreadFastPath {
     const start = frame - VNET_HEADER_BYTES;
     writePlain(arena.view, start);
     // The kernel runs the program within the write.
-    this.#entries.withEntry(this.#probe, () => {
+    this.entries.withEntry(this.#probe, () => {
       writeAt(tap.fd, arena.base + start, VNET_HEADER_BYTES + bytes);
     });
   }

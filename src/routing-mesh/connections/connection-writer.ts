@@ -103,6 +103,7 @@ export interface ConnectionWriterDeps {
 export class ConnectionWriter {
   readonly table: ConnectionTable;
   readonly nowUs: () => number;
+  /** Entries of the records. Undefined without a fast path. */
   fastPath: RecordEntries | undefined = undefined;
   /** Number of live connections that this thread has evicted. */
   evictions = 0;

@@ -122,7 +122,9 @@ export class TestThread {
       hashKey: new Uint8Array(8),
     });
     const vswitch = new Switch({ view, mesh, peers, scratch: SCRATCH });
-    this.tracking = new TestTracking({ view, vswitch, mesh, scratch: SCRATCH });
+    const retryDeps = { view, queue: RETRY_QUEUE, vswitch, counters, post: () => {} };
+    if (isComplete) this.#retries = new ThreadRetries(retryDeps);
+    this.tracking = new TestTracking({ view, vswitch, mesh, scratch: SCRATCH }, this.#retries);
     this.tracking.thread.serve(this.nowMs);
     this.table = table;
     this.flowMemory = flowMemory;
@@ -139,8 +141,6 @@ export class TestThread {
       place: { index: 0, count: 1 },
       underlay: { segmentation: true, gro: true },
     });
-    const retryDeps = { view, queue: RETRY_QUEUE, vswitch, counters, post: () => {} };
-    if (isComplete) this.#retries = new ThreadRetries(retryDeps);
     if (!hasFastPath) return;
     const onResize = (): void => void this.resizes++;
     this.entries = new FastPathEntries({
@@ -150,6 +150,7 @@ export class TestThread {
       counters,
       onResize,
     });
+    mesh.tracker.writer.fastPath = this.entries;
     this.#flows = new FastPathFlows({ view, vswitch, mesh, hooks, entries: this.entries });
   }
 

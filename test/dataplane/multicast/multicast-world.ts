@@ -45,6 +45,7 @@ export class MulticastWorld extends World {
       },
       true,
     );
+    vswitch.multicast = this.multicast;
     const limit = { copiesPerSecond, memory: makeSenderMemory(24) };
     this.multicast.apply({ kind: 'setMulticast', vni: BLUE, limit }, NOW_MS);
     for (const group of ['239.1.1.1', 'ff02::fb'].map(parseIp)) {
