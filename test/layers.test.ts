@@ -1,5 +1,5 @@
 // Enforces the import rules of docs/internals/architecture.md.
-import { readdirSync, readFileSync } from 'node:fs';
+import { globSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join, normalize } from 'node:path';
 import { test } from 'tap';
 
@@ -197,7 +197,10 @@ test('imports point down', (t) => {
 });
 
 test('no files import each other in a cycle', (t) => {
-  t.same(findCycles(imports), []);
+  const tools = globSync('{bench,demo,scripts}/**/*.{ts,mjs}');
+  t.ok(tools.length > 100, 'the benchmarks, the demo and the scripts were found');
+  const toolImports = tools.flatMap((file) => importsOf(file, readFileSync(file, 'utf8')));
+  t.same(findCycles([...imports, ...toolImports]), []);
   const cycle = [
     ...importsOf('src/core/a.ts', "import { b } from './b.ts';"),
     ...importsOf('src/core/b.ts', "import type { A } from './a.ts';"),

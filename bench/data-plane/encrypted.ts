@@ -8,7 +8,7 @@ import { openvpn } from '../peers/openvpn.ts';
 import { tinc } from '../peers/tinc.ts';
 import { startTunnel, wireguardGo } from '../peers/wireguard-go.ts';
 import { agents, createPair, type Pair, pathOf, startPair, weftPlain } from '../weft.ts';
-import type { Suite } from './data-plane.ts';
+import type { Suite } from './suite-runner.ts';
 
 const ROUND_TRIP_MS = 40;
 /** Minimum duration of a run over a distance, where slow start alone takes half a second. */

@@ -9,9 +9,9 @@ import { RTT, TCP_ONE, UDP_SMALL } from '../measurements.ts';
 import { buildCommit, buildPackage } from '../package.ts';
 import { type BenchOptions, type Row, row } from '../rows.ts';
 import { createPair, FAST_PATH_OFF, fastPath, type Pair, pathOf, startPair } from '../weft.ts';
-import { Bench, rowNames, type Suite } from './data-plane.ts';
 import { REST_SECONDS, residentMegabytes } from './memory.ts';
 import { vipPath, weftPublished } from './published-port.ts';
+import { rowNames, type Suite, SuiteRunner } from './suite-runner.ts';
 
 const BASELINE = 'baseline';
 
@@ -51,11 +51,11 @@ export async function* benchVisibility(
   const lab = new Lab();
   try {
     const ground = new Ground(lab, options.packetThreads);
-    const bench = new Bench(ground, options, complain);
+    const runner = new SuiteRunner(ground, options, complain);
     const memory = (name: string, restSeconds: number) =>
-      bench.measure([name], () => compareMemory(ground, name, [ours, theirs], restSeconds));
+      runner.measure([name], () => compareMemory(ground, name, [ours, theirs], restSeconds));
     yield* memory('rss-at-rest', REST_SECONDS);
-    yield* bench.compare(suitesOf(ours, theirs));
+    yield* runner.compare(suitesOf(ours, theirs));
     yield* memory('rss-after-load', 0);
   } finally {
     await lab.close();
