@@ -15,6 +15,7 @@ import { benchFailover, failoverPeers, failoverRows } from './failover.ts';
 import { benchGossip, gossipPeers, gossipRows } from './gossip/gossip.ts';
 import { benchHttp, httpPeers, httpRows } from './http-routes/http-routes.ts';
 import { describeMachine } from './machine.ts';
+import { BASELINE } from './package.ts';
 import type { BenchOptions, Row } from './rows.ts';
 import { printMarkdown, printRow, printTable } from './rows.ts';
 import { benchStart, startPeers, startRows } from './start-time.ts';
@@ -34,7 +35,7 @@ const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|d
   --duration SECONDS  cluster: period of service changes, rounded up to whole minutes (600)
   --with-tasks        cluster: each node also runs a task of a service that does not change
   --checkout DIR      cluster: measure the program of another checkout
-  --baseline COMMIT   visibility: the commit to compare with
+  --baseline COMMIT   visibility, start: the commit to compare with
   --json              print one line of JSON per row, as soon as the row is measured
   --markdown          print a Markdown table, with the command and the machine
 `;
@@ -51,7 +52,7 @@ const AREAS = {
   start: { bench: benchStart, rows: startRows, peers: startPeers },
   balance: { bench: benchBalance, rows: balanceRows, peers: balancePeers },
   http: { bench: benchHttp, rows: httpRows, peers: httpPeers },
-  visibility: { bench: benchVisibility, rows: visibilityRows, peers: () => ['baseline'] },
+  visibility: { bench: benchVisibility, rows: visibilityRows, peers: () => [BASELINE] },
 };
 
 const args = process.argv.slice(2);

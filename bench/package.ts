@@ -5,6 +5,9 @@ import { promisify } from 'node:util';
 
 const ROOT = new URL('..', import.meta.url).pathname;
 
+/** Name of the peer that `--baseline` selects. */
+export const BASELINE = 'baseline';
+
 /** Builds the current checkout with {@link buildCheckout}. */
 export async function buildPackage(): Promise<string> {
   return await buildCheckout();

@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { startCluster } from '../test/support/lab/cluster.ts';
 import { Lab } from '../test/support/lab/lab.ts';
-import { buildPackage } from './package.ts';
+import { BASELINE, buildCommit, buildPackage } from './package.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 
 /** Command to time, with its expected exit code. */
@@ -21,48 +21,65 @@ export function startRows(): string[] {
   return [...ROWS];
 }
 
-/** Lists the baselines of the start time benchmark: `node -e 0` and `docker --version`. */
+/** Lists the baselines: `node -e 0`, `docker --version`, and the same command of another commit. */
 export function startPeers(): string[] {
-  return Object.keys(PEERS);
+  return [...Object.keys(PEERS), BASELINE];
 }
 
 /**
  * Measures the time from the start to the exit of CLI commands of the built package. The row
  * `status` asks the manager of a cluster of two nodes.
  */
-export async function* benchStart({ runs, only, peers }: BenchOptions): AsyncGenerator<Row> {
+export async function* benchStart(options: BenchOptions): AsyncGenerator<Row> {
+  const { runs, only, peers, baseline } = options;
   const program = await buildPackage();
+  const earlier = baseline === undefined ? undefined : await buildCommit(baseline);
   const lab = new Lab();
   try {
     const { manager } = await startCluster(lab, 2, [], program);
-    const weft = (...args: string[]) => [process.execPath, program, ...args] as const;
-    const status = (socket: string) => weft('-H', `unix://${socket}`, 'status');
-    const commands: Record<(typeof ROWS)[number], Timed> = {
-      version: { command: weft('--version'), exitCode: 0 },
-      status: { command: status(manager.socket), exitCode: 0 },
-      'status-no-agent': { command: status(`${lab.folder}/missing.sock`), exitCode: 1 },
+    const status = (socket: string) => ['-H', `unix://${socket}`, 'status'];
+    const calls = {
+      version: { args: ['--version'], exitCode: 0 },
+      status: { args: status(manager.socket), exitCode: 0 },
+      'status-no-agent': { args: status(`${lab.folder}/missing.sock`), exitCode: 1 },
     };
-    const baselines = Object.entries(PEERS)
-      .filter(([peer]) => peers?.includes(peer) ?? true)
-      .map(([peer, timed]) => ({ peer, theirs: durationsMs(timed, runs) }));
     for (const name of ROWS.filter((one) => only?.includes(one) ?? true)) {
-      const ours = durationsMs(commands[name], runs);
-      for (const { peer, theirs } of baselines) yield row(name, 'ms', ours, peer, theirs);
+      const { args, exitCode } = calls[name];
+      const weft = (path: string): Timed => ({
+        command: [process.execPath, path, ...args],
+        exitCode,
+      });
+      const others = Object.entries({
+        ...PEERS,
+        ...(earlier && { [BASELINE]: weft(earlier) }),
+      }).filter(([peer]) => peers?.includes(peer) ?? true);
+      const [ours = [], ...theirs] = durationsMs(
+        [weft(program), ...others.map(([, timed]) => timed)],
+        runs,
+      );
+      for (const [index, [peer]] of others.entries()) {
+        yield row(name, 'ms', ours, peer, theirs[index] ?? []);
+      }
     }
   } finally {
     await lab.close();
   }
 }
 
-/** Times `runs` runs of a command, after one run that fills the page cache and the compile cache. */
-function durationsMs({ command, exitCode }: Timed, runs: number): number[] {
+/**
+ * Times `runs` runs of each command, in turns. A first turn fills the page cache and the compile
+ * cache.
+ */
+function durationsMs(commands: readonly Timed[], runs: number): number[][] {
+  for (const command of commands) durationMs(command);
+  const turns = Array.from({ length: runs }, () => commands.map(durationMs));
+  return commands.map((_, index) => turns.map((turn) => turn[index] ?? Number.NaN));
+}
+
+function durationMs({ command, exitCode }: Timed): number {
   const [file, ...args] = command;
-  const time = (): number => {
-    const startMs = performance.now();
-    const { status, stderr, error } = spawnSync(file, args, { encoding: 'utf8' });
-    if (status === exitCode) return performance.now() - startMs;
-    throw new Error(`Cannot time "${command.join(' ')}": ${error?.message ?? stderr}`);
-  };
-  time();
-  return Array.from({ length: runs }, time);
+  const startMs = performance.now();
+  const { status, stderr, error } = spawnSync(file, args, { encoding: 'utf8' });
+  if (status === exitCode) return performance.now() - startMs;
+  throw new Error(`Cannot time "${command.join(' ')}": ${error?.message ?? stderr}`);
 }

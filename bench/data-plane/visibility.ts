@@ -6,14 +6,12 @@ import { Lab } from '../../test/support/lab/lab.ts';
 import { Ground, type Path, type Side } from '../ground.ts';
 import { CONNECTIONS_PER_REQUEST, HTTP_PROGRAMS, REQUESTS } from '../http.ts';
 import { RTT, TCP_ONE, UDP_SMALL } from '../measurements.ts';
-import { buildCommit, buildPackage } from '../package.ts';
+import { BASELINE, buildCommit, buildPackage } from '../package.ts';
 import { type BenchOptions, type Row, row } from '../rows.ts';
 import { createPair, FAST_PATH_OFF, fastPath, type Pair, pathOf, startPair } from '../weft.ts';
 import { REST_SECONDS, residentMegabytes } from './memory.ts';
 import { vipPath, weftPublished } from './published-port.ts';
 import { rowNames, type Suite, SuiteRunner } from './suite-runner.ts';
-
-const BASELINE = 'baseline';
 
 /** Cluster of two agents of one program, and a pair of tasks for each packet path. */
 interface Contender {
