@@ -196,6 +196,28 @@ test('imports point down', (t) => {
   t.end();
 });
 
+test('the picture of the layers has each top folder above those that it may import', (t) => {
+  const page = readFileSync('docs/internals/architecture.md', 'utf8');
+  const lines = /^ {4}cli .*?^ {4}core /ms.exec(page)?.[0].split('\n') ?? [];
+  const topOf = (path: string): string => path.replace(/\/.*/, '');
+  const rowOf = (path: string): number =>
+    lines.findIndex((line) => line.split(' ').includes(topOf(path)));
+  const folders = readdirSync('src').filter((name) => name !== 'agent-options.ts');
+  t.same(
+    folders.filter((folder) => rowOf(folder) < 0),
+    [],
+  );
+  const upward = Object.entries(ROLES).flatMap(([role, { may }]) =>
+    may
+      .split(' ')
+      .filter((path) => folders.includes(topOf(path)) && topOf(path) !== topOf(role))
+      .filter((path) => rowOf(path) <= rowOf(role))
+      .map((path) => `${role} -> ${path}`),
+  );
+  t.same(upward, ['features/*/cli -> cli']);
+  t.end();
+});
+
 test('no files import each other in a cycle', (t) => {
   const tools = globSync('{bench,demo,scripts}/**/*.{ts,mjs}');
   t.ok(tools.length > 100, 'the benchmarks, the demo and the scripts were found');
