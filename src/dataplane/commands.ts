@@ -32,8 +32,10 @@ export type DataPlaneCommand =
       readonly encrypted?: boolean;
       /** True for the ingress network, where hosts have addresses that are not in the FDB. */
       readonly ingress?: boolean;
-      /** Present for the HTTP proxy's network. See `Network.http`. */
-      readonly http?: { readonly proxyId?: string };
+      /** See `NetworkAddresses` for these three. */
+      readonly isIsolated?: boolean;
+      readonly vipClientId?: string;
+      readonly hasOutsideClients?: boolean;
       /** True if the host can reach the network's endpoints and VIPs by address. */
       readonly hostReach?: boolean;
       /** False if the network's flows must stay on the userspace path. */

@@ -217,18 +217,18 @@ export class Switch {
     return this.#balanced(port.scope);
   }
 
-  /** Checks whether a task other than the HTTP proxy addresses a VIP of the proxy's network. */
+  /** Checks whether a task addresses a VIP of an isolated network that only another service may use. */
   #usesForeignVip(port: Port): boolean {
     const network = this.#networks.get(port.scope);
-    if (network?.http === undefined) return false;
-    if (network.byAddress(port.address)?.serviceId === network.http.proxyId) return false;
+    if (network?.isIsolated !== true) return false;
+    if (network.byAddress(port.address)?.serviceId === network.vipClientId) return false;
     this.#address.read(this.#deps.view, this.packet.destinationStart, this.packet.family);
     return this.#deps.mesh.isVip(port.scope, this.#address);
   }
 
   /** Checks whether the clients in a scope are outside their backends' overlays. */
   isOutside(scope: number): boolean {
-    return scope === HOST_SCOPE || this.#networks.get(scope)?.http !== undefined;
+    return scope === HOST_SCOPE || this.#networks.get(scope)?.hasOutsideClients === true;
   }
 
   /** Notes that the routing mesh sees the current frame. */
@@ -264,7 +264,7 @@ export class Switch {
       return this.multicast?.fromVtep(network) ?? decision.toNowhere(MULTICAST);
     }
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
-    if (network.http !== undefined && !origin.routed) return decision.toNowhere(NO_ROUTE);
+    if (network.isIsolated && !origin.routed) return decision.toNowhere(NO_ROUTE);
     if (this.dropsSyns && opensConnection(packet.tcpFlags)) return decision.toNowhere(STALE_SYN);
     this.#enterMesh(network.vni, needsChecksum);
     const receiver = origin.routed ? network.byMacAt(view, start) : undefined;
@@ -394,7 +394,7 @@ export class Switch {
     const network = this.networks.get(port.scope);
     if (network === undefined) return this.decision.toNowhere(NO_ROUTE);
     this.#address.read(this.#deps.view, packet.destinationStart, packet.family);
-    if (network.http !== undefined && !network.isGateway(this.#address)) {
+    if (network.isIsolated && !network.isGateway(this.#address)) {
       return this.decision.toNowhere(NO_ROUTE);
     }
     if (!hasMacAt(this.#deps.view, packet.start, GATEWAY_MAC_WORDS)) {
@@ -439,7 +439,7 @@ export class Switch {
     if (endpoint === undefined) return this.decision.toNowhere(NO_BACKEND);
     // A packet of the host or the HTTP proxy is routed and gets the gateway's source MAC. The
     // receiving node recognizes clients outside the overlay by that MAC.
-    const isRouted = scope !== verdict.outScope || network?.http !== undefined;
+    const isRouted = scope !== verdict.outScope || network?.hasOutsideClients === true;
     return this.#toEndpoint(verdict.outScope, endpoint, isRouted);
   }
 

@@ -70,11 +70,12 @@ export interface NetworkAddresses {
   readonly gateway6?: Ipv6;
   /** True for the ingress network. Its hosts are not in the FDB, but behind the gateway. */
   readonly ingress?: boolean;
-  /**
-   * Present for the HTTP proxy's network. Its endpoints cannot open flows to each other. Only the
-   * service `proxyId` may use its VIPs, and the backends get these flows as from outside clients.
-   */
-  readonly http?: { readonly proxyId?: string };
+  /** True if endpoints cannot open flows to each other, and only `vipClientId` may use the VIPs. */
+  readonly isIsolated?: boolean;
+  /** ID of a service. */
+  readonly vipClientId?: string;
+  /** True if the backends of its VIPs get the flows as from outside clients. */
+  readonly hasOutsideClients?: boolean;
   /** True if hosts can reach the network's endpoints and VIPs by address. */
   readonly hostReach?: boolean;
   /** False if the network's flows must stay on the userspace path. Default true. */
@@ -92,7 +93,9 @@ export class Network<Port, Peer> {
   readonly subnet: Ipv4Cidr;
   readonly gateway: Ipv4;
   readonly ingress: boolean;
-  readonly http: NetworkAddresses['http'];
+  readonly isIsolated: boolean;
+  readonly vipClientId: string | undefined;
+  readonly hasOutsideClients: boolean;
   readonly hostReach: boolean;
   readonly hasFastPath: boolean;
   /** Subnets and gateways of the network, one per address family, IPv4 first. */
@@ -110,7 +113,9 @@ export class Network<Port, Peer> {
     this.subnet = subnet;
     this.gateway = gateway;
     this.ingress = ingress === true;
-    this.http = addresses.http;
+    this.isIsolated = addresses.isIsolated === true;
+    this.vipClientId = addresses.vipClientId;
+    this.hasOutsideClients = addresses.hasOutsideClients === true;
     this.hostReach = hostReach === true;
     this.hasFastPath = addresses.hasFastPath !== false;
     this.subnets = subnet6 === undefined ? [subnet] : [subnet, subnet6];

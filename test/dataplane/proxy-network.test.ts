@@ -18,11 +18,12 @@ const BACKEND_NETWORKS = { 'its own network': BLUE, "the proxy's network": RED }
 
 function start() {
   const cluster = new SwitchedCluster(4);
-  const setProxy = (http: { proxyId?: string }): void => {
+  const setProxy = (proxy: { vipClientId?: string }): void => {
+    const traits = { isIsolated: true, hasOutsideClients: true, ...proxy };
     const subnet = parseCidr('240.0.2.0/24');
-    cluster.applyAll(() => [{ kind: 'setNetwork', vni: RED, subnet, gateway: GATEWAY, http }]);
+    cluster.applyAll(() => [{ kind: 'setNetwork', vni: RED, subnet, gateway: GATEWAY, ...traits }]);
   };
-  setProxy({ proxyId: 'proxy' });
+  setProxy({ vipClientId: 'proxy' });
   const proxy = cluster.addTask(cluster.nodes[0]!, RED, 'proxy');
   const route = (tasks: readonly Place[], balancing: MeshBalancing = {}): void => {
     const backends = tasks.map(({ address: id }) => {

@@ -1,4 +1,5 @@
 import { hostBitsOf, type IpCidr, parseIpCidr } from '../../core/net/cidr.ts';
+import { type NetworkMarks } from '../../protocol/network-traits.ts';
 import { HTTP_PROXY_NAME } from '../../protocol/options/http-routes.ts';
 import {
   type DenyByDefault,
@@ -26,14 +27,12 @@ export interface RuledService {
 }
 
 /** Network, as far as rules concern it. */
-export interface RuledNetwork {
+export interface RuledNetwork extends NetworkMarks {
   readonly id: string;
   readonly name: string;
   readonly vni: number;
   readonly subnet: string;
   readonly subnet6?: string;
-  readonly ingress: boolean;
-  readonly isHttp?: true;
   readonly hostReach?: boolean;
   readonly removed?: boolean;
   readonly denyByDefault?: DenyByDefault;

@@ -1,5 +1,6 @@
 import { isSameJson } from '../../core/json-values.ts';
 import { parseIp } from '../../core/net/ip.ts';
+import { traitsOf } from '../../protocol/network-traits.ts';
 import {
   defaultRuleOf,
   hasTrial,
@@ -93,7 +94,8 @@ export class RuleCompiler {
   }
 
   #networkEntry(network: RuledNetwork): NetworkEntry {
-    const { vni, name, ingress, isHttp } = network;
+    const { vni, name, ingress } = network;
+    const { hasOutsideClients } = traitsOf(network);
     const enforced = defaultRuleOf(network, 'enforced');
     const trial = defaultRuleOf(network, 'trial');
     return {
@@ -101,7 +103,7 @@ export class RuleCompiler {
       name,
       subnets: subnetsOf(network),
       ingress,
-      ...(isHttp && { isHttp }),
+      ...(hasOutsideClients && { hasOutsideClients }),
       ...(enforced && { enforced: this.#numbered(enforced) }),
       ...(trial && { trial: this.#numbered(trial) }),
     };

@@ -1,6 +1,7 @@
 import { ipCidrsOverlap } from '../../core/net/cidr.ts';
 import { shellCommand } from '../../core/shell-words.ts';
 import type { RuleCheck, RuleOutcome } from '../../protocol/messages/rule-messages.ts';
+import { traitsOf } from '../../protocol/network-traits.ts';
 import {
   formatRule,
   formatRulePorts,
@@ -79,7 +80,7 @@ function unreachable(book: RuleBook, { from, server, client }: ExplainedPair): R
   const isProxy = client.service?.httpProxy !== undefined;
   const reason = isProxy ? 'the service has no HTTP route' : 'they share no network';
   const explanation = [`Traffic from ${from} cannot reach ${server.name}: ${reason}.`];
-  const network = book.networksOf(server).find(({ ingress, isHttp }) => !ingress && !isHttp);
+  const network = book.networksOf(server).find((one) => !traitsOf(one).reserved);
   if (network === undefined || client.service === undefined || isProxy) {
     return { result: 'unreachable', outcomes: [], explanation };
   }

@@ -114,7 +114,7 @@ export class RuleJudge implements FlowJudge {
   /** Returns the server's network. A held client of a published port or route has not reached it yet. */
   #scopeOf({ scope, server, isFromHost }: FlowParties): number {
     const isPublished = isFromHost && this.#table.isOnIngress(server);
-    if (!isPublished && this.#networks.get(scope)?.http === undefined) return scope;
+    if (!isPublished && this.#networks.get(scope)?.hasOutsideClients !== true) return scope;
     return this.#table.serviceAt(server)?.publishedVni ?? scope;
   }
 
@@ -126,7 +126,7 @@ export class RuleJudge implements FlowJudge {
     question.port = flow.serverPort;
     question.pool = network;
     // An outside client can claim any address, but never gets the rights of that address's task.
-    const isOutside = flow.isFromHost || fdb.http !== undefined;
+    const isOutside = flow.isFromHost || fdb.hasOutsideClients;
     const endpoint = isOutside ? undefined : fdb.find(client);
     if (endpoint !== undefined) {
       question.kind = 'endpoint';
@@ -151,7 +151,7 @@ export class RuleJudge implements FlowJudge {
 
   #outsidePoolOf({ client, isFromHost, isOrigin }: FlowParties): AddressPool | undefined {
     if (GATEWAY_BRIDGE_POOL.contains(client)) return GATEWAY_BRIDGE_POOL;
-    const vni = isFromHost ? undefined : this.#table.httpVniOf(client);
+    const vni = isFromHost ? undefined : this.#table.outsideVniOf(client);
     if (vni === undefined) return undefined;
     const pool = this.#table.network(vni);
     if (isOrigin) return pool;

@@ -4,6 +4,7 @@ import { type IpCidr, ipCidrContains, parseCidrOrIp } from '../../core/net/cidr.
 import { GATEWAY_BRIDGE_CLIENT } from '../../core/net/client-stand-in.ts';
 import type { PortRange } from '../../core/net/port-ranges.ts';
 import type { RuleOutcome } from '../../protocol/messages/rule-messages.ts';
+import { traitsOf } from '../../protocol/network-traits.ts';
 import { formatRulePorts, type TrafficRule } from '../../protocol/options/traffic-rules.ts';
 import {
   defaultRuleOf,
@@ -131,7 +132,9 @@ export function poolOf(
   if (kind === 'endpoint') return networks.flatMap(subnetsOf);
   if (kind === 'host') return book.networks.filter(({ ingress }) => ingress).flatMap(subnetsOf);
   if (isProxy)
-    return book.networks.filter(({ isHttp }) => isHttp).map(({ subnet }) => parseCidrOrIp(subnet));
+    return book.networks
+      .filter((one) => traitsOf(one).hasOutsideClients)
+      .map(({ subnet }) => parseCidrOrIp(subnet));
   const bridge = parseCidrOrIp(GATEWAY_BRIDGE_CLIENT);
   return addresses?.some((address) => isWithin(address, bridge)) ? [bridge] : undefined;
 }

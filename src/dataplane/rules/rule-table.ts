@@ -32,7 +32,7 @@ export interface NetworkEntry {
   readonly name: string;
   readonly subnets: readonly IpCidr[];
   readonly ingress: boolean;
-  readonly isHttp?: true;
+  readonly hasOutsideClients?: true;
   /** Rule that applies after a service's rules. Absent on an open network. */
   readonly enforced?: NumberedRule;
   readonly trial?: NumberedRule;
@@ -222,8 +222,8 @@ export class RuleTable {
   readonly #byVip = new AddressMap<CompiledService>();
   #networks: ReadonlyMap<number, CompiledNetwork> = new Map();
   #ingress: CompiledNetwork | undefined;
-  /** VNIs of the HTTP proxy's network, and of removed ones that are still in use. */
-  #httpVnis: readonly number[] = [];
+  /** VNIs of the networks whose clients count as outside, also of removed ones that are in use. */
+  #outsideVnis: readonly number[] = [];
 
   get ingress(): CompiledNetwork | undefined {
     return this.#ingress;
@@ -250,10 +250,10 @@ export class RuleTable {
     return this.#ingress?.contains(address) === true;
   }
 
-  /** Returns the VNI of the HTTP proxy's network, if that network contains `address`. */
-  httpVniOf(address: AddressWords): number | undefined {
-    for (let index = 0; index < this.#httpVnis.length; index += 1) {
-      const vni = this.#httpVnis[index] ?? 0;
+  /** Returns the VNI of the network that contains `address`, if its clients count as outside. */
+  outsideVniOf(address: AddressWords): number | undefined {
+    for (let index = 0; index < this.#outsideVnis.length; index += 1) {
+      const vni = this.#outsideVnis[index] ?? 0;
       if (this.#networks.get(vni)?.contains(address) === true) return vni;
     }
     return undefined;
@@ -276,7 +276,7 @@ export class RuleTable {
     if (networks === undefined) return;
     this.#networks = new Map(networks.map((entry) => [entry.vni, new CompiledNetwork(entry)]));
     this.#ingress = this.#networks.get(networks.find(({ ingress }) => ingress)?.vni ?? 0);
-    this.#httpVnis = networks.filter(({ isHttp }) => isHttp).map(({ vni }) => vni);
+    this.#outsideVnis = networks.filter((one) => one.hasOutsideClients).map(({ vni }) => vni);
   }
 
   #remove(id: string): void {

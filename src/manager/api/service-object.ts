@@ -13,6 +13,7 @@ import {
   type UpdateConfig,
 } from '../../protocol/docker/service-spec.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
+import { traitsOf } from '../../protocol/network-traits.ts';
 import { canaryCountOf, canaryShareOf, hasCanary } from '../objects/canary-updates.ts';
 import type { DiscoveredCount } from '../objects/discovered-rules.ts';
 import { slotsOf } from '../orchestration/slots.ts';
@@ -72,9 +73,8 @@ function endpoint(state: ClusterState, service: ServiceRecord): ServiceEndpoint 
       const network = state.find('networks', vip.networkId);
       const addresses = withPrefixes(network, vip);
       // An ingress VIP leads to the tasks' first network, so its IPv6 side needs IPv6 there.
-      // The VIP of HTTP routes has no IPv6 side.
       const first = network?.ingress ? state.find('networks', networkIds[0] ?? '') : network;
-      const hasIpv6 = first?.subnet6 !== undefined && !network?.isHttp;
+      const hasIpv6 = first?.subnet6 !== undefined && !(network && traitsOf(network).hasRouteVips);
       const answering = hasIpv6 ? addresses : addresses.slice(0, 1);
       return answering.map((Addr) => ({ NetworkID: vip.networkId, Addr }));
     }),

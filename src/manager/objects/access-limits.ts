@@ -1,5 +1,6 @@
 // Queries for the traffic rules and port restrictions that are in effect.
 
+import { traitsOf } from '../../protocol/network-traits.ts';
 import { accessLabelsOf } from '../../protocol/options/access-labels.ts';
 import {
   isGuestInterface,
@@ -48,9 +49,10 @@ export function isProtected(view: StateView, task: TaskRecord): boolean {
   return task.networkIds.some((id) => deniesByDefault(view.find('networks', id)));
 }
 
-/** Checks whether a task is on the HTTP proxy's network, which its node must isolate. */
-export function isOnHttpNetwork(view: StateView, { networkIds: [first] }: TaskRecord): boolean {
-  return view.find('networks', first ?? '')?.isHttp === true;
+/** Checks whether a task is on a network that its node must isolate. */
+export function isIsolated(view: StateView, { networkIds: [first] }: TaskRecord): boolean {
+  const network = view.find('networks', first ?? '');
+  return network !== undefined && traitsOf(network).isIsolated;
 }
 
 /** Names a service or network that limits access, such as `service db`. */

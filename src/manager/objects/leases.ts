@@ -2,6 +2,7 @@ import { formatIp, parseIp } from '../../core/net/ip.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { nodeRemoved } from '../../protocol/http/manager-error.ts';
 import { LEASES_PER_NODE_MAX } from '../../protocol/messages/session-schemas.ts';
+import { traitsOf } from '../../protocol/network-traits.ts';
 import type {
   AddressRequest,
   AddressResponse,
@@ -171,15 +172,11 @@ function grant(draft: Draft, node: NodeRecord, claim: LeaseClaim, nowMs: number)
 }
 
 /** Checks whether a service uses a network, to which its containers may then attach. */
-function isNetworkOf(
-  draft: Draft,
-  service: string | undefined,
-  { id, ingress, isHttp }: NetworkRecord,
-): boolean {
-  if (service === undefined || ingress || isHttp) return false;
+function isNetworkOf(draft: Draft, service: string | undefined, network: NetworkRecord): boolean {
+  if (service === undefined || traitsOf(network).reserved) return false;
   const serviceId = draft.get(nameKey('services', service));
   if (serviceId === undefined) return false;
-  return draft.find('services', serviceId)?.networkIds.includes(id) ?? false;
+  return draft.find('services', serviceId)?.networkIds.includes(network.id) ?? false;
 }
 
 function refuse({ leaseId }: LeaseClaim, message: string): ClaimOutcome {
@@ -187,10 +184,10 @@ function refuse({ leaseId }: LeaseClaim, message: string): ClaimOutcome {
 }
 
 /** Returns the reason why containers that weft did not start may not attach, if any. */
-export function attachRefusal({ name, ingress, isHttp, spec }: NetworkRecord): string | undefined {
-  if (isHttp) return `Cannot attach to network ${name}: it is only for the HTTP proxy's routes`;
-  if (ingress)
-    return `Cannot attach to network ${name}: the routing mesh is on it, and nothing else`;
+export function attachRefusal(network: NetworkRecord): string | undefined {
+  const { name, spec } = network;
+  const { reserved } = traitsOf(network);
+  if (reserved) return `Cannot attach to network ${name}: ${reserved.reason}`;
   if (spec.Attachable === true) return undefined;
   return `Cannot attach to network ${name}: it is not manually attachable, expected one that was created with --attachable; allow it with "weft network update --attachable ${name}"`;
 }

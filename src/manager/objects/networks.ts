@@ -8,6 +8,7 @@ import {
   notAvailable,
   preconditionFailed,
 } from '../../protocol/http/manager-error.ts';
+import { traitsOf } from '../../protocol/network-traits.ts';
 import { MULTICAST_OPTION, NETWORK_OPTION_ROWS } from '../../protocol/options/network-options.ts';
 import { gatedOptions } from '../../protocol/options/option-tables.ts';
 import { DENY_BY_DEFAULT_OPTION } from '../../protocol/options/traffic-rules.ts';
@@ -118,7 +119,8 @@ export function updateNetwork(
   nowMs: number,
 ): void {
   let { spec } = network;
-  if (network.isHttp) throw invalid(`Cannot change network ${network.name}: weft manages it`);
+  if (traitsOf(network).isManaged)
+    throw invalid(`Cannot change network ${network.name}: weft manages it`);
   if (DenyByDefault !== undefined) {
     const Options = { [DENY_BY_DEFAULT_OPTION]: DenyByDefault };
     admitOptions(draft, { Name: spec.Name, Options });
@@ -305,8 +307,8 @@ export function visibleNetworks(view: StateView): NetworkRecord[] {
 export function userOf(view: StateView, network: NetworkRecord): string | undefined {
   if (network.ingress) return 'the routing mesh';
   for (const service of view.all('services')) {
-    const isRouted = network.isHttp === true && service.routes !== undefined;
-    if (isRouted || service.networkIds.includes(network.id)) return `service ${service.spec.Name}`;
+    const hasVip = service.vips.some(({ networkId }) => networkId === network.id);
+    if (hasVip || service.networkIds.includes(network.id)) return `service ${service.spec.Name}`;
   }
   for (const task of view.all('tasks')) {
     const mayRun = isLive(task) && !isFinished(task.status.state);

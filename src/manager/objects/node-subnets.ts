@@ -5,6 +5,7 @@ import { SUMMARY_PREFIX_MAX } from '../../core/net/host-subnet.ts';
 import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import { preconditionFailed } from '../../protocol/http/manager-error.ts';
+import { traitsOf } from '../../protocol/network-traits.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NetworkRecord } from '../state/records.ts';
@@ -59,11 +60,9 @@ export function requireOutsideNetworks(
   }
 }
 
-function refusal(subject: string, subnet: string, { name, ingress, isHttp }: NetworkRecord): Error {
-  const create = `weft network create ${ingress ? '--ingress ' : ''}--subnet SUBNET ${name}`;
-  const remedy = isHttp
-    ? 'remove the HTTP routes, run "weft http disable", join, and add them again'
-    : `remove the network, and run "${create}"`;
+function refusal(subject: string, subnet: string, network: NetworkRecord): Error {
+  const { name } = network;
+  const remedy = traitsOf(network).renumbering(name);
   return preconditionFailed(
     `Cannot join: ${subject} ${subnet} of network ${name}, expected separate subnets: ${remedy}`,
   );

@@ -11,6 +11,7 @@ import {
   type ServiceSpec,
 } from '../../protocol/docker/service-spec.ts';
 import { invalid, ManagerError, preconditionFailed } from '../../protocol/http/manager-error.ts';
+import { traitsOf } from '../../protocol/network-traits.ts';
 import { gatedOptions, OPTIONS } from '../../protocol/options/option-tables.ts';
 import { overlaysOf } from '../spec/predefined-networks.ts';
 import {
@@ -340,18 +341,8 @@ function withNetworkIds(draft: Draft, spec: ServiceSpec): ServiceSpec {
     const predefined = findPredefined(attachment.Target);
     if (predefined !== undefined) return { ...attachment, Target: predefined.id };
     const network = findNetwork(draft, attachment.Target);
-    if (network.ingress) {
-      throw invalid(
-        `Service cannot be explicitly attached to the ingress network "${network.name}"`,
-        'TaskTemplate.Networks',
-      );
-    }
-    if (network.isHttp) {
-      throw invalid(
-        `Cannot attach a service to network ${network.name}: expected a route, such as --http shop.example.com:3000`,
-        'TaskTemplate.Networks',
-      );
-    }
+    const { reserved } = traitsOf(network);
+    if (reserved) throw invalid(reserved.serviceRefusal(network.name), 'TaskTemplate.Networks');
     // Read by store key, so that a concurrent deletion makes this transaction fail.
     draft.get(recordKey('networks', network.id));
     return { ...attachment, Target: network.id };

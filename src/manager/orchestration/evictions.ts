@@ -1,6 +1,6 @@
 import { append } from '../../core/collections.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
-import { isOnHttpNetwork, isProtected } from '../objects/access-limits.ts';
+import { isIsolated, isProtected } from '../objects/access-limits.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -26,7 +26,7 @@ export function evictedTasks(
     // A node that was downgraded would let every client reach the task.
     if (!hasFeature(node.description, 'traffic-rules') && isProtected(draft, task))
       evicted.add(task.id);
-    if (!hasFeature(node.description, 'http-routes') && isOnHttpNetwork(draft, task))
+    if (!hasFeature(node.description, 'http-routes') && isIsolated(draft, task))
       evicted.add(task.id);
     if (node.availability !== 'active') continue;
     if (!mayStay(services.get(task.serviceId), task, node)) evicted.add(task.id);

@@ -2,7 +2,7 @@ import { countOf } from '../../core/phrases.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
 import type { Placement } from '../../protocol/docker/service-spec.ts';
 import { runtimeOf } from '../../protocol/options/runtimes.ts';
-import { isOnHttpNetwork, isProtected } from '../objects/access-limits.ts';
+import { isIsolated, isProtected } from '../objects/access-limits.ts';
 import { hasHostConfig } from '../objects/granted-options.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import { isUnreachable } from '../objects/node-reach.ts';
@@ -65,7 +65,7 @@ const FILTERS: readonly NodeFilter[] = [
     explain: (nodes) => `weft is too old for traffic rules or restricted ports on ${nodes}`,
   },
   {
-    appliesTo: (task, view) => isOnHttpNetwork(view, task),
+    appliesTo: (task, view) => isIsolated(view, task),
     fits: ({ node }) => hasFeature(node.description, 'http-routes'),
     explain: (nodes) => `weft is too old for HTTP routes on ${nodes}`,
   },

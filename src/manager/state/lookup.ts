@@ -1,6 +1,6 @@
 import type { ContentKind } from '../../protocol/docker/docker-api.ts';
 import { ManagerError, notFound, type ObjectKind } from '../../protocol/http/manager-error.ts';
-import { HTTP_PROXY_NAME, isHttpProxy } from '../../protocol/options/http-routes.ts';
+import { HTTP_PROXY_NAME } from '../../protocol/options/http-routes.ts';
 import { CONTENT_TABLES } from '../spec/content-spec.ts';
 import type { StateView } from './cluster-state.ts';
 import { nameKey, type TableName, type Tables } from './record-keys.ts';
@@ -110,11 +110,6 @@ function resolve<N extends TableName>(view: StateView, lookup: Lookup<N>): Table
     );
   }
   return match;
-}
-
-export function httpProxyOf(view: StateView): ServiceRecord | undefined {
-  const service = view.find('services', view.get(nameKey('services', HTTP_PROXY_NAME)) ?? '');
-  return isHttpProxy(service?.spec.Labels) ? service : undefined;
 }
 
 export function httpNetworkOf(view: StateView): NetworkRecord | undefined {

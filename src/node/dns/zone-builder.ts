@@ -4,6 +4,7 @@ import { parseIpv6Cidr } from '../../core/net/cidr.ts';
 import { type Ip, parseIp } from '../../core/net/ip.ts';
 import type { ZoneEndpoint, ZoneNetwork, ZoneNode, ZoneService } from '../../dns/zone.ts';
 import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
+import { traitsOf } from '../../protocol/network-traits.ts';
 import type { NetworkAssignment, ServiceAssignment } from '../../protocol/session-protocol.ts';
 import { eligibleBackends } from '../forwarding/eligible-backends.ts';
 import { hasWeight } from '../gossip/announcements.ts';
@@ -222,9 +223,10 @@ function framesOf({ networks, services }: ZoneSources): Map<string, NetworkFrame
 }
 
 function networkFrame(
-  { id, name, subnet, subnet6, ingress, isHttp, internal }: NetworkAssignment,
+  network: NetworkAssignment,
   placed: ReadonlyMap<string, ReadonlyMap<string, ServiceFrame>>,
 ): NetworkFrame {
+  const { id, name, subnet, subnet6, internal } = network;
   const ipv6 = subnet6 === undefined ? {} : { subnet6: parseIpv6Cidr(subnet6) };
   const identity = {
     id,
@@ -233,7 +235,7 @@ function networkFrame(
     ...ipv6,
     ...(internal && { isInternal: internal }),
   };
-  const isNameless = ingress || isHttp === true;
+  const isNameless = !traitsOf(network).hasNames;
   const services = isNameless ? undefined : placed.get(id);
   return { identity, isNameless, services: services ?? new Map() };
 }

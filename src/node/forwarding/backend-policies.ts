@@ -61,13 +61,13 @@ export class BackendPolicies {
   }
 
   /** Returns the settings that the packet threads need. */
-  settingsOf(serviceId: string, isHttp = false): Pick<MeshService, 'serviceId' | 'balancing'> {
+  settingsOf(serviceId: string, hasGroups = false): Pick<MeshService, 'serviceId' | 'balancing'> {
     const { policy, clientTimeoutMs, holdMs, canary } = this.#balancing;
     const balancing: MeshBalancing = {
       ...(policy && { policy }),
       ...(clientTimeoutMs === undefined ? {} : { clientTimeoutMs }),
       // Some client of a group is always active, so remembered groups would never reach a new task.
-      ...(isHttp && policy === 'client' && { hasGroups: true, clientTimeoutMs: 0 }),
+      ...(hasGroups && policy === 'client' && { hasGroups, clientTimeoutMs: 0 }),
       ...(holdMs === undefined ? {} : { holdMs }),
       ...(canary && { canaryShare: canary.share }),
     };

@@ -274,7 +274,7 @@ interface Candidate {
 
 /** Computes a VIP's backends among the `announced` endpoints that are on `networks`. */
 export function meshService(
-  { scope, vip, gateway, networkId, taskId, serviceId, balancing, isHttp }: VipDefinition,
+  { scope, vip, gateway, networkId, taskId, serviceId, balancing, hasGroups }: VipDefinition,
   announced: Iterable<Announced>,
   networks: ReadonlyMap<string, SetNetwork>,
   nodes: NodeTraits = NO_TRAITS,
@@ -314,7 +314,7 @@ export function meshService(
     return [backend];
   });
   const slots = policies.slotsOf(candidates.map(({ announced }) => announced));
-  return { scope, vip, gateway, backends, ...slots, ...policies.settingsOf(serviceId, isHttp) };
+  return { scope, vip, gateway, backends, ...slots, ...policies.settingsOf(serviceId, hasGroups) };
 }
 
 function isSameService(a: MeshService, b: MeshService): boolean {

@@ -3,6 +3,7 @@ import { parseIpv6Cidr } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, parseIp, parseIpv6 } from '../../core/net/ip.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import type { BalancingAssignment } from '../../protocol/balancing-protocol.ts';
+import { traitsOf } from '../../protocol/network-traits.ts';
 import type {
   NetworkAssignment,
   NodeAssignment,
@@ -43,8 +44,8 @@ export interface VipDefinition {
   /** Only backend of a port mapping's VIP. The backend then needs no announcement. */
   readonly endpoint?: MappedEndpoint;
   readonly balancing?: BalancingAssignment;
-  /** True for the VIP that the HTTP proxy uses. */
-  readonly isHttp?: true;
+  /** True if each source address stands for a group of clients, as those of the HTTP proxy do. */
+  readonly hasGroups?: true;
 }
 
 export interface TableDefinitions {
@@ -110,6 +111,7 @@ function readNetworks(assigned: readonly NetworkAssignment[], proxyId?: string):
 
 function setNetwork(network: NetworkAssignment, proxyId: string | undefined): SetNetwork {
   const { vni, subnet, gateway, subnet6, gateway6, encrypted, ingress, hostReach } = network;
+  const { isIsolated, hasOutsideClients } = traitsOf(network);
   const ipv6 =
     subnet6 === undefined || gateway6 === undefined
       ? {}
@@ -122,7 +124,8 @@ function setNetwork(network: NetworkAssignment, proxyId: string | undefined): Se
     ...ipv6,
     ...(encrypted === true ? { encrypted } : {}),
     ...(ingress ? { ingress } : {}),
-    ...(network.isHttp && { http: proxyId === undefined ? {} : { proxyId } }),
+    ...(isIsolated && { isIsolated, ...(proxyId !== undefined && { vipClientId: proxyId }) }),
+    ...(hasOutsideClients && { hasOutsideClients }),
     ...(hostReach === true ? { hostReach } : {}),
     ...(network.fastPath === false ? { fastPath: false } : {}),
   };
@@ -159,10 +162,10 @@ function httpVips(
   { id: serviceId, http, balancing }: ServiceAssignment,
   networks: readonly NetworkAssignment[],
 ): VipDefinition[] {
-  const network = http && networks.find(({ isHttp, removed }) => isHttp && !removed);
+  const network = http && networks.find((one) => traitsOf(one).hasRouteVips && !one.removed);
   if (http === undefined || network === undefined) return [];
   const common = { serviceId, scope: network.vni, ...(balancing && { balancing }) };
-  return [vipDefinition({ ...common, vip: http.vip, gateway: network.gateway, isHttp: true })];
+  return [vipDefinition({ ...common, vip: http.vip, gateway: network.gateway, hasGroups: true })];
 }
 
 function taskPortVips(port: TaskPort, networks: readonly NetworkAssignment[]): VipDefinition[] {

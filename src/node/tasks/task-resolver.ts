@@ -1,4 +1,5 @@
 import { WEFT_DOMAIN } from '../../dns/zone.ts';
+import { traitsOf } from '../../protocol/network-traits.ts';
 import type { NetworkAssignment, TaskAssignment } from '../../protocol/session-protocol.ts';
 
 /**
@@ -42,7 +43,7 @@ export function resolverText(
   if (servers.length === 0 && dns === undefined) return undefined;
   const isOurs = first !== undefined && servers === gateways;
   const domains = isOurs
-    ? own.filter(({ ingress, isHttp }) => !ingress && !isHttp).map(({ name }) => domainOf(name))
+    ? own.filter((network) => traitsOf(network).hasNames).map(({ name }) => domainOf(name))
     : [];
   const search = [...domains, ...(dns?.search.length ? dns.search : hostSearch)];
   const options = dns?.options.length ? dns.options : isOurs ? RESOLVER_OPTIONS : [];

@@ -314,13 +314,13 @@ export function cluster(underlay: Family): TableCommand[] {
 
 /** Returns the commands that make alice the HTTP proxy: on the red network, or on the blue one. */
 export function aliceAsProxy(isApart: boolean): TableCommand[] {
-  const http = { proxyId: 'proxy' };
+  const traits = { isIsolated: true, hasOutsideClients: true, vipClientId: 'proxy' };
   const mark = { kind: 'setPortService', id: PORTS.alice, serviceId: 'proxy' } as const;
-  if (!isApart) return [setNetwork({ http }), mark];
+  if (!isApart) return [setNetwork(traits), mark];
   const { address, mac } = namesOf('carol');
   const subnet = parseCidr('240.0.2.0/24');
   return [
-    { kind: 'setNetwork', vni: RED, subnet, gateway: parseIpv4('240.0.2.1'), http },
+    { kind: 'setNetwork', vni: RED, subnet, gateway: parseIpv4('240.0.2.1'), ...traits },
     { kind: 'removePort', id: PORTS.alice },
     { kind: 'addPort', id: PORTS.alice, fds: [-1], ifindex: PORTS.alice, vni: RED, address, mac },
     mark,

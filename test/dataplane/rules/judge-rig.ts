@@ -7,6 +7,7 @@ import { RuleCompiler } from '../../../src/dataplane/rules/rule-compiler.ts';
 import { RuleJudge } from '../../../src/dataplane/rules/rule-judge.ts';
 import { RuleNames } from '../../../src/dataplane/rules/rule-names.ts';
 import type { RuleChange } from '../../../src/dataplane/rules/rule-table.ts';
+import { traitsOf } from '../../../src/protocol/network-traits.ts';
 import type {
   NetworkAssignment,
   ServiceAssignment,
@@ -19,12 +20,12 @@ import { HTTP_NETWORK, NETWORKS } from './sample-cluster.ts';
 export class JudgeRig {
   readonly names: RuleNames = new RuleNames();
   readonly #fdbs = new Map(
-    [...NETWORKS, HTTP_NETWORK].map(({ vni, subnet, gateway, isHttp }) => [
+    [...NETWORKS, HTTP_NETWORK].map(({ vni, subnet, gateway, ...marks }) => [
       vni,
       new Network<unknown, unknown>(vni, {
         subnet: parseCidr(subnet),
         gateway: parseIpv4(gateway),
-        ...(isHttp && { http: {} }),
+        hasOutsideClients: traitsOf(marks).hasOutsideClients,
       }),
     ]),
   );

@@ -616,6 +616,7 @@ test("a route's VIP leads to the tasks' first network, and only there are client
   );
   t.match(grouped, { length: 1, 0: { scope: 4098, backends: [{ id: 'a', scope: BLUE.vni }] } });
   const changed = update(web, proxy).filter(({ kind }) => kind === 'setNetwork');
-  t.match(changed, { length: 1, 0: { vni: 4098, http: { proxyId: 'proxy' } } }, 'a later proxy');
+  const traits = { isIsolated: true, hasOutsideClients: true, vipClientId: 'proxy' };
+  t.match(changed, { length: 1, 0: { vni: 4098, ...traits } }, 'a later proxy');
   t.end();
 });

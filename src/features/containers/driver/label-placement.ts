@@ -1,4 +1,5 @@
 import type { EngineContainer } from '../../../io/docker/engine-objects.ts';
+import { traitsOf } from '../../../protocol/network-traits.ts';
 import { SERVICE_LABEL } from '../../../protocol/options/discovery-labels.ts';
 import { RULE_LABELS, type RuleList } from '../../../protocol/options/traffic-rules.ts';
 import type {
@@ -221,16 +222,10 @@ function chooseNetwork(
   const usable = networks.filter(({ removed }) => removed !== true);
   if (asked !== undefined) {
     const known = usable.find(({ name }) => name === asked);
-    if (known?.isHttp) {
-      return {
-        reason: `Cannot join service ${serviceName} on network ${asked}: it is only for the HTTP proxy's routes`,
-      };
-    }
-    return known?.ingress === true
-      ? {
-          reason: `Cannot join service ${serviceName} on network ${asked}: the routing mesh is on it, and nothing else`,
-        }
-      : { name: asked, known };
+    const reason = known && traitsOf(known).reserved?.reason;
+    return reason === undefined
+      ? { name: asked, known }
+      : { reason: `Cannot join service ${serviceName} on network ${asked}: ${reason}` };
   }
   const on = new Set(container.endpoints.map(({ networkId }) => clusterNetworkOf(networkId)));
   const own = usable.filter(({ id }) => on.has(id));

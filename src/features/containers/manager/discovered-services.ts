@@ -20,6 +20,7 @@ import type { Draft } from '../../../manager/state/state-writer.ts';
 import { nameSchema } from '../../../protocol/common-spec.ts';
 import type { PortConfig, ServiceSpec } from '../../../protocol/docker/service-spec.ts';
 import { ManagerError } from '../../../protocol/http/manager-error.ts';
+import { traitsOf } from '../../../protocol/network-traits.ts';
 import { LABELLED_LABEL } from '../../../protocol/options/discovery-labels.ts';
 import type {
   DiscoveredContainer,
@@ -190,7 +191,7 @@ function chooseNetworks(
   const placed: LabelRequest[] = [];
   for (const request of requests) {
     const network: NetworkRecord | undefined = byName.get(request.container.network);
-    if (network === undefined || network.ingress || network.isHttp) {
+    if (network === undefined || traitsOf(network).reserved) {
       refusals.add(
         request,
         `network ${request.container.network} ${network ? 'does not accept containers' : 'not found'}`,

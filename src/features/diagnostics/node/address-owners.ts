@@ -1,12 +1,11 @@
 import { append } from '../../../core/collections.ts';
 import { type Ip, parseIp } from '../../../core/net/ip.ts';
 import { type Named, namedTask } from '../../../node/common/find-named.ts';
+import { type NetworkMarks, traitsOf } from '../../../protocol/network-traits.ts';
 import { HOST_SCOPE } from '../../../routing-mesh/verdict.ts';
 
-export interface NamedNetwork extends Named {
+export interface NamedNetwork extends Named, NetworkMarks {
   readonly vni: number;
-  readonly ingress: boolean;
-  readonly isHttp?: true;
   readonly gateway?: string;
   readonly gateway6?: string;
 }
@@ -63,7 +62,7 @@ export class AddressOwners {
     for (const { vni, gateway, gateway6 } of networks) {
       this.#add(vni, parseAll(gateway, gateway6), { kind: 'gateway' });
     }
-    const proxied = networks.filter(({ isHttp }) => isHttp);
+    const proxied = networks.filter((network) => traitsOf(network).hasRouteVips);
     for (const service of services) {
       const { vips, ingressVip, ingressVip6, hostVips = [] } = service;
       const owner = { kind: 'vip', service } as const;

@@ -16,6 +16,7 @@ import { LocalApiError } from '../../../node/common/local-api-error.ts';
 import type { EndpointRecord } from '../../../node/gossip/announcements.ts';
 import type { EndpointIndex } from '../../../node/gossip/endpoint-index.ts';
 import type { ListedRule, RuleCheck, RuleQuery } from '../../../protocol/messages/rule-messages.ts';
+import { traitsOf } from '../../../protocol/network-traits.ts';
 import {
   formatRule,
   formatRulePorts,
@@ -68,7 +69,7 @@ function withProxyNetwork(book: RuleBook, found: Client, server: RuledService): 
   const { kind, service, addresses } = found.client;
   if (kind !== 'endpoint') return found;
   if (service?.httpProxy === undefined || server.http === undefined) {
-    return { ...found, networks: found.networks.filter(({ isHttp }) => !isHttp) };
+    return { ...found, networks: found.networks.filter((one) => !traitsOf(one).isIsolated) };
   }
   return {
     client: {

@@ -1,6 +1,5 @@
 import type { Loop } from '../../../core/scope.ts';
 import type { AcmeAccountRecord } from '../../../manager/state/acme-records.ts';
-import { httpProxyOf } from '../../../manager/state/lookup.ts';
 import type { ManagerContext } from '../../../manager/state/manager-context.ts';
 import type { AcmeClient } from '../../../protocol/pki/acme.ts';
 import { AcmeAttempts } from './acme-attempts.ts';
@@ -13,6 +12,7 @@ import {
   keptUntilMs,
 } from './acme-schedule.ts';
 import { DATE_CHECK_MS, hostCertificates, needsOrders, proxyNodes } from './host-certificates.ts';
+import { httpProxyOf } from './proxy-lookup.ts';
 
 const CONCURRENT_ORDERS_MAX = 4;
 /** Delay that joins the changes of the store into one plan. */

@@ -2,11 +2,11 @@
 
 import type { AcmeFailure, CertificateRecord } from '../../../manager/state/acme-records.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
-import { httpProxyOf } from '../../../manager/state/lookup.ts';
 import type { Draft } from '../../../manager/state/state-writer.ts';
 import { DEFAULT_ACME_DIRECTORY, PROXY_OPTIONS } from '../../../protocol/options/http-routes.ts';
 import type { AcmeProblem } from '../../../protocol/pki/acme.ts';
 import type { SiteCertificate } from '../../../protocol/pki/site-certificate.ts';
+import { httpProxyOf } from './proxy-lookup.ts';
 
 const HOUR_MS = 3_600_000;
 /** The delays are 30 s, 2.5 min, 12.5 min and 1 h, which leaves a user one validation that hour. */

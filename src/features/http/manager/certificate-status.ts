@@ -3,10 +3,10 @@
 import { shortList } from '../../../core/phrases.ts';
 import type { AcmeFailure } from '../../../manager/state/acme-records.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
-import { httpProxyOf } from '../../../manager/state/lookup.ts';
 import { HTTP_PROXY_NAME } from '../../../protocol/options/http-routes.ts';
 import { type AcmeSettings, acmeSettingsOf, certificateAt, dueAtMs } from './acme-schedule.ts';
 import { type Candidate, hostCertificates, needsOrders, proxyNodes } from './host-certificates.ts';
+import { httpProxyOf } from './proxy-lookup.ts';
 
 /** A certificate deserves a warning in the last sixth of its life, but no earlier than this. */
 const EXPIRY_WARNING_MS_MAX = 14 * 24 * 3_600_000;

@@ -1,5 +1,4 @@
 import type { StateView } from '../../../manager/state/cluster-state.ts';
-import { httpProxyOf } from '../../../manager/state/lookup.ts';
 import type { NodeRecord } from '../../../manager/state/records.ts';
 import { isLive } from '../../../manager/state/task-states.ts';
 import {
@@ -9,6 +8,7 @@ import {
 } from '../../../protocol/pki/site-certificate.ts';
 import type { ContentAssignment } from '../../../protocol/session-protocol.ts';
 import { acmeSettingsOf } from './acme-schedule.ts';
+import { httpProxyOf } from './proxy-lookup.ts';
 
 /** Longest rest of a timer that waits for a date. The wall clock may jump meanwhile. */
 export const DATE_CHECK_MS = 600_000;

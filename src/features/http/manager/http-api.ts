@@ -3,7 +3,6 @@ import { countOf } from '../../../core/phrases.ts';
 import type { ApiContext } from '../../../manager/api/api-context.ts';
 import { contextFor, readRegistryAuth, warningsOf } from '../../../manager/api/service-routes.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
-import { httpProxyOf } from '../../../manager/state/lookup.ts';
 import type { ServiceRecord } from '../../../manager/state/records.ts';
 import { serveRoutes } from '../../../protocol/http/route-server.ts';
 import { HTTP_ROUTES, type HttpListing } from '../../../protocol/messages/http-messages.ts';
@@ -16,6 +15,7 @@ import {
 import { retryOrders } from './acme-schedule.ts';
 import { type CertificateStatus, certificateStatuses } from './certificate-status.ts';
 import { proxyNodes } from './host-certificates.ts';
+import { httpProxyOf } from './proxy-lookup.ts';
 import { disableProxy, enableProxy, proxySpec } from './proxy-service.ts';
 
 export function httpRoutes(app: Hono, context: ApiContext): void {

@@ -4,10 +4,10 @@ import type {
   SharedAssignments,
   TermContext,
 } from '../../../manager/orchestration/term.ts';
-import { httpProxyOf } from '../../../manager/state/lookup.ts';
 import type { ServiceAssignment } from '../../../protocol/session-protocol.ts';
 import { acmeSettingsOf } from './acme-schedule.ts';
 import { DATE_CHECK_MS, type HostCertificates, hostCertificates } from './host-certificates.ts';
+import { httpProxyOf } from './proxy-lookup.ts';
 
 const TABLES = ['secrets', 'certificates', 'acme-accounts'] as const;
 

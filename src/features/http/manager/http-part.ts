@@ -1,12 +1,13 @@
 import type { ManagerPart } from '../../../manager/manager-part.ts';
 import type { SharedAssignments } from '../../../manager/orchestration/term.ts';
-import { httpNetworkOf, httpProxyOf } from '../../../manager/state/lookup.ts';
+import { httpNetworkOf } from '../../../manager/state/lookup.ts';
 import type { AcmeClient } from '../../../protocol/pki/acme.ts';
 import { AcmeOrders } from './acme-orders.ts';
 import { certificateStatuses, certificateWarnings } from './certificate-status.ts';
 import { httpRoutes, httpWarnings } from './http-api.ts';
 import { HttpAssignments } from './http-assignments.ts';
 import { ownCertificate } from './own-certificates.ts';
+import { httpProxyOf } from './proxy-lookup.ts';
 import { admitToProxy } from './route-rules.ts';
 
 /** HTTP routes of services, their proxy and its certificates. */

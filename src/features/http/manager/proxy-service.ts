@@ -13,7 +13,7 @@ import {
   type ServiceContext,
   updateService,
 } from '../../../manager/objects/services.ts';
-import { httpNetworkOf, httpProxyOf } from '../../../manager/state/lookup.ts';
+import { httpNetworkOf } from '../../../manager/state/lookup.ts';
 import type { ConfigRecord, ServiceRecord } from '../../../manager/state/records.ts';
 import type { Draft } from '../../../manager/state/state-writer.ts';
 import type { PortConfig, ServiceSpec } from '../../../protocol/docker/service-spec.ts';
@@ -30,6 +30,7 @@ import { PUBLISH_LABEL } from '../../../protocol/options/port-restrictions.ts';
 import { RUNTIME_LABEL, runtimeOf } from '../../../protocol/options/runtimes.ts';
 import { POLICIES } from '../../../protocol/options/service-policies.ts';
 import { EMPTY_FILE, PROXY_COMMAND, proxyConfig } from './proxy-config.ts';
+import { httpProxyOf } from './proxy-lookup.ts';
 
 /** ID of the user and group `nobody`. */
 const PROXY_USER = '65534:65534';

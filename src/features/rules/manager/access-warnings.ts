@@ -15,6 +15,7 @@ import type { StateView } from '../../../manager/state/cluster-state.ts';
 import { httpNetworkOf } from '../../../manager/state/lookup.ts';
 import { nameKey } from '../../../manager/state/record-keys.ts';
 import type { ServiceRecord } from '../../../manager/state/records.ts';
+import { traitsOf } from '../../../protocol/network-traits.ts';
 import {
   ACCESS_WARNING,
   accessLabelsOf,
@@ -123,7 +124,7 @@ function distantClients(view: StateView, service: ServiceRecord): string[] {
   );
   const overlays = service.networkIds.filter((id) => {
     const network = view.find('networks', id);
-    return !network?.ingress && !network?.isHttp;
+    return network === undefined || !traitsOf(network).reserved;
   });
   return [...view.all('services')]
     .filter(({ id, spec }) => id !== service.id && names.includes(spec.Name ?? ''))

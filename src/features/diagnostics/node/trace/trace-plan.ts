@@ -7,6 +7,7 @@ import { findNamed, type Named, namedTask } from '../../../../node/common/find-n
 import { LocalApiError } from '../../../../node/common/local-api-error.ts';
 import type { Announced } from '../../../../node/gossip/endpoint-index.ts';
 import type { TraceRequest } from '../../../../protocol/messages/trace-messages.ts';
+import { traitsOf } from '../../../../protocol/network-traits.ts';
 import type {
   AssignmentSet,
   NetworkAssignment,
@@ -60,9 +61,10 @@ export function planTrace(request: TraceRequest, names: TraceNames): TracePlan {
   const usable = wanted.filter((network) => !network.ingress && !network.removed);
   for (const network of usable) {
     const source = from.endpoints.find(({ record }) => record.networkId === network.id);
-    const routed = source && network.isHttp && planRouted(network, source, to, names);
+    const { hasRouteVips, isIsolated } = traitsOf(network);
+    const routed = source && hasRouteVips && planRouted(network, source, to, names);
     if (routed) return routed;
-    if (network.isHttp) continue;
+    if (isIsolated) continue;
     const addresses = to === undefined ? [reference] : addressesOf(to, network.id);
     if (source === undefined || addresses.length === 0) continue;
     if (isIpAddress(reference) && !addresses.includes(reference)) continue;
