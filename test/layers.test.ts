@@ -66,11 +66,6 @@ const FOLDER_ORDER: Readonly<Record<string, string>> = {
     'multicast addresses containers conditions cni balancing flows rules proxy-delay http scaling volumes exec stacks shutdown diagnostics doctor dashboard',
 };
 
-/** Imports against the rules above, which a hook has yet to replace. */
-const EXCEPTIONS: readonly string[] = [
-  'address-leases.ts -> driver-deps.ts',
-  'node-tasks.ts -> driver-deps.ts',
-];
 /** npm packages that do I/O, each with the only role that may load the package. */
 const OUTSIDE_PACKAGES: Readonly<Record<string, string>> = {
   koffi: 'io',
@@ -151,7 +146,6 @@ function violation({ file, target }: Import): string | undefined {
     return owner === from ? undefined : `${file} imports ${target}: only src/${owner} may`;
   }
   const imported = resolve(file, target);
-  if (EXCEPTIONS.includes(`${basename(file)} -> ${basename(imported)}`)) return undefined;
   if (roleOf(imported) === from || role.may.split(' ').some((folder) => isIn(imported, folder))) {
     return orderViolation(file, imported);
   }

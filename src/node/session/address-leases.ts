@@ -1,14 +1,10 @@
 import * as z from 'zod';
 import type { Log, Random } from '../../core/capabilities.ts';
 import { Serial } from '../../core/serial.ts';
-import {
-  DriverError,
-  type LeasedAddress,
-  type Leases,
-} from '../../features/containers/driver/driver-deps.ts';
 import type { Disk } from '../../io/disk.ts';
 import { HttpError } from '../../io/http/http-client.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
+import { type LeasedAddress, LeaseError } from '../../protocol/leased-address.ts';
 import type {
   AddressRequest,
   AddressResponse,
@@ -117,7 +113,7 @@ const savedSchema = z.object({
  * Addresses leased from the managers for containers that weft did not start. While no manager
  * responds, new containers get spare and recently released addresses.
  */
-export class AddressLeases implements Leases {
+export class AddressLeases {
   readonly #deps: AddressLeasesDeps;
   readonly #saved: SavedValue<unknown>;
   /** Leases by ID, with the oldest spares first. BOUNDED by LEASES_MAX. */
@@ -350,7 +346,7 @@ export class AddressLeases implements Leases {
     });
   }
 
-  /** Reuses a released address if no manager responds. Throws a `DriverError` without any. */
+  /** Reuses a released address if no manager responds. Throws a `LeaseError` without any. */
   async #claimOrReuse(
     network: NetworkAssignment,
     certain: Partial<LeasedAddress>,
@@ -370,14 +366,14 @@ export class AddressLeases implements Leases {
         this.#returned.delete(returned.leaseId);
         return { ...returned, isReused: true };
       }
-      throw new DriverError(
+      throw new LeaseError(
         `there is no spare address of network ${network.name} on this host, and no manager grants one: ${error.message}`,
         { cause: error },
       );
     }
     const lease = this.#leases.get(leaseId);
     if (lease !== undefined) return lease;
-    throw new DriverError(refusal ?? `Cannot lease an address of network ${network.name}`);
+    throw new LeaseError(refusal ?? `Cannot lease an address of network ${network.name}`);
   }
 
   /** Sends claims and pending releases. Returns the reason of each refusal, by lease ID. */

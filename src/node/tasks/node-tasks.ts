@@ -1,9 +1,9 @@
 import { parseIpv4 } from '../../core/net/address.ts';
 import type { Public } from '../../core/public.ts';
 import type { Scope } from '../../core/scope.ts';
-import type { ExpectedEndpoint } from '../../features/containers/driver/driver-deps.ts';
 import type { Disk } from '../../io/disk.ts';
 import { usedContents } from '../../protocol/assignment-changes.ts';
+import type { ExpectedEndpoint } from '../../protocol/leased-address.ts';
 import type {
   ContentAssignment,
   TaskAssignment,

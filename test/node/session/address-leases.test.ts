@@ -386,7 +386,7 @@ test('a refused address lease request fails with the manager’s message', async
   world.manager.refusal = 'Cannot lease an address of network net: it has been removed';
   const leases = await world.agent();
   leases.use(new Set([NET.id]));
-  await t.rejects(leases.take(NET), { name: 'DriverError', message: world.manager.refusal });
+  await t.rejects(leases.take(NET), { name: 'LeaseError', message: world.manager.refusal });
   t.same(leases.ids, []);
   await leases.close();
 });

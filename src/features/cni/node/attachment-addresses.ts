@@ -6,9 +6,9 @@ import type { AssignmentCache } from '../../../node/files/assignment-cache.ts';
 import { type AddressLeases, ATTACHED } from '../../../node/session/address-leases.ts';
 import { isRefusal } from '../../../node/session/manager-requests.ts';
 import type { NetworkLookups } from '../../../node/session/network-lookups.ts';
+import { type LeasedAddress, LeaseError } from '../../../protocol/leased-address.ts';
 import type { AttachRequest } from '../../../protocol/messages/attachment-messages.ts';
 import type { NetworkAssignment } from '../../../protocol/session-protocol.ts';
-import { DriverError, type LeasedAddress } from '../../containers/driver/driver-deps.ts';
 import { containerNameOf } from './attachment-record.ts';
 
 export interface NetworkSources {
@@ -68,13 +68,13 @@ export async function leaseAddresses(
     const leased6 = hasIpv6 ? lease.address6 : undefined;
     return { address: lease.address, ...(leased6 && { address6: leased6 }) };
   } catch (error) {
-    if (!(error instanceof DriverError)) throw error;
+    if (!(error instanceof LeaseError)) throw error;
     throw leaseRefusal(error);
   }
 }
 
 /** Converts a failed lease to an API error. The failure has a cause if no manager responded. */
-function leaseRefusal(cause: DriverError): LocalApiError {
+function leaseRefusal(cause: LeaseError): LocalApiError {
   if (cause.cause === undefined) return new LocalApiError(409, cause.message, { cause });
   return new LocalApiError(503, `Cannot lease an address: ${cause.message}`, { cause });
 }

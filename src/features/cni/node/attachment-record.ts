@@ -7,6 +7,7 @@ import { routingNumberOf } from '../../../io/routing/attachment-routing.ts';
 import { nameOf, type TaskPort } from '../../../node/forwarding/task-ports.ts';
 import type { EndpointOwner } from '../../../node/tasks/endpoint-ports.ts';
 import { domainOf, RESOLVER_OPTIONS } from '../../../node/tasks/task-resolver.ts';
+import type { LeasedAddress } from '../../../protocol/leased-address.ts';
 import type {
   Attachment,
   AttachmentSelector,
@@ -18,7 +19,6 @@ import {
   type DiscoveredMembership,
   readContainerLabels,
 } from '../../containers/driver/container-labels.ts';
-import type { LeasedAddress } from '../../containers/driver/driver-deps.ts';
 
 /** State of an attachment, saved across agent restarts. */
 export interface AttachmentRecord extends LeasedAddress {

@@ -1,5 +1,6 @@
+import type { LeasedAddress } from '../../../protocol/leased-address.ts';
 import type { NetworkAssignment, NetworkRequest } from '../../../protocol/session-protocol.ts';
-import type { EngineEndpointRecord, OwnerRecord } from './driver-records.ts';
+import type { EngineEndpointRecord } from './driver-records.ts';
 
 /** This node's view of the cluster networks. */
 export interface ClusterNetworks {
@@ -14,19 +15,13 @@ export interface ClusterNetworks {
   request(request: NetworkRequest): Promise<NetworkAssignment>;
 }
 
-/** IPv4 address that this node has leased, with the paired IPv6 address on a dual-stack network. */
-export interface LeasedAddress {
-  readonly address: string;
-  readonly address6?: string;
-}
-
 /** Address leases on cluster networks, for containers on networks with the driver `weft`. */
 export interface Leases {
   /**
    * Leases an IP address on a cluster network for a container.
    *
    * @param certain - Specific IPv4 or IPv6 address to lease. If absent, any free address is leased.
-   * @throws {Error} with a message for the user if no address is available
+   * @throws {LeaseError} if no address is available
    */
   take(network: NetworkAssignment, certain?: Partial<LeasedAddress>): Promise<LeasedAddress>;
   /** Returns this node's lease of an IPv4 address. */
@@ -37,11 +32,6 @@ export interface Leases {
   keepOnly(isUsed: (networkId: string, address: string) => boolean): Promise<void>;
   /** Sets the networks that containers use. The node leases a few addresses of each in advance. */
   use(networkIds: ReadonlySet<string>): void;
-}
-
-/** Endpoint that Docker will soon request for a local task, with its assigned address. */
-export interface ExpectedEndpoint extends LeasedAddress {
-  readonly owner: OwnerRecord;
 }
 
 /** Creates the containers' interfaces, attaches them to the data plane and announces them. */

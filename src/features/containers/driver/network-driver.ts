@@ -1,17 +1,11 @@
 import type { Log } from '../../../core/capabilities.ts';
 import { formatMac, macOfIpv4, parseIpv4 } from '../../../core/net/address.ts';
 import type { SavedValue } from '../../../io/versioned-file.ts';
+import type { ExpectedEndpoint, LeasedAddress } from '../../../protocol/leased-address.ts';
 import type { NetworkAssignment } from '../../../protocol/session-protocol.ts';
 import { type AddressPools, NETWORK_OPTION, nameIn } from './address-pools.ts';
 import { addressOf, isSame, pairedAddress, prefixOf } from './cidr-text.ts';
-import {
-  DriverError,
-  deviceOf,
-  type EndpointDevices,
-  type ExpectedEndpoint,
-  type LeasedAddress,
-  type Leases,
-} from './driver-deps.ts';
+import { DriverError, deviceOf, type EndpointDevices, type Leases } from './driver-deps.ts';
 import {
   ENDPOINTS_MAX,
   type EngineEndpointRecord,

@@ -1,6 +1,7 @@
 import type { ZodType } from 'zod';
 import type { Log } from '../../../core/capabilities.ts';
 import { errorText } from '../../../core/error-text.ts';
+import { LeaseError } from '../../../protocol/leased-address.ts';
 import { DriverError } from './driver-deps.ts';
 import {
   type CreateEndpointRequest,
@@ -101,7 +102,7 @@ export function pluginApi(deps: PluginApiDeps): (request: Request) => Promise<Re
       if (error instanceof SyntaxError)
         return jsonResponse(refusal('the request holds no JSON'), 400);
       const Err = errorMessage(error, body);
-      if (error instanceof DriverError || error instanceof RangeError)
+      if ([DriverError, LeaseError, RangeError].some((kind) => error instanceof kind))
         deps.log.info({ request: name, Err }, 'refused a request of the engine');
       else deps.log.error({ request: name, error: Err }, 'request of the engine failed');
       return jsonResponse(refusal(Err));

@@ -4,8 +4,8 @@ import { parseIpv6 } from '../../../core/net/ip.ts';
 import type { InterfaceConfig } from '../../../io/linux/netns.ts';
 import { GSO_BYTES_MAX } from '../../../node/host-network/port-tap.ts';
 import type { EndpointPlace } from '../../../node/tasks/endpoint-ports.ts';
+import type { LeasedAddress } from '../../../protocol/leased-address.ts';
 import type { NetworkAssignment } from '../../../protocol/session-protocol.ts';
-import type { LeasedAddress } from '../driver/driver-deps.ts';
 
 /** Interface that the agent creates in a container, with leased addresses. */
 export interface LeasedInterface {
