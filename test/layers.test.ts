@@ -5,6 +5,7 @@ import { test } from 'tap';
 
 const MODEL = 'core protocol';
 const BELOW_NODE = `${MODEL} vxlan routing-mesh ipam gossip dns io store dataplane manager runtime`;
+const HOST_IMPORTS = `${BELOW_NODE} node agent-options.ts features/feature-list.ts features/manager-parts.ts`;
 
 interface Role {
   /** Folders that the role may import besides its own, each with its subfolders. */
@@ -49,7 +50,11 @@ const ROLES: Readonly<Record<string, Role>> = {
     may: `${BELOW_NODE} node features/*/manager features/cni/calls features/containers/driver`,
     io: true,
   },
-  host: { may: `${BELOW_NODE} node features agent-options.ts`, io: true },
+  'host/host-agent.ts': {
+    may: `${HOST_IMPORTS} host features/containers features/dashboard`,
+    io: true,
+  },
+  host: { may: HOST_IMPORTS, io: true },
   'agent.ts': { may: 'io dataplane agent-options.ts host', io: true },
   'agent-options.ts': { may: MODEL },
   'cli/main.ts': { may: `${MODEL} io agent.ts cli features/*/cli`, io: true },
@@ -63,7 +68,7 @@ const FOLDER_ORDER: Readonly<Record<string, string>> = {
   node: 'common files session queries gossip underlay forwarding dns host-network tasks',
   'features/dashboard/page': 'data widgets map panels pages',
   features:
-    'multicast addresses containers conditions cni balancing flows rules proxy-delay http scaling volumes exec stacks shutdown diagnostics doctor dashboard',
+    'multicast addresses containers conditions cni balancing flows rules proxy-delay scaling http volumes exec stacks shutdown diagnostics doctor dashboard',
 };
 
 /** npm packages that do I/O, each with the only role that may load the package. */
@@ -292,6 +297,7 @@ test('reports each kind of forbidden import', (t) => {
     ['src/features/http/node/x.ts', "import { x } from '../cli/y.ts';", true],
     ['src/features/http/node/x.ts', "import { x } from '../../dashboard/node/y.ts';", true],
     ['src/manager/x.ts', "import { x } from '../features/http/manager/y.ts';", true],
+    ['src/host/x.ts', "import { x } from '../features/http/node/y.ts';", true],
     ['src/core/x.ts', "export { y } from '../vxlan/vni.ts';", true],
     ['src/cli/x.ts', "const agent = await import('../agent.ts');", false],
     ['src/nowhere/x.ts', "import '../core/x.ts';", true],

@@ -1,4 +1,3 @@
-import { CONTAINERS } from '../features/containers/node/containers-feature.ts';
 import { FEATURES } from '../features/feature-list.ts';
 import { type DiskSpace, spaceOf } from '../io/linux/file-system.ts';
 import { Metrics, type Sample } from '../io/metrics.ts';
@@ -62,7 +61,7 @@ function addHealthMetrics(
   const perDirectory = (field: keyof DiskSpace) => async (): Promise<Sample[]> => [
     ['state', (await spaceOf(host.stateDirectory))?.[field]],
     ['run', (await spaceOf(host.runDirectory))?.[field]],
-    ['engine', (await membership.node?.features.use(CONTAINERS)?.disk.space())?.[field]],
+    ['engine', (await membership.node?.features.hook('engineSpace')?.())?.[field]],
   ];
   metrics.add({
     // Every kind starts at 0, because Prometheus sees no increase in the first sample of a series.

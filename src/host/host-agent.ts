@@ -13,7 +13,6 @@ import { DASHBOARD } from '../features/dashboard/node/dashboard-feature.ts';
 import type { DashboardHost } from '../features/dashboard/node/dashboard-host.ts';
 import { DashboardListener } from '../features/dashboard/node/dashboard-listener.ts';
 import { serveReports } from '../features/dashboard/node/report-routes.ts';
-import { SHUTDOWN } from '../features/shutdown/node/shutdown-feature.ts';
 import { readApiDocument } from '../io/api-document.ts';
 import type { DockerProxy } from '../io/docker/docker-proxy.ts';
 import { Engine } from '../io/docker/engine.ts';
@@ -274,7 +273,7 @@ export class HostAgent {
       moveState: (state) => membership.moveState(state),
       backUp: (request) => membership.backUp(request),
       prepareShutdown: async () => {
-        const report = await membership.node?.features.use(SHUTDOWN).run();
+        const report = await membership.node?.features.hook('prepareShutdown')?.();
         await membership.manager?.handOver();
         return report ?? { runningTasks: [] };
       },

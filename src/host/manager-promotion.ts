@@ -8,8 +8,6 @@ import { abortable } from '../core/abortable.ts';
 import type { Log } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
 import { splitHostPort } from '../core/net/ip.ts';
-import { ADDRESSES } from '../features/addresses/node/addresses-feature.ts';
-import { OUTLIERS } from '../features/balancing/node/outliers-feature.ts';
 import { advertisedAddressOf, type Underlay } from '../io/host-facts.ts';
 import { HttpError } from '../io/http/http-client.ts';
 import { portHolders } from '../io/linux/listeners.ts';
@@ -85,10 +83,10 @@ export function managerOptions(
     invitation: (signal) => untilInvited(required().requests, log, signal),
     onConditionChanged: () => member()?.node?.session.stateChanged(),
     recovery: () => member()?.recovery,
-    addressHolders: () => member()?.node?.features.use(ADDRESSES).holders() ?? [],
+    addressHolders: () => member()?.node?.features.hook('addressHolders')?.() ?? [],
     taskLogs: (taskId, options) => member()?.node?.tasks.logs(taskId, options),
     ejectionOf: (serviceId, taskId) =>
-      member()?.node?.features.use(OUTLIERS).board.find(serviceId, taskId),
+      member()?.node?.features.hook('ejectionOf')?.(serviceId, taskId),
     portHolders: async (ports) => await (member()?.node?.portHolders(ports) ?? portHolders(ports)),
   };
 }

@@ -1,6 +1,5 @@
-import { rm } from 'node:fs/promises';
 import type { Log } from '../core/capabilities.ts';
-import { failedTasksIn } from '../features/diagnostics/recorder/failed-tasks.ts';
+import { FEATURES } from '../features/feature-list.ts';
 import { FileError } from '../io/file-error.ts';
 import { FdStore } from '../io/linux/fd-store.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
@@ -134,12 +133,12 @@ export class OrphanedState {
     }
   }
 
-  /** Stops the process tasks, the fd store and etcd, and removes the fast path and the kept packets. */
+  /** Stops the process tasks, the fd store and etcd, and removes the fast path and the features' files. */
   async endProcesses(): Promise<void> {
     await this.#endTasks();
     await (await FdStore.open(this.#log, this.#options.runDirectory)).end();
     await removeFastPath();
-    await rm(failedTasksIn(this.#options.stateDirectory), { recursive: true, force: true });
+    for (const feature of FEATURES) await feature.discard?.(this.#options.stateDirectory);
     await this.stopEtcd();
   }
 

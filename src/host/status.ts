@@ -1,7 +1,5 @@
 import { formatIp, formatIpPort } from '../core/net/ip.ts';
 import { formatPortRange } from '../core/net/port-ranges.ts';
-import { DIAGNOSTICS } from '../features/diagnostics/node/diagnostics-feature.ts';
-import { namesAddresses } from '../features/diagnostics/node/name-lookup.ts';
 import { SYSTEM_CLOCK, sha256 } from '../io/system.ts';
 import {
   type HostFacts,
@@ -11,6 +9,7 @@ import {
 } from '../manager/api/system-objects.ts';
 import { API_VERSION, API_VERSION_MIN } from '../manager/api/version-routing.ts';
 import { isFinished } from '../manager/state/task-states.ts';
+import { fastPathStatus } from '../node/fast-path-status.ts';
 import type { Identity } from '../node/files/identity.ts';
 import type { NodeCertificate } from '../node/files/node-certificate.ts';
 import type { Node } from '../node/node.ts';
@@ -51,7 +50,7 @@ export async function nodeStatus(
       mtuBytes: node.transport.innerMtuBytes,
       aead,
       offloads,
-      fastPath: node.features.use(DIAGNOSTICS).fastPath(),
+      fastPath: fastPathStatus(node),
       packets: node.dataPlane.counters.traffic(),
       drops: Object.fromEntries(drops),
     },
@@ -110,7 +109,6 @@ export function controlStatus(
     labelled: node.features.labelled.flatMap(({ status }) => status),
     portConflicts: node.publishedPorts.conflicts,
     networkConflicts: node.publishedPorts.networkConflicts,
-    names: node.names === undefined ? undefined : namesAddresses(node.names),
   };
   return Object.assign(status, ...node.features.all.map((one) => one.status?.()));
 }

@@ -28,6 +28,8 @@ export interface Feature<Api = unknown> {
    * @param scope - Closes after the node's tasks and queries, and before gossip and the data plane.
    */
   create(node: Node, scope: Scope): Running<Api>;
+  /** Removes the feature's files in place of `Hooks.leave`, if the node cannot start. */
+  discard?(stateDirectory: string): Promise<void>;
   /** Returns routes of the agent's socket. */
   routes?(current: () => Api | undefined, host: FeatureHost): Hono;
   /** @param leading - Returns the work of the manager's parts, while this host leads. */

@@ -1,8 +1,13 @@
 import { invariant } from '../../core/invariant.ts';
 import type { MemberChange } from '../../gossip/effects.ts';
 import type { MemberView } from '../../gossip/member.ts';
+import type { DiskSpace } from '../../io/linux/file-system.ts';
 import type { RefusedClient } from '../../io/nftables/published-port-table.ts';
+import type { AddressHolder } from '../../protocol/address-holders.ts';
+import type { NodeReport } from '../../protocol/messages/dashboard-messages.ts';
 import type { FailedCheck } from '../../protocol/messages/doctor-examination.ts';
+import type { EjectionLookup } from '../../protocol/messages/ejection.ts';
+import type { ShutdownReport } from '../../protocol/messages/host-messages.ts';
 import type { WeftStatus } from '../../protocol/messages/status-messages.ts';
 import type { VolumeReport } from '../../protocol/messages/volume-reports.ts';
 import type {
@@ -47,6 +52,8 @@ export interface Hooks {
   applyFault?(): string | undefined;
   /** Runs before the node stops or leaves, while all of it still works. May run twice. */
   handOver?(): Promise<void>;
+  /** Drains the node for `weft prepare-shutdown`. */
+  prepareShutdown?(): Promise<ShutdownReport>;
   /** Removes what would outlive the agent, after the tasks and in reverse order of the list. */
   leave?(): Promise<void>;
 
@@ -77,6 +84,14 @@ export interface Hooks {
   leasedNetworks?(): Iterable<string>;
   labelled?(): LabelledContainers;
   volumes?(): VolumeReport;
+  /** Returns the space of the engine's data directory. */
+  engineSpace?(): Promise<DiskSpace | undefined>;
+  /** Returns the HTTP requests of about the last minute, for the dashboard. */
+  recentRequests?(): NodeReport['http'];
+  /** Tells this host's manager which node holds each floating address. */
+  addressHolders?(): readonly AddressHolder[];
+  /** Tells this host's manager of a task's current ejection. */
+  readonly ejectionOf?: EjectionLookup;
   /** Returns fields of `weft status`. */
   status?(): Partial<WeftStatus>;
   /** Returns findings for `weft status` and the dashboard. Each names its remedy. */
@@ -129,6 +144,11 @@ export class FeatureSet {
   /** See {@link Hooks.delayStop}. */
   async delayStop(task: TaskAssignment): Promise<boolean> {
     return (await Promise.all(this.#all.map((one) => one.delayStop?.(task)))).includes(true);
+  }
+
+  /** Returns a hook that at most one feature has. */
+  hook<Name extends keyof Hooks>(name: Name): Hooks[Name] | undefined {
+    return this.#all.find((one) => one[name] !== undefined)?.[name];
   }
 
   add<Api>(feature: Key<Api>, running: Running<Api>): void {

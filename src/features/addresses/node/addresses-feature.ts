@@ -27,6 +27,7 @@ export const ADDRESSES: Feature<NodeAddresses> = {
       published: (assignments) => addresses.assign(assignments),
       sessionChanged: () => addresses.recount(),
       handOver: () => addresses.handOver(),
+      addressHolders: () => addresses.holders(),
       status: () => ({ floatingAddresses: addresses.status() }),
       problems: () => addresses.warnings,
     };

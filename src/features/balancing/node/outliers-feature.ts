@@ -20,6 +20,7 @@ export const OUTLIERS: Feature<Outliers> = {
     return {
       api: outliers,
       define: () => outliers.servicesChanged(),
+      ejectionOf: (serviceId, taskId) => outliers.board.find(serviceId, taskId),
       problems: () => outliers.board.problems,
     };
   },

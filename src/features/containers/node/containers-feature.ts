@@ -23,6 +23,7 @@ export const CONTAINERS: Feature<DockerIntegration | undefined> = {
       },
       describe: (description) => docker.describe(description),
       volumes: () => docker.volumes.report,
+      engineSpace: () => docker.disk.space(),
       labelled: () => docker.discovery ?? { reports: undefined, status: [], refused() {} },
     };
   },

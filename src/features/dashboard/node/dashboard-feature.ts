@@ -3,7 +3,6 @@ import { ADDRESSES } from '../../addresses/node/addresses-feature.ts';
 import { OUTLIERS } from '../../balancing/node/outliers-feature.ts';
 import { DIAGNOSTICS } from '../../diagnostics/node/diagnostics-feature.ts';
 import { FLOWS } from '../../flows/node/flows-feature.ts';
-import { HTTP } from '../../http/node/http-feature.ts';
 import type { DashboardNode } from './dashboard-host.ts';
 import { NodeJournal } from './node-journal.ts';
 import { readTaskUsage } from './task-usage.ts';
@@ -32,7 +31,7 @@ export const DASHBOARD: Feature<DashboardNode> = {
         stateDir: node.options.stateDir,
         addresses: features.use(ADDRESSES),
         flows: features.use(FLOWS),
-        requests: features.use(HTTP).counters,
+        recentRequests: () => features.hook('recentRequests')?.(),
         diagnostics: features.use(DIAGNOSTICS),
         tasks: tasks.executor,
         taskLogs: (taskId, options) => tasks.logs(taskId, options),

@@ -6,6 +6,7 @@ import type { NodeQueries } from '../../../node/queries/node-queries.ts';
 import type { FastPath } from '../../../node/underlay/fast-path.ts';
 import type { PathMonitor } from '../../../node/underlay/path-monitor.ts';
 import type { UnderlayTransport } from '../../../node/underlay/underlay.ts';
+import type { NodeReport } from '../../../protocol/messages/dashboard-messages.ts';
 import type { AssignmentSet } from '../../../protocol/session-protocol.ts';
 import type { StatusFacts } from '../../../protocol/status-findings.ts';
 import type { TaskExecutor } from '../../../runtime/task-executor.ts';
@@ -13,14 +14,13 @@ import type { LogOptions, LogRecord } from '../../../runtime/task-runtime.ts';
 import type { NodeAddresses } from '../../addresses/node/node-addresses.ts';
 import type { Diagnostics } from '../../diagnostics/node/diagnostics.ts';
 import type { Flows } from '../../flows/node/flows.ts';
-import type { RouteCounters } from '../../http/node/route-counters.ts';
 import type { NodeJournal } from './node-journal.ts';
 import type { UsageHistory } from './usage-history.ts';
 
 export interface DashboardNode {
   readonly queries: NodeQueries;
   readonly flows: Pick<Flows, 'pairs' | 'query'>;
-  readonly requests: Pick<RouteCounters, 'recent'>;
+  readonly recentRequests: () => NodeReport['http'];
   readonly diagnostics: Pick<Diagnostics, 'rules' | 'checkRules'>;
   readonly journal: Pick<NodeJournal, 'events'>;
   readonly usage: Pick<UsageHistory, 'tasks'>;

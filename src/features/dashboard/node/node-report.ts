@@ -70,7 +70,7 @@ export async function nodeReport(
     usage: node.usage.tasks,
     pairs: pairs.slice(0, PAIRS_MAX),
     omittedPairs: Math.max(0, pairs.length - PAIRS_MAX),
-    http: node.requests.recent(),
+    http: node.recentRequests(),
     cluster: cluster && {
       ...cluster,
       services: cluster.services.map((one) =>

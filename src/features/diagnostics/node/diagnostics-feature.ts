@@ -3,6 +3,7 @@ import { OUTLIERS } from '../../balancing/node/outliers-feature.ts';
 import { Diagnostics } from './diagnostics.ts';
 import { diagnosticsApi } from './diagnostics-api.ts';
 import { addFastPathMetrics } from './fast-path-report.ts';
+import { namesAddresses } from './name-lookup.ts';
 import { addPeerMetrics } from './peer-report.ts';
 
 export const DIAGNOSTICS: Feature<Diagnostics> = {
@@ -11,7 +12,13 @@ export const DIAGNOSTICS: Feature<Diagnostics> = {
     const { board } = node.features.use(OUTLIERS);
     const diagnostics = new Diagnostics(node, () => board.list());
     scope.own(diagnostics.captures);
-    return { api: diagnostics, status: () => ({ peers: diagnostics.peers() }) };
+    return {
+      api: diagnostics,
+      status: () => ({
+        names: node.names && namesAddresses(node.names),
+        peers: diagnostics.peers(),
+      }),
+    };
   },
   routes: diagnosticsApi,
   metrics(metrics, diagnostics) {

@@ -6,6 +6,7 @@ import { namedTask } from '../../../node/common/find-named.ts';
 import { LocalApiError } from '../../../node/common/local-api-error.ts';
 import { hostResolver } from '../../../node/dns/host-resolver.ts';
 import type { Names } from '../../../node/dns/names.ts';
+import { fastPathStatus } from '../../../node/fast-path-status.ts';
 import { taskPortVips } from '../../../node/forwarding/task-port-address.ts';
 import type { Node } from '../../../node/node.ts';
 import type {
@@ -78,14 +79,7 @@ export class Diagnostics {
   }
 
   fastPath(): FastPathStatus {
-    const { fastPath, dataPlane, ports } = this.#node;
-    const { size = 0, capacity = 0 } = dataPlane.fastPathEntries ?? {};
-    return {
-      ...fastPath.report,
-      entries: size,
-      capacity,
-      tapEndpoints: ports.tapsOnServedNetworks,
-    };
+    return fastPathStatus(this.#node);
   }
 
   /** Reads the mapped connection table and fast path without a packet thread. See {@link flowPage}. */

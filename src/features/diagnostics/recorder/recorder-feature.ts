@@ -1,7 +1,9 @@
+import { rm } from 'node:fs/promises';
 import { monotonicMs } from '../../../dataplane/capture/capture-memory.ts';
 import { inCluster, localRoutes } from '../../../node/common/local-routes.ts';
 import type { Feature } from '../../../node/feature.ts';
 import { RECORDER_ROUTES } from '../../../protocol/messages/recorder-messages.ts';
+import { failedTasksIn } from './failed-tasks.ts';
 import { Recorder } from './recorder.ts';
 
 export const RECORDER: Feature<Recorder> = {
@@ -26,6 +28,7 @@ export const RECORDER: Feature<Recorder> = {
       leave: () => recorder.failed.remove(),
     };
   },
+  discard: (stateDirectory) => rm(failedTasksIn(stateDirectory), { recursive: true, force: true }),
   routes: (recorder) =>
     localRoutes(RECORDER_ROUTES, {
       RecordedPackets: ({ query }) => inCluster(recorder()).cluster.capture(query),

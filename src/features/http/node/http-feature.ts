@@ -1,16 +1,12 @@
 import type { Feature } from '../../../node/feature.ts';
+import { LOAD } from '../../scaling/node/load-feature.ts';
 import { CanaryErrors } from './canary-errors.ts';
 import { addCertificateMetrics, addHttpMetrics } from './http-metrics.ts';
 import { LocalProxies } from './local-proxies.ts';
 import { RouteCounters } from './route-counters.ts';
 
-export interface HttpApi {
-  readonly counters: RouteCounters;
-  readonly errors: CanaryErrors;
-}
-
 /** Routing by host name. HAProxy carries and counts the requests, and the agent tells it where to. */
-export const HTTP: Feature<HttpApi> = {
+export const HTTP: Feature<RouteCounters> = {
   name: 'HTTP routes',
   create(node, scope) {
     const { known, view, dataPlane } = node;
@@ -22,11 +18,12 @@ export const HTTP: Feature<HttpApi> = {
       tableClock: dataPlane.flows.clock,
       listConnections: (visit) => dataPlane.flows.listRecent(visit),
     });
+    node.features.use(LOAD).extendResults((results) => errors.addedTo(results));
     const wake = (): void => {
       for (const part of [proxies, counters, errors]) part.wake();
     };
     return {
-      api: { counters, errors },
+      api: counters,
       define: ({ services }) => proxies.define(services),
       describe: (described) => {
         const { thumbprint } = proxies;
@@ -48,12 +45,13 @@ export const HTTP: Feature<HttpApi> = {
         if (serviceId === proxies.service?.id) await counters.catchUp();
         return false;
       },
+      recentRequests: () => counters.recent(),
       problems: () => proxies.problems,
       check: async () => await (await import('./http-checks.ts')).checkHttp(deps),
     };
   },
   metrics(metrics, api, leading) {
-    addHttpMetrics(metrics, () => api()?.counters);
+    addHttpMetrics(metrics, api);
     addCertificateMetrics(metrics, leading);
   },
 };

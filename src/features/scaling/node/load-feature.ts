@@ -1,31 +1,42 @@
 import type { Feature } from '../../../node/feature.ts';
 import type { Node } from '../../../node/node.ts';
+import type { BackendResults } from '../../../protocol/messages/backend-results.ts';
 import { OUTLIERS } from '../../balancing/node/outliers-feature.ts';
-import { HTTP } from '../../http/node/http-feature.ts';
 import { PROXIES } from '../../proxy-delay/node/proxies-feature.ts';
 import { LoadReporter } from './load-reporter.ts';
 import { addScalingMetrics } from './scaling-metrics.ts';
 
+export interface LoadApi {
+  readonly node: Node;
+  /** Replaces the source of the results by which the leader judges canaries. */
+  extendResults(extend: (results: BackendResults) => BackendResults): void;
+}
+
 /** Load reports for autoscaling, rebalancing and canaries, and the metrics of held connections. */
-export const LOAD: Feature<Node> = {
+export const LOAD: Feature<LoadApi> = {
   name: 'load reports',
   create(node, scope) {
     const { view, known, dataPlane, session } = node;
+    let results: BackendResults = node.features.use(OUTLIERS);
     const reporter = new LoadReporter({
       scope,
       view,
       known,
       waiting: dataPlane.waiting,
-      results: node.features.use(HTTP).errors.addedTo(node.features.use(OUTLIERS)),
+      results: { counts: (serviceId) => results.counts(serviceId) },
       directClients: node.features.use(PROXIES),
       connectionTable: () => dataPlane.flows.records,
       tableClock: dataPlane.flows.clock,
       send: (report) => session.reportLoad(report),
     });
-    return { api: node, defined: () => reporter.assignmentsChanged() };
+    const extendResults: LoadApi['extendResults'] = (extend) => {
+      results = extend(results);
+    };
+    return { api: { node, extendResults }, defined: () => reporter.assignmentsChanged() };
   },
-  metrics(metrics, node, leading) {
+  metrics(metrics, api, leading) {
     addScalingMetrics(metrics, leading);
+    const node = () => api()?.node;
     const syns = () => node()?.dataPlane.waiting.syns;
     const nameOf = (id: string): string => node()?.known.service(id)?.name ?? id;
     metrics.add({

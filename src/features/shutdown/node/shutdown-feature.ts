@@ -28,6 +28,7 @@ export const SHUTDOWN: Feature<ShutdownDrain> = {
       start: () => {
         hasStarted = true;
       },
+      prepareShutdown: () => drain.run(),
       describe: (node) => (drain.hasBegun ? { ...node, isShuttingDown: true } : node),
       problems: () => (drain.hasBegun ? [`This ${DRAINED}`] : []),
       check: async () =>
