@@ -28,6 +28,7 @@ export class LeadingParts {
 
   constructor(parts: readonly ManagerPart[], term: TermContext) {
     for (const part of parts) this.#byName.set(part.name, part.lead?.(term) ?? {});
+    invariant(this.#byName.size === parts.length, 'each part has a name of its own');
   }
 
   get all(): PartWork[] {
