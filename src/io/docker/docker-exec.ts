@@ -2,7 +2,7 @@ import type { Duplex } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
 import { readFrames, STDERR, STDOUT } from '../../protocol/docker/docker-frames.ts';
 import type { ExecCommand, TerminalSize, WriteOutput } from '../../protocol/docker/exec-command.ts';
-import type { HttpClient } from '../http/http-client.ts';
+import type { HttpRequestOptions } from '../http/http-client.ts';
 
 /** The engine's record of a command can lag behind its stream, and no request waits for it. */
 const STATE_POLL_MS = 50;
@@ -15,24 +15,34 @@ interface ExecState {
   readonly ExitCode?: number | null;
 }
 
+/** Connection to a server of Docker's exec API. */
+export interface ExecServer {
+  json(
+    method: string,
+    path: string,
+    parts?: Pick<HttpRequestOptions, 'query' | 'body'>,
+  ): Promise<unknown>;
+  upgrade(method: string, path: string, protocol: 'tcp', body: object): Promise<Duplex>;
+}
+
 /** Client of one command in Docker's exec API, which the engine and a manager serve. */
 export class DockerExec {
   /** Connection of the command. Ending it closes only standard input. */
   readonly input: Duplex;
-  readonly #http: HttpClient;
+  readonly #http: ExecServer;
   readonly #path: string;
   readonly #hasTerminal: boolean;
 
-  private constructor(http: HttpClient, path: string, input: Duplex, hasTerminal: boolean) {
+  private constructor(http: ExecServer, path: string, input: Duplex, hasTerminal: boolean) {
     this.#http = http;
     this.#path = path;
     this.input = input;
     this.#hasTerminal = hasTerminal;
   }
 
-  /** @throws {HttpError} if the server is unreachable or refuses the command */
+  /** Throws the error of `http` if the server is unreachable or refuses the command. */
   static async start(
-    http: HttpClient,
+    http: ExecServer,
     container: string,
     command: ExecCommand,
   ): Promise<DockerExec> {

@@ -8,11 +8,9 @@ import * as z from 'zod';
 import { abortable } from '../../core/abortable.ts';
 import { LineSplitter } from '../../core/json-lines.ts';
 import { isApiVersion, TESTED_API_VERSION } from './api-version.ts';
-import { type Engine, EngineError } from './engine.ts';
+import { type Engine, limitResponse } from './engine.ts';
 
 const PING_TIMEOUT_MS = 10_000;
-/** Maximum size of a buffered response. A list of 10,000 containers has about 30 MB. */
-const RESPONSE_BYTES_MAX = 128 * 1024 * 1024;
 
 const errorBodySchema = z.object({ message: z.string() });
 
@@ -34,23 +32,23 @@ export type EngineConnection = Pick<Engine, 'connect' | 'failure' | 'socketPath'
 export interface EngineCall {
   /** Version for the URL path, such as `1.51`. If absent, the path has no version prefix. */
   readonly apiVersion?: string;
-  /** Timeout for the first byte of the Docker Engine's response. The default is no limit. */
+  /** Timeout for the response's first byte, and again for its rest. The default is no limit. */
   readonly timeoutMs?: number;
   /** Closes the connection, even while a streamed response is arriving. */
   readonly signal?: AbortSignal;
 }
 
 /** Fields of the errors that dockerode throws. */
-interface DockerodeError extends NodeJS.ErrnoException {
+interface DockerodeError extends Error {
   readonly statusCode?: number;
   readonly json?: unknown;
 }
 
 /** The first call loads dockerode, which costs memory, so wait until the engine has connected. */
-export async function createDocker(
+async function createDocker(
   socketPath: string | undefined,
   apiVersion: string | undefined,
-  options: Docker.DockerOptions = {},
+  options: Docker.DockerOptions,
 ): Promise<Docker> {
   const { default: Dockerode } = await import('dockerode');
   const version = apiVersion === undefined ? undefined : `v${apiVersion}`;
@@ -104,11 +102,29 @@ export async function callEngine<Result>(
   } catch (error) {
     socket.destroy();
     call.signal?.throwIfAborted();
-    if (error instanceof ResponseTooLargeError) throw error;
-    throw toRefusal(error) ?? engine.failure(error);
+    throw toRefusal(error) ?? engine.failure(socket.errored ?? error);
   } finally {
     limits.end();
   }
+}
+
+/** Like {@link callEngine}, for a streamed response. The stream throws the same errors. */
+export async function streamEngine(
+  engine: EngineConnection,
+  call: EngineCall,
+  send: (docker: Docker) => Promise<NodeJS.ReadableStream>,
+): Promise<AsyncIterable<Uint8Array>> {
+  const stream = await callEngine(engine, call, send);
+  async function* chunks(): AsyncGenerator<Uint8Array> {
+    try {
+      for await (const chunk of stream)
+        yield typeof chunk === 'string' ? Buffer.from(chunk) : chunk;
+    } catch (error) {
+      call.signal?.throwIfAborted();
+      throw engine.failure(error);
+    }
+  }
+  return chunks();
 }
 
 /**
@@ -142,24 +158,6 @@ export function dial(
   });
 }
 
-/** Converts the error of a direct dockerode call to an `EngineRefusal` or an `EngineError`. */
-export function toEngineError(error: unknown, timeoutMs: number): Error {
-  if (error instanceof EngineError) return error;
-  const refusal = toRefusal(error);
-  if (refusal !== undefined) return refusal;
-  const { code, name, message } = error as DockerodeError;
-  if (code === 'ENOENT') {
-    return new EngineError({ code: 'NO_ENGINE' }, 'no engine serves its socket on this host', {
-      cause: error,
-    });
-  }
-  const isTimeout = name === 'AbortError' || name === 'TimeoutError';
-  const reason = isTimeout ? `silent for ${timeoutMs / 1_000} s` : (code ?? message);
-  return new EngineError({ code: 'ENGINE_AWAY' }, `the engine does not answer: ${reason}`, {
-    cause: error,
-  });
-}
-
 /** Returns an error handler that ignores the engine's refusals with these HTTP statuses. */
 export function ignoreStatus(...statuses: readonly number[]): (error: unknown) => undefined {
   return (error) => {
@@ -173,14 +171,14 @@ export function ignoreStatus(...statuses: readonly number[]): (error: unknown) =
  * `an event` in the message.
  */
 export async function* readLines(
-  stream: NodeJS.ReadableStream,
+  stream: AsyncIterable<Uint8Array>,
   charsMax: number,
   subject: string,
 ): AsyncGenerator<string> {
   const lines = new LineSplitter(charsMax, `The engine sent ${subject} without end`);
   const isFilled = (line: string): boolean => line.trim() !== '';
   for await (const chunk of stream) {
-    yield* [...lines.take(Buffer.from(chunk))].filter(isFilled);
+    yield* [...lines.take(chunk)].filter(isFilled);
   }
   yield* [...lines.take(undefined)].filter(isFilled);
 }
@@ -200,8 +198,6 @@ function toRefusal(error: unknown): EngineRefusal | undefined {
   );
 }
 
-class ResponseTooLargeError extends Error {}
-
 interface SocketLimits {
   /** Aborts with the connection's error when the connection closes or fails. */
   readonly closed: AbortSignal;
@@ -215,14 +211,11 @@ function limitSocket(socket: Socket, { timeoutMs, signal }: EngineCall): SocketL
     timeoutMs === undefined
       ? undefined
       : setTimeout(() => socket.destroy(new Error(`silent for ${timeoutMs} ms`)), timeoutMs);
-  const onData = (): void => {
-    clearTimeout(timer);
-    if (socket.bytesRead <= RESPONSE_BYTES_MAX) return;
-    socket.destroy(new ResponseTooLargeError('The answer of the engine has no end'));
-  };
+  const liftLimit = limitResponse(socket);
   const destroy = (): void => void socket.destroy();
   const closed = new AbortController();
-  socket.on('data', onData);
+  const restart = (): void => void timer?.refresh();
+  socket.once('data', restart);
   socket.on('error', (error) => closed.abort(error));
   socket.once('close', () => {
     signal?.removeEventListener('abort', destroy);
@@ -234,7 +227,8 @@ function limitSocket(socket: Socket, { timeoutMs, signal }: EngineCall): SocketL
   if (signal?.aborted === true) destroy();
   const end = (): void => {
     clearTimeout(timer);
-    socket.off('data', onData);
+    socket.off('data', restart);
+    liftLimit();
   };
   return { closed: closed.signal, end };
 }

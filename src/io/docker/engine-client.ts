@@ -3,14 +3,13 @@ import * as z from 'zod';
 import { abortable } from '../../core/abortable.ts';
 import {
   callEngine,
-  createDocker,
   type EngineConnection,
   EngineRefusal,
   ignoreStatus,
   negotiateApiVersion,
   readLines,
+  streamEngine,
 } from './dockerode.ts';
-import { EngineError } from './engine.ts';
 import {
   containerSchema,
   type EngineContainer,
@@ -89,14 +88,21 @@ export class EngineClient {
     return this.#engine.socketPath;
   }
 
-  /** Returns a dockerode instance for the negotiated version. The caller applies timeouts. */
-  async docker(): Promise<Docker> {
-    const { socketPath } = this.#engine;
-    if (socketPath === undefined) {
-      const message = 'this agent uses none (--engine-socket none)';
-      throw new EngineError({ code: 'NO_ENGINE' }, message);
-    }
-    return await createDocker(socketPath, await this.apiVersion());
+  /** Sends one request in the negotiated version. `send` calls exactly one method of dockerode. */
+  async call<Result>(
+    send: (docker: Docker) => Promise<Result>,
+    timeoutMs = RESPONSE_TIMEOUT_MS,
+  ): Promise<Result> {
+    return await callEngine(this.#engine, { apiVersion: await this.apiVersion(), timeoutMs }, send);
+  }
+
+  /** Like {@link EngineClient.call}, for a streamed response. `timeoutMs` covers only its start. */
+  async stream(
+    send: (docker: Docker) => Promise<NodeJS.ReadableStream>,
+    limits: { readonly signal: AbortSignal; readonly timeoutMs?: number },
+  ): Promise<AsyncIterable<Uint8Array>> {
+    const apiVersion = await abortable(this.apiVersion(), limits.signal);
+    return await streamEngine(this.#engine, { apiVersion, ...limits }, send);
   }
 
   async ping(signal: AbortSignal): Promise<void> {
@@ -109,18 +115,18 @@ export class EngineClient {
   }
 
   async info(): Promise<EngineInfo> {
-    return infoSchema.parse(await this.#call((docker) => docker.info()));
+    return infoSchema.parse(await this.call((docker) => docker.info()));
   }
 
   /** Lists the running containers, or all containers if `all` is true. */
   async containers(all = false): Promise<readonly ListedContainer[]> {
-    const list = await this.#call((docker) => docker.listContainers(all ? { all } : {}));
+    const list = await this.call((docker) => docker.listContainers(all ? { all } : {}));
     return z.array(listedContainerSchema).parse(list);
   }
 
   /** Inspects a container. Returns undefined if the container does not exist. */
   async container(id: string): Promise<EngineContainer | undefined> {
-    const found = await this.#call((docker) =>
+    const found = await this.call((docker) =>
       docker.getContainer(encodeURIComponent(id)).inspect(),
     ).catch(ignoreStatus(404));
     return found === undefined ? undefined : containerSchema.parse(found);
@@ -128,7 +134,7 @@ export class EngineClient {
 
   /** Returns the labels of an image, or undefined if the image does not exist. */
   async imageLabels(id: string): Promise<Readonly<Record<string, string>> | undefined> {
-    const found = await this.#call((docker) => docker.getImage(id).inspect()).catch(
+    const found = await this.call((docker) => docker.getImage(id).inspect()).catch(
       ignoreStatus(404),
     );
     return found === undefined ? undefined : imageLabelsSchema.parse(found);
@@ -136,13 +142,13 @@ export class EngineClient {
 
   /** Lists the Docker Engine's networks whose driver name passes the given filter. */
   async networks(matchesDriver: (driver: string) => boolean): Promise<readonly EngineNetwork[]> {
-    const list = z.array(networkSchema).parse(await this.#call((docker) => docker.listNetworks()));
+    const list = z.array(networkSchema).parse(await this.call((docker) => docker.listNetworks()));
     return list.filter(({ driver }) => matchesDriver(driver));
   }
 
   /** Inspects a network. Returns undefined if the network does not exist. */
   async network(id: string): Promise<EngineNetwork | undefined> {
-    const found = await this.#call((docker) =>
+    const found = await this.call((docker) =>
       docker.getNetwork(encodeURIComponent(id)).inspect(),
     ).catch(ignoreStatus(404));
     return found === undefined ? undefined : networkSchema.parse(found);
@@ -168,12 +174,12 @@ export class EngineClient {
     };
     // Without `_body` and `_query`, dockerode would also copy the body into the query string.
     const options = { Name: request.name, _body: body, _query: {} };
-    return createdSchema.parse(await this.#call((docker) => docker.createNetwork(options))).id;
+    return createdSchema.parse(await this.call((docker) => docker.createNetwork(options))).id;
   }
 
   /** Removes a network. Does nothing if the network does not exist. */
   async removeNetwork(id: string): Promise<void> {
-    await this.#call((docker) => docker.getNetwork(encodeURIComponent(id)).remove()).catch(
+    await this.call((docker) => docker.getNetwork(encodeURIComponent(id)).remove()).catch(
       ignoreStatus(404),
     );
   }
@@ -192,23 +198,12 @@ export class EngineClient {
       since: Number((sinceMs / 1_000).toFixed(3)),
     };
     this.#negotiated = undefined; // Renegotiate: an upgraded engine may have another API version.
-    const apiVersion = await abortable(this.apiVersion(), signal);
-    const call = { apiVersion, timeoutMs: RESPONSE_TIMEOUT_MS, signal };
-    const stream = await callEngine(this.#engine, call, (docker) => docker.getEvents(query));
+    const limits = { timeoutMs: RESPONSE_TIMEOUT_MS, signal };
+    const stream = await this.stream((docker) => docker.getEvents(query), limits);
     connected();
     for await (const line of readLines(stream, EVENT_CHARS_MAX, 'an event')) {
       const event = eventSchema.parse(JSON.parse(line));
       if (event !== undefined && !event.action.startsWith('exec_')) yield event;
     }
-  }
-
-  async #call(send: (docker: Docker) => Promise<unknown>): Promise<unknown> {
-    const apiVersion = await this.apiVersion();
-    const signal = AbortSignal.timeout(2 * RESPONSE_TIMEOUT_MS); // Limit the total time of the Docker request, including the response body.
-    return await callEngine(
-      this.#engine,
-      { apiVersion, timeoutMs: RESPONSE_TIMEOUT_MS, signal },
-      send,
-    );
   }
 }

@@ -3,14 +3,13 @@ import { once } from 'node:events';
 import { stat } from 'node:fs/promises';
 import type { IncomingMessage } from 'node:http';
 import { createConnection, type Socket } from 'node:net';
-import { Readable } from 'node:stream';
 import { CodedError } from '../../core/coded-error.ts';
 import { jsonHeaders, sendRequest } from '../http/http-request.ts';
 
 export type EngineErrorDetail =
   /** The Docker Engine's socket does not exist, or the agent is configured without an engine. */
   | { readonly code: 'NO_ENGINE' }
-  /** The engine refused the connection, closed it before responding, or timed out. */
+  /** The engine refused the connection, closed it too early, timed out or sent too much. */
   | { readonly code: 'ENGINE_AWAY' };
 
 /** Error for an unavailable engine. Its message is a fragment that callers embed in theirs. */
@@ -31,18 +30,22 @@ export interface EngineRequest {
   readonly body?: string;
   /** Timeout for the response headers. The default is no limit. */
   readonly timeoutMs?: number;
+  /** True for a response without a size limit, whose reader must not buffer it. */
+  readonly isStream?: true;
   /** Signal that aborts the request and the response body. */
   readonly signal?: AbortSignal;
 }
 
+/** Maximum size of a buffered response. A list of 10,000 containers has about 30 MB. */
+const RESPONSE_BYTES_MAX = 128 * 1024 * 1024;
 /** Statuses whose responses have no body (RFC 9110 section 6.4.1). */
 const STATUS_WITHOUT_BODY = [204, 205, 304];
 /** Hop-by-hop headers, which a proxy must not forward (RFC 9110 section 7.6.1). */
 const HOP_BY_HOP = ['connection', 'keep-alive', 'transfer-encoding', 'trailer', 'upgrade'];
 
 /**
- * Unix socket of this host's Docker engine. Every request connects again, because the engine may be
- * installed, stopped or started while the agent runs.
+ * Unix socket of this host's Docker engine. Every request gets its own connection from
+ * {@link Engine.connect}, because the engine may be installed, stopped or started while the agent runs.
  */
 export class Engine {
   /** Path of the engine's socket. Undefined if the agent is configured without an engine. */
@@ -84,14 +87,19 @@ export class Engine {
 
   /**
    * Forwards a client's request and returns the response, whatever its status, with a streamed
-   * body. The agent's own requests use dockerode instead.
+   * body that fails like the call. The agent's own requests use `callEngine` instead.
    *
    * @throws {EngineError} if there is no engine, or the engine does not respond
    * @throws the signal's reason if the signal is aborted
    */
-  async fetch({ method, target, body, timeoutMs, signal }: EngineRequest): Promise<Response> {
+  async fetch(request: EngineRequest): Promise<Response> {
+    const { method, target, body, timeoutMs, signal } = request;
+    const socket = await this.connect();
+    const mapError = (error: unknown): unknown =>
+      signal?.aborted === true ? signal.reason : this.failure(socket.errored ?? error);
+    if (!request.isStream) limitResponse(socket);
     const response = await sendRequest({
-      server: { kind: 'connected', socket: await this.connect() },
+      server: { kind: 'connected', socket },
       method,
       path: target,
       headers: {
@@ -103,16 +111,16 @@ export class Engine {
       body,
       signal,
       responseTimeoutMs: timeoutMs,
-      mapError: (error) => (signal?.aborted === true ? signal.reason : this.failure(error)),
+      mapError,
     });
     try {
-      return toResponse(response);
+      return toResponse(response, mapError);
     } catch (error) {
       throw this.failure(error); // The fetch `Response` class rejects a status outside 200 to 599.
     }
   }
 
-  /** Returns the error for a connection that failed before the response arrived. */
+  /** Returns the error for a connection that failed before the response was complete. */
   away(cause?: unknown): EngineError {
     const reason = cause instanceof Error ? reasonOf(cause) : 'it closed the connection';
     return new EngineError(
@@ -142,6 +150,15 @@ export class Engine {
   }
 }
 
+/** Fails a connection that receives too much. Returns a function that lifts the limit. */
+export function limitResponse(socket: Socket): () => void {
+  const check = (): void => {
+    if (socket.bytesRead > RESPONSE_BYTES_MAX) socket.destroy(new Error('its response has no end'));
+  };
+  socket.on('data', check);
+  return () => void socket.off('data', check);
+}
+
 function reasonOf(error: Error): string {
   const { code } = error as NodeJS.ErrnoException;
   if (code === 'ECONNREFUSED') return 'the connection was refused';
@@ -151,7 +168,7 @@ function reasonOf(error: Error): string {
 }
 
 /** Converts a Node response to a fetch `Response`. Canceling the body closes the connection. */
-function toResponse(response: IncomingMessage): Response {
+function toResponse(response: IncomingMessage, mapError: (error: unknown) => unknown): Response {
   const status = response.statusCode ?? 502;
   const headers = new Headers();
   for (let at = 0; at < response.rawHeaders.length; at += 2) {
@@ -162,5 +179,14 @@ function toResponse(response: IncomingMessage): Response {
     response.resume();
     return new Response(null, { status, headers });
   }
-  return new Response(Readable.toWeb(response) as ReadableStream<Uint8Array>, { status, headers });
+  const chunks = response[Symbol.asyncIterator]();
+  const body = new ReadableStream<Uint8Array>({
+    pull: (controller) =>
+      chunks.next().then(
+        ({ done, value }) => (done ? controller.close() : controller.enqueue(value)),
+        (error) => controller.error(mapError(error)),
+      ),
+    cancel: () => void response.destroy(),
+  });
+  return new Response(body, { status, headers });
 }

@@ -1,12 +1,13 @@
+import type { Duplex } from 'node:stream';
 import type Docker from 'dockerode';
 import * as z from 'zod';
-import { abortable } from '../../core/abortable.ts';
 import { SECRET_IMAGE_LABEL } from '../../core/masking.ts';
 import type { ImageName } from '../../protocol/docker/image-names.ts';
 import type { VolumeDriver } from '../../protocol/docker/named-volumes.ts';
 import { TIMER_MS_MAX } from '../system.ts';
 import { isApiVersion } from './api-version.ts';
-import { EngineRefusal, ignoreStatus, readLines, toEngineError } from './dockerode.ts';
+import type { ExecServer } from './docker-exec.ts';
+import { dial, EngineRefusal, ignoreStatus, readLines } from './dockerode.ts';
 import type { EngineClient } from './engine-client.ts';
 import {
   type ContainerRequest,
@@ -21,6 +22,8 @@ const RESPONSE_TIMEOUT_MS = 30_000;
 const START_TIMEOUT_MS = 120_000;
 /** Timeout for killing or removing a container. A stop gets it on top of its grace period. */
 const KILL_TIMEOUT_MS = 60_000;
+/** Timeout for a request about a command, whose start waits for the runtime. */
+const EXEC_TIMEOUT_MS = 60_000;
 /** Maximum length of one progress line of an image pull. */
 const PROGRESS_CHARS_MAX = 1_048_576;
 
@@ -121,14 +124,10 @@ const progressSchema = z.object({
  * before a retry.
  */
 export class RunClient {
-  readonly #client: Pick<EngineClient, 'docker' | 'apiVersion' | 'socketPath'>;
+  readonly #client: EngineClient;
 
-  constructor(client: Pick<EngineClient, 'docker' | 'apiVersion' | 'socketPath'>) {
+  constructor(client: EngineClient) {
     this.#client = client;
-  }
-
-  get socketPath(): string | undefined {
-    return this.#client.socketPath;
   }
 
   /** Checks whether a container can be created on several networks, each with its own MAC. */
@@ -138,32 +137,28 @@ export class RunClient {
 
   /** Creates a container and returns its ID. */
   async create(name: string, request: ContainerRequest): Promise<string> {
-    return await this.#call(RESPONSE_TIMEOUT_MS, async (docker, abortSignal) => {
-      const { id } = await docker.createContainer(callOptions(abortSignal, request, { name }));
-      return id;
-    });
+    const { id } = await this.#call((docker) => docker.createContainer(parts(request, { name })));
+    return id;
   }
 
   /** Connects a container to another network before the container starts. */
   async connect(containerId: string, network: string, endpoint?: EndpointRequest): Promise<void> {
     const request = { Container: containerId, EndpointConfig: endpoint };
-    await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.getNetwork(network).connect(callOptions(abortSignal, request)),
-    );
+    await this.#call((docker) => docker.getNetwork(network).connect(parts(request)));
   }
 
   /** Starts a container. Does nothing if the container is already running. */
   async start(id: string): Promise<void> {
-    await this.#call(START_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.getContainer(id).start(callOptions(abortSignal)),
-    ).catch(ignoreStatus(304));
+    await this.#call((docker) => docker.getContainer(id).start(), START_TIMEOUT_MS).catch(
+      ignoreStatus(304),
+    );
   }
 
   /** Inspects a container. Returns undefined if the container does not exist. */
   async inspect(nameOrId: string): Promise<RunState | undefined> {
-    const found = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.getContainer(nameOrId).inspect(callOptions(abortSignal)),
-    ).catch(ignoreStatus(404));
+    const found = await this.#call((docker) => docker.getContainer(nameOrId).inspect()).catch(
+      ignoreStatus(404),
+    );
     return found === undefined ? undefined : runStateSchema.parse(found);
   }
 
@@ -173,33 +168,32 @@ export class RunClient {
    */
   async stop(id: string, graceS: number): Promise<void> {
     const timeoutMs = Math.min(graceS * 1_000 + KILL_TIMEOUT_MS, TIMER_MS_MAX);
-    await this.#call(timeoutMs, (docker, abortSignal) =>
-      docker.getContainer(id).stop(callOptions(abortSignal, {}, { t: graceS })),
+    await this.#call(
+      (docker) => docker.getContainer(id).stop(parts({}, { t: graceS })),
+      timeoutMs,
     ).catch(ignoreStatus(304, 404));
   }
 
   /** Sends SIGKILL to a container. Does nothing if the container is stopped or does not exist. */
   async kill(id: string): Promise<void> {
-    await this.#call(KILL_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.getContainer(id).kill(callOptions(abortSignal, {}, { signal: 'KILL' })),
+    await this.#call(
+      (docker) => docker.getContainer(id).kill(parts({}, { signal: 'KILL' })),
+      KILL_TIMEOUT_MS,
     ).catch(ignoreStatus(404, 409));
   }
 
   /** Kills and removes a container, by default with its anonymous volumes, unless it is gone or going. */
   async remove(id: string, { keepsVolumes = false } = {}): Promise<void> {
-    await this.#call(KILL_TIMEOUT_MS, (docker, abortSignal) =>
-      docker
-        .getContainer(id)
-        .remove(callOptions(abortSignal, {}, { force: true, v: !keepsVolumes })),
+    await this.#call(
+      (docker) => docker.getContainer(id).remove({ force: true, v: !keepsVolumes }),
+      KILL_TIMEOUT_MS,
     ).catch(ignoreStatus(404, 409));
   }
 
   /** Lists the containers that have a label of that name, in any state. */
   async list(label: string): Promise<readonly ListedRun[]> {
     const query = { all: true, filters: JSON.stringify({ label: [label] }) };
-    const list = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.listContainers(callOptions(abortSignal, {}, query)),
-    );
+    const list = await this.#call((docker) => docker.listContainers(query));
     return listSchema.parse(list).map(({ Id, Names, State, Labels, Mounts }) => ({
       id: Id,
       name: Names?.find((name) => name.lastIndexOf('/') === 0)?.slice(1) ?? Id,
@@ -211,7 +205,7 @@ export class RunClient {
 
   /** Checks whether containers outlive the engine. */
   async hasLiveRestore(): Promise<boolean> {
-    const info = await this.#call(RESPONSE_TIMEOUT_MS, (docker) => docker.info());
+    const info = await this.#call((docker) => docker.info());
     return info.LiveRestoreEnabled === true;
   }
 
@@ -220,23 +214,22 @@ export class RunClient {
    * such field, but each start creates the default bridge network anew.
    */
   async startedAtMs(): Promise<number> {
-    const bridge = await this.#call(RESPONSE_TIMEOUT_MS, (docker) =>
-      docker.getNetwork('bridge').inspect(),
-    ).catch(ignoreStatus(404));
+    const bridge = await this.#call((docker) => docker.getNetwork('bridge').inspect()).catch(
+      ignoreStatus(404),
+    );
     return Date.parse(bridge?.Created ?? '') || 0;
   }
 
   /** Creates a volume. An existing volume stays unchanged. */
   async createVolume(request: VolumeRequest): Promise<void> {
-    await this.#call(START_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.createVolume(callOptions(abortSignal, request)),
-    );
+    await this.#call((docker) => docker.createVolume(parts(request)), START_TIMEOUT_MS);
   }
 
   /** Inspects a volume. Returns undefined if the volume does not exist. */
   async volume(name: string): Promise<EngineVolume | undefined> {
-    const found = await this.#call(START_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.getVolume(name).inspect(callOptions(abortSignal)),
+    const found = await this.#call(
+      (docker) => docker.getVolume(name).inspect(),
+      START_TIMEOUT_MS,
     ).catch(ignoreStatus(404));
     if (found === undefined) return undefined;
     const driver = { Name: found.Driver, Options: found.Options ?? {} };
@@ -245,45 +238,39 @@ export class RunClient {
 
   /** Removes a volume, unless it is gone or a container has it. */
   async removeVolume(name: string): Promise<void> {
-    await this.#call(KILL_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.getVolume(name).remove(callOptions(abortSignal)),
-    ).catch(ignoreStatus(404, 409));
+    await this.#call((docker) => docker.getVolume(name).remove(), KILL_TIMEOUT_MS).catch(
+      ignoreStatus(404, 409),
+    );
   }
 
   async hasImage(reference: string): Promise<boolean> {
-    const found = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.getImage(reference).inspect(callOptions(abortSignal)),
-    ).catch(ignoreStatus(404));
-    return found !== undefined;
+    return (await this.image(reference)) !== undefined;
   }
 
   /** Returns undefined if the image does not exist. */
   async image(reference: string): Promise<EngineImage | undefined> {
-    const found = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.getImage(reference).inspect(callOptions(abortSignal)),
-    ).catch(ignoreStatus(404));
+    const found = await this.#call((docker) => docker.getImage(reference).inspect()).catch(
+      ignoreStatus(404),
+    );
     return found && engineImageSchema.parse(found);
   }
 
   async images(): Promise<readonly EngineImage[]> {
-    const list = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.listImages(callOptions(abortSignal, {}, { all: true })),
-    );
+    const list = await this.#call((docker) => docker.listImages({ all: true }));
     return z.array(engineImageSchema).parse(list);
   }
 
   /** Returns the images of all containers, in any state. */
   async usedImageIds(): Promise<ReadonlySet<string>> {
-    const list = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.listContainers(callOptions(abortSignal, {}, { all: true })),
-    );
+    const list = await this.#call((docker) => docker.listContainers({ all: true }));
     return new Set(list.map(({ ImageID }) => ImageID));
   }
 
   /** Removes an image or one of its names, without force, and without the image's parents. */
   async removeImage(reference: string): Promise<void> {
-    await this.#call(KILL_TIMEOUT_MS, (docker, abortSignal) =>
-      docker.getImage(reference).remove(callOptions(abortSignal, {}, { noprune: true })),
+    await this.#call(
+      (docker) => docker.getImage(reference).remove({ noprune: true }),
+      KILL_TIMEOUT_MS,
     ).catch(ignoreStatus(404));
   }
 
@@ -293,25 +280,17 @@ export class RunClient {
     auth: string | undefined,
     { signal, onProgress }: PullOptions,
   ): Promise<void> {
-    try {
-      const docker = await this.#client.docker();
-      const authconfig = auth === undefined ? {} : { authconfig: { base64: auth } };
-      const stream = await docker.createImage({
-        ...callOptions(signal, {}, { fromImage: name, tag }),
-        ...authconfig,
-      });
-      for await (const line of readLines(stream, PROGRESS_CHARS_MAX, 'a line')) {
-        const { error, errorDetail, progressDetail, ...step } = progressSchema.parse(
-          JSON.parse(line),
-        );
-        if (error != null || errorDetail != null) {
-          throw new EngineRefusal(500, errorDetail?.message || error || 'the pull failed');
-        }
-        onProgress({ ...step, current: progressDetail?.current ?? 0 });
+    const authconfig = auth === undefined ? {} : { authconfig: { base64: auth } };
+    const options = { ...parts({}, { fromImage: name, tag }), ...authconfig };
+    const stream = await this.#client.stream((docker) => docker.createImage(options), { signal });
+    for await (const line of readLines(stream, PROGRESS_CHARS_MAX, 'a line')) {
+      const { error, errorDetail, progressDetail, ...step } = progressSchema.parse(
+        JSON.parse(line),
+      );
+      if (error != null || errorDetail != null) {
+        throw new EngineRefusal(500, errorDetail?.message || error || 'the pull failed');
       }
-    } catch (error) {
-      signal.throwIfAborted();
-      throw toEngineError(error, RESPONSE_TIMEOUT_MS);
+      onProgress({ ...step, current: progressDetail?.current ?? 0 });
     }
   }
 
@@ -328,10 +307,8 @@ export class RunClient {
       HostConfig: { NetworkMode: 'none' },
     };
     await this.remove(name); // An interrupted call may have left it.
-    const { HostConfig } = await this.#call(RESPONSE_TIMEOUT_MS, async (docker, abortSignal) => {
-      const container = await docker.createContainer(callOptions(abortSignal, request, { name }));
-      return await container.inspect(callOptions(abortSignal));
-    });
+    const { id } = await this.#call((docker) => docker.createContainer(parts(request, { name })));
+    const { HostConfig } = await this.#call((docker) => docker.getContainer(id).inspect());
     await this.remove(name);
     return logConfigSchema.parse(HostConfig.LogConfig);
   }
@@ -349,44 +326,55 @@ export class RunClient {
       timestamps: true,
       tail: tail === undefined ? 'all' : String(tail),
     };
-    try {
-      const docker = await this.#client.docker();
-      // With `follow`, dockerode streams the log. Buffering it could take gigabytes.
-      const options = { ...callOptions(signal, {}, query), follow: true as const };
-      return toBytes(await docker.getContainer(id).logs(options), signal);
-    } catch (error) {
-      signal.throwIfAborted();
-      throw toEngineError(error, RESPONSE_TIMEOUT_MS);
-    }
+    // With `follow`, dockerode streams the log. Buffering it could take gigabytes.
+    const options = { ...parts({}, query), follow: true as const };
+    const read = (docker: Docker) => docker.getContainer(id).logs(options);
+    return untilAborted(await this.#client.stream(read, { signal }), signal);
   }
 
-  async #call<Result>(
-    timeoutMs: number,
-    call: (docker: Docker, abortSignal: AbortSignal) => Promise<Result>,
+  execServer(): ExecServer {
+    const send = (request: Parameters<typeof dial>[1]): Promise<unknown> =>
+      this.#call((docker) => dial(docker, request), EXEC_TIMEOUT_MS);
+    return {
+      json: (method, path, { body, query } = {}) =>
+        send({
+          method,
+          path: query ? `${path}?` : path,
+          options: parts(body, query),
+          statusCodes: { 200: true, 201: true },
+        }),
+      upgrade: (method, path, _protocol, body) =>
+        send({
+          method,
+          path,
+          options: parts(body),
+          hijack: true,
+          isStream: true,
+          statusCodes: {},
+        }) as Promise<Duplex>,
+    };
+  }
+
+  #call<Result>(
+    send: (docker: Docker) => Promise<Result>,
+    timeoutMs = RESPONSE_TIMEOUT_MS,
   ): Promise<Result> {
-    const signal = AbortSignal.timeout(timeoutMs);
-    try {
-      const docker = await this.#client.docker();
-      // Enforce the timeout here, because some dockerode methods ignore the abort signal.
-      return await abortable(call(docker, signal), signal);
-    } catch (error) {
-      throw toEngineError(error, timeoutMs);
-    }
+    return this.#client.call(send, timeoutMs);
   }
 }
 
-/** Without `_body` and `_query`, dockerode would serialize the abort signal into the request. */
-function callOptions(abortSignal: AbortSignal, _body: object = {}, _query: object = {}): object {
-  return { abortSignal, _body, _query };
+/** Without `_body` and `_query`, dockerode would send every option in both. */
+function parts(_body: unknown = {}, _query: object = {}): object {
+  return { _body, _query };
 }
 
-async function* toBytes(
-  stream: NodeJS.ReadableStream,
+async function* untilAborted(
+  chunks: AsyncIterable<Uint8Array>,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
   try {
-    for await (const chunk of stream) yield typeof chunk === 'string' ? Buffer.from(chunk) : chunk;
+    yield* chunks;
   } catch (error) {
-    if (!signal.aborted) throw toEngineError(error, RESPONSE_TIMEOUT_MS);
+    if (!signal.aborted) throw error;
   }
 }

@@ -163,8 +163,8 @@ export class DockerRuntime implements TaskRuntime {
     const { client, procDirectory } = this.#deps;
     const containerId = this.containerId(id);
     if (containerId === undefined) throw refused('the engine has not reported the container');
-    const place = { engineSocketPath: client.socketPath ?? '', containerId };
-    return await startContainerCommand({ ...place, procDirectory: procDirectory() }, command);
+    const place = { engine: client.execServer(), containerId, procDirectory: procDirectory() };
+    return await startContainerCommand(place, command);
   }
 
   wait(taskId: string): Promise<TaskExit> {

@@ -1,24 +1,25 @@
 import { readFile } from 'node:fs/promises';
-import { DockerExec } from '../../io/docker/docker-exec.ts';
-import { HttpClient } from '../../io/http/http-client.ts';
+import { DockerExec, type ExecServer } from '../../io/docker/docker-exec.ts';
 import type { ExecCommand } from '../../protocol/docker/exec-command.ts';
 import { endSession } from './end-session.ts';
 import type { RunningCommand } from './running-command.ts';
 
 export interface ContainerPlace {
-  readonly engineSocketPath: string;
+  readonly engine: ExecServer;
   readonly containerId: string;
   /** A procfs of the engine's PID namespace. Without it, a command cannot be ended. */
   readonly procDirectory: string | undefined;
 }
 
-/** @throws {HttpError} if the engine is unreachable or refuses the command */
+/**
+ * @throws {EngineError} if the engine is unreachable
+ * @throws {EngineRefusal} if it refuses the command
+ */
 export async function startContainerCommand(
-  { engineSocketPath: path, containerId, procDirectory }: ContainerPlace,
+  { engine, containerId, procDirectory }: ContainerPlace,
   command: ExecCommand,
 ): Promise<RunningCommand> {
-  const http = new HttpClient({ kind: 'unix', path }, { peerName: 'the Docker engine' });
-  const exec = await DockerExec.start(http, containerId, command);
+  const exec = await DockerExec.start(engine, containerId, command);
   // The engine has no request that ends a command, and lets it run without its connection.
   const end = async (): Promise<void> => {
     const pid = await exec.pid();

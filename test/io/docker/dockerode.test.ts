@@ -1,16 +1,18 @@
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
-import { createServer, type RequestListener } from 'node:http';
+import { createServer, type RequestListener, type ServerResponse } from 'node:http';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { Readable } from 'node:stream';
+import { type Duplex, Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { type Test, test } from 'tap';
 import { createPlugin, pluginConfig } from '../../../src/features/containers/cli/managed-plugin.ts';
+import { DockerExec } from '../../../src/io/docker/docker-exec.ts';
 import { callEngine, EngineRefusal } from '../../../src/io/docker/dockerode.ts';
 import { Engine } from '../../../src/io/docker/engine.ts';
 import { EngineClient } from '../../../src/io/docker/engine-client.ts';
+import { RunClient } from '../../../src/io/docker/run-client.ts';
 
 function socketPath(t: Test): string {
   const folder = mkdtempSync(join(tmpdir(), 'weft-dockerode-'));
@@ -19,12 +21,17 @@ function socketPath(t: Test): string {
 }
 
 /** Starts a fake engine that responds to pings and passes all other requests to `listener`. */
-async function startEngine(t: Test, listener: RequestListener): Promise<Engine> {
+async function startEngine(
+  t: Test,
+  listener: RequestListener,
+  onUpgrade?: (socket: Duplex) => void,
+): Promise<Engine> {
   const path = socketPath(t);
   const server = createServer((request, response) => {
     if (request.url === '/_ping') response.writeHead(200, { 'api-version': '1.44' }).end('OK');
     else listener(request, response);
   });
+  server.on('upgrade', (_, socket) => onUpgrade?.(socket));
   await once(server.listen(path), 'listening');
   t.teardown(() => server.close().closeAllConnections());
   return new Engine(path, `${path}.weft`);
@@ -37,7 +44,10 @@ test('dockerode is loaded only after an engine has accepted a connection', async
   for (const path of [undefined, socketPath(t)]) {
     const client = new EngineClient(new Engine(path, ''));
     await t.rejects(client.info(), { name: 'EngineError', detail: { code: 'NO_ENGINE' } });
-    await t.rejects(client.docker(), { name: 'EngineError', detail: { code: 'NO_ENGINE' } });
+    await t.rejects(new RunClient(client).images(), {
+      name: 'EngineError',
+      detail: { code: 'NO_ENGINE' },
+    });
   }
   t.notOk(isLoaded());
   t.equal(await new EngineClient(await startEngine(t, () => {})).apiVersion(), '1.44');
@@ -72,20 +82,75 @@ test('a Docker API call fails when the engine does not respond in time', async (
   );
 });
 
-test('a Docker API call fails when the response is truncated', async (t) => {
-  const engine = await startEngine(t, (_, response) => {
-    response.write('{"ID":', () => response.destroy());
-  });
-  await t.rejects(new EngineClient(engine).info(), {
-    detail: { code: 'ENGINE_AWAY' },
-    message: /it closed the connection$/,
-  });
+const COMMAND = { argv: ['true'], env: [], hasInput: true, hasTerminal: true };
+const { signal } = new AbortController();
+const runClient = (engine: Engine): RunClient => new RunClient(new EngineClient(engine));
+
+type Clients = Readonly<Record<string, (engine: Engine) => Promise<unknown>>>;
+
+const BUFFERING_CLIENTS: Clients = {
+  inspection: (engine) => new EngineClient(engine).info(),
+  tasks: (engine) => runClient(engine).inspect('x'),
+  exec: (engine) => DockerExec.start(runClient(engine).execServer(), 'x', COMMAND),
+  forwarding: async (engine) => (await engine.fetch({ method: 'GET', target: '/info' })).json(),
+};
+const STREAMING_CLIENTS: Clients = {
+  events: (engine) => new EngineClient(engine).events(0, () => {}, signal).next(),
+  pull: (engine) =>
+    runClient(engine).pull({ name: 'x', tag: '1' }, undefined, { signal, onProgress: () => {} }),
+  logs: async (engine) => text(await runClient(engine).logs('x', { follow: true }, signal)),
+};
+
+/** The reason tells a prompt failure from a timeout. */
+async function expectAway(
+  t: Test,
+  clients: Clients,
+  respond: (response: ServerResponse) => void,
+  reason: string,
+): Promise<void> {
+  const engine = await startEngine(t, (_, response) => respond(response));
+  const message = `the engine at ${engine.socketPath} does not answer: ${reason}`;
+  for (const [name, call] of Object.entries(clients)) {
+    await t.rejects(call(engine), { detail: { code: 'ENGINE_AWAY' }, message }, name);
+  }
+}
+
+test('every client reports an engine that dies within a response', async (t) => {
+  const clients = { ...BUFFERING_CLIENTS, ...STREAMING_CLIENTS };
+  for (const headers of [{}, { 'content-length': 100 }]) {
+    const die = (response: ServerResponse) =>
+      response.writeHead(200, headers).write('{"Id":', () => response.destroy());
+    await expectAway(t, clients, die, 'it closed the connection');
+  }
 });
 
-test('a Docker API call fails when the response exceeds the size limit', async (t) => {
+test('every client that buffers a response reports one without an end', async (t) => {
   const chunks = Array.from<Buffer>({ length: 200 }).fill(Buffer.alloc(1024 * 1024));
-  const engine = await startEngine(t, (_, response) => Readable.from(chunks).pipe(response));
-  await t.rejects(new EngineClient(engine).info(), /The answer of the engine has no end/);
+  const flood = (response: ServerResponse) => Readable.from(chunks).pipe(response);
+  await expectAway(t, BUFFERING_CLIENTS, flood, 'its response has no end');
+});
+
+test('a Docker API call fails when the engine falls silent within a response', async (t) => {
+  const stalled: Clients = {
+    call: (engine) => callEngine(engine, { timeoutMs: 50 }, (docker) => docker.info()),
+  };
+  await expectAway(t, stalled, (response) => response.write('{'), 'silent for 50 ms');
+});
+
+test("a command keeps the output that arrives with the engine's upgrade, and after its input has ended", async (t) => {
+  const engine = await startEngine(
+    t,
+    (_, response) => response.end('{"Id":"e1","ExitCode":3}'),
+    (socket) => {
+      socket.write('HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\nfirst ');
+      socket.once('end', () => socket.end('last')).resume();
+    },
+  );
+  const exec = await DockerExec.start(runClient(engine).execServer(), 'x', COMMAND);
+  exec.input.end();
+  const output: Uint8Array[] = [];
+  t.equal(await exec.finish(async (_, bytes) => void output.push(bytes)), 3);
+  t.equal(String(Buffer.concat(output)), 'first last');
 });
 
 test('a Docker API error response without JSON is reported with its text or HTTP status', async (t) => {

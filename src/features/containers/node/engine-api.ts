@@ -63,7 +63,7 @@ const SHARED: readonly (readonly [methods: string, path: RegExp])[] = [
   ['GET HEAD DELETE', /^\/networks\/[^/]+$/],
 ];
 
-type ForwardOptions = Pick<EngineRequest, 'body' | 'timeoutMs'>;
+type ForwardOptions = Pick<EngineRequest, 'body' | 'timeoutMs' | 'isStream'>;
 
 type Forward = (request: Request, options?: ForwardOptions) => Promise<Response | EngineError>;
 
@@ -198,7 +198,10 @@ async function events(
   engine: EngineConnection,
   request: Request,
 ): Promise<Response> {
-  const [ours, theirs] = await Promise.all([weft(request), forward(engine, request)]);
+  const [ours, theirs] = await Promise.all([
+    weft(request),
+    forward(engine, request, { isStream: true }),
+  ]);
   const parts = [ours, ...(theirs instanceof EngineError ? [] : [theirs])];
   // Both parse the same parameters, so a 400 from either applies to both.
   const refusal = parts.find(({ status }) => status === 400);
