@@ -12,6 +12,10 @@ export type Infer<Schema> = Frozen<z.output<Schema>>;
 /** Read-only type of the values that a schema accepts. */
 export type Input<Schema> = Frozen<z.input<Schema>>;
 
+/** Variant of `T` for values that no schema has given their defaults. */
+export type WithoutDefaults<T, Defaults extends keyof T> = Omit<T, Defaults> &
+  Partial<Pick<T, Defaults>>;
+
 /** Variant of `T` that another version may have written: all fields are optional, except in maps. */
 export type Loose<T> = T extends readonly (infer Item)[]
   ? readonly Loose<Item>[]

@@ -1,7 +1,5 @@
 import { ipBits, widthOf } from '../core/net/cidr.ts';
 import { type Ip, isIpv6, parseIp } from '../core/net/ip.ts';
-import type { Placement } from './docker/service-spec.ts';
-import type { NodeDescription } from './session-protocol.ts';
 
 /** Attributes of a node that placement constraints can test. */
 export interface NodeAttributes {
@@ -9,7 +7,15 @@ export interface NodeAttributes {
   readonly role: string;
   readonly advertiseAddress: string;
   readonly labels: Readonly<Record<string, string>>;
-  readonly description: NodeDescription;
+  readonly description: {
+    readonly hostname: string;
+    readonly labels?: Readonly<Record<string, string>> | undefined;
+    readonly platform: { readonly os: string; readonly architecture: string };
+  };
+}
+
+interface Placement {
+  readonly Constraints?: readonly string[];
 }
 
 /** One placement constraint, such as `node.labels.disk==ssd`. */

@@ -1,105 +1,19 @@
 import { constants } from 'node:os';
 import * as z from 'zod';
+import type { Infer } from '../../core/schemas.ts';
 
-/** A container's endpoint on a network, as the engine reports it (Docker `EndpointSettings`). */
-export interface EngineEndpoint {
-  readonly networkName: string;
-  /** ID of the network. Empty before the container's first start. */
-  readonly networkId: string;
-  /** ID of the endpoint. Empty while the container is not running. */
-  readonly endpointId: string;
-  /** IPv4 address. This field, the IPv6 field and the MAC field are empty if absent. */
-  readonly address: string;
-  readonly address6: string;
-  readonly mac: string;
-  /** Docker adds the container's short ID, and omits all aliases from container lists. */
-  readonly aliases: readonly string[];
-}
-
-export interface ListedContainer {
-  readonly id: string;
-  /** Container name without the leading slash. */
-  readonly name: string;
-  readonly labels: Readonly<Record<string, string>>;
-  /** `created`, `running`, `paused`, `restarting`, `removing`, `exited` or `dead`. */
-  readonly state: string;
-  readonly endpoints: readonly EngineEndpoint[];
-}
-
+export type ListedContainer = Infer<typeof listedContainerSchema>;
 /** Fields of an inspected container that weft uses. */
-export interface EngineContainer extends ListedContainer {
-  /** ID of the image. The engine has merged the image's labels into `labels`. */
-  readonly imageId: string;
-  readonly hostname: string;
-  readonly isRunning: boolean;
-  readonly isPaused: boolean;
-  /** First process, in the engine's PID namespace. 0 if the container is not running. */
-  readonly pid: number;
-  /** Health status: `starting`, `healthy` or `unhealthy`. Undefined without a health check. */
-  readonly health: string | undefined;
-  /** `bridge`, `host`, `none`, `container:<id>`, or the first network's name or ID. */
-  readonly networkMode: string;
-  /** Number of the signal that `docker stop` sends. */
-  readonly stopSignal: number;
-  /** Path of the network namespace, as the engine sees it. Empty unless the container runs. */
-  readonly sandboxKey: string;
-  /** Configured DNS servers. Empty if the container uses the engine's defaults. */
-  readonly dns: readonly string[];
-}
-
+export type EngineContainer = Infer<typeof containerSchema>;
+/** A container's endpoint on a network, as the engine reports it (Docker `EndpointSettings`). */
+export type EngineEndpoint = ListedContainer['endpoints'][number];
+export type EngineNetwork = Infer<typeof networkSchema>;
 /** Endpoint of a starting, running or stopping container in `docker network inspect`. */
-export interface NetworkEndpoint {
-  readonly id: string;
-  /** Undefined until Docker has attached the endpoint to its container. */
-  readonly containerId: string | undefined;
-  /** Name of the container. */
-  readonly name: string;
-}
-
-export interface EngineNetwork {
-  readonly id: string;
-  readonly name: string;
-  readonly driver: string;
-  readonly scope: string;
-  readonly internal: boolean;
-  readonly ipv6: boolean;
-  readonly options: Readonly<Record<string, string>>;
-  readonly labels: Readonly<Record<string, string>>;
-  readonly ipam: {
-    readonly driver: string;
-    readonly options: Readonly<Record<string, string>>;
-    readonly subnets: readonly string[];
-  };
-  /** Docker returns endpoints when one network is inspected, but not in network lists. */
-  readonly endpoints: readonly NetworkEndpoint[];
-}
-
+export type NetworkEndpoint = EngineNetwork['endpoints'][number];
 /** Version, labels and plugins of an engine (Docker `SystemInfo`). */
-export interface EngineInfo {
-  /** ID that the engine makes at its first start. From version 23 on, it lies beside the volumes. */
-  readonly id: string;
-  readonly version: string;
-  readonly labels: Readonly<Record<string, string>>;
-  /** Built-in and installed network, volume and log plugins. */
-  readonly plugins: readonly { readonly type: string; readonly name: string }[];
-  /** Names of the CDI devices that the engine has found. Engines before 28.2 list none. */
-  readonly cdiDevices?: readonly string[];
-  /** Present if a plugin authorizes the engine's requests. */
-  readonly hasAuthorization?: true;
-  /** The engine's `data-root`, in its own mount namespace. */
-  readonly dataDirectory?: string;
-}
-
+export type EngineInfo = Infer<typeof infoSchema>;
 /** Container, network, image or volume event from the engine. */
-export interface EngineEvent {
-  readonly type: 'container' | 'network' | 'image' | 'volume';
-  /** Event action, such as `start`, `die`, `rename`, `connect` or `health_status: healthy`. */
-  readonly action: string;
-  /** ID of the object that the event concerns. A `pull` has the image's name instead. */
-  readonly id: string;
-  /** Network events have `name` and `type`; `connect` and `disconnect` also have `container`. */
-  readonly attributes: Readonly<Record<string, string>>;
-}
+export type EngineEvent = NonNullable<Infer<typeof eventSchema>>;
 
 /** Numbers of the first and last real-time signal under glibc (signal(7)). */
 const SIGNALS_REAL_TIME = { RTMIN: 34, RTMAX: 64 } as const;
@@ -134,17 +48,21 @@ const endpointSchema = z
   )
   .nullish()
   .transform((networks) =>
-    Object.entries(networks ?? {}).flatMap(([networkName, one]): EngineEndpoint[] =>
+    Object.entries(networks ?? {}).flatMap(([networkName, one]) =>
       one == null
         ? []
         : [
             {
               networkName,
+              /** Empty before the container's first start. */
               networkId: one.NetworkID,
+              /** Empty while the container is not running. */
               endpointId: one.EndpointID,
+              /** IPv4 address. This field, the IPv6 field and the MAC field are empty if absent. */
               address: one.IPAddress,
               address6: one.GlobalIPv6Address,
               mac: one.MacAddress,
+              /** Docker adds the container's short ID, and omits all aliases from container lists. */
               aliases: one.Aliases,
             },
           ],
@@ -152,7 +70,7 @@ const endpointSchema = z
   );
 
 /** Schema of one entry of `GET /containers/json`. */
-export const listedContainerSchema: z.ZodType<ListedContainer> = z
+export const listedContainerSchema = z
   .object({
     Id: z.string(),
     Names: texts,
@@ -165,12 +83,13 @@ export const listedContainerSchema: z.ZodType<ListedContainer> = z
     // A name with a second slash, such as `/web/db`, is an alias from a legacy `--link`.
     name: bare(Names.find((name) => name.lastIndexOf('/') === 0) ?? ''),
     labels: Labels,
+    /** `created`, `running`, `paused`, `restarting`, `removing`, `exited` or `dead`. */
     state: State,
     endpoints: NetworkSettings?.Networks ?? [],
   }));
 
 /** Schema of the response to `GET /containers/{id}/json`. */
-export const containerSchema: z.ZodType<EngineContainer> = z
+export const containerSchema = z
   .object({
     Id: z.string(),
     Name: text,
@@ -192,15 +111,22 @@ export const containerSchema: z.ZodType<EngineContainer> = z
     labels: Config.Labels,
     state: State.Status,
     endpoints: NetworkSettings.Networks,
+    /** The engine has merged this image's labels into `labels`. */
     imageId: Image,
     hostname: Config.Hostname,
     isRunning: State.Running,
     isPaused: State.Paused,
+    /** First process, in the engine's PID namespace. 0 if the container is not running. */
     pid: State.Pid,
+    /** `starting`, `healthy` or `unhealthy`. Undefined without a health check. */
     health: healthOf(State.Health?.Status),
+    /** `bridge`, `host`, `none`, `container:<id>`, or the first network's name or ID. */
     networkMode: HostConfig?.NetworkMode ?? '',
+    /** Number of the signal that `docker stop` sends. */
     stopSignal: signalNumber(Config.StopSignal),
+    /** Path of the network namespace, as the engine sees it. Empty unless the container runs. */
     sandboxKey: NetworkSettings.SandboxKey,
+    /** Configured DNS servers. Empty if the container uses the engine's defaults. */
     dns: HostConfig?.Dns ?? [],
   }));
 
@@ -210,7 +136,7 @@ export const imageLabelsSchema = z
   .transform(({ Config }) => Config?.Labels ?? {});
 
 /** Schema of the response to `GET /networks/{id}`, and of each entry of `GET /networks`. */
-export const networkSchema: z.ZodType<EngineNetwork> = z
+export const networkSchema = z
   .object({
     Id: z.string(),
     Name: text,
@@ -243,16 +169,18 @@ export const networkSchema: z.ZodType<EngineNetwork> = z
       options: one.IPAM?.Options ?? {},
       subnets: (one.IPAM?.Config ?? []).map(({ Subnet }) => Subnet).filter((cidr) => cidr !== ''),
     },
+    /** Docker returns endpoints when one network is inspected, but not in network lists. */
     endpoints: Object.entries(one.Containers ?? {}).map(([key, { EndpointID, Name }]) => ({
       id: EndpointID,
       // An endpoint without a container has the key `ep-<endpoint ID>` (moby `daemon/network.go`).
       containerId: key.startsWith('ep-') ? undefined : key,
+      /** Name of the container. */
       name: Name,
     })),
   }));
 
 /** Schema of one line of `GET /events`. Undefined for a type that weft does not follow. */
-export const eventSchema: z.ZodType<EngineEvent | undefined> = z
+export const eventSchema = z
   .object({
     Type: z.string(),
     Action: z.string(),
@@ -261,11 +189,19 @@ export const eventSchema: z.ZodType<EngineEvent | undefined> = z
   .transform(({ Type, Action, Actor }) => {
     if (Type !== 'container' && Type !== 'network' && Type !== 'image' && Type !== 'volume')
       return undefined;
-    return { type: Type, action: Action, id: Actor.ID, attributes: Actor.Attributes };
+    return {
+      type: Type,
+      /** Action such as `start`, `die`, `rename`, `connect` or `health_status: healthy`. */
+      action: Action,
+      /** ID of the object that the event concerns. A `pull` has the image's name instead. */
+      id: Actor.ID,
+      /** Network events have `name` and `type`; `connect` and `disconnect` also have `container`. */
+      attributes: Actor.Attributes,
+    } as const;
   });
 
 /** Schema of the response to `GET /info`. The engine sends labels as `name=value` strings. */
-export const infoSchema: z.ZodType<EngineInfo> = z
+export const infoSchema = z
   .object({
     ID: text,
     ServerVersion: text,
@@ -277,10 +213,14 @@ export const infoSchema: z.ZodType<EngineInfo> = z
     DiscoveredDevices: z.array(z.object({ ID: text })).nullish(),
   })
   .transform(({ ID, ServerVersion, DockerRootDir, Labels, DiscoveredDevices, Plugins }) => ({
+    /** ID that the engine makes at its first start. From version 23 on, it lies beside the volumes. */
     id: ID,
     version: ServerVersion,
+    /** The engine's `data-root`, in its own mount namespace. */
     ...(DockerRootDir ? { dataDirectory: DockerRootDir } : {}),
+    /** Present if a plugin authorizes the engine's requests. */
     ...(Plugins?.Authorization.length ? { hasAuthorization: true as const } : {}),
+    /** Names of the CDI devices that the engine has found. Engines before 28.2 list none. */
     ...(DiscoveredDevices ? { cdiDevices: DiscoveredDevices.map(({ ID }) => ID) } : {}),
     labels: Object.fromEntries(
       Labels.map((line) => {
@@ -288,6 +228,7 @@ export const infoSchema: z.ZodType<EngineInfo> = z
         return at < 0 ? [line, ''] : [line.slice(0, at), line.slice(at + 1)];
       }),
     ),
+    /** Built-in and installed network, volume and log plugins. */
     plugins: [
       ...(Plugins?.Log ?? []).map((name) => ({ type: 'Log', name })),
       ...(Plugins?.Network ?? []).map((name) => ({ type: 'Network', name })),

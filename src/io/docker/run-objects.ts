@@ -1,5 +1,6 @@
 import * as z from 'zod';
-import type { HealthConfig, Mount } from '../../protocol/docker/container-spec.ts';
+import type { Infer } from '../../core/schemas.ts';
+import type { HealthConfig, Mount, Ulimit } from '../../protocol/docker/container-spec.ts';
 import { isMounted } from '../../protocol/docker/named-volumes.ts';
 import { signalNumber } from './engine-objects.ts';
 
@@ -78,11 +79,7 @@ export interface HostConfigRequest {
   /** Paths in /proc and /sys that the engine hides or protects. Absent for the engine's defaults. */
   readonly MaskedPaths?: readonly string[];
   readonly ReadonlyPaths?: readonly string[];
-  readonly Ulimits?: readonly {
-    readonly Name: string;
-    readonly Soft: number;
-    readonly Hard: number;
-  }[];
+  readonly Ulimits?: readonly Ulimit[];
   readonly ExtraHosts?: readonly string[];
   readonly Dns?: readonly string[];
   readonly DnsSearch?: readonly string[];
@@ -107,38 +104,14 @@ export interface HealthResult {
   readonly output: string;
 }
 
-/** State of a task's container, as the engine reports it. */
-export interface RunState {
-  readonly id: string;
-  /** Container name without the leading slash. */
-  readonly name: string;
-  readonly labels: Readonly<Record<string, string>>;
-  /** `created`, `running`, `paused`, `restarting`, `removing`, `exited` or `dead`. */
-  readonly status: string;
-  /** First process, in the engine's PID namespace. 0 if the container is not running. */
-  readonly pid: number;
-  /** Exit code from the container's last exit, or 0 if the container has never exited. */
-  readonly exitCode: number;
-  readonly outOfMemory: boolean;
-  readonly stopSignal: number;
-  readonly stopTimeoutS: number;
-  /** Time of the last start since the Unix epoch. Undefined if the container has never run. */
-  readonly startedAtMs: number | undefined;
-  /** Time of the last exit since the Unix epoch. Undefined if the container has never exited. */
-  readonly endedAtMs: number | undefined;
-  /** Health of the container. Undefined without a health check. */
-  readonly health:
-    | {
-        readonly status: 'starting' | 'healthy' | 'unhealthy';
-        /** Results of the container's last five health checks or fewer, oldest first. */
-        readonly results: readonly HealthResult[];
-      }
-    | undefined;
-  /** True if the container has a terminal, and so one log for both output streams. */
-  readonly tty: boolean;
-  readonly createdAtMs: number;
-  readonly anonymousVolumes: readonly AnonymousVolume[];
+interface Health {
+  readonly status: 'starting' | 'healthy' | 'unhealthy';
+  /** Results of the container's last five health checks or fewer, oldest first. */
+  readonly results: readonly HealthResult[];
 }
+
+/** State of a task's container, as the engine reports it. */
+export type RunState = Infer<typeof runStateSchema>;
 
 /** Volume that the engine has created and named for one container. */
 export interface AnonymousVolume {
@@ -184,20 +157,27 @@ const runStateShape = z.object({
 });
 
 /** Schema of the response to `GET /containers/{id}/json`. */
-export const runStateSchema: z.ZodType<RunState> = runStateShape.transform(
+export const runStateSchema = runStateShape.transform(
   ({ Id, Name, State, Config, Created, Mounts, HostConfig }) => ({
     id: Id,
     name: Name.replace(/^\//, ''),
     labels: Config.Labels ?? {},
+    /** `created`, `running`, `paused`, `restarting`, `removing`, `exited` or `dead`. */
     status: State.Status,
+    /** First process, in the engine's PID namespace. 0 if the container is not running. */
     pid: State.Pid,
+    /** Exit code from the container's last exit, or 0 if the container has never exited. */
     exitCode: State.ExitCode,
     outOfMemory: State.OOMKilled ?? false,
     stopSignal: signalNumber(Config.StopSignal ?? ''),
     stopTimeoutS: Config.StopTimeout ?? STOP_TIMEOUT_S,
+    /** Time of the last start since the Unix epoch. Undefined if the container has never run. */
     startedAtMs: timeOf(State.StartedAt ?? ''),
+    /** Time of the last exit since the Unix epoch. Undefined if the container has never exited. */
     endedAtMs: timeOf(State.FinishedAt ?? ''),
+    /** Undefined without a health check. */
     health: healthOf(State, Config),
+    /** True if the container has a terminal, and so one log for both output streams. */
     tty: Config.Tty ?? false,
     createdAtMs: timeOf(Created ?? '') ?? 0,
     anonymousVolumes: anonymousVolumesOf(Mounts, HostConfig),
@@ -220,7 +200,7 @@ function anonymousVolumesOf(mounts: Shape['Mounts'], host: Shape['HostConfig']):
 function healthOf(
   { Health }: Shape['State'],
   { Healthcheck }: Shape['Config'],
-): RunState['health'] {
+): Health | undefined {
   const results = (Health?.Log ?? []).map(({ ExitCode, Output }) => ({
     exitCode: ExitCode,
     output: Output,

@@ -1,5 +1,6 @@
 import type { Context, Hono } from 'hono';
 import { NAMESPACE_LABEL } from '../../protocol/docker/namespace.ts';
+import { serviceSpecSchema } from '../../protocol/docker/service-schema.ts';
 import {
   isIngressPort,
   modeOf,
@@ -25,7 +26,6 @@ import {
   updateService,
 } from '../objects/services.ts';
 import { refuseHeldPorts } from '../spec/migration-rules.ts';
-import { serviceSpecSchema } from '../spec/service-schema.ts';
 import { newDriverOptions, serviceLabelWarnings } from '../spec/unknown-names.ts';
 import { hasRuntime } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';

@@ -1,6 +1,7 @@
 import { millisecondsOf } from '../../protocol/common-spec.ts';
 import type { ContainerSpec, HealthConfig } from '../../protocol/docker/container-spec.ts';
 import { argvOf, type TaskSpec } from '../../protocol/docker/service-spec.ts';
+import { parseSignal } from '../../protocol/docker/signals.ts';
 import { PROXY_ADDRESS_VARIABLE } from '../../protocol/http-protocol.ts';
 import { isHttpProxy } from '../../protocol/options/http-routes.ts';
 import { runtimeOf } from '../../protocol/options/runtimes.ts';
@@ -14,7 +15,6 @@ import type {
 } from '../../protocol/session-protocol.ts';
 import { stopGraceMsOf } from '../objects/task-stops.ts';
 import { isArriving } from '../orchestration/task-moves.ts';
-import { parseSignal } from '../spec/signals.ts';
 import { filesOf } from '../spec/task-files.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskPortRecord, TaskRecord } from '../state/records.ts';

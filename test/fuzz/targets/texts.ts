@@ -9,12 +9,12 @@ import { parseDurationNs } from '../../../src/core/units.ts';
 import { parseListeners } from '../../../src/io/linux/listeners.ts';
 import { parseProcessStat } from '../../../src/io/process.ts';
 import { networkCreateSchema } from '../../../src/manager/spec/network-spec.ts';
-import { serviceSpecSchema } from '../../../src/manager/spec/service-schema.ts';
 import {
   FrameError,
   FrameSplitter,
   frameText,
 } from '../../../src/protocol/docker/docker-frames.ts';
+import { serviceSpecSchema } from '../../../src/protocol/docker/service-schema.ts';
 import { parseBody } from '../../../src/protocol/http/request-body.ts';
 import { parseExitFile, parseProcessFile } from '../../../src/runtime/supervisor.ts';
 import { bytesOf, type FuzzTarget, type Outcome, require, textOf } from '../target.ts';

@@ -1,6 +1,6 @@
 import { test } from 'tap';
 import { z } from 'zod';
-import { serviceSpecSchema } from '../../../src/manager/spec/service-schema.ts';
+import { serviceSpecSchema } from '../../../src/protocol/docker/service-schema.ts';
 import { parseBody, withSchemaCase } from '../../../src/protocol/http/request-body.ts';
 
 const schema = z.strictObject({

@@ -18,10 +18,10 @@ import {
   UnchangedServices,
 } from '../../../src/manager/orchestration/unchanged-services.ts';
 import { applyReport } from '../../../src/manager/session/status-reports.ts';
-import { serviceSpecSchema } from '../../../src/manager/spec/service-schema.ts';
 import { ClusterState } from '../../../src/manager/state/cluster-state.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../../../src/manager/state/records.ts';
 import { Draft } from '../../../src/manager/state/state-writer.ts';
+import { serviceSpecSchema } from '../../../src/protocol/docker/service-schema.ts';
 import type { ServiceSpec } from '../../../src/protocol/docker/service-spec.ts';
 import { ManagerError } from '../../../src/protocol/http/manager-error.ts';
 import { parseBody } from '../../../src/protocol/http/request-body.ts';

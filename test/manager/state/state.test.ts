@@ -11,13 +11,13 @@ import type {
 } from '../../../src/core/store.ts';
 import { Manager } from '../../../src/manager/manager.ts';
 import { initCluster } from '../../../src/manager/objects/init-cluster.ts';
-import { parseSignal } from '../../../src/manager/spec/signals.ts';
 import { ClusterState } from '../../../src/manager/state/cluster-state.ts';
 import type { Key } from '../../../src/manager/state/record-keys.ts';
 import type { NodeRecord, TaskRecord } from '../../../src/manager/state/records.ts';
 import { Draft, StateWriter } from '../../../src/manager/state/state-writer.ts';
 import { WriteBatcher } from '../../../src/manager/state/write-batcher.ts';
 import { meetsConstraints, parseConstraint } from '../../../src/protocol/constraints.ts';
+import { parseSignal } from '../../../src/protocol/docker/signals.ts';
 import { ManagerError } from '../../../src/protocol/http/manager-error.ts';
 import { MemoryStore } from '../../../src/store/memory.ts';
 import { FAKE_CERTIFICATES } from '../../support/manager/fake-certificates.ts';

@@ -207,9 +207,9 @@ test("a task's container gets a separate IP and MAC address on each additional n
 test('the container create request omits defaults and adjusts values that the engine would refuse', (t) => {
   const { HostConfig } = requestFor({ privileges: {}, hosts: [], dns: undefined } as object);
   t.same(HostConfig.SecurityOpt, undefined);
-  const plain = { Seccomp: { Mode: 'default' }, AppArmor: { Mode: 'default' } };
+  const plain = { Seccomp: { Mode: 'default' }, AppArmor: { Mode: 'default' } } as const;
   t.same(requestFor({ privileges: plain }).HostConfig.SecurityOpt, undefined);
-  const open = { Seccomp: { Mode: 'unconfined' }, SELinuxContext: { Disable: true } };
+  const open = { Seccomp: { Mode: 'unconfined' }, SELinuxContext: { Disable: true } } as const;
   t.same(requestFor({ privileges: open }).HostConfig.SecurityOpt, [
     'label=disable',
     'seccomp=unconfined',

@@ -1,4 +1,5 @@
 import * as z from 'zod';
+import type { Infer, WithoutDefaults } from '../../core/schemas.ts';
 import {
   aliasSchema,
   countSchema,
@@ -10,12 +11,11 @@ import {
   nameSchema,
   nanosecondsSchema,
   uint64Schema,
-} from '../../protocol/common-spec.ts';
-import { constraintProblem } from '../../protocol/constraints.ts';
-import type { ServiceSpec } from '../../protocol/docker/service-spec.ts';
-import { unsupportedField } from '../../protocol/http/closed-object.ts';
-import { oneOf, refusedAs } from '../../protocol/http/engine-messages.ts';
-import { containerSpecSchema } from './container-schema.ts';
+} from '../common-spec.ts';
+import { constraintProblem } from '../constraints.ts';
+import { unsupportedField } from '../http/closed-object.ts';
+import { oneOf, refusedAs } from '../http/engine-messages.ts';
+import { containerSpecSchema } from './container-spec.ts';
 
 /** Maximum number of replicas. More are probably a typo, and would fit into no subnet. */
 const REPLICAS_MAX = 65_536;
@@ -38,6 +38,7 @@ const portConfigSchema = z.strictObject({
   TargetPort: portSchema.min(1, 'expected a port of 1 or more'),
   /** A published port of 0 requests an automatically assigned port number. */
   PublishedPort: portSchema.min(0, 'expected a port of 1 or more, or 0 for any').default(0),
+  /** `ingress` publishes on every node through the routing mesh, `host` on the tasks' nodes. */
   PublishMode: inAnyCase(
     z.enum(['ingress', 'host'], 'expected "ingress" or "host"'),
     'ingress',
@@ -45,6 +46,7 @@ const portConfigSchema = z.strictObject({
 });
 
 const endpointSpecSchema = z.strictObject({
+  /** Resolution mode of the service's name. The default is `vip`. */
   Mode: oneOf(
     ['vip', 'dnsrr', ''],
     (given) => `invalid resolution mode: "${given}"`,
@@ -56,12 +58,15 @@ const endpointSpecSchema = z.strictObject({
 });
 
 const restartPolicySchema = z.strictObject({
+  /** Condition under which an exited task is restarted. The default is `any`. */
   Condition: oneOf(
     ['none', 'on-failure', 'any', ''],
     (given) => `invalid RestartCondition: "${given}"`,
   ).exactOptional(),
   Delay: nanosecondsSchema.exactOptional(),
+  /** Maximum number of attempts to restart a task. 0 means unlimited. */
   MaxAttempts: countSchema.max(ATTEMPTS_MAX, `expected ${ATTEMPTS_MAX} at most`).exactOptional(),
+  /** Period in which restarts count toward `MaxAttempts`. 0 means unlimited. */
   Window: nanosecondsSchema.exactOptional(),
 });
 
@@ -80,6 +85,7 @@ const placementSchema = z.strictObject({
       }),
     )
     .exactOptional(),
+  /** Spread of tasks over the values of labels such as `node.labels.zone`, most important first. */
   Preferences: z
     .array(
       z.strictObject({
@@ -89,6 +95,7 @@ const placementSchema = z.strictObject({
       }),
     )
     .exactOptional(),
+  /** Maximum number of the service's tasks per node. 0 means unlimited. */
   MaxReplicas: uint64Schema.exactOptional(),
   /** The docker CLI reads the image's supported platforms from the registry and sends them here. */
   Platforms: z
@@ -102,6 +109,7 @@ const placementSchema = z.strictObject({
 });
 
 const networkAttachmentSchema = z.strictObject({
+  /** ID of the network. A request may give the network's name instead. */
   Target: z.string('expected the id or name of a network').min(1, 'expected an id or a name'),
   Aliases: z.array(aliasSchema).exactOptional(),
   DriverOpts: labelsSchema.exactOptional(),
@@ -138,7 +146,9 @@ const resourcesSchema = z.strictObject({
       GenericResources: z.array(genericResourceSchema).exactOptional(),
     })
     .exactOptional(),
+  /** Maximum swap usage, which requires a memory limit. -1 means unlimited. */
   SwapBytes: int64Schema(-1).exactOptional(),
+  /** Swappiness from 0 to 100. -1 selects the host's setting. */
   MemorySwappiness: integerSchema
     .min(-1, 'expected -1 or more')
     .max(100, 'expected 100 at most')
@@ -157,6 +167,7 @@ const taskSpecSchema = z.strictObject(
     LogDriver: z
       .strictObject({ Name: cStringSchema.exactOptional(), Options: labelsSchema.exactOptional() })
       .exactOptional(),
+    /** Counter behind `docker service update --force`. A change replaces all tasks. */
     ForceUpdate: uint64Schema.exactOptional(),
     Runtime: z.enum(['container', ''], 'expected "container"').exactOptional(),
   },
@@ -168,8 +179,11 @@ const failureActionWords = (given: string): string => `unrecognized update failu
 const updateConfigShape = {
   /** An update parallelism of 0 replaces all tasks at once. Docker reads an absent value as 0. */
   Parallelism: uint64Schema.default(0),
+  /** Delay between two batches of replicas. */
   Delay: nanosecondsSchema.exactOptional(),
+  /** Period during which a rolling update monitors each new task for failure. */
   Monitor: nanosecondsSchema.exactOptional(),
+  /** Share of the replicas that may fail before `FailureAction` applies. */
   MaxFailureRatio: z
     .number('expected a number from 0 to 1')
     .refine((ratio) => ratio >= 0 && ratio <= 1, {
@@ -186,12 +200,15 @@ const updateConfigShape = {
   ).exactOptional(),
 };
 
-const updateConfigSchema = z.strictObject({
+const updateSchema = z.strictObject({
   ...updateConfigShape,
   FailureAction: oneOf(['pause', 'continue', 'rollback', ''], failureActionWords).exactOptional(),
 });
 
-const rollbackConfigSchema = z.strictObject({
+type UpdateConfig = WithoutDefaults<Infer<typeof updateSchema>, 'Parallelism'>;
+const updateConfigSchema: z.ZodType<UpdateConfig> = updateSchema;
+
+const rollbackConfigSchema: z.ZodType<UpdateConfig> = z.strictObject({
   ...updateConfigShape,
   FailureAction: oneOf(['pause', 'continue', ''], failureActionWords).exactOptional(),
 });
@@ -205,7 +222,12 @@ const modeSchema = z
     Replicated: z.strictObject({ Replicas: replicasSchema }).exactOptional(),
     Global: z.strictObject({}).exactOptional(),
     ReplicatedJob: z
-      .strictObject({ MaxConcurrent: replicasSchema, TotalCompletions: replicasSchema })
+      .strictObject({
+        /** Maximum number of the job's tasks that run at once. The default is 1. */
+        MaxConcurrent: replicasSchema,
+        /** Number of tasks that must complete to finish the job. The default is `MaxConcurrent`. */
+        TotalCompletions: replicasSchema,
+      })
       .exactOptional(),
     GlobalJob: z.strictObject({}).exactOptional(),
   })
@@ -215,7 +237,7 @@ const modeSchema = z
   );
 
 /** service-rules.ts checks the rules that involve several fields. */
-export const serviceSpecSchema: z.ZodType<ServiceSpec> = z.strictObject(
+export const serviceSpecSchema = z.strictObject(
   {
     Name: nameSchema.or(z.literal('')).exactOptional(),
     Labels: labelsSchema.exactOptional(),
@@ -223,6 +245,7 @@ export const serviceSpecSchema: z.ZodType<ServiceSpec> = z.strictObject(
     Mode: modeSchema.exactOptional(),
     UpdateConfig: updateConfigSchema.exactOptional(),
     RollbackConfig: rollbackConfigSchema.exactOptional(),
+    /** Deprecated location of `TaskTemplate.Networks`, which old clients still use. */
     Networks: z.array(networkAttachmentSchema).exactOptional(),
     EndpointSpec: endpointSpecSchema.exactOptional(),
   },
