@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import type { AgentOptions } from './agent-options.ts';
+import { operationFailed } from './core/coded-error.ts';
 import { PacketThread } from './dataplane/packet-thread.ts';
 import { packetThreadsFor } from './dataplane/packet-thread-count.ts';
 import { usableCores } from './io/host-facts.ts';
@@ -103,5 +104,5 @@ export async function cleanUpAgent(options: AgentOptions): Promise<boolean> {
 /** Prefixes the failed action to a file system error. Returns other errors unchanged. */
 function withAction(error: unknown, action = 'start the agent'): unknown {
   const hasPath = error instanceof Error && 'syscall' in error && 'path' in error;
-  return hasPath ? new Error(`Cannot ${action}: ${error.message}`, { cause: error }) : error;
+  return hasPath ? operationFailed(`Cannot ${action}: ${error.message}`, { cause: error }) : error;
 }

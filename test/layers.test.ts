@@ -55,7 +55,7 @@ const ROLES: Readonly<Record<string, Role>> = {
     io: true,
   },
   host: { may: HOST_IMPORTS, io: true },
-  'agent.ts': { may: 'io dataplane agent-options.ts host', io: true },
+  'agent.ts': { may: 'core io dataplane agent-options.ts host', io: true },
   'agent-options.ts': { may: MODEL },
   'cli/main.ts': { may: `${MODEL} io agent.ts cli features/*/cli`, io: true },
   cli: { may: `${MODEL} io store agent.ts agent-options.ts`, io: true },

@@ -7,3 +7,8 @@ export class CodedError<Detail extends { readonly code: string }> extends Error 
     this.detail = detail;
   }
 }
+
+/** Creates an expected failure that no caller tells from others. The CLI prints it without a trace. */
+export function operationFailed(message: string, options?: ErrorOptions): Error {
+  return new CodedError({ code: 'OPERATION_FAILED' }, message, options);
+}

@@ -1,4 +1,5 @@
 import { MessageChannel, Worker } from 'node:worker_threads';
+import { operationFailed } from '../core/coded-error.ts';
 import { WakeUp } from '../io/linux/epoll.ts';
 import { workerUrl } from '../io/worker-url.ts';
 import type {
@@ -154,7 +155,7 @@ export class PacketThread {
     const waiting = this.#waiting.get(event.sequence);
     this.#waiting.delete(event.sequence);
     if (event.kind === 'done') waiting?.resolve(event.status);
-    else waiting?.reject(new Error(event.message));
+    else waiting?.reject(operationFailed(event.message));
   }
 
   #fail(error: Error): void {

@@ -1,4 +1,5 @@
 import type { Log } from '../core/capabilities.ts';
+import { operationFailed } from '../core/coded-error.ts';
 import { errorText } from '../core/error-text.ts';
 import { isSameFamily } from '../core/net/cidr.ts';
 import { formatHostPort, isIpAddress, isLoopback, parseIp, splitHostPort } from '../core/net/ip.ts';
@@ -85,7 +86,7 @@ export async function findMemberUnderlay(
       const { outerAddress } = choice.underlay;
       const isNew = outerAddress !== undefined && outerAddress !== known.advertiseAddress;
       if (isNew && (await isTaken(outerAddress))) {
-        throw new Error(
+        throw operationFailed(
           `Cannot advertise ${outerAddress}: another node that is not down advertises it, expected a separate address for each node behind NAT`,
         );
       }
@@ -225,7 +226,7 @@ export function identityAt(
 function requireFamily(address: string, before: string): void {
   if (isSameFamily(parseIp(address), parseIp(before))) return;
   const family = before.includes(':') ? 'an IPv6' : 'an IPv4';
-  throw new Error(
+  throw operationFailed(
     `Cannot advertise ${address}: expected ${family} address, as those of the cluster's other nodes`,
   );
 }
@@ -233,7 +234,9 @@ function requireFamily(address: string, before: string): void {
 /** Throws for a move to a loopback address, which the other nodes could not reach. */
 function requireReachable(address: string, before: string): void {
   if (!isLoopback(parseIp(address)) || isLoopback(parseIp(before))) return;
-  throw new Error(`Cannot advertise ${address}: expected an address that other hosts can reach`);
+  throw operationFailed(
+    `Cannot advertise ${address}: expected an address that other hosts can reach`,
+  );
 }
 
 /** Watcher that detects when this host loses or changes its source address. */

@@ -1,6 +1,7 @@
 import { mkdir } from 'node:fs/promises';
 import type { AgentOptions, ListenAddress } from '../agent-options.ts';
 import type { Log } from '../core/capabilities.ts';
+import { operationFailed } from '../core/coded-error.ts';
 import { invariant } from '../core/invariant.ts';
 import type { Scope } from '../core/scope.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
@@ -336,7 +337,7 @@ async function requirePrerequisites(): Promise<void> {
   const missing = await missingPrerequisites();
   if (missing.length === 0) return;
   const lines = missing.map(({ what, why, fix }) => `  ${what}: ${why}\n    ${fix}`);
-  throw new Error(`Cannot start the agent: this host lacks\n${lines.join('\n')}`);
+  throw operationFailed(`Cannot start the agent: this host lacks\n${lines.join('\n')}`);
 }
 
 /**

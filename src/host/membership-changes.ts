@@ -1,3 +1,4 @@
+import { operationFailed } from '../core/coded-error.ts';
 import { Serial } from '../core/serial.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { FileError } from '../io/file-error.ts';
@@ -209,7 +210,7 @@ export class MembershipChanges {
     const { stateDirectory, runDirectory } = this.#options;
     if (!(await FdStore.hasKeeper(runDirectory))) return;
     if ((await getLink(HOST_DEVICE)) !== undefined) {
-      throw new Error(
+      throw operationFailed(
         `Cannot clean up: a node has run in ${runDirectory}, but ${stateDirectory} has no node, expected the --state-dir of its agent`,
       );
     }

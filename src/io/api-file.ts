@@ -1,4 +1,5 @@
 import { access } from 'node:fs/promises';
+import { operationFailed } from '../core/coded-error.ts';
 import { heldFile } from './program-files.ts';
 
 /** Paths of the `api/` folder, relative to `src/io/` and to the compiled `dist/src/io/`. */
@@ -16,5 +17,5 @@ export async function findApiFile(name: string): Promise<URL> {
     );
     if (isThere) return url;
   }
-  throw new Error(`Cannot find api/${name} of weft: install it again`);
+  throw operationFailed(`Cannot find api/${name} of weft: install it again`);
 }

@@ -1,4 +1,5 @@
 import { createReadStream } from 'node:fs';
+import { operationFailed } from '../core/coded-error.ts';
 
 const REASONS: Readonly<Record<string, string>> = {
   EACCES: 'permission denied',
@@ -21,7 +22,7 @@ export async function readBoundedFile(
     if (code === 'ENOENT' || code === 'ENOTDIR') return undefined;
     if (code === undefined) throw error;
     const reason = REASONS[code] ?? code;
-    throw new Error(`Cannot read ${path}: ${reason}`, { cause: error });
+    throw operationFailed(`Cannot read ${path}: ${reason}`, { cause: error });
   }
 }
 
@@ -36,7 +37,7 @@ export async function readBounded(
   for await (const chunk of stream) {
     length += chunk.length;
     if (length > bytesMax) {
-      throw new Error(`Cannot read ${what}: expected no more than ${bytesMax} bytes`);
+      throw operationFailed(`Cannot read ${what}: expected no more than ${bytesMax} bytes`);
     }
     chunks.push(chunk);
   }

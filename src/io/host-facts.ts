@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { arch, availableParallelism, cpus, platform, release, totalmem } from 'node:os';
+import { operationFailed } from '../core/coded-error.ts';
 import { cidrAround, formatIpCidr, isPrivate } from '../core/net/cidr.ts';
 import { formatIp, isIpAddress, isLoopback, parseIp, parseIpv6 } from '../core/net/ip.ts';
 import type { InterfaceState, IpCommand } from './routing/ip-command.ts';
@@ -83,7 +84,7 @@ export async function findUnderlay(
     (addressed.length === 1 ? addressed[0] : undefined);
   if (chosen === undefined) {
     const known = addressed.map((link) => `${link.name} (${addressOf(link)})`).join(', ');
-    throw new Error(
+    throw operationFailed(
       `Cannot choose the address to advertise: there is no default route through an interface with an address; give --advertise-addr one of ${known || 'this host’s addresses (it has none yet)'}`,
     );
   }
@@ -143,7 +144,7 @@ async function chooseWanted(
   const known = interfaces
     .filter(({ name }) => name !== LOOPBACK_DEVICE)
     .map((link) => `${link.name} (${addressOf(link) ?? 'no address'})`);
-  throw new Error(
+  throw operationFailed(
     `${refusal}: expected an IP address or interface of this host, which has ${known.join(', ')}`,
   );
 }

@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs';
+import { operationFailed } from '../core/coded-error.ts';
 
 /** Paths of `package.json`, relative to `src/io/` and to the compiled `dist/src/io/`. */
 const MANIFESTS = ['../../package.json', '../../../package.json'];
@@ -12,7 +13,7 @@ export function packageVersion(): string {
     version ??= readVersion(new URL(manifest, import.meta.url));
     if (version !== undefined) return version;
   }
-  throw new Error('Cannot find the package.json of weft: install it again');
+  throw operationFailed('Cannot find the package.json of weft: install it again');
 }
 
 function readVersion(url: URL): string | undefined {

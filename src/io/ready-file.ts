@@ -1,4 +1,5 @@
 import { lstat, rm, writeFile } from 'node:fs/promises';
+import { operationFailed } from '../core/coded-error.ts';
 
 /** Empty file whose existence tells a readiness probe that the agent is ready. */
 export class ReadyFile {
@@ -15,7 +16,9 @@ export class ReadyFile {
     if (path === undefined || (await isEmptyFile(path))) return;
     await writeFile(path, '', { flag: 'wx' }).catch((cause: NodeJS.ErrnoException) => {
       const reason = `expected a new file in a writable directory (${cause.code})`;
-      throw new Error(`Cannot use --ready-file ${JSON.stringify(path)}: ${reason}`, { cause });
+      throw operationFailed(`Cannot use --ready-file ${JSON.stringify(path)}: ${reason}`, {
+        cause,
+      });
     });
   }
 

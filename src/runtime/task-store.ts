@@ -1,5 +1,6 @@
 import { basename, join } from 'node:path';
 import type { Log } from '../core/capabilities.ts';
+import { operationFailed } from '../core/coded-error.ts';
 import { parseExactJson } from '../core/int64.ts';
 import { type Disk, SYSTEM_DISK } from '../io/disk.ts';
 import { FileError } from '../io/file-error.ts';
@@ -59,7 +60,7 @@ export class TaskStore {
         const isCut = wasStarted && bootId !== undefined && bootId !== (await this.#disk.bootId());
         return { assignment, status, ...((hasRebooted || isCut) && { hasRebooted: true }) };
       }
-      throw new Error('Cannot read a task record: expected an assignment and its status');
+      throw operationFailed('Cannot read a task record: expected an assignment and its status');
     } catch (error) {
       if (error instanceof FileError && error.detail.code === 'FILE_NEWER') throw error;
       return this.#rebuild(path, error);

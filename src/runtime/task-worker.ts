@@ -1,5 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
+import { operationFailed } from '../core/coded-error.ts';
 import { errorText } from '../core/error-text.ts';
 import { Serial } from '../core/serial.ts';
 import type { ExecCommand } from '../protocol/docker/exec-command.ts';
@@ -231,7 +232,9 @@ export class TaskWorker {
     const { assignment } = this.#record;
     try {
       if (runtime === undefined) {
-        throw new Error(`Cannot run the task: this node has no ${assignment.runtime} runtime`);
+        throw operationFailed(
+          `Cannot run the task: this node has no ${assignment.runtime} runtime`,
+        );
       }
       const netnsPath = await runtime.prepare(assignment, this.#cancellation.signal);
       const containerId = runtime.containerId?.(assignment.id);

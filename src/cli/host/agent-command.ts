@@ -1,6 +1,5 @@
 import type { AgentOptions } from '../../agent-options.ts';
 import { CONFIG_PATH_DEFAULT, RUN_DIRECTORY_DEFAULT } from '../common/agent-paths.ts';
-import { refused } from '../common/cli-error.ts';
 import { type Cli, WeftCommand } from '../common/command.ts';
 import { SuggestingOption } from '../common/flag-words.ts';
 import { commaList, flag, repeatable } from '../common/flags.ts';
@@ -17,7 +16,7 @@ export function agentCommand(runAgent: RunAgent): (command: WeftCommand, cli: Cl
       const { applySettings, formatSettings } = await import('./agent-settings.ts');
       const settings = await applySettings(command, terminal);
       if (check === true) terminal.write(formatSettings(command, settings));
-      else await runAgent(settings.options).catch(rethrow);
+      else await runAgent(settings.options);
     });
   };
 }
@@ -173,14 +172,4 @@ export function addAgentFlags(command: WeftCommand, hostname: string): void {
     "the host's name",
   );
   command.addFlags(HOST_FLAGS, NETWORK_FLAGS, LOG_FLAGS, name, NODE_FLAGS, JOIN_FLAGS);
-}
-
-/**
- * Rethrows an error from the running agent. A plain `Error` whose message starts with "Cannot " is
- * an expected failure and becomes a {@link CliError}. Other errors stay unchanged.
- */
-function rethrow(error: unknown): never {
-  const isRefusal =
-    error instanceof Error && error.name === 'Error' && error.message.startsWith('Cannot ');
-  throw isRefusal ? refused(error.message, { cause: error }) : error;
 }

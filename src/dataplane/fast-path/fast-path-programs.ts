@@ -1,4 +1,5 @@
 import { release } from 'node:os';
+import { operationFailed } from '../../core/coded-error.ts';
 import { type Ip, ipWords } from '../../core/net/ip.ts';
 import {
   BPF_F_MMAPABLE,
@@ -103,7 +104,7 @@ export class FastPathPrograms {
       // An older kernel gets its try, because distributions backport BPF features.
       if (isAtLeast(release(), 5, 15)) throw error;
       const message = `Cannot use BPF on Linux ${release()}: expected 5.15 or later`;
-      throw new Error(message, { cause: error });
+      throw operationFailed(message, { cause: error });
     }
   }
 

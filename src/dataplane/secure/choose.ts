@@ -1,4 +1,5 @@
 import { gcm } from '@noble/ciphers/aes.js';
+import { operationFailed } from '../../core/coded-error.ts';
 import type { Arena } from '../../io/linux/arena.ts';
 import {
   type AeadProvider,
@@ -50,7 +51,7 @@ export function chooseAead(providers: Iterable<AeadProvider>, arena: Arena): Aea
     unfit.push(provider.name);
   }
   const names = unfit.join(', ') || 'no providers';
-  throw new Error(`Cannot encrypt: none of ${names} passes its self-test`);
+  throw operationFailed(`Cannot encrypt: none of ${names} passes its self-test`);
 }
 
 function passesSelfTest(provider: AeadProvider, arena: Arena, offset: number): boolean {

@@ -6,6 +6,7 @@ import { inspect } from 'node:util';
 import type Docker from 'dockerode';
 import * as z from 'zod';
 import { abortable } from '../../core/abortable.ts';
+import { operationFailed } from '../../core/coded-error.ts';
 import { LineSplitter } from '../../core/json-lines.ts';
 import { isApiVersion, TESTED_API_VERSION } from './api-version.ts';
 import { type Engine, limitResponse } from './engine.ts';
@@ -141,7 +142,7 @@ export async function negotiateApiVersion(engine: EngineConnection): Promise<str
   response.destroy();
   const newest = String(response.headers['api-version'] ?? '');
   if (!/^1\.\d{1,4}$/.test(newest)) {
-    throw new Error(
+    throw operationFailed(
       `Cannot use the engine: expected an Api-Version such as ${TESTED_API_VERSION} in its answer to GET /_ping, got ${JSON.stringify(newest)}`,
     );
   }

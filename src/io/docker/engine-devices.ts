@@ -1,5 +1,6 @@
 import { lstat, readdir, readFile, readlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { operationFailed } from '../../core/coded-error.ts';
 
 /** Maximum number of symbolic links in one path (MAXSYMLINKS in linux/namei.h). */
 const LINKS_MAX = 40;
@@ -55,7 +56,7 @@ async function resolveBelow(root: string, path: string): Promise<string> {
       continue;
     }
     links += 1;
-    if (links > LINKS_MAX) throw new Error(`Cannot resolve ${path}: too many symbolic links`);
+    if (links > LINKS_MAX) throw operationFailed(`Cannot resolve ${path}: too many symbolic links`);
     const target = await readlink(root + next);
     resolved = target.startsWith('/') ? '/' : dirname(next);
     names.unshift(...target.split('/'));

@@ -10,6 +10,7 @@ import {
 import { dirname } from 'node:path';
 import type { TLSSocket } from 'node:tls';
 import { getRequestListener, type HttpBindings } from '@hono/node-server';
+import { operationFailed } from '../../core/coded-error.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
 import { swarmPortAdvice } from '../../protocol/options/swarm-migration.ts';
 import type { Peer } from '../../protocol/pki/node-identity.ts';
@@ -241,7 +242,9 @@ async function listen(server: Server, address: ListenAddress): Promise<void> {
   await new Promise<void>((resolve, reject) => {
     server.once('error', (cause: NodeJS.ErrnoException) => {
       reject(
-        new Error(`Cannot listen on ${describe(address)}: ${reasonOf(cause, address)}`, { cause }),
+        operationFailed(`Cannot listen on ${describe(address)}: ${reasonOf(cause, address)}`, {
+          cause,
+        }),
       );
     });
     const done = () => resolve();
@@ -276,7 +279,7 @@ export async function removeStaleSocket(path: string): Promise<void> {
     probe.once('error', () => resolve(false));
   });
   if (isServed) {
-    throw new Error(`Cannot listen on ${path}: another agent serves it, stop that one first`);
+    throw operationFailed(`Cannot listen on ${path}: another agent serves it, stop that one first`);
   }
   await rm(path, { force: true });
 }

@@ -1,5 +1,6 @@
 import type { Duplex } from 'node:stream';
 import type { ConnectionOptions } from 'node:tls';
+import { operationFailed } from '../../core/coded-error.ts';
 import { splitRequest, type UpgradeRoute } from '../../protocol/route.ts';
 import { sendRequest } from './http-request.ts';
 
@@ -48,7 +49,7 @@ export async function connectUpgraded(target: UpgradeTarget): Promise<Duplex> {
   const { statusCode, headers, socket } = response;
   if (statusCode === SWITCHING_PROTOCOLS && headers.upgrade !== undefined) return socket;
   response.resume();
-  throw new Error(`Cannot speak ${route.upgrade}: the server answers ${statusCode}`);
+  throw operationFailed(`Cannot speak ${route.upgrade}: the server answers ${statusCode}`);
 }
 
 /** Sends `101 Switching Protocols`. The caller then owns the socket. */

@@ -1,3 +1,4 @@
+import { operationFailed } from '../../core/coded-error.ts';
 import { addressOf, bpf, bpfInBackground, check, EAGAIN, errno, SyscallError } from './ffi.ts';
 
 // Constants from linux/bpf.h.
@@ -120,7 +121,7 @@ export async function setInnerMap(map: number, key: number, inner?: number): Pro
   const attributes = elementOf(map, key);
   if (inner === undefined) await attributes.callInBackground(BPF_MAP_DELETE_ELEM);
   else if (!(await attributes.pointer(16, word(inner)).callInBackground(BPF_MAP_UPDATE_ELEM))) {
-    throw new Error('Cannot update an array of BPF maps');
+    throw operationFailed('Cannot update an array of BPF maps');
   }
 }
 

@@ -1,3 +1,4 @@
+import { operationFailed } from '../../core/coded-error.ts';
 import { IdleThread } from '../threads/idle-thread.ts';
 import { workerUrl } from '../worker-url.ts';
 import { SecretMountError, type SecretMounts } from './secret-mounts.ts';
@@ -30,7 +31,9 @@ export class SecretMountsOpener {
     const answer = await this.#thread.ask({ scratch, view });
     if ('namespace' in answer) return answer.namespace;
     const { path, message } = answer;
-    throw path === undefined ? new Error(message) : new SecretMountError({ path, reason: message });
+    throw path === undefined
+      ? operationFailed(message)
+      : new SecretMountError({ path, reason: message });
   }
 
   close(): Promise<void> {

@@ -1,3 +1,4 @@
+import { operationFailed } from '../../core/coded-error.ts';
 import { IdleThread } from '../threads/idle-thread.ts';
 import { workerUrl } from '../worker-url.ts';
 import type { FdStore } from './fd-store.ts';
@@ -167,7 +168,7 @@ export class TapOpener {
   async #open(netnsPath: string, device: string, queues: number): Promise<TapQueues> {
     if (netnsPath === OWN_NETNS) return openTap(device, queues);
     const { tap, message, code } = await this.#thread.ask({ netnsPath, device, queues });
-    if (tap === undefined) throw Object.assign(new Error(message), { code });
+    if (tap === undefined) throw Object.assign(operationFailed(message), { code });
     return tap;
   }
 

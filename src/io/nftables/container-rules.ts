@@ -1,4 +1,5 @@
 import { writeFileSync } from 'node:fs';
+import { operationFailed } from '../../core/coded-error.ts';
 import { formatIpv4, type Ipv4, parseIpv4 } from '../../core/net/address.ts';
 import { formatIpCidr, type IpCidr, parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/net/ip.ts';
@@ -133,7 +134,8 @@ export async function setUpUdpReplies(
 
 async function indexOf(netnsPath: string, name: string): Promise<number> {
   const index = (await getLink(name, netnsPath))?.index;
-  if (index === undefined) throw new Error(`Cannot configure ${name}: the interface is missing`);
+  if (index === undefined)
+    throw operationFailed(`Cannot configure ${name}: the interface is missing`);
   return index;
 }
 

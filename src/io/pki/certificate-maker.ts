@@ -1,4 +1,5 @@
 import { createPrivateKey, type KeyObject, type X509Certificate } from 'node:crypto';
+import { operationFailed } from '../../core/coded-error.ts';
 import type {
   CertificateFacts,
   CertificateMaker,
@@ -36,7 +37,7 @@ export function certificateMaker(idleMs?: number): CertificateMaker {
 function readFacts(pem: string): CertificateFacts {
   const [certificate] = readCertificates(pem);
   if (certificate === undefined) {
-    throw new Error('Cannot read a certificate: expected one in PEM');
+    throw operationFailed('Cannot read a certificate: expected one in PEM');
   }
   const [statement = certificate.raw] = derParts(certificate.raw);
   // The fields of TBSCertificate are version, serial number, signature, issuer, validity, subject

@@ -25,6 +25,7 @@ import {
   X509Certificate,
   X509CertificateGenerator,
 } from '@peculiar/x509';
+import { operationFailed } from '../../core/coded-error.ts';
 import type { CertificateOrder, RootAuthority } from '../../protocol/pki/authority.ts';
 import type { Validity } from '../../protocol/pki/certificate-life.ts';
 import { AUTHORITY_NAME, dnsNamesOf, ROLE_UNITS } from '../../protocol/pki/node-identity.ts';
@@ -107,7 +108,7 @@ export async function crossSign(root: RootAuthority, by: RootAuthority): Promise
   const next = authorityIn(root.certificate);
   const signer = authorityIn(by.certificate);
   if (signer.getExtension(BasicConstraintsExtension)?.pathLength === 0) {
-    throw new Error(
+    throw operationFailed(
       `Cannot let ${signer.subject} sign ${next.subject}: its certificate allows no authority below it`,
     );
   }
@@ -123,7 +124,8 @@ export async function crossSign(root: RootAuthority, by: RootAuthority): Promise
 /** Parses the first certificate of a CA's PEM text. Throws if there is none. */
 function authorityIn(pem: string): X509Certificate {
   const [certificate] = readCertificates(pem);
-  if (certificate === undefined) throw new Error('Cannot sign: the authority has no certificate');
+  if (certificate === undefined)
+    throw operationFailed('Cannot sign: the authority has no certificate');
   return new X509Certificate(certificate.raw);
 }
 
@@ -132,7 +134,7 @@ async function requestedKey(request: string): Promise<KeyObject> {
   const { parsed, key } = readRequest(request);
   requireStrongKey(key);
   if (await parsed.verify().catch(() => false)) return key;
-  throw new Error('Cannot issue a certificate: the request is not signed by its own key');
+  throw operationFailed('Cannot issue a certificate: the request is not signed by its own key');
 }
 
 /** Parses a PKCS #10 request without verifying its signature. Throws if it is malformed. */
@@ -145,7 +147,9 @@ export function readRequest(request: string): {
     const key = createPublicKey({ key: Buffer.from(parsed.publicKey.rawData), ...SPKI });
     return { parsed, key };
   } catch (cause) {
-    throw new Error('Cannot issue a certificate: expected a PKCS #10 request in PEM', { cause });
+    throw operationFailed('Cannot issue a certificate: expected a PKCS #10 request in PEM', {
+      cause,
+    });
   }
 }
 

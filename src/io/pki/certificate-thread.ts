@@ -1,3 +1,4 @@
+import { operationFailed } from '../../core/coded-error.ts';
 import { IdleThread } from '../threads/idle-thread.ts';
 import { workerUrl } from '../worker-url.ts';
 import type {
@@ -29,6 +30,6 @@ export class CertificateThread {
   async perform(task: CertificateTask): Promise<IssuedCertificate> {
     const answer = await this.#thread.ask(task);
     if ('made' in answer) return answer.made;
-    throw new Error(answer.message);
+    throw operationFailed(answer.message);
   }
 }

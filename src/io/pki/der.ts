@@ -1,5 +1,7 @@
 // Minimal DER (X.690), for the cases that Node's X509Certificate does not cover.
 
+import { operationFailed } from '../../core/coded-error.ts';
+
 /** ASN.1 tags: SEQUENCE, INTEGER, BIT STRING, and the context-specific [0] (X.690 8.1.2). */
 export const DER_SEQUENCE = 0x30;
 export const DER_INTEGER = 0x02;
@@ -34,7 +36,8 @@ export function derParts(der: Uint8Array): Uint8Array[] {
 /** Returns the start and end offsets of the content of the DER value at `at`. */
 function headerOf(der: Uint8Array, at: number): { readonly start: number; readonly end: number } {
   const first = der[at + 1] ?? 0;
-  if (first === INDEFINITE) throw new Error('Cannot read a certificate: expected DER, not BER');
+  if (first === INDEFINITE)
+    throw operationFailed('Cannot read a certificate: expected DER, not BER');
   const lengthBytes = first < 0x80 ? 0 : first & 0x7f;
   let length = lengthBytes === 0 ? first : 0;
   for (let index = 0; index < lengthBytes; index += 1) {

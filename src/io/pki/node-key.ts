@@ -1,5 +1,6 @@
 import { generateKeyPair, sign } from 'node:crypto';
 import { promisify } from 'node:util';
+import { operationFailed } from '../../core/coded-error.ts';
 import {
   DER_BIT_STRING,
   DER_CONTEXT_0,
@@ -65,7 +66,7 @@ export function issuerOf({
   const [own, ...others] = readCertificates(`${certificate}\n${trust}`);
   const issuer = others.find(({ publicKey }) => own?.verify(publicKey) === true);
   if (own === undefined || issuer === undefined) {
-    throw new Error('Cannot identify the issuer: the issuing CA certificate is missing');
+    throw operationFailed('Cannot identify the issuer: the issuing CA certificate is missing');
   }
   const [statement = own.raw] = derParts(own.raw);
   const [, , , subject = statement] = derParts(statement); // Take the issuer name from the TBSCertificate (RFC 5280 4.1).

@@ -1,4 +1,5 @@
 import { X509Certificate } from 'node:crypto';
+import { operationFailed } from '../../core/coded-error.ts';
 
 const CERTIFICATE_PATTERN = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 /** Text that OpenSSL prints for an invalid date in a certificate (`ASN1_TIME_print`). */
@@ -22,7 +23,7 @@ function readCertificate(pem: string): X509Certificate {
   const certificate = new X509Certificate(pem);
   // For an invalid date, Node.js would return one built from uninitialized memory.
   if ([certificate.validFrom, certificate.validTo].includes(MALFORMED_TIME)) {
-    throw new Error('Cannot read a certificate: its dates are malformed');
+    throw operationFailed('Cannot read a certificate: its dates are malformed');
   }
   return certificate;
 }

@@ -1,4 +1,5 @@
 import { setImmediate as endOfTurn } from 'node:timers/promises';
+import { operationFailed } from '../../core/coded-error.ts';
 import { type Ip, isIpv6 } from '../../core/net/ip.ts';
 import {
   AF_INET,
@@ -232,7 +233,8 @@ function protocolFilter(number: number): readonly Uint8Array[] {
 function identityOf({ body }: NetlinkMessage): readonly Uint8Array[] {
   const attributes = attributesOf(body, NFGENMSG_BYTES);
   const tuple = attributes.get(CTA_TUPLE_ORIG);
-  if (tuple === undefined) throw new Error('Cannot forget a connection: its entry has no tuple');
+  if (tuple === undefined)
+    throw operationFailed('Cannot forget a connection: its entry has no tuple');
   const [zone, id] = [attributes.get(CTA_ZONE), attributes.get(CTA_ID)];
   return [
     nested(CTA_TUPLE_ORIG, [tuple]),

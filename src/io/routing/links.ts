@@ -5,6 +5,7 @@
 import { randomInt } from 'node:crypto';
 import { closeSync, openSync, write as writeCallback } from 'node:fs';
 import { promisify } from 'node:util';
+import { operationFailed } from '../../core/coded-error.ts';
 import {
   IFF_UP,
   IFLA_ADDRESS,
@@ -204,7 +205,8 @@ export async function getLink(
 
 export async function requireLink(name: string): Promise<Link> {
   const link = await getLink(name);
-  if (link === undefined) throw new Error(`Cannot configure ${name}: the interface was deleted`);
+  if (link === undefined)
+    throw operationFailed(`Cannot configure ${name}: the interface was deleted`);
   return link;
 }
 

@@ -1,4 +1,5 @@
 import type { Worker } from 'node:worker_threads';
+import { operationFailed } from '../../core/coded-error.ts';
 import { mallocTrim } from '../linux/ffi.ts';
 import { startThread, stopThread } from './helper-threads.ts';
 import type { Numbered } from './serve-requests.ts';
@@ -38,7 +39,7 @@ export class IdleThread<Request, Answer> {
   /** Stops the thread, and rejects the pending requests. */
   async close(): Promise<void> {
     await this.#end();
-    this.#fail(new Error(this.#exited));
+    this.#fail(operationFailed(this.#exited));
   }
 
   #start(): Worker {
@@ -55,7 +56,7 @@ export class IdleThread<Request, Answer> {
       this.#worker = undefined;
       this.#fail(error);
     };
-    return worker.on('error', died).on('exit', () => died(new Error(this.#exited)));
+    return worker.on('error', died).on('exit', () => died(operationFailed(this.#exited)));
   }
 
   async #end(): Promise<void> {

@@ -1,3 +1,4 @@
+import { operationFailed } from '../../core/coded-error.ts';
 import { errorText } from '../../core/error-text.ts';
 import { ipCidrContains, isSameFamily, isUnspecified, parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, isIpAddress, isLoopback, parseIp } from '../../core/net/ip.ts';
@@ -55,7 +56,7 @@ export async function chooseUnderlay(
       return { underlay: await findTranslated(ip, outer, listen), wanted: listen };
     }
     const usual = await findUnderlay(ip, undefined).catch(() => undefined);
-    throw new Error(
+    throw operationFailed(
       `${errorText(cause)}. If a router translates that address to this host, name the local address with --listen-addr: ${command} --advertise-addr ${outer} --listen-addr ${usual?.device ?? 'LOCAL-ADDRESS'}`,
       { cause },
     );
@@ -72,7 +73,7 @@ async function findTranslated(ip: IpCommand, outer: string, listen: string): Pro
   const underlay = await findUnderlay(ip, preferred ?? listen, refusal);
   if (isUsable(underlay.address)) return { ...underlay, outerAddress: outer };
   const family = outer.includes(':') ? 'IPv6' : 'IPv4';
-  throw new Error(`${refusal}: expected an ${family} address that a router can reach`);
+  throw operationFailed(`${refusal}: expected an ${family} address that a router can reach`);
 }
 
 function isRoutable(text: string): boolean {

@@ -1,4 +1,5 @@
 import type { Random } from '../../core/capabilities.ts';
+import { operationFailed } from '../../core/coded-error.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { Serial } from '../../core/serial.ts';
 import { issuerOf, newCertificateRequest } from '../../io/pki/node-key.ts';
@@ -125,7 +126,7 @@ export class NodeCertificate {
   #requireNoWorse(next: Validity): void {
     if (!this.isValid || isValidAt(next, this.#deps.scope.clock.epochMs())) return;
     const [from, to] = [next.notBeforeMs, next.notAfterMs].map((ms) => new Date(ms).toISOString());
-    throw new Error(
+    throw operationFailed(
       `Cannot use a certificate for ${from} to ${to}: expected one that is valid now. Compare the clocks of this host and the leader`,
     );
   }
@@ -171,7 +172,7 @@ function ownerOf(identity: TlsIdentity): NodeIdentity {
   const [certificate] = readCertificates(identity.certificate);
   const owner = identityOf(certificate?.toLegacyObject().subject ?? {});
   if (owner !== undefined) return owner;
-  throw new Error('Cannot use the certificate of this node: it names no node');
+  throw operationFailed('Cannot use the certificate of this node: it names no node');
 }
 
 function descriptionOf(identity: TlsIdentity): NodeTls {

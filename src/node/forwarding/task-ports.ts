@@ -1,3 +1,4 @@
+import { operationFailed } from '../../core/coded-error.ts';
 import type { PortName } from '../../protocol/docker/service-spec.ts';
 import { isEngineProcess } from '../../protocol/options/swarm-migration.ts';
 import type { PortAssignment, TaskAssignment } from '../../protocol/session-protocol.ts';
@@ -201,7 +202,7 @@ export class TaskPorts {
       this.#next = publishedPort + 1 - first;
       return this.#take(task, port);
     }
-    throw new Error(
+    throw operationFailed(
       `Cannot publish ${requested.targetPort}/${protocol} on this host: no port from ${first} to ${last} is free`,
     );
   }

@@ -2,6 +2,7 @@ import type { RemoteInfo, Socket as UdpSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { isIPv6, type Server, type Socket } from 'node:net';
 import type { Clock, Log } from '../../core/capabilities.ts';
+import { operationFailed } from '../../core/coded-error.ts';
 import { errorText } from '../../core/error-text.ts';
 import type {
   AskEffect,
@@ -130,7 +131,7 @@ export class GossipTransport {
       const cause = errorText(error);
       const isTaken = (error as NodeJS.ErrnoException).code === 'EADDRINUSE';
       const advice = isTaken ? swarmPortAdvice(port) : '';
-      throw new Error(`Cannot listen for gossip on ${host} port ${port}: ${cause}${advice}`, {
+      throw operationFailed(`Cannot listen for gossip on ${host} port ${port}: ${cause}${advice}`, {
         cause: error,
       });
     }

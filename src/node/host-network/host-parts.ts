@@ -1,4 +1,5 @@
 import type { Log } from '../../core/capabilities.ts';
+import { operationFailed } from '../../core/coded-error.ts';
 import { formatIp, parseIp } from '../../core/net/ip.ts';
 import { Serial } from '../../core/serial.ts';
 import type { DockerForwardRules } from '../../io/nftables/docker-forward-rules.ts';
@@ -155,7 +156,9 @@ function interfacePart({ device, routes, recreate, exclusively }: HostNetworkSta
         const { isInterfaceMissing } = await routes.differences();
         if (isInterfaceMissing) await recreate();
         else if (!(await routes.restore())) {
-          throw new Error(`Cannot restore all addresses and routes of ${device}: see the log`);
+          throw operationFailed(
+            `Cannot restore all addresses and routes of ${device}: see the log`,
+          );
         }
       }),
   };

@@ -28,6 +28,7 @@ import {
 } from './host-interface.ts';
 import type { HostReconciler } from './host-reconciler.ts';
 import { type NeededAddress, type NetworkConflict, neededAddresses } from './subnet-holders.ts';
+import { operationFailed } from '../../core/coded-error.ts';
 
 type InterfaceDeps = Omit<HostInterfaceDeps, 'opener'>;
 
@@ -327,7 +328,7 @@ export class PortPublisher implements HostPorts {
     await this.#deps.tables.define();
     await this.#opened;
     if (this.#hostInterface === undefined) {
-      throw new Error(`Cannot publish ports: this host has no ${HOST_DEVICE}`);
+      throw operationFailed(`Cannot publish ports: this host has no ${HOST_DEVICE}`);
     }
     await this.#publish(this.#deps.known);
   }

@@ -1,4 +1,5 @@
 import { basename } from 'node:path';
+import { operationFailed } from '../../core/coded-error.ts';
 import { formatIpv4, type Ipv4, macOfIpv4, parseCidr, parseIpv4 } from '../../core/net/address.ts';
 import { parseIpv6Cidr } from '../../core/net/cidr.ts';
 import { type Ip, parseIpv6 } from '../../core/net/ip.ts';
@@ -146,7 +147,7 @@ export class Attachments implements TaskNetwork {
     const { host } = this.#deps;
     const network = this.#deps.network(networkId);
     if (network === undefined) {
-      throw new Error(`Cannot attach to network ${networkId}: this node does not know it`);
+      throw operationFailed(`Cannot attach to network ${networkId}: this node does not know it`);
     }
     const address = parseIpv4(assigned.address);
     const mtuBytes = this.#deps.mtuBytes(network);

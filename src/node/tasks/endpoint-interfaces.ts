@@ -1,4 +1,5 @@
 import { closeSync, openSync } from 'node:fs';
+import { operationFailed } from '../../core/coded-error.ts';
 import {
   closeTap,
   openTapNamespace,
@@ -174,7 +175,7 @@ async function findOtherEnd(index: number, netnsPath: string): Promise<FoundInte
         ? await getLink(peerIndex, `/proc/self/fd/${netnsFd}`)
         : undefined;
     if (other?.peerIndex === index) return { netnsFd, name: other.name };
-    throw new Error(`Cannot find the other end of interface ${index} in ${netnsPath}`);
+    throw operationFailed(`Cannot find the other end of interface ${index} in ${netnsPath}`);
   } catch (error) {
     closeSync(netnsFd);
     throw error;

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import { closeSync, openSync } from 'node:fs';
+import { operationFailed } from '../../core/coded-error.ts';
 import type { FastPathPrograms } from '../../dataplane/fast-path/fast-path-programs.ts';
 import { readOwnSysctl } from '../../io/linux/netns.ts';
 import { closeTap } from '../../io/linux/tap.ts';
@@ -228,5 +229,5 @@ function hasIpv6(name: string): boolean {
 
 function requirePrograms({ programs }: VethPairDeps, { veth }: VethNames): Programs {
   if (programs !== undefined) return programs;
-  throw new Error(`Cannot connect the veth ${veth}: the BPF programs are not loaded`);
+  throw operationFailed(`Cannot connect the veth ${veth}: the BPF programs are not loaded`);
 }

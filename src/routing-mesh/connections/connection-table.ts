@@ -1,3 +1,4 @@
+import { operationFailed } from '../../core/coded-error.ts';
 import type { AddressWords } from '../../core/net/address-words.ts';
 import {
   BUCKET,
@@ -175,7 +176,9 @@ export class ConnectionTable implements Moment {
     this.records = new ConnectionRecords(memory.buffer, memory.byteOffset + start, capacity);
     this.attached = hasShape(words, capacity);
     if (!this.attached && sharing === 'further') {
-      throw new Error('Cannot join a connection table: the first thread has not initialized it');
+      throw operationFailed(
+        'Cannot join a connection table: the first thread has not initialized it',
+      );
     }
     if (!this.attached) initialize(words, capacity, hashKey);
     this.#hashKey = { low: words[HEADER_HASH_KEY] ?? 0, high: words[HEADER_HASH_KEY + 1] ?? 0 };

@@ -1,4 +1,5 @@
 import type { Log } from '../../../core/capabilities.ts';
+import { operationFailed } from '../../../core/coded-error.ts';
 import { formatMac } from '../../../core/net/address.ts';
 import { ipCidrContains, parseIpCidr } from '../../../core/net/cidr.ts';
 import { formatIp, parseIp } from '../../../core/net/ip.ts';
@@ -83,7 +84,8 @@ export class AttachmentInterfaces {
     this.#opened.set(record.id, opened);
     await configureInterface(netnsPath, { ...config, hasManyQueues: opened.hasManyQueues });
     const index = (await getLink(config.name, netnsPath))?.index;
-    if (index === undefined) throw new Error(`Cannot configure ${config.name}: it was deleted`);
+    if (index === undefined)
+      throw operationFailed(`Cannot configure ${config.name}: it was deleted`);
     await addRouting(netnsPath, routingOf(record, index));
     if (record.network.multicast)
       await setUpMulticast(netnsPath, config.name, config.ipv6 !== undefined);

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { Readable } from 'node:stream';
 import { promisify } from 'node:util';
+import { operationFailed } from '../../../core/coded-error.ts';
 import {
   callEngine,
   dial,
@@ -131,7 +132,7 @@ async function fillRoot(root: string): Promise<void> {
   for (const program of PROGRAMS) {
     const found = await findExecutable(program, SYSTEM_PATH, '/');
     if (!found.found) {
-      throw new Error(`Cannot create the plugin: ${program} is not in ${SYSTEM_PATH}`);
+      throw operationFailed(`Cannot create the plugin: ${program} is not in ${SYSTEM_PATH}`);
     }
     await copyInto(root, found.path, `/bin/${program}`);
     const libraries = await runCommand(['ldd', found.path]);

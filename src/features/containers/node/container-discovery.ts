@@ -1,3 +1,4 @@
+import { operationFailed } from '../../../core/coded-error.ts';
 import { parseIpv4 } from '../../../core/net/address.ts';
 import { parseIp, parseIpv6 } from '../../../core/net/ip.ts';
 import { portRanges } from '../../../core/net/port-ranges.ts';
@@ -164,7 +165,8 @@ export class ContainerDiscovery {
     { name, service }: WantedInterface,
     network: NetworkAssignment | undefined,
   ): Promise<LabelLease> {
-    if (network === undefined) throw new Error('Cannot lease an address: the network is gone');
+    if (network === undefined)
+      throw operationFailed('Cannot lease an address: the network is gone');
     const lease = await this.#leases.take(network, {}, { purpose: LABELLED, service });
     this.#leases.name(network.id, lease.address, name);
     return lease;

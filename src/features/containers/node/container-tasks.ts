@@ -1,4 +1,5 @@
 import type { Clock, Log } from '../../../core/capabilities.ts';
+import { operationFailed } from '../../../core/coded-error.ts';
 import type { EngineClient } from '../../../io/docker/engine-client.ts';
 import type { EngineNetwork } from '../../../io/docker/engine-objects.ts';
 import { enginePid, pathInEngine } from '../../../io/docker/engine-process.ts';
@@ -69,7 +70,9 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
         ensure: async (networkId) => {
           const network = deps.network(networkId);
           if (network === undefined) {
-            throw new Error(`Cannot attach to network ${networkId}: this node does not know it`);
+            throw operationFailed(
+              `Cannot attach to network ${networkId}: this node does not know it`,
+            );
           }
           // Only the IPv4 gateway, because Docker's embedded DNS server does not forward to IPv6.
           const name = await deps.networks.ensure(network);

@@ -1,4 +1,5 @@
 import type { Log } from '../../../core/capabilities.ts';
+import { operationFailed } from '../../../core/coded-error.ts';
 import { parseIpv4 } from '../../../core/net/address.ts';
 import type { InterfaceConfig } from '../../../io/linux/netns.ts';
 import type { EndpointOwner, EndpointPorts } from '../../../node/tasks/endpoint-ports.ts';
@@ -114,7 +115,9 @@ export class DiscoveredInterfaces {
   async #placeOf(made: AddedInterface): Promise<LeasedInterface> {
     const network = this.#deps.network(made.networkId);
     if (network === undefined) {
-      throw new Error(`Cannot attach to network ${made.networkId}: this node does not know it`);
+      throw operationFailed(
+        `Cannot attach to network ${made.networkId}: this node does not know it`,
+      );
     }
     const mtuBytes = this.#deps.mtuBytes(network);
     const canHaveIpv6 = await this.#deps.inside.canHaveIpv6(mtuBytes);

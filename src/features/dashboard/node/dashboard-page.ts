@@ -1,5 +1,6 @@
 import { readFile } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
+import { operationFailed } from '../../../core/coded-error.ts';
 import { heldFile } from '../../../io/program-files.ts';
 
 const MEDIA_TYPES = {
@@ -30,7 +31,7 @@ async function readInstalled(name: string): Promise<PageFile['body']> {
   try {
     return await readFile(heldFile(url) ?? url);
   } catch (cause) {
-    throw new Error(`Cannot read ${name} of the dashboard: install weft again`, { cause });
+    throw operationFailed(`Cannot read ${name} of the dashboard: install weft again`, { cause });
   }
 }
 

@@ -1,3 +1,4 @@
+import { operationFailed } from '../../../core/coded-error.ts';
 import { errorText } from '../../../core/error-text.ts';
 import type { Scope } from '../../../core/scope.ts';
 import { HttpError } from '../../../io/http/http-client.ts';
@@ -65,7 +66,7 @@ export class ShutdownDrain {
     announce();
     const leaderError = await this.#awaitLeader(MOVE_TIMEOUT_MS, ({ hasTasks }) => !hasTasks);
     if (leaderError !== undefined && !hasAdopted()) {
-      throw new Error(
+      throw operationFailed(
         `Cannot stop this node's tasks: it has lost its saved assignments, and needs a leader (${leaderError})`,
       );
     }
@@ -73,7 +74,7 @@ export class ShutdownDrain {
     // A `stop-first` successor is sent only now, and this host may have the only manager.
     if (leaderError === undefined)
       await this.#awaitLeader(CONFIRMATION_TIMEOUT_MS, ({ isInForce }) => isInForce);
-    if (scope.isClosed) throw new Error('Cannot complete the drain: the node has stopped');
+    if (scope.isClosed) throw operationFailed('Cannot complete the drain: the node has stopped');
     await handOver();
     return leaderError;
   }

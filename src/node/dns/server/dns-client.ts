@@ -1,4 +1,5 @@
 import { connect } from 'node:net';
+import { operationFailed } from '../../../core/coded-error.ts';
 import { errorText } from '../../../core/error-text.ts';
 import { formatIp, formatIpPort, type Ip } from '../../../core/net/ip.ts';
 import { type Message, type Question, readMessage } from '../../../dns/message-reader.ts';
@@ -26,11 +27,11 @@ export async function queryServer(
   writer.question(name, type);
   const where = formatIpPort(server.address, server.port);
   const bytes = await exchange(server, writer.finish()).catch((error: unknown) => {
-    throw new Error(`Cannot query ${where}: ${errorText(error)}`, { cause: error });
+    throw operationFailed(`Cannot query ${where}: ${errorText(error)}`, { cause: error });
   });
   const message = readMessage(bytes);
   if (message?.header.id === 1 && message.questions[0]?.type === type) return { message, bytes };
-  throw new Error(`Cannot query ${where}: the response does not match the query`);
+  throw operationFailed(`Cannot query ${where}: the response does not match the query`);
 }
 
 function exchange(
