@@ -1,4 +1,5 @@
 import type { TaskState } from '../protocol/docker/docker-api.ts';
+import { exitError, UNHEALTHY } from '../protocol/docker/task-errors.ts';
 import type {
   PortAssignment,
   TaskAssignment,
@@ -159,14 +160,10 @@ export function statusOfUnhealthy(
 ): StatusChange {
   const line =
     checkOutput.trim().split('\n', 1)[0]?.trim().slice(0, CHECK_LINE_CHARACTERS_MAX) ?? '';
-  const cause = `dockerexec: unhealthy container${line === '' ? '' : `: ${line}`}`;
+  const cause = `${UNHEALTHY}${line === '' ? '' : `: ${line}`}`;
   if (exitCode === undefined) return { state: 'failed', error: `task: ${cause}` };
   const error = exitCode === 0 ? `task: ${cause}` : exitError(exitCode, cause);
   return { state: 'failed', exitCode, error };
-}
-
-function exitError(exitCode: number, cause: string | undefined): string {
-  return `task: non-zero exit (${exitCode})${cause === undefined ? '' : `: ${cause}`}`;
 }
 
 /** Checks for a code with which env(1) and setpriv(1) report that they could not execute. */

@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import { operationFailed } from '../../src/core/coded-error.ts';
 import { lines, Refusal, type Routes, secondsAgo, startFakeAgent, weft } from './fake-agent.ts';
 
 const NODES = [
@@ -747,12 +748,14 @@ test('`agent` validates its flags before it starts the agent', async (t) => {
 
 test('`weft agent` prints an expected startup failure as a message, but rethrows an unexpected error', async (t) => {
   const failWith = (error: Error) => ({ runAgent: () => Promise.reject(error) });
-  const refusal = failWith(new Error('Cannot start the agent: this host lacks\n  nft'));
+  const refusal = failWith(operationFailed('Cannot start the agent: this host lacks\n  nft'));
   t.equal(
     (await weft(undefined, ['agent'], refusal)).stderr,
     lines('weft: Cannot start the agent: this host lacks', 'weft:   nft'),
   );
   await t.rejects(weft(undefined, ['agent'], failWith(new TypeError('Cannot read x'))), TypeError);
+  const bug = new Error('Cannot happen');
+  await t.rejects(weft(undefined, ['agent'], failWith(bug)), bug, 'the wording does not decide');
 });
 
 test('an invalid command line is rejected before any request to the agent', async (t) => {

@@ -2,6 +2,7 @@ import { compareNames } from '../../core/natural-order.ts';
 import { capitalize } from '../../core/phrases.ts';
 import { HttpError } from '../../io/http/http-client.ts';
 import type { TlsInfo } from '../../protocol/docker/docker-api.ts';
+import { type DockerRefusal, dockerRefusalOf } from '../../protocol/docker/docker-refusals.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
@@ -286,7 +287,7 @@ async function findNode(
   try {
     return await client.node(reference);
   } catch (error) {
-    if (!hasWords(error, ' is ambiguous (')) throw error;
+    if (refusalCodeOf(error) !== 'AMBIGUOUS') throw error;
     const named = (await client.nodes()).filter((node) => node.Description?.Hostname === reference);
     const [only, other] = choose(named);
     if (only === undefined || other !== undefined) throw error;
@@ -353,12 +354,12 @@ export function explainRemoval(error: unknown, name: string): unknown {
     refused(`Cannot remove node ${name}: ${reason}; ${wait}, or use "${command}"`, {
       cause: error,
     });
-  if (hasWords(error, "is not down and can't be removed")) return refusal('it is not down', force);
-  if (!hasWords(error, 'must be demoted to worker before removal')) return error;
+  const code = refusalCodeOf(error);
+  if (code === 'NODE_NOT_DOWN') return refusal('it is not down', force);
+  if (code !== 'NODE_IS_MANAGER') return error;
   return refusal('it is a manager and is not down', `weft node demote ${name} && ${force}`);
 }
 
-/** Checks whether an API error contains `words`. The Docker API has no error codes to compare. */
-function hasWords(error: unknown, words: string): boolean {
-  return error instanceof HttpError && error.message.includes(words);
+function refusalCodeOf(error: unknown): DockerRefusal | undefined {
+  return error instanceof HttpError ? dockerRefusalOf(error.message) : undefined;
 }

@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { HttpError } from '../../io/http/http-client.ts';
+import { dockerRefusalOf } from '../../protocol/docker/docker-refusals.ts';
 import { CliError } from './cli-error.ts';
 
 /** Attempts despite version conflicts. Each conflict means that another update succeeded. */
@@ -82,9 +83,8 @@ function conflict(subject: string, cause: unknown): CliError {
   return new CliError({ code: 'CONFLICT' }, message, { cause });
 }
 
-/** Recognizes a conflict by swarmkit's message, because the API has no error code for it. */
 function isOutOfSequence(error: unknown): boolean {
-  return error instanceof HttpError && error.message.endsWith('update out of sequence');
+  return error instanceof HttpError && dockerRefusalOf(error.message) === 'OUT_OF_SEQUENCE';
 }
 
 function hasSameSpecs(a: Updatable, b: Updatable): boolean {

@@ -5,6 +5,7 @@ import { CANARY_BYPASS, POLICIES, readPolicies } from '../../protocol/options/se
 import { refused } from '../common/cli-error.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import { assessConvergence, type Convergence } from './convergence.ts';
+import { hasBypassInMessage } from './release-30dc63be-statuses.ts';
 
 /**
  * Computes the progress of the canary tasks (`upToDate`), and of the old tasks that scaling has
@@ -22,7 +23,12 @@ export function assessCanary(
   const Spec = { ...service.Spec, Mode: { Replicated: { Replicas } } };
   const canary = assessConvergence({ Spec }, upToDate, upToDate);
   const awaited = old.slots.filter(({ isDone, error }) => isDone || error === '');
-  const slots = [...awaited, ...canary.slots.map((slot) => ({ ...slot, name: marked(slot.name) }))];
+  const own = canary.slots.map((slot) => ({
+    ...slot,
+    name: marked(slot.name),
+    isCanary: true as const,
+  }));
+  const slots = [...awaited, ...own];
   const desired = canary.desired + old.desired - (old.slots.length - awaited.length);
   const done = canary.done + old.done;
   return { desired, done, isConverged: done === desired, slots };
@@ -52,7 +58,8 @@ export function undecidedReason({ UpdateStatus }: Service): string {
 
 /** Returns a line if the leader has seen connections that bypass a canary's share. */
 export function bypassNote({ UpdateStatus }: Service): string[] {
-  return UpdateStatus?.Message?.includes(CANARY_BYPASS) ? [`canary: ${CANARY_BYPASS}`] : [];
+  const { Canary, Message = '' } = UpdateStatus ?? {};
+  return (Canary?.IsBypassed ?? hasBypassInMessage(Message)) ? [`canary: ${CANARY_BYPASS}`] : [];
 }
 
 /** Describes a running canary, and the commands that end it. */

@@ -18,7 +18,7 @@ import { TaskVerifier } from './task-verifier.ts';
 import type { WaitDeps } from './wait-clock.ts';
 import {
   type Failure,
-  NO_ENGINE,
+  lacksEngine,
   notConverged,
   pausedFailure,
   reportFailure,
@@ -134,7 +134,13 @@ export class ConvergenceWatch {
     if (this.failure !== undefined) return `${this.failure.outcome}: ${this.failure.reason}`;
     if (this.isOpen) return 'has not converged yet';
     if (hasCanary(this.service)) return 'runs a canary, which awaits its decision';
-    return this.#target.action === 'keep' && !this.#canary ? 'is unchanged' : 'converged';
+    return this.isUnchanged ? 'is unchanged' : 'converged';
+  }
+
+  /** True for a service that has converged, and that the command has not changed. */
+  get isUnchanged(): boolean {
+    if (this.failure !== undefined || this.isOpen || hasCanary(this.service)) return false;
+    return this.#target.action === 'keep' && !this.#canary;
   }
 
   /** @throws {HttpError} if the agent stays unreachable */
@@ -185,7 +191,7 @@ export class ConvergenceWatch {
     if (this.revertedBy && isEarlierScript(this.#deps.terminal)) return undefined;
     if (this.#isVerified) return this.#rollback ?? this.#replacedCanary(service);
     const limit = this.#limit(isStalled && !(isUndecided && this.#advice));
-    if (isSteady && isLate) return notConverged(undecidedReason(service), undefined, limit);
+    if (isSteady && isLate) return notConverged({ reason: undecidedReason(service) }, limit);
     const isVerifying = progress.isConverged && (isCut || !isLate);
     const failure =
       pausedFailure(service, tasks, progress) ??
@@ -227,21 +233,25 @@ export class ConvergenceWatch {
     this.#lostPolls = lost === undefined ? 0 : this.#lostPolls + 1;
     if (lost !== undefined && this.#lostPolls >= LOST_POLLS) {
       const reason = `${lost.state}: ${lost.error || 'no reason given'}`;
-      const failure = notConverged(`task ${spec.Name}.${lost.name} ${reason}`, lost.task);
+      const failure = notConverged({
+        reason: `task ${spec.Name}.${lost.name} ${reason}`,
+        task: lost.task,
+      });
       if (!isJob(spec)) return failure;
       const rerun = `An unchanged job runs again only with 'weft service update --force ${spec.Name}'`;
       return { ...failure, advice: [rerun] };
     }
-    const { reason, task } = this.#stalls.explain(spec, progress);
+    const stall = this.#stalls.explain(spec, progress);
     const obstacle = update?.WaitsFor ? `; the update waits for node ${update.WaitsFor}` : '';
-    if (limit !== undefined) return notConverged(reason + obstacle, task, limit);
+    if (limit !== undefined)
+      return notConverged({ ...stall, reason: stall.reason + obstacle }, limit);
     if (calmMs < PATIENCE_MS || this.#deps.clock.limitMs === Infinity) return undefined;
     if (isEarlierScript(this.#deps.terminal)) return undefined;
-    if (this.#stalls.isRepeating) return notConverged(reason, task, 'after repeated failures');
-    if (NO_ENGINE.test(reason)) return notConverged(reason, task, 'for an engine');
+    if (this.#stalls.isRepeating) return notConverged(stall, 'after repeated failures');
+    if (lacksEngine(stall.current)) return notConverged(stall, 'for an engine');
     // A node may still return, but the command has failed in any case.
     if (!hasFailure || !isBlocked(progress)) return undefined;
-    return notConverged(reason, task, 'because another service has failed');
+    return notConverged(stall, 'because another service has failed');
   }
 
   /** Detects that another update, such as one back to the old spec, has ended the canary. */

@@ -15,6 +15,7 @@ export interface SlotProgress {
   /** True if the slot's task has the service's current spec. */
   readonly isUpToDate: boolean;
   readonly isDone: boolean;
+  readonly isCanary?: true;
   /** True if the task failed and has no replacement, as is briefly so after every failure. */
   readonly isLost: boolean;
   /** IDs of the slot's failed, rejected or completed tasks that have the current spec. */

@@ -159,7 +159,7 @@ function printList(
     for (const line of watches.flatMap(earlierLines)) display.note(line);
   }
   if (isEarlier) return;
-  const changed = watches.filter(({ result }) => result !== 'is unchanged');
+  const changed = watches.filter(({ isUnchanged }) => !isUnchanged);
   const unchanged = watches.length - changed.length;
   if (unchanged > 0)
     display.note(`verify: ${countOf(unchanged, 'service')} unchanged and converged`);

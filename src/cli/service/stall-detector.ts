@@ -23,6 +23,15 @@ const STEPS: readonly string[] = [
   ...['running', 'complete'],
 ];
 
+/** Reason why a service has not converged. */
+export interface Stall {
+  readonly reason: string;
+  /** Task whose log may explain it. */
+  readonly task?: Task | undefined;
+  /** Task that fills the slot which `reason` names. */
+  readonly current?: Task | undefined;
+}
+
 interface SlotHistory {
   /** Index in {@link STEPS} of the furthest state that a task of the slot has reached. */
   step: number;
@@ -80,7 +89,7 @@ export class StallDetector {
   }
 
   /** Describes why a service has not converged, such as `task web.1 is pending: …`. */
-  explain(spec: ServiceSpec, { slots }: Convergence): { reason: string; task?: Task | undefined } {
+  explain(spec: ServiceSpec, { slots }: Convergence): Stall {
     const open = slots.filter(({ isDone }) => !isDone);
     const looping = [...open, ...slots].find((slot) => this.hasExited(slot, LOOP_EXITS_MIN));
     const slot =
@@ -99,7 +108,8 @@ export class StallDetector {
     const loop = isRejected ? 'cannot start' : 'exits after every start';
     const what = slot === looping ? loop : describeState(slot);
     const reason = `task ${spec.Name}.${slot.name} ${what}${slot.error && `: ${slot.error}`}`;
-    return { reason, task: slot.lastEnded ?? (slot.state === 'starting' ? slot.task : undefined) };
+    const task = slot.lastEnded ?? (slot.state === 'starting' ? slot.task : undefined);
+    return { reason, task, current: slot.task };
   }
 
   /** Updates a slot's history. Returns true if the slot has made progress. */

@@ -4,17 +4,15 @@ import { frameText, readFrames } from '../../protocol/docker/docker-frames.ts';
 import { type AgentClient, isNotFound } from '../common/agent-client.ts';
 import { isExpected } from '../common/cli-error.ts';
 import type { Service, Task } from '../common/docker-types.ts';
-import { hasCanary, marked } from './canary-progress.ts';
+import { hasCanary } from './canary-progress.ts';
 import { type Convergence, latestExit } from './convergence.ts';
+import { failedTaskInMessage, lacksEngineByError } from './release-30dc63be-statuses.ts';
 import { parseLogLine } from './service-logs.ts';
+import type { Stall } from './stall-detector.ts';
 
 /** Number of lines to show of a failed task's log. A short stack trace fits. */
 const LOG_LINES = 10;
 const LINE_LENGTH_MAX = 500;
-
-/** Scheduling error of a container task if no node has an engine. */
-export const NO_ENGINE: RegExp =
-  /no suitable node \(runtime "docker" not available on \d+ nodes?\)/;
 
 export interface Failure {
   /** Words that follow the service's name, such as `was rolled back`. */
@@ -25,10 +23,15 @@ export interface Failure {
   readonly advice?: readonly string[];
 }
 
+/** Checks whether a task is pending only because no node has an engine. */
+export function lacksEngine(task: Task | undefined): boolean {
+  return task !== undefined && (task.Status?.LacksEngine ?? lacksEngineByError(task));
+}
+
 /** @param limit - Cause of the wait's end, if the manager has not given up. */
-export function notConverged(reason: string, task: Task | undefined, limit?: string): Failure {
+export function notConverged({ reason, task, current }: Stall, limit?: string): Failure {
   const advice = [];
-  if (NO_ENGINE.test(reason)) {
+  if (lacksEngine(current)) {
     advice.push("No node has Docker; 'weft service create --runtime process' needs none");
   }
   if (limit !== undefined) advice.push(`Stopped waiting ${limit}; the cluster keeps trying`);
@@ -37,9 +40,10 @@ export function notConverged(reason: string, task: Task | undefined, limit?: str
 
 /** Describes a paused or reverted update by the manager's message and the update's last exit. */
 export function updateFailure(outcome: string, service: Service, tasks: readonly Task[]): Failure {
-  const { Message = '', StartedAt = '' } = service.UpdateStatus ?? {};
+  const { Message = '', StartedAt = '', FailedTaskID } = service.UpdateStatus ?? {};
+  const failedId = FailedTaskID ?? failedTaskInMessage(Message);
   const task =
-    tasks.find(({ ID }) => ID !== undefined && Message.endsWith(`task ${ID}`)) ??
+    tasks.find(({ ID }) => ID !== undefined && ID === failedId) ??
     latestExit(
       tasks.filter(({ CreatedAt = '' }) => !(Date.parse(CreatedAt) < Date.parse(StartedAt))),
     );
@@ -61,7 +65,7 @@ export function pausedFailure(
 /** Returns a failure if a canary task has exited, and no replacement runs. */
 function failedCanary({ Spec }: Service, { slots }: Convergence): Failure | undefined {
   const failed = slots.find(({ isDone, ended }) => !isDone && ended.length > 0);
-  if (failed === undefined || !failed.name.endsWith(marked(''))) return undefined;
+  if (!failed?.isCanary) return undefined;
   return {
     outcome: 'update paused',
     reason: `Task ${Spec?.Name}.${failed.name} has failed: ${failed.error || 'it has exited'}`,

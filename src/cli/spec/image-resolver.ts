@@ -1,4 +1,5 @@
 import { HttpError } from '../../io/http/http-client.ts';
+import { dockerRefusalOf } from '../../protocol/docker/docker-refusals.ts';
 import { IMAGE_LABEL } from '../../protocol/docker/namespace.ts';
 import { RUNTIME_LABEL } from '../../protocol/options/runtimes.ts';
 import type { AgentClient } from '../common/agent-client.ts';
@@ -195,6 +196,7 @@ function toPlatforms(listed: NonNullable<DistributionInspect['Platforms']>): Pla
 /** Without an engine to ask a registry, a 404 is about the route, and not about the image. */
 function hasNoEngine({ detail, message }: HttpError): boolean {
   if (detail.code !== 'STATUS') return false;
-  const isAboutRoute = /page not found|\/distribution\//.test(message);
+  const isAboutRoute =
+    dockerRefusalOf(message) === 'NO_ROUTE' || message.includes('/distribution/');
   return detail.status === 501 || (detail.status === 404 && isAboutRoute);
 }

@@ -10,6 +10,8 @@ export interface TemplateErrorOptions extends ErrorOptions {
   /** Go's wording of the problem. Defaults to the message. */
   readonly go?: string;
   readonly place?: Place | undefined;
+  /** True if the message names the action that failed. */
+  readonly namesAction?: boolean;
 }
 
 export class TemplateError extends Error {
@@ -18,11 +20,13 @@ export class TemplateError extends Error {
   /** Go's wording of the problem. Unlike the message, this text quotes no string of the data. */
   readonly go: string;
   readonly place: Place | undefined;
+  readonly namesAction: boolean;
 
   constructor(message: string, options: TemplateErrorOptions = {}) {
     super(message, options);
     this.go = options.go ?? message;
     this.place = options.place;
+    this.namesAction = options.namesAction ?? false;
   }
 }
 

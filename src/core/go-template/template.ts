@@ -96,7 +96,8 @@ function located<T>(place: () => Place, act: () => T, prefix = ''): T {
     return act();
   } catch (cause) {
     if (!(cause instanceof TemplateError) || cause.place !== undefined) throw cause;
-    throw new TemplateError(cause.message, { go: prefix + cause.go, place: place(), cause });
+    const { message, go, namesAction } = cause;
+    throw new TemplateError(message, { go: prefix + go, place: place(), namesAction, cause });
   }
 }
 
@@ -267,9 +268,14 @@ class Execution {
     try {
       return act();
     } catch (error) {
-      if (!(error instanceof TemplateError) || error.message.includes(' in {{')) throw error;
+      if (!(error instanceof TemplateError) || error.namesAction) throw error;
       const { message, go, place } = error;
-      throw new TemplateError(`${message} in ${source}`, { go, place, cause: error });
+      throw new TemplateError(`${message} in ${source}`, {
+        go,
+        place,
+        namesAction: true,
+        cause: error,
+      });
     }
   }
 

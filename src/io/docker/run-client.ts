@@ -73,6 +73,8 @@ export interface EngineImage {
 export interface PullProgress {
   readonly id: string;
   readonly status: string;
+  /** Meaning of `status`. A `queued` layer waits for one of the engine's few download slots. */
+  readonly phase: 'queued' | 'downloading' | 'retrying' | 'other';
   /** Amount of the step that is done, usually in bytes. */
   readonly current: number;
 }
@@ -290,7 +292,11 @@ export class RunClient {
       if (error != null || errorDetail != null) {
         throw new EngineRefusal(500, errorDetail?.message || error || 'the pull failed');
       }
-      onProgress({ ...step, current: progressDetail?.current ?? 0 });
+      onProgress({
+        ...step,
+        phase: pullPhaseOf(step.status),
+        current: progressDetail?.current ?? 0,
+      });
     }
   }
 
@@ -361,6 +367,13 @@ export class RunClient {
   ): Promise<Result> {
     return this.#client.call(send, timeoutMs);
   }
+}
+
+/** The engine reports the phase of a layer only as text. */
+export function pullPhaseOf(status: string): PullProgress['phase'] {
+  if (status === 'Pulling fs layer' || status === 'Waiting') return 'queued';
+  if (status === 'Downloading') return 'downloading';
+  return status.startsWith('Retrying') ? 'retrying' : 'other';
 }
 
 /** Without `_body` and `_query`, dockerode would send every option in both. */

@@ -167,7 +167,7 @@ export class TapOpener {
 
   async #open(netnsPath: string, device: string, queues: number): Promise<TapQueues> {
     if (netnsPath === OWN_NETNS) return openTap(device, queues);
-    const { tap, message, code } = await this.#thread.ask({ netnsPath, device, queues });
+    const { tap, message = '', code } = await this.#thread.ask({ netnsPath, device, queues });
     if (tap === undefined) throw Object.assign(operationFailed(message), { code });
     return tap;
   }

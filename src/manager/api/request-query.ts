@@ -1,3 +1,4 @@
+import { DOCKER_REFUSALS } from '../../protocol/docker/docker-refusals.ts';
 import { ManagerError, malformed } from '../../protocol/http/manager-error.ts';
 
 /** Reads a flag leniently, as Docker does: false are empty, `0`, `false`, `no` and `none`. */
@@ -39,7 +40,10 @@ export function checkVersion(
     );
   }
   if (given < Math.min(first, current) || given > current) {
-    throw new ManagerError({ code: 'OUT_OF_SEQUENCE', given, current }, 'update out of sequence');
+    throw new ManagerError(
+      { code: 'OUT_OF_SEQUENCE', given, current },
+      DOCKER_REFUSALS.OUT_OF_SEQUENCE,
+    );
   }
 }
 

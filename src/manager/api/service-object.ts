@@ -83,13 +83,14 @@ function endpoint(state: ClusterState, service: ServiceRecord): ServiceEndpoint 
 }
 
 function updateStatus(update: UpdateRecord): UpdateStatus {
-  const { state, startedAtMs, completedAtMs, message, waitsFor } = update;
+  const { state, startedAtMs, completedAtMs, message, waitsFor, failedTaskId } = update;
   return {
     State: state,
     StartedAt: timestamp(startedAtMs),
     ...(completedAtMs === undefined ? {} : { CompletedAt: timestamp(completedAtMs) }),
     Message: message,
     ...(waitsFor && !state.endsWith('paused') && { WaitsFor: waitsFor }),
+    ...(failedTaskId && completedAtMs === undefined && { FailedTaskID: failedTaskId }),
   };
 }
 
@@ -97,7 +98,12 @@ function canaryStatus(service: ServiceRecord): Pick<UpdateStatus, 'Canary'> {
   if (!hasCanary(service)) return {};
   const { canaryTaskIds: TaskIDs = [] } = service;
   return {
-    Canary: { Share: canaryShareOf(service), DesiredTasks: canaryCountOf(service), TaskIDs },
+    Canary: {
+      Share: canaryShareOf(service),
+      DesiredTasks: canaryCountOf(service),
+      TaskIDs,
+      ...(service.update.isBypassed && { IsBypassed: true }),
+    },
   };
 }
 

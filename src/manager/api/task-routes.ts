@@ -169,6 +169,7 @@ function taskStatus(task: TaskRecord): TaskStatus {
     State: state,
     Message: message,
     ...(err === undefined ? {} : { Err: err }),
+    ...(task.status.lacksEngine && { LacksEngine: true }),
     ...(UNREPORTED_STATES.includes(state)
       ? {}
       : { ContainerStatus: { ContainerID, PID: pid ?? 0, ExitCode: exitCode ?? 0 } }),

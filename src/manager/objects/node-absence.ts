@@ -1,31 +1,37 @@
-// A node whose agent is absent keeps its state and its tasks. Only the status message records the
-// absence. An older leader clears that message when the node returns, but would keep a new field.
+// A node whose agent is absent keeps its state and its tasks. Only its cause records the absence.
 
 import type { NodeAbsence } from '../../protocol/docker/docker-api.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import type { NodeRecord } from '../state/records.ts';
+import type { AbsenceCause, NodeCause, NodeRecord } from '../state/records.ts';
+import { causeInMessage } from '../state/release-30dc63be-causes.ts';
 
-const CAUSES = ['restart', 'silence', 'outage', 'overload'] as const;
-/** Reason why a node keeps its tasks although the leader gets no heartbeats. */
-export type AbsenceCause = (typeof CAUSES)[number];
-
-/** Name and status message of each cause. The messages are stored data, and must not change. */
-export const ABSENCES: Readonly<
-  Record<AbsenceCause, { readonly absence: NodeAbsence; readonly message: string }>
-> = {
-  restart: { absence: 'restarting', message: 'agent is restarting' },
-  silence: { absence: 'silent', message: 'agent is silent' },
-  outage: { absence: 'held', message: 'most nodes are silent' },
-  overload: { absence: 'held', message: 'leader was overloaded' },
+const ABSENCES: Readonly<Record<AbsenceCause, NodeAbsence>> = {
+  restart: 'restarting',
+  silence: 'silent',
+  outage: 'held',
+  overload: 'held',
 };
 
-export function absenceCauseOf({ message }: NodeRecord): AbsenceCause | undefined {
-  return message === '' ? undefined : CAUSES.find((cause) => ABSENCES[cause].message === message);
+/** Returns the code of a node's status message, if it has one. */
+export function causeOf({
+  cause,
+  message,
+}: Pick<NodeRecord, 'cause' | 'message'>): NodeCause | undefined {
+  return cause?.message === message ? cause.code : causeInMessage(message);
+}
+
+export function absenceCauseOf(node: NodeRecord): AbsenceCause | undefined {
+  const cause = causeOf(node);
+  return isAbsence(cause) ? cause : undefined;
+}
+
+function isAbsence(cause: NodeCause | undefined): cause is AbsenceCause {
+  return cause !== undefined && cause in ABSENCES;
 }
 
 export function absenceOf(node: NodeRecord): NodeAbsence | undefined {
   const cause = absenceCauseOf(node);
-  return cause && ABSENCES[cause].absence;
+  return cause && ABSENCES[cause];
 }
 
 /** Checks whether a node is ready, and its agent would act on a new assignment now. */

@@ -2,6 +2,7 @@ import { errorText } from '../../core/error-text.ts';
 import { isSameFamily } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, isLoopback, parseIp } from '../../core/net/ip.ts';
 import type { NodeAvailability, NodeRole, NodeState } from '../../protocol/docker/docker-api.ts';
+import { DOCKER_REFUSALS } from '../../protocol/docker/docker-refusals.ts';
 import {
   invalid,
   ManagerError,
@@ -12,7 +13,8 @@ import type { JoinRequest, NodeDescription } from '../../protocol/session-protoc
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { PartRules } from '../state/part-rules.ts';
-import type { ClusterRecord, NodeRecord } from '../state/records.ts';
+import type { ClusterRecord, NodeCause, NodeRecord } from '../state/records.ts';
+import { STORED_MESSAGES } from '../state/release-30dc63be-causes.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { occupiesNode } from '../state/task-states.ts';
 import { exposeGossipKeys } from '../trust/gossip-keys.ts';
@@ -26,8 +28,6 @@ import { requireOutsideNetworks } from './node-subnets.ts';
 import { recordRemoval } from './removals.ts';
 import { orphanTask } from './task-lifecycle.ts';
 
-/** Swarm's status message for a node that missed its heartbeats. */
-export const HEARTBEAT_FAILURE = 'heartbeat failure';
 const NODE_LEFT = 'node left the cluster';
 
 type JoiningHost = Pick<NodeDescription, 'hostSubnets' | 'localAddress'> & {
@@ -169,11 +169,21 @@ export function setNodeState(
   draft: Draft,
   node: NodeRecord,
   state: NodeState,
-  message: string,
+  code: NodeCause | undefined,
   nowMs: number,
 ): void {
+  const message = code === undefined ? '' : STORED_MESSAGES[code];
   if (node.state === state && node.message === message) return;
-  draft.save('nodes', { ...node, state, message, stateSinceMs: nowMs, updatedAtMs: nowMs });
+  const { cause: _, ...kept } = node;
+  const cause = code && { cause: { code, message } };
+  draft.save('nodes', {
+    ...kept,
+    ...cause,
+    state,
+    message,
+    stateSinceMs: nowMs,
+    updatedAtMs: nowMs,
+  });
 }
 
 /**
@@ -211,11 +221,11 @@ export function removeNode(
 ): void {
   if (node.id === options.localNodeId || (node.role === 'manager' && node.state !== 'down')) {
     throw preconditionFailed(
-      `node ${node.id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal`,
+      `node ${node.id} is a cluster manager and is a member of the raft cluster. It ${DOCKER_REFUSALS.NODE_IS_MANAGER}`,
     );
   }
   if (node.state !== 'down' && !options.force) {
-    throw preconditionFailed(`node ${node.id} is not down and can't be removed`);
+    throw preconditionFailed(`node ${node.id} ${DOCKER_REFUSALS.NODE_NOT_DOWN}`);
   }
   endTasksOf(draft, node.id, options.nowMs);
   releaseLeases(draft, node.id);

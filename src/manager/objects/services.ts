@@ -174,6 +174,10 @@ export function updateService(
   return saveChange(draft, service, context, withRegistryAuth(draft, staged, registryAuth));
 }
 
+interface RollbackCause extends Pick<UpdateRecord, 'message' | 'verdict' | 'failedTaskId'> {
+  readonly kind: 'manual' | 'automatic';
+}
+
 /**
  * Rolls a service back to its previous spec (swarmkit `controlapi/service.go`). A manual rollback
  * keeps the replaced spec as the new previous spec. An automatic rollback discards the replaced
@@ -187,7 +191,7 @@ export function revertService(
   draft: Draft,
   service: ServiceRecord,
   context: ServiceContext,
-  cause: { readonly kind: 'manual' | 'automatic' } & Pick<UpdateRecord, 'message' | 'verdict'>,
+  { kind, ...cause }: RollbackCause,
 ): ServiceRecord {
   const { previous, update, hasAccessLabels: _, ...kept } = withoutGrants(service);
   if (previous === undefined) {
@@ -197,11 +201,10 @@ export function revertService(
   const change = { ...context, ...unrequested(service), restored: previous };
   const derived = admitSpec(draft, withNetworkIds(draft, previous.spec), service, change);
   if (hasCanary(service)) stopCanaries(draft, canaryTasksOf(draft, service), nowMs);
-  const isManual = cause.kind === 'manual';
+  const isManual = kind === 'manual';
   const rollback: UpdateRecord = {
     state: 'rollback_started',
-    message: cause.message,
-    ...(cause.verdict === undefined ? {} : { verdict: cause.verdict }),
+    ...cause,
     startedAtMs: isManual || update === undefined ? nowMs : update.startedAtMs,
     roundAtMs: nowMs,
     failures: 0,

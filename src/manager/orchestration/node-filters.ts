@@ -1,6 +1,7 @@
 import { countOf } from '../../core/phrases.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
 import type { Placement } from '../../protocol/docker/service-spec.ts';
+import { noSuitableNode } from '../../protocol/docker/task-errors.ts';
 import { runtimeOf } from '../../protocol/options/runtimes.ts';
 import { isIsolated, isProtected } from '../objects/access-limits.ts';
 import { hasHostConfig } from '../objects/granted-options.ts';
@@ -11,7 +12,7 @@ import { portName } from '../objects/port-allocation.ts';
 import { conditionsAgainst } from '../objects/sick-nodes.ts';
 import { hasRuntime } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import type { TaskRecord } from '../state/records.ts';
+import type { TaskRecord, TaskStatus } from '../state/records.ts';
 import type { Candidate } from './candidates.ts';
 import { describeDevices, hasDevices } from './device-placement.ts';
 import { claimGeneric } from './generic-resources.ts';
@@ -25,6 +26,14 @@ interface NodeFilter {
   readonly explain: (nodes: string, task: TaskRecord) => string;
 }
 
+const RUNTIME_FILTER: NodeFilter = {
+  // An engine that is only away is a condition, which has its own filter.
+  fits: ({ node }, task) =>
+    hasRuntime(node, runtimeOf(task.serviceLabels)) ||
+    conditionsAgainst(node, task).some(({ kind }) => kind === 'engine'),
+  explain: (nodes, task) => `runtime "${runtimeOf(task.serviceLabels)}" not available on ${nodes}`,
+};
+
 /** Scheduling filters, in evaluation order (swarmkit `scheduler/pipeline.go`). */
 const FILTERS: readonly NodeFilter[] = [
   {
@@ -36,14 +45,7 @@ const FILTERS: readonly NodeFilter[] = [
     fits: ({ node }) => !isUnreachable(node),
     explain: (nodes) => `${nodes} not reachable by other nodes`,
   },
-  {
-    // An engine that is only away is a condition, which has its own filter.
-    fits: ({ node }, task) =>
-      hasRuntime(node, runtimeOf(task.serviceLabels)) ||
-      conditionsAgainst(node, task).some(({ kind }) => kind === 'engine'),
-    explain: (nodes, task) =>
-      `runtime "${runtimeOf(task.serviceLabels)}" not available on ${nodes}`,
-  },
+  RUNTIME_FILTER,
   { fits: hasResources, explain: (nodes) => `insufficient resources on ${nodes}` },
   {
     fits: ({ node }, task) => meetsPlacement(node, task.spec.Placement),
@@ -141,9 +143,11 @@ export class Refusals {
   }
 
   /** Returns `no suitable node (…)`, with the most common reason first. */
-  explain(): string {
-    const reasons = this.reasons();
-    return reasons === '' ? 'no suitable node' : `no suitable node (${reasons})`;
+  explain(): Pick<TaskStatus, 'lacksEngine'> & { readonly err: string } {
+    const [first, second] = this.#filters.filter((_, at) => this.#counts[at] !== 0);
+    const isOnlyRuntime = first === RUNTIME_FILTER && second === undefined;
+    const lacksEngine = isOnlyRuntime && runtimeOf(this.#task.serviceLabels) === 'docker';
+    return { err: noSuitableNode(this.reasons()), ...(lacksEngine && { lacksEngine }) };
   }
 
   /** Lists the reasons of the rejections. `place` replaces the number of nodes in each. */

@@ -2,7 +2,7 @@ import { attributeOf } from '../../protocol/constraints.ts';
 import { isPresent } from '../objects/node-absence.ts';
 import { commonOffsetMs, hasWrongClock } from '../objects/sick-nodes.ts';
 import { taskName } from '../state/lookup.ts';
-import type { NodeRecord, TaskRecord } from '../state/records.ts';
+import type { NodeRecord, TaskRecord, TaskStatus } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isLive, withStatus } from '../state/task-states.ts';
 import { type Candidate, candidateOf, occupy } from './candidates.ts';
@@ -74,7 +74,7 @@ function spread(
     return;
   }
   const best = chooseNode(task, preferred(task, choice.nodes, commonMs), all.values(), failures);
-  if (best === undefined) postpone(scheduling, task, { err: refusals.explain() });
+  if (best === undefined) postpone(scheduling, task, refusals.explain());
   else assign(scheduling, task, best, 'scheduler assigned task to node');
   if (best !== undefined && choice.notice !== undefined) pass.notices.push(choice.notice);
 }
@@ -97,7 +97,7 @@ function confirm(scheduling: Scheduling, task: TaskRecord, candidate: Candidate 
   const { draft, volumes } = scheduling;
   const refusals = new Refusals(draft, task);
   if (candidate === undefined || !refusals.accepts(candidate)) {
-    postpone(scheduling, task, { err: refusals.explain() });
+    postpone(scheduling, task, refusals.explain());
     return;
   }
   const writer = stoppingWriterOf(draft, volumes, task, [candidate]);
@@ -142,7 +142,7 @@ function awaitWriter(scheduling: Scheduling, task: TaskRecord, writer: TaskRecor
 function postpone(
   { draft, pass }: Scheduling,
   task: TaskRecord,
-  reason: { readonly message?: string; readonly err?: string; readonly doubtsVolume?: true },
+  reason: Partial<Pick<TaskStatus, 'message' | 'err' | 'doubtsVolume' | 'lacksEngine'>>,
 ): void {
   const status = { state: 'pending', message: 'pending task scheduling', ...reason } as const;
   // Every write triggers another pass, so saving the same status would loop forever.

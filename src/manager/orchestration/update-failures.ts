@@ -58,28 +58,32 @@ function act(
   culprit: TaskRecord,
   { failureAction }: UpdatePolicy,
 ): ServiceRecord {
-  const reason = `due to failure or early termination of task ${culprit.id}`;
+  const failedTaskId = culprit.id;
+  const reason = `due to failure or early termination of task ${failedTaskId}`;
+  const pause = (state: UpdateState, message: string): ServiceRecord => {
+    const { update } = service;
+    return save(
+      plan,
+      update ? { ...service, update: { ...update, state, message, failedTaskId } } : service,
+    );
+  };
   if (isRollback(service)) {
-    return save(plan, paused(service, 'rollback_paused', `rollback paused ${reason}`));
+    return pause('rollback_paused', `rollback paused ${reason}`);
   }
   if (failureAction === 'pause') {
-    return save(plan, paused(service, 'paused', `update paused ${reason}`));
+    return pause('paused', `update paused ${reason}`);
   }
   try {
     return revertService(plan.draft, service, plan.pass.serviceContext, {
       kind: 'automatic',
       message: `update rolled back ${reason}`,
+      failedTaskId,
     });
   } catch (error) {
     if (!(error instanceof ManagerError)) throw error;
     const message = `update paused ${reason}; it cannot be rolled back: ${error.message}`;
-    return save(plan, paused(service, 'paused', message));
+    return pause('paused', message);
   }
-}
-
-function paused(service: ServiceRecord, state: UpdateState, message: string): ServiceRecord {
-  const { update } = service;
-  return update === undefined ? service : { ...service, update: { ...update, state, message } };
 }
 
 function save(plan: Planning, service: ServiceRecord): ServiceRecord {

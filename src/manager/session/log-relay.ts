@@ -7,10 +7,10 @@ import {
   logAbsent,
   logUnavailable,
   type ManagerError,
-  NO_SUCH_LOG,
   notFound,
 } from '../../protocol/http/manager-error.ts';
 import { logRecordSchema, logRefusalSchema } from '../../protocol/messages/session-schemas.ts';
+import { NO_SUCH_LOG } from '../../protocol/release-30dc63be-logs.ts';
 import type { LogRecord, LogRefusal, LogSessionMessage } from '../../protocol/session-protocol.ts';
 import { newSecret } from '../state/ids.ts';
 import type { NodeRecord } from '../state/records.ts';
@@ -96,8 +96,8 @@ export class LogRelay {
   }
 
   /** Fails a request with the node's reason. Throws NOT_FOUND unless it is pending. */
-  refuse(nodeId: string, requestId: string, reason: string): void {
-    this.#waiting(nodeId, requestId).refuse(reason);
+  refuse(nodeId: string, requestId: string, refusal: LogRefusal): void {
+    this.#waiting(nodeId, requestId).refuse(refusal);
   }
 
   /** Fails all task logs that are being relayed from a node whose session has ended. */
@@ -154,10 +154,10 @@ class RelayedLog {
     return this.#closed.promise;
   }
 
-  refuse(reason: string): void {
+  refuse({ message, isAbsent }: LogRefusal): void {
     this.#isEnded = true;
-    const text = `${this.#name} says: ${reason}`;
-    this.close(reason === NO_SUCH_LOG ? logAbsent(text) : logUnavailable(text));
+    const text = `${this.#name} says: ${message}`;
+    this.close((isAbsent ?? message === NO_SUCH_LOG) ? logAbsent(text) : logUnavailable(text));
   }
 
   lost(): void {
@@ -185,7 +185,7 @@ class RelayedLog {
     try {
       for await (const text of readLines(reader, LINE_CHARS_MAX)) {
         const line = parseLine(text);
-        if ('message' in line) this.refuse(line.message);
+        if ('message' in line) this.refuse(line);
         else yield line;
       }
       // The loop also ends when this relay closes the log, while the node may be uploading.

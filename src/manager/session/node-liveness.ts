@@ -1,5 +1,5 @@
 import type { GraceTimes } from '../../protocol/options/cluster-labels.ts';
-import type { AbsenceCause } from '../objects/node-absence.ts';
+import type { AbsenceCause } from '../state/records.ts';
 
 /** Maximum number of missed heartbeats. At this count, a node is silent. */
 const HEARTBEATS_MISSED_MAX = 3;

@@ -2,13 +2,15 @@ import type { Backoff } from '../../core/backoff.ts';
 import type { CancelSchedule } from '../../core/capabilities.ts';
 import type { Loop } from '../../core/scope.ts';
 import { graceTimesOf } from '../../protocol/options/cluster-labels.ts';
-import { ABSENCES, absenceCauseOf, rejoinedAs } from '../objects/node-absence.ts';
-import { HEARTBEAT_FAILURE, setNodeState } from '../objects/nodes.ts';
+import { absenceCauseOf, rejoinedAs } from '../objects/node-absence.ts';
+import { setNodeState } from '../objects/nodes.ts';
 import { RETURN_TIMEOUT_MS } from '../objects/recover-cluster.ts';
 import { standingOf } from '../objects/removals.ts';
 import { heartbeatMsOf } from '../state/cluster.ts';
 import type { ManagerContext } from '../state/manager-context.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
+import type { ReachCause } from '../state/records.ts';
+import { STORED_MESSAGES } from '../state/release-30dc63be-causes.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { type LivenessTimes, NodeLiveness } from './node-liveness.ts';
 import { type LeaderGossip, REACH_CHECK_MS, ReachWatch } from './reach-watch.ts';
@@ -125,9 +127,9 @@ export class NodeMonitor {
     if (changed.length > 0) this.#storing.wake();
   }
 
-  /** Returns the status message of a node whose agent is present. Empty if gossip reaches it. */
-  reachOf(nodeId: string): string {
-    return this.#reach?.messageOf(nodeId) ?? '';
+  /** Returns the verdict on a node whose agent is present. Undefined if gossip reaches it. */
+  reachOf(nodeId: string): ReachCause | undefined {
+    return this.#reach?.verdictOf(nodeId);
   }
 
   /** Writes the current verdict, which may have changed while the write was waiting. */
@@ -137,17 +139,17 @@ export class NodeMonitor {
     const verdict = this.liveness.verdictOf(nodeId);
     const nowMs = this.#context.clock.epochMs();
     if (verdict === 'present') setNodeState(draft, node, 'ready', this.reachOf(nodeId), nowMs);
-    else if (verdict === 'down') setNodeState(draft, node, 'down', HEARTBEAT_FAILURE, nowMs);
-    else if (node.state !== 'down')
-      setNodeState(draft, node, node.state, ABSENCES[verdict].message, nowMs);
+    else if (verdict === 'down') setNodeState(draft, node, 'down', 'heartbeat', nowMs);
+    else if (node.state !== 'down') setNodeState(draft, node, node.state, verdict, nowMs);
   }
 
   #watchReach(gossip: LeaderGossip): ReachWatch {
     const { scope, state, log, hasSession, nodeId: leaderId } = this.#context;
     const isPeer = (nodeId: string): boolean => nodeId !== leaderId() && hasSession(nodeId);
     const onChanged = (nodeId: string): void => {
-      const reason = this.reachOf(nodeId);
-      if (reason === '') log.info({ nodeId }, 'gossip reaches the node again');
+      const verdict = this.reachOf(nodeId);
+      const reason = verdict && STORED_MESSAGES[verdict];
+      if (reason === undefined) log.info({ nodeId }, 'gossip reaches the node again');
       else log.warn({ nodeId, reason }, 'node has a session, but is dead in gossip');
       this.#unstored.add(nodeId);
       this.#storing.wake();

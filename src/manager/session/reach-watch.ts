@@ -1,8 +1,7 @@
-import { isPresent } from '../objects/node-absence.ts';
-import { UNHEARD, UNREACHABLE } from '../objects/node-reach.ts';
+import { causeOf, isPresent } from '../objects/node-absence.ts';
 import { availabilityOf } from '../objects/node-shutdown.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import type { NodeRecord } from '../state/records.ts';
+import type { NodeRecord, ReachCause } from '../state/records.ts';
 
 /** Interval between two checks. Time passes in checks, so a stall counts against no node. */
 export const REACH_CHECK_MS = 1_000;
@@ -31,7 +30,7 @@ interface ReachWatchDeps {
 interface Lost {
   deadChecks: number;
   aliveChecks: number;
-  message: string;
+  verdict?: ReachCause;
 }
 
 /**
@@ -47,15 +46,15 @@ export class ReachWatch {
   /** Takes over the verdicts of the previous leader. */
   constructor(deps: ReachWatchDeps, leaderId: string | undefined) {
     this.#deps = deps;
-    for (const { id, message } of deps.state.all('nodes')) {
-      if (id === leaderId || (message !== UNREACHABLE && message !== UNHEARD)) continue;
-      this.#lost.set(id, { deadChecks: DEAD_CHECKS, aliveChecks: 0, message });
+    for (const node of deps.state.all('nodes')) {
+      const verdict = causeOf(node);
+      if (node.id === leaderId || (verdict !== 'unreachable' && verdict !== 'unheard')) continue;
+      this.#lost.set(node.id, { deadChecks: DEAD_CHECKS, aliveChecks: 0, verdict });
     }
   }
 
-  /** Returns the status message of a node whose agent is present. */
-  messageOf(nodeId: string): string {
-    return this.#lost.get(nodeId)?.message ?? '';
+  verdictOf(nodeId: string): ReachCause | undefined {
+    return this.#lost.get(nodeId)?.verdict;
   }
 
   check(): void {
@@ -78,7 +77,7 @@ export class ReachWatch {
   #count(nodeId: string, memberState: string | undefined): boolean {
     const isLive = memberState === 'alive' || memberState === 'suspect';
     if (isLive && !this.#lost.has(nodeId)) return false;
-    const lost = this.#lost.get(nodeId) ?? { deadChecks: 0, aliveChecks: 0, message: '' };
+    const lost = this.#lost.get(nodeId) ?? { deadChecks: 0, aliveChecks: 0 };
     this.#lost.set(nodeId, lost);
     if (!isLive) lost.deadChecks += 1;
     lost.aliveChecks = memberState === 'alive' ? lost.aliveChecks + 1 : 0;
@@ -94,17 +93,17 @@ export class ReachWatch {
     // Gossip loses or finds the peers one by one, so the verdicts wait for the last.
     if (isIsolated && !peers.every(isOverdue)) return;
     const hasOthers = nodes.some((node) => availabilityOf(node) === 'active' && !isOverdue(node));
-    const message = isIsolated || !hasOthers ? UNHEARD : UNREACHABLE;
+    const verdict = isIsolated || !hasOthers ? 'unheard' : 'unreachable';
     for (const { id } of peers.filter(isOverdue)) {
       const lost = this.#lost.get(id);
-      if (lost === undefined || lost.message === message) continue;
-      lost.message = message;
+      if (lost === undefined || lost.verdict === verdict) continue;
+      lost.verdict = verdict;
       this.#deps.onChanged(id);
     }
   }
 
   #clear(nodeId: string): void {
-    const wasJudged = this.messageOf(nodeId) !== '';
+    const wasJudged = this.verdictOf(nodeId) !== undefined;
     this.#lost.delete(nodeId);
     if (wasJudged) this.#deps.onChanged(nodeId);
   }

@@ -76,7 +76,7 @@ export function sessionApi(
     LoadReport: ({ caller, body }) => deps.load.accept(caller.id, body),
     LogUpload: ({ caller, id }, { req }) =>
       logRelay.accept(caller.id, id, req.raw.body ?? new Blob([]).stream()),
-    LogRefuse: ({ caller, id, body }) => logRelay.refuse(caller.id, id, body.message),
+    LogRefuse: ({ caller, id, body }) => logRelay.refuse(caller.id, id, body),
     AddressLease: ({ caller, body }) => dispatcher.leases.answer(caller.id, body),
     NetworkLookup: ({ body }) => answerNetworkRequest(deps, body, deps.hostRoutes),
     CertificateRenew: ({ caller, body }) => admission.renew(caller, body),

@@ -1,4 +1,5 @@
 import type { ContentKind } from '../../protocol/docker/docker-api.ts';
+import { DOCKER_REFUSALS } from '../../protocol/docker/docker-refusals.ts';
 import { ManagerError, notFound, type ObjectKind } from '../../protocol/http/manager-error.ts';
 import { HTTP_PROXY_NAME } from '../../protocol/options/http-routes.ts';
 import { CONTENT_TABLES } from '../spec/content-spec.ts';
@@ -106,7 +107,7 @@ function resolve<N extends TableName>(view: StateView, lookup: Lookup<N>): Table
     const listed = ids.length > LISTED_IDS_MAX ? [...ids.slice(0, LISTED_IDS_MAX), '…'] : ids;
     throw new ManagerError(
       { code: 'AMBIGUOUS', kind, matches: matches.length },
-      `${kind} ${reference} is ambiguous (${matches.length} matches found): use one of the IDs ${listed.join(', ')}`,
+      `${kind} ${reference} ${DOCKER_REFUSALS.AMBIGUOUS}${matches.length} matches found): use one of the IDs ${listed.join(', ')}`,
     );
   }
   return match;

@@ -177,6 +177,8 @@ export interface NodeRecord extends ObjectRecord {
   readonly state: NodeState;
   /** Reason for the node's current `state`. May be empty. */
   readonly message: string;
+  /** Code of `message`, if the two messages are equal. An older leader changes only the outer one. */
+  readonly cause?: { readonly code: NodeCause; readonly message: string };
   readonly stateSinceMs: number;
   /** The certificate's SubjectPublicKeyInfo in base64. No other node may join with it. */
   readonly certifiedKey: string;
@@ -195,6 +197,15 @@ export interface NodeRecord extends ObjectRecord {
   /** Present from a recovery until the node's first status report. */
   readonly awaited?: AwaitedNode;
 }
+
+/** Reason why a node keeps its tasks although the leader gets no heartbeats. */
+export type AbsenceCause = 'restart' | 'silence' | 'outage' | 'overload';
+/**
+ * Verdict on a node that has a session, but that gossip has lost. An `unreachable` node gets no new
+ * tasks. An `unheard` one does, as the leader may be at fault.
+ */
+export type ReachCause = 'unreachable' | 'unheard';
+export type NodeCause = AbsenceCause | ReachCause | 'heartbeat';
 
 export interface AwaitedNode {
   /** Role of the node before the `--force-new-cluster` or `--restore`. */
@@ -350,6 +361,10 @@ export interface UpdateRecord {
   readonly canary?: CanaryRecord;
   /** Reason why the leader has continued or rolled back the canary, with the figures. */
   readonly verdict?: string;
+  /** Task whose failure has paused or reverted the update. */
+  readonly failedTaskId?: string;
+  /** True while clients connect to the tasks' own addresses, past the canary's share. */
+  readonly isBypassed?: boolean;
 }
 
 /** Parts of a service before its canary update, which an old task needs besides `previous`. */
@@ -379,6 +394,8 @@ export interface TaskStatus {
   readonly err?: string;
   /** True if `err` asks for a decision about a volume that may lack the task's data. */
   readonly doubtsVolume?: true;
+  /** True if `err` says that only the lack of a Docker engine keeps the task from every node. */
+  readonly lacksEngine?: true;
   /** True if the task's end is no result of the task, but its node's doing. */
   readonly isNodeFault?: true;
   readonly timestampMs: number;

@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
+import { operationFailed } from '../../core/coded-error.ts';
 import type { Public } from '../../core/public.ts';
 import type { Loop } from '../../core/scope.ts';
 import type { hostResolverAddresses } from '../../io/host-resolvers.ts';
@@ -28,7 +29,6 @@ import {
 } from './host-interface.ts';
 import type { HostReconciler } from './host-reconciler.ts';
 import { type NeededAddress, type NetworkConflict, neededAddresses } from './subnet-holders.ts';
-import { operationFailed } from '../../core/coded-error.ts';
 
 type InterfaceDeps = Omit<HostInterfaceDeps, 'opener'>;
 

@@ -1,6 +1,7 @@
 import type { Log } from '../../core/capabilities.ts';
-import { logUnavailable, NO_SUCH_LOG } from '../../protocol/http/manager-error.ts';
+import { logUnavailable } from '../../protocol/http/manager-error.ts';
 import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
+import { NO_SUCH_LOG } from '../../protocol/release-30dc63be-logs.ts';
 import type { LogRecord, LogRefusal, LogSessionMessage } from '../../protocol/session-protocol.ts';
 import { RuntimeError } from '../../runtime/task-runtime.ts';
 import type { ManagerClient } from './manager-client.ts';
@@ -48,8 +49,8 @@ export class LogAnswers {
     const answer = new AbortController();
     const records = this.#read(request, answer.signal);
     try {
-      if (typeof records === 'string') {
-        await client.call(PEER_ROUTES.LogRefuse, { id: requestId, body: { message: records } });
+      if ('message' in records) {
+        await client.call(PEER_ROUTES.LogRefuse, { id: requestId, body: records });
       } else {
         this.#open.set(requestId, answer);
         const lines = linesOf(records, (error) =>
@@ -66,14 +67,14 @@ export class LogAnswers {
     }
   }
 
-  /** Opens a task's log. Returns the reason as a string if the log cannot be read. */
+  /** Opens a task's log. Returns a refusal if the log cannot be read. */
   #read(
     { taskId, follow, tail }: LogSessionMessage & { readonly kind: 'logs' },
     signal: AbortSignal,
-  ): AsyncIterable<LogRecord> | string {
-    if (this.#open.size >= ANSWERS_MAX) return `it sends ${ANSWERS_MAX} logs already`;
+  ): AsyncIterable<LogRecord> | LogRefusal {
+    if (this.#open.size >= ANSWERS_MAX) return { message: `it sends ${ANSWERS_MAX} logs already` };
     const options = { follow, ...(tail === undefined ? {} : { tail }), signal };
-    return this.#deps.taskLog(taskId, options) ?? NO_SUCH_LOG;
+    return this.#deps.taskLog(taskId, options) ?? { message: NO_SUCH_LOG, isAbsent: true };
   }
 }
 

@@ -54,6 +54,8 @@ export interface ServiceEndpoint {
 export interface UpdateStatus {
   /** Extension of weft. Node that holds the update up, with the reason. */
   readonly WaitsFor?: string;
+  /** Extension of weft. Task whose failure has paused the update, or has started its rollback. */
+  readonly FailedTaskID?: string;
   readonly State: UpdateState;
   readonly StartedAt: string;
   readonly CompletedAt?: string;
@@ -67,6 +69,8 @@ export interface CanaryStatus {
   readonly Share: number;
   readonly DesiredTasks: number;
   readonly TaskIDs: readonly string[];
+  /** True while clients connect to the tasks' own addresses, past the share. */
+  readonly IsBypassed?: boolean;
 }
 
 export type UpdateState =
@@ -141,6 +145,8 @@ export interface TaskStatus {
   readonly PortStatus: { readonly Ports?: readonly PortConfig[] };
   /** Extension of weft. Present while outlier detection ejects the task. */
   readonly Ejection?: TaskEjection;
+  /** Extension of weft. True if the task is pending only because no node has a Docker engine. */
+  readonly LacksEngine?: boolean;
 }
 
 /** Network of a task, in swarmkit's format. A deleted network has only its `ID`. */

@@ -1,6 +1,7 @@
 import type { Env, Hono } from 'hono';
 import type { Log } from '../../core/capabilities.ts';
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
+import { DOCKER_REFUSALS } from '../docker/docker-refusals.ts';
 import { httpStatusOf, ManagerError, type ManagerErrorDetail } from './manager-error.ts';
 
 /**
@@ -62,5 +63,5 @@ export function answerErrors<E extends Env>(app: Hono<E>, log: Log): void {
     log.error({ err: error, method, path }, 'request failed');
     return context.json({ message: 'internal error: the log of the manager has the details' }, 500);
   });
-  app.notFound((context) => context.json({ message: 'page not found' }, 404));
+  app.notFound((context) => context.json({ message: DOCKER_REFUSALS.NO_ROUTE }, 404));
 }

@@ -129,9 +129,6 @@ export function logUnavailable(reason: string, options?: ErrorOptions): ManagerE
   return new ManagerError({ code: 'LOG_UNAVAILABLE' }, reason, options);
 }
 
-/** Reason with which a node of any release refuses the log of a task that it does not know. */
-export const NO_SUCH_LOG = 'it does not have the log of this task';
-
 /** Creates the error for a task log that no node has. */
 export function logAbsent(reason: string): ManagerError {
   return new ManagerError({ code: 'LOG_UNAVAILABLE', isAbsent: true }, reason);

@@ -355,6 +355,8 @@ export const logRefusalSchema = lazyObject(() => ({
    * Users see it after the node's name.
    */
   message: z.string('expected a string').max(1_024, 'expected 1024 characters at most'),
+  /** Set if the node does not have the log, so that a later attempt would fail too. */
+  isAbsent: z.literal(true).exactOptional(),
 }));
 
 export const execRequestSchema = lazyObject(() => ({

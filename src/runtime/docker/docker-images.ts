@@ -76,7 +76,7 @@ export class DockerImages {
     const auth = this.#auth(authId);
     const watch = new PullWatch(scope);
     const onProgress = (progress: PullProgress): void => {
-      if (!watch.take(progress) || progress.status !== 'Downloading') return;
+      if (!watch.take(progress) || progress.phase !== 'downloading') return;
       for (const other of this.#pulls) other.watch.queueMoved();
     };
     const done = pulled

@@ -9,8 +9,6 @@ const ANSWER_MS = 8_000;
 const PAUSE_MS = 30_000;
 /** Time without progress after which a pull ends. */
 const DEADLINE_MS = 300_000;
-/** States of a layer that waits for one of the engine's few download slots. */
-const QUEUED: readonly string[] = ['Pulling fs layer', 'Waiting'];
 
 /** Tells a slow pull from one that makes no progress. */
 export class PullWatch {
@@ -43,7 +41,7 @@ export class PullWatch {
 
   /** Returns true if a report shows progress. Engines also repeat reports, and count down to a retry. */
   take(report: PullProgress): boolean {
-    if (report.status.startsWith('Retrying')) return false;
+    if (report.phase === 'retrying') return false;
     if (isSameJson(report, this.#layers.get(report.id))) return false;
     this.#layers.set(report.id, report);
     this.#expect(PAUSE_MS);
@@ -52,8 +50,7 @@ export class PullWatch {
 
   /** Counts the download of another image as progress, if this pull may be waiting behind it. */
   queueMoved(): void {
-    if ([...this.#layers.values()].some(({ status }) => QUEUED.includes(status)))
-      this.#expect(PAUSE_MS);
+    if ([...this.#layers.values()].some(({ phase }) => phase === 'queued')) this.#expect(PAUSE_MS);
   }
 
   close(): Promise<void> {

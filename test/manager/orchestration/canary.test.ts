@@ -484,7 +484,7 @@ test("a canary's status and verdict say that connections bypass the share", asyn
   await reportLoad(web, {}, { isBypassed: true });
   await reportLoad(web, {});
   await lab.time.advance(3_000);
-  t.match(await status(lab), { State: 'updating', Message: note });
+  t.match(await status(lab), { State: 'updating', Message: note, Canary: { IsBypassed: true } });
   await lab.time.advance(70_000);
   t.match(await status(lab), { State: 'completed', Message: note });
   await update(lab, command('newer'));

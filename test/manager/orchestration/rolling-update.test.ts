@@ -206,6 +206,7 @@ test('a task failure counts against a rolling update only within the monitor per
   t.match(await status(lab), {
     State: 'paused',
     Message: `update paused due to failure or early termination of task ${last.ID}`,
+    FailedTaskID: last.ID,
   });
 });
 

@@ -258,6 +258,9 @@ test('a service is accepted with a warning and stays pending if no node offers i
   await lab.time.advance(1_000);
   const why = ['no suitable node (runtime "docker" not available on 2 nodes)'];
   t.same(await errors(lab, 'nginx'), why);
+  t.match((await lab.get('/tasks?filters={"service":["nginx"]}')).body, [
+    { Status: { LacksEngine: true } },
+  ]);
   t.equal((await change(lab, 'nginx', { Labels: { a: 'b' } })).body.Warnings.length, 1);
   const agent = await FakeAgent.join(lab, 'new', 'worker', host('new', { runtimes: ['docker'] }));
   await lab.time.advance(1_000);

@@ -245,7 +245,7 @@ class World {
       const availability = (['active', 'pause', 'drain'] as const)[pick % 3] ?? 'active';
       draft.save('nodes', { ...node, availability, updatedAtMs });
     } else if (action === 'node-state') {
-      setNodeState(draft, node, pick % 3 === 0 ? 'down' : 'ready', '', this.nowMs);
+      setNodeState(draft, node, pick % 3 === 0 ? 'down' : 'ready', undefined, this.nowMs);
     } else if (action === 'label') {
       draft.save('nodes', { ...node, labels: { zone: pick % 2 === 0 ? 'a' : 'b' }, updatedAtMs });
     } else if (action === 'shrink') {

@@ -1,4 +1,5 @@
 import { type Test, test } from 'tap';
+import { pullPhaseOf } from '../../../src/io/docker/run-client.ts';
 import { appImage, imageWorld } from './image-world.ts';
 
 async function start(t: Test) {
@@ -14,7 +15,7 @@ async function start(t: Test) {
     return task;
   };
   const report = (pull: number, status: string, current = 0) =>
-    world.pulls[pull]!.onProgress({ id: 'layer', status, current });
+    world.pulls[pull]!.onProgress({ id: 'layer', status, phase: pullPhaseOf(status), current });
   return { ...world, scope, fetch, report };
 }
 

@@ -344,7 +344,7 @@ test("a pull reports its progress, and ends with its signal's reason", async (t)
   const client = new RunClient(new EngineClient(new Engine(socketPath, '')));
   const end = new AbortController();
   const onProgress = (progress: object) => {
-    t.same(progress, { id: 'a', status: 'Downloading', current: 7 });
+    t.same(progress, { id: 'a', status: 'Downloading', phase: 'downloading', current: 7 });
     end.abort(new Error('stuck'));
   };
   const pull = client.pull({ name: 'app', tag: '1' }, undefined, {

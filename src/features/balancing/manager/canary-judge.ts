@@ -48,8 +48,6 @@ const REFRESH_MS_MIN = 5_000;
 const REFRESH_MS_MAX = 300_000;
 const REFRESH_SHARE_OF_AGE = 0.25;
 
-const BYPASS_NOTE = `; ${CANARY_BYPASS}`;
-
 /** Observation of one canary by this leader. The times are on the monotonic clock. */
 interface Watch {
   readonly taskVersion: number;
@@ -64,6 +62,8 @@ interface Watch {
   /** True once a canary task has had an established connection or a UDP flow. */
   hadFlow: boolean;
   refreshAtMs: number;
+  /** Results as the status shows them until `refreshAtMs`. */
+  shown: string;
   /** Results so far. The sums outlast the tasks, which scaling down deletes. */
   results: CanaryResults;
   /** Counts at the last judgment, by task ID. The map is BOUNDED by the service's tasks. */
@@ -82,8 +82,7 @@ interface Trial {
   readonly ejection: TaskEjection | undefined;
   /** True if a canary task lacks a port that the other tasks serve. */
   readonly isDeaf: boolean;
-  /** {@link BYPASS_NOTE} if it applies, or else the empty string. */
-  readonly note: string;
+  readonly isBypassed: boolean;
 }
 
 /**
@@ -121,8 +120,11 @@ export class CanaryJudge implements PartWork {
       watch.counted = byTask;
       const ejection = this.#ejectionOf(draft, service);
       const isDeaf = tasks.some((task) => isLive(task) && load.isDeaf(task.nodeId ?? '', task.id));
-      const note = load.isBypassed(service.id, watch.seenAtMs) ? BYPASS_NOTE : '';
-      judgeTrial({ draft, pass, service, watch, tasks, results, ejection, isDeaf, note }, nowMs);
+      const isBypassed = load.isBypassed(service.id, watch.seenAtMs);
+      judgeTrial(
+        { draft, pass, service, watch, tasks, results, ejection, isDeaf, isBypassed },
+        nowMs,
+      );
     }
     this.#watches = watches;
   }
@@ -145,7 +147,7 @@ export class CanaryJudge implements PartWork {
     const results = { canary: { good: 0, failed: 0 }, old: { good: 0, failed: 0 } };
     return {
       ...{ taskVersion, startedAtMs, seenAtMs: nowMs, refreshAtMs: nowMs, results, counted },
-      ...{ upAtMs: undefined, ranMs: 0, oldMeanwhile: 0, hadFlow: false },
+      ...{ upAtMs: undefined, ranMs: 0, oldMeanwhile: 0, hadFlow: false, shown: '' },
     };
   }
 }
@@ -191,7 +193,7 @@ function judgeTrial(trial: Trial, nowMs: number): void {
   const isOver = isTimed && isUp && watch.ranMs >= canaryTimeMs;
   const awaited = isUp ? missingProofOf(trial) : 'a running canary';
   const fault = isTimed ? faultOf(trial, isOver) : untimedFaultOf(trial);
-  const figures = `${countOf(service.update.failures, 'task')} failed, ${describeResults(results)}${trial.note}`;
+  const figures = `${countOf(service.update.failures, 'task')} failed, ${describeResults(results)}${noteOf(trial)}`;
   if (fault !== undefined) rollBack(trial, `canary ${fault}: ${figures}`);
   else if (isOver && awaited === undefined)
     continueCanary(draft, service, pass.nowMs, `canary passed: ${figures}`);
@@ -238,6 +240,10 @@ function isRunning({ service, tasks }: Trial): boolean {
   return settled.length === canaryCountOf(service);
 }
 
+function noteOf({ isBypassed }: Trial): string {
+  return isBypassed ? `; ${CANARY_BYPASS}` : '';
+}
+
 function rollBack(trial: Trial, verdict: string): void {
   const { draft, pass, service } = trial;
   try {
@@ -276,22 +282,26 @@ function report(
     canaryTimeMs === undefined
       ? `; roll back, or continue with "weft service update --continue ${spec.Name}" or by removing the label ${POLICIES.canaryShare.label}`
       : `; the leader decides after ${shortDuration(canaryTimeMs)}${awaited === undefined ? '' : `, and waits for ${awaited}`}`;
-  const tail = `${trial.note}${next}`;
+  const tail = `${noteOf(trial)}${next}`;
   const waits = canaryTimeMs === undefined && (isRunning(trial) || update.failures > 0);
   const state = waits ? 'paused' : 'updating';
-  const isCurrent =
-    state === update.state && update.message.startsWith(head) && update.message.endsWith(tail);
+  const isCurrent = state === update.state && update.message === `${head}${watch.shown}${tail}`;
   if (isCurrent && nowMs < watch.refreshAtMs) return;
   const intervalMs = Math.max(REFRESH_MS_MIN, (nowMs - watch.seenAtMs) * REFRESH_SHARE_OF_AGE);
   watch.refreshAtMs = nowMs + Math.min(intervalMs, REFRESH_MS_MAX);
-  saveStatus(trial, { state, message: `${head}${describeResults(trial.results)}${tail}` });
+  watch.shown = describeResults(trial.results);
+  saveStatus(trial, { state, message: `${head}${watch.shown}${tail}` });
 }
 
 function saveStatus(
-  { draft, pass, service }: Trial,
+  { draft, pass, service, isBypassed }: Trial,
   status: Pick<UpdateRecord, 'state' | 'message'>,
 ): void {
   const { update } = service;
   if (update.state === status.state && update.message === status.message) return;
-  draft.save('services', { ...service, updatedAtMs: pass.nowMs, update: { ...update, ...status } });
+  draft.save('services', {
+    ...service,
+    updatedAtMs: pass.nowMs,
+    update: { ...update, ...status, isBypassed },
+  });
 }

@@ -7,11 +7,10 @@ import type {
   ServiceRow,
   TaskRow,
 } from '../../../protocol/dashboard-types.ts';
+import { isExitError } from '../../../protocol/docker/task-errors.ts';
 import type { Finding } from '../../../protocol/finding.ts';
 import { errorReason, LOOP_END_MS } from './task-history.ts';
 
-/** Pattern of the errors of tasks that have run, whose output tells more than their status. */
-const HAS_OUTPUT = /^task: (non-zero exit|dockerexec)/;
 /** Time in one state after which a task's start deserves a warning. A large image pulls that long. */
 const SLOW_START_MS = 300_000;
 
@@ -32,7 +31,8 @@ export function serviceFinding(
   const cause = culprit ? describeError(culprit, nodeOf(culprit)?.name) : '';
   const lost = tasks.map(nodeOf).find((one) => one?.state === 'down');
   const found = (severity: Finding['severity'], code: string, text: string): ServiceFinding => {
-    const words = HAS_OUTPUT.test(culprit?.error ?? '')
+    // The output of a task that has run tells more than its status.
+    const words = isExitError(culprit?.error ?? '')
       ? ['logs', '--tail', '20']
       : ['ps', '--no-trunc'];
     const command = shellCommand(['weft', 'service', ...words, name]);

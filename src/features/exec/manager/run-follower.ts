@@ -5,6 +5,7 @@ import { availabilityOf } from '../../../manager/objects/node-shutdown.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
 import type { TaskRecord } from '../../../manager/state/records.ts';
 import { isFinished, wasDispatched } from '../../../manager/state/task-states.ts';
+import { exitError } from '../../../protocol/docker/task-errors.ts';
 import { isLogUnavailable } from '../../../protocol/http/manager-error.ts';
 import type { RunMessage } from '../../../protocol/messages/run-messages.ts';
 import type { LogRecord } from '../../../protocol/session-protocol.ts';
@@ -13,8 +14,6 @@ import type { LogRecord } from '../../../protocol/session-protocol.ts';
 const RETRY_MS = 500;
 /** Number of attempts to read the log of a task that has ended. */
 const LAST_ATTEMPTS_MAX = 60;
-/** Pattern of a task's error that only repeats its exit code. */
-const PLAIN_EXIT = /^task: non-zero exit \(\d+\)$/;
 
 /** Yields the output of a one-off task, and then its result or the reason why it has none. */
 export async function* followRun(
@@ -75,7 +74,7 @@ function resultOf({ status: { state, exitCode, err } }: TaskRecord): RunMessage 
   // A command that exits with 0 at its stop signal has not done its work.
   if (state === 'shutdown') return { Error: 'the task was stopped' };
   if (exitCode === undefined) return { Error: err ?? `the task is ${state}` };
-  const isExplained = err === undefined || PLAIN_EXIT.test(err);
+  const isExplained = err === undefined || err === exitError(exitCode);
   return { ...(isExplained ? {} : { Error: err }), ExitCode: exitCode };
 }
 

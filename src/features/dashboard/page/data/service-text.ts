@@ -2,6 +2,7 @@
 import { compareNames } from '../../../../core/natural-order.ts';
 import { countOf, percentOf } from '../../../../core/phrases.ts';
 import type { FloatingRow, ServiceRow } from '../../../../protocol/dashboard-types.ts';
+import { placementReasons } from '../../../../protocol/docker/task-errors.ts';
 import { formatAge } from './figures.ts';
 
 /** State of a service. `busy` is a change that goes well, and `idle` means that nothing runs. */
@@ -21,7 +22,7 @@ function problemOf(service: ServiceRow): ServiceStatus | undefined {
   const { finding, running, update, updated, canary } = service;
   if (finding === undefined) return undefined;
   const { severity: tone, code = '', reason } = finding;
-  const [, obstacle] = /^no suitable node \((.*)\)/.exec(reason ?? '') ?? [];
+  const obstacle = placementReasons(reason ?? '');
   if (obstacle !== undefined) return { tone, word: 'waiting', detail: obstacle };
   if (code === 'replicas') {
     const word = running === 0 ? 'not running' : 'degraded';
