@@ -341,7 +341,6 @@ export interface DataPlaneWorkerData {
   readonly linkMtuBytes: number;
   /** False to disable UDP segmentation offload (GSO). */
   readonly udpSegmentation: boolean;
-  readonly wakeFd: number;
   /** Shared memory for the counters of all packet threads. */
   readonly counters: SharedArrayBuffer;
   readonly peerCounters: SharedArrayBuffer;

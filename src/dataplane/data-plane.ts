@@ -66,7 +66,7 @@ export interface DataPlaneOptions extends Omit<TableOptions, 'capacity' | 'hashK
 }
 
 /** Startup parameters common to all packet threads. */
-type SharedData = Omit<DataPlaneWorkerData, 'place' | 'sockets' | 'wakeFd'>;
+type SharedData = Omit<DataPlaneWorkerData, 'place' | 'sockets'>;
 
 export interface RunningCapture {
   readonly ring: CaptureRecords;

@@ -13,10 +13,10 @@ import {
   TCP_SYN,
 } from '../core/net/packet.ts';
 import type { Arena } from '../io/linux/arena.ts';
-import type { DatagramQueue, DatagramQueueOptions } from '../io/linux/datagram-queue.ts';
+import type { DatagramQueue } from '../io/linux/datagram-queue.ts';
 import { EMSGSIZE } from '../io/linux/ffi.ts';
 import { UDP_PAYLOAD_BYTES_MAX } from '../io/linux/udp-socket.ts';
-import { type Destination, VxlanSender } from '../io/linux/vxlan-socket.ts';
+import { type Destination, type SenderOptions, VxlanSender } from '../io/linux/vxlan-socket.ts';
 import {
   fragmentPayloadBytes,
   mustNotFragment,
@@ -86,7 +86,7 @@ export interface EgressDeps {
   readonly threads?: number;
   /** Called when the kernel refuses a datagram that exceeds the PMTU. */
   readonly onTooBig?: (destination: Destination) => void;
-  readonly sending?: Pick<DatagramQueueOptions, 'segmentation' | 'calls'>;
+  readonly sending?: Pick<SenderOptions, 'segmentation' | 'calls' | 'sockets'>;
 }
 
 /**

@@ -1,5 +1,6 @@
 import type { ChecksumKernel } from '../core/net/checksum.ts';
 import { PROTO_TCP, TCP_SYN } from '../core/net/packet.ts';
+import type { Public } from '../core/public.ts';
 import type { Arena } from '../io/linux/arena.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import type { VxlanReceiver } from '../io/linux/vxlan-socket.ts';
@@ -63,7 +64,7 @@ export interface IngressDeps {
   readonly arena: Arena;
   readonly checksum: ChecksumKernel;
   readonly counters: Counters;
-  readonly receiver: VxlanReceiver;
+  readonly receiver: Public<VxlanReceiver>;
   readonly vswitch: Switch;
   readonly ports: PortWriter;
   readonly egress: Egress;

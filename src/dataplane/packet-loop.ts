@@ -1,16 +1,11 @@
-import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import type { Clock } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
-import { loadChecksumKernel } from '../core/net/checksum.ts';
+import { type ChecksumKernel, loadChecksumKernel } from '../core/net/checksum.ts';
 import { isIpv6 } from '../core/net/ip.ts';
-import { collectIfDue, IdleGc } from '../io/idle-gc.ts';
-import { Arena } from '../io/linux/arena.ts';
+import type { Arena } from '../io/linux/arena.ts';
 import { DatagramQueue } from '../io/linux/datagram-queue.ts';
-import { clearWakeUp, Epoll } from '../io/linux/epoll.ts';
-import { EAGAIN, errno, readAt } from '../io/linux/ffi.ts';
-import { TableFile } from '../io/linux/table-file.ts';
+import { EAGAIN } from '../io/linux/ffi.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
-import { VxlanReceiver } from '../io/linux/vxlan-socket.ts';
 import { ClientTable } from '../routing-mesh/client-table.ts';
 import { LAG_TICKS_MAX, SYN_RETRY_TICKS } from '../routing-mesh/connections/connection-status.ts';
 import type { Sharing } from '../routing-mesh/connections/connection-table.ts';
@@ -20,12 +15,10 @@ import { toTicks } from '../routing-mesh/connections/ticks.ts';
 import { Mesh } from '../routing-mesh/mesh.ts';
 import { OpenFlows } from '../routing-mesh/open-flows.ts';
 import { CaptureHooks, CROSSING_PORT_IN } from './capture/capture-hooks.ts';
-import { monotonicMs } from './capture/capture-memory.ts';
 import { openRecorder } from './capture/capture-recorder.ts';
 import type {
   DataPlaneCommand,
   DataPlaneEvent,
-  DataPlaneNotice,
   DataPlaneRequest,
   DataPlaneWorkerData,
   ThreadPlace,
@@ -38,6 +31,7 @@ import { makeFrameOutlet } from './frame-outlet.ts';
 import { Ingress } from './ingress.ts';
 import { isMulticastCommand } from './multicast/multicast-commands.ts';
 import { Offload, readOffload, writePlain } from './offload.ts';
+import type { PacketIo } from './packet-io.ts';
 import { PathProbes } from './path-probes.ts';
 import { PeerCounters } from './peer-counters.ts';
 import { Peers } from './peers.ts';
@@ -46,7 +40,6 @@ import { PortWriter } from './port-writer.ts';
 import { QueueLag } from './queue-lag.ts';
 import { type KeptSegment, SEARCH_CHECK_MS, SearchData } from './search-data.ts';
 import { aeadProviders, chooseAead } from './secure/choose.ts';
-import { JOINER_BYTES } from './secure/pieces.ts';
 import { isSecureCommand, SecureControl } from './secure/secure-control.ts';
 import { SecureSessions } from './secure/secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
@@ -55,8 +48,6 @@ import { ThreadMulticast } from './thread-multicast.ts';
 import { RETRY_QUEUE_BYTES, ThreadRetries } from './thread-retries.ts';
 import { ThreadTracking } from './thread-tracking.ts';
 
-/** Size of the preallocated memory for all buffers of a packet thread, with room to spare. */
-const ARENA_BYTES = 1792 * 1024 + JOINER_BYTES;
 /** Maximum size of a frame: an Ethernet header with a VLAN tag, and 64 KiB of IP. */
 const FRAME_BYTES_MAX = 18 + 65_535;
 /** Maximum size of a TAP read. */
@@ -82,8 +73,6 @@ const BURST_BYTES_MAX = 256 * 1024;
 
 /** Monotonic clock and wall clock of a packet thread. */
 const CLOCK: Clock = { nowMs: () => performance.now(), epochMs: () => Date.now() };
-/** Time on CLOCK_MONOTONIC at which `performance.now` began. Its first use is slow, so it comes first. */
-const TIME_ORIGIN_MS = -performance.now() + monotonicMs();
 
 const TOKEN_WAKE_UP = 0;
 const TOKEN_UNDERLAY = 1;
@@ -109,12 +98,11 @@ const SEND_FAILED = dropIndex('send-failed');
 export class PacketLoop {
   readonly #place: ThreadPlace;
   readonly #clock: TableClock;
-  readonly #channel: MessagePort;
-  readonly #wakeFd: number;
-  readonly #arena = new Arena(ARENA_BYTES);
-  readonly #epoll: Epoll;
+  readonly #io: PacketIo;
+  readonly #arena: Arena;
+  readonly #epoll: PacketIo['epoll'];
   readonly #counters: Counters;
-  readonly #receiver: VxlanReceiver;
+  readonly #receiver: PacketIo['receiver'];
   readonly #egress: Egress;
   readonly #ingress: Ingress;
   readonly #probes: PathProbes;
@@ -143,52 +131,49 @@ export class PacketLoop {
   #underlayBurst = 1;
   #nextSweepMs = 0;
   #nextSegmentRetryMs = 0;
-  readonly #heap = new IdleGc();
   /** Number of epoll events since the packet loop's last periodic cleanup. */
   #events = 0;
   #running = true;
   #isServing = false;
 
-  constructor(data: DataPlaneWorkerData, channel: MessagePort) {
-    const arena = this.#arena;
+  constructor(data: DataPlaneWorkerData, io: PacketIo) {
+    const { arena, calls, sockets } = io;
     const { place } = data;
     this.#place = place;
     this.#clock = new TableClock(CLOCK, data.tableClockOffsetMs);
-    this.#channel = channel;
-    this.#wakeFd = data.wakeFd;
+    this.#io = io;
+    this.#arena = arena;
     this.#counters = new Counters(data.counters, place.index);
     const checksum = loadChecksumKernel(arena.memory);
-    this.#receiver = new VxlanReceiver(arena, data.sockets, isIpv6(data.vtepAddress));
+    this.#receiver = io.receiver;
     this.#hooks = new CaptureHooks(arena, CLOCK, openRecorder(arena.view, data.recorder));
     this.#peers = new Peers(data.linkMtuBytes, new PeerCounters(data.peerCounters, place.index));
     const peers = this.#peers;
     const secure = this.#makeSessions(peers);
     this.#secure = secure;
-    this.#egress = new Egress({
-      arena,
-      checksum,
-      counters: this.#counters,
-      hooks: this.#hooks,
-      vtepAddress: data.vtepAddress,
-      secure,
-      threads: place.count,
-      onTooBig: (destination) => this.#probes.refused(destination, this.#clock.nowMs()),
-      sending: { segmentation: data.udpSegmentation },
-    });
+    this.#egress = this.#makeEgress(data, checksum);
     this.#frames = arena.allocate(WAITING_BYTES + READ_BYTES + FRAME_ALIGNMENT) + HEADROOM_BYTES;
     this.#frame = this.#frames;
     this.#scratch = arena.allocate(ANSWER_BYTES_MAX + 64) + HEADROOM_BYTES;
-    this.#mesh = makeMesh(data);
+    this.#mesh = makeMesh(data, io);
     this.#servedBefore = this.#mesh.table.served;
     this.#probes = new PathProbes({
       arena,
       peers,
+      calls,
+      sockets,
       address: data.vtepAddress,
       post: (event) => this.#post(event),
     });
     const mesh = this.#mesh;
     this.#switch = new Switch({ view: arena.view, mesh, peers, scratch: this.#scratch });
-    this.#ports = new PortWriter({ arena, checksum, counters: this.#counters, hooks: this.#hooks });
+    this.#ports = new PortWriter({
+      arena,
+      calls,
+      checksum,
+      counters: this.#counters,
+      hooks: this.#hooks,
+    });
     this.#ingress = new Ingress({
       arena,
       checksum,
@@ -202,8 +187,8 @@ export class PacketLoop {
       probes: this.#probes,
       secure,
     });
-    this.#epoll = new Epoll(arena);
-    this.#epoll.add(this.#wakeFd, TOKEN_WAKE_UP);
+    this.#epoll = io.epoll;
+    this.#epoll.add(io.control.wakeFd, TOKEN_WAKE_UP);
     this.#tables = new Tables({
       vswitch: this.#switch,
       mesh,
@@ -238,9 +223,25 @@ export class PacketLoop {
     this.#probes.fastPath = this.#fastPath;
   }
 
+  #makeEgress(data: DataPlaneWorkerData, checksum: ChecksumKernel): Egress {
+    const { arena, calls, sockets } = this.#io;
+    return new Egress({
+      arena,
+      checksum,
+      counters: this.#counters,
+      hooks: this.#hooks,
+      vtepAddress: data.vtepAddress,
+      secure: this.#secure,
+      threads: data.place.count,
+      onTooBig: (destination) => this.#probes.refused(destination, this.#clock.nowMs()),
+      sending: { segmentation: data.udpSegmentation, calls, sockets },
+    });
+  }
+
   #makeSecureControl({ vtepAddress, place }: DataPlaneWorkerData): SecureControl {
     const arena = this.#arena;
     const queue = new DatagramQueue(arena, this.#receiver.fd, isIpv6(vtepAddress), {
+      calls: this.#io.calls,
       onFailure: (_to, datagrams) => this.#counters.dropMany(SEND_FAILED, datagrams),
     });
     return new SecureControl({
@@ -352,26 +353,36 @@ export class PacketLoop {
 
   /** Forwards packets until a `stop` request arrives. */
   run(): void {
-    while (this.#running) {
-      const ready = this.#epoll.wait(this.#timeoutMs());
-      const nowMs = this.#clock.nowMs();
-      this.#setLag(this.#lag.turn(toTicks(nowMs), ready > 0));
-      this.#counters.add(WAKEUPS, 1);
-      this.#events += ready;
-      for (let index = 0; index < ready; index += 1) this.#serve(this.#epoll.token(index), nowMs);
-      this.#fastPath?.collectNews(nowMs); // No waiting SYN should pay for earlier connections.
-      if (!this.#searchData.isEmpty) this.#searchData.release(nowMs, this.#resend);
-      if (nowMs >= this.#nextSweepMs) this.#sweep(nowMs);
-    }
-    this.#epoll.close();
+    while (this.#running) this.turn();
+    this.close();
+  }
+
+  /** False after a `stop` request. */
+  get isRunning(): boolean {
+    return this.#running;
+  }
+
+  /** Waits for at most {@link timeoutMs}, and serves all sources that are ready. */
+  turn(): void {
+    const ready = this.#epoll.wait(this.timeoutMs);
+    const nowMs = this.#clock.nowMs();
+    this.#setLag(this.#lag.turn(toTicks(nowMs), ready > 0));
+    this.#counters.add(WAKEUPS, 1);
+    this.#events += ready;
+    for (let index = 0; index < ready; index += 1) this.#serve(this.#epoll.token(index), nowMs);
+    this.#fastPath?.collectNews(nowMs); // No waiting SYN should pay for earlier connections.
+    if (!this.#searchData.isEmpty) this.#searchData.release(nowMs, this.#resend);
+    if (nowMs >= this.#nextSweepMs) this.#sweep(nowMs);
+  }
+
+  close(): void {
     this.#probes.close();
     this.#egress.close();
     this.#secure.close();
-    this.#channel.close();
-    this.#arena.close();
+    this.#io.close();
   }
 
-  #timeoutMs(): number {
+  get timeoutMs(): number {
     if (this.#lag.isChecking) return 0;
     if (!this.#searchData.isEmpty) return SEARCH_CHECK_MS;
     return this.#fastPath?.expectsNews === true ? NEWS_MS : IDLE_MS;
@@ -450,12 +461,13 @@ export class PacketLoop {
 
   /** Forwards a burst from one queue of a port, and returns the number of frames. */
   #serveQueue(port: Port, fd: number, nowMs: number): number {
+    const { calls } = this.#io;
     let bytes = 0;
     let turn = 0;
     while (turn < port.burst && bytes <= BURST_BYTES_MAX) {
-      const read = readAt(fd, this.#arena.base + this.#frame - VNET_HEADER_BYTES, READ_BYTES);
+      const read = calls.read(fd, this.#arena.base + this.#frame - VNET_HEADER_BYTES, READ_BYTES);
       if (read < 0) {
-        if (errno() !== EAGAIN) this.#portGone(port, fd);
+        if (calls.errno() !== EAGAIN) this.#portGone(port, fd);
         break;
       }
       this.#forward(port, read - VNET_HEADER_BYTES, nowMs);
@@ -553,11 +565,11 @@ export class PacketLoop {
   }
 
   #serveControl(): void {
-    clearWakeUp(this.#arena, this.#wakeFd, this.#scratch);
+    const { control } = this.#io;
+    control.clearWakeUp();
     for (;;) {
-      const received = receiveMessageOnPort(this.#channel);
-      if (received === undefined) return;
-      const message = received.message as DataPlaneRequest | DataPlaneNotice;
+      const message = control.receive();
+      if (message === undefined) return;
       if (message.kind === 'notice') this.#asBatch(() => this.#applyEach(message.commands));
       else this.#handle(message);
     }
@@ -655,26 +667,25 @@ export class PacketLoop {
       this.#nextSegmentRetryMs = nowMs + SEGMENT_RETRY_MS;
       this.#peers.retrySegmentation();
     }
-    // Forwarding allocates nothing, but commands do, so collect garbage while idle.
-    if (this.#events <= IDLE_EVENTS_MAX) collectIfDue(this.#heap, 0);
+    if (this.#events <= IDLE_EVENTS_MAX) this.#io.idle();
     this.#events = 0;
   }
 
   #post(event: DataPlaneEvent): void {
-    this.#channel.postMessage(event);
+    this.#io.control.post(event);
   }
 }
 
-function makeMesh(data: DataPlaneWorkerData): Mesh {
+function makeMesh(data: DataPlaneWorkerData, io: PacketIo): Mesh {
   const { tables, hashKey, place, fragments, openFlows } = data;
-  const clients = new TableFile(tables.clients);
+  const clients = io.tableAt(tables.clients);
   return new Mesh({
-    ...new TableFile(tables.connections),
+    ...io.tableAt(tables.connections),
     capacity: data.capacity,
     hashKey,
     sharing: sharingOf(place),
     events: new FlowEventRing(data.flowEvents),
-    nowUs: () => ((TIME_ORIGIN_MS + performance.now()) * 1000) | 0,
+    nowUs: io.nowUs,
     fragments,
     openFlows: new OpenFlows(openFlows),
     clients: new ClientTable(clients.memory, hashKey, () =>

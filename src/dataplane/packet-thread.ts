@@ -1,7 +1,4 @@
-import { MessageChannel, Worker } from 'node:worker_threads';
 import { operationFailed } from '../core/coded-error.ts';
-import { WakeUp } from '../io/linux/epoll.ts';
-import { workerUrl } from '../io/worker-url.ts';
 import type {
   DataPlaneEvent,
   DataPlaneNotice,
@@ -13,6 +10,7 @@ import type {
 } from './commands.ts';
 import type { HoldEvent } from './held-syns.ts';
 import type { MembershipEvent } from './multicast/multicast-commands.ts';
+import { type ThreadLink, WorkerLink } from './worker-link.ts';
 
 const STOPPED = 'The packet thread has stopped';
 
@@ -45,9 +43,7 @@ export interface PacketThreadEvents {
  * {@link PacketThread.start}. Create it early, so that loading overlaps with the agent's startup.
  */
 export class PacketThread {
-  readonly #worker = new Worker(workerUrl(import.meta.url, './worker'));
-  readonly #channel = new MessageChannel();
-  readonly #wakeUp = new WakeUp();
+  readonly #link: ThreadLink;
   /** Unanswered requests by sequence number. BOUNDED, because callers await each response. */
   readonly #waiting = new Map<number, Waiting>();
   #events: PacketThreadEvents | undefined;
@@ -56,17 +52,18 @@ export class PacketThread {
   /** Error that killed the packet thread. Once set, all requests to the thread are rejected. */
   #failure: Error | undefined;
 
+  constructor(link: ThreadLink = new WorkerLink()) {
+    this.#link = link;
+  }
+
   /** Sends the startup parameters, once. The thread is ready when it first answers a request. */
-  start(events: PacketThreadEvents, data: Omit<DataPlaneWorkerData, 'wakeFd'>): void {
+  start(events: PacketThreadEvents, data: DataPlaneWorkerData): void {
     this.#events = events;
-    const { port1, port2 } = this.#channel;
-    port1.on('message', (event: DataPlaneEvent) => this.#receive(event, events));
-    this.#worker.on('error', (error: Error) => this.#fail(error));
-    this.#worker.on('exit', () => {
-      this.#fail(new Error('The packet thread exited unexpectedly'));
-    });
-    const start = { ...data, wakeFd: this.#wakeUp.fd, channel: port2 };
-    this.#worker.postMessage(start, [port2]);
+    this.#link.start(
+      data,
+      (event) => this.#receive(event, events),
+      (error) => this.#fail(error),
+    );
   }
 
   /**
@@ -86,16 +83,14 @@ export class PacketThread {
     const sequence = this.#nextSequence++;
     return new Promise((resolve, reject) => {
       this.#waiting.set(sequence, { resolve, reject });
-      this.#channel.port1.postMessage({ ...body, sequence } as DataPlaneRequest);
-      this.#wakeUp.signal();
+      this.#link.post({ ...body, sequence } as DataPlaneRequest);
     });
   }
 
   /** Sends commands to the started packet thread without waiting for a response. */
   notify(notice: DataPlaneNotice): void {
     if (this.#hasEnded || this.#failure !== undefined) return;
-    this.#channel.port1.postMessage(notice);
-    this.#wakeUp.signal();
+    this.#link.post(notice);
   }
 
   /** Stops a thread that was never started. Does nothing to a started thread. */
@@ -108,14 +103,10 @@ export class PacketThread {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
     if (this.#failure === undefined) {
-      const ended = new Promise((resolve) => this.#worker.once('exit', resolve));
-      // Ask the worker to exit: terminating it while it loads native code crashes the process.
-      if (this.#events === undefined) this.#worker.postMessage(null);
-      else this.#send({ kind: 'stop' }).catch(() => {});
-      await ended;
+      if (this.#events !== undefined) this.#send({ kind: 'stop' }).catch(() => {});
+      await this.#link.exited();
     }
-    this.#channel.port1.close();
-    this.#wakeUp.close();
+    this.#link.close();
     this.#rejectAll(new Error(STOPPED)); // The closed channel delivers no further response.
   }
 

@@ -3,8 +3,8 @@ import { type Ip, isIpv6 } from '../core/net/ip.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
 import type { Arena } from '../io/linux/arena.ts';
 import { DatagramQueue, type Destination } from '../io/linux/datagram-queue.ts';
-import { close } from '../io/linux/ffi.ts';
-import { kernelPathMtu, openUdp } from '../io/linux/udp-socket.ts';
+import { kernelPathMtu } from '../io/linux/udp-socket.ts';
+import { LINUX_SOCKETS, type SenderOptions } from '../io/linux/vxlan-socket.ts';
 import { VXLAN_HEADER_BYTES, writeVxlanHeader } from '../vxlan/header.ts';
 import {
   answerProbe,
@@ -36,7 +36,7 @@ const HEADROOM_BYTES = 16;
 
 type ProbeCommand = Extract<DataPlaneCommand, { readonly kind: 'probe' }>;
 
-export interface PathProbesDeps {
+export interface PathProbesDeps extends Pick<SenderOptions, 'calls' | 'sockets'> {
   readonly arena: Arena;
   readonly peers: Peers;
   /** This node's VTEP address. Peers ignore probes from other addresses. */
@@ -64,10 +64,10 @@ export class PathProbes {
 
   constructor(deps: PathProbesDeps) {
     this.#deps = deps;
-    const { arena, address } = deps;
+    const { arena, address, sockets = LINUX_SOCKETS } = deps;
     // Send failures are ignored: a refused probe counts as lost, which is a valid result.
-    const fd = openUdp(address, 0, { oversize: 'tried' });
-    this.queue = new DatagramQueue(arena, fd, isIpv6(address), { onFailure: () => {} });
+    const fd = sockets.openUdp(address, 0, { oversize: 'tried' });
+    this.queue = new DatagramQueue(arena, fd, isIpv6(address), { ...deps, onFailure: () => {} });
     this.#buffer = arena.allocate(HEADROOM_BYTES + PROBE_BYTES_MAX) + HEADROOM_BYTES;
   }
 
@@ -135,7 +135,8 @@ export class PathProbes {
   }
 
   close(): void {
-    close(this.queue.fd);
+    const { sockets = LINUX_SOCKETS } = this.#deps;
+    sockets.close(this.queue.fd);
   }
 
   #answer(peer: Peer, offset: number, length: number, nowMs: number): boolean {

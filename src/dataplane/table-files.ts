@@ -44,7 +44,8 @@ import {
 /** Tables that the packet threads share, and that outlive the agent. */
 export type TableName = 'connections' | 'clients';
 
-export interface TableFiles extends Readonly<Record<TableName, TableFile>> {
+export interface TableFiles
+  extends Readonly<Record<TableName, Pick<TableFile, 'place' | 'memory'>>> {
   /** Clock of all times in the tables. It continues that of the previous agent. */
   readonly clock: TableClock;
   /** Saves the clock for the next agent, once the first thread has initialized the table. */

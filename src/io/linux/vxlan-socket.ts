@@ -146,6 +146,19 @@ export class VxlanReceiver {
   }
 }
 
+/** Calls that open and close the sockets from which a packet thread sends. */
+export interface SendingSockets {
+  readonly openSender: typeof openSender;
+  readonly openUdp: typeof openUdp;
+  readonly close: (fd: number) => unknown;
+}
+
+export const LINUX_SOCKETS: SendingSockets = { openSender, openUdp, close };
+
+export interface SenderOptions extends DatagramQueueOptions {
+  readonly sockets?: SendingSockets;
+}
+
 /**
  * Sockets that send VXLAN datagrams, all bound to the node's VTEP address. Several sockets give the
  * outer source port some flow entropy (RFC 7348 section 5). Each socket queues its datagrams until
@@ -157,17 +170,20 @@ export class VxlanSender {
   /** Queue of datagrams that the kernel may fragment. Flush each one, to avoid `UDP_SEGMENT`. */
   readonly fragmenting: DatagramQueue;
   readonly #flowMask: number;
+  readonly #sockets: SendingSockets;
 
-  /** `sockets` is the number of source ports on the VTEP `address`, and a power of two. */
-  constructor(arena: Arena, address: Ip, sockets: number, options: DatagramQueueOptions) {
+  /** `count` is the number of source ports on the VTEP `address`, and a power of two. */
+  constructor(arena: Arena, address: Ip, count: number, options: SenderOptions) {
+    const { sockets = LINUX_SOCKETS } = options;
+    this.#sockets = sockets;
     const queue = (fd: number): DatagramQueue =>
       new DatagramQueue(arena, fd, isIpv6(address), options);
-    const flows = Array.from({ length: sockets }, (_, index) =>
-      queue(openSender(address, index, sockets)),
+    const flows = Array.from({ length: count }, (_, index) =>
+      queue(sockets.openSender(address, index, count)),
     );
-    this.fragmenting = queue(openUdp(address, 0, { oversize: 'fragmented' }));
+    this.fragmenting = queue(sockets.openUdp(address, 0, { oversize: 'fragmented' }));
     this.queues = [...flows, this.fragmenting];
-    this.#flowMask = sockets - 1;
+    this.#flowMask = count - 1;
   }
 
   /** @param entropy - Flow hash. Must be equal for all packets of a flow, to keep their order. */
@@ -180,7 +196,7 @@ export class VxlanSender {
   }
 
   close(): void {
-    for (const { fd } of this.queues) close(fd);
+    for (const { fd } of this.queues) this.#sockets.close(fd);
   }
 }
 
