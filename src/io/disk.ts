@@ -1,7 +1,16 @@
 import { closeSync, constants, openSync, writeFileSync } from 'node:fs';
-import { readdir, readFile, rm } from 'node:fs/promises';
+import { access, open, readdir, readFile, rm, statfs } from 'node:fs/promises';
 import { ignoreMissing } from './file-error.ts';
 import { type AtomicWrite, type FileContent, replaceFile } from './replace-file.ts';
+
+/** Size of a probe's write: about the files of one new task. */
+const WRITE_BYTES = 16 * 1024;
+
+export interface DiskProbe {
+  /** Checks for free space and write access. A disk that fails this may still take root's writes. */
+  looksSound(): Promise<boolean>;
+  write(): Promise<void>;
+}
 
 /** Files of a host. Text is UTF-8. */
 export interface Disk {
@@ -16,6 +25,7 @@ export interface Disk {
   /** Ignores a missing file. */
   remove(path: string): Promise<void>;
   bootId(): Promise<string>;
+  probe(directory: string): DiskProbe;
 }
 
 let bootId: string | undefined;
@@ -40,4 +50,26 @@ export const SYSTEM_DISK: Disk = {
   },
   remove: (path) => rm(path, { force: true }),
   bootId: readBootId,
+  probe,
 };
+
+function probe(directory: string): DiskProbe {
+  const path = `${directory}/disk-probe`;
+  return {
+    looksSound: () =>
+      Promise.all([statfs(directory), access(directory, constants.W_OK)]).then(
+        ([{ bavail, bsize }]) => bavail * bsize >= WRITE_BYTES,
+        () => false,
+      ),
+    async write() {
+      const file = await open(path, 'w', 0o600);
+      try {
+        await rm(path);
+        await file.writeFile(new Uint8Array(WRITE_BYTES));
+        await file.datasync();
+      } finally {
+        await file.close();
+      }
+    },
+  };
+}

@@ -6,7 +6,7 @@ import {
   type NodeCondition,
 } from '../../../protocol/node-conditions.ts';
 import { CONTAINERS } from '../../containers/node/containers-feature.ts';
-import { diskAt, watchDisk } from './disk-watch.ts';
+import { watchDisk } from './disk-watch.ts';
 import { watchEngine, watchEngineDisk } from './engine-conditions.ts';
 
 /** Reports the faults of this node's disk and engine. The leader judges the clock. */
@@ -31,7 +31,7 @@ export const CONDITIONS: Feature<undefined> = {
     return {
       api: undefined,
       start() {
-        watchDisk(scope, diskAt(node.options.stateDir), reporter('disk'));
+        watchDisk(scope, node.deps.io.disk.probe(node.options.stateDir), reporter('disk'));
         watchEngine(scope, node, reporter('engine'));
         const docker = node.features.use(CONTAINERS);
         if (docker !== undefined) watchEngineDisk(scope, docker.disk, reporter('engine-disk'));

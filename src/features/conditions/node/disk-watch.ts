@@ -1,6 +1,6 @@
-import { access, constants, open, rm, statfs } from 'node:fs/promises';
 import { abortable } from '../../../core/abortable.ts';
 import type { Scope } from '../../../core/scope.ts';
+import type { DiskProbe } from '../../../io/disk.ts';
 import { diskFault } from '../../../io/file-error.ts';
 import type { NodeCondition } from '../../../protocol/node-conditions.ts';
 
@@ -10,40 +10,11 @@ const CHECK_INTERVAL_MS = 1_000;
 const WRITE_INTERVAL_MS = 10_000;
 /** Time after which a write counts as stalled. A busy disk needs a few seconds. */
 export const STALL_MS = 15_000;
-/** Size of a write: about the files of one new task. */
-const WRITE_BYTES = 16 * 1024;
-
-export interface Disk {
-  /** Checks for free space and write access. A disk that fails this may still take root's writes. */
-  looksSound(): Promise<boolean>;
-  write(): Promise<void>;
-}
-
-export function diskAt(directory: string): Disk {
-  const path = `${directory}/disk-probe`;
-  return {
-    looksSound: () =>
-      Promise.all([statfs(directory), access(directory, constants.W_OK)]).then(
-        ([{ bavail, bsize }]) => bavail * bsize >= WRITE_BYTES,
-        () => false,
-      ),
-    async write() {
-      const file = await open(path, 'w', 0o600);
-      try {
-        await rm(path);
-        await file.writeFile(new Uint8Array(WRITE_BYTES));
-        await file.datasync();
-      } finally {
-        await file.close();
-      }
-    },
-  };
-}
 
 /** Tells `report` after each check whether a disk is full, read-only, failing or stalled. */
 export function watchDisk(
   scope: Scope,
-  disk: Disk,
+  disk: DiskProbe,
   report: (condition: NodeCondition | undefined) => void,
 ): void {
   let writeAtMs = scope.clock.nowMs() + WRITE_INTERVAL_MS;
