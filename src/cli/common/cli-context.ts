@@ -21,7 +21,8 @@ export async function createCli(
   host: string | undefined,
   family: string,
 ): Promise<OwnedCli> {
-  const socket = family === 'agent' ? undefined : await localSocket(terminal, host);
+  const isLocal = family !== 'agent' && terminal.tunnel === undefined;
+  const socket = isLocal ? await localSocket(terminal, host) : undefined;
   const ssh = sshTargetOf(host, terminal.env);
   const tunnels = ssh && (await import('./ssh-tunnel.ts'));
   let tunnel: SshTunnel | undefined;
@@ -35,8 +36,9 @@ export async function createCli(
     ssh,
     client: () => {
       tunnel ??= ssh && tunnels && new tunnels.SshTunnel(ssh, terminal.env);
-      return tunnel
-        ? new AgentClient(tunnel, terminal.env, onWait, '')
+      const route = terminal.tunnel ?? tunnel;
+      return route
+        ? new AgentClient(route, terminal.env, onWait, '')
         : connect(host, terminal.env, onWait, socket);
     },
     checkHost: () => {

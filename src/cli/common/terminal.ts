@@ -3,6 +3,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { escapeControlsInLines } from '../../core/control-characters.ts';
 import { readBounded, readBoundedFile } from '../../io/bounded-file.ts';
+import type { Tunnel } from '../../io/http/http-client.ts';
 import { promptSecret } from './secret-prompt.ts';
 
 export type StandardStreams = Pick<NodeJS.Process, 'stdin' | 'stdout' | 'stderr'>;
@@ -48,6 +49,8 @@ export interface ProcessTerminal {
   readonly verifyMs?: number;
   /** Makes Ctrl-C call `listener` instead of ending the process, until the result is called. */
   onInterrupt(listener: () => void): () => void;
+  /** Route to an agent that has no socket, such as a simulated one. It replaces `--host`. */
+  readonly tunnel?: Tunnel;
 }
 
 /** Terminal that escapes control characters, so that the cluster's text cannot control it. */

@@ -6,6 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
 import type { ProcessTerminal } from '../../../src/cli/common/terminal.ts';
 import { readBoundedFile } from '../../../src/io/bounded-file.ts';
+import type { Tunnel } from '../../../src/io/http/http-client.ts';
 import type { Output } from './lab.ts';
 
 /** Pattern of the commands that change a cluster through the agent's socket alone. */
@@ -36,15 +37,29 @@ export async function runInline(
 ): Promise<Output> {
   const module = new URL('../dist/src/cli/main.js', pathToFileURL(program));
   const { main } = (await import(module.href)) as typeof import('../../../src/cli/main.ts');
+  return await runWith(main, args, timeoutMs);
+}
+
+/** Runs a command with a program's `main`. `tunnel` leads to a simulated agent. */
+export async function runWith(
+  main: (args: readonly string[], terminal: ProcessTerminal) => Promise<number>,
+  args: readonly string[],
+  timeoutMs: number,
+  tunnel?: Tunnel,
+): Promise<Output> {
   const output = { stdout: '', stderr: '' };
   const timeout = AbortSignal.timeout(timeoutMs);
   const code = await Promise.race([
-    main(args, terminalOf(output, timeout)),
+    main(args, { ...terminalOf(output, timeout), ...(tunnel && { tunnel }) }),
     new Promise((resolve) => timeout.addEventListener('abort', () => resolve('timeout'))),
   ]);
   if (code === 0) return output;
   const message = `Command failed: weft ${args.join(' ')}\n${output.stderr}`;
   throw Object.assign(new Error(message), { code, ...output });
+}
+
+export function quietTerminal(): ProcessTerminal {
+  return terminalOf({ stdout: '', stderr: '' }, new AbortController().signal);
 }
 
 /** Returns a terminal without input. After `timeout`, a command that sleeps never wakes up. */

@@ -6,6 +6,8 @@ import { Lines } from './lines.ts';
 const SERVER = new URL('../traffic/test-server.mjs', import.meta.url).pathname;
 const CLIENT = new URL('../traffic/test-client.ts', import.meta.url).pathname;
 
+type Asked = { readonly api: Pick<LabAgent['api'], 'json'> };
+
 /** Ports that every task of test-server.mjs listens on. */
 export const HTTP_PORT = 80;
 export const UDP_PORT = 5353;
@@ -264,7 +266,11 @@ export interface Vips {
 }
 
 /** Returns a service's VIPs on one of its networks, with that network's gateways. */
-export async function vipOf({ manager }: Cluster, service: string, network: string): Promise<Vips> {
+export async function vipOf(
+  { manager }: { readonly manager: Asked },
+  service: string,
+  network: string,
+): Promise<Vips> {
   const found = (await manager.api.json('GET', `/networks/${network}`)) as {
     readonly Id: string;
     readonly IPAM: { readonly Config: readonly { readonly Gateway: string }[] };
@@ -335,7 +341,7 @@ export interface AgentStatus {
   readonly portConflicts?: readonly { readonly port: number; readonly holder: string }[];
 }
 
-export async function statusOf(agent: LabAgent): Promise<AgentStatus> {
+export async function statusOf(agent: Asked): Promise<AgentStatus> {
   return (await agent.api.json('GET', '/weft/status')) as AgentStatus;
 }
 
