@@ -1,7 +1,6 @@
 // Sends the numbered messages of a client, and records their fate.
-import { createSocket, type Socket as UdpSocket } from 'node:dgram';
-import { Resolver } from 'node:dns/promises';
-import { connect, type Socket } from 'node:net';
+import type { createSocket, Socket as UdpSocket } from 'node:dgram';
+import type { Socket, TcpNetConnectOpts } from 'node:net';
 import { type Exchange, nowMs, type Outcome, type Route, type Style } from './history.ts';
 import type { Journal } from './journal.ts';
 
@@ -25,12 +24,18 @@ const PAGE_OUTCOMES: Readonly<Record<string, Outcome>> = {
   504: 'broken',
 };
 
-const resolver = new Resolver({ timeout: 1_000, tries: 30, maxTimeout: 1_000 });
+/** Network stack of a client's host or task. */
+export interface ClientSockets {
+  connect(options: TcpNetConnectOpts): Socket;
+  createSocket(type: 'udp4' | 'udp6'): ReturnType<typeof createSocket>;
+  resolve(name: string, family: 4 | 6): Promise<readonly string[]>;
+}
 
-/** Client's name, and its place of record. A client that only probes has no journal. */
+/** Client's name and sockets, and its place of record. A client that only probes has no journal. */
 export interface Recorder {
   readonly client: string;
-  readonly journal?: Journal;
+  readonly sockets: ClientSockets;
+  readonly journal?: Pick<Journal, 'record'>;
 }
 
 /** Local end of a connection. */
@@ -40,9 +45,8 @@ export interface Source {
 }
 
 /** Returns the addresses of a route. Asks the DNS each time, so that no cache outlives a task. */
-async function addressesOf({ entrance, host, family }: Route): Promise<readonly string[]> {
-  if (entrance !== 'task') return [host];
-  return await (family === 4 ? resolver.resolve4(host) : resolver.resolve6(host));
+async function addressesOf({ sockets }: Recorder, { entrance, host, family }: Route) {
+  return entrance === 'task' ? await sockets.resolve(host, family) : [host];
 }
 
 function anyOf(addresses: readonly string[]): string {
@@ -92,7 +96,7 @@ export class Connection {
     this.#number += 1;
     if (this.#socket !== undefined) this.#send();
     else {
-      addressesOf(this.route).then(
+      addressesOf(this.#recorder, this.route).then(
         (addresses) => this.#connect(anyOf(addresses)),
         (error: NodeJS.ErrnoException) => this.end('unresolved', error.code),
       );
@@ -132,7 +136,8 @@ export class Connection {
     const { address, port } = this.#source;
     const local = { localPort: port, ...(address !== undefined && { localAddress: address }) };
     this.#address = host;
-    this.#socket = connect({ host, port: this.route.port, noDelay: true, ...local })
+    this.#socket = this.#recorder.sockets
+      .connect({ host, port: this.route.port, noDelay: true, ...local })
       .on('connect', () => {
         this.#connectedMs = nowMs();
         this.#localAddress = this.#socket?.localAddress;
@@ -225,7 +230,8 @@ export class DatagramPort {
   constructor(recorder: Recorder, family: 4 | 6, { address, port }: Source, onTaken: () => void) {
     this.#recorder = recorder;
     this.#port = port;
-    this.#socket = createSocket(`udp${family}`)
+    this.#socket = recorder.sockets
+      .createSocket(`udp${family}`)
       .on('message', (message, sender) => this.#receive(String(message), sender.address))
       .on('error', (error: NodeJS.ErrnoException) => {
         if (error.code !== 'EADDRINUSE') throw error;
@@ -240,7 +246,7 @@ export class DatagramPort {
     this.#flows.set(route, flow);
     if (flow.isResolving) return;
     flow.isResolving = true;
-    void addressesOf(route)
+    void addressesOf(this.#recorder, route)
       .then((addresses) => {
         if (!addresses.includes(flow.address ?? '')) {
           flow.address = anyOf(addresses);

@@ -1,24 +1,16 @@
 // Injects the faults that cost a host its membership, and repairs them as docs/guide/managers.md says.
-import { rmSync } from 'node:fs';
-import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Node } from '../../src/protocol/docker/docker-api.ts';
+import type { Bed, BedNode } from './bed.ts';
 import { nowMs } from './history.ts';
-import type { LabNode } from './lab-node.ts';
-import type { Testbed } from './testbed.ts';
-
-/** Ruleset of a node that reaches its peers, but no manager. */
-const NO_MANAGER = `add table inet unaware
-  add chain inet unaware input { type filter hook input priority 0; }
-  add rule inet unaware input tcp sport 2377 drop`;
 
 /** Replaces the first manager with a fresh host, whose restored cluster supersedes the other managers. */
-export async function restore(bed: Testbed, node: LabNode, durationMs: number): Promise<void> {
+export async function restore(bed: Bed, node: BedNode, durationMs: number): Promise<void> {
   const { agent, host } = node;
   const formerId = await idOf(node);
   const others = bed.nodes.filter((one) => one !== node && one.plan.isManager);
   await node.cutPower();
-  rmSync(agent.stateDirectory, { recursive: true });
+  node.loseState();
   await delay(durationMs);
   await node.powerOn();
   const flags = others.length > 0 ? ['--ha', '--force-new-cluster'] : [];
@@ -34,10 +26,10 @@ export async function restore(bed: Testbed, node: LabNode, durationMs: number): 
 }
 
 /** Deletes a worker's identity while its tasks run, and joins the host as a new node. */
-export async function loseState(bed: Testbed, node: LabNode, durationMs: number): Promise<void> {
+export async function loseState(bed: Bed, node: BedNode, durationMs: number): Promise<void> {
   const formerId = await idOf(node);
   await node.stop('SIGKILL');
-  rmSync(join(node.agent.stateDirectory, 'node.json'));
+  node.loseState('node.json');
   await node.start();
   await delay(durationMs);
   await bed.join(node);
@@ -45,20 +37,20 @@ export async function loseState(bed: Testbed, node: LabNode, durationMs: number)
 }
 
 /** Removes a worker that learns of it only after `durationMs`, and then joins the host again. */
-export async function remove(bed: Testbed, node: LabNode, durationMs: number): Promise<void> {
-  const { lab, journal, manager } = bed;
-  await lab.exec(node.host, ['nft', NO_MANAGER]);
+export async function remove(bed: Bed, node: BedNode, durationMs: number): Promise<void> {
+  const { journal, manager } = bed;
+  await node.setDeafToManagers(true);
   await manager.agent.weft('node', 'rm', '--force', node.name);
   const beganMs = nowMs();
   await delay(durationMs);
-  await lab.exec(node.host, ['nft', 'delete table inet unaware']);
+  await node.setDeafToManagers(false);
   await bed.until(`${node.name} has left`, async () => [await idOf(node)].filter(Boolean));
   journal.record({ kind: 'removed', node: node.name, beganMs });
   await bed.join(node);
 }
 
 /** Returns a host's node ID, which is empty outside a cluster. */
-async function idOf({ agent }: LabNode): Promise<string> {
+async function idOf({ agent }: BedNode): Promise<string> {
   const { Swarm } = (await agent.api.json('GET', '/info')) as { Swarm: { NodeID: string } };
   return Swarm.NodeID;
 }

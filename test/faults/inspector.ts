@@ -1,17 +1,13 @@
 // Compares weft's tables with the world at the end of a run, and records the findings.
-import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Task } from '../../src/protocol/docker/docker-api.ts';
 import type { ScalingStatus } from '../../src/protocol/messages/service-messages.ts';
-import { controlGroups } from '../support/lab/leftovers.ts';
 import { isBetweenSites } from '../support/lab/sites.ts';
 import { findReadable, type WireCapture } from '../support/lab/wire-capture.ts';
+import type { Bed, BedNode } from './bed.ts';
 import { type Count, eventsOf, nowMs } from './history.ts';
-import { listKernelObjects } from './host-state.ts';
 import { isBalanced } from './judge.ts';
-import type { LabNode } from './lab-node.ts';
 import { CLIENTS, OUTSIDE } from './plan.ts';
-import type { Testbed } from './testbed.ts';
 import { Timeline } from './timeline.ts';
 
 /** Time that weft's tables get to follow the world. */
@@ -46,7 +42,7 @@ async function soon<Result>(look: () => Promise<Result>, isGood: (result: Result
 }
 
 /** Waits for the clients' last answers, and records the counts of connections. */
-export async function takeCensus(bed: Testbed): Promise<void> {
+export async function takeCensus(bed: Bed): Promise<void> {
   const { journal } = bed;
   const living = () => new Timeline(journal.read()).tasks.filter((task) => task.endedMs > nowMs());
   const filters = JSON.stringify({ 'desired-state': ['running'] });
@@ -93,9 +89,9 @@ export async function takeCensus(bed: Testbed): Promise<void> {
 }
 
 /** Lists the objects of all hosts that a workload can add. */
-export async function takeInventory(bed: Testbed): Promise<string[]> {
-  const objectsOf = async (node: LabNode): Promise<string[]> => {
-    const { api, pid } = node.agent;
+export async function takeInventory(bed: Bed): Promise<string[]> {
+  const objectsOf = async (node: BedNode): Promise<string[]> => {
+    const { api } = node.agent;
     const { dataPlane } = (await api.json('GET', '/weft/status')) as { dataPlane: DataPlaneStatus };
     const { endpoints } = (await api.json('GET', '/weft/endpoints')) as { endpoints: object[] };
     const { entries = 0 } = dataPlane.fastPath;
@@ -103,10 +99,7 @@ export async function takeInventory(bed: Testbed): Promise<string[]> {
       ({ state, idleMs }) => state !== 'closing' || idleMs > TIME_WAIT_MS,
     );
     return [
-      ...(await listKernelObjects(bed.lab, node.host)),
-      ...node.taskNamespaces().map((name) => `namespace ${name}`),
-      ...controlGroups(`${node.host.netns}-`).map((path) => `cgroup ${path}`),
-      ...descriptorsOf(pid),
+      ...(await node.objects()),
       ...endpoints.map((endpoint) => `endpoint ${JSON.stringify(endpoint)}`),
       ...flows.map((flow) => `flow ${JSON.stringify(flow)}`),
       ...(entries > 0 ? [`${entries} entries of the fast path`] : []),
@@ -116,20 +109,20 @@ export async function takeInventory(bed: Testbed): Promise<string[]> {
 }
 
 /** Records the objects that the hosts did not have `before` the workload. */
-export async function findLeftovers(bed: Testbed, before: readonly string[]): Promise<void> {
+export async function findLeftovers(bed: Bed, before: readonly string[]): Promise<void> {
   const look = async () => (await takeInventory(bed)).filter((one) => !before.includes(one));
   bed.journal.record({ kind: 'leftovers', found: await soon(look, (all) => all.length === 0) });
 }
 
 /** Records what an observer between the routers has been able to read. */
-export async function searchCapture({ journal }: Testbed, capture: WireCapture): Promise<void> {
+export async function searchCapture({ journal }: Bed, capture: WireCapture): Promise<void> {
   await capture.stop();
   const { packets, found } = findReadable(capture.packets(), isBetweenSites, PLAINTEXT);
   const control = findReadable(capture.packets(), (one) => !isBetweenSites(one), PLAINTEXT);
   journal.record({ kind: 'capture', packets, found, readsOutside: control.found.length > 0 });
 }
 
-async function flowsOf({ agent, name }: LabNode): Promise<Flow[]> {
+async function flowsOf({ agent, name }: BedNode): Promise<Flow[]> {
   const all: Flow[] = [];
   for (let cursor: number | undefined = 0; cursor !== undefined; ) {
     const page = await agent.api.json('GET', '/weft/flows', { query: { cursor } });
@@ -138,18 +131,4 @@ async function flowsOf({ agent, name }: LabNode): Promise<Flow[]> {
     cursor = next;
   }
   return all;
-}
-
-/** Lists the TAPs, and the files of tasks and namespaces, that a process keeps open. */
-function descriptorsOf(pid: number): string[] {
-  return readdirSync(`/proc/${pid}/fd`).flatMap((number) => {
-    try {
-      const tap = /^iff:\s*(.*)/m.exec(readFileSync(`/proc/${pid}/fdinfo/${number}`, 'utf8'))?.[1];
-      const path = readlinkSync(`/proc/${pid}/fd/${number}`);
-      const isOfTask = path.split('/').some((name) => name === 'tasks' || name === 'netns');
-      return tap !== undefined || isOfTask ? `descriptor ${tap ?? path}` : [];
-    } catch {
-      return []; // The process has closed the descriptor meanwhile.
-    }
-  });
 }

@@ -2,6 +2,7 @@ import { appendFileSync, closeSync, fstatSync, openSync, readSync } from 'node:f
 import { type Event, nowMs } from './history.ts';
 
 type Untimed<Timed> = Timed extends unknown ? Omit<Timed, 'atMs'> : never;
+export type UntimedEvent = Untimed<Event>;
 
 /** File with the history of a run. Each line is one append, so writers need no lock. */
 export class Journal {
@@ -16,7 +17,7 @@ export class Journal {
     this.#descriptor = openSync(path, 'a+');
   }
 
-  record(event: Untimed<Event>): void {
+  record(event: UntimedEvent): void {
     appendFileSync(this.#descriptor, `${JSON.stringify({ atMs: nowMs(), ...event })}\n`);
   }
 

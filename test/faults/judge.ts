@@ -2,7 +2,15 @@
 import { ANSWER_MS, PROXY_DELAY_MS } from './bounds.ts';
 import { holdersOf } from './exchange-path.ts';
 import { type Count, type Event, eventsOf, type Route, trafficName } from './history.ts';
-import { GUARDED, hasSites, hasVolume, OUTSIDE, type Plan, type ServicePlan } from './plan.ts';
+import {
+  GUARDED,
+  hasFloating,
+  hasSites,
+  hasVolume,
+  OUTSIDE,
+  type Plan,
+  type ServicePlan,
+} from './plan.ts';
 import { coveredMs, isWithin, NEVER, prolong, type Span, spanOf } from './spans.ts';
 import { movedClients } from './sticky-judge.ts';
 import { type TaskLife, Timeline } from './timeline.ts';
@@ -216,8 +224,9 @@ function flawsOfRun({ history, plan }: Timeline): Violation[] {
   const optional = [
     ...(hasVolume(plan) ? ['volume', 'write'] : []),
     ...(hasSites(plan) ? ['capture'] : []),
+    ...(plan.isSimulated ? [] : ['control']), // Virtual time has no stalls.
   ];
-  return [...traffic, 'control', 'arrival', 'census', 'leftovers', ...optional]
+  return [...traffic, 'arrival', 'census', 'leftovers', ...optional]
     .filter((expected) => !seen.has(expected))
     .map((missing) => ({ guarantee: 'run', text: `the history has no ${missing}`, events: [] }));
 }
@@ -266,8 +275,7 @@ function overload(timeline: Timeline): Violation[] {
 
 function expectedTraffic(plan: Plan, one: ServicePlan): string[] {
   const { name: service, network, holds, isMetered, publishedPort, hostName } = one;
-  // A floating address cannot move between sites.
-  const outer: Route['entrance'][] = hasSites(plan) ? ['published'] : ['published', 'floating'];
+  const outer: Route['entrance'][] = hasFloating(plan) ? ['published', 'floating'] : ['published'];
   const inner: Route['entrance'][] = holds ? ['vip'] : ['vip', 'task'];
   const styles = ['request', 'long', 'idle', ...(isMetered ? [] : ['datagram'])];
   const plain = [...(network ? inner : []), ...(publishedPort ? outer : [])].flatMap((entrance) =>

@@ -1,14 +1,24 @@
 import { execFileSync } from 'node:child_process';
-import { appendFileSync, mkdirSync } from 'node:fs';
+import {
+  appendFileSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { DockerEngine } from '../support/docker/docker-engine.ts';
 import { engineFlags } from '../support/docker/engine-hosts.ts';
 import { LabAgent, WEFT } from '../support/lab/cluster.ts';
-import { giveOwnClock, setClock } from '../support/lab/faults.ts';
+import { giveOwnClock, killMember, setClock } from '../support/lab/faults.ts';
 import { resetHost, taskNamespaces } from '../support/lab/host-reset.ts';
 import type { Lab, LabHost } from '../support/lab/lab.ts';
-import { nowMs } from './history.ts';
+import { controlGroups } from '../support/lab/leftovers.ts';
+import type { BedNode } from './bed.ts';
+import { guessOf } from './guesses.ts';
+import { listKernelObjects } from './host-state.ts';
 import type { Journal } from './journal.ts';
 import type { Layout, Place } from './layout.ts';
 import type { NodePlan } from './plan.ts';
@@ -17,15 +27,13 @@ import type { NodePlan } from './plan.ts';
 const RUN_DIRECTORY_MIB = 64;
 /** Interval of the check for a crashed agent. */
 const SUPERVISION_MS = 200;
-
-interface EjectionLine {
-  readonly task: string;
-  readonly taskId?: string;
-  readonly until: string;
-}
+/** Ruleset of a node that reaches its peers, but no manager. */
+const NO_MANAGER = `add table inet unaware
+  add chain inet unaware input { type filter hook input priority 0; }
+  add rule inet unaware input tcp sport 2377 drop`;
 
 /** Host of a node, with its agent and engine. Restarts a crashed agent, as systemd does. */
-export class LabNode {
+export class LabNode implements BedNode {
   readonly name: string;
   readonly plan: NodePlan;
   readonly host: LabHost;
@@ -69,7 +77,6 @@ export class LabNode {
     this.#engine = await DockerEngine.start(this.#lab, this.host, { nameserver: '127.0.0.1' });
   }
 
-  /** Starts the agent, and waits until it is ready. */
   async start(): Promise<void> {
     if (this.#offsetSeconds !== undefined) giveOwnClock(this.agent, this.#offsetSeconds);
     await this.agent.start();
@@ -88,12 +95,10 @@ export class LabNode {
     this.#forgetAgent();
   }
 
-  /** Makes the next start run the program under test. */
   install(): void {
     this.agent = this.#agentOf(WEFT);
   }
 
-  /** Stops the agent's process for a time. */
   async pause(durationMs: number): Promise<void> {
     const { pid } = this.agent;
     process.kill(pid, 'SIGSTOP');
@@ -105,21 +110,39 @@ export class LabNode {
     await this.#engine!.pauseDaemon(durationMs);
   }
 
-  /** Steps the agent's wall clock. The first call must precede the agent's start. */
+  /** The first call must precede the agent's start. */
   setClock(offsetSeconds: number): void {
     this.#offsetSeconds = offsetSeconds;
     setClock(this.agent, offsetSeconds);
   }
 
-  /** Returns the network namespaces of the node's process tasks. */
-  taskNamespaces(): string[] {
-    return taskNamespaces(this.host);
+  killStore(): void {
+    killMember(this.agent);
   }
 
-  /**
-   * Ends all processes without a last packet, and discards all state of the kernel. The link stays
-   * down.
-   */
+  setCut(isCut: boolean): void {
+    if (isCut) this.#lab.cut([this.host]);
+    else this.#lab.mend();
+  }
+
+  async setDeafToManagers(isDeaf: boolean): Promise<void> {
+    await this.#lab.exec(this.host, ['nft', isDeaf ? NO_MANAGER : 'delete table inet unaware']);
+  }
+
+  loseState(name = ''): void {
+    rmSync(join(this.agent.stateDirectory, name), { recursive: true });
+  }
+
+  async objects(): Promise<string[]> {
+    return [
+      ...(await listKernelObjects(this.#lab, this.host)),
+      ...taskNamespaces(this.host).map((name) => `namespace ${name}`),
+      ...controlGroups(`${this.host.netns}-`).map((path) => `cgroup ${path}`),
+      ...descriptorsOf(this.agent.pid),
+    ];
+  }
+
+  /** The link stays down. */
   async cutPower(): Promise<void> {
     this.#lab.setLink(this.host, false);
     await this.close();
@@ -144,16 +167,10 @@ export class LabNode {
     const agent = new LabAgent(this.#lab, this.host, program, flags);
     agent.onLog = (line) => {
       appendFileSync(this.logPath, `${line}\n`);
-      if (line.includes('"backend is ejected"')) {
-        const { task: name, taskId: task = name, until } = JSON.parse(line) as EjectionLine;
-        const untilMs =
-          nowMs() + Date.parse(until) - Date.now() - 1_000 * (this.#offsetSeconds ?? 0);
-        this.#journal.record({ kind: 'ejection', node: this.name, task, untilMs });
-      }
-      if (line.includes('"change":"suspected"')) {
-        const { address } = JSON.parse(line) as { address: string };
-        const peer = this.#peers.find((host) => host.address === address)?.name ?? address;
-        this.#journal.record({ kind: 'suspicion', node: this.name, peer });
+      if (/"backend is ejected"|"change":"suspected"/.test(line)) {
+        const epochMs = Date.now() + 1_000 * (this.#offsetSeconds ?? 0);
+        const guess = guessOf(this.name, JSON.parse(line), epochMs, this.#peers);
+        if (guess !== undefined) this.#journal.record(guess);
       }
       const change = /"floating address (taken|released)"/.exec(line)?.[1];
       if (change === undefined) return;
@@ -172,4 +189,18 @@ export class LabNode {
     else this.#held.delete(address);
     this.#journal.record({ kind: 'holder', node: this.name, address, isHeld });
   }
+}
+
+/** Lists the TAPs, and the files of tasks and namespaces, that a process keeps open. */
+function descriptorsOf(pid: number): string[] {
+  return readdirSync(`/proc/${pid}/fd`).flatMap((number) => {
+    try {
+      const tap = /^iff:\s*(.*)/m.exec(readFileSync(`/proc/${pid}/fdinfo/${number}`, 'utf8'))?.[1];
+      const path = readlinkSync(`/proc/${pid}/fd/${number}`);
+      const isOfTask = path.split('/').some((name) => name === 'tasks' || name === 'netns');
+      return tap !== undefined || isOfTask ? `descriptor ${tap ?? path}` : [];
+    } catch {
+      return []; // The process has closed the descriptor meanwhile.
+    }
+  });
 }

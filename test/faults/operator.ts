@@ -1,14 +1,11 @@
 // Carries out the planned operations of a plan.
-import { rmSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Service } from '../../src/protocol/docker/docker-api.ts';
 import type { ServiceSpec } from '../../src/protocol/docker/service-spec.ts';
 import { RELEASE_STOP_MS } from '../releases/release.ts';
-import { SiteClient } from '../support/http/site-client.ts';
+import type { Bed, BedNode } from './bed.ts';
 import { nowMs } from './history.ts';
-import type { LabNode } from './lab-node.ts';
 import { BARE, CLIENTS, GUARDED, type Operation } from './plan.ts';
-import type { Testbed } from './testbed.ts';
 import { SERVER_PORT, type Workload } from './workload.ts';
 
 /** Time for which a canary gets traffic. */
@@ -24,7 +21,7 @@ const NOBODY = '192.0.2.0/24';
  * @returns the nodes that the command has named as unconfirmed, or undefined if it has failed
  */
 export async function operate(
-  bed: Testbed,
+  bed: Bed,
   workload: Workload,
   operation: Operation,
 ): Promise<readonly string[] | undefined> {
@@ -52,7 +49,7 @@ export async function operate(
       await reboot(bed, bed.node(operation.node));
       return [];
     case 'backup':
-      rmSync(bed.backupPath, { force: true });
+      bed.removeBackup();
       await bed.manager.agent.weft('store', 'backup', bed.backupPath);
       return [];
     case 'restart':
@@ -79,7 +76,7 @@ export async function operate(
 }
 
 /** Follows the order of the package's units. */
-async function reboot({ journal }: Testbed, node: LabNode): Promise<void> {
+async function reboot({ journal }: Bed, node: BedNode): Promise<void> {
   await node.agent.weft('prepare-shutdown');
   const beganMs = nowMs();
   await node.stop('SIGTERM');
@@ -89,7 +86,7 @@ async function reboot({ journal }: Testbed, node: LabNode): Promise<void> {
   journal.record({ kind: 'downtime', node: node.name, beganMs });
 }
 
-function editService(bed: Testbed, name: string, change: (spec: ServiceSpec) => ServiceSpec) {
+function editService(bed: Bed, name: string, change: (spec: ServiceSpec) => ServiceSpec) {
   return bed.edit(`/services/${name}`, change);
 }
 
@@ -102,7 +99,7 @@ function withNewTasks(spec: ServiceSpec, canary: string | undefined): ServiceSpe
   };
 }
 
-async function runCanary(bed: Testbed, workload: Workload, name: string, isPromoted: boolean) {
+async function runCanary(bed: Bed, workload: Workload, name: string, isPromoted: boolean) {
   const path = `/services/${name}`;
   await editService(bed, name, (spec) => withNewTasks(spec, '30%'));
   await bed.until(`the canary of ${name} waits`, async () => {
@@ -120,15 +117,12 @@ async function runCanary(bed: Testbed, workload: Workload, name: string, isPromo
 }
 
 /** Routes a prefix of the host name of {@link BARE} to another service, until all nodes follow. */
-async function lendPrefix(bed: Testbed, owner: string): Promise<void> {
+async function lendPrefix(bed: Bed, owner: string): Promise<void> {
   const hostOf = (name: string) => bed.plan.services.find((one) => one.name === name)!.hostName;
   // The clients' paths begin with the number of a message, which is never 0.
   const prefix = `${hostOf(BARE)}/0`;
-  const serviceAt = async (address: string) => {
-    const client = new SiteClient(bed.outside, address);
-    const reply = await client.get(`http://${prefix}/operator/0`).finally(() => client.close());
-    return reply.responseHeaders.service;
-  };
+  const serviceAt = (address: string) =>
+    bed.programs.serviceAt(address, `http://${prefix}/operator/0`);
   for (const expected of [owner, BARE]) {
     const names = [hostOf(owner), ...(expected === owner ? [prefix] : [])];
     const routes = names.map((name) => `${name}:${SERVER_PORT}`).join();
@@ -145,7 +139,7 @@ async function lendPrefix(bed: Testbed, owner: string): Promise<void> {
 
 /** Uses the command line, because its success is the promise that the change is in force. */
 async function changeBarrier(
-  { manager, nodes, plan }: Testbed,
+  { manager, nodes, plan }: Bed,
   { kind, barrier }: Extract<Operation, { readonly barrier: unknown }>,
 ): Promise<readonly string[] | undefined> {
   const { publishedPort } = plan.services.find(({ name }) => name === GUARDED)!;

@@ -128,6 +128,8 @@ export interface Plan {
   readonly startsOld: boolean;
   /** First mode of encryption. Present only in a run across sites. */
   readonly encryption?: Encryption;
+  /** Present if the hosts are simulated. */
+  readonly isSimulated?: true;
   readonly networks: readonly NetworkPlan[];
   readonly services: readonly ServicePlan[];
   readonly steps: readonly Step[];
@@ -234,6 +236,11 @@ export function hasSites({ encryption }: Plan): boolean {
   return encryption !== undefined;
 }
 
+/** A floating address cannot move between sites, and needs a real kernel. */
+export function hasFloating(plan: Plan): boolean {
+  return !hasSites(plan) && plan.isSimulated !== true;
+}
+
 export function hasVolume({ nodes }: Plan): boolean {
   return nodes.some(({ hasEngine }) => hasEngine);
 }
@@ -242,7 +249,7 @@ export function drains(operation: Operation, node: string): boolean {
   return (operation.kind === 'drain' || operation.kind === 'reboot') && operation.node === node;
 }
 
-function usualMs({ operation, faults = [], calmMs }: Step): number {
+export function usualMs({ operation, faults = [], calmMs }: Step): number {
   const operationMs = operation === undefined ? 0 : OPERATION_MS[operation.kind];
   return Math.max(operationMs, ...faults.map((one) => one.durationMs + SETTLING_MS)) + calmMs;
 }

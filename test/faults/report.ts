@@ -57,8 +57,9 @@ export function explain(history: readonly Event[], violations: readonly Violatio
       ...excerpt.map((event) => `    ${formatEvent(timeline, event)}`),
     ];
   });
-  const layout = hasSites(timeline.plan) ? ' --sites' : '';
-  const command = `npm test -- --suite faults${layout} --seeds ${seed} --seconds ${seconds}`;
+  const layout = hasSites(timeline.plan) ? 'faults --sites' : 'faults';
+  const suite = timeline.plan.isSimulated ? 'simulation' : layout;
+  const command = `npm test -- --suite ${suite} --seeds ${seed} --seconds ${seconds}`;
   // A plan without a duration has steps that no seed draws.
   return [...lines, ...(seconds > 0 ? [`Repeat: ${command}`] : [])].join('\n');
 }

@@ -1,16 +1,10 @@
-import { execFile } from 'node:child_process';
-import { renameSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
-import { promisify } from 'node:util';
 import { NANOSECONDS_PER_MS } from '../../src/core/durations.ts';
 import type { Node, Service, Task } from '../../src/protocol/docker/docker-api.ts';
 import { HTTP_PROXY_NAME } from '../../src/protocol/options/http-routes.ts';
 import { BUSYBOX_IMAGE } from '../support/docker/docker-images.ts';
-import { floatingAddresses } from '../support/lab/floating-lab.ts';
 import { statusOf, vipOf } from '../support/lab/services.ts';
+import type { Bed } from './bed.ts';
 import { PLANNED_PROXY_DELAY_MS } from './bounds.ts';
-import type { Orders } from './client.ts';
 import { eventsOf, type Phase, type Route } from './history.ts';
 import {
   CLIENTS,
@@ -22,11 +16,9 @@ import {
   STATEFUL,
 } from './plan.ts';
 import { NEVER } from './spans.ts';
-import type { Testbed } from './testbed.ts';
 import { Timeline } from './timeline.ts';
+import type { Orders } from './traffic.ts';
 
-const SERVER_SOURCE = fileURLToPath(new URL('./server.c', import.meta.url));
-const CLIENT = fileURLToPath(new URL('./client.ts', import.meta.url));
 /** Port of server.c. */
 export const SERVER_PORT = 7;
 const HTTP_PORT = 80;
@@ -37,9 +29,6 @@ const NETWORK_OPTIONS = {
   userspace: { 'fast-path': 'off' },
   encrypted: { encrypted: '' },
 };
-/** Host numbers, on the underlay, of the floating addresses and of the outside clients. */
-const FLOATING_NUMBER = 200;
-const SOURCE_NUMBERS = [101, 102, 103, 104];
 const IDENTITY = [
   'TASK={{.Task.ID}}',
   'SLOT={{.Task.Slot}}',
@@ -56,47 +45,40 @@ const WAITS_FOR_DRAINED_NODE = /volume state is on node \w+, which is drained/;
 
 /** Networks, services, floating addresses and clients of a run. */
 export class Workload {
-  /** Floating addresses by IP version. A run across sites has none. */
-  readonly floating: Readonly<Partial<Record<4 | 6, string>>>;
-  readonly #bed: Testbed;
-  readonly #server: string;
-  readonly #ordersPath: string;
+  readonly #bed: Bed;
+  readonly #hasProxy: boolean;
   #orders: Orders | undefined;
 
-  constructor(bed: Testbed) {
+  constructor(bed: Bed) {
     this.#bed = bed;
-    this.#server = join(bed.lab.folder, 'server');
-    this.#ordersPath = join(bed.lab.folder, 'orders.json');
-    const [four, six] = floatingAddresses(bed.outside, FLOATING_NUMBER);
-    this.floating = hasSites(bed.plan) ? {} : { 4: four, 6: six };
+    this.#hasProxy = bed.plan.services.some(({ hostName }) => hostName !== undefined);
   }
 
   /** Creates everything, and waits until each client has had an answer on each route. */
   async deploy(): Promise<void> {
     const bed = this.#bed;
     const create = (path: string, body: object) => bed.call('POST', path, { body });
-    await promisify(execFile)('gcc', ['-static', '-O1', '-o', this.#server, SERVER_SOURCE]);
+    const { programs } = bed;
+    const sources = await programs.prepare();
     for (const [index, { name, hasIpv6 }] of bed.plan.networks.entries()) {
       const subnets = [`10.77.${index}.0/24`, ...(hasIpv6 ? [`fd77:${index + 1}::/64`] : [])];
       const IPAM = { Config: subnets.map((Subnet) => ({ Subnet })) };
       const body = { Name: name, Driver: 'overlay', EnableIPv6: hasIpv6, IPAM };
       await create('/networks/create', { ...body, Options: NETWORK_OPTIONS[name] });
     }
-    for (const Address of Object.values(this.floating))
+    for (const Address of Object.values(programs.floating))
       await create('/weft/addresses', { Address });
-    await create('/weft/http/enable', { Runtime: 'process', Acme: false });
+    if (this.#hasProxy) await create('/weft/http/enable', { Runtime: 'process', Acme: false });
     for (const service of bed.plan.services) await create('/services/create', this.#spec(service));
     if (hasVolume(bed.plan)) await create('/services/create', this.#statefulSpec());
     for (const name of FILLERS) {
-      const command = [this.#server, bed.journal.path, '1', '0'];
+      const command = [...programs.server, '1', '0'];
       await create('/services/create', this.#globalSpec(name, command));
     }
     await this.settle();
-    await this.#writeFirstOrders();
-    const client = [process.execPath, CLIENT, bed.journal.path, this.#ordersPath];
-    await create('/services/create', this.#globalSpec(CLIENTS, client));
-    const env = { ...process.env, TASK: OUTSIDE, SERVICE: OUTSIDE, NODE: OUTSIDE };
-    bed.lab.spawn(bed.outside, client, { env, stdio: 'inherit' });
+    await this.#writeFirstOrders(sources);
+    await create('/services/create', this.#globalSpec(CLIENTS, programs.client));
+    programs.startOutside();
     await this.settle();
     await bed.until('the outside client is ready', async () =>
       eventsOf(bed.journal.read(), 'ready').some(({ task }) => task === OUTSIDE) ? [] : ['probes'],
@@ -113,8 +95,7 @@ export class Workload {
 
   #order(change: Partial<Orders>): void {
     this.#orders = { ...this.#orders!, ...change };
-    writeFileSync(`${this.#ordersPath}.new`, JSON.stringify(this.#orders));
-    renameSync(`${this.#ordersPath}.new`, this.#ordersPath);
+    this.#bed.programs.order(this.#orders);
   }
 
   /** Waits until all nodes are ready, no update runs, and exactly the desired tasks serve. */
@@ -128,12 +109,12 @@ export class Workload {
   /** Removes the services and floating addresses, and then the networks. */
   async remove(): Promise<void> {
     const bed = this.#bed;
-    for (const pid of bed.lab.pids(bed.outside)) process.kill(pid, 'SIGTERM');
+    bed.programs.stopOutside();
     for (const { ID } of await bed.call<readonly Service[]>('GET', '/services')) {
       await bed.call('DELETE', `/services/${ID}`);
     }
-    await bed.call('POST', '/weft/http/disable');
-    for (const address of Object.values(this.floating)) {
+    if (this.#hasProxy) await bed.call('POST', '/weft/http/disable');
+    for (const address of Object.values(bed.programs.floating)) {
       await bed.call('DELETE', `/weft/addresses/${address}`);
     }
     for (const { name } of bed.plan.networks) {
@@ -204,14 +185,13 @@ export class Workload {
   }
 
   #binds(): object[] {
-    const paths = [this.#server, this.#bed.journal.path];
-    return paths.map((path) => ({ Type: 'bind', Source: path, Target: path }));
+    return this.#bed.programs.files.map((path) => ({ Type: 'bind', Source: path, Target: path }));
   }
 
   #statefulSpec(): object {
     const ContainerSpec = {
       Image: BUSYBOX_IMAGE,
-      Command: [this.#server, this.#bed.journal.path, '1', '0'],
+      Command: [...this.#bed.programs.server, '1', '0'],
       Env: [...IDENTITY, 'VOLUME_FILE=/state/marks'],
       Mounts: [...this.#binds(), { Type: 'volume', Source: 'state', Target: '/state' }],
     };
@@ -224,9 +204,8 @@ export class Workload {
 
   #spec(service: ServicePlan): object {
     const { name, replicas, publishedPort: PublishedPort, backlog, listenDelayMs } = service;
-    const { journal } = this.#bed;
     const isGuarded = name === GUARDED;
-    const Command = [this.#server, journal.path, `${backlog}`, `${listenDelayMs}`];
+    const Command = [...this.#bed.programs.server, `${backlog}`, `${listenDelayMs}`];
     const Labels = {
       'weft.balance': service.balance,
       // Keeps each stop short, although the clients of `tasks.SERVICE` never leave.
@@ -273,15 +252,14 @@ export class Workload {
       const address = family === 4 ? host.address : host.address6;
       return { ...outer, entrance: 'published', host: address, node };
     });
-    const host = this.floating[family];
+    const host = this.#bed.programs.floating[family];
     return host === undefined
       ? published
       : [{ ...outer, entrance: 'floating', host }, ...published];
   }
 
-  async #writeFirstOrders(): Promise<void> {
-    const { plan, lab, nodes, manager, outside } = this.#bed;
-    const cluster = { lab, agents: nodes.map(({ agent }) => agent), manager: manager.agent };
+  async #writeFirstOrders(sources: Orders['sources']): Promise<void> {
+    const { plan, manager } = this.#bed;
     const routes = { task: [] as Route[], outside: [] as Route[] };
     for (const one of plan.services) {
       const { name: service, network, family, holds, publishedPort, hostName } = one;
@@ -289,25 +267,19 @@ export class Workload {
       if (hostName !== undefined)
         routes.outside.push(...this.#entrances(one, HTTP_PORT).map((to) => ({ ...to, hostName })));
       if (network === undefined) continue;
-      const { vip, vip6 } = await vipOf(cluster, service, network);
+      const { vip, vip6 } = await vipOf({ manager: manager.agent }, service, network);
       const inner = { service, family, port: SERVER_PORT };
       routes.task.push({ ...inner, entrance: 'vip', host: family === 4 ? vip : vip6 });
       // The name of the tasks holds nothing, so a service with one task has gaps there.
       if (!holds) routes.task.push({ ...inner, entrance: 'task', host: `tasks.${service}` });
     }
-    const pairs = SOURCE_NUMBERS.map((number) => floatingAddresses(outside, number));
-    const commands = pairs.flatMap(([four, six]) => [
-      `addr add ${four}/24 dev eth0`,
-      `addr add ${six}/64 dev eth0 nodad`,
-    ]);
-    lab.ip(commands, outside);
     this.#order({
       phase: 'probing',
       gone: [],
       routes,
       // The autoscaler counts UDP flows too, for which a task has no sockets.
       tcpOnly: plan.services.filter(({ isMetered }) => isMetered).map(({ name }) => name),
-      sources: { 4: pairs.map(([four]) => four), 6: pairs.map(([, six]) => six) },
+      sources,
     });
   }
 }

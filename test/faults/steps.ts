@@ -1,0 +1,60 @@
+// Executes a plan on any kind of hosts.
+import { setTimeout as delay } from 'node:timers/promises';
+import type { Bed } from './bed.ts';
+import { nowMs } from './history.ts';
+import { findLeftovers, takeCensus, takeInventory } from './inspector.ts';
+import { inject } from './nemesis.ts';
+import { operate } from './operator.ts';
+import type { Step } from './plan.ts';
+import { Workload } from './workload.ts';
+
+/** Duration of the traffic before the first step. Takes the long flows to the fast path. */
+const WARM_UP_MS = 3_000;
+
+/** Forms the cluster, takes the steps under traffic, and removes the workload. Records any failure. */
+export async function execute(bed: Bed): Promise<void> {
+  bed.journal.record({ kind: 'plan', plan: bed.plan, epochMs: Date.now() });
+  await runWorkload(bed).catch((error: Error) => {
+    bed.journal.record({ kind: 'problem', text: `The run ended early: ${error.message}` });
+  });
+}
+
+async function runWorkload(bed: Bed): Promise<void> {
+  const workload = new Workload(bed);
+  await bed.formCluster();
+  await workload.settle();
+  const before = await takeInventory(bed);
+  await workload.deploy();
+  workload.enter('running');
+  await delay(WARM_UP_MS);
+  for (const step of bed.plan.steps) {
+    await takeStep(bed, workload, step);
+    await delay(step.calmMs);
+  }
+  workload.enter('steady');
+  await takeCensus(bed);
+  workload.enter('removal');
+  await workload.remove();
+  await findLeftovers(bed, before);
+}
+
+async function takeStep(bed: Bed, workload: Workload, step: Step): Promise<void> {
+  const { operation, faults = [], isFaultFirst } = step;
+  const suffer = () => Promise.all(faults.map((fault) => inject(bed, fault)));
+  if (operation === undefined) {
+    await suffer();
+    return await workload.settle();
+  }
+  const beganMs = nowMs();
+  let success = {};
+  const issue = async () => {
+    const unconfirmed = await operate(bed, workload, operation);
+    if (unconfirmed !== undefined) success = { succeededMs: nowMs(), unconfirmed };
+  };
+  try {
+    await (isFaultFirst ? Promise.all([suffer(), issue()]) : issue().then(suffer));
+    await workload.settle();
+  } finally {
+    bed.journal.record({ kind: 'operation', beganMs, operation, ...success });
+  }
+}
