@@ -238,16 +238,6 @@ test('zod is imported as a namespace, so that the bundle omits its unused parts'
   t.end();
 });
 
-test('no file reads its own network namespace by a path that follows the main thread', (t) => {
-  const readers = files.filter((file) =>
-    /['`]\/proc\/(net|self\/(net|ns\/(net|\$)))/.test(
-      readFileSync(file, 'utf8').replaceAll(/\/\*.*?\*\//gs, ''),
-    ),
-  );
-  t.same(readers, ['src/io/linux/tap-opener.ts'], 'see runInNetns() and OWN_NETNS');
-  t.end();
-});
-
 test('a constant of the kernel is declared once', (t) => {
   const declaration =
     /^(?:export )?const ((?:AF|CLONE|FRA|IFA|IFF|IFLA|IPPROTO|MAP|MFD|MSG|NDA|NF[A-Z]+|NLM|O|PROT|RT[A-Z]*|SO|SOCK|SOL)_\w+) = (?:0[xo])?[\d_a-f]+;/gm;

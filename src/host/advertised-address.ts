@@ -12,7 +12,7 @@ import {
   underlayWith,
 } from '../io/host-facts.ts';
 import { AddressEvents } from '../io/routing/address-events.ts';
-import type { IpCommand } from '../io/routing/ip-command.ts';
+import type { KernelTables } from '../io/routing/kernel-tables.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import type { AddressDefaults } from '../node/common/swarm-addresses.ts';
 import { type AddressFlags, chooseUnderlay, specificHost } from '../node/common/underlay-choice.ts';
@@ -71,7 +71,7 @@ export function flagsOf(options: AddressDefaults): Pick<AddressChoice, 'flag' | 
  * the host has lost an automatically chosen address.
  */
 export async function findMemberUnderlay(
-  ip: IpCommand,
+  tables: KernelTables,
   known: Advertised,
   flags: Pick<AddressChoice, 'flag' | 'listenFlag'>,
   { isTaken, onRefused }: MoveChecks,
@@ -80,7 +80,7 @@ export async function findMemberUnderlay(
   const changed = changedFlags(known, flags);
   if (changed !== undefined) {
     try {
-      const choice = await chooseUnderlay(ip, changed, 'weft agent');
+      const choice = await chooseUnderlay(tables, changed, 'weft agent');
       requireFamily(choice.underlay.address, known.advertiseAddress);
       requireReachable(choice.underlay.address, known.advertiseAddress);
       const { outerAddress } = choice.underlay;
@@ -106,7 +106,7 @@ export async function findMemberUnderlay(
     ...(flag === undefined || isWithdrawn ? {} : { flag }),
     ...(listenFlag === undefined ? {} : { listenFlag }),
   };
-  const finder = new UnderlayFinder(ip, { ...known, addressChoice: { ...seen, ...given } });
+  const finder = new UnderlayFinder(tables, { ...known, addressChoice: { ...seen, ...given } });
   return { underlay: await finder.locate(RETURN_MS), ...given };
 }
 
@@ -139,13 +139,13 @@ function changedFlags(
 
 /** Finds the node's source address on the host's interfaces, or a replacement. */
 export class UnderlayFinder {
-  readonly #ip: IpCommand;
+  readonly #tables: KernelTables;
   readonly #advertised: Advertised;
   /** All IP addresses of the host at the last check that still found the source address. */
   #others: ReadonlySet<string> = new Set();
 
-  constructor(ip: IpCommand, advertised: Advertised) {
-    this.#ip = ip;
+  constructor(tables: KernelTables, advertised: Advertised) {
+    this.#tables = tables;
     this.#advertised = advertised;
   }
 
@@ -162,14 +162,14 @@ export class UnderlayFinder {
     const address = sourceAddressOf(this.#advertised);
     const { addressChoice = {} } = this.#advertised;
     const { wanted, device = '', mtuBytes = MTU_BYTES_DEFAULT } = addressChoice;
-    const present = await underlayWith(this.#ip, address);
+    const present = await underlayWith(this.#tables, address);
     if (present !== undefined) {
-      this.#others = await hostAddresses(this.#ip);
+      this.#others = await hostAddresses(this.#tables);
       return present;
     }
     const missing: Underlay = { device, address, mtuBytes, isMissing: true };
     if (wanted !== undefined && isIpAddress(wanted)) return missing;
-    const replacement = await replaceUnderlay(this.#ip, {
+    const replacement = await replaceUnderlay(this.#tables, {
       address,
       ignoredDevice: HOST_DEVICE,
       device: wanted ?? device,

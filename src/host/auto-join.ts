@@ -6,7 +6,7 @@ import { isIpAddress, parseIp } from '../core/net/ip.ts';
 import type { Scope } from '../core/scope.ts';
 import { readBoundedFile } from '../io/bounded-file.ts';
 import { advertisedAddressOf } from '../io/host-facts.ts';
-import { IpCommand } from '../io/routing/ip-command.ts';
+import { KERNEL_TABLES } from '../io/routing/kernel-tables.ts';
 import { SYSTEM_RANDOM } from '../io/system.ts';
 import { VersionedFile } from '../io/versioned-file.ts';
 import { digestOfToken } from '../manager/trust/join-tokens.ts';
@@ -177,7 +177,7 @@ export class AutoJoin {
     if (initNode === undefined) return init;
     if (!isIpAddress(initNode)) return initNode.toLowerCase() === hostname.toLowerCase();
     // Only the advertised address counts. Many hosts share other addresses, such as that of docker0.
-    const { underlay } = await chooseAddresses(new IpCommand(), {}, this.#settings);
+    const { underlay } = await chooseAddresses(KERNEL_TABLES, {}, this.#settings);
     return parseIp(initNode) === parseIp(advertisedAddressOf(underlay));
   }
 }

@@ -6,7 +6,7 @@ import { advertisedAddressOf, hostRoutes } from '../io/host-facts.ts';
 import { HttpError } from '../io/http/http-client.ts';
 import type { Caller } from '../io/pki/tls-options.ts';
 import { readHostSubnets } from '../io/routing/host-subnets.ts';
-import { IpCommand } from '../io/routing/ip-command.ts';
+import { KERNEL_TABLES } from '../io/routing/kernel-tables.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import { readClusterSpec } from '../manager/spec/cluster-spec.ts';
 import { digestOfToken } from '../manager/trust/join-tokens.ts';
@@ -60,7 +60,6 @@ interface Joining extends ChosenAddresses {
 export class InitAndJoin {
   readonly #deps: InitAndJoinDeps;
   readonly #options: HostOptions;
-  readonly #ip = new IpCommand();
   /** True while `join` or `init` writes keys on a host that is in no cluster yet. */
   #writesKeys = false;
 
@@ -104,7 +103,7 @@ export class InitAndJoin {
       if (digest === undefined) throw malformed('invalid join token', 'JoinToken');
       if (this.#member !== undefined) return await this.#joinAgain(this.#member, request, digest);
       await (await this.#deps.orphan()).requireNone();
-      const addresses = await chooseAddresses(this.#ip, request, this.#options);
+      const addresses = await chooseAddresses(KERNEL_TABLES, request, this.#options);
       const { key, joined } = await requestJoin(request.RemoteAddrs, digest, (client) =>
         this.#joinThrough(client, request, addresses),
       );
@@ -157,13 +156,13 @@ export class InitAndJoin {
     const { Restore: restore, ForceNewCluster: isForced = false } = request;
     const requested = clusterInitOptions(request);
     await this.#prepareInit(request);
-    const addresses = await chooseAddresses(this.#ip, request, this.#options);
+    const addresses = await chooseAddresses(KERNEL_TABLES, request, this.#options);
     const { key, ...joining } = await this.#joinRequest(addresses);
     const own = cidrOfOne(parseIp(advertisedAddressOf(addresses.underlay)));
     const cluster = {
       dataPathPort: this.#options.dataPathPort,
       hostRoutes: [
-        ...(await hostRoutes(this.#ip, HOST_DEVICE)),
+        ...(await hostRoutes(KERNEL_TABLES, HOST_DEVICE)),
         ...(await readHostSubnets(HOST_DEVICE)).filter(({ isRouted }) => isRouted !== true),
         { destination: formatIpCidr(own), holder: 'the advertised address' },
       ],

@@ -4,7 +4,7 @@ import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { FileError } from '../io/file-error.ts';
 import { advertisedAddressOf, type Underlay } from '../io/host-facts.ts';
 import { FdStore } from '../io/linux/fd-store.ts';
-import { IpCommand } from '../io/routing/ip-command.ts';
+import { KERNEL_TABLES } from '../io/routing/kernel-tables.ts';
 import { getLink } from '../io/routing/links.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
@@ -51,7 +51,6 @@ export class MembershipChanges {
   readonly #options: HostOptions;
   readonly #files: NodeFiles;
   readonly #initAndJoin: InitAndJoin;
-  readonly #ip = new IpCommand();
   /** Undefined while the host is in no cluster. */
   #member: JoinedHost | undefined;
   readonly #changes = new Serial();
@@ -144,7 +143,7 @@ export class MembershipChanges {
     const known = await this.#files.loadSaved();
     if (known === undefined) return undefined;
     this.#starting = known.identity;
-    const chosen = await findMemberUnderlay(this.#ip, known.identity, flagsOf(this.#options), {
+    const chosen = await findMemberUnderlay(KERNEL_TABLES, known.identity, flagsOf(this.#options), {
       // A node starts without a manager, so its saved assignments decide.
       isTaken: async (address) => {
         const saved = await this.#files.assignments.read().catch(() => undefined); // The node reports it.
@@ -244,7 +243,7 @@ export class MembershipChanges {
 
   #watchAddress(member: JoinedHost): void {
     const { underlay, identity } = member;
-    const finder = new UnderlayFinder(this.#ip, identity);
+    const finder = new UnderlayFinder(KERNEL_TABLES, identity);
     this.#addressWatch = new AddressWatch({
       underlay,
       scope: this.#deps.scope,

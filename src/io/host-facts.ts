@@ -3,7 +3,7 @@ import { arch, availableParallelism, cpus, platform, release, totalmem } from 'n
 import { operationFailed } from '../core/coded-error.ts';
 import { cidrAround, formatIpCidr, isPrivate } from '../core/net/cidr.ts';
 import { formatIp, isIpAddress, isLoopback, parseIp, parseIpv6 } from '../core/net/ip.ts';
-import type { InterfaceState, IpCommand } from './routing/ip-command.ts';
+import type { InterfaceState, KernelTables } from './routing/kernel-tables.ts';
 
 /** Interface through which other nodes reach this host. */
 export interface Underlay {
@@ -67,19 +67,19 @@ const SUMMARY_PREFIX = { 4: 16, 6: 20 } as const;
  * @throws {Error} with the possible choices if no interface matches
  */
 export async function findUnderlay(
-  ip: IpCommand,
+  tables: KernelTables,
   wanted: string | undefined,
   refusal = `Cannot advertise ${JSON.stringify(wanted)}`,
 ): Promise<Underlay> {
-  const interfaces = (await ip.interfaces()).filter(({ name }) => name !== OWN_DEVICE);
-  if (wanted !== undefined) return await chooseWanted(ip, interfaces, wanted, refusal);
+  const interfaces = (await tables.interfaces()).filter(({ name }) => name !== OWN_DEVICE);
+  if (wanted !== undefined) return await chooseWanted(tables, interfaces, wanted, refusal);
   const addressed = interfaces.filter(
     (link) => link.isUp && link.name !== LOOPBACK_DEVICE && addressOf(link) !== undefined,
   );
   const outward = addressed.filter(({ name }) => !DOCKER_BRIDGE.test(name));
   const chosen =
-    (await withDefaultRoute(ip, 4, addressed)) ??
-    (await withDefaultRoute(ip, 6, addressed)) ??
+    (await withDefaultRoute(tables, 4, addressed)) ??
+    (await withDefaultRoute(tables, 6, addressed)) ??
     (outward.length === 1 ? outward[0] : undefined) ??
     (addressed.length === 1 ? addressed[0] : undefined);
   if (chosen === undefined) {
@@ -88,25 +88,28 @@ export async function findUnderlay(
       `Cannot choose the address to advertise: there is no default route through an interface with an address; give --advertise-addr one of ${known || 'this host’s addresses (it has none yet)'}`,
     );
   }
-  return await underlayOf(ip, chosen, addressOf(chosen) ?? '');
+  return await underlayOf(tables, chosen, addressOf(chosen) ?? '');
 }
 
 /** Finds the interface that has `address`. */
-export async function underlayWith(ip: IpCommand, address: string): Promise<Underlay | undefined> {
-  const link = (await ip.interfaces()).find(
+export async function underlayWith(
+  tables: KernelTables,
+  address: string,
+): Promise<Underlay | undefined> {
+  const link = (await tables.interfaces()).find(
     (one) => one.name !== OWN_DEVICE && hasAddress(one, address),
   );
-  return link && (await underlayOf(ip, link, address));
+  return link && (await underlayOf(tables, link, address));
 }
 
-export async function hostAddresses(ip: IpCommand): Promise<ReadonlySet<string>> {
-  const links = await ip.interfaces();
+export async function hostAddresses(tables: KernelTables): Promise<ReadonlySet<string>> {
+  const links = await tables.interfaces();
   return new Set(links.flatMap(({ addresses }) => addresses.map(({ address }) => address)));
 }
 
 /** Chooses a replacement from the same address family, if there is a suitable one yet. */
 export async function replaceUnderlay(
-  ip: IpCommand,
+  tables: KernelTables,
   { address, device, anyDevice, ignoredDevice, ignoredAddresses }: LostUnderlay,
 ): Promise<Underlay | undefined> {
   const wasIpv6 = address.includes(':');
@@ -115,7 +118,7 @@ export async function replaceUnderlay(
       .map((entry) => entry.address)
       .filter((one) => !ignoredAddresses.has(one))
       .find((one) => one.includes(':') === wasIpv6 && !one.startsWith(LINK_LOCAL_PREFIX));
-  const links = (await ip.interfaces()).filter(
+  const links = (await tables.interfaces()).filter(
     (link) =>
       ![LOOPBACK_DEVICE, ignoredDevice].includes(link.name) &&
       link.isUp &&
@@ -124,13 +127,13 @@ export async function replaceUnderlay(
   let chosen = links.find(({ name }) => name === device);
   if (chosen === undefined && anyDevice) {
     const only = device === '' && links.length === 1 ? links[0] : undefined;
-    chosen = (await withDefaultRoute(ip, wasIpv6 ? 6 : 4, links)) ?? only;
+    chosen = (await withDefaultRoute(tables, wasIpv6 ? 6 : 4, links)) ?? only;
   }
-  return chosen && (await underlayOf(ip, chosen, usable(chosen) ?? ''));
+  return chosen && (await underlayOf(tables, chosen, usable(chosen) ?? ''));
 }
 
 async function chooseWanted(
-  ip: IpCommand,
+  tables: KernelTables,
   interfaces: readonly InterfaceState[],
   given: string,
   refusal: string,
@@ -138,8 +141,8 @@ async function chooseWanted(
   const wanted = given.includes(':') ? canonical(given) : given;
   for (const link of interfaces) {
     const address = link.name === wanted ? addressOf(link) : undefined;
-    if (address !== undefined) return await underlayOf(ip, link, address);
-    if (hasAddress(link, wanted)) return await underlayOf(ip, link, wanted);
+    if (address !== undefined) return await underlayOf(tables, link, address);
+    if (hasAddress(link, wanted)) return await underlayOf(tables, link, wanted);
   }
   const known = interfaces
     .filter(({ name }) => name !== LOOPBACK_DEVICE)
@@ -160,12 +163,12 @@ function canonical(text: string): string {
 
 /** Finds the first of `links` that is a next hop of a default route, in the order of the metrics. */
 async function withDefaultRoute(
-  ip: IpCommand,
+  tables: KernelTables,
   family: 4 | 6,
   links: readonly InterfaceState[],
 ): Promise<InterfaceState | undefined> {
   let found: InterfaceState | undefined;
-  await ip.scanRoutes(family, ({ prefix, devices }) => {
+  await tables.scanRoutes(family, ({ prefix, devices }) => {
     if (prefix > 0) return;
     for (const device of devices) found ??= links.find(({ name }) => name === device);
   });
@@ -184,12 +187,16 @@ function addressOf(link: InterfaceState): string | undefined {
   return (link.addresses.find(({ address }) => address.includes('.')) ?? first)?.address;
 }
 
-async function underlayOf(ip: IpCommand, link: InterfaceState, address: string): Promise<Underlay> {
+async function underlayOf(
+  tables: KernelTables,
+  link: InterfaceState,
+  address: string,
+): Promise<Underlay> {
   let mtuBytes = Math.min(
     link.mtuBytes,
     link.name === LOOPBACK_DEVICE ? LOOPBACK_MTU_BYTES : Infinity,
   );
-  await ip.scanRoutes(address.includes(':') ? 6 : 4, (route) => {
+  await tables.scanRoutes(address.includes(':') ? 6 : 4, (route) => {
     if (route.devices.includes(link.name))
       mtuBytes = Math.min(mtuBytes, route.mtuBytes || mtuBytes);
   });
@@ -204,14 +211,14 @@ async function underlayOf(ip: IpCommand, link: InterfaceState, address: string):
  * @param ignoredDevice - The agent's host interface, whose routes lead into the overlay.
  */
 export async function hostRoutes(
-  ip: IpCommand,
+  tables: KernelTables,
   ignoredDevice: string,
 ): Promise<readonly { readonly destination: string; readonly holder: string }[]> {
   // The map is BOUNDED by EXACT_ROUTES_MAX, the host's addresses and the number of private blocks.
   const holders = new Map<string, string>();
   for (const family of [4, 6] as const) {
     const sizeMax = holders.size + EXACT_ROUTES_MAX;
-    await ip.scanRoutes(family, (route) => {
+    await tables.scanRoutes(family, (route) => {
       const { prefix, devices } = route;
       const address = route.address();
       if (prefix === 0 || devices.includes(ignoredDevice)) return;

@@ -14,7 +14,6 @@ import { TapOpener } from '../io/linux/tap-opener.ts';
 import { runCommand } from '../io/process.ts';
 import { readHostSubnets } from '../io/routing/host-subnets.ts';
 import { setUpMulticast } from '../io/routing/multicast-interface.ts';
-import { setSourceRoute } from '../io/routing/source-route.ts';
 import { ProcessRuntime } from '../runtime/process-runtime.ts';
 import { SecretStore } from '../runtime/secret-store.ts';
 import { SYSTEM_SOCKETS } from './common/socket-tables.ts';
@@ -27,6 +26,7 @@ import { InterfaceNames } from './host-network/interface-names.ts';
 import type { HostNetwork, NodeIo } from './node-io.ts';
 import { EndpointInterfaces } from './tasks/endpoint-interfaces.ts';
 import type { RuntimeIo } from './tasks/node-tasks.ts';
+import { setSourceRoute } from './tasks/source-route.ts';
 import { FastPath } from './underlay/fast-path.ts';
 import type { DataPlaneIo } from './underlay/underlay.ts';
 
@@ -50,12 +50,8 @@ export async function openSystemIo(log: Log, options: SystemIoOptions): Promise<
     host: { ...systemHost(opener), fdStore, spareFd },
     dataPlane: systemDataPlane(log, fdStore, options),
     async close() {
-      try {
-        await opener.close();
-      } finally {
-        closeSync(spareFd);
-        await fdStore.close();
-      }
+      closeSync(spareFd);
+      await fdStore.close();
     },
   };
 }

@@ -175,7 +175,7 @@ export async function awaitEntry(
   kinds: readonly ('net' | 'mnt')[],
 ): Promise<boolean> {
   for (const kind of kinds) {
-    const host = await readlink(`/proc/thread-self/ns/${kind}`);
+    const host = await readlink(`/proc/self/ns/${kind}`);
     // Linux has no event for setns(2). The wait is BOUNDED: the launcher enters or exits.
     while ((await readlink(`/proc/${identity.pid}/ns/${kind}`).catch(() => host)) === host) {
       if (!(await isRunning(identity))) return false;

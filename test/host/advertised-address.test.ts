@@ -5,10 +5,10 @@ import {
   identityAt,
   UnderlayFinder,
 } from '../../src/host/advertised-address.ts';
-import { IpCommand } from '../../src/io/routing/ip-command.ts';
+import type { KernelTables } from '../../src/io/routing/kernel-tables.ts';
 import type { Identity } from '../../src/node/files/identity.ts';
 import { locateManagers } from '../../src/node/session/manager-requests.ts';
-import { type HostLinks, ipOf } from './fake-links.ts';
+import { type HostLinks, tablesOf } from './fake-links.ts';
 
 const CHECKS = { isTaken: async () => false, onRefused: () => {} };
 const OLD = '192.0.2.1';
@@ -101,7 +101,7 @@ for (const [title, links, addressChoice, flag, expected] of [
   test(`when choosing its advertised address, a starting node ${title}`, async (t) => {
     const known = { advertiseAddress: OLD, ...(addressChoice && { addressChoice }) };
     const { underlay } = await findMemberUnderlay(
-      ipOf(links),
+      tablesOf(links),
       known,
       { ...(flag && { flag }) },
       CHECKS,
@@ -115,11 +115,11 @@ test('a node that loses its advertised address adopts a newly added address at o
   const links = { eth0: [OLD, '192.0.2.7'], eth1: ['198.51.100.1'] };
   let now: HostLinks = links;
   let route = 'eth0';
-  const ip = new IpCommand(
-    (command) => ipOf(now).command(command.slice(1)),
-    (family, take) => ipOf(now, route).scanRoutes(family, take),
-  );
-  const finder = new UnderlayFinder(ip, { advertiseAddress: OLD, addressChoice: ETH0 });
+  const tables: KernelTables = {
+    interfaces: () => tablesOf(now).interfaces(),
+    scanRoutes: (family, take) => tablesOf(now, route).scanRoutes(family, take),
+  };
+  const finder = new UnderlayFinder(tables, { advertiseAddress: OLD, addressChoice: ETH0 });
   t.match(await finder.locate(0), { address: OLD, device: 'eth0', mtuBytes: 1400 });
   now = { ...links, eth0: ['192.0.2.7'] };
   t.match(

@@ -1,25 +1,21 @@
-import { IpCommand } from '../../src/io/routing/ip-command.ts';
+import type { KernelTables } from '../../src/io/routing/kernel-tables.ts';
 
 /** Addresses of each interface of a host. */
 export interface HostLinks {
   readonly [device: string]: readonly string[];
 }
 
-export function ipOf(links: HostLinks, defaultDevice = ''): IpCommand {
-  const shown = Object.entries(links).map(([ifname, addresses]) => ({
-    ifname,
-    mtu: 1400,
-    flags: ['UP'],
-    addr_info: addresses.map((local) => ({
-      family: local.includes(':') ? 'inet6' : 'inet',
-      local,
-      prefixlen: 24,
-      scope: 'global',
-    })),
+export function tablesOf(links: HostLinks, defaultDevice = ''): KernelTables {
+  const interfaces = Object.entries(links).map(([name, addresses]) => ({
+    name,
+    mac: '',
+    mtuBytes: 1400,
+    isUp: true,
+    addresses: addresses.map((address) => ({ address, prefix: 24 })),
   }));
   const route = { address: () => 0, prefix: 0, devices: [defaultDevice], isConnected: false };
-  return new IpCommand(
-    async () => JSON.stringify(shown),
-    async (_, take) => take({ ...route, mtuBytes: undefined }),
-  );
+  return {
+    interfaces: async () => interfaces,
+    scanRoutes: async (_, take) => take({ ...route, mtuBytes: undefined }),
+  };
 }

@@ -3,7 +3,6 @@ import { type Log, SILENT_LOG } from '../../src/core/capabilities.ts';
 import { StoreError } from '../../src/core/store-error.ts';
 import { clusterInitOptions } from '../../src/host/init-options.ts';
 import { type LocalAgent, localApi } from '../../src/host/local-api.ts';
-import { IpCommand } from '../../src/io/routing/ip-command.ts';
 import type { ClusterSpecRequest } from '../../src/manager/spec/cluster-spec.ts';
 import { LocalApiError } from '../../src/node/common/local-api-error.ts';
 import { chooseAddresses } from '../../src/node/common/swarm-addresses.ts';
@@ -11,6 +10,7 @@ import type { InitRequest, JoinClusterRequest } from '../../src/node/common/swar
 import { invalid, ManagerError, malformed } from '../../src/protocol/http/manager-error.ts';
 import type { BackupRequest, InitState } from '../../src/protocol/messages/host-messages.ts';
 import { BackupError } from '../../src/store/backup-error.ts';
+import { tablesOf } from './fake-links.ts';
 
 /** Creates a local API on a fake agent that records its calls. */
 function fakeAgent(
@@ -282,26 +282,12 @@ test('API requests fail with 503 while the agent starts', async (t) => {
   t.same(asked, []);
 });
 
-/** Fake `ip` command of a host with eth0 at 192.0.2.5 and eth1 at 198.51.100.5. */
-class FakeIp extends IpCommand {
-  override readonly scanRoutes = async (): Promise<void> => {};
-
-  override async interfaces(): ReturnType<IpCommand['interfaces']> {
-    const link = (name: string, address: string) => ({
-      name,
-      isUp: true,
-      mtuBytes: 1_500,
-      addresses: [{ address, prefixLength: 24 }],
-    });
-    // Only these fields of an interface are read.
-    return [link('eth0', '192.0.2.5'), link('eth1', '198.51.100.5')] as never;
-  }
-}
+const TABLES = tablesOf({ eth0: ['192.0.2.5'], eth1: ['198.51.100.5'] });
 
 test('listen and advertise addresses are accepted as in Docker: with or without a port, or as an interface', async (t) => {
   const defaults = { listenAddress: { host: '0.0.0.0', port: 2_377 }, advertiseAddress: 'eth1' };
   const choose = async (request: Partial<InitRequest>) => {
-    const { listenAddress, underlay } = await chooseAddresses(new FakeIp(), request, defaults);
+    const { listenAddress, underlay } = await chooseAddresses(TABLES, request, defaults);
     return `${listenAddress} ${underlay.address}`;
   };
   for (const [request, expected] of [

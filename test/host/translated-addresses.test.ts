@@ -7,7 +7,7 @@ import {
 } from '../../src/host/advertised-address.ts';
 import { chooseAddresses } from '../../src/node/common/swarm-addresses.ts';
 import type { Identity } from '../../src/node/files/identity.ts';
-import { ipOf } from './fake-links.ts';
+import { tablesOf } from './fake-links.ts';
 
 const OUTER = '203.0.113.1';
 const LOCAL = '192.168.0.2';
@@ -23,7 +23,7 @@ const HOST = {
 
 function choose(AdvertiseAddr: string, ListenAddr: string, more = {}, host = '0.0.0.0') {
   const defaults = { listenAddress: { host, port: 2377 } };
-  return chooseAddresses(ipOf(HOST, 'eth0'), { AdvertiseAddr, ListenAddr, ...more }, defaults);
+  return chooseAddresses(tablesOf(HOST, 'eth0'), { AdvertiseAddr, ListenAddr, ...more }, defaults);
 }
 
 test('an address that the host lacks is advertised for the listen address', async (t) => {
@@ -152,7 +152,7 @@ for (const [title, known, flags, expected] of [
 ] as const satisfies readonly (readonly [string, Advertised, object, string])[]) {
   test(`a starting node ${title}`, async (t) => {
     let refusal = '';
-    const { underlay } = await findMemberUnderlay(ipOf(HOST), known, flags, {
+    const { underlay } = await findMemberUnderlay(tablesOf(HOST), known, flags, {
       isTaken: async (address) => address === TAKEN,
       onRefused: () => {
         refusal = ' refused';
@@ -163,7 +163,7 @@ for (const [title, known, flags, expected] of [
 }
 
 test('a node behind NAT follows its interface, and waits for an address that was given', async (t) => {
-  const ip = ipOf({ eth0: ['192.168.0.3'], eth1: ['198.51.100.1'], weft0: [LOCAL] }, 'eth1');
+  const ip = tablesOf({ eth0: ['192.168.0.3'], eth1: ['198.51.100.1'], weft0: [LOCAL] }, 'eth1');
   t.strictSame(await new UnderlayFinder(ip, BY_COMMAND).locate(20_000), {
     device: 'eth0',
     address: '192.168.0.3',

@@ -1,39 +1,35 @@
 import { test } from 'tap';
 import { parseIpCidr } from '../../src/core/net/cidr.ts';
 import { findUnderlay, hostRoutes } from '../../src/io/host-facts.ts';
-import { IpCommand } from '../../src/io/routing/ip-command.ts';
+import type { KernelTables } from '../../src/io/routing/kernel-tables.ts';
 
 type Link = readonly [name: string, ...addresses: string[]];
 
 type Route = readonly [subnet: string, devices: readonly string[], mtuBytes?: number];
 
-/** Returns a fake `ip` with the given interfaces and routes. */
-function ipWith(links: readonly Link[], routes: readonly Route[] = []): IpCommand {
-  const addresses = links.map(([ifname, ...texts]) => ({
-    ifname,
-    mtu: 1500,
-    flags: ['UP'],
-    addr_info: texts.map((local) => ({
-      family: local.includes(':') ? 'inet6' : 'inet',
-      local,
-      prefixlen: 64,
-      scope: local.startsWith('fe80:') ? 'link' : 'global',
-    })),
+/** Returns tables with the given interfaces and routes. */
+function tablesWith(links: readonly Link[], routes: readonly Route[] = []): KernelTables {
+  const interfaces = links.map(([name, ...texts]) => ({
+    name,
+    mac: '',
+    mtuBytes: 1500,
+    isUp: true,
+    addresses: texts.map((address) => ({ address, prefix: 64 })),
   }));
-  return new IpCommand(
-    async () => JSON.stringify(addresses),
-    async (family, take) => {
+  return {
+    interfaces: async () => interfaces,
+    scanRoutes: async (family, take) => {
       for (const [text, devices, mtuBytes] of routes) {
         if (text.includes(':') !== (family === 6)) continue;
         const { address, prefix } = parseIpCidr(text);
         take({ address: () => address, prefix, devices, mtuBytes, isConnected: false });
       }
     },
-  );
+  };
 }
 
 const BOTH: Link = ['eth0', 'fd00::1', '192.0.2.1'];
-const ONLY_V6: Link = ['eth1', 'fe80::5', 'fd00:1::1'];
+const ONLY_V6: Link = ['eth1', 'fd00:1::1'];
 const DEFAULT_V4 = [['0.0.0.0/0', ['eth0']]] as const;
 const DEFAULT_V6 = [['::/0', ['eth1']]] as const;
 
@@ -60,21 +56,21 @@ for (const [title, links, routes, wanted, expected] of [
 ] as const satisfies readonly (readonly [
   string,
   readonly Link[],
-  Parameters<typeof ipWith>[1],
+  Parameters<typeof tablesWith>[1],
   string | undefined,
   string,
 ])[]) {
   test(`findUnderlay() advertises ${title}`, async (t) => {
-    t.match(await findUnderlay(ipWith(links, routes), wanted), { address: expected });
+    t.match(await findUnderlay(tablesWith(links, routes), wanted), { address: expected });
   });
 }
 
 test("findUnderlay() lists the host's interfaces when it cannot choose an address", async (t) => {
-  await t.rejects(findUnderlay(ipWith([BOTH, ONLY_V6]), undefined), {
+  await t.rejects(findUnderlay(tablesWith([BOTH, ONLY_V6]), undefined), {
     message: /--advertise-addr one of eth0 \(192.0.2.1\), eth1 \(fd00:1::1\)/,
   });
   for (const wanted of ['fd00::9', 'fe80::5', 'fd00:::', 'eth7']) {
-    await t.rejects(findUnderlay(ipWith([ONLY_V6, ['eth2']]), wanted), {
+    await t.rejects(findUnderlay(tablesWith([ONLY_V6, ['eth2']]), wanted), {
       message:
         /expected an IP address or interface of this host, which has eth1 \(fd00:1::1\), eth2 \(no address\)/,
     });
@@ -82,7 +78,7 @@ test("findUnderlay() lists the host's interfaces when it cannot choose an addres
 });
 
 test('hostRoutes() returns IPv4 and IPv6 routes, except link-local routes', async (t) => {
-  const ip = ipWith(
+  const ip = tablesWith(
     [],
     [
       ['0.0.0.0/0', []],
@@ -116,7 +112,7 @@ for (const [name, devices, routeMtuBytes, mtuBytes] of [
     ] as const) {
       const route: Route =
         routeMtuBytes === undefined ? [subnet, devices] : [subnet, devices, routeMtuBytes];
-      const ip = ipWith([['eth0', address]], [...DEFAULT_V4, route]);
+      const ip = tablesWith([['eth0', address]], [...DEFAULT_V4, route]);
       for (const wanted of [undefined, 'eth0', address]) {
         const expected = { device: 'eth0', address, mtuBytes };
         t.same(await findUnderlay(ip, wanted), expected, wanted ?? 'the default');
@@ -131,12 +127,12 @@ test("without a default route, Docker's bridges do not count as addresses", asyn
     ['docker_gwbridge', '172.18.0.1'],
     ['br-0123456789ab', '172.19.0.1'],
   ];
-  t.match(await findUnderlay(ipWith([...bridges, BOTH]), undefined), { device: 'eth0' });
-  await t.rejects(findUnderlay(ipWith([...bridges, BOTH, ['br-lan', '10.1.0.1']]), undefined));
+  t.match(await findUnderlay(tablesWith([...bridges, BOTH]), undefined), { device: 'eth0' });
+  await t.rejects(findUnderlay(tablesWith([...bridges, BOTH, ['br-lan', '10.1.0.1']]), undefined));
 });
 
 test('a loopback address is advertised only on request', async (t) => {
-  const ip = ipWith([['lo', '127.0.0.1', '::1']]);
+  const ip = tablesWith([['lo', '127.0.0.1', '::1']]);
   for (const address of ['127.0.0.1', '127.0.0.2', '::1']) {
     t.match(await findUnderlay(ip, address), { device: 'lo', address });
   }

@@ -13,7 +13,7 @@ import { IdleThread } from '../../src/io/threads/idle-thread.ts';
 import { seededRandom } from '../support/seed.ts';
 
 const LOOPBACK = parseIpv4('127.0.0.1');
-const TAP_OPENER = new URL('../../src/io/linux/tap-opener-worker.ts', import.meta.url);
+const NETNS_WORKER = new URL('../../src/io/linux/netns-worker.ts', import.meta.url);
 const STARTS = 4;
 
 function mappings(): string[] {
@@ -39,8 +39,11 @@ function arenas(): string[] {
 
 const LIVES = {
   'a helper thread': async () => {
-    const thread = new IdleThread(TAP_OPENER, 60_000, 'exited');
-    await thread.ask({ netnsPath: '/nonexistent', device: 'eth0', queues: 1 });
+    const thread = new IdleThread(NETNS_WORKER, 60_000, 'exited');
+    await thread.ask({
+      netnsPath: '/nonexistent',
+      wanted: { kind: 'tap', device: 'eth0', queues: 1 },
+    });
     await thread.close();
   },
   'a packet thread': () => new PacketThread().stop(),

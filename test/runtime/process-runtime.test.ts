@@ -1,14 +1,12 @@
 import { spawn } from 'node:child_process';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { setImmediate } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { netnsExists, processesInNetns } from '../../src/io/linux/netns.ts';
-import { runInNetns } from '../../src/io/linux/run-in-netns.ts';
 import { killProcess, runCommand } from '../../src/io/process.ts';
+import { getLink } from '../../src/io/routing/links.ts';
 import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
-import { enterNetns } from '../support/lab/own-netns.ts';
 import {
   logRecords,
   type Scratch,
@@ -172,8 +170,7 @@ test('a task starts, is checked and stops while the agent keeps entering its nam
   const netns = await runtime.prepare(task);
   let isOver = false;
   const visits = (async () => {
-    const cell = new Int32Array(new SharedArrayBuffer(4));
-    for (; !isOver; await setImmediate()) runInNetns(netns, () => Atomics.wait(cell, 0, 0, 2));
+    while (!isOver) await getLink('lo', netns);
   })();
 
   await runtime.start(task);
@@ -186,15 +183,6 @@ test('a task starts, is checked and stops while the agent keeps entering its nam
   t.match(await runtime.wait(task.id), { exitCode: 143 });
   isOver = true;
   await visits;
-});
-
-test('the agent is not among the processes that a stop kills, even inside the namespace', async (t) => {
-  const { runtime } = await openRuntime(t);
-  const task = shellTask('exec sleep infinity');
-  const netns = await runtime.prepare(task);
-  const pid = await runtime.start(task);
-  enterNetns(t, netns);
-  t.same(await processesInNetns(netns), [pid]);
 });
 
 test('a task’s invalid command, directory, user or signal is reported with its cause', async (t) => {
@@ -267,7 +255,8 @@ async function startAndKillAgent(place: Scratch, tasks: unknown): Promise<void> 
     stateDirectory: join(place.directory, 'tasks'),
     netnsPrefix: place.netnsPrefix,
   };
-  const args = ['--input-type=module', '-e', source, JSON.stringify([options, tasks])];
+  // The agent's helper thread would inherit `--input-type`, which Node refuses for a file.
+  const args = ['-e', source, JSON.stringify([options, tasks])];
   const agent = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] });
   await new Promise<void>((resolve, reject) => {
     agent.stdout.once('data', () => resolve());

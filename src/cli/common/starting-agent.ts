@@ -35,7 +35,7 @@ export function isAgentStarting(socketPath: string, isDefault: boolean): boolean
 }
 
 function sharesNetwork(pid: string): boolean {
-  return readlinkSync(`/proc/${pid}/ns/net`) === readlinkSync('/proc/thread-self/ns/net');
+  return readlinkSync(`/proc/${pid}/ns/net`) === readlinkSync('/proc/self/ns/net');
 }
 
 function isYoung(pid: string): boolean {

@@ -4,7 +4,7 @@ import { hostRoutes } from '../../io/host-facts.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import type { Caller, Reach } from '../../io/pki/tls-options.ts';
-import { IpCommand } from '../../io/routing/ip-command.ts';
+import { KERNEL_TABLES } from '../../io/routing/kernel-tables.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemSchedule } from '../../io/system.ts';
 import { probeHost } from '../../io/tcp-checks.ts';
 import type { PortHolders } from '../../manager/api/api-context.ts';
@@ -105,7 +105,6 @@ export class LeaderOrFollower {
     events: LeaderOrFollowerEvents,
   ) {
     const { log, nodeId, taskLogs, portHolders, hostname, certificates } = options;
-    const ip = new IpCommand();
     this.state = state;
     this.#options = options;
     this.#events = events;
@@ -123,7 +122,7 @@ export class LeaderOrFollower {
         gossip: options.gossip,
         certificates,
         parts: options.parts,
-        hostRoutes: () => hostRoutes(ip, HOST_DEVICE),
+        hostRoutes: () => hostRoutes(KERNEL_TABLES, HOST_DEVICE),
         taskLogs: (taskId, logOptions) => {
           const records = taskLogs(taskId, logOptions);
           return records && ownRecords(records, hostname);

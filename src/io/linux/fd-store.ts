@@ -77,6 +77,11 @@ export class FdStore {
     return fd;
   }
 
+  /** True while a descriptor of the previous agent is unclaimed. */
+  get hasOffers(): boolean {
+    return this.#offered.size > 0;
+  }
+
   /** Checks whether the previous agent stored a file descriptor under `name` that is unclaimed. */
   offers(name: string): boolean {
     return this.#offered.has(name);

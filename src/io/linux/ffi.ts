@@ -33,6 +33,9 @@ export const dup3: Syscall<[from: number, to: number, flags: number]> = declare(
   'int dup3(int from, int to, int flags)',
 );
 export const close: Syscall<[fd: number]> = declare('int close(int fd)');
+export const lseek: Syscall<[fd: number, offset: number, whence: number]> = declare(
+  'int64_t lseek(int fd, int64_t offset, int whence)',
+);
 export const ioctlBuffer: Syscall<[fd: number, request: number, argument: Uint8Array]> = declare(
   'int ioctl(int fd, unsigned long request, void *argument)',
 );
@@ -321,6 +324,7 @@ export function loadEvp(library: string | null): Evp | undefined {
 }
 
 /** Values of errno that weft distinguishes (asm-generic/errno*.h). */
+export const ENOENT = 2;
 export const EINTR = 4;
 export const EIO = 5;
 export const EAGAIN = 11;
@@ -347,9 +351,10 @@ export class SyscallError extends Error {
   readonly code: string;
   readonly syscall: string;
 
-  constructor(syscall: string, detail: string, error: number) {
+  /** @param reason - Explanation by the kernel, if it gave one. */
+  constructor(syscall: string, detail: string, error: number, reason = '') {
     const code = errorName(error);
-    super(`Cannot ${detail}: ${syscall} failed with ${code}`);
+    super(`Cannot ${detail}: ${syscall} failed with ${code}${reason && ` (${reason})`}`);
     this.code = code;
     this.syscall = syscall;
   }

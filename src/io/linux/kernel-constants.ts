@@ -1,7 +1,8 @@
 // Constants of Linux that several files use. They are the same on x86-64 and arm64.
 
-// Constants from asm-generic/fcntl.h, linux/memfd.h and linux/mman.h.
+// Constants from asm-generic/fcntl.h, linux/sched.h, linux/memfd.h and linux/mman.h.
 export const O_CLOEXEC = 0x8_0000;
+export const CLONE_NEWNET = 0x4000_0000;
 export const MFD_CLOEXEC = 1;
 export const PROT_READ_WRITE = 3;
 export const MAP_SHARED = 0x1;
@@ -34,12 +35,10 @@ export const MSG_FLAGS = 48;
 // Constants from linux/netlink.h, rtnetlink.h, if_link.h, if.h and fib_rules.h.
 export const NLM_F_REQUEST = 0x01;
 export const RTM_NEWLINK = 16;
-export const RTM_GETLINK = 18;
 export const RTM_GETROUTE = 26;
 export const IFF_UP = 0x1;
 export const IFLA_ADDRESS = 1;
 export const IFLA_IFNAME = 3;
-export const IFLA_MTU = 4;
 export const RTA_DST = 1;
 export const RTA_OIF = 4;
 export const RTA_GATEWAY = 5;

@@ -1,10 +1,10 @@
-import { closeSync, existsSync, openSync, readFile as readDescriptor, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { readdir, readFile, readlink } from 'node:fs/promises';
-import { promisify } from 'node:util';
 import type { PortName } from '../../protocol/docker/service-spec.ts';
 import { withNetlink } from '../routing/netlink.ts';
 import { AF_INET, AF_INET6, IPPROTO_TCP } from './kernel-constants.ts';
-import { runInNetns } from './run-in-netns.ts';
+import { readNetFile } from './net-files.ts';
+import type { Lend } from './netns-descriptors.ts';
 
 const SYN_RECV = '03';
 /**
@@ -155,16 +155,13 @@ export async function listeningPorts(protocol: 'tcp' | 'udp'): Promise<ReadonlyS
 export async function listeningPortsIn(
   netnsPath: string,
   protocol: 'tcp' | 'udp',
+  lend?: Lend,
 ): Promise<ReadonlySet<number>> {
-  const known = protocol === 'tcp' ? await tcpListeningPorts(netnsPath).catch(() => {}) : undefined;
+  const known =
+    protocol === 'tcp' ? await tcpListeningPorts(netnsPath, lend).catch(() => {}) : undefined;
   if (known !== undefined) return new Set(known);
-  const readTable: ReadTable = async (name) => {
-    const path = `/proc/thread-self/net/${name}`;
-    if (!existsSync(path)) return '';
-    // The open file stays in the namespace in which it was opened.
-    const fd = runInNetns(netnsPath, () => openSync(path, 'r'));
-    return await promisify(readDescriptor)(fd, 'utf8').finally(() => closeSync(fd));
-  };
+  const readTable: ReadTable = async (name) =>
+    existsSync(`/proc/net/${name}`) ? await readNetFile(name, netnsPath, lend) : '';
   return new Set((await allListeners(protocol, readTable)).map(({ port }) => port));
 }
 
@@ -172,7 +169,7 @@ export async function listeningPortsIn(
 export async function portActivityIn(netnsPath: string, port: number): Promise<PortActivity> {
   const all = await tcpListeners(netnsPath);
   const listeners = all.filter((one) => one.port === port);
-  const text = runInNetns(netnsPath, () => readFileSync('/proc/thread-self/net/netstat', 'utf8'));
+  const text = await readNetFile('netstat', netnsPath);
   const [names = [], values = []] = (text.match(/^TcpExt:.*/gm) ?? []).map((row) => row.split(' '));
   return {
     isListening: listeners.length > 0,
@@ -184,7 +181,7 @@ export async function portActivityIn(netnsPath: string, port: number): Promise<P
 
 /** Reads a table of /proc/net. A missing one, such as tcp6 without IPv6, is empty. */
 async function readSocketTable(name: string): Promise<string> {
-  return await readFile(`/proc/thread-self/net/${name}`, 'utf8').catch(() => '');
+  return await readFile(`/proc/net/${name}`, 'utf8').catch(() => '');
 }
 
 async function allListeners(
@@ -230,13 +227,17 @@ async function processesWithSockets(
 }
 
 /** @throws {SyscallError} if the kernel lacks `tcp_diag` */
-export async function tcpListeningPorts(netnsPath?: string): Promise<readonly number[]> {
-  return (await tcpListeners(netnsPath)).map(({ port }) => port);
+export async function tcpListeningPorts(
+  netnsPath?: string,
+  lend?: Lend,
+): Promise<readonly number[]> {
+  return (await tcpListeners(netnsPath, lend)).map(({ port }) => port);
 }
 
 /** Uses sock_diag(7), which needs `tcp_diag`. /proc/net/tcp would also scan all connections. */
 export async function tcpListeners(
   netnsPath?: string,
+  lend?: Lend,
 ): Promise<{ port: number; unaccepted: number; isLoopback: boolean }[]> {
   return await withNetlink(
     NETLINK_SOCK_DIAG,
@@ -265,5 +266,6 @@ export async function tcpListeners(
       return listeners;
     },
     netnsPath,
+    lend,
   );
 }

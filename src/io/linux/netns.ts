@@ -1,10 +1,15 @@
-import { existsSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, statSync } from 'node:fs';
 import { mkdir, readdir, stat } from 'node:fs/promises';
 import { invariant } from '../../core/invariant.ts';
-import { formatIpv4, formatMac, type Ipv4, type Mac } from '../../core/net/address.ts';
+import { formatMac, type Ipv4, type Mac } from '../../core/net/address.ts';
 import type { Ipv6 } from '../../core/net/ip.ts';
-import { type RunCommand, runCommand, withPrefix } from '../process.ts';
-import { IpCommand } from '../routing/ip-command.ts';
+import { runCommand } from '../process.ts';
+import { deleteAddress, readAddresses, replaceAddress } from '../routing/link-addresses.ts';
+import { requireLink, setLink } from '../routing/links.ts';
+import { defaultVia, MAIN_TABLE, replaceRoute } from '../routing/route-changes.ts';
+import { setNoqueue } from '../routing/tc-filters.ts';
+import { prepareNetnsThread } from './netns-descriptors.ts';
+import { type Sysctls, writeSysctls } from './sysctls.ts';
 
 /** Directory in which iproute2 keeps named network namespaces (ip-netns(8)). */
 export const NETNS_DIRECTORY = '/run/netns';
@@ -16,14 +21,6 @@ export const NETNS_PREFIX = 'weft-';
 export function netnsPath(name: string): string {
   return name.includes('/') ? name : `${NETNS_DIRECTORY}/${name}`;
 }
-
-/** Runs commands in the namespace with this name or path. Their /sys still shows the host's. */
-export function runInNetns(name: string, run: RunCommand = runCommand): RunCommand {
-  return withPrefix(run, ['nsenter', `--net=${netnsPath(name)}`, '--']);
-}
-
-/** Kernel settings by path below /proc/sys, such as `net/ipv4/ip_forward`. */
-export type Sysctls = Readonly<Record<string, string>>;
 
 /** Sysctls for a task's network namespace that override the kernel's defaults. */
 const TASK_SYSCTLS: Sysctls = {
@@ -47,7 +44,7 @@ const TASK_SYSCTLS: Sysctls = {
  * neighbor. The agent answers the probes. With Linux's default of 3, a slow restart of the agent
  * would fail new connections with EHOSTUNREACH.
  */
-export const NEIGHBOR_PROBES = 10;
+const NEIGHBOR_PROBES = 10;
 
 /** RFC 8200 section 5. The kernel disables IPv6 on interfaces with a smaller MTU. */
 const IPV6_MTU_MIN_BYTES = 1_280;
@@ -78,27 +75,12 @@ function ipv6Sysctls(device: string): Sysctls {
   };
 }
 
-/** Reads the setting at a path below /proc/sys. Throws a `CommandError` if there is none. */
-export async function readSysctl(key: string, run: RunCommand = runCommand): Promise<string> {
-  return (await run(['cat', `/proc/sys/${key}`])).trim();
-}
-
-/** Reads a setting of this thread's namespace without a process. Undefined if there is none. */
-export function readOwnSysctl(key: string): string | undefined {
-  try {
-    // Read synchronously, because thread pool threads may be in another namespace.
-    return readFileSync(`/proc/sys/${key}`, 'utf8').trim();
-  } catch {
-    return undefined;
-  }
-}
-
-/** Skips settings that this kernel lacks, as with IPv6 disabled. Throws for a refused value. */
-export async function writeSysctls(sysctls: Sysctls, run: RunCommand = runCommand): Promise<void> {
-  const script =
-    'while [ $# -gt 0 ]; do if [ -e "$1" ]; then printf %s "$2" >"$1" || exit; fi; shift 2; done';
-  const pairs = Object.entries(sysctls).flatMap(([key, value]) => [`/proc/sys/${key}`, value]);
-  await run(['sh', '-c', script, 'sysctl', ...pairs]);
+/** Returns the sysctls that give an overlay interface its {@link NEIGHBOR_PROBES}. */
+export function neighborSysctls(device: string, hasIpv6: boolean): Sysctls {
+  const families = hasIpv6 ? ['ipv4', 'ipv6'] : ['ipv4'];
+  return Object.fromEntries(
+    families.map((family) => [`net/${family}/neigh/${device}/ucast_solicit`, `${NEIGHBOR_PROBES}`]),
+  );
 }
 
 /** A namespace file is a mount point, so a plain file left by a host crash does not count. */
@@ -116,18 +98,18 @@ export async function netnsExists(name: string): Promise<boolean> {
  */
 export async function createNetns(name: string): Promise<void> {
   requireOwnName(name);
-  const ip = new IpCommand();
+  prepareNetnsThread();
   if (!(await netnsExists(name))) {
     await mkdir(NETNS_DIRECTORY, { recursive: true });
     const isStale = await stat(netnsPath(name)).then(
       () => true,
       () => false,
     );
-    if (isStale) await ip.command(['netns', 'delete', name]);
-    await ip.command(['netns', 'add', name]);
+    if (isStale) await runCommand(['ip', 'netns', 'delete', name]);
+    await runCommand(['ip', 'netns', 'add', name]);
   }
-  await ip.batch(name, ['link set dev lo up']);
-  await writeSysctls(TASK_SYSCTLS, runInNetns(name));
+  await setLink('lo', { isUp: true }, netnsPath(name));
+  await writeSysctls(TASK_SYSCTLS, netnsPath(name));
 }
 
 /**
@@ -137,7 +119,7 @@ export async function createNetns(name: string): Promise<void> {
 export async function deleteNetns(name: string): Promise<void> {
   requireOwnName(name);
   if (!(await listNetns(name)).includes(name)) return;
-  await new IpCommand().command(['netns', 'delete', name]);
+  await runCommand(['ip', 'netns', 'delete', name]);
 }
 
 /** Lists the namespaces whose names start with `prefix`, including stale files. */
@@ -170,14 +152,11 @@ function requireOwnName(name: string): void {
   );
 }
 
-/**
- * Lists the PIDs in a namespace, whatever their session. Empty if it does not exist. Omits this
- * process, which enters the namespaces of tasks for single system calls.
- */
+/** Lists the PIDs in a namespace, whatever their session. Empty if it does not exist. */
 export async function processesInNetns(name: string): Promise<readonly number[]> {
   if (!(await netnsExists(name))) return [];
   const wanted = await stat(netnsPath(name));
-  const pids = (await readdir('/proc')).map(Number).filter((pid) => pid > 0 && pid !== process.pid);
+  const pids = (await readdir('/proc')).map(Number).filter((pid) => pid > 0);
   return pids.filter((pid) => {
     try {
       // procfs answers from memory, faster than this thread could pass the call to the pool.
@@ -224,50 +203,32 @@ export interface InterfaceIpv6 {
  * removes other stable addresses. Leaves the IPv6 sysctls and routes unchanged without
  * `config.ipv6`.
  *
- * @param netns - Name or path of the interface's namespace. Undefined selects the current
- *   namespace.
- * @throws {CommandError} if the interface does not exist, or `ip` refuses a value
+ * @param path - Path of the interface's namespace. Undefined selects the current namespace.
+ * @throws {Error} if the interface does not exist, or the kernel refuses a value
  */
 export async function configureInterface(
-  netns: string | undefined,
+  path: string | undefined,
   config: InterfaceConfig,
-  ip: IpCommand = new IpCommand(),
 ): Promise<void> {
-  const { ipv6 } = config;
-  const dev = `dev ${config.name}`;
-  const address = `${formatIpv4(config.address)}/${config.prefix}`;
-  const address6 = ipv6 && `${ipv6.address}/${ipv6.prefix}`;
-  const known = (await ip.interfaces(netns)).find((link) => link.name === config.name);
-  if (config.hasManyQueues === true) await leaveOutQdisc(netns, config.name);
-  const others = (config.keepsAddresses === true ? [] : (known?.addresses ?? []))
-    .map((entry) => `${entry.address}/${entry.prefix}`)
-    .filter((entry) => entry !== address && entry !== address6);
-  const lines = others.map((other) => `addr del ${other} ${dev}`);
-  const mac = config.mac === undefined ? known?.mac : formatMac(config.mac);
-  // Setting a MAC address flushes the neighbor cache, even if the address is unchanged.
-  if (mac !== known?.mac) lines.push(`link set ${dev} address ${mac}`);
-  if (config.mtuBytes !== undefined) lines.push(`link set ${dev} mtu ${config.mtuBytes}`);
-  if (config.gsoMaxBytes !== undefined) {
-    lines.push(`link set ${dev} gso_max_size ${config.gsoMaxBytes}`);
+  const { name, ipv6, mtuBytes, gsoMaxBytes } = config;
+  const { index, mac: knownMac } = await requireLink(name, path);
+  const families = ipv6 === undefined ? [config] : [config, ipv6];
+  const known = config.keepsAddresses === true ? [] : await readAddresses(index, path);
+  if (config.hasManyQueues === true) await setNoqueue(index, path);
+  if (ipv6 !== undefined) await writeSysctls(ipv6Sysctls(name), path);
+  for (const one of known.filter(({ isStable }) => isStable)) {
+    if (families.some(({ address, prefix }) => address === one.address && prefix === one.prefix))
+      continue;
+    await deleteAddress(one, path);
   }
-  lines.push(`addr replace ${address} ${dev}`);
-  if (address6 !== undefined) lines.push(`addr replace ${address6} ${dev} nodad`);
-  for (const table of ipv6 === undefined ? ['arp_cache'] : ['arp_cache', 'ndisc_cache']) {
-    lines.push(`ntable change name ${table} ${dev} ucast_probes ${NEIGHBOR_PROBES}`);
+  const mac = config.mac === undefined ? knownMac : formatMac(config.mac);
+  await setLink(index, { ...(mac !== knownMac && { mac }), mtuBytes, gsoMaxBytes }, path);
+  for (const { address, prefix } of families)
+    await replaceAddress({ index, address, prefix }, path);
+  await writeSysctls(neighborSysctls(name, ipv6 !== undefined), path);
+  await setLink(index, { isUp: true }, path);
+  for (const { gateway } of families) {
+    if (gateway === undefined) continue;
+    await replaceRoute({ ...defaultVia(gateway), index, table: MAIN_TABLE }, path);
   }
-  lines.push(`link set ${dev} up`);
-  if (config.gateway !== undefined) {
-    lines.push(`route replace default via ${formatIpv4(config.gateway)} ${dev}`);
-  }
-  if (ipv6?.gateway !== undefined) lines.push(`route replace ::/0 via ${ipv6.gateway} ${dev}`);
-  if (ipv6 !== undefined) {
-    const run = netns === undefined ? runCommand : runInNetns(netns);
-    await writeSysctls(ipv6Sysctls(config.name), run);
-  }
-  await ip.batch(netns, lines);
-}
-
-async function leaveOutQdisc(netns: string | undefined, name: string): Promise<void> {
-  const run = netns === undefined ? runCommand : runInNetns(netns);
-  await run(['tc', 'qdisc', 'replace', 'dev', name, 'root', 'noqueue']);
 }

@@ -1,6 +1,9 @@
-import { check, close, open, setns, setsockopt, socket } from './ffi.ts';
+import { isMainThread } from 'node:worker_threads';
+import { invariant } from '../../core/invariant.ts';
+import { check, close, ENOENT, errno, open, setns, setsockopt, socket } from './ffi.ts';
 import {
   AF_INET,
+  CLONE_NEWNET,
   O_CLOEXEC,
   SOCK_CLOEXEC,
   SOCK_DGRAM,
@@ -8,23 +11,53 @@ import {
   SOCK_STREAM,
   SOL_SOCKET,
 } from './kernel-constants.ts';
+import { openTap, type TapOffloads } from './tap.ts';
 import { option } from './udp-socket.ts';
 
-// Constants from asm-generic/fcntl.h and linux/sched.h.
+// Constants from asm-generic/fcntl.h and socket.h.
 const O_RDONLY = 0;
-const CLONE_NEWNET = 0x4000_0000;
-
-// Constants from asm-generic/socket.h.
 const SO_MARK = 36;
+
+export interface WantedSocket {
+  readonly kind: 'socket';
+  readonly domain: number;
+  readonly type: number;
+  readonly protocol: number;
+  /** Number of sockets. The default is one. */
+  readonly count?: number;
+}
+
+interface WantedFile {
+  readonly kind: 'file';
+  /** Path below /proc/sys/net or /proc/thread-self/net. */
+  readonly path: string;
+  readonly flags: number;
+  /** True if a missing file yields no descriptor, instead of an error. */
+  readonly isOptional?: boolean;
+}
+
+/** Description of something that belongs to the network namespace in which it is opened. */
+export type Wanted =
+  | WantedSocket
+  | WantedFile
+  | { readonly kind: 'tap'; readonly device: string; readonly queues: number };
+
+export interface Opened {
+  /** Descriptors, which are valid on every thread and outlive the one that opened them. */
+  readonly fds: readonly number[];
+  /** Offloads of a TAP. */
+  readonly offloads?: TapOffloads;
+}
 
 /**
  * Runs the synchronous `work` in a namespace such as `/proc/123/ns/net`, and switches back, so no
  * other code runs there. Throws a `SyscallError` if the namespace no longer exists.
  *
- * Meanwhile `/proc/self` and `/proc/net` show that namespace to all threads, including the thread
- * pool, because they follow the main thread. Only `/proc/thread-self` reliably shows the host's.
+ * The main thread must not call it: `/proc/self` follows that thread, so all other threads and
+ * processes would see the agent in a task's namespace. That thread uses `openIn` instead.
  */
 export function runInNetns<Result>(netnsPath: string, work: () => Result): Result {
+  invariant(!isMainThread, 'the main thread stays in its network namespace');
   const original = openNamespace('/proc/thread-self/ns/net');
   try {
     const target = openNamespace(netnsPath);
@@ -59,9 +92,31 @@ function openNamespace(path: string): number {
   return check(open(path, O_RDONLY | O_CLOEXEC), 'open', `open the network namespace ${path}`);
 }
 
+/** Opens descriptors in the calling thread's namespace, or throws a `SyscallError`. */
+export function openWanted(wanted: Wanted): Opened {
+  if (wanted.kind === 'tap') return openTap(wanted.device, wanted.queues);
+  if (wanted.kind === 'file') {
+    const fd = open(wanted.path, wanted.flags | O_CLOEXEC);
+    if (fd < 0 && wanted.isOptional === true && errno() === ENOENT) return { fds: [] };
+    return { fds: [check(fd, 'open', `open ${wanted.path}`)] };
+  }
+  const { domain, type, protocol, count = 1 } = wanted;
+  const fds: number[] = [];
+  try {
+    while (fds.length < count) {
+      fds.push(check(socket(domain, type | SOCK_CLOEXEC, protocol), 'socket', 'open a socket'));
+    }
+    return { fds };
+  } catch (error) {
+    for (const fd of fds) close(fd);
+    throw error;
+  }
+}
+
 /**
  * Opens a non-blocking IPv4 socket in another namespace, neither bound nor connected. Rules there
- * can match `mark` (`SO_MARK`). Throws a `SyscallError` if the namespace is gone.
+ * can match `mark` (`SO_MARK`). Throws a `SyscallError` if the namespace is gone. Not for the main
+ * thread.
  */
 export function openSocketIn(netnsPath: string, transport: 'udp' | 'tcp', mark: number): number {
   return runInNetns(netnsPath, () => openMarked(transport, mark));

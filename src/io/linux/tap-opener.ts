@@ -1,33 +1,34 @@
-import { operationFailed } from '../../core/coded-error.ts';
-import { IdleThread } from '../threads/idle-thread.ts';
-import { workerUrl } from '../worker-url.ts';
+import { invariant } from '../../core/invariant.ts';
+import { getLink, setLink } from '../routing/links.ts';
 import type { FdStore } from './fd-store.ts';
+import { openIn, prepareNetnsThread } from './netns-descriptors.ts';
 import {
   adoptTap,
   closeTap,
   openTap,
   releaseTap,
-  sizeQueues,
   type TapOffloads,
   type TapQueues,
   tapName,
+  withTapPlace,
 } from './tap.ts';
-import type { TapAnswer, TapRequest } from './tap-opener-worker.ts';
 
 type AdoptedTap = TapQueues & { readonly isSingle: boolean };
 
-/** Idle timeout of the thread. Tasks often start in bursts, which reuse it. */
-const IDLE_MS = 3_000;
+/**
+ * Maximum number of unread frames in all queues of a TAP: the ACK and the request of 8,000 clients
+ * that connect at once. The kernel cannot limit the bytes, so superframes can take 1 GB.
+ */
+const QUEUED_FRAMES_MAX = 16_384;
+/** Length of a queue with eight packet threads, the maximum. weft has not sized a shorter queue. */
+const QUEUE_FRAMES_MIN = QUEUED_FRAMES_MAX / 8;
 
 /**
- * The agent's own namespace, in which TAPs are opened without the helper thread. The path is part
- * of the names in the descriptor store. Only the control thread may open it, and only synchronously.
+ * Returns the default name under which the descriptors of a TAP are stored for the next agent.
+ * Without a path, the TAP is in the agent's own namespace.
  */
-export const OWN_NETNS = '/proc/self/ns/net';
-
-/** Returns the default name under which the descriptors of a TAP are stored for the next agent. */
-export function keptNameOf(netnsPath: string, device: string): string {
-  return `tap ${device} in ${netnsPath}`;
+export function keptNameOf(netnsPath: string | undefined, device: string): string {
+  return `tap ${device} in ${netnsPath ?? '/proc/self/ns/net'}`;
 }
 
 export interface OpenedTap {
@@ -40,31 +41,26 @@ export interface OpenedTap {
 }
 
 /**
- * Opener of TAPs in other network namespaces. It uses a dedicated thread, because the creation of a
- * TAP blocks. The thread takes about 10 MB, so it starts on demand and exits when idle.
+ * Opener of TAPs, in this and other network namespaces.
  *
  * A TAP that the previous agent left in the {@link FdStore} is adopted instead. That TAP never lost
  * its carrier and still holds the packets that its task sent.
  */
 export class TapOpener {
-  readonly #thread: IdleThread<TapRequest, TapAnswer>;
   readonly #fdStore: FdStore | undefined;
   /** Stored names by each TAP's first descriptor. The map is BOUNDED by the open TAPs. */
   readonly #kept = new Map<number, string>();
 
-  /** `fdStore` keeps the TAPs open for the next agent. `idleMs` is the thread's idle timeout. */
-  constructor(fdStore?: FdStore, idleMs: number = IDLE_MS) {
+  /** `fdStore` keeps the TAPs open for the next agent. */
+  constructor(fdStore?: FdStore) {
     this.#fdStore = fdStore;
-    const exited = 'Cannot open a TAP: the opener was closed';
-    this.#thread = new IdleThread(
-      workerUrl(import.meta.url, './tap-opener-worker'),
-      idleMs,
-      exited,
-    );
+    // Forwarding resumes only after a look into the namespaces of the previous agent's endpoints.
+    if (fdStore?.hasOffers === true) prepareNetnsThread();
   }
 
   /**
-   * Opens or creates the persistent TAP `device` in the namespace at `netnsPath`.
+   * Opens or creates the persistent TAP `device` in the namespace at `netnsPath`, or in the
+   * agent's own.
    *
    * @param queues - Number of queues: one per packet thread. An existing single-queue device always
    *   has one queue, and an adopted TAP keeps any further ones.
@@ -73,7 +69,7 @@ export class TapOpener {
    * @throws {Error} naming the namespace or device that cannot be opened, and the reason
    */
   async open(
-    netnsPath: string,
+    netnsPath: string | undefined,
     device: string,
     queues: number,
     keptAs?: string,
@@ -81,7 +77,7 @@ export class TapOpener {
     const name = keptAs ?? keptNameOf(netnsPath, device);
     const adopted = this.#adopt(name, keptAs === undefined ? device : undefined);
     return await this.#complete(name, adopted, queues, (more) =>
-      this.#open(netnsPath, device, more),
+      openTapIn(netnsPath, device, more),
     );
   }
 
@@ -90,7 +86,7 @@ export class TapOpener {
    * while the agent or the descriptor store holds it.
    */
   async openTransient(device: string, queues: number): Promise<OpenedTap> {
-    const name = keptNameOf(OWN_NETNS, device);
+    const name = keptNameOf(undefined, device);
     const adopted = this.#adopt(name, device, false);
     return await this.#complete(name, adopted, queues, (more) => openTap(device, more, false));
   }
@@ -109,12 +105,14 @@ export class TapOpener {
   ): Promise<OpenedTap> {
     const kept = adopted?.fds ?? [];
     if (adopted !== undefined && (adopted.isSingle || kept.length >= queues)) {
+      void sizeQueues(kept);
       return this.#opened(name, adopted, true);
     }
     try {
       const opened = await open(queues - kept.length);
       const fds = [...kept, ...opened.fds];
       this.#fdStore?.keepGroup(name, fds, kept.length);
+      await sizeQueues(fds);
       return this.#opened(name, { fds, offloads: opened.offloads }, kept.length > 0);
     } catch (error) {
       closeTap(kept);
@@ -126,7 +124,9 @@ export class TapOpener {
   /** Adopts the previous agent's TAP, in whichever namespace it is now, if it still exists. */
   adopt(keptAs: string): OpenedTap | undefined {
     const adopted = this.#adopt(keptAs, undefined);
-    return adopted === undefined ? undefined : this.#opened(keptAs, adopted, true);
+    if (adopted === undefined) return undefined;
+    void sizeQueues(adopted.fds);
+    return this.#opened(keptAs, adopted, true);
   }
 
   /** Closes a TAP, including the duplicates for the next agent. The device itself remains. */
@@ -146,7 +146,6 @@ export class TapOpener {
   #opened(name: string, { fds, offloads }: TapQueues, isKept: boolean): OpenedTap {
     const [first] = fds;
     if (first !== undefined) this.#kept.set(first, name);
-    sizeQueues(fds);
     return { fds, offloads, isKept };
   }
 
@@ -164,16 +163,27 @@ export class TapOpener {
     this.#fdStore?.dropGroup(name, fds.length);
     return undefined;
   }
+}
 
-  async #open(netnsPath: string, device: string, queues: number): Promise<TapQueues> {
-    if (netnsPath === OWN_NETNS) return openTap(device, queues);
-    const { tap, message = '', code } = await this.#thread.ask({ netnsPath, device, queues });
-    if (tap === undefined) throw Object.assign(operationFailed(message), { code });
-    return tap;
-  }
+async function openTapIn(
+  netnsPath: string | undefined,
+  device: string,
+  queues: number,
+): Promise<TapQueues> {
+  const { fds, offloads } = await openIn(netnsPath, { kind: 'tap', device, queues });
+  invariant(offloads !== undefined, 'an open TAP has offloads');
+  return { fds, offloads };
+}
 
-  /** Stops the thread that opens TAPs, and rejects pending requests. */
-  close(): Promise<void> {
-    return this.#thread.close();
-  }
+/**
+ * Lengthens the queues of a TAP that weft has not sized yet. Any other keeps its length, because the
+ * kernel drops frames during a change. Never rejects: if the kernel refuses, the old length stays.
+ */
+async function sizeQueues(fds: readonly number[]): Promise<void> {
+  await withTapPlace(fds[0] ?? -1, async (name, netnsPath) => {
+    const link = await getLink(name, netnsPath);
+    if (link === undefined || link.queueFrames >= QUEUE_FRAMES_MIN) return;
+    const queueFrames = Math.ceil(QUEUED_FRAMES_MAX / fds.length);
+    await setLink(link.index, { queueFrames }, netnsPath);
+  }).catch(() => {});
 }

@@ -1,3 +1,4 @@
+import { fstatSync, statSync } from 'node:fs';
 import {
   check,
   close,
@@ -8,12 +9,10 @@ import {
   ioctlNumber,
   open,
   SyscallError,
-  socket,
 } from './ffi.ts';
-import { AF_INET, O_CLOEXEC, SOCK_CLOEXEC, SOCK_DGRAM } from './kernel-constants.ts';
-import { runInNetns } from './run-in-netns.ts';
+import { O_CLOEXEC } from './kernel-constants.ts';
 
-// Constants from linux/if_tun.h, linux/sockios.h and asm-generic/fcntl.h.
+// Constants from linux/if_tun.h and asm-generic/fcntl.h.
 const O_RDWR = 0x2;
 const O_NONBLOCK = 0x800;
 const TUNSETIFF = 0x4004_54ca;
@@ -22,8 +21,6 @@ const TUNGETDEVNETNS = 0x54e3;
 const TUNSETPERSIST = 0x4004_54cb;
 const TUNSETOFFLOAD = 0x4004_54d0;
 const TUNSETVNETHDRSZ = 0x4004_54d8;
-const SIOCGIFTXQLEN = 0x8942;
-const SIOCSIFTXQLEN = 0x8943;
 const IFF_TAP = 0x0002;
 const IFF_MULTI_QUEUE = 0x0100;
 const IFF_NO_PI = 0x1000;
@@ -35,14 +32,6 @@ const TUN_F_USO4 = 0x20;
 const TUN_F_USO6 = 0x40;
 const IFREQ_BYTES = 40;
 const IFNAME_BYTES_MAX = 15;
-
-/**
- * Maximum number of unread frames in all queues of a TAP: the ACK and the request of 8,000 clients
- * that connect at once. The kernel cannot limit the bytes, so superframes can take 1 GB.
- */
-const QUEUED_FRAMES_MAX = 16_384;
-/** Length of a queue with eight packet threads, the maximum. weft has not sized a shorter queue. */
-const QUEUE_FRAMES_MIN = QUEUED_FRAMES_MAX / 8;
 
 /** Size of the `struct virtio_net_hdr` in front of every frame of a TAP that weft opened. */
 export const VNET_HEADER_BYTES = 10;
@@ -202,33 +191,23 @@ export function openTapNamespace(fd: number): number {
   return check(ioctlNumber(fd, TUNGETDEVNETNS, 0), 'TUNGETDEVNETNS', 'find the namespace of a TAP');
 }
 
-/** Runs `work` in a TAP's namespace, with its name there, unless the TAP is gone or just moving. */
-export function inTapNamespace(fd: number, work: (name: string) => void): void {
+/**
+ * Runs `work` with a TAP's name and the path of its namespace, unless the TAP is gone or just moving.
+ * The path is undefined for this thread's namespace.
+ */
+export async function withTapPlace(
+  fd: number,
+  work: (name: string, netnsPath: string | undefined) => Promise<void>,
+): Promise<void> {
   const [name, netnsFd] = [tapName(fd), ioctlNumber(fd, TUNGETDEVNETNS, 0)];
   if (netnsFd < 0) return;
   try {
-    if (name && name === tapName(fd)) runInNetns(`/proc/self/fd/${netnsFd}`, () => work(name));
+    const isOwn = fstatSync(netnsFd).ino === statSync('/proc/self/ns/net').ino;
+    if (name && name === tapName(fd))
+      await work(name, isOwn ? undefined : `/proc/self/fd/${netnsFd}`);
   } finally {
     close(netnsFd);
   }
-}
-
-/**
- * Lengthens the queues of a TAP that weft has not sized yet. Any other keeps its length, because the
- * kernel drops frames during a change. If the kernel refuses, the old length stays.
- */
-export function sizeQueues(fds: readonly number[]): void {
-  inTapNamespace(fds[0] ?? -1, (name) => {
-    const ifreq = Buffer.alloc(IFREQ_BYTES);
-    ifreq.write(name);
-    const any = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-    ioctlBuffer(any, SIOCGIFTXQLEN, ifreq);
-    if (ifreq.readInt32LE(16) < QUEUE_FRAMES_MIN) {
-      ifreq.writeInt32LE(Math.ceil(QUEUED_FRAMES_MAX / fds.length), 16);
-      ioctlBuffer(any, SIOCSIFTXQLEN, ifreq);
-    }
-    close(any);
-  });
 }
 
 function readInterface(fd: number): { readonly name: string; readonly flags: number } | undefined {
@@ -256,14 +235,6 @@ export function negotiateOffloads(
     if (ioctl(fd, TUNSETOFFLOAD, flags) >= 0) return { tcp, udp };
   }
   throw new SyscallError('TUNSETOFFLOAD', `set the offloads of ${device}`, errno());
-}
-
-/**
- * Opens a TAP in another namespace. Blocks and temporarily moves the calling thread, so use a
- * dedicated one ({@link file://./tap-opener.ts}).
- */
-export function openTapIn(netnsPath: string, device: string, queues: number): TapQueues {
-  return runInNetns(netnsPath, () => openTap(device, queues));
 }
 
 /** Clears the persistent flag, so that the device goes away with its last descriptor. */

@@ -1,18 +1,17 @@
-import { writeFileSync } from 'node:fs';
-import { operationFailed } from '../../core/coded-error.ts';
 import { formatIpv4, type Ipv4, parseIpv4 } from '../../core/net/address.ts';
-import { formatIpCidr, type IpCidr, parseIpCidr } from '../../core/net/cidr.ts';
+import { cidrOfOne, formatIpCidr, type IpCidr, parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/net/ip.ts';
-import { NEIGHBOR_PROBES } from '../linux/netns.ts';
-import { runInNetns } from '../linux/run-in-netns.ts';
+import { neighborSysctls } from '../linux/netns.ts';
+import { writeSysctls } from '../linux/sysctls.ts';
 import { runCommand } from '../process.ts';
-import { getLink, setLink } from '../routing/links.ts';
+import { requireLink, setLink } from '../routing/links.ts';
 import {
+  defaultVia,
   deleteSourceRules,
   findGatewayLink,
-  type GatewayRoute,
   hasRoute,
   MAIN_TABLE,
+  type Route,
   replaceRoute,
   setSourceRules,
 } from '../routing/route-changes.ts';
@@ -89,13 +88,11 @@ export interface NameRedirect {
  */
 export async function setUpContainer(netnsPath: string, link: ContainerInterface): Promise<void> {
   const { name, address, address6, gateway, gateway6, hasManyQueues } = link;
-  const index = await indexOf(netnsPath, name);
-  acceptClients(netnsPath, name);
+  const { index } = await requireLink(name, netnsPath);
+  await acceptClients(netnsPath, name);
   const autoconf = AUTOCONF6.map((key) => `ipv6/conf/${name}/${key}`);
-  if (address6 !== undefined) writeSettings(netnsPath, autoconf, '0');
-  const families = address6 === undefined ? ['ipv4'] : ['ipv4', 'ipv6'];
-  const probes = families.map((family) => `${family}/neigh/${name}/ucast_solicit`);
-  writeSettings(netnsPath, probes, `${NEIGHBOR_PROBES}`);
+  if (address6 !== undefined) await writeSettings(netnsPath, autoconf, '0');
+  await writeSysctls(neighborSysctls(name, address6 !== undefined), netnsPath);
   const table = ANSWER_TABLE + Number(/\d+$/.exec(name)?.[0] ?? 0);
   const bridge =
     link.isOnBridge === true ? await findGatewayLink(FAR_ADDRESS, netnsPath) : undefined;
@@ -103,11 +100,11 @@ export async function setUpContainer(netnsPath: string, link: ContainerInterface
   await routeReplies(
     netnsPath,
     address,
-    { gateway, index, table },
+    { ...defaultVia(gateway), index, table },
     isOverlay ? [] : [bridge.subnet],
   );
   if (address6 !== undefined && gateway6 !== undefined) {
-    await routeReplies(netnsPath, address6, { gateway: gateway6, index, table });
+    await routeReplies(netnsPath, address6, { ...defaultVia(gateway6), index, table });
   }
   if (hasManyQueues) await setNoqueue(index, netnsPath);
 }
@@ -127,33 +124,26 @@ export async function setUpUdpReplies(
       ? []
       : [{ address: address6, subnet: parseIpCidr(network.subnet6) }]),
   ];
-  const rules = udpReplies(await indexOf(netnsPath, name), families);
+  const rules = udpReplies((await requireLink(name, netnsPath)).index, families);
   const table = `table inet ${replyTableOf(address)}`;
   await runNft(netnsPath, `add ${table}\nflush ${table}\n${table} {\n${rules}}\n`);
-}
-
-async function indexOf(netnsPath: string, name: string): Promise<number> {
-  const index = (await getLink(name, netnsPath))?.index;
-  if (index === undefined)
-    throw operationFailed(`Cannot configure ${name}: the interface is missing`);
-  return index;
 }
 
 function replyTableOf(address: Ipv4): string {
   return `weft-${formatIpv4(address)}`;
 }
 
-async function runNft(netnsPath: string, commands: string): Promise<void> {
-  // The child process inherits the namespace of the thread that starts it.
-  await runInNetns(netnsPath, () => runCommand(['nft', commands]));
+/** Runs `nft` in another namespace, and returns its output. */
+export function runNft(netnsPath: string, commands: string): Promise<string> {
+  return runCommand(['nsenter', `--net=${netnsPath}`, '--', 'nft', commands]);
 }
 
 /**
  * Disables reverse-path filtering, because client packets arrive on the overlay interface while
  * the default route may use another interface.
  */
-export function acceptClients(netnsPath: string, device: string): void {
-  writeSettings(netnsPath, ['ipv4/conf/all/rp_filter', `ipv4/conf/${device}/rp_filter`], '0');
+export async function acceptClients(netnsPath: string, device: string): Promise<void> {
+  await writeSettings(netnsPath, ['ipv4/conf/all/rp_filter', `ipv4/conf/${device}/rp_filter`], '0');
 }
 
 /**
@@ -162,34 +152,27 @@ export function acceptClients(netnsPath: string, device: string): void {
  */
 export async function enableLoopback(netnsPath: string, hasIpv6: boolean): Promise<void> {
   await setLink('lo', { isUp: true }, netnsPath);
-  if (hasIpv6) writeSettings(netnsPath, ['ipv6/conf/lo/disable_ipv6'], '0');
+  if (hasIpv6) await writeSettings(netnsPath, ['ipv6/conf/lo/disable_ipv6'], '0');
 }
 
 async function routeReplies(
   netnsPath: string,
   from: Ip,
-  route: GatewayRoute,
+  route: Route,
   bridges: readonly IpCidr[] = [],
 ): Promise<void> {
-  await replaceRoute(netnsPath, route);
+  await replaceRoute(route, netnsPath);
   // The policy rules override only the default route. Specific routes still apply to replies.
-  const specific = { from, table: MAIN_TABLE, priority: ANSWER_TABLE, skipsDefault: true };
-  const others = { from, table: route.table, priority: ANSWER_TABLE + 1 };
+  const specific = { table: MAIN_TABLE, priority: ANSWER_TABLE, suppressedPrefix: 0 };
+  const others = { table: route.table, priority: ANSWER_TABLE + 1 };
   // A client of a published port keeps its address, and every host's bridge has the same subnet.
-  const clients = bridges.map((to) => ({
-    from,
-    to,
-    table: route.table,
-    priority: ANSWER_TABLE - 1,
-  }));
-  await setSourceRules(netnsPath, [...clients, specific, others]);
+  const clients = bridges.map((to) => ({ to, table: route.table, priority: ANSWER_TABLE - 1 }));
+  await setSourceRules(netnsPath, from, [...clients, specific, others]);
 }
 
-/** Writes one value to kernel settings below /proc/sys/net. Use it only for writes that never wait. */
-function writeSettings(netnsPath: string, keys: readonly string[], value: string): void {
-  runInNetns(netnsPath, () => {
-    for (const key of keys) writeFileSync(`/proc/sys/net/${key}`, value);
-  });
+/** Writes one value to kernel settings below /proc/sys/net. */
+function writeSettings(netnsPath: string, keys: readonly string[], value: string): Promise<void> {
+  return writeSysctls(Object.fromEntries(keys.map((key) => [`net/${key}`, value])), netnsPath);
 }
 
 /** Removes the rules of an interface that leaves its container. */
@@ -218,7 +201,7 @@ async function prepareRedirect(netnsPath: string, redirect: NameRedirect): Promi
   const { queries, device, gateway, gateway6 } = redirect;
   if (queries === 'container') {
     // The queries come from 127.0.0.1, and without `route_localnet` could only go to loopback.
-    writeSettings(netnsPath, [`ipv4/conf/${device}/route_localnet`], '1');
+    await writeSettings(netnsPath, [`ipv4/conf/${device}/route_localnet`], '1');
     return;
   }
   // Without a route to the resolver, a DNS query would fail before it reaches the NAT rules.
@@ -227,7 +210,9 @@ async function prepareRedirect(netnsPath: string, redirect: NameRedirect): Promi
     const via = isIpv6(to) ? gateway6 : gateway;
     if (via === undefined || (await hasRoute(netnsPath, to))) continue;
     // A resolver that cannot get a route must not prevent the redirection of the others.
-    await replaceRoute(netnsPath, { to, gateway: via, table: MAIN_TABLE }).catch(() => {});
+    await replaceRoute({ subnet: cidrOfOne(to), via, table: MAIN_TABLE }, netnsPath).catch(
+      () => {},
+    );
   }
 }
 

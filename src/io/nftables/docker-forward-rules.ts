@@ -34,11 +34,11 @@ const INFO_FORWARD_START_AT = 44;
 const INFO_FORWARD_POLICY_AT = 64;
 const ENTRIES_HEADER_BYTES = 40;
 const FAMILIES = {
-  ip: { domain: 2, level: 0, names: '/proc/thread-self/net/ip_tables_names', nextOffsetAt: 90 },
+  ip: { domain: 2, level: 0, names: '/proc/net/ip_tables_names', nextOffsetAt: 90 },
   ip6: {
     domain: 10,
     level: 41,
-    names: '/proc/thread-self/net/ip6_tables_names',
+    names: '/proc/net/ip6_tables_names',
     nextOffsetAt: 142,
   },
 } as const;

@@ -12,7 +12,7 @@ import {
 import { formatIp, type Ip, isIpv6, parseIp } from '../../core/net/ip.ts';
 import { Serial } from '../../core/serial.ts';
 import { formatRestriction } from '../../protocol/options/port-restrictions.ts';
-import { readOwnSysctl, type Sysctls, writeSysctls } from '../linux/netns.ts';
+import { readOwnSysctl, type Sysctls, writeSysctls } from '../linux/sysctls.ts';
 import { type RunCommand, runCommand } from '../process.ts';
 import { type FlowEnds, forgetUdpFlows, type TrackedFlow } from '../routing/conntrack.ts';
 import { ROUTE_MARKS_TABLE } from '../routing/route-marks.ts';
@@ -131,11 +131,11 @@ export class PublishedPortTable {
    * Logs a warning if a firewall chain drops forwarded packets by default.
    *
    * @param passed - Firewall chains to omit from the warning, because they already allow `weft0`.
-   * @throws {CommandError} if the kernel refuses a setting
+   * @throws {Error} if the kernel refuses a setting
    */
   async enableForwarding(passed: readonly string[] = []): Promise<void> {
     const { device } = this.#uplink;
-    await writeSysctls(settingsOf(this.#uplink), this.#run);
+    await writeSysctls(settingsOf(this.#uplink));
     const dropping = forwardDropChains(await this.#run(['nft', '-j', 'list', 'chains']));
     const chains = dropping.filter((chain) => !passed.includes(chain));
     if (chains.length === 0) return;

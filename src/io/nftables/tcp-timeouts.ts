@@ -1,4 +1,4 @@
-import { readOwnSysctl } from '../linux/netns.ts';
+import { readOwnSysctl } from '../linux/sysctls.ts';
 import { baseChain, block, HEADING, renderTableParts } from './nft-syntax.ts';
 import { renderOldChainRemoval } from './release-da68d879-timeouts.ts';
 

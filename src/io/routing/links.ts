@@ -2,24 +2,22 @@
  * Network interfaces through rtnetlink(7), by default in the namespace of the calling thread. No
  * function starts a process or blocks the thread. Each throws a `SyscallError` if the kernel refuses.
  */
+
 import { randomInt } from 'node:crypto';
-import { closeSync, openSync, write as writeCallback } from 'node:fs';
-import { promisify } from 'node:util';
 import { operationFailed } from '../../core/coded-error.ts';
 import {
   IFF_UP,
   IFLA_ADDRESS,
   IFLA_IFNAME,
-  IFLA_MTU,
   LINK_HEADER_BYTES,
-  RTM_GETLINK,
   RTM_NEWLINK,
 } from '../linux/kernel-constants.ts';
-import { readOwnSysctl } from '../linux/netns.ts';
+import { readOwnSysctl, writeSysctls } from '../linux/sysctls.ts';
 import {
   askRoute,
   attribute,
   attribute32,
+  attributeMac,
   attributesOf,
   attributeText,
   ignoring,
@@ -34,10 +32,13 @@ import {
 
 // Constants from linux/rtnetlink.h, if_link.h, veth.h and if.h.
 const RTM_DELLINK = 17;
+const RTM_GETLINK = 18;
 const IFF_RUNNING = 0x40;
 const IFF_NOARP = 0x80;
+const IFLA_MTU = 4;
 const IFLA_LINK = 5;
 const IFLA_QDISC = 6;
+const IFLA_TXQLEN = 13;
 const IFLA_LINKINFO = 18;
 const IFLA_GROUP = 27;
 const IFLA_NET_NS_FD = 28;
@@ -59,8 +60,6 @@ const ARPHRD_ETHER = 1;
 /** Interface group of the fast path's interfaces in the host's namespace, for firewall rules. */
 export const FAST_PATH_GROUP = 4790;
 
-const write = promisify(writeCallback);
-
 /** Network interface, as the kernel reports it. */
 export interface Link {
   readonly index: number;
@@ -76,6 +75,8 @@ export interface Link {
   readonly mac: string;
   /** Root queueing discipline, such as `noqueue`. */
   readonly qdisc: string;
+  /** Length of each transmit queue. */
+  readonly queueFrames: number;
   /** Index of a veth's other end, in the namespace of that end. */
   readonly peerIndex: number | undefined;
   /** True if a veth's other end is in another network namespace. */
@@ -89,9 +90,12 @@ export interface LinkSettings {
   readonly isUp?: boolean;
   readonly hasArp?: boolean;
   readonly group?: number;
-  readonly mtuBytes?: number;
+  readonly mtuBytes?: number | undefined;
   /** Maximum size of a GSO packet from the network stack. */
-  readonly gsoMaxBytes?: number;
+  readonly gsoMaxBytes?: number | undefined;
+  readonly queueFrames?: number;
+  /** MAC address as `aa:bb:cc:dd:ee:ff`. Setting one flushes the neighbors, even if it is the same. */
+  readonly mac?: string;
 }
 
 /** End of a new veth pair. */
@@ -161,12 +165,9 @@ export async function silenceLink(
   await setLink(index, { ...settings, hasArp: false, group: FAST_PATH_GROUP });
 }
 
-/** Writes a kernel setting in the thread pool, unless the setting is missing or has that value. */
+/** Writes a kernel setting, unless the setting is missing or has that value. */
 async function changeSysctl(key: string, value: string): Promise<void> {
-  if ((readOwnSysctl(key) ?? value) === value) return;
-  // Open synchronously, because thread pool threads may be in another namespace.
-  const fd = openSync(`/proc/sys/${key}`, 'w');
-  await write(fd, value).finally(() => closeSync(fd));
+  if ((readOwnSysctl(key) ?? value) !== value) await writeSysctls({ [key]: value });
 }
 
 /** Renames an interface. Linux before 6.2 renames only an interface that is down. */
@@ -203,17 +204,17 @@ export async function getLink(
   return (await askRoute(request, netnsPath).catch(ignoring('ENODEV'))).map(parseLink)[0];
 }
 
-export async function requireLink(name: string): Promise<Link> {
-  const link = await getLink(name);
+export async function requireLink(name: string, netnsPath?: string): Promise<Link> {
+  const link = await getLink(name, netnsPath);
   if (link === undefined)
-    throw operationFailed(`Cannot configure ${name}: the interface was deleted`);
+    throw operationFailed(`Cannot configure ${name}: the interface is missing`);
   return link;
 }
 
-export async function listLinks(): Promise<readonly Link[]> {
+export async function listLinks(netnsPath?: string): Promise<readonly Link[]> {
   const body = [...encodeLink(0, {}), attribute32(IFLA_EXT_MASK, RTEXT_FILTER_SKIP_STATS)];
   const request = { what: 'list interfaces', type: RTM_GETLINK, isDump: true, body };
-  return (await askRoute(request)).map(parseLink);
+  return (await askRoute(request, netnsPath)).map(parseLink);
 }
 
 function select(link: number | string, settings: LinkSettings = {}): readonly Uint8Array[] {
@@ -223,7 +224,7 @@ function select(link: number | string, settings: LinkSettings = {}): readonly Ui
 
 /** Encodes an `ifinfomsg` and the attributes of the settings. */
 function encodeLink(index: number, settings: LinkSettings): readonly Uint8Array[] {
-  const { isUp, hasArp, mtuBytes, gsoMaxBytes, group } = settings;
+  const { isUp, hasArp, mtuBytes, gsoMaxBytes, queueFrames, mac, group } = settings;
   const header = Buffer.alloc(LINK_HEADER_BYTES);
   header.writeInt32LE(index, 4);
   header.writeUInt32LE((isUp === true ? IFF_UP : 0) | (hasArp === false ? IFF_NOARP : 0), 8);
@@ -232,6 +233,8 @@ function encodeLink(index: number, settings: LinkSettings): readonly Uint8Array[
   const parts: Uint8Array[] = [header];
   if (mtuBytes !== undefined) parts.push(attribute32(IFLA_MTU, mtuBytes));
   if (gsoMaxBytes !== undefined) parts.push(attribute32(IFLA_GSO_MAX_SIZE, gsoMaxBytes));
+  if (queueFrames !== undefined) parts.push(attribute32(IFLA_TXQLEN, queueFrames));
+  if (mac !== undefined) parts.push(attributeMac(IFLA_ADDRESS, mac));
   if (group !== undefined) parts.push(attribute32(IFLA_GROUP, group));
   return parts;
 }
@@ -258,6 +261,7 @@ function parseLink({ body }: NetlinkMessage): Link {
     hasCarrier: (header.getUint32(8, true) & IFF_RUNNING) !== 0,
     mac: macIn(attributes.get(IFLA_ADDRESS)),
     qdisc: textOf(attributes.get(IFLA_QDISC)),
+    queueFrames: number32(attributes.get(IFLA_TXQLEN)) ?? 0,
     peerIndex: number32(attributes.get(IFLA_LINK)),
     isPeerElsewhere: attributes.has(IFLA_LINK_NETNSID),
     vxlanPort: port && Buffer.from(port).readUInt16BE(),

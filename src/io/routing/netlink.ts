@@ -1,8 +1,10 @@
 import { read as readCallback, readSync, write as writeCallback } from 'node:fs';
 import { promisify } from 'node:util';
-import { type Ip, ipFromWords } from '../../core/net/ip.ts';
+import { IPV6_BYTES, type Ip, ipFromWords, isIpv6, writeIp16 } from '../../core/net/ip.ts';
 import { bind, check, close, SyscallError, setsockopt, socket, writeBuffer } from '../linux/ffi.ts';
 import {
+  AF_INET,
+  AF_INET6,
   AF_NETLINK,
   NLM_F_REQUEST,
   NLMSG_HEADER_BYTES,
@@ -11,15 +13,19 @@ import {
   SOCK_RAW,
   SOL_SOCKET,
 } from '../linux/kernel-constants.ts';
-import { runInNetns } from '../linux/run-in-netns.ts';
+import { type Lend, lendOnce } from '../linux/netns-descriptors.ts';
 
 // Constants from linux/netlink.h and sys/socket.h.
 const SO_RCVTIMEO = 20;
 export const SOL_NETLINK = 270;
+const NETLINK_CAP_ACK = 10;
+const NETLINK_EXT_ACK = 11;
 const NETLINK_GET_STRICT_CHK = 12;
 const NLM_F_ACK = 0x04;
 const NLM_F_DUMP_INTR = 0x10;
 const NLM_F_DUMP = 0x300;
+const NLM_F_ACK_TLVS = 0x200;
+const NLMSGERR_ATTR_MSG = 1;
 const NLMSG_ERROR = 2;
 const NLMSG_DONE = 3;
 const ATTRIBUTE_HEADER_BYTES = 4;
@@ -74,38 +80,36 @@ export interface NetlinkRequest {
   readonly flags?: number;
   /**
    * True to send the request from the Node.js thread pool. The kernel executes a request during the
-   * write, and may wait tens of milliseconds for a lock or an RCU grace period.
+   * write, and may wait tens of milliseconds for a lock or an RCU grace period. A dump continues
+   * during each read, so those then use the pool too.
    */
   readonly mayBlock?: boolean;
   /** Payload of the netlink request: the family-specific header, followed by attributes. */
   readonly body: readonly Uint8Array[];
 }
 
-/** A netlink(7) socket in the calling thread's network namespace, for one request at a time. */
+/** A blocking netlink(7) socket, for one request at a time. */
 export class NetlinkSocket {
+  /** Number of the last request. A kept descriptor may still hold the response to an earlier one. */
+  static #sequence = 0;
   readonly #fd: number;
   /** Buffer for asynchronous reads. Allocated on demand, because long responses are rare. */
   #poolBuffer: Uint8Array | undefined;
-  #sequence = 1;
 
-  private constructor(fd: number) {
+  /** @param fd - Descriptor that the caller closes. */
+  constructor(fd: number) {
     this.#fd = fd;
-  }
-
-  /** @param family - {@link NETLINK_ROUTE} or {@link NETLINK_NETFILTER}. */
-  static open(family: number): NetlinkSocket {
-    const fd = openNetlink(family, { isBlocking: true }, (fd) => {
-      const timeout = new Uint8Array(16);
-      new DataView(timeout.buffer).setBigInt64(0, BigInt(READ_TIMEOUT_S), true);
-      check(
-        setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, timeout, timeout.length),
-        'setsockopt',
-        'limit the time of netlink answers',
-      );
-      // With this option, Linux 4.20 and later filter dumps. Older kernels send all entries.
-      setsockopt(fd, SOL_NETLINK, NETLINK_GET_STRICT_CHK, new Uint8Array([1, 0, 0, 0]), 4);
-    });
-    return new NetlinkSocket(fd);
+    const timeout = new Uint8Array(16);
+    new DataView(timeout.buffer).setBigInt64(0, BigInt(READ_TIMEOUT_S), true);
+    check(
+      setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, timeout, timeout.length),
+      'setsockopt',
+      'limit the time of netlink answers',
+    );
+    // An error then omits the request and has an explanation, and the kernel filters dumps.
+    for (const name of [NETLINK_CAP_ACK, NETLINK_EXT_ACK, NETLINK_GET_STRICT_CHK]) {
+      setsockopt(fd, SOL_NETLINK, name, Uint8Array.of(1, 0, 0, 0), 4);
+    }
   }
 
   /** Returns the messages of the response, or throws a `SyscallError` with the errno. */
@@ -126,27 +130,24 @@ export class NetlinkSocket {
     return messages;
   }
 
-  close(): void {
-    close(this.#fd);
-  }
-
   /** Like {@link ask}, but keeps no message, and does not repeat an interrupted dump. */
   async each(request: NetlinkRequest, take: (message: NetlinkMessage) => void): Promise<void> {
     const { what, type, isDump, body } = request;
-    this.#sequence += 1;
+    const sequence = ++NetlinkSocket.#sequence >>> 0;
     const flags = NLM_F_REQUEST | (isDump === true ? NLM_F_DUMP : NLM_F_ACK) | (request.flags ?? 0);
-    const bytes = message(type, flags, this.#sequence, body);
+    const bytes = message(type, flags, sequence, body);
     if (request.mayBlock === true) await write(this.#fd, bytes);
     else check(writeBuffer(this.#fd, bytes, bytes.length), 'write', what);
+    const directReads = isDump === true && request.mayBlock === true ? 0 : DIRECT_READS_MAX;
     for (let reads = 0; ; reads += 1) {
       const part =
-        reads < DIRECT_READS_MAX
+        reads < directReads
           ? directBuffer.slice(0, readSync(this.#fd, directBuffer))
           : await this.#readInPool();
-      for (const one of parseMessages(part, this.#sequence)) {
+      for (const one of parseMessages(part, sequence)) {
         if (one.type === NLMSG_DONE || one.type === NLMSG_ERROR) {
           const error = errorOf(one.body);
-          if (error !== 0) throw new SyscallError('netlink', what, error);
+          if (error !== 0) throw new SyscallError('netlink', what, error, reasonOf(one));
           return;
         }
         take(one);
@@ -161,13 +162,13 @@ export class NetlinkSocket {
   }
 }
 
-/** Opens a netlink socket, lets `configure` set its options, and binds it. */
+/** Opens a non-blocking netlink socket, lets `configure` set its options, and binds it. */
 export function openNetlink(
   family: number,
-  { isBlocking = false, groups = 0, what = 'open netlink' },
+  { groups = 0, what = 'open netlink' },
   configure?: (fd: number) => void,
 ): number {
-  const type = SOCK_RAW | SOCK_CLOEXEC | (isBlocking ? 0 : SOCK_NONBLOCK);
+  const type = SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK;
   const fd = check(socket(AF_NETLINK, type, family), 'socket', 'open netlink');
   try {
     configure?.(fd);
@@ -180,19 +181,15 @@ export function openNetlink(
   }
 }
 
-/** Opens a netlink socket, runs `work` with it, and closes it. */
+/** Runs `work` with a netlink socket, by default a new one in the calling thread's namespace. */
 export async function withNetlink<Result>(
   family: number,
   work: (socket: NetlinkSocket) => Promise<Result>,
   netnsPath?: string,
+  lend: Lend = lendOnce,
 ): Promise<Result> {
-  const open = () => NetlinkSocket.open(family);
-  const socket = netnsPath === undefined ? open() : runInNetns(netnsPath, open);
-  try {
-    return await work(socket);
-  } finally {
-    socket.close();
-  }
+  const wanted = { kind: 'socket', domain: AF_NETLINK, type: SOCK_RAW, protocol: family } as const;
+  return await lend(netnsPath, wanted, (fd) => work(new NetlinkSocket(fd)));
 }
 
 /**
@@ -205,6 +202,23 @@ export async function askRoute(
 ): Promise<readonly NetlinkMessage[]> {
   const ask = (socket: NetlinkSocket) => socket.ask({ ...request, mayBlock: true });
   return await withNetlink(NETLINK_ROUTE, ask, netnsPath);
+}
+
+/** Dumps a table for IPv4, then for IPv6. `keeps` selects the entries while the kernel sends them. */
+export async function dumpFamilies(
+  request: Omit<NetlinkRequest, 'body'> & { body: (family: number) => readonly Uint8Array[] },
+  netnsPath?: string,
+  keeps: (entry: NetlinkMessage) => boolean = () => true,
+): Promise<readonly NetlinkMessage[]> {
+  const dump = (socket: NetlinkSocket, family: number) =>
+    socket.ask(
+      { ...request, isDump: true, body: request.body(family) },
+      // A kernel without IPv6 returns the entries of other families.
+      (entry) => entry.body[0] === family && keeps(entry),
+    );
+  const both = async (socket: NetlinkSocket) =>
+    (await dump(socket, AF_INET)).concat(await dump(socket, AF_INET6));
+  return await withNetlink(NETLINK_ROUTE, both, netnsPath);
 }
 
 /** Returns a rejection handler that yields no messages for these errno names, such as `ENODEV`. */
@@ -248,6 +262,21 @@ export function attribute32(type: number, value: number): Uint8Array {
 /** Encodes a string as a null-terminated netlink attribute. */
 export function attributeText(type: number, text: string): Uint8Array {
   return attribute(type, new TextEncoder().encode(`${text}\0`));
+}
+
+export function attributeIp(type: number, ip: Ip): Uint8Array {
+  const bytes = new Uint8Array(IPV6_BYTES);
+  writeIp16(new DataView(bytes.buffer), 0, ip);
+  return attribute(type, isIpv6(ip) ? bytes : bytes.subarray(-4));
+}
+
+/** Encodes a MAC address that is given as `aa:bb:cc:dd:ee:ff`. */
+export function attributeMac(type: number, mac: string): Uint8Array {
+  return attribute(type, Buffer.from(mac.replaceAll(':', ''), 'hex'));
+}
+
+export function addressFamilyOf(ip: Ip): number {
+  return isIpv6(ip) ? AF_INET6 : AF_INET;
 }
 
 /** Calls `take` for each attribute from offset `first`. Stops at a malformed one. */
@@ -339,6 +368,13 @@ function message(
 function errorOf(body: Uint8Array): number {
   if (body.length < 4) return 0;
   return -new DataView(body.buffer, body.byteOffset, 4).getInt32(0, true);
+}
+
+/** Returns the kernel's explanation of an error: the text of its extended acknowledgement, if any. */
+function reasonOf({ type, flags, body }: NetlinkMessage): string {
+  if ((flags & NLM_F_ACK_TLVS) === 0) return '';
+  const first = type === NLMSG_ERROR ? 4 + NLMSG_HEADER_BYTES : 4;
+  return textOf(attributesOf(body, first).get(NLMSGERR_ATTR_MSG));
 }
 
 function align(length: number): number {

@@ -2,30 +2,26 @@
 
 import { type Ip, parseIpv6 } from '../../core/net/ip.ts';
 import {
-  IFLA_IFNAME,
-  LINK_HEADER_BYTES,
   ROUTE_HEADER_BYTES,
   RTA_DST,
   RTA_METRICS,
   RTA_OIF,
   RTAX_MTU,
-  RTM_GETLINK,
   RTM_GETROUTE,
   RTPROT_KERNEL,
 } from '../linux/kernel-constants.ts';
+import { listLinks } from './links.ts';
 import {
+  addressFamilyOf,
   attributesOf,
   ipIn,
   NETLINK_ROUTE,
-  type NetlinkSocket,
   number32,
-  textOf,
   withNetlink,
 } from './netlink.ts';
-import { MAIN_TABLE } from './route-changes.ts';
+import { MAIN_TABLE, routeHeader } from './route-changes.ts';
 
-// Constants from linux/rtnetlink.h, if_link.h and sys/socket.h.
-const ADDRESS_FAMILIES = { 4: 2, 6: 10 } as const;
+// Constants from linux/rtnetlink.h.
 const TABLE_OFFSET = 4;
 const RTA_MULTIPATH = 9;
 /** Size of `rtnexthop`. */
@@ -51,10 +47,9 @@ export type ScanRoutes = typeof scanRoutes;
  * lowest metric comes first. Other work gets a turn after each read of 32 KiB.
  */
 export async function scanRoutes(family: 4 | 6, take: (route: MainRoute) => void): Promise<void> {
-  const names = await withNetlink(NETLINK_ROUTE, interfaceNames);
+  const names = new Map((await listLinks()).map(({ index, name }) => [index, name]));
   const any = family === 4 ? 0 : parseIpv6('::');
-  const header = new Uint8Array(ROUTE_HEADER_BYTES);
-  header[0] = ADDRESS_FAMILIES[family];
+  const header = routeHeader(addressFamilyOf(any));
   const request = { what: 'read the routes', type: RTM_GETROUTE, isDump: true, body: [header] };
   await withNetlink(NETLINK_ROUTE, (socket) =>
     socket.each(request, ({ body }) => {
@@ -70,17 +65,6 @@ export async function scanRoutes(family: 4 | 6, take: (route: MainRoute) => void
         mtuBytes: metrics && number32(attributesOf(metrics).get(RTAX_MTU)),
       });
     }),
-  );
-}
-
-async function interfaceNames(socket: NetlinkSocket): Promise<Map<number | undefined, string>> {
-  const request = { what: 'list interfaces', type: RTM_GETLINK, isDump: true };
-  const links = await socket.ask({ ...request, body: [new Uint8Array(LINK_HEADER_BYTES)] });
-  return new Map(
-    links.map(({ body }) => [
-      number32(body.subarray(4)),
-      textOf(attributesOf(body, LINK_HEADER_BYTES).get(IFLA_IFNAME)),
-    ]),
   );
 }
 

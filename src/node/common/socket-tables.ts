@@ -10,6 +10,7 @@ import {
   possiblyHeld,
   tcpListeners,
 } from '../../io/linux/listeners.ts';
+import type { Lend } from '../../io/linux/netns-descriptors.ts';
 
 export interface Listening {
   readonly all: readonly number[];
@@ -20,7 +21,7 @@ export interface Listening {
 /** Sockets of a host and of its tasks. A task is given by the procfs directory of its process. */
 export interface SocketTables {
   /** Returns undefined if the process does not exist. */
-  listeningOf(processDirectory: string): Promise<Listening | undefined>;
+  listeningOf(processDirectory: string, lend?: Lend): Promise<Listening | undefined>;
   connectionsOf(processDirectory: string): Promise<readonly Connection[]>;
   readonly portActivityIn: typeof portActivityIn;
   readonly portHolders: typeof portHolders;
@@ -38,8 +39,8 @@ export const SYSTEM_SOCKETS: SocketTables = {
   dynamicPortRange,
 };
 
-async function listeningOf(processDirectory: string): Promise<Listening | undefined> {
-  const listeners = await tcpListeners(`${processDirectory}/ns/net`).catch(() =>
+async function listeningOf(processDirectory: string, lend?: Lend): Promise<Listening | undefined> {
+  const listeners = await tcpListeners(`${processDirectory}/ns/net`, lend).catch(() =>
     listenersFromFiles(processDirectory),
   );
   if (listeners === undefined) return undefined;

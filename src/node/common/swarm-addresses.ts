@@ -7,7 +7,7 @@ import {
   splitHostPort,
 } from '../../core/net/ip.ts';
 import { advertisedAddressOf, findUnderlay, type Underlay } from '../../io/host-facts.ts';
-import type { IpCommand } from '../../io/routing/ip-command.ts';
+import type { KernelTables } from '../../io/routing/kernel-tables.ts';
 import { malformed, notAvailable } from '../../protocol/http/manager-error.ts';
 import { LocalApiError } from './local-api-error.ts';
 import type { InitRequest } from './swarm-requests.ts';
@@ -35,7 +35,7 @@ export interface ChosenAddresses extends UnderlayChoice {
  *   address or advertised port
  */
 export async function chooseAddresses(
-  ip: IpCommand,
+  tables: KernelTables,
   request: RequestedAddresses,
   defaults: AddressDefaults,
 ): Promise<ChosenAddresses> {
@@ -48,28 +48,32 @@ export async function chooseAddresses(
     listen: specificHost(host) ?? specificHost(usual.host),
   };
   const command = 'JoinToken' in request ? 'weft join …' : 'weft init';
-  const choice = await chooseUnderlay(ip, flags, command).catch(refuse);
+  const choice = await chooseUnderlay(tables, flags, command).catch(refuse);
   const { underlay } = choice;
-  if (DataPathAddr) await requireSamePath(ip, DataPathAddr, underlay);
-  const listenHost = await listenOn(ip, host, underlay).catch((error: Error) =>
+  if (DataPathAddr) await requireSamePath(tables, DataPathAddr, underlay);
+  const listenHost = await listenOn(tables, host, underlay).catch((error: Error) =>
     // The agent's flag may also be a host name.
     ListenAddr ? refuse(error) : host,
   );
   return { ...choice, listenAddress: formatHostPort(listenHost, port) };
 }
 
-async function listenOn(ip: IpCommand, host: string, underlay: Underlay): Promise<string> {
+async function listenOn(tables: KernelTables, host: string, underlay: Underlay): Promise<string> {
   if (underlay.outerAddress !== undefined && specificHost(host)) return underlay.address;
   if (isIpAddress(host)) return host;
-  return (await findUnderlay(ip, host, `Cannot listen on ${JSON.stringify(host)}`)).address;
+  return (await findUnderlay(tables, host, `Cannot listen on ${JSON.stringify(host)}`)).address;
 }
 
 /** Accepts the advertised address, the local address and their interface as the data path's. */
-async function requireSamePath(ip: IpCommand, wanted: string, underlay: Underlay): Promise<void> {
+async function requireSamePath(
+  tables: KernelTables,
+  wanted: string,
+  underlay: Underlay,
+): Promise<void> {
   const own = [advertisedAddressOf(underlay), underlay.address];
   const address = isIpAddress(wanted)
     ? formatIp(parseIp(wanted))
-    : (await findUnderlay(ip, wanted).catch(refuse)).address;
+    : (await findUnderlay(tables, wanted).catch(refuse)).address;
   if (own.includes(address)) return;
   throw notAvailable(
     `DataPathAddr (--data-path-addr) ${wanted} is not the advertised address ${own[0]}: weft uses one address for both`,

@@ -3,7 +3,7 @@ import { errorText } from '../../core/error-text.ts';
 import { ipCidrContains, isSameFamily, isUnspecified, parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, isIpAddress, isLoopback, parseIp } from '../../core/net/ip.ts';
 import { findUnderlay, hostAddresses, type Underlay } from '../../io/host-facts.ts';
-import type { IpCommand } from '../../io/routing/ip-command.ts';
+import type { KernelTables } from '../../io/routing/kernel-tables.ts';
 
 /** Multicast, broadcast and link-local addresses, which no router translates. */
 const UNROUTED = [
@@ -40,22 +40,22 @@ export function specificHost(host: string): string | undefined {
  * @throws {Error} if the flags fit no interface
  */
 export async function chooseUnderlay(
-  ip: IpCommand,
+  tables: KernelTables,
   { advertise, listen }: AddressFlags,
   command: string,
 ): Promise<UnderlayChoice> {
   try {
-    const underlay = await findUnderlay(ip, advertise);
+    const underlay = await findUnderlay(tables, advertise);
     return { underlay, ...(advertise !== undefined && { wanted: advertise }) };
   } catch (cause) {
     if (advertise === undefined || !isIpAddress(advertise)) throw cause;
     const outer = formatIp(parseIp(advertise));
     // An address that the host has, but that is no underlay, belongs to an overlay.
-    if (!isRoutable(outer) || (await hostAddresses(ip)).has(outer)) throw cause;
+    if (!isRoutable(outer) || (await hostAddresses(tables)).has(outer)) throw cause;
     if (listen !== undefined) {
-      return { underlay: await findTranslated(ip, outer, listen), wanted: listen };
+      return { underlay: await findTranslated(tables, outer, listen), wanted: listen };
     }
-    const usual = await findUnderlay(ip, undefined).catch(() => undefined);
+    const usual = await findUnderlay(tables, undefined).catch(() => undefined);
     throw operationFailed(
       `${errorText(cause)}. If a router translates that address to this host, name the local address with --listen-addr: ${command} --advertise-addr ${outer} --listen-addr ${usual?.device ?? 'LOCAL-ADDRESS'}`,
       { cause },
@@ -64,13 +64,17 @@ export async function chooseUnderlay(
 }
 
 /** Finds the underlay to which a router translates `outer`. */
-async function findTranslated(ip: IpCommand, outer: string, listen: string): Promise<Underlay> {
+async function findTranslated(
+  tables: KernelTables,
+  outer: string,
+  listen: string,
+): Promise<Underlay> {
   const refusal = `Cannot advertise ${outer} with --listen-addr ${listen}`;
   const isUsable = (address: string): boolean =>
     isRoutable(address) && isSameFamily(parseIp(address), parseIp(outer));
-  const link = (await ip.interfaces()).find(({ name }) => name === listen);
+  const link = (await tables.interfaces()).find(({ name }) => name === listen);
   const preferred = link?.addresses.find(({ address }) => isUsable(address))?.address;
-  const underlay = await findUnderlay(ip, preferred ?? listen, refusal);
+  const underlay = await findUnderlay(tables, preferred ?? listen, refusal);
   if (isUsable(underlay.address)) return { ...underlay, outerAddress: outer };
   const family = outer.includes(':') ? 'IPv6' : 'IPv4';
   throw operationFailed(`${refusal}: expected an ${family} address that a router can reach`);

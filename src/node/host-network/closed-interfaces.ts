@@ -1,5 +1,5 @@
 import { networkInterfaces } from 'node:os';
-import { readOwnSysctl } from '../../io/linux/netns.ts';
+import { readOwnSysctl } from '../../io/linux/sysctls.ts';
 
 /**
  * Finds interfaces on which IP forwarding is off, so that clients cannot reach published ports

@@ -6,15 +6,14 @@ import { Serial } from '../../core/serial.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { canHaveIpv6, configureInterface } from '../../io/linux/netns.ts';
 import { closeTap, releaseTap } from '../../io/linux/tap.ts';
-import { OWN_NETNS, type TapOpener } from '../../io/linux/tap-opener.ts';
+import type { TapOpener } from '../../io/linux/tap-opener.ts';
 import { DockerForwardRules } from '../../io/nftables/docker-forward-rules.ts';
 import {
   type PortRefusals,
   PublishedPortTable,
   type RefusedClient,
 } from '../../io/nftables/published-port-table.ts';
-import { IpCommand } from '../../io/routing/ip-command.ts';
-import { type ForwardGuard, IpForwarding } from '../../io/routing/ip-forwarding.ts';
+import { deleteLink } from '../../io/routing/links.ts';
 import { type RouteMarks, renderRouteMarks } from '../../io/routing/route-marks.ts';
 import type { FloatingAssignment } from '../../protocol/floating-protocol.ts';
 import { nodePortsOf } from '../../protocol/ingress-ports.ts';
@@ -36,6 +35,7 @@ import { hostParts, PortRules, type WantedPorts } from './host-parts.ts';
 import type { HostPart } from './host-reconciler.ts';
 import type { InterfaceSettings } from './host-route-commands.ts';
 import { HostRoutes } from './host-routes.ts';
+import { type ForwardGuard, IpForwarding } from './ip-forwarding.ts';
 import { GSO_BYTES_MAX, openPortTap } from './port-tap.ts';
 import { RefusedClients } from './refused-clients.ts';
 import type { NeededAddress, NetworkConflict } from './subnet-holders.ts';
@@ -234,7 +234,7 @@ export class HostInterface {
    * Assigns the gateway addresses of `networks` to `weft0`, and adds routes to the networks that
    * the host may reach. Call {@link HostInterface.setUp} first.
    *
-   * @throws {Error} if the routing state cannot be read. Rejected `ip` commands are only logged.
+   * @throws {Error} if the routing state cannot be read. Rejected changes are only logged.
    */
   async reach(
     networks: readonly NetworkAssignment[],
@@ -345,7 +345,7 @@ export class HostInterface {
     // Removing the switch port fails if a packet thread has died. Continue the cleanup anyway.
     await this.#deps.dataPlane.apply([{ kind: 'removePort', id: this.portId }]).catch(() => {});
     this.#deps.opener.discard(this.#takeFds());
-    await new IpCommand().batch(undefined, [`link delete ${HOST_DEVICE}`]);
+    await deleteLink(HOST_DEVICE);
   }
 
   /** Closes the TAP once no packet thread uses it. Interface, routes and rules stay. */
@@ -390,7 +390,7 @@ async function attach(deps: HostInterfaceDeps, options: HostInterfaceOptions): P
   const own6 = options.ipv6 && { address6: parseIpv6(options.ipv6.address) };
   const { fds, offloads } = await openPortTap(
     { ...deps, log: deps.scope.log },
-    OWN_NETNS,
+    undefined,
     HOST_DEVICE,
   );
   const id = deps.nextPortId();

@@ -6,13 +6,13 @@ import type { DockerForwardRules } from '../../io/nftables/docker-forward-rules.
 import type { FastPathVtep } from '../../io/nftables/nftables.ts';
 import type { PublishedPort } from '../../io/nftables/published-port-elements.ts';
 import type { PublishedPortTable } from '../../io/nftables/published-port-table.ts';
-import type { IpForwarding } from '../../io/routing/ip-forwarding.ts';
 import type { PortName } from '../../protocol/docker/service-spec.ts';
 import { isEngineProcess } from '../../protocol/options/swarm-migration.ts';
 import { nameOf, type PortConflict, type PortHolders } from '../forwarding/task-ports.ts';
 import type { FastPath } from '../underlay/fast-path.ts';
 import type { HostDifference, HostDifferenceKind, HostPart } from './host-reconciler.ts';
 import type { HostRoutes } from './host-routes.ts';
+import type { IpForwarding } from './ip-forwarding.ts';
 
 /** State that the agent checks and repairs: the host interface, routes and firewall rules. */
 export interface HostNetworkState {

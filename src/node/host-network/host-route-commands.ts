@@ -1,11 +1,21 @@
-// weft's routing tables, and the `ip` commands that bring the kernel to a desired state.
+// weft's routing tables, and the commands that bring the kernel to a desired state.
 
+import { errorText } from '../../core/error-text.ts';
 import { GATEWAY_MAC, type Ipv4, parseCidr } from '../../core/net/address.ts';
 import { linkLocalOf } from '../../core/net/address-words.ts';
-import { formatIpCidr, hostBitsOf, type IpCidr } from '../../core/net/cidr.ts';
+import { cidrOfOne, formatIpCidr, hostBitsOf, type IpCidr } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
+import { deleteAddress, replaceAddress } from '../../io/routing/link-addresses.ts';
+import { requireLink } from '../../io/routing/links.ts';
+import {
+  addRule,
+  deleteRoute,
+  deleteRule,
+  type RoutingRule,
+  replaceRoute,
+} from '../../io/routing/route-changes.ts';
 import { OVERLAY_MARK, UPLINK_MASK, UPLINK_SHIFT } from '../../io/routing/route-marks.ts';
-import type { RouteState, RoutingRule, RoutingState } from '../../io/routing/routing-state.ts';
+import type { RouteState, RoutingState } from '../../io/routing/routing-state.ts';
 import { TASK_PORT_SUBNET } from '../forwarding/task-port-address.ts';
 import { ingressInMainTable, OLD_REACH_PRIORITY } from './release-da68d879-routes.ts';
 import type { Uplink } from './uplinks.ts';
@@ -58,45 +68,48 @@ export interface WantedRoutes {
   readonly reached: readonly { network: string; subnet: string; sample: Ip }[];
 }
 
-/** Commands for `ip -batch`, per address family. */
-export interface HostRouteCommands {
-  readonly commands: readonly string[];
-  readonly commands6: readonly string[];
+/** Change of one link, address, neighbor, route or rule. */
+export interface Command {
+  /** Equivalent arguments of `ip`, for the operator. */
+  readonly line: string;
+  /** Sends the change through netlink. `indexOf` looks up an interface. */
+  readonly send: (indexOf: (device: string) => Promise<number>) => Promise<void>;
 }
 
-/** Plans the `ip` commands that turn the observed `state` into the wanted one. */
-export function planDifferences(
-  wanted: WantedRoutes,
-  host: InterfaceSettings,
-  state: RoutingState,
-): HostRouteCommands {
-  return byFamily(commandsFor(wanted, host, state));
+export interface RefusedCommand {
+  readonly line: string;
+  readonly reason: string;
+}
+
+/** Sends all commands in their order, even after a refused one. */
+export async function sendCommands(commands: readonly Command[]): Promise<RefusedCommand[]> {
+  const indexes = new Map<string, number>(); // BOUNDED by the host interface and the uplinks.
+  const indexOf = async (device: string): Promise<number> => {
+    const index = indexes.get(device) ?? (await requireLink(device)).index;
+    indexes.set(device, index);
+    return index;
+  };
+  const refused: RefusedCommand[] = [];
+  for (const { line, send } of commands) {
+    await send(indexOf).catch((error: unknown) => refused.push({ line, reason: errorText(error) }));
+  }
+  return refused;
 }
 
 /** Plans the removal of weft's routing rules and uplink routes, which outlive the host interface. */
-export function planRemoval({ rules, routes }: RoutingState): HostRouteCommands {
-  return byFamily([
+export function planRemoval({ rules, routes }: RoutingState): Command[] {
+  return [
     ...rules.filter(isOwnRule).map((rule) => ruleCommand('del', rule)),
     ...routes.filter(({ table }) => isUplinkTable(table)).map((one) => routeCommand('del', one)),
-  ]);
+  ];
 }
 
-function byFamily(commands: readonly Command[]): HostRouteCommands {
-  const { v4 = [], v6 = [] } = Object.groupBy(commands, ({ family }) => `v${family}` as const);
-  return { commands: v4.map(({ line }) => line), commands6: v6.map(({ line }) => line) };
-}
-
-interface Command {
-  readonly family: 4 | 6;
-  readonly line: string;
-}
-
-function commandsFor(
+/** Plans the commands that turn the observed `state` into the wanted one. */
+export function planDifferences(
   wanted: WantedRoutes,
   { device, ...own }: InterfaceSettings,
   state: RoutingState,
 ): Command[] {
-  const dev = `dev ${device}`;
   const ownAddresses = [own.address, own.ipv6?.address];
   const addresses = new Set(
     state.addresses
@@ -112,20 +125,19 @@ function commandsFor(
   );
   const rules = new Map(state.rules.filter(isOwnRule).map((one) => [ruleTextOf(one), one]));
   const old = ingressInMainTable(state, device, NEXT_HOP6);
-  const oldAddresses = old.addresses.map(({ address, subnet }) => ({
-    family: familyOf(address),
-    line: `addr del ${formatIp(address)}/${subnet.prefix} ${dev}`,
-  }));
-  const removals: Command[] = [
+  const oldAddresses = old.addresses.map(({ address, subnet }) =>
+    addressRemoval(device, address, subnet.prefix),
+  );
+  const removals = [
     ...missing(routes, wanted.routes).map((route) => routeCommand('del', route)),
     ...[...addresses]
       .filter((ip) => !wanted.gateways.has(ip))
-      .map((ip) => ({ family: familyOf(ip), line: `addr del ${formatIp(ip)} ${dev}` })),
+      .map((ip) => addressRemoval(device, ip)),
   ];
-  const additions: Command[] = [
+  const additions = [
     ...[...wanted.gateways]
       .filter((ip) => !addresses.has(ip))
-      .map((ip) => ({ family: familyOf(ip), line: `addr replace ${addressText(ip)} ${dev}` })),
+      .map((ip) => gatewayAddition(device, ip)),
     ...missing(wanted.routes, routes).map((route) => routeCommand('replace', route)),
     ...missing(wanted.rules, rules).map((rule) => ruleCommand('add', rule)),
   ];
@@ -148,29 +160,45 @@ function missing<Value>(
     .map(([, value]) => value);
 }
 
-/**
- * Formats a gateway address as deprecated and, for IPv4, link-scoped, so that the kernel never
- * picks it as a source. Sockets that bind the address can still use it.
- */
-function addressText(ip: Ip): string {
-  const kind = isIpv6(ip) ? 'nodad' : 'scope link';
-  return `${formatIp(ip)}/${isIpv6(ip) ? 128 : 32} ${kind} preferred_lft 0`;
+/** Adds a gateway address, which the kernel must never pick as a source. */
+function gatewayAddition(device: string, address: Ip): Command {
+  const { prefix } = cidrOfOne(address);
+  const kind = isIpv6(address) ? 'nodad' : 'scope link';
+  return {
+    line: `addr replace ${formatIp(address)}/${prefix} ${kind} preferred_lft 0 dev ${device}`,
+    send: async (indexOf) =>
+      replaceAddress({ index: await indexOf(device), address, prefix, isPassive: true }),
+  };
+}
+
+/** @param prefix - The default is that of a single address. */
+function addressRemoval(device: string, address: Ip, prefix?: number): Command {
+  const known = { address, prefix: prefix ?? cidrOfOne(address).prefix };
+  return {
+    line: `addr del ${formatIp(address)}${prefix === undefined ? '' : `/${prefix}`} dev ${device}`,
+    send: async (indexOf) => deleteAddress({ ...known, index: await indexOf(device) }),
+  };
 }
 
 function routeCommand(verb: 'del' | 'replace', route: RouteState): Command {
-  return { family: familyOf(route.subnet.address), line: `route ${verb} ${textOf(route)}` };
+  return {
+    line: `route ${verb} ${textOf(route)}`,
+    send: async (indexOf) => {
+      const index = route.device === undefined ? undefined : await indexOf(route.device);
+      const change = verb === 'del' ? deleteRoute : replaceRoute;
+      await change({ ...route, index, isOnLink: isOnLink(route) });
+    },
+  };
+}
+
+/** Checks for an uplink's IPv4 gateway. That of a host with a /32 address is on no connected subnet. */
+function isOnLink({ table, via }: RouteState): boolean {
+  return isUplinkTable(table) && via !== undefined && !isIpv6(via);
 }
 
 /** Formats a route in `ip route` syntax. Equal routes yield equal text. */
-export function textOf({
-  subnet,
-  table,
-  device,
-  via,
-  source,
-  metric,
-  mtuBytes,
-}: RouteState): string {
+export function textOf(route: RouteState): string {
+  const { subnet, table, device, via, source, metric, mtuBytes } = route;
   return [
     formatIpCidr(subnet),
     ...(via === undefined ? [] : [`via ${formatIp(via)}`]),
@@ -178,14 +206,14 @@ export function textOf({
     `table ${table}`,
     ...(source === undefined ? [] : [`src ${formatIp(source)}`]),
     `metric ${metric}`,
-    // The gateway of a host with a /32 address is on no connected subnet.
-    ...(isUplinkTable(table) && via !== undefined && !isIpv6(via) ? ['onlink'] : []),
+    ...(isOnLink(route) ? ['onlink'] : []),
     ...(mtuBytes === undefined ? [] : [`mtu ${mtuBytes}`]),
   ].join(' ');
 }
 
 function ruleCommand(verb: 'add' | 'del', rule: RoutingRule): Command {
-  return { family: rule.family, line: `rule ${verb} ${ruleTextOf(rule).slice(2)}` };
+  const change = verb === 'del' ? deleteRule : addRule;
+  return { line: `rule ${verb} ${ruleTextOf(rule).slice(2)}`, send: () => change(rule) };
 }
 
 /** Formats a rule as its address family, followed by the rule in `ip rule` syntax. */
@@ -219,8 +247,4 @@ export function isOwnRule({ table, mark, input, priority, isKernel }: RoutingRul
 
 export function isUplinkTable(table: number): boolean {
   return table > UPLINK_TABLES && table <= UPLINK_TABLES + (UPLINK_MASK >>> UPLINK_SHIFT);
-}
-
-export function familyOf(ip: Ip): 4 | 6 {
-  return isIpv6(ip) ? 6 : 4;
 }

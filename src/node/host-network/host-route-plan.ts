@@ -12,15 +12,15 @@ import {
   parseIpv6Cidr,
 } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIpv6 } from '../../core/net/ip.ts';
-import { MAIN_TABLE } from '../../io/routing/route-changes.ts';
+import type { RoutingRule } from '../../io/routing/route-changes.ts';
+import { familyOf, MAIN_TABLE } from '../../io/routing/route-changes.ts';
 import { OVERLAY_MARK, UPLINK_MASK, UPLINK_SHIFT } from '../../io/routing/route-marks.ts';
-import type { RouteState, RoutingRule, RoutingState } from '../../io/routing/routing-state.ts';
+import type { RouteState, RoutingState } from '../../io/routing/routing-state.ts';
 import { DEFAULT_ROUTE_PREFIX_MAX } from '../../ipam/address-space.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { TASK_PORT_SUBNET } from '../forwarding/task-port-address.ts';
 import {
-  familyOf,
-  type HostRouteCommands,
+  type Command,
   type InterfaceSettings,
   isOwnRule,
   isUplinkTable,
@@ -52,8 +52,9 @@ const LAST_RULE: RoutingRule = {
   isKernel: true,
 };
 
-/** Desired routing state of the host, with the `ip` commands that produce that state. */
-export interface HostRoutePlan extends HostRouteCommands {
+/** Desired routing state of the host, with the commands that produce that state. */
+export interface HostRoutePlan {
+  readonly commands: readonly Command[];
   readonly wanted: WantedRoutes;
   readonly conflicts: readonly NetworkConflict[];
 }
@@ -62,7 +63,7 @@ export interface HostRoutePlan extends HostRouteCommands {
 type Selector = Omit<RoutingRule, 'priority' | 'isKernel'>;
 
 /**
- * Plans the `ip` commands that connect the host to overlay networks. No overlay subnet enters the
+ * Plans the commands that connect the host to overlay networks. No overlay subnet enters the
  * main table, so the host still answers a client whose address lies in such a subnet.
  *
  * The host's own configuration takes precedence. The host's programs do not reach a network that
@@ -118,7 +119,7 @@ export function planHostRoutes(
     uplinks,
     reached,
   };
-  return { ...planDifferences(wanted, host, state), wanted, conflicts };
+  return { commands: planDifferences(wanted, host, state), wanted, conflicts };
 }
 
 /** Plans the routes and rules that depend on no network but the ingress network. */

@@ -1,17 +1,25 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Log } from '../../core/capabilities.ts';
 import { formatMac, GATEWAY_MAC, macOfIpv4 } from '../../core/net/address.ts';
-import { formatIpCidr, hostBitsOf, parseIpCidr } from '../../core/net/cidr.ts';
+import { cidrOfOne, formatIpCidr, hostBitsOf, parseIpCidr } from '../../core/net/cidr.ts';
 import { RULE_HOLDER } from '../../core/net/host-subnet.ts';
-import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
-import { type RunCommand, runCommand } from '../../io/process.ts';
-import { IpCommand } from '../../io/routing/ip-command.ts';
-import { MAIN_TABLE } from '../../io/routing/route-changes.ts';
+import { formatIp, isIpv6 } from '../../core/net/ip.ts';
+import { replaceAddress } from '../../io/routing/link-addresses.ts';
+import { getLink, type Link, type LinkSettings, setLink } from '../../io/routing/links.ts';
+import {
+  type PermanentNeighbor,
+  readNeighbors,
+  replaceNeighbor,
+} from '../../io/routing/permanent-neighbors.ts';
+import {
+  LOCAL_TABLE,
+  MAIN_TABLE,
+  type Route,
+  replaceRoute,
+} from '../../io/routing/route-changes.ts';
 import type { RouteMarks } from '../../io/routing/route-marks.ts';
 import {
-  NOTHING,
   type RoutingState,
-  readNeighbours,
   readRoutingState,
   routesThrough,
 } from '../../io/routing/routing-state.ts';
@@ -19,12 +27,13 @@ import { isDefaultRoute } from '../../ipam/address-space.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { TASK_PORT_SUBNET } from '../forwarding/task-port-address.ts';
 import {
-  type HostRouteCommands,
+  type Command,
   type InterfaceSettings,
   NEXT_HOP,
   NEXT_HOP6,
   planDifferences,
   planRemoval,
+  sendCommands,
   type WantedRoutes,
 } from './host-route-commands.ts';
 import { type HostRoutePlan, planHostRoutes } from './host-route-plan.ts';
@@ -40,13 +49,13 @@ const NO_ROUTES: WantedRoutes = {
 
 export interface HostRoutesDeps {
   readonly log: Log;
-  readonly run?: RunCommand;
+  readonly send?: typeof sendCommands;
 }
 
 /** Differences between the host interface's observed and desired state. */
 export interface RouteDifferences {
   readonly isInterfaceMissing: boolean;
-  /** Commands for `ip` that repair the differences, one command per difference. */
+  /** Repairs in the syntax of `ip`, one per difference. */
   readonly commands: readonly string[];
 }
 
@@ -56,16 +65,16 @@ export interface RouteDifferences {
  */
 export class HostRoutes {
   readonly #log: Log;
-  readonly #ip: IpCommand;
+  readonly #send: typeof sendCommands;
   readonly #host: InterfaceSettings;
   /** Arguments of the last {@link follow}. Undefined if that call had failures or is outdated. */
   #done: readonly [readonly NetworkAssignment[], readonly NeededAddress[]] | undefined;
   #wanted: WantedRoutes = NO_ROUTES;
   #conflicts: readonly NetworkConflict[] = [];
 
-  constructor({ log, run = runCommand }: HostRoutesDeps, host: InterfaceSettings) {
+  constructor({ log, send = sendCommands }: HostRoutesDeps, host: InterfaceSettings) {
     this.#log = log;
-    this.#ip = new IpCommand(run);
+    this.#send = send;
     this.#host = host;
   }
 
@@ -102,8 +111,7 @@ export class HostRoutes {
    * up, and calls must not overlap.
    *
    * @param needed - Addresses that the host must reach outside the overlay.
-   * @throws {SyscallError} if the routing state cannot be read. Rejected `ip` commands are only
-   *   logged.
+   * @throws {SyscallError} if the routing state cannot be read. Rejected changes are only logged.
    */
   async follow(
     networks: readonly NetworkAssignment[],
@@ -112,7 +120,7 @@ export class HostRoutes {
     if (isDeepStrictEqual([networks, needed], this.#done)) return;
     const plan = await this.#plan(networks, needed);
     this.#wanted = plan.wanted;
-    const isDone = await this.#apply(plan);
+    const isDone = await this.#apply(plan.commands);
     this.#recordConflicts(await this.#conflictsOf(plan));
     this.#done = isDone ? [networks, needed] : undefined;
   }
@@ -168,25 +176,23 @@ export class HostRoutes {
     return [...conflicts, ...diverted];
   }
 
-  /** Starts no child process. Throws a `SyscallError` if the routing state is unreadable. */
+  /** Throws a `SyscallError` if the routing state is unreadable. */
   async differences(): Promise<RouteDifferences> {
-    const { commands, commands6, isInterfaceMissing } = await this.#compare();
-    return { isInterfaceMissing, commands: [...commands, ...commands6] };
+    const commands = await this.#compare();
+    return { isInterfaceMissing: commands === undefined, commands: linesOf(commands ?? []) };
   }
 
-  /** Returns the `ip neigh` commands for missing next hops, whose removal causes no event. */
+  /** Returns the repairs of missing next hops, whose removal causes no event. */
   async missingNextHops(): Promise<readonly string[]> {
-    const neighbours = await readNeighbours(this.#host.device);
-    if (neighbours === undefined) return [];
-    const { device, address, ipv6 } = this.#host;
-    return [address, ...(ipv6 === undefined ? [] : [ipv6.address])]
-      .flatMap((own) => planFamily(device, { ...NOTHING, neighbours }, own))
-      .filter((command) => command.startsWith('neigh '));
+    const link = await getLink(this.#host.device);
+    return link === undefined
+      ? []
+      : linesOf(planNextHops(this.#host, link, await readNeighbors(link.index)));
   }
 
-  /** Needs the interface. Logs rejected `ip` commands, and returns true if there were none. */
+  /** Needs the interface. Logs rejected changes, and returns true if there were none. */
   async restore(): Promise<boolean> {
-    return await this.#apply(await this.#compare());
+    return await this.#apply((await this.#compare()) ?? []);
   }
 
   /** Removes weft's routing rules, which would outlive the host interface. */
@@ -195,31 +201,29 @@ export class HostRoutes {
     await this.#apply(planRemoval(await readRoutingState(undefined, isDefaultRoute)));
   }
 
-  async #compare(): Promise<HostRouteCommands & Pick<RouteDifferences, 'isInterfaceMissing'>> {
-    const state = await readRoutingState(this.#host.device);
-    if (state.links.length === 0) return { isInterfaceMissing: true, commands: [], commands6: [] };
-    const own = planInterface(this.#host, state);
-    const routes = [...this.#wanted.routes].filter(([, one]) => one.device === this.#host.device);
-    const networks = planDifferences(
-      { ...this.#wanted, routes: new Map(routes) },
-      this.#host,
-      state,
-    );
-    return {
-      isInterfaceMissing: false,
-      commands: [...own.commands, ...networks.commands],
-      commands6: [...own.commands6, ...networks.commands6],
-    };
+  /** Plans the repairs. Returns undefined if the interface is missing. */
+  async #compare(): Promise<readonly Command[] | undefined> {
+    const host = this.#host;
+    const state = await readRoutingState(host.device);
+    const [link] = state.links;
+    if (link === undefined) return undefined;
+    // A new MAC address flushes the neighbor entries.
+    const neighbors = link.mac === macOf(host) ? await readNeighbors(link.index) : [];
+    const routes = [...this.#wanted.routes].filter(([, one]) => one.device === host.device);
+    return [
+      ...planLink(host, link),
+      ...planAddresses(host, link, state),
+      ...planNextHops(host, link, neighbors),
+      ...planOwnRoutes(host, link, state),
+      ...planDifferences({ ...this.#wanted, routes: new Map(routes) }, host, state),
+    ];
   }
 
-  /** Runs all commands, even after a rejected one. Returns true if all succeeded. */
-  async #apply({ commands, commands6 }: HostRouteCommands): Promise<boolean> {
-    const refused = [
-      ...(commands.length > 0 ? await this.#ip.batchAll(commands, 4) : []),
-      ...(commands6.length > 0 ? await this.#ip.batchAll(commands6, 6) : []),
-    ];
-    for (const { command, reason } of refused) {
-      this.#log.error({ command, error: reason }, 'a route of a network was refused');
+  /** Sends all commands, even after a rejected one. Returns true if all succeeded. */
+  async #apply(commands: readonly Command[]): Promise<boolean> {
+    const refused = await this.#send(commands);
+    for (const { line, reason } of refused) {
+      this.#log.error({ command: line, error: reason }, 'a route of a network was refused');
     }
     return refused.length === 0;
   }
@@ -234,18 +238,69 @@ export class HostRoutes {
   }
 }
 
-/** Plans the link state, addresses and next hops of the interface, which must exist. */
-function planInterface(host: InterfaceSettings, state: RoutingState): HostRouteCommands {
-  const { device, address, ipv6, mtuBytes } = host;
-  const link = state.links.find((one) => one.device === device);
-  const lines: string[] = [];
-  const mac = formatMac(macOfIpv4(address));
-  if (link?.mac !== mac) lines.push(`link set dev ${device} address ${mac}`);
-  if (link?.mtuBytes !== mtuBytes) lines.push(`link set dev ${device} mtu ${mtuBytes}`);
-  if (link?.isUp !== true) lines.push(`link set dev ${device} up`);
-  // A new MAC address flushes the neighbor entries.
-  const kept = link?.mac === mac ? state : { ...state, neighbours: [] };
-  const commands = planFamily(device, kept, address);
+function linesOf(commands: readonly Command[]): string[] {
+  return commands.map(({ line }) => line);
+}
+
+function macOf({ address }: InterfaceSettings): string {
+  return formatMac(macOfIpv4(address));
+}
+
+function planLink(host: InterfaceSettings, link: Link): Command[] {
+  const [mac, { mtuBytes }] = [macOf(host), host];
+  const set = (text: string, settings: LinkSettings): Command => ({
+    line: `link set dev ${link.name} ${text}`,
+    send: () => setLink(link.index, settings),
+  });
+  return [
+    ...(link.mac === mac ? [] : [set(`address ${mac}`, { mac })]),
+    ...(link.mtuBytes === mtuBytes ? [] : [set(`mtu ${mtuBytes}`, { mtuBytes })]),
+    ...(link.isUp ? [] : [set('up', { isUp: true })]),
+  ];
+}
+
+function planAddresses(
+  host: InterfaceSettings,
+  { index, name }: Link,
+  state: RoutingState,
+): Command[] {
+  const single = state.addresses.filter(({ subnet }) => hostBitsOf(subnet) === 0);
+  return [host.address, ...(host.ipv6 === undefined ? [] : [host.ipv6.address])]
+    .filter((address) => !single.some((one) => one.address === address))
+    .map(cidrOfOne)
+    .map((own) => ({
+      line: `addr replace ${formatIpCidr(own)} dev ${name}${isIpv6(own.address) ? ' nodad' : ''}`,
+      send: () => replaceAddress({ index, ...own }),
+    }));
+}
+
+/**
+ * Plans the permanent neighbor entries of the next hops. For forwarded packets, the kernel solicits
+ * neighbors from a link-local address, which this interface lacks.
+ */
+function planNextHops(
+  { ipv6 }: InterfaceSettings,
+  { index, name }: Link,
+  neighbors: readonly PermanentNeighbor[],
+): Command[] {
+  const mac = formatMac(GATEWAY_MAC);
+  return (ipv6 === undefined ? [NEXT_HOP] : [NEXT_HOP, NEXT_HOP6])
+    .filter((address) => !neighbors.some((one) => one.address === address && one.mac === mac))
+    .map((address) => ({
+      line: `neigh replace ${formatIp(address)} lladdr ${mac} dev ${name} nud permanent`,
+      send: () => replaceNeighbor(index, { address, mac }),
+    }));
+}
+
+/** Plans the routes of the interface that depend on no network. */
+function planOwnRoutes(
+  { address, ipv6 }: InterfaceSettings,
+  { index, name }: Link,
+  state: RoutingState,
+): Command[] {
+  const commands: Command[] = [];
+  const add = (text: string, route: Route) =>
+    commands.push({ line: `route replace ${text}`, send: () => replaceRoute({ ...route, index }) });
   // This route also puts the next hop on the link.
   const hasRoute = state.routes.some(
     (one) =>
@@ -254,35 +309,15 @@ function planInterface(host: InterfaceSettings, state: RoutingState): HostRouteC
       formatIpCidr(one.subnet) === TASK_PORT_SUBNET,
   );
   if (!hasRoute) {
-    commands.push(`route replace ${TASK_PORT_SUBNET} dev ${device} src ${formatIp(address)}`);
+    const route = { subnet: parseIpCidr(TASK_PORT_SUBNET), table: MAIN_TABLE, source: address };
+    add(`${TASK_PORT_SUBNET} dev ${name} src ${formatIp(address)}`, route);
   }
-  if (ipv6 === undefined) return { commands: [...lines, ...commands], commands6: [] };
-  const commands6 = planFamily(device, kept, ipv6.address);
   // IPv6 has no route_localnet. A reply to a client on ::1 arrives on this interface, and the
   // kernel looks up ::1 on the incoming interface. So this interface needs its own local route for
   // ::1, ranked after the loopback route.
-  if (!state.loopbacks6.includes(device)) {
-    commands6.push(`route replace local ::1/128 dev ${device} table local metric 1024`);
+  if (ipv6 !== undefined && !state.loopbacks6.includes(name)) {
+    const route = { subnet: parseIpCidr('::1/128'), table: LOCAL_TABLE, metric: 1024 };
+    add(`local ::1/128 dev ${name} table local metric 1024`, { ...route, type: 'local' });
   }
-  return { commands: [...lines, ...commands], commands6 };
-}
-
-/** Plans the host interface's own address and its next hop in one address family. */
-function planFamily(device: string, state: RoutingState, address: Ip): string[] {
-  const lines: string[] = [];
-  if (!state.addresses.some((one) => one.address === address && hostBitsOf(one.subnet) === 0)) {
-    const rest = isIpv6(address) ? `/128 dev ${device} nodad` : `/32 dev ${device}`;
-    lines.push(`addr replace ${formatIp(address)}${rest}`);
-  }
-  const hop = isIpv6(address) ? NEXT_HOP6 : NEXT_HOP;
-  const mac = formatMac(GATEWAY_MAC);
-  const hasHop = state.neighbours.some(
-    (one) => one.device === device && one.address === hop && one.mac === mac,
-  );
-  // The next hop needs a permanent neighbor entry. For forwarded packets, the kernel solicits
-  // neighbors from a link-local address, which this interface lacks.
-  if (!hasHop) {
-    lines.push(`neigh replace ${formatIp(hop)} lladdr ${mac} dev ${device} nud permanent`);
-  }
-  return lines;
+  return commands;
 }

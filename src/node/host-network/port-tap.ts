@@ -16,7 +16,7 @@ export interface PortTapDeps {
  */
 export async function openPortTap(
   { dataPlane, opener, log }: PortTapDeps,
-  netnsPath: string,
+  netnsPath: string | undefined,
   device: string,
   keptAs?: string,
 ): Promise<OpenedTap> {

@@ -1,11 +1,9 @@
-import { basename } from 'node:path';
 import { operationFailed } from '../../core/coded-error.ts';
 import { formatIpv4, type Ipv4, macOfIpv4, parseCidr, parseIpv4 } from '../../core/net/address.ts';
 import { parseIpv6Cidr } from '../../core/net/cidr.ts';
 import { type Ip, parseIpv6 } from '../../core/net/ip.ts';
 import type { canHaveIpv6, configureInterface, InterfaceIpv6 } from '../../io/linux/netns.ts';
 import type { setUpMulticast } from '../../io/routing/multicast-interface.ts';
-import type { SourceRoute, setSourceRoute } from '../../io/routing/source-route.ts';
 import type {
   AddressAssignment,
   NetworkAssignment,
@@ -18,6 +16,7 @@ import type { EndpointState } from '../gossip/announcements.ts';
 import type { HostPorts } from '../host-network/port-publisher.ts';
 import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
 import type { EndpointOwner, EndpointPorts } from './endpoint-ports.ts';
+import type { SourceRoute, setSourceRoute } from './source-route.ts';
 
 /** Base of a task's source routing tables. `ethN`, except `eth0`, uses this number plus N. */
 const SOURCE_TABLES = 4789;
@@ -164,7 +163,6 @@ export class Attachments implements TaskNetwork {
       netnsPath,
       device,
     });
-    const netns = basename(netnsPath);
     const isAdopted = opened.isKept && this.#deps.isRunning(task.id);
     const config = {
       name: device,
@@ -179,9 +177,9 @@ export class Attachments implements TaskNetwork {
     };
     const routes = sourceRoutesOf(network, address, ipv6?.address);
     const configure = async (): Promise<void> => {
-      await host.configureInterface(netns, config);
-      if (index > 0) await setSourceRoutes(host, netns, device, SOURCE_TABLES + index, routes);
-      if (network.multicast) await host.setUpMulticast(netns, device, ipv6 !== undefined);
+      await host.configureInterface(netnsPath, config);
+      if (index > 0) await setSourceRoutes(host, netnsPath, device, SOURCE_TABLES + index, routes);
+      if (network.multicast) await host.setUpMulticast(netnsPath, device, ipv6 !== undefined);
     };
     // A running task's interface works. This only corrects settings of another agent version.
     if (!isAdopted) return await configure();
@@ -204,12 +202,12 @@ export function firstStateOf(task: TaskAssignment | undefined, isRunning: boolea
 /** Makes packets from a further network's address leave there, not by the default route. */
 async function setSourceRoutes(
   host: AttachingIo,
-  netns: string,
+  netnsPath: string,
   device: string,
   table: number,
   routes: readonly Omit<SourceRoute, 'device' | 'table'>[],
 ): Promise<void> {
-  for (const route of routes) await host.setSourceRoute(netns, { device, table, ...route });
+  for (const route of routes) await host.setSourceRoute(netnsPath, { device, table, ...route });
 }
 
 function sourceRoutesOf(

@@ -1,5 +1,6 @@
 import { closeSync, openSync } from 'node:fs';
 import { operationFailed } from '../../core/coded-error.ts';
+import { prepareNetnsThread } from '../../io/linux/netns-descriptors.ts';
 import {
   closeTap,
   openTapNamespace,
@@ -7,7 +8,7 @@ import {
   type TapQueues,
   tapName,
 } from '../../io/linux/tap.ts';
-import { keptNameOf, type OpenedTap, OWN_NETNS } from '../../io/linux/tap-opener.ts';
+import { keptNameOf, type OpenedTap } from '../../io/linux/tap-opener.ts';
 import { deleteLink, getLink, type Link } from '../../io/routing/links.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { openPortTap, type PortTapDeps } from '../host-network/port-tap.ts';
@@ -20,9 +21,9 @@ export interface InterfacePlace {
   readonly network: NetworkAssignment;
   /**
    * Network namespace in which the interface exists or is created. `device` is its name there. The
-   * engine moves an interface from the host's namespace into its container, and later back.
+   * engine moves an interface from the host's namespace, undefined, into its container and back.
    */
-  readonly netnsPath: string;
+  readonly netnsPath: string | undefined;
   readonly device: string;
   /** Stable name by which the next agent finds an interface that may be moved or renamed. */
   readonly keptAs?: string;
@@ -77,6 +78,8 @@ export class EndpointInterfaces {
   /** Opens or creates an interface. Throws if the namespace or device cannot be opened. */
   async open(place: InterfacePlace, events: VethEvents): Promise<EndpointInterface> {
     const { netnsPath, device, keptAs } = place;
+    // A container's program starts right after the engine's move, and does not wait for the setup.
+    prepareNetnsThread();
     const key = keptAs ?? keptNameOf(netnsPath, device);
     const veth = this.#deps.opener.hasKept(key)
       ? undefined
@@ -131,7 +134,7 @@ export class EndpointInterfaces {
   ): Promise<EndpointInterface> {
     const pair = await this.veths.connect(names, end, events);
     // The engine expects to find the interface when it moves the interface back to the host.
-    let isDeletedAtClose = netnsPath !== OWN_NETNS;
+    let isDeletedAtClose = netnsPath !== undefined;
     return {
       get tap() {
         return pair.tap;
@@ -155,13 +158,19 @@ export class EndpointInterfaces {
       tap,
       isKept: tap.isKept,
       hasManyQueues: tap.fds.length > 1,
-      find: async () => ({ netnsFd: openTapNamespace(fd), name: tapName(fd) ?? device }),
+      find: async () => {
+        this.#deps.queueDrops.sampleTap(fd);
+        return { netnsFd: openTapNamespace(fd), name: tapName(fd) ?? device };
+      },
       release: () => releaseTap(fd),
       close: () => {
         unwatch();
         this.#deps.opener.discard(tap.fds);
       },
-      detach: () => closeTap(tap.fds),
+      detach: () => {
+        unwatch();
+        closeTap(tap.fds);
+      },
     };
   }
 }

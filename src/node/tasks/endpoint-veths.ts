@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
 import { Serial } from '../../core/serial.ts';
-import { keptNameOf, OWN_NETNS, type TapOpener } from '../../io/linux/tap-opener.ts';
+import { keptNameOf, type TapOpener } from '../../io/linux/tap-opener.ts';
 import { watchInterfaces } from '../../io/routing/interface-watch.ts';
 import { deleteLinks, type Link, listLinks } from '../../io/routing/links.ts';
 import type { HostDifference, HostPart } from '../host-network/host-reconciler.ts';
@@ -115,7 +115,7 @@ export class EndpointVeths implements HostPart {
     if (linked.length === 0) return;
     const links = await listLinks();
     const taps = links.filter(
-      ({ name }) => isHostTap(name) && opener.hasKept(keptNameOf(OWN_NETNS, name)),
+      ({ name }) => isHostTap(name) && opener.hasKept(keptNameOf(undefined, name)),
     );
     const unused = new Set(taps.flatMap(({ name }) => [name, hostEndOf(name)]));
     const used = new Set(links.filter(({ name }) => !unused.has(name)).map(({ index }) => index));

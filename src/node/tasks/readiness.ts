@@ -1,4 +1,5 @@
 import { isInRanges } from '../../core/net/port-ranges.ts';
+import { KeptDescriptors } from '../../io/linux/netns-descriptors.ts';
 import { pause } from '../common/pause.ts';
 import type { Listening, SocketTables } from '../common/socket-tables.ts';
 import { eligibleBackends } from '../forwarding/eligible-backends.ts';
@@ -151,7 +152,16 @@ export interface FollowOptions {
 /** Polls a task, by a procfs directory, until it listens on all its ports or exits. */
 export async function followReadiness(
   processDirectory: string,
-  { sockets, ports, served, isActive, report, onListens, signal }: FollowOptions,
+  options: FollowOptions,
+): Promise<void> {
+  const kept = new KeptDescriptors();
+  const read = () => options.sockets.listeningOf(processDirectory, kept.lend);
+  await poll(read, options).finally(() => kept.close());
+}
+
+async function poll(
+  read: () => Promise<Listening | undefined>,
+  { ports, served, isActive, report, onListens, signal }: FollowOptions,
 ): Promise<void> {
   const beganMs = performance.now();
   let partlySinceMs: number | undefined;
@@ -161,7 +171,7 @@ export async function followReadiness(
   let isComplete = false;
   while (!signal.aborted) {
     const isNeeded = ports.length > 0 || onListens !== undefined;
-    const found = isNeeded ? await sockets.listeningOf(processDirectory) : NO_LISTENER;
+    const found = isNeeded ? await read() : NO_LISTENER;
     if (found === undefined || signal.aborted) return;
     if (found.reachable.join() !== listens) onListens?.(found.reachable);
     listens = found.reachable.join();

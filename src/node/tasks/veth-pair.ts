@@ -2,14 +2,9 @@ import { createHash } from 'node:crypto';
 import { closeSync, openSync } from 'node:fs';
 import { operationFailed } from '../../core/coded-error.ts';
 import type { FastPathPrograms } from '../../dataplane/fast-path/fast-path-programs.ts';
-import { readOwnSysctl } from '../../io/linux/netns.ts';
+import { readOwnSysctl } from '../../io/linux/sysctls.ts';
 import { closeTap } from '../../io/linux/tap.ts';
-import {
-  keptNameOf,
-  type OpenedTap,
-  OWN_NETNS,
-  type TapOpener,
-} from '../../io/linux/tap-opener.ts';
+import { keptNameOf, type OpenedTap, type TapOpener } from '../../io/linux/tap-opener.ts';
 import {
   addVeth,
   FAST_PATH_GROUP,
@@ -53,8 +48,12 @@ export function hostEndOf(tap: string): string {
 }
 
 /** Creates a veth with `device` in a namespace, and returns the host's end. May throw `EEXIST`. */
-export async function createVeth(name: string, netnsPath: string, device: string): Promise<Link> {
-  const netnsFd = openSync(netnsPath, 'r');
+export async function createVeth(
+  name: string,
+  netnsPath: string | undefined,
+  device: string,
+): Promise<Link> {
+  const netnsFd = openSync(netnsPath ?? '/proc/self/ns/net', 'r');
   try {
     await addVeth({ name, group: FAST_PATH_GROUP }, { name: device, netnsFd });
   } finally {
@@ -101,7 +100,7 @@ export class VethPair {
    */
   static async connect(deps: VethPairDeps, names: VethNames, end: Link): Promise<VethPair> {
     // A kept TAP is still connected, by the previous agent's programs.
-    if (!deps.opener.hasKept(keptNameOf(OWN_NETNS, names.tap))) requirePrograms(deps, names);
+    if (!deps.opener.hasKept(keptNameOf(undefined, names.tap))) requirePrograms(deps, names);
     return new VethPair(deps, names, end.index, await connectTap(deps, names, end));
   }
 

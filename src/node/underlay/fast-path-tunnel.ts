@@ -2,9 +2,10 @@ import type { Log } from '../../core/capabilities.ts';
 import type { Ip } from '../../core/net/ip.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import type { FastPathPrograms } from '../../dataplane/fast-path/fast-path-programs.ts';
-import { readOwnSysctl } from '../../io/linux/netns.ts';
+import { readOwnSysctl } from '../../io/linux/sysctls.ts';
 import { closeTap, tapName } from '../../io/linux/tap.ts';
 import type { TapOpener } from '../../io/linux/tap-opener.ts';
+import { readAddresses } from '../../io/routing/link-addresses.ts';
 import {
   addVxlan,
   deleteLink,
@@ -20,7 +21,6 @@ import {
   enableLoopbackForwarding,
   loopbackForwarding,
 } from '../../io/routing/loopback-forwarding.ts';
-import { interfaceIndexWith } from '../../io/routing/routing-state.ts';
 import {
   attachFilter,
   detachFilter,
@@ -194,7 +194,9 @@ export class FastPathTunnel {
   /** Finds the interface on which received packets may bypass the VXLAN device. */
   async #findUnderlay(): Promise<number | undefined> {
     if (!this.#deps.programs.hasDirectDelivery) return undefined;
-    const index = await interfaceIndexWith(this.#options.address);
+    const index = (await readAddresses()).find(
+      (one) => one.address === this.#options.address,
+    )?.index;
     const link = index === undefined ? undefined : await getLink(index);
     return link?.isEthernet === true ? index : undefined;
   }

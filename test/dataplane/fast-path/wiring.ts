@@ -25,13 +25,12 @@ import {
   writeBuffer,
 } from '../../../src/io/linux/ffi.ts';
 import { netnsPath } from '../../../src/io/linux/netns.ts';
-import { runInNetns } from '../../../src/io/linux/run-in-netns.ts';
 import { openTap, VNET_HEADER_BYTES } from '../../../src/io/linux/tap.ts';
 import { addVxlan, getLink, setLink } from '../../../src/io/routing/links.ts';
 import { attachFilter } from '../../../src/io/routing/tc-filters.ts';
 import { wrongChecksums } from '../../routing-mesh/packets.ts';
 import { Lab } from '../../support/lab/lab.ts';
-import { enterNetns } from '../../support/lab/own-netns.ts';
+import { enterNetns, inNetns } from '../../support/lab/own-netns.ts';
 import { readMac } from '../../support/samples/macs.ts';
 import { ethernetFrame, vxlanDatagram } from '../frames.ts';
 import { BLUE, type Family, namesOf } from '../world.ts';
@@ -235,12 +234,12 @@ export class Wiring {
     const router = `lladdr ${formatMac(ROUTER_MAC)} dev underlay`;
     const disableIpv6 = (): void => sysctl('ipv6/conf/default/disable_ipv6', 1);
     disableIpv6();
-    runInNetns(netnsPath(outside), disableIpv6);
+    inNetns(netnsPath(outside), disableIpv6);
     for (const family of ['ipv4', 'ipv6']) sysctl(`${family}/conf/lo/forwarding`, 1);
     for (const name of ['all', 'default']) sysctl(`ipv4/conf/${name}/rp_filter`, 0);
     for (const name of ['underlay', 'tap-alice', 'tap-bob', 'tap-miss']) this.#openTap(name);
     // The host interface needs a fixed index, and a TAP gets one only by changing its namespace.
-    runInNetns(netnsPath(outside), () => this.#openTap('tap-host'));
+    inNetns(netnsPath(outside), () => this.#openTap('tap-host'));
     lab.ip([`link set tap-host netns ${node} index ${PORTS.host}`], outside);
     sysctl('ipv6/conf/underlay/disable_ipv6', 0);
     const veth = (name: string, index: number): string =>
@@ -280,7 +279,7 @@ export class Wiring {
     this.#openSocket('host', PORTS.host);
     for (const name of ['alice', 'bob', 'kernel-vtep']) {
       const index = (await getLink(name, netnsPath(outside)))?.index ?? 0;
-      runInNetns(netnsPath(outside), () => this.#openSocket(name, index));
+      inNetns(netnsPath(outside), () => this.#openSocket(name, index));
     }
   }
 

@@ -2,7 +2,7 @@
 // libcni.
 import { test } from 'tap';
 import type { CniResult } from '../../../src/features/cni/calls/cni-result.ts';
-import { parseInterfaces } from '../../../src/io/routing/ip-command.ts';
+import { readInterfaces } from '../../../src/io/routing/kernel-tables.ts';
 import type { Attachment } from '../../../src/protocol/messages/attachment-messages.ts';
 import { eventually, type LabAgent } from '../../support/lab/cluster.ts';
 import { CniChain, type CniContainer } from '../../support/lab/cni-chain.ts';
@@ -24,9 +24,7 @@ test('weft-cni attaches containers on two hosts', OPTIONS, async (t) => {
     return { netns: `${lab.prefix}${name}`, args: all, capabilityArgs };
   };
   const links = async ({ netns }: CniContainer) =>
-    parseInterfaces((await lab.exec(netns, ['ip', '-json', 'address'])).stdout).filter(({ name }) =>
-      /^(eth|weft)/.test(name),
-    );
+    (await readInterfaces(`/run/netns/${netns}`)).filter(({ name }) => /^(eth|weft)/.test(name));
   const linkNames = async (container: CniContainer) => (await links(container)).map((l) => l.name);
   const attachments = async ({ api }: LabAgent) =>
     (await api.json('GET', '/weft/attachments')) as Attachment[];

@@ -1,9 +1,11 @@
 // Tests certificates from secrets with the real HAProxy.
+
 import { generateKeyPairSync } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
 import { ProxySocket } from '../../../src/features/http/node/proxy-socket.ts';
+import { KeptDescriptors } from '../../../src/io/linux/netns-descriptors.ts';
 import {
   createCertificateSecret,
   SITE_ROOT,
@@ -91,7 +93,13 @@ test('the proxy serves certificates from secrets', {
 
   await t.test('an unfinished change of a certificate can be ended', async (t) => {
     const proxy = (await runningTasks(cluster, 'weft-http', 2)).find((one) => one.agent === worker);
-    const socket = new ProxySocket(`/run/netns/${proxy?.netns}`, new AbortController().signal);
+    const kept = new KeptDescriptors();
+    t.teardown(() => kept.close());
+    const socket = new ProxySocket(
+      `/run/netns/${proxy?.netns}`,
+      kept,
+      new AbortController().signal,
+    );
     await socket.send('set ssl cert /host/z.test.pem', shop.pem.trim().split(/\n+/));
     t.match(await socket.send('show ssl cert'), /^\*\/host\/z\.test/m);
     await socket.abortTransaction();

@@ -25,7 +25,6 @@ import {
   signalProcess,
   toSignal,
 } from '../../../src/io/process.ts';
-import { parseInterfaces } from '../../../src/io/routing/ip-command.ts';
 import type { PortName } from '../../../src/protocol/docker/service-spec.ts';
 import { reservePort } from '../../support/unique.ts';
 
@@ -277,27 +276,4 @@ test('findExecutable() searches like execvp(3)', async (t) => {
   t.match(await findExecutable('sh', '', '/bin'), { found: true, path: '/bin/sh' });
   t.same(await findExecutable('', path, '/'), { found: false, reason: 'missing' });
   t.same(await findExecutable('etc', '/', '/'), { found: false, reason: 'not-executable' });
-});
-
-test('parseInterfaces() returns the stable IPv4 and IPv6 addresses', (t) => {
-  const json = `[{"ifname":"eth0","flags":["BROADCAST","UP"],"mtu":1450,"address":"02:42:0a:00:00:05",
-    "addr_info":[{"family":"inet","local":"10.0.0.5","prefixlen":24,"scope":"global"},
-                 {"family":"inet6","local":"fd00::a1","prefixlen":64,"scope":"global","temporary":true},
-                 {"family":"inet6","local":"fd00::a2","prefixlen":64,"scope":"global","deprecated":true},
-                 {"family":"inet6","local":"fd00::5","prefixlen":64,"scope":"global"},
-                 {"family":"inet6","local":"fe80::1","prefixlen":64,"scope":"link"}]}]`;
-  t.same(parseInterfaces(json), [
-    {
-      name: 'eth0',
-      mac: '02:42:0a:00:00:05',
-      mtuBytes: 1450,
-      isUp: true,
-      addresses: [
-        { address: '10.0.0.5', prefix: 24 },
-        { address: 'fd00::5', prefix: 64 },
-      ],
-    },
-  ]);
-  t.same(parseInterfaces(''), []);
-  t.end();
 });

@@ -14,18 +14,17 @@ import {
   netnsExists,
   netnsPath,
   processesInNetns,
-  readSysctl,
-  runInNetns,
   sweepNetns,
-  writeSysctls,
 } from '../../../src/io/linux/netns.ts';
+import { writeSysctls } from '../../../src/io/linux/sysctls.ts';
 import { DockerForwardRules } from '../../../src/io/nftables/docker-forward-rules.ts';
 import { forwardDropChains, renderPublishedPorts } from '../../../src/io/nftables/nftables.ts';
 import type { PublishedPort } from '../../../src/io/nftables/published-port-elements.ts';
 import { PublishedPortTable } from '../../../src/io/nftables/published-port-table.ts';
 import { killProcess, type RunCommand, runCommand } from '../../../src/io/process.ts';
-import { IpCommand } from '../../../src/io/routing/ip-command.ts';
 import { KernelChanges } from '../../../src/io/routing/kernel-changes.ts';
+import { readInterfaces } from '../../../src/io/routing/kernel-tables.ts';
+import { commandsIn, ipBatch, readSysctl } from '../../support/lab/netns-commands.ts';
 import { enterNetns } from '../../support/lab/own-netns.ts';
 import { uniqueHex } from '../../support/unique.ts';
 
@@ -53,12 +52,12 @@ test('createNetns() and deleteNetns() are idempotent and handle stale files', as
   const name = `${prefix}a`;
   t.notOk(await netnsExists(name));
   await createNetns(name);
-  const inode = await runInNetns(name)(['readlink', '/proc/self/ns/net']);
+  const inode = await commandsIn(name)(['readlink', '/proc/self/ns/net']);
   await createNetns(name);
-  t.equal(await runInNetns(name)(['readlink', '/proc/self/ns/net']), inode, 'it is still the same');
-  t.match(await new IpCommand().interfaces(name), [{ name: 'lo', isUp: true }]);
-  t.equal(await readSysctl('net/ipv4/ip_unprivileged_port_start', runInNetns(name)), '0');
-  t.equal(await readSysctl('net/ipv4/conf/all/rp_filter', runInNetns(name)), '0');
+  t.equal(await commandsIn(name)(['readlink', '/proc/self/ns/net']), inode, 'it is still the same');
+  t.match(await readInterfaces(netnsPath(name)), [{ name: 'lo', isUp: true }]);
+  t.equal(await readSysctl('net/ipv4/ip_unprivileged_port_start', name), '0');
+  t.equal(await readSysctl('net/ipv4/conf/all/rp_filter', name), '0');
   t.same(await processesInNetns(name), []);
   await writeFile(netnsPath(`${prefix}b`), '');
   t.notOk(await netnsExists(`${prefix}b`), 'a plain file is no namespace');
@@ -78,8 +77,7 @@ test('createNetns() and deleteNetns() are idempotent and handle stale files', as
 
 test("configureInterface() configures a network interface correctly regardless of the interface's previous state", async (t) => {
   const netns = await newNetns(t);
-  const ip = new IpCommand();
-  await ip.batch(netns, ['tuntap add dev eth0 mode tap', 'addr add 10.9.9.9/16 dev eth0']);
+  await ipBatch(netns, ['tuntap add dev eth0 mode tap', 'addr add 10.9.9.9/16 dev eth0']);
   const config = {
     name: 'eth0',
     address: parseIpv4('10.0.1.3'),
@@ -90,8 +88,8 @@ test("configureInterface() configures a network interface correctly regardless o
     gateway: parseIpv4('10.0.1.1'),
   };
   for (const round of ['first', 'second']) {
-    await configureInterface(netns, config);
-    const link = (await ip.interfaces(netns)).find(({ name }) => name === 'eth0');
+    await configureInterface(netnsPath(netns), config);
+    const link = (await readInterfaces(netnsPath(netns))).find(({ name }) => name === 'eth0');
     t.same(
       link,
       {
@@ -103,51 +101,60 @@ test("configureInterface() configures a network interface correctly regardless o
       },
       `${round} time`,
     );
-    t.match(await ip.command(['-n', netns, 'route']), 'default via 10.0.1.1 dev eth0');
-    t.match(await ip.command(['-n', netns, '-d', 'link', 'show', 'eth0']), 'gso_max_size 60000');
-    t.equal(await readSysctl('net/ipv6/conf/eth0/disable_ipv6', runInNetns(netns)), '1');
+    t.match(await runCommand(['ip', '-n', netns, 'route']), 'default via 10.0.1.1 dev eth0');
+    t.match(
+      await runCommand(['ip', '-n', netns, '-d', 'link', 'show', 'eth0']),
+      'gso_max_size 60000',
+    );
+    t.equal(await readSysctl('net/ipv6/conf/eth0/disable_ipv6', netns), '1');
   }
-  await t.rejects(configureInterface(netns, { ...config, name: 'eth1' }), {
-    name: 'CommandError',
-    message: /-batch -`: Cannot find device "eth1"\nCommand failed -:1/,
+  await t.rejects(configureInterface(netnsPath(netns), { ...config, name: 'eth1' }), {
+    message: 'Cannot configure eth1: the interface is missing',
   });
 });
 
 test('configureInterface() does not remove deprecated addresses', async (t) => {
   const netns = await newNetns(t);
-  const ip = new IpCommand();
-  await ip.batch(netns, [
+  await ipBatch(netns, [
     'tuntap add dev weft0 mode tap',
     'addr add 10.0.1.1/32 dev weft0 scope link preferred_lft 0',
     'addr add 10.0.9.9/24 dev weft0',
   ]);
-  await configureInterface(netns, { name: 'weft0', address: parseIpv4('10.255.0.2'), prefix: 16 });
-  const shown = await runInNetns(netns)(['ip', '-o', '-4', 'addr', 'show', 'dev', 'weft0']);
+  await configureInterface(netnsPath(netns), {
+    name: 'weft0',
+    address: parseIpv4('10.255.0.2'),
+    prefix: 16,
+  });
+  const shown = await commandsIn(netns)(['ip', '-o', '-4', 'addr', 'show', 'dev', 'weft0']);
   t.same(shown.match(/10\.[\d.]+\/\d+/g), ['10.0.1.1/32', '10.255.0.2/16']);
 });
 
 test('configureInterface() enables static IPv6 without autoconfiguration', async (t) => {
   const netns = await newNetns(t);
-  const ip = new IpCommand();
-  await ip.batch(netns, ['tuntap add dev eth0 mode tap', 'link set eth0 up']);
+  await ipBatch(netns, ['tuntap add dev eth0 mode tap', 'link set eth0 up']);
   const config = { name: 'eth0', address: parseIpv4('10.0.1.3'), prefix: 24 };
   const gateway = parseIpv6('fd00:1::1');
   for (const last of ['7', '3', '3']) {
     const address = parseIpv6(`fd00:1::${last}`);
-    await configureInterface(netns, { ...config, ipv6: { address, prefix: 64, gateway } });
+    await configureInterface(netnsPath(netns), {
+      ...config,
+      ipv6: { address, prefix: 64, gateway },
+    });
   }
-  const [link] = JSON.parse(await ip.command(['-n', netns, '-j', '-6', 'addr', 'show', 'eth0']));
+  const [link] = JSON.parse(
+    await runCommand(['ip', '-n', netns, '-j', '-6', 'addr', 'show', 'eth0']),
+  );
   t.match(
     link.addr_info,
     [{ local: 'fd00:1::3', prefixlen: 64, tentative: undefined }],
     'at once, and alone: no link-local address beside it',
   );
   t.equal(link.addr_info.length, 1);
-  t.match(await ip.command(['-n', netns, '-6', 'route']), 'default via fd00:1::1 dev eth0');
+  t.match(await runCommand(['ip', '-n', netns, '-6', 'route']), 'default via fd00:1::1 dev eth0');
   for (const family of ['ipv4', 'ipv6']) {
-    t.equal(await readSysctl(`net/${family}/neigh/eth0/ucast_solicit`, runInNetns(netns)), '10');
+    t.equal(await readSysctl(`net/${family}/neigh/eth0/ucast_solicit`, netns), '10');
   }
-  const read = (key: string) => readSysctl(`net/ipv6/conf/eth0/${key}`, runInNetns(netns));
+  const read = (key: string) => readSysctl(`net/ipv6/conf/eth0/${key}`, netns);
   for (const key of ['accept_ra', 'autoconf', 'accept_dad', 'disable_ipv6']) {
     t.equal(await read(key), '0', key);
   }
@@ -219,7 +226,7 @@ async function newTable(t: Test): Promise<{
   const file = join(directory, 'nftables.conf');
   const warnings: LogFields[] = [];
   const log = { ...SILENT_LOG, warn: (fields: LogFields) => void warnings.push(fields) };
-  const runThere = runInNetns(netns);
+  const runThere = commandsIn(netns);
   const counted: RunCommand = (...args) => {
     run.count += 1;
     return runThere(...args);
@@ -227,19 +234,19 @@ async function newTable(t: Test): Promise<{
   const run = Object.assign(counted, { count: 0 });
   const table = new PublishedPortTable({ log, run }, { uplink: UPLINK, targets: TARGETS, file });
   enterNetns(t, netns);
-  await new IpCommand().batch(netns, ['tuntap add dev weft0 mode tap', 'link set weft0 up']);
+  await ipBatch(netns, ['tuntap add dev weft0 mode tap', 'link set weft0 up']);
   return { netns, table, file, run, warnings };
 }
 
 test('PublishedPortTable replaces its nftables table atomically and leaves other tables unchanged', async (t) => {
   const { netns, table, file, warnings } = await newTable(t);
-  const nft = (...args: string[]) => runInNetns(netns)(['nft', ...args]);
+  const nft = (...args: string[]) => commandsIn(netns)(['nft', ...args]);
   await nft('add table ip other; add chain ip other f { type filter hook forward priority 0; }');
   await table.enableForwarding();
-  t.equal(await readSysctl('net/ipv4/conf/weft0/route_localnet', runInNetns(netns)), '1');
+  t.equal(await readSysctl('net/ipv4/conf/weft0/route_localnet', netns), '1');
   t.same(table.settingDifferences(), []);
   const setting = 'net/ipv4/conf/weft0/forwarding';
-  await writeSysctls({ [setting]: '0' }, runInNetns(netns));
+  await writeSysctls({ [setting]: '0' }, netnsPath(netns));
   t.same(table.settingDifferences(), [{ setting, value: '0' }]);
   await table.enableForwarding();
   t.same(table.settingDifferences(), []);
@@ -277,7 +284,7 @@ test('PublishedPortTable replaces its nftables table atomically and leaves other
 
 test('PublishedPortTable sends only changed nftables elements to the kernel', async (t) => {
   const { netns, table, file, run, warnings } = await newTable(t);
-  const nft = (...args: string[]) => runInNetns(netns)(['nft', ...args]);
+  const nft = (...args: string[]) => commandsIn(netns)(['nft', ...args]);
   const port = (publishedPort: number): PublishedPort => ({ ...WEB, publishedPort });
   const many = Array.from({ length: 1_000 }, (_, index) => port(10_000 + index));
   const change = async (...args: Parameters<PublishedPortTable['replace']>) => {
@@ -352,7 +359,7 @@ test('PublishedPortTable changes IPv6 nftables elements as the nft command does'
 
 test('PublishedPortTable detects and repairs external changes to its nftables tables', async (t) => {
   const { netns, table, run, warnings } = await newTable(t);
-  const nft = (...args: string[]) => runInNetns(netns)(['nft', ...args]);
+  const nft = (...args: string[]) => commandsIn(netns)(['nft', ...args]);
   await table.extendTimeouts();
   await table.replace([WEB, { ...WEB, protocol: 'udp' }], ['10.0.1.1']);
   await table.replace([WEB], ['10.0.1.1', '10.0.2.1']);
@@ -406,10 +413,10 @@ test('weft0 has a loose reverse path filter only while the host filters everywhe
     ['1', '0', '2'],
     ['0', '2', '0'],
   ] as const) {
-    await writeSysctls({ 'net/ipv4/conf/all/rp_filter': all }, runInNetns(netns));
+    await writeSysctls({ 'net/ipv4/conf/all/rp_filter': all }, netnsPath(netns));
     t.same(table.settingDifferences(), [{ setting, value: before }]);
     await table.enableForwarding();
-    t.equal(await readSysctl(setting, runInNetns(netns)), after);
+    t.equal(await readSysctl(setting, netns), after);
   }
 });
 
@@ -464,7 +471,7 @@ test('the agent keeps its rules at the end of Docker’s FORWARD chain', async (
 
 test('weft’s nftables rules exempt VXLAN datagrams from connection tracking, but not other traffic', async (t) => {
   const { netns, table } = await newTable(t);
-  const run = runInNetns(netns);
+  const run = commandsIn(netns);
   await table.replace([WEB]);
   const count = (port: number, state: string) =>
     `add rule inet other in udp dport ${port} ct state ${state} counter name "${state}-${port}"`;
@@ -520,34 +527,35 @@ test('a published port preserves the client’s source address', async (t) => {
     string,
   ];
   for (const name of [client, node, backend]) await createNetns(name);
-  const ip = new IpCommand();
-  await ip.command(`link add up0 netns ${node} type veth peer eth0 netns ${client}`.split(' '));
-  await ip.command(`link add weft0 netns ${node} type veth peer eth0 netns ${backend}`.split(' '));
+  await runCommand(`ip link add up0 netns ${node} type veth peer eth0 netns ${client}`.split(' '));
+  await runCommand(
+    `ip link add weft0 netns ${node} type veth peer eth0 netns ${backend}`.split(' '),
+  );
   const vip6 = 'fd00:8::5';
   const onLink = (address: string, gateway?: string) => ({
     address: parseIpv6(address),
     prefix: 64,
     ...(gateway === undefined ? {} : { gateway: parseIpv6(gateway) }),
   });
-  await configureInterface(client, {
+  await configureInterface(netnsPath(client), {
     name: 'eth0',
     address: parseIpv4('192.168.7.2'),
     prefix: 24,
     ipv6: onLink('fd00:7::2'),
   });
-  await configureInterface(node, {
+  await configureInterface(netnsPath(node), {
     name: 'up0',
     address: parseIpv4('192.168.7.1'),
     prefix: 24,
     ipv6: onLink('fd00:7::1'),
   });
-  await configureInterface(node, {
+  await configureInterface(netnsPath(node), {
     name: 'weft0',
     address: UPLINK.address,
     prefix: 24,
     ipv6: { ...onLink('fd00:8::2'), prefix: 128 },
   });
-  await configureInterface(backend, {
+  await configureInterface(netnsPath(backend), {
     name: 'eth0',
     address: parseIpv4(WEB.vip),
     prefix: 24,
@@ -555,8 +563,10 @@ test('a published port preserves the client’s source address', async (t) => {
     ipv6: onLink(vip6, 'fd00:8::2'),
   });
   // Use a next hop with a static neighbor entry, as the agent does.
-  const backendLink = (await ip.interfaces(backend)).find(({ name }) => name === 'eth0');
-  await ip.batch(node, [
+  const backendLink = (await readInterfaces(netnsPath(backend))).find(
+    ({ name }) => name === 'eth0',
+  );
+  await ipBatch(node, [
     `neigh replace fd00:8::1 lladdr ${backendLink?.mac} dev weft0 nud permanent`,
     'route replace fd00:8::/64 via fd00:8::1 dev weft0 onlink',
     'route replace local ::1/128 dev weft0 table local metric 1024',
@@ -564,13 +574,13 @@ test('a published port preserves the client’s source address', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'weft-test-'));
   t.teardown(() => rm(directory, { recursive: true, force: true }));
   const table = new PublishedPortTable(
-    { log: SILENT_LOG, run: runInNetns(node) },
+    { log: SILENT_LOG, run: commandsIn(node) },
     { uplink: UPLINK6, targets: TARGETS, file: join(directory, 'nftables.conf') },
   );
   enterNetns(t, node);
   await writeSysctls(
     { 'net/ipv4/ip_forward': '1', 'net/ipv6/conf/all/forwarding': '1' },
-    runInNetns(node),
+    netnsPath(node),
   );
   await table.enableForwarding();
   t.same(table.settingDifferences(), []);
@@ -590,12 +600,12 @@ test('a published port preserves the client’s source address', async (t) => {
       createServer((s) => s.end(s.remoteAddress)).listen(80, '::', () => console.log('up')))`;
   const script = '"$1" -e "$2" >"$3" 2>&1 & echo $!';
   const output = join(directory, 'server');
-  const pid = await runInNetns(backend)([
+  const pid = await commandsIn(backend)([
     ...['sh', '-c', script, 'sh', process.execPath, server, output],
   ]);
   t.teardown(async () => void killProcess(Number(pid)));
   await runCommand(['sh', '-c', 'until grep -q up "$1"; do :; done', 'sh', output]);
-  const inClient = (code: string) => runInNetns(client)([process.execPath, '-e', code]);
+  const inClient = (code: string) => commandsIn(client)([process.execPath, '-e', code]);
   const fromTunnelPort = `const udp = require('dgram').createSocket('udp4').bind(${UPLINK.tunnelPort});
     udp.on('message', (data) => process.stdout.write(data, () => udp.close()));
     udp.send('hello', 8082, '192.168.7.1')`;
@@ -606,7 +616,7 @@ test('a published port preserves the client’s source address', async (t) => {
       `tcp flags & psh == psh limit rate 1/hour burst 1 packets tcp sequence set ${number} accept;`,
   );
   const chain = `chain out { type filter hook output priority 0; ${damage.join(' ')} }`;
-  await runInNetns(client)(['nft', `table inet damage { ${chain}; }`]);
+  await commandsIn(client)(['nft', `table inet damage { ${chain}; }`]);
   const echo = `const s = require('net').connect(8082, '192.168.7.1', () => s.write('hello'));
     s.on('data', (data) => process.stdout.write(data, () => s.end()))`;
   t.equal(await inClient(echo), 'hello', 'a segment beyond the window resets nothing');
@@ -619,7 +629,7 @@ test('a published port preserves the client’s source address', async (t) => {
     [node, 'fd00:7::1', 'fd00:7::1'],
     [node, '::1', 'fd00:8::2'],
   ] as const) {
-    const got = await runInNetns(from)([process.execPath, '-e', ask, address]);
+    const got = await commandsIn(from)([process.execPath, '-e', ask, address]);
     t.equal(
       got.replace('::ffff:', ''),
       seen,
@@ -630,21 +640,21 @@ test('a published port preserves the client’s source address', async (t) => {
   // Without a timeout policy, conntrack drops a half-closed connection after a minute.
   const close = `require('net').connect({ port: 8081, host: '192.168.7.1', allowHalfOpen: true })
     .end(() => process.exit())`;
-  await runInNetns(client)([process.execPath, '-e', close]);
+  await commandsIn(client)([process.execPath, '-e', close]);
   const find = 'until grep "CLOSE_WAIT .* dport=8081 " /proc/net/nf_conntrack; do :; done';
-  const [, seconds] = / tcp +6 (\d+) /.exec(await runInNetns(node)(['sh', '-c', find])) ?? [];
+  const [, seconds] = / tcp +6 (\d+) /.exec(await commandsIn(node)(['sh', '-c', find])) ?? [];
   t.ok(Number(seconds) > 3_000, `the answer may take ${seconds} s`);
 
   const counters = ['prerouting', 'input'].map(
     (hook) => `chain ${hook} { type filter hook ${hook} priority 10; udp dport 9 counter; };`,
   );
-  await runInNetns(node)(['nft', `table inet count { ${counters.join(' ')} }`]);
-  await ip.batch(backend, ['addr add 192.168.7.1/32 dev lo']);
+  await commandsIn(node)(['nft', `table inet count { ${counters.join(' ')} }`]);
+  await ipBatch(backend, ['addr add 192.168.7.1/32 dev lo']);
   for (const source of [WEB.vip, '192.168.7.1']) {
     const send = `const udp = require('dgram').createSocket('udp4').bind(0, '${source}');
       udp.send('hello', 9, '10.255.0.2', () => udp.close())`;
-    await runInNetns(backend)([process.execPath, '-e', send]);
+    await commandsIn(backend)([process.execPath, '-e', send]);
   }
-  const counted = await runInNetns(node)(['nft', 'list', 'table', 'inet', 'count']);
+  const counted = await commandsIn(node)(['nft', 'list', 'table', 'inet', 'count']);
   t.same(counted.match(/(?<=packets )\d+/g), ['2', '1'], 'weft0 admits no address of the host');
 });

@@ -4,7 +4,7 @@ import { test } from 'tap';
 import { portActivityIn } from '../../../src/io/linux/listeners.ts';
 import { createNetns, deleteNetns } from '../../../src/io/linux/netns.ts';
 import { runCommand } from '../../../src/io/process.ts';
-import { IpCommand } from '../../../src/io/routing/ip-command.ts';
+import { ipBatch } from '../../support/lab/netns-commands.ts';
 import { enterNetns } from '../../support/lab/own-netns.ts';
 
 test('a listener on a loopback address is no other port of a task', {
@@ -14,7 +14,7 @@ test('a listener on a loopback address is no other port of a task', {
   await createNetns(netns);
   t.teardown(() => deleteNetns(netns));
   enterNetns(t, netns);
-  await new IpCommand().batch(undefined, ['link set lo up']);
+  await ipBatch(undefined, ['link set lo up']);
   await runCommand(['sysctl', '-qw', 'net.ipv6.conf.lo.disable_ipv6=0']);
   const listen = async (host: string, port: number): Promise<void> => {
     const server = createServer().listen(port, host);

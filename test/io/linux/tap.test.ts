@@ -4,11 +4,11 @@ import {
   configureInterface,
   createNetns,
   netnsPath,
-  runInNetns,
   sweepNetns,
 } from '../../../src/io/linux/netns.ts';
 import { closeTap, negotiateOffloads, tapName } from '../../../src/io/linux/tap.ts';
 import { TapOpener } from '../../../src/io/linux/tap-opener.ts';
+import { commandsIn } from '../../support/lab/netns-commands.ts';
 import { uniqueHex } from '../../support/unique.ts';
 
 const skip = process.getuid?.() !== 0 && 'needs root';
@@ -17,10 +17,7 @@ async function setUp(t: Test) {
   const prefix = `weft-t${uniqueHex(4)}-`;
   const netns = `${prefix}a`;
   const opener = new TapOpener();
-  t.teardown(async () => {
-    await opener.close();
-    await sweepNetns(prefix, new Set());
-  });
+  t.teardown(() => sweepNetns(prefix, new Set()));
   await createNetns(netns);
   const open = async (queues: number) => (await opener.open(netnsPath(netns), 'eth0', queues)).fds;
   return { netns, open, opener };
@@ -51,7 +48,7 @@ test('a multiqueue TAP opens with the requested number of queues', { skip }, asy
 
 test('a TAP keeps the length of its queues when their number changes', { skip }, async (t) => {
   const { netns, open } = await setUp(t);
-  const run = runInNetns(netns);
+  const run = commandsIn(netns);
   const lengthWith = async (queues: number) => {
     closeTap(await open(queues));
     return JSON.parse(await run(['ip', '-j', 'link', 'show', 'eth0']))[0].txqlen;
@@ -96,7 +93,7 @@ test('an open TAP device reports its offload features, and negotiating them agai
 
 test('opening a TAP fails for a device of another type', { skip }, async (t) => {
   const { netns, open } = await setUp(t);
-  await runInNetns(netns)(['ip', 'link', 'add', 'eth0', 'type', 'veth', 'peer', 'name', 'eth1']);
+  await commandsIn(netns)(['ip', 'link', 'add', 'eth0', 'type', 'veth', 'peer', 'name', 'eth1']);
   for (const queues of [1, 2]) {
     await t.rejects(open(queues), { code: 'EINVAL', message: /the TAP eth0 .*another kind/ });
   }
@@ -107,8 +104,8 @@ test('a multiqueue interface gets no qdisc', { skip }, async (t) => {
   const fds = await open(2);
   const config = { name: 'eth0', address: parseIpv4('10.9.0.2'), prefix: 24, hasManyQueues: true };
   for (let times = 0; times < 2; times += 1) {
-    await configureInterface(netns, config);
-    const qdiscs = await runInNetns(netns)(['tc', 'qdisc', 'show', 'dev', 'eth0']);
+    await configureInterface(netnsPath(netns), config);
+    const qdiscs = await commandsIn(netns)(['tc', 'qdisc', 'show', 'dev', 'eth0']);
     t.match(qdiscs, /^qdisc noqueue [^\n]*\n$/);
   }
   closeTap(fds);

@@ -1,4 +1,5 @@
 // Tests for conntrack entries that become stale when published ports change or addresses move.
+
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -15,7 +16,7 @@ import {
   relaxTcpFlows,
   type TrackedFlow,
 } from '../../../src/io/routing/conntrack.ts';
-import { IpCommand } from '../../../src/io/routing/ip-command.ts';
+import { ipBatch } from '../../support/lab/netns-commands.ts';
 import { enterNetns } from '../../support/lab/own-netns.ts';
 
 const HOST = '192.0.2.2';
@@ -79,7 +80,7 @@ test('forgetUdpFlows() deletes the IPv4 and IPv6 conntrack entries of the given 
   await createNetns(netns);
   t.teardown(() => deleteNetns(netns));
   enterNetns(t, netns);
-  await new IpCommand().batch(undefined, ['link set lo up']);
+  await ipBatch(undefined, ['link set lo up']);
   await runCommand(['sysctl', '-qw', 'net.ipv6.conf.lo.disable_ipv6=0']);
   const chain = 'add chain inet track out { type filter hook output priority 0; }';
   const rule = 'add rule inet track out ct state new accept';

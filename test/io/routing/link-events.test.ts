@@ -1,9 +1,9 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import { IpCommand } from '../../../src/io/routing/ip-command.ts';
 import { type LinkChange, LinkEvents, parseLinks } from '../../../src/io/routing/link-events.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { ipBatch } from '../../support/lab/netns-commands.ts';
 import { linkMessage } from '../../support/samples/link-message.ts';
 
 const LINK: LinkChange = { name: 'eth0', mac: '02:42:0a:00:01:02', isUp: true };
@@ -47,16 +47,15 @@ test('LinkEvents detects an interface that comes up in the namespace it was move
   const lab = new Lab();
   t.teardown(() => lab.close());
   const host = lab.addHost('box');
-  const ip = new IpCommand();
   const mac = '02:57:00:00:00:01';
   const name = `wl${process.pid}`;
-  t.teardown(() => ip.batch(undefined, [`link delete ${name}`]).catch(() => undefined));
+  t.teardown(() => ipBatch(undefined, [`link delete ${name}`]).catch(() => undefined));
   const events = new LinkEvents(SILENT_LOG);
   const stop = new AbortController();
   const never = events.wait(() => false, stop.signal);
   const seen = events.wait((link) => link.isUp && link.mac === mac, stop.signal);
-  await ip.batch(undefined, [`link add ${name} address ${mac} type veth peer name ${name}p`]);
-  await ip.batch(undefined, [`link set ${name} netns ${host.netns}`]);
+  await ipBatch(undefined, [`link add ${name} address ${mac} type veth peer name ${name}p`]);
+  await ipBatch(undefined, [`link set ${name} netns ${host.netns}`]);
   await lab.exec(host, ['ip', 'link', 'set', name, 'up']);
   t.equal(await seen, true);
   stop.abort();

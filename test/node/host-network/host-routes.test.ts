@@ -1,16 +1,18 @@
 // Tests of the gateway addresses, routes and rules that a host gets for networks, alongside its own
 // configuration.
+
 import { type Test, test } from 'tap';
 import { type LogFields, SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { parseCidr, parseIpv4 } from '../../../src/core/net/address.ts';
 import { parseIpv6Cidr } from '../../../src/core/net/cidr.ts';
 import { parseIpv6 } from '../../../src/core/net/ip.ts';
-import { createNetns, deleteNetns, runInNetns } from '../../../src/io/linux/netns.ts';
-import { type RunCommand, runCommand } from '../../../src/io/process.ts';
-import { IpCommand } from '../../../src/io/routing/ip-command.ts';
+import { createNetns, deleteNetns } from '../../../src/io/linux/netns.ts';
+import { runCommand } from '../../../src/io/process.ts';
 import { OVERLAY_MARK } from '../../../src/io/routing/route-marks.ts';
+import { sendCommands } from '../../../src/node/host-network/host-route-commands.ts';
 import { HostRoutes } from '../../../src/node/host-network/host-routes.ts';
 import type { NetworkAssignment } from '../../../src/protocol/session-protocol.ts';
+import { commandsIn, ipBatch } from '../../support/lab/netns-commands.ts';
 import { enterNetns } from '../../support/lab/own-netns.ts';
 import { uniqueHex } from '../../support/unique.ts';
 
@@ -51,17 +53,16 @@ async function newHost(t: Test, before: readonly string[] = []) {
   const netns = `weft-t${uniqueHex(3)}`;
   await createNetns(netns);
   t.teardown(() => deleteNetns(netns));
-  const ip = new IpCommand();
   // Duplicate address detection would add a link-local address's route in the middle of a test.
-  await runInNetns(netns)(['sysctl', '-qw', 'net.ipv6.conf.default.accept_dad=0']);
-  await ip.batch(netns, [
+  await commandsIn(netns)(['sysctl', '-qw', 'net.ipv6.conf.default.accept_dad=0']);
+  await ipBatch(netns, [
     'link add weft0 type veth peer name far0',
     'link add eth0 type veth peer name far1',
     ...['weft0', 'far0', 'eth0', 'far1'].map((name) => `link set ${name} up`),
   ]);
-  await runInNetns(netns)(['sysctl', '-qw', 'net.ipv6.conf.weft0.disable_ipv6=0']);
-  await runInNetns(netns)(['sysctl', '-qw', 'net.ipv6.conf.eth0.disable_ipv6=0']);
-  await ip.batch(netns, [
+  await commandsIn(netns)(['sysctl', '-qw', 'net.ipv6.conf.weft0.disable_ipv6=0']);
+  await commandsIn(netns)(['sysctl', '-qw', 'net.ipv6.conf.eth0.disable_ipv6=0']);
+  await ipBatch(netns, [
     'addr add 10.255.0.2/32 dev weft0',
     'addr add fdaa::2/128 dev weft0 nodad',
     'route add 240.86.0.0/15 dev weft0 src 10.255.0.2',
@@ -75,13 +76,13 @@ async function newHost(t: Test, before: readonly string[] = []) {
   const note = (list: LogFields[]) => (fields: LogFields) => void list.push(fields);
   const log = { ...SILENT_LOG, warn: note(warnings), error: note(errors) };
   let commands = 0;
-  const run: RunCommand = (command, options) => {
-    if (command.includes('-batch')) commands += 1;
-    return runInNetns(netns, runCommand)(command, options);
+  const send: typeof sendCommands = (list) => {
+    commands += list.length;
+    return sendCommands(list);
   };
-  const newRoutes = () => new HostRoutes({ log, run }, HOST);
+  const newRoutes = () => new HostRoutes({ log, send }, HOST);
   const show = async (...args: string[]): Promise<string> =>
-    (await runInNetns(netns)(['ip', ...args])).replace(/ +$/gm, '').trim();
+    (await commandsIn(netns)(['ip', ...args])).replace(/ +$/gm, '').trim();
   const sees = async (): Promise<string[]> => {
     const address = (await show('-o', 'addr', 'show', 'dev', 'weft0')).matchAll(
       /inet6? (\S+) .*deprecated/g,
@@ -102,7 +103,7 @@ async function newHost(t: Test, before: readonly string[] = []) {
     /dev (\S+)(?: src (\S+))?/.exec(
       (await show('route', 'get', ...to)).replace(/ table \S+/, ''),
     )?.[0] ?? '';
-  return { newRoutes, sees, way, show, warnings, errors, batches: () => commands };
+  return { newRoutes, sees, way, show, warnings, errors, commands: () => commands };
 }
 
 test("a host's routes to overlay networks stay current across an agent restart, and cleanup removes them all", async (t) => {
@@ -126,10 +127,10 @@ test("a host's routes to overlay networks stay current across an agent restart, 
   t.equal(await host.way('240.87.0.7'), 'dev weft0 src 10.255.0.2');
   t.same(routes.gateways, ['10.0.1.1', 'fd00:1::1', '10.0.2.1', 'fd00:2::1', '10.255.0.1']);
 
-  const before = host.batches();
+  const before = host.commands();
   await routes.follow(networks);
   await host.newRoutes().follow(networks);
-  t.equal(host.batches(), before, 'unchanged networks cause no commands');
+  t.equal(host.commands(), before, 'unchanged networks cause no commands');
   t.same(await host.sees(), all);
 
   await routes.follow([dual(1, { hostReach: false })]);
@@ -186,7 +187,7 @@ test("HostRoutes leaves the host's conflicting addresses and routes in place", a
   t.same(host.errors, []);
 });
 
-test('HostRoutes runs the remaining `ip` commands when the kernel rejects one', async (t) => {
+test('HostRoutes runs the remaining commands when the kernel rejects one', async (t) => {
   const host = await newHost(t);
   const routes = host.newRoutes();
   await host.show('route', 'del', '240.86.0.0/15'); // Without this route, the next hop is unreachable.

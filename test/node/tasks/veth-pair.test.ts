@@ -13,7 +13,6 @@ test('damage between a check and its repair is reported too', NEEDS_ROOT, async 
   const { veth, tap } = vethNamesOf('task');
   await sh(`ip link add ${veth} type veth peer name eth0`);
   const deps = { opener: new TapOpener(), queues: 1, programs: FastPathPrograms.load(undefined) };
-  t.teardown(() => deps.opener.close());
   const pair = await VethPair.connect(deps, { veth, tap }, await requireLink(veth));
   const check = async () => (await pair.differences())?.map(({ detail }) => detail);
   for (const [first, later, expected] of [

@@ -6,8 +6,8 @@ import { createServer } from 'node:https';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import type { Test } from 'tap';
-import { runInNetns } from '../../../src/io/linux/run-in-netns.ts';
 import type { Lab, LabHost } from '../lab/lab.ts';
+import { inNetns } from '../lab/own-netns.ts';
 import { SITE_ROOT, siteCertificate } from './site-certificates.ts';
 import { SiteClient } from './site-client.ts';
 
@@ -75,7 +75,7 @@ export class Pebble {
     const front = createServer({ cert: certificate, key }, (request, response) => {
       pebble.#forward(request, response).catch(() => response.destroy());
     });
-    runInNetns(`/run/netns/${host.netns}`, () => front.listen(443));
+    inNetns(`/run/netns/${host.netns}`, () => front.listen(443));
     t.teardown(() => {
       front.close().closeAllConnections();
       pebble.#client.close();

@@ -3,9 +3,11 @@ import { Agent, type ClientRequest, type IncomingHttpHeaders, request } from 'no
 import { Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { connect, type PeerCertificate, type TLSSocket } from 'node:tls';
-import { openSocketIn } from '../../../src/io/linux/run-in-netns.ts';
+import { AF_INET, SOCK_NONBLOCK, SOCK_STREAM } from '../../../src/io/linux/kernel-constants.ts';
+import { openWanted } from '../../../src/io/linux/run-in-netns.ts';
 import { eventually, type LabAgent } from '../lab/cluster.ts';
 import type { LabHost } from '../lab/lab.ts';
+import { inNetns } from '../lab/own-netns.ts';
 
 export const SITE_PORT = 3000;
 export const SITE_COMMAND: readonly string[] = [
@@ -72,7 +74,9 @@ export class SiteClient {
     protocols?: string[],
   ): Promise<Socket | TLSSocket> {
     const { ca, source } = this.#options;
-    const socket = new Socket({ fd: openSocketIn(this.#netns, 'tcp', 0) });
+    const tcp = { domain: AF_INET, type: SOCK_STREAM | SOCK_NONBLOCK, protocol: 0 };
+    const { fds } = inNetns(this.#netns, () => openWanted({ kind: 'socket', ...tcp }));
+    const socket = new Socket({ fd: fds[0]! });
     this.connections += 1;
     socket.connect({ port, host: this.#address, ...(source && { localAddress: source }) });
     await once(socket, 'connect', { signal: AbortSignal.timeout(TIMEOUT_MS) }).catch((error) => {

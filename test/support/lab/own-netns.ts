@@ -1,10 +1,11 @@
 import type { Test } from 'tap';
 import { check, close, open, setns } from '../../../src/io/linux/ffi.ts';
-import { createNetns, deleteNetns, netnsPath, runInNetns } from '../../../src/io/linux/netns.ts';
+import { CLONE_NEWNET } from '../../../src/io/linux/kernel-constants.ts';
+import { createNetns, deleteNetns, netnsPath } from '../../../src/io/linux/netns.ts';
 import { uniqueHex } from '../unique.ts';
+import { commandsIn } from './netns-commands.ts';
 
-// Constants from sched.h and fcntl.h.
-const CLONE_NEWNET = 0x4000_0000;
+// Constant from fcntl.h.
 const O_RDONLY = 0;
 
 /**
@@ -12,16 +13,17 @@ const O_RDONLY = 0;
  * thread's namespace.
  */
 export function enterNetns(t: Test, name: string): void {
-  const before = check(
-    open('/proc/thread-self/ns/net', O_RDONLY),
-    'open',
-    'open the current namespace',
-  );
-  enter(netnsPath(name));
-  t.teardown(() => {
-    check(setns(before, CLONE_NEWNET), 'setns', 'return to the original namespace');
-    close(before);
-  });
+  t.teardown(enter(netnsPath(name)));
+}
+
+/** Runs the synchronous `work` in a namespace. Unlike an agent, a test may move its main thread. */
+export function inNetns<Result>(path: string, work: () => Result): Result {
+  const leave = enter(path);
+  try {
+    return work();
+  } finally {
+    leave();
+  }
 }
 
 /** Moves the test into a new namespace. Returns a function that runs a shell script there. */
@@ -30,11 +32,17 @@ export async function enterNewNetns(t: Test): Promise<(script: string) => Promis
   await createNetns(name);
   t.teardown(() => deleteNetns(name));
   enterNetns(t, name);
-  return (script) => runInNetns(name)(['sh', '-ec', script]);
+  return (script) => commandsIn(name)(['sh', '-ec', script]);
 }
 
-function enter(path: string): void {
+/** Returns the function that leaves the namespace again. */
+function enter(path: string): () => void {
+  const before = check(open('/proc/self/ns/net', O_RDONLY), 'open', 'open the current namespace');
   const fd = check(open(path, O_RDONLY), 'open', `open ${path}`);
   check(setns(fd, CLONE_NEWNET), 'setns', `enter ${path}`);
   close(fd);
+  return () => {
+    check(setns(before, CLONE_NEWNET), 'setns', 'return to the original namespace');
+    close(before);
+  };
 }

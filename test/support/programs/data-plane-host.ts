@@ -97,7 +97,7 @@ for (const [index, port] of tables.ports.entries()) {
   const { fds } = await opener.open(`/run/netns/${port.netns}`, 'eth0', threads);
   const address = parseIpv4(port.address);
   const mac = macOfIpv4(address);
-  await configureInterface(port.netns, {
+  await configureInterface(`/run/netns/${port.netns}`, {
     name: 'eth0',
     address,
     prefix: subnet.prefix,
@@ -119,7 +119,6 @@ for await (const _line of createInterface({ input: process.stdin })) {
   console.log(JSON.stringify({ ...counted, rss, cpuSeconds: (user + system) / 1e6 }));
 }
 await scope.close();
-await opener.close();
 await dataPlane.close();
 
 function makeEncryption(): Encryption | undefined {

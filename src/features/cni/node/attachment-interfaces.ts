@@ -5,13 +5,8 @@ import { ipCidrContains, parseIpCidr } from '../../../core/net/cidr.ts';
 import { formatIp, parseIp } from '../../../core/net/ip.ts';
 import { type OpenNetns, openNetns } from '../../../io/linux/foreign-netns.ts';
 import { configureInterface } from '../../../io/linux/netns.ts';
-import {
-  type AttachmentRouting,
-  addRouting,
-  missingRouting,
-  removeRouting,
-} from '../../../io/routing/attachment-routing.ts';
-import { IpCommand } from '../../../io/routing/ip-command.ts';
+import { KeptDescriptors, type Lend } from '../../../io/linux/netns-descriptors.ts';
+import { readInterfaces } from '../../../io/routing/kernel-tables.ts';
 import { deleteLink, getLink } from '../../../io/routing/links.ts';
 import { setUpMulticast } from '../../../io/routing/multicast-interface.ts';
 import { LocalApiError } from '../../../node/common/local-api-error.ts';
@@ -25,19 +20,12 @@ import {
   endpointOwnerOf,
   familiesOf,
 } from './attachment-record.ts';
-
-/** Runs `work` in an attachment's namespace, unless its path now leads elsewhere. */
-export async function inNetnsOf<Result>(
-  { request, netnsId }: AttachmentRecord,
-  work: (netnsPath: string) => Promise<Result>,
-): Promise<Result | undefined> {
-  const netns = openNetns(request.netnsPath, netnsId);
-  try {
-    return netns && (await work(netns.path));
-  } finally {
-    netns?.close();
-  }
-}
+import {
+  type AttachmentRouting,
+  addRouting,
+  missingRouting,
+  removeRouting,
+} from './attachment-routing.ts';
 
 /** Refuses with 409 a taken name, or an address in the subnet other than `ours`. */
 export async function requireRoom(
@@ -47,7 +35,7 @@ export async function requireRoom(
   ours: readonly (string | undefined)[],
 ): Promise<void> {
   const subnets = subnet6 === undefined ? [subnet] : [subnet, subnet6];
-  for (const link of await new IpCommand().interfaces(netns.path)) {
+  for (const link of await readInterfaces(netns.path)) {
     if (link.name === ifName) {
       throw new LocalApiError(409, `Cannot create the interface ${ifName}: the container has one`);
     }
@@ -72,16 +60,37 @@ export class AttachmentInterfaces {
   readonly #deps: AttachmentInterfacesDeps;
   /** Open interfaces, keyed by attachment ID. The map is BOUNDED by the number of attachments. */
   readonly #opened = new Map<string, OpenedPort>();
+  /** Descriptors for the periodic checks of the namespaces. The map is BOUNDED by `#opened`. */
+  readonly #kept = new Map<string, KeptDescriptors>();
 
   constructor(deps: AttachmentInterfacesDeps) {
     this.#deps = deps;
+  }
+
+  /** Runs `work` in an attachment's namespace, unless its path now leads elsewhere. */
+  async inNetnsOf<Result>(
+    { id, request, netnsId }: AttachmentRecord,
+    work: (netnsPath: string, lend?: Lend) => Promise<Result>,
+  ): Promise<Result | undefined> {
+    const lend = this.#kept.get(id)?.lend;
+    const netns = await openNetns(request.netnsPath, netnsId, lend);
+    try {
+      return netns && (await work(netns.path, lend));
+    } finally {
+      netns?.close();
+    }
+  }
+
+  /** Lets go of the namespaces. The interfaces stay. */
+  close(): void {
+    for (const kept of this.#kept.values()) kept.close();
   }
 
   /** Returns the index in the container. After a failure, the caller must call {@link remove}. */
   async create(record: AttachmentRecord, netnsPath: string): Promise<number> {
     const { place, config } = interfaceOf(record);
     const opened = await this.#deps.ports.open(endpointOwnerOf(record), { ...place, netnsPath });
-    this.#opened.set(record.id, opened);
+    this.#note(record, opened);
     await configureInterface(netnsPath, { ...config, hasManyQueues: opened.hasManyQueues });
     const index = (await getLink(config.name, netnsPath))?.index;
     if (index === undefined)
@@ -98,20 +107,27 @@ export class AttachmentInterfaces {
     const owner = endpointOwnerOf(record);
     const opened =
       (await this.#deps.ports.adopt(owner, { ...place, netnsPath: '' })) ??
-      (await inNetnsOf(record, async (netnsPath) => {
+      (await this.inNetnsOf(record, async (netnsPath) => {
         // A TAP outlives the fd store.
         const link = await getLink(record.index ?? place.device, netnsPath);
         if (link?.kind !== 'tun') return undefined;
         return await this.#deps.ports.open(owner, { ...place, device: link.name, netnsPath });
       }));
-    if (opened !== undefined) this.#opened.set(record.id, opened);
+    if (opened !== undefined) this.#note(record, opened);
     return opened !== undefined;
+  }
+
+  #note({ id }: AttachmentRecord, opened: OpenedPort): void {
+    this.#opened.set(id, opened);
+    if (!this.#kept.has(id)) this.#kept.set(id, new KeptDescriptors());
   }
 
   /** Removes whatever exists of an interface, also if its namespace has lost its path. */
   async remove(record: AttachmentRecord): Promise<void> {
     const { id, request, netnsId } = record;
-    const netns = openNetns(request.netnsPath, netnsId);
+    this.#kept.get(id)?.close();
+    this.#kept.delete(id);
+    const netns = await openNetns(request.netnsPath, netnsId);
     const opened = this.#opened.get(id);
     this.#opened.delete(id);
     try {
@@ -142,10 +158,8 @@ export class AttachmentInterfaces {
   async differences(record: AttachmentRecord): Promise<readonly string[]> {
     const { request, index = 0 } = record;
     const { ifName } = request;
-    const found = await inNetnsOf(record, async (netnsPath) => {
-      const link = (await new IpCommand().interfaces(netnsPath)).find(
-        ({ name }) => name === ifName,
-      );
+    const found = await this.inNetnsOf(record, async (netnsPath) => {
+      const link = (await readInterfaces(netnsPath)).find(({ name }) => name === ifName);
       if (link === undefined || (await getLink(ifName, netnsPath))?.index !== index) {
         return [`the interface ${ifName} is missing`];
       }

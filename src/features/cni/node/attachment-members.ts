@@ -1,6 +1,7 @@
 import { portRanges } from '../../../core/net/port-ranges.ts';
 import type { Loop, Scope } from '../../../core/scope.ts';
 import { listeningPortsIn } from '../../../io/linux/listeners.ts';
+import type { Lend } from '../../../io/linux/netns-descriptors.ts';
 import type { EndpointPorts } from '../../../node/tasks/endpoint-ports.ts';
 import type {
   DiscoveredContainer,
@@ -10,7 +11,7 @@ import type {
 import type { DiscoveredMembership } from '../../containers/driver/container-labels.ts';
 import { type ServingState, whyWaiting } from '../../containers/driver/label-placement.ts';
 import type { DiscoveredStatus } from '../../containers/node/discovered-endpoints.ts';
-import { inNetnsOf } from './attachment-interfaces.ts';
+import type { AttachmentInterfaces } from './attachment-interfaces.ts';
 import { type AttachmentRecord, containerNameOf, membershipOf } from './attachment-record.ts';
 
 /** Interval between checks of the listeners, per member. One member's check takes about 0.2 ms. */
@@ -26,6 +27,7 @@ export function probeIntervalMs(members: number): number {
 
 export interface AttachmentMembersDeps {
   readonly ports: Pick<EndpointPorts, 'join' | 'closePorts'>;
+  readonly interfaces: Pick<AttachmentInterfaces, 'inNetnsOf'>;
   readonly services: () => readonly ServiceAssignment[];
   /** Called when the manager needs a new report of the containers that join services by label. */
   readonly reported: () => void;
@@ -95,18 +97,18 @@ export class AttachmentMembers {
   async #follow(member: Member): Promise<void> {
     const { record, isListening } = member;
     const { hasListened } = record;
-    await inNetnsOf(record, (netnsPath) => this.#probe(member, netnsPath));
+    await this.#deps.interfaces.inNetnsOf(record, (path, lend) => this.#probe(member, path, lend));
     if (member.isListening !== isListening) this.update();
     if (record.hasListened !== hasListened) await this.#deps.save();
   }
 
   /** Reads on which of its ports a member listens. Call {@link update} afterwards. */
-  async #probe(member: Member, netnsPath: string): Promise<void> {
+  async #probe(member: Member, netnsPath: string, lend?: Lend): Promise<void> {
     const { record } = member;
     const { ports } = member.membership;
     const closed = [];
     for (const [protocol, some] of Map.groupBy(ports, (port) => port.protocol)) {
-      const listening = await listeningPortsIn(netnsPath, protocol);
+      const listening = await listeningPortsIn(netnsPath, protocol, lend);
       closed.push(...some.filter(({ targetPort }) => !listening.has(targetPort)));
     }
     member.isListening = closed.length < ports.length;

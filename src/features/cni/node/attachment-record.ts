@@ -3,7 +3,6 @@ import { parseIpCidr } from '../../../core/net/cidr.ts';
 import { formatIp, isIpv6, parseIp } from '../../../core/net/ip.ts';
 import { shortId } from '../../../core/phrases.ts';
 import type { InterfaceFamily } from '../../../io/nftables/attachment-ruleset.ts';
-import { routingNumberOf } from '../../../io/routing/attachment-routing.ts';
 import { nameOf, type TaskPort } from '../../../node/forwarding/task-ports.ts';
 import type { EndpointOwner } from '../../../node/tasks/endpoint-ports.ts';
 import { domainOf, RESOLVER_OPTIONS } from '../../../node/tasks/task-resolver.ts';
@@ -19,6 +18,7 @@ import {
   type DiscoveredMembership,
   readContainerLabels,
 } from '../../containers/driver/container-labels.ts';
+import { routingNumberOf } from './attachment-routing.ts';
 
 /** State of an attachment, saved across agent restarts. */
 export interface AttachmentRecord extends LeasedAddress {

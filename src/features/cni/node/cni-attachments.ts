@@ -4,7 +4,6 @@ import type { Loop, Scope } from '../../../core/scope.ts';
 import { Serial } from '../../../core/serial.ts';
 import { netnsIdOf, type OpenNetns, openNetns } from '../../../io/linux/foreign-netns.ts';
 import { canHaveIpv6 } from '../../../io/linux/netns.ts';
-import { OWN_NETNS } from '../../../io/linux/tap-opener.ts';
 import { SavedValue } from '../../../io/versioned-file.ts';
 import { LocalApiError } from '../../../node/common/local-api-error.ts';
 import type { Names } from '../../../node/dns/names.ts';
@@ -22,7 +21,7 @@ import type {
 } from '../../../protocol/messages/attachment-messages.ts';
 import type { NetworkAssignment } from '../../../protocol/session-protocol.ts';
 import { attachableNetwork, leaseAddresses, type NetworkSources } from './attachment-addresses.ts';
-import { AttachmentInterfaces, inNetnsOf, requireRoom } from './attachment-interfaces.ts';
+import { AttachmentInterfaces, requireRoom } from './attachment-interfaces.ts';
 import { AttachmentMembers } from './attachment-members.ts';
 import {
   type AttachmentRecord,
@@ -83,9 +82,10 @@ export class CniAttachments {
   constructor(deps: CniAttachmentsDeps, runDir: string) {
     const { scope, ports, known, reported } = deps;
     this.#deps = deps;
-    this.#interfaces = new AttachmentInterfaces({ ports, log: scope.log });
+    this.#interfaces = scope.own(new AttachmentInterfaces({ ports, log: scope.log }));
     this.members = new AttachmentMembers({
       ports,
+      interfaces: this.#interfaces,
       reported,
       services: () => known.services,
       save: () => this.#file.save(),
@@ -147,7 +147,7 @@ export class CniAttachments {
   async #restoreOne(record: AttachmentRecord): Promise<boolean> {
     const isOpen = this.#hasNetwork(record) && (await this.#interfaces.reopen(record));
     if (!isOpen || record.index === undefined || !this.#hasLease(record)) return false;
-    const isServed = await inNetnsOf(record, async (netnsPath) => {
+    const isServed = await this.#interfaces.inNetnsOf(record, async (netnsPath) => {
       await this.#announce(record, netnsPath);
       return true;
     });
@@ -183,7 +183,7 @@ export class CniAttachments {
     work: (netnsPath: string) => Promise<Result>,
   ): Promise<Result | undefined> {
     const record = this.#records.get(id);
-    return record && (await inNetnsOf(record, work));
+    return record && (await this.#interfaces.inNetnsOf(record, work));
   }
 
   /** Waits for pending operations, so a DEL finds the result of an ADD whose plugin was killed. */
@@ -210,7 +210,7 @@ export class CniAttachments {
     // A container that ended a moment ago may still have the port or the address.
     if (request.portMappings?.length || request.addresses?.length) await this.#removeGone();
     return await this.#inTurn(request.containerId, async () => {
-      const netns = openContainerNetns(request.netnsPath);
+      const netns = await openContainerNetns(request.netnsPath);
       try {
         return describeAttachment(await this.#attach(request, netns));
       } finally {
@@ -373,10 +373,8 @@ export class CniAttachments {
   /** Removes the attachments whose namespace, interface or network is gone. Never rejects. */
   async #removeGone(): Promise<void> {
     const removeIfGone = async (record: AttachmentRecord): Promise<void> => {
-      const netns = openNetns(record.request.netnsPath, record.netnsId);
-      netns?.close();
-      const isGone =
-        netns === undefined || this.#broken.has(record.id) || !this.#hasNetwork(record);
+      const hasNetns = await this.#interfaces.inNetnsOf(record, async () => true);
+      const isGone = hasNetns !== true || this.#broken.has(record.id) || !this.#hasNetwork(record);
       if (isGone) await this.#removeInTurn(record);
     };
     const records = [...this.#records.values()];
@@ -427,13 +425,14 @@ export class CniAttachments {
   }
 }
 
-function openContainerNetns(path: string): OpenNetns {
+async function openContainerNetns(path: string): Promise<OpenNetns> {
   const what = `Cannot use ${JSON.stringify(path)} as netnsPath`;
-  const netns = openNetns(path);
+  const hostId = await netnsIdOf();
+  const netns = await openNetns(path);
   if (netns === undefined) {
     throw new LocalApiError(404, `${what}: expected the path of a network namespace`);
   }
-  if (netns.id !== netnsIdOf(OWN_NETNS)) return netns;
+  if (netns.id !== hostId) return netns;
   netns.close();
   throw new LocalApiError(400, `${what}: it is the host's namespace, expected that of a container`);
 }

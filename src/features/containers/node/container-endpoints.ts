@@ -3,7 +3,6 @@ import { parseIpv4, parseMac } from '../../../core/net/address.ts';
 import { type Ip, parseIp, parseIpv6 } from '../../../core/net/ip.ts';
 import { Serial } from '../../../core/serial.ts';
 import { close } from '../../../io/linux/ffi.ts';
-import { OWN_NETNS } from '../../../io/linux/tap-opener.ts';
 import {
   clearContainer,
   type NameRedirect,
@@ -11,7 +10,7 @@ import {
   setUpContainer,
   setUpUdpReplies,
 } from '../../../io/nftables/container-rules.ts';
-import { IpCommand } from '../../../io/routing/ip-command.ts';
+import { readInterfaces } from '../../../io/routing/kernel-tables.ts';
 import { LinkEvents } from '../../../io/routing/link-events.ts';
 import { deleteLink, getLink, listLinks, setLink } from '../../../io/routing/links.ts';
 import { setUpMulticast } from '../../../io/routing/multicast-interface.ts';
@@ -73,7 +72,6 @@ const MOVE_TIMEOUT_MS = 300_000;
 export class ContainerEndpoints implements EndpointDevices {
   readonly #deps: ContainerEndpointsDeps;
   readonly #links: LinkEvents;
-  readonly #ip = new IpCommand();
   /** Open endpoints by Docker's id. BOUNDED by Docker's endpoints. */
   readonly #endpoints = new Map<string, Endpoint>();
   /** Switch ports of prepared endpoints by Docker's id. BOUNDED by Docker's endpoints. */
@@ -247,7 +245,7 @@ export class ContainerEndpoints implements EndpointDevices {
     if (sandboxKey === undefined) return undefined;
     try {
       const netnsPath = this.#deps.enginePath(sandboxKey);
-      const link = (await this.#ip.interfaces(netnsPath)).find((one) => one.mac === mac);
+      const link = (await readInterfaces(netnsPath)).find((one) => one.mac === mac);
       return link && { netnsPath, device: link.name };
     } catch (error) {
       this.#deps.log.debug(
@@ -390,7 +388,7 @@ function placeOf(record: EngineEndpointRecord, network: NetworkAssignment): Endp
     address: parseIpv4(address),
     ...(address6 === undefined ? {} : { address6: parseIpv6(address6) }),
     mac: parseMac(mac),
-    netnsPath: OWN_NETNS,
+    netnsPath: undefined,
     device,
     keptAs: `tap ${device}`,
   };

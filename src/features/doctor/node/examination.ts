@@ -1,9 +1,10 @@
 import { mapConcurrently } from '../../../core/map-concurrently.ts';
 import { parseIp } from '../../../core/net/ip.ts';
-import { readOwnSysctl } from '../../../io/linux/netns.ts';
+import { readOwnSysctl } from '../../../io/linux/sysctls.ts';
 import { kernelPathMtu } from '../../../io/linux/udp-socket.ts';
-import { IpCommand } from '../../../io/routing/ip-command.ts';
 import { hasIpsecPolicy } from '../../../io/routing/ipsec-policies.ts';
+import { getLink } from '../../../io/routing/links.ts';
+import { outgoingInterface } from '../../../io/routing/route-changes.ts';
 import { readRoutingState, routesThrough } from '../../../io/routing/routing-state.ts';
 import { isDefaultRoute } from '../../../ipam/address-space.ts';
 import { sourceAddressOf } from '../../../node/files/identity.ts';
@@ -141,8 +142,8 @@ async function withLinkFacts(
 async function routeFault(device: string, address: string): Promise<PathFacts['route']> {
   if (kernelPathMtu(parseIp(address)) === undefined) return 'missing';
   if (address.includes(':') || settingOf(device, 'rp_filter') !== 1) return undefined;
-  const route = await new IpCommand().command(['route', 'get', address]).catch(() => '');
-  return route === '' || route.includes(` dev ${device} `) ? undefined : 'rp-filter';
+  const index = await outgoingInterface(parseIp(address)).catch(() => undefined);
+  return index === undefined || index === (await getLink(device))?.index ? undefined : 'rp-filter';
 }
 
 /**

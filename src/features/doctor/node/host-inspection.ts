@@ -5,9 +5,9 @@ import { setImmediate as endOfTurn } from 'node:timers/promises';
 import { parseIp } from '../../../core/net/ip.ts';
 import { readBootId } from '../../../io/disk.ts';
 import { findClaimants } from '../../../io/linux/address-claims.ts';
-import { readOwnSysctl } from '../../../io/linux/netns.ts';
 import { missingPrerequisites } from '../../../io/linux/prerequisites.ts';
-import { IpCommand } from '../../../io/routing/ip-command.ts';
+import { readOwnSysctl } from '../../../io/linux/sysctls.ts';
+import { readInterfaces } from '../../../io/routing/kernel-tables.ts';
 import { flowFileProblem } from '../../../node/files/flow-file.ts';
 import { HOST_DEVICE } from '../../../node/host-network/host-interface.ts';
 import type { HostReconciler } from '../../../node/host-network/host-reconciler.ts';
@@ -47,8 +47,7 @@ export async function inspectHost(
   reconciler: HostReconciler,
   { address, advertised, exchanges, stateDir, runDir, key }: InspectionPlan,
 ): Promise<InspectedHost> {
-  // A missing `ip` appears among the missing prerequisites.
-  const links = await new IpCommand().interfaces().catch(() => []);
+  const links = await readInterfaces();
   const link = links.find(({ addresses }) => addresses.some((one) => one.address === address));
   const underlay = link && { device: link.name, mtuBytes: link.mtuBytes, mac: link.mac };
   const own =

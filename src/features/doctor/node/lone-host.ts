@@ -2,7 +2,7 @@ import { lookup } from 'node:dns/promises';
 import { formatIp, parseIp, splitHostPort } from '../../../core/net/ip.ts';
 import { portHolders } from '../../../io/linux/listeners.ts';
 import { kernelPathMtu } from '../../../io/linux/udp-socket.ts';
-import { IpCommand } from '../../../io/routing/ip-command.ts';
+import { KERNEL_TABLES } from '../../../io/routing/kernel-tables.ts';
 import { checkTcpPort } from '../../../io/tcp-checks.ts';
 import { findNamed } from '../../../node/common/find-named.ts';
 import { LocalApiError } from '../../../node/common/local-api-error.ts';
@@ -52,7 +52,7 @@ export async function checkLoneHost(
   const exchanges = exchangesOf(options, manager);
   // `weft init` and `weft join` can still name an address, so a missing choice is no fault.
   const flags = { advertise: advertiseAddress, listen: specificHost(options.listenAddress.host) };
-  const choice = await chooseUnderlay(new IpCommand(), flags, 'weft agent').catch(() => undefined);
+  const choice = await chooseUnderlay(KERNEL_TABLES, flags, 'weft agent').catch(() => undefined);
   const underlay = choice?.underlay;
   const host = await inspectHost(reconciler, {
     address: underlay?.address,

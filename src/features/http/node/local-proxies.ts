@@ -1,4 +1,5 @@
 import type { Loop, Scope } from '../../../core/scope.ts';
+import { KeptDescriptors } from '../../../io/linux/netns-descriptors.ts';
 import type { Node } from '../../../node/node.ts';
 import { HTTP_PROXY_NAME } from '../../../protocol/options/http-routes.ts';
 import type { ServiceAssignment, TaskAssignment } from '../../../protocol/session-protocol.ts';
@@ -21,6 +22,7 @@ interface Proxy {
   readonly refused: Map<string, { readonly id: string; readonly reason: string }>;
   map: string | undefined;
   readonly loaded: PromiseWithResolvers<void>;
+  readonly sockets: KeptDescriptors;
 }
 
 export type LocalProxiesDeps = Pick<Node, 'known' | 'view' | 'tasks' | 'inNetnsOf' | 'session'>;
@@ -44,6 +46,9 @@ export class LocalProxies {
     this.#node = node;
     this.#scope = scope;
     this.#routeMap = new RouteMap(node.view);
+    scope.defer(() => {
+      for (const { sockets } of this.#proxies.values()) sockets.close();
+    });
     this.#loop = scope.loop('HTTP routes', () => this.#run(), [RETRY_MS, 2_000]);
   }
 
@@ -107,7 +112,8 @@ export class LocalProxies {
     const results = await Promise.allSettled(
       this.started.map((taskId) =>
         this.#node.inNetnsOf(taskId, async (path) => {
-          await work(new ProxySocket(path, this.#scope.signal), taskId);
+          const { sockets } = this.#proxyOf(taskId);
+          await work(new ProxySocket(path, sockets, this.#scope.signal), taskId);
           return true;
         }),
       ),
@@ -135,6 +141,7 @@ export class LocalProxies {
       refused: new Map(),
       map: undefined,
       loaded: Promise.withResolvers<void>(),
+      sockets: new KeptDescriptors(),
     };
     this.#proxies.set(taskId, proxy);
     return proxy;
@@ -156,7 +163,11 @@ export class LocalProxies {
 
   async #loadAll(): Promise<number | undefined> {
     const { known } = this.#node;
-    for (const id of this.#proxies.keys()) if (!known.task(id)) this.#proxies.delete(id);
+    for (const [id, { sockets }] of this.#proxies) {
+      if (known.task(id)) continue;
+      sockets.close();
+      this.#proxies.delete(id);
+    }
     const settings = this.#service?.httpProxy;
     if (settings === undefined) return this.#confirm(undefined);
     let hasLoaded = false;

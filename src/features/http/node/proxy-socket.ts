@@ -1,12 +1,20 @@
-import { once } from 'node:events';
-import { connect } from 'node:net';
+import { Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
-import { runInNetns } from '../../../io/linux/run-in-netns.ts';
+import { check, close, connect } from '../../../io/linux/ffi.ts';
+import { AF_UNIX, SOCK_NONBLOCK, SOCK_STREAM } from '../../../io/linux/kernel-constants.ts';
+import type { KeptDescriptors } from '../../../io/linux/netns-descriptors.ts';
+import { unixAddress } from '../../../io/linux/unix-socket.ts';
 import { readSiteBundle } from '../../../io/pki/site-bundle.ts';
 import { PROXY_FILES, PROXY_SOCKET } from '../../../protocol/http-protocol.ts';
 
-/** HAProxy pads the name of an abstract socket to the whole of `sun_path`. */
-const ADDRESS = `\0${PROXY_SOCKET}`.padEnd(108, '\0');
+/** HAProxy pads the name of an abstract socket to the whole of `sun_path`, 108 bytes with the last zero. */
+const ADDRESS = unixAddress(`\0${PROXY_SOCKET}`.padEnd(107, '\0'));
+const STREAM = {
+  kind: 'socket',
+  domain: AF_UNIX,
+  type: SOCK_STREAM | SOCK_NONBLOCK,
+  protocol: 0,
+} as const;
 const TIMEOUT_MS = 10_000;
 /** Maximum size of a command's payload, which must fit into one of HAProxy's buffers of 16 KiB. */
 const PAYLOAD_BYTES_MAX = 15_000;
@@ -22,9 +30,11 @@ export class ProxyRefusal extends Error {
  */
 export class ProxySocket {
   readonly #netnsPath: string;
+  readonly #sockets: KeptDescriptors;
   readonly #signal: AbortSignal;
 
-  constructor(netnsPath: string, signal: AbortSignal) {
+  constructor(netnsPath: string, sockets: KeptDescriptors, signal: AbortSignal) {
+    this.#sockets = sockets;
     this.#netnsPath = netnsPath;
     this.#signal = signal;
   }
@@ -32,12 +42,24 @@ export class ProxySocket {
   /** Returns the answer to a command. */
   async send(command: string, payload: readonly string[] = []): Promise<string> {
     const signal = AbortSignal.any([this.#signal, AbortSignal.timeout(TIMEOUT_MS)]);
-    const socket = runInNetns(this.#netnsPath, () => connect({ path: ADDRESS, signal }));
-    await once(socket, 'connect');
+    const socket = new Socket({ fd: await this.#connect(), signal });
     socket.write(
       payload.length === 0 ? `${command}\n` : `${command} <<\n${payload.join('\n')}\n\n`,
     );
     return (await text(socket)).trim();
+  }
+
+  /** Opens a connection for one command, because HAProxy's stop would wait for a lasting one. */
+  async #connect(): Promise<number> {
+    const fd = await this.#sockets.take(this.#netnsPath, STREAM);
+    try {
+      // A Unix socket connects or fails at once.
+      check(connect(fd, ADDRESS, ADDRESS.length), 'connect', 'reach HAProxy');
+      return fd;
+    } catch (error) {
+      close(fd);
+      throw error;
+    }
   }
 
   /** Replaces all entries of the map at once. */

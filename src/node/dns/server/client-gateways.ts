@@ -1,6 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { type Ip, parseIp } from '../../../core/net/ip.ts';
-import { type OpenNetns, openNetns } from '../../../io/linux/foreign-netns.ts';
+import { type HeldNetns, holdNetns } from '../../../io/linux/foreign-netns.ts';
 import { runInNetns } from '../../../io/linux/run-in-netns.ts';
 
 /** Gateway of a default route in `net/route`. A route that drops packets has the device `*`. */
@@ -27,9 +27,9 @@ export class ClientGateways {
   of(client: string): readonly Ip[] {
     const known = this.#clients.get(client);
     if (known === undefined) return [];
-    let netns: OpenNetns | undefined;
+    let netns: HeldNetns | undefined;
     try {
-      netns = openNetns(known.netnsPath);
+      netns = holdNetns(known.netnsPath);
       // A path through the engine's process ends with that process. Meanwhile no network changes.
       if (netns !== undefined) known.gateways = runInNetns(netns.path, readGateways);
     } catch {

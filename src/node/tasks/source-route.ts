@@ -1,6 +1,8 @@
-import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
-import { CommandError } from '../process.ts';
-import { IpCommand } from './ip-command.ts';
+import { cidrOfOne, parseIpCidr } from '../../core/net/cidr.ts';
+import type { Ip } from '../../core/net/ip.ts';
+import { requireLink } from '../../io/routing/links.ts';
+import { ignoring } from '../../io/routing/netlink.ts';
+import { addRule, defaultVia, familyOf, replaceRoute } from '../../io/routing/route-changes.ts';
 
 /** Default route for packets with one specific source address. */
 export interface SourceRoute {
@@ -19,20 +21,13 @@ export interface SourceRoute {
  * route. Replies must leave through the network of their source address. Idempotent.
  */
 export async function setSourceRoute(
-  netns: string,
+  netnsPath: string,
   { device, address, subnet, gateway, table }: SourceRoute,
-  ip: IpCommand = new IpCommand(),
 ): Promise<void> {
-  const family = isIpv6(address) ? 6 : 4;
-  const route = `route replace default via ${formatIp(gateway)} dev ${device} table ${table}`;
+  const { index } = await requireLink(device, netnsPath);
   // An older agent marks a packet through the gateway like that of a client outside the overlay.
-  const onLink = `route replace ${subnet} dev ${device} table ${table}`;
-  await ip.batch(netns, [onLink, route], family);
-  const rule = `rule add from ${formatIp(address)} lookup ${table} priority ${table}`;
-  try {
-    await ip.batch(netns, [rule], family);
-  } catch (error) {
-    const isThere = error instanceof CommandError && error.message.includes('File exists');
-    if (!isThere) throw error;
-  }
+  await replaceRoute({ subnet: parseIpCidr(subnet), index, table }, netnsPath);
+  await replaceRoute({ ...defaultVia(gateway), index, table }, netnsPath);
+  const rule = { family: familyOf(address), from: cidrOfOne(address), table, priority: table };
+  await addRule(rule, netnsPath).catch(ignoring('EEXIST'));
 }

@@ -1,11 +1,12 @@
 // Tests the forward guard with real packets: an outer client, a host, and a private server.
+
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import { runInNetns } from '../../../src/io/linux/netns.ts';
-import { type ForwardGuard, IpForwarding } from '../../../src/io/routing/ip-forwarding.ts';
+import { type ForwardGuard, IpForwarding } from '../../../src/node/host-network/ip-forwarding.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { commandsIn } from '../../support/lab/netns-commands.ts';
 import { enterNetns } from '../../support/lab/own-netns.ts';
 
 const skip = !canMakeLab() && 'needs root';
@@ -36,7 +37,7 @@ async function newHost(t: Test) {
   const files = { recordFile, rulesetFile: join(lab.folder, 'guard.nft') };
   const agent = (guard: ForwardGuard = 'auto', underlayDevice?: string) =>
     new IpForwarding(
-      { log: SILENT_LOG, run: runInNetns(host!) },
+      { log: SILENT_LOG, run: commandsIn(host!) },
       { device: 'weft0', hasIpv6: true, guard, underlayDevice, ...files },
     );
   /** Pings in both families. A wait for silence is short, and a wait for an answer is long. */

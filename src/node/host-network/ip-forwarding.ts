@@ -1,14 +1,14 @@
 import { readdirSync } from 'node:fs';
 import * as z from 'zod';
 import type { Log } from '../../core/capabilities.ts';
-import { readBootId } from '../disk.ts';
-import { readJsonFile, removeFile, writeJsonFile } from '../json-file.ts';
-import { readOwnSysctl, type Sysctls, writeSysctls } from '../linux/netns.ts';
-import { hasDockerFirewall, hasLegacyTable } from '../nftables/docker-forward-rules.ts';
-import { GUARD_TABLE, type IpFamily, renderGuard } from '../nftables/forward-guard-rules.ts';
-import { readNftRules } from '../nftables/nft-reader.ts';
-import { NftTable } from '../nftables/nft-table.ts';
-import { type RunCommand, runCommand } from '../process.ts';
+import { readBootId } from '../../io/disk.ts';
+import { readJsonFile, removeFile, writeJsonFile } from '../../io/json-file.ts';
+import { readOwnSysctl, type Sysctls, writeSysctls } from '../../io/linux/sysctls.ts';
+import { hasDockerFirewall, hasLegacyTable } from '../../io/nftables/docker-forward-rules.ts';
+import { GUARD_TABLE, type IpFamily, renderGuard } from '../../io/nftables/forward-guard-rules.ts';
+import { readNftRules } from '../../io/nftables/nft-reader.ts';
+import { NftTable } from '../../io/nftables/nft-table.ts';
+import { type RunCommand, runCommand } from '../../io/process.ts';
 
 /** Use of the guard. With `auto`, weft guards the families whose forwarding it has enabled. */
 export type ForwardGuard = 'auto' | 'on' | 'off';
@@ -85,7 +85,7 @@ export class IpForwarding {
       const learning = family === 'ipv6' ? settingsAtOne(family, 'accept_ra') : [];
       const setting = FAMILIES[family].global;
       const keepRa = Object.fromEntries(learning.map((key) => [key, '2']));
-      await writeSysctls({ ...keepRa, [setting]: '1' }, this.#run);
+      await writeSysctls({ ...keepRa, [setting]: '1' });
       const isGuarded = this.#guarded().includes(family);
       this.#log.info({ setting, before: '0', after: '1', isGuarded }, 'kernel setting changed');
     }
@@ -106,7 +106,7 @@ export class IpForwarding {
    * Disables the forwarding that weft has enabled. A family that another program may now need
    * keeps both its forwarding and its guard. Remove weft's other NAT rules first.
    *
-   * @throws {CommandError} if the kernel refuses a change
+   * @throws {Error} if the kernel refuses a change
    */
   async release(): Promise<void> {
     this.#record ??= await this.#recall();
@@ -114,7 +114,7 @@ export class IpForwarding {
     for (const family of this.#guarded()) {
       const undo = this.#record.enabled[family] ?? {};
       if (FAMILIES[family].global in undo && !(await this.#isNeeded(family))) {
-        await writeSysctls(undo, this.#run);
+        await writeSysctls(undo);
       } else kept.push(family);
     }
     await this.#loadGuard(kept);

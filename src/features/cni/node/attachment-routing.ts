@@ -1,19 +1,30 @@
 /** Routes, routing rules and nftables rules of an interface that the CNI plugin requests. */
-import { formatIp, isIpv6 } from '../../core/net/ip.ts';
-import { runInNetns } from '../linux/run-in-netns.ts';
-import { type InterfaceFamily, renderAttachmentRuleset } from '../nftables/attachment-ruleset.ts';
-import { ANSWER_TABLE, acceptClients, enableLoopback } from '../nftables/container-rules.ts';
-import { renderTableRemoval } from '../nftables/nft-syntax.ts';
-import { runCommand } from '../process.ts';
+import { cidrOfOne } from '../../../core/net/cidr.ts';
+import { formatIp, type Ip, isIpv6 } from '../../../core/net/ip.ts';
 import {
-  addDestinationRule,
-  deleteDestinationRule,
+  type InterfaceFamily,
+  renderAttachmentRuleset,
+} from '../../../io/nftables/attachment-ruleset.ts';
+import {
+  ANSWER_TABLE,
+  acceptClients,
+  enableLoopback,
+  runNft,
+} from '../../../io/nftables/container-rules.ts';
+import { renderTableRemoval } from '../../../io/nftables/nft-syntax.ts';
+import { ignoring } from '../../../io/routing/netlink.ts';
+import {
+  addRule,
+  defaultVia,
+  deleteRule,
   deleteSourceRules,
+  familyOf,
   MAIN_TABLE,
+  type RoutingRule,
   replaceRoute,
-  replaceSubnetRoute,
   setSourceRules,
-} from './route-changes.ts';
+} from '../../../io/routing/route-changes.ts';
+import { readRoutingState } from '../../../io/routing/routing-state.ts';
 
 /** First number for the interfaces of a container, above the tables of Docker's containers. */
 const FIRST_NUMBER = ANSWER_TABLE + 1_000;
@@ -50,20 +61,23 @@ export function routingNumberOf(index: number): number {
 export async function addRouting(netnsPath: string, routing: AttachmentRouting): Promise<void> {
   const { device, index, families, hasDefaultRoutes } = routing;
   const number = routingNumberOf(index);
-  acceptClients(netnsPath, device);
+  await acceptClients(netnsPath, device);
   await enableLoopback(
     netnsPath,
     families.some(({ address }) => isIpv6(address)),
   );
   for (const { address, subnet, gateway } of families) {
-    await replaceSubnetRoute(netnsPath, { subnet, index, table: number });
-    await replaceRoute(netnsPath, { gateway, index, table: number });
-    await setSourceRules(netnsPath, [{ from: address, table: number, priority: ANSWER_TABLE }]);
-    await addDestinationRule(netnsPath, gateway, GATEWAY_PRIORITY);
+    await replaceRoute({ subnet, index, table: number, isGlobal: true }, netnsPath);
+    await replaceRoute({ ...defaultVia(gateway), index, table: number }, netnsPath);
+    await setSourceRules(netnsPath, address, [{ table: number, priority: ANSWER_TABLE }]);
+    await addRule(gatewayRule(gateway), netnsPath, { mayRepeat: true });
     if (!hasDefaultRoutes) continue;
-    await replaceRoute(netnsPath, { gateway, index, table: MAIN_TABLE, metric: number });
+    await replaceRoute(
+      { ...defaultVia(gateway), index, table: MAIN_TABLE, metric: number },
+      netnsPath,
+    );
   }
-  await runIn(netnsPath, ['nft', renderAttachmentRuleset({ ...routing, zone: number })]);
+  await runNft(netnsPath, renderAttachmentRuleset({ ...routing, zone: number }));
 }
 
 /** Removes the rules of {@link addRouting} that exist. The routes vanish with their interface. */
@@ -73,9 +87,9 @@ export async function removeRouting(
 ): Promise<void> {
   for (const { address, gateway } of families) {
     await deleteSourceRules(netnsPath, address);
-    await deleteDestinationRule(netnsPath, gateway, GATEWAY_PRIORITY);
+    await deleteRule(gatewayRule(gateway), netnsPath).catch(ignoring('ENOENT'));
   }
-  await runIn(netnsPath, ['nft', renderTableRemoval(table)]);
+  await runNft(netnsPath, renderTableRemoval(table));
 }
 
 /** Names the parts that {@link addRouting} added and that the kernel no longer has. */
@@ -83,33 +97,26 @@ export async function missingRouting(
   netnsPath: string,
   { device, index, table, families, hasDefaultRoutes }: AttachmentRouting,
 ): Promise<readonly string[]> {
-  const number = String(routingNumberOf(index));
+  const number = routingNumberOf(index);
+  const { rules, routes } = await readRoutingState(device, ({ prefix }) => prefix === 0, netnsPath);
   const missing: string[] = [];
   for (const { address, gateway } of families) {
-    const show = async (...args: string[]) =>
-      await runIn(netnsPath, ['ip', isIpv6(address) ? '-6' : '-4', '-json', ...args]);
-    const rules: readonly Entry[] = JSON.parse(await show('rule', 'show'));
-    const routes: readonly Entry[] = JSON.parse(await show('route', 'show', 'table', 'all'));
-    const [from, via] = [formatIp(address), formatIp(gateway)];
-    if (!rules.some((rule) => rule.src === from && rule.table === number)) {
-      missing.push(`the routing rule for ${from}`);
+    if (!rules.some((rule) => rule.from?.address === address && rule.table === number)) {
+      missing.push(`the routing rule for ${formatIp(address)}`);
     }
-    const tables = routes
-      .filter((route) => route.dst === 'default' && route.dev === device && route.gateway === via)
-      .map((route) => route.table ?? 'main');
-    for (const wanted of hasDefaultRoutes ? ['main', number] : [number]) {
-      if (!tables.includes(wanted)) missing.push(`the default route via ${via} in table ${wanted}`);
+    for (const wanted of hasDefaultRoutes ? [MAIN_TABLE, number] : [number]) {
+      if (routes.some((route) => route.via === gateway && route.table === wanted)) continue;
+      const name = wanted === MAIN_TABLE ? 'main' : wanted;
+      missing.push(`the default route via ${formatIp(gateway)} in table ${name}`);
     }
   }
-  const listed = await runIn(netnsPath, ['nft', 'list', 'tables', 'inet']);
+  const listed = await runNft(netnsPath, 'list tables inet');
   if (!listed.split(/\s/).includes(table)) missing.push(`the nftables table inet ${table}`);
   return missing;
 }
 
-/** Rule or route in the output of `ip -json`. */
-type Entry = Readonly<Partial<Record<'src' | 'dst' | 'dev' | 'gateway' | 'table', string>>>;
-
-/** Runs a program in a namespace, which the child process inherits from the calling thread. */
-function runIn(netnsPath: string, argv: readonly string[]): Promise<string> {
-  return runInNetns(netnsPath, () => runCommand(argv));
+/** Returns the rule that selects the main table for the packets to a gateway. */
+function gatewayRule(gateway: Ip): RoutingRule {
+  const to = cidrOfOne(gateway);
+  return { family: familyOf(gateway), to, table: MAIN_TABLE, priority: GATEWAY_PRIORITY };
 }
