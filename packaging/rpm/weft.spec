@@ -10,7 +10,7 @@ Requires: libc.so.6(GLIBC_2.28)(64bit)
 Requires: libstdc++.so.6()(64bit)
 Requires: libgcc_s.so.1()(64bit)
 Requires: libatomic.so.1()(64bit)
-Requires: ((iproute and iproute-tc) or iproute2)
+Requires: (iproute or iproute2)
 Requires: nftables >= 0.9.5
 Requires: util-linux >= 2.33
 Requires: coreutils

@@ -9,7 +9,7 @@ import type { PackageJob } from './tree.ts';
 const PROGRAMS: Record<string, readonly string[]> = {
   coreutils: 'cat env id ls mkdir mv readlink rm sleep test timeout true'.split(' '),
   dash: ['sh'],
-  iproute2: ['ip', 'tc'],
+  iproute2: ['ip'],
   iptables: ['iptables-nft', 'ip6tables-nft', 'iptables-legacy', 'ip6tables-legacy'],
   'libc-bin': ['getent'],
   mount: ['mount', 'umount'],
