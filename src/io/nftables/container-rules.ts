@@ -1,6 +1,7 @@
 import { formatIpv4, type Ipv4, parseIpv4 } from '../../core/net/address.ts';
 import { cidrOfOne, formatIpCidr, type IpCidr, parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/net/ip.ts';
+import { ENGINE_RESOLVER, ENGINE_RESOLVER_MARK } from '../docker/embedded-dns.ts';
 import { neighborSysctls } from '../linux/netns.ts';
 import { writeSysctls } from '../linux/sysctls.ts';
 import { runCommand } from '../process.ts';
@@ -21,10 +22,6 @@ import { baseChain, chain, renderTableParts, renderTableRemoval } from './nft-sy
 /** Routing table for replies through a container's `eth0`. `eth1` has the next, and so on. */
 export const ANSWER_TABLE = 4_789;
 
-/** Address of Docker's embedded DNS server, in the network namespace of each container (libnetwork `resolver.go`). */
-export const ENGINE_RESOLVER = '127.0.0.11';
-/** Firewall mark that exempts weft's own queries to {@link ENGINE_RESOLVER} from redirection. */
-export const ENGINE_RESOLVER_MARK = 0x7765_6674;
 /**
  * Timeout for a DNS response from weft, after which containers fall back to Docker's embedded DNS
  * server. A running agent always responds sooner.

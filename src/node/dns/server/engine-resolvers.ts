@@ -2,8 +2,8 @@ import { randomInt } from 'node:crypto';
 import { nameKey } from '../../../dns/name.ts';
 import { type Query, upstreamQuery } from '../../../dns/query.ts';
 import { readUpstreamAnswer, type UpstreamAnswer } from '../../../dns/upstream-answer.ts';
+import { ENGINE_RESOLVER, ENGINE_RESOLVER_MARK } from '../../../io/docker/embedded-dns.ts';
 import { openSocketIn } from '../../../io/linux/run-in-netns.ts';
-import { ENGINE_RESOLVER, ENGINE_RESOLVER_MARK } from '../../../io/nftables/container-rules.ts';
 import { type UpstreamDelegate, UpstreamSockets } from './upstream-sockets.ts';
 
 const DNS_PORT = 53;
