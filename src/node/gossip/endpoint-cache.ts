@@ -6,10 +6,10 @@ import type { Json } from '../../core/store.ts';
 import type { EndpointChange } from '../../gossip/effects.ts';
 import type { MemberState } from '../../gossip/member.ts';
 import type { Disk } from '../../io/disk.ts';
-import { appendLines, readLines, replaceLines } from '../../io/line-file.ts';
 import { type GraceTimes, graceTimesOf } from '../../protocol/options/cluster-labels.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
 import type { EndpointIndex, VisibleEntry } from './endpoint-index.ts';
+import { appendLines, readLines, replaceLines } from './line-file.ts';
 
 /** Timeout for gossip to report a node from the cache file. The node then counts as silent. */
 const REPORT_MS = 15_000;

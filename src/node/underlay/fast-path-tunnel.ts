@@ -18,10 +18,6 @@ import {
   silenceLink,
 } from '../../io/routing/links.ts';
 import {
-  enableLoopbackForwarding,
-  loopbackForwarding,
-} from '../../io/routing/loopback-forwarding.ts';
-import {
   attachFilter,
   detachFilter,
   filterName,
@@ -29,6 +25,7 @@ import {
   setNoqueue,
   type TcHook,
 } from '../../io/routing/tc-filters.ts';
+import { enableLoopbackForwarding, loopbackForwarding } from './loopback-forwarding.ts';
 
 /** Name of the VXLAN device that receives on the fast path port. */
 export const VXLAN_DEVICE = 'weft-vxlan';

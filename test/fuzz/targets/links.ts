@@ -1,6 +1,6 @@
 // Fuzz target for the kernel's network interface messages (rtnetlink(7)).
 
-import { parseLinks } from '../../../src/io/routing/link-events.ts';
+import { parseLinks } from '../../../src/features/containers/node/link-events.ts';
 import { linkMessage } from '../../support/samples/link-message.ts';
 import { type FuzzTarget, require } from '../target.ts';
 

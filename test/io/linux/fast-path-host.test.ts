@@ -4,7 +4,7 @@ import { test } from 'tap';
 import { parseIp } from '../../../src/core/net/ip.ts';
 import { closeTap, openTap, VNET_HEADER_BYTES } from '../../../src/io/linux/tap.ts';
 import { hasIpsecPolicy } from '../../../src/io/routing/ipsec-policies.ts';
-import { enableLoopbackForwarding } from '../../../src/io/routing/loopback-forwarding.ts';
+import { enableLoopbackForwarding } from '../../../src/node/underlay/loopback-forwarding.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 import { enterNewNetns } from '../../support/lab/own-netns.ts';
 

@@ -3,9 +3,9 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { LinkEvents } from '../../../src/features/containers/node/link-events.ts';
 import { BpfAttributes } from '../../../src/io/linux/bpf.ts';
 import { EAGAIN, EINVAL } from '../../../src/io/linux/ffi.ts';
-import { LinkEvents } from '../../../src/io/routing/link-events.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 
 const NEEDS_ROOT = { skip: !canMakeLab() && 'needs root' };

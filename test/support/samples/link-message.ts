@@ -1,4 +1,4 @@
-import type { LinkChange } from '../../../src/io/routing/link-events.ts';
+import type { LinkChange } from '../../../src/features/containers/node/link-events.ts';
 
 // Constants from linux/rtnetlink.h, linux/if_link.h and linux/if.h.
 const RTM_NEWLINK = 16;

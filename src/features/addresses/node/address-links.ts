@@ -1,7 +1,6 @@
 import type { Log } from '../../../core/capabilities.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../../core/net/ip.ts';
 import { addressProbe } from '../../../io/linux/address-claims.ts';
-import { NeighborSocket } from '../../../io/linux/neighbor-socket.ts';
 import { isClosedInterface } from '../../../node/host-network/closed-interfaces.ts';
 import { findPlaces, type Place, type WantedAddress } from './address-places.ts';
 import type { Frame } from './frame-schedule.ts';
@@ -13,6 +12,7 @@ import {
   readEchoFrame,
   readNeighborFrame,
 } from './neighbor-frames.ts';
+import { NeighborSocket } from './neighbor-socket.ts';
 
 export interface AddressLinksDeps {
   readonly log: Log;

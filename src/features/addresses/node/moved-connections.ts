@@ -5,7 +5,6 @@ import { formatIp, type Ip, isIpv6, parseIp } from '../../../core/net/ip.ts';
 import { ETHERNET_HEADER_BYTES, TCP_ACK } from '../../../core/net/packet.ts';
 import type { Scope } from '../../../core/scope.ts';
 import type { DataPlaneCommand } from '../../../dataplane/commands.ts';
-import { sendIpPackets } from '../../../io/linux/raw-ip.ts';
 import {
   type FlowEnds,
   forgetTcpFlows,
@@ -42,6 +41,7 @@ import { TCP_RESET_FRAME_BYTES_MAX, writeEmptySegment } from '../../../routing-m
 import { HandshakeGate } from './handshake-gate.ts';
 import { localClientTest } from './local-clients.ts';
 import { type ProbeBudget, ProbePacer } from './probe-pacer.ts';
+import { sendIpPackets } from './raw-ip.ts';
 
 /** Pauses before the rounds of probes. Linux answers one such probe per 500 ms and connection. */
 const PAUSES_MS = [0, 600, 1_200, 2_400];

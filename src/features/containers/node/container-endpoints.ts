@@ -11,7 +11,6 @@ import {
   setUpUdpReplies,
 } from '../../../io/nftables/container-rules.ts';
 import { readInterfaces } from '../../../io/routing/kernel-tables.ts';
-import { LinkEvents } from '../../../io/routing/link-events.ts';
 import { deleteLink, getLink, listLinks, setLink } from '../../../io/routing/links.ts';
 import { setUpMulticast } from '../../../io/routing/multicast-interface.ts';
 import type { EndpointState } from '../../../node/gossip/announcements.ts';
@@ -26,6 +25,7 @@ import type { NetworkAssignment } from '../../../protocol/session-protocol.ts';
 import { type EndpointDevices, isEndpointDevice } from '../driver/driver-deps.ts';
 import type { EngineEndpointRecord } from '../driver/driver-records.ts';
 import type { ContainerResolvers } from './container-resolvers.ts';
+import { LinkEvents } from './link-events.ts';
 
 export interface ContainerEndpointsDeps {
   readonly log: Log;

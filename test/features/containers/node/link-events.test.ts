@@ -1,10 +1,14 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import { type LinkChange, LinkEvents, parseLinks } from '../../../src/io/routing/link-events.ts';
-import { canMakeLab, Lab } from '../../support/lab/lab.ts';
-import { ipBatch } from '../../support/lab/netns-commands.ts';
-import { linkMessage } from '../../support/samples/link-message.ts';
+import { SILENT_LOG } from '../../../../src/core/capabilities.ts';
+import {
+  type LinkChange,
+  LinkEvents,
+  parseLinks,
+} from '../../../../src/features/containers/node/link-events.ts';
+import { canMakeLab, Lab } from '../../../support/lab/lab.ts';
+import { ipBatch } from '../../../support/lab/netns-commands.ts';
+import { linkMessage } from '../../../support/samples/link-message.ts';
 
 const LINK: LinkChange = { name: 'eth0', mac: '02:42:0a:00:01:02', isUp: true };
 

@@ -1,15 +1,21 @@
-import type { Log } from '../../core/capabilities.ts';
-import { check, setsockopt } from '../linux/ffi.ts';
+import type { Log } from '../../../core/capabilities.ts';
+import { check, setsockopt } from '../../../io/linux/ffi.ts';
 import {
   IFF_UP,
   IFLA_ADDRESS,
   IFLA_IFNAME,
   LINK_HEADER_BYTES,
   RTM_NEWLINK,
-} from '../linux/kernel-constants.ts';
-import { ON } from '../linux/udp-socket.ts';
-import { attributesOf, macIn, parseMessages, SOL_NETLINK, textOf } from './netlink.ts';
-import { NetlinkSubscription, ROUTE_GROUPS } from './netlink-subscription.ts';
+} from '../../../io/linux/kernel-constants.ts';
+import { ON } from '../../../io/linux/udp-socket.ts';
+import {
+  attributesOf,
+  macIn,
+  parseMessages,
+  SOL_NETLINK,
+  textOf,
+} from '../../../io/routing/netlink.ts';
+import { NetlinkSubscription, ROUTE_GROUPS } from '../../../io/routing/netlink-subscription.ts';
 
 // Constant from linux/netlink.h.
 const NETLINK_LISTEN_ALL_NSID = 8;

@@ -1,4 +1,4 @@
-import type { Disk } from './disk.ts';
+import type { Disk } from '../../io/disk.ts';
 
 /** Approximate size of one write of a large file. Other work can run between two writes. */
 const CHUNK_CHARS = 65_536;

@@ -1,5 +1,5 @@
-import { type Ip, ipWords, isIpv6 } from '../../core/net/ip.ts';
-import { neighborEtherType, openPacketSocket } from './address-claims.ts';
+import { type Ip, ipWords, isIpv6 } from '../../../core/net/ip.ts';
+import { neighborEtherType, openPacketSocket } from '../../../io/linux/address-claims.ts';
 import {
   addressOf,
   check,
@@ -9,10 +9,10 @@ import {
   setsockopt,
   socket,
   writeBuffer,
-} from './ffi.ts';
-import { AF_INET6, SOCK_CLOEXEC, SOCK_DGRAM } from './kernel-constants.ts';
-import { attachFilter, type FilterInstruction } from './socket-filter.ts';
-import { IPPROTO_IPV6 } from './udp-socket.ts';
+} from '../../../io/linux/ffi.ts';
+import { AF_INET6, SOCK_CLOEXEC, SOCK_DGRAM } from '../../../io/linux/kernel-constants.ts';
+import { attachFilter, type FilterInstruction } from '../../../io/linux/socket-filter.ts';
+import { IPPROTO_IPV6 } from '../../../io/linux/udp-socket.ts';
 
 // Constants from asm-generic/socket.h, linux/in6.h, linux/filter.h and linux/if_packet.h.
 const SO_ATTACH_FILTER = 26;

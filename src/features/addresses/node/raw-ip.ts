@@ -1,5 +1,5 @@
-import { type Ip, isIpv6 } from '../../core/net/ip.ts';
-import { check, close, sendto, socket } from './ffi.ts';
+import { type Ip, isIpv6 } from '../../../core/net/ip.ts';
+import { check, close, sendto, socket } from '../../../io/linux/ffi.ts';
 import {
   AF_INET,
   AF_INET6,
@@ -7,8 +7,8 @@ import {
   SOCK_CLOEXEC,
   SOCK_NONBLOCK,
   SOCK_RAW,
-} from './kernel-constants.ts';
-import { socketAddress } from './udp-socket.ts';
+} from '../../../io/linux/kernel-constants.ts';
+import { socketAddress } from '../../../io/linux/udp-socket.ts';
 
 /**
  * Sends complete IP packets with any source address, through the host's routes (raw(7)). A packet

@@ -1,6 +1,6 @@
 import { readdirSync, writeFileSync } from 'node:fs';
 import { type Ip, isIpv6 } from '../../core/net/ip.ts';
-import { readOwnSysctl } from '../linux/sysctls.ts';
+import { readOwnSysctl } from '../../io/linux/sysctls.ts';
 
 /** Returns the sysctl that allows route lookups for input from `lo`, in the family of `like`. */
 export function loopbackForwarding(like: Ip): string {
