@@ -61,7 +61,7 @@ export class Confirmations implements PartWork {
   }
 
   assign(): Partial<SharedAssignments> {
-    return { revision: this.#assigned };
+    return { rulesRevision: this.#assigned };
   }
 
   reconciled(revision: number): void {

@@ -1,11 +1,6 @@
-import type { FloatingAssignment } from '../../protocol/floating-protocol.ts';
+import type { Assignments } from '../../protocol/assignment-changes.ts';
 import type { EjectionLookup } from '../../protocol/messages/ejection.ts';
-import type {
-  ContentAssignment,
-  NodeAssignment,
-  ServiceAssignment,
-  StatusReport,
-} from '../../protocol/session-protocol.ts';
+import type { ContentAssignment, StatusReport } from '../../protocol/session-protocol.ts';
 import type { ManagerContext } from '../state/manager-context.ts';
 import type { Draft } from '../state/state-writer.ts';
 import type { ClusterLoad } from './cluster-load.ts';
@@ -20,13 +15,8 @@ export interface TermContext extends ManagerContext {
 }
 
 /** The assignments that are the same for every node, and that an optional part may set. */
-export interface SharedAssignments {
-  readonly services: ReadonlyMap<string, ServiceAssignment>;
-  readonly nodes: ReadonlyMap<string, NodeAssignment>;
-  /** Keeps its identity while its contents are the same. */
-  readonly addresses: readonly FloatingAssignment[];
-  /** Store revision that the nodes are to confirm. 0 or absent if there is none. */
-  readonly revision?: number;
+export interface SharedAssignments
+  extends Pick<Assignments, 'services' | 'nodes' | 'addresses' | 'rulesRevision'> {
   /** Certificates with their keys, for the nodes with a task of the HTTP proxy only. */
   readonly proxyContents?: {
     readonly serviceId: string;

@@ -48,7 +48,6 @@ import { expandedAssignment, type LazyContent, renderedContents } from './templa
 
 /** Maximum number of gossip seeds sent to a node. One reachable seed is enough to join. */
 const GOSSIP_SEEDS_MAX = 8;
-const NO_ADDRESSES: SharedAssignments['addresses'] = [];
 
 /** Converts each record only once, so that all nodes share it and can compare by identity. */
 export class AssignmentBuilder {
@@ -91,10 +90,9 @@ export class AssignmentBuilder {
     const tasks = mapOf(records, (record) =>
       memoise(this.#tasks, record, (task) => expandedAssignment(task, node)),
     );
-    const { proxyContents, revision, ...shared } = this.#sharedAssignments();
+    const { proxyContents, ...shared } = this.#sharedAssignments();
     return {
       leaderFeatures: NODE_FEATURES,
-      rulesRevision: revision,
       clusterId: cluster.id,
       nodeId: node.id,
       ingressAddress,
@@ -136,7 +134,8 @@ export class AssignmentBuilder {
           memoise(this.#nodes, record, nodeAssignment),
         ),
       ),
-      addresses: NO_ADDRESSES,
+      addresses: undefined,
+      rulesRevision: undefined,
     };
     for (const part of this.#parts) {
       const fields = part.assign?.(shared);
