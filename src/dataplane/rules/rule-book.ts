@@ -1,5 +1,5 @@
 import { hostBitsOf, type IpCidr, parseIpCidr } from '../../core/net/cidr.ts';
-import { type NetworkMarks } from '../../protocol/network-traits.ts';
+import type { NetworkMarks } from '../../protocol/network-traits.ts';
 import { HTTP_PROXY_NAME } from '../../protocol/options/http-routes.ts';
 import {
   type DenyByDefault,
