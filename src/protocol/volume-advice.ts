@@ -21,3 +21,7 @@ export function releaseCommandOf(volume: NodeVolume, all: readonly NodeVolume[])
   const holders = all.filter(({ Name }) => Name === volume.Name).map(holderOf);
   return releaseCommand([volume.Name], holderOf(volume), holders);
 }
+
+export function userName({ Service, Slot }: NodeVolume['Users'][number]): string {
+  return Slot === undefined ? Service : `${Service}.${Slot}`;
+}

@@ -1,21 +1,10 @@
-import { HttpError } from '../../io/http/http-client.ts';
 import type { NodeVolume } from '../../protocol/messages/volume-messages.ts';
-import { releaseCommandOf } from '../../protocol/volume-advice.ts';
+import { releaseCommandOf, userName } from '../../protocol/volume-advice.ts';
+import { ignoreRefusal } from '../common/agent-client.ts';
 import type { Cli } from '../common/command.ts';
 
-type User = NodeVolume['Users'][number];
 /** A volume with the command that releases it. */
 type Releasable = NodeVolume & { readonly release: string };
-
-export function userName({ Service, Slot }: User): string {
-  return Slot === undefined ? Service : `${Service}.${Slot}`;
-}
-
-/** Tolerates an older agent, which refuses an unknown route with a status that depends on its engine. */
-export function ignoreRefusal(error: unknown): undefined {
-  if (error instanceof HttpError && error.detail.code === 'STATUS') return undefined;
-  throw error;
-}
 
 export async function readVolumesOn(cli: Cli, nodeId: string | undefined): Promise<Releasable[]> {
   const all = (await cli.client().list('GET /weft/volumes').catch(ignoreRefusal)) ?? [];

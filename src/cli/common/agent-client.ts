@@ -477,3 +477,9 @@ function authHeader(registryAuth: string | undefined) {
 function asObject<T extends object>(answer: unknown): T {
   return (typeof answer === 'object' && answer !== null ? answer : {}) as T;
 }
+
+/** Tolerates an older agent, which refuses an unknown route with a status that depends on its engine. */
+export function ignoreRefusal(error: unknown): undefined {
+  if (error instanceof HttpError && error.detail.code === 'STATUS') return undefined;
+  throw error;
+}

@@ -1,4 +1,4 @@
-import { ignoreRefusal, userName } from '../../../cli/cluster/node-volumes.ts';
+import { ignoreRefusal } from '../../../cli/common/agent-client.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../../../cli/common/command.ts';
 import { flag } from '../../../cli/common/flags.ts';
 import { nonEmpty } from '../../../cli/common/values.ts';
@@ -10,6 +10,7 @@ import {
   type Row,
 } from '../../../cli/output/output.ts';
 import type { NodeVolume } from '../../../protocol/messages/volume-messages.ts';
+import { userName } from '../../../protocol/volume-advice.ts';
 
 const COLUMNS: readonly Column[] = [
   ['NAME', 'Name'],
