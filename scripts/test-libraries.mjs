@@ -2,7 +2,6 @@
 // longer to load than most test files take to run. `test-preload.mjs` redirects imports to them.
 import { mkdirSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 
 const ROOT = dirname(import.meta.dirname);
 /** Output folder. tap omits the frames of any folder `node_modules/@tapjs` from a stack. */
@@ -14,21 +13,13 @@ const ASYNC_HOOKS = join(import.meta.dirname, 'tap-async-hooks.mjs');
 const BANNER =
   "import { createRequire as requireOf } from 'node:module'; const require = requireOf(import.meta.url);";
 
-/** Plugin that gives tap cheaper async hooks, and loads React only to format an element. */
-const LEAN_TAP = {
-  name: 'lean-tap',
+/** Plugin that gives tap cheaper async hooks. */
+const CHEAP_ASYNC_HOOKS = {
+  name: 'cheap-async-hooks',
   setup: (build) => {
     build.onResolve({ filter: /^(node:)?async_hooks$/ }, ({ importer }) =>
       /\/(@tapjs\/core|async-hook-domain)\//.test(importer) ? { path: ASYNC_HOOKS } : undefined,
     );
-    // `t.spawn` passes the child a loader that lies beside this module.
-    build.onLoad({ filter: /\/processinfo\/dist\/esm\/get-import-meta-url\.js$/ }, ({ path }) => ({
-      contents: `export const getImportMetaURL = (to) => new URL(to, "${pathToFileURL(path)}").href;`,
-    }));
-    build.onLoad({ filter: /\/tcompare\/dist\/esm\/react-element-to-jsx-string\.js$/ }, () => ({
-      contents:
-        "export default (...args) => require('react-element-to-jsx-string').default(...args);",
-    }));
   },
 };
 
@@ -47,7 +38,9 @@ export async function bundleTestLibraries() {
       format: 'esm',
       platform: 'node',
       banner: { js: BANNER },
-      plugins: [LEAN_TAP],
+      // `t.spawn` passes the child a loader that lies beside this package's modules.
+      external: ['@tapjs/processinfo'],
+      plugins: [CHEAP_ASYNC_HOOKS],
       write: false,
       logLevel: 'warning',
     });
